@@ -170,26 +170,46 @@ fn write(namespace: &Namespace, program: &str, rules: &str) -> Result<()> {
 
 #[test]
 fn no_firewall_of_others_stops_anything() {
-    const UFW: &str = include_str!("ufw.rules");
-    // IPv6 has no broadcast, and ICMP has another name.
-    let ufw6: Vec<String> = UFW
-        .lines()
-        .filter(|line| !line.contains("BROADCAST"))
-        .map(|line| line.replace("-p icmp", "-p ipv6-icmp"))
-        .collect();
-    let ufw6 = ufw6.join("\n") + "\n";
     let scene = Scene::new().expect("a scene");
     scene.check().expect("without a firewall");
 
-    let firewalls: [(&str, &[(&str, &str)]); 7] = [
-        ("ufw", &[(IPTABLES, UFW), (IP6TABLES, &ufw6)]),
+    let firewalls: [(&str, &[(&str, &str)]); 8] = [
+        (
+            "ufw",
+            &[
+                (IPTABLES, include_str!("ufw.rules")),
+                (IP6TABLES, include_str!("ufw6.rules")),
+            ],
+        ),
         ("firewalld", &[(NFT, include_str!("firewalld.nft"))]),
-        ("Docker", &[(IPTABLES, include_str!("docker.rules"))]),
-        ("Tailscale", &[(IPTABLES, include_str!("tailscale.rules"))]),
+        (
+            "firewalld by iptables",
+            &[
+                (IPTABLES, include_str!("firewalld.rules")),
+                (IP6TABLES, include_str!("firewalld6.rules")),
+            ],
+        ),
+        (
+            "Docker",
+            &[
+                (IPTABLES, include_str!("docker.rules")),
+                (IP6TABLES, include_str!("docker6.rules")),
+            ],
+        ),
+        (
+            "Tailscale",
+            &[
+                (IPTABLES, include_str!("tailscale.rules")),
+                (IP6TABLES, include_str!("tailscale6.rules")),
+            ],
+        ),
         ("Tailscale by nft", &[(NFT, include_str!("tailscale.nft"))]),
         (
             "kube-proxy",
-            &[(IPTABLES, include_str!("kube-proxy.rules"))],
+            &[
+                (IPTABLES, include_str!("kube-proxy.rules")),
+                (IP6TABLES, include_str!("kube-proxy6.rules")),
+            ],
         ),
         (
             "kube-proxy by nft",
