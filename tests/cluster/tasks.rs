@@ -42,7 +42,7 @@ impl Task {
         let mut address = None;
         let is_there = interrupt::wait_until(AGREED, || {
             address = address_of(host, name);
-            address.is_some() && children(run.pid()).len() == 1
+            address.is_some() && command_of(&run).is_some()
         });
         assert!(is_there.expect("no interruption"), "{}", run.log_tail(20));
         let address = address.expect("an address");
@@ -51,18 +51,16 @@ impl Task {
 
     /// Kills the command, as the kernel does when memory is short.
     fn kill(&self) {
-        for child in children(self.run.pid()) {
-            process::signal(child, Signal::SIGKILL).expect("a kill");
-        }
+        let command = command_of(&self.run).expect("a command");
+        process::signal(command, Signal::SIGKILL).expect("a kill");
     }
 }
 
-fn children(pid: u32) -> Vec<u32> {
-    let list = fs::read_to_string(format!("/proc/{pid}/task/{pid}/children"));
-    let list = list.unwrap_or_default();
-    list.split_whitespace()
-        .filter_map(|pid| pid.parse().ok())
-        .collect()
+/// The process of a task's command. `overlay run` has another child, which guards it.
+fn command_of(run: &Daemon) -> Option<u32> {
+    process::children(run.pid()).into_iter().find(|child| {
+        fs::read_to_string(format!("/proc/{child}/comm")).is_ok_and(|name| name.trim() == "sleep")
+    })
 }
 
 fn address_of(host: &Host, name: &str) -> Option<IpAddr> {

@@ -7,8 +7,8 @@ use overlay_tests::{Counters, Host, Pair, cluster};
 
 use crate::pinned::{self, Pinned};
 
-/// One program for each system call of each family.
-const PROGRAMS: usize = 8;
+/// One program for each system call of each family, and one for the end of sockets.
+const PROGRAMS: usize = 11;
 
 fn links(host: &Host) -> usize {
     let pinned = Pinned::of(host);

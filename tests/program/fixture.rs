@@ -93,7 +93,7 @@ pub(crate) struct Outcome {
     pub(crate) reasons: Vec<(Reason, u64)>,
 }
 
-/// The loaded object. Its maps are not shared with anybody.
+/// The loaded object. Its maps are not shared with anybody. A program is verified when it first runs.
 pub(crate) struct Fixture {
     object: Ebpf,
     pins: PathBuf,
@@ -128,23 +128,12 @@ impl Fixture {
         let bytes = std::fs::read(&path).unwrap_or_else(|error| {
             panic!("{}: {error}; run `cargo xtask build-ebpf`", path.display())
         });
-        let mut object = EbpfLoader::new()
+        let object = EbpfLoader::new()
             .override_global(abi::CONFIG, &config, true)
             .map_max_entries(abi::map::FLOW, flows)
             .default_map_pin_directory(&pins)
             .load(&bytes)
             .expect("load the object");
-        for name in abi::program::ALL {
-            let program: &mut SchedClassifier = object
-                .program_mut(name)
-                .expect(name)
-                .try_into()
-                .expect(name);
-            program.load().expect(name);
-        }
-        let xdp = object.program_mut(abi::program::XDP_UNDERLAY);
-        let xdp: &mut Xdp = xdp.expect("a program").try_into().expect("of XDP");
-        xdp.load().expect("load it");
         let mut fixture = Self { object, pins };
         fixture.fill();
         fixture
@@ -230,8 +219,11 @@ impl Fixture {
     /// Runs one packet, as received by this device, through the XDP program.
     pub(crate) fn run_xdp(&mut self, ifindex: u32, packet: &[u8]) -> Outcome {
         let before = self.counters();
-        let program = self.object.program(abi::program::XDP_UNDERLAY);
-        let program: &Xdp = program.expect("a program").try_into().expect("of XDP");
+        let program = self.object.program_mut(abi::program::XDP_UNDERLAY);
+        let program: &mut Xdp = program.expect("a program").try_into().expect("of XDP");
+        if program.fd().is_err() {
+            program.load().expect("verified");
+        }
         let mut out = vec![0; 4096];
         // `struct xdp_md`: where the packet ends, and its device.
         let mut context = [0; 24];
@@ -260,12 +252,11 @@ impl Fixture {
     }
 
     fn run_in(&mut self, program: &str, packet: &[u8], mark: u32) -> (Action, Vec<u8>, u32) {
-        let program: &SchedClassifier = self
-            .object
-            .program(program)
-            .expect(program)
-            .try_into()
-            .expect("a classifier");
+        let program = self.object.program_mut(program).expect(program);
+        let program: &mut SchedClassifier = program.try_into().expect("a classifier");
+        if program.fd().is_err() {
+            program.load().expect("verified");
+        }
         let mut out = vec![0; 4096];
         // `struct __sk_buff`, of which only the mark is given.
         let mut context = [0; 192];

@@ -245,6 +245,15 @@ impl Drop for Daemon {
     }
 }
 
+/// The processes that the main thread of a process has started; none if it has ended.
+pub fn children(pid: u32) -> Vec<u32> {
+    let list = std::fs::read_to_string(format!("/proc/{pid}/task/{pid}/children"));
+    list.unwrap_or_default()
+        .split_whitespace()
+        .filter_map(|pid| pid.parse().ok())
+        .collect()
+}
+
 /// The last `lines` lines of the file at `path`, or a note that it cannot be read.
 pub fn tail(path: &Path, lines: usize) -> String {
     match std::fs::read(path) {

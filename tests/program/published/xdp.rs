@@ -26,7 +26,7 @@ fn received(family: &Family, protocol: u8, port: u16, flags: u8) -> Vec<u8> {
 }
 
 /// An encapsulated packet behind its Ethernet header, without the fields that are random or come from the kernel's
-/// own hash: the identification of IPv4 with the checksum, and the source port.
+/// own hash: the identification of IPv4 with the checksum, the flow label of IPv6, and the source port.
 fn lasting(packet: &[u8]) -> Vec<u8> {
     let mut packet = packet[14..].to_vec();
     let source_port = if packet[0] == 0x45 {
@@ -34,12 +34,20 @@ fn lasting(packet: &[u8]) -> Vec<u8> {
         packet[10..12].fill(0);
         20
     } else {
+        packet[1] &= 0xf0;
+        packet[2..4].fill(0);
         40
     };
     let port = u16::from_be_bytes([packet[source_port], packet[source_port + 1]]);
     assert!((32768..=60999).contains(&port), "{port}");
     packet[source_port..source_port + 2].fill(0);
     packet
+}
+
+/// The secret number in the flow label of a packet on an IPv6 underlay.
+fn label_secret(packet: &[u8]) -> u32 {
+    let label = u32::from_be_bytes([0, packet[15] & 0x0f, packet[16], packet[17]]);
+    label ^ u32::from(u16::from_be_bytes([packet[54], packet[55]]))
 }
 
 /// The stored flows, without the time.
@@ -93,6 +101,23 @@ fn packets_for_another_node_leave_as_from_underlay_sends_it() {
             early.forget_flows();
             late.forget_flows();
         }
+    }
+}
+
+#[test]
+fn flow_labels_have_the_same_secret_whichever_program_writes_them() {
+    let mut fixture = published();
+    for family in families() {
+        fixture.set_backend(family.backend + 1, family.remote, 2);
+
+        let early = fixture.run_xdp(CARD, &received(&family, TCP, FAR, SYN));
+        let late = fixture.run(FROM_UNDERLAY, &from_client(&family, TCP, FAR, SYN));
+
+        assert_eq!(
+            (early.action, late.action),
+            (Action::Back, Action::Redirect)
+        );
+        assert_eq!(label_secret(&early.packet), label_secret(&late.packet));
     }
 }
 

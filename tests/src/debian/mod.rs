@@ -66,7 +66,8 @@ impl Debian {
             process: running,
         };
         let is_up = interrupt::wait_until(BOOT, || {
-            host.init = first_child(host.process.pid()).unwrap_or_default();
+            let children = crate::process::children(host.process.pid());
+            host.init = children.first().copied().unwrap_or_default();
             host.init != 0 && host.sh("systemctl is-system-running").is_ok()
         })?;
         if !is_up {
@@ -137,9 +138,4 @@ impl Drop for Debian {
             process::report_failure(&format!("removing host {}", self.name), &error);
         }
     }
-}
-
-fn first_child(process: u32) -> Option<u32> {
-    let children = fs::read_to_string(format!("/proc/{process}/task/{process}/children")).ok()?;
-    children.split_whitespace().next()?.parse().ok()
 }
