@@ -32,3 +32,24 @@ fn thirty_nodes_attach_to_one_default_network() {
         await_reply(first, *address, AGREED).expect("every one of them answers");
     }
 }
+
+#[test]
+fn the_doctor_warns_of_a_network_whose_addresses_cannot_rest() {
+    let swarm = Swarm::start(&["a"], 1).expect("a swarm");
+    swarm
+        .network("small", &["--subnet", "10.9.0.0/29"])
+        .expect("a network");
+    let guest = |number| {
+        swarm
+            .guest(0, "small", &format!("c{number}"))
+            .expect("a container")
+    };
+    let diagnosis = || swarm[0].overlay(&["doctor"]).expect("no fault");
+
+    let _most = [1, 2, 3, 4].map(guest);
+    assert!(!diagnosis().contains("in small are in use"));
+    let _last = guest(5);
+
+    let said = diagnosis();
+    assert!(said.contains("5 of 5 in small are in use"), "{said}");
+}

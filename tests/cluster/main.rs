@@ -2,6 +2,7 @@
 
 mod backup;
 mod encryption;
+mod explain;
 mod fuzz;
 mod histories;
 mod leases;
@@ -12,7 +13,6 @@ mod metrics;
 mod names;
 mod partition;
 mod published;
-mod reach;
 mod refusals;
 mod relocation;
 mod restarts;

@@ -1,5 +1,4 @@
-//! Long ranges of published ports, and ports that are open to some clients only, in a swarm: the task is on another node
-//! than the one to which the client connects.
+//! Published ports in a swarm: long ranges, ports that are open to some clients only, and clients on every kind of device.
 
 use std::{
     io::{Read as _, Write as _},
@@ -9,7 +8,9 @@ use std::{
 };
 
 use overlay_tests::{
-    Binaries, Container, Counters, Session, Swarm, Wiring, interrupt, service::published,
+    Binaries, Container, Counters, Session, Swarm, Wiring, interrupt,
+    reach::{self, Kernel},
+    service::{BY_PACKETS, published},
     swarm::AGREED,
 };
 
@@ -174,4 +175,14 @@ fn a_service_publishes_a_long_range_without_the_port_of_a_process() {
         let doctor = swarm[0].overlay_json(&["doctor"]).expect("no fault");
         doctor.to_string().contains("port 15000/udp")
     });
+}
+
+#[test]
+fn published_ports_answer_wherever_a_plain_server_would() {
+    reach::check(Kernel::Minimal, "").expect("answers");
+}
+
+#[test]
+fn published_ports_answer_wherever_a_plain_server_would_packet_by_packet() {
+    reach::check(Kernel::Minimal, BY_PACKETS).expect("answers");
 }

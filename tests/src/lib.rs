@@ -25,6 +25,7 @@ pub mod neighbours;
 pub mod nginx;
 pub mod process;
 pub mod promtool;
+pub mod reach;
 pub mod resolvers;
 pub mod service;
 pub mod session;

@@ -18,6 +18,9 @@ use crate::{
 /// The port of the tasks.
 pub const PORT: u16 = 80;
 
+/// Lines of a configuration with which services are balanced packet by packet, and not at sockets.
+pub const BY_PACKETS: &str = "services:\n  socket_lb: false\n";
+
 /// A service and its task processes.
 #[derive(Debug)]
 pub struct Service<'s> {

@@ -3,7 +3,9 @@
 
 use std::time::Duration;
 
-use crate::load::{BY_PACKETS, Trial, keeps_connections};
+use overlay_tests::service::BY_PACKETS;
+
+use crate::load::{Trial, keeps_connections};
 
 /// On an emulated machine.
 const EMULATED: Trial = Trial {

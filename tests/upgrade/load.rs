@@ -8,7 +8,7 @@ use std::{
 
 use overlay_tests::{
     Binaries, Container, Session, Swarm, Wiring, interrupt,
-    service::{PORT, published, resolve},
+    service::{BY_PACKETS, PORT, published, resolve},
     swarm::AGREED,
 };
 
@@ -57,9 +57,6 @@ const OTHER_LIMITS: &str = "datapath:
     flows: 131072
     new_flows: 32768
 ";
-
-/// Agents that balance packet by packet.
-pub(crate) const BY_PACKETS: &str = "services:\n  socket_lb: false\n";
 
 /// A server on a host, as a task of a service if `options` say so.
 fn server(

@@ -8,9 +8,9 @@ mod encryption;
 mod external_keys;
 mod kernel;
 mod netkit;
+mod reach;
 mod record;
 mod sctp;
-mod vlan;
 
 use std::{fs, time::Duration};
 

@@ -3,14 +3,14 @@
 use std::{fs, os::unix::fs::MetadataExt as _, path::Path};
 
 use nix::sys::stat::{major, minor};
-use overlay_api::types::Check;
+use overlay_api::types::{Check, MapUse};
 use overlay_datapath::{
     bpf::{is_mounted, map_name, program_name},
-    control::{Expected, Inspect as _},
+    control::{Expected, Inspect as _, Table},
 };
 use overlay_kernel::netlink::Socket;
 
-use super::{chain, fail, ok, some_of, warn};
+use super::{chain, fail, is_nearly_full, ok, some_of, warn};
 use crate::{plumbing::is_host_end, shared::Shared, traffic::inspect};
 
 /// The mounts of the host, `proc_pid_mountinfo(5)`.
@@ -109,6 +109,38 @@ pub(super) fn tables(shared: &Shared) -> Check {
         ),
         "raise `vips` or `ports` in datapath.limits, and restart the agent",
     )
+}
+
+/// Maps that will soon be full.
+pub(crate) fn limits(maps: &[MapUse]) -> Option<Check> {
+    /// The key in `datapath.limits` for each map. The other maps never fill before these, or make room by themselves.
+    const KEYS: [(Table, &str); 11] = [
+        (Table::Endpoint, "endpoints"),
+        (Table::Route, "routes"),
+        (Table::Block, "blocks"),
+        (Table::Peer, "peers"),
+        (Table::Network, "networks"),
+        (Table::Vip, "vips"),
+        (Table::Port, "ports"),
+        (Table::PortRange, "ports"),
+        (Table::Client, "ports"),
+        (Table::Backend, "backends"),
+        (Table::Ring, "slots"),
+    ];
+    let full = KEYS.iter().filter_map(|(table, key)| {
+        let map = maps.iter().find(|map| map.name == map_name(*table))?;
+        let MapUse {
+            name,
+            entries,
+            max_entries,
+            ..
+        } = map;
+        is_nearly_full(*entries, *max_entries)
+            .then(|| format!("{name} has {entries} of {max_entries} entries (`{key}`)"))
+    });
+    let full: Vec<String> = full.collect();
+    let remedy = "raise that in datapath.limits, and restart the agent; no connection ends";
+    (!full.is_empty()).then(|| warn("limits", some_of(&full), remedy))
 }
 
 /// Whether every endpoint's interface exists and is up.

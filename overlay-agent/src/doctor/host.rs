@@ -3,6 +3,7 @@
 use std::{env, fs, path::Path};
 
 use overlay_api::types::Check;
+use overlay_config::Settings;
 
 use super::{fail, ok, warn};
 use crate::{data_directory, neighbour_limit, plumbing::NFT, shared::Shared, start::local_ports};
@@ -78,6 +79,19 @@ pub(super) fn data_directory(data_dir: &Path) -> Check {
              `overlay swarm backup FILE` first, and `overlay swarm init --restore FILE` after the restart",
         )
     }
+}
+
+/// Whether the configuration file was changed so that the agent would not start again.
+pub(crate) fn configuration(file: &Path) -> Option<Check> {
+    if !file.is_file() {
+        return None;
+    }
+    let errors = Settings::check(file).err()?;
+    let remedy = format!(
+        "the agent would not start again; `overlay-agent --check {}` shows all errors",
+        file.display()
+    );
+    Some(warn("configuration", super::chain(errors.first()?), remedy))
 }
 
 /// The limit on neighbour entries, which all containers of a host share.

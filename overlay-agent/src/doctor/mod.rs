@@ -8,6 +8,7 @@ mod names;
 mod outside;
 mod rules;
 mod sockets;
+mod subnets;
 mod underlay;
 
 use std::{net::SocketAddr, path::Path};
@@ -15,11 +16,13 @@ use std::{net::SocketAddr, path::Path};
 pub(super) use cluster::{
     AgentReport, KnownNode, ManagerReport, PortState, Report, findings as examine_cluster,
 };
+pub(super) use datapath::limits;
+pub(super) use host::configuration;
 use overlay_api::types::{Check, CheckVerdict};
 use overlay_cluster::pki::Validity;
 use overlay_datapath::control::Expected;
 use overlay_model::chain;
-pub(super) use rules::{ClusterPorts, firewall};
+pub(super) use rules::{ClusterPorts, firewall, rule_against};
 
 use crate::shared::Shared;
 
@@ -41,6 +44,8 @@ pub(super) fn examine(shared: &Shared, expected: Option<&Expected>) -> Vec<Check
     checks.push(underlay::encapsulation(shared));
     checks.push(underlay::ports(shared));
     checks.extend(underlay::mtus(shared));
+    checks.extend(subnets::overlaps(shared));
+    checks.extend(subnets::crowded(shared));
     checks.push(host::neighbours(shared));
     checks.push(host::source_ports());
     checks.extend(outside::egress(shared));
@@ -137,6 +142,11 @@ fn fail(name: &str, detail: impl Into<String>, remedy: impl Into<String>) -> Che
         verdict: CheckVerdict::Fail,
         ..warn(name, detail, remedy)
     }
+}
+
+/// Whether nine tenths of something are in use.
+fn is_nearly_full(used: u64, size: u64) -> bool {
+    used >= size - size / 10
 }
 
 /// The first few of many things.

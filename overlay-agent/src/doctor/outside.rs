@@ -13,7 +13,10 @@ const NAME: &str = "way out";
 /// Whether containers reach the outside.
 pub(super) fn egress(shared: &Shared) -> Vec<Check> {
     let Some(pools) = shared.transit_pools() else {
-        return vec![ok(NAME, "switched off by outside.enabled")];
+        return vec![ok(
+            NAME,
+            "switched off by outside.enabled; services only get fragments that come in order",
+        )];
     };
     if let Some(trouble) = &shared.summary().gateway_error {
         return vec![fail(

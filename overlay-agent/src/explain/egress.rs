@@ -1,11 +1,12 @@
 //! A packet from a container of this node, as `from_container` sees it.
 
+use overlay_config::Cluster;
 use overlay_datapath::{
     bpf::KernelInspector,
     control::{Hook, Inspect as _, Key, PortError, Program, Row, planner},
 };
 use overlay_kernel::netlink::Socket;
-use overlay_model::{Encap, InterfaceEntry, PeerEntry, PeerId, RouteEntry};
+use overlay_model::{Encap, InterfaceEntry, PeerEntry, PeerId, Place, RouteEntry};
 
 use super::{delivery, outside, query::Query, service, steps::Steps};
 use crate::{plumbing::TUNNEL_NAME, shared::Shared};
@@ -45,7 +46,35 @@ pub(super) fn walk(
     let node = desired.node_at(peer.remote);
     let name = node.map_or("unknown", |node| node.name.as_str());
     steps.pass("peer", format!("node {name} at {}", peer.remote));
-    Ok(send(shared, query, (&peer, interface.is_encrypted), steps))
+    Ok(is_taken(shared, query, name, steps)
+        && send(shared, query, (&peer, interface.is_encrypted), steps))
+}
+
+/// Whether an endpoint of the node has the destination, as far as this node knows.
+fn is_taken(shared: &Shared, query: &Query, node: &str, steps: &mut Steps) -> bool {
+    let address = query.destination.address;
+    if let Cluster::Static(_) = shared.settings.cluster {
+        let detail = format!("in a static cluster, only {node} knows whether {address} is in use");
+        steps.note("endpoint", detail);
+        return true;
+    }
+    let zone = shared.names.zone();
+    let Some(name) = zone.endpoint_at(query.target()) else {
+        let detail = format!("{address} is free: node {node} drops the packet (no-endpoint)");
+        return steps.stop("endpoint", detail);
+    };
+    steps.pass("endpoint", format!("{name} has {address} there"));
+    true
+}
+
+/// The other node that has leased an address. There is no route to it if it has failed.
+fn lessee(shared: &Shared, place: Place) -> Option<String> {
+    let zone = shared.names.zone();
+    let leases = zone.view().leases.iter();
+    let around = leases.filter(|it| it.vni == place.vni && it.block.contains(&place.address));
+    let lease = around.max_by_key(|lease| lease.block.prefix_len())?;
+    let member = zone.view().members.get(&lease.node)?;
+    (member.data_path != shared.desired().this).then(|| member.hostname.clone())
 }
 
 fn may_send(
@@ -149,6 +178,8 @@ fn find_route(
         "it is the gateway, which answers who it is and takes no packets".to_owned()
     } else if network.subnet_of(target.address).is_none() {
         format!("it is in no subnet of network {}", network.name)
+    } else if let Some(node) = lessee(shared, target) {
+        format!("it belongs to node {node}, which does not answer")
     } else {
         let desired = shared.desired();
         let this = desired.this_node();

@@ -3,8 +3,10 @@
 
 mod delivery;
 mod egress;
+mod host;
 mod ingress;
 mod outside;
+mod port;
 mod published;
 mod query;
 mod service;
@@ -23,13 +25,15 @@ pub(super) fn explain(
     destination: &str,
     network: Option<&str>,
 ) -> Result<Explanation, ApiError> {
-    if let Some(port) = published::parse(destination) {
-        let inspector = inspect(shared).map_err(|error| ApiError::internal(&error))?;
-        return published::explain(shared, &inspector, source, port);
-    }
-    let query = Query::resolve(shared, source, destination, network)?;
+    let (destination, port) = port::split(destination)?;
     let inspector = inspect(shared).map_err(|error| ApiError::internal(&error))?;
+    if let (Ok(client), Ok(address), Some(port)) = (source.parse(), destination.parse(), port)
+        && published::is_meant(shared, client, address)
+    {
+        return published::explain(shared, &inspector, client, port.at(address));
+    }
     let mut steps = Steps::default();
+    let query = Query::resolve(shared, (source, destination), port, network, &mut steps)?;
     let walked = match (&query.source.endpoint, &query.destination.endpoint) {
         (Some(_), _) => egress::walk(shared, &inspector, &query, &mut steps),
         (None, Some(_)) => ingress::walk(shared, &inspector, &query, &mut steps),

@@ -1,14 +1,19 @@
 //! A packet to a destination outside its network.
 
+use std::net::IpAddr;
+
 use overlay_datapath::{
     bpf::KernelInspector,
     control::{Inspect as _, Key, PortError, Row},
 };
-use overlay_kernel::netlink::Socket;
 use overlay_model::InterfaceEntry;
 
-use super::{query::Query, steps::Steps};
-use crate::{plumbing::GATEWAY_NAME, shared::Shared};
+use super::{host::HostRoute, published, query::Query, steps::Steps};
+use crate::{
+    doctor,
+    plumbing::{DNS_ADDRESSES, DNS_PORT, GATEWAY_NAME},
+    shared::Shared,
+};
 
 /// Walks to the host's route, or to the step that stops the packet; returns whether it leaves.
 pub(super) fn walk(
@@ -32,6 +37,15 @@ pub(super) fn walk(
         "route",
         format!("{destination} is in no subnet of network {network}: it is outside"),
     );
+    if DNS_ADDRESSES.contains(&destination)
+        && query.port.is_some_and(|port| port.number == DNS_PORT)
+    {
+        if !shared.settings.dns.enabled {
+            return Ok(steps.stop("names", "the DNS server is switched off (dns.enabled)"));
+        }
+        steps.pass("names", "this node's DNS server gets it");
+        return Ok(true);
+    }
     let found = inspector.get(&Key::Network(query.network.vni))?;
     if let Some(Row::Network(_, entry)) = found
         && entry.is_internal
@@ -64,29 +78,42 @@ pub(super) fn walk(
             query.source.address
         ),
     );
-    let resolved = Socket::open().and_then(|mut socket| {
-        let resolved = socket.lookup(destination, None)?;
-        let link = socket.link_by_index(resolved.ifindex)?;
-        Ok((resolved, link))
-    });
-    Ok(match resolved {
-        Ok((resolved, _)) if resolved.is_local => {
-            steps.pass("host", format!("{destination} is this host's own address"));
-            true
+    through_host(inspector, query, transit, steps)
+}
+
+/// The routes and rules of the host, and its published ports.
+fn through_host(
+    inspector: &KernelInspector,
+    query: &Query,
+    transit: IpAddr,
+    steps: &mut Steps,
+) -> Result<bool, PortError> {
+    let destination = query.destination.address;
+    let route = match HostRoute::find(destination, None) {
+        Ok(route) => route,
+        Err(error) => {
+            let detail = format!("the host has no way to {destination}: {error}");
+            return Ok(steps.stop("host", detail));
         }
-        Ok((_, link)) => {
-            steps.pass(
-                "host",
-                format!(
-                    "out of {} with the host's own address (masqueraded)",
-                    link.name
-                ),
-            );
-            true
-        }
-        Err(error) => steps.stop(
-            "host",
-            format!("the host has no way to {destination}: {error}"),
-        ),
+    };
+    let detail = if route.is_local {
+        format!("{destination} is this host's own address")
+    } else {
+        format!("{route} with the host's own address (masqueraded)")
+    };
+    steps.pass("host", detail);
+    let Some(port) = query.port.map(|port| port.at(destination)) else {
+        return Ok(true);
+    };
+    if route.is_local
+        && let Some(found) = published::find(inspector, port)?
+    {
+        // For `from`, a container has the address of its node.
+        return published::serve(inspector, destination, port, found, steps);
+    }
+    let device = (!route.is_local).then_some(route.link.name.as_str());
+    Ok(match doctor::rule_against(transit, port, device) {
+        Some(rule) => steps.stop("firewall", format!("{rule} drops it")),
+        None => true,
     })
 }

@@ -1,70 +1,92 @@
 //! A client's packet for a published port of this node, as `from_underlay` sees it.
 
-use std::net::{IpAddr, SocketAddr};
+use std::net::IpAddr;
 
 use overlay_api::{ApiError, types::Explanation};
 use overlay_datapath::{
-    bpf::KernelInspector,
-    control::{Inspect as _, PortError, Row, Table},
+    bpf::{KernelInspector, STAND_IN_IPV4, STAND_IN_IPV6, program_name},
+    control::{Hook, Inspect as _, PortError, Program, Row, Table},
 };
-use overlay_model::{PortEntry, PortKey, Protocol};
+use overlay_model::{Place, PortEntry, PortKey};
 
-use super::steps::Steps;
+use super::{
+    host::{self, HostRoute},
+    query::{networks_around, no_common_family},
+    service,
+    steps::Steps,
+};
 use crate::shared::Shared;
 
-/// A published port that somebody asks for: `192.0.2.1:8080`, or `[2001:db8::1]:53/udp`.
-pub(super) fn parse(text: &str) -> Option<PortKey> {
-    let (address, protocol) = match text.split_once('/') {
-        None | Some((_, "tcp")) => (text.trim_end_matches("/tcp"), Protocol::Tcp),
-        Some((address, "udp")) => (address, Protocol::Udp),
-        Some((address, "sctp")) => (address, Protocol::Sctp),
-        Some(_) => return None,
+/// Whether a packet between these addresses is that of a client outside, and not that of a container.
+pub(super) fn is_meant(shared: &Shared, client: IpAddr, address: IpAddr) -> bool {
+    let is_endpoint = |address| {
+        let mut networks = networks_around(shared, address).into_iter();
+        networks.any(|vni| shared.directory().at(Place { vni, address }).is_some())
     };
-    let address: SocketAddr = address.parse().ok()?;
-    Some(PortKey {
-        address: address.ip(),
-        protocol,
-        port: address.port(),
-        following: 0,
-    })
+    host::is_own(address) || !(is_endpoint(client) || is_endpoint(address))
 }
 
+/// Explains a packet of a client outside.
 pub(super) fn explain(
     shared: &Shared,
     inspector: &KernelInspector,
-    source: &str,
+    client: IpAddr,
     port: PortKey,
 ) -> Result<Explanation, ApiError> {
-    let client: IpAddr = source.parse().map_err(|_name| {
-        ApiError::bad_request(format!("{source} is no address of a client"))
-            .with_help("give the address that the client has at this node")
-    })?;
+    if client.is_ipv4() != port.address.is_ipv4() {
+        return Err(no_common_family());
+    }
     let mut steps = Steps::default();
-    let found = walk(inspector, client, port, &mut steps);
+    let found = walk(shared, inspector, client, port, &mut steps);
     let found = found.map_err(|error| ApiError::internal(&error))?;
-    let network = found.and_then(|entry| {
-        let desired = shared.desired();
-        let mut networks = desired.networks.iter().map(|known| &known.network);
-        let network = networks.find(|network| network.vni == entry.vni);
-        network.map(|network| network.name.clone())
-    });
+    let desired = shared.desired();
+    let network = found.and_then(|entry| desired.network_by_vni(entry.vni));
     Ok(Explanation {
-        source: source.to_owned(),
+        source: client.to_string(),
         destination: format!("port {}/{} of {}", port.port, port.protocol, port.address),
-        network: network.unwrap_or_default(),
+        network: network.map_or_else(String::new, |known| known.network.name.clone()),
         arrives: found.is_some(),
         steps: steps.into_vec(),
     })
 }
 
-/// Returns the port's entry if the packet arrives.
+/// Returns the port's entry if the packet arrives and can be answered.
 fn walk(
+    shared: &Shared,
     inspector: &KernelInspector,
     client: IpAddr,
     port: PortKey,
     steps: &mut Steps,
 ) -> Result<Option<PortEntry>, PortError> {
-    let mut published: Vec<(PortKey, PortEntry)> = Vec::new();
+    let address = port.address;
+    if !host::is_own(address) {
+        let detail = format!("{address} is not this host's; ask on the node that has it");
+        steps.stop("address", detail);
+        return Ok(None);
+    }
+    steps.pass(
+        "address",
+        format!("{address} is this host's, by its routing table `local`"),
+    );
+    let Some(published) = find(inspector, port)? else {
+        let detail = format!("{port} is not published: the host itself gets the packet");
+        steps.stop("port", detail);
+        return Ok(None);
+    };
+    if !serve(inspector, client, port, published, steps)? {
+        return Ok(None);
+    }
+    let (_, entry) = published;
+    note_stand_in(shared, client, &entry, steps);
+    Ok(has_way_back(inspector, client, address, steps)?.then_some(entry))
+}
+
+/// The published port or range that has a port.
+pub(super) fn find(
+    inspector: &KernelInspector,
+    port: PortKey,
+) -> Result<Option<(PortKey, PortEntry)>, PortError> {
+    let mut published = Vec::new();
     inspector.rows(Table::Port, &mut |row| {
         if let Row::Port(key, entry) = row
             && has(&key, &port)
@@ -73,37 +95,22 @@ fn walk(
         }
     })?;
     // As for the programs, a port of its own comes before a range.
-    published.sort_unstable_by_key(|(key, _)| key.is_range());
-    let Some((key, entry)) = published.first().copied() else {
-        steps.stop(
-            "port",
-            format!("{port} is not published: the host itself gets the packet"),
-        );
-        return Ok(None);
-    };
+    Ok(published.into_iter().min_by_key(|(key, _)| key.is_range()))
+}
+
+/// Whether a task takes a client's packet for a published port.
+pub(super) fn serve(
+    inspector: &KernelInspector,
+    client: IpAddr,
+    port: PortKey,
+    (key, entry): (PortKey, PortEntry),
+    steps: &mut Steps,
+) -> Result<bool, PortError> {
     steps.pass("port", format!("{key} is published"));
-    if entry.is_restricted {
-        let mut allowed = Vec::new();
-        inspector.rows(Table::Client, &mut |row| {
-            if let Row::Client(row, ()) = row
-                && row.port == key
-            {
-                allowed.push(row.clients);
-            }
-        })?;
-        allowed.sort_unstable();
-        let all: Vec<String> = allowed.iter().map(ToString::to_string).collect();
-        let all = all.join(", ");
-        if !allowed.iter().any(|clients| clients.contains(&client)) {
-            steps.stop(
-                "client",
-                format!("only {all} may use it, not {client} (client-not-allowed)"),
-            );
-            return Ok(None);
-        }
-        steps.pass("client", format!("{client} may use it, as all of {all}"));
-    } else {
+    if !entry.is_restricted {
         steps.pass("client", "everybody may use it");
+    } else if !is_allowed(inspector, client, key, steps)? {
+        return Ok(false);
     }
     let ring = if entry.is_host {
         entry.here
@@ -111,18 +118,88 @@ fn walk(
         entry.everywhere
     };
     if ring.size == 0 {
-        steps.stop("task", "no task takes new flows (no-backend)");
-        return Ok(None);
+        return Ok(steps.stop("task", service::NO_TASK));
     }
-    let offset = port.port.wrapping_sub(key.port);
-    steps.pass(
-        "task",
-        format!(
-            "it goes to port {} of a task",
-            entry.target.wrapping_add(offset)
-        ),
-    );
-    Ok(Some(entry))
+    let target = entry.target.wrapping_add(port.port.wrapping_sub(key.port));
+    steps.pass("task", format!("it goes to port {target} of a task"));
+    Ok(true)
+}
+
+fn is_allowed(
+    inspector: &KernelInspector,
+    client: IpAddr,
+    key: PortKey,
+    steps: &mut Steps,
+) -> Result<bool, PortError> {
+    let mut allowed = Vec::new();
+    inspector.rows(Table::Client, &mut |row| {
+        if let Row::Client(row, ()) = row
+            && row.port == key
+        {
+            allowed.push(row.clients);
+        }
+    })?;
+    allowed.sort_unstable();
+    let all: Vec<String> = allowed.iter().map(ToString::to_string).collect();
+    let all = if all.is_empty() {
+        "clients of the other address family".to_owned()
+    } else {
+        all.join(", ")
+    };
+    if !allowed.iter().any(|clients| clients.contains(&client)) {
+        let detail = format!("only {all} may use it, not {client} (client-not-allowed)");
+        return Ok(steps.stop("client", detail));
+    }
+    steps.pass("client", format!("{client} may use it, as all of {all}"));
+    Ok(true)
+}
+
+fn note_stand_in(shared: &Shared, client: IpAddr, entry: &PortEntry, steps: &mut Steps) {
+    let (zone, desired) = (shared.names.zone(), shared.desired());
+    // The network of the tasks need not exist on this node.
+    let known = zone.view().networks.get(&entry.vni);
+    if let Some(known) = known.or_else(|| desired.network_by_vni(entry.vni))
+        && known.network.subnet_of(client).is_some()
+    {
+        let stand_in = IpAddr::from(if client.is_ipv4() {
+            STAND_IN_IPV4
+        } else {
+            STAND_IN_IPV6
+        });
+        let name = &known.network.name;
+        let detail = format!("{client} is also in network {name}, so the task sees {stand_in}");
+        steps.note("source", detail);
+    }
+}
+
+/// Whether the host has a route to the client, and a program at the device of that route.
+fn has_way_back(
+    inspector: &KernelInspector,
+    client: IpAddr,
+    address: IpAddr,
+    steps: &mut Steps,
+) -> Result<bool, PortError> {
+    let route = match HostRoute::find(client, Some(address)) {
+        Ok(route) if route.is_local => return Ok(true),
+        Ok(route) => route,
+        Err(_none) => {
+            let detail = format!(
+                "the host has no route to {client} (no-way-back); see `ip route get {client} from {address}`"
+            );
+            return Ok(steps.stop("way back", detail));
+        }
+    };
+    steps.pass("way back", format!("answers go {route}"));
+    let (ifindex, device) = (route.link.ifindex, &route.link.name);
+    for program in [Program::FromUnderlay, Program::FromLayer3] {
+        if inspector.is_attached(Hook { program, ifindex })? {
+            let name = program_name(program);
+            steps.pass("program", format!("{name} is attached to {device}"));
+            return Ok(true);
+        }
+    }
+    let detail = format!("no program is attached to {device}; `overlay audit` attaches it");
+    Ok(steps.stop("program", detail))
 }
 
 /// Whether a published port or range has this port of an address.
@@ -136,15 +213,9 @@ fn has(key: &PortKey, port: &PortKey) -> bool {
 mod tests {
     use super::*;
 
-    #[test]
-    fn a_port_is_told_from_an_address() {
-        let parsed = |text| parse(text).map(|key| key.to_string());
-
-        assert_eq!(parsed("192.0.2.1:80").unwrap(), "port 80/tcp at 192.0.2.1");
-        assert_eq!(parsed("[::1]:53/udp").unwrap(), "port 53/udp at ::1");
-        for other in ["192.0.2.1", "::1", "web", "192.0.2.1:80/icmp"] {
-            assert_eq!(parsed(other), None, "{other}");
-        }
+    fn parse(text: &str) -> Option<PortKey> {
+        let (address, port) = crate::explain::port::split(text).ok()?;
+        Some(port?.at(address.parse().ok()?))
     }
 
     #[test]

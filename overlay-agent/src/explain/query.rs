@@ -1,10 +1,16 @@
 //! Resolves the names or addresses of a query, and their network.
 
-use std::{collections::BTreeSet, fmt, net::IpAddr, sync::Arc};
+use std::{
+    collections::BTreeSet,
+    fmt,
+    net::{IpAddr, ToSocketAddrs as _},
+    sync::Arc,
+};
 
 use overlay_api::ApiError;
 use overlay_model::{Attachment, Network, Place, Vni};
 
+use super::{port::Port, steps::Steps};
 use crate::{directory::Ambiguous, shared::Shared};
 
 /// Source or destination of a packet.
@@ -34,30 +40,39 @@ pub(super) struct Query {
     pub(super) source: Party,
     /// Who should receive.
     pub(super) destination: Party,
+    /// At which port, if that is said.
+    pub(super) port: Option<Port>,
 }
 
 /// The argument for source or destination.
 enum Reference<'a> {
     Address(IpAddr),
-    Name(&'a str, Vec<Arc<Attachment>>),
+    /// Endpoints of this node.
+    Endpoints(&'a str, Vec<Arc<Attachment>>),
+    /// Another name that DNS knows in the cluster.
+    Name(&'a str, Vec<Place>),
+    /// A name outside of the cluster.
+    Outside(&'a str, Vec<IpAddr>),
 }
 
 impl Query {
-    /// Resolves both arguments.
+    /// Resolves both arguments. Each name that DNS has answered is a step.
     pub(super) fn resolve(
         shared: &Shared,
-        source: &str,
-        destination: &str,
+        (source, destination): (&str, &str),
+        port: Option<Port>,
         network: Option<&str>,
+        steps: &mut Steps,
     ) -> Result<Self, ApiError> {
-        let source = Reference::parse(shared, source)?;
-        let destination = Reference::parse(shared, destination)?;
+        let source = Reference::parse(shared, source, None)?;
+        let destination = Reference::parse(shared, destination, Some(&source))?;
         let network = find_network(shared, &source, &destination, network)?;
-        let is_ipv4 = family(&source, &destination, network.vni)?;
+        let is_ipv4 = family(&source, &destination, &network)?;
         Ok(Self {
-            source: source.in_network(shared, &network, is_ipv4)?,
-            destination: destination.in_network(shared, &network, is_ipv4)?,
+            source: source.in_network(shared, &network, is_ipv4, steps)?,
+            destination: destination.in_network(shared, &network, is_ipv4, steps)?,
             network,
+            port,
         })
     }
 
@@ -80,9 +95,14 @@ impl Query {
 }
 
 impl<'a> Reference<'a> {
-    fn parse(shared: &Shared, text: &'a str) -> Result<Self, ApiError> {
+    /// A destination is first looked for as its `sender` would: by DNS, in the sender's networks.
+    fn parse(shared: &Shared, text: &'a str, sender: Option<&Self>) -> Result<Self, ApiError> {
         if let Ok(address) = text.parse() {
             return Ok(Self::Address(address));
+        }
+        let seen = sender.map(|sender| sender.networks(shared));
+        if let Some(name) = Self::by_dns(shared, text, seen.unwrap_or_default())? {
+            return Ok(name);
         }
         let found = shared.directory().find(text, None);
         let found = found.map_err(|Ambiguous| {
@@ -91,42 +111,78 @@ impl<'a> Reference<'a> {
             ))
             .with_help("give more of it, or the endpoint's name")
         })?;
-        if found.is_empty() {
-            return Err(
-                ApiError::not_found(format!("there is no endpoint {text} on this node"))
-                    .with_help("give the address of an endpoint of another node"),
-            );
+        if !found.is_empty() {
+            return Ok(Self::Endpoints(text, found));
         }
-        Ok(Self::Name(text, found))
+        let desired = shared.desired();
+        let all = desired.networks.iter().map(|known| known.network.vni);
+        let name = Self::by_dns(shared, text, all.collect())?;
+        name.or_else(|| Self::outside(text)).ok_or_else(|| {
+            ApiError::not_found(format!(
+                "there is no endpoint {text} on this node, and DNS does not know the name"
+            ))
+            .with_help("give the address; `overlay endpoint ls --all` lists them")
+        })
+    }
+
+    fn by_dns(
+        shared: &Shared,
+        text: &'a str,
+        networks: BTreeSet<Vni>,
+    ) -> Result<Option<Self>, ApiError> {
+        let zone = shared.names.zone();
+        let mut places: Option<Vec<Place>> = None;
+        for vni in networks {
+            if let Some(addresses) = overlay_dns::addresses_of(&zone, vni, text) {
+                let found = addresses.into_iter().map(|address| Place { vni, address });
+                places.get_or_insert_default().extend(found);
+            }
+        }
+        if places.as_ref().is_some_and(Vec::is_empty) {
+            let problem = format!("{text} has no address: its service has no running task");
+            return Err(ApiError::not_found(problem).with_help("see `overlay service ps`"));
+        }
+        Ok(places.map(|places| Self::Name(text, places)))
+    }
+
+    /// Asks the host's resolver, but not for single words: those are mostly typing errors.
+    fn outside(text: &'a str) -> Option<Self> {
+        if !text.contains('.') {
+            return None;
+        }
+        let found = (text, 0).to_socket_addrs().ok()?;
+        Some(Self::Outside(text, found.map(|it| it.ip()).collect()))
     }
 
     /// Networks in which it may be.
     fn networks(&self, shared: &Shared) -> BTreeSet<Vni> {
         match self {
-            Self::Address(address) => {
-                let desired = shared.desired();
-                let networks = desired.networks.iter();
-                let all = networks.map(|known| &known.network);
-                let has = all.filter(|network| network.subnet_of(*address).is_some());
-                has.map(|network| network.vni).collect()
-            }
-            Self::Name(_, endpoints) => endpoints.iter().map(|endpoint| endpoint.vni).collect(),
+            Self::Address(address) => networks_around(shared, *address),
+            Self::Endpoints(_, all) => all.iter().map(|endpoint| endpoint.vni).collect(),
+            Self::Name(_, places) => places.iter().map(|place| place.vni).collect(),
+            Self::Outside(..) => BTreeSet::new(),
         }
     }
 
-    /// Whether it has an address of a family there.
-    fn has_family(&self, vni: Vni, is_ipv4: bool) -> bool {
-        match self {
-            Self::Address(address) => address.is_ipv4() == is_ipv4,
-            Self::Name(_, endpoints) => endpoints
-                .iter()
-                .filter(|endpoint| endpoint.vni == vni)
-                .any(|endpoint| {
-                    endpoint
-                        .addresses()
-                        .any(|address| address.is_ipv4() == is_ipv4)
-                }),
+    /// Its addresses as seen from a network; at least one.
+    fn addresses(&self, network: &Network) -> Result<Vec<IpAddr>, ApiError> {
+        let (name, addresses): (_, Vec<IpAddr>) = match self {
+            Self::Address(address) => return Ok(vec![*address]),
+            Self::Endpoints(name, all) => {
+                let there = all.iter().filter(|endpoint| endpoint.vni == network.vni);
+                (name, there.flat_map(|it| it.addresses()).collect())
+            }
+            Self::Name(name, places) => {
+                let there = places.iter().filter(|place| place.vni == network.vni);
+                (name, there.map(|place| place.address).collect())
+            }
+            Self::Outside(name, addresses) => (name, addresses.clone()),
+        };
+        if addresses.is_empty() {
+            let problem = format!("{name} is not in network {}", network.name);
+            return Err(ApiError::not_found(problem).with_help("attach both to one network"));
         }
+        Ok(addresses)
     }
 
     fn in_network(
@@ -134,37 +190,37 @@ impl<'a> Reference<'a> {
         shared: &Shared,
         network: &Network,
         is_ipv4: bool,
+        steps: &mut Steps,
     ) -> Result<Party, ApiError> {
+        let vni = network.vni;
+        let mut addresses = self.addresses(network)?;
+        addresses.retain(|address| address.is_ipv4() == is_ipv4);
+        let address = *addresses.first().ok_or_else(no_common_family)?;
+        let others = match addresses.len() {
+            1 => String::new(),
+            all => format!(", the first of {all} addresses"),
+        };
+        let mut endpoint = shared.directory().at(Place { vni, address }).cloned();
         match self {
-            Self::Address(address) => {
-                let place = Place {
-                    vni: network.vni,
-                    address: *address,
-                };
-                let endpoint = shared.directory().at(place).cloned();
-                Ok(Party {
-                    address: *address,
-                    endpoint,
-                })
-            }
-            Self::Name(name, endpoints) => {
-                let mut there = endpoints
-                    .iter()
-                    .filter(|endpoint| endpoint.vni == network.vni);
-                let found = there.find_map(|endpoint| {
-                    let mut addresses = endpoint.addresses();
-                    let address = addresses.find(|address| address.is_ipv4() == is_ipv4)?;
-                    Some(Party {
-                        address,
-                        endpoint: Some(Arc::clone(endpoint)),
-                    })
-                });
-                found.ok_or_else(|| {
-                    ApiError::not_found(format!("{name} is not in network {}", network.name))
-                })
-            }
+            Self::Address(_) => {}
+            // An endpoint that is cut off is not found by its address.
+            Self::Endpoints(_, all) => endpoint = all.iter().find(|it| it.vni == vni).cloned(),
+            Self::Name(name, _) => steps.pass("name", format!("{name} is {address}{others}")),
+            Self::Outside(name, _) => steps.pass(
+                "name",
+                format!("for the host's resolver, {name} is {address}{others}"),
+            ),
         }
+        Ok(Party { address, endpoint })
     }
+}
+
+/// The networks of this node that have an address in a subnet.
+pub(super) fn networks_around(shared: &Shared, address: IpAddr) -> BTreeSet<Vni> {
+    let desired = shared.desired();
+    let all = desired.networks.iter().map(|known| &known.network);
+    let around = all.filter(|network| network.subnet_of(address).is_some());
+    around.map(|network| network.vni).collect()
 }
 
 fn find_network(
@@ -198,16 +254,23 @@ fn find_network(
     })
 }
 
-fn family(source: &Reference<'_>, destination: &Reference<'_>, vni: Vni) -> Result<bool, ApiError> {
-    let both = |is_ipv4| source.has_family(vni, is_ipv4) && destination.has_family(vni, is_ipv4);
-    if both(true) {
-        Ok(true)
-    } else if both(false) {
-        Ok(false)
-    } else {
-        Err(
-            ApiError::bad_request("the two have no address of the same family in that network")
-                .with_help("give two IPv4 or two IPv6 addresses"),
-        )
-    }
+/// Whether the packet is IPv4, which it is if both have such an address.
+fn family(
+    source: &Reference<'_>,
+    destination: &Reference<'_>,
+    network: &Network,
+) -> Result<bool, ApiError> {
+    let both = [source.addresses(network)?, destination.addresses(network)?];
+    let is_common = |is_ipv4: &bool| {
+        both.iter()
+            .all(|all| all.iter().any(|address| address.is_ipv4() == *is_ipv4))
+    };
+    let common = [true, false].into_iter().find(is_common);
+    common.ok_or_else(no_common_family)
+}
+
+/// The error if one side only has IPv4, and the other one IPv6.
+pub(super) fn no_common_family() -> ApiError {
+    ApiError::bad_request("the two have no address of the same family in that network")
+        .with_help("give two IPv4 or two IPv6 addresses")
 }

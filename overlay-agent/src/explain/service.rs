@@ -8,6 +8,10 @@ use overlay_model::VipEntry;
 
 use super::{query::Query, steps::Steps};
 
+/// Why a service refuses a packet.
+pub(super) const NO_TASK: &str =
+    "no task takes new flows (no-backend); `overlay service ps` says why";
+
 /// What is behind the destination, if it is a virtual address.
 pub(super) fn at(
     inspector: &KernelInspector,
@@ -40,7 +44,7 @@ pub(super) fn walk(
     if vip.ring.size == 0 {
         return Ok(steps.stop(
             "service",
-            format!("{address} is a service's, of which no task takes new flows (no-backend)"),
+            format!("{address} is a service's, of which {NO_TASK}"),
         ));
     }
     tasks.sort_unstable();

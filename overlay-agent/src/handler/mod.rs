@@ -362,6 +362,10 @@ async fn diagnose(agent: Arc<AgentHandler>, _: Diagnose) -> Result<Vec<Check>, A
     let examining = agent.blocking(move |shared| {
         let mut checks = doctor::examine(shared, expected.as_ref());
         checks.extend(doctor::firewall(shared, ports));
+        // Another check says if the maps cannot be opened.
+        let uses = map_uses(&shared.pins, &shared.settings.limits).unwrap_or_default();
+        checks.extend(doctor::limits(&local::status(shared, &uses).maps));
+        checks.extend(doctor::configuration(&shared.settings.file));
         Ok(checks)
     });
     let mut checks = examining.await?;

@@ -116,6 +116,11 @@ impl Names {
         self.zone.send_modify(|zone| change(Arc::make_mut(zone)));
     }
 
+    /// The zone as it is now. Changes copy it while it is held.
+    pub(super) fn zone(&self) -> Arc<Zone> {
+        Arc::clone(&self.zone.borrow())
+    }
+
     /// The name of the service `task`, else of the one behind an address.
     pub(super) fn service(&self, place: Place, task: Option<ServiceId>) -> Option<String> {
         let zone = self.zone.borrow();

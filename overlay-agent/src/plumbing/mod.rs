@@ -29,7 +29,7 @@ use overlay_kernel::netlink::{self, Link, Namespace, Socket};
 use overlay_model::{Interfaces, MacAddress, PortKey, Protocol, TransitPools};
 pub(super) use pair::{InterfaceConfig, Pair, PairSpec};
 use pools::Pools;
-pub(super) use pools::{Overlap, overlap};
+pub(super) use pools::{Overlap, overlap, routes_into};
 pub use port::PortHolder;
 pub(super) use reserve::MAX_SOCKETS;
 pub use reserve::ReserveError;

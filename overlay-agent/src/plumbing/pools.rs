@@ -87,17 +87,37 @@ pub(crate) fn overlap(pools: TransitPools) -> Result<Option<Overlap>, Error> {
     find(&mut socket, pools, |_| true, transit_conflict)
 }
 
+/// For each of these ranges, a route of the host to addresses of it, in whatever table.
+pub(crate) fn routes_into(ranges: &[IpNet]) -> Result<Vec<Overlap>, Error> {
+    let mut socket = Socket::open()?;
+    let mut routes = socket.routes(true)?;
+    routes.extend(socket.routes(false)?);
+    let others: Vec<IpNet> = routes.iter().filter_map(net).collect();
+    let overlaps = ranges.iter().filter_map(|range| {
+        let route = overlapping(*range, &others)?;
+        Some(Overlap {
+            pool: *range,
+            route,
+            device: device(&mut socket, &routes, route),
+        })
+    });
+    Ok(overlaps.collect())
+}
+
 /// A route of the main table to addresses of a pool.
 pub(super) fn overlap_in_main_table(
     socket: &mut Socket,
     pools: TransitPools,
 ) -> Result<Option<Overlap>, Error> {
     let is_main = |route: &ListedRoute| route.table == MAIN_TABLE;
-    find(socket, pools, is_main, |pool, others| {
-        let mut others = others.iter().copied();
-        others.find(|other| {
-            subnet::overlap(pool, *other) && transit_conflict(pool, &[*other]).is_some()
-        })
+    find(socket, pools, is_main, overlapping)
+}
+
+/// The first destination that has addresses of a range. Default routes do not count.
+fn overlapping(range: IpNet, destinations: &[IpNet]) -> Option<IpNet> {
+    let mut others = destinations.iter().copied();
+    others.find(|other| {
+        subnet::overlap(range, *other) && transit_conflict(range, &[*other]).is_some()
     })
 }
 

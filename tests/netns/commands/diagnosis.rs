@@ -7,6 +7,7 @@ use overlay_tests::{
     cluster::BLUE_NOBODY,
     interrupt,
     process::{self, Daemon, tail},
+    static_config::Limits,
     traffic::ping,
 };
 use serde_json::Value;
@@ -325,4 +326,26 @@ fn explain_finds_what_is_broken() {
     ip(&pair.a, "route del 192.0.2.0/24");
     let is_lost = || explain(&pair.a, "one", &two) == stops_at("underlay");
     assert!(interrupt::wait_until(TIMEOUT, is_lost).expect("not interrupted"));
+}
+
+#[test]
+fn the_doctor_warns_before_something_hurts() {
+    let limits = Limits {
+        endpoints: 2,
+        ..Limits::default()
+    };
+    let pair = Pair::with(|config| config.limits(limits)).expect("a pair");
+    ip(&pair.a, "route add 10.1.0.0/16 dev eth0 table 52");
+    fs::write(pair.a.config_file(), "datapath:\n  prot: 4789\n").expect("written");
+
+    let (code, checks) = answer(&pair.a, &["doctor"]);
+
+    assert_eq!(code, Some(0), "{checks}");
+    for words in [
+        "ENDPOINT has 2 of 2 entries (`endpoints`)",
+        "10.1.0.0/23 of blue overlaps the route to 10.1.0.0/16 by eth0",
+        "line 2: datapath: unknown field `prot`",
+    ] {
+        assert!(checks.to_string().contains(words), "{words}: {checks}");
+    }
 }

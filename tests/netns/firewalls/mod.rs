@@ -13,7 +13,8 @@ use overlay_tests::{
     Binaries, Container, Host, Machine, Namespace, Session, Underlay, Wiring,
     cluster::{self, BLUE, Guest},
     names::query_at,
-    traffic::Ping,
+    reach::in_parts,
+    traffic::{Order, Ping, UdpServer},
     underlay::{Families, Shape},
 };
 
@@ -60,7 +61,11 @@ impl Scene {
         let host = Host::start(&session, "a", a, &config, &binaries)?;
         let other = Host::start(&session, "b", b, &config, &binaries)?;
         let web = Container::new(&session, "web")?;
-        web.attach(&host, BLUE, &["--publish", "8080:80"])?;
+        web.attach(
+            &host,
+            BLUE,
+            &["--publish", "8080:80", "--publish", "8080:80/udp"],
+        )?;
         Ok(Self {
             near: Guest::new(&session, &host, "near")?,
             far: Guest::new(&session, &other, "far")?,
@@ -98,6 +103,12 @@ impl Scene {
                 let asked = self.ask_web(from, *address);
                 asked.with_context(|| format!("port 8080 of {address} from {}", from.name()))?;
             }
+        }
+        let _server = UdpServer::start(self.web.namespace(), 80, "web")?;
+        for (client, address) in both(&self.outside).into_iter().zip(both(&self.own)) {
+            let to = (address, 8080).into();
+            let is_answered = in_parts(&self.outside.namespace, client, to, Order::Reversed)?;
+            ensure!(is_answered, "fragments for {to}, the last one first");
         }
         for address in both(&self.outside) {
             answers(Ping::new(near, address)).context("the way out")?;
@@ -172,6 +183,10 @@ fn write(namespace: &Namespace, program: &str, rules: &str) -> Result<()> {
 fn no_firewall_of_others_stops_anything() {
     let scene = Scene::new().expect("a scene");
     scene.check().expect("without a firewall");
+    // Tailscale sets this beside its rules.
+    let host = scene.host.namespace();
+    host.sysctl("net.ipv4.conf.all.src_valid_mark", "1")
+        .expect("set");
 
     let firewalls: [(&str, &[(&str, &str)]); 8] = [
         (

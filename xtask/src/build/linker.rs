@@ -65,7 +65,8 @@ fn build(tools: &Path) -> Result<()> {
         .args(["install", "bpf-linker", "--version", VERSION, "--locked"])
         .args(["--no-default-features", "--features"])
         .arg(format!("llvm-{LLVM}"))
-        .arg("--force")
+        // LLVM does the work, so optimising the linker itself only takes time.
+        .args(["--debug", "--config=profile.dev.debug=false", "--force"])
         .arg("--root")
         .arg(tools)
         .arg("--target-dir")

@@ -32,7 +32,7 @@ const LONG: [&str; 7] = [
     "off_for_a_year",
     "disturbance::",
     "driver::",
-    "vlan::",
+    "reach::",
 ];
 
 /// Parts of the names of tests that a usual run leaves to the last of its kernels: what they test is the same on all.

@@ -25,7 +25,7 @@ use crate::{
 };
 
 /// Packages with programs that the tests call.
-const PACKAGES: [&str; 12] = [
+const PACKAGES: [&str; 13] = [
     "bpftool",
     "curl",
     "ethtool",
@@ -38,6 +38,7 @@ const PACKAGES: [&str; 12] = [
     "procps",
     "socat",
     "tcpdump",
+    "wireguard-tools",
 ];
 
 /// What `cargo xtask test` is asked to do.

@@ -74,6 +74,8 @@ pub struct Settings {
     pub docker: DockerSettings,
     /// Where the agent serves metrics for Prometheus; `None`: nowhere.
     pub metrics: Option<SocketAddr>,
+    /// The configuration file, which need not exist.
+    pub file: PathBuf,
     /// Directory for state that must survive a reboot; absolute.
     pub data_dir: PathBuf,
     /// Directory for the socket and the pinned eBPF objects; absolute.

@@ -229,7 +229,7 @@ fn check_file(
     let mut errors = Vec::new();
     let files = read_endpoint_files(nodes, source.path, &mut errors);
     let mut refusals = Refusals::default();
-    let settings = check(typed, node, &files, directories, &mut refusals);
+    let settings = check(typed, node, source.path, &files, directories, &mut refusals);
     let refused = refusals.into_vec().into_iter().take(tolerant::MOST);
     errors.extend(refused.map(|refusal| refused_at(refusal, source)));
     match settings {
@@ -241,6 +241,7 @@ fn check_file(
 fn check(
     typed: typed::File,
     node: String,
+    file: &Path,
     files: &[EndpointFile],
     [data_dir, run_dir]: [PathBuf; 2],
     refusals: &mut Refusals,
@@ -283,6 +284,7 @@ fn check(
         dns: dns?,
         metrics: metrics?,
         docker: docker?,
+        file: file.to_owned(),
         data_dir,
         run_dir,
     })

@@ -25,7 +25,7 @@ mod zone;
 
 pub use counters::Counters;
 pub use engine::EngineSockets;
-pub use lookup::DnsClient;
+pub use lookup::{DnsClient, addresses_of};
 pub use name::is_dns_name;
 pub use netns_file::NetnsFile;
 pub use resolv_conf::ResolvConf;

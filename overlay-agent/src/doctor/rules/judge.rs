@@ -1,7 +1,7 @@
 //! Decides which rule of a listing drops a packet. What cannot be read is taken in the packet's favour, so that nothing is
 //! reported that may be allowed.
 
-use std::net::IpAddr;
+use std::{fmt, net::IpAddr};
 
 use ipnet::IpNet;
 
@@ -35,6 +35,13 @@ pub(super) struct Dropped {
     pub(super) chain: String,
     /// The rule's text, or `policy drop`.
     pub(super) rule: String,
+}
+
+impl fmt::Display for Dropped {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { table, chain, rule } = self;
+        write!(f, "`{rule}` in chain {chain} of table {table}")
+    }
 }
 
 /// Whether a rule, or a part of it, matches.
@@ -215,6 +222,8 @@ fn condition(rest: &[&str], packet: &Packet<'_>) -> (Match, usize) {
             };
             Some((3, Box::new(move |value| Match::from(value == own))))
         }
+        // nft lists `--ctstate ESTABLISHED,DNAT` of iptables without the first half.
+        ["ct", "status", ..] if packet.is_answer => Some((2, Box::new(|_| Match::Maybe))),
         // Nobody translates the packets in question.
         ["ct", "status", ..] => Some((2, Box::new(|_| Match::No))),
         // Packets of these protocols are none of ours.

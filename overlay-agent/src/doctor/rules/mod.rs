@@ -14,7 +14,7 @@ use judge::{Dropped, Packet, dropped};
 use listing::Ruleset;
 use overlay_api::types::Check;
 use overlay_kernel::netlink::Socket;
-use overlay_model::{TransitPools, transit_address};
+use overlay_model::{PortKey, TransitPools, transit_address};
 
 use super::{ok, warn};
 use crate::{
@@ -59,17 +59,10 @@ struct Need<'a> {
 
 /// The rules that stop something of ours.
 pub(crate) fn firewall(shared: &Shared, cluster: Option<ClusterPorts>) -> Vec<Check> {
-    let output = Command::new(NFT)
-        .args(["list", "ruleset"])
-        .env("LC_ALL", "C")
-        .output();
-    let Some(listing) = output.ok().filter(|output| output.status.success()) else {
+    let Some(ruleset) = rules_of_others() else {
         // Another check says that nft is missing.
         return Vec::new();
     };
-    let mut ruleset = Ruleset::read(&String::from_utf8_lossy(&listing.stdout));
-    ruleset.chains.retain(|chain| chain.table != RULES_TABLE);
-
     let underlay = Underlay::of(shared);
     let mut needs = Vec::new();
     if let Some(pools) = shared.transit_pools() {
@@ -92,16 +85,36 @@ pub(crate) fn firewall(shared: &Shared, cluster: Option<ClusterPorts>) -> Vec<Ch
     checks
 }
 
-fn report(need: &Need<'_>, dropped: &Dropped) -> Check {
-    let Dropped { table, chain, rule } = dropped;
-    warn(
-        NAME,
-        format!(
-            "{}: `{rule}` in chain {chain} of table {table} drops packets for that",
-            need.loss
-        ),
-        need.remedy.clone(),
-    )
+/// The rule that drops a new flow from a container's transit address. It leaves by `device`, or is for the host itself.
+pub(crate) fn rule_against(transit: IpAddr, to: PortKey, device: Option<&str>) -> Option<String> {
+    let packet = Packet {
+        source: transit,
+        destination: to.address,
+        protocol: &to.protocol.to_string(),
+        port: Some(to.port),
+        is_received: device.is_none(),
+        device: device.or(Some(GATEWAY_NAME)),
+        is_answer: false,
+    };
+    let hooks = if packet.is_received { RECEIVED } else { COPIED };
+    dropped(&rules_of_others()?, hooks, &packet).map(|rule| rule.to_string())
+}
+
+/// `None` if nft fails.
+fn rules_of_others() -> Option<Ruleset> {
+    let output = Command::new(NFT)
+        .args(["list", "ruleset"])
+        .env("LC_ALL", "C")
+        .output();
+    let listing = output.ok().filter(|output| output.status.success())?;
+    let mut ruleset = Ruleset::read(&String::from_utf8_lossy(&listing.stdout));
+    ruleset.chains.retain(|chain| chain.table != RULES_TABLE);
+    Some(ruleset)
+}
+
+fn report(need: &Need<'_>, rule: &Dropped) -> Check {
+    let detail = format!("{}: {rule} drops packets for that", need.loss);
+    warn(NAME, detail, need.remedy.clone())
 }
 
 fn needs_of_containers<'a>(

@@ -126,10 +126,10 @@ pub(super) enum Verb {
     },
     /// Show whether a packet would arrive, and what stops it
     Explain {
-        /// IP address of the sender, or name of an endpoint on this node
+        /// Name or IP address of the sender
         #[arg(value_name = "SRC")]
         source: String,
-        /// IP address of the receiver, name of an endpoint on this node, or a published port like 192.0.2.1:53/udp
+        /// Name or IP address of the receiver, also with a port like 192.0.2.1:53/udp
         #[arg(value_name = "DST")]
         destination: String,
         /// Network of the packet, if both are on several networks

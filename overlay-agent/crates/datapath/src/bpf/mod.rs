@@ -34,7 +34,9 @@ pub use kernel::{KernelDatapath, KernelInspector};
 pub use load::{DatapathConfig, program_name};
 pub use maps::map_name;
 pub use overlay_common::{
-    abi::VERSION as ABI_VERSION, flow::REASSEMBLE as REASSEMBLE_MARK, socket::RESERVATION_MARK,
+    abi::VERSION as ABI_VERSION,
+    flow::{REASSEMBLE as REASSEMBLE_MARK, STAND_IN_IPV4, STAND_IN_IPV6},
+    socket::RESERVATION_MARK,
 };
 pub use pins::{Pins, is_mounted};
 pub use sockets::{RedirectedSocket, RedirectedSockets};

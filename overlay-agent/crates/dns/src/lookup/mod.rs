@@ -96,6 +96,13 @@ pub(super) fn lookup(zone: &Zone, client: &DnsClient, name: &str, kind: Kind) ->
     }
 }
 
+/// The addresses that a container on one network gets for a name; `None` if the network has no such name.
+pub fn addresses_of(zone: &Zone, vni: Vni, name: &str) -> Option<Vec<IpAddr>> {
+    let networks = vec![zone.names(vni)?];
+    let name = name.trim_end_matches('.').to_ascii_lowercase();
+    VisibleNetworks { networks }.first(&name, NetworkNames::addresses)
+}
+
 /// The networks of a zone that one client sees.
 struct VisibleNetworks<'a> {
     networks: Vec<&'a NetworkNames>,

@@ -210,6 +210,21 @@ impl Zone {
         }
     }
 
+    /// The name of the endpoint that has an address.
+    pub fn endpoint_at(&self, place: Place) -> Option<&str> {
+        Some(&self.names(place.vni)?.endpoint(place.address)?.name)
+    }
+
+    /// The addresses of the endpoints in a network.
+    pub fn taken(&self, vni: Vni) -> impl Iterator<Item = IpAddr> {
+        self.names(vni).into_iter().flat_map(NetworkNames::taken)
+    }
+
+    /// The managers' view that it follows; empty in a static cluster.
+    pub fn view(&self) -> &ClusterView {
+        &self.view
+    }
+
     /// How many addresses have names.
     pub fn addresses(&self) -> usize {
         self.networks.values().map(|names| names.len()).sum()

@@ -111,6 +111,11 @@ impl NetworkNames {
         self.slots.len()
     }
 
+    /// The addresses of its endpoints.
+    pub(super) fn taken(&self) -> impl Iterator<Item = IpAddr> {
+        self.slots.keys().copied()
+    }
+
     /// Sets the endpoint that `origin` reports at an address.
     pub(super) fn set(&mut self, address: IpAddr, origin: Origin, endpoint: Option<Arc<Endpoint>>) {
         let mut slot = self.slots.get(&address).cloned().unwrap_or_default();

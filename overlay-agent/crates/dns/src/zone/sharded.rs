@@ -33,6 +33,11 @@ impl<K: Clone + Ord + Hash, V: Clone> Sharded<K, V> {
         self.length
     }
 
+    /// All keys, in no particular order.
+    pub(super) fn keys(&self) -> impl Iterator<Item = &K> {
+        self.shards.iter().flat_map(|shard| shard.keys())
+    }
+
     /// The value of a key.
     pub(super) fn get<Q: Ord + Hash + ?Sized>(&self, key: &Q) -> Option<&V>
     where

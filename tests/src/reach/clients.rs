@@ -1,11 +1,11 @@
 //! Clients that come to a host by different devices, and the addresses that the host has.
 
-use std::{net::IpAddr, time::Duration};
+use std::{fs, net::IpAddr, time::Duration};
 
 use anyhow::{Context as _, Result, ensure};
-use overlay_tests::{Host, Namespace, Session, Swarm, interrupt, process::Daemon};
 
 use super::tags::Tagger;
+use crate::{Host, Namespace, Session, Swarm, interrupt, process::Daemon};
 
 /// A VPN's device: its packets have no Ethernet header.
 const TUN: &str = "tun4";
@@ -102,6 +102,50 @@ pub(super) fn clients(swarm: &Swarm) -> Result<Vec<Client>> {
         with_priority_tags(host, session)?,
         by_tunnel(host, session)?,
     ])
+}
+
+/// A client for each kind of device that not every kernel has.
+pub(super) fn clients_by_modules(swarm: &Swarm) -> Result<[Client; 2]> {
+    Ok([by_vlan(swarm)?, by_wireguard(swarm)?])
+}
+
+/// A VLAN on the underlay's device.
+fn by_vlan(swarm: &Swarm) -> Result<Client> {
+    let namespace = swarm.session().namespace("by-vlan")?;
+    let add = "link add link eth0 name eth0.20 type vlan id 20";
+    let hand_over = format!("link set eth0.20 netns {}", namespace.name());
+    swarm[0].namespace().ip(&[add])?;
+    swarm[2].namespace().ip(&[add, &hand_over])?;
+    client(&swarm[0], namespace, "a VLAN", 5, ("eth0.20", "eth0.20"))
+}
+
+/// A tunnel over the underlay. The client's device keeps its socket on the host where it was made.
+fn by_wireguard(swarm: &Swarm) -> Result<Client> {
+    let namespace = swarm.session().namespace("by-wg")?;
+    let wg = |host: &Host, line: &str| {
+        let arguments: Vec<&str> = line.split_whitespace().collect();
+        host.namespace().exec("wg", &arguments)
+    };
+    let (host, far) = (&swarm[0], &swarm[2]);
+    let key = swarm.session().directory().join("wg.key");
+    for end in [host, far] {
+        end.namespace().ip(&["link add wg6 type wireguard"])?;
+        fs::write(&key, wg(end, "genkey")?)?;
+        wg(
+            end,
+            &format!("set wg6 listen-port 51820 private-key {}", key.display()),
+        )?;
+    }
+    for (end, other) in [(host, far), (far, host)] {
+        let (peer, at) = (wg(other, "show wg6 public-key")?, other.machine().address());
+        wg(
+            end,
+            &format!("set wg6 peer {peer} endpoint {at}:51820 allowed-ips 0.0.0.0/0,::/0"),
+        )?;
+    }
+    far.namespace()
+        .ip(&[format!("link set wg6 netns {}", namespace.name())])?;
+    client(host, namespace, "WireGuard", 6, ("wg6", "wg6"))
 }
 
 /// The third host of the swarm's underlay.

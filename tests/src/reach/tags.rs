@@ -21,7 +21,8 @@ use nix::{
         time::TimeVal,
     },
 };
-use overlay_tests::Namespace;
+
+use crate::Namespace;
 
 /// Between the two Ethernet addresses and the type of a frame.
 const TAG_AT: usize = 12;
