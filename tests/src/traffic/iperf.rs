@@ -63,7 +63,17 @@ pub struct UdpResult {
 impl Iperf<'_> {
     /// TCP with `streams` parallel streams.
     pub fn tcp(&self, streams: u32) -> Result<TcpResult> {
-        let end = self.end(&["-P", &streams.to_string()])?;
+        self.tcp_by(&["-P", &streams.to_string()])
+    }
+
+    /// [`Iperf::tcp`] with this congestion control, and at most `rate` bits per second in each stream unless that is 0.
+    pub fn tcp_with(&self, streams: u32, congestion: &str, rate: u64) -> Result<TcpResult> {
+        let (streams, rate) = (streams.to_string(), rate.to_string());
+        self.tcp_by(&["-P", &streams, "-C", congestion, "-b", &rate])
+    }
+
+    fn tcp_by(&self, options: &[&str]) -> Result<TcpResult> {
+        let end = self.end(options)?;
         let received = end
             .sum_received
             .context("iperf3 reported nothing received")?;
@@ -89,7 +99,13 @@ impl Iperf<'_> {
 
     /// UDP at full speed, with datagrams of `payload` bytes.
     pub fn udp(&self, payload: u32) -> Result<UdpResult> {
-        let end = self.end(&["-u", "-b", "0", "-l", &payload.to_string()])?;
+        self.udp_at(payload, 0)
+    }
+
+    /// [`Iperf::udp`] with at most `rate` datagrams per second unless that is 0.
+    pub fn udp_at(&self, payload: u32, rate: u32) -> Result<UdpResult> {
+        let bits = u64::from(rate) * u64::from(payload) * 8;
+        let end = self.end(&["-u", "-b", &bits.to_string(), "-l", &payload.to_string()])?;
         let sent = end.sum_sent.context("iperf3 reported nothing sent")?;
         let received = end
             .sum_received

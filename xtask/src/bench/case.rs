@@ -1,4 +1,4 @@
-//! The cases of the bench, with their metrics and workloads.
+//! The cases of the bench, with their metrics.
 
 use std::{fmt, str::FromStr};
 
@@ -11,32 +11,17 @@ pub(crate) enum Place {
     Local,
 }
 
-/// A run of traffic, which may measure several cases.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Workload {
-    /// iperf3 over this many TCP streams.
-    Tcp {
-        /// Parallel streams.
-        streams: u32,
-    },
-    /// iperf3 with datagrams of 64 bytes, as fast as they go.
-    Udp64,
-    /// Request and response over UDP.
-    RrUdp {
-        /// Flows side by side.
-        flows: u16,
-    },
-    /// Request and response over TCP.
-    RrTcp,
-}
-
 /// The kind of a case.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Kind {
-    /// Throughput of one TCP stream.
+    /// Throughput of one TCP stream with CUBIC.
     Tcp1,
-    /// Throughput of eight TCP streams.
+    /// Throughput of eight TCP streams with CUBIC.
     Tcp8,
+    /// Throughput of one TCP stream with BBR.
+    Bbr1,
+    /// Throughput of eight TCP streams with BBR.
+    Bbr8,
     /// Small datagrams received.
     Udp64,
     /// Round trips over UDP.
@@ -47,6 +32,14 @@ pub(crate) enum Kind {
     RrUdp32,
     /// Processor time for the data of one TCP stream.
     Cpu,
+    /// Processor time for TCP at a fixed rate.
+    CostTcp,
+    /// Processor time for small datagrams at a fixed rate.
+    CostUdp,
+    /// Time of each eBPF program for a TCP aggregate or its answer.
+    BpfTcp,
+    /// Time of each eBPF program for a small datagram.
+    BpfUdp,
 }
 
 /// A case by its name, such as `tcp-1` or `local-rr-udp`.
@@ -65,17 +58,26 @@ pub(crate) enum Metric {
     P99,
     Rate,
     CpuPerGbit,
+    CpuPerPacket,
+    FromContainer,
+    FromUnderlay,
 }
 
 /// In the order of reports.
-const KINDS: [Kind; 7] = [
+const KINDS: [Kind; 13] = [
     Kind::Tcp1,
     Kind::Tcp8,
+    Kind::Bbr1,
+    Kind::Bbr8,
     Kind::Udp64,
     Kind::RrUdp,
     Kind::RrTcp,
     Kind::RrUdp32,
     Kind::Cpu,
+    Kind::CostTcp,
+    Kind::CostUdp,
+    Kind::BpfTcp,
+    Kind::BpfUdp,
 ];
 
 impl Kind {
@@ -83,24 +85,23 @@ impl Kind {
         match self {
             Self::Tcp1 => "tcp-1",
             Self::Tcp8 => "tcp-8",
+            Self::Bbr1 => "bbr-1",
+            Self::Bbr8 => "bbr-8",
             Self::Udp64 => "udp-64",
             Self::RrUdp => "rr-udp",
             Self::RrTcp => "rr-tcp",
             Self::RrUdp32 => "rr-udp-32",
             Self::Cpu => "cpu",
+            Self::CostTcp => "cost-tcp",
+            Self::CostUdp => "cost-udp",
+            Self::BpfTcp => "bpf-tcp",
+            Self::BpfUdp => "bpf-udp",
         }
     }
 
-    /// The workload that measures the case.
-    pub(crate) fn workload(self) -> Workload {
-        match self {
-            Self::Tcp1 | Self::Cpu => Workload::Tcp { streams: 1 },
-            Self::Tcp8 => Workload::Tcp { streams: 8 },
-            Self::Udp64 => Workload::Udp64,
-            Self::RrUdp => Workload::RrUdp { flows: 1 },
-            Self::RrTcp => Workload::RrTcp,
-            Self::RrUdp32 => Workload::RrUdp { flows: 32 },
-        }
+    /// Whether it is measured by how long the processors are not idle.
+    pub(crate) fn needs_idle_time(self) -> bool {
+        matches!(self, Self::Cpu | Self::CostTcp | Self::CostUdp)
     }
 }
 
@@ -114,11 +115,13 @@ impl Case {
     /// The metric that a plot shows for the case.
     pub(crate) fn main_metric(self) -> Metric {
         match self.kind {
-            Kind::Tcp1 | Kind::Tcp8 => Metric::Gbps,
+            Kind::Tcp1 | Kind::Tcp8 | Kind::Bbr1 | Kind::Bbr8 => Metric::Gbps,
             Kind::Udp64 => Metric::Kpps,
             Kind::RrUdp | Kind::RrTcp => Metric::P50,
             Kind::RrUdp32 => Metric::Rate,
-            Kind::Cpu => Metric::CpuPerGbit,
+            Kind::Cpu | Kind::CostTcp => Metric::CpuPerGbit,
+            Kind::CostUdp => Metric::CpuPerPacket,
+            Kind::BpfTcp | Kind::BpfUdp => Metric::FromContainer,
         }
     }
 }
@@ -149,18 +152,6 @@ impl FromStr for Case {
     }
 }
 
-impl fmt::Display for Workload {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Tcp { streams } => write!(formatter, "tcp-{streams}"),
-            Self::Udp64 => formatter.write_str("udp-64"),
-            Self::RrUdp { flows: 1 } => formatter.write_str("rr-udp"),
-            Self::RrUdp { flows } => write!(formatter, "rr-udp-{flows}"),
-            Self::RrTcp => formatter.write_str("rr-tcp"),
-        }
-    }
-}
-
 impl Metric {
     /// Its name in JSON and tables.
     pub(crate) fn name(self) -> &'static str {
@@ -171,6 +162,9 @@ impl Metric {
             Self::P99 => "p99_us",
             Self::Rate => "rt_per_s",
             Self::CpuPerGbit => "cpu_s_per_gbit",
+            Self::CpuPerPacket => "cpu_us_per_packet",
+            Self::FromContainer => "from_container_ns",
+            Self::FromUnderlay => "from_underlay_ns",
         }
     }
 
@@ -179,7 +173,8 @@ impl Metric {
         match self {
             Self::Gbps => "Gbit/s",
             Self::Kpps => "1000/s",
-            Self::P50 | Self::P99 => "us",
+            Self::P50 | Self::P99 | Self::CpuPerPacket => "us",
+            Self::FromContainer | Self::FromUnderlay => "ns",
             Self::Rate => "1/s",
             Self::CpuPerGbit => "s/Gbit",
         }
@@ -189,7 +184,12 @@ impl Metric {
     pub(crate) fn more_is_better(self) -> bool {
         match self {
             Self::Gbps | Self::Kpps | Self::Rate => true,
-            Self::P50 | Self::P99 | Self::CpuPerGbit => false,
+            Self::P50
+            | Self::P99
+            | Self::CpuPerGbit
+            | Self::CpuPerPacket
+            | Self::FromContainer
+            | Self::FromUnderlay => false,
         }
     }
 }

@@ -1,9 +1,16 @@
 //! The load of the machine's processors, which all subjects share.
 
-use std::{fs, thread, time::Duration};
+use std::{
+    fs,
+    path::Path,
+    process::Command,
+    thread,
+    time::{Duration, Instant},
+};
 
 use anyhow::{Context, Result};
-use overlay_tests::interrupt;
+use nix::unistd::{SysconfVar, sysconf};
+use overlay_tests::{interrupt, process::Daemon};
 
 use super::measure::Route;
 
@@ -47,9 +54,9 @@ impl CpuTime {
         })
     }
 
-    /// Seconds of processor work between `earlier` and this.
-    pub(crate) fn busy_seconds_since(self, earlier: Self) -> f64 {
-        (self.busy - earlier.busy) / TICKS_PER_SECOND
+    /// Seconds between `earlier` and this in which processors were idle, or worked for another virtual machine.
+    fn unused_seconds_since(self, earlier: Self) -> f64 {
+        (self.idle - earlier.idle + self.stolen - earlier.stolen) / TICKS_PER_SECOND
     }
 
     fn idle_share_since(self, earlier: Self) -> f64 {
@@ -57,6 +64,37 @@ impl CpuTime {
         let all = idle + (self.busy - earlier.busy) + (self.stolen - earlier.stolen);
         if all > 0.0 { idle / all } else { 1.0 }
     }
+}
+
+/// Runs `work`, and returns with its result the seconds for which all processors were busy meanwhile. That is the time
+/// in which they were not idle: the kernel measures idle time, but only samples the rest, and misses paced work.
+pub(crate) fn busy_during<T>(work: impl FnOnce() -> Result<T>) -> Result<(T, f64)> {
+    let online = sysconf(SysconfVar::_NPROCESSORS_ONLN)?.context("no number of processors")?;
+    let (before, begun) = (CpuTime::now()?, Instant::now());
+    let result = work()?;
+    let all = begun.elapsed() * u32::try_from(online)?;
+    let unused = CpuTime::now()?.unused_seconds_since(before);
+    Ok((result, all.as_secs_f64() - unused))
+}
+
+/// Keeps every processor from going idle, by processes that yield to all others, until these are dropped. Waking a
+/// virtual processor costs more than a packet.
+pub(crate) fn keep_awake(directory: &Path) -> Result<Vec<Daemon>> {
+    let spin = |processor: usize| {
+        let mut command = Command::new("setpriv");
+        command.args([
+            "--pdeathsig",
+            "KILL",
+            "chrt",
+            "--idle",
+            "0",
+            "taskset",
+            "--cpu-list",
+        ]);
+        command.args([&processor.to_string(), "sh", "-c", "while :; do :; done"]);
+        Daemon::start("an idle loop", &mut command, &directory.join("awake.log"))
+    };
+    (0..processors()).map(spin).collect()
 }
 
 /// The processors for the two ends of a run.
@@ -117,7 +155,7 @@ pub(crate) fn description(placement: Placement) -> String {
         Placement::Anywhere => "nothing pinned",
     };
     format!(
-        "Linux {}, {} processors that also serve the soft interrupts, {placed}, TCP congestion control {}",
+        "Linux {}, {} processors that also serve the soft interrupts, {placed}, TCP congestion control {} unless a case has its own",
         read("/proc/sys/kernel/osrelease"),
         processors(),
         read("/proc/sys/net/ipv4/tcp_congestion_control"),
@@ -134,6 +172,6 @@ mod tests {
         let after = CpuTime::parse("cpu  110 0 110 1070 10 0 0 0 0 0\n").expect("times");
 
         assert!((after.idle_share_since(before) - 0.8).abs() < 1e-9);
-        assert!((after.busy_seconds_since(before) - 0.2).abs() < 1e-9);
+        assert!((after.unused_seconds_since(before) - 0.8).abs() < 1e-9);
     }
 }

@@ -17,12 +17,23 @@ use overlay_tests::{
 use serde::de::DeserializeOwned;
 
 use super::{
-    case::{Kind, Metric, Workload},
-    machine::CpuTime,
+    case::{Kind, Metric},
+    machine, programs,
 };
 
 /// Port of the load server.
 pub(crate) const PORT: u16 = 7000;
+
+/// The congestion control of nearly all hosts, and one that paces its packets.
+const CUBIC: &str = "cubic";
+const BBR: &str = "bbr";
+
+/// Payload of a small datagram, bytes.
+const SMALL: u32 = 64;
+
+/// The rates at which costs are measured: bits of TCP, and small datagrams, per second.
+const TCP_RATE: u64 = 4_000_000_000;
+const UDP_RATE: u32 = 150_000;
 
 /// How long the load server may take to listen.
 const LISTENING: Duration = Duration::from_secs(5);
@@ -39,7 +50,7 @@ pub(crate) struct Route {
 }
 
 /// A figure of one run.
-pub(crate) type Figure = (Kind, Metric, f64);
+pub(crate) type Figure = (Metric, f64);
 
 impl Route {
     /// The same two ends, each pinned to its own processor as if they were two machines: the client to the first one,
@@ -52,70 +63,36 @@ impl Route {
         }
     }
 
-    /// Runs `workload` for `seconds`; `directory` is for the servers' output.
+    /// Measures a case for `seconds`; `directory` is for the servers' output.
     pub(crate) fn measure(
         &self,
-        workload: Workload,
+        kind: Kind,
         seconds: u32,
         directory: &Path,
     ) -> Result<Vec<Figure>> {
-        match workload {
-            Workload::Tcp { streams } => self.tcp(streams, seconds, directory),
-            Workload::Udp64 => {
-                let result = self.iperf(seconds, directory).udp(64)?;
-                Ok(vec![(
-                    Kind::Udp64,
-                    Metric::Kpps,
-                    result.received_per_second / 1e3,
-                )])
-            }
-            Workload::RrUdp { flows } => {
-                let kind = if flows == 1 {
-                    Kind::RrUdp
-                } else {
-                    Kind::RrUdp32
-                };
-                Ok(figures(
-                    kind,
-                    &self.load(Protocol::Udp, flows, seconds, directory)?,
-                ))
-            }
-            Workload::RrTcp => Ok(figures(
-                Kind::RrTcp,
-                &self.load(Protocol::Tcp, 1, seconds, directory)?,
-            )),
-        }
-    }
-
-    /// How several streams share two processors is decided at their start, and changes the result by a factor of two.
-    /// So their run consists of a new start every second.
-    fn tcp(&self, streams: u32, seconds: u32, directory: &Path) -> Result<Vec<Figure>> {
-        let (starts, each) = if streams == 1 {
-            (1, seconds)
-        } else {
-            (seconds, 1)
+        let iperf = self.iperf(seconds, directory);
+        let round_trips = |protocol, flows| {
+            let outcome = self.load(protocol, flows, seconds, directory)?;
+            Ok(figures(&outcome))
         };
-        let before = CpuTime::now()?;
-        let (mut gigabits, mut gbps) = (0.0, 0.0);
-        for _ in 0..starts {
-            let result = self.iperf(each, directory).tcp(streams)?;
-            gigabits += result.bytes * 8.0 / 1e9;
-            gbps += result.bits_per_second / 1e9 / f64::from(starts);
+        match kind {
+            Kind::Tcp1 => throughput(iperf, 1, CUBIC),
+            Kind::Tcp8 => throughput(iperf, 8, CUBIC),
+            Kind::Bbr1 => throughput(iperf, 1, BBR),
+            Kind::Bbr8 => throughput(iperf, 8, BBR),
+            Kind::Udp64 => Ok(vec![(
+                Metric::Kpps,
+                iperf.udp(SMALL)?.received_per_second / 1e3,
+            )]),
+            Kind::RrUdp => round_trips(Protocol::Udp, 1),
+            Kind::RrUdp32 => round_trips(Protocol::Udp, 32),
+            Kind::RrTcp => round_trips(Protocol::Tcp, 1),
+            Kind::Cpu => cost_of_tcp(iperf, 0),
+            Kind::CostTcp => cost_of_tcp(iperf, TCP_RATE),
+            Kind::CostUdp => cost_of_udp(iperf),
+            Kind::BpfTcp => programs::times_during(|| iperf.tcp_with(1, CUBIC, 0)),
+            Kind::BpfUdp => programs::times_during(|| iperf.udp(SMALL)),
         }
-        let busy = CpuTime::now()?.busy_seconds_since(before);
-        ensure!(
-            gigabits > 0.0,
-            "no byte arrived from {} at {}",
-            self.client.name(),
-            self.address
-        );
-        Ok(match streams {
-            1 => vec![
-                (Kind::Tcp1, Metric::Gbps, gbps),
-                (Kind::Cpu, Metric::CpuPerGbit, busy / gigabits),
-            ],
-            _ => vec![(Kind::Tcp8, Metric::Gbps, gbps)],
-        })
     }
 
     pub(crate) fn iperf<'a>(&'a self, seconds: u32, directory: &'a Path) -> Iperf<'a> {
@@ -212,10 +189,48 @@ fn this_program() -> Result<PathBuf> {
     env::current_exe().context("finding this program")
 }
 
-fn figures(kind: Kind, outcome: &Outcome) -> Vec<Figure> {
+/// How several streams share two processors is decided at their start, and changes the result by a factor of two. So
+/// their run consists of a new start every second.
+fn throughput(iperf: Iperf<'_>, streams: u32, congestion: &str) -> Result<Vec<Figure>> {
+    let (starts, seconds) = if streams == 1 {
+        (1, iperf.seconds)
+    } else {
+        (iperf.seconds, 1)
+    };
+    let mut gbps = 0.0;
+    for _ in 0..starts {
+        let result = Iperf { seconds, ..iperf }.tcp_with(streams, congestion, 0)?;
+        gbps += result.bits_per_second / 1e9 / f64::from(starts);
+    }
+    ensure!(gbps > 0.0, "no byte arrived at {}", iperf.address);
+    Ok(vec![(Metric::Gbps, gbps)])
+}
+
+/// `rate`: bits per second, or 0 for full speed.
+fn cost_of_tcp(iperf: Iperf<'_>, rate: u64) -> Result<Vec<Figure>> {
+    let (result, busy) = machine::busy_during(|| iperf.tcp_with(1, CUBIC, rate))?;
+    ensure!(result.bytes > 0.0, "no byte arrived at {}", iperf.address);
+    Ok(vec![(
+        Metric::CpuPerGbit,
+        busy / (result.bytes * 8.0 / 1e9),
+    )])
+}
+
+/// With the rate that was reached: a slow machine stays below the one that is asked for.
+fn cost_of_udp(iperf: Iperf<'_>) -> Result<Vec<Figure>> {
+    let (result, busy) = machine::busy_during(|| iperf.udp_at(SMALL, UDP_RATE))?;
+    let packets = result.received_per_second * f64::from(iperf.seconds);
+    ensure!(packets > 0.0, "no datagram arrived at {}", iperf.address);
+    Ok(vec![
+        (Metric::CpuPerPacket, busy * 1e6 / packets),
+        (Metric::Kpps, result.received_per_second / 1e3),
+    ])
+}
+
+fn figures(outcome: &Outcome) -> Vec<Figure> {
     vec![
-        (kind, Metric::P50, outcome.p50_us),
-        (kind, Metric::P99, outcome.p99_us),
-        (kind, Metric::Rate, outcome.rt_per_s),
+        (Metric::P50, outcome.p50_us),
+        (Metric::P99, outcome.p99_us),
+        (Metric::Rate, outcome.rt_per_s),
     ]
 }

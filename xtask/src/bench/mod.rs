@@ -10,6 +10,7 @@ mod guest;
 pub(crate) mod interruption;
 mod machine;
 mod measure;
+mod programs;
 mod progress;
 pub(crate) mod report;
 mod service;
@@ -68,8 +69,14 @@ pub(crate) fn run(options: &Options) -> Result<()> {
 }
 
 /// Packages with the testbed's programs.
-pub(crate) const PACKAGES: [&str; 5] =
-    ["ethtool", "iperf3", "iproute2", "iputils-ping", "nftables"];
+pub(crate) const PACKAGES: [&str; 6] = [
+    "bpftool",
+    "ethtool",
+    "iperf3",
+    "iproute2",
+    "iputils-ping",
+    "nftables",
+];
 
 /// The agent and its command line: newly built, or those that `OVERLAY_BINARIES` names.
 pub(crate) fn build(need: &Need) -> Result<Binaries> {

@@ -1,5 +1,10 @@
 //! Medians and spreads.
 
+use std::cmp::Ordering;
+
+/// With fewer runs, two series lie apart by chance too often.
+pub(crate) const LEAST_RUNS: usize = 7;
+
 /// The values of several runs.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Series {
@@ -34,6 +39,21 @@ impl Series {
         Some((*sorted.first()?, *sorted.last()?))
     }
 
+    /// Whether all values are less or greater than all of another series; `None` with too few runs to say.
+    pub(crate) fn compare(&self, other: &Self) -> Option<Ordering> {
+        if self.values.len().min(other.values.len()) < LEAST_RUNS {
+            return None;
+        }
+        let (own, other) = (self.spread()?, other.spread()?);
+        Some(if own.0 > other.1 {
+            Ordering::Greater
+        } else if own.1 < other.0 {
+            Ordering::Less
+        } else {
+            Ordering::Equal
+        })
+    }
+
     /// The value below which `thousandths` of all values are.
     pub(crate) fn percentile(&self, thousandths: usize) -> Option<f64> {
         let sorted = self.sorted();
@@ -59,6 +79,16 @@ impl FromIterator<f64> for Series {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn series_differ_only_beyond_the_spread_of_seven_runs() {
+        let of = |values: std::ops::Range<u8>| values.map(f64::from).collect::<Series>();
+
+        assert_eq!(of(7..14).compare(&of(0..7)), Some(Ordering::Greater));
+        assert_eq!(of(0..7).compare(&of(7..14)), Some(Ordering::Less));
+        assert_eq!(of(6..13).compare(&of(0..7)), Some(Ordering::Equal));
+        assert_eq!(of(50..56).compare(&of(0..7)), None);
+    }
 
     #[test]
     fn median_and_spread_of_odd_and_even_counts() {

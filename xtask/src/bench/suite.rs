@@ -10,7 +10,7 @@ use overlay_tests::{Binaries, Session, Wiring, interrupt, static_config::Encap};
 
 use super::{
     PACKAGES,
-    case::{Case, Metric, Place, Workload},
+    case::{Case, Metric},
     interruption,
     machine::{self, Placement},
     progress::Progress,
@@ -25,29 +25,33 @@ use crate::{build::Need, debian::Maker, packages};
 #[group(skip)]
 pub(crate) struct Options {
     /// Subjects to compare.
-    #[arg(long, value_enum, value_delimiter = ',', default_values_t = [Name::Host, Name::Kernel, Name::Overlay, Name::OverlayDevice])]
+    #[arg(long, value_enum, value_delimiter = ',', default_values_t = [Name::Host, Name::Routed, Name::Kernel, Name::Overlay, Name::OverlayDevice])]
     subjects: Vec<Name>,
 
-    /// Cases to measure; all unless given: tcp-1, tcp-8, udp-64, rr-udp, rr-tcp, rr-udp-32, cpu, and the same
-    /// on one host with `local-` before.
+    /// Cases to measure; all unless given: tcp-1, tcp-8 (with CUBIC), bbr-1, bbr-8, udp-64, rr-udp, rr-tcp, rr-udp-32,
+    /// cpu, cost-tcp, cost-udp (at fixed rates), bpf-tcp, bpf-udp (time per program), and the same on one host with `local-` before.
     #[arg(long, value_delimiter = ',')]
     cases: Vec<Case>,
 
     /// Runs of each case for each subject.
-    #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u32).range(1..))]
+    #[arg(long, default_value_t = 7, value_parser = clap::value_parser!(u32).range(1..))]
     rounds: u32,
 
     /// Length of a run in seconds.
-    #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=60))]
+    #[arg(long, default_value_t = 2, value_parser = clap::value_parser!(u32).range(1..=60))]
     seconds: u32,
 
-    /// Seconds to wait for an idle machine before each run, which is made and counted as busy otherwise.
+    /// Seconds to wait for an idle machine before each case, which is run and counted as busy otherwise.
     #[arg(long, default_value_t = 60)]
     patience: u32,
 
     /// Let sender and receiver run on any processor, instead of each on one of its own.
     #[arg(long)]
     unpinned: bool,
+
+    /// Keep the processors from going idle, except where processor time is measured.
+    #[arg(long)]
+    awake: bool,
 
     /// Write the figures to this file.
     #[arg(long)]
@@ -83,10 +87,12 @@ pub(crate) struct Suite {
     pub(crate) rounds: u32,
     /// Length of a run in seconds.
     pub(crate) seconds: u32,
-    /// Seconds to wait for an idle machine before each run.
+    /// Seconds to wait for an idle machine before each case.
     pub(crate) patience: u32,
     /// The processors for the two ends of a run.
     pub(crate) placement: Placement,
+    /// Whether the processors are kept from going idle.
+    pub(crate) is_awake: bool,
 }
 
 pub(super) fn run(options: &Options) -> Result<()> {
@@ -140,6 +146,7 @@ fn measure(
         rounds: options.rounds,
         seconds: options.seconds,
         patience: options.patience,
+        is_awake: options.awake,
         placement: if options.unpinned {
             Placement::Anywhere
         } else {
@@ -161,6 +168,7 @@ fn bring_up(
     let overlay = |encap| Subject::overlay(session, wiring, encap, binaries()?);
     match name {
         Name::Host => Subject::host(session, wiring),
+        Name::Routed => Subject::routed(session, wiring),
         Name::Kernel => Subject::kernel(session, wiring),
         Name::Overlay => overlay(Encap::Native),
         Name::OverlayDevice => overlay(Encap::Device),
@@ -174,29 +182,24 @@ fn bring_up(
 }
 
 impl Suite {
-    /// Makes all runs. In each round every workload runs for every subject; the first subject depends on the round's
-    /// number.
+    /// Makes all runs. In each round every case runs for every subject, one right after the other; the first subject
+    /// depends on the round's number.
     pub(crate) fn run(&self, subjects: &[Subject], directory: &Path) -> Result<Results> {
-        let workloads: BTreeSet<(Place, Workload)> = self
-            .cases
-            .iter()
-            .map(|case| (case.place, case.kind.workload()))
-            .collect();
-        let steps = workloads.len() * subjects.len() * self.rounds as usize;
-        let mut progress = Progress::new(steps as u64);
+        let rounds = self.rounds as usize;
+        let mut progress = Progress::new((self.cases.len() * subjects.len() * rounds) as u64);
         let mut results = Results::default();
-        for round in 0..self.rounds as usize {
-            for &(place, workload) in &workloads {
-                for turn in 0..subjects.len() {
-                    let subject = &subjects[(turn + round) % subjects.len()];
-                    let what = workload_name(place, workload);
-                    progress.step(&format!(
-                        "round {} of {}: {what} for {}",
-                        round + 1,
-                        self.rounds,
-                        subject.name
-                    ));
-                    self.take(subject, place, workload, directory, &mut results)?;
+        for round in 0..rounds {
+            for &case in &self.cases {
+                let is_busy = !machine::wait_until_idle(self.patience)?;
+                let is_awake = self.is_awake && !case.kind.needs_idle_time();
+                let _loops = is_awake
+                    .then(|| machine::keep_awake(directory))
+                    .transpose()?;
+                for subject in subjects.iter().cycle().skip(round).take(subjects.len()) {
+                    let (number, name) = (round + 1, subject.name);
+                    progress.step(&format!("round {number} of {rounds}: {case} for {name}"));
+                    self.take(subject, case, directory, &mut results)?;
+                    results.busy_runs += u32::from(is_busy);
                 }
             }
         }
@@ -206,35 +209,16 @@ impl Suite {
     fn take(
         &self,
         subject: &Subject,
-        place: Place,
-        workload: Workload,
+        case: Case,
         directory: &Path,
         results: &mut Results,
     ) -> Result<()> {
         interrupt::check()?;
-        if !machine::wait_until_idle(self.patience)? {
-            results.busy_runs += 1;
-        }
-        let route = self.placement.of(subject.route(place));
-        for (kind, metric, value) in route.measure(workload, self.seconds, directory)? {
-            let case = Case { place, kind };
-            if self.cases.contains(&case) {
-                results
-                    .series
-                    .entry((case, metric))
-                    .or_default()
-                    .entry(subject.name)
-                    .or_default()
-                    .add(value);
-            }
+        let route = self.placement.of(subject.route(case.place));
+        for (metric, value) in route.measure(case.kind, self.seconds, directory)? {
+            let row = results.series.entry((case, metric)).or_default();
+            row.entry(subject.name).or_default().add(value);
         }
         Ok(())
-    }
-}
-
-fn workload_name(place: Place, workload: Workload) -> String {
-    match place {
-        Place::Remote => workload.to_string(),
-        Place::Local => format!("local-{workload}"),
     }
 }

@@ -33,6 +33,7 @@ pub(super) fn table(session: &Session, cluster: &Cluster) -> Result<String> {
         rounds: ROUNDS,
         seconds: SECONDS,
         patience: IDLE_WAIT,
+        is_awake: false,
         placement: Placement::usual(),
     };
     let results = suite.run(&subjects, session.directory())?;

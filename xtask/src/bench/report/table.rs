@@ -1,11 +1,16 @@
 //! The figures as a table: a row for each case and metric, a column for each subject.
 
-use std::collections::BTreeSet;
+use std::{cmp::Ordering, collections::BTreeSet};
 
 use comfy_table::{CellAlignment, Table, presets};
 
 use super::short;
-use crate::bench::{Name, statistics::Series, suite::Results};
+use crate::bench::{
+    Name,
+    case::Metric,
+    statistics::{LEAST_RUNS, Series},
+    suite::Results,
+};
 
 /// Each cell has the median with its spread, and below it the ratios to the medians of the baselines before it.
 pub(crate) fn table(results: &Results) -> String {
@@ -26,6 +31,7 @@ pub(crate) fn table(results: &Results) -> String {
             };
             let baselines = [
                 Name::Host,
+                Name::Routed,
                 Name::Kernel,
                 Name::Docker,
                 Name::HostEsp,
@@ -34,13 +40,15 @@ pub(crate) fn table(results: &Results) -> String {
             let ratios = baselines.into_iter().filter(|baseline| baseline < name);
             let ratios: Vec<String> = ratios
                 .filter_map(|baseline| {
+                    let other = subjects.get(&baseline)?;
+                    let verdict = verdict(series, other, *metric);
                     Some(format!(
-                        "{:.2} of {baseline}",
-                        ratio(series, subjects.get(&baseline)?)?
+                        "{:.2} of {baseline}{verdict}",
+                        ratio(series, other)?
                     ))
                 })
                 .collect();
-            let lines = [middle_and_spread(series), ratios.join(", ")];
+            let lines = [middle_and_spread(series), ratios.join("\n")];
             lines.join("\n").trim_end().to_owned()
         };
         let mut row = vec![case.to_string(), metric.name().to_owned()];
@@ -50,8 +58,19 @@ pub(crate) fn table(results: &Results) -> String {
     for column in table.column_iter_mut().skip(2) {
         column.set_cell_alignment(CellAlignment::Right);
     }
-    let legend = "median (least–greatest) of the runs; below, the ratio of the medians";
-    format!("{table}\n{legend}")
+    format!(
+        "{table}\nmedian (least–greatest) of the runs; below, the ratio of the medians\n\
+         with {LEAST_RUNS} runs or more: ahead or behind if every run is, else level"
+    )
+}
+
+fn verdict(series: &Series, baseline: &Series, metric: Metric) -> &'static str {
+    match (series.compare(baseline), metric.more_is_better()) {
+        (None, _) => "",
+        (Some(Ordering::Equal), _) => ": level",
+        (Some(Ordering::Greater), true) | (Some(Ordering::Less), false) => ": ahead",
+        (Some(Ordering::Greater), false) | (Some(Ordering::Less), true) => ": behind",
+    }
 }
 
 /// Ratio of the medians.

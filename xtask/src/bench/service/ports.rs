@@ -12,11 +12,11 @@ use anyhow::{Context as _, Result, ensure};
 use overlay_tests::{Binaries, Host, process, service::PORT};
 use serde_json::Value;
 
-use super::{
-    ours::Ours,
+use super::ours::Ours;
+use crate::bench::{
     programs::{Statistics, Taken, time_and_runs},
+    report::Figures,
 };
-use crate::bench::report::Figures;
 
 /// Subject, program and setting of `xdp`. Each has its own cluster: a veth whose driver has a program accepts no
 /// aggregates, which would affect all other figures.

@@ -4,12 +4,15 @@ mod docker;
 mod host;
 mod kernel;
 mod overlay;
+mod routed;
 mod swarm;
 
 use std::fmt;
 
 use anyhow::Result;
-use overlay_tests::{Binaries, Session, Wiring, debian::Hosts, esp, static_config::Encap};
+use overlay_tests::{
+    Binaries, Session, Underlay, Wiring, debian::Hosts, esp, static_config::Encap,
+};
 
 use super::{case::Place, measure::Route};
 use crate::debian::Maker;
@@ -22,6 +25,8 @@ const ESP_OVERHEAD: u32 = 34;
 pub(crate) enum Name {
     /// Plain hosts, no overlay: the yardstick.
     Host,
+    /// Containers whose hosts route their packets, without a tunnel.
+    Routed,
     /// The kernel's bridge and vxlan device.
     Kernel,
     /// Our agent with native encapsulation.
@@ -46,6 +51,7 @@ impl fmt::Display for Name {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.write_str(match self {
             Self::Host => "host",
+            Self::Routed => "routed",
             Self::Kernel => "kernel",
             Self::Overlay => "overlay",
             Self::OverlayDevice => "overlay-device",
@@ -75,6 +81,7 @@ pub(crate) struct Subject {
 #[expect(dead_code, reason = "held for their Drop")]
 enum Resources {
     Host(host::Resources),
+    Routed(Underlay),
     Kernel(kernel::Resources),
     Overlay(overlay::Resources),
     Swarm(swarm::Resources),
@@ -84,50 +91,49 @@ enum Resources {
 }
 
 impl Subject {
-    /// Plain hosts.
-    pub(crate) fn host(session: &Session, wiring: Wiring) -> Result<Self> {
-        let (bed, remote, local) = host::build(session, "plain", wiring)?;
-        Ok(Self {
-            name: Name::Host,
+    fn new<T>(
+        name: Name,
+        (bed, remote, local): (T, Route, Route),
+        keep: fn(T) -> Resources,
+    ) -> Self {
+        Self {
+            name,
             remote,
             local,
-            _resources: Resources::Host(bed),
-        })
+            _resources: keep(bed),
+        }
+    }
+
+    /// Plain hosts.
+    pub(crate) fn host(session: &Session, wiring: Wiring) -> Result<Self> {
+        let built = host::build(session, "plain", wiring)?;
+        Ok(Self::new(Name::Host, built, Resources::Host))
     }
 
     /// Plain hosts with ESP between them.
     pub(crate) fn host_esp(session: &Session, wiring: Wiring) -> Result<Self> {
-        let (bed, remote, local) = host::build(session, "esp", wiring)?;
-        esp::between(bed.machines())?;
-        Ok(Self {
-            name: Name::HostEsp,
-            remote,
-            local,
-            _resources: Resources::Host(bed),
-        })
+        let built = host::build(session, "esp", wiring)?;
+        esp::between(built.0.machines())?;
+        Ok(Self::new(Name::HostEsp, built, Resources::Host))
+    }
+
+    /// Routed containers.
+    pub(crate) fn routed(session: &Session, wiring: Wiring) -> Result<Self> {
+        let built = routed::build(session, wiring)?;
+        Ok(Self::new(Name::Routed, built, Resources::Routed))
     }
 
     /// The kernel's overlay.
     pub(crate) fn kernel(session: &Session, wiring: Wiring) -> Result<Self> {
-        let (bed, remote, local) = kernel::build(session, "kernel", wiring, 0)?;
-        Ok(Self {
-            name: Name::Kernel,
-            remote,
-            local,
-            _resources: Resources::Kernel(bed),
-        })
+        let built = kernel::build(session, "kernel", wiring, 0)?;
+        Ok(Self::new(Name::Kernel, built, Resources::Kernel))
     }
 
     /// The kernel's overlay with ESP between the hosts.
     pub(crate) fn kernel_esp(session: &Session, wiring: Wiring) -> Result<Self> {
-        let (bed, remote, local) = kernel::build(session, "kernesp", wiring, ESP_OVERHEAD)?;
-        esp::between(bed.machines())?;
-        Ok(Self {
-            name: Name::KernelEsp,
-            remote,
-            local,
-            _resources: Resources::Kernel(bed),
-        })
+        let built = kernel::build(session, "kernesp", wiring, ESP_OVERHEAD)?;
+        esp::between(built.0.machines())?;
+        Ok(Self::new(Name::KernelEsp, built, Resources::Kernel))
     }
 
     /// Our overlay.
@@ -141,37 +147,21 @@ impl Subject {
             Encap::Native | Encap::Auto => Name::Overlay,
             Encap::Device => Name::OverlayDevice,
         };
-        let (bed, remote, local) =
-            overlay::build(session, &name.to_string(), wiring, encap, binaries)?;
-        Ok(Self {
-            name,
-            remote,
-            local,
-            _resources: Resources::Overlay(bed),
-        })
+        let built = overlay::build(session, &name.to_string(), wiring, encap, binaries)?;
+        Ok(Self::new(name, built, Resources::Overlay))
     }
 
     /// Our overlay in its own swarm.
     pub(crate) fn swarm(wiring: Wiring, binaries: &Binaries) -> Result<Self> {
-        let (bed, remote, local) = swarm::build("swarm", wiring, &[], binaries)?;
-        Ok(Self {
-            name: Name::Swarm,
-            remote,
-            local,
-            _resources: Resources::Swarm(bed),
-        })
+        let built = swarm::build("swarm", wiring, &[], binaries)?;
+        Ok(Self::new(Name::Swarm, built, Resources::Swarm))
     }
 
     /// An encrypted network of ours in its own swarm.
     pub(crate) fn encrypted(wiring: Wiring, binaries: &Binaries) -> Result<Self> {
         let options = ["--opt", "encrypted"];
-        let (bed, remote, local) = swarm::build("encrypted", wiring, &options, binaries)?;
-        Ok(Self {
-            name: Name::Encrypted,
-            remote,
-            local,
-            _resources: Resources::Swarm(bed),
-        })
+        let built = swarm::build("encrypted", wiring, &options, binaries)?;
+        Ok(Self::new(Name::Encrypted, built, Resources::Swarm))
     }
 
     /// Containers of Docker: on a network of ours if there are programs for agents, else on Docker's own overlay.
@@ -185,13 +175,8 @@ impl Subject {
         } else {
             Name::Docker
         };
-        let (bed, remote, local) = docker::build(&name.to_string(), wiring, maker, binaries)?;
-        Ok(Self {
-            name,
-            remote,
-            local,
-            _resources: Resources::Docker(bed),
-        })
+        let built = docker::build(&name.to_string(), wiring, maker, binaries)?;
+        Ok(Self::new(name, built, Resources::Docker))
     }
 
     /// A subject whose resources the caller keeps.
