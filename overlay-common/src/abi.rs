@@ -74,6 +74,9 @@ pub mod program {
 
 /// Names of the maps in the object, also the names of their pins (at most 15 characters).
 pub mod map {
+    /// What the programs learn about the paths to other nodes. The agent does not read these, and takes none over.
+    pub const OF_PATHS: [&str; 3] = ["NARROW_PATH", "NARROW_SEEN", "LABEL_SECRET"];
+
     /// `EndpointKey` → `Endpoint`: containers on this node.
     pub const ENDPOINT: &str = "ENDPOINT";
     /// `u32` interface index → `Interface`: the endpoint behind it.

@@ -21,9 +21,10 @@ impl Address {
     /// The key of an IPv4 address in network byte order.
     #[inline(always)]
     pub const fn from_v4(v4: [u8; 4]) -> Self {
-        let [a, b, c, d] = v4;
+        // As one number, which is one load for the programs.
+        let word = (u32::from_le_bytes(v4) as u64) << 32 | 0xffff_0000;
         Self {
-            words: [0, u64::from_ne_bytes([0, 0, 0xff, 0xff, a, b, c, d])],
+            words: [0, word.to_le()],
         }
     }
 

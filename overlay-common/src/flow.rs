@@ -68,15 +68,13 @@ shared! {
         pub source_port: [u8; 2],
         /// Destination port in network byte order.
         pub destination_port: [u8; 2],
-        /// `FRAGMENT_` flags.
-        pub flags: u8,
-        /// Zero.
-        pub _reserved: [u8; 3],
+        /// `FRAGMENT_` flags, host byte order.
+        pub flags: u32,
     }
 }
 
 /// [`Fragment::flags`]: another fragment came first, so the kernel puts the packet together. The ports are zero.
-pub const FRAGMENT_LEFT: u8 = 1;
+pub const FRAGMENT_LEFT: u32 = 1;
 
 /// The mark of a first fragment that the kernel must put together with others, and send back.
 pub const REASSEMBLE: u32 = 0x6f77;

@@ -25,7 +25,9 @@ shared! {
         /// The port, in network byte order.
         pub port: [u8; 2],
         /// Zero.
-        pub _reserved: [u8; 6],
+        pub _reserved: u16,
+        /// Zero. Two fields, so that they are cleared by aligned stores.
+        pub _reserved_too: u32,
     }
 
     /// Value: the destination that the process asked for.
@@ -76,7 +78,8 @@ impl OriginalDestinationKey {
             socket,
             address,
             port,
-            _reserved: [0; 6],
+            _reserved: 0,
+            _reserved_too: 0,
         }
     }
 }

@@ -3,7 +3,7 @@
 use crate::shared::shared;
 
 /// The paths of packets that were not dropped.
-#[repr(u32)]
+#[repr(u16)]
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Ord, PartialOrd, Hash)]
 pub enum Walk {
     /// From container to container on this node.

@@ -42,19 +42,15 @@ headers! {
 /// Answers an ARP request: `mac` has the target.
 #[inline(always)]
 pub fn arp(request: &Arp, mac: Mac, answer: &mut ArpFrame) {
-    answer.ethernet = Ethernet {
-        destination: request.sender_mac,
-        source: mac,
-        ethertype: ETHERTYPE_ARP,
-    };
-    answer.message = Arp {
-        operation: Arp::REPLY,
-        sender_mac: mac,
-        sender: request.target,
-        target_mac: request.sender_mac,
-        target: request.sender,
-        ..*request
-    };
+    copy(&request.sender_mac, &mut answer.ethernet.destination);
+    answer.ethernet.source = mac;
+    answer.ethernet.ethertype = ETHERTYPE_ARP;
+    let message = &mut answer.message;
+    copy(request, message);
+    message.operation = Arp::REPLY;
+    (message.sender_mac, message.sender) = (mac, request.target);
+    copy(&request.sender_mac, &mut message.target_mac);
+    message.target = request.sender;
 }
 
 /// Answers a neighbour solicitation: `mac` has the target. If the sender has no address (`::`), the answer goes to

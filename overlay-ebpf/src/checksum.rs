@@ -1,19 +1,26 @@
 //! The Internet checksum (RFC 1071): a ones' complement sum of 16-bit big-endian words.
 
+use core::sync::atomic::{Ordering, compiler_fence};
+
 use overlay_common::address::Address;
 
-/// A running sum. Words are added in network byte order; the carry is folded at the end.
+/// A running sum. It adds four bytes at once, in memory order, and folds the carry at the end (RFC 1071, 2(B) and 2(C)).
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Checksum(u32);
+pub struct Checksum(u64);
 
 impl Checksum {
     /// Adds an even number of bytes.
     #[inline(always)]
     #[must_use]
     pub fn over(mut self, bytes: &[u8]) -> Self {
-        let mut words = bytes.chunks_exact(2);
-        for word in &mut words {
-            self.0 += u32::from(u16::from_be_bytes([word[0], word[1]]));
+        // Otherwise the compiler puts the words together from the single bytes that were just written.
+        compiler_fence(Ordering::SeqCst);
+        let (words, rest) = bytes.as_chunks();
+        for word in words {
+            self.0 += u64::from(u32::from_ne_bytes(*word));
+        }
+        if let Some(half) = rest.first_chunk() {
+            self.0 += u64::from(u16::from_ne_bytes(*half));
         }
         self
     }
@@ -22,16 +29,15 @@ impl Checksum {
     #[inline(always)]
     #[must_use]
     pub fn add_word(mut self, word: u16) -> Self {
-        self.0 += u32::from(word);
+        self.0 += u64::from(word.to_be());
         self
     }
 
     /// The checksum, in host byte order: the complement of the folded sum.
     #[inline(always)]
     pub fn finish(self) -> u16 {
-        let once = (self.0 & 0xffff) + (self.0 >> 16);
-        let twice = (once & 0xffff) + (once >> 16);
-        !(twice as u16)
+        let fold = |sum: u64| (sum & 0xffff) + (sum >> 16);
+        u16::from_be(!(fold(fold(fold(self.0))) as u16))
     }
 }
 
@@ -62,6 +68,19 @@ mod tests {
     }
 
     proptest! {
+        #[test]
+        fn it_is_the_sum_of_the_definition(
+            words in prop::collection::vec(prop_oneof![Just(u16::MAX), any::<u16>()], 0..64),
+        ) {
+            let bytes: Vec<u8> = words.iter().flat_map(|word| word.to_be_bytes()).collect();
+            let sum = words.iter().fold(0_u16, |sum, word| {
+                let (sum, carry) = sum.overflowing_add(*word);
+                sum + u16::from(carry)
+            });
+
+            prop_assert_eq!(Checksum::default().over(&bytes).finish(), !sum);
+        }
+
         #[test]
         fn a_message_with_its_checksum_sums_to_zero(mut bytes in prop::collection::vec(any::<u8>(), 20..=60)) {
             bytes.truncate(bytes.len() / 2 * 2);

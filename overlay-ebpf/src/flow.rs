@@ -72,7 +72,6 @@ pub fn fragment(ports: &Ports) -> Fragment {
         source_port: ports.source,
         destination_port: ports.destination,
         flags: 0,
-        _reserved: [0; 3],
     }
 }
 

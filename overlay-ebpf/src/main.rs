@@ -18,7 +18,7 @@ use aya_ebpf::{
 use overlay_common::{event::Place, reason::Reason};
 use overlay_ebpf::{
     frame::Frame,
-    verdict::{Early, Verdict},
+    verdict::{Delivery, Early, Verdict},
 };
 
 use crate::{
@@ -189,14 +189,13 @@ fn run(
 #[inline(always)]
 fn carry_out(frame: &TcFrame, verdict: Verdict, place: Place, length: u32) -> Action {
     let is_from_here = place == Place::FromContainer;
-    match verdict {
-        Verdict::Pass => TC_ACT_UNSPEC,
-        Verdict::Leave(walk) => {
-            counter::count_walk(walk, length);
-            TC_ACT_UNSPEC
-        }
-        Verdict::Redirect { ifindex, walk } => {
-            counter::count_walk(walk, length);
+    let ifindex = verdict.ifindex;
+    if let Some(walk) = verdict.walk {
+        counter::count_walk(walk, length);
+    }
+    match verdict.delivery {
+        Delivery::Pass => TC_ACT_UNSPEC,
+        Delivery::Redirect => {
             // An answer of the program goes back to the sender.
             if is_from_here && ifindex != frame.0.ifindex() {
                 traffic::count_sent(frame, length);
@@ -206,9 +205,8 @@ fn carry_out(frame: &TcFrame, verdict: Verdict, place: Place, length: u32) -> Ac
             }
             context::redirect(ifindex)
         }
-        Verdict::Receive { ifindex } => context::receive(ifindex),
-        Verdict::RedirectPeer { ifindex, walk } => {
-            counter::count_walk(walk, length);
+        Delivery::Receive => context::receive(ifindex),
+        Delivery::RedirectPeer => {
             if is_from_here {
                 traffic::count_sent(frame, length);
             }
@@ -220,16 +218,11 @@ fn carry_out(frame: &TcFrame, verdict: Verdict, place: Place, length: u32) -> Ac
                 context::redirect(ifindex)
             }
         }
-        Verdict::RedirectNeighbour {
-            ifindex,
-            next_hop,
-            walk,
-        } => {
-            counter::count_walk(walk, length);
+        Delivery::RedirectNeighbour => {
             if is_from_here {
                 traffic::count_sent(frame, length);
             }
-            context::redirect_neighbour(ifindex, next_hop)
+            context::redirect_neighbour(ifindex, verdict.next_hop)
         }
     }
 }

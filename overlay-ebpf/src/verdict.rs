@@ -4,41 +4,37 @@ use overlay_common::{address::Address, peer::Peer, walk::Walk};
 
 /// Where a packet goes. The result of every program is one of these or a [`Reason`](overlay_common::reason::Reason)
 /// to drop the packet.
+///
+/// It is no enum with fields: the compiler copies the bytes that a variant does not use from registers that hold nothing,
+/// and the verifier refuses that. In a `Result`, the reason takes the place of the first field, and the rest stays aligned.
+#[repr(C)]
 #[must_use]
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub enum Verdict {
-    /// Not ours: the next program, then the kernel.
+pub struct Verdict {
+    /// The device, or 0.
+    pub ifindex: u32,
+    /// How the packet is counted, if it is.
+    pub walk: Option<Walk>,
+    /// How it goes on.
+    pub delivery: Delivery,
+    /// For [`Delivery::RedirectNeighbour`]: the next hop, or `::` to let the kernel look the route up.
+    pub next_hop: Address,
+}
+
+/// How a packet goes on. The one with a next hop is 0: the compiler would clear both together, by misaligned stores.
+#[repr(u16)]
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum Delivery {
+    /// Out of the device, with the Ethernet header of the next hop.
+    RedirectNeighbour,
+    /// To the next program, then the kernel.
     Pass,
-    /// Ours, but the kernel handles it; counted.
-    Leave(Walk),
-    /// Out of a device as it is.
-    Redirect {
-        /// The device.
-        ifindex: u32,
-        /// How it is counted.
-        walk: Walk,
-    },
-    /// Back to the start: received by a device, as if it had come from outside. Not counted yet.
-    Receive {
-        /// The device.
-        ifindex: u32,
-    },
-    /// Into the container behind a host-side veth.
-    RedirectPeer {
-        /// The host end.
-        ifindex: u32,
-        /// How it is counted.
-        walk: Walk,
-    },
-    /// Out of the underlay, with the Ethernet header of the next hop.
-    RedirectNeighbour {
-        /// The underlay device.
-        ifindex: u32,
-        /// The next hop, or `::` to let the kernel look the route up.
-        next_hop: Address,
-        /// How it is counted.
-        walk: Walk,
-    },
+    /// Out of the device as it is.
+    Redirect,
+    /// Received by the device, as if it had come from outside.
+    Receive,
+    /// Into the container behind the device.
+    RedirectPeer,
 }
 
 /// The verdict of the XDP program.
@@ -52,32 +48,55 @@ pub enum Early {
 }
 
 impl Verdict {
-    /// Over the underlay to a peer.
+    /// Not ours.
+    pub const PASS: Self = Self::new(Delivery::Pass, 0, None);
+
     #[inline(always)]
-    pub fn to_peer(peer: &Peer) -> Self {
-        Self::RedirectNeighbour {
-            ifindex: peer.ifindex,
-            next_hop: peer.next_hop,
-            walk: Walk::Encapsulated,
+    const fn new(delivery: Delivery, ifindex: u32, walk: Option<Walk>) -> Self {
+        Self {
+            next_hop: Address::UNSPECIFIED,
+            ifindex,
+            walk,
+            delivery,
         }
     }
 
-    /// The same verdict, counted as another walk.
+    /// Ours, but the kernel handles it.
     #[inline(always)]
-    pub fn counted_as(self, walk: Walk) -> Self {
-        match self {
-            Self::Pass => Self::Pass,
-            Self::Leave(_) => Self::Leave(walk),
-            Self::Receive { ifindex } => Self::Receive { ifindex },
-            Self::Redirect { ifindex, .. } => Self::Redirect { ifindex, walk },
-            Self::RedirectPeer { ifindex, .. } => Self::RedirectPeer { ifindex, walk },
-            Self::RedirectNeighbour {
-                ifindex, next_hop, ..
-            } => Self::RedirectNeighbour {
-                ifindex,
-                next_hop,
-                walk,
-            },
+    pub fn leave(walk: Walk) -> Self {
+        Self::new(Delivery::Pass, 0, Some(walk))
+    }
+
+    /// Out of a device as it is.
+    #[inline(always)]
+    pub fn redirect(ifindex: u32, walk: Walk) -> Self {
+        Self::new(Delivery::Redirect, ifindex, Some(walk))
+    }
+
+    /// Back to the start, at a device. Not counted yet.
+    #[inline(always)]
+    pub fn receive(ifindex: u32) -> Self {
+        Self::new(Delivery::Receive, ifindex, None)
+    }
+
+    /// Into the container behind the host end of a pair.
+    #[inline(always)]
+    pub fn to_container(ifindex: u32, walk: Walk) -> Self {
+        Self::new(Delivery::RedirectPeer, ifindex, Some(walk))
+    }
+
+    /// Out of a device to a next hop.
+    #[inline(always)]
+    pub fn to_neighbour(ifindex: u32, next_hop: Address, walk: Walk) -> Self {
+        Self {
+            next_hop,
+            ..Self::new(Delivery::RedirectNeighbour, ifindex, Some(walk))
         }
+    }
+
+    /// Over the underlay to a peer.
+    #[inline(always)]
+    pub fn to_peer(peer: &Peer, walk: Walk) -> Self {
+        Self::to_neighbour(peer.ifindex, peer.next_hop, walk)
     }
 }

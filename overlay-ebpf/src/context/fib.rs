@@ -9,7 +9,7 @@ use overlay_common::{
 };
 use overlay_ebpf::header::headers;
 
-use super::{AF_INET, AF_INET6};
+use super::{AF_INET, AF_INET6, padded};
 use crate::map::{config, scratch};
 
 headers! {
@@ -17,8 +17,10 @@ headers! {
     pub struct FibLookup [64] {
         /// `AF_INET` or `AF_INET6`.
         pub family: u8,
-        /// Zero: for rules that ask for a protocol or ports.
-        pub flow: [u8; 5],
+        /// Zero: for rules that ask for a protocol.
+        pub protocol: u8,
+        /// Zero: for rules that ask for ports.
+        pub ports: [u8; 4],
         /// Length of the layer-3 packet, a number in host byte order; the MTU of the path if that is smaller.
         pub length: [u8; 2],
         /// The incoming device, a number in host byte order; after the lookup the outgoing one.
@@ -77,14 +79,13 @@ pub(super) fn look_up(
 ) -> Result<(i64, &'static FibLookup), Reason> {
     let mut result = -1;
     let hop = scratch::fill(|hop: &mut FibLookup| {
-        (hop.flow, hop.class, hop.vlan) = ([0; 5], [0; 4], [0; 4]);
+        (hop.protocol, hop.ports, hop.class, hop.vlan) = (0, [0; 4], [0; 4], [0; 4]);
         hop.length = length.to_ne_bytes();
         hop.ifindex = config::tunnel_ifindex().to_ne_bytes();
         if destination.is_v4() {
             hop.family = AF_INET as u8;
-            (hop.source, hop.destination) = ([0; 16], [0; 16]);
-            hop.source[..4].copy_from_slice(&source.last_four());
-            hop.destination[..4].copy_from_slice(&destination.last_four());
+            hop.source = padded(source.last_four());
+            hop.destination = padded(destination.last_four());
         } else {
             hop.family = AF_INET6 as u8;
             (hop.source, hop.destination) = (source.bytes(), destination.bytes());

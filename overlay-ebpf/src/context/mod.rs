@@ -18,6 +18,14 @@ pub(crate) use xdp::Buffer;
 const AF_INET: u32 = 2;
 const AF_INET6: u32 = 10;
 
+/// An IPv4 address in a field of the kernel that has room for IPv6.
+#[inline(always)]
+fn padded(v4: [u8; 4]) -> [u8; 16] {
+    let mut field = [0; 16];
+    field[..4].copy_from_slice(&v4);
+    field
+}
+
 /// Which headers are put before the inner packet.
 #[derive(Clone, Copy)]
 pub(crate) enum Headroom {

@@ -176,7 +176,6 @@ pub(crate) fn leave_fragments(key: &FragmentKey) {
         source_port: [0; 2],
         destination_port: [0; 2],
         flags: FRAGMENT_LEFT,
-        _reserved: [0; 3],
     };
     // After a failure, the packet is lost.
     ignore(FRAGMENT.insert(key, left, u64::from(BPF_NOEXIST)));

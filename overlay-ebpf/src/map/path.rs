@@ -1,5 +1,5 @@
 //! What routers have reported about the paths to other nodes. The programs alone use these maps, and begin with empty
-//! ones when they are loaded.
+//! ones when they are loaded. They are pinned for a program that is loaded later.
 
 use aya_ebpf::{
     macros::map,
@@ -12,15 +12,15 @@ use super::flow::now;
 use crate::context;
 
 #[map]
-static NARROW_PATH: LruHashMap<Address, Narrow> = LruHashMap::with_max_entries(4096, 0);
+static NARROW_PATH: LruHashMap<Address, Narrow> = LruHashMap::pinned(4096, 0);
 
 /// 1 once there was a report. Most hosts have no narrow path, and need no lookup for each packet.
 #[map]
-static NARROW_SEEN: Array<u32> = Array::with_max_entries(1, 0);
+static NARROW_SEEN: Array<u32> = Array::pinned(1, 0);
 
 /// The secret number in flow labels, or 0 before the first packet.
 #[map]
-static LABEL_SECRET: Array<u32> = Array::with_max_entries(1, 0);
+static LABEL_SECRET: Array<u32> = Array::pinned(1, 0);
 
 /// The secret number in the flow labels of our packets.
 #[inline(always)]

@@ -49,24 +49,24 @@ pub(super) fn neighbour_to_container(
 
 /// Tells a container the MTU of the path for IPv4.
 #[inline(never)]
-pub(super) fn fragmentation_needed(frame: &mut TcFrame, mtu: u32) -> Result<Verdict, Reason> {
+pub(super) fn fragmentation_needed(frame: &mut TcFrame, mtu: u32) -> Result<(), Reason> {
     budget::take(Answer::TooBig, frame.0.ifindex())?;
     let (ethernet, ip) = (frame.header(0)?, frame.header(ETHERNET)?);
     let start = frame.header(ETHERNET + size_of::<Ipv4>())?;
     let reply = scratch::fill(|reply| {
         answer::fragmentation_needed(ethernet, ip, start, mtu as u16, reply);
     })?;
-    back_to_container(frame, reply, Walk::MtuReported)
+    turn_into(frame, reply)
 }
 
 /// Tells a container the MTU of the path for IPv6.
 #[inline(never)]
-pub(super) fn packet_too_big(frame: &mut TcFrame, mtu: u32) -> Result<Verdict, Reason> {
+pub(super) fn packet_too_big(frame: &mut TcFrame, mtu: u32) -> Result<(), Reason> {
     budget::take(Answer::TooBig, frame.0.ifindex())?;
     let (ethernet, ip) = (frame.header(0)?, frame.header(ETHERNET)?);
     let start = frame.header(ETHERNET + size_of::<Ipv6>())?;
     let reply = scratch::fill(|reply| answer::packet_too_big(ethernet, ip, start, mtu, reply))?;
-    back_to_container(frame, reply, Walk::MtuReported)
+    turn_into(frame, reply)
 }
 
 #[inline(always)]
@@ -90,7 +90,7 @@ pub(super) fn turn_into<T: Header>(frame: &mut TcFrame, reply: &T) -> Result<(),
 #[inline(always)]
 pub(super) fn back(frame: &TcFrame, walk: Walk) -> Verdict {
     let ifindex = frame.0.ifindex();
-    Verdict::Redirect { ifindex, walk }
+    Verdict::redirect(ifindex, walk)
 }
 
 /// Answers an ARP request that a peer sent over the underlay in network `vni`. The inner Ethernet header is at offset
@@ -105,7 +105,7 @@ pub(super) fn arp_to_peer<const AT: usize>(
     let request = frame.header::<Arp>(AT + ETHERNET)?;
     let reply = scratch::fill(|reply| answer::arp(request, mac, reply))?;
     over_underlay::<AT, _>(frame, vni, peer, reply)?;
-    Ok(Verdict::to_peer(peer).counted_as(Walk::ArpAnswered))
+    Ok(Verdict::to_peer(peer, Walk::ArpAnswered))
 }
 
 /// Answers a neighbour solicitation that a peer sent over the underlay.
@@ -120,7 +120,7 @@ pub(super) fn neighbour_to_peer<const AT: usize>(
     let target_bytes = target.address.bytes();
     let reply = scratch::fill(|reply| answer::neighbour(sender, ip, target_bytes, mac, reply))?;
     over_underlay::<AT, _>(frame, target.vni, peer, reply)?;
-    Ok(Verdict::to_peer(peer).counted_as(Walk::NeighbourAnswered))
+    Ok(Verdict::to_peer(peer, Walk::NeighbourAnswered))
 }
 
 #[inline(always)]

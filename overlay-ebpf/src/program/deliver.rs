@@ -39,8 +39,5 @@ pub(super) fn into_container(
 #[inline(always)]
 pub(super) fn hand_over(frame: &mut TcFrame, endpoint: &Endpoint, walk: Walk) -> Verdict {
     frame.0.set_packet_host();
-    Verdict::RedirectPeer {
-        ifindex: endpoint.ifindex,
-        walk,
-    }
+    Verdict::to_container(endpoint.ifindex, walk)
 }

@@ -47,19 +47,41 @@ pub(super) fn to_peer(
     let (length, gso_size) = (frame.0.length(), frame.0.gso_size());
     let length = path_mtu::segment_length(frame, packet, length, gso_size)?;
     let limit = limit(frame, length, peer, tunnel.protection);
-    if length > limit {
-        return too_big(frame, tunnel, packet, mac, peer, limit);
-    }
-    if tunnel.protection == Protection::Encrypted || peer.encap == ENCAP_DEVICE {
-        return through_device(frame, tunnel, mac, peer, Walk::Device);
-    }
-    natively(frame, tunnel.vni, packet, (mac, walk), peer)
+    let walk = if length > limit {
+        if is_refused(frame, packet, peer, limit)? {
+            return Ok(answer::back(frame, Walk::MtuReported));
+        }
+        Walk::Fallback
+    } else if tunnel.protection == Protection::Encrypted || peer.encap == ENCAP_DEVICE {
+        Walk::Device
+    } else if natively(frame, tunnel.vni, packet, mac, peer)? {
+        return Ok(Verdict::to_peer(peer, walk));
+    } else {
+        Walk::Fallback
+    };
+    through_device(frame, tunnel, mac, peer, walk)
 }
 
-/// The largest inner layer-3 packet for a peer, bytes, or more if `length` bytes fit anyway. Not inlined, so that the
-/// verifier checks the following code only once for all kinds of peers.
-#[inline(never)]
+/// The largest inner layer-3 packet for a peer, bytes, or more if `length` bytes fit anyway.
+#[inline(always)]
 fn limit(frame: &TcFrame, length: u32, peer: &Peer, protection: Protection) -> u32 {
+    // The verifier knows this, and skips the other function on nodes with IPv4.
+    if config::local_ipv6().is_unspecified() {
+        known_limit(peer, protection)
+    } else {
+        learned_limit(frame, length, peer, protection)
+    }
+}
+
+/// By the agent's entry. Not inlined, so that the verifier checks the following code only once for all kinds of peers.
+#[inline(never)]
+fn known_limit(peer: &Peer, protection: Protection) -> u32 {
+    path_mtu::inner_mtu(peer.remote.is_v4(), peer.mtu, protection)
+}
+
+/// Also by what routers have reported.
+#[inline(never)]
+fn learned_limit(frame: &TcFrame, length: u32, peer: &Peer, protection: Protection) -> u32 {
     let is_v4 = peer.remote.is_v4();
     if is_v4 || length <= path_mtu::least_inner_mtu(protection) {
         return path_mtu::inner_mtu(is_v4, peer.mtu, protection);
@@ -73,14 +95,15 @@ fn limit(frame: &TcFrame, length: u32, peer: &Peer, protection: Protection) -> u
     path_mtu::inner_mtu(is_v4, mtu, protection)
 }
 
+/// Adds the outer headers. `false`: the packet is unchanged.
 #[inline(always)]
 fn natively(
     frame: &mut TcFrame,
     vni: u32,
     packet: &Packet,
-    (mac, walk): (Mac, Walk),
+    mac: Mac,
     peer: &Peer,
-) -> Result<Verdict, Reason> {
+) -> Result<bool, Reason> {
     let encapsulation = Encapsulation {
         vni,
         length: frame.0.length(),
@@ -96,13 +119,12 @@ fn natively(
     // The helper refuses some packets (already tunnelled ones, unusual aggregates). The kernel's own device can send
     // them.
     if frame.0.encapsulate(Headroom::to(peer)).is_err() {
-        let protection = Protection::Plain;
-        return through_device(frame, Tunnel { vni, protection }, mac, peer, Walk::Fallback);
+        return Ok(false);
     }
 
     // Point of no return. The room is behind the Ethernet header, which is still the inner one.
     store_outer::<0>(frame, &encapsulation, Some(mac), peer)?;
-    Ok(Verdict::to_peer(peer).counted_as(walk))
+    Ok(true)
 }
 
 /// Writes the outer headers behind the underlay's Ethernet header, where there is room for them. The inner Ethernet
@@ -153,10 +175,7 @@ pub(super) fn through_device(
             Walk::Encrypted
         }
     };
-    Ok(Verdict::Redirect {
-        ifindex: config::tunnel_ifindex(),
-        walk,
-    })
+    Ok(Verdict::redirect(config::tunnel_ifindex(), walk))
 }
 
 /// Turns a packet that is too big for the path to a peer into an ICMP error. `false`: it fits, or will be fragmented.
@@ -170,31 +189,22 @@ pub(super) fn refuse_oversize(
     let (length, gso_size) = (frame.0.length(), frame.0.gso_size());
     let length = path_mtu::segment_length(frame, packet, length, gso_size)?;
     let limit = limit(frame, length, peer, protection);
-    if length <= limit {
-        return Ok(false);
-    }
-    let answered = match path_mtu::oversize(frame, packet, peer)? {
-        Oversize::Fragment => return Ok(false),
-        Oversize::Drop => return Err(Reason::TooBig),
-        Oversize::Report if packet.is_v4 => answer::fragmentation_needed(frame, limit),
-        Oversize::Report => answer::packet_too_big(frame, limit),
-    };
-    answered.map(|_back| true)
+    Ok(length > limit && is_refused(frame, packet, peer, limit)?)
 }
 
+/// Turns a packet that is larger than `limit` into an ICMP error. `false`: it will be fragmented.
 #[inline(always)]
-fn too_big(
+fn is_refused(
     frame: &mut TcFrame,
-    tunnel: Tunnel,
     packet: &Packet,
-    mac: Mac,
     peer: &Peer,
     limit: u32,
-) -> Result<Verdict, Reason> {
+) -> Result<bool, Reason> {
     match path_mtu::oversize(frame, packet, peer)? {
-        Oversize::Fragment => through_device(frame, tunnel, mac, peer, Walk::Fallback),
-        Oversize::Drop => Err(Reason::TooBig),
-        Oversize::Report if packet.is_v4 => answer::fragmentation_needed(frame, limit),
-        Oversize::Report => answer::packet_too_big(frame, limit),
+        Oversize::Fragment => return Ok(false),
+        Oversize::Drop => return Err(Reason::TooBig),
+        Oversize::Report if packet.is_v4 => answer::fragmentation_needed(frame, limit)?,
+        Oversize::Report => answer::packet_too_big(frame, limit)?,
     }
+    Ok(true)
 }

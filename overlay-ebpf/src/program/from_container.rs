@@ -56,7 +56,7 @@ enum Destination {
 #[inline(always)]
 pub(crate) fn decide(frame: &mut TcFrame) -> Result<Verdict, Reason> {
     let mut direct = Direct {
-        verdict: Verdict::Pass,
+        verdict: Verdict::PASS,
         destination: Destination::Endpoint,
     };
     forward_directly(frame, &mut direct)?;
@@ -115,7 +115,7 @@ fn forward(
         if endpoint.flags & ENDPOINT_BALANCED != 0 {
             *destination = Destination::ServiceClient;
             map::work::get(vni, protection)?.packet = *packet;
-            return Ok(Verdict::Pass);
+            return Ok(Verdict::PASS);
         }
         return deliver::into_container(frame, endpoint, Walk::Local);
     }
@@ -126,7 +126,7 @@ fn forward(
             let work = map::work::get(vni, protection)?;
             work.packet = *packet;
             work.is_outside = other.is_none();
-            return Ok(Verdict::Pass);
+            return Ok(Verdict::PASS);
         }
     };
     let peer = map::peer::get(route.peer).ok_or(Reason::NoPeer)?;

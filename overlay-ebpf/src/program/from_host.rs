@@ -9,6 +9,7 @@ use overlay_common::{
 };
 use overlay_ebpf::{
     admission::{self, ETHERNET, Packet},
+    copy::copy,
     header::{ETHERTYPE_IPV4, ETHERTYPE_IPV6, Ethernet},
     outbound, path_mtu,
     side::Side,
@@ -31,7 +32,7 @@ const HEADERS_V6: u32 = 74;
 pub(crate) fn decide<const IS_DNS: bool>(frame: &mut TcFrame) -> Result<Verdict, Reason> {
     frame.0.pull(HEADERS_V4);
     let Ok(ethernet) = frame.header::<Ethernet>(0) else {
-        return Ok(Verdict::Pass);
+        return Ok(Verdict::PASS);
     };
     let packet = match ethernet.ethertype {
         ETHERTYPE_IPV4 => admission::ipv4(frame, ETHERNET)?,
@@ -39,14 +40,14 @@ pub(crate) fn decide<const IS_DNS: bool>(frame: &mut TcFrame) -> Result<Verdict,
             frame.0.pull(HEADERS_V6);
             admission::ipv6(frame, ETHERNET)?
         }
-        _ => return Ok(Verdict::Pass),
+        _ => return Ok(Verdict::PASS),
     };
     if !IS_DNS && reassembly::is_returning(frame) {
         return send_back(frame, &packet);
     }
     // The host announces itself on every device, but nobody listens on this one.
     if admission::is_multicast(&packet.destination) {
-        return Ok(Verdict::Pass);
+        return Ok(Verdict::PASS);
     }
     let place = map::transit::behind(&packet.destination).ok_or(Reason::UnusedTransitAddress)?;
     let endpoint = map::endpoint::get(place).ok_or(Reason::UnusedTransitAddress)?;
@@ -76,7 +77,7 @@ fn send_back(frame: &mut TcFrame, packet: &Packet) -> Result<Verdict, Reason> {
     let transit = outbound::source(frame, packet.is_v4)?;
     let Some(place) = map::transit::behind(&transit) else {
         let ifindex = frame.0.ifindex();
-        return Ok(Verdict::Receive { ifindex });
+        return Ok(Verdict::receive(ifindex));
     };
     let ifindex = map::endpoint::get(place)
         .ok_or(Reason::UnusedTransitAddress)?
@@ -86,25 +87,20 @@ fn send_back(frame: &mut TcFrame, packet: &Packet) -> Result<Verdict, Reason> {
     // Point of no return.
     transit_nat::translate(frame, Side::Source, &transit, &place.address)?;
     frame.0.store(SENDER, &interface.mac)?;
-    Ok(Verdict::Receive { ifindex })
+    Ok(Verdict::receive(ifindex))
 }
 
 #[inline(always)]
 fn hand_over(frame: &mut TcFrame, packet: &Packet, endpoint: &Endpoint) -> Result<Verdict, Reason> {
     let ethernet = scratch::fill(|ethernet: &mut Ethernet| {
-        *ethernet = Ethernet {
-            destination: endpoint.mac,
-            source: GATEWAY_MAC,
-            ethertype: if packet.is_v4 {
-                ETHERTYPE_IPV4
-            } else {
-                ETHERTYPE_IPV6
-            },
+        copy(&endpoint.mac, &mut ethernet.destination);
+        ethernet.source = GATEWAY_MAC;
+        ethernet.ethertype = if packet.is_v4 {
+            ETHERTYPE_IPV4
+        } else {
+            ETHERTYPE_IPV6
         };
     })?;
     frame.0.store(0, ethernet)?;
-    Ok(Verdict::Redirect {
-        ifindex: endpoint.ifindex,
-        walk: Walk::FromOutside,
-    })
+    Ok(Verdict::redirect(endpoint.ifindex, Walk::FromOutside))
 }

@@ -25,25 +25,34 @@ const ETHERTYPE: u32 = 12;
 /// Decides about a packet from such a device.
 #[inline(always)]
 pub(crate) fn decide(frame: &mut TcFrame) -> Result<Verdict, Reason> {
-    frame.0.pull(HEADERS);
-    let mut is_v4 = false;
-    if !may_be_ours(frame, &mut is_v4) || frame.0.add_ethernet().is_err() {
-        return Ok(Verdict::Pass);
+    if !prepare(frame) {
+        return Ok(Verdict::PASS);
     }
-    // The kernel removes the header again if the packet is the host's own.
-    let ethertype = if is_v4 {
+    let work = map::work::current()?;
+    let next = mesh::client::next(frame, work)?;
+    if next == Next::NotOurs {
+        return Ok(Verdict::PASS);
+    }
+    mesh::serve_and_carry_out(frame, work, next)
+}
+
+/// Puts an Ethernet header before a packet that may be ours; returns whether it did. The kernel removes the header again
+/// if the packet is the host's own. Not inlined, so that the verifier checks the following code only once.
+#[inline(never)]
+fn prepare(frame: &mut TcFrame) -> bool {
+    frame.0.pull(HEADERS);
+    let Ok(work) = map::work::get(SCOPE_HOST, Protection::Plain) else {
+        return false;
+    };
+    if !may_be_ours(frame, &mut work.packet.is_v4) || frame.0.add_ethernet().is_err() {
+        return false;
+    }
+    let ethertype = if work.packet.is_v4 {
         ETHERTYPE_IPV4
     } else {
         ETHERTYPE_IPV6
     };
-    frame.0.store(ETHERTYPE, &ethertype)?;
-    let work = map::work::get(SCOPE_HOST, Protection::Plain)?;
-    work.packet.is_v4 = is_v4;
-    let next = mesh::client::next(frame, work)?;
-    if next == Next::NotOurs {
-        return Ok(Verdict::Pass);
-    }
-    mesh::serve_and_carry_out(frame, work, next)
+    frame.0.store(ETHERTYPE, &ethertype).is_ok()
 }
 
 /// Whether a packet is for a published port, or may be: ICMP errors and fragments have to be looked at more closely.

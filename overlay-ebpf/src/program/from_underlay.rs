@@ -51,7 +51,7 @@ pub(crate) fn decide(frame: &mut TcFrame) -> Result<Verdict, Reason> {
             path::learn(frame);
             let next = mesh::client::next(frame, work)?;
             if next == Next::NotOurs {
-                return Ok(Verdict::Pass);
+                return Ok(Verdict::PASS);
             }
             next
         }
@@ -72,13 +72,13 @@ fn classify(frame: &mut TcFrame, handler: &mut Handler) -> Result<(), Reason> {
 fn parse_outer(frame: &mut TcFrame, handler: &mut Handler) -> Result<Verdict, Reason> {
     // A packet with a VLAN tag is for the device of that VLAN, where this program sees it again.
     if frame.0.is_for_another_host() || !frame.0.remove_priority_tag() {
-        return Ok(Verdict::Pass);
+        return Ok(Verdict::PASS);
     }
     // Every TCP packet of the host has this much at its start anyway. Making more readable would copy the host's own
     // traffic.
     frame.0.pull(INNER_V4 as u32);
     let Ok(ethernet) = frame.header::<Ethernet>(0) else {
-        return Ok(Verdict::Pass);
+        return Ok(Verdict::PASS);
     };
     match ethernet.ethertype {
         ETHERTYPE_IPV4 => {
@@ -92,7 +92,7 @@ fn parse_outer(frame: &mut TcFrame, handler: &mut Handler) -> Result<Verdict, Re
             let outer = arrival::outer_v6(frame, local, config::port())?;
             receive::<INNER_V6>(frame, Headroom::V6, outer, handler)
         }
-        _ => Ok(Verdict::Pass),
+        _ => Ok(Verdict::PASS),
     }
 }
 
@@ -108,17 +108,17 @@ fn receive<const AT: usize>(
             *handler = Handler::NotVxlan;
             let work = map::work::get(SCOPE_HOST, Protection::Plain)?;
             work.packet.is_v4 = matches!(room, Headroom::V4);
-            return Ok(Verdict::Pass);
+            return Ok(Verdict::PASS);
         }
         Outer::KernelOnly | Outer::Vxlan(_) if config::kernel_vxlan() != 0 => {
-            return Ok(Verdict::Pass);
+            return Ok(Verdict::PASS);
         }
-        Outer::KernelOnly => return Ok(Verdict::Leave(Walk::LeftToKernel)),
+        Outer::KernelOnly => return Ok(Verdict::leave(Walk::LeftToKernel)),
         Outer::Vxlan(header) => header,
     };
     // Some devices decrypt before this program runs: `from_tunnel` sees the mark again.
     if encryption::sender(config::mark(), frame.0.mark()).is_some() {
-        return Ok(Verdict::Leave(Walk::LeftToKernel));
+        return Ok(Verdict::leave(Walk::LeftToKernel));
     }
     let peer_id = map::peer::id_of(&header.source).ok_or(Reason::UnknownPeer)?;
 
@@ -158,13 +158,13 @@ fn decapsulate<const AT: usize>(
 ) -> Result<Verdict, Reason> {
     let key = EndpointKey::new(header.vni, packet.destination);
     let endpoint = unencrypted_endpoint(&key)?;
-    if let Some(verdict) = strip_outer::<AT>(frame, room, header, packet, Some(endpoint.mac))? {
-        return Ok(verdict);
+    if !strip_outer::<AT>(frame, room, header, packet, Some(endpoint.mac))? {
+        return Ok(Verdict::leave(Walk::LeftToKernel));
     }
     if endpoint.flags & ENDPOINT_BALANCED != 0 {
         *handler = Handler::ServiceClient;
         map::work::get(header.vni, Protection::Plain)?.packet = *packet;
-        return Ok(Verdict::Pass);
+        return Ok(Verdict::PASS);
     }
     Ok(deliver::hand_over(frame, endpoint, Walk::Decapsulated))
 }
@@ -206,20 +206,20 @@ fn from_ingress<const AT: usize>(
     };
     // An aggregate keeps the mark of its tunnel. If it leaves this node again, the kernel has to decapsulate it.
     if frame.0.gso_size() != 0 && mesh::peer::is_answer(frame, AT + ETHERNET, packet.is_v4) {
-        return Ok(Verdict::Leave(Walk::LeftToKernel));
+        return Ok(Verdict::leave(Walk::LeftToKernel));
     }
-    if let Some(verdict) = strip_outer::<AT>(frame, room, header, &packet, None)? {
-        return Ok(verdict);
+    if !strip_outer::<AT>(frame, room, header, &packet, None)? {
+        return Ok(Verdict::leave(Walk::LeftToKernel));
     }
     *handler = Handler::Mesh;
     let work = map::work::get(header.vni, Protection::Plain)?;
     work.mesh_peer = peer_id;
     work.received = Protection::Plain;
     work.packet.is_v4 = packet.is_v4;
-    Ok(Verdict::Pass)
+    Ok(Verdict::PASS)
 }
 
-/// Removes the outer headers. `None`: done, and the frame is as the other node sent it, except for its receiver.
+/// Removes the outer headers, and replaces the frame's receiver. `false`: only the kernel can, and nothing has changed.
 #[inline(always)]
 fn strip_outer<const AT: usize>(
     frame: &mut TcFrame,
@@ -227,14 +227,14 @@ fn strip_outer<const AT: usize>(
     header: &OuterHeader,
     packet: &Packet,
     receiver: Option<Mac>,
-) -> Result<Option<Verdict>, Reason> {
+) -> Result<bool, Reason> {
     let congestion = ecn::decapsulate(header.class, packet.class);
     if congestion == EcnAction::Drop {
         return Err(Reason::Congestion);
     }
     let is_mixed = matches!(room, Headroom::V4) != packet.is_v4;
     if is_mixed && config::decap_l3() == 0 {
-        return Ok(Some(Verdict::Leave(Walk::LeftToKernel)));
+        return Ok(false);
     }
     let inner = frame.header::<Ethernet>(AT)?;
     let ethernet = scratch::fill(|ethernet: &mut Ethernet| {
@@ -244,7 +244,7 @@ fn strip_outer<const AT: usize>(
         }
     })?;
     if frame.0.decapsulate(room, packet.is_v4).is_err() {
-        return Ok(Some(Verdict::Leave(Walk::LeftToKernel)));
+        return Ok(false);
     }
 
     // Point of no return.
@@ -252,7 +252,7 @@ fn strip_outer<const AT: usize>(
     if congestion == EcnAction::MarkCongestion {
         mark_congestion(frame, packet)?;
     }
-    Ok(None)
+    Ok(true)
 }
 
 #[inline(always)]

@@ -54,7 +54,7 @@ fn send(frame: &mut TcFrame, interface: &Interface, packet: &Packet) -> Result<V
         return Err(Reason::NoTransitAddress);
     }
     if outbound::expires_at_next_hop(frame, packet)? && !is_of_this_node(&packet.destination) {
-        let mut verdict = Verdict::Pass;
+        let mut verdict = Verdict::PASS;
         send_time_exceeded(frame, network, packet, &mut verdict)?;
         return Ok(verdict);
     }
@@ -64,10 +64,7 @@ fn send(frame: &mut TcFrame, interface: &Interface, packet: &Packet) -> Result<V
     // Point of no return.
     transit_nat::translate(frame, Side::Source, own, transit)?;
     frame.0.store(0, &node.gateway_mac)?;
-    Ok(Verdict::Redirect {
-        ifindex,
-        walk: Walk::Outside,
-    })
+    Ok(Verdict::redirect(ifindex, Walk::Outside))
 }
 
 /// Lets the host's kernel put the fragments of a packet for a virtual address together. Its transit address keeps the
@@ -92,10 +89,7 @@ pub(super) fn reassemble(
         // Point of no return.
         transit_nat::translate(frame, Side::Source, own, transit)?;
         frame.0.store(0, &node.gateway_mac)?;
-        Ok(Verdict::Redirect {
-            ifindex: node.gateway_ifindex,
-            walk: Walk::Outside,
-        })
+        Ok(Verdict::redirect(node.gateway_ifindex, Walk::Outside))
     })
 }
 

@@ -16,7 +16,7 @@ use crate::map::{self, config};
 pub(crate) fn decide(frame: &mut TcFrame) -> Result<Verdict, Reason> {
     frame.0.pull(egress::HEADERS_V4);
     let Ok(ethernet) = frame.header::<Ethernet>(0) else {
-        return Ok(Verdict::Pass);
+        return Ok(Verdict::PASS);
     };
     if ethernet.ethertype == ETHERTYPE_IPV6 {
         frame.0.pull(egress::HEADERS_V6);
@@ -30,7 +30,7 @@ pub(crate) fn decide(frame: &mut TcFrame) -> Result<Verdict, Reason> {
     if is_encrypted {
         return Err(Reason::Unencrypted);
     }
-    Ok(Verdict::Pass)
+    Ok(Verdict::PASS)
 }
 
 #[inline(always)]

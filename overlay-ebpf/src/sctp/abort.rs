@@ -1,7 +1,7 @@
 //! Aborts of SCTP associations that no task takes (RFC 9260, 8.4). An ICMP error would have to quote more of the packet
 //! than the first eight bytes, and the sender would believe it only while the association begins.
 
-use zerocopy::network_endian::U16;
+use zerocopy::{IntoBytes as _, network_endian::U16};
 
 use super::{INIT, checksum};
 use crate::{
@@ -109,9 +109,6 @@ pub fn end_v6(
     end(sctp, tag, &mut answer.sctp);
 }
 
-/// The checksum of an abort whose ports, tag and flags are zero.
-const EMPTY: [u8; 4] = checksum::of(&[0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, ABORT, 0, 0, LENGTH]);
-
 #[inline(always)]
 fn end(sctp: &Sctp, tag: Option<[u8; 4]>, answer: &mut Sctp) {
     let (tag, flags) = match tag {
@@ -119,20 +116,15 @@ fn end(sctp: &Sctp, tag: Option<[u8; 4]>, answer: &mut Sctp) {
         None => (sctp.tag, REFLECTED),
     };
     let [a, b, c, d] = sctp.ports;
-    // Each word is added with the number of bytes behind it.
-    let sum = checksum::corrected(EMPTY, [0; 2], [c, d], 14);
-    let sum = checksum::corrected(sum, [0; 2], [a, b], 12);
-    let sum = checksum::corrected(sum, [0; 2], [tag[0], tag[1]], 10);
-    let sum = checksum::corrected(sum, [0; 2], [tag[2], tag[3]], 8);
-    let sum = checksum::corrected(sum, [ABORT, 0], [ABORT, flags], 2);
     *answer = Sctp {
         ports: [c, d, a, b],
         tag,
-        checksum: sum,
+        checksum: [0; 4],
         kind: ABORT,
         flags,
         length: U16::new(u16::from(LENGTH)),
     };
+    answer.checksum = checksum::of(answer.as_bytes());
 }
 
 #[cfg(test)]

@@ -8,12 +8,14 @@ pub const NOT_COMPUTED: [u8; 4] = [0; 4];
 /// The polynomial, lowest power first.
 const POLYNOMIAL: u32 = 0x82f6_3b78;
 
+/// What one zero byte does to a remainder: the eighth power of x.
+const ZERO_BYTE: u32 = 1 << 23;
+
 /// What a number of zero bytes does to a remainder. The number is looked up by its four hexadecimal digits, the
 /// remainder by its eight. This takes no branch; the verifier would check all combinations of them.
 static ZEROS: [[[[u32; 16]; 8]; 16]; 4] = {
     let mut zeros = [[[[0; 16]; 8]; 16]; 4];
-    // One zero byte is the eighth power of x.
-    let mut unit = 1 << 23;
+    let mut unit = ZERO_BYTE;
     let mut place = 0;
     while place < 4 {
         let mut power = 1 << 31;
@@ -51,19 +53,25 @@ pub fn corrected(checksum: [u8; 4], old: [u8; 2], new: [u8; 2], behind: u16) -> 
     (u32::from_le_bytes(checksum) ^ remainder).to_le_bytes()
 }
 
-/// The checksum of a packet whose checksum field is zero, in network byte order. Bit by bit, as the definition has it:
-/// only for constants, because the verifier would check all combinations of bits.
-pub(super) const fn of(bytes: &[u8]) -> [u8; 4] {
+/// What each value of a byte adds to a remainder.
+static BYTES: [u32; 256] = {
+    let mut bytes = [0; 256];
+    let mut byte = 0;
+    while byte < 256 {
+        bytes[byte] = product(byte as u32, ZERO_BYTE);
+        byte += 1;
+    }
+    bytes
+};
+
+/// The checksum of a packet whose checksum field is zero, in network byte order.
+#[inline(always)]
+pub(super) fn of(bytes: &[u8]) -> [u8; 4] {
     let mut remainder = u32::MAX;
-    let mut at = 0;
-    while at < bytes.len() {
-        remainder ^= bytes[at] as u32;
-        let mut bit = 0;
-        while bit < 8 {
-            remainder = times_x(remainder);
-            bit += 1;
-        }
-        at += 1;
+    for byte in bytes {
+        // Two lookups, because Linux 6.1 knows no bounds for the exclusive or of two bytes.
+        remainder =
+            remainder >> 8 ^ BYTES[usize::from(remainder as u8)] ^ BYTES[usize::from(*byte)];
     }
     (!remainder).to_le_bytes()
 }

@@ -8,7 +8,9 @@ use std::{
 };
 
 use anyhow::{Context, Result};
-use nix::sys::socket::{AddressFamily, SockFlag, SockProtocol, SockType, socket};
+use nix::sys::socket::{
+    AddressFamily, SockFlag, SockProtocol, SockType, setsockopt, socket, sockopt::RcvBufForce,
+};
 
 use crate::Namespace;
 
@@ -18,6 +20,9 @@ const V6: (u8, u8) = (128, 129);
 
 /// Type, code, checksum, identifier, sequence number, and our own number in the payload.
 const LENGTH: usize = 16;
+
+/// Room for replies, bytes. The usual size loses replies of a flood if its reader waits a tenth of a second for a processor.
+const BUFFER: usize = 16 << 20;
 
 /// A raw socket that receives every reply in its namespace; an identifier marks its own.
 #[derive(Debug)]
@@ -37,6 +42,7 @@ impl Echo {
         let raw = namespace
             .run(|| socket(family, SockType::Raw, SockFlag::SOCK_CLOEXEC, protocol))?
             .context("opening a raw ICMP socket")?;
+        setsockopt(&raw, RcvBufForce, &BUFFER).context("making room for replies")?;
         // Only its send_to and recv_from are used, which work for every kind of IP socket.
         let socket = UdpSocket::from(raw);
         socket

@@ -227,6 +227,8 @@ impl Tools {
             "-Cdebuginfo=2".to_owned(),
             // Packet headers are not aligned; without this, every load from them is split into single bytes.
             "-Ctarget-feature=+allows-misaligned-mem-access".to_owned(),
+            // Otherwise headers are copied byte by byte, and cleared by a loop.
+            "-Clink-arg=--disable-expand-memcpy-in-order".to_owned(),
             format!("-Clinker={}", self.linker.display()),
         ];
         cargo

@@ -28,7 +28,7 @@ use overlay_ebpf::{
     too_big::flow_label,
 };
 
-use super::{AF_INET, AF_INET6, Headroom, fib};
+use super::{AF_INET, AF_INET6, Headroom, fib, padded};
 use crate::map::{self, config, scratch};
 
 mod rewrite;
@@ -365,9 +365,8 @@ impl Skb {
             key.vni = vni.to_ne_bytes();
             (key.tos, key.ttl, key.flags, key.label) = (0, 64, [0; 2], [0; 4]);
             if is_v4 {
-                (key.remote, key.local) = ([0; 16], [0; 16]);
-                key.remote[..4].copy_from_slice(&host_order(peer.remote));
-                key.local[..4].copy_from_slice(&host_order(peer.local));
+                key.remote = padded(host_order(peer.remote));
+                key.local = padded(host_order(peer.local));
             } else {
                 (key.remote, key.local) = (peer.remote.bytes(), peer.local.bytes());
                 key.label = flow_label(map::path::secret(), 0).to_ne_bytes();
@@ -461,8 +460,7 @@ pub(crate) fn redirect_neighbour(ifindex: u32, next_hop: Address) -> Action {
     let hop = scratch::fill(|hop: &mut NextHop| {
         if next_hop.is_v4() {
             hop.family = AF_INET.to_ne_bytes();
-            hop.address = [0; 16];
-            hop.address[..4].copy_from_slice(&next_hop.last_four());
+            hop.address = padded(next_hop.last_four());
         } else {
             hop.family = AF_INET6.to_ne_bytes();
             hop.address = next_hop.bytes();

@@ -180,10 +180,7 @@ fn read(frame: &TcFrame, is_v4: bool) -> Result<Packet, Reason> {
 fn to_client(frame: &TcFrame, work: &Work, walk: Walk) -> Result<Verdict, Reason> {
     if map::transit::behind(&work.packet.destination).is_some() {
         let node = map::node::get().ok_or(Reason::NoUnderlay)?;
-        return Ok(Verdict::Redirect {
-            ifindex: node.gateway_near,
-            walk,
-        });
+        return Ok(Verdict::redirect(node.gateway_near, walk));
     }
     let (from, client) = (&work.task, &work.packet.destination);
     let (ifindex, next_hop) = if outbound::is_link_local(client) {
@@ -193,9 +190,5 @@ fn to_client(frame: &TcFrame, work: &Work, walk: Walk) -> Result<Verdict, Reason
     } else {
         frame.0.route(from, client)?
     };
-    Ok(Verdict::RedirectNeighbour {
-        ifindex,
-        next_hop,
-        walk,
-    })
+    Ok(Verdict::to_neighbour(ifindex, next_hop, walk))
 }

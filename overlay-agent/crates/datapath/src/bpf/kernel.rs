@@ -193,6 +193,9 @@ impl KernelDatapath {
     }
 
     fn attach_to_device(&mut self, hook: Hook) -> Result<(), Error> {
+        if self.programs.add(hook.program, &self.pins, &self.config)? {
+            self.inspector.program_ids = pinned_programs(&self.pins)?;
+        }
         let name = program_name(hook.program);
         let traffic = &mut **self.inspector.traffic.get_mut();
         let program = self.programs.of_device(hook.program)?;
@@ -208,8 +211,10 @@ impl KernelDatapath {
             }
             AttachMode::Clsact => {
                 // The other devices are ours, and their qdiscs go with them.
-                let is_foreign =
-                    matches!(hook.program, Program::FromUnderlay | Program::ToUnderlay);
+                let is_foreign = matches!(
+                    hook.program,
+                    Program::FromUnderlay | Program::FromLayer3 | Program::ToUnderlay
+                );
                 let added_qdiscs = is_foreign.then_some(self.added_qdiscs.as_path());
                 clsact::attach(traffic, program, name, hook, added_qdiscs)
             }

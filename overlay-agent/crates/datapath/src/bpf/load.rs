@@ -80,14 +80,49 @@ impl DatapathConfig {
     }
 }
 
-/// Loads every program and replaces the pin of its older version. Maps that are pinned are used again, the others are
+/// The program that is only loaded for the first device that needs it: most hosts have none, and it is large.
+pub(super) const ON_DEMAND: Program = Program::FromLayer3;
+
+/// Loads the programs and replaces the pins of their older versions. Maps that are pinned are used again, the others are
 /// created. With `earlier_flows`, the programs also use the flow tables of that generation.
 pub(super) fn load(
     pins: &Pins,
     config: &DatapathConfig,
     earlier_flows: Option<&Pins>,
 ) -> Result<(), Error> {
-    let load = |log_level| load_with(pins, config, earlier_flows, log_level);
+    let is_wanted = |program: &Program| match *program {
+        Program::Socket(_) => config.sockets.is_some(),
+        Program::XdpUnderlay => config.xdp,
+        ON_DEMAND => false,
+        Program::FromContainer
+        | Program::FromUnderlay
+        | Program::FromTunnel
+        | Program::FromHost
+        | Program::FromDns
+        | Program::ToUnderlay => true,
+    };
+    let (wanted, unwanted): (Vec<_>, Vec<_>) = Program::all().partition(is_wanted);
+    for name in map::OF_PATHS {
+        overlay_files::remove(&pins.map(name))?;
+    }
+    load_some(pins, config, earlier_flows, &wanted)?;
+    for program in unwanted {
+        overlay_files::remove(&pins.program(program_name(program)))?;
+    }
+    Ok(())
+}
+
+/// Loads these programs, over the maps that the others have.
+pub(super) fn load_some(
+    pins: &Pins,
+    config: &DatapathConfig,
+    earlier_flows: Option<&Pins>,
+    programs: &[Program],
+) -> Result<(), Error> {
+    let load = |log_level| {
+        let mut object = open(pins, config, earlier_flows, log_level)?;
+        load_all(&mut object, pins, programs)
+    };
     // The verifier's log is enabled only after a failure: writing it takes longer than the check itself.
     match load(VerifierLogLevel::DISABLE) {
         Err(Error::Program { .. }) => load(VerifierLogLevel::default()),
@@ -95,12 +130,13 @@ pub(super) fn load(
     }
 }
 
-fn load_with(
+/// The object with its maps.
+fn open(
     pins: &Pins,
     config: &DatapathConfig,
     earlier_flows: Option<&Pins>,
     log_level: VerifierLogLevel,
-) -> Result<(), Error> {
+) -> Result<Ebpf, Error> {
     let specs = spec::maps(&config.limits);
     let globals = config.encode(earlier_flows.is_some());
     let mut loader = EbpfLoader::new();
@@ -118,7 +154,7 @@ fn load_with(
             .map_pin_path(map::EARLIER_FLOW, earlier.map(map::FLOW))
             .map_pin_path(map::EARLIER_NEW, earlier.map(map::FLOW_NEW));
     }
-    let mut ebpf = loader
+    let ebpf = loader
         .load(OBJECT)
         .map_err(|source| Error::Object { source })?;
     for spec in &specs {
@@ -130,32 +166,15 @@ fn load_with(
         })?;
         spec.check(&info)?;
     }
-
-    let is_wanted = |program: &Program| match program {
-        Program::Socket(_) => config.sockets.is_some(),
-        Program::XdpUnderlay => config.xdp,
-        Program::FromContainer
-        | Program::FromUnderlay
-        | Program::FromTunnel
-        | Program::FromHost
-        | Program::FromDns
-        | Program::ToUnderlay
-        | Program::FromLayer3 => true,
-    };
-    let (wanted, unwanted): (Vec<_>, Vec<_>) = Program::all().partition(is_wanted);
-    load_all(&mut ebpf, pins, wanted)?;
-    for program in unwanted {
-        overlay_files::remove(&pins.program(program_name(program)))?;
-    }
-    Ok(())
+    Ok(ebpf)
 }
 
 /// Loads programs in parallel, because the verifier uses one processor for each.
-fn load_all(ebpf: &mut Ebpf, pins: &Pins, programs: Vec<Program>) -> Result<(), Error> {
+fn load_all(ebpf: &mut Ebpf, pins: &Pins, programs: &[Program]) -> Result<(), Error> {
     let mut in_object: HashMap<&str, &mut InObject> = ebpf.programs_mut().collect();
     thread::scope(|scope| {
         let mut loads = Vec::new();
-        for program in programs {
+        for &program in programs {
             let name = program_name(program);
             let found = in_object.remove(name);
             let found = found.ok_or(Error::NoProgram { program: name })?;

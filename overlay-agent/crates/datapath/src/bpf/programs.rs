@@ -16,7 +16,7 @@ use zerocopy::IntoBytes as _;
 use super::{
     DatapathConfig, Error, Pins,
     attach::cgroup::SocketProgram,
-    load::{self, program_name},
+    load::{self, ON_DEMAND, program_name},
     object::OBJECT,
     spec::Fnv,
     takeover,
@@ -29,6 +29,8 @@ pub(super) struct Programs {
     devices: BTreeMap<Program, SchedClassifier>,
     sockets: BTreeMap<SocketCall, SocketProgram>,
     driver: Option<Xdp>,
+    /// The generation whose flow tables they use as well.
+    earlier_flows: Option<Pins>,
 }
 
 impl Programs {
@@ -51,15 +53,31 @@ impl Programs {
             }
             pins.set_fingerprint(&fingerprint()?)?;
         }
-        Self::open(pins, config)
+        Self::open(pins, config, earlier_flows)
     }
 
-    fn open(pins: &Pins, config: &DatapathConfig) -> Result<Self, Error> {
-        let of_device = |program| {
-            let name = program_name(program);
-            let opened = SchedClassifier::from_pin(pins.program(name));
-            Ok((program, opened.map_err(failed(name))?))
-        };
+    /// Loads a TC program unless it is there; returns whether it did.
+    pub(super) fn add(
+        &mut self,
+        program: Program,
+        pins: &Pins,
+        config: &DatapathConfig,
+    ) -> Result<bool, Error> {
+        if self.devices.contains_key(&program) {
+            return Ok(false);
+        }
+        let earlier_flows = self.earlier_flows.as_ref();
+        load::load_some(pins, config, earlier_flows, &[program])?;
+        pins.set_fingerprint(&fingerprint(pins, config, earlier_flows.is_some())?)?;
+        self.devices.insert(program, of_device(pins, program)?);
+        Ok(true)
+    }
+
+    fn open(
+        pins: &Pins,
+        config: &DatapathConfig,
+        earlier_flows: Option<&Pins>,
+    ) -> Result<Self, Error> {
         let sockets = |call| {
             let name = program_name(Program::Socket(call));
             let pin = pins.program(name);
@@ -79,13 +97,15 @@ impl Programs {
         Ok(Self {
             devices: Program::OF_DEVICES
                 .into_iter()
-                .map(of_device)
+                .filter(|program| is_expected(pins, *program))
+                .map(|program| Ok((program, of_device(pins, program)?)))
                 .collect::<Result<_, Error>>()?,
             sockets: calls
                 .filter(|_| config.sockets.is_some())
                 .map(sockets)
                 .collect::<Result<_, Error>>()?,
             driver: config.xdp.then(driver).transpose()?,
+            earlier_flows: earlier_flows.cloned(),
         })
     }
 
@@ -113,11 +133,20 @@ impl Programs {
     }
 }
 
-/// The kernel's numbers of the pinned programs; socket and XDP programs may be missing.
+fn of_device(pins: &Pins, program: Program) -> Result<SchedClassifier, Error> {
+    let name = program_name(program);
+    SchedClassifier::from_pin(pins.program(name)).map_err(failed(name))
+}
+
+/// Whether a program is pinned, or every host needs it.
+fn is_expected(pins: &Pins, program: Program) -> bool {
+    let is_essential = Program::OF_DEVICES.contains(&program) && program != ON_DEMAND;
+    is_essential || pins.program(program_name(program)).exists()
+}
+
+/// The kernel's numbers of the pinned programs.
 pub(super) fn pinned_programs(pins: &Pins) -> Result<BTreeMap<Program, u32>, Error> {
-    let is_there = |program: &Program| {
-        Program::OF_DEVICES.contains(program) || pins.program(program_name(*program)).exists()
-    };
+    let is_there = |program: &Program| is_expected(pins, *program);
     let number = |program| {
         let name = program_name(program);
         let info = ProgramInfo::from_pin(pins.program(name));
