@@ -1,9 +1,14 @@
 //! Compares the kernel's treatment of the programs with the record in `kernels.json`.
 
-use std::{collections::BTreeMap, env, fs, path::Path};
+use std::{collections::BTreeMap, env, fs, path::Path, process::Command, thread};
 
-use aya::{EbpfLoader, programs::Program};
+use aya::{
+    EbpfLoader,
+    programs::{Program, ProgramInfo},
+};
+use nix::unistd::gettid;
 use overlay_common::{abi, address::Address, config::Config};
+use overlay_tests::process;
 use serde::{Deserialize, Serialize};
 
 use crate::kernel;
@@ -13,6 +18,9 @@ const VARIABLE: &str = "OVERLAY_RECORD";
 
 /// How much more work for the verifier than recorded is a failure, percent.
 const TOLERANCE: u32 = 10;
+
+/// The kernel with whose branches those of older kernels are compared.
+const REFERENCE: (u32, u32) = (6, 12);
 
 /// The record of a kernel. `cargo xtask test vm --record` collects the records.
 #[derive(Debug, Default, Deserialize, Serialize)]
@@ -31,6 +39,9 @@ pub(crate) struct Kernel {
     /// Number of instructions that the verifier processes in each program.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) instructions: BTreeMap<String, u32>,
+    /// Number of conditional jumps that the verifier leaves in all programs, for each kind of node.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) branches: BTreeMap<String, usize>,
 }
 
 /// Writes the record, if requested.
@@ -42,13 +53,12 @@ pub(crate) fn keep(record: &Kernel) {
     }
 }
 
-/// The record of this kernel, found by the first two numbers of its version.
-fn recorded() -> Kernel {
+/// The record of a kernel, found by the first two numbers of its version.
+fn recorded((major, minor): (u32, u32)) -> Kernel {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("vm/kernels.json");
     let text = fs::read_to_string(&path);
     let text = text.unwrap_or_else(|error| panic!("{}: {error}", path.display()));
     let mut kernels: BTreeMap<String, Kernel> = serde_json::from_str(&text).expect("records");
-    let (major, minor) = kernel::release();
     let kernel = kernels.remove(&format!("{major}.{minor}"));
     kernel.unwrap_or_else(|| {
         panic!(
@@ -58,15 +68,9 @@ fn recorded() -> Kernel {
     })
 }
 
-/// Number of instructions that the verifier processes in each program of the object.
-fn instructions() -> BTreeMap<String, u32> {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR"))
-        .join("../overlay-agent/crates/datapath/bpf/overlay.o");
-    let bytes = fs::read(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()));
-    let pins = Path::new("/sys/fs/bpf/record");
-    fs::create_dir_all(pins).expect("a directory");
-    // Every option is on, so that no code is left out. Only what an upgrade needs for a moment is off.
-    let config = Config {
+/// A node with IPv4 where every option is on. Only what an upgrade needs for a moment is off.
+fn usual() -> Config {
+    Config {
         local_ipv4: Address::from_v4([192, 0, 2, 1]),
         local_ipv6: Address::UNSPECIFIED,
         tunnel_ifindex: 1,
@@ -81,7 +85,56 @@ fn instructions() -> BTreeMap<String, u32> {
         kernel_vxlan: 0,
         _reserved: [0; 4],
         mark: 0xe500_0000,
+    }
+}
+
+/// Number of instructions that the verifier processes in each program of the object.
+fn instructions() -> BTreeMap<String, u32> {
+    of_programs(usual(), |info| {
+        info.verified_instruction_count()
+            .expect("counted since Linux 5.16")
+    })
+}
+
+/// The verifier removes branches that it finds no way to. Linux 6.1 can miss a way, if a function decides by one value
+/// before and after a call. Then the program loads, and does something else.
+fn branches() -> BTreeMap<String, usize> {
+    if kernel::release() > REFERENCE {
+        return BTreeMap::new();
+    }
+    let ipv4 = Config {
+        decap_l3: 0,
+        ..usual()
     };
+    let ipv6 = Config {
+        local_ipv4: Address::UNSPECIFIED,
+        local_ipv6: Address::from_v6([0x20; 16]),
+        earlier_flows: 1,
+        ..ipv4
+    };
+    let count = |info: &ProgramInfo| {
+        let dump = ["prog", "dump", "xlated", "id", &info.id().to_string()];
+        let listing = process::run(Command::new("bpftool").args(dump)).expect("a listing");
+        // The kernel's own code, as for lookups in maps, tests these registers.
+        let is_ours = |rest: &&str| !rest.starts_with("0 ") && !rest.starts_with("11 ");
+        listing.split(") if r").skip(1).filter(is_ours).count()
+    };
+    thread::scope(|scope| {
+        let kinds = [("IPv4", ipv4), ("IPv6, during an upgrade", ipv6)];
+        let counts = kinds.map(|(kind, config)| {
+            scope.spawn(move || (kind.to_owned(), of_programs(config, count).values().sum()))
+        });
+        counts.map(|count| count.join().expect("counted")).into()
+    })
+}
+
+/// Loads all programs of the object, and reads something about each.
+fn of_programs<T>(config: Config, read: impl Fn(&ProgramInfo) -> T) -> BTreeMap<String, T> {
+    let path = Path::new(env!("CARGO_MANIFEST_DIR"))
+        .join("../overlay-agent/crates/datapath/bpf/overlay.o");
+    let bytes = fs::read(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()));
+    let pins = &format!("/sys/fs/bpf/record-{}", gettid());
+    fs::create_dir_all(pins).expect("a directory");
     let mut object = EbpfLoader::new()
         .override_global(abi::CONFIG, &config, true)
         .default_map_pin_directory(pins)
@@ -101,8 +154,7 @@ fn instructions() -> BTreeMap<String, u32> {
             panic!("{name} is of a type that nobody loads here")
         };
         let info = loaded.unwrap_or_else(|error| panic!("{name}: {error}"));
-        let count = info.verified_instruction_count();
-        found.insert(name.to_owned(), count.expect("counted since Linux 5.16"));
+        found.insert(name.to_owned(), read(&info));
     }
     drop(object);
     fs::remove_dir_all(pins).expect("removed");
@@ -126,6 +178,7 @@ fn the_verifier_has_no_more_work_than_was_recorded() {
         attach: attach.to_owned(),
         lacks,
         instructions: instructions(),
+        branches: branches(),
     };
     assert!(now.instructions.len() >= 4, "{now:?}");
     if env::var_os(VARIABLE).is_some() {
@@ -133,8 +186,16 @@ fn the_verifier_has_no_more_work_than_was_recorded() {
         return;
     }
 
-    let before = recorded();
+    let before = recorded(kernel::release());
 
+    if kernel::release() <= REFERENCE {
+        assert_eq!(
+            now.branches,
+            recorded(REFERENCE).branches,
+            "if the programs have changed, run `cargo xtask test vm --record`; if that does not help, this kernel removes \
+             code that is needed (CONTRIBUTING.md, The verifier)"
+        );
+    }
     assert_eq!(now.attach, before.attach);
     assert_eq!(now.lacks, before.lacks);
     let names = |kernel: &Kernel| kernel.instructions.keys().cloned().collect::<Vec<_>>();

@@ -30,6 +30,8 @@ struct Kernel {
     lacks: Vec<String>,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     instructions: BTreeMap<String, u32>,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    branches: BTreeMap<String, usize>,
 }
 
 /// All kernels, by the first two numbers of their versions.
@@ -171,6 +173,7 @@ mod tests {
             refused: refused.map(str::to_owned),
             attach: "clsact".to_owned(),
             lacks: Vec::new(),
+            branches: BTreeMap::new(),
             instructions: instructions
                 .iter()
                 .map(|(name, count)| ((*name).to_owned(), *count))

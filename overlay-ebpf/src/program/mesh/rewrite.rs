@@ -37,9 +37,7 @@ pub(super) fn end(frame: &mut TcFrame, work: &Work) -> Result<(), Reason> {
         return Ok(());
     }
     // First, because the verifier would check it again for each known value of the side.
-    if transport.protocol == PROTOCOL_SCTP {
-        hide_addresses(frame, transport)?;
-    }
+    hide_addresses(frame, transport)?;
     let side = work.side;
     nat::address(frame, transport, side, &work.task)?;
     if !work.partner.is_unspecified() {
@@ -59,6 +57,10 @@ pub(super) fn end(frame: &mut TcFrame, work: &Work) -> Result<(), Reason> {
 /// translated here.
 #[inline(never)]
 fn hide_addresses(frame: &mut TcFrame, transport: &Transport) -> Result<(), Reason> {
+    // Not in the caller: Linux 6.1 would take the protocol for SCTP there, and remove the code for all others.
+    if transport.protocol != PROTOCOL_SCTP {
+        return Ok(());
+    }
     let Some(addresses) = Addresses::of(frame, transport)? else {
         return Ok(());
     };
@@ -69,7 +71,7 @@ fn hide_addresses(frame: &mut TcFrame, transport: &Transport) -> Result<(), Reas
     Ok(())
 }
 
-#[inline(always)]
+#[inline(never)]
 fn replace_port(
     frame: &mut TcFrame,
     transport: &Transport,
