@@ -2,7 +2,13 @@
 
 use core::ffi::c_void;
 
-use aya_ebpf::{bindings::bpf_fib_lookup, helpers::bpf_fib_lookup};
+use aya_ebpf::{
+    bindings::{
+        BPF_FIB_LKUP_RET_FRAG_NEEDED, BPF_FIB_LKUP_RET_NO_NEIGH, BPF_FIB_LKUP_RET_SUCCESS,
+        bpf_fib_lookup,
+    },
+    helpers::bpf_fib_lookup,
+};
 use overlay_common::{
     address::{Address, Mac},
     reason::Reason,
@@ -62,6 +68,26 @@ impl FibLookup {
         } else {
             Address::from_v6(self.destination)
         }
+    }
+}
+
+/// The route by which the kernel would send a packet between these addresses: the device and the next hop.
+#[inline(always)]
+pub(super) fn route(
+    context: *mut c_void,
+    source: &Address,
+    destination: &Address,
+) -> Result<(u32, Address), Reason> {
+    let (result, hop) = look_up(context, source, destination, 0)?;
+    // The other two mean that the next hop's Ethernet address is not known yet, and that the packet is larger than
+    // the device's MTU.
+    if result == i64::from(BPF_FIB_LKUP_RET_SUCCESS)
+        || result == i64::from(BPF_FIB_LKUP_RET_NO_NEIGH)
+        || result == i64::from(BPF_FIB_LKUP_RET_FRAG_NEEDED)
+    {
+        Ok((hop.device(), hop.next_hop()))
+    } else {
+        Err(Reason::NoWayBack)
     }
 }
 

@@ -5,7 +5,7 @@ use aya_ebpf::{
     helpers::{bpf_xdp_adjust_head, bpf_xdp_get_buff_len},
     programs::XdpContext,
 };
-use overlay_common::{peer::Peer, reason::Reason};
+use overlay_common::{address::Address, peer::Peer, reason::Reason};
 use overlay_ebpf::{
     frame::{Bytes, Copied},
     header::Header,
@@ -96,5 +96,15 @@ impl Buffer {
         // pattern; and nobody else holds a reference into the packet (`&mut self`).
         write(unsafe { &mut *(start as *mut T) });
         Ok(())
+    }
+
+    /// The route by which the kernel would send a packet between these addresses: the device and the next hop.
+    #[inline(always)]
+    pub(crate) fn route(
+        &self,
+        source: &Address,
+        destination: &Address,
+    ) -> Result<(u32, Address), Reason> {
+        fib::route(self.0.ctx.cast(), source, destination)
     }
 }

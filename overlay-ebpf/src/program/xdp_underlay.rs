@@ -178,11 +178,12 @@ fn path_to_task(
     let found = match choice::remembered(port, flags, work) {
         Remembered::Task(found) => Some(found),
         Remembered::Ended => return None,
-        // `from_underlay` finds out whether the task's node can reach the client.
-        Remembered::Nothing if port.flags & PORT_DIRECT_RETURN != 0 => return None,
         Remembered::Nothing => {
             let number = choice::from_ring(port, port.everywhere, work).ok()?;
             choice::begin_flow(port, number, flags, work);
+            if port.flags & PORT_DIRECT_RETURN != 0 {
+                choice::choose_way_back(work, |from, to| frame.0.route(from, to));
+            }
             None
         }
     };

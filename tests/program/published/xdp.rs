@@ -78,7 +78,7 @@ fn packets_for_another_node_leave_as_from_underlay_sends_it() {
             for fixture in [&mut early, &mut late] {
                 fixture.set_backend(family.backend + 1, family.remote, peer);
             }
-            let ports = [(TCP, FAR), (UDP, FAR), (SCTP, FAR)];
+            let ports = [(TCP, FAR), (UDP, FAR), (SCTP, FAR), (TCP, DIRECT)];
             for (protocol, port) in ports {
                 for flags in [SYN, ACK, ACK] {
                     let packet = received(&family, protocol, port, flags);
@@ -149,7 +149,6 @@ fn what_takes_more_than_sending_it_on_passes_untouched() {
             (UDP, EMPTY),
             (TCP, EMPTY),
             (TCP, HOST),
-            (TCP, DIRECT),
             (TCP, 22),
         ]
         .map(|(protocol, port)| received(&family, protocol, port, SYN))

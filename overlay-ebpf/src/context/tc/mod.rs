@@ -8,8 +8,7 @@ use aya_ebpf::{
         BPF_F_ADJ_ROOM_ENCAP_L2_ETH, BPF_F_ADJ_ROOM_ENCAP_L3_IPV4, BPF_F_ADJ_ROOM_ENCAP_L3_IPV6,
         BPF_F_ADJ_ROOM_ENCAP_L4_UDP, BPF_F_ADJ_ROOM_FIXED_GSO, BPF_F_ADJ_ROOM_NO_CSUM_RESET,
         BPF_F_INGRESS, BPF_F_RECOMPUTE_CSUM, BPF_F_TUNINFO_IPV6, BPF_FIB_LKUP_RET_FRAG_NEEDED,
-        BPF_FIB_LKUP_RET_NO_NEIGH, BPF_FIB_LKUP_RET_SUCCESS, TC_ACT_SHOT,
-        bpf_adj_room_mode::BPF_ADJ_ROOM_MAC, bpf_redir_neigh, bpf_tunnel_key,
+        TC_ACT_SHOT, bpf_adj_room_mode::BPF_ADJ_ROOM_MAC, bpf_redir_neigh, bpf_tunnel_key,
     },
     helpers::{
         bpf_check_mtu, bpf_csum_level, bpf_get_hash_recalc, bpf_get_prandom_u32, bpf_redirect,
@@ -163,17 +162,7 @@ impl Skb {
         source: &Address,
         destination: &Address,
     ) -> Result<(u32, Address), Reason> {
-        let (result, hop) = fib::look_up(self.0.cast(), source, destination, 0)?;
-        // The other two mean that the next hop's Ethernet address is not known yet, and that the packet is larger than
-        // the device's MTU.
-        if result == i64::from(BPF_FIB_LKUP_RET_SUCCESS)
-            || result == i64::from(BPF_FIB_LKUP_RET_NO_NEIGH)
-            || result == i64::from(BPF_FIB_LKUP_RET_FRAG_NEEDED)
-        {
-            Ok((hop.device(), hop.next_hop()))
-        } else {
-            Err(Reason::NoWayBack)
-        }
+        fib::route(self.0.cast(), source, destination)
     }
 
     /// Puts room for an Ethernet header before a packet that has none. On an error the packet is unchanged.

@@ -138,6 +138,24 @@ pub(in crate::program) fn begin_flow(
     work.reverse_key = work.flow.reverse_key(&work.key);
 }
 
+/// Lets the answers of the new flow in `work` come back through this node if the task's node may not reach the client:
+/// it is on a link of this node, and not on the one to the other node.
+#[inline(never)]
+pub(in crate::program) fn choose_way_back(
+    work: &mut Work,
+    route: impl FnOnce(&Address, &Address) -> Result<(u32, Address), Reason>,
+) {
+    let client = work.key.source;
+    let Ok((ifindex, next_hop)) = route(&work.key.destination, &client) else {
+        return;
+    };
+    let is_beside_peer = map::peer::get(work.peer).is_none_or(|peer| peer.ifindex == ifindex);
+    if next_hop == client && !is_beside_peer {
+        work.flow.flags |= FLOW_THROUGH_ENTRY_NODE;
+        work.is_through_entry_node = true;
+    }
+}
+
 /// Records a packet to a task of another node: in its flow, or in the new flow of `work`.
 #[inline(always)]
 pub(in crate::program) fn note(port: &PublishedPort, flags: u8, found: Option<Found>, work: &Work) {

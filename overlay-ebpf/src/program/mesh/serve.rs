@@ -125,21 +125,6 @@ fn choose(frame: &TcFrame, port: &PublishedPort, flags: u8, work: &mut Work) -> 
     Ok(())
 }
 
-/// Lets the answers of the new flow in `work` come back through this node if the task's node may not reach the client:
-/// it is on a link of this node, and not on the one to the other node.
-#[inline(never)]
-fn choose_way_back(frame: &TcFrame, work: &mut Work) {
-    let client = work.key.source;
-    let Ok((ifindex, next_hop)) = frame.0.route(&work.key.destination, &client) else {
-        return;
-    };
-    let is_beside_peer = map::peer::get(work.peer).is_none_or(|peer| peer.ifindex == ifindex);
-    if next_hop == client && !is_beside_peer {
-        work.flow.flags |= FLOW_THROUGH_ENTRY_NODE;
-        work.is_through_entry_node = true;
-    }
-}
-
 /// Leaves a packet to [`refuse`], which tells its sender.
 #[inline(always)]
 fn refused(work: &mut Work, reason: Reason) -> Next {
@@ -202,7 +187,7 @@ fn begin_flow(frame: &mut TcFrame, work: &mut Work, port: &PublishedPort) -> Res
     }
     if work.peer != 0 {
         if port.flags & PORT_DIRECT_RETURN != 0 {
-            choose_way_back(frame, work);
+            choice::choose_way_back(work, |from, to| frame.0.route(from, to));
         }
         flow::expect_fragments(frame, &ports, work)?;
         choice::note(port, flags, None, work);
