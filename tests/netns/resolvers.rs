@@ -20,7 +20,7 @@ use overlay_tests::{
 const UPSTREAM: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 5300);
 
 /// How long the test resolver waits before it looks whether the test is over.
-const TICK: Duration = Duration::from_millis(50);
+const TICK: Duration = Duration::from_millis(5);
 
 /// After this many milliseconds without an answer, musl asks again; glibc waits longer.
 const AT_ONCE: u64 = 2500;

@@ -6,6 +6,7 @@ use std::{
     time::Duration,
 };
 
+use nix::sys::resource::{Resource, setrlimit};
 use overlay_tests::{
     Binaries, Container, Session, Swarm, Wiring, interrupt,
     service::{BY_PACKETS, PORT, published, resolve},
@@ -20,6 +21,9 @@ const MEMBERS: usize = 2;
 const OUTSIDE: usize = 2;
 
 const NETWORK: &str = "blue";
+
+/// Open files: both ends of every connection, and more.
+const FILES: u64 = 16_384;
 
 /// What a test asks of the machine that it runs on.
 #[derive(Clone, Copy, Debug)]
@@ -146,6 +150,7 @@ fn replace_under_load(swarm: &mut Swarm, what: &str, binaries: &Binaries, lines:
 
 /// `lines`: how agents balance.
 pub(crate) fn keeps_connections(trial: Trial, lines: &str) {
+    setrlimit(Resource::RLIMIT_NOFILE, FILES, FILES).expect("room for all connections");
     let former = Binaries::former().expect("the earlier release");
     let present = Binaries::find().expect("this release");
     let session = Session::for_test().expect("a session");

@@ -11,7 +11,7 @@ mod writer;
 use std::{net::IpAddr, time::Duration};
 
 use overlay_tests::{
-    Binaries, Container, Session, Swarm, Wiring, interrupt,
+    Binaries, Container, Service, Session, Swarm, Wiring, interrupt,
     swarm::{AGREED, await_reply},
     traffic::{Flood, ping},
 };
@@ -154,4 +154,40 @@ fn a_swarm_is_upgraded_node_by_node_and_goes_back_and_loses_nothing() {
     for (from, to) in guests.pairs() {
         assert!(ping(from.namespace(), to, 3).expect("pings").is_complete());
     }
+}
+
+#[test]
+#[ignore = "`cargo xtask test upgrade` has the programs of the earlier release"]
+fn a_worker_learns_what_its_earlier_release_has_ignored() {
+    let mut swarm = Swarm::start(&["a", "w"], 1).expect("a swarm");
+    swarm.network("blue", &[]).expect("a network");
+    let restricted = ["--network=blue", "--publish=8080:80,from=203.0.113.0/24"];
+    Service::create(&swarm, "web", &restricted).expect("a service");
+
+    swarm
+        .host_mut(1)
+        .use_binaries(&Binaries::former().expect("the earlier release"));
+    swarm.host_mut(1).restart_agent().expect("it starts");
+    // The worker stores its copy of the state again.
+    swarm.network("red", &[]).expect("a network");
+    let _guest = swarm.guest(1, "red", "guest").expect("a container");
+    let knows_from = swarm[1]
+        .overlay(&["service", "create", "--help"])
+        .expect("help")
+        .contains("from=");
+    let another = ["--network=blue", "--publish=8081:80,from=203.0.113.0/24"];
+    match Service::create(&swarm, "shop", &another) {
+        Ok(_) => assert!(knows_from),
+        Err(error) => assert!(format!("{error:#}").contains("nor `from`: w"), "{error:#}"),
+    }
+    swarm
+        .host_mut(1)
+        .use_binaries(&Binaries::find().expect("this release"));
+    swarm.host_mut(1).restart_agent().expect("it starts");
+
+    let is_closed = interrupt::wait_until(AGREED, || {
+        let explained = swarm[1].overlay(&["explain", "192.0.2.9", "192.0.2.2:8080"]);
+        explained.is_err_and(|error| format!("{error:#}").contains("client-not-allowed"))
+    });
+    assert!(is_closed.expect("no interruption"));
 }

@@ -99,7 +99,8 @@ fn instructions() -> BTreeMap<String, u32> {
 /// The verifier removes branches that it finds no way to. Linux 6.1 can miss a way, if a function decides by one value
 /// before and after a call. Then the program loads, and does something else.
 fn branches() -> BTreeMap<String, usize> {
-    if kernel::release() > REFERENCE {
+    let is_recorded = kernel::release() == REFERENCE && env::var_os(VARIABLE).is_some();
+    if kernel::release() >= REFERENCE && !is_recorded {
         return BTreeMap::new();
     }
     let ipv4 = Config {
@@ -113,8 +114,13 @@ fn branches() -> BTreeMap<String, usize> {
         ..ipv4
     };
     let count = |info: &ProgramInfo| {
-        let dump = ["prog", "dump", "xlated", "id", &info.id().to_string()];
-        let listing = process::run(Command::new("bpftool").args(dump)).expect("a listing");
+        // bpftool would take seconds to read the kernel's symbols.
+        let dump = format!(
+            "mount --bind /dev/null /proc/kallsyms && bpftool prog dump xlated id {}",
+            info.id()
+        );
+        let listing = process::run(Command::new("unshare").args(["--mount", "sh", "-c", &dump]));
+        let listing = listing.expect("a listing");
         // The kernel's own code, as for lookups in maps, tests these registers.
         let is_ours = |rest: &&str| !rest.starts_with("0 ") && !rest.starts_with("11 ");
         listing.split(") if r").skip(1).filter(is_ours).count()
@@ -188,7 +194,7 @@ fn the_verifier_has_no_more_work_than_was_recorded() {
 
     let before = recorded(kernel::release());
 
-    if kernel::release() <= REFERENCE {
+    if kernel::release() < REFERENCE {
         assert_eq!(
             now.branches,
             recorded(REFERENCE).branches,

@@ -75,7 +75,8 @@ impl AgentHandler {
         room::check(&shared.settings.limits, &view, new)
     }
 
-    /// Fails if a manager of an earlier release could not read these ports in the log.
+    /// Fails if a manager of an earlier release could not read these ports in the log, or such a worker would open them to
+    /// all clients.
     async fn can_be_stored(
         &self,
         access: &Access,
@@ -85,12 +86,12 @@ impl AgentHandler {
         if !ports.into_iter().any(is_new) {
             return Ok(());
         }
-        let older = self.older_managers(access).await;
+        let older = self.older_nodes(access).await;
         if older.is_empty() {
             return Ok(());
         }
         let problem = format!(
-            "managers of an earlier release know neither long ranges of ports nor `from`: {}",
+            "nodes of an earlier release know neither long ranges of ports nor `from`: {}",
             older.join(", ")
         );
         Err(ApiError::conflict(problem).with_help("upgrade them first"))

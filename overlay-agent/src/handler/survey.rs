@@ -50,22 +50,25 @@ impl AgentHandler {
         Some(short.count() as u64)
     }
 
-    /// The names of other managers that answer and do not understand the newest [`COMMANDS`].
-    pub(super) async fn older_managers(&self, access: &Access) -> Vec<String> {
-        let Some(client) = credentials(&self.outline.settings).and_then(client) else {
-            return Vec::new();
-        };
+    /// The names of nodes that do not understand the newest [`COMMANDS`]: other managers that answer, and workers that
+    /// are connected to this one.
+    pub(super) async fn older_nodes(&self, access: &Access) -> Vec<String> {
+        let client = credentials(&self.outline.settings).and_then(client);
+        let known = access.manager().map(|it| it.known_agents().latest());
         let view = access.view.borrow().clone();
-        let members = view.members.values();
-        let others =
-            members.filter(|member| member.role == Role::Manager && member.id != access.local.node);
+        let others = view
+            .members
+            .values()
+            .filter(|member| member.id != access.local.node);
         let asking = others.map(async |member| {
-            let greeted = client.greet(member.control, view.index).await.ok()?;
-            let is_older = greeted
-                .greeting
-                .commands
-                .is_none_or(|known| known < COMMANDS);
-            is_older.then(|| member.hostname.clone())
+            let commands = if member.role == Role::Manager {
+                let greeted = client.as_ref()?.greet(member.control, view.index).await;
+                greeted.ok()?.greeting.commands
+            } else {
+                let agent = known.as_ref()?.get(&member.id);
+                agent.filter(|agent| agent.seen.is_zero())?.commands
+            };
+            (commands < Some(COMMANDS)).then(|| member.hostname.clone())
         });
         join_all(asking).await.into_iter().flatten().collect()
     }

@@ -16,7 +16,7 @@ use super::{Disk, Shared};
 use crate::{
     client::{Client, ClientError, Watch, Watched},
     service::ErrorKind,
-    state::ViewUpdate,
+    state::{ViewDelta, ViewUpdate},
 };
 
 /// Maximum number of changes that are published together, so that a flood of them does not delay all.
@@ -74,10 +74,15 @@ enum Applied {
 
 /// Applies an update to a view. The view never goes back.
 fn apply(view: &mut ClusterView, update: ViewUpdate) -> Applied {
-    if let ViewUpdate::Whole(whole) = &update
-        && (whole.index < view.index || whole.members.is_empty())
-    {
-        return Applied::Old;
+    // A manager that is asked for everything sends all changes since index 0, as long as it remembers them.
+    if let ViewUpdate::Whole(_) | ViewUpdate::Changes(ViewDelta { from: 0, .. }) = update {
+        let mut whole = ClusterView::default();
+        let applied = update.apply_to(&mut whole);
+        if applied.is_err() || whole.index < view.index || whole.members.is_empty() {
+            return Applied::Old;
+        }
+        *view = whole;
+        return Applied::New;
     }
     match update.apply_to(view) {
         Ok(()) => Applied::New,
@@ -93,7 +98,8 @@ fn apply(view: &mut ClusterView, update: ViewUpdate) -> Applied {
 pub(super) async fn follow(shared: &Shared) {
     let mut copy = ClusterView::clone(&shared.heard.borrow());
     let client = &shared.client;
-    let mut watch: Watch<ViewUpdate> = client.watch(Some(copy.index));
+    // Everything once: an earlier release may have written the copy, without the fields that it does not know.
+    let mut watch: Watch<ViewUpdate> = client.watch(None);
     let mut is_lost = false;
     loop {
         let (mut is_new, mut together) = (false, 0);
@@ -186,7 +192,7 @@ mod tests {
     use overlay_model::{Availability, Member, NodeId, Role};
 
     use super::*;
-    use crate::state::ViewDelta;
+    use crate::state::ViewChange;
 
     fn view(index: u64) -> ClusterView {
         let id = NodeId::from_random(1);
@@ -229,6 +235,27 @@ mod tests {
         assert_eq!(known, view(100));
         assert_eq!(apply(&mut known, whole(view(101))), Applied::New);
         assert_eq!(known, view(101));
+    }
+
+    #[test]
+    fn all_changes_from_the_beginning_replace_a_view() {
+        let mut known = ClusterView {
+            data_path_port: 1,
+            ..view(100)
+        };
+        let all = |to| {
+            let members = view(to).members.into_values().map(Box::new);
+            let changes = members.map(ViewChange::Member).collect();
+            ViewUpdate::Changes(ViewDelta {
+                from: 0,
+                to,
+                changes,
+            })
+        };
+
+        assert_eq!(apply(&mut known, all(99)), Applied::Old);
+        assert_eq!(apply(&mut known, all(100)), Applied::New);
+        assert_eq!(known, view(100));
     }
 
     #[test]

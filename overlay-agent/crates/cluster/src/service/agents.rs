@@ -28,6 +28,8 @@ pub struct KnownAgent {
     pub from: IpAddr,
     /// Its version; `None`: an older agent, which does not send it.
     pub version: Option<String>,
+    /// As [`AgentInfo::commands`].
+    pub commands: Option<u32>,
     /// Seconds by which its clock was ahead of this manager's; negative: behind.
     pub ahead: Option<i64>,
     /// Time since its last request.
@@ -58,6 +60,7 @@ struct AgentRun {
     run: Option<u64>,
     from: IpAddr,
     version: Option<String>,
+    commands: Option<u32>,
     ahead: Option<i64>,
     began: Instant,
     said: Instant,
@@ -137,6 +140,7 @@ impl KnownAgents {
             let known = KnownAgent {
                 from: agent.from,
                 version: agent.version.clone(),
+                commands: agent.commands,
                 ahead: agent.ahead,
                 said: agent.said.elapsed(),
                 seen: if is_here {
@@ -197,6 +201,7 @@ impl KnownAgents {
             run,
             from: connection.from,
             version: greeting.version.clone(),
+            commands: greeting.commands,
             ahead: greeting.ahead(now),
             began,
             said: moment,
