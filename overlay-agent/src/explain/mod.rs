@@ -28,6 +28,7 @@ pub(super) fn explain(
     let (destination, port) = port::split(destination)?;
     let inspector = inspect(shared).map_err(|error| ApiError::internal(&error))?;
     if let (Ok(client), Ok(address), Some(port)) = (source.parse(), destination.parse(), port)
+        && network.is_none()
         && published::is_meant(shared, client, address)
     {
         return published::explain(shared, &inspector, client, port.at(address));

@@ -19,11 +19,18 @@ use crate::shared::Shared;
 
 /// Whether a packet between these addresses is that of a client outside, and not that of a container.
 pub(super) fn is_meant(shared: &Shared, client: IpAddr, address: IpAddr) -> bool {
-    let is_endpoint = |address| {
-        let mut networks = networks_around(shared, address).into_iter();
-        networks.any(|vni| shared.directory().at(Place { vni, address }).is_some())
+    let is_endpoint = |vni| {
+        shared
+            .directory()
+            .at(Place {
+                vni,
+                address: client,
+            })
+            .is_some()
     };
-    host::is_own(address) || !(is_endpoint(client) || is_endpoint(address))
+    let is_inside = networks_around(shared, client).into_iter().any(is_endpoint)
+        || !networks_around(shared, address).is_empty();
+    host::is_own(address) || !is_inside
 }
 
 /// Explains a packet of a client outside.

@@ -95,16 +95,21 @@ impl Query {
 }
 
 impl<'a> Reference<'a> {
-    /// A destination is first looked for as its `sender` would: by DNS, in the sender's networks.
+    /// The name of an endpoint of this node comes first, then what DNS tells `sender`, then the start of an identifier.
     fn parse(shared: &Shared, text: &'a str, sender: Option<&Self>) -> Result<Self, ApiError> {
         if let Ok(address) = text.parse() {
             return Ok(Self::Address(address));
         }
-        let seen = sender.map(|sender| sender.networks(shared));
+        let found = shared.directory().find(text, None);
+        let is_exact = found
+            .as_ref()
+            .is_ok_and(|all| all.iter().any(|it| it.name == text));
+        let seen = sender
+            .filter(|_| !is_exact)
+            .map(|sender| sender.networks(shared));
         if let Some(name) = Self::by_dns(shared, text, seen.unwrap_or_default())? {
             return Ok(name);
         }
-        let found = shared.directory().find(text, None);
         let found = found.map_err(|Ambiguous| {
             ApiError::bad_request(format!(
                 "more than one endpoint's identifier begins with {text}"

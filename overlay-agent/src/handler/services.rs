@@ -21,7 +21,7 @@ use overlay_cluster::{
 };
 use overlay_model::{
     Claim, ClusterService, ClusterView, EndpointMode, NetworkId, NodeId, PortSpec, PublishMode,
-    ServiceId, TaskState, Vni,
+    Role, ServiceId, TaskState, Vni,
 };
 
 use super::{AgentHandler, known_service, roster};
@@ -80,13 +80,17 @@ impl AgentHandler {
     async fn can_be_stored(
         &self,
         access: &Access,
-        ports: impl IntoIterator<Item = &PortSpec>,
+        added: &[PortSpec],
+        removed: &[PortSpec],
     ) -> Result<(), ApiError> {
         let is_new = |port: &PortSpec| port.following > 0 || !port.from.is_empty();
-        if !ports.into_iter().any(is_new) {
+        let is_added = added.iter().any(is_new);
+        if !is_added && !removed.iter().any(is_new) {
             return Ok(());
         }
-        let older = self.older_nodes(access).await;
+        let older = self.older_nodes(access).await.into_iter();
+        let older = older.filter(|(role, _)| is_added || *role == Role::Manager);
+        let older: Vec<String> = older.map(|(_, name)| name).collect();
         if older.is_empty() {
             return Ok(());
         }
@@ -175,7 +179,7 @@ async fn create(agent: Arc<AgentHandler>, call: ServiceCreate) -> Result<Service
         EndpointMode::Dnsrr => &[],
     };
     agent.has_room(&access, &call.ports, with_vips)?;
-    agent.can_be_stored(&access, &call.ports).await?;
+    agent.can_be_stored(&access, &call.ports, &[]).await?;
     let request = CreateService {
         id: ServiceId::from_random(rand::random()),
         networks,
@@ -207,8 +211,9 @@ async fn update(agent: Arc<AgentHandler>, call: ServiceUpdate) -> Result<Service
     let service = AgentHandler::find_service(&access, &call.name)?;
     let add_networks = network_ids(&access, &call.add_networks)?;
     agent.has_room(&access, &call.add_ports, &add_networks)?;
-    let ports = call.add_ports.iter().chain(&call.remove_ports);
-    agent.can_be_stored(&access, ports).await?;
+    agent
+        .can_be_stored(&access, &call.add_ports, &call.remove_ports)
+        .await?;
     let edit = ServiceEdit {
         add_networks,
         remove_networks: network_ids(&access, &call.remove_networks)?,

@@ -50,9 +50,9 @@ impl AgentHandler {
         Some(short.count() as u64)
     }
 
-    /// The names of nodes that do not understand the newest [`COMMANDS`]: other managers that answer, and workers that
+    /// The nodes that do not understand the newest [`COMMANDS`]: other managers that answer, and workers that
     /// are connected to this one.
-    pub(super) async fn older_nodes(&self, access: &Access) -> Vec<String> {
+    pub(super) async fn older_nodes(&self, access: &Access) -> Vec<(Role, String)> {
         let client = credentials(&self.outline.settings).and_then(client);
         let known = access.manager().map(|it| it.known_agents().latest());
         let view = access.view.borrow().clone();
@@ -68,7 +68,7 @@ impl AgentHandler {
                 let agent = known.as_ref()?.get(&member.id);
                 agent.filter(|agent| agent.seen.is_zero())?.commands
             };
-            (commands < Some(COMMANDS)).then(|| member.hostname.clone())
+            (commands < Some(COMMANDS)).then(|| (member.role, member.hostname.clone()))
         });
         join_all(asking).await.into_iter().flatten().collect()
     }

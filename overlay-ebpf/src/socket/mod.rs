@@ -72,7 +72,8 @@ pub struct Request {
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Families {
     /// IPv4 only.
-    V4,
+    // Not 0: only some verifiers remember a zero on the stack, and tests compare which branches they keep.
+    V4 = 1,
     /// IPv6 only: a datagram's address must not become an IPv4-mapped one.
     V6,
     /// IPv6, and IPv4 as IPv4-mapped addresses.

@@ -101,7 +101,14 @@ fn is_version(version: &str) -> bool {
 
 /// The newest release of `version`, given the packages of all kernels.
 fn newest(version: &str, names: &[String]) -> Result<String> {
-    let mut releases: Vec<&str> = names.iter().filter_map(|name| release(name)).collect();
+    // Debian publishes the signed kernel of a release later than its modules.
+    let is_kernel =
+        |name: &&String| name.starts_with("linux-image-") || name.starts_with("linux-binary-");
+    let mut releases: Vec<&str> = names
+        .iter()
+        .filter(is_kernel)
+        .filter_map(|name| release(name))
+        .collect();
     releases.sort_by_key(|release| version::pieces(release));
     let start = format!("{version}.");
     let is_wanted = |release: &&&str| version == NEWEST || release.starts_with(&start);

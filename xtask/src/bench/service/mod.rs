@@ -30,16 +30,6 @@ use super::{
     sitting::Sitting,
 };
 
-/// Programs that this bench calls.
-const PACKAGES: [&str; 6] = [
-    "bpftool",
-    "ethtool",
-    "iperf3",
-    "iproute2",
-    "iputils-ping",
-    "nftables",
-];
-
 /// Endpoints of each service in kube-proxy's rules: all of them are the one server.
 const BACKENDS: usize = 1;
 
@@ -82,7 +72,7 @@ pub(crate) fn run(options: &Options) -> Result<()> {
     }
     options
         .sitting
-        .hold(&PACKAGES, |binaries| show(options, binaries))
+        .hold(&super::PACKAGES, |binaries| show(options, binaries))
 }
 
 fn show(options: &Options, binaries: &Binaries) -> Result<Figures> {

@@ -111,9 +111,9 @@ impl<C: DeserializeOwned> Watch<C> {
         }
     }
 
-    /// Continues from this index with another manager, because the current one is behind.
-    pub fn leave(&mut self, index: u64) {
-        self.index = Some(index);
+    /// Continues from this index, or from the beginning, with another manager, because the current one is behind.
+    pub fn leave(&mut self, index: Option<u64>) {
+        self.index = index;
         if let Stage::Reading(lines, _) = &self.stage {
             let manager = lines.manager;
             self.reconnect_later(Some(manager));

@@ -100,7 +100,7 @@ pub(super) async fn follow(shared: &Shared) {
     let client = &shared.client;
     // Everything once: an earlier release may have written the copy, without the fields that it does not know.
     let mut watch: Watch<ViewUpdate> = client.watch(None);
-    let mut is_lost = false;
+    let (mut is_lost, mut has_all) = (false, false);
     loop {
         let (mut is_new, mut together) = (false, 0);
         let mut next = Some(watch.next().await);
@@ -118,11 +118,11 @@ pub(super) async fn follow(shared: &Shared) {
                     is_lost = true;
                 }
                 Watched::Change(change) => match apply(&mut copy, change.change) {
-                    Applied::New => is_new = true,
+                    Applied::New => (is_new, has_all) = (true, true),
                     Applied::Gap => watch = client.watch(None),
                     Applied::Old => {
                         info!("a manager knows less than this node; goes on with another one");
-                        watch.leave(copy.index);
+                        watch.leave(has_all.then_some(copy.index));
                     }
                 },
             }

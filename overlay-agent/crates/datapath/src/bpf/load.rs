@@ -93,7 +93,7 @@ pub(super) fn load(
     let is_wanted = |program: &Program| match *program {
         Program::Socket(_) => config.sockets.is_some(),
         Program::XdpUnderlay => config.xdp,
-        ON_DEMAND => false,
+        ON_DEMAND => pins.program(program_name(ON_DEMAND)).exists(),
         Program::FromContainer
         | Program::FromUnderlay
         | Program::FromTunnel

@@ -67,8 +67,13 @@ impl Programs {
             return Ok(false);
         }
         let earlier_flows = self.earlier_flows.as_ref();
+        let fingerprint = || fingerprint(pins, config, earlier_flows.is_some());
+        let was_intact = fingerprint().is_ok_and(|now| Some(now) == pins.fingerprint());
         load::load_some(pins, config, earlier_flows, &[program])?;
-        pins.set_fingerprint(&fingerprint(pins, config, earlier_flows.is_some())?)?;
+        // Otherwise the next start has to load all programs.
+        if was_intact {
+            pins.set_fingerprint(&fingerprint()?)?;
+        }
         self.devices.insert(program, of_device(pins, program)?);
         Ok(true)
     }
