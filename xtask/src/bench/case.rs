@@ -99,8 +99,8 @@ impl Kind {
         }
     }
 
-    /// Whether it is measured by how long the processors are not idle.
-    pub(crate) fn needs_idle_time(self) -> bool {
+    /// Whether it is processor time, which idle loops would change.
+    pub(crate) fn is_processor_time(self) -> bool {
         matches!(self, Self::Cpu | Self::CostTcp | Self::CostUdp)
     }
 }

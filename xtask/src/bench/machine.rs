@@ -1,15 +1,12 @@
 //! The load of the machine's processors, which all subjects share.
 
-use std::{
-    fs,
-    path::Path,
-    process::Command,
-    thread,
-    time::{Duration, Instant},
-};
+use std::{fs, path::Path, process::Command, thread, time::Duration};
 
 use anyhow::{Context, Result};
-use nix::unistd::{SysconfVar, sysconf};
+use nix::sys::{
+    resource::{UsageWho, getrusage},
+    time::TimeValLike as _,
+};
 use overlay_tests::{interrupt, process::Daemon};
 
 use super::measure::Route;
@@ -54,9 +51,9 @@ impl CpuTime {
         })
     }
 
-    /// Seconds between `earlier` and this in which processors were idle, or worked for another virtual machine.
-    fn unused_seconds_since(self, earlier: Self) -> f64 {
-        (self.idle - earlier.idle + self.stolen - earlier.stolen) / TICKS_PER_SECOND
+    /// Seconds of processor work between `earlier` and this.
+    fn busy_seconds_since(self, earlier: Self) -> f64 {
+        (self.busy - earlier.busy) / TICKS_PER_SECOND
     }
 
     fn idle_share_since(self, earlier: Self) -> f64 {
@@ -66,15 +63,26 @@ impl CpuTime {
     }
 }
 
-/// Runs `work`, and returns with its result the seconds for which all processors were busy meanwhile. That is the time
-/// in which they were not idle: the kernel measures idle time, but only samples the rest, and misses paced work.
+/// Runs `work`, and returns with its result the seconds for which all processors were busy meanwhile. The kernel samples
+/// that at its ticks, so it is only right for work at full speed.
 pub(crate) fn busy_during<T>(work: impl FnOnce() -> Result<T>) -> Result<(T, f64)> {
-    let online = sysconf(SysconfVar::_NPROCESSORS_ONLN)?.context("no number of processors")?;
-    let (before, begun) = (CpuTime::now()?, Instant::now());
+    let before = CpuTime::now()?;
     let result = work()?;
-    let all = begun.elapsed() * u32::try_from(online)?;
-    let unused = CpuTime::now()?.unused_seconds_since(before);
-    Ok((result, all.as_secs_f64() - unused))
+    Ok((result, CpuTime::now()?.busy_seconds_since(before)))
+}
+
+/// Runs `work`, and returns with its result the processor seconds of the processes that it starts and ends. The scheduler
+/// measures that exactly, also for paced work. It includes their packets' soft interrupts, unless the kernel counts these
+/// apart (`CONFIG_IRQ_TIME_ACCOUNTING`).
+pub(crate) fn used_by<T>(work: impl FnOnce() -> Result<T>) -> Result<(T, f64)> {
+    let used = || {
+        let usage = getrusage(UsageWho::RUSAGE_CHILDREN)?;
+        let both = (usage.user_time() + usage.system_time()).num_microseconds();
+        anyhow::Ok(Duration::from_micros(both.unsigned_abs()).as_secs_f64())
+    };
+    let before = used()?;
+    let result = work()?;
+    Ok((result, used()? - before))
 }
 
 /// Keeps every processor from going idle, by processes that yield to all others, until these are dropped. Waking a
@@ -172,6 +180,6 @@ mod tests {
         let after = CpuTime::parse("cpu  110 0 110 1070 10 0 0 0 0 0\n").expect("times");
 
         assert!((after.idle_share_since(before) - 0.8).abs() < 1e-9);
-        assert!((after.unused_seconds_since(before) - 0.8).abs() < 1e-9);
+        assert!((after.busy_seconds_since(before) - 0.2).abs() < 1e-9);
     }
 }

@@ -12,7 +12,7 @@ use overlay_load::{Outcome, Protocol, READY};
 use overlay_tests::{
     Namespace, interrupt,
     process::{self, Daemon, tail},
-    traffic::Iperf,
+    traffic::{Iperf, TcpResult},
 };
 use serde::de::DeserializeOwned;
 
@@ -87,8 +87,8 @@ impl Route {
             Kind::RrUdp => round_trips(Protocol::Udp, 1),
             Kind::RrUdp32 => round_trips(Protocol::Udp, 32),
             Kind::RrTcp => round_trips(Protocol::Tcp, 1),
-            Kind::Cpu => cost_of_tcp(iperf, 0),
-            Kind::CostTcp => cost_of_tcp(iperf, TCP_RATE),
+            Kind::Cpu => cost_of_tcp(machine::busy_during(|| iperf.tcp_with(1, CUBIC, 0))?),
+            Kind::CostTcp => cost_of_tcp(machine::used_by(|| iperf.tcp_with(1, CUBIC, TCP_RATE))?),
             Kind::CostUdp => cost_of_udp(iperf),
             Kind::BpfTcp => programs::times_during(|| iperf.tcp_with(1, CUBIC, 0)),
             Kind::BpfUdp => programs::times_during(|| iperf.udp(SMALL)),
@@ -206,10 +206,8 @@ fn throughput(iperf: Iperf<'_>, streams: u32, congestion: &str) -> Result<Vec<Fi
     Ok(vec![(Metric::Gbps, gbps)])
 }
 
-/// `rate`: bits per second, or 0 for full speed.
-fn cost_of_tcp(iperf: Iperf<'_>, rate: u64) -> Result<Vec<Figure>> {
-    let (result, busy) = machine::busy_during(|| iperf.tcp_with(1, CUBIC, rate))?;
-    ensure!(result.bytes > 0.0, "no byte arrived at {}", iperf.address);
+fn cost_of_tcp((result, busy): (TcpResult, f64)) -> Result<Vec<Figure>> {
+    ensure!(result.bytes > 0.0, "no byte arrived");
     Ok(vec![(
         Metric::CpuPerGbit,
         busy / (result.bytes * 8.0 / 1e9),
@@ -218,7 +216,7 @@ fn cost_of_tcp(iperf: Iperf<'_>, rate: u64) -> Result<Vec<Figure>> {
 
 /// With the rate that was reached: a slow machine stays below the one that is asked for.
 fn cost_of_udp(iperf: Iperf<'_>) -> Result<Vec<Figure>> {
-    let (result, busy) = machine::busy_during(|| iperf.udp_at(SMALL, UDP_RATE))?;
+    let (result, busy) = machine::used_by(|| iperf.udp_at(SMALL, UDP_RATE))?;
     let packets = result.received_per_second * f64::from(iperf.seconds);
     ensure!(packets > 0.0, "no datagram arrived at {}", iperf.address);
     Ok(vec![

@@ -191,7 +191,7 @@ impl Suite {
         for round in 0..rounds {
             for &case in &self.cases {
                 let is_busy = !machine::wait_until_idle(self.patience)?;
-                let is_awake = self.is_awake && !case.kind.needs_idle_time();
+                let is_awake = self.is_awake && !case.kind.is_processor_time();
                 let _loops = is_awake
                     .then(|| machine::keep_awake(directory))
                     .transpose()?;
