@@ -1,6 +1,6 @@
 //! The next audit repairs and counts changes that other programs made in the kernel.
 
-use std::{fs, time::Duration};
+use std::{fs, thread, time::Duration};
 
 use overlay_tests::{
     Host, Pair, Session, StaticConfig, Underlay, Wiring,
@@ -291,9 +291,27 @@ fn the_timer_repairs_what_nobody_asked_about() {
     ];
     pair.a.namespace().ip(&removals).expect("gone");
 
-    let are_counted = || repaired_total(&pair.a) >= 4;
-    assert!(interrupt::wait_until(TIMEOUT, are_counted).expect("not interrupted"));
-    pair.check_reach().expect("it reaches");
+    // An audit that runs during the damage leaves a part of it to the next.
+    let is_repaired = || repaired_total(&pair.a) >= 4 && pair.check_reach().is_ok();
+    assert!(interrupt::wait_until(TIMEOUT, is_repaired).expect("not interrupted"));
     let status = pair.a.status().expect("a status");
     assert!(status["audit"]["runs"].as_u64() >= Some(1), "{status}");
+}
+
+#[test]
+fn a_vxlan_device_that_vanishes_during_an_audit_gets_its_program_again() {
+    let pair = pair(|config| config.encap(Encap::Device));
+    for round in 0..16 {
+        thread::scope(|scope| {
+            // It may fail: its device is taken away.
+            scope.spawn(|| drop(pair.a.overlay(&["audit"])));
+            thread::sleep(Duration::from_millis(3) * round);
+            let removal = [format!("link delete {VXLAN}")];
+            pair.a.namespace().ip(&removal).expect("deleted");
+        });
+
+        audit(&pair.a);
+
+        pair.check_reach().expect("it reaches");
+    }
 }

@@ -54,14 +54,16 @@ impl<D: Datapath, U: Underlay, P: Plumbing> Reconciler<D, U, P> {
             object: format!("interface {ifindex}"),
             action,
         }));
-        if ifindex == self.tunnel {
-            return Ok(());
-        }
-        self.datapath.retarget(ifindex)?;
         let hook = |ifindex| Hook {
             program: Program::FromTunnel,
             ifindex,
         };
+        if ifindex == self.tunnel {
+            // The hook was dropped if the device vanished during an audit. Its successor has the same index.
+            self.hooks.insert(hook(ifindex));
+            return Ok(());
+        }
+        self.datapath.retarget(ifindex)?;
         self.datapath.detach(hook(self.tunnel))?;
         self.hooks.remove(&hook(self.tunnel));
         self.hooks.insert(hook(ifindex));
