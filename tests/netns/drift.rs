@@ -1,6 +1,6 @@
 //! The next audit repairs and counts changes that other programs made in the kernel.
 
-use std::{fs, thread, time::Duration};
+use std::{fs, time::Duration};
 
 use overlay_tests::{
     Host, Pair, Session, StaticConfig, Underlay, Wiring,
@@ -296,22 +296,4 @@ fn the_timer_repairs_what_nobody_asked_about() {
     assert!(interrupt::wait_until(TIMEOUT, is_repaired).expect("not interrupted"));
     let status = pair.a.status().expect("a status");
     assert!(status["audit"]["runs"].as_u64() >= Some(1), "{status}");
-}
-
-#[test]
-fn a_vxlan_device_that_vanishes_during_an_audit_gets_its_program_again() {
-    let pair = pair(|config| config.encap(Encap::Device));
-    for round in 0..16 {
-        thread::scope(|scope| {
-            // It may fail: its device is taken away.
-            scope.spawn(|| drop(pair.a.overlay(&["audit"])));
-            thread::sleep(Duration::from_millis(3) * round);
-            let removal = [format!("link delete {VXLAN}")];
-            pair.a.namespace().ip(&removal).expect("deleted");
-        });
-
-        audit(&pair.a);
-
-        pair.check_reach().expect("it reaches");
-    }
 }

@@ -205,3 +205,21 @@ fn a_lost_vxlan_device_comes_back_under_every_hook() {
     assert_eq!(repairs[0].kind, DriftKind::Tunnel);
     world.assert_settled();
 }
+
+#[test]
+fn a_vxlan_device_that_vanishes_during_an_audit_gets_its_program_again() {
+    let mut world = World::new(desired(&[(1, true)], None));
+    world.sync().unwrap();
+    let ifindex = world.tunnel.get();
+    world.happen(Happening::Break(Sabotage::LoseTunnel));
+    // The audit still finds the device, but cannot attach to it any more.
+    world.tunnel.set(ifindex);
+    world.datapath.state.borrow_mut().tunnel = 0;
+    assert_eq!(world.audit(), []);
+    world.datapath.state.borrow_mut().tunnel = ifindex;
+
+    let repairs = world.audit();
+
+    assert_eq!(repairs.len(), 1, "{repairs:?}");
+    world.assert_settled();
+}
