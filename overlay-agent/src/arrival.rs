@@ -8,9 +8,8 @@ use overlay_model::Attachment;
 use tokio::time::timeout;
 
 use super::{
-    addresses::{NoAddress, Wish},
-    audit::ask,
-    owner::{Command, Membership},
+    addresses::{AddressRequest, NoAddress},
+    owner::{Command, Membership, ask},
     plane::Plane,
     swarm::{AttachPermit, Handle},
 };
@@ -48,10 +47,10 @@ pub(super) async fn attach_leased(
 pub(super) async fn reserve(
     plane: &Plane,
     network: &str,
-    wish: Wish,
+    requested: AddressRequest,
 ) -> Result<(IpNet, Option<AttachPermit>), ApiError> {
     let attempt = async || {
-        let command = |answer| Command::Reserve(network.to_owned(), wish, answer);
+        let command = |answer| Command::Reserve(network.to_owned(), requested, answer);
         Ok(ask(&plane.commands, command).await?)
     };
     let Some(swarm) = &plane.swarm else {
@@ -85,10 +84,10 @@ where
             Ok(done) => return Ok(done),
             Err(NoAddress::Refused(error)) => return Err(error),
             Err(NoAddress::NeedsLease(need)) => swarm.lease(permit.vni(), need).await?,
-            Err(NoAddress::WantsLease(wish)) => {
-                let is_first = !wanted.contains(&wish);
-                wanted.push(wish);
-                let leasing = timeout(PATIENCE, swarm.lease(permit.vni(), wish));
+            Err(NoAddress::WantsLease(requested)) => {
+                let is_first = !wanted.contains(&requested);
+                wanted.push(requested);
+                let leasing = timeout(PATIENCE, swarm.lease(permit.vni(), requested));
                 let is_leased = is_first && matches!(leasing.await, Ok(Ok(())));
                 if !is_leased {
                     plane.shared.note_scarce_leases(permit.vni());

@@ -14,13 +14,14 @@ use overlay_datapath::{
     bpf::{self, map_name, program_name},
     control::{Action, DriftKind, DriftReport, Expected, PortError, Repair},
 };
-use tokio::{
-    sync::{mpsc, oneshot},
-    task,
-};
+use tokio::{sync::mpsc, task};
 use tracing::error;
 
-use super::{owner::Command, shared::Shared, traffic::inspect};
+use super::{
+    owner::{Command, Stopping, ask},
+    shared::Shared,
+    traffic::inspect,
+};
 
 /// Why an audit failed.
 #[derive(Debug, thiserror::Error)]
@@ -40,8 +41,8 @@ pub(super) enum AuditError {
         source: PortError,
     },
     /// The agent is about to end.
-    #[error("the agent is stopping")]
-    Stopping,
+    #[error(transparent)]
+    Stopping(#[from] Stopping),
 }
 
 /// Audits at this interval. Ends when the owner does.
@@ -54,7 +55,7 @@ pub(super) async fn audit_regularly(
         tokio::time::sleep(interval).await;
         match audit(&commands, &shared).await {
             Ok(_) => {}
-            Err(AuditError::Stopping) => return,
+            Err(AuditError::Stopping(_)) => return,
             Err(error) => {
                 let error: &dyn std::error::Error = &error;
                 error!(error, "the audit came to no end");
@@ -83,17 +84,6 @@ pub(super) async fn audit(
     })
 }
 
-/// Sends a command and waits for its answer.
-pub(super) async fn ask<T>(
-    commands: &mpsc::Sender<Command>,
-    command: impl FnOnce(oneshot::Sender<T>) -> Command,
-) -> Result<T, AuditError> {
-    let (answer, answered) = oneshot::channel();
-    let sent = commands.send(command(answer)).await;
-    sent.map_err(|_closed| AuditError::Stopping)?;
-    answered.await.map_err(|_closed| AuditError::Stopping)
-}
-
 impl From<AuditError> for ApiError {
     fn from(error: AuditError) -> Self {
         Self::internal(&error)
@@ -107,7 +97,7 @@ async fn compare(shared: Arc<Shared>, expected: Expected) -> Result<DriftReport,
     };
     task::spawn_blocking(read)
         .await
-        .unwrap_or(Err(AuditError::Stopping))
+        .unwrap_or(Err(Stopping.into()))
 }
 
 fn api_repair(repair: Repair) -> types::Repair {

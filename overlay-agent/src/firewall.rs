@@ -9,7 +9,10 @@ use overlay_kernel::netlink::TableWatcher;
 use tokio::{sync::mpsc, time::sleep};
 use tracing::debug;
 
-use super::{audit::ask, owner::Command, plumbing::RULES_TABLE};
+use super::{
+    owner::{Command, ask},
+    plumbing::RULES_TABLE,
+};
 
 /// Programs that replace all rules delete the old ones first. They may take this long.
 const DEBOUNCE: Duration = Duration::from_millis(300);

@@ -26,6 +26,7 @@ mod amend;
 mod arrival;
 mod attach;
 mod audit;
+mod clock;
 mod data_directory;
 #[cfg(test)]
 mod datapath_tests;

@@ -2,11 +2,7 @@
 //!
 //! Input: commands, until every sender is gone. Output: the answers to them, and [`Shared`].
 
-use std::{
-    collections::BTreeSet,
-    sync::Arc,
-    time::{Instant, SystemTime, UNIX_EPOCH},
-};
+use std::{collections::BTreeSet, sync::Arc, time::Instant};
 
 use ipnet::IpNet;
 use overlay_api::{ApiError, types::AttachRequest};
@@ -22,7 +18,7 @@ use tokio::sync::{mpsc, oneshot};
 use tracing::{debug, error, info, trace, warn};
 
 use super::{
-    addresses::{NoAddress, Resting, Wish},
+    addresses::{AddressRequest, NoAddress, Resting},
     amend::Amendment,
     plumbing::KernelPlumbing,
     shared::{Shared, Summary},
@@ -30,6 +26,7 @@ use super::{
     swarm::SwarmEvent,
     underlay::KernelUnderlay,
 };
+use crate::clock::unix_time;
 
 /// The reconciler over the kernel.
 pub(super) type KernelReconciler = Reconciler<KernelDatapath, KernelUnderlay, KernelPlumbing>;
@@ -44,7 +41,7 @@ pub(super) enum Command {
         Answer<Result<Arc<Attachment>, NoAddress>>,
     ),
     /// Reserve an address in a network: this one, or any free one of a family.
-    Reserve(String, Wish, Answer<Result<IpNet, NoAddress>>),
+    Reserve(String, AddressRequest, Answer<Result<IpNet, NoAddress>>),
     /// Free an address that was reserved and not used.
     Release(Place),
     /// Change an endpoint that is connected, by its identifier.
@@ -93,6 +90,28 @@ pub(super) struct Membership {
 /// The channel for an answer; its receiver may be gone.
 pub(super) type Answer<T> = oneshot::Sender<T>;
 
+/// The owner takes no more commands.
+#[derive(Debug, thiserror::Error)]
+#[error("the agent is stopping")]
+pub(super) struct Stopping;
+
+impl From<Stopping> for ApiError {
+    fn from(error: Stopping) -> Self {
+        Self::internal(&error)
+    }
+}
+
+/// Sends a command and waits for its answer.
+pub(super) async fn ask<T>(
+    commands: &mpsc::Sender<Command>,
+    command: impl FnOnce(Answer<T>) -> Command,
+) -> Result<T, Stopping> {
+    let (answer, answered) = oneshot::channel();
+    let sent = commands.send(command(answer)).await;
+    sent.map_err(|_closed| Stopping)?;
+    answered.await.map_err(|_closed| Stopping)
+}
+
 /// Everything that only the owner changes.
 #[derive(Debug)]
 pub(super) struct Owner {
@@ -122,9 +141,9 @@ impl Owner {
             Command::Attach(request, membership, answer) => {
                 answer.send(self.attach(&request, membership)).is_ok()
             }
-            Command::Reserve(network, wish, answer) => {
-                answer.send(self.reserve_address(&network, wish)).is_ok()
-            }
+            Command::Reserve(network, requested, answer) => answer
+                .send(self.reserve_address(&network, requested))
+                .is_ok(),
             Command::Release(place) => {
                 self.shared.directory_mut().release(place);
                 true
@@ -348,9 +367,7 @@ impl Owner {
     }
 
     fn count(&self, repairs: &[Repair]) {
-        let now = SystemTime::now()
-            .duration_since(UNIX_EPOCH)
-            .unwrap_or_default();
+        let now = unix_time();
         let audit = &mut self.shared.summary_mut().audit;
         audit.runs += 1;
         audit.last_unix_s = Some(now.as_secs());

@@ -7,7 +7,10 @@ use tokio::{sync::watch, time::interval};
 use tokio_util::sync::CancellationToken;
 use tracing::warn;
 
-use super::{audit::ask, owner::Command, plane::Plane};
+use super::{
+    owner::{Command, ask},
+    plane::Plane,
+};
 
 /// Commands are answered from now on.
 pub(super) fn ready() {

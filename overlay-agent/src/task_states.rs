@@ -11,7 +11,7 @@ use tokio::sync::watch;
 
 /// Why health checks fail at other nodes, as they have answered the last question.
 #[derive(Debug, Default)]
-pub(super) struct Told(BTreeMap<NodeId, Answer>);
+pub(super) struct Answers(BTreeMap<NodeId, Answer>);
 
 #[derive(Debug, Default)]
 struct Answer {
@@ -20,7 +20,7 @@ struct Answer {
     is_complete: bool,
 }
 
-impl Told {
+impl Answers {
     /// Whether a node has said everything.
     pub(super) fn is_complete(&self, node: NodeId) -> bool {
         self.0.get(&node).is_some_and(|answer| answer.is_complete)
@@ -41,7 +41,7 @@ pub(super) struct TaskStates {
     /// Why the last health check has failed, by endpoint.
     failures: RwLock<BTreeMap<String, String>>,
     /// The same of other nodes.
-    told: watch::Sender<Told>,
+    answers: watch::Sender<Answers>,
 }
 
 impl TaskStates {
@@ -78,18 +78,18 @@ impl TaskStates {
     }
 
     /// These nodes are about to be asked why their health checks fail; returns their answers as they come.
-    pub(super) fn expect(&self, nodes: &BTreeSet<NodeId>) -> watch::Receiver<Told> {
-        self.told.send_modify(|told| {
-            let answers = nodes.iter().map(|node| (*node, Answer::default()));
-            told.0 = answers.collect();
+    pub(super) fn expect(&self, nodes: &BTreeSet<NodeId>) -> watch::Receiver<Answers> {
+        self.answers.send_modify(|answers| {
+            let pending = nodes.iter().map(|node| (*node, Answer::default()));
+            answers.0 = pending.collect();
         });
-        self.told.subscribe()
+        self.answers.subscribe()
     }
 
     /// A node has answered, completely if this is the last message.
-    pub(super) fn told(&self, node: NodeId, failures: Vec<(String, String)>, is_last: bool) {
-        self.told.send_modify(|told| {
-            if let Some(answer) = told.0.get_mut(&node) {
+    pub(super) fn record(&self, node: NodeId, failures: Vec<(String, String)>, is_last: bool) {
+        self.answers.send_modify(|answers| {
+            if let Some(answer) = answers.0.get_mut(&node) {
                 answer.failures.extend(failures);
                 answer.is_complete |= is_last;
             }
@@ -180,16 +180,16 @@ mod tests {
             vec![(id.to_owned(), "refused".to_owned())]
         });
         let states = TaskStates::default();
-        states.told(node, failure("c0"), true);
+        states.record(node, failure("c0"), true);
 
-        let told = states.expect(&nodes);
-        states.told(NodeId::from_random(2), failure("c1"), true);
-        states.told(node, failure("c2"), false);
-        assert!(!told.borrow().is_complete(node));
-        states.told(node, failure("c3"), true);
+        let answers = states.expect(&nodes);
+        states.record(NodeId::from_random(2), failure("c1"), true);
+        states.record(node, failure("c2"), false);
+        assert!(!answers.borrow().is_complete(node));
+        states.record(node, failure("c3"), true);
 
-        assert!(told.borrow().is_complete(node));
-        let known: Vec<String> = told.borrow().of(&nodes).into_keys().collect();
+        assert!(answers.borrow().is_complete(node));
+        let known: Vec<String> = answers.borrow().of(&nodes).into_keys().collect();
         assert_eq!(known, ["c2", "c3"]);
     }
 

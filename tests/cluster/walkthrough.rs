@@ -138,7 +138,7 @@ fn a_moved_name_is_reached_where_it_is_now() {
     let address = [10, 9, 0, 77].into();
     for place in [1, 2] {
         let moved = two.attach(&swarm[place], "blue", &["--ip", "10.9.0.77"]);
-        moved.expect("attach with a wish");
+        moved.expect("attach with an address");
         await_reply(&one, address, AGREED).expect("a reply");
         two.detach(&swarm[place], "blue").expect("detach");
         let silent = interrupt::wait_until(Duration::from_secs(5), || {

@@ -80,7 +80,7 @@ impl From<ApiError> for NoAddress {
 
 /// One address that is to be reserved.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(super) enum Wish {
+pub(super) enum AddressRequest {
     /// This one.
     Exact(IpAddr),
     /// Any free one of a family.
@@ -149,10 +149,12 @@ impl<'a> Addresses<'a> {
     }
 
     /// One address with the prefix length of its subnet.
-    pub(super) fn choose_one(&self, wish: Wish) -> Result<IpNet, NoAddress> {
-        let address = match wish {
-            Wish::Exact(address) => address,
-            Wish::Any { is_ipv4 } => self.free(is_ipv4)?.ok_or_else(|| self.no_blocks())?,
+    pub(super) fn choose_one(&self, requested: AddressRequest) -> Result<IpNet, NoAddress> {
+        let address = match requested {
+            AddressRequest::Exact(address) => address,
+            AddressRequest::Any { is_ipv4 } => {
+                self.free(is_ipv4)?.ok_or_else(|| self.no_blocks())?
+            }
         };
         let subnet = self.check(address)?;
         let chosen = IpNet::new(address, subnet.prefix_len());

@@ -8,12 +8,13 @@ use std::{
     fs::{File, OpenOptions},
     io::{self, Write as _},
     path::{Path, PathBuf},
-    time::{SystemTime, UNIX_EPOCH},
 };
 
 use overlay_cluster::state::policy;
 use overlay_model::Place;
 use tracing::warn;
+
+use crate::clock::unix_time;
 
 /// The most addresses that are remembered; the oldest are forgotten first.
 const MOST: usize = 1 << 16;
@@ -127,8 +128,7 @@ impl Resting {
 
 /// Seconds since 1970.
 pub(crate) fn now() -> u64 {
-    let now = SystemTime::now().duration_since(UNIX_EPOCH);
-    now.unwrap_or_default().as_secs()
+    unix_time().as_secs()
 }
 
 fn write(lines: &mut String, place: Place, since: u64) {

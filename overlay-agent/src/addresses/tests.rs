@@ -222,8 +222,8 @@ fn an_address_that_an_endpoint_had_is_given_again_when_all_others_had_one_later(
     // With equal times, the lowest comes first.
     assert_eq!(given, [2, 3, 4, 5, 6, 7, 2]);
     let at = (&directory, &resting);
-    let wished = choose_rested(Origin::File, &BTreeMap::new(), &desired, at, &["10.1.0.7"]);
-    assert_eq!(wished.unwrap().ipv4.unwrap().0.octets()[3], 7);
+    let requested = choose_rested(Origin::File, &BTreeMap::new(), &desired, at, &["10.1.0.7"]);
+    assert_eq!(requested.unwrap().ipv4.unwrap().0.octets()[3], 7);
 }
 
 #[test]

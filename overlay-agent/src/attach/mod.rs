@@ -10,7 +10,6 @@ use std::{
     fs::File,
     io::{self, Read as _},
     sync::Arc,
-    time::{SystemTime, UNIX_EPOCH},
 };
 
 use overlay_api::{ApiError, types::AttachRequest};
@@ -27,6 +26,7 @@ use super::{
     plumbing::{Pair, PairSpec, host_interface, waiting_interface},
     swarm::SwarmEvent,
 };
+use crate::clock::unix_time;
 
 impl Owner {
     /// Attaches an endpoint. Nothing is left half-made when it fails.
@@ -155,9 +155,7 @@ fn attachment(
     id: String,
     pair: &Pair,
 ) -> Attachment {
-    let now = SystemTime::now()
-        .duration_since(UNIX_EPOCH)
-        .unwrap_or_default();
+    let now = unix_time();
     let network = &reservation.network.network;
     Attachment {
         id,

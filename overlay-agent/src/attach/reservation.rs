@@ -9,7 +9,7 @@ use overlay_model::{ClusterNetwork, Desired, MacAddress, Network, Place};
 use tracing::warn;
 
 use crate::{
-    addresses::{Addresses, Chosen, NoAddress, Origin, Wish, now},
+    addresses::{AddressRequest, Addresses, Chosen, NoAddress, Origin, now},
     directory::Directory,
     owner::Owner,
 };
@@ -71,12 +71,16 @@ impl Owner {
     }
 
     /// Reserves one address for an endpoint that is still to come.
-    pub(crate) fn reserve_address(&self, network: &str, wish: Wish) -> Result<IpNet, NoAddress> {
+    pub(crate) fn reserve_address(
+        &self,
+        network: &str,
+        requested: AddressRequest,
+    ) -> Result<IpNet, NoAddress> {
         let desired = self.shared.desired();
         let known = desired.network(network);
         let network = &known.ok_or_else(|| self.no_network(network))?.network;
         let directory = self.shared.directory();
-        let choose = |addresses: Addresses<'_>| addresses.choose_one(wish);
+        let choose = |addresses: Addresses<'_>| addresses.choose_one(requested);
         let chosen = self.with_addresses(&desired, network, &directory, choose)?;
         drop(directory);
         let (vni, address) = (network.vni, chosen.addr());

@@ -32,12 +32,11 @@ use super::{
     records::{EndpointRecord, NetworkRecord, Records},
 };
 use crate::{
-    addresses::Wish,
+    addresses::AddressRequest,
     amend::Amendment,
     arrival,
-    audit::ask,
     handler::{AgentHandler, remove_network},
-    owner::Command,
+    owner::{Command, ask},
     plane::Plane,
     plumbing::waiting_interface,
     swarm::{AttachPermit, host_routes},
@@ -205,7 +204,9 @@ impl DockerDriver {
             (None, None) => self.counterpart(&self.docker_network(subnet)?).await?,
         };
         let (address, permit) = match call.address {
-            Some(address) => arrival::reserve(&plane, &name, Wish::Exact(address)).await?,
+            Some(address) => {
+                arrival::reserve(&plane, &name, AddressRequest::Exact(address)).await?
+            }
             None => self.reserve_any(&plane, &name, subnet).await?,
         };
         if let Some(permit) = permit {
@@ -223,12 +224,13 @@ impl DockerDriver {
         subnet: IpNet,
     ) -> Result<(IpNet, Option<AttachPermit>), ApiError> {
         if let Some(last) = self.last_released(subnet)
-            && let Ok(reserved) = arrival::reserve(plane, network, Wish::Exact(last)).await
+            && let Ok(reserved) =
+                arrival::reserve(plane, network, AddressRequest::Exact(last)).await
         {
             return Ok(reserved);
         }
         let is_ipv4 = subnet.addr().is_ipv4();
-        arrival::reserve(plane, network, Wish::Any { is_ipv4 }).await
+        arrival::reserve(plane, network, AddressRequest::Any { is_ipv4 }).await
     }
 
     /// Docker's network with this subnet, by identifier.

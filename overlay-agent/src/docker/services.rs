@@ -304,7 +304,7 @@ mod tests {
         let [Change::UpdateService { edit, .. }] = &changed[..] else {
             panic!("{changed:?}");
         };
-        let told = edit.add_labels.get(ENDING).map(String::as_str);
-        assert_eq!(told, Some("t1,t2"));
+        let ending_label = edit.add_labels.get(ENDING).map(String::as_str);
+        assert_eq!(ending_label, Some("t1,t2"));
     }
 }

@@ -1,7 +1,5 @@
 //! The swarm at a glance.
 
-use std::time::{SystemTime, UNIX_EPOCH};
-
 use overlay_api::{
     ApiError,
     types::{ClusterStatus, ClusterSummary, ManagerInfo, NodeState},
@@ -12,7 +10,7 @@ use super::{
     control_counts,
     roster::{leader, members, nodes, state},
 };
-use crate::swarm::Access;
+use crate::{clock::unix_time, swarm::Access};
 
 /// The swarm at a glance. `short_services`: how many have too few tasks, if that was found out.
 pub(super) async fn status(
@@ -57,8 +55,7 @@ fn summary(access: &Access) -> ClusterSummary {
     let states: Vec<NodeState> = members.map(|(node, _)| state(access, node.id)).collect();
     let down = states.iter().filter(|state| state.is_away());
     let unknown = states.iter().filter(|state| **state == NodeState::Unknown);
-    let now = SystemTime::now().duration_since(UNIX_EPOCH);
-    let now = now.map_or(0, |now| now.as_secs());
+    let now = unix_time().as_secs();
     ClusterSummary {
         nodes: states.len() as u64,
         down: down.count() as u64,

@@ -13,7 +13,7 @@ use overlay_api::{
         NodeEndpoint, NodeInfo, NodeState, Reachability,
     },
 };
-use overlay_cluster::{consensus::ReplicatedLog as _, service::Managers as _};
+use overlay_cluster::service::Managers as _;
 use overlay_gossip::{self, Subscription};
 use overlay_model::{
     Attachment, Claim, ClusterNetwork, ClusterView, MacAddress, Member, NodeId, Place,

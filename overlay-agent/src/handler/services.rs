@@ -15,10 +15,7 @@ use overlay_api::{
         ServiceUpdate, TaskAttach, TaskError,
     },
 };
-use overlay_cluster::{
-    consensus::ReplicatedLog as _,
-    state::{Change, CreateService, HealthEdit, PortPattern, Reply, ServiceEdit},
-};
+use overlay_cluster::state::{Change, CreateService, HealthEdit, PortPattern, Reply, ServiceEdit};
 use overlay_model::{
     Claim, ClusterService, ClusterView, EndpointMode, NetworkId, NodeId, PortSpec, PublishMode,
     Role, ServiceId, TaskState, Vni,
@@ -27,8 +24,7 @@ use overlay_model::{
 use super::{AgentHandler, known_service, roster};
 use crate::{
     attach::dns_names,
-    audit::ask,
-    owner::{Command, Membership},
+    owner::{Command, Membership, ask},
     room::{self, Entries},
     swarm::{Access, refused, task_failures},
 };

@@ -16,7 +16,6 @@ use overlay_api::{
     },
 };
 use overlay_cluster::{
-    consensus::ReplicatedLog as _,
     manager::rotated_token,
     state::{Change, CreateNetwork, Family, Refusal, Reply, Secret, Times, without_effect},
 };
@@ -25,9 +24,8 @@ use overlay_model::{Attachment, ClusterNetwork, NetworkId, NodeId, Role, is_name
 use super::{AgentHandler, roster};
 use crate::{
     attach::dns_names,
-    audit::ask,
     directory::Ambiguous,
-    owner::Command,
+    owner::{Command, ask},
     swarm::{Access, Lifecycle, content, host_routes, refused},
 };
 
@@ -51,8 +49,8 @@ pub(super) fn routes(routes: Routes<AgentHandler>) -> Routes<AgentHandler> {
         .on(node_endpoints)
         .on(update_node)
         .on(remove_node)
-        .on(make_network)
-        .on(take_network)
+        .on(on_network_create)
+        .on(on_network_remove)
         .on(prune_networks)
         .on(connect)
 }
@@ -326,7 +324,7 @@ async fn remove_node(agent: Arc<AgentHandler>, call: NodeRemove) -> Result<NodeI
     Ok(info)
 }
 
-async fn make_network(
+async fn on_network_create(
     agent: Arc<AgentHandler>,
     call: NetworkCreate,
 ) -> Result<NetworkCreated, ApiError> {
@@ -376,7 +374,7 @@ pub(crate) async fn create_network(
     }
 }
 
-async fn take_network(
+async fn on_network_remove(
     agent: Arc<AgentHandler>,
     call: NetworkRemove,
 ) -> Result<NetworkInfo, ApiError> {

@@ -6,7 +6,6 @@ mod snapshot;
 use std::{
     net::SocketAddr,
     sync::{Arc, Mutex},
-    time::{SystemTime, UNIX_EPOCH},
 };
 
 use overlay_metrics::{Problem, ServiceTotals, page};
@@ -14,6 +13,7 @@ use overlay_model::chain;
 use tokio::sync::watch;
 
 use super::handler::AgentHandler;
+use crate::clock::unix_time;
 
 /// What lasts from page to page.
 #[derive(Debug)]
@@ -30,10 +30,10 @@ pub(super) async fn serve(
     agent: Arc<AgentHandler>,
     problem: watch::Sender<Problem>,
 ) {
-    let started = SystemTime::now().duration_since(UNIX_EPOCH);
+    let started = unix_time();
     let collector = Arc::new(Collector {
         agent,
-        started_unix_s: started.map_or(0, |started| started.as_secs()),
+        started_unix_s: started.as_secs(),
         totals: Mutex::default(),
     });
     let make = move || {

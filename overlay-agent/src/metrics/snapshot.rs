@@ -9,7 +9,7 @@ use overlay_api::{
     ApiError,
     types::{GetStats, GetStatus},
 };
-use overlay_cluster::{consensus::ReplicatedLog as _, manager::Manager, state::State};
+use overlay_cluster::{manager::Manager, state::State};
 use overlay_metrics::{Certificates, Consensus, Plane, Snapshot};
 use overlay_model::{Place, ServiceId, TaskState, Vni};
 

@@ -433,7 +433,7 @@ impl Lifecycle {
         let all = plane.shared.directory().all();
         for id in all.into_keys() {
             let command = |answer| crate::owner::Command::Detach(id, None, answer);
-            crate::audit::ask(&plane.commands, command).await??;
+            crate::owner::ask(&plane.commands, command).await??;
         }
         Ok(())
     }

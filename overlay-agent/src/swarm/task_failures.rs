@@ -95,7 +95,7 @@ pub(super) async fn exchange(
                 }
             }
             Some(Message::Answer { left, failures }) => {
-                states.told(from, failures, left == 0);
+                states.record(from, failures, left == 0);
             }
             None => debug!(%from, "what a node said was not understood"),
         }
@@ -111,19 +111,19 @@ pub(crate) async fn ask(
     if nodes.is_empty() {
         return BTreeMap::new();
     }
-    let mut told = states.expect(nodes);
+    let mut answers = states.expect(nodes);
     for node in nodes {
         let question = Message::Question.encoded();
         if gossip.say(*node, question).await.is_err() {
             return BTreeMap::new();
         }
     }
-    let all = told.wait_for(|told| nodes.iter().all(|node| told.is_complete(*node)));
+    let all = answers.wait_for(|answers| nodes.iter().all(|node| answers.is_complete(*node)));
     if timeout(PATIENCE, all).await.is_err() {
         debug!("not every node says why its tasks are not ready");
     }
-    let told = told.borrow();
-    told.of(nodes)
+    let answers = answers.borrow();
+    answers.of(nodes)
 }
 
 #[cfg(test)]

@@ -7,7 +7,7 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
-    time::{Duration, SystemTime, UNIX_EPOCH},
+    time::Duration,
 };
 
 use overlay_api::{ApiError, types::AttachRequest};
@@ -17,9 +17,9 @@ use tracing::{debug, error, info, warn};
 
 use crate::{
     arrival::attach_leased,
-    audit::ask,
+    clock::unix_time,
     drain::drain,
-    owner::{Command, Membership},
+    owner::{Command, Membership, ask},
     plane::Plane,
 };
 
@@ -149,9 +149,9 @@ impl TaskNetworks {
                 _ = check.tick() => {}
             }
             let view = self.view.borrow_and_update().clone();
-            let now = SystemTime::now().duration_since(UNIX_EPOCH);
+            let now = unix_time();
             let endpoints = self.plane.shared.directory().all();
-            let changes = changes(&view, &endpoints, now.unwrap_or_default().as_secs());
+            let changes = changes(&view, &endpoints, now.as_secs());
             // Tasks join new networks before they leave old ones, so that they always have a network.
             let mut incomplete: BTreeSet<(ServiceId, NamespaceId)> = BTreeSet::new();
             for (sibling, network) in changes.join {

@@ -105,7 +105,7 @@ fn kibibytes(directory: &Path) -> Result<String> {
     let mut du = Command::new("du");
     du.args(["--summarize", "--apparent-size", "--block-size=1024"])
         .arg(directory);
-    let told = process::output(du)?;
-    let size = told.split_whitespace().next();
+    let printed = process::output(du)?;
+    let size = printed.split_whitespace().next();
     Ok(size.unwrap_or_default().to_owned())
 }

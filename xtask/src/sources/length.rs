@@ -8,7 +8,7 @@ const MAX: usize = 600;
 /// A warning for a file that is longer than recommended, but allowed.
 pub(super) fn warning(lines: usize) -> Option<String> {
     (lines > RECOMMENDED && lines <= MAX).then(|| {
-        format!("warning: {lines} lines; split it by subject (wished: {RECOMMENDED} at most)")
+        format!("warning: {lines} lines; split it by subject (recommended: {RECOMMENDED} at most)")
     })
 }
 

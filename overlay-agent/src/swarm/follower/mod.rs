@@ -13,7 +13,7 @@ use std::{
     mem,
     net::IpAddr,
     sync::Arc,
-    time::{Duration, Instant, SystemTime, UNIX_EPOCH},
+    time::{Duration, Instant},
 };
 
 use overlay_api::{ApiError, types::Event};
@@ -32,9 +32,9 @@ use tracing::{error, info, trace};
 use super::{Announce, Leases, claims::claims, idle::Idle, tasks::Tasks};
 use crate::{
     addresses::LeaseRequest,
-    audit::{AuditError, ask},
+    clock::unix_time,
     health::Checks,
-    owner::Command,
+    owner::{Command, Stopping, ask},
 };
 
 /// Time between two searches for unused leases.
@@ -312,7 +312,7 @@ impl<L: Leases> Follower<L> {
     }
 
     /// Sends what has changed to the owner and the gossip, then the answers. Fails when the owner has ended.
-    async fn settle(&mut self) -> Result<(), AuditError> {
+    async fn settle(&mut self) -> Result<(), Stopping> {
         // Withdrawals first: flows to these endpoints lead nowhere.
         self.withdraw();
         let present = self.present();
@@ -337,7 +337,7 @@ impl<L: Leases> Follower<L> {
             self.follow().await?;
         } else if !step.moved.is_empty() {
             let sent = self.commands.send(Command::Reroute(step.moved)).await;
-            sent.map_err(|_closed| AuditError::Stopping)?;
+            sent.map_err(|_closed| Stopping)?;
         }
         self.balance(later).await?;
         for (place, reason) in step.lost {
@@ -350,7 +350,7 @@ impl<L: Leases> Follower<L> {
     }
 
     /// Tells the owner at which ports Docker's swarm listens for the tasks of our services.
-    async fn lend(&mut self) -> Result<(), AuditError> {
+    async fn lend(&mut self) -> Result<(), Stopping> {
         let index = self.cluster.view().index;
         if self.lent.0 == index {
             return Ok(());
@@ -363,7 +363,7 @@ impl<L: Leases> Follower<L> {
             .collect();
         if ports != self.lent.1 {
             let sent = self.commands.send(Command::Lend(ports.clone())).await;
-            sent.map_err(|_closed| AuditError::Stopping)?;
+            sent.map_err(|_closed| Stopping)?;
         }
         self.lent = (index, ports);
         Ok(())
@@ -379,7 +379,7 @@ impl<L: Leases> Follower<L> {
             .collect()
     }
 
-    async fn follow(&mut self) -> Result<(), AuditError> {
+    async fn follow(&mut self) -> Result<(), Stopping> {
         let Some(plan) = self.cluster.plan() else {
             // Existing endpoints go on. The managers have removed this node; it reports that elsewhere.
             return Ok(());
@@ -388,12 +388,12 @@ impl<L: Leases> Follower<L> {
     }
 
     /// Sends changed services to the owner, and watches the nodes that have their tasks.
-    async fn balance(&mut self, changes: Vec<ServiceChange>) -> Result<(), AuditError> {
+    async fn balance(&mut self, changes: Vec<ServiceChange>) -> Result<(), Stopping> {
         if changes.is_empty() {
             return Ok(());
         }
         let sent = self.commands.send(Command::Balance(changes)).await;
-        sent.map_err(|_closed| AuditError::Stopping)?;
+        sent.map_err(|_closed| Stopping)?;
         let servers = self.cluster.servers();
         if servers != self.watched {
             self.announce.watch(servers.clone());
@@ -414,7 +414,7 @@ impl<L: Leases> Follower<L> {
         });
     }
 
-    async fn cut_off(&mut self, place: Place, reason: String) -> Result<(), AuditError> {
+    async fn cut_off(&mut self, place: Place, reason: String) -> Result<(), Stopping> {
         let text = reason.clone();
         let command = |answer| Command::Isolate(place, text, answer);
         let Some(attachment) = ask(&self.commands, command).await? else {
@@ -469,9 +469,7 @@ impl<L: Leases> Follower<L> {
 
 /// The event that `overlay monitor` shows for a lost address.
 fn conflict_event(attachment: &Attachment, address: IpAddr) -> Event {
-    let now = SystemTime::now()
-        .duration_since(UNIX_EPOCH)
-        .unwrap_or_default();
+    let now = unix_time();
     Event {
         unix_ns: u64::try_from(now.as_nanos()).unwrap_or(u64::MAX),
         place: "agent".to_owned(),

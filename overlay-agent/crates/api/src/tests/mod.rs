@@ -97,14 +97,14 @@ async fn names_survive_the_url_whatever_they_are_like() {
 
 #[tokio::test]
 async fn refusals_keep_their_kind_and_help() {
-    let told = refusals::no_network("red");
-    let reply = told.clone();
+    let expected = refusals::no_network("red");
+    let reply = expected.clone();
     let agent = Replies::none().on(move |_: Detach| Err(reply.clone()));
 
     let refused = agent.start().client().send(detach("web", None)).await;
 
     let refused = refusal(refused.unwrap_err());
-    assert_eq!(refused, told);
+    assert_eq!(refused, expected);
     assert_eq!(refused.kind, ErrorKind::NotFound);
     assert!(refused.help.is_some());
 }

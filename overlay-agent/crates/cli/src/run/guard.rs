@@ -61,29 +61,29 @@ impl Guard {
 
     /// From now on, everything in the calling thread's network namespace ends with this process.
     pub(super) fn protect(&mut self) {
-        let told = namespace(Path::new(OWN))
+        let sent = namespace(Path::new(OWN))
             .and_then(|(device, inode)| writeln!(self.pipe, "{device} {inode}"));
         // If somebody killed the second process, the first one works without it.
-        drop(told);
+        drop(sent);
     }
 
     /// Ends the second process; what is left in the namespace stays.
     pub(super) fn dismiss(mut self) {
-        let told = writeln!(self.pipe, "{FAREWELL}");
+        let sent = writeln!(self.pipe, "{FAREWELL}");
         drop(self.pipe);
         // If it was killed, there is nothing to tell.
-        drop((told, self.process.wait()));
+        drop((sent, self.process.wait()));
     }
 }
 
 /// What the second process does.
 pub(crate) fn keep_watch() -> ExitCode {
-    let mut told = String::new();
+    let mut report = String::new();
     let own = namespace(Path::new(OWN));
-    let (Ok(_), Ok(own)) = (io::stdin().read_to_string(&mut told), own) else {
+    let (Ok(_), Ok(own)) = (io::stdin().read_to_string(&mut report), own) else {
         return ExitCode::FAILURE;
     };
-    if let Some(left) = left_behind(&told).filter(|left| *left != own) {
+    if let Some(left) = left_behind(&report).filter(|left| *left != own) {
         while kill_all(left) {
             thread::sleep(PAUSE);
         }
@@ -91,9 +91,9 @@ pub(crate) fn keep_watch() -> ExitCode {
     ExitCode::SUCCESS
 }
 
-/// The namespace of which a process told that was killed.
-fn left_behind(told: &str) -> Option<(u64, u64)> {
-    let mut lines = told.lines();
+/// The namespace that a process has reported, if the process was killed.
+fn left_behind(report: &str) -> Option<(u64, u64)> {
+    let mut lines = report.lines();
     let (device, inode) = lines.next()?.split_once(' ')?;
     let namespace = (device.parse().ok()?, inode.parse().ok()?);
     (lines.next() != Some(FAREWELL)).then_some(namespace)
@@ -132,8 +132,8 @@ mod tests {
     fn only_what_a_killed_process_leaves_is_ended() {
         assert_eq!(left_behind("4 4026532000\n"), Some((4, 4_026_532_000)));
         assert_eq!(left_behind("4 4026532000\ndone\n"), None);
-        for told in ["", "done\n", "4\n", "x y\n"] {
-            assert_eq!(left_behind(told), None, "{told:?}");
+        for report in ["", "done\n", "4\n", "x y\n"] {
+            assert_eq!(left_behind(report), None, "{report:?}");
         }
     }
 }

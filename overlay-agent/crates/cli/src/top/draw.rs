@@ -161,7 +161,7 @@ fn list(buffer: &mut Buffer, area: Rect, panel: &Panel, place: usize, view: &mut
     }
 }
 
-/// The rows in the order that is wished for.
+/// The rows in the order that the user chose.
 pub(super) fn sorted(panel: &Panel, order: Order) -> Vec<&Row> {
     let mut rows: Vec<&Row> = panel.rows.iter().collect();
     if panel.is_ordered {

@@ -216,8 +216,9 @@ fn counters<'a, K: Ord, I: Iterator<Item = (K, u64)>>(
 }
 
 /// Why there is nothing in a list: the agent's refusal, or `nothing`.
-fn emptiness<T>(told: &Result<T, String>, nothing: &str) -> String {
-    told.as_ref()
+fn emptiness<T>(fetched: &Result<T, String>, nothing: &str) -> String {
+    fetched
+        .as_ref()
         .err()
         .cloned()
         .unwrap_or_else(|| nothing.to_owned())

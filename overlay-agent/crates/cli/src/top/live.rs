@@ -14,7 +14,7 @@ use super::{
     draw::draw,
     history::History,
     sample::{drops, samples, take},
-    view::{View, Wish},
+    view::{AfterKey, View},
 };
 
 /// The terminal while it shows frames. It is as before when this is dropped, and after a panic.
@@ -58,7 +58,7 @@ pub(super) async fn live(client: &Client) -> anyhow::Result<()> {
                 biased;
                 ended = &mut end => return ended.context("listen for signals"),
                 input = inputs.next() => match input.transpose().context("read keys")? {
-                    Some(Input::Key(key)) if view.press(key) == Wish::Leave => return Ok(()),
+                    Some(Input::Key(key)) if view.press(key) == AfterKey::Leave => return Ok(()),
                     Some(_key_or_new_size) => {}
                     None => return Ok(()),
                 },

@@ -25,24 +25,24 @@ const PATIENCE: Duration = Duration::from_secs(5);
 const LISTS_EVERY: u32 = 3;
 
 /// A reply, or why the agent refuses it: not every node knows everything.
-pub(super) type Told<T> = Result<T, String>;
+pub(super) type Fetched<T> = Result<T, String>;
 
 /// The state at one moment.
 #[derive(Clone, Debug)]
 pub(super) struct Sample {
     pub(super) taken: Instant,
     pub(super) status: Status,
-    pub(super) stats: Told<Stats>,
-    pub(super) traffic: Told<Traffic>,
+    pub(super) stats: Fetched<Stats>,
+    pub(super) traffic: Fetched<Traffic>,
     pub(super) lists: Arc<Lists>,
 }
 
 /// What exists in the cluster.
 #[derive(Clone, Debug)]
 pub(super) struct Lists {
-    pub(super) nodes: Told<Vec<NodeInfo>>,
-    pub(super) networks: Told<Vec<NetworkInfo>>,
-    pub(super) services: Told<Vec<ServiceInfo>>,
+    pub(super) nodes: Fetched<Vec<NodeInfo>>,
+    pub(super) networks: Fetched<Vec<NetworkInfo>>,
+    pub(super) services: Fetched<Vec<ServiceInfo>>,
 }
 
 /// Asks for everything.
@@ -54,8 +54,8 @@ pub(super) async fn take(client: &Client) -> Result<Sample, ClientError> {
 async fn take_with(client: &Client, lists: Arc<Lists>) -> Result<Sample, ClientError> {
     let (status, counters, traffic) = tokio::try_join!(
         client.send(GetStatus { verbose: false }),
-        told(client, GetStats {}),
-        told(client, GetTraffic {}),
+        fetch(client, GetStats {}),
+        fetch(client, GetTraffic {}),
     )?;
     Ok(Sample {
         taken: Instant::now(),
@@ -68,9 +68,9 @@ async fn take_with(client: &Client, lists: Arc<Lists>) -> Result<Sample, ClientE
 
 async fn lists(client: &Client) -> Result<Lists, ClientError> {
     let (nodes, networks, services) = tokio::try_join!(
-        told(client, ListNodes {}),
-        told(client, ListNetworks {}),
-        told(client, ListServices {}),
+        fetch(client, ListNodes {}),
+        fetch(client, ListNetworks {}),
+        fetch(client, ListServices {}),
     )?;
     Ok(Lists {
         nodes,
@@ -79,7 +79,7 @@ async fn lists(client: &Client) -> Result<Lists, ClientError> {
     })
 }
 
-async fn told<C: Call>(client: &Client, call: C) -> Result<Told<C::Reply>, ClientError> {
+async fn fetch<C: Call>(client: &Client, call: C) -> Result<Fetched<C::Reply>, ClientError> {
     match client.send(call).await {
         Ok(reply) => Ok(Ok(reply)),
         Err(ClientError::Refused(refusal)) => Ok(Err(refusal.error)),

@@ -21,7 +21,7 @@ use super::{
     history::History,
     once::text,
     sample::{Lists, Sample},
-    view::{View, Wish},
+    view::{AfterKey, View},
 };
 use crate::tests::{overview, services::service};
 
@@ -84,7 +84,7 @@ fn history(networks: &[NetworkInfo]) -> History {
 
 fn press(view: &mut View, keys: &[KeyCode]) {
     for key in keys {
-        assert_eq!(view.press(KeyEvent::from(*key)), Wish::Stay, "{key}");
+        assert_eq!(view.press(KeyEvent::from(*key)), AfterKey::Stay, "{key}");
     }
 }
 
@@ -295,7 +295,7 @@ fn a_pause_is_announced() {
 fn keys_that_leave() {
     let control_c = KeyEvent::new(KeyCode::Char('c'), KeyModifiers::CONTROL);
     for key in [KeyCode::Char('q').into(), KeyCode::Esc.into(), control_c] {
-        assert_eq!(View::default().press(key), Wish::Leave, "{key:?}");
+        assert_eq!(View::default().press(key), AfterKey::Leave, "{key:?}");
     }
     press(
         &mut View::default(),

@@ -29,7 +29,7 @@ pub(super) enum Order {
 
 /// What a key asks for.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(super) enum Wish {
+pub(super) enum AfterKey {
     Stay,
     Leave,
 }
@@ -37,14 +37,14 @@ pub(super) enum Wish {
 impl View {
     /// Does what a key stands for; others do nothing.
     #[expect(clippy::wildcard_enum_match_arm, reason = "keyboards have many keys")]
-    pub(super) fn press(&mut self, key: KeyEvent) -> Wish {
+    pub(super) fn press(&mut self, key: KeyEvent) -> AfterKey {
         let lists = self.first.len();
         let is_control = key.modifiers.contains(KeyModifiers::CONTROL);
         let first = &mut self.first[self.selected];
         // Drawing corrects what is beyond the end.
         match key.code {
-            KeyCode::Char('c') if is_control => return Wish::Leave,
-            KeyCode::Char('q') | KeyCode::Esc => return Wish::Leave,
+            KeyCode::Char('c') if is_control => return AfterKey::Leave,
+            KeyCode::Char('q') | KeyCode::Esc => return AfterKey::Leave,
             KeyCode::Tab | KeyCode::Right => self.selected = (self.selected + 1) % lists,
             KeyCode::BackTab | KeyCode::Left => {
                 self.selected = (self.selected + lists - 1) % lists;
@@ -60,7 +60,7 @@ impl View {
             KeyCode::Char('p' | ' ') => self.is_paused = !self.is_paused,
             _ => {}
         }
-        Wish::Stay
+        AfterKey::Stay
     }
 
     /// The keys, on one line.

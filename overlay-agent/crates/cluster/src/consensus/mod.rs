@@ -6,11 +6,9 @@
 //! managers arrive by `Consensus::receive` and are sent by a `Transport`.
 
 mod error;
-mod log;
 mod machine;
 mod manager;
 mod membership;
-mod memory_log;
 mod message;
 mod network;
 mod options;
@@ -28,11 +26,10 @@ pub(crate) use error::MAYBE;
 pub use error::{
     MembershipError, OpenError, ProposeError, ReceiveError, StoreError, TransportError,
 };
-pub use log::{Leader, ReplicatedLog};
 pub use machine::{SnapshotError, StateMachine};
 pub use manager::{Consensus, Start};
 pub use membership::{Participant, Settled};
-pub use memory_log::MemoryLog;
 pub use options::{Compaction, Options, Timing};
+pub use propose::Leader;
 pub use store::{begin_alone, further, latest_state};
 pub use transport::{Call, Transport};

@@ -1,19 +1,29 @@
 //! Writes and linearizable reads.
 
-use std::{fmt, sync::atomic::Ordering};
+use std::{fmt, net::SocketAddr, sync::atomic::Ordering};
 
 use openraft::error::{CheckIsLeaderError, ClientWriteError, Fatal, ForwardToLeader, RaftError};
+use overlay_model::NodeId;
 use tokio::{
     sync::watch,
     time::{Instant, sleep_until, timeout_at},
 };
 
 use super::{
-    Consensus, Leader, ProposeError, ReplicatedLog, StateMachine,
+    Consensus, ProposeError, StateMachine,
     manager::Engine,
     supervisor::{leader, leads},
     types::{CommandBytes, Outcome, Peer, Raft, RaftId},
 };
+
+/// The leading manager.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub struct Leader {
+    /// The manager.
+    pub id: NodeId,
+    /// Its address.
+    pub address: SocketAddr,
+}
 
 /// The result of an attempt to act as the leader.
 pub(super) enum Attempt<R> {
@@ -152,10 +162,10 @@ fn unwritable(what: &'static str, reason: &dyn fmt::Display) -> ProposeError {
     }
 }
 
-impl<S: StateMachine> ReplicatedLog for Consensus<S> {
-    type Machine = S;
-
-    async fn propose(&self, command: S::Command) -> Result<(u64, S::Reply), ProposeError> {
+impl<S: StateMachine> Consensus<S> {
+    /// Writes a command. Returns its index and the reply of the state machine when a majority of the managers has it on
+    /// disk. Only the leader can do this; it gives up after `Timing::request`.
+    pub async fn propose(&self, command: S::Command) -> Result<(u64, S::Reply), ProposeError> {
         let bytes =
             serde_json::to_vec(&command).map_err(|error| unwritable("the command", &error))?;
         let (index, outcome) = self.write(CommandBytes(bytes)).await?;
@@ -169,7 +179,12 @@ impl<S: StateMachine> ReplicatedLog for Consensus<S> {
         Ok((index, reply))
     }
 
-    async fn read<R: Send>(&self, look: impl FnOnce(&S) -> R + Send) -> Result<R, ProposeError> {
+    /// Reads a state that contains every command acknowledged before the call, by any manager. Only the leader can do
+    /// this; it gives up after `Timing::request`.
+    pub async fn read<R: Send>(
+        &self,
+        look: impl FnOnce(&S) -> R + Send,
+    ) -> Result<R, ProposeError> {
         self.as_leader(self.deadline(), |raft| async move {
             match raft.ensure_linearizable().await {
                 Ok(_) => Attempt::Done(()),
@@ -192,15 +207,19 @@ impl<S: StateMachine> ReplicatedLog for Consensus<S> {
         Ok(self.inner.machine.with(look))
     }
 
-    fn with_state<R>(&self, look: impl FnOnce(&S) -> R) -> R {
+    /// Reads this manager's current state, which may be behind the others. `look` blocks the log, so it must be short.
+    pub fn with_state<R>(&self, look: impl FnOnce(&S) -> R) -> R {
         self.inner.machine.with(look)
     }
 
-    fn applied(&self) -> watch::Receiver<u64> {
+    /// The index up to which this manager has applied the log; zero before the first command.
+    pub fn applied(&self) -> watch::Receiver<u64> {
         self.inner.machine.applied()
     }
 
-    fn leader(&self) -> watch::Receiver<Option<Leader>> {
+    /// The leader, as far as this manager knows. `None` while there is no leader, and on a leader that has lost contact
+    /// with the majority.
+    pub fn leader(&self) -> watch::Receiver<Option<Leader>> {
         self.inner.leader.subscribe()
     }
 }

@@ -5,7 +5,6 @@ use overlay_model::ClusterId;
 
 use super::{Manager, undecided};
 use crate::{
-    consensus::ReplicatedLog as _,
     node::backup::{About, Backup, BackupError, Sealed},
     service::ServiceError,
     state::State,

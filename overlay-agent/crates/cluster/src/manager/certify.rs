@@ -10,7 +10,6 @@ use super::{
     trust::{self, Denial, Issued},
 };
 use crate::{
-    consensus::ReplicatedLog as _,
     pki::{Credentials, CredentialsError, KeyError},
     state::State,
 };

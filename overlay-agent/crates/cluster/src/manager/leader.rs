@@ -9,7 +9,7 @@ use tracing::{debug, info, warn};
 
 use super::{Manager, random_bits};
 use crate::{
-    consensus::{Leader, ReplicatedLog as _, Settled},
+    consensus::{Leader, Settled},
     state::{Change, CreateNetwork, Maintenance, Schedule, Secret, State},
 };
 

@@ -20,7 +20,7 @@ use super::{
     undecided,
 };
 use crate::{
-    consensus::{Call, MembershipError, ReplicatedLog as _},
+    consensus::{Call, MembershipError},
     pki::JoinTokens,
     service::{
         Caller, Changes, DuplicateNode, ErrorKind, Host, Indexed, Joined, Joining, KnownAgents,

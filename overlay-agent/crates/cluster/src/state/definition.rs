@@ -4,40 +4,18 @@ use std::net::IpAddr;
 
 use ipnet::IpNet;
 use overlay_model::{
-    Network, Vni,
+    ClusterNetwork, Network,
     subnet::{first_host, longest_prefix, not_a_host, overlap, unfit_for_containers},
 };
 
-use super::{
-    Cluster, CreateNetwork, Family, Refusal,
-    options::{self, Options},
-    pool,
-};
+use super::{Cluster, CreateNetwork, Family, Refusal, options, pool};
 
-/// A valid and complete definition of a network.
-#[derive(Debug)]
-pub(super) struct Definition {
-    /// The requested VNI.
-    pub(super) vni: Option<Vni>,
-    pub(super) encrypted: bool,
-    subnets: Vec<IpNet>,
-    gateways: Vec<IpAddr>,
-    mtu: Option<u32>,
-}
-
-impl Definition {
-    pub(super) fn network(&self, name: String, vni: Vni) -> Network {
-        Network {
-            name,
-            vni,
-            subnets: self.subnets.clone(),
-            gateways: self.gateways.clone(),
-            mtu: self.mtu,
-        }
-    }
-}
-
-pub(super) fn check(spec: &CreateNetwork, cluster: &Cluster) -> Result<Definition, Refusal> {
+/// The network that `spec` asks for; `created` is in seconds since 1970.
+pub(super) fn define(
+    spec: &CreateNetwork,
+    cluster: &Cluster,
+    created: u64,
+) -> Result<ClusterNetwork, Refusal> {
     check_given(spec, cluster)?;
     let subnets = with_pools(spec, cluster)?;
     let gateways = gateways(&spec.gateways, &subnets)?;
@@ -45,17 +23,26 @@ pub(super) fn check(spec: &CreateNetwork, cluster: &Cluster) -> Result<Definitio
     for address in &spec.kept {
         locate("aux-address", *address, &subnets)?;
     }
-    let Options {
-        vni,
+    let vni = options::vni(&spec.options)?;
+    let encrypted = options::encrypted(&spec.options)?;
+    let mtu = options::mtu(&spec.options, &subnets, cluster.overhead())?;
+    Ok(ClusterNetwork {
+        id: spec.id,
+        network: Network {
+            name: spec.name.clone(),
+            vni: cluster.networks.choose_vni(vni)?,
+            subnets,
+            gateways,
+            mtu,
+        },
+        ranges: spec.ranges.clone(),
+        attachable: spec.attachable,
+        internal: spec.internal,
         encrypted,
-        mtu,
-    } = options::read(&spec.options, &subnets, cluster.overhead())?;
-    Ok(Definition {
-        vni,
-        encrypted,
-        subnets,
-        gateways,
-        mtu,
+        ingress: spec.ingress,
+        labels: spec.labels.clone(),
+        options: spec.options.clone(),
+        created,
     })
 }
 

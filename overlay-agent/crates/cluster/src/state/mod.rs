@@ -284,7 +284,7 @@ impl Cluster {
             had_ingress: false,
         };
         if let Some(id) = init.ingress {
-            cluster.create_network(entry, CreateNetwork::ingress(id, init.host_routes))?;
+            cluster.create_network(entry, &CreateNetwork::ingress(id, init.host_routes))?;
         }
         Ok(cluster)
     }
@@ -334,7 +334,7 @@ impl Cluster {
             Change::UpdateService { service, edit } => self.update_service(entry, service, *edit),
             Change::RemoveService { service } => self.remove_service(entry, service),
             Change::CreateService(spec) => return self.create_service(entry, *spec),
-            Change::CreateNetwork(spec) => return self.create_network(entry, *spec),
+            Change::CreateNetwork(spec) => return self.create_network(entry, &spec),
             Change::LeaseBlocks {
                 node,
                 network,

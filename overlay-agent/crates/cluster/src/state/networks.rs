@@ -107,7 +107,7 @@ impl Networks {
     }
 
     /// The requested VNI, if no other network has it, or the smallest free one.
-    fn choose_vni(&self, wanted: Option<Vni>) -> Result<Vni, Refusal> {
+    pub(super) fn choose_vni(&self, wanted: Option<Vni>) -> Result<Vni, Refusal> {
         if let Some(vni) = wanted {
             return match self.get(vni) {
                 None => Ok(vni),
@@ -149,26 +149,12 @@ impl Cluster {
     pub(super) fn create_network(
         &mut self,
         entry: &mut Entry,
-        spec: CreateNetwork,
+        spec: &CreateNetwork,
     ) -> Result<Reply, Refusal> {
-        self.check_names(&spec)?;
-        let definition = definition::check(&spec, self)?;
-        let vni = self.networks.choose_vni(definition.vni)?;
-        let network = definition.network(spec.name, vni);
-        let network = ClusterNetwork {
-            ingress: spec.ingress,
-            id: spec.id,
-            network,
-            ranges: spec.ranges,
-            attachable: spec.attachable,
-            internal: spec.internal,
-            encrypted: definition.encrypted,
-            labels: spec.labels,
-            options: spec.options,
-            created: entry.at,
-        };
+        self.check_names(spec)?;
+        let network = definition::define(spec, self, entry.at)?;
         let leases = LeaseTable::new(&network, &spec.kept);
-        let id = network.id;
+        let (id, vni) = (network.id, network.network.vni);
         self.had_ingress |= network.ingress;
         self.networks.insert(NetworkRecord { network, leases });
         entry.touch([Touch::Network(vni)]);

@@ -16,13 +16,8 @@ const MTU: &str = "com.docker.network.driver.mtu";
 /// The VNI. Only one: all subnets of a network share it.
 const VNI: &str = "com.docker.network.driver.overlay.vxlanid_list";
 
-/// The parsed options.
-#[derive(Debug, Eq, PartialEq)]
-pub(super) struct Options {
-    pub(super) vni: Option<Vni>,
-    pub(super) encrypted: bool,
-    pub(super) mtu: Option<u32>,
-}
+/// Options by name, as typed.
+type Typed = BTreeMap<String, String>;
 
 /// Warns of options without an effect, which are often misspelt.
 pub fn without_effect(options: &BTreeMap<String, String>) -> Option<String> {
@@ -40,31 +35,43 @@ pub fn without_effect(options: &BTreeMap<String, String>) -> Option<String> {
     })
 }
 
-/// Parses the options of a network with these subnets; `overhead` is the size of the underlay's outer headers in bytes.
-pub(super) fn read(
-    options: &BTreeMap<String, String>,
-    subnets: &[IpNet],
-    overhead: u32,
-) -> Result<Options, Refusal> {
-    let get = |option: &str| options.get(option).map(String::as_str);
-    let refuse = |option: &str, problem: String| Refusal::NetworkOption {
-        option: option.to_owned(),
-        value: get(option).unwrap_or_default().to_owned(),
-        problem,
-    };
-    let vni = get(VNI).map(vni).transpose();
-    let encrypted = get(ENCRYPTED).map_or(Ok(false), is_on);
-    let mtu = get(MTU)
-        .map(|text| mtu(text, subnets, overhead))
-        .transpose();
-    Ok(Options {
-        vni: vni.map_err(|problem| refuse(VNI, problem))?,
-        encrypted: encrypted.map_err(|problem| refuse(ENCRYPTED, problem))?,
-        mtu: mtu.map_err(|problem| refuse(MTU, problem))?,
-    })
+/// The requested VNI.
+pub(super) fn vni(options: &Typed) -> Result<Option<Vni>, Refusal> {
+    read(options, VNI, parse_vni)
 }
 
-fn vni(text: &str) -> Result<Vni, String> {
+/// Whether the network is encrypted.
+pub(super) fn encrypted(options: &Typed) -> Result<bool, Refusal> {
+    Ok(read(options, ENCRYPTED, is_on)?.unwrap_or(false))
+}
+
+/// The MTU of a network with these subnets; `overhead` is the size of the underlay's outer headers in bytes.
+pub(super) fn mtu(
+    options: &Typed,
+    subnets: &[IpNet],
+    overhead: u32,
+) -> Result<Option<u32>, Refusal> {
+    read(options, MTU, |text| parse_mtu(text, subnets, overhead))
+}
+
+fn read<T>(
+    options: &Typed,
+    option: &str,
+    parse: impl FnOnce(&str) -> Result<T, String>,
+) -> Result<Option<T>, Refusal> {
+    let Some(value) = options.get(option) else {
+        return Ok(None);
+    };
+    parse(value)
+        .map(Some)
+        .map_err(|problem| Refusal::NetworkOption {
+            option: option.to_owned(),
+            value: value.clone(),
+            problem,
+        })
+}
+
+fn parse_vni(text: &str) -> Result<Vni, String> {
     let number: u32 = text
         .trim()
         .parse()
@@ -80,7 +87,7 @@ fn is_on(text: &str) -> Result<bool, String> {
     }
 }
 
-fn mtu(text: &str, subnets: &[IpNet], overhead: u32) -> Result<u32, String> {
+fn parse_mtu(text: &str, subnets: &[IpNet], overhead: u32) -> Result<u32, String> {
     let (family, least) = least_mtu(subnets);
     let most = u32::from(u16::MAX) - overhead;
     let number: u32 = text

@@ -81,7 +81,7 @@ impl GossipService {
             known.claims,
         );
         for error in refused {
-            warn!(%error, "a claim is not told to the others");
+            warn!(%error, "a claim could not be announced");
         }
         let seal = Seal::new(
             &settings.cluster,

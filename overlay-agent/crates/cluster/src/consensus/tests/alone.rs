@@ -8,9 +8,7 @@ use super::{
     cluster::{Cluster, address, id},
     table::{Table, set},
 };
-use crate::consensus::{
-    Call, Compaction, Consensus, ReplicatedLog as _, Start, begin_alone, tests::cluster::write,
-};
+use crate::consensus::{Call, Compaction, Consensus, Start, begin_alone, tests::cluster::write};
 
 const FURTHER: u64 = 1 << 32;
 

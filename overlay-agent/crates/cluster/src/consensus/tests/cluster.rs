@@ -10,8 +10,7 @@ use super::{
     table::{Command, Reply, Table, set},
 };
 use crate::consensus::{
-    Compaction, Consensus, Options, ProposeError, ReplicatedLog, Settled, Start, Timing,
-    store::Disk,
+    Compaction, Consensus, Options, ProposeError, Settled, Start, Timing, store::Disk,
 };
 
 /// Maximum time that the tests wait for an expected event.

@@ -15,7 +15,7 @@ use super::{
     cluster::{Cluster, address, id, write},
     table::{Table, set},
 };
-use crate::consensus::{Consensus, ProposeError, ReplicatedLog, Start, Timing};
+use crate::consensus::{Consensus, ProposeError, Start, Timing};
 
 #[tokio::test(start_paused = true)]
 async fn one_manager_is_a_swarm() {

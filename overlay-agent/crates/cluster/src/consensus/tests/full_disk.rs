@@ -5,7 +5,7 @@ use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
 use super::{cluster::Cluster, table::set};
-use crate::consensus::{ProposeError, ReplicatedLog, StoreError};
+use crate::consensus::{ProposeError, StoreError};
 
 /// Writes until a write is refused; returns the number of successful ones.
 async fn fill(cluster: &Cluster, number: u64) -> (usize, ProposeError) {

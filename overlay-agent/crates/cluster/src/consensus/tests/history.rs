@@ -19,7 +19,7 @@ use super::{
     cluster::{Cluster, id},
     table::{Table, set},
 };
-use crate::consensus::{Consensus, ReplicatedLog};
+use crate::consensus::Consensus;
 
 /// A client's operation on the single value, with the ticks of its request and response.
 #[derive(Clone, Debug)]

@@ -13,9 +13,7 @@ use super::{
     switch::Switch,
     table::{Table, set},
 };
-use crate::consensus::{
-    Compaction, Consensus, Options, ProposeError, ReplicatedLog, Start, StoreError, Timing,
-};
+use crate::consensus::{Compaction, Consensus, Options, ProposeError, Start, StoreError, Timing};
 
 const DIRECTORY: &str = "OVERLAY_TEST_KILLED";
 const ROUNDS: u64 = 5;

@@ -9,7 +9,7 @@ use super::{
     table::set,
 };
 use crate::consensus::{
-    Call, Compaction, MembershipError, ProposeError, ReceiveError, ReplicatedLog, Settled, Start,
+    Call, Compaction, MembershipError, ProposeError, ReceiveError, Settled, Start,
 };
 
 #[tokio::test(start_paused = true)]

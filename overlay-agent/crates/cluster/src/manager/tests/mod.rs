@@ -13,7 +13,7 @@ use super::{
     *,
 };
 use crate::{
-    consensus::{ReplicatedLog as _, Start, StateMachine as _},
+    consensus::{Start, StateMachine as _},
     pki::testing::NOW,
     service::{Caller, Joined, Managers as _, MemberStatus},
     state::{Change, CreateNetwork, Family, Reply, ViewUpdate},

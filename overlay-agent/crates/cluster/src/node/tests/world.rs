@@ -20,7 +20,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::{
     client::{self, Client, ClientError, ClientOptions, Jitter, Join, NewNode, join},
-    consensus::{Compaction, ReplicatedLog as _, Timing},
+    consensus::{Compaction, Timing},
     manager::{ManagerReply, ManagerRequest, testing::beginning},
     node::{Begin, Disk, Environment, LocalNode, Node, NodeError},
     pki::{Clock, SecretKey, testing::NOW, tls::Tls},

@@ -92,7 +92,7 @@ fn a_single_address_that_a_node_gave_back_rests_but_may_be_requested() {
 }
 
 #[test]
-fn what_a_leader_prefers_is_a_wish_and_survives_a_snapshot() {
+fn what_a_leader_prefers_is_a_hint_and_survives_a_snapshot() {
     let mut world = World::with_nodes(1);
     let vni: Vni = world.network(1, &["10.1.0.0/24"]);
     let taken = serve(&mut world, 1);
@@ -103,9 +103,9 @@ fn what_a_leader_prefers_is_a_wish_and_survives_a_snapshot() {
 
     world.index += 1;
     let spec = service_spec(2, "s2", &[1]);
-    let wish = [(vni, vec![address("10.1.0.1"), address("10.1.0.9")])].into();
+    let preferred = [(vni, vec![address("10.1.0.1"), address("10.1.0.9")])].into();
     let change = Change::CreateService(Box::new(spec));
-    let command = Command::with_vips(9, world.now, change, wish);
+    let command = Command::with_vips(9, world.now, change, preferred);
     world.state.apply(world.index, command).unwrap();
 
     let service = world.state.view().services[&service(2)].clone();

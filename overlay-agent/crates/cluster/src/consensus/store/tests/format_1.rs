@@ -16,7 +16,7 @@ use tempfile::TempDir;
 
 use crate::{
     consensus::{
-        Compaction, Consensus, Options, ReplicatedLog as _, Start, Timing,
+        Compaction, Consensus, Options, Start, Timing,
         store::{LogStore, Machine, MachineStore, Store, testing::Disk},
         tests::switch::Switch,
     },

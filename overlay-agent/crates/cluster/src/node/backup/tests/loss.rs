@@ -8,7 +8,7 @@ use tokio::{net::TcpListener, time::sleep};
 use super::swarm::{Running, Worker, host, port};
 use crate::{
     client::ClientOptions,
-    consensus::{ReplicatedLog as _, Start},
+    consensus::Start,
     manager::{ManagerRequest, jitter},
     node::{
         Disk,
