@@ -66,7 +66,13 @@ impl Session {
         );
         fs::create_dir_all(ROOT).with_context(|| format!("creating {ROOT}"))?;
         remove_dead()?;
-        let Some(lock) = take_lock(name)? else {
+        let mut lock = take_lock(name)?;
+        if lock.is_none() {
+            // Another run may have taken the new lock file for that of a dead session.
+            thread::sleep(Duration::from_secs(1));
+            lock = take_lock(name)?;
+        }
+        let Some(lock) = lock else {
             bail!(
                 "session {name} is in use by another process; wait for it or stop it, then try again"
             );

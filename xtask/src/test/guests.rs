@@ -3,7 +3,6 @@
 use std::{
     ffi::OsString,
     path::{Path, PathBuf},
-    process::Command,
     time::Duration,
 };
 
@@ -11,12 +10,12 @@ use anyhow::{Result, ensure};
 use overlay_tests::binaries;
 
 use super::{
-    programs::{built, must_exist},
+    programs::{built, listed, must_exist},
     record::Records,
     suite::{RunOptions, TOO_OLD, USUAL_KERNELS},
     tally::Tally,
 };
-use crate::{process, vm, workspace};
+use crate::{vm, workspace};
 
 /// The test for a kernel that is too old.
 const REFUSAL: &str = "a_kernel_that_is_too_old_is_refused_with_the_reason";
@@ -50,10 +49,10 @@ pub(super) const ENCRYPTED: &str = "encrypted::";
 /// Runs the tests for every kernel under this one.
 pub(super) fn every_kernel(
     kernel: &str,
-    run_options: &mut RunOptions<'_>,
+    run_options: &RunOptions<'_>,
     tally: &mut Tally,
 ) -> Result<()> {
-    let records = run_options.records.as_deref_mut();
+    let records = run_options.records.then(Records::read).transpose()?;
     must_exist("vm")?;
     let program = built("vm")?;
     let mut command: Vec<OsString> = vec!["env".into()];
@@ -78,20 +77,18 @@ pub(super) fn every_kernel(
         guest = guest.sharing(records.directory().to_owned());
     }
     run(guest, tally)?;
-    records.map_or(Ok(()), Records::take)
+    if let Some(mut records) = records {
+        records.take()?;
+        records.write()?;
+    }
+    Ok(())
 }
 
 /// Tests the upgrade of encrypted networks, from the release whose programs are in `former`.
 pub(super) fn upgrade(former: &Path, filter: Option<&str>, tally: &mut Tally) -> Result<()> {
     let program = built("upgrade")?;
-    let mut list = Command::new(&program);
-    list.args(["--list", "--ignored", "--format=terse"])
-        .args(filter);
-    let listed = process::output(list)?;
-    let tests = listed
-        .lines()
-        .filter_map(|line| line.strip_suffix(": test"));
-    let wanted: Vec<&str> = tests.filter(|name| name.starts_with(ENCRYPTED)).collect();
+    let mut wanted = listed(&program, ["--ignored"].into_iter().chain(filter))?;
+    wanted.retain(|name| name.starts_with(ENCRYPTED));
     if wanted.is_empty() {
         return Ok(());
     }

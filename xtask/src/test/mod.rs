@@ -1,19 +1,19 @@
 //! `cargo xtask test`: all tests; it installs everything but Rust.
 
 mod guests;
+mod pool;
 mod programs;
 mod record;
 mod suite;
 mod tally;
 mod upgrade;
 
-use std::{env, path::Path, process::ExitCode};
+use std::{env, path::Path, process::ExitCode, thread};
 
 use anyhow::{Result, ensure};
 use overlay_tests::{binaries, promtool, resolvers};
 
 use self::{
-    record::Records,
     suite::{RunOptions, Suite},
     tally::Tally,
 };
@@ -127,31 +127,19 @@ pub(crate) fn run(options: &Options) -> Result<ExitCode> {
     }
 
     let mut tally = Tally::default();
-    let mut records = options.record.then(Records::read).transpose()?;
     let is_short = options.which.is_none() && !options.all;
-    let mut run_options = RunOptions {
+    let run_options = RunOptions {
         filter: options.filter.as_deref(),
         from: &options.from,
         need: &options.need,
         is_short,
-        records: records.as_mut(),
+        records: options.record,
     };
-    for suite in suites {
-        let before = tally.failed();
-        let outcome = suite.run(&mut run_options, &mut tally);
-        if let Err(error) = outcome
-            && tally.failed() == before
-        {
-            // The suite ended without a failed test: it did not build, or crashed.
-            eprintln!("error: {suite}: {error:#}");
-            tally.add_failure();
-        }
+    for group in suites.chunk_by(|one, next| is_short && one.runs_beside(*next)) {
+        tally.add(&side_by_side(group, &run_options));
     }
     if tally.ignored() > 0 {
         println!("{} ignored", tally.ignored());
-    }
-    if let Some(records) = records {
-        records.write()?;
     }
     if is_short {
         println!(
@@ -169,6 +157,20 @@ pub(crate) fn run(options: &Options) -> Result<ExitCode> {
     })
 }
 
+fn side_by_side(suites: &[Suite], run_options: &RunOptions<'_>) -> Tally {
+    let mut tally = Tally::default();
+    thread::scope(|scope| {
+        let start = |&suite: &Suite| scope.spawn(move || suite.run(run_options));
+        for run in suites.iter().map(start).collect::<Vec<_>>() {
+            match run.join() {
+                Ok(counted) => tally.add(&counted),
+                Err(_panic) => tally.add_failure(),
+            }
+        }
+    });
+    tally
+}
+
 /// Unpacks a package that is not installed because it would start servers or take another one's place, unless that is done.
 fn unpack(package: &str, directory: &Path, install: Install) -> Result<()> {
     if directory.is_dir() {
@@ -182,8 +184,7 @@ fn unpack(package: &str, directory: &Path, install: Install) -> Result<()> {
     packages::unpack(package, directory)
 }
 
-/// The suites, which run one after the other: an emulated machine uses all processors, and hosts in namespaces would
-/// miss their deadlines beside it.
+/// The suites, in their order.
 fn suites(options: &Options) -> Result<Vec<Suite>> {
     ensure!(
         options.which == Some(Which::Vm) || !options.record,
@@ -211,7 +212,7 @@ fn suites(options: &Options) -> Result<Vec<Suite>> {
         },
         None => {
             let engines = Suite::Engines(options.docker);
-            let mut suites = vec![Suite::Unit, Suite::Program, Suite::Netns, engines];
+            let mut suites = vec![Suite::Unit, Suite::Program, engines, Suite::Netns];
             if options.all {
                 suites.push(Suite::Services);
                 suites.extend(vms(&suite::KERNELS));

@@ -2,7 +2,7 @@
 
 use std::{
     io::{BufRead, BufReader},
-    path::PathBuf,
+    path::{Path, PathBuf},
     process::{Command, Stdio},
 };
 
@@ -11,16 +11,6 @@ use serde_json::Value;
 
 use super::tally::Tally;
 use crate::{process, workspace};
-
-/// Runs `cargo test` of `what`, and adds up the results.
-pub(super) fn cargo_test(
-    what: &[&str],
-    to_tests: &[&str],
-    filter: Option<&str>,
-    tally: &mut Tally,
-) -> Result<()> {
-    tallied(tests(what, to_tests, filter), tally)
-}
 
 /// `cargo test` of `what`.
 pub(super) fn tests(what: &[&str], to_tests: &[&str], filter: Option<&str>) -> Command {
@@ -94,6 +84,20 @@ pub(super) fn built(name: &str) -> Result<PathBuf> {
     programs
         .next_back()
         .with_context(|| format!("cargo built no test program `{name}`"))
+}
+
+/// The names of the tests that a test program would run with these arguments.
+pub(super) fn listed<'a>(
+    program: &Path,
+    arguments: impl IntoIterator<Item = &'a str>,
+) -> Result<Vec<String>> {
+    let mut list = Command::new(program);
+    list.args(["--list", "--format=terse"]).args(arguments);
+    let listed = process::output(list)?;
+    let names = listed
+        .lines()
+        .filter_map(|line| line.strip_suffix(": test"));
+    Ok(names.map(str::to_owned).collect())
 }
 
 fn list(value: &Value) -> impl Iterator<Item = &Value> {

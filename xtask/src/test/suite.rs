@@ -1,21 +1,21 @@
 //! The test suites, and how each is run.
 
-use std::{env, fmt, path::PathBuf};
+use std::{env, fmt, path::PathBuf, time::Instant};
 
 use anyhow::Result;
 use overlay_tests::{Binaries, binaries, debian::TREE};
 
 use super::{
     guests::{self, ENCRYPTED},
-    programs::{cargo_test, must_exist, tallied, test_programs, tests},
-    record::Records,
+    pool,
+    programs::{must_exist, tallied, test_programs, tests},
     tally::Tally,
     upgrade,
 };
 use crate::{build::Need, debian::Maker, docker_plugin, package, vm};
 
 /// Number of parallel tests that have their own hosts.
-const SIDE_BY_SIDE: usize = 2;
+const SIDE_BY_SIDE: usize = 4;
 
 /// The kernels for all tests, besides this machine's own. The first is too old, and is refused.
 pub(super) const KERNELS: [&str; 5] = [TOO_OLD, "6.1", "6.12", "6.18", vm::NEWEST];
@@ -37,8 +37,8 @@ pub(super) struct RunOptions<'a> {
     pub(super) need: &'a Need,
     /// Skips tests that take minutes on an emulated machine.
     pub(super) is_short: bool,
-    /// Records each kernel's treatment of the programs here, instead of comparing it.
-    pub(super) records: Option<&'a mut Records>,
+    /// Records each kernel's treatment of the programs, instead of comparing it.
+    pub(super) records: bool,
 }
 
 /// The variable for the number of simulated swarms, and its value here: more than a usual `cargo test` simulates.
@@ -84,19 +84,45 @@ impl Suite {
         )
     }
 
-    /// Runs the suite; adds its results to `tally`, and the kernel's record to `records`.
-    ///
-    /// # Errors
-    ///
-    /// When a test fails, and when the suite cannot be built or run.
-    pub(super) fn run(self, run_options: &mut RunOptions<'_>, tally: &mut Tally) -> Result<()> {
+    /// Whether a usual run has both at the same time: each leaves a part of two processors idle.
+    pub(super) fn runs_beside(self, next: Self) -> bool {
+        matches!(
+            (self, next),
+            (Self::Unit, Self::Program)
+                | (Self::Program, Self::Engines(_))
+                | (Self::Vm(_), Self::Vm(_))
+        )
+    }
+
+    /// Runs the suite, and prints how it went.
+    pub(super) fn run(self, run_options: &RunOptions<'_>) -> Tally {
         eprintln!("== {self}");
+        let started = Instant::now();
+        let mut tally = Tally::default();
+        if let Err(error) = self.count(run_options, &mut tally)
+            && tally.failed() == 0
+        {
+            // The suite ended without a failed test: it did not build, or crashed.
+            eprintln!("error: {self}: {error:#}");
+            tally.add_failure();
+        }
+        let word = if tally.failed() == 0 {
+            "done"
+        } else {
+            "FAILED"
+        };
+        eprintln!("== {self}: {word} after {} s", started.elapsed().as_secs());
+        tally
+    }
+
+    /// Adds the results to `tally`. Fails if the suite cannot be built or run, and may fail if a test does.
+    fn count(self, run_options: &RunOptions<'_>, tally: &mut Tally) -> Result<()> {
         let filter = run_options.filter;
         match self {
             Self::Unit => unit(filter, tally),
-            Self::Program => threaded(&["program"], 1, filter, tally),
+            Self::Program => one_by_one("program", filter, tally),
             Self::Netns => netns(filter, tally),
-            Self::Services => threaded(&["services"], 1, filter, tally),
+            Self::Services => one_by_one("services", filter, tally),
             Self::Upgrade => upgraded(run_options.from, filter, tally),
             Self::Package => packaged(run_options.need, filter, tally),
             Self::Engines(version) => with_docker(version, run_options, tally),
@@ -135,20 +161,13 @@ fn unit(filter: Option<&str>, tally: &mut Tally) -> Result<()> {
     tallied(cargo, tally)
 }
 
-/// Runs test programs of overlay-tests one after the other, with a given number of parallel tests.
-fn threaded(
-    names: &[impl AsRef<str>],
-    threads: usize,
-    filter: Option<&str>,
-    tally: &mut Tally,
-) -> Result<()> {
-    let mut what = Vec::new();
-    for name in names {
-        must_exist(name.as_ref())?;
-        what.extend(["--test", name.as_ref()]);
-    }
-    let threads = format!("--test-threads={threads}");
-    cargo_test(&what, &[&threads], filter, tally)
+/// Runs the tests of a test program of overlay-tests one after the other.
+fn one_by_one(name: &str, filter: Option<&str>, tally: &mut Tally) -> Result<()> {
+    must_exist(name)?;
+    tallied(
+        tests(&["--test", name], &["--test-threads=1"], filter),
+        tally,
+    )
 }
 
 /// Runs the test programs of overlay-tests that need a network and have no suite of their own. Those of the testbed
@@ -172,8 +191,8 @@ fn netns(filter: Option<&str>, tally: &mut Tally) -> Result<()> {
         // The attempt to run it reports that it does not exist.
         names.push("netns".to_owned());
     }
-    let testbed = threaded(&["testbed"], 1, filter, tally);
-    let hosts = threaded(&names, SIDE_BY_SIDE, filter, tally);
+    let testbed = one_by_one("testbed", filter, tally);
+    let hosts = pool::run(&names, SIDE_BY_SIDE, filter, tally);
     testbed.and(hosts)
 }
 

@@ -32,6 +32,13 @@ impl Tally {
         }
     }
 
+    /// Adds the numbers of another tally.
+    pub(super) fn add(&mut self, other: &Self) {
+        self.passed += other.passed;
+        self.failed += other.failed;
+        self.ignored += other.ignored;
+    }
+
     /// Counts a test program that ended without a summary.
     pub(super) fn add_failure(&mut self) {
         self.failed += 1;

@@ -19,6 +19,9 @@ use super::{Guest, directory, kernel::Kernel, script, tools::Tools};
 const KERNEL_ARGUMENTS: &str = "console=ttyS0 quiet panic=-1 mitigations=off nokaslr \
                                 no_timer_check tsc=reliable cryptomgr.notests";
 
+/// The emulator copies strings byte by byte, so the guest must not take that for fast (`erms`, `fsrm`).
+const CPU: &str = "max,-la57,-erms,-fsrm";
+
 /// Prefix of the names of directories for guests. The id of the process that created it follows, then the kernel's
 /// version, because one process may have several guests.
 const PREFIX: &str = "guest-";
@@ -48,12 +51,7 @@ pub(super) fn run(
     let (sender, chunks) = mpsc::sync_channel(16);
     let reader = thread::spawn(move || read(output, &sender));
 
-    let mut output = |chunk: &[u8]| {
-        let mut stdout = io::stdout().lock();
-        stdout.write_all(chunk).and_then(|()| stdout.flush())
-    };
-    let end = Instant::now() + guest.timeout;
-    let passed_on = pass_on(&chunks, end, &mut output, on_line);
+    let passed_on = pass_on(&chunks, Instant::now() + guest.timeout, on_line);
     if !matches!(passed_on, Ok(true)) {
         child.kill().context("stop QEMU")?;
     }
@@ -163,7 +161,7 @@ fn command(guest: &Guest, kernel: &Kernel, tools: &Tools, exchange: &Exchange) -
     command
         .args(["-nodefaults", "-no-reboot", "-display", "none"])
         .args(["-machine", "pc", "-accel", "tcg,thread=multi,tb-size=512"])
-        .args(["-cpu", "max,-la57", "-smp", &guest.cpus.to_string()])
+        .args(["-cpu", CPU, "-smp", &guest.cpus.to_string()])
         .args(["-m", &guest.memory])
         .arg("-kernel")
         .arg(kernel.vmlinux())
@@ -240,33 +238,35 @@ fn read(mut output: ChildStdout, chunks: &SyncSender<Vec<u8>>) {
     }
 }
 
-/// Prints the output and returns whether it ended in time.
+/// Prints the output and returns whether it ended in time. It prints whole lines, as other guests may print as well.
 fn pass_on(
     chunks: &Receiver<Vec<u8>>,
     deadline: Instant,
-    output: &mut dyn FnMut(&[u8]) -> io::Result<()>,
     on_line: &mut dyn FnMut(&str),
 ) -> Result<bool> {
+    let mut print = |line: &[u8]| {
+        on_line(String::from_utf8_lossy(line).trim_end_matches('\n'));
+        let mut stdout = io::stdout().lock();
+        let written = stdout.write_all(line).and_then(|()| stdout.flush());
+        written.context("write the command's output")
+    };
     let mut line = Vec::new();
-    loop {
+    let is_in_time = loop {
         let left = deadline.saturating_duration_since(Instant::now());
         let chunk = match chunks.recv_timeout(left) {
             Ok(chunk) => chunk,
-            Err(RecvTimeoutError::Timeout) => return Ok(false),
-            Err(RecvTimeoutError::Disconnected) => break,
+            Err(error) => break error == RecvTimeoutError::Disconnected,
         };
-        output(&chunk).context("write the command's output")?;
         for byte in chunk {
+            line.push(byte);
             if byte == b'\n' {
-                on_line(&String::from_utf8_lossy(&line));
+                print(&line)?;
                 line.clear();
-            } else {
-                line.push(byte);
             }
         }
-    }
+    };
     if !line.is_empty() {
-        on_line(&String::from_utf8_lossy(&line));
+        print(&line)?;
     }
-    Ok(true)
+    Ok(is_in_time)
 }
