@@ -16,7 +16,7 @@
 #datapath:
 #  encap: auto                   # `native`: by eBPF; `device`: by the kernel's vxlan device
 #  attach: auto                  # `tcx` or `clsact`
-#  interfaces: veth              # `netkit`: faster, needs Linux 6.12
+#  interfaces: veth              # `netkit`: faster, needs Linux 6.12; `auto`: netkit if possible
 #  port: 4789                    # UDP port of VXLAN; a swarm sets its own
 #  limits:                       # entries of the eBPF maps
 #    endpoints: 16384

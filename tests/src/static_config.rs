@@ -41,6 +41,8 @@ pub enum Interfaces {
     Veth,
     /// netkit pairs (Linux 6.12).
     Netkit,
+    /// netkit pairs where the kernel has them.
+    Auto,
 }
 
 /// Sizes of the agent's maps, in entries.

@@ -17,7 +17,7 @@ use std::{fs, time::Duration};
 use overlay_common::abi;
 use overlay_tests::{
     Binaries, Counters, Host, Pair, Session, Underlay, Wiring, cluster, interrupt, link,
-    static_config::{Attach, Encap},
+    static_config::{Attach, Encap, Interfaces},
     traffic::{Exchange, Flood},
 };
 use serde_json::Value;
@@ -98,7 +98,14 @@ fn two_hosts_work_from_the_first_start_to_the_uninstallation() {
 
 #[test]
 fn containers_of_two_hosts_talk_through_the_kernels_device() {
-    let pair = Pair::with(|config| config.encap(Encap::Device)).expect("a pair");
+    let pair = Pair::with(|config| config.encap(Encap::Device).interfaces(Interfaces::Auto));
+    let pair = pair.expect("a pair");
+    let links = pair
+        .one
+        .namespace()
+        .exec("ip", &["-d", "link"])
+        .expect("links");
+    assert_eq!(links.contains("netkit"), kernel::has_netkit(), "{links}");
 
     exchange_messages(&pair);
 

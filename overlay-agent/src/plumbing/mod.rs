@@ -62,7 +62,7 @@ pub(super) struct HostEnd {
 #[derive(Debug)]
 pub(super) struct KernelPlumbing {
     socket: Socket,
-    interfaces: Interfaces,
+    uses_netkit: bool,
     tunnel: Tunnel,
     reserved: Reserved,
     gateway: HostGateway,
@@ -87,7 +87,7 @@ impl KernelPlumbing {
         };
         Ok(Self {
             socket: Socket::open()?,
-            interfaces: Interfaces::default(),
+            uses_netkit: false,
             tunnel,
             reserved: Reserved::new(run_dir),
             gateway,
@@ -96,7 +96,11 @@ impl KernelPlumbing {
 
     /// Sets the kind of new interfaces.
     pub(super) fn set_interface_kind(&mut self, interfaces: Interfaces) {
-        self.interfaces = interfaces;
+        self.uses_netkit = match interfaces {
+            Interfaces::Veth => false,
+            Interfaces::Netkit => true,
+            Interfaces::Auto => self.socket.has_netkit(),
+        };
     }
 
     /// Reserves this port for DNS.
@@ -176,7 +180,7 @@ impl KernelPlumbing {
         spec: &PairSpec,
         namespace: &Namespace,
     ) -> Result<Pair, PortError> {
-        pair::make(&mut self.socket, self.interfaces, spec, namespace)
+        pair::make(&mut self.socket, self.uses_netkit, spec, namespace)
             .map_err(|error| failed("make interface", &spec.host_interface, error))
     }
 
@@ -276,7 +280,7 @@ impl Plumbing for KernelPlumbing {
 
 /// Fails if the kernel has no interfaces of this kind.
 pub(super) fn require(interfaces: Interfaces, kernel: &str) -> Result<(), super::Error> {
-    if interfaces == Interfaces::Veth || Socket::open()?.has_netkit() {
+    if interfaces != Interfaces::Netkit || Socket::open()?.has_netkit() {
         return Ok(());
     }
     Err(bpf::Error::Unsupported {

@@ -7,7 +7,7 @@ use std::{
 
 use ipnet::IpNet;
 use overlay_kernel::netlink::{Error, Link, Namespace, Route, Socket, VethPair};
-use overlay_model::{Interfaces, MacAddress, NamespaceId};
+use overlay_model::{MacAddress, NamespaceId};
 
 use super::{routes, sysctl::set_ipv6};
 
@@ -76,7 +76,7 @@ impl InterfaceConfig {
 /// nothing behind.
 pub(super) fn make(
     socket: &mut Socket,
-    interfaces: Interfaces,
+    is_netkit: bool,
     spec: &PairSpec,
     namespace: &Namespace,
 ) -> Result<Pair, Error> {
@@ -89,9 +89,10 @@ pub(super) fn make(
             peer_namespace: namespace,
             mtu: spec.mtu,
         };
-        match interfaces {
-            Interfaces::Veth => socket.create_veth(&pair),
-            Interfaces::Netkit => socket.create_netkit(&pair),
+        if is_netkit {
+            socket.create_netkit(&pair)
+        } else {
+            socket.create_veth(&pair)
         }
     };
     let (link, interface) = match &spec.interface {

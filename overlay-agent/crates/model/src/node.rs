@@ -42,6 +42,8 @@ pub enum Interfaces {
     Veth,
     /// netkit pairs (Linux 6.12), whose program runs while the container sends.
     Netkit,
+    /// netkit pairs where the kernel has them, else veth pairs.
+    Auto,
 }
 
 /// Whether published ports are handled by XDP, in the driver of the underlay device.
