@@ -7,7 +7,7 @@ use overlay_tests::{
     Counters, Namespace, Pair, Session, Underlay, Wiring, cluster,
     static_config::Encap,
     traffic::{Capture, Exchange, Fragmentation, Ping, Pinged},
-    underlay::{DEVICE, Families},
+    underlay::{DEVICE, Families, Offloads},
 };
 
 use crate::scene::{addresses, expect_exactly, pair, set_mtu, wire};
@@ -173,7 +173,7 @@ fn no_outer_packet_is_too_large_in_device_mode_without_offloads() {
 /// Without segmentation and aggregation offloads, a capture shows each packet as it is on the wire.
 fn stays_within(families: Families, encap: Encap) {
     let wiring = Wiring {
-        offloads: false,
+        offloads: Offloads::Off,
         ..wire(families)
     };
     let pair = pair(wiring, encap);

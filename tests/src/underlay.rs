@@ -48,10 +48,21 @@ pub struct Wiring {
     pub shape: Shape,
     /// MTU of every interface, in bytes.
     pub mtu: u32,
-    /// `false`: TSO, GSO and GRO are off on every interface, so that no frame exceeds the MTU.
-    pub offloads: bool,
+    /// What every interface does with aggregates.
+    pub offloads: Offloads,
     /// `true`: the first host is connected to the switch by the network cards of a guest of `cargo xtask vm`.
     pub cards: bool,
+}
+
+/// What the interfaces of an underlay do with aggregates.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum Offloads {
+    /// They pass whole.
+    On,
+    /// There are none: no frame exceeds the MTU.
+    Off,
+    /// As with network cards: the sender splits them, and the receiver merges packets (GRO).
+    Gro,
 }
 
 impl Default for Wiring {
@@ -60,7 +71,7 @@ impl Default for Wiring {
             families: Families::V4,
             shape: Shape::Switch,
             mtu: 1500,
-            offloads: true,
+            offloads: Offloads::On,
             cards: false,
         }
     }
@@ -202,10 +213,8 @@ fn join_by_switch(
     }
     lines.push("link set switch up".to_owned());
     switch.ip(&lines)?;
-    if !wiring.offloads {
-        for machine in machines {
-            switch_offloads_off(&switch, &format!("to-{}", machine.name))?;
-        }
+    for machine in machines {
+        set_offloads(&switch, &format!("to-{}", machine.name), wiring.offloads)?;
     }
     Ok(switch)
 }
@@ -220,10 +229,7 @@ fn address(machine: &Machine, wiring: Wiring) -> Result<()> {
     }
     lines.push(format!("link set {DEVICE} up"));
     machine.namespace.ip(&lines)?;
-    if !wiring.offloads {
-        switch_offloads_off(&machine.namespace, DEVICE)?;
-    }
-    Ok(())
+    set_offloads(&machine.namespace, DEVICE, wiring.offloads)
 }
 
 /// A link that has just come up drops the first neighbour solicitations, and the next ones follow a second later.
@@ -254,11 +260,13 @@ fn await_replies(machines: &[Machine]) -> Result<()> {
     Ok(())
 }
 
-fn switch_offloads_off(namespace: &Namespace, device: &str) -> Result<()> {
-    process::run(
-        namespace
-            .command("ethtool")
-            .args(["-K", device, "tso", "off", "gso", "off", "gro", "off"]),
-    )?;
+fn set_offloads(namespace: &Namespace, device: &str, offloads: Offloads) -> Result<()> {
+    let features = match offloads {
+        Offloads::On => return Ok(()),
+        Offloads::Off => "tso off gso off gro off",
+        Offloads::Gro => "tso off gro on",
+    };
+    let mut ethtool = namespace.command("ethtool");
+    process::run(ethtool.args(["-K", device]).args(features.split(' ')))?;
     Ok(())
 }

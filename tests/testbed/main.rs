@@ -11,7 +11,7 @@ use overlay_tests::{
     kernel_vxlan::{KernelContainer, KernelNetwork},
     namespace, session,
     traffic::{Flood, Iperf, PingCount, ping, sweep},
-    underlay::{Families, Shape},
+    underlay::{Families, Offloads, Shape},
 };
 
 const TIMEOUT: Duration = Duration::from_secs(5);
@@ -31,7 +31,7 @@ fn hosts_reach_each_other_on_every_kind_of_underlay() {
                 families,
                 shape,
                 mtu: 1400,
-                offloads: false,
+                offloads: Offloads::Off,
                 cards: false,
             };
             let underlay =

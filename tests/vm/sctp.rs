@@ -10,7 +10,7 @@ use std::{
 use overlay_tests::{
     Binaries, Container, Host, Namespace, Pair, Service, Session, Swarm, Wiring, interrupt,
     traffic::{Association, SctpServer},
-    underlay::Families,
+    underlay::{Families, Offloads},
 };
 
 use super::{TIMEOUT, kernel};
@@ -183,7 +183,7 @@ fn published_ports_are_asked_for_much_from_outside() {
 #[test]
 fn what_the_kernel_cuts_and_sums_itself_arrives_as_well() {
     let scene = Scene::start(Wiring {
-        offloads: false,
+        offloads: Offloads::Off,
         ..Wiring::default()
     });
     for host in scene.swarm.hosts() {

@@ -112,6 +112,14 @@ impl Scene {
         let host = self.swarm[0].namespace();
         Capture::whole(host, "eth0", filter, LIMIT, directory).expect("a capture")
     }
+
+    /// Captures what one host sends. A capture of what it receives would also show packets that GRO has decrypted.
+    fn catch_sent(&self, place: usize, filter: &str) -> Capture {
+        let directory = self.swarm.session().directory();
+        let host = &self.swarm[place];
+        let filter = format!("src host {} and ({filter})", host.machine().address());
+        Capture::whole(host.namespace(), "eth0", &filter, LIMIT, directory).expect("a capture")
+    }
 }
 
 /// One after the other in the same swarm, as an emulated machine takes long for an agent's first start. The third

@@ -14,7 +14,7 @@ fn xfrm(host: &Host, line: &str) {
 pub(super) fn what_was_flushed_is_back_by_itself_and_nothing_leaves_readable_meanwhile(
     scene: &Scene,
 ) {
-    let capture = scene.catch("udp port 4789");
+    let captures = [0, 1].map(|place| scene.catch_sent(place, "udp port 4789"));
     let floods = scene.flood();
 
     for (place, flush) in [
@@ -35,7 +35,9 @@ pub(super) fn what_was_flushed_is_back_by_itself_and_nothing_leaves_readable_mea
 
     drop(floods);
     scene.exchange_messages();
-    let readable = capture.packets().expect("packets");
+    let readable = captures
+        .map(|capture| capture.packets().expect("packets"))
+        .concat();
     assert!(readable.is_empty(), "{readable:02x?}");
 }
 

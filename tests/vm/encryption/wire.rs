@@ -1,19 +1,22 @@
 //! The packets between the hosts.
 
-use std::{collections::BTreeMap, net::SocketAddr};
+use std::{collections::BTreeMap, net::SocketAddr, process::Command};
 
 use overlay_tests::{
-    Counters, Service, Swarm, Wiring,
+    Counters, Service, Swarm, Wiring, process,
     service::published,
     swarm::await_reply,
     traffic::{Target, raw},
-    underlay::Families,
+    underlay::{Families, Offloads},
 };
 
-use super::{AGREED, SECRET, Scene, failures};
+use super::{AGREED, SECRET, Scene, failures, repair};
 
 const ESP: u8 = 50;
 const UDP: u8 = 17;
+
+/// The filter for all packets between containers.
+const TUNNELLED: &str = "esp or udp port 4789";
 
 /// The payload of pings.
 const PATTERN: &str = "feedc0ffee";
@@ -37,20 +40,21 @@ fn holds(packet: &[u8], known: &[u8]) -> bool {
 }
 
 /// All packets between containers are ESP, and contain no known plaintext.
-fn assert_sealed(scene: &Scene) -> Vec<Vec<u8>> {
-    let capture = scene.catch("esp or udp port 4789");
+fn assert_sealed(scene: &Scene) {
+    let captures = [0, 1].map(|place| scene.catch_sent(place, TUNNELLED));
     scene.exchange_messages();
     for target in &scene.targets {
         let pings = ["-c", "3", "-p", PATTERN, &target.to_string()];
         scene.one.exec("ping", &pings).expect("pings");
     }
-    let sealed = capture.packets().expect("packets");
+    let sealed = captures
+        .map(|capture| capture.packets().expect("packets"))
+        .concat();
     assert!(sealed.len() > 20, "{}", sealed.len());
     for packet in &sealed {
         assert_eq!(carried(packet), ESP, "no ESP: {packet:02x?}");
         assert!(!holds(packet, &KNOWN), "readable: {packet:02x?}");
     }
-    sealed
 }
 
 pub(super) fn an_encrypted_network_shows_esp_alone_and_another_one_stays_plain(scene: &Scene) {
@@ -63,7 +67,7 @@ pub(super) fn an_encrypted_network_shows_esp_alone_and_another_one_stays_plain(s
 
     // The unencrypted network is not used meanwhile.
     assert_sealed(scene);
-    let capture = scene.catch("esp or udp port 4789");
+    let capture = scene.catch(TUNNELLED);
     let ping = three.exec("ping", &["-c", "3", "-p", PATTERN, &open.to_string()]);
     ping.expect("pings");
     let plain = capture.packets().expect("packets");
@@ -86,8 +90,7 @@ pub(super) fn an_encrypted_network_shows_esp_alone_and_another_one_stays_plain(s
 }
 
 pub(super) fn what_is_replayed_forged_or_sealed_with_another_key_is_refused(scene: &Scene) {
-    let own = scene.swarm[0].machine().address();
-    let capture = scene.catch(&format!("esp and src host {own}"));
+    let capture = scene.catch_sent(0, "esp");
     let flood = ["-c", "50", "-i", "0.02", &scene.targets[0].to_string()];
     scene.one.exec("ping", &flood).expect("pings");
     let caught = capture.packets().expect("packets");
@@ -147,6 +150,31 @@ fn an_underlay_of_ipv6_carries_esp_too() {
     }
 }
 
+/// The modules stay loaded, so the name makes this the last test of encryption.
+#[test]
+fn with_gro_of_esp_a_network_is_sealed_too() {
+    let modules = ["-a", "esp4_offload", "esp6_offload"];
+    process::run(Command::new("modprobe").args(modules)).expect("loaded");
+    for families in [Families::V4, Families::V6] {
+        let wiring = Wiring {
+            families,
+            offloads: Offloads::Gro,
+            ..Wiring::direct()
+        };
+        let scene = Scene::on(Swarm::start_on(wiring, &["a", "b"], 1).expect("a swarm"));
+
+        assert_sealed(&scene);
+
+        for host in scene.swarm.hosts() {
+            assert_eq!(failures(host), BTreeMap::new());
+            let counters = Counters::of(host).expect("counters");
+            // `from_underlay` has seen decrypted packets.
+            assert!(counters.walk("left-to-kernel") > 0, "{counters:?}");
+        }
+        repair::what_was_flushed_is_back_by_itself_and_nothing_leaves_readable_meanwhile(&scene);
+    }
+}
+
 /// The host that the client addresses has no task, so it forwards to the host that has one.
 pub(super) fn a_published_port_of_an_encrypted_network_is_reached_by_esp(scene: &Scene) {
     let options = ["--network", SECRET, "--publish", "8080:80"];
@@ -156,7 +184,7 @@ pub(super) fn a_published_port_of_an_encrypted_network_is_reached_by_esp(scene: 
     let target = Target::http(scene.swarm[2].namespace(), to);
     target.await_answer(AGREED).expect("an answer");
 
-    let capture = scene.catch("esp or udp port 4789");
+    let capture = scene.catch(TUNNELLED);
     let record = target.request_many(10).expect("requests");
     let between = capture.packets().expect("packets");
 

@@ -33,6 +33,10 @@ pub(super) struct Options {
     )]
     cases: Vec<super::Case>,
 
+    /// Let GRO decrypt, for all subjects: load `esp4_offload`, and let the underlay merge packets as network cards do.
+    #[arg(long)]
+    gro: bool,
+
     #[command(flatten)]
     effort: Effort,
 
@@ -48,9 +52,15 @@ pub(super) fn run(options: &Options) -> Result<()> {
     packages::ensure(&PACKAGES, options.need.install())?;
     let binaries = super::build(&options.need)?;
     let cases: Vec<String> = options.cases.iter().map(ToString::to_string).collect();
-    let arguments = ["--subjects", SUBJECTS, "--cases", &cases.join(",")];
+    let cases = cases.join(",");
+    let mut arguments = vec!["--subjects", SUBJECTS, "--cases", &cases];
+    let mut modules = vec![CIPHER];
+    if options.gro {
+        arguments.push("--gro");
+        modules.push("esp4_offload");
+    }
     guest::measure(
-        (&options.kernel, CIPHER),
+        (&options.kernel, &modules),
         &binaries,
         &arguments,
         options.effort,

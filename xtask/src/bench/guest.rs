@@ -12,13 +12,13 @@ use crate::{vm, workspace};
 /// Longer than any sensible number of runs takes.
 const TIMEOUT: Duration = Duration::from_hours(2);
 
-/// Loads a kernel module, then runs a command.
-const PREPARED: &str = r#"modprobe "$0" && exec "$@""#;
+/// Loads kernel modules, then runs a command.
+const PREPARED: &str = r#"modprobe -a $0 && exec "$@""#;
 
-/// Runs `cargo xtask bench` with these arguments under Debian's kernel of this version, after loading `module`, and
+/// Runs `cargo xtask bench` with these arguments under Debian's kernel of this version, after loading `modules`, and
 /// writes the figures to `json`.
 pub(super) fn measure(
-    (kernel, module): (&str, &str),
+    (kernel, modules): (&str, &[&str]),
     binaries: &Binaries,
     arguments: &[&str],
     effort: Effort,
@@ -38,7 +38,7 @@ pub(super) fn measure(
     fs::create_dir_all(&shared).with_context(|| format!("make {}", shared.display()))?;
     let figures = shared.join("figures.json");
 
-    let mut command: Vec<OsString> = ["sh", "-c", PREPARED, module, "env"]
+    let mut command: Vec<OsString> = ["sh", "-c", PREPARED, &modules.join(" "), "env"]
         .map(OsString::from)
         .into();
     command.extend([variable, this.into_os_string()]);

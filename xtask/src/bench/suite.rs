@@ -6,7 +6,9 @@ use std::{
 };
 
 use anyhow::{Context, Result};
-use overlay_tests::{Binaries, Session, Wiring, interrupt, static_config::Encap};
+use overlay_tests::{
+    Binaries, Session, Wiring, interrupt, static_config::Encap, underlay::Offloads,
+};
 
 use super::{
     PACKAGES,
@@ -52,6 +54,10 @@ pub(crate) struct Options {
     /// Keep the processors from going idle, except where processor time is measured.
     #[arg(long)]
     awake: bool,
+
+    /// Let the underlay split aggregates and merge packets (GRO), as network cards do.
+    #[arg(long)]
+    gro: bool,
 
     /// Write the figures to this file.
     #[arg(long)]
@@ -137,7 +143,7 @@ fn measure(
     let session = Session::open("bench")?;
     let subjects = names
         .iter()
-        .map(|name| bring_up(*name, &session, Maker(options.need.install()), binaries))
+        .map(|name| bring_up(*name, &session, options, binaries))
         .collect::<Result<Vec<Subject>>>()?;
     let all: BTreeSet<Case> = Case::all().into_iter().collect();
     let asked: BTreeSet<Case> = options.cases.iter().copied().collect();
@@ -160,10 +166,18 @@ fn measure(
 fn bring_up(
     name: Name,
     session: &Session,
-    maker: Maker,
+    options: &Options,
     binaries: Option<&Binaries>,
 ) -> Result<Subject> {
-    let wiring = Wiring::direct();
+    let wiring = Wiring {
+        offloads: if options.gro {
+            Offloads::Gro
+        } else {
+            Offloads::On
+        },
+        ..Wiring::direct()
+    };
+    let maker = Maker(options.need.install());
     let binaries = || binaries.context("BUG: the agent was not built");
     let overlay = |encap| Subject::overlay(session, wiring, encap, binaries()?);
     match name {

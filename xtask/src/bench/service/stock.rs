@@ -33,7 +33,7 @@ pub(super) fn boot(kernel: &str, options: &Options) -> Result<()> {
     let binaries = bench::build(need)?;
     let arguments = ["service", "--in-guest"];
     guest::measure(
-        (kernel, "ip_vs"),
+        (kernel, &["ip_vs"]),
         &binaries,
         &arguments,
         options.effort,
