@@ -44,11 +44,11 @@ const PACKAGES: [&str; 13] = [
 /// What `cargo xtask test` is asked to do.
 #[derive(clap::Args)]
 pub(crate) struct Options {
-    /// Which tests to run; without it all but services, and virtual machines with Debian's 6.1 and 6.12 only.
+    /// Which tests to run; without it unit, program, netns, engines, and vm with Debian's 6.1 and 6.12 only.
     #[arg(value_enum)]
     which: Option<Which>,
 
-    /// All there is: services, and every kernel.
+    /// Also services, the long tests, and every kernel; not upgrade and package.
     #[arg(long, conflicts_with = "which")]
     all: bool,
 
