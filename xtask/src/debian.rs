@@ -129,6 +129,8 @@ impl Maker {
             .args(options)
             // Mirrors that keep old packages have old lists.
             .arg("--aptopt=Acquire::Check-Valid-Until \"false\"")
+            // A tree that a crash has interrupted is made again.
+            .arg("--dpkgopt=force-unsafe-io")
             .args(["--include", &packages.join(",")])
             .arg(release)
             .arg(&fresh);

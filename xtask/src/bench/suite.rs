@@ -25,6 +25,10 @@ use crate::{build::Need, debian::Maker, packages};
 /// What to compare, and how thoroughly.
 #[derive(clap::Args)]
 #[group(skip)]
+#[expect(
+    clippy::struct_excessive_bools,
+    reason = "switches of the command line"
+)]
 pub(crate) struct Options {
     /// Subjects to compare.
     #[arg(long, value_enum, value_delimiter = ',', default_values_t = [Name::Host, Name::Routed, Name::Kernel, Name::Overlay, Name::OverlayDevice])]
