@@ -80,6 +80,8 @@ where
 {
     let mut wanted = Vec::new();
     for _ in 0..ATTEMPTS {
+        // An agent that is killed must not find the endpoint without its lease.
+        swarm.save_leases().await;
         match attempt().await? {
             Ok(done) => return Ok(done),
             Err(NoAddress::Refused(error)) => return Err(error),

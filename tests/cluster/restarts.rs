@@ -1,12 +1,13 @@
 //! Agents that are killed, nodes that leave, and what is left of them.
 
-use std::time::Duration;
+use std::{fs, time::Duration};
 
 use overlay_tests::{
     Swarm, interrupt,
     swarm::{AGREED, Role, await_reply},
     traffic::{Flood, ping},
 };
+use serde_json::Value;
 
 #[test]
 fn a_killed_agent_comes_back_by_itself_and_no_packet_is_lost() {
@@ -79,4 +80,21 @@ fn a_removed_node_is_shut_out() {
         status.is_ok_and(|status| status["cluster"]["gossip"]["alive"] == 0)
     });
     assert!(alone.expect("no interruption"), "its gossip is not heard");
+}
+
+#[test]
+fn a_lease_is_on_disk_before_its_first_endpoint_is_attached() {
+    let swarm = Swarm::start(&["a", "b"], 1).expect("a swarm");
+    let file = swarm[1].data_dir().join("swarm/view.json");
+    for number in 0..8 {
+        let name = format!("n{number}");
+        swarm.network(&name, &[]).expect("a network");
+
+        let _guest = swarm.guest(1, &name, &name).expect("a container");
+
+        let view = fs::read(&file).expect("a view");
+        let view: Value = serde_json::from_slice(&view).expect("JSON");
+        let mut leases = view["leases"].as_array().expect("leases").iter();
+        assert!(leases.any(|lease| lease["vni"] == 4097 + number), "{name}");
+    }
 }

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use overlay_api::{ApiError, ErrorKind, refusals::not_in_swarm};
+use overlay_cluster::node::Node;
 use overlay_model::{ServiceId, TaskState, Vni};
 use tokio::{
     sync::{mpsc, oneshot},
@@ -23,6 +24,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 pub(crate) struct Handle {
     swarm_events: mpsc::UnboundedSender<SwarmEvent>,
     encryption: Option<Encryption>,
+    node: Option<Node>,
 }
 
 /// The permission to attach to a network. The network exists on this node at least as long as this value.
@@ -38,6 +40,20 @@ impl Handle {
         Self {
             swarm_events,
             encryption: None,
+            node: None,
+        }
+    }
+
+    /// With the node that keeps the leases on disk.
+    pub(super) fn with_node(mut self, node: Node) -> Self {
+        self.node = Some(node);
+        self
+    }
+
+    /// Returns when the present leases are on disk.
+    pub(crate) async fn save_leases(&self) {
+        if let Some(node) = &self.node {
+            node.save_leases().await;
         }
     }
 

@@ -141,10 +141,11 @@ pub(super) async fn start(
             checks,
         },
     );
+    let handle = Handle::new(swarm_events.clone()).with_node(node.clone());
     let plane = Arc::new(Plane {
         shared,
         commands,
-        swarm: Some(Handle::new(swarm_events.clone()).with_encryption(encryption)),
+        swarm: Some(handle.with_encryption(encryption)),
     });
     context.planes.send_replace(Some(Arc::clone(&plane)));
 

@@ -17,6 +17,7 @@ mod renewal;
 mod role;
 #[cfg(test)]
 mod tests;
+mod view_file;
 mod watcher;
 
 use std::{
@@ -101,6 +102,7 @@ struct Shared {
     tls: watch::Sender<Arc<Tls>>,
     /// The last view from the managers.
     heard: watch::Sender<Arc<ClusterView>>,
+    view_file: view_file::ViewFile,
     /// The same with this node's own current host name and addresses.
     view: watch::Sender<Arc<ClusterView>>,
     managing: watch::Sender<Option<Managing>>,
@@ -136,13 +138,15 @@ impl Node {
         let (tls, tls_now) = watch::channel(tls);
         let client = Client::new(tls_now, local.managers.clone(), environment.way.clone());
         let kept = environment.disk.view();
+        let heard = watch::Sender::default();
         let shared = Arc::new(Shared {
             id: local.node,
             client,
             local: watch::Sender::new(local),
             saving: Mutex::default(),
             tls,
-            heard: watch::Sender::default(),
+            view_file: view_file::ViewFile::new(environment.disk.clone(), heard.subscribe()),
+            heard,
             view: watch::Sender::default(),
             managing: watch::Sender::new(None),
             environment,
@@ -206,6 +210,12 @@ impl Node {
         self.shared.view.subscribe()
     }
 
+    /// Returns when the leases of the present view are on disk. A failure is only logged.
+    pub async fn save_leases(&self) {
+        let shared = Arc::clone(&self.shared);
+        drop(tokio::task::spawn_blocking(move || shared.view_file.save_leases()).await);
+    }
+
     /// The current TLS configuration.
     pub fn tls(&self) -> watch::Receiver<Arc<Tls>> {
         self.shared.tls.subscribe()
@@ -240,14 +250,9 @@ impl Tasks {
     /// Runs the node until `cancel`. All files stay.
     pub async fn run(self, cancel: CancellationToken) {
         let Self { shared, role } = self;
-        let saving = watcher::keep(
-            shared.environment.disk.clone(),
-            shared.heard.subscribe(),
-            cancel.clone(),
-        );
         tokio::join!(
             role.run(cancel.clone()),
-            saving,
+            shared.view_file.keep(cancel.clone()),
             cancel.run_until_cancelled(watcher::follow(&shared)),
             cancel.run_until_cancelled(renewal::renew(&shared)),
             cancel.run_until_cancelled(relocation::report(&shared)),
@@ -297,8 +302,9 @@ impl Shared {
             relocation::correct(Arc::make_mut(&mut view), &local);
         }
         drop(local);
-        self.view.send_replace(view);
+        // First, so that whoever sees a lease can have it saved.
         self.heard.send_replace(heard);
+        self.view.send_replace(view);
     }
 
     /// The role that the managers want for this node; `None` if it is not a member.

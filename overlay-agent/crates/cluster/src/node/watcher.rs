@@ -1,18 +1,12 @@
-//! Watches the managers' state: sends the view to all receivers, and saves it to disk.
+//! Watches the managers' state, and sends the view to all receivers.
 
-use std::{
-    net::SocketAddr,
-    sync::Arc,
-    time::{Duration, Instant},
-};
+use std::net::SocketAddr;
 
 use futures_util::FutureExt as _;
 use overlay_model::ClusterView;
-use tokio::{sync::watch, time::sleep};
-use tokio_util::sync::CancellationToken;
-use tracing::{debug, info, warn};
+use tracing::{debug, info};
 
-use super::{Disk, Shared};
+use super::Shared;
 use crate::{
     client::{Client, ClientError, Watch, Watched},
     service::ErrorKind,
@@ -22,15 +16,8 @@ use crate::{
 /// Maximum number of changes that are published together, so that a flood of them does not delay all.
 const MAX_TOGETHER: usize = 1000;
 
-/// Minimum pause after a write, as a multiple of the time that the write took: the whole view is written, and thousands
-/// of changes in a row would otherwise leave no time for anything else.
-const REST: u32 = 20;
-
 /// Number of nodes that are tried as managers while none is found.
 const GUESSES: usize = 8;
-
-/// Maximum pause, however slow the disk is.
-const LONGEST_REST: Duration = Duration::from_secs(1);
 
 /// Waits for a view from any manager.
 pub(super) async fn first(client: &Client) -> Result<ClusterView, ClientError> {
@@ -148,31 +135,6 @@ fn some_members(view: &ClusterView) -> Vec<SocketAddr> {
         .take(members.min(GUESSES))
         .map(|member| member.control)
         .collect()
-}
-
-/// Saves the newest view to disk until `cancel`, including the last one.
-pub(super) async fn keep(
-    disk: Disk,
-    mut view: watch::Receiver<Arc<ClusterView>>,
-    cancel: CancellationToken,
-) {
-    let save = |view: &ClusterView| {
-        if let Err(error) = disk.save_view(view) {
-            let error: &dyn std::error::Error = &error;
-            warn!(error, "a restart would begin with an older view");
-        }
-    };
-    while let Some(Ok(())) = cancel.run_until_cancelled(view.changed()).await {
-        let newest = Arc::clone(&view.borrow_and_update());
-        let begun = Instant::now();
-        save(&newest);
-        let rest = (begun.elapsed() * REST).min(LONGEST_REST);
-        cancel.run_until_cancelled(sleep(rest)).await;
-    }
-    // An error means that no other view will come, and that the last one may not have been seen.
-    if view.has_changed().unwrap_or(true) {
-        save(&Arc::clone(&view.borrow()));
-    }
 }
 
 /// Every attempt fails while no manager responds; only the first failure is a warning.

@@ -1,0 +1,95 @@
+//! The view on disk, with which a restarted agent forwards packets until a manager answers.
+
+use std::{
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::{Duration, Instant},
+};
+
+use overlay_model::ClusterView;
+use tokio::{
+    sync::watch,
+    time::{sleep, timeout},
+};
+use tokio_util::sync::CancellationToken;
+use tracing::warn;
+
+use super::Disk;
+
+/// Pause after a write, as a multiple of the time that the write took: the whole view is written, and thousands of
+/// changes in a row would otherwise leave no time for anything else.
+const REST: u32 = 20;
+
+/// Maximum pause, however slow the disk is.
+const LONGEST_REST: Duration = Duration::from_secs(1);
+
+/// Writes the managers' view.
+#[derive(Debug)]
+pub(super) struct ViewFile {
+    disk: Disk,
+    view: watch::Receiver<Arc<ClusterView>>,
+    /// What was written last. `None` once the node has stopped: it may have left, and its files may be gone.
+    written: Mutex<Option<Arc<ClusterView>>>,
+}
+
+impl ViewFile {
+    pub(super) fn new(disk: Disk, view: watch::Receiver<Arc<ClusterView>>) -> Self {
+        let written = Mutex::new(Some(Arc::default()));
+        Self {
+            disk,
+            view,
+            written,
+        }
+    }
+
+    /// Saves the newest view until `cancel`, including the last one.
+    pub(super) async fn keep(&self, cancel: CancellationToken) {
+        let mut view = self.view.clone();
+        view.mark_unchanged();
+        let is_other =
+            |written: &Arc<ClusterView>, newest: &Arc<ClusterView>| !Arc::ptr_eq(written, newest);
+        let saving = async {
+            while view.changed().await.is_ok() {
+                let saved = Arc::clone(&view.borrow_and_update());
+                let begun = Instant::now();
+                self.save_if(is_other);
+                let took = begun.elapsed();
+                sleep(took.min(LONGEST_REST)).await;
+                // Leases are routes, so they end the pause.
+                let mut later = view.clone();
+                let leased = later.wait_for(|later| later.leases != saved.leases);
+                drop(timeout((took * REST).min(LONGEST_REST), leased).await);
+            }
+        };
+        cancel.run_until_cancelled(saving).await;
+        if view.has_changed().unwrap_or(true) {
+            self.save_if(is_other);
+        }
+        *self.written() = None;
+    }
+
+    /// Saves the view now, unless the file has its leases.
+    pub(super) fn save_leases(&self) {
+        self.save_if(|written, newest| {
+            !Arc::ptr_eq(written, newest) && written.leases != newest.leases
+        });
+    }
+
+    fn save_if(&self, is_needed: impl Fn(&Arc<ClusterView>, &Arc<ClusterView>) -> bool) {
+        let mut written = self.written();
+        let newest = Arc::clone(&self.view.borrow());
+        if !written.as_ref().is_some_and(|old| is_needed(old, &newest)) {
+            return;
+        }
+        match self.disk.save_view(&newest) {
+            Ok(()) => *written = Some(newest),
+            Err(error) => {
+                let error: &dyn std::error::Error = &error;
+                warn!(error, "a restart would begin with an older view");
+            }
+        }
+    }
+
+    fn written(&self) -> MutexGuard<'_, Option<Arc<ClusterView>>> {
+        self.written.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
