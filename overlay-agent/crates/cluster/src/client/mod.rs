@@ -1,14 +1,11 @@
-//! The client for the managers' API: sends a request to one manager after the other until one responds.
-//!
-//! The client knows several managers. It starts with the one that responded last, follows a redirect to the leader, and
-//! continues with the next manager if one fails. Requests carry an identifier, so a repeated request is not executed
-//! again. The pauses between rounds grow, with jitter.
+//! The client for the managers' API. It knows several managers, and finds one that responds.
 
 mod answer;
 mod backoff;
 mod backup;
 mod connection;
 mod error;
+mod failover;
 mod join;
 mod lines;
 mod options;
@@ -43,13 +40,12 @@ use rustls::ClientConfig;
 use serde::{Serialize, de::DeserializeOwned};
 use tokio::{
     sync::watch::Receiver,
-    time::{Instant, sleep, timeout_at},
+    time::{Instant, timeout_at},
 };
 pub use watch::{Watch, Watched};
 
 use self::{
     connection::{Connection, Exchange},
-    error::Retry,
     pool::Pool,
     round::Round,
 };
@@ -343,82 +339,6 @@ impl Client {
         answer::parse(manager, &answer)
     }
 
-    /// Tries all managers, round after round, until one responds or the time is up.
-    async fn ask_any(
-        &self,
-        path: &'static str,
-        body: Bytes,
-    ) -> Result<(SocketAddr, Bytes), ClientError> {
-        let Timing {
-            patience, backoff, ..
-        } = self.shared.options.timing;
-        let deadline = Instant::now() + patience;
-        let mut round = 0;
-        let mut before: Vec<ClientError> = Vec::new();
-        // An error after which the request may have been executed, whatever later errors say.
-        let mut open = None;
-        loop {
-            let failures = match self.ask_each(path, &body, deadline).await {
-                Ok(answered) => return Ok(answered),
-                Err(failures) => failures,
-            };
-            let pause = backoff.pause(round, self.shared.options.jitter.next());
-            let is_hopeless = failures.iter().all(|error| error.retry() == Retry::Never);
-            if is_hopeless || Instant::now() + pause >= deadline {
-                // The last round may have been interrupted: then the errors of the previous one say more.
-                let was_cut_off = failures.iter().any(ClientError::is_timeout);
-                let use_before = was_cut_off && !before.is_empty();
-                let mut errors = if use_before { before } else { failures };
-                if !errors.iter().any(ClientError::may_be_done) {
-                    errors.extend(open);
-                }
-                return Err(ClientError::all(errors));
-            }
-            before = failures;
-            if let Some(at) = before.iter().position(ClientError::may_be_done) {
-                open = Some(before.remove(at));
-            }
-            sleep(pause).await;
-            round += 1;
-        }
-    }
-
-    /// One round over all managers. Returns the errors of all, or one error that ends the request.
-    async fn ask_each(
-        &self,
-        path: &'static str,
-        body: &Bytes,
-        deadline: Instant,
-    ) -> Result<(SocketAddr, Bytes), Vec<ClientError>> {
-        let mut round = self.round();
-        let mut failures = Vec::new();
-        while let Some(manager) = round.next() {
-            let end = deadline.min(Instant::now() + self.shared.options.timing.answer);
-            let target = Target {
-                manager,
-                node: None,
-            };
-            match self.attempt(target, path, body.clone(), end).await {
-                Ok(answer) => {
-                    self.note_answer(manager);
-                    return Ok((manager, answer));
-                }
-                Err(error) => {
-                    match error.retry() {
-                        Retry::Leader(leader) => round.try_next(leader),
-                        // A refusal by an older release says nothing about the other managers.
-                        Retry::Never if error.is_refusal() && !error.is_unknown_call() => {
-                            return Err(vec![error]);
-                        }
-                        Retry::Never | Retry::Another => (),
-                    }
-                    failures.push(error);
-                }
-            }
-        }
-        Err(failures)
-    }
-
     async fn attempt(
         &self,
         target: Target,
@@ -487,8 +407,11 @@ impl Client {
 
     fn round(&self) -> Round {
         let managers = self.managers();
+        let all = managers.all();
+        let (known, others) = all.split_at(managers.known.len());
         Round::new(
-            &managers.all(),
+            known,
+            others,
             managers.preferred,
             self.shared.options.jitter.next(),
         )

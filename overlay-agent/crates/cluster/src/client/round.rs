@@ -13,18 +13,24 @@ pub(super) struct Round {
 }
 
 impl Round {
-    /// The preferred manager first, then the others, starting at a random one.
-    pub(super) fn new(known: &[SocketAddr], preferred: Option<SocketAddr>, random: u32) -> Self {
-        let mut waiting: VecDeque<_> = known.iter().copied().collect();
-        if !waiting.is_empty() {
-            let start = random as usize % waiting.len();
-            waiting.rotate_left(start);
+    /// The preferred manager first, then the `known` ones, then `others` where a manager may be. Both groups start at
+    /// a random one.
+    pub(super) fn new(
+        known: &[SocketAddr],
+        others: &[SocketAddr],
+        preferred: Option<SocketAddr>,
+        random: u32,
+    ) -> Self {
+        let mut waiting = VecDeque::new();
+        for group in [known, others] {
+            let (last, first) = group.split_at(random as usize % group.len().max(1));
+            waiting.extend(first.iter().chain(last));
         }
         let mut round = Self {
             waiting,
             asked: BTreeSet::new(),
         };
-        if let Some(preferred) = preferred.filter(|preferred| known.contains(preferred)) {
+        if let Some(preferred) = preferred.filter(|preferred| round.waiting.contains(preferred)) {
             round.try_next(preferred);
         }
         round
@@ -80,19 +86,32 @@ mod tests {
     fn the_preferred_one_comes_first_and_the_others_after_it() {
         let known = [1, 2, 3, 4].map(manager);
 
-        assert_eq!(order(&mut Round::new(&known, None, 0)), [1, 2, 3, 4]);
-        assert_eq!(order(&mut Round::new(&known, None, 6)), [3, 4, 1, 2]);
+        assert_eq!(order(&mut Round::new(&known, &[], None, 0)), [1, 2, 3, 4]);
+        assert_eq!(order(&mut Round::new(&known, &[], None, 6)), [3, 4, 1, 2]);
         let preferred = Some(manager(4));
-        assert_eq!(order(&mut Round::new(&known, preferred, 1)), [4, 2, 3, 1]);
+        assert_eq!(
+            order(&mut Round::new(&known, &[], preferred, 1)),
+            [4, 2, 3, 1]
+        );
         let gone = Some(manager(9));
-        assert_eq!(order(&mut Round::new(&known, gone, 0)), [1, 2, 3, 4]);
-        assert_eq!(order(&mut Round::new(&[], gone, 7)), [0; 0]);
+        assert_eq!(order(&mut Round::new(&known, &[], gone, 0)), [1, 2, 3, 4]);
+        assert_eq!(order(&mut Round::new(&[], &[], gone, 7)), [0; 0]);
+    }
+
+    #[test]
+    fn former_addresses_come_after_the_current_ones() {
+        let (known, former) = ([1, 2].map(manager), [7, 8, 9].map(manager));
+
+        assert_eq!(
+            order(&mut Round::new(&known, &former, None, 5)),
+            [2, 1, 9, 7, 8]
+        );
     }
 
     #[test]
     fn a_hint_is_followed_once() {
         let known = [1, 2, 3].map(manager);
-        let mut round = Round::new(&known, None, 0);
+        let mut round = Round::new(&known, &[], None, 0);
         round.next();
 
         round.try_next(manager(7));
@@ -108,7 +127,7 @@ mod tests {
     #[test]
     fn a_lost_manager_comes_last() {
         let known = [1, 2, 3].map(manager);
-        let mut round = Round::new(&known, Some(manager(1)), 0);
+        let mut round = Round::new(&known, &[], Some(manager(1)), 0);
 
         round.try_last(manager(1));
         round.try_last(manager(9));

@@ -45,39 +45,40 @@ impl ViewFile {
     pub(super) async fn keep(&self, cancel: CancellationToken) {
         let mut view = self.view.clone();
         view.mark_unchanged();
-        let is_other =
-            |written: &Arc<ClusterView>, newest: &Arc<ClusterView>| !Arc::ptr_eq(written, newest);
         let saving = async {
             while view.changed().await.is_ok() {
                 let saved = Arc::clone(&view.borrow_and_update());
                 let begun = Instant::now();
-                self.save_if(is_other);
+                self.save_if(|_, _| true);
                 let took = begun.elapsed();
-                sleep(took.min(LONGEST_REST)).await;
+                let rest = (took * REST).min(LONGEST_REST);
+                sleep(took.min(rest)).await;
                 // Leases are routes, so they end the pause.
                 let mut later = view.clone();
                 let leased = later.wait_for(|later| later.leases != saved.leases);
-                drop(timeout((took * REST).min(LONGEST_REST), leased).await);
+                drop(timeout(rest.saturating_sub(took), leased).await);
             }
         };
         cancel.run_until_cancelled(saving).await;
         if view.has_changed().unwrap_or(true) {
-            self.save_if(is_other);
+            self.save_if(|_, _| true);
         }
         *self.written() = None;
     }
 
     /// Saves the view now, unless the file has its leases.
     pub(super) fn save_leases(&self) {
-        self.save_if(|written, newest| {
-            !Arc::ptr_eq(written, newest) && written.leases != newest.leases
-        });
+        self.save_if(|written, newest| written.leases != newest.leases);
     }
 
-    fn save_if(&self, is_needed: impl Fn(&Arc<ClusterView>, &Arc<ClusterView>) -> bool) {
+    /// Saves a view that is newer than the written one, if `is_needed(written, newest)`.
+    fn save_if(&self, is_needed: impl Fn(&ClusterView, &ClusterView) -> bool) {
         let mut written = self.written();
         let newest = Arc::clone(&self.view.borrow());
-        if !written.as_ref().is_some_and(|old| is_needed(old, &newest)) {
+        if !written
+            .as_ref()
+            .is_some_and(|old| !Arc::ptr_eq(old, &newest) && is_needed(old, &newest))
+        {
             return;
         }
         match self.disk.save_view(&newest) {

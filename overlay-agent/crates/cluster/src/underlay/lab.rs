@@ -142,6 +142,7 @@ async fn carry(
     let taking = async move {
         let mut buffer = vec![0; 64 << 10];
         while let Ok(length @ 1..) = input.read(&mut buffer).await {
+            lab.wait_for_way(from, to).await;
             let delay = lab.inner().delay;
             if send
                 .send((Instant::now() + delay, buffer[..length].to_vec()))
@@ -149,7 +150,6 @@ async fn carry(
             {
                 return;
             }
-            lab.wait_for_way(from, to).await;
         }
     };
     let giving = async move {

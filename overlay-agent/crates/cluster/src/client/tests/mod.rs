@@ -1,6 +1,7 @@
 //! The client with real servers on loopback.
 
 mod asking;
+mod failover;
 mod joining;
 mod watching;
 

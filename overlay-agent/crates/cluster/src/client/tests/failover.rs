@@ -1,0 +1,119 @@
+//! Requests while managers are silent, in virtual time.
+
+use std::{net::SocketAddr, sync::Arc, time::Duration};
+
+use overlay_model::Role;
+use tokio::time::{Instant, sleep};
+
+use super::{id, in_order, lease};
+use crate::{
+    client::{Client, ClientError, ClientOptions, Timing},
+    service::{
+        Limits,
+        fake::Cluster,
+        testing::{TestServer, fixed, node},
+    },
+    underlay::lab::Lab,
+};
+
+const WORKER: u8 = 9;
+
+fn address(host: u8) -> SocketAddr {
+    SocketAddr::from(([192, 0, 2, host], 2377))
+}
+
+/// Managers on the hosts 1 to 3, and a client with an idle connection to each. The first one leads.
+async fn connected(cluster: &Arc<Cluster>, lab: &Lab) -> (Client, Vec<TestServer>) {
+    lab.place(address(WORKER).ip(), WORKER.into());
+    let options = ClientOptions {
+        underlay: lab.host(WORKER.into()),
+        timing: Timing::default(),
+        jitter: in_order(),
+    };
+    let credentials = fixed(node(cluster, Role::Worker));
+    let client = Client::new(credentials, [3, 2, 1].map(address).to_vec(), options);
+    let mut servers = Vec::new();
+    for host in [3, 2, 1] {
+        let address = address(host);
+        lab.place(address.ip(), host.into());
+        let listener = lab.host(host.into()).listen(address).await.unwrap();
+        servers.push(TestServer::open_on(
+            cluster,
+            Limits::default(),
+            (listener, address),
+        ));
+        cluster.state().leader = Some(address);
+        ask(&client, host.into()).await.unwrap();
+    }
+    (client, servers)
+}
+
+/// How long the request took.
+async fn ask(client: &Client, number: u128) -> Result<Duration, ClientError> {
+    let begun = Instant::now();
+    let _reply: String = client.request(id(number), &lease()).await?;
+    Ok(begun.elapsed())
+}
+
+#[tokio::test(start_paused = true)]
+async fn idle_connections_to_hosts_without_power_cost_a_second_each() {
+    let (cluster, lab) = (Cluster::new(), Lab::default());
+    let (client, _servers) = connected(&cluster, &lab).await;
+    lab.cable(1, false);
+    lab.cable(3, false);
+    cluster.state().leader = Some(address(2));
+
+    assert_eq!(ask(&client, 10).await.unwrap().as_secs(), 2);
+    assert_eq!(ask(&client, 11).await.unwrap().as_secs(), 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_request_to_a_silent_leader_reaches_the_next_leader() {
+    let (cluster, lab) = (Cluster::new(), Lab::default());
+    let (client, _servers) = connected(&cluster, &lab).await;
+    lab.cable(1, false);
+    let electing = async {
+        sleep(Duration::from_secs(2)).await;
+        cluster.state().leader = Some(address(2));
+    };
+
+    let (took, ()) = tokio::join!(ask(&client, 10), electing);
+
+    assert_eq!(took.unwrap().as_secs(), 2);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_slow_leader_is_waited_for() {
+    let (cluster, lab) = (Cluster::new(), Lab::default());
+    let (client, _servers) = connected(&cluster, &lab).await;
+    lab.cable(1, false);
+    let returning = async {
+        sleep(Duration::from_secs(8)).await;
+        lab.cable(1, true);
+    };
+
+    let (took, ()) = tokio::join!(ask(&client, 10), returning);
+
+    assert_eq!(took.unwrap().as_secs(), 8);
+    assert_eq!(cluster.state().done.len(), 4);
+}
+
+#[tokio::test(start_paused = true)]
+async fn after_silence_of_all_the_request_may_be_done_and_each_is_named_once() {
+    let (cluster, lab) = (Cluster::new(), Lab::default());
+    let (client, _servers) = connected(&cluster, &lab).await;
+    lab.cable(WORKER.into(), false);
+    let begun = Instant::now();
+
+    let error = ask(&client, 10).await.unwrap_err();
+
+    assert_eq!(begun.elapsed(), Timing::default().patience);
+    assert!(error.may_be_done());
+    for host in 1..=3 {
+        let named = error
+            .to_string()
+            .matches(&address(host).to_string())
+            .count();
+        assert_eq!(named, 1, "{error}");
+    }
+}
