@@ -10,10 +10,11 @@ use aya::maps::{HashMap, Map, MapData};
 use overlay_common::flow::{Flow, FlowKey, STATE_OPEN};
 use overlay_tests::{
     Binaries, Container, Host, Namespace, Service, Session, Swarm, Wiring, interrupt,
-    service::await_service, traffic::Target,
+    service::{BY_PACKETS, await_service},
+    traffic::Target,
 };
 
-use crate::scene::{BLUE, PACKETS, assert_answered, client, three_hosts_with, vip_target, web};
+use crate::scene::{BLUE, assert_answered, client, three_hosts_with, vip_target, web};
 
 /// Load balancers with a usual timeout cut connections that are idle for so long.
 const IDLE: Duration = Duration::from_mins(31);
@@ -96,7 +97,7 @@ fn age(host: &Host, by: Duration) -> usize {
 
 #[test]
 fn an_idle_connection_outlives_half_an_hour_with_default_settings() {
-    let swarm = three_hosts_with(PACKETS);
+    let swarm = three_hosts_with(BY_PACKETS);
     let service = web(&swarm, &[], &[1]);
     let (client, _) = client(&swarm, 0);
     vip_target(&service, &client, 0);
@@ -131,7 +132,7 @@ fn an_idle_connection_outlives_half_an_hour_with_default_settings() {
 fn a_full_table_of_flows_stops_nobody_new() {
     const ROOM: usize = 64;
     let lines =
-        format!("{PACKETS}datapath:\n  limits:\n    flows: {ROOM}\n    new_flows: {ROOM}\n");
+        format!("{BY_PACKETS}datapath:\n  limits:\n    flows: {ROOM}\n    new_flows: {ROOM}\n");
     let session = Session::for_test().expect("a session");
     let binaries = Binaries::find().expect("programs");
     let names = ["a", "b"];
@@ -169,7 +170,7 @@ fn a_full_table_of_flows_stops_nobody_new() {
 
 #[test]
 fn one_service_that_fills_the_table_leaves_another_its_connection() {
-    let swarm = three_hosts_with(PACKETS);
+    let swarm = three_hosts_with(BY_PACKETS);
     let service = web(&swarm, &[], &[1]);
     let (client, _) = client(&swarm, 0);
     let target = vip_target(&service, &client, 0);
@@ -190,7 +191,7 @@ fn one_service_that_fills_the_table_leaves_another_its_connection() {
 /// After a service leaves a network, its connections there continue for the drain time.
 #[test]
 fn a_network_that_a_service_leaves_ends_what_was_begun_first() {
-    let swarm = three_hosts_with(PACKETS);
+    let swarm = three_hosts_with(BY_PACKETS);
     swarm.network("green", &[]).expect("a network");
     let service = web(&swarm, &["--drain", "8s"], &[1]);
     let (client, _) = client(&swarm, 0);

@@ -9,15 +9,14 @@ use std::{
 
 use overlay_tests::{
     Service, Swarm, interrupt,
-    service::{UdpTask, await_service, published},
+    service::{BY_PACKETS, UdpTask, await_service, published},
     traffic::Target,
 };
 
 use crate::{
     idleness::{connect_in, request},
     scene::{
-        BLUE, OUTSIDE, PACKETS, addresses, assert_answered, client, three_hosts, three_hosts_with,
-        web,
+        BLUE, OUTSIDE, addresses, assert_answered, client, three_hosts, three_hosts_with, web,
     },
 };
 
@@ -85,7 +84,7 @@ fn connections_from_outside_outlast_the_network_that_they_lead_to() {
 
 #[test]
 fn containers_reach_published_ports_of_their_own_node_packet_by_packet() {
-    let swarm = three_hosts_with(PACKETS);
+    let swarm = three_hosts_with(BY_PACKETS);
     swarm.network(GREEN, &["--ipv6"]).expect("a network");
     let _service = web(&swarm, &["--publish", "8080:80"], &[0, 1]);
     let (inside, _) = client(&swarm, 0);

@@ -6,14 +6,14 @@ use nix::sys::signal::Signal;
 use overlay_tests::{
     Host, Service, Swarm, interrupt,
     process::{self, Daemon},
-    service::{await_service, bring_back, cut_off, published, resolve},
+    service::{BY_PACKETS, await_service, bring_back, cut_off, published, resolve},
     traffic::{Load, Target},
 };
 
 use crate::{
     idleness::{connect, request},
     scene::{
-        BLUE, OUTSIDE, PACKETS, assert_answered, client, targets_with_short_timeout, three_hosts,
+        BLUE, OUTSIDE, assert_answered, client, targets_with_short_timeout, three_hosts,
         three_hosts_with, vip_target, web,
     },
 };
@@ -113,7 +113,7 @@ fn an_agent_that_is_killed_and_comes_back_fails_nothing() {
 
 #[test]
 fn an_agent_that_is_killed_and_comes_back_fails_nothing_packet_by_packet() {
-    comes_back(PACKETS);
+    comes_back(BY_PACKETS);
 }
 
 /// The agent is away for so long that all other nodes declare it dead.
@@ -169,7 +169,7 @@ fn an_agent_that_stays_away_fails_nothing() {
 
 #[test]
 fn an_agent_that_stays_away_fails_nothing_packet_by_packet() {
-    stays_away(PACKETS);
+    stays_away(BY_PACKETS);
 }
 
 #[test]

@@ -16,9 +16,6 @@ pub(crate) const BLUE: &str = "blue";
 /// Index of the host outside the swarm.
 pub(crate) const OUTSIDE: usize = 3;
 
-/// Configuration of agents that balance packets only.
-pub(crate) const PACKETS: &str = "services:\n  socket_lb: false\n";
-
 /// Hosts `a`, `b` and `c` in a swarm, and `x` outside on the same underlay, which carries both families; the network
 /// [`BLUE`], with both families too.
 pub(crate) fn three_hosts() -> Swarm {

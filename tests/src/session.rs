@@ -65,18 +65,15 @@ impl Session {
             "the testbed makes network namespaces and loads BPF programs: run it as root"
         );
         fs::create_dir_all(ROOT).with_context(|| format!("creating {ROOT}"))?;
+        // Another run would take the new lock file for that of a dead session.
+        let opening = lock_root()?;
         remove_dead()?;
-        let mut lock = take_lock(name)?;
-        if lock.is_none() {
-            // Another run may have taken the new lock file for that of a dead session.
-            thread::sleep(Duration::from_secs(1));
-            lock = take_lock(name)?;
-        }
-        let Some(lock) = lock else {
+        let Some(lock) = take_lock(name)? else {
             bail!(
                 "session {name} is in use by another process; wait for it or stop it, then try again"
             );
         };
+        drop(opening);
         clear(name)?;
         let directory = Path::new(ROOT).join(name);
         fs::create_dir(&directory).with_context(|| format!("creating {}", directory.display()))?;
@@ -183,6 +180,14 @@ fn namespace_prefix(session: &str) -> String {
 
 fn lock_path(name: &str) -> PathBuf {
     Path::new(ROOT).join(format!("{name}.lock"))
+}
+
+/// Waits until no other run is opening a session.
+fn lock_root() -> Result<Flock<File>> {
+    let root = File::open(ROOT).with_context(|| format!("opening {ROOT}"))?;
+    let lock = Flock::lock(root, FlockArg::LockExclusive);
+    lock.map_err(|(_root, errno)| errno)
+        .with_context(|| format!("locking {ROOT}"))
 }
 
 /// Removes every session that is neither kept nor locked.

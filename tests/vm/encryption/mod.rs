@@ -108,17 +108,19 @@ impl Scene {
 
     /// Captures packets between the first host and the others.
     fn catch(&self, filter: &str) -> Capture {
+        self.catch_at(0, filter)
+    }
+
+    fn catch_at(&self, place: usize, filter: &str) -> Capture {
         let directory = self.swarm.session().directory();
-        let host = self.swarm[0].namespace();
+        let host = self.swarm[place].namespace();
         Capture::whole(host, "eth0", filter, LIMIT, directory).expect("a capture")
     }
 
     /// Captures what one host sends. A capture of what it receives would also show packets that GRO has decrypted.
     fn catch_sent(&self, place: usize, filter: &str) -> Capture {
-        let directory = self.swarm.session().directory();
-        let host = &self.swarm[place];
-        let filter = format!("src host {} and ({filter})", host.machine().address());
-        Capture::whole(host.namespace(), "eth0", &filter, LIMIT, directory).expect("a capture")
+        let address = self.swarm[place].machine().address();
+        self.catch_at(place, &format!("src host {address} and ({filter})"))
     }
 }
 

@@ -62,7 +62,8 @@ fn show(options: &Options, binaries: &Binaries) -> Result<Figures> {
     };
     println!("{}", machine::description(Placement::usual()));
     bridge::show(&run.session, &mut run.figures)?;
-    endpoints::show(&mut run, options.endpoints)?;
     remote::show(&mut run, options.remote)?;
+    // Last: for minutes after so many namespaces are removed, the kernel is busy and new links may stay down.
+    endpoints::show(&mut run, options.endpoints)?;
     Ok(run.figures)
 }

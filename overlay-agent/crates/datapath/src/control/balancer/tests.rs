@@ -4,13 +4,11 @@ use std::{
     time::Instant,
 };
 
-use overlay_model::{
-    BackendId, Place, PortKey, Protocol, PublishMode, PublishedPort, RingSpan, Task, Vni,
-};
+use overlay_model::{BackendId, Place, PortKey, Protocol, PublishMode, RingSpan, Task, Vni};
 use proptest::prelude::*;
 
 use super::*;
-use crate::control::{Change, changes};
+use crate::control::{Change, changes, planner::testing};
 
 fn ip(text: &str) -> IpAddr {
     text.parse().unwrap()
@@ -64,19 +62,6 @@ fn balanced(tasks: &[(&str, Task)]) -> Balanced {
     }
 }
 
-fn published(mode: PublishMode) -> PublishedPort {
-    PublishedPort {
-        protocol: Protocol::Tcp,
-        published: 8080,
-        target: 80,
-        mode,
-        address: None,
-        following: 0,
-        from: BTreeSet::new(),
-    }
-}
-
-/// A balancer and the tables that follow from it.
 struct World {
     balancer: Balancer,
     tables: Tables,
@@ -211,7 +196,7 @@ fn a_service_without_tasks_has_an_empty_ring() {
 fn a_service_that_is_gone_leaves_nothing() {
     let mut world = World::new();
     let mut wanted = balanced(&[("10.0.0.5", task(1, 1))]);
-    wanted.ports = BTreeSet::from([published(PublishMode::Ingress)]);
+    wanted.ports = BTreeSet::from([testing::port(PublishMode::Ingress)]);
     wanted.port_network = Some(vni(1));
     world.want(service(7), Some(wanted));
     assert_eq!(world.tables.ports.len(), 2);
@@ -225,7 +210,7 @@ fn a_service_that_is_gone_leaves_nothing() {
 fn tables_of_one_step_and_of_a_fresh_start_are_the_same() {
     let mut world = World::new();
     let mut wanted = balanced(&[("10.0.0.5", task(0, 1)), ("10.0.0.6", task(2, 1))]);
-    wanted.ports = BTreeSet::from([published(PublishMode::Ingress)]);
+    wanted.ports = BTreeSet::from([testing::port(PublishMode::Ingress)]);
     wanted.port_network = Some(vni(1));
     world.want(service(7), Some(wanted.clone()));
     world.want(service(8), Some(Balanced::default()));
@@ -240,7 +225,7 @@ fn an_ingress_port_knows_all_tasks_and_those_here_and_a_host_port_only_these() {
     for mode in [PublishMode::Ingress, PublishMode::Host] {
         let mut world = World::new();
         let mut wanted = balanced(&[("10.0.0.5", task(0, 1)), ("10.0.0.6", task(2, 1))]);
-        wanted.ports = BTreeSet::from([published(mode)]);
+        wanted.ports = BTreeSet::from([testing::port(mode)]);
         wanted.port_network = Some(vni(1));
 
         world.want(service(7), Some(wanted));
