@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use futures_util::future::BoxFuture;
 use overlay_api::types::Event;
 use overlay_config::Settings;
 use overlay_datapath::{bpf::DropEvents, control::planner::Plan};
@@ -127,12 +128,18 @@ pub(super) fn spawn_until(
     cancel: CancellationToken,
     task: impl Future<Output = Result<&'static str, Error>> + Send + 'static,
 ) {
-    tasks.spawn(async move {
-        tokio::select! {
-            ended = task => ended,
-            () = cancel.cancelled() => Ok("cancelled"),
-        }
-    });
+    tasks.spawn(until(cancel, Box::pin(task)));
+}
+
+/// Takes a box, so that Tokio's task is compiled once.
+async fn until(
+    cancel: CancellationToken,
+    task: BoxFuture<'static, Result<&'static str, Error>>,
+) -> Result<&'static str, Error> {
+    tokio::select! {
+        ended = task => ended,
+        () = cancel.cancelled() => Ok("cancelled"),
+    }
 }
 
 /// Waits for all tasks. The first end of a task cancels the others, and is an error unless `may_end` was cancelled

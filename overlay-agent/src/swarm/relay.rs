@@ -117,7 +117,10 @@ pub(super) async fn send(
                     }
                     Err(ClaimRefused::Refused(refused)) => {
                         let refused: &dyn std::error::Error = &refused;
-                        error!(refused, "an address could not be told to the others");
+                        error!(
+                            refused,
+                            "an address could not be announced to the other nodes"
+                        );
                         Ok(())
                     }
                     Err(ClaimRefused::Stopped(stopped)) => Err(stopped),

@@ -6,7 +6,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use futures_util::Stream;
+use futures_util::{Stream, future::BoxFuture};
 use http_body_util::{BodyExt, Full};
 use hyper::{Method, Request, StatusCode};
 use serde::Serialize;
@@ -60,17 +60,26 @@ impl Client {
             None => Vec::new(),
         };
         let request = request(C::METHOD, &target(&mut call), body.into())?;
+        let reply = self.round_trip(request).await?;
+        serde_json::from_slice(&reply).map_err(|source| self.not_understood(source))
+    }
+
+    /// The body of a successful answer. Boxed, so that it is compiled once, not for each type of request.
+    fn round_trip(
+        &self,
+        request: Request<Full<Bytes>>,
+    ) -> BoxFuture<'_, Result<Bytes, ClientError>> {
         let whole = async {
             let exchange = exchange(&self.run_dir, &self.socket, request).await?;
             self.read(exchange).await
         };
-        let answered = timeout(self.patience, whole).await;
-        let (status, body) = answered.map_err(|_elapsed| self.timed_out())??;
-        if status == StatusCode::OK {
-            serde_json::from_slice(&body).map_err(|source| self.not_understood(source))
-        } else {
-            Err(refusal(status, &body).into())
-        }
+        Box::pin(async {
+            let answered = timeout(self.patience, whole).await;
+            match answered.map_err(|_elapsed| self.timed_out())?? {
+                (StatusCode::OK, body) => Ok(body),
+                (status, body) => Err(refusal(status, &body).into()),
+            }
+        })
     }
 
     /// Sampled drops from now on; ends when the agent does.

@@ -10,7 +10,7 @@ use axum::{
     response::{IntoResponse, Response},
     routing::{delete, get, post},
 };
-use futures_util::StreamExt;
+use futures_util::{FutureExt as _, StreamExt as _, future::BoxFuture};
 use serde::de::DeserializeOwned;
 use tokio_util::sync::CancellationToken;
 
@@ -76,6 +76,10 @@ impl<H> Clone for Server<H> {
     }
 }
 
+/// Reads a request from the name in its path, its query and its body, and begins to answer it.
+type Begin<H> = Arc<dyn Fn(Arc<H>, Option<Path<String>>, &Uri, &[u8]) -> Begun + Send + Sync>;
+type Begun = Result<BoxFuture<'static, Response>, ApiError>;
+
 /// The requests that a handler answers, and how.
 pub struct Routes<H>(Router<Server<H>>);
 
@@ -89,29 +93,38 @@ impl<H: Handler> Routes<H> {
     pub fn on<C, F, A>(self, answer: F) -> Self
     where
         C: Call,
-        F: Fn(Arc<H>, C) -> A + Clone + Send + Sync + 'static,
-        A: Future<Output = Result<C::Reply, ApiError>> + Send,
+        F: Fn(Arc<H>, C) -> A + Send + Sync + 'static,
+        A: Future<Output = Result<C::Reply, ApiError>> + Send + 'static,
     {
-        let respond = |State(server): State<Server<H>>,
-                       name: Option<Path<String>>,
-                       uri: Uri,
-                       body: Bytes| async move {
+        let begin: Begin<H> = Arc::new(move |handler, name, uri, body| {
             let mut call: C = match C::BODY {
-                Some(purpose) => read(&body, purpose)?,
-                None => Query::try_from_uri(&uri)?.0,
+                Some(purpose) => read(body, purpose)?,
+                None => Query::try_from_uri(uri)?.0,
             };
             if let (Some(field), Some(Path(name))) = (call.name(), name) {
                 *field = name;
             }
-            answer(server.handler, call).await.map(Json)
+            let reply = answer(handler, call);
+            Ok(reply.map(|reply| reply.map(Json).into_response()).boxed())
+        });
+        self.route(&C::METHOD, C::PATH, C::MAX_BODY, begin)
+    }
+
+    /// Does not depend on the request's type, so that axum's handler is compiled once.
+    fn route(self, method: &Method, path: &str, max_body: usize, begin: Begin<H>) -> Self {
+        let respond = |State(server): State<Server<H>>,
+                       name: Option<Path<String>>,
+                       uri: Uri,
+                       body: Bytes| async move {
+            Ok::<_, ApiError>(begin(server.handler, name, &uri, &body)?.await)
         };
-        let route = match C::METHOD {
+        let route = match *method {
             Method::GET => get(respond),
             Method::DELETE => delete(respond),
             _ => post(respond),
         };
-        let route = route.layer(DefaultBodyLimit::max(C::MAX_BODY));
-        Self(self.0.route(C::PATH, route))
+        let route = route.layer(DefaultBodyLimit::max(max_body));
+        Self(self.0.route(path, route))
     }
 
     fn router(self, server: Server<H>) -> Router {

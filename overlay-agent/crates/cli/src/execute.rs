@@ -3,6 +3,7 @@
 use std::process::ExitCode;
 
 use anyhow::Context as _;
+use futures_util::FutureExt as _;
 use overlay_api::Client;
 use tokio::runtime;
 
@@ -17,12 +18,9 @@ use super::{
 pub(super) fn execute(arguments: Arguments) -> anyhow::Result<ExitCode> {
     let runtime = runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime.context("start the asynchronous runtime")?;
-    runtime.block_on(perform(arguments))
-}
-
-async fn perform(arguments: Arguments) -> anyhow::Result<ExitCode> {
     let client = Client::new(&absolute(&arguments.run_dir, "--run-dir")?);
-    let answer = answer(&client, arguments.verb, arguments.format.as_deref()).await?;
+    let answer = answer(&client, arguments.verb, arguments.format.as_deref());
+    let answer = runtime.block_on(answer.boxed_local())?;
     print(&answer.text)?;
     for warning in &answer.warnings {
         warn(&format!("warning: {warning}"));

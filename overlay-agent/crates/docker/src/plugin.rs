@@ -13,6 +13,7 @@ use axum::{
     response::{IntoResponse, Response},
     routing::post,
 };
+use futures_util::future::BoxFuture;
 use serde::{Serialize, de::DeserializeOwned};
 use serde_json::{Value, json};
 use tokio::net::UnixListener;
@@ -175,6 +176,10 @@ fn router<D: Driver>(driver: Arc<D>, scope: Scope) -> Router {
         .with_state(driver)
 }
 
+/// Reads a call from its body, and begins to answer it.
+type Begin<D> = Arc<dyn Fn(Arc<D>, &[u8]) -> Result<Answering, Refusal> + Send + Sync>;
+type Answering = BoxFuture<'static, Result<Response, Refusal>>;
+
 struct Calls<D>(Router<Arc<D>>);
 
 impl<D: Driver> Calls<D> {
@@ -182,22 +187,28 @@ impl<D: Driver> Calls<D> {
     fn on<C, R, A>(
         self,
         path: &'static str,
-        answer_to: impl Fn(Arc<D>, C) -> A + Clone + Send + Sync + 'static,
+        answer_to: impl Fn(Arc<D>, C) -> A + Send + Sync + 'static,
     ) -> Self
     where
         C: DeserializeOwned + Send + 'static,
         R: Serialize,
-        A: Future<Output = Result<R, Refusal>> + Send,
+        A: Future<Output = Result<R, Refusal>> + Send + 'static,
     {
+        let begin: Begin<D> = Arc::new(move |driver, body| {
+            let reply = answer_to(driver, read(body)?);
+            Ok(Box::pin(async { Ok(answer(&reply.await?)) }))
+        });
+        self.route(path, begin)
+    }
+
+    /// Does not depend on the call's type, so that axum's handler is compiled once.
+    fn route(self, path: &'static str, begin: Begin<D>) -> Self {
         let respond = move |State(driver): State<Arc<D>>, body: Bytes| async move {
-            let answered = match read(&body) {
-                Ok(call) => answer_to(driver, call).await,
-                Err(refusal) => Err(refusal),
-            };
-            match answered {
-                Ok(reply) => {
+            let answered = async { begin(driver, &body)?.await };
+            match answered.await {
+                Ok(response) => {
                     debug!(path, "answered Docker");
-                    answer(&reply)
+                    response
                 }
                 Err(Refusal(reason)) => {
                     info!(path, reason, "refused a call of Docker");
@@ -214,11 +225,11 @@ impl<D: Driver> Calls<D> {
     fn end<C, A>(
         self,
         path: &'static str,
-        answer_to: impl Fn(Arc<D>, C) -> A + Clone + Send + Sync + 'static,
+        answer_to: impl Fn(Arc<D>, C) -> A + Send + Sync + 'static,
     ) -> Self
     where
         C: DeserializeOwned + Send + 'static,
-        A: Future<Output = ()> + Send,
+        A: Future<Output = ()> + Send + 'static,
     {
         self.on(path, move |driver, call| {
             let answered = answer_to(driver, call);

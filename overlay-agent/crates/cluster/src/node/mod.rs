@@ -8,6 +8,9 @@
 //! | `relocation` | the managers' data about this node | this node's host name and addresses, sent to them |
 //!
 //! Time, network and disk are arguments, so that simulations run many nodes in virtual time.
+//!
+//! [`Node::start`] and [`Tasks::run`] return boxes. An `async fn` is compiled by the crate that awaits it, so the agent
+//! would compile all of consensus again after each change.
 
 pub mod backup;
 mod disk;
@@ -28,6 +31,7 @@ use std::{
 
 pub use disk::{Configured, Disk, DiskError, LocalNode};
 pub use error::{NodeError, RenewError};
+use futures_util::future::BoxFuture;
 use overlay_model::{ClusterView, NodeId, Role};
 use tokio::{
     sync::watch,
@@ -128,7 +132,16 @@ impl Node {
     /// Starts the node. After an error nothing runs, and the files are still there.
     ///
     /// A manager that only restarts does not need its port or its log for that: it tries again until it has them.
-    pub async fn start(
+    pub fn start(
+        environment: Environment,
+        local: LocalNode,
+        credentials: Credentials,
+        begin: Begin,
+    ) -> BoxFuture<'static, Result<(Self, Tasks), NodeError>> {
+        Box::pin(Self::starting(environment, local, credentials, begin))
+    }
+
+    async fn starting(
         environment: Environment,
         local: LocalNode,
         credentials: Credentials,
@@ -248,15 +261,17 @@ impl Node {
 
 impl Tasks {
     /// Runs the node until `cancel`. All files stay.
-    pub async fn run(self, cancel: CancellationToken) {
+    pub fn run(self, cancel: CancellationToken) -> BoxFuture<'static, ()> {
         let Self { shared, role } = self;
-        tokio::join!(
-            role.run(cancel.clone()),
-            shared.view_file.keep(cancel.clone()),
-            cancel.run_until_cancelled(watcher::follow(&shared)),
-            cancel.run_until_cancelled(renewal::renew(&shared)),
-            cancel.run_until_cancelled(relocation::report(&shared)),
-        );
+        Box::pin(async move {
+            tokio::join!(
+                role.run(cancel.clone()),
+                shared.view_file.keep(cancel.clone()),
+                cancel.run_until_cancelled(watcher::follow(&shared)),
+                cancel.run_until_cancelled(renewal::renew(&shared)),
+                cancel.run_until_cancelled(relocation::report(&shared)),
+            );
+        })
     }
 }
 

@@ -141,9 +141,12 @@ fn some_members(view: &ClusterView) -> Vec<SocketAddr> {
 fn report(error: &ClientError, is_known: bool) {
     let error: &dyn std::error::Error = error;
     if is_known {
-        debug!(error, "still no manager tells");
+        debug!(error, "still no manager sends changes");
     } else {
-        info!(error, "no manager tells; goes on with what is known");
+        info!(
+            error,
+            "no manager sends changes; continues with the last known state"
+        );
     }
 }
 
