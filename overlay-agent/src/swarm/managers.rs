@@ -42,6 +42,7 @@ impl ManagersClient {
     pub(crate) async fn change(&self, change: Change) -> Result<Reply, ApiError> {
         let answer = self.ask(ManagerRequest::Change(Box::new(change))).await?;
         // The next output of this node should show the change. A manager that lags for longer is reported elsewhere.
+        self.client.expect_change(answer.index);
         let mut view = self.view.clone();
         let seen = view.wait_for(|view| view.index >= answer.index);
         let waited = tokio::time::timeout(std::time::Duration::from_secs(1), seen).await;

@@ -39,7 +39,7 @@ pub use probe::Greeted;
 use rustls::ClientConfig;
 use serde::{Serialize, de::DeserializeOwned};
 use tokio::{
-    sync::watch::Receiver,
+    sync::watch::{Receiver, Sender},
     time::{Instant, timeout_at},
 };
 pub use watch::{Watch, Watched};
@@ -73,6 +73,8 @@ struct Shared {
     pool: Pool,
     /// When a manager last sent something on a watch, seconds since 1970; 0 before that.
     heard: AtomicU64,
+    /// The last change that this node has made.
+    written: Sender<Option<watch::Written>>,
     /// The address of the original machine, if this one is a copy of it.
     original: Mutex<Option<IpAddr>>,
     /// Managers that know commands with preferred virtual addresses, by their last response.
@@ -154,6 +156,7 @@ impl Client {
                 managers: Mutex::new(managers),
                 pool: Pool::default(),
                 heard: AtomicU64::new(0),
+                written: Sender::default(),
                 original: Mutex::default(),
                 know_vips: Mutex::default(),
             }),

@@ -6,10 +6,46 @@ use bytes::Bytes;
 use futures_util::{FutureExt as _, future::BoxFuture};
 use hyper::{Method, StatusCode};
 use serde::de::DeserializeOwned;
-use tokio::time::{Instant, sleep_until, timeout, timeout_at};
+use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 
 use super::{Client, ClientError, answer, lines::Lines, request, round::Round};
 use crate::service::{Indexed, wire::Line};
+
+/// How long a watched manager may be silent after another one has confirmed a change of this node.
+const LAG: Duration = Duration::from_millis(400);
+
+/// A change that a manager has confirmed.
+#[derive(Clone, Copy)]
+pub(super) struct Written {
+    index: u64,
+    by: Option<SocketAddr>,
+    at: Instant,
+}
+
+impl Client {
+    /// Reports that the last request made the change `index`. A watch that stays silent then moves to the manager that
+    /// responded, without waiting for missed heartbeats.
+    pub fn expect_change(&self, index: u64) {
+        let (by, at) = (self.managers().preferred, Instant::now());
+        self.shared
+            .written
+            .send_replace(Some(Written { index, by, at }));
+    }
+
+    /// Completes when `manager`, which sent `index` last and nothing after `heard`, is late with an expected change.
+    async fn overdue(&self, manager: SocketAddr, index: Option<u64>, heard: Instant) {
+        let mut written = self.shared.written.subscribe();
+        let is_missing =
+            |it: Written| Some(it.index) > index && it.by != Some(manager) && it.at >= heard;
+        // The sender lives as long as `self`.
+        drop(
+            written
+                .wait_for(|written| written.is_some_and(is_missing))
+                .await,
+        );
+        sleep(LAG).await;
+    }
+}
 
 /// A stream of changes that never ends: when a manager is gone, the next one continues from the same index.
 pub struct Watch<C> {
@@ -93,7 +129,13 @@ impl<C: DeserializeOwned> Watch<C> {
                 Stage::Reading(lines, heard) => {
                     let manager = lines.manager;
                     let end = *heard + self.client.shared.options.timing.silence;
-                    match read(lines, end).await {
+                    let overdue = self.client.overdue(manager, self.index, *heard);
+                    let line = tokio::select! {
+                        biased;
+                        line = read(lines, end) => line,
+                        () = overdue => Err(ClientError::Silent { manager }),
+                    };
+                    match line {
                         Ok(line) => {
                             *heard = Instant::now();
                             self.client.note_heard();

@@ -1,13 +1,13 @@
-//! Requests while managers are silent, in virtual time.
+//! Requests and watches while managers are silent, in virtual time.
 
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 
 use overlay_model::Role;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::{id, in_order, lease};
 use crate::{
-    client::{Client, ClientError, ClientOptions, Timing},
+    client::{Client, ClientError, ClientOptions, Timing, Watched},
     service::{
         Limits,
         fake::Cluster,
@@ -116,4 +116,27 @@ async fn after_silence_of_all_the_request_may_be_done_and_each_is_named_once() {
             .count();
         assert_eq!(named, 1, "{error}");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_sees_its_own_change_although_the_watched_manager_is_silent() {
+    let (cluster, lab) = (Cluster::new(), Lab::default());
+    let (client, _servers) = connected(&cluster, &lab).await;
+    let mut watch = client.watch::<String>(None);
+    assert!(matches!(watch.next().await, Watched::Connected { manager } if manager == address(1)));
+    lab.cable(1, false);
+    cluster.state().leader = Some(address(2));
+    ask(&client, 10).await.unwrap();
+    cluster.publish("red");
+    let begun = Instant::now();
+
+    client.expect_change(1);
+
+    assert!(matches!(watch.next().await, Watched::Lost { .. }));
+    assert!(matches!(watch.next().await, Watched::Connected { manager } if manager == address(2)));
+    assert!(matches!(watch.next().await, Watched::Change(change) if change.change == "red"));
+    assert!(begun.elapsed() < Duration::from_secs(1));
+    // A command may leave the view as it is.
+    client.expect_change(2);
+    assert!(timeout(Duration::from_mins(1), watch.next()).await.is_err());
 }
