@@ -70,6 +70,26 @@ fn the_leaders_death_loses_no_acknowledged_write() {
     );
 }
 
+/// Unlike a killed agent, it closes no connection.
+#[test]
+fn the_first_command_after_the_leader_is_unplugged_succeeds() {
+    let swarm = Swarm::start(&NAMES[..3], 3).expect("a swarm");
+    let leader = swarm.leader(0).expect("a leader");
+    let survivor = &swarm[(leader + 1) % 3];
+    survivor
+        .overlay(&["network", "create", "before"])
+        .expect("a network");
+
+    swarm[leader]
+        .namespace()
+        .ip(&["link set eth0 down"])
+        .expect("a cut");
+
+    survivor
+        .overlay(&["network", "create", "after"])
+        .expect("a network");
+}
+
 #[test]
 fn without_managers_attachments_go_on_and_all_comes_back() {
     let mut swarm = start();

@@ -158,7 +158,7 @@ fn say(what: &str, took: Duration) {
 }
 
 #[test]
-fn a_killed_task_is_out_of_all_maps_at_once() {
+fn timed_a_killed_task_is_out_of_all_maps_at_once() {
     let (swarm, _clients, vip, maps) = world();
     let one = Task::start(&swarm, 0, "one");
     let two = Task::start(&swarm, 1, "two");
@@ -184,7 +184,7 @@ fn a_killed_task_is_out_of_all_maps_at_once() {
 }
 
 #[test]
-fn the_tasks_of_a_killed_node_get_no_flows_within_three_seconds() {
+fn timed_the_tasks_of_a_killed_node_get_no_flows_within_three_seconds() {
     let (mut swarm, _clients, vip, maps) = world();
     let one = Task::start(&swarm, 0, "one");
     let two = Task::start(&swarm, 2, "two");

@@ -79,7 +79,11 @@ impl Swarm {
 
     /// The first host creates the cluster, and the others join: `managers` of them are managers, the rest workers.
     pub fn start(names: &[&str], managers: usize) -> Result<Self> {
-        Self::start_on(Wiring::default(), names, managers)
+        let swarm = Self::start_on(Wiring::default(), names, managers)?;
+        if managers > 1 {
+            swarm.await_votes()?;
+        }
+        Ok(swarm)
     }
 
     /// [`Swarm::start`] on an underlay with this wiring.
@@ -190,6 +194,22 @@ impl Swarm {
                 host.log_tail()
             );
         }
+        Ok(())
+    }
+
+    /// Waits until the votes of all managers count. Before that, the swarm does not survive the loss of the first.
+    fn await_votes(&self) -> Result<()> {
+        let all_count = || {
+            let report = self.hosts[0].cli(&["doctor"]).output();
+            report.is_ok_and(|report| {
+                !String::from_utf8_lossy(&report.stdout).contains("is to be a manager")
+            })
+        };
+        ensure!(
+            interrupt::wait_until(AGREED, all_count)?,
+            "a manager has no vote; the first one's log ends:\n{}",
+            self.hosts[0].log_tail()
+        );
         Ok(())
     }
 

@@ -21,7 +21,11 @@ use super::{
 };
 use crate::workspace;
 
-/// Runs the tests of these test programs of overlay-tests, in their order and `width` at a time.
+/// In the names of tests with a time limit that other tests on the same processors could make them miss.
+const TIMED: &str = "::timed_";
+
+/// Runs the tests of these test programs of overlay-tests, in their order and `width` at a time; then the
+/// timed ones alone.
 pub(super) fn run(
     programs: &[String],
     width: usize,
@@ -35,6 +39,14 @@ pub(super) fn run(
         tests.extend(names.map(|name| (program.clone(), name)));
     }
     println!("running {} tests", tests.len());
+    let (timed, others): (Vec<_>, Vec<_>) = tests
+        .into_iter()
+        .partition(|(_, name)| name.contains(TIMED));
+    side_by_side(&others, width, tally)?;
+    side_by_side(&timed, 1, tally)
+}
+
+fn side_by_side(tests: &[(PathBuf, String)], width: usize, tally: &mut Tally) -> Result<()> {
     let next = AtomicUsize::new(0);
     let take = || tests.get(next.fetch_add(1, Ordering::Relaxed));
     let (sender, outcomes) = mpsc::channel();
