@@ -6,9 +6,9 @@ use bytes::Bytes;
 use overlay_model::{NodeId, Role};
 use tokio::time::timeout;
 
-use super::{client, closed_port, id, in_order, lease, options};
+use super::{client, closed_port, id, lease, options, options_in};
 use crate::{
-    client::{Client, ClientError, ClientOptions, Timing},
+    client::{Client, ClientError},
     consensus,
     pki::{
         Credentials, LIFETIME, SecretKey, TrustBundle,
@@ -279,11 +279,7 @@ async fn consensus_works_over_300_ms_of_round_trip() {
     lab.delay(Duration::from_millis(150));
     let listener = lab.host(1).listen(address).await.unwrap();
     let server = TestServer::open_on(&cluster, Limits::default(), (listener, address));
-    let options = ClientOptions {
-        underlay: lab.host(2),
-        timing: Timing::default(),
-        jitter: in_order(),
-    };
+    let options = options_in(&lab, 2);
     let manager = Client::new(fixed(node(&cluster, Role::Manager)), Vec::new(), options);
     let patience = consensus::Timing::default().heartbeat;
 
@@ -308,11 +304,7 @@ async fn a_manager_that_moved_is_found_however_late_it_answers_there() {
     let there: SocketAddr = "192.0.2.9:2377".parse().unwrap();
     lab.place(there.ip(), 1);
     lab.place("192.0.2.2".parse().unwrap(), 2);
-    let options = ClientOptions {
-        underlay: lab.host(2),
-        timing: Timing::default(),
-        jitter: in_order(),
-    };
+    let options = options_in(&lab, 2);
     let manager = Client::new(fixed(node(&cluster, Role::Manager)), Vec::new(), options);
     let ask = async |node| {
         let body = Bytes::from_static(b"x");

@@ -5,9 +5,9 @@ use std::{net::SocketAddr, sync::Arc, time::Duration};
 use overlay_model::Role;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::{id, in_order, lease};
+use super::{id, lease, options_in};
 use crate::{
-    client::{Client, ClientError, ClientOptions, Timing, Watched},
+    client::{Client, ClientError, Timing, Watched},
     service::{
         Limits,
         fake::Cluster,
@@ -25,11 +25,7 @@ fn address(host: u8) -> SocketAddr {
 /// Managers on the hosts 1 to 3, and a client with an idle connection to each. The first one leads.
 async fn connected(cluster: &Arc<Cluster>, lab: &Lab) -> (Client, Vec<TestServer>) {
     lab.place(address(WORKER).ip(), WORKER.into());
-    let options = ClientOptions {
-        underlay: lab.host(WORKER.into()),
-        timing: Timing::default(),
-        jitter: in_order(),
-    };
+    let options = options_in(lab, WORKER.into());
     let credentials = fixed(node(cluster, Role::Worker));
     let client = Client::new(credentials, [3, 2, 1].map(address).to_vec(), options);
     let mut servers = Vec::new();

@@ -16,6 +16,7 @@ use crate::{
         fake::{Cluster, FakeRequest},
         testing::{fixed, host, node},
     },
+    underlay::lab::Lab,
 };
 
 fn quick() -> Timing {
@@ -42,6 +43,15 @@ fn options_with(jitter: Jitter) -> ClientOptions {
 /// The same, with rounds that start with the first manager in the list.
 fn options() -> ClientOptions {
     options_with(in_order())
+}
+
+/// From a host of a simulated network, with the timeouts of a real node.
+fn options_in(lab: &Lab, host: u64) -> ClientOptions {
+    ClientOptions {
+        underlay: lab.host(host),
+        timing: Timing::default(),
+        jitter: in_order(),
+    }
 }
 
 /// Starts every round with the first manager in the list.

@@ -62,6 +62,7 @@ fn balanced(tasks: &[(&str, Task)]) -> Balanced {
     }
 }
 
+/// A balancer and the tables that follow from it.
 struct World {
     balancer: Balancer,
     tables: Tables,
