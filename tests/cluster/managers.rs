@@ -151,6 +151,12 @@ fn a_minority_refuses_writes_and_says_so() {
     });
     assert!(refused.expect("no interruption"), "{refusal}");
     assert!(begun.elapsed() < AGREED, "in bounded time");
+    let pruned = swarm[leader].overlay(&["network", "prune", "--force"]);
+    let refusal = format!("{:#}", pruned.expect_err("nothing can be removed"));
+    assert!(
+        refusal.contains("stopped at the network blue (0 removed)"),
+        "{refusal}"
+    );
 
     swarm.host_mut(others[0]).start_agent().expect("a start");
     let written = interrupt::wait_until(AGREED, || {

@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, iter, sync::Arc};
 
 use overlay_api::{
-    ApiError, refusals,
+    ApiError, ErrorKind, refusals,
     server::Routes,
     types::{
         AttachRequest, BackupFile, BackupOptions, EndpointInfo, GetGossipKeys, GetJoinToken,
@@ -400,9 +400,18 @@ async fn prune_networks(
     let mut gone = Vec::new();
     // As in Docker, the ingress network is never in the way.
     for network in all.into_iter().filter(|network| !network.ingress) {
-        // One that is used stays.
-        if let Ok(info) = agent.remove_network(&access, &network).await {
-            gone.push(info);
+        match agent.remove_network(&access, &network).await {
+            Ok(info) => gone.push(info),
+            // It is in use, or another request has removed it.
+            Err(error) if matches!(error.kind, ErrorKind::Conflict | ErrorKind::NotFound) => {}
+            Err(mut error) => {
+                let (name, count) = (&network.network.name, gone.len());
+                error.error = format!(
+                    "stopped at the network {name} ({count} removed): {}",
+                    error.error
+                );
+                return Err(error);
+            }
         }
     }
     Ok(gone)

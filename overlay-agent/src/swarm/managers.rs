@@ -120,21 +120,14 @@ pub(crate) fn refused(refusal: &Refusal) -> ApiError {
 pub(crate) fn api_error(error: &ClientError) -> ApiError {
     let Some(refusal) = error.refusal() else {
         let causes = ApiError::internal(error);
-        return ApiError::unavailable(causes.error).with_help(
+        return with_outcome(ApiError::unavailable(causes.error), error).with_help(
             "check that a manager answers; traffic goes on meanwhile, and so do attachments within \
              this node's leases",
         );
     };
     let refused = match refusal.kind {
         service::ErrorKind::NotLeader | service::ErrorKind::Unavailable => {
-            let mut no_leader = refusals::no_leader();
-            if error.may_be_done() {
-                no_leader.error.push_str(
-                    ". Nobody knows whether the change was made: it may still be, when they are back; look before you \
-                     repeat it",
-                );
-            }
-            return no_leader;
+            return with_outcome(refusals::no_leader(), error);
         }
         service::ErrorKind::Malformed | service::ErrorKind::TooLarge => ErrorKind::BadRequest,
         service::ErrorKind::Unauthenticated | service::ErrorKind::Forbidden => ErrorKind::Forbidden,
@@ -146,5 +139,27 @@ pub(crate) fn api_error(error: &ClientError) -> ApiError {
         kind: refused,
         error: refusal.error.clone(),
         help: refusal.help.clone(),
+    }
+}
+
+/// Says so if the managers may have executed the request.
+fn with_outcome(mut error: ApiError, cause: &ClientError) -> ApiError {
+    if cause.may_be_done() {
+        error.error.push_str(". The managers may have made the change, or may still make it; check before you repeat it");
+    }
+    error
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_request_that_was_sent_may_have_made_a_change() {
+        let manager = ([192, 0, 2, 1], 2377).into();
+        let warns = |error| api_error(&error).error.contains("may have made the change");
+
+        assert!(warns(ClientError::Unanswered { manager }));
+        assert!(!warns(ClientError::TimedOut { manager }));
     }
 }

@@ -82,7 +82,7 @@ struct Progress {
     rounds: u32,
     /// Managers whose response is still awaited.
     pending: BTreeSet<SocketAddr>,
-    /// One error for each manager.
+    /// One error for each manager, and a second one if it left a later request unanswered.
     failures: Vec<(SocketAddr, ClientError)>,
     /// Whether an error of this round may be gone in the next one.
     may_pass: bool,
@@ -126,12 +126,14 @@ impl Progress {
         if let (Retry::Leader(leader), Some(round)) = (retry, &mut self.round) {
             round.try_next(leader);
         }
-        match self.failures.iter_mut().find(|(of, _)| *of == manager) {
-            // The caller must learn that the request may have been executed. And a timeout says less than any other
-            // error: the deadline cuts the last attempt short.
-            Some((_, earlier)) if earlier.may_be_done() || error.is_timeout() => (),
-            Some((_, earlier)) => *earlier = error,
-            None => self.failures.push((manager, error)),
+        let is_unsure = error.may_be_done();
+        match self.failures.iter_mut().rfind(|(of, _)| *of == manager) {
+            // The caller must learn that the request may have been executed.
+            Some((_, earlier)) if earlier.may_be_done() => (),
+            // A timeout replaces no other error, which says more: the deadline cuts the last attempt short.
+            Some((_, earlier)) if !error.is_timeout() => *earlier = error,
+            Some(_) if !is_unsure => (),
+            Some(_) | None => self.failures.push((manager, error)),
         }
         Ok(())
     }

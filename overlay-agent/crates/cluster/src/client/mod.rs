@@ -350,8 +350,12 @@ impl Client {
         deadline: Instant,
     ) -> Result<Bytes, ClientError> {
         let Target { manager, node } = target;
+        let mut is_sent = false;
         let asking = async {
-            let request = || request(self, manager, Method::POST, path, body.clone());
+            let mut request = || {
+                is_sent = true;
+                request(self, manager, Method::POST, path, body.clone())
+            };
             let idle = self.shared.pool.take(manager, &self.config());
             if let Some(connection) = idle.filter(|it| node.is_none_or(|node| it.node == node)) {
                 match connection.send(manager, request()?).await {
@@ -375,9 +379,11 @@ impl Client {
             let exchange = connection.send(manager, request()?).await?;
             self.finish(manager, exchange).await
         };
-        timeout_at(deadline, asking)
-            .await
-            .map_err(|_elapsed| ClientError::Unanswered { manager })?
+        match timeout_at(deadline, asking).await {
+            Ok(ended) => ended,
+            Err(_elapsed) if is_sent => Err(ClientError::Unanswered { manager }),
+            Err(_elapsed) => Err(ClientError::TimedOut { manager }),
+        }
     }
 
     async fn finish(&self, manager: SocketAddr, exchange: Exchange) -> Result<Bytes, ClientError> {

@@ -115,6 +115,35 @@ async fn after_silence_of_all_the_request_may_be_done_and_each_is_named_once() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn silence_after_a_refusal_leaves_the_outcome_open() {
+    let (cluster, lab) = (Cluster::new(), Lab::default());
+    let (client, _servers) = connected(&cluster, &lab).await;
+    cluster.state().leader = Some(address(4));
+    let unplugging = async {
+        sleep(Duration::from_secs(3)).await;
+        lab.cable(WORKER.into(), false);
+    };
+
+    let (asked, ()) = tokio::join!(ask(&client, 10), unplugging);
+
+    let error = asked.unwrap_err();
+    assert!(error.refusal().is_some() && error.may_be_done(), "{error}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_request_that_found_no_connection_is_not_done() {
+    let (cluster, lab) = (Cluster::new(), Lab::default());
+    let (client, _servers) = connected(&cluster, &lab).await;
+    lab.cable(WORKER.into(), false);
+    // Uses up the idle connections.
+    ask(&client, 10).await.unwrap_err();
+
+    let error = ask(&client, 11).await.unwrap_err();
+
+    assert!(!error.may_be_done(), "{error}");
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_node_sees_its_own_change_although_the_watched_manager_is_silent() {
     let (cluster, lab) = (Cluster::new(), Lab::default());
     let (client, _servers) = connected(&cluster, &lab).await;
