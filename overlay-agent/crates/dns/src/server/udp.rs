@@ -2,7 +2,10 @@
 
 use std::{io, net::SocketAddr, sync::Arc};
 
-use tokio::{net::UdpSocket, task::JoinSet};
+use tokio::{
+    net::UdpSocket,
+    task::{JoinSet, coop::consume_budget},
+};
 use tracing::debug;
 
 use crate::{
@@ -10,9 +13,6 @@ use crate::{
     responder::{Step, Transport},
     wire::MAX_MESSAGE_SIZE,
 };
-
-/// Datagrams handled before other tasks get a turn.
-const BATCH: usize = 64;
 
 /// Answers until the socket fails; returns the error.
 pub(super) async fn serve(responder: Arc<Responder>, socket: UdpSocket) -> io::Error {
@@ -23,24 +23,18 @@ pub(super) async fn serve(responder: Arc<Responder>, socket: UdpSocket) -> io::E
         if let Err(error) = socket.readable().await {
             return error;
         }
-        for _ in 0..BATCH {
-            match socket.try_recv_from(&mut buffer) {
-                Ok((length, source)) => {
-                    handle(
-                        &responder,
-                        &socket,
-                        &buffer[..length],
-                        source,
-                        &mut forwarding,
-                    );
-                }
-                Err(error) if error.kind() == io::ErrorKind::WouldBlock => break,
-                // ICMP errors caused by earlier replies; the socket still works.
-                Err(error) => debug!(%error, "a datagram could not be received"),
+        match socket.try_recv_from(&mut buffer) {
+            Ok((length, source)) => {
+                let message = &buffer[..length];
+                handle(&responder, &socket, message, source, &mut forwarding);
             }
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
+            // ICMP errors caused by earlier replies; the socket still works.
+            Err(error) => debug!(%error, "a datagram could not be received"),
         }
         while forwarding.try_join_next().is_some() {}
-        tokio::task::yield_now().await;
+        // Lets other tasks run during a flood. `yield_now` would cost each single query another poll for events.
+        consume_budget().await;
     }
 }
 
