@@ -184,7 +184,7 @@ pub(super) fn network(shared: &Shared, name: &str) -> Option<NetworkInfo> {
     let known = desired.network(name)?;
     let network = &known.network;
     let exact = match &shared.settings.cluster {
-        Cluster::Static(cluster) => Some(&cluster.exact),
+        Cluster::Static(cluster) => Some(&*cluster.exact),
         Cluster::Swarm(_) => None,
     };
     let mut containers: Vec<NetworkContainer> = shared

@@ -25,7 +25,7 @@ mod text;
 mod tolerant;
 mod typed;
 
-use std::{collections::BTreeMap, net::SocketAddr, path::PathBuf, time::Duration};
+use std::{collections::BTreeMap, net::SocketAddr, path::PathBuf, sync::Arc, time::Duration};
 
 pub use dns::DnsSettings;
 pub use docker::DockerSettings;
@@ -109,6 +109,7 @@ pub enum Cluster {
 pub struct StaticCluster {
     /// Nodes with their blocks, and networks.
     pub desired: Desired,
-    /// Single addresses of endpoints, outside their node's blocks or with another Ethernet address.
-    pub exact: BTreeMap<Place, Exact>,
+    /// Single addresses of endpoints, outside their node's blocks or with another Ethernet address. Copies of the
+    /// settings share them: a million take 50 MB.
+    pub exact: Arc<BTreeMap<Place, Exact>>,
 }

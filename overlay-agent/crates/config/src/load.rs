@@ -346,5 +346,8 @@ fn static_cluster(
         nodes,
         networks,
     };
-    Some(StaticCluster { desired, exact })
+    Some(StaticCluster {
+        desired,
+        exact: exact.into(),
+    })
 }

@@ -136,6 +136,11 @@ fn a_million_lines_load_at_once() {
     let took = start.elapsed();
 
     assert_eq!(cluster(&settings).exact.len(), 1_000_001);
+    let copy = settings.clone();
+    assert!(std::sync::Arc::ptr_eq(
+        &cluster(&settings).exact,
+        &cluster(&copy).exact
+    ));
     // Half a second in an optimised build; the bound allows for debug builds on a busy machine.
     assert!(took < Duration::from_secs(20), "{took:?}");
 }

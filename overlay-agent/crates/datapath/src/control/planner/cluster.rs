@@ -40,7 +40,7 @@ pub struct Plan {
     /// Nodes with their blocks, and networks.
     pub desired: Desired,
     /// Single addresses whose block's route is wrong or incomplete for them.
-    pub exact: BTreeMap<Place, Exact>,
+    pub exact: Arc<BTreeMap<Place, Exact>>,
     /// Services, where more is to be followed than their changes one by one.
     pub services: Vec<ServiceChange>,
 }
@@ -219,7 +219,7 @@ impl Cluster {
                 nodes,
                 networks,
             },
-            exact: self.all_exact(),
+            exact: self.all_exact().into(),
             services: Vec::new(),
         })
     }

@@ -269,7 +269,7 @@ proptest! {
     ) {
         let mut cluster = here(if present { &[0] } else { &[] });
         cluster.set_failed(failed.map(id).into_iter().collect());
-        let mut routes = cluster.plan().unwrap().exact;
+        let mut routes = Arc::unwrap_or_clone(cluster.plan().unwrap().exact);
 
         for (block, last, winner) in steps {
             let address = format!("10.0.{block}.{last}");
@@ -284,7 +284,7 @@ proptest! {
             }
         }
 
-        prop_assert_eq!(routes, cluster.plan().unwrap().exact);
+        prop_assert_eq!(Arc::new(routes), cluster.plan().unwrap().exact);
     }
 }
 

@@ -17,7 +17,7 @@ impl<D: Datapath, U: Underlay, P: Plumbing> Reconciler<D, U, P> {
     pub fn follow<'a>(
         &mut self,
         desired: Arc<Desired>,
-        exact: BTreeMap<Place, Exact>,
+        exact: Arc<BTreeMap<Place, Exact>>,
         attachments: impl IntoIterator<Item = &'a Attachment> + Clone,
     ) -> Result<usize, PortError> {
         let has_same_nodes =
@@ -43,10 +43,11 @@ impl<D: Datapath, U: Underlay, P: Plumbing> Reconciler<D, U, P> {
     /// entries were written. A failure leaves the rest to the next audit.
     pub fn reroute(&mut self, moved: &[(Place, Option<Exact>)]) -> Result<usize, PortError> {
         let mut writes = Vec::with_capacity(moved.len());
+        let known = Arc::make_mut(&mut self.exact);
         for (place, exact) in moved {
             match exact {
-                Some(exact) => self.exact.insert(*place, *exact),
-                None => self.exact.remove(place),
+                Some(exact) => known.insert(*place, *exact),
+                None => known.remove(place),
             };
             let entry = exact
                 .as_ref()

@@ -55,7 +55,7 @@ pub struct Reconciler<D, U, P> {
     plumbing: P,
     desired: Arc<Desired>,
     /// Single addresses whose block's route is wrong or incomplete for them.
-    exact: BTreeMap<Place, Exact>,
+    exact: Arc<BTreeMap<Place, Exact>>,
     encap: Encap,
     numbers: BTreeMap<IpAddr, PeerId>,
     underlay_routes: BTreeMap<IpAddr, UnderlayRoute>,
@@ -114,7 +114,7 @@ impl<D: Datapath, U: Underlay, P: Plumbing> Reconciler<D, U, P> {
             underlay: ports.underlay,
             plumbing: ports.plumbing,
             desired: desired.into(),
-            exact: BTreeMap::new(),
+            exact: Arc::default(),
             encap,
             numbers: BTreeMap::new(),
             underlay_routes: BTreeMap::new(),

@@ -76,7 +76,7 @@ impl World {
                 let exact = exact
                     .into_iter()
                     .map(|(last, at)| (moving(last), at_node(at)));
-                let exact = exact.collect();
+                let exact = Arc::new(exact.collect());
                 self.reconciler
                     .follow(desired, exact, self.attachments.values())
                     .expect("room");
