@@ -2,21 +2,20 @@
 
 use std::{net::Ipv4Addr, time::Instant};
 
-use anyhow::{Context, Result, bail, ensure};
-use overlay_tests::{
-    Container, Host, Namespace, Session, StaticConfig, Underlay, Wiring,
-    neighbours::NeighbourLimit,
-    static_config::{Limits, Network, Node},
-    traffic::sweep,
-};
+use anyhow::{Context, Result, ensure};
+use overlay_tests::{Container, Namespace, Session, neighbours::NeighbourLimit, traffic::sweep};
 use serde_json::json;
 
 use super::{
     Run,
+    cluster::Cluster,
     latency::{self, Side},
 };
 use crate::bench::{
-    agent_use::resident_megabytes, measure::Route, progress::Progress, report::Figures,
+    agent_use::{processor_seconds, resident_megabytes},
+    measure::Route,
+    progress::Progress,
+    report::Figures,
     statistics::Series,
 };
 
@@ -32,9 +31,7 @@ struct EndpointHost {
     members: Vec<(Namespace, Ipv4Addr)>,
     far: Container,
     far_address: Ipv4Addr,
-    host: Host,
-    _far_host: Host,
-    _underlay: Underlay,
+    cluster: Cluster,
 }
 
 /// Attaches `many` endpoints, pings all of them, and compares with a few.
@@ -50,36 +47,18 @@ pub(super) fn show(run: &mut Run<'_>, many: u32) -> Result<()> {
 
 impl EndpointHost {
     fn gather(run: &mut Run<'_>, count: u32) -> Result<Self> {
-        let (session, binaries) = (&run.session, run.binaries);
+        let session = &run.session;
         let case = format!("density-{count}");
         let label = format!("d{count}");
-        let underlay = Underlay::build(session, &label, &["a", "b"], Wiring::direct())?;
-        let [a, b] = underlay.machines() else {
-            bail!("an underlay of two hosts has other hosts")
-        };
-        let nodes = vec![
-            Node::on(a).blocks("dense", &["10.2.0.0/17"]),
-            Node::on(b).blocks("dense", &["10.2.128.0/24"]),
-        ];
-        let defaults = Limits::default();
-        let limits = Limits {
-            endpoints: defaults.endpoints.max(count + 16),
-            ..defaults
-        };
-        let config = StaticConfig::new(nodes, vec![Network::new("dense", 4096, &["10.2.0.0/16"])])
-            .limits(limits);
-        let host = Host::start(session, &label, a, &config, binaries)?;
-        let far_host = Host::start(session, &label, b, &config, binaries)?;
+        let cluster = Cluster::start(run, &label, count)?;
         let far = Container::new(session, &format!("{label}-far"))?;
-        let far_address = far.attach(&far_host, "dense", &[])?.need_v4()?;
+        let far_address = far.attach(cluster.far(), "dense", &[])?.need_v4()?;
         let mut endpoint_host = Self {
             case,
             members: Vec::new(),
             far,
             far_address,
-            host,
-            _far_host: far_host,
-            _underlay: underlay,
+            cluster,
         };
         endpoint_host.attach_all(session, &label, count, &mut run.figures)?;
         Ok(endpoint_host)
@@ -100,6 +79,10 @@ impl EndpointHost {
             }
             namespaces.push(session.bare_namespace(&format!("{label}-{number}"))?);
         }
+        let agents = |cluster: &Cluster| {
+            anyhow::Ok(processor_seconds(cluster.near())? + processor_seconds(cluster.far())?)
+        };
+        let before = agents(&self.cluster)?;
         let mut by_socket = Series::default();
         let mut by_command = Series::default();
         for (number, namespace) in (0..count).zip(namespaces) {
@@ -114,13 +97,21 @@ impl EndpointHost {
                 by_command.add(started.elapsed().as_secs_f64() * 1e3);
                 address
             } else {
-                let address = self.attach_by_socket(&namespace, &name)?;
+                let address = self.attach_by_socket(&namespace, &name, number)?;
                 by_socket.add(started.elapsed().as_secs_f64() * 1e3);
                 address
             };
             self.members.push((namespace, address));
         }
         drop(progress);
+        let busy = (agents(&self.cluster)? - before) * 1e3 / f64::from(count);
+        figures.one(&self.case, "attach_agents_cpu_ms", "ms", busy);
+        if self.cluster.service_of(0).is_some() {
+            let started = Instant::now();
+            self.cluster.near().overlay(&["service", "ls"])?;
+            let took = started.elapsed().as_secs_f64() * 1e3;
+            figures.one(&self.case, "service_ls_ms", "ms", took);
+        }
         figures.many(&self.case, "attach_p50_ms", "ms", &by_socket);
         figures.one(
             &self.case,
@@ -133,21 +124,24 @@ impl EndpointHost {
             &self.case,
             "agent_rss_mb",
             "MB",
-            resident_megabytes(&self.host)?,
+            resident_megabytes(self.cluster.near())?,
         );
         Ok(())
     }
 
-    fn attach_by_socket(&self, namespace: &Namespace, name: &str) -> Result<Ipv4Addr> {
-        let request = json!({ "netns": namespace.path(), "network": "dense", "name": name });
+    fn attach_by_socket(&self, namespace: &Namespace, name: &str, number: u32) -> Result<Ipv4Addr> {
+        let (netns, service) = (namespace.path(), self.cluster.service_of(number));
+        let request =
+            json!({ "netns": netns, "network": "dense", "name": name, "service": service });
         let answer = self
-            .host
+            .cluster
+            .near()
             .api()
             .post("/endpoints", &request)
             .with_context(|| {
                 format!(
                     "attaching {name}; the agent's log ends:\n{}",
-                    self.host.log_tail()
+                    self.cluster.near().log_tail()
                 )
             })?;
         address_in(&answer)
@@ -156,7 +150,7 @@ impl EndpointHost {
 
     fn attach_by_command(&self, namespace: &Namespace, name: &str) -> Result<Ipv4Addr> {
         let path = namespace.path().to_string_lossy();
-        let printed = self.host.overlay(&[
+        let printed = self.cluster.near().overlay(&[
             "attach",
             "--netns",
             &path,
@@ -221,9 +215,10 @@ impl EndpointHost {
 
     fn explain(&self, silent: Ipv4Addr) -> String {
         let source = self.members.first().map_or(silent, |(_, address)| *address);
-        let explained = self
-            .host
-            .overlay(&["explain", &source.to_string(), &silent.to_string()]);
+        let explained =
+            self.cluster
+                .near()
+                .overlay(&["explain", &source.to_string(), &silent.to_string()]);
         explained.unwrap_or_else(|error| format!("{error:#}"))
     }
 

@@ -1,6 +1,7 @@
 //! `cargo xtask bench density`: thousands of endpoints of one network on one host, and a million on others.
 
 mod bridge;
+mod cluster;
 mod endpoints;
 mod latency;
 mod remote;
@@ -23,6 +24,10 @@ pub(crate) struct Options {
     /// Endpoints on one host; their figures are compared with those of 16.
     #[arg(long, default_value_t = 4096, value_parser = clap::value_parser!(u32).range(64..=32_000))]
     endpoints: u32,
+
+    /// Attach them in a swarm, as tasks of this many services (0: of none), instead of in a static cluster.
+    #[arg(long, value_parser = clap::value_parser!(u32).range(..=10_000))]
+    services: Option<u32>,
 
     /// Endpoints on other hosts; their figures are compared with those of 10.
     #[arg(long, default_value_t = 1_000_000, value_parser = clap::value_parser!(u32).range(1_000..=8_000_000))]
@@ -50,6 +55,8 @@ struct Run<'a> {
     session: Session,
     binaries: &'a Binaries,
     effort: Effort,
+    /// The number of services in a swarm; `None`: a static cluster.
+    services: Option<u32>,
     figures: Figures,
 }
 
@@ -58,6 +65,7 @@ fn show(options: &Options, binaries: &Binaries) -> Result<Figures> {
         session: Session::open("density")?,
         binaries,
         effort: options.effort,
+        services: options.services,
         figures: Figures::default(),
     };
     println!("{}", machine::description(Placement::usual()));
