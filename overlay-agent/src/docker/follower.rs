@@ -5,7 +5,10 @@ use std::{convert::Infallible, future::pending, path::Path, pin::pin, sync::Arc,
 use futures_util::StreamExt as _;
 use overlay_docker::engine::{Engine, EngineError, EngineEvent};
 use overlay_model::chain;
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::{
+    sync::mpsc,
+    time::{Instant, sleep, sleep_until},
+};
 use tracing::info;
 
 use super::{containers::Containers, driver::DockerDriver, networks::Networks, services};
@@ -44,7 +47,28 @@ async fn follow_engine(
     driver: &Arc<DockerDriver>,
     engine: &Engine,
 ) -> Result<Infallible, EngineError> {
-    let mut events = pin!(engine.events());
+    let mut stream = pin!(engine.events());
+    // Looking at a thousand containers takes long, and no event may be lost meanwhile.
+    let (queue, events) = mpsc::unbounded_channel();
+    let reading = async move {
+        while let Some(event) = stream.next().await {
+            let is_last = event.is_err();
+            if queue.send(event).is_err() || is_last {
+                break;
+            }
+        }
+        Ok(())
+    };
+    let ((), never) = tokio::try_join!(reading, follow_events(driver, engine, events))?;
+    Ok(never)
+}
+
+/// Looks at everything once, then at what changes.
+async fn follow_events(
+    driver: &Arc<DockerDriver>,
+    engine: &Engine,
+    mut events: mpsc::UnboundedReceiver<Result<EngineEvent, EngineError>>,
+) -> Result<Infallible, EngineError> {
     let mut networks = Networks::new(driver, engine);
     let mut containers = Containers::new(driver, engine);
     networks.bring_in_line().await?;
@@ -77,7 +101,7 @@ async fn follow_engine(
             }
         };
         tokio::select! {
-            event = events.next() => match event {
+            event = events.recv() => match event {
                 Some(Ok(EngineEvent::Container(id))) => containers.look_at(&id).await?,
                 Some(Ok(EngineEvent::Signalled { container, signal })) => {
                     containers.signalled(&container, signal).await;

@@ -28,6 +28,9 @@ const SETTLING_INTERVAL: Duration = Duration::from_millis(100);
 /// Time between two looks for tasks that are about to end.
 const TASK_INTERVAL: Duration = Duration::from_millis(400);
 
+/// Time between two looks on a node that cannot manage: it may be promoted, and Docker's swarm may get a leader again.
+const ROLE_INTERVAL: Duration = Duration::from_secs(5);
+
 /// Has the cluster know the services of Docker's swarm. Only managers of both swarms can do that. Returns how soon to look
 /// again.
 pub(super) async fn bring_in_line(
@@ -37,8 +40,11 @@ pub(super) async fn bring_in_line(
     if !driver.is_for_swarm() {
         return Ok(None);
     }
-    let (Some(services), Ok(access)) = (engine.services().await?, driver.agent.manager()) else {
-        return Ok(None);
+    let Ok(access) = driver.agent.manager() else {
+        return Ok(Some(ROLE_INTERVAL));
+    };
+    let Some(services) = engine.services().await? else {
+        return Ok(Some(ROLE_INTERVAL));
     };
     let ending = engine.ending_tasks().await?;
     let records = driver.records.networks.all().into_iter();

@@ -340,10 +340,16 @@ impl Engine {
         Ok(containers.into_iter().filter_map(|one| one.id).collect())
     }
 
-    /// What happens from now on. Ends with the connection.
+    /// What happens from now on. Ends with the connection. Read it without pause: Docker drops events for a slow reader.
     pub fn events(&self) -> impl Stream<Item = Result<EngineEvent, EngineError>> + use<> {
         let kinds = HashMap::from([("type", vec!["container", "network", "service"])]);
-        let options = EventsOptionsBuilder::new().filters(&kinds).build();
+        // The request is only sent when the stream is polled.
+        let now = std::time::UNIX_EPOCH.elapsed().unwrap_or_default();
+        let since = format!("{}.{:09}", now.as_secs(), now.subsec_nanos());
+        let options = EventsOptionsBuilder::new()
+            .since(&since)
+            .filters(&kinds)
+            .build();
         let events = self.docker.events(Some(options));
         events.filter_map(async |message| match message {
             Ok(message) => event(message).map(Ok),
