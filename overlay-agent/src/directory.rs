@@ -102,11 +102,8 @@ impl Directory {
 
     /// The first free position in the transit pools; `None` if all are taken.
     pub(super) fn free_transit(&self, pools: TransitPools) -> Option<u32> {
-        let taken: BTreeSet<u32> = self
-            .iter()
-            .filter_map(|attachment| attachment.transit)
-            .collect();
-        (1..=pools.last()).find(|position| !taken.contains(position))
+        let mut taken = self.transits.range(1..).map(|(position, _)| position);
+        (1..=pools.last()).find(|position| taken.next() != Some(position))
     }
 
     /// Number of their addresses.

@@ -40,7 +40,7 @@ pub(super) struct Check {
 
 impl Check {
     /// Whether another check is the same: then this one goes on.
-    fn is_like(&self, other: &Self) -> bool {
+    pub(super) fn is_like(&self, other: &Self) -> bool {
         let key = |check: &Self| (check.namespace, check.address);
         key(self) == key(other) && self.health == other.health
     }
@@ -58,19 +58,8 @@ pub(super) async fn check(
     let mut running: BTreeMap<String, (Check, AbortHandle)> = BTreeMap::new();
     let mut tasks = JoinSet::new();
     loop {
-        let checks = wanted.borrow_and_update().clone();
-        running.retain(|id, (check, task)| {
-            let is_kept = checks.get(id).is_some_and(|wanted| wanted.is_like(check));
-            if !is_kept {
-                task.abort();
-                states.explain(id, None);
-            }
-            is_kept
-        });
-        for (id, check) in checks {
-            if running.contains_key(&id) {
-                continue;
-            }
+        let missing = stop_unwanted(&mut running, &wanted.borrow_and_update(), &states);
+        for (id, check) in missing {
             let states = Arc::clone(&states);
             let checking = check_one(id.clone(), check.clone(), swarm_events.clone(), states);
             let task = tasks.spawn(checking);
@@ -86,6 +75,26 @@ pub(super) async fn check(
             }
         }
     }
+}
+
+/// Stops the checks that are not wanted as they are; returns those to start.
+fn stop_unwanted(
+    running: &mut BTreeMap<String, (Check, AbortHandle)>,
+    wanted: &Checks,
+    states: &TaskStates,
+) -> Checks {
+    running.retain(|id, (check, task)| {
+        let is_kept = wanted.get(id).is_some_and(|wanted| wanted.is_like(check));
+        if !is_kept {
+            task.abort();
+            states.explain(id, None);
+        }
+        is_kept
+    });
+    let missing = wanted.iter().filter(|(id, _)| !running.contains_key(*id));
+    missing
+        .map(|(id, check)| (id.clone(), check.clone()))
+        .collect()
 }
 
 async fn check_one(

@@ -10,6 +10,13 @@ use tracing::warn;
 
 use super::tasks::Tasks;
 
+/// The addresses of an endpoint; none if it is cut off.
+pub(super) fn claimed_places(endpoint: &Attachment) -> impl Iterator<Item = Place> {
+    let vni = endpoint.vni;
+    let addresses = endpoint.addresses().filter(|_| endpoint.conflict.is_none());
+    addresses.map(move |address| Place { vni, address })
+}
+
 /// The claims of connected endpoints, by address. `before`: those that were announced already.
 pub(super) fn claims<'a>(
     cluster: &Cluster,
@@ -17,12 +24,8 @@ pub(super) fn claims<'a>(
     endpoints: impl Iterator<Item = &'a Arc<Attachment>>,
     before: &BTreeMap<Place, Claim>,
 ) -> BTreeMap<Place, Claim> {
-    let connected = endpoints.filter(|endpoint| endpoint.conflict.is_none());
-    let places = connected.flat_map(|endpoint| {
-        let vni = endpoint.vni;
-        let places = endpoint.addresses();
-        places.map(move |address| (endpoint, Place { vni, address }))
-    });
+    let places =
+        endpoints.flat_map(|endpoint| claimed_places(endpoint).map(move |place| (endpoint, place)));
     places
         .map(|(endpoint, place)| {
             let index = index(cluster, endpoint, place, before.get(&place));

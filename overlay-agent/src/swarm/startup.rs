@@ -275,8 +275,7 @@ fn initial_cluster(
     let here: Vec<_> = here.into_iter().map(Arc::new).collect();
     let endpoints = here.iter().map(|endpoint| &endpoint.id);
     let resumed = tasks::Tasks::resumed(endpoints, cluster.this(), cluster.view());
-    let own = resumed.all(here.iter(), cluster.view());
-    cluster.set_own_tasks(own);
+    resumed.plan(here.iter(), &mut cluster);
     let claims = claims(&cluster, &resumed, here.iter(), &BTreeMap::new());
     Ok((cluster, claims))
 }

@@ -67,13 +67,13 @@ fn changes(view: &ClusterView, endpoints: &BTreeMap<String, Arc<Attachment>>, no
         changes.leave.push((Arc::clone(endpoint), reason));
     }
     // A task that leaves its last network is known only by the endpoints that it leaves.
-    for (endpoint, _) in changes
-        .leave
-        .iter()
-        .filter(|(left, _)| left.follows_service)
-    {
-        if let Some(id) = endpoint.service {
-            let task = (id, endpoint.namespace);
+    let mut leaving: BTreeMap<_, Vec<&Arc<Attachment>>> = BTreeMap::new();
+    for (endpoint, _) in &changes.leave {
+        leaving
+            .entry((endpoint.service, endpoint.namespace))
+            .or_default()
+            .push(endpoint);
+        if let Some(task) = task_of(endpoint) {
             tasks.entry(task).or_default();
         }
     }
@@ -82,8 +82,7 @@ fn changes(view: &ClusterView, endpoints: &BTreeMap<String, Arc<Attachment>>, no
         let Some(service) = view.services.get(&id) else {
             continue;
         };
-        let leaving = changes.leave.iter().map(|(endpoint, _)| endpoint);
-        let leaving = leaving.filter(|one| one.service == Some(id) && one.namespace == namespace);
+        let leaving = leaving.remove(&(Some(id), namespace)).unwrap_or_default();
         let known: Vec<&Arc<Attachment>> = present.iter().copied().chain(leaving).collect();
         let is_settled = known
             .iter()
@@ -143,6 +142,10 @@ impl TaskNetworks {
                 Some(left) = leaving.join_next() => match left {
                     Ok(id) => {
                         leaving_ids.remove(&id);
+                        // Thousands may leave at once: one look after the last is enough.
+                        if !leaving.is_empty() {
+                            continue;
+                        }
                     }
                     Err(error) => error!(%error, "BUG: leaving a network ended early"),
                 },

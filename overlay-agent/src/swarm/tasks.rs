@@ -5,9 +5,10 @@ use std::{
     sync::Arc,
 };
 
-use overlay_datapath::control::planner::OwnTask;
-use overlay_model::{Attachment, Availability, ClusterView, NodeId, Place, TaskClaim, TaskState};
+use overlay_datapath::control::planner::{Cluster, OwnTask};
+use overlay_model::{Attachment, Availability, ClusterView, NodeId, TaskClaim, TaskState};
 
+use super::claims::claimed_places;
 use crate::health::Check;
 
 /// The states of the tasks here.
@@ -104,46 +105,32 @@ impl Tasks {
         Some(TaskClaim { service, state })
     }
 
-    /// All of them, by address.
-    pub(super) fn all<'a>(
+    /// Gives the planner the tasks at the addresses of these endpoints.
+    pub(super) fn plan<'a>(
         &self,
         endpoints: impl Iterator<Item = &'a Arc<Attachment>>,
-        view: &ClusterView,
-    ) -> BTreeMap<Place, OwnTask> {
-        let connected = endpoints.filter(|endpoint| endpoint.conflict.is_none());
-        let tasks = connected.filter_map(|endpoint| {
-            let claim = self.claim(endpoint, view)?;
-            Some((endpoint, OwnTask::of(endpoint, claim.state)?))
-        });
-        let by_address = tasks.flat_map(|(endpoint, task)| {
-            let vni = endpoint.vni;
-            let addresses = endpoint.addresses();
-            addresses.map(move |address| (Place { vni, address }, task))
-        });
-        by_address.collect()
+        cluster: &mut Cluster,
+    ) {
+        for endpoint in endpoints {
+            let claim = self.claim(endpoint, cluster.view());
+            let task = claim.and_then(|claim| OwnTask::of(endpoint, claim.state));
+            for place in claimed_places(endpoint) {
+                cluster.set_own_task(place, task);
+            }
+        }
     }
 
-    /// The health checks that their services define, by endpoint.
-    pub(super) fn checks<'a>(
-        &self,
-        endpoints: impl Iterator<Item = &'a Arc<Attachment>>,
-        view: &ClusterView,
-    ) -> BTreeMap<String, Check> {
-        let checks = endpoints.filter_map(|endpoint| {
-            let service = view.services.get(&endpoint.service?)?;
-            let initial = self.checked.get(&endpoint.id).copied();
-            Some((
-                endpoint.id.clone(),
-                Check {
-                    name: endpoint.name.clone(),
-                    netns: endpoint.netns.clone(),
-                    namespace: endpoint.namespace,
-                    address: endpoint.addresses().next()?,
-                    health: service.health.clone()?,
-                    initial: initial.unwrap_or(TaskState::Starting),
-                },
-            ))
-        });
-        checks.collect()
+    /// The health check that an endpoint's service defines.
+    pub(super) fn check(&self, endpoint: &Attachment, view: &ClusterView) -> Option<Check> {
+        let service = view.services.get(&endpoint.service?)?;
+        let initial = self.checked.get(&endpoint.id).copied();
+        Some(Check {
+            health: service.health.clone()?,
+            name: endpoint.name.clone(),
+            netns: endpoint.netns.clone(),
+            namespace: endpoint.namespace,
+            address: endpoint.addresses().next()?,
+            initial: initial.unwrap_or(TaskState::Starting),
+        })
     }
 }

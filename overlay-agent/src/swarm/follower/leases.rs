@@ -142,7 +142,6 @@ impl<L: Leases> Follower<L> {
 
     /// Gives back leases that have been unused for long. The owner stops using them first.
     pub(super) fn clean_up(&mut self, now: Instant) {
-        self.regain();
         let uses: Vec<Use> = self
             .cluster
             .own_leases()

@@ -5,6 +5,8 @@
 //!
 //! Events that arrive together are handled together: one plan, one command.
 
+mod announce;
+mod endpoints;
 mod leases;
 mod regain;
 
@@ -27,9 +29,10 @@ use tokio::{
     task::JoinSet,
     time::{MissedTickBehavior, sleep},
 };
-use tracing::{error, info, trace};
+use tracing::{error, trace};
 
-use super::{Announce, Leases, claims::claims, idle::Idle, tasks::Tasks};
+use self::endpoints::Endpoints;
+use super::{Announce, Leases, idle::Idle, tasks::Tasks};
 use crate::{
     addresses::LeaseRequest,
     clock::unix_time,
@@ -97,7 +100,7 @@ pub(crate) struct Follower<L> {
     leases: Arc<L>,
     announce: Box<dyn Announce>,
     /// The endpoints of this node.
-    endpoints: BTreeMap<String, Arc<Attachment>>,
+    endpoints: Endpoints,
     /// How many endpoints are being attached to each network.
     arriving: BTreeMap<Vni, usize>,
     /// Networks that exist here.
@@ -128,6 +131,8 @@ struct Step {
     is_new_plan: bool,
     /// Whether the view, and so the set of nodes, is new.
     is_new_view: bool,
+    /// Whether an endpoint is gone, so that a lease may be unused.
+    has_detached: bool,
     moved: Vec<(Place, Option<Exact>)>,
     /// Endpoints to cut off, and why.
     lost: Vec<(Place, String)>,
@@ -180,7 +185,7 @@ impl<L: Leases> Follower<L> {
             events,
             leases,
             announce,
-            endpoints,
+            endpoints: Endpoints::new(endpoints.into_values(), announced.keys().copied().collect()),
             arriving: BTreeMap::new(),
             here: BTreeSet::new(),
             attended,
@@ -218,7 +223,10 @@ impl<L: Leases> Follower<L> {
                     Ok(response) => self.handle_response(response),
                     Err(error) => error!(%error, "BUG: asking the managers ended early"),
                 },
-                now = cleanup.tick() => self.clean_up(now.into_std()),
+                now = cleanup.tick() => {
+                    self.regain();
+                    self.clean_up(now.into_std());
+                }
                 () = &mut inherited_lifetime, if has_inherited_state => {
                     has_inherited_state = false;
                     if self.commands.send(Command::ForgetInherited).await.is_err() {
@@ -237,7 +245,7 @@ impl<L: Leases> Follower<L> {
         match event {
             SwarmEvent::View(view) => {
                 let before = self.cluster.view();
-                self.tasks.assume_running(self.endpoints.values(), before);
+                self.tasks.assume_running(self.endpoints.iter(), before);
                 let replaced = regain::replaced(before, &view);
                 let is_new = self.cluster.set_view(view);
                 self.tasks
@@ -245,6 +253,7 @@ impl<L: Leases> Follower<L> {
                 self.step.is_new_plan |= is_new;
                 self.step.is_new_view |= is_new;
                 self.find_removed_networks(&replaced);
+                self.endpoints.touch_all();
             }
             SwarmEvent::Failed(failed) => {
                 self.cluster.set_failed(failed);
@@ -252,16 +261,21 @@ impl<L: Leases> Follower<L> {
             }
             SwarmEvent::Suspects(suspects) => self.cluster.set_suspects(suspects),
             SwarmEvent::Checked(endpoint, state) => {
-                if self.endpoints.contains_key(&endpoint) {
+                if self.endpoints.has(&endpoint) {
+                    self.endpoints.touch(&endpoint);
                     self.tasks.checked(endpoint, state);
                 }
             }
             SwarmEvent::Reported(endpoint, state) => {
-                if self.endpoints.contains_key(&endpoint) {
+                if self.endpoints.has(&endpoint) {
+                    self.endpoints.touch(&endpoint);
                     self.tasks.report(endpoint, state);
                 }
             }
             SwarmEvent::Drain(endpoints, answer) => {
+                for id in &endpoints {
+                    self.endpoints.touch(id);
+                }
                 self.tasks.drain(endpoints);
                 self.answer(answer, Ok(()));
             }
@@ -277,12 +291,12 @@ impl<L: Leases> Follower<L> {
                 self.step.lost.push((place, reason));
             }
             SwarmEvent::Attached(attachment) => {
-                self.endpoints.insert(attachment.id.clone(), attachment);
+                self.endpoints.insert(attachment);
             }
             SwarmEvent::Detached(attachment) => {
                 self.endpoints.remove(&attachment.id);
                 self.tasks.forget(&attachment.id);
-                self.clean_up(Instant::now());
+                self.step.has_detached = true;
             }
             SwarmEvent::Admit(network, service, answer) => self.admit(&network, service, answer),
             SwarmEvent::Done(vni) => {
@@ -296,7 +310,7 @@ impl<L: Leases> Follower<L> {
 
     fn find_removed_networks(&mut self, replaced: &BTreeSet<Vni>) {
         let view = self.cluster.view();
-        let affected = self.endpoints.values().filter(|endpoint| {
+        let affected = self.endpoints.iter().filter(|endpoint| {
             let vni = endpoint.vni;
             endpoint.conflict.is_none()
                 && (replaced.contains(&vni) || !view.networks.contains_key(&vni))
@@ -313,17 +327,21 @@ impl<L: Leases> Follower<L> {
 
     /// Sends what has changed to the owner and the gossip, then the answers. Fails when the owner has ended.
     async fn settle(&mut self) -> Result<(), Stopping> {
-        // Withdrawals first: flows to these endpoints lead nowhere.
-        self.withdraw();
+        if self.step.has_detached {
+            self.clean_up(Instant::now());
+        }
         let present = self.present();
         if present != self.here {
             self.cluster.set_present(present.clone());
             self.here.clone_from(&present);
             self.step.is_new_plan = true;
         }
-        let own = self.tasks.all(self.endpoints.values(), self.cluster.view());
-        self.cluster.set_own_tasks(own);
         let step = mem::take(&mut self.step);
+        if step.is_new_plan {
+            self.endpoints.touch_all();
+        }
+        // Withdrawals first: flows to these endpoints lead nowhere.
+        let mut touched = self.apply_endpoint_changes();
         self.lend().await?;
         let services = self.cluster.take_services();
         // Tasks on a new node come after the plan with that node; otherwise services do not wait for the plan.
@@ -343,8 +361,12 @@ impl<L: Leases> Follower<L> {
         for (place, reason) in step.lost {
             self.cut_off(place, reason).await?;
         }
-        let published = self.cluster.published();
-        self.announce(present.union(&published).copied().collect());
+        // Endpoints that were just cut off claim nothing, and take no new flows.
+        touched.extend(self.apply_endpoint_changes());
+        let services = self.cluster.take_services();
+        self.balance(services).await?;
+        self.attend(&present | &self.cluster.published());
+        self.claim(touched.values());
         step.answers.into_iter().for_each(|answer| answer());
         Ok(())
     }
@@ -372,7 +394,7 @@ impl<L: Leases> Follower<L> {
     /// Networks with an endpoint here, or with one that is being attached.
     fn present(&mut self) -> BTreeSet<Vni> {
         self.arriving.retain(|_, count| *count > 0);
-        let here = self.endpoints.values().map(|endpoint| endpoint.vni);
+        let here = self.endpoints.networks();
         let known = &self.cluster.view().networks;
         here.chain(self.arriving.keys().copied())
             .filter(|vni| known.contains_key(vni))
@@ -402,18 +424,6 @@ impl<L: Leases> Follower<L> {
         Ok(())
     }
 
-    /// Withdraws the claims of endpoints that are gone.
-    fn withdraw(&mut self) {
-        let claims = self.claims();
-        self.announced.retain(|place, _| {
-            let is_kept = claims.contains_key(place);
-            if !is_kept {
-                self.announce.withdraw(place.vni, place.address);
-            }
-            is_kept
-        });
-    }
-
     async fn cut_off(&mut self, place: Place, reason: String) -> Result<(), Stopping> {
         let text = reason.clone();
         let command = |answer| Command::Isolate(place, text, answer);
@@ -430,40 +440,8 @@ impl<L: Leases> Follower<L> {
         if self.events.send(event).is_err() {
             trace!("nobody monitors");
         }
-        self.endpoints.insert(attachment.id.clone(), attachment);
+        self.endpoints.insert(attachment);
         Ok(())
-    }
-
-    /// Announces what changed here: withdrawals before claims.
-    fn announce(&mut self, present: BTreeSet<Vni>) {
-        self.withdraw();
-        let claims = self.claims();
-        for vni in self.attended.difference(&present) {
-            info!(network = %vni, "its last endpoint here is gone");
-            self.announce.leave(*vni);
-        }
-        for vni in present.difference(&self.attended) {
-            info!(network = %vni, "exists here from now on");
-            self.announce.attend(*vni);
-        }
-        for (place, claim) in &claims {
-            if self.announced.get(place) != Some(claim) {
-                self.announce.claim(claim.clone());
-            }
-        }
-        self.attended = present;
-        self.announced = claims;
-        let checks = self
-            .tasks
-            .checks(self.endpoints.values(), self.cluster.view());
-        if !checks.is_empty() || !self.checks.borrow().is_empty() {
-            self.checks.send_replace(checks);
-        }
-    }
-
-    fn claims(&self) -> BTreeMap<Place, Claim> {
-        let here = self.endpoints.values();
-        claims(&self.cluster, &self.tasks, here, &self.announced)
     }
 }
 

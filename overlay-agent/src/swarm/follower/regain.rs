@@ -12,7 +12,7 @@ impl<L: Leases> Follower<L> {
     /// Asks for the addresses of endpoints here that no lease of this node covers, now and at the last cleanup: the
     /// managers' newest view may not have arrived yet.
     pub(super) fn regain(&mut self) {
-        let present = self.endpoints.values().filter(|endpoint| {
+        let present = self.endpoints.iter().filter(|endpoint| {
             endpoint.conflict.is_none()
                 && self.cluster.member().is_some()
                 && self.cluster.has(endpoint.vni)

@@ -90,7 +90,7 @@ impl Cluster {
     }
 
     /// Takes over a new view of the managers; an older one than the present is ignored. Returns whether
-    /// [`Self::plan`] may have changed: services are no part of it.
+    /// [`Self::plan`] may have changed: services are no part of it, nor are leases of networks that do not exist here.
     pub fn set_view(&mut self, view: Arc<ClusterView>) -> bool {
         if view.index < self.view.index {
             return false;
@@ -100,10 +100,11 @@ impl Cluster {
         self.touch_changed(&before);
         let all = &self.view.leases;
         self.retired.retain(|lease| all.contains(lease));
+        let owners = std::mem::take(&mut self.owners);
         self.index();
         before.members != self.view.members
             || before.networks != self.view.networks
-            || before.leases != self.view.leases
+            || owners != self.owners
     }
 
     /// Takes over which networks exist here.

@@ -94,6 +94,16 @@ fn blocks(plan: &Plan, number: u8) -> Vec<String> {
 }
 
 #[test]
+fn only_leases_of_networks_that_exist_here_ask_for_a_new_plan() {
+    for (network, is_new_plan) in [(0, true), (1, false)] {
+        let mut next = view();
+        next.leases.insert(lease(network, "10.0.9.0/26", 2, 10));
+
+        assert_eq!(here(&[0]).set_view(Arc::new(next)), is_new_plan);
+    }
+}
+
+#[test]
 fn only_networks_that_exist_here_are_wanted() {
     let nothing = here(&[]).plan().unwrap();
     assert!(nothing.desired.networks.is_empty());

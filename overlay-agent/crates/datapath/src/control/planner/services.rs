@@ -19,15 +19,41 @@ use super::{Cluster, former_vips::FormerVips};
 #[derive(Clone, Debug, Default)]
 pub(super) struct Services {
     /// Where tasks of other nodes are, by service.
-    others: BTreeMap<ServiceId, BTreeSet<Place>>,
+    others: Places,
     /// Tasks of this node.
     own: BTreeMap<Place, OwnTask>,
+    /// Where they are, by service.
+    own_places: Places,
+    /// The services that this node balances, by the other nodes that have their tasks.
+    servers: BTreeMap<NodeId, BTreeSet<ServiceId>>,
     /// Nodes that may be failing: no new flows go there.
     suspects: BTreeSet<NodeId>,
     /// Addresses in networks that services have left.
     former: FormerVips,
     /// Services that may have changed.
     touched: BTreeSet<ServiceId>,
+}
+
+/// The addresses of tasks, by service.
+#[derive(Clone, Debug, Default)]
+struct Places(BTreeMap<ServiceId, BTreeSet<Place>>);
+
+impl Places {
+    fn of(&self, service: ServiceId) -> impl Iterator<Item = &Place> {
+        self.0.get(&service).into_iter().flatten()
+    }
+
+    fn insert(&mut self, service: ServiceId, place: Place) {
+        self.0.entry(service).or_default().insert(place);
+    }
+
+    fn remove(&mut self, service: ServiceId, place: Place) {
+        let places = self.0.entry(service).or_default();
+        places.remove(&place);
+        if places.is_empty() {
+            self.0.remove(&service);
+        }
+    }
 }
 
 /// Whether tasks on nodes that may be failing get new flows.
@@ -59,20 +85,21 @@ impl OwnTask {
 }
 
 impl Cluster {
-    /// Takes over the tasks of this node.
-    pub fn set_own_tasks(&mut self, own: BTreeMap<Place, OwnTask>) {
+    /// Takes over the task of this node at an address; `None`: there is none.
+    pub fn set_own_task(&mut self, place: Place, task: Option<OwnTask>) {
         let services = &mut self.services;
-        let before = std::mem::replace(&mut services.own, own);
-        let own = &services.own;
-        let gone = before
-            .iter()
-            .filter(|(place, task)| own.get(place) != Some(task));
-        let come = own
-            .iter()
-            .filter(|(place, task)| before.get(place) != Some(task));
-        services
-            .touched
-            .extend(gone.chain(come).map(|(_, task)| task.service));
+        if services.own.get(&place) == task.as_ref() {
+            return;
+        }
+        if let Some(before) = services.own.remove(&place) {
+            services.own_places.remove(before.service, place);
+            services.touched.insert(before.service);
+        }
+        if let Some(task) = task {
+            services.own.insert(place, task);
+            services.own_places.insert(task.service, place);
+            services.touched.insert(task.service);
+        }
     }
 
     /// Takes over which nodes may be failing.
@@ -91,6 +118,7 @@ impl Cluster {
             let networks = self.services.networks_of_tasks(*id);
             let former = &mut self.services.former;
             former.keep(*id, |vni| networks.contains(&vni));
+            self.index_servers(*id);
         }
         let changed = touched.into_iter();
         changed.map(|id| (id, self.balanced(id))).collect()
@@ -111,18 +139,35 @@ impl Cluster {
             .collect()
     }
 
-    /// Other nodes that have tasks of services which this node balances.
+    /// Other nodes that have tasks of services which this node balances, as of the last [`Self::take_services`].
     pub fn servers(&self) -> BTreeSet<NodeId> {
-        let places = self.services.others.iter().filter(|(id, _)| {
-            let service = self.view.services.get(id);
-            service.is_some_and(|service| self.concerns(service))
-        });
-        let places = places.flat_map(|(_, places)| places);
-        places
-            .filter_map(|place| self.claimant(*place))
-            .map(|(node, _)| node)
+        let nodes = self.services.servers.keys().copied();
+        nodes
             .filter(|node| !self.observed.failed.contains(node))
             .collect()
+    }
+
+    fn index_servers(&mut self, id: ServiceId) {
+        self.services.servers.retain(|_, services| {
+            services.remove(&id);
+            !services.is_empty()
+        });
+        if !self
+            .view
+            .services
+            .get(&id)
+            .is_some_and(|service| self.concerns(service))
+        {
+            return;
+        }
+        let claims = self
+            .services
+            .others
+            .of(id)
+            .filter_map(|place| self.claimant(*place));
+        for node in claims.map(|(node, _)| node).collect::<BTreeSet<_>>() {
+            self.services.servers.entry(node).or_default().insert(id);
+        }
     }
 
     /// The network in which nodes forward packets of published ports.
@@ -159,8 +204,7 @@ impl Cluster {
             is_encrypted: self.is_mesh_encrypted(port_network),
             tasks: BTreeMap::new(),
         };
-        let own = self.services.own.iter();
-        let own = own.filter(|(_, task)| task.service == id);
+        let own = self.services.own_of(id);
         let local: BTreeMap<Place, Task> = own
             .map(|(place, task)| {
                 let is_open = takes_new(place.vni, task.state);
@@ -179,7 +223,7 @@ impl Cluster {
         let is_published =
             |vni| !balanced.ports.is_empty() && (port_network == Some(vni) || left.contains(&vni));
         let all = |suspects| {
-            let others = self.services.others.get(&id).into_iter().flatten();
+            let others = self.services.others.of(id);
             let others = others.filter_map(|place| {
                 let task = self.remote_task(*place, suspects, takes_new)?;
                 Some((*place, task))
@@ -226,13 +270,12 @@ impl Cluster {
     fn fallback_network(&self, service: &ClusterService) -> Option<Vni> {
         let mut left = self.services.former.networks_of(service.id).peekable();
         left.peek().filter(|_| !service.ports.is_empty())?;
-        let others = self.services.others.get(&service.id).into_iter().flatten();
+        let others = self.services.others.of(service.id);
         let others = others.filter_map(|place| {
             let (_, claim) = self.claimant(*place)?;
             Some((place.vni, claim.task?.state))
         });
-        let own = self.services.own.iter();
-        let own = own.filter(|(_, task)| task.service == service.id);
+        let own = self.services.own_of(service.id);
         let tasks: BTreeSet<(Vni, TaskState)> = own
             .map(|(place, task)| (place.vni, task.state))
             .chain(others)
@@ -325,16 +368,11 @@ impl Cluster {
             known.and_then(|(_, task, _)| Some(task?.service))
         };
         if let Some(service) = service(before) {
-            let places = self.services.others.entry(service).or_default();
-            places.remove(&place);
-            if places.is_empty() {
-                self.services.others.remove(&service);
-            }
+            self.services.others.remove(service, place);
             self.services.touched.insert(service);
         }
         if let Some(service) = service(after) {
-            let places = self.services.others.entry(service).or_default();
-            places.insert(place);
+            self.services.others.insert(service, place);
             self.services.touched.insert(service);
         }
     }
@@ -342,25 +380,28 @@ impl Cluster {
     /// Finds all tasks in the claims again.
     pub(super) fn index_tasks(&mut self) {
         let before = std::mem::take(&mut self.services.others);
-        self.services.touched.extend(before.into_keys());
+        self.services.touched.extend(before.0.into_keys());
         for ((vni, address), (_, claim)) in &self.observed.claims {
             let Some(task) = claim.task else { continue };
             let place = Place {
                 vni: *vni,
                 address: *address,
             };
-            let places = self.services.others.entry(task.service).or_default();
-            places.insert(place);
+            self.services.others.insert(task.service, place);
             self.services.touched.insert(task.service);
         }
     }
 }
 
 impl Services {
+    fn own_of(&self, id: ServiceId) -> impl Iterator<Item = (&Place, &OwnTask)> {
+        self.own_places
+            .of(id)
+            .filter_map(|place| self.own.get_key_value(place))
+    }
+
     fn networks_of_tasks(&self, id: ServiceId) -> BTreeSet<Vni> {
-        let others = self.others.get(&id).into_iter().flatten();
-        let own = self.own.iter().filter(|(_, task)| task.service == id);
-        let places = others.chain(own.map(|(place, _)| place));
+        let places = self.others.of(id).chain(self.own_places.of(id));
         places.map(|place| place.vni).collect()
     }
 }

@@ -301,3 +301,23 @@ fn a_network_that_comes_brings_its_services() {
 
     assert_eq!(back[0].1.as_ref().unwrap().tasks.len(), 1);
 }
+
+#[test]
+fn a_node_is_a_server_until_its_last_task_that_matters_here_is_gone() {
+    let mut cluster = cluster(view(2));
+    let servers = |cluster: &mut Cluster| {
+        cluster.take_services();
+        cluster.servers()
+    };
+    announce(&mut cluster, place(1, 7), 2, 1, TaskState::Running);
+    announce(&mut cluster, place(1, 8), 2, 2, TaskState::Running);
+    announce(&mut cluster, place(1, 9), 3, 2, TaskState::Running);
+    assert_eq!(servers(&mut cluster), [node(2), node(3)].into());
+
+    cluster.claim(place(1, 8), None);
+    cluster.claim(place(1, 9), None);
+    assert_eq!(servers(&mut cluster), [node(2)].into());
+
+    cluster.set_present(BTreeSet::new());
+    assert!(servers(&mut cluster).is_empty());
+}
