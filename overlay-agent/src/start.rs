@@ -1,6 +1,6 @@
 //! Starts the data plane from a configuration: everything before the first request. Blocking.
 
-use std::{fs, net::IpAddr, path::Path, sync::Arc, time::Instant};
+use std::{collections::BTreeMap, fs, net::IpAddr, path::Path, sync::Arc, time::Instant};
 
 use overlay_config::{DnsSettings, Settings};
 use overlay_datapath::{
@@ -19,7 +19,7 @@ use super::{
     directory::Directory,
     neighbour_limit,
     owner::{KernelReconciler, Owner},
-    plumbing::{DNS_ADDRESSES, DNS_PORT, HostEnd, KernelPlumbing, make_dns_namespace},
+    plumbing::{DNS_ADDRESSES, DNS_PORT, KernelPlumbing, make_dns_namespace},
     shared::Shared,
     sockets::{GoneBackends, SocketTerminator},
     store::Store,
@@ -265,14 +265,15 @@ fn restore(
     desired: &Desired,
     pools: TransitPools,
 ) -> Result<Directory, Error> {
-    let ends = plumbing.host_ends()?;
+    let ends = plumbing.host_ends()?.into_iter();
+    let ends: BTreeMap<u32, String> = ends.map(|end| (end.ifindex, end.name)).collect();
     let mut directory = Directory::default();
     for mut attachment in store.load()? {
         // The configuration file may have changed.
         if let Some(network) = desired.network_by_vni(attachment.vni) {
             attachment.encrypted = network.encrypted;
         }
-        if ends.iter().any(|end| is_of(end, &attachment)) {
+        if ends.get(&attachment.host_ifindex) == Some(&attachment.host_interface) {
             directory.insert(with_cookie(attachment, store)?);
         } else {
             info!(
@@ -321,10 +322,6 @@ fn own_cookie() -> Option<u64> {
     Namespace::current().ok()?.cookie().ok()
 }
 
-fn is_of(end: &HostEnd, attachment: &Attachment) -> bool {
-    end.ifindex == attachment.host_ifindex && end.name == attachment.host_interface
-}
-
 /// Removes host ends of endpoints that an earlier agent did not finish.
 fn remove_unfinished(
     reconciler: &mut KernelReconciler,
@@ -332,7 +329,7 @@ fn remove_unfinished(
 ) -> Result<(), PortError> {
     let plumbing = reconciler.plumbing();
     for end in plumbing.host_ends()? {
-        if directory.behind(end.ifindex).is_none() {
+        if directory.behind(end.ifindex).is_none() && plumbing.host_end(end.ifindex)?.is_some() {
             warn!(
                 interface = end.name,
                 "removing the interface of an unfinished endpoint"

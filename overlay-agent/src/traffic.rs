@@ -32,7 +32,7 @@ pub(super) fn inspect(shared: &Shared) -> Result<KernelInspector, bpf::Error> {
 
 impl TrafficControl for KernelTraffic {
     fn devices(&mut self) -> Result<Vec<u32>, PortError> {
-        let links = self.socket.links();
+        let links = self.socket.interfaces();
         let links = links.map_err(|error| failed("list", "the interfaces", error))?;
         Ok(links.iter().map(|link| link.ifindex).collect())
     }

@@ -125,7 +125,8 @@ impl Underlay for KernelUnderlay {
     }
 
     fn client_devices(&mut self) -> Result<BTreeMap<u32, bool>, PortError> {
-        let links = self.socket.links().map_err(|error| {
+        let links = self.socket.links_named(|name| !is_our_name(name));
+        let links = links.map_err(|error| {
             PortError::new("list", "the host's devices", PortErrorKind::Other, error)
         })?;
         let asked = links.iter().filter(|link| may_bring_clients(link));
@@ -162,7 +163,6 @@ fn may_bring_clients(link: &Link) -> bool {
     link.is_up()
         && !link.flags.contains(LinkFlags::Loopback)
         && link.port_of.as_deref().is_none_or(|kind| kind == "vrf")
-        && !is_our_name(&link.name)
 }
 
 /// The largest packet to a node, bytes. Anybody can forge the ICMP errors from which the kernel learns the MTU of a

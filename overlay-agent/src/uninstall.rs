@@ -152,6 +152,9 @@ pub fn uninstall(data_dir: &Path, run_dir: &Path, extent: Extent) -> Result<Vec<
 fn remove_devices(plumbing: &mut KernelPlumbing) -> Result<Vec<String>, Error> {
     let mut gone = Vec::new();
     for end in plumbing.host_ends()? {
+        if plumbing.host_end(end.ifindex)?.is_none() {
+            continue;
+        }
         plumbing.remove(&end.name, end.ifindex)?;
         gone.push(format!("interface {}", end.name));
     }

@@ -136,3 +136,19 @@ fn a_rotation_that_waits_names_the_node_and_the_way_out() {
     });
     assert!(over.expect("no interruption"), "the rotation ends");
 }
+
+#[test]
+fn a_manager_without_containers_lists_those_of_another_node() {
+    let swarm = Swarm::start(&["a", "b"], 1).expect("a swarm");
+    swarm.network("blue", &[]).expect("a network");
+    let _web = swarm.guest(1, "blue", "web").expect("a container");
+
+    let is_listed = || {
+        swarm[0]
+            .overlay(&["node", "ps", "b"])
+            .expect("a list")
+            .contains("web")
+    };
+
+    assert!(interrupt::wait_until(AGREED, is_listed).expect("no interruption"));
+}

@@ -3,15 +3,14 @@
 use std::{fs, os::unix::fs::MetadataExt as _, path::Path};
 
 use nix::sys::stat::{major, minor};
-use overlay_api::types::{Check, MapUse};
+use overlay_api::types::{Check, EndpointState, MapUse};
 use overlay_datapath::{
     bpf::{is_mounted, map_name, program_name},
     control::{Expected, Inspect as _, Table},
 };
-use overlay_kernel::netlink::Socket;
 
 use super::{chain, fail, is_nearly_full, ok, some_of, warn};
-use crate::{plumbing::is_host_end, shared::Shared, traffic::inspect};
+use crate::{plumbing::endpoint_states, shared::Shared, traffic::inspect};
 
 /// The mounts of the host, `proc_pid_mountinfo(5)`.
 const HOST_MOUNTS: &str = "/proc/1/mountinfo";
@@ -146,16 +145,7 @@ pub(crate) fn limits(maps: &[MapUse]) -> Option<Check> {
 /// Whether every endpoint's interface exists and is up.
 pub(super) fn endpoints(shared: &Shared) -> Check {
     const NAME: &str = "endpoints";
-    let links = match Socket::open().and_then(|mut socket| socket.links()) {
-        Ok(links) => links,
-        Err(error) => return fail(NAME, chain(&error), "see the agent's log"),
-    };
-    let up: std::collections::BTreeSet<u32> = links
-        .iter()
-        .filter(|link| is_host_end(link) && link.is_up() && link.has_carrier)
-        .map(|link| link.ifindex)
-        .collect();
-    let directory = shared.directory();
+    let directory = shared.directory().list();
     let cut_off: Vec<String> = directory
         .iter()
         .filter_map(|attachment| {
@@ -173,10 +163,15 @@ pub(super) fn endpoints(shared: &Shared) -> Check {
             "detach them, and attach them again with other addresses",
         );
     }
+    let states = match endpoint_states(&directory) {
+        Ok(states) => states,
+        Err(error) => return fail(NAME, chain(&error), "see the agent's log"),
+    };
     let down: Vec<String> = directory
         .iter()
-        .filter(|attachment| !up.contains(&attachment.host_ifindex))
-        .map(|attachment| format!("{} in {}", attachment.name, attachment.network))
+        .zip(states)
+        .filter(|(_, state)| *state != EndpointState::Up)
+        .map(|(attachment, _)| format!("{} in {}", attachment.name, attachment.network))
         .collect();
     if down.is_empty() {
         ok(NAME, format!("{} with both ends up", directory.len()))

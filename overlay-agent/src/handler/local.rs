@@ -15,13 +15,12 @@ use overlay_datapath::{
     bpf::{self, ABI_VERSION, AttachMode, Counters, Features, map_name},
     control::{Table, XdpStatus},
 };
-use overlay_kernel::netlink::Socket;
 use overlay_model::{
-    Attachment, ClusterNetwork, DnsCounts, Exact, Network, Node, Place, TransitPools,
+    ClusterNetwork, DnsCounts, Exact, NamespaceId, Network, Node, Place, TransitPools,
 };
 
 use super::Outline;
-use crate::{plumbing::is_host_end, shared::Shared};
+use crate::{plumbing::endpoint_states, shared::Shared};
 
 /// The agent at a glance before it has its place in a cluster.
 pub(super) fn waiting(outline: &Outline, resuming: bool) -> Status {
@@ -138,37 +137,22 @@ fn missing(features: &Features) -> Vec<MissingFeature> {
     missing.collect()
 }
 
-/// Whether each host end is up, by index.
-pub(super) fn states() -> Result<BTreeMap<u32, EndpointState>, ApiError> {
-    let list = || Socket::open()?.links();
-    let links = list().map_err(|error| ApiError::internal(&error))?;
-    let state = |link: &overlay_kernel::netlink::Link| {
-        if link.is_up() && link.has_carrier {
-            EndpointState::Up
-        } else {
-            EndpointState::Down
-        }
-    };
-    let ends = links.iter().filter(|link| is_host_end(link));
-    Ok(ends.map(|link| (link.ifindex, state(link))).collect())
-}
-
-/// Every endpoint, sorted by network and name.
+/// The endpoints of one namespace or of all, sorted by network and name.
 pub(super) fn endpoints(
     shared: &Shared,
-    states: &BTreeMap<u32, EndpointState>,
-) -> Vec<EndpointInfo> {
-    let info = |attachment: &Attachment| {
-        let state = states.get(&attachment.host_ifindex).copied();
-        EndpointInfo::new(
-            attachment,
-            state.unwrap_or(EndpointState::Gone),
-            pools(shared),
-        )
+    namespace: Option<NamespaceId>,
+) -> Result<Vec<EndpointInfo>, ApiError> {
+    let mut endpoints = match namespace {
+        Some(id) => shared.directory().all_of_namespace(id).cloned().collect(),
+        None => shared.directory().list(),
     };
-    let mut endpoints: Vec<EndpointInfo> = shared.directory().iter().map(info).collect();
     endpoints.sort_by(|a, b| (&a.network, &a.name).cmp(&(&b.network, &b.name)));
-    endpoints
+    let states = endpoint_states(&endpoints).map_err(|error| ApiError::internal(&error))?;
+    let pools = pools(shared);
+    let infos = endpoints.iter().zip(states);
+    Ok(infos
+        .map(|(endpoint, state)| EndpointInfo::new(endpoint, state, pools))
+        .collect())
 }
 
 /// Every network, without containers and peers.

@@ -8,6 +8,7 @@ mod roster;
 mod services;
 mod survey;
 mod swarm;
+mod tasks;
 mod traffic;
 
 use std::{
@@ -134,7 +135,7 @@ impl AgentHandler {
         let pools = local::pools(&plane.shared);
         let mut info = EndpointInfo::new(&attached, EndpointState::Up, pools);
         if let Ok(access) = self.access() {
-            info.warnings = roster::namesakes(&access, &attached).await;
+            info.warnings = roster::namesakes(&access, &plane.shared, &attached).await;
         }
         Ok(info)
     }
@@ -231,13 +232,11 @@ pub(super) async fn status(agent: Arc<AgentHandler>, call: GetStatus) -> Result<
 
 async fn endpoints(
     agent: Arc<AgentHandler>,
-    _: ListEndpoints,
+    call: ListEndpoints,
 ) -> Result<Vec<EndpointInfo>, ApiError> {
+    let namespace = call.namespace()?;
     agent
-        .blocking(|shared| {
-            let states = local::states()?;
-            Ok(local::endpoints(shared, &states))
-        })
+        .blocking(move |shared| local::endpoints(shared, namespace))
         .await
 }
 

@@ -17,7 +17,7 @@ use overlay_cluster::service::Managers as _;
 use overlay_gossip::{self, Subscription};
 use overlay_model::{
     Attachment, Claim, ClusterNetwork, ClusterView, MacAddress, Member, NodeId, Place,
-    PublishedPort, Role, Vni,
+    PublishedPort, Role, ServiceId, Vni,
 };
 use tokio::time::sleep;
 
@@ -78,15 +78,18 @@ pub(super) fn members(access: &Access) -> Vec<(Member, bool)> {
 
 /// The endpoints of one node, sorted by network and name.
 pub(super) async fn endpoints(access: &Access, shared: &Shared, node: NodeId) -> Vec<NodeEndpoint> {
-    let claims = claims(access, shared).await;
+    let claims = if node == access.local.node {
+        claims(access, shared).await
+    } else {
+        all_claims(access, shared).await
+    };
     let claims = claims.into_iter().filter(|(owner, _)| *owner == node);
     gathered(access, shared, claims)
 }
 
 /// The endpoints of all nodes, sorted by network and name.
 pub(super) async fn all_endpoints(access: &Access, shared: &Shared) -> Vec<NodeEndpoint> {
-    let networks = access.view.borrow().networks.keys().copied().collect();
-    let claims = claims_in(access, shared, &networks).await;
+    let claims = all_claims(access, shared).await;
     gathered(access, shared, claims.into_iter())
 }
 
@@ -167,7 +170,7 @@ pub(super) async fn network(
         let claims = claims_in(access, shared, &[vni].into()).await;
         (
             all_containers(access, &network, &claims),
-            services_on(access, vni, &claims),
+            services_on(access, vni, &by_service(claims)),
         )
     } else {
         (containers, BTreeMap::new())
@@ -203,7 +206,19 @@ pub(super) fn find_network(access: &Access, name: &str) -> Result<ClusterNetwork
 
 /// Warns of endpoints of other nodes that have the name of one here. What a node that has just come to
 /// the network has not heard of yet is not found.
-pub(super) async fn namesakes(access: &Access, here: &Attachment) -> Vec<String> {
+pub(super) async fn namesakes(access: &Access, shared: &Shared, here: &Attachment) -> Vec<String> {
+    // The gossip knows their nodes, but reads all claims to find them.
+    let addresses = shared
+        .names
+        .zone()
+        .endpoints_named(here.vni, &here.name)
+        .to_vec();
+    if addresses
+        .iter()
+        .all(|address| here.addresses().any(|own| own == *address))
+    {
+        return Vec::new();
+    }
     let named = access.gossip.named(here.vni, here.name.clone()).await;
     let warn = |node: NodeId| {
         format!(
@@ -224,9 +239,31 @@ pub(super) async fn users(access: &Access, shared: &Shared, vni: Vni) -> u64 {
     endpoints.len() as u64
 }
 
+/// What all nodes claim in all networks.
+pub(super) async fn all_claims(access: &Access, shared: &Shared) -> Vec<(NodeId, Claim)> {
+    let networks = access.view.borrow().networks.keys().copied().collect();
+    claims_in(access, shared, &networks).await
+}
+
+/// The claims of tasks, by service.
+pub(super) fn by_service(
+    claims: Vec<(NodeId, Claim)>,
+) -> BTreeMap<ServiceId, Vec<(NodeId, Claim)>> {
+    let mut services: BTreeMap<_, Vec<_>> = BTreeMap::new();
+    for (node, claim) in claims {
+        if let Some(task) = claim.task {
+            services
+                .entry(task.service)
+                .or_default()
+                .push((node, claim));
+        }
+    }
+    services
+}
+
 /// What all nodes claim in networks. Those that this node takes no part in are visited for a moment, because
 /// only those who attend hear of claims.
-pub(super) async fn claims_in(
+async fn claims_in(
     access: &Access,
     shared: &Shared,
     networks: &BTreeSet<Vni>,
@@ -299,7 +336,7 @@ fn in_words(ports: &RangeInclusive<u16>) -> String {
 fn services_on(
     access: &Access,
     vni: Vni,
-    claims: &[(NodeId, Claim)],
+    claims: &BTreeMap<ServiceId, Vec<(NodeId, Claim)>>,
 ) -> BTreeMap<String, NetworkService> {
     let view = access.view.borrow().clone();
     let on = view.services.values();
@@ -315,8 +352,8 @@ fn services_on(
             )
         });
         let mut tasks: BTreeMap<(String, NodeId), NetworkTask> = BTreeMap::new();
-        for (node, claim) in claims {
-            let Some(part) = claim.task.filter(|part| part.service == service.id) else {
+        for (node, claim) in claims.get(&service.id).into_iter().flatten() {
+            let Some(part) = claim.task else {
                 continue;
             };
             let key = (claim.name.clone(), *node);

@@ -21,12 +21,13 @@ pub(super) use dns::make_namespace as make_dns_namespace;
 pub use gateway::GatewayError;
 use gateway::HostGateway;
 pub(super) use gateway::{DNS_ADDRESSES, DNS_PORT, DNS_V4, DNS_V6, NEAR as GATEWAY_NAME};
+use overlay_api::types::EndpointState;
 use overlay_datapath::{
     bpf,
     control::{Action, Gateway, Plumbing, PortError, PortErrorKind, Repair, TakenPort},
 };
-use overlay_kernel::netlink::{self, Link, Namespace, Socket};
-use overlay_model::{Interfaces, MacAddress, PortKey, Protocol, TransitPools};
+use overlay_kernel::netlink::{self, Interface, Link, Namespace, Socket};
+use overlay_model::{Attachment, Interfaces, MacAddress, PortKey, Protocol, TransitPools};
 pub(super) use pair::{InterfaceConfig, Pair, PairSpec};
 use pools::Pools;
 pub(super) use pools::{Overlap, overlap, routes_into};
@@ -46,17 +47,6 @@ const HOST_PREFIX: &str = "ov";
 /// The same of container ends that Docker has not yet moved.
 const WAITING_PREFIX: &str = "oc";
 const HOST_DIGITS: usize = 12;
-
-/// The host end of an interface pair.
-#[derive(Clone, Debug, Eq, PartialEq)]
-pub(super) struct HostEnd {
-    /// Its index.
-    pub(super) ifindex: u32,
-    /// Its name.
-    pub(super) name: String,
-    /// Whether it is switched on.
-    pub(super) is_up: bool,
-}
 
 /// Creates devices over netlink.
 #[derive(Debug)]
@@ -229,24 +219,24 @@ impl KernelPlumbing {
     }
 
     /// The host end with this index, if there is one.
-    pub(super) fn host_end(&mut self, ifindex: u32) -> Result<Option<HostEnd>, PortError> {
+    pub(super) fn host_end(&mut self, ifindex: u32) -> Result<Option<Interface>, PortError> {
         match self.socket.link_by_index(ifindex) {
-            Ok(link) => Ok(Some(link).filter(is_host_end).map(host_end)),
+            Ok(link) => Ok(Some(link).filter(is_host_end).map(Interface::from)),
             Err(error) if error.is_not_found() => Ok(None),
             Err(error) => Err(failed("find", &format!("interface {ifindex}"), error)),
         }
     }
 
-    /// Every host end of this agent.
-    pub(super) fn host_ends(&mut self) -> Result<Vec<HostEnd>, PortError> {
-        let links = self.socket.links();
-        let links = links.map_err(|error| failed("list", "the interfaces", error))?;
-        let ours = links.into_iter().filter(is_host_end);
-        Ok(ours.map(host_end).collect())
+    /// Every interface with the name of a host end. [`Self::host_end`] also checks the kind of one.
+    pub(super) fn host_ends(&mut self) -> Result<Vec<Interface>, PortError> {
+        let listed = self.socket.interfaces();
+        let mut ends = listed.map_err(|error| failed("list", "the interfaces", error))?;
+        ends.retain(|end| is_end(&end.name, HOST_PREFIX));
+        Ok(ends)
     }
 
     /// Switches a host end on.
-    pub(super) fn raise(&mut self, end: &HostEnd) -> Result<(), PortError> {
+    pub(super) fn raise(&mut self, end: &Interface) -> Result<(), PortError> {
         self.socket
             .set_up(end.ifindex)
             .map_err(|error| failed("switch on", &end.name, error))
@@ -303,8 +293,27 @@ pub(super) fn waiting_interface(id: &str) -> String {
     format!("{WAITING_PREFIX}{digits}")
 }
 
+/// The state of each endpoint's interface pair.
+pub(super) fn endpoint_states(
+    endpoints: &[Arc<Attachment>],
+) -> Result<Vec<EndpointState>, netlink::Error> {
+    let indexes = endpoints.iter().map(|endpoint| endpoint.host_ifindex);
+    let ends = Socket::open()?.interfaces_at(indexes.collect())?;
+    let states = endpoints.iter().map(|endpoint| {
+        match ends
+            .get(&endpoint.host_ifindex)
+            .filter(|end| end.name == endpoint.host_interface)
+        {
+            Some(end) if end.is_connected => EndpointState::Up,
+            Some(_) => EndpointState::Down,
+            None => EndpointState::Gone,
+        }
+    });
+    Ok(states.collect())
+}
+
 /// Whether a link is a host end of an agent.
-pub(super) fn is_host_end(link: &Link) -> bool {
+fn is_host_end(link: &Link) -> bool {
     matches!(link.kind.as_deref(), Some("veth" | "netkit")) && is_end(&link.name, HOST_PREFIX)
 }
 
@@ -318,14 +327,6 @@ pub(super) fn is_our_name(name: &str) -> bool {
 fn is_end(name: &str, prefix: &str) -> bool {
     let digits = name.strip_prefix(prefix).unwrap_or_default();
     digits.len() == HOST_DIGITS && digits.bytes().all(|digit| digit.is_ascii_hexdigit())
-}
-
-fn host_end(link: Link) -> HostEnd {
-    HostEnd {
-        ifindex: link.ifindex,
-        is_up: link.is_up(),
-        name: link.name,
-    }
 }
 
 fn failed(operation: &'static str, object: &str, error: netlink::Error) -> PortError {

@@ -43,7 +43,7 @@ pub(super) fn holder(
     port: u16,
     except: &str,
 ) -> Result<Option<PortHolder>, Error> {
-    let links = socket.links()?;
+    let links = socket.links_named(|name| !super::is_end(name, super::HOST_PREFIX))?;
     let has_port = |settings: &overlay_kernel::netlink::VxlanSettings| settings.port == port;
     let device = links
         .into_iter()

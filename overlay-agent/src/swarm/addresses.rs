@@ -242,13 +242,14 @@ pub(crate) fn host_routes() -> Result<Vec<IpNet>, ApiError> {
 /// Addresses of this host that other hosts may reach.
 fn local_addresses() -> Result<Vec<LocalAddress>, overlay_kernel::netlink::Error> {
     let mut socket = Socket::open()?;
-    let links = socket.links()?;
-    let addresses = socket.all_addresses()?;
+    let mut addresses = socket.all_addresses()?;
+    addresses.retain(|found| !is_link_local(found.address) && !found.address.is_loopback());
+    let devices: BTreeSet<u32> = addresses.iter().map(|found| found.ifindex).collect();
+    let links = socket.links_at(devices)?;
     let local = addresses.into_iter().filter_map(|found| {
         let link = links.iter().find(|link| link.ifindex == found.ifindex)?;
         let is_usable = !link.flags.contains(LinkFlags::Loopback) && link.name != TUNNEL_NAME;
-        let is_scoped = is_link_local(found.address) || found.address.is_loopback();
-        (is_usable && !is_scoped).then(|| LocalAddress {
+        is_usable.then(|| LocalAddress {
             address: found.address,
             prefix_length: found.prefix_length,
             interface: link.name.clone(),

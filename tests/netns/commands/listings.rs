@@ -1,5 +1,7 @@
 //! Commands that create and list endpoints and networks.
 
+use std::os::unix::fs::MetadataExt as _;
+
 use overlay_tests::{Container, Pair, cluster::BLUE, link, process};
 
 use super::{answer, names};
@@ -83,6 +85,23 @@ fn an_endpoint_whose_interface_is_switched_off_is_down() {
     let (_, list) = answer(&pair.a, &["endpoint", "ls"]);
 
     assert_eq!(list[0]["state"], "down");
+}
+
+#[test]
+fn the_api_lists_the_endpoints_of_one_namespace() {
+    let pair = Pair::start().expect("a pair");
+    let api = pair.a.api();
+    let all = api.get("/endpoints").expect("a list");
+    let file = pair.one.namespace().path().metadata().expect("a namespace");
+    let of = |inode: u64| {
+        api.get(&format!("/endpoints?device={}&inode={inode}", file.dev()))
+            .expect("a list")
+    };
+
+    assert_eq!(of(file.ino()), all);
+    assert_eq!(of(1), serde_json::json!([]));
+    let refusal = api.get("/endpoints?inode=1").expect_err("half a namespace");
+    assert!(format!("{refusal:#}").contains("needs both"), "{refusal:#}");
 }
 
 #[test]

@@ -9,7 +9,7 @@ use overlay_model::{
 };
 use serde::{Deserialize, Serialize};
 
-use crate::Call;
+use crate::{ApiError, Call};
 
 /// Makes an endpoint. Nothing is left half-made when it fails. A network of the cluster that is not
 /// attachable refuses it (`refusals::not_attachable`), except for a task.
@@ -165,8 +165,32 @@ impl EndpointInfo {
 }
 
 /// Asks for the endpoints of this node, sorted by network and name.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub struct ListEndpoints {}
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+pub struct ListEndpoints {
+    device: Option<u64>,
+    inode: Option<u64>,
+}
+
+impl ListEndpoints {
+    /// Asks only for those of one network namespace. An agent of the first release answers with all.
+    pub fn of(namespace: NamespaceId) -> Self {
+        Self {
+            device: Some(namespace.device),
+            inode: Some(namespace.inode),
+        }
+    }
+
+    /// The namespace; `None`: all. Fails if only one of its two numbers is given.
+    pub fn namespace(self) -> Result<Option<NamespaceId>, ApiError> {
+        match (self.device, self.inode) {
+            (Some(device), Some(inode)) => Ok(Some(NamespaceId { device, inode })),
+            (None, None) => Ok(None),
+            (Some(_), None) | (None, Some(_)) => Err(ApiError::bad_request(
+                "a namespace needs both `device` and `inode`",
+            )),
+        }
+    }
+}
 
 impl Call for ListEndpoints {
     const METHOD: Method = Method::GET;

@@ -124,7 +124,7 @@ pub(super) async fn inspect(
     names: &[String],
     format: &Format,
 ) -> anyhow::Result<Answer> {
-    let all = client.send(ListEndpoints {}).await?;
+    let all = client.send(ListEndpoints::default()).await?;
     let mut found: Vec<EndpointInfo> = Vec::new();
     let mut problems = Vec::new();
     for name in names {

@@ -100,7 +100,7 @@ pub(super) async fn answer(
                 let endpoints = client.send(ListAllEndpoints {}).await?;
                 listed(&endpoints, list, &format)?.into()
             } else {
-                let endpoints = client.send(ListEndpoints {}).await?;
+                let endpoints = client.send(ListEndpoints::default()).await?;
                 listed(&endpoints, list, &format)?.into()
             }
         }

@@ -124,7 +124,7 @@ impl<'a> Endpoints<'a> {
         while missed < 2 {
             tokio::time::sleep(LOOK).await;
             // An agent that does not answer has taken nothing away.
-            if let Ok(all) = self.client.send(ListEndpoints {}).await {
+            if let Ok(all) = self.client.send(ListEndpoints::of(first.namespace)).await {
                 let is_there = all.iter().any(|one| one.namespace == first.namespace);
                 missed = if is_there { 0 } else { missed + 1 };
             }

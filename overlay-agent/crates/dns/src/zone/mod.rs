@@ -215,6 +215,15 @@ impl Zone {
         Some(&self.names(place.vni)?.endpoint(place.address)?.name)
     }
 
+    /// The addresses of the endpoints in a network that have this name or alias.
+    pub fn endpoints_named(&self, vni: Vni, name: &str) -> &[IpAddr] {
+        let key = name.to_ascii_lowercase();
+        let named = self
+            .names(vni)
+            .and_then(|network| network.names.get(key.as_str()));
+        named.map_or(&[], Vec::as_slice)
+    }
+
     /// The addresses of the endpoints in a network.
     pub fn taken(&self, vni: Vni) -> impl Iterator<Item = IpAddr> {
         self.names(vni).into_iter().flat_map(NetworkNames::taken)

@@ -63,7 +63,7 @@ pub(crate) struct NetworkNames {
     pub(super) facts: Option<Arc<NetworkFacts>>,
     slots: Sharded<IpAddr, Slot>,
     /// Addresses by lower-case name.
-    names: Sharded<Arc<str>, Vec<IpAddr>>,
+    pub(super) names: Sharded<Arc<str>, Vec<IpAddr>>,
     /// Addresses of live tasks.
     tasks: Sharded<ServiceId, Vec<IpAddr>>,
     /// By lower-case name; the names of two services may differ in case alone.

@@ -22,6 +22,7 @@ mod address;
 mod error;
 mod features;
 mod firewall;
+mod interfaces;
 mod link;
 mod message;
 mod name;
@@ -44,6 +45,7 @@ pub use self::{
     error::Error,
     features::{Feature, feature},
     firewall::TableWatcher,
+    interfaces::Interface,
     link::{Link, LinkFlags, LinkStatistics, OperationalState},
     name::check_name,
     neighbour::{Neighbour, NeighbourState},

@@ -93,7 +93,7 @@ impl Link {
         self.flags.contains(LinkFlags::Up)
     }
 
-    fn decode(payload: &[u8]) -> Result<Self, DecodeError> {
+    pub(super) fn decode(payload: &[u8]) -> Result<Self, DecodeError> {
         let header = LinkHeader::parse(payload)?;
         let mut link = Self {
             ifindex: header.index,
@@ -191,7 +191,8 @@ impl Socket {
         }
     }
 
-    /// All interfaces, in the kernel's order.
+    /// All interfaces, in the kernel's order. Slow in the namespace of a host with many containers: use
+    /// [`Socket::interfaces`] there.
     pub fn links(&mut self) -> Result<Vec<Link>, Error> {
         let request = RouteNetlinkMessage::GetLink(LinkMessage::default());
         self.dump(&request, |payload| Link::decode(payload).map(Some))
