@@ -89,6 +89,13 @@ impl Cluster {
         &self.hosts()[0]
     }
 
+    pub(super) fn near_mut(&mut self) -> &mut Host {
+        match self {
+            Self::Static { hosts, .. } => &mut hosts[0],
+            Self::Swarm { swarm, .. } => swarm.host_mut(0),
+        }
+    }
+
     /// The other host.
     pub(super) fn far(&self) -> &Host {
         &self.hosts()[1]

@@ -7,7 +7,7 @@ use overlay_tests::{Container, Namespace, Session, neighbours::NeighbourLimit, t
 use serde_json::json;
 
 use super::{
-    Run,
+    READY, Run,
     cluster::Cluster,
     latency::{self, Side},
 };
@@ -61,6 +61,7 @@ impl EndpointHost {
             cluster,
         };
         endpoint_host.attach_all(session, &label, count, &mut run.figures)?;
+        endpoint_host.operate(&mut run.figures)?;
         Ok(endpoint_host)
     }
 
@@ -106,12 +107,6 @@ impl EndpointHost {
         drop(progress);
         let busy = (agents(&self.cluster)? - before) * 1e3 / f64::from(count);
         figures.one(&self.case, "attach_agents_cpu_ms", "ms", busy);
-        if self.cluster.service_of(0).is_some() {
-            let started = Instant::now();
-            self.cluster.near().overlay(&["service", "ls"])?;
-            let took = started.elapsed().as_secs_f64() * 1e3;
-            figures.one(&self.case, "service_ls_ms", "ms", took);
-        }
         figures.many(&self.case, "attach_p50_ms", "ms", &by_socket);
         figures.one(
             &self.case,
@@ -125,6 +120,33 @@ impl EndpointHost {
             "agent_rss_mb",
             "MB",
             resident_megabytes(self.cluster.near())?,
+        );
+        Ok(())
+    }
+
+    /// Times the commands that read all endpoints, and a restart of the agent.
+    fn operate(&mut self, figures: &mut Figures) -> Result<()> {
+        let services = self.cluster.service_of(0).map(|_| "service ls");
+        for command in ["status", "endpoint ls", "audit"]
+            .into_iter()
+            .chain(services)
+        {
+            let words: Vec<&str> = command.split(' ').collect();
+            let started = Instant::now();
+            self.cluster.near().overlay(&words)?;
+            let took = started.elapsed().as_secs_f64() * 1e3;
+            figures.one(&self.case, &format!("{}_ms", words.join("_")), "ms", took);
+        }
+        let host = self.cluster.near_mut();
+        host.kill_agent()?;
+        host.ready_within(READY);
+        let started = Instant::now();
+        host.start_agent()?;
+        figures.one(
+            &self.case,
+            "restart_ms",
+            "ms",
+            started.elapsed().as_secs_f64() * 1e3,
         );
         Ok(())
     }

@@ -6,6 +6,8 @@ mod endpoints;
 mod latency;
 mod remote;
 
+use std::time::Duration;
+
 use anyhow::{Result, ensure};
 use overlay_tests::{Binaries, Session};
 
@@ -16,6 +18,9 @@ use super::{
     report::Figures,
     sitting::Sitting,
 };
+
+/// How long an agent may take to start with very many entries.
+const READY: Duration = Duration::from_mins(2);
 
 /// How many, and where the figures go.
 #[derive(clap::Args)]

@@ -5,7 +5,7 @@ use std::{
     io::{BufWriter, Write},
     net::{IpAddr, Ipv4Addr},
     path::Path,
-    time::{Duration, Instant},
+    time::Instant,
 };
 
 use anyhow::{Context, Result, bail};
@@ -16,7 +16,7 @@ use overlay_tests::{
 use serde_json::Value;
 
 use super::{
-    Run,
+    READY, Run,
     latency::{self, Side},
 };
 use crate::bench::{agent_use::resident_megabytes, measure::Route, report::Figures};
@@ -33,9 +33,6 @@ const FIRST: u32 = u32::from_be_bytes([10, 16, 0, 0]);
 /// The container on the other host. It has a single-address entry like the others, so that packets to it need the
 /// same lookup.
 const FAR: Ipv4Addr = Ipv4Addr::new(10, 0, 1, 9);
-
-/// How long an agent may take to start with a million entries.
-const READY: Duration = Duration::from_mins(2);
 
 /// Two hosts, one of which knows very many endpoints.
 struct Hosts {
