@@ -165,9 +165,10 @@ impl<'a> Containers<'a> {
     }
 
     /// A container has got a signal. If it is about to end, it gets no new connections.
-    pub(super) async fn signalled(&mut self, id: &str, signal: u8) {
+    pub(super) async fn signalled(&mut self, id: &str, signal: u8, at_ns: i128) {
         while self.draining.try_join_next().is_some() {}
-        let Some(container) = self.known.get(id) else {
+        // Events wait in a queue: this one may be about an earlier run.
+        let Some(container) = self.known.get(id).filter(|known| known.started_ns <= at_ns) else {
             return;
         };
         let tasks: Vec<Arc<Attachment>> = self

@@ -103,8 +103,8 @@ async fn follow_events(
         tokio::select! {
             event = events.recv() => match event {
                 Some(Ok(EngineEvent::Container(id))) => containers.look_at(&id).await?,
-                Some(Ok(EngineEvent::Signalled { container, signal })) => {
-                    containers.signalled(&container, signal).await;
+                Some(Ok(EngineEvent::Signalled { container, signal, at_ns })) => {
+                    containers.signalled(&container, signal, at_ns).await;
                 }
                 Some(Ok(EngineEvent::Ended(id))) => containers.forget(&id),
                 Some(Ok(EngineEvent::Removed(id))) => containers.removed(&id),

@@ -27,6 +27,7 @@ use bollard::{
 use futures_util::{Stream, StreamExt as _};
 use ipnet::IpNet;
 use overlay_model::{PortSpec, Protocol, PublishMode, TaskState};
+use time::{OffsetDateTime, format_description::well_known::Rfc3339};
 
 use super::NETWORK_OPTION;
 
@@ -116,6 +117,8 @@ pub struct Container {
     pub health: TaskState,
     /// The signal by which `docker stop` asks it to end.
     pub stop_signal: String,
+    /// When it was last started, nanoseconds since 1970; 0 if Docker does not say.
+    pub started_ns: i128,
     /// Its endpoints in all networks.
     pub endpoints: Vec<ContainerEndpoint>,
 }
@@ -155,12 +158,14 @@ pub struct EngineService {
 pub enum EngineEvent {
     /// A container runs, is healthy or not, has another name, or is on other networks; its identifier.
     Container(String),
-    /// A container has got a signal, a few milliseconds ago.
+    /// A container has got a signal. It may have been started again since.
     Signalled {
         /// Its identifier.
         container: String,
         /// The signal's number.
         signal: u8,
+        /// When, nanoseconds since 1970.
+        at_ns: i128,
     },
     /// A container has ended; its identifier.
     Ended(String),
@@ -312,7 +317,9 @@ impl Engine {
         let name = found.name.unwrap_or_default();
         let name = name.trim_start_matches('/').to_owned();
         let config = found.config.unwrap_or_default();
-        let health = found.state.and_then(|state| state.health?.status);
+        let state = found.state.unwrap_or_default();
+        let health = state.health.and_then(|health| health.status);
+        let started = OffsetDateTime::parse(&state.started_at.unwrap_or_default(), &Rfc3339);
         let settings = found.network_settings.unwrap_or_default();
         let networks = settings.networks.unwrap_or_default().into_values();
         Ok(Container {
@@ -323,6 +330,7 @@ impl Engine {
                 Some(HealthStatusEnum::UNHEALTHY) => TaskState::Unhealthy,
                 _ => TaskState::Running,
             },
+            started_ns: started.map_or(0, OffsetDateTime::unix_timestamp_nanos),
             stop_signal: config.stop_signal.unwrap_or_default(),
             endpoints: networks.map(|found| endpoint(found, &name, &id)).collect(),
             id,
@@ -466,6 +474,7 @@ fn event(message: EventMessage) -> Option<EngineEvent> {
         (EventMessageTypeEnum::CONTAINER, "kill") => Some(EngineEvent::Signalled {
             container: id,
             signal: attributes.remove("signal")?.parse().ok()?,
+            at_ns: message.time_nano.map_or(i128::MAX, i128::from),
         }),
         (EventMessageTypeEnum::CONTAINER, action) => action
             .starts_with("health_status")
@@ -479,5 +488,54 @@ fn event(message: EventMessage) -> Option<EngineEvent> {
         }
         (EventMessageTypeEnum::SERVICE, _) => Some(EngineEvent::Services),
         _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::{pin::pin, time::UNIX_EPOCH};
+
+    use axum::{Router, extract::Query, http::Uri};
+    use serde_json::json;
+    use tokio::{net::UnixListener, task::JoinSet};
+
+    use super::*;
+
+    /// Answers like a Docker whose container got a signal at the very time from which events are wanted.
+    async fn docker(uri: Uri, Query(query): Query<BTreeMap<String, String>>) -> String {
+        let reply = match uri.path().rsplit('/').next() {
+            Some("version") => json!({"ApiVersion": "1.41"}),
+            Some("events") => json!({
+                "Type": "container",
+                "Action": "kill",
+                "Actor": {"ID": "web", "Attributes": {"signal": "15"}},
+                "timeNano": query["since"].replace('.', "").parse::<i64>().unwrap(),
+            }),
+            _ => json!({"State": {"StartedAt": "1970-01-01T00:01:00.25Z"}}),
+        };
+        format!("{reply}\n")
+    }
+
+    #[tokio::test]
+    async fn events_begin_at_the_call_and_have_the_same_clock_as_starts() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("docker.sock");
+        let listener = UnixListener::bind(&path).unwrap();
+        let mut server = JoinSet::new();
+        server.spawn(axum::serve(listener, Router::new().fallback(docker)).into_future());
+        let engine = Engine::connect(&path).await.unwrap();
+        let now = || UNIX_EPOCH.elapsed().unwrap().as_nanos().cast_signed();
+
+        let before = now();
+        let mut events = pin!(engine.events());
+        let call = before..=now();
+        let container = engine.container("web").await.unwrap();
+        let event = events.next().await.unwrap().unwrap();
+
+        assert_eq!(container.started_ns, 60_250_000_000);
+        assert!(
+            matches!(event, EngineEvent::Signalled { at_ns, .. } if call.contains(&at_ns)),
+            "{event:?}"
+        );
     }
 }
