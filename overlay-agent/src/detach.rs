@@ -106,10 +106,7 @@ impl Owner {
     /// Removes the `resolv.conf` of a named namespace without endpoints: it uses the host's resolvers again.
     fn forget_resolver(&self, gone: &Attachment) {
         let directory = self.shared.directory();
-        if directory
-            .iter()
-            .any(|other| other.namespace == gone.namespace)
-        {
+        if directory.all_of_namespace(gone.namespace).next().is_some() {
             return;
         }
         drop(directory);

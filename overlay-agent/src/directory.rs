@@ -173,8 +173,8 @@ impl Directory {
         self.taken(lease.vni, first, last).next().is_some()
     }
 
-    /// The endpoints with the name `reference`, in one network or in all; else the one whose identifier has this
-    /// prefix.
+    /// The endpoint with the identifier `reference`; else those with this name; else the one whose identifier has this
+    /// prefix. In one network or in all.
     pub(super) fn find(
         &self,
         reference: &str,
@@ -182,6 +182,9 @@ impl Directory {
     ) -> Result<Vec<Arc<Attachment>>, Ambiguous> {
         let is_in =
             |attachment: &Attachment| network.is_none_or(|network| attachment.network == network);
+        if let Some(attachment) = self.get(reference).filter(|attachment| is_in(attachment)) {
+            return Ok(vec![Arc::clone(attachment)]);
+        }
         let all = self
             .endpoints
             .values()

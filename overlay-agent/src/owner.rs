@@ -2,7 +2,11 @@
 //!
 //! Input: commands, until every sender is gone. Output: the answers to them, and [`Shared`].
 
-use std::{collections::BTreeSet, sync::Arc, time::Instant};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Instant,
+};
 
 use ipnet::IpNet;
 use overlay_api::{ApiError, types::AttachRequest};
@@ -129,7 +133,11 @@ pub(super) struct Owner {
 impl Owner {
     /// Executes commands until all senders are gone. Everything in the kernel stays then.
     pub(super) fn run(mut self, mut commands: mpsc::Receiver<Command>) {
-        while let Some(command) = commands.blocking_recv() {
+        let mut next = None;
+        while let Some(mut command) = next.take().or_else(|| commands.blocking_recv()) {
+            if let Command::Balance(changes) = &mut command {
+                next = merge_queued(changes, &mut commands);
+            }
             let started = Instant::now();
             self.execute(command);
             debug!(took = ?started.elapsed(), "a command was done");
@@ -475,5 +483,51 @@ impl Owner {
             }
         }
         self.publish();
+    }
+}
+
+/// Merges the changes of services that come next in the queue, so that each service is written once. Returns the command
+/// after them.
+fn merge_queued(
+    changes: &mut Vec<ServiceChange>,
+    queue: &mut mpsc::Receiver<Command>,
+) -> Option<Command> {
+    let mut latest: BTreeMap<_, _> = changes.drain(..).collect();
+    let mut next = None;
+    for _ in 0..queue.len() {
+        match queue.try_recv().ok() {
+            Some(Command::Balance(later)) => latest.extend(later),
+            other => {
+                next = other;
+                break;
+            }
+        }
+    }
+    changes.extend(latest);
+    next
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn queued_changes_of_services_are_merged_up_to_the_next_other_command() {
+        let removed = |number| (ServiceId::from_random(number), None);
+        let (commands, mut queue) = mpsc::channel(4);
+        for command in [
+            Command::Balance(vec![removed(1), removed(2)]),
+            Command::Sweep,
+            Command::Balance(vec![removed(3)]),
+        ] {
+            commands.try_send(command).unwrap();
+        }
+        let mut changes = vec![removed(1)];
+
+        let next = merge_queued(&mut changes, &mut queue);
+
+        assert_eq!(changes, [removed(1), removed(2)]);
+        assert!(matches!(next, Some(Command::Sweep)));
+        assert_eq!(queue.len(), 1);
     }
 }

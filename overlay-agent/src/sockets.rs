@@ -105,7 +105,8 @@ async fn terminate(gone: GoneBackends, shared: &Arc<Shared>) {
                 let count: usize = found
                     .iter()
                     .map(|(vni, filter)| {
-                        terminate_in(&namespaces(&shared, *vni), filter) + terminate_in_host(filter)
+                        terminate_in(&namespaces(&shared, *vni, filter), filter)
+                            + terminate_in_host(filter)
                     })
                     .sum();
                 debug!(count, took = ?started.elapsed(), "ended sockets whose task is gone");
@@ -164,10 +165,19 @@ fn find(shared: &Shared, gone: &GoneBackends) -> Result<BTreeMap<Vni, SocketFilt
     Ok(found)
 }
 
-fn namespaces(shared: &Shared, vni: Vni) -> Namespaces {
+/// The client of a flow is known by its address; a redirected socket may be in any container of the network.
+fn namespaces(shared: &Shared, vni: Vni, filter: &SocketFilter) -> Namespaces {
+    let clients: BTreeSet<_> = filter
+        .clients
+        .iter()
+        .map(|(client, _)| client.ip())
+        .collect();
     let directory = shared.directory();
     let attachments = directory.iter().filter(|attachment| attachment.vni == vni);
     attachments
+        .filter(|attachment| {
+            !filter.led.is_empty() || attachment.addresses().any(|own| clients.contains(&own))
+        })
         .map(|attachment| (attachment.namespace, attachment.netns.clone()))
         .collect()
 }

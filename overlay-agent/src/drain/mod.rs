@@ -12,6 +12,7 @@ use overlay_api::ApiError;
 use overlay_kernel::netlink::Namespace;
 use overlay_model::{Attachment, ClusterView, NamespaceId};
 use tokio::{
+    sync::Semaphore,
     task,
     time::{Instant, sleep, sleep_until},
 };
@@ -24,6 +25,9 @@ const PROPAGATION_TIME: Duration = Duration::from_millis(500);
 
 /// Time between two checks for remaining flows.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
+
+/// Limits the checks that run at once: health checks need threads of the same pool.
+static CHECKS: Semaphore = Semaphore::const_new(4);
 
 /// Drains the tasks among these endpoints: returns when they have no flows left, or after the longest drain time of
 /// their services. Other endpoints are ignored.
@@ -78,6 +82,7 @@ async fn look(tasks: &[&Arc<Attachment>], watches: &mut [Watch]) -> bool {
     let mut is_quiet = true;
     for (task, watch) in tasks.iter().zip(watches) {
         let attachment = Arc::clone(task);
+        let _permit = CHECKS.acquire().await;
         let checked = task::spawn_blocking(move || {
             let tables = read(&attachment.netns, attachment.namespace)?;
             let own: Vec<_> = attachment.addresses().collect();

@@ -15,7 +15,7 @@ use overlay_datapath::{
     control::usual_number,
 };
 use overlay_model::{
-    Attachment, BackendEntry, Claim, ClusterNetwork, ClusterService, NodeId, ServiceId, Vni,
+    Attachment, Claim, ClusterNetwork, ClusterService, NodeId, Place, ServiceId, Vni,
 };
 
 use super::AgentHandler;
@@ -209,9 +209,13 @@ impl Names<'_> {
             }
             let counted = counted.unwrap_or(&none);
             let drained = drained.copied().unwrap_or_default();
+            let mut opened: BTreeMap<_, u64> = BTreeMap::new();
+            for (task, count) in &counted.tasks {
+                *opened.entry(task.place).or_default() += count;
+            }
             let mut tasks: Vec<TaskTraffic> = on_this_node
                 .iter()
-                .map(|task| self.own_task(task, counted))
+                .map(|task| self.own_task(task, &opened))
                 .collect();
             tasks.extend(self.other_tasks(counted));
             tasks.sort_by(|a, b| {
@@ -232,12 +236,15 @@ impl Names<'_> {
         services
     }
 
-    fn own_task(&self, (endpoint, metered): &Counted, counted: &ServiceConnections) -> TaskTraffic {
-        let is_this = |task: &BackendEntry| {
-            task.place.vni == endpoint.vni
-                && endpoint.addresses().any(|own| own == task.place.address)
-        };
-        let opened = counted.tasks.iter().filter(|(task, _)| is_this(task));
+    fn own_task(
+        &self,
+        (endpoint, metered): &Counted,
+        opened: &BTreeMap<Place, u64>,
+    ) -> TaskTraffic {
+        let vni = endpoint.vni;
+        let opened = endpoint
+            .addresses()
+            .filter_map(|address| opened.get(&Place { vni, address }));
         TaskTraffic {
             name: Some(endpoint.name.clone()),
             network: endpoint.network.clone(),
@@ -245,7 +252,7 @@ impl Names<'_> {
             node: self.shared.settings.node.clone(),
             received: Some(volume(metered.received)),
             sent: Some(volume(metered.sent)),
-            opened: opened.map(|(_, opened)| opened).sum(),
+            opened: opened.sum(),
         }
     }
 

@@ -27,11 +27,11 @@ pub(crate) fn make_writable() {
 
 /// Writes a setting in the calling thread's namespace. A kernel without IPv6 has none to write.
 pub(super) fn set_ipv6(interface: &str, key: &str, value: &str) -> Result<(), Error> {
-    let directory = Path::new(IPV6).join(interface);
-    if !directory.exists() {
-        return Ok(());
+    // No test first: to find this path, the kernel passes the same one of every other namespace.
+    match write(&Path::new(IPV6).join(interface).join(key), value) {
+        Err(error) if error.is_not_found() => Ok(()),
+        written => written,
     }
-    write(&directory.join(key), value)
 }
 
 /// Enables forwarding for an interface, so that the kernel looks up routes for its packets; returns whether it was

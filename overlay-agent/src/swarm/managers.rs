@@ -135,11 +135,12 @@ pub(crate) fn api_error(error: &ClientError) -> ApiError {
         service::ErrorKind::Conflict => ErrorKind::Conflict,
         service::ErrorKind::TooSlow | service::ErrorKind::Internal => ErrorKind::Internal,
     };
-    ApiError {
+    let refused = ApiError {
         kind: refused,
         error: refusal.error.clone(),
         help: refusal.help.clone(),
-    }
+    };
+    with_outcome(refused, error)
 }
 
 /// Says so if the managers may have executed the request.

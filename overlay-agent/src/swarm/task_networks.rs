@@ -12,7 +12,11 @@ use std::{
 
 use overlay_api::{ApiError, types::AttachRequest};
 use overlay_model::{Attachment, ClusterView, NamespaceId, ServiceId, Vni};
-use tokio::{sync::watch, task::JoinSet, time::MissedTickBehavior};
+use tokio::{
+    sync::{Mutex, watch},
+    task::JoinSet,
+    time::MissedTickBehavior,
+};
 use tracing::{debug, error, info, warn};
 
 use crate::{
@@ -135,6 +139,7 @@ impl TaskNetworks {
         let mut failed: BTreeSet<(String, String)> = BTreeSet::new();
         // Each endpoint drains first; nothing waits for that.
         let mut leaving: JoinSet<String> = JoinSet::new();
+        let turn = Arc::new(Mutex::new(()));
         let mut leaving_ids: BTreeSet<String> = BTreeSet::new();
         loop {
             tokio::select! {
@@ -178,8 +183,9 @@ impl TaskNetworks {
                 }
                 if leaving_ids.insert(endpoint.id.clone()) {
                     let (plane, view) = (Arc::clone(&self.plane), Arc::clone(&view));
+                    let turn = Arc::clone(&turn);
                     leaving.spawn(async move {
-                        leave(&plane, &view, &endpoint, &reason).await;
+                        leave(&plane, &view, &endpoint, &reason, &turn).await;
                         endpoint.id.clone()
                     });
                 }
@@ -231,13 +237,21 @@ impl TaskNetworks {
 }
 
 /// Detaches an endpoint. It is drained first, unless its service is gone: then nobody can reach it.
-async fn leave(plane: &Plane, view: &ClusterView, endpoint: &Arc<Attachment>, reason: &str) {
+async fn leave(
+    plane: &Plane,
+    view: &ClusterView,
+    endpoint: &Arc<Attachment>,
+    reason: &str,
+    turn: &Mutex<()>,
+) {
     let service = endpoint.service;
     if service.is_some_and(|service| view.services.contains_key(&service))
         && let Err(error) = drain(plane, view, std::slice::from_ref(endpoint)).await
     {
         debug!(%error, endpoint = endpoint.name, "could not be drained");
     }
+    // One at a time: thousands in the owner's queue would delay the failover of other services for minutes.
+    let _turn = turn.lock().await;
     let id = endpoint.id.clone();
     let command = |answer| Command::Detach(id, None, answer);
     match ask(&plane.commands, command).await {

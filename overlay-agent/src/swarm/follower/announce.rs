@@ -30,6 +30,9 @@ impl<L: Leases> Follower<L> {
     }
 
     fn update_checks(&self, changes: &Changes) {
+        if changes.gone.is_empty() && changes.touched.is_empty() {
+            return;
+        }
         self.checks.send_if_modified(|checks| {
             let mut is_modified = false;
             for id in &changes.gone {

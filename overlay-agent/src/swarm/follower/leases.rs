@@ -1,6 +1,6 @@
 //! Leases of addresses: admits endpoints, asks the managers for leases, and gives them back.
 
-use std::{mem, sync::Arc, time::Instant};
+use std::{collections::BTreeMap, mem, sync::Arc, time::Instant};
 
 use ipnet::IpNet;
 use overlay_api::{ApiError, refusals};
@@ -142,22 +142,28 @@ impl<L: Leases> Follower<L> {
 
     /// Gives back leases that have been unused for long. The owner stops using them first.
     pub(super) fn clean_up(&mut self, now: Instant) {
+        let mut scarce = BTreeMap::new();
         let uses: Vec<Use> = self
             .cluster
             .own_leases()
             .map(|lease| {
                 let is_used = self.is_used(&lease);
+                let pool = scarce.entry((lease.vni, lease.block.addr().is_ipv4()));
                 Use {
                     lease,
                     is_used,
                     is_present: self.cluster.has(lease.vni),
-                    is_scarce: !is_used && self.is_scarce(&lease),
+                    is_scarce: !is_used && *pool.or_insert_with(|| self.is_scarce(&lease)),
                 }
             })
             .collect();
-        for lease in self.idle.due(now, &uses) {
-            self.cluster.retire(lease);
-            self.step.is_new_plan = true;
+        let due = self.idle.due(now, &uses);
+        if due.is_empty() {
+            return;
+        }
+        self.cluster.retire(&due);
+        self.step.is_new_plan = true;
+        for lease in due {
             let (in_use, leases) = (Arc::clone(&self.in_use), Arc::clone(&self.leases));
             let (proceed, followed) = oneshot::channel::<()>();
             self.answer(proceed, ());

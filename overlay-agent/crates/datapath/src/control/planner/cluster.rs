@@ -158,10 +158,10 @@ impl Cluster {
         }
     }
 
-    /// Uses a lease no longer, although the view still has it.
-    pub fn retire(&mut self, lease: Lease) {
-        self.early.remove(&lease);
-        self.retired.insert(lease);
+    /// Uses leases no longer, although the view still has them.
+    pub fn retire(&mut self, leases: &[Lease]) {
+        self.retired.extend(leases);
+        self.early.retain(|lease| !self.retired.contains(lease));
         self.index();
     }
 

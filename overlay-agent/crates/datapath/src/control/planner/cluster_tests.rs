@@ -250,7 +250,7 @@ fn a_lease_is_used_before_the_view_has_it_and_not_after_it_was_retired() {
     );
 
     let first = lease(0, "10.0.1.0/26", 1, 1);
-    cluster.retire(first);
+    cluster.retire(&[first]);
     assert_eq!(cluster.own_lease(place("10.0.1.8")), None);
     assert_eq!(cluster.own_leases().count(), 0);
     cluster.restore(&first);

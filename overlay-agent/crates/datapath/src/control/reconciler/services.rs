@@ -144,6 +144,9 @@ fn balanced_marks(tables: &Tables, writes: &[Change]) -> Vec<Change> {
             Change::Put(_) | Change::Remove(_) => None,
         })
         .collect();
+    if networks.is_empty() {
+        return Vec::new();
+    }
     let endpoints = tables.endpoints.iter();
     let unmarked =
         endpoints.filter(|(place, entry)| !entry.balanced && networks.contains(&place.vni));
