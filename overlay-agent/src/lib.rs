@@ -52,6 +52,7 @@ mod owner;
 mod plane;
 mod plumbing;
 mod publish;
+mod repair;
 mod room;
 mod service_manager;
 mod shared;

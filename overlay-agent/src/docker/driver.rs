@@ -45,7 +45,7 @@ use crate::{
 /// How long a call waits for an agent that has just started. Docker itself waits longer.
 const START_TIMEOUT: Duration = Duration::from_mins(1);
 
-/// How long the first container of a network waits until Docker has told the network's name.
+/// How long the first container of a network waits until Docker has sent the network's name.
 const NAME_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How long a free address waits for the container that had it last, and now perhaps restarts.
@@ -61,7 +61,7 @@ pub(crate) struct DockerDriver {
     pub(super) records: Arc<Records>,
     /// Endpoints into whose container Docker moves the interface.
     pub(super) moves: mpsc::UnboundedSender<Move>,
-    /// Docker has told of a network whose name is not known yet.
+    /// Docker has announced a network whose name is not known yet.
     pub(super) new_network: Notify,
     /// Keep the networks of reserved addresses here until their endpoints come.
     pub(super) permits: Mutex<BTreeMap<(String, IpAddr), AttachPermit>>,
@@ -136,7 +136,7 @@ impl DockerDriver {
             .await
             .unwrap_or_else(|_elapsed| {
                 Err(
-                    ApiError::unavailable("Docker has not told yet what this network is called")
+                    ApiError::unavailable("Docker has not said yet what this network is called")
                         .with_help(
                             "try again; `overlay doctor` shows whether the agent reaches Docker",
                         ),

@@ -27,7 +27,7 @@ use crate::handler::{create_network, remove_network};
 /// Marks networks that the agent has made in Docker, and takes away again.
 const MANAGED: &str = "overlay.managed";
 
-/// Time until Docker is asked again for a network that it has just told the driver of, and how long it may take until
+/// Time until Docker is asked again for a network that it has just announced to the driver, and how long it may take until
 /// Docker lists that one.
 const SOON: Duration = Duration::from_millis(20);
 const LISTED_WITHIN: Duration = Duration::from_secs(5);
@@ -51,7 +51,7 @@ pub(super) struct Networks<'a> {
     gone: BTreeMap<String, Instant>,
     /// When to look again, though nothing has happened.
     next: Option<Instant>,
-    /// Until when Docker may not list a network that it has told of.
+    /// Until when Docker may not list a network that it has announced.
     all_listed_at: Instant,
 }
 
@@ -68,7 +68,7 @@ impl<'a> Networks<'a> {
         }
     }
 
-    /// Docker has told the driver of a network.
+    /// Docker has announced a network to the driver.
     pub(super) fn expect_new(&mut self) {
         self.all_listed_at = Instant::now() + LISTED_WITHIN;
         self.followed = None;
@@ -306,7 +306,7 @@ fn is_ours(found: &EngineNetwork) -> bool {
     found.driver.split(':').next() == Some(DRIVER)
 }
 
-/// What Docker tells of a network that the agent has no record of, such as after a new installation.
+/// What Docker reports of a network that the agent has no record of, such as after a new installation.
 fn record(found: &EngineNetwork) -> NetworkRecord {
     let subnets = found.subnets.iter();
     NetworkRecord {

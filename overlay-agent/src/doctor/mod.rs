@@ -72,7 +72,7 @@ fn waiting() -> Check {
     warn(
         "swarm",
         "this node is not part of a swarm, so it forwards nothing",
-        "`overlay swarm init` makes one; `overlay swarm join-token worker` on a manager tells how to join another's",
+        "`overlay swarm init` makes one; `overlay swarm join-token worker` on a manager shows how to join another's",
     )
 }
 

@@ -95,7 +95,7 @@ impl Query {
 }
 
 impl<'a> Reference<'a> {
-    /// The name of an endpoint of this node comes first, then what DNS tells `sender`, then the start of an identifier.
+    /// The name of an endpoint of this node comes first, then what DNS answers to `sender`, then the start of an identifier.
     fn parse(shared: &Shared, text: &'a str, sender: Option<&Self>) -> Result<Self, ApiError> {
         if let Ok(address) = text.parse() {
             return Ok(Self::Address(address));

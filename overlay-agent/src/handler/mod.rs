@@ -4,6 +4,8 @@
 mod control_counts;
 mod glance;
 mod local;
+mod networks;
+mod nodes;
 mod roster;
 mod services;
 mod survey;
@@ -17,6 +19,7 @@ use std::{
 };
 
 use futures_util::{Stream, stream};
+pub(super) use networks::{create_network, remove_network};
 use overlay_api::{
     ApiError, Handler, refusals,
     server::Routes,
@@ -29,7 +32,6 @@ use overlay_api::{
 use overlay_config::Settings;
 use overlay_datapath::bpf::{Counters, Features, map_uses};
 use overlay_model::{ClusterService, ClusterView};
-pub(super) use swarm::{create_network, remove_network};
 use tokio::{
     sync::{broadcast, watch},
     task,
@@ -180,7 +182,13 @@ impl Handler for AgentHandler {
             .on(explain)
             .on(diagnose)
             .on(audit);
-        services::routes(swarm::routes(routes))
+        let groups = [
+            swarm::routes,
+            nodes::routes,
+            networks::routes,
+            services::routes,
+        ];
+        groups.iter().fold(routes, |routes, add| add(routes))
     }
 
     fn events(&self) -> impl Stream<Item = Event> + Send + use<> {

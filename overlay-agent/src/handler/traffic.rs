@@ -1,4 +1,4 @@
-//! Who sends how much, as the API tells it: the counters of the data plane, with names.
+//! Who sends how much, as the API reports it: the counters of the data plane, with names.
 
 use std::{collections::BTreeMap, net::IpAddr, sync::Arc};
 
@@ -53,7 +53,7 @@ pub(crate) async fn totals(agent: &AgentHandler) -> Result<Traffic, ApiError> {
         .await
 }
 
-/// How much is told.
+/// How much is reported.
 #[derive(Clone, Copy, Eq, PartialEq)]
 enum Extent {
     Everything,

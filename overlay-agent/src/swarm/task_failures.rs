@@ -25,7 +25,7 @@ const PATIENCE: Duration = Duration::from_millis(500);
 /// Reasons in one message, so that it fits a datagram.
 const PER_MESSAGE: usize = 3;
 
-/// The most reasons that a node tells.
+/// The most reasons that a node sends.
 const MOST: usize = 100;
 
 /// Bytes of a reason.

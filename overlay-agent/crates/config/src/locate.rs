@@ -1,4 +1,4 @@
-//! Finds the line of a key in a file. The YAML parser only tells places in its errors, so this lets it fail there.
+//! Finds the line of a key in a file. The YAML parser only gives places in its errors, so this lets it fail there.
 
 use std::fmt;
 

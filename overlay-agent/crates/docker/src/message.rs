@@ -269,7 +269,7 @@ impl ProgramExternalConnectivity {
     }
 }
 
-/// A published port as Docker tells it.
+/// A published port as Docker describes it.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 struct PortBinding {

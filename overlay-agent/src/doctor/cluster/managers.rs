@@ -140,7 +140,7 @@ fn one_more(report: &Report) -> String {
     let is_free = |node: &&KnownNode| node.role == Role::Worker && node.state == NodeState::Ready;
     match report.members().find(is_free) {
         Some(worker) => format!("`overlay node promote {}`", worker.name),
-        None => "`overlay swarm join-token manager` tells how another host joins as one".to_owned(),
+        None => "`overlay swarm join-token manager` shows how another host joins as one".to_owned(),
     }
 }
 
@@ -168,7 +168,7 @@ fn answers(report: &Report) -> Option<Check> {
     if let Some((manager, why)) = busy {
         return Some(fail(
             NAME,
-            format!("{manager} answers, but tells this worker nothing: {why}"),
+            format!("{manager} answers, but sends this worker no updates: {why}"),
             format!("`overlay doctor` on {manager} says more; traffic and names go on meanwhile"),
         ));
     }
@@ -176,7 +176,7 @@ fn answers(report: &Report) -> Option<Check> {
     let why = why.map(|why| format!(": {why}")).unwrap_or_default();
     Some(fail(
         NAME,
-        format!("none of {total} tells this worker anything{why}"),
+        format!("none of {total} sends this worker updates{why}"),
         "start one, or let this host reach TCP port 2377 there; traffic and names go on meanwhile",
     ))
 }

@@ -116,7 +116,7 @@ pub(super) fn services(report: &Report) -> Option<Check> {
         }
     });
     let remedy = match short.iter().find(|(_, status)| status.desired_tasks > 0) {
-        Some((some, _)) => format!("`overlay service ps {some}` tells how its tasks are"),
+        Some((some, _)) => format!("`overlay service ps {some}` shows how its tasks are"),
         None => format!("`overlay run --service {first} -- COMMAND` starts one"),
     };
     Some(warn(NAME, list(details), remedy))

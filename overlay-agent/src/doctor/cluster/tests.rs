@@ -205,7 +205,7 @@ fn a_worker_hears_from_no_manager() {
     assert_eq!(
         trouble(&report),
         "\
-✗ managers: none of 3 tells this worker anything: no answer
+✗ managers: none of 3 sends this worker updates: no answer
   → start one, or let this host reach TCP port 2377 there; traffic and names go on meanwhile
 "
     );
@@ -215,7 +215,7 @@ fn a_worker_hears_from_no_manager() {
     assert_eq!(
         trouble(&report),
         "\
-✗ managers: a answers, but tells this worker nothing: this manager has no leader
+✗ managers: a answers, but sends this worker no updates: this manager has no leader
   → `overlay doctor` on a says more; traffic and names go on meanwhile
 "
     );
@@ -275,7 +275,7 @@ fn as_many_managers_as_are_of_no_use() {
         trouble(&report),
         "\
 ! managers: 4, led by a: 1 may be away, no more than of 3
-  → have an odd number: `overlay swarm join-token manager` tells how another host joins as one, or `overlay node demote b`
+  → have an odd number: `overlay swarm join-token manager` shows how another host joins as one, or `overlay node demote b`
 "
     );
 }
@@ -412,7 +412,7 @@ fn a_manager_knows_of_copies_and_of_services_without_tasks() {
         trouble(&report),
         "\
 ! services: api has no task and 1 of 3 tasks of web take new flows
-  → `overlay service ps web` tells how its tasks are
+  → `overlay service ps web` shows how its tasks are
 ✗ copies: 192.0.2.9 is a copy of node d, which is at 192.0.2.4
   → `overlay swarm leave --force` on the copy, then join from there
 "
@@ -425,7 +425,7 @@ fn there_is_no_swarm_yet_or_not_again() {
         text(&crate::doctor::prepare(Path::new("/nowhere"))[..1]),
         "\
 ! swarm: this node is not part of a swarm, so it forwards nothing
-  → `overlay swarm init` makes one; `overlay swarm join-token worker` on a manager tells how to join another's
+  → `overlay swarm init` makes one; `overlay swarm join-token worker` on a manager shows how to join another's
 "
     );
     let stuck = crate::doctor::resuming(healthy().certificate, NOW + 61 * DAY);

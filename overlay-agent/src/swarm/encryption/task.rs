@@ -336,9 +336,9 @@ impl Task {
                 "its kernel needs ESP and AES-GCM: `modprobe -a xfrm_user esp4 esp6 gcm`, or another \
                  kernel; or use another node",
             ),
-            (Some(_), Some(trouble)) => refuse(trouble, "`overlay doctor` tells more; try again"),
+            (Some(_), Some(trouble)) => refuse(trouble, "`overlay doctor` shows more; try again"),
             (Some(keeper), None) if !keeper.has_key() => refuse(
-                "no manager has told it a key yet",
+                "no manager has sent it a key yet",
                 "look at `overlay status`, and try again when a manager answers",
             ),
             (Some(_), None) => Ok(()),

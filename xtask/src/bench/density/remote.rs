@@ -149,7 +149,7 @@ fn report(case: &str, status: &Value, expected: u32, figures: &mut Figures) -> R
         status
             .get(key)
             .and_then(Value::as_f64)
-            .with_context(|| format!("`overlay status` tells no {key}: {status}"))
+            .with_context(|| format!("`overlay status` shows no {key}: {status}"))
     };
     let routes = number("routes")?;
     if (routes - f64::from(expected)).abs() > 0.5 {
@@ -160,12 +160,12 @@ fn report(case: &str, status: &Value, expected: u32, figures: &mut Figures) -> R
     let maps = status
         .get("maps")
         .and_then(Value::as_array)
-        .context("`overlay status` tells no maps")?;
+        .context("`overlay status` shows no maps")?;
     let bytes: Option<f64> = maps
         .iter()
         .map(|map| map.get("bytes").and_then(Value::as_f64))
         .sum();
-    let bytes = bytes.context("`overlay status` tells no memory of a map")?;
+    let bytes = bytes.context("`overlay status` shows no memory of a map")?;
     figures.one(case, "map_memory_mb", "MB", bytes / 1e6);
     Ok(())
 }

@@ -48,7 +48,7 @@ pub(super) fn show(ours: &Ours, case: &str, seconds: u32, figures: &mut Figures)
         let is_known = answers
             .iter()
             .all(|answer| matches!(answer, DnsAnswer::Addresses(known) if !known.is_empty()));
-        ensure!(is_known, "asked for {name}, the agent told {answers:?}");
+        ensure!(is_known, "asked for {name}, the agent answered {answers:?}");
     }
     let took = results.took.as_secs_f64();
     figures.one(
@@ -59,7 +59,7 @@ pub(super) fn show(ours: &Ours, case: &str, seconds: u32, figures: &mut Figures)
     );
     figures.one(case, "names_lost", "", f64::from(results.lost()));
     for (metric, share) in [("names_p50_us", 500), ("names_p99_us", 990)] {
-        let time = results.percentile(share).context("no name was told")?;
+        let time = results.percentile(share).context("no query was answered")?;
         figures.one(case, metric, "us", time.as_secs_f64() * 1e6);
     }
     figures.one(case, "names_agent_cpu", "%", busy / took * 100.0);

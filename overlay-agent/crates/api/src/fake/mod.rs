@@ -1,4 +1,4 @@
-//! An agent for tests: it gives the replies that it was told, and remembers what it was asked.
+//! An agent for tests: it gives the replies that a test has set, and remembers what it was asked.
 
 mod samples;
 

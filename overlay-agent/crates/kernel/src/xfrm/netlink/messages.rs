@@ -1,0 +1,209 @@
+//! States and policies as netlink messages, and back. Pure.
+
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+
+use netlink_packet_core::{DecodeError, NlasIterator, Parseable as _, parse_u32};
+use netlink_packet_xfrm::{
+    Address, AlgAead, Id, Mark, ReplayEsn, Selector, UserPolicyInfo, UserSaInfo, UserTemplate,
+    XFRM_STATE_ESN, XfrmAttrs, constants, policy::ModifyMessage as PolicyMessage,
+    state::ModifyMessage as StateMessage,
+};
+
+use crate::xfrm::{Policy, PolicyAction, PolicyKey, StateId, StateInfo, StateSpec};
+
+/// The `reqid` of our states: "ovly".
+const REQID: u32 = 0x6f76_6c79;
+
+/// Priorities of our policies; the smaller one wins. Other programs are unlikely to choose these numbers.
+const ENCRYPT_PRIORITY: u32 = 0x6f76_0001;
+const BLOCK_PRIORITY: u32 = 0x6f76_0002;
+
+/// Mask of our part of a mark, and of the whole mark, which includes the peer's number.
+const MARK_MASK: u32 = 0xff00_0000;
+const FULL_MASK: u32 = u32::MAX;
+
+/// Packets may arrive this many places out of order.
+const REPLAY_WINDOW: u32 = 1024;
+
+const ALGORITHM: &[u8] = b"rfc4106(gcm(aes))";
+const ICV_BITS: u32 = 128;
+
+const PROTOCOL_UDP: u8 = 17;
+
+pub(super) fn state(spec: &StateSpec) -> StateMessage {
+    let mut info = UserSaInfo {
+        reqid: REQID,
+        mode: constants::XFRM_MODE_TRANSPORT,
+        flags: XFRM_STATE_ESN,
+        id: Id {
+            daddr: Address::from_ip(&spec.id.destination),
+            spi: spec.id.spi,
+            proto: constants::IPPROTO_ESP,
+        },
+        ..UserSaInfo::default()
+    };
+    info.source(&spec.source);
+    let mut alg_name = [0; 64];
+    alg_name[..ALGORITHM.len()].copy_from_slice(ALGORITHM);
+    let key = spec.material.key.to_vec();
+    let words = REPLAY_WINDOW / u32::BITS;
+    let mut nlas = vec![
+        XfrmAttrs::EncryptionAlgAead(AlgAead {
+            alg_name,
+            alg_key_len: 8 * u32::try_from(key.len()).unwrap_or(u32::MAX),
+            alg_icv_len: ICV_BITS,
+            alg_key: key,
+        }),
+        XfrmAttrs::ReplayStateEsn(ReplayEsn {
+            bmp_len: words,
+            replay_window: REPLAY_WINDOW,
+            bmp: vec![0; words as usize],
+            ..ReplayEsn::default()
+        }),
+    ];
+    if let Some(mark) = spec.mark {
+        nlas.push(XfrmAttrs::MarkVal(mark));
+        nlas.push(XfrmAttrs::MarkMask(FULL_MASK));
+    }
+    StateMessage {
+        user_sa_info: info,
+        nlas,
+    }
+}
+
+pub(super) fn selector(key: &PolicyKey) -> Selector {
+    let mut selector = Selector {
+        proto: PROTOCOL_UDP,
+        dport: key.port,
+        dport_mask: u16::MAX,
+        ..Selector::default()
+    };
+    let any = if key.is_ipv6 {
+        IpAddr::V6(Ipv6Addr::UNSPECIFIED)
+    } else {
+        IpAddr::V4(Ipv4Addr::UNSPECIFIED)
+    };
+    selector.source_prefix(&any, 0);
+    let length = if key.is_ipv6 { 128 } else { 32 };
+    selector.destination_prefix(&key.destination.unwrap_or(any), length);
+    selector
+}
+
+pub(super) fn mark(key: &PolicyKey) -> XfrmAttrs {
+    XfrmAttrs::Mark(Mark {
+        value: key.mark,
+        mask: MARK_MASK,
+    })
+}
+
+pub(super) fn policy(key: PolicyKey, action: PolicyAction) -> PolicyMessage {
+    let (priority, xfrm_action) = match action {
+        PolicyAction::Encrypt(_) => (ENCRYPT_PRIORITY, constants::XFRM_POLICY_ALLOW),
+        PolicyAction::Block => (BLOCK_PRIORITY, constants::XFRM_POLICY_BLOCK),
+    };
+    let info = UserPolicyInfo {
+        selector: selector(&key),
+        priority,
+        direction: constants::XFRM_POLICY_OUT,
+        action: xfrm_action,
+        ..UserPolicyInfo::default()
+    };
+    let mut nlas = vec![mark(&key)];
+    if let (PolicyAction::Encrypt(spi), Some(node)) = (action, key.destination) {
+        let template = UserTemplate {
+            id: Id {
+                daddr: Address::from_ip(&node),
+                spi,
+                proto: constants::IPPROTO_ESP,
+            },
+            family: info.selector.family,
+            reqid: REQID,
+            mode: constants::XFRM_MODE_TRANSPORT,
+            aalgos: u32::MAX,
+            ealgos: u32::MAX,
+            calgos: u32::MAX,
+            ..UserTemplate::default()
+        };
+        nlas.push(XfrmAttrs::Template(vec![template]));
+    }
+    PolicyMessage {
+        user_policy_info: info,
+        nlas,
+    }
+}
+
+fn address(address: Address, family: u16) -> IpAddr {
+    if family == constants::AF_INET6 {
+        IpAddr::V6(address.to_ipv6())
+    } else {
+        IpAddr::V4(address.to_ipv4())
+    }
+}
+
+/// Decodes only what is needed, so that no copy of a key is made.
+pub(super) fn decode_state(payload: &[u8]) -> Result<Option<(StateId, StateInfo)>, DecodeError> {
+    let info = UserSaInfo::parse(payload)?;
+    if info.reqid != REQID || info.id.spi == 0 {
+        return Ok(None);
+    }
+    let rest = payload.get(netlink_packet_xfrm::XFRM_USER_SA_INFO_LEN..);
+    let mut mark = None;
+    for attribute in NlasIterator::new(rest.unwrap_or_default()) {
+        let attribute = attribute?;
+        if attribute.kind() == constants::XFRMA_SET_MARK {
+            mark = Some(parse_u32(attribute.value())?);
+        }
+    }
+    let id = StateId {
+        destination: address(info.id.daddr, info.family),
+        spi: info.id.spi,
+    };
+    let source = address(info.saddr, info.family);
+    Ok(Some((id, StateInfo { source, mark })))
+}
+
+pub(super) fn decode_policy(payload: &[u8]) -> Result<Option<Policy>, DecodeError> {
+    // The parser does not check the length.
+    if payload.len() < netlink_packet_xfrm::XFRM_USER_POLICY_INFO_LEN {
+        return Err(DecodeError::from("a policy is cut short"));
+    }
+    let PolicyMessage {
+        user_policy_info: info,
+        nlas,
+    } = PolicyMessage::parse(payload)?;
+    let is_block = info.action == constants::XFRM_POLICY_BLOCK;
+    let is_ours = info.direction == constants::XFRM_POLICY_OUT
+        && info.priority
+            == if is_block {
+                BLOCK_PRIORITY
+            } else {
+                ENCRYPT_PRIORITY
+            };
+    if !is_ours {
+        return Ok(None);
+    }
+    let selector = info.selector;
+    let mut key = PolicyKey {
+        is_ipv6: selector.family == constants::AF_INET6,
+        destination: None,
+        port: selector.dport,
+        mark: 0,
+    };
+    if selector.prefixlen_d > 0 {
+        key.destination = Some(address(selector.daddr, selector.family));
+    }
+    let mut spi = 0;
+    for attribute in nlas {
+        if let XfrmAttrs::Mark(mark) = attribute {
+            key.mark = mark.value;
+        } else if let XfrmAttrs::Template(templates) = attribute {
+            spi = templates.first().map_or(0, |template| template.id.spi);
+        }
+    }
+    let action = if is_block {
+        PolicyAction::Block
+    } else {
+        PolicyAction::Encrypt(spi)
+    };
+    Ok(Some((key, action)))
+}
