@@ -50,10 +50,10 @@ use self::{
     round::Round,
 };
 use super::{
+    consensus::RaftCall,
     pki::tls::Tls,
     service::{
-        Host, Numbered, RaftCall, ReleaseRequest, Released, Relocated, RenewRequest, Renewed,
-        headers,
+        Host, Numbered, ReleaseRequest, Released, Relocated, RenewRequest, Renewed, headers,
     },
 };
 

@@ -32,4 +32,4 @@ pub use membership::{Participant, Settled};
 pub use options::{Compaction, Options, Timing};
 pub use propose::Leader;
 pub use store::{begin_alone, further, latest_state};
-pub use transport::{Call, Transport};
+pub use transport::{RaftCall, Transport};

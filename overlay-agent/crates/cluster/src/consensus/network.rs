@@ -16,7 +16,7 @@ use openraft::{
 use tokio::time::Instant;
 
 use super::{
-    Call, Transport,
+    RaftCall, Transport,
     message::{
         AppendRequest, AppendResponse, BallotRequest, BallotResponse, SnapshotRequest,
         SnapshotResponse, decode, encode,
@@ -79,7 +79,7 @@ impl<T: Transport> RaftNetworkFactory<TypeConfig> for Network<T> {
 impl<T: Transport> Connection<T> {
     async fn call<Q: Written, A: Written, E: StdError>(
         &self,
-        call: Call,
+        call: RaftCall,
         request: &Q,
     ) -> Result<A, CallError<E>> {
         let epoch = self.epoch.get().unwrap_or_default();
@@ -101,7 +101,7 @@ impl<T: Transport> RaftNetwork<TypeConfig> for Connection<T> {
         request: AppendRequest,
         _option: RPCOption,
     ) -> Result<AppendResponse, CallError> {
-        self.call(Call::Append, &request).await
+        self.call(RaftCall::Append, &request).await
     }
 
     async fn install_snapshot(
@@ -110,7 +110,7 @@ impl<T: Transport> RaftNetwork<TypeConfig> for Connection<T> {
         _option: RPCOption,
     ) -> Result<InstallSnapshotResponse<RaftId>, CallError<RaftError<RaftId, InstallSnapshotError>>>
     {
-        let answer: SnapshotResponse = self.call(Call::Snapshot, &request).await?;
+        let answer: SnapshotResponse = self.call(RaftCall::Snapshot, &request).await?;
         answer.map_err(|error| RemoteError::new(self.to, RaftError::APIError(error)).into())
     }
 
@@ -119,7 +119,7 @@ impl<T: Transport> RaftNetwork<TypeConfig> for Connection<T> {
         request: BallotRequest,
         _option: RPCOption,
     ) -> Result<BallotResponse, CallError> {
-        self.call(Call::Vote, &request).await
+        self.call(RaftCall::Vote, &request).await
     }
 
     fn backoff(&self) -> Backoff {

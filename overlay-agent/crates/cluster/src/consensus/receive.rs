@@ -4,7 +4,7 @@ use openraft::error::RaftError;
 use overlay_model::NodeId;
 
 use super::{
-    Call, Consensus, ReceiveError, StateMachine,
+    Consensus, RaftCall, ReceiveError, StateMachine,
     manager::Engine,
     message::{AppendRequest, BallotRequest, SnapshotRequest, SnapshotResponse, decode, encode},
     store::Written,
@@ -17,24 +17,24 @@ impl<S: StateMachine> Consensus<S> {
     pub async fn receive(
         &self,
         from: NodeId,
-        call: Call,
+        call: RaftCall,
         request: &[u8],
     ) -> Result<Vec<u8>, ReceiveError> {
         let Engine::Running(raft) = self.inner.engine.borrow().clone() else {
             return Err(ReceiveError::Stopped);
         };
         match call {
-            Call::Append => {
+            RaftCall::Append => {
                 let (epoch, request): (_, AppendRequest) = decode(request)?;
                 self.admit(from, epoch, &request.vote, true).await?;
                 answer(epoch, &raft.append_entries(request).await.map_err(stopped)?)
             }
-            Call::Vote => {
+            RaftCall::Vote => {
                 let (epoch, request): (_, BallotRequest) = decode(request)?;
                 self.admit(from, epoch, &request.vote, false).await?;
                 answer(epoch, &raft.vote(request).await.map_err(stopped)?)
             }
-            Call::Snapshot => {
+            RaftCall::Snapshot => {
                 let (epoch, request): (_, SnapshotRequest) = decode(request)?;
                 self.admit(from, epoch, &request.vote, true).await?;
                 answer(epoch, &install(&raft, request).await?)

@@ -8,7 +8,7 @@ use super::TransportError;
 
 /// The calls between managers.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Ord, PartialOrd)]
-pub enum Call {
+pub enum RaftCall {
     /// Store these entries; without entries a heartbeat.
     Append,
     /// Vote for me.
@@ -17,16 +17,16 @@ pub enum Call {
     Snapshot,
 }
 
-impl Call {
+impl RaftCall {
     /// Every call.
     pub const ALL: [Self; 3] = [Self::Append, Self::Vote, Self::Snapshot];
 
-    /// Its name in paths and logs.
-    pub fn name(self) -> &'static str {
+    /// Its path on the managers' port.
+    pub(crate) const fn path(self) -> &'static str {
         match self {
-            Self::Append => "append",
-            Self::Vote => "vote",
-            Self::Snapshot => "snapshot",
+            Self::Append => "/v1/raft/append",
+            Self::Vote => "/v1/raft/vote",
+            Self::Snapshot => "/v1/raft/snapshot",
         }
     }
 }
@@ -41,7 +41,7 @@ pub trait Transport: Send + Sync + 'static {
         &self,
         to: NodeId,
         address: SocketAddr,
-        call: Call,
+        call: RaftCall,
         request: Vec<u8>,
     ) -> impl Future<Output = Result<Vec<u8>, TransportError>> + Send;
 }

@@ -6,8 +6,7 @@ use overlay_model::NodeId;
 
 use crate::{
     client::Client,
-    consensus::{Call, Transport, TransportError},
-    service::RaftCall,
+    consensus::{RaftCall, Transport, TransportError},
 };
 
 /// Maximum time of one call. Consensus gives up much sooner on most calls, but a connection with a long round-trip time
@@ -32,14 +31,9 @@ impl Transport for Link {
         &self,
         to: NodeId,
         address: SocketAddr,
-        call: Call,
+        call: RaftCall,
         request: Vec<u8>,
     ) -> Result<Vec<u8>, TransportError> {
-        let call = match call {
-            Call::Append => RaftCall::Append,
-            Call::Vote => RaftCall::Vote,
-            Call::Snapshot => RaftCall::Snapshot,
-        };
         let answer = self.client.raft(to, address, call, request.into(), TIMEOUT);
         match answer.await {
             Ok(answer) => Ok(answer.to_vec()),

@@ -20,12 +20,11 @@ use super::{
     undecided,
 };
 use crate::{
-    consensus::{Call, MembershipError},
+    consensus::{MembershipError, RaftCall},
     pki::JoinTokens,
     service::{
         Caller, Changes, DuplicateNode, ErrorKind, Host, Indexed, Joined, Joining, KnownAgents,
-        Managers, MemberStatus, Privilege, RaftCall, Released, Relocated, Renewed, ServiceError,
-        removed,
+        Managers, MemberStatus, Privilege, Released, Relocated, Renewed, ServiceError, removed,
     },
     state::{Change, Command, Join, Reply, State, Times, Trust, ViewUpdate},
 };
@@ -366,17 +365,18 @@ impl Managers for Manager {
     ) -> Result<ManagerReply, ServiceError> {
         let wanted = request.into_change(caller.node, self.down());
         let now = self.clock.now();
-        let change = wanted.clone();
-        let change = self
+        let rested = self
             .consensus
-            .with_state(|state| state.with_rested_lease(change, now));
-        let is_chosen = change != wanted;
-        let proposed = match self.propose(id.bits(), change).await {
-            // Another node was given the chosen address meanwhile.
-            Err(refusal) if is_chosen && refusal.kind == ErrorKind::Conflict => {
-                self.propose(super::random_bits(), wanted).await
-            }
-            proposed => proposed,
+            .with_state(|state| state.rested_lease(&wanted, now));
+        let proposed = match rested {
+            None => self.propose(id.bits(), wanted).await,
+            Some(rested) => match self.propose(id.bits(), rested).await {
+                // Another node was given the chosen address meanwhile.
+                Err(refusal) if refusal.kind == ErrorKind::Conflict => {
+                    self.propose(super::random_bits(), wanted).await
+                }
+                proposed => proposed,
+            },
         };
         let (index, reply) = proposed?;
         Ok(ManagerReply { index, reply })
@@ -387,11 +387,6 @@ impl Managers for Manager {
     }
 
     async fn raft(&self, from: NodeId, call: RaftCall, body: Bytes) -> Result<Bytes, ServiceError> {
-        let call = match call {
-            RaftCall::Append => Call::Append,
-            RaftCall::Vote => Call::Vote,
-            RaftCall::Snapshot => Call::Snapshot,
-        };
         let answered = self.consensus.receive(from, call, &body).await;
         let answer =
             answered.map_err(|error| ServiceError::new(ErrorKind::Conflict, error.to_string()))?;

@@ -11,7 +11,9 @@ use tokio::sync::watch;
 
 use super::{Beginning, Manager, NewCluster, begin};
 use crate::{
-    consensus::{Call, Compaction, Consensus, Options, Start, Timing, Transport, TransportError},
+    consensus::{
+        Compaction, Consensus, Options, RaftCall, Start, Timing, Transport, TransportError,
+    },
     pki::{SecretKey, testing::clock},
     service::{self, Host, Joining},
 };
@@ -24,7 +26,7 @@ impl Transport for Silence {
         &self,
         to: NodeId,
         address: SocketAddr,
-        _call: Call,
+        _call: RaftCall,
         _request: Vec<u8>,
     ) -> Result<Vec<u8>, TransportError> {
         Err(TransportError {

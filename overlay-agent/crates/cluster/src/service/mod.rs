@@ -50,11 +50,14 @@ pub use limits::Limits;
 pub use managers::{Caller, Changes, Joining, Managers, MemberStatus, Privilege};
 use tokio::sync::watch::Receiver;
 pub use wire::{
-    Host, Indexed, JoinRequest, Joined, Numbered, RaftCall, ReleaseRequest, Released, Relocated,
+    Host, Indexed, JoinRequest, Joined, Numbered, ReleaseRequest, Released, Relocated,
     RenewRequest, Renewed, TypedToken,
 };
 
-use super::pki::{Clock, Identity, tls::Tls};
+use super::{
+    consensus::RaftCall,
+    pki::{Clock, Identity, tls::Tls},
+};
 
 /// The API service of one manager; [`Service::serve`] runs it on a socket.
 pub struct Service<M> {

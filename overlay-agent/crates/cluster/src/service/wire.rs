@@ -126,28 +126,6 @@ pub(crate) enum Line<C> {
     Heartbeat,
 }
 
-/// The kinds of consensus calls between managers.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub enum RaftCall {
-    /// New entries, or a heartbeat of the leader.
-    Append,
-    /// A candidate asks for a vote.
-    Vote,
-    /// The whole state, as a snapshot.
-    Snapshot,
-}
-
-impl RaftCall {
-    /// The path of the call.
-    pub(crate) const fn path(self) -> &'static str {
-        match self {
-            Self::Append => "/v1/raft/append",
-            Self::Vote => "/v1/raft/vote",
-            Self::Snapshot => "/v1/raft/snapshot",
-        }
-    }
-}
-
 /// A token as a user typed it; it may be invalid.
 #[derive(Clone, Serialize, Deserialize)]
 #[serde(from = "String", into = "String")]

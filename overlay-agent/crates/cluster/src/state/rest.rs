@@ -10,33 +10,25 @@ use overlay_model::{EndpointMode, Vni};
 use super::{Change, Cluster, State, networks::NetworkRecord};
 
 impl State {
-    /// The same change, but a lease of a single address becomes a lease of one that has rested, at the time `now` in
-    /// seconds since 1970.
-    pub fn with_rested_lease(&self, change: Change, now: u64) -> Change {
-        let Change::LeaseBlocks {
+    /// What to propose instead of a lease of any single address: the lease of one that has rested, at the time `now`
+    /// in seconds since 1970. `None` for other changes.
+    pub fn rested_lease(&self, change: &Change, now: u64) -> Option<Change> {
+        let &Change::LeaseBlocks {
             node,
             network,
-            families,
-        } = &change
+            ref families,
+        } = change
         else {
-            return change;
+            return None;
         };
-        let only_family = families.first().filter(|_| families.len() == 1);
-        let record = self
-            .cluster
-            .as_ref()
-            .and_then(|cluster| cluster.networks.by_id(*network));
-        let (Some(family), Some(record)) = (only_family, record) else {
-            return change;
-        };
-        match record.leases.rested_lease(*node, *family, now) {
-            Some(address) => Change::LeaseAddress {
-                node: *node,
-                network: *network,
-                address,
-            },
-            None => change,
-        }
+        let family = families.first().filter(|_| families.len() == 1)?;
+        let record = self.cluster.as_ref()?.networks.by_id(network)?;
+        let address = record.leases.rested_lease(node, *family, now)?;
+        Some(Change::LeaseAddress {
+            node,
+            network,
+            address,
+        })
     }
 
     /// Better virtual addresses than the next free ones for the services that a change creates or moves, by network.

@@ -12,7 +12,6 @@ mod balancer;
     reason = "it only runs in tests"
 )]
 pub mod conformance;
-mod diff;
 mod drift;
 #[cfg(test)]
 mod fake;

@@ -1,9 +1,6 @@
-//! The order of changes, so that no entry ever names something that is not there.
+//! The changes from actual to desired tables, in an order in which no entry ever names something that is not there.
 
-use super::{
-    Change, Table, Tables,
-    diff::{unwanted, wanted},
-};
+use super::{Change, Key, Row, Table, Tables};
 
 /// Tables whose entries are named by others.
 const REFERRED: [Table; 8] = [
@@ -32,6 +29,28 @@ pub fn changes<'a>(actual: &'a Tables, desired: &'a Tables) -> impl Iterator<Ite
     let before = referring.flat_map(remove);
     let during = Table::ALL.into_iter().flat_map(put);
     before.chain(during).chain(referred.flat_map(remove))
+}
+
+/// Entries of a table that are wanted and missing or different.
+fn wanted<'a>(
+    actual: &'a Tables,
+    desired: &'a Tables,
+    table: Table,
+) -> impl Iterator<Item = Row> + 'a {
+    let rows = (!actual.shares(desired, table)).then(|| desired.rows(table));
+    let is_wanted = |row: &Row| actual.get(&row.key()).as_ref() != Some(row);
+    rows.into_iter().flatten().filter(is_wanted)
+}
+
+/// Keys of a table's entries that are not wanted.
+fn unwanted<'a>(
+    actual: &'a Tables,
+    desired: &'a Tables,
+    table: Table,
+) -> impl Iterator<Item = Key> + 'a {
+    let rows = (!actual.shares(desired, table)).then(|| actual.rows(table));
+    let keys = rows.into_iter().flatten().map(|row| row.key());
+    keys.filter(|key| desired.get(key).is_none())
 }
 
 /// Where a change belongs among others, for changes that come from elsewhere than [`changes`].

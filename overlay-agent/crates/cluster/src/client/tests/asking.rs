@@ -9,14 +9,14 @@ use tokio::time::timeout;
 use super::{client, closed_port, id, lease, options, options_in};
 use crate::{
     client::{Client, ClientError},
-    consensus,
+    consensus::{self, RaftCall},
     pki::{
         Credentials, LIFETIME, SecretKey, TrustBundle,
         testing::{DAY, NOW, World, tls},
         tls::PeerError,
     },
     service::{
-        Counter, Limits, RaftCall,
+        Counter, Limits,
         fake::{Cluster, FakeRequest},
         testing::{TestServer, fixed, node, short},
     },

@@ -8,7 +8,9 @@ use super::{
     cluster::{Cluster, address, id},
     table::{Table, set},
 };
-use crate::consensus::{Call, Compaction, Consensus, Start, begin_alone, tests::cluster::write};
+use crate::consensus::{
+    Compaction, Consensus, RaftCall, Start, begin_alone, tests::cluster::write,
+};
 
 const FURTHER: u64 = 1 << 32;
 
@@ -43,10 +45,10 @@ async fn what_a_manager_says_alone_is_newer_than_all_before_each_time() {
     );
 
     // The first entries are gone: a new manager gets the state as a snapshot.
-    let sent = cluster.switch.sent(Call::Snapshot);
+    let sent = cluster.switch.sent(RaftCall::Snapshot);
     cluster.join(4).await;
     assert_eq!(cluster.agreed().await.rows["a"].1, "1");
-    assert!(cluster.switch.sent(Call::Snapshot) > sent);
+    assert!(cluster.switch.sent(RaftCall::Snapshot) > sent);
 }
 
 #[tokio::test(start_paused = true)]

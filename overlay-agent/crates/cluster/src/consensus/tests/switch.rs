@@ -11,7 +11,7 @@ use overlay_model::NodeId;
 use tokio::time::sleep;
 
 use super::table::Table;
-use crate::consensus::{Call, Consensus, Transport, TransportError};
+use crate::consensus::{Consensus, RaftCall, Transport, TransportError};
 
 /// The network that connects all managers.
 #[derive(Clone, Default)]
@@ -28,7 +28,7 @@ struct Inner {
     delay: Duration,
     loss: u32,
     random: u64,
-    sent: BTreeMap<Call, usize>,
+    sent: BTreeMap<RaftCall, usize>,
 }
 
 /// One manager's connection to the network.
@@ -83,7 +83,7 @@ impl Switch {
         (inner.delay, inner.loss, inner.random) = (delay, loss, seed | 1);
     }
 
-    pub(in super::super) fn sent(&self, call: Call) -> usize {
+    pub(in super::super) fn sent(&self, call: RaftCall) -> usize {
         self.inner
             .lock()
             .unwrap()
@@ -114,7 +114,7 @@ impl Transport for Plug {
         &self,
         to: NodeId,
         address: SocketAddr,
-        call: Call,
+        call: RaftCall,
         request: Vec<u8>,
     ) -> Result<Vec<u8>, TransportError> {
         let failed = |why: &str| TransportError {

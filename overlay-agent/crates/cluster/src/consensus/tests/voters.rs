@@ -9,7 +9,7 @@ use super::{
     table::set,
 };
 use crate::consensus::{
-    Call, Compaction, MembershipError, ProposeError, ReceiveError, Settled, Start,
+    Compaction, MembershipError, ProposeError, RaftCall, ReceiveError, Settled, Start,
 };
 
 #[tokio::test(start_paused = true)]
@@ -227,11 +227,11 @@ async fn a_new_voter_catches_up_by_snapshot_when_the_log_is_cut() {
     for number in 0..200 {
         cluster.write(number % 50, number).await;
     }
-    assert_eq!(cluster.switch.sent(Call::Snapshot), 0);
+    assert_eq!(cluster.switch.sent(RaftCall::Snapshot), 0);
 
     cluster.join(2).await;
 
-    assert!(cluster.switch.sent(Call::Snapshot) > 0);
+    assert!(cluster.switch.sent(RaftCall::Snapshot) > 0);
     let state = cluster.agreed().await;
     assert_eq!(state.obeyed, 201);
     // What was received as a snapshot is still there after a restart.
@@ -250,14 +250,14 @@ async fn messages_that_lie_or_are_garbage_change_nothing() {
         openraft::raft::VoteRequest::new(vote, None);
     let message = |epoch| crate::consensus::message::encode(epoch, &ballot).unwrap();
 
-    let lie = leader.receive(id(3), Call::Vote, &message(77)).await;
+    let lie = leader.receive(id(3), RaftCall::Vote, &message(77)).await;
     assert!(matches!(lie, Err(ReceiveError::Impostor)), "{lie:?}");
-    let foreign = leader.receive(id(9), Call::Vote, &message(76)).await;
+    let foreign = leader.receive(id(9), RaftCall::Vote, &message(76)).await;
     assert!(
         matches!(foreign, Err(ReceiveError::OtherCluster)),
         "{foreign:?}"
     );
-    for call in Call::ALL {
+    for call in RaftCall::ALL {
         for garbage in [&b""[..], b"GET / HTTP/1.1", &[1; 300]] {
             let refused = leader.receive(id(3), call, garbage).await;
             assert!(refused.is_err(), "{refused:?}");

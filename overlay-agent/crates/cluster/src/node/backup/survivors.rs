@@ -22,10 +22,11 @@ use tracing::{debug, info, warn};
 use super::{Backup, Sealed, keeper::KEEPERS};
 use crate::{
     client::{Client, ClientOptions, Timing},
+    consensus::RaftCall,
     pki::{Clock, JoinTokens, tls::Tls},
     service::{
         Caller, Changes, ErrorKind, Host, Joined, Joining, KnownAgents, Limits, Managers,
-        MemberStatus, Privilege, RaftCall, Released, Relocated, Renewed, Service, ServiceError,
+        MemberStatus, Privilege, Released, Relocated, Renewed, Service, ServiceError,
     },
     underlay::Listener,
 };

@@ -12,7 +12,8 @@ use super::{
 /// Applies a change as a leader proposes it.
 fn lead(world: &mut World, change: Change) -> Reply {
     let vips = world.state.rested_vips(&change, world.now);
-    let change = world.state.with_rested_lease(change, world.now);
+    let rested = world.state.rested_lease(&change, world.now);
+    let change = rested.unwrap_or(change);
     world.index += 1;
     let request = u128::from(world.index) << 64;
     let command = Command::with_vips(request, world.now, change, vips);
