@@ -42,8 +42,14 @@ struct Changes {
     join: Vec<(Arc<Attachment>, String)>,
 }
 
-/// The difference between the present endpoints and those that the view asks for. `now` is in seconds since 1970.
-fn changes(view: &ClusterView, endpoints: &BTreeMap<String, Arc<Attachment>>, now: u64) -> Changes {
+/// The difference between the present endpoints and those that the view asks for. The endpoints in `leaving_ids` will
+/// be detached in any case. `now` is in seconds since 1970.
+fn changes(
+    view: &ClusterView,
+    endpoints: &BTreeMap<String, Arc<Attachment>>,
+    leaving_ids: &BTreeSet<String>,
+    now: u64,
+) -> Changes {
     let mut changes = Changes::default();
     let mut tasks: BTreeMap<(ServiceId, NamespaceId), Vec<&Arc<Attachment>>> = BTreeMap::new();
     // After a restart the view may be older than the last endpoints.
@@ -94,7 +100,11 @@ fn changes(view: &ClusterView, endpoints: &BTreeMap<String, Arc<Attachment>>, no
             .all(|endpoint| {
                 now < endpoint.created || endpoint.created.saturating_add(SETTLING_TIME) <= now
             });
-        if !is_settled {
+        // The service has returned to a network that the task is still leaving. The task joins it again afterwards.
+        let is_returning = present
+            .iter()
+            .any(|endpoint| leaving_ids.contains(&endpoint.id));
+        if !is_settled || is_returning {
             unsettled.insert((id, namespace));
             continue;
         }
@@ -159,7 +169,7 @@ impl TaskNetworks {
             let view = self.view.borrow_and_update().clone();
             let now = unix_time();
             let endpoints = self.plane.shared.directory().all();
-            let changes = changes(&view, &endpoints, now.as_secs());
+            let changes = changes(&view, &endpoints, &leaving_ids, now.as_secs());
             // Tasks join new networks before they leave old ones, so that they always have a network.
             let mut incomplete: BTreeSet<(ServiceId, NamespaceId)> = BTreeSet::new();
             for (sibling, network) in changes.join {
@@ -308,9 +318,17 @@ mod tests {
     }
 
     fn changes_of(view: &ClusterView, endpoints: &[Attachment]) -> (Vec<String>, Vec<String>) {
+        changes_while(view, endpoints, &BTreeSet::new())
+    }
+
+    fn changes_while(
+        view: &ClusterView,
+        endpoints: &[Attachment],
+        leaving_ids: &BTreeSet<String>,
+    ) -> (Vec<String>, Vec<String>) {
         let all = endpoints.iter().cloned();
         let all = all.map(|one| (one.id.clone(), Arc::new(one))).collect();
-        let Changes { leave, join } = changes(view, &all, NOW);
+        let Changes { leave, join } = changes(view, &all, leaving_ids, NOW);
         let leave = leave
             .into_iter()
             .map(|(one, _)| format!("{} {}", one.name, one.vni));
@@ -356,6 +374,25 @@ mod tests {
 
         assert_eq!(leave, [format!("c1 {}", blue()), format!("c2 {}", blue())]);
         assert_eq!(join, ["c1 red"]);
+    }
+
+    #[test]
+    fn a_task_keeps_its_new_network_until_it_is_back_on_the_one_that_it_is_leaving() {
+        let old = task(1, true);
+        let new = Attachment {
+            id: "new".to_owned(),
+            vni: red(),
+            ..old.clone()
+        };
+        let leaving_ids = BTreeSet::from([old.id.clone()]);
+        let back = view(&[blue()]);
+
+        let meanwhile = changes_while(&back, &[old, new.clone()], &leaving_ids);
+        let (leave, join) = changes_of(&back, &[new]);
+
+        assert_eq!(meanwhile, (vec![], vec![]));
+        assert_eq!(join, ["c1 blue"]);
+        assert_eq!(leave, [format!("c1 {}", red())]);
     }
 
     #[test]
