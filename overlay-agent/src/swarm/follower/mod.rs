@@ -103,8 +103,6 @@ pub(crate) struct Follower<L> {
     endpoints: Endpoints,
     /// How many endpoints are being attached to each network.
     arriving: BTreeMap<Vni, usize>,
-    /// Networks that exist here.
-    here: BTreeSet<Vni>,
     /// Networks whose claims this node receives: those here, and those of published ports.
     attended: BTreeSet<Vni>,
     /// Nodes that the gossip probes at short intervals.
@@ -187,7 +185,6 @@ impl<L: Leases> Follower<L> {
             announce,
             endpoints: Endpoints::new(endpoints.into_values(), announced.keys().copied().collect()),
             arriving: BTreeMap::new(),
-            here: BTreeSet::new(),
             attended,
             watched: BTreeSet::new(),
             lent: (0, BTreeSet::new()),
@@ -331,11 +328,7 @@ impl<L: Leases> Follower<L> {
             self.clean_up(Instant::now());
         }
         let present = self.present();
-        if present != self.here {
-            self.cluster.set_present(present.clone());
-            self.here.clone_from(&present);
-            self.step.is_new_plan = true;
-        }
+        self.step.is_new_plan |= self.cluster.set_present(present.clone());
         let step = mem::take(&mut self.step);
         if step.is_new_plan {
             self.endpoints.touch_all();

@@ -6,6 +6,7 @@ use std::{
 };
 
 mod regain;
+mod restart;
 mod tasks;
 
 use overlay_api::{ErrorKind, types::Event};
@@ -157,12 +158,13 @@ struct World {
 impl World {
     /// A follower of this view, with these endpoints.
     fn new(view: ClusterView, endpoints: &[Attachment]) -> Self {
-        Self::resumed(view, endpoints, BTreeMap::new())
+        let cluster = Cluster::new(id(1), Arc::new(view));
+        Self::resumed(cluster, endpoints, BTreeMap::new())
     }
 
-    /// The same after the gossip has started with these claims.
+    /// The same after the data plane has started with this cluster, and the gossip with these claims.
     fn resumed(
-        view: ClusterView,
+        cluster: Cluster,
         endpoints: &[Attachment],
         announced: BTreeMap<Place, Claim>,
     ) -> Self {
@@ -177,7 +179,7 @@ impl World {
         }));
         let leases = Arc::new(FakeLeases::default());
         leases.state().node = 1;
-        leases.state().index = view.index;
+        leases.state().index = cluster.view().index;
         let announce = FakeAnnounce::default();
         let (commands, mut queue) = mpsc::channel(16);
         let (sender, events) = broadcast::channel(16);
@@ -195,7 +197,7 @@ impl World {
             announce: Box::new(announce.clone()),
             checks: watch::channel(BTreeMap::new()).0,
         };
-        let follower = Follower::new(Cluster::new(id(1), Arc::new(view)), environment);
+        let follower = Follower::new(cluster, environment);
         let mut tasks = JoinSet::new();
         tasks.spawn(follower.run(event_queue));
         let executor = Arc::clone(&owner);
@@ -476,52 +478,6 @@ async fn endpoints_of_a_removed_network_are_cut_off() {
     assert_eq!(
         world.announce.take(),
         ["withdraw 4096 10.1.0.2", "leave 4096"]
-    );
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_restarted_agent_claims_what_it_finds() {
-    let mut view = view(5);
-    view.leases = BTreeSet::from([lease("10.1.0.0/26", 1, 1), lease("10.1.0.3/32", 1, 4)]);
-
-    let world = World::new(view, &[attachment(1), attachment(2)]);
-    world.settle().await;
-
-    assert_eq!(
-        world.announce.take(),
-        [
-            "attend 4096",
-            "claim 4096 10.1.0.2 for c1 by 1",
-            "claim 4096 10.1.0.3 for c2 by 4"
-        ]
-    );
-}
-
-/// The first message of the gossip has all claims: the others never miss an endpoint.
-#[tokio::test(start_paused = true)]
-async fn a_run_of_the_gossip_begins_with_what_was_here_before() {
-    let mut view = view(5);
-    view.leases = BTreeSet::from([lease("10.1.0.0/26", 1, 1)]);
-    let here: Vec<_> = [1, 2].map(|number| Arc::new(attachment(number))).into();
-    let mut cluster = Cluster::new(id(1), Arc::new(view.clone()));
-    cluster.set_present(here.iter().map(|endpoint| endpoint.vni).collect());
-    let endpoints = here.iter().map(|endpoint| &endpoint.id);
-    let tasks = Tasks::resumed(endpoints, cluster.this(), cluster.view());
-    let begun = claims(&cluster, &tasks, here.iter(), &BTreeMap::new());
-    assert!(begun.keys().eq(&[place("10.1.0.2"), place("10.1.0.3")]));
-
-    // Meanwhile the namespace of the second has gone.
-    let world = World::resumed(view, &[attachment(1)], begun);
-    world.settle().await;
-
-    assert_eq!(
-        world.announce.take(),
-        [
-            "attend 4096",
-            "claim 4096 10.1.0.2 for c1 by 1",
-            "claim 4096 10.1.0.3 for c2 by 1",
-            "withdraw 4096 10.1.0.3",
-        ]
     );
 }
 

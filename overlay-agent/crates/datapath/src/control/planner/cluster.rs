@@ -107,14 +107,16 @@ impl Cluster {
             || owners != self.owners
     }
 
-    /// Takes over which networks exist here.
-    pub fn set_present(&mut self, present: BTreeSet<Vni>) {
-        if self.present != present {
+    /// Takes over which networks exist here. Returns whether these are others than before.
+    pub fn set_present(&mut self, present: BTreeSet<Vni>) -> bool {
+        let is_new = self.present != present;
+        if is_new {
             let changed = &self.present ^ &present;
             self.touch_networks(&changed);
             self.present = present;
             self.index();
         }
+        is_new
     }
 
     /// Takes over which nodes do not answer.
