@@ -182,12 +182,12 @@ impl<'a> Containers<'a> {
         };
         if signal == CONTINUE.0 && container.stop_signal == CONTINUE.1 {
             let view = access.view.borrow().clone();
-            let (engine, id) = (self.engine.clone(), id.to_owned());
+            let (engine, container) = (self.engine.clone(), container.clone());
             self.draining.spawn(async move {
                 if let Err(error) = drain(&plane, &view, &tasks).await {
                     warn!(%error, "a container ends before its connections do");
                 }
-                if let Err(error) = engine.signal(&id, "SIGTERM").await {
+                if let Err(error) = engine.signal(&container, "SIGTERM").await {
                     debug!(%error, "has ended already");
                 }
             });

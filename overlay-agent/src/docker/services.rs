@@ -52,19 +52,26 @@ pub(super) async fn bring_in_line(
         .filter_map(|(id, record)| Some((id, record.network?)))
         .collect();
     let view = access.view.borrow().clone();
+    let mut has_failed = false;
     for change in changes(&services, &ending, &names, &view) {
         debug!(?change, "follows a service of Docker's swarm");
         if let Err(error) = access.managers.change(change).await {
             warn!(%error, "a service of Docker's swarm is not as it should be");
+            has_failed = true;
         }
     }
-    let has_pending = services.iter().any(|service| service.is_pending);
-    let interval = if has_pending {
-        SETTLING_INTERVAL
+    Ok(next_look(&services, has_failed))
+}
+
+/// How soon to look again; `None`: at Docker's next event.
+fn next_look(services: &[EngineService], has_failed: bool) -> Option<Duration> {
+    if services.is_empty() {
+        has_failed.then_some(ROLE_INTERVAL)
+    } else if services.iter().any(|service| service.is_pending) {
+        Some(SETTLING_INTERVAL)
     } else {
-        TASK_INTERVAL
-    };
-    Ok(Some(interval).filter(|_| !services.is_empty()))
+        Some(TASK_INTERVAL)
+    }
 }
 
 /// Whether a task is about to end.
@@ -298,6 +305,13 @@ mod tests {
         };
 
         assert_eq!(changes(&[other, pending], &[], &names(), &view()), []);
+    }
+
+    #[test]
+    fn a_failed_removal_of_the_last_service_is_tried_again() {
+        assert_eq!(next_look(&[], true), Some(ROLE_INTERVAL));
+        assert_eq!(next_look(&[], false), None);
+        assert_eq!(next_look(&[web(80)], false), Some(TASK_INTERVAL));
     }
 
     #[test]

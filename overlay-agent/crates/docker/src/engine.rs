@@ -249,13 +249,17 @@ impl Engine {
             .collect())
     }
 
-    /// Sends a signal to a container.
+    /// Sends a signal to a container, unless it has been started again since it was looked at.
     ///
     /// # Errors
     /// It does not run, or Docker does not answer.
-    pub async fn signal(&self, container: &str, signal: &str) -> Result<(), EngineError> {
+    pub async fn signal(&self, container: &Container, signal: &str) -> Result<(), EngineError> {
+        let id = &container.id;
+        if self.container(id).await?.started_ns != container.started_ns {
+            return Ok(());
+        }
         let options = KillContainerOptionsBuilder::new().signal(signal).build();
-        let sent = self.docker.kill_container(container, Some(options)).await;
+        let sent = self.docker.kill_container(id, Some(options)).await;
         sent.map_err(refused)
     }
 
@@ -493,16 +497,24 @@ fn event(message: EventMessage) -> Option<EngineEvent> {
 
 #[cfg(test)]
 mod tests {
-    use std::{pin::pin, time::UNIX_EPOCH};
+    use std::{io, pin::pin, time::UNIX_EPOCH};
 
-    use axum::{Router, extract::Query, http::Uri};
+    use axum::{
+        Router,
+        extract::Query,
+        http::{StatusCode, Uri},
+    };
     use serde_json::json;
     use tokio::{net::UnixListener, task::JoinSet};
 
     use super::*;
 
-    /// Answers like a Docker whose container got a signal at the very time from which events are wanted.
-    async fn docker(uri: Uri, Query(query): Query<BTreeMap<String, String>>) -> String {
+    /// Answers like a Docker whose container got a signal at the very time from which events are wanted. It
+    /// refuses signals, so that a test sees them.
+    async fn docker(
+        uri: Uri,
+        Query(query): Query<BTreeMap<String, String>>,
+    ) -> (StatusCode, String) {
         let reply = match uri.path().rsplit('/').next() {
             Some("version") => json!({"ApiVersion": "1.41"}),
             Some("events") => json!({
@@ -511,19 +523,43 @@ mod tests {
                 "Actor": {"ID": "web", "Attributes": {"signal": "15"}},
                 "timeNano": query["since"].replace('.', "").parse::<i64>().unwrap(),
             }),
-            _ => json!({"State": {"StartedAt": "1970-01-01T00:01:00.25Z"}}),
+            Some("kill") => {
+                let reply = json!({"message": format!("got {}", query["signal"])});
+                return (StatusCode::CONFLICT, reply.to_string());
+            }
+            _ => json!({"Id": "web", "State": {"StartedAt": "1970-01-01T00:01:00.25Z"}}),
         };
-        format!("{reply}\n")
+        (StatusCode::OK, format!("{reply}\n"))
+    }
+
+    async fn connect(directory: &Path) -> (Engine, JoinSet<io::Result<()>>) {
+        let path = directory.join("docker.sock");
+        let listener = UnixListener::bind(&path).unwrap();
+        let mut server = JoinSet::new();
+        server.spawn(axum::serve(listener, Router::new().fallback(docker)).into_future());
+        (Engine::connect(&path).await.unwrap(), server)
+    }
+
+    #[tokio::test]
+    async fn a_container_that_was_started_again_gets_no_signal_of_its_last_run() {
+        let directory = tempfile::tempdir().unwrap();
+        let (engine, _server) = connect(directory.path()).await;
+        let running = engine.container("web").await.unwrap();
+        let earlier = Container {
+            started_ns: running.started_ns - 1,
+            ..running.clone()
+        };
+
+        engine.signal(&earlier, "SIGTERM").await.unwrap();
+        let sent = engine.signal(&running, "SIGTERM").await.unwrap_err();
+
+        assert_eq!(sent.to_string(), "Docker refuses: got SIGTERM");
     }
 
     #[tokio::test]
     async fn events_begin_at_the_call_and_have_the_same_clock_as_starts() {
         let directory = tempfile::tempdir().unwrap();
-        let path = directory.path().join("docker.sock");
-        let listener = UnixListener::bind(&path).unwrap();
-        let mut server = JoinSet::new();
-        server.spawn(axum::serve(listener, Router::new().fallback(docker)).into_future());
-        let engine = Engine::connect(&path).await.unwrap();
+        let (engine, _server) = connect(directory.path()).await;
         let now = || UNIX_EPOCH.elapsed().unwrap().as_nanos().cast_signed();
 
         let before = now();
