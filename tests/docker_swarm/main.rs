@@ -28,7 +28,8 @@ const ENABLE_PLUGIN: &str = "ln -s /share/overlay /usr/bin
     docker plugin create overlay-ebpf /share/plugin
     docker plugin enable overlay-ebpf";
 
-const CREATE_SERVICE: &str = "docker network create --driver overlay-ebpf:latest blue
+const CREATE_SERVICE: &str = "docker network create --driver overlay-ebpf:latest \
+    --opt com.docker.network.driver.mtu=1300 blue
     docker service create --detach --no-resolve-image --name web --network blue --publish 8080:80 \
     --mode global box:1";
 
@@ -101,6 +102,8 @@ fn every_node_answers_for_a_service_of_dockers_swarm() {
     for (place, task) in tasks.iter().enumerate() {
         let name = NAMES[place];
         let ask = |url: &str| format!("curl --silent --show-error --max-time 10 {url}");
+        let link = hosts.sh(place, &format!("docker exec {task} ip link"));
+        assert!(link.expect("its interfaces").contains("mtu 1300"));
         let inside = format!("docker exec {task} {}", ask("http://web"));
         assert_answered(&format!("the virtual address on {name}"), &all, || {
             hosts.sh(place, &inside)

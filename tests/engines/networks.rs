@@ -53,6 +53,39 @@ pub(crate) fn a_network_unlike_the_one_of_the_swarm_is_refused_with_the_differen
     assert!(refusal.contains("docker network rm red"), "{refusal}");
 }
 
+pub(crate) fn a_network_made_by_docker_does_not_stand_for_a_later_one_of_its_name(scene: &Scene) {
+    let create = format!("docker network create {DRIVERS} --subnet 10.9.6.0/24 red");
+    scene.sh(A, &create);
+    scene.await_success(B, "docker network inspect red");
+    scene.sh(A, "overlay network rm red");
+    scene.sh(A, "overlay network create --subnet 10.9.7.0/24 red");
+
+    let refused = "docker run --rm --network red box:1 true 2>&1";
+    scene.await_success(A, &format!("{refused} | grep 'not 10.9.6.0/24'"));
+    scene.sh(A, "docker network rm red");
+
+    scene.sh(A, "overlay network inspect red");
+}
+
+pub(crate) fn a_network_may_have_ipv6_first_or_alone(scene: &Scene) {
+    scene.network("first", "--ipv6 --subnet fd00:9:1::/64");
+    let id = "docker network inspect --format {{.Id}} first";
+    let made = scene.sh(A, id);
+
+    // Docker before 28 has no such networks.
+    let version = scene.sh(A, "docker version --format {{.Server.Version}}");
+    if version.as_str() >= "28" {
+        scene.network("alone", "--ipv6 --ipv4=false");
+        let web = scene.run(A, "web", "--network alone");
+        let _shop = scene.run(B, "shop", "--network alone");
+        web.sh("echo nameserver fd6f:7665:726c:53::53 > /etc/resolv.conf");
+        web.await_success("ping -c1 -W2 shop");
+    }
+    scene.network("later", "");
+
+    assert_eq!(scene.sh(A, id), made, "it is made once");
+}
+
 pub(crate) fn pruning_takes_nothing_from_other_hosts(scene: &Scene) {
     scene.sh(A, &format!("docker network create {DRIVERS} red"));
     scene.await_success(B, "docker network inspect red");

@@ -31,6 +31,17 @@ pub(crate) fn a_container_that_restarts_keeps_its_address(scene: &Scene) {
     }
 }
 
+pub(crate) fn the_fixed_address_of_a_stopped_container_is_not_the_next_one(scene: &Scene) {
+    scene.network("blue", "--subnet 10.9.1.0/24");
+    let db = scene.run(A, "db", "--network blue --ip 10.9.1.77");
+    scene.sh(A, "docker stop db");
+
+    let _other = scene.run(A, "other", "--network blue");
+
+    scene.sh(A, "docker start db");
+    assert_eq!(db.address("blue"), "10.9.1.77");
+}
+
 pub(crate) fn a_container_that_dies_comes_back(scene: &Scene) {
     scene.network("blue", "");
     let web = scene.run(A, "web", "--network blue --restart always");

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use ipnet::IpNet;
 use overlay_api::types::NetworkCreate;
+use overlay_docker::engine::EngineNetwork;
 use overlay_model::ClusterNetwork;
 
 use super::records::NetworkRecord;
@@ -32,6 +33,28 @@ pub(super) fn difference(wanted: &NetworkRecord, known: &ClusterNetwork) -> Opti
         return Some("it is not encrypted".to_owned());
     }
     None
+}
+
+/// Why a network of Docker cannot stand for this one of the cluster, and what to do; `None`: it can.
+pub(super) fn misfit(wanted: &NetworkRecord, known: &ClusterNetwork) -> Option<String> {
+    let (name, difference) = (&known.network.name, difference(wanted, known)?);
+    Some(format!(
+        "network {name} of the cluster is another one: {difference}; remove Docker's with `docker network rm {name}`, \
+         or the cluster's with `overlay network rm {name}`"
+    ))
+}
+
+/// What Docker reports of a network that the agent has no record of, such as one of Docker's swarm.
+pub(super) fn record(found: &EngineNetwork) -> NetworkRecord {
+    let subnets = found.subnets.iter();
+    NetworkRecord {
+        subnets: subnets.clone().map(|(subnet, _)| *subnet).collect(),
+        gateways: subnets.filter_map(|(_, gateway)| *gateway).collect(),
+        is_internal: found.is_internal,
+        options: found.options.clone(),
+        network: found.network.clone(),
+        ..NetworkRecord::default()
+    }
 }
 
 /// The request for a network of the cluster like one of Docker's. In Docker's swarm, Docker's managers give its addresses
@@ -147,6 +170,18 @@ mod tests {
         assert_eq!(request.subnets, record().subnets);
         assert!(request.attachable && request.ipv4 && !request.ipv6);
         assert!(request.ranges.is_empty());
+    }
+
+    #[test]
+    fn a_network_that_docker_only_lists_keeps_its_options() {
+        let listed = EngineNetwork {
+            options: [(ENCRYPTED.to_owned(), String::new())].into(),
+            ..EngineNetwork::default()
+        };
+
+        let request = request(&super::record(&listed), "red", true);
+
+        assert_eq!(request.options, listed.options);
     }
 
     #[test]

@@ -30,6 +30,7 @@ use super::{
     adoption::difference,
     moves::Move,
     records::{EndpointRecord, NetworkRecord, Records},
+    returning::Returning,
 };
 use crate::{
     addresses::AddressRequest,
@@ -48,8 +49,8 @@ const START_TIMEOUT: Duration = Duration::from_mins(1);
 /// How long the first container of a network waits until Docker has sent the network's name.
 const NAME_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How long a free address waits for the container that had it last, and now perhaps restarts.
-const RETURN_TIME: Duration = Duration::from_mins(1);
+/// How long it may take until Docker lists a network that it has announced.
+const LISTED_WITHIN: Duration = Duration::from_secs(5);
 
 /// Characters of an endpoint's identifier that name it until its container has started.
 const SHORT_ID: usize = 12;
@@ -65,14 +66,21 @@ pub(crate) struct DockerDriver {
     pub(super) new_network: Notify,
     /// Keep the networks of reserved addresses here until their endpoints come.
     pub(super) permits: Mutex<BTreeMap<(String, IpAddr), AttachPermit>>,
-    /// The last address of each subnet that Docker gave back, and when.
-    pub(super) released: Mutex<BTreeMap<IpNet, (IpAddr, Instant)>>,
+    /// Addresses that wait for containers that restart.
+    pub(super) returning: Mutex<Returning>,
+    /// From when on Docker lists every network that it has announced.
+    pub(super) all_listed_at: Mutex<Instant>,
 }
 
 impl DockerDriver {
     /// Whether it is for the networks of Docker's swarm.
     pub(super) fn is_for_swarm(&self) -> bool {
         self.agent.outline.settings.docker.is_for_swarm
+    }
+
+    /// From when on Docker lists every network that has a record.
+    pub(super) fn all_listed_at(&self) -> Instant {
+        *lock(&self.all_listed_at)
     }
 
     /// The data plane. Waits for it while the agent takes up its part in the swarm.
@@ -116,6 +124,10 @@ impl DockerDriver {
         let mut misfits = self.records.misfits.subscribe();
         let known = async {
             loop {
+                // First, so that no change after this look is missed.
+                if let Some(reason) = misfits.borrow_and_update().get(id) {
+                    return Err(ApiError::conflict(reason.clone()));
+                }
                 let record = self.records.networks.get(id).ok_or_else(|| {
                     ApiError::not_found("overlay does not know this network of Docker").with_help(
                         "remove it with `docker network rm`; it comes back if the cluster has it",
@@ -123,9 +135,6 @@ impl DockerDriver {
                 })?;
                 if let Some(name) = record.network {
                     return Ok(name);
-                }
-                if let Some(reason) = misfits.borrow_and_update().get(id) {
-                    return Err(ApiError::conflict(reason.clone()));
                 }
                 if misfits.changed().await.is_err() {
                     return Err(ApiError::unavailable("the agent stops"));
@@ -209,21 +218,24 @@ impl DockerDriver {
             }
             None => self.reserve_any(&plane, &name, subnet).await?,
         };
+        if call.address.is_some() {
+            lock(&self.returning).fix(address.addr());
+        }
         if let Some(permit) = permit {
-            self.permits().insert((name, address.addr()), permit);
+            lock(&self.permits).insert((name, address.addr()), permit);
         }
         Ok(address)
     }
 
-    /// Reserves the address that was given back last, if the container that had it may be restarting: Docker does not say
-    /// for which one it asks. Otherwise any free one.
+    /// Reserves the address of a container that may be restarting, otherwise any free one.
     async fn reserve_any(
         &self,
         plane: &Plane,
         network: &str,
         subnet: IpNet,
     ) -> Result<(IpNet, Option<AttachPermit>), ApiError> {
-        if let Some(last) = self.last_released(subnet)
+        let last = lock(&self.returning).take(subnet, Instant::now());
+        if let Some(last) = last
             && let Ok(reserved) =
                 arrival::reserve(plane, network, AddressRequest::Exact(last)).await
         {
@@ -283,6 +295,7 @@ impl DockerDriver {
                 "network {name} of the cluster is another one: {difference}"
             )));
         }
+        *lock(&self.all_listed_at) = Instant::now() + LISTED_WITHIN;
         let kept = self.records.networks.put(&call.id, record);
         kept.map_err(|error| ApiError::internal(&error))
     }
@@ -299,8 +312,11 @@ impl DockerDriver {
             .map(|address| address.addr())
             .collect();
         let derived = addresses.first().copied().map(MacAddress::derived);
+        let is_fixed = |address: &IpAddr| lock(&self.returning).is_fixed(*address);
+        let fixed = addresses.iter().copied().filter(is_fixed).collect();
         let record = EndpointRecord {
             network: self.counterpart(&call.network).await?,
+            fixed,
             addresses,
             mac: mac_address,
         };
@@ -344,19 +360,8 @@ impl DockerDriver {
         Ok(joined(&network, &record.addresses, interface))
     }
 
-    fn permits(&self) -> MutexGuard<'_, BTreeMap<(String, IpAddr), AttachPermit>> {
-        self.permits.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// The address that was given back last, unless that is long ago.
-    fn last_released(&self, subnet: IpNet) -> Option<IpAddr> {
-        let mut released = self.released.lock().unwrap_or_else(PoisonError::into_inner);
-        let (address, at) = released.remove(&subnet)?;
-        (at.elapsed() < RETURN_TIME).then_some(address)
-    }
-
     fn forget_permit(&self, network: &str, address: IpAddr) {
-        let permit = self.permits().remove(&(network.to_owned(), address));
+        let permit = lock(&self.permits).remove(&(network.to_owned(), address));
         drop(permit);
     }
 
@@ -409,8 +414,7 @@ impl Driver for DockerDriver {
         if plane.commands.send(release).await.is_err() {
             debug!("the agent stops; the address is free then");
         }
-        let mut released = self.released.lock().unwrap_or_else(PoisonError::into_inner);
-        released.insert(subnet, (address, Instant::now()));
+        lock(&self.returning).release(subnet, address, Instant::now());
     }
 
     async fn create_network(self: Arc<Self>, call: CreateNetwork) -> Result<(), Refusal> {
@@ -472,7 +476,11 @@ impl Driver for DockerDriver {
     }
 
     async fn delete_endpoint(self: Arc<Self>, call: EndpointCall) {
-        drop(self.records.endpoints.take(&call.id));
+        // An earlier agent may have made it. Docker gives its addresses back next.
+        let record = self.records.endpoints.take(&call.id);
+        for address in record.into_iter().flat_map(|record| record.fixed) {
+            lock(&self.returning).fix(address);
+        }
         // After a failed join there is no other call.
         self.disconnect(call.id).await;
     }
@@ -496,6 +504,10 @@ fn joined(network: &ClusterNetwork, addresses: &[IpAddr], interface: String) -> 
         gateway_ipv6: gateway(false),
         disable_gateway_service: network.internal,
     }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 fn subnet(pool: &str) -> Result<IpNet, ApiError> {

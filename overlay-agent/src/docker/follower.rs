@@ -136,7 +136,7 @@ async fn follow_events(
                 networks.bring_in_line().await?;
             }
             () = driver.new_network.notified() => {
-                networks.expect_new();
+                networks.look_again();
                 networks.bring_in_line().await?;
             }
             () = next_look => {

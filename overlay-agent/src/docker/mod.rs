@@ -19,7 +19,9 @@ mod driver;
 mod follower;
 mod moves;
 mod networks;
+mod plan;
 mod records;
+mod returning;
 mod services;
 mod socket;
 
@@ -37,6 +39,7 @@ pub(super) use socket::listen;
 use tokio::{
     net::UnixListener,
     sync::{Notify, mpsc},
+    time::Instant,
 };
 use tokio_util::sync::CancellationToken;
 
@@ -78,7 +81,8 @@ pub(super) fn start(
         records,
         moves,
         permits: Mutex::default(),
-        released: Mutex::default(),
+        returning: Mutex::default(),
+        all_listed_at: Mutex::new(Instant::now()),
         new_network: Notify::new(),
     });
     let (serving, until) = (Arc::clone(&driver), cancel.clone());

@@ -18,19 +18,15 @@ use tracing::{debug, info, warn};
 
 use super::{
     ORIGIN,
-    adoption::{difference, request},
+    adoption::{misfit, record, request},
     driver::{DockerDriver, refusal},
+    plan::{MANAGED, Plan, plan},
     records::NetworkRecord,
 };
 use crate::handler::{create_network, remove_network};
 
-/// Marks networks that the agent has made in Docker, and takes away again.
-const MANAGED: &str = "overlay.managed";
-
-/// Time until Docker is asked again for a network that it has just announced to the driver, and how long it may take until
-/// Docker lists that one.
+/// Time until Docker is asked again for a network that it has just announced to the driver.
 const SOON: Duration = Duration::from_millis(20);
-const LISTED_WITHIN: Duration = Duration::from_secs(5);
 
 /// Time until networks are tried again that could not be used.
 const MISFIT_INTERVAL: Duration = Duration::from_secs(1);
@@ -51,8 +47,6 @@ pub(super) struct Networks<'a> {
     gone: BTreeMap<String, Instant>,
     /// When to look again, though nothing has happened.
     next: Option<Instant>,
-    /// Until when Docker may not list a network that it has announced.
-    all_listed_at: Instant,
 }
 
 impl<'a> Networks<'a> {
@@ -64,14 +58,7 @@ impl<'a> Networks<'a> {
             taken: BTreeSet::new(),
             gone: BTreeMap::new(),
             next: None,
-            all_listed_at: Instant::now(),
         }
-    }
-
-    /// Docker has announced a network to the driver.
-    pub(super) fn expect_new(&mut self) {
-        self.all_listed_at = Instant::now() + LISTED_WITHIN;
-        self.followed = None;
     }
 
     /// Docker may have other networks than before.
@@ -100,6 +87,7 @@ impl<'a> Networks<'a> {
             return Ok(());
         }
         self.next = None;
+        let asked = Instant::now();
         let mut present = self.engine.networks().await?;
         let records = &self.driver.records.networks;
         present.retain(|found| is_ours(found) || records.get(&found.id).is_some());
@@ -117,7 +105,7 @@ impl<'a> Networks<'a> {
             if listed.contains(&id) {
                 continue;
             }
-            if now >= self.all_listed_at {
+            if asked >= self.driver.all_listed_at() {
                 debug!(id, "Docker has removed the network without a word");
                 drop(records.take(&id));
             } else if record.network.is_none() {
@@ -141,10 +129,13 @@ impl<'a> Networks<'a> {
     async fn adopt(&self, found: &EngineNetwork) {
         let records = &self.driver.records.networks;
         let known = records.get(&found.id);
-        if known
-            .as_ref()
-            .is_some_and(|record| record.network.is_some())
+        if let Some(record) = &known
+            && let Some(name) = &record.network
         {
+            // The agent replaces the networks that it has made itself.
+            if !found.labels.contains_key(MANAGED) {
+                self.check_again(&found.id, record, name);
+            }
             return;
         }
         let record = known.unwrap_or_else(|| record(found));
@@ -162,24 +153,45 @@ impl<'a> Networks<'a> {
             }
             Err(reason) => Err(reason),
         };
-        self.driver
-            .records
-            .misfits
-            .send_modify(|misfits| match outcome {
-                Ok(()) => {
-                    info!(
-                        network = name,
-                        "stands for the cluster's network of this name"
-                    );
-                    misfits.remove(&found.id);
-                }
-                Err(reason) => {
-                    if misfits.get(&found.id) != Some(&reason) {
-                        warn!(network = name, reason, "cannot be used");
-                    }
-                    misfits.insert(found.id.clone(), reason);
-                }
-            });
+        if outcome.is_ok() {
+            info!(
+                network = name,
+                "stands for the cluster's network of this name"
+            );
+        }
+        self.note_misfit(&found.id, &name, outcome.err());
+    }
+
+    /// The cluster may have lost the network since it was adopted, and may have another one of this name by now.
+    fn check_again(&self, id: &str, record: &NetworkRecord, name: &str) {
+        let known = self.driver.network(name).ok();
+        let misfit = known.as_ref().and_then(|known| misfit(record, known));
+        if record.is_origin && (known.is_none() || misfit.is_some()) {
+            // Otherwise `docker network rm` would remove that other network.
+            let orphan = NetworkRecord {
+                is_origin: false,
+                ..record.clone()
+            };
+            if let Err(error) = self.driver.records.networks.put(id, orphan) {
+                let error: &dyn std::error::Error = &error;
+                warn!(error, network = name, "could not note that it is gone");
+            }
+        }
+        self.note_misfit(id, name, misfit);
+    }
+
+    /// Tells the driver why a network of Docker cannot be used, or that it can.
+    fn note_misfit(&self, id: &str, name: &str, reason: Option<String>) {
+        self.driver.records.misfits.send_modify(|misfits| {
+            let Some(reason) = reason else {
+                misfits.remove(id);
+                return;
+            };
+            if misfits.get(id) != Some(&reason) {
+                warn!(network = name, reason, "cannot be used");
+            }
+            misfits.insert(id.to_owned(), reason);
+        });
     }
 
     /// Makes sure that the cluster has this network; returns whether it had to be made.
@@ -206,13 +218,8 @@ impl<'a> Networks<'a> {
             }
         }
         let known = self.driver.network(name).ok();
-        let difference = known.and_then(|known| difference(record, &known));
-        difference.map_or(Ok(false), |difference| {
-            Err(format!(
-                "network {name} of the cluster is another one: {difference}; remove Docker's with `docker network rm \
-                 {name}`, or the cluster's with `overlay network rm {name}`"
-            ))
-        })
+        let misfit = known.and_then(|known| misfit(record, &known));
+        misfit.map_or(Ok(false), Err)
     }
 
     /// Docker's swarm uses a subnet again as soon as its network is removed. The cluster has that network a little longer.
@@ -304,128 +311,4 @@ impl<'a> Networks<'a> {
 
 fn is_ours(found: &EngineNetwork) -> bool {
     found.driver.split(':').next() == Some(DRIVER)
-}
-
-/// What Docker reports of a network that the agent has no record of, such as after a new installation.
-fn record(found: &EngineNetwork) -> NetworkRecord {
-    let subnets = found.subnets.iter();
-    NetworkRecord {
-        subnets: subnets.clone().map(|(subnet, _)| *subnet).collect(),
-        gateways: subnets.filter_map(|(_, gateway)| *gateway).collect(),
-        is_internal: found.is_internal,
-        network: found.network.clone(),
-        ..NetworkRecord::default()
-    }
-}
-
-/// What to change in Docker.
-#[derive(Debug, Default, Eq, PartialEq)]
-struct Plan {
-    create: Vec<EngineNetwork>,
-    remove: Vec<EngineNetwork>,
-}
-
-/// Each attachable network of the cluster is in Docker once. One that the cluster has no longer, or has otherwise, goes,
-/// if the agent made it.
-fn plan(networks: &[ClusterNetwork], present: &[EngineNetwork]) -> Plan {
-    let attachable = networks
-        .iter()
-        .filter(|known| known.attachable && !known.ingress);
-    let wanted: Vec<EngineNetwork> = attachable.map(in_docker).collect();
-    let is_same = |wanted: &EngineNetwork, found: &EngineNetwork| {
-        wanted.name == found.name && wanted.subnets == found.subnets
-    };
-    let outdated = |found: &&EngineNetwork| {
-        found.labels.contains_key(MANAGED) && !wanted.iter().any(|wanted| is_same(wanted, found))
-    };
-    let remove: Vec<EngineNetwork> = present.iter().filter(outdated).cloned().collect();
-    let stays = |wanted: &EngineNetwork| {
-        let mut present = present.iter().filter(|found| !remove.contains(found));
-        present.any(|found| found.name == wanted.name || found.network == wanted.network)
-    };
-    Plan {
-        create: wanted
-            .iter()
-            .filter(|wanted| !stays(wanted))
-            .cloned()
-            .collect(),
-        remove,
-    }
-}
-
-fn in_docker(known: &ClusterNetwork) -> EngineNetwork {
-    let network = &known.network;
-    let gateways = network.gateways.iter().copied().map(Some);
-    let mut labels = known.labels.clone();
-    labels.insert(MANAGED.to_owned(), "true".to_owned());
-    EngineNetwork {
-        id: String::new(),
-        name: network.name.clone(),
-        driver: DRIVER.to_owned(),
-        network: Some(network.name.clone()),
-        subnets: network.subnets.iter().copied().zip(gateways).collect(),
-        is_internal: known.internal,
-        labels,
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use overlay_model::{Network, Vni};
-
-    use super::*;
-
-    fn network(name: &str, third: u8) -> ClusterNetwork {
-        let network = Network {
-            name: name.to_owned(),
-            vni: Vni::try_from(u32::from(third)).unwrap(),
-            subnets: vec![format!("10.0.{third}.0/24").parse().unwrap()],
-            gateways: vec![[10, 0, third, 1].into()],
-            mtu: None,
-        };
-        ClusterNetwork::configured(network, false, false)
-    }
-
-    fn names(networks: &[EngineNetwork]) -> Vec<&str> {
-        networks
-            .iter()
-            .map(|network| network.name.as_str())
-            .collect()
-    }
-
-    #[test]
-    fn docker_gets_every_attachable_network_once() {
-        let for_services = ClusterNetwork {
-            attachable: false,
-            ..network("services", 3)
-        };
-        let networks = [network("blue", 1), network("red", 2), for_services];
-        let red = in_docker(&networks[1]);
-
-        let Plan { create, remove } = plan(&networks, std::slice::from_ref(&red));
-
-        assert_eq!((names(&create), names(&remove)), (vec!["blue"], vec![]));
-        assert_eq!(
-            plan(&networks, &[red, in_docker(&networks[0])]),
-            Plan::default()
-        );
-    }
-
-    #[test]
-    fn a_network_that_the_cluster_has_otherwise_is_replaced_if_the_agent_made_it() {
-        let before = in_docker(&network("blue", 1));
-        let gone = in_docker(&network("green", 9));
-        let by_hand = EngineNetwork {
-            labels: BTreeMap::new(),
-            ..in_docker(&network("red", 8))
-        };
-
-        let Plan { create, remove } = plan(
-            &[network("blue", 2), network("red", 3)],
-            &[before, gone, by_hand],
-        );
-
-        assert_eq!(names(&create), ["blue"]);
-        assert_eq!(names(&remove), ["blue", "green"]);
-    }
 }

@@ -55,6 +55,9 @@ pub(super) struct EndpointRecord {
     pub(super) network: String,
     /// Its addresses.
     pub(super) addresses: Vec<IpAddr>,
+    /// Those of them that somebody chose.
+    #[serde(default)]
+    pub(super) fixed: Vec<IpAddr>,
     /// Its Ethernet address, if somebody chose one.
     pub(super) mac: Option<MacAddress>,
 }
@@ -198,6 +201,7 @@ mod tests {
         EndpointRecord {
             network: "blue".to_owned(),
             addresses: vec![[10, 0, 1, 5].into()],
+            fixed: Vec::new(),
             mac: None,
         }
     }

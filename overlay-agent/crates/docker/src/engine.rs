@@ -100,6 +100,8 @@ pub struct EngineNetwork {
     pub is_internal: bool,
     /// Labels by name.
     pub labels: BTreeMap<String, String>,
+    /// Driver options by name, as typed.
+    pub options: BTreeMap<String, String>,
 }
 
 /// A container as Docker knows it.
@@ -271,7 +273,12 @@ impl Engine {
         let of_cluster = wanted.network.iter();
         let options: HashMap<String, String> = of_cluster
             .map(|name| (NETWORK_OPTION.to_owned(), name.clone()))
+            .chain(wanted.options.clone())
             .collect();
+        let has = |is_ipv4| {
+            let mut subnets = wanted.subnets.iter();
+            subnets.any(|(subnet, _)| subnet.addr().is_ipv4() == is_ipv4)
+        };
         let config = wanted.subnets.iter().map(|(subnet, gateway)| IpamConfig {
             subnet: Some(subnet.to_string()),
             gateway: gateway.map(|gateway| gateway.to_string()),
@@ -281,12 +288,9 @@ impl Engine {
             name: wanted.name.clone(),
             driver: Some(wanted.driver.clone()),
             internal: Some(wanted.is_internal),
-            enable_ipv6: Some(
-                wanted
-                    .subnets
-                    .iter()
-                    .any(|(subnet, _)| subnet.addr().is_ipv6()),
-            ),
+            // Docker before 28 ignores this, and asks for an IPv4 subnet.
+            enable_ipv4: Some(has(true)),
+            enable_ipv6: Some(has(false)),
             ipam: Some(Ipam {
                 driver: Some(wanted.driver.clone()),
                 config: Some(config.collect()),
@@ -396,6 +400,7 @@ fn network(found: Network) -> EngineNetwork {
         subnets: subnets.collect(),
         is_internal: found.internal.unwrap_or_default(),
         labels: found.labels.unwrap_or_default().into_iter().collect(),
+        options: options.into_iter().collect(),
     }
 }
 
