@@ -245,6 +245,10 @@ impl HostGateway {
         for link in [near, &far] {
             was_changed |= configure_end(socket, link, link.ifindex == near.ifindex)?;
         }
+        if pools.ipv6.is_some() {
+            // `net.ipv6.conf.all.disable_ipv6` also changes the devices that exist.
+            set_ipv6(NEAR, "disable_ipv6", "0")?;
+        }
         for (address, length) in addresses(pools) {
             was_changed |= ensure_address(socket, near.ifindex, address, length)?;
         }

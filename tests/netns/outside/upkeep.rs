@@ -11,7 +11,7 @@ fn what_others_remove_is_back_after_one_audit() {
     let guest = scene.guest("one");
     let namespace = scene.host.namespace();
     let device = |line: &str| namespace.ip(&[line]).map(drop);
-    let cases: [(&str, Damage<'_>, &str); 7] = [
+    let cases: [(&str, Damage<'_>, &str); 8] = [
         (
             "an address",
             &|| device("address del 169.254.53.53/32 dev ovgw"),
@@ -25,6 +25,14 @@ fn what_others_remove_is_back_after_one_audit() {
         (
             "the near end's state",
             &|| device("link set ovgw down"),
+            "gateway",
+        ),
+        (
+            "IPv6, as `net.ipv6.conf.all.disable_ipv6` removes it",
+            &|| {
+                let setting = "net.ipv6.conf.ovgw.disable_ipv6=1";
+                namespace.exec("sysctl", &["-w", setting]).map(drop)
+            },
             "gateway",
         ),
         ("the gateway", &|| device("link del ovgw"), "gateway"),
