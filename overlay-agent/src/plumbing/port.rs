@@ -1,6 +1,6 @@
 //! Finds the process or device that uses a port.
 
-use std::{collections::BTreeSet, fmt, fs, ops::RangeInclusive, path::PathBuf};
+use std::{collections::BTreeMap, fmt, fs, ops::RangeInclusive, path::PathBuf};
 
 use overlay_kernel::netlink::{Error, Socket};
 use overlay_model::Protocol;
@@ -53,27 +53,59 @@ pub(super) fn holder(
         return Ok(Some(PortHolder::Device { name: device.name }));
     }
     // A socket of the kernel, such as our own device's, has no inode.
-    let inodes: Vec<u64> = ["udp", "udp6"]
-        .iter()
-        .flat_map(|file| sockets(file, port))
-        .collect();
-    let users: Vec<u64> = inodes.iter().copied().filter(|inode| *inode != 0).collect();
-    if users.is_empty() {
-        return Ok(None);
-    }
-    Ok(Some(PortHolder::Process {
+    let users = PortUsers::read(Protocol::Udp).inodes(port);
+    Ok((!users.is_empty()).then(|| PortHolder::Process {
         process: process_with(&users),
     }))
 }
 
-/// The ports in a range at which the host has sockets, at any address.
-pub(super) fn ports_in_use(protocol: Protocol, range: &RangeInclusive<u16>) -> BTreeSet<u16> {
-    let tables = files(protocol).iter().map(|file| table(file));
-    let ports = tables.flat_map(|table| {
-        let sockets = table.lines().skip(1).filter_map(socket);
-        sockets.map(|(port, _)| port).collect::<Vec<u16>>()
-    });
-    ports.filter(|port| range.contains(port)).collect()
+/// The sockets of one protocol in the calling thread's namespace: their inodes by port, at any address. To read them
+/// takes long on a busy host.
+#[derive(Debug, Default)]
+pub(super) struct PortUsers(BTreeMap<u16, Vec<u64>>);
+
+impl PortUsers {
+    /// Reads the kernel's tables.
+    pub(super) fn read(protocol: Protocol) -> Self {
+        let mut users: BTreeMap<u16, Vec<u64>> = BTreeMap::new();
+        for file in files(protocol) {
+            let table = fs::read_to_string(format!("/proc/thread-self/net/{file}"));
+            for (port, inode) in table.unwrap_or_default().lines().skip(1).filter_map(socket) {
+                users.entry(port).or_default().push(inode);
+            }
+        }
+        Self(users)
+    }
+
+    /// The ports of a range that have sockets.
+    pub(super) fn ports_in(&self, range: RangeInclusive<u16>) -> impl Iterator<Item = u16> {
+        self.0.range(range).map(|(port, _)| *port)
+    }
+
+    /// The user of a port that is in use, with its process if that is wanted. `None` if only ended connections are left.
+    /// Reads the tables again if they did not have the port.
+    pub(super) fn holder(
+        &self,
+        protocol: Protocol,
+        port: u16,
+        names_process: bool,
+    ) -> Option<PortHolder> {
+        let find = |users: &Self| users.0.contains_key(&port).then(|| users.inodes(port));
+        let inodes = match protocol {
+            Protocol::Sctp => Vec::new(),
+            Protocol::Tcp | Protocol::Udp => find(self).or_else(|| find(&Self::read(protocol)))?,
+        };
+        let is_named = names_process && !inodes.is_empty();
+        Some(PortHolder::Process {
+            process: is_named.then(|| process_with(&inodes)).flatten(),
+        })
+    }
+
+    /// The sockets of processes at a port.
+    fn inodes(&self, port: u16) -> Vec<u64> {
+        let inodes = self.0.get(&port).into_iter().flatten();
+        inodes.copied().filter(|inode| *inode != 0).collect()
+    }
 }
 
 /// The kernel's tables of a protocol's sockets. That of SCTP has another format.
@@ -83,42 +115,6 @@ fn files(protocol: Protocol) -> &'static [&'static str] {
         Protocol::Udp => &["udp", "udp6"],
         Protocol::Sctp => &[],
     }
-}
-
-/// Finds the user of a port of a protocol, at any address, and names the process if that is wanted. `None` if only ended
-/// connections are left.
-pub(super) fn socket_holder(
-    protocol: Protocol,
-    port: u16,
-    names_process: bool,
-) -> Option<PortHolder> {
-    let files = files(protocol);
-    if files.is_empty() {
-        return Some(PortHolder::Process { process: None });
-    }
-    let mut users: Vec<u64> = files.iter().flat_map(|file| sockets(file, port)).collect();
-    if users.is_empty() {
-        return None;
-    }
-    users.retain(|inode| *inode != 0);
-    Some(PortHolder::Process {
-        process: names_process.then(|| process_with(&users)).flatten(),
-    })
-}
-
-/// Inodes of the sockets bound to a port in the calling thread's namespace.
-fn sockets(file: &str, port: u16) -> Vec<u64> {
-    table(file)
-        .lines()
-        .skip(1)
-        .filter_map(socket)
-        .filter(|(used, _)| *used == port)
-        .map(|(_, inode)| inode)
-        .collect()
-}
-
-fn table(file: &str) -> String {
-    fs::read_to_string(format!("/proc/thread-self/net/{file}")).unwrap_or_default()
 }
 
 /// Port and inode of a socket. A line reads `sl local_address rem_address st queues timer retransmits uid timeout inode …`.
@@ -170,11 +166,23 @@ mod tests {
     }
 
     #[test]
+    fn the_tables_are_read_again_only_for_a_port_that_they_did_not_have() {
+        let socket = std::net::UdpSocket::bind("127.0.0.1:0").unwrap();
+        let port = socket.local_addr().unwrap().port();
+        let holder = |users: &PortUsers| users.holder(Protocol::Udp, port, false);
+        let users = PortUsers::read(Protocol::Udp);
+
+        assert!(holder(&PortUsers::default()).is_some());
+        drop(socket);
+        assert!(holder(&users).is_some());
+    }
+
+    #[test]
     fn an_own_socket_is_found_with_its_process() {
         let socket = std::net::UdpSocket::bind("127.0.0.1:0").unwrap();
         let port = socket.local_addr().unwrap().port();
 
-        let inodes = sockets("udp", port);
+        let inodes = PortUsers::read(Protocol::Udp).inodes(port);
 
         let (pid, _) = process_with(&inodes).unwrap();
         assert_eq!(pid, std::process::id());

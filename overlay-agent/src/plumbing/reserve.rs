@@ -23,7 +23,7 @@ use overlay_model::{PortKey, Protocol};
 
 use super::{
     local_ports::LocalPorts,
-    port::{PortHolder, ports_in_use, socket_holder},
+    port::{PortHolder, PortUsers},
 };
 
 /// The most ports of a range that is reserved by sockets.
@@ -114,11 +114,12 @@ impl Reserved {
             let others = self.ranges.keys().chain([range]);
             self.local_ports.reserve(others.map(PortKey::ports));
         }
+        let users = PortUsers::read(range.protocol);
         let mut candidates = BTreeSet::from([range.port]);
         if needs_sockets {
             candidates.extend(range.ports());
         } else {
-            candidates.extend(ports_in_use(range.protocol, &range.ports()));
+            candidates.extend(users.ports_in(range.ports()));
         }
         let mut taken = Vec::new();
         for port in candidates {
@@ -126,7 +127,7 @@ impl Reserved {
             if self.sockets.contains_key(&key) || sockets.contains_key(&port) {
                 continue;
             }
-            let reason = match self.reserve(&key, taken.len() < MAX_HOLDERS) {
+            let reason = match self.reserve(&key, &users, taken.len() < MAX_HOLDERS) {
                 Ok(socket) if needs_sockets => {
                     sockets.insert(port, socket);
                     continue;
@@ -145,12 +146,17 @@ impl Reserved {
         if self.sockets.contains_key(key) {
             return Ok(());
         }
-        let reserved = self.reserve(key, true)?;
+        let reserved = self.reserve(key, &PortUsers::default(), true)?;
         self.sockets.insert(*key, reserved);
         Ok(())
     }
 
-    fn reserve(&self, key: &PortKey, names_holder: bool) -> Result<Option<OwnedFd>, ReserveError> {
+    fn reserve(
+        &self,
+        key: &PortKey,
+        users: &PortUsers,
+        names_holder: bool,
+    ) -> Result<Option<OwnedFd>, ReserveError> {
         // Also before the DNS server has opened its socket.
         if self.dns_port == Some(key.port) && key.address.is_unspecified() {
             let this = (
@@ -162,7 +168,7 @@ impl Reserved {
             };
             return Err(ReserveError::Taken { key: *key, holder });
         }
-        match reserve(key, names_holder) {
+        match reserve(key, users, names_holder) {
             Err(ReserveError::Taken { .. }) if self.lent.contains(&(key.protocol, key.port)) => {
                 Ok(None)
             }
@@ -185,7 +191,11 @@ impl Reserved {
     }
 }
 
-fn reserve(key: &PortKey, names_holder: bool) -> Result<Option<OwnedFd>, ReserveError> {
+fn reserve(
+    key: &PortKey,
+    users: &PortUsers,
+    names_holder: bool,
+) -> Result<Option<OwnedFd>, ReserveError> {
     let key = *key;
     let refused = |source| {
         if source == Errno::EADDRNOTAVAIL {
@@ -203,7 +213,7 @@ fn reserve(key: &PortKey, names_holder: bool) -> Result<Option<OwnedFd>, Reserve
     };
     match bound {
         Ok(socket) => Ok(Some(socket)),
-        Err(Errno::EADDRINUSE) => match socket_holder(key.protocol, key.port, names_holder) {
+        Err(Errno::EADDRINUSE) => match users.holder(key.protocol, key.port, names_holder) {
             Some(holder) => Err(ReserveError::Taken { key, holder }),
             // Only what is left of ended connections.
             None => bind_over_remains(&key).map(Some).map_err(refused),
