@@ -5,7 +5,7 @@ use overlay_model::Attachment;
 use super::{
     Change, Datapath, Hook, Plumbing, PortError, PortErrorKind, Program, Reconciler, Underlay,
 };
-use crate::control::{Action, DriftKind, DriftReport, Key, Repair, order::rank};
+use crate::control::{Action, DriftKind, DriftReport, Key, Repair, Tables, order::rank, planner};
 
 impl<D: Datapath, U: Underlay, P: Plumbing> Reconciler<D, U, P> {
     /// Checks everything and repairs what differs; returns how many objects were checked, and the repairs. For
@@ -35,7 +35,8 @@ impl<D: Datapath, U: Underlay, P: Plumbing> Reconciler<D, U, P> {
             self.entries_without_room.clear();
             self.applied = None;
         }
-        if self.applied.is_some() {
+        let tables = self.applied.as_ref();
+        if tables.is_some_and(|tables| has_own_ports(tables, attachments.clone())) {
             self.refresh()?;
         } else {
             self.sync(attachments)?;
@@ -172,4 +173,18 @@ fn action(was_there: bool) -> Action {
     } else {
         Action::Added
     }
+}
+
+/// Whether the tables have the ports that endpoints publish themselves. A service replaces such an entry while it
+/// publishes the same port, and then removes it.
+fn has_own_ports<'a>(
+    tables: &Tables,
+    attachments: impl IntoIterator<Item = &'a Attachment>,
+) -> bool {
+    let mut connected = attachments.into_iter().filter(|one| one.conflict.is_none());
+    connected.all(|one| {
+        let ports = one.ports.iter();
+        let mut keys = ports.flat_map(|port| planner::port_keys(port, one.addresses()));
+        keys.all(|key| tables.ports.contains_key(&key))
+    })
 }

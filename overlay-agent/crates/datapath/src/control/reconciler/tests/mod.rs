@@ -9,7 +9,7 @@ use std::{
     net::IpAddr,
 };
 
-use overlay_model::{Balanced, Place, ServiceId, Task};
+use overlay_model::{Balanced, Place, Protocol, PublishMode, PublishedPort, ServiceId, Task};
 use proptest::prelude::*;
 
 use self::{
@@ -190,6 +190,41 @@ fn a_full_table_holds_up_nobody_else() {
     world.audit();
     assert!(world.reconciler.entries_without_room().is_empty());
     assert_eq!(world.reconciler.tables().unwrap().vips.len(), 1);
+}
+
+#[test]
+fn an_endpoint_has_its_port_again_after_a_service_has_used_it() {
+    let mut world = World::new(desired(&[(1, true)], None));
+    let port = PublishedPort {
+        protocol: Protocol::Tcp,
+        published: 8080,
+        target: 80,
+        mode: PublishMode::Ingress,
+        address: None,
+        following: 0,
+        from: BTreeSet::new(),
+    };
+    let mut endpoint = attachment(3);
+    endpoint.ports = vec![port.clone()];
+    world.attachments.insert(3, endpoint);
+    world.sync().unwrap();
+    let ports = |world: &World| Tables::read(&world.datapath).unwrap().ports;
+    let own = ports(&world);
+    let service = Balanced {
+        ports: BTreeSet::from([port]),
+        port_network: Some(vni(7)),
+        ..Balanced::default()
+    };
+    let id = ServiceId::from_random(1);
+
+    world.reconciler.balance(&[(id, Some(service))]).unwrap();
+    world.audit();
+    let shared = ports(&world);
+    world.reconciler.balance(&[(id, None)]).unwrap();
+    world.audit();
+
+    assert!(!shared.is_empty() && shared.values().all(|entry| !entry.is_local()));
+    assert_eq!(ports(&world), own);
 }
 
 #[test]
