@@ -97,9 +97,6 @@ async fn look(tasks: &[&Arc<Attachment>], watches: &mut [Watch]) -> bool {
 }
 
 fn read(netns: &Path, id: NamespaceId) -> Option<Tables> {
-    let namespace = Namespace::open(netns).ok()?;
-    if namespace.id() != id {
-        return None;
-    }
+    let namespace = Namespace::find(netns, id).ok()??;
     namespace.run(Tables::read).ok()
 }

@@ -36,6 +36,8 @@ pub(super) struct Check {
     pub(super) health: HealthCheck,
     /// The state before the first result.
     pub(super) initial: TaskState,
+    /// Whether that state is a guess, because an earlier agent has checked the task.
+    pub(super) is_resumed: bool,
 }
 
 impl Check {
@@ -106,6 +108,9 @@ async fn check_one(
     let check = Arc::new(check);
     let every = Duration::from_millis(check.health.interval_ms.max(1).into());
     let mut verdict = Verdict::new(check.initial, check.health.retries);
+    if check.is_resumed {
+        verdict.doubt();
+    }
     let mut complaints = Complaints::new(check.health.retries);
     let mut ticks = interval(every);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);

@@ -50,10 +50,9 @@ async fn attempt(check: Arc<Check>, limit: Duration) -> Result<(), String> {
 }
 
 fn connect(check: &Check, address: SocketAddr, limit: Duration) -> Result<TcpStream, String> {
-    let namespace = Namespace::open(&check.netns).map_err(|error| error.to_string())?;
-    if namespace.id() != check.namespace {
-        return Err("its namespace is gone".to_owned());
-    }
+    let found = Namespace::find(&check.netns, check.namespace);
+    let namespace = found.map_err(|error| error.to_string())?;
+    let namespace = namespace.ok_or("its namespace is gone")?;
     let connected = namespace.run(|| TcpStream::connect_timeout(&address, limit));
     let connected = connected.map_err(|error| error.to_string())?;
     connected.map_err(|error| {
@@ -123,6 +122,7 @@ mod tests {
                 retries: 3,
             },
             initial: TaskState::Starting,
+            is_resumed: false,
         })
     }
 
@@ -174,6 +174,18 @@ mod tests {
         assert_eq!(sick, Err("status 503".to_owned()));
         let silent = probe(&check(http(server(None)))).await.unwrap_err();
         assert!(silent.contains("within 300 ms"), "{silent}");
+    }
+
+    #[tokio::test]
+    async fn a_namespace_is_found_after_the_end_of_the_process_that_named_it() {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let port = listener.local_addr().unwrap().port();
+        let moved = Arc::new(Check {
+            netns: "/proc/0/ns/net".into(),
+            ..(*check(HealthProbe::Tcp { port })).clone()
+        });
+
+        assert_eq!(probe(&moved).await, Ok(()));
     }
 
     #[tokio::test]

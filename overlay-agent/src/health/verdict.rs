@@ -20,6 +20,11 @@ impl Verdict {
         }
     }
 
+    /// The task may have failed before: unless the next result is a success, it is unhealthy.
+    pub(super) fn doubt(&mut self) {
+        self.failures = self.retries;
+    }
+
     /// Takes one more result; returns the state if it has changed. One success is enough, also for a starting task;
     /// before that, failures do not count.
     pub(super) fn observe(&mut self, is_success: bool) -> Option<TaskState> {
@@ -70,6 +75,16 @@ mod tests {
             reported,
             [None, None, None, None, None, unhealthy, None, running]
         );
+    }
+
+    #[test]
+    fn a_task_of_an_earlier_agent_has_no_retries_until_its_first_success() {
+        let mut sick = Verdict::new(TaskState::Running, 3);
+        sick.doubt();
+        let mut well = sick;
+
+        assert_eq!(sick.observe(false), Some(TaskState::Unhealthy));
+        assert_eq!([true, false, false].map(|one| well.observe(one)), [None; 3]);
     }
 
     #[test]

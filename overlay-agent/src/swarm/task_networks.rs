@@ -11,6 +11,7 @@ use std::{
 };
 
 use overlay_api::{ApiError, types::AttachRequest};
+use overlay_kernel::netlink::Namespace;
 use overlay_model::{Attachment, ClusterView, NamespaceId, ServiceId, Vni};
 use tokio::{
     sync::{Mutex, watch},
@@ -212,8 +213,12 @@ impl TaskNetworks {
         let (Some(swarm), Some(service)) = (&self.plane.swarm, sibling.service) else {
             return Ok(());
         };
+        let netns = match Namespace::find(&sibling.netns, sibling.namespace) {
+            Ok(Some(namespace)) => namespace.name().into(),
+            Ok(None) | Err(_) => sibling.netns.clone(),
+        };
         let request = AttachRequest {
-            netns: sibling.netns.clone(),
+            netns,
             network,
             name: sibling.name.clone(),
             aliases: sibling.aliases.clone(),

@@ -18,26 +18,34 @@ pub(super) struct Tasks {
     checked: BTreeMap<String, TaskState>,
     /// Results of Docker's own health checks, by endpoint.
     reported: BTreeMap<String, TaskState>,
+    /// Endpoints of an earlier agent, until their health checks have started.
+    resumed: BTreeSet<String>,
     /// Endpoints that are about to go.
     draining: BTreeSet<String>,
     is_node_draining: bool,
 }
 
 impl Tasks {
-    /// Endpoints of an earlier agent: they count as running and are not announced as starting.
+    /// Endpoints of an earlier agent: they count as running until a health check fails once.
     pub(super) fn resumed<'a>(
         endpoints: impl Iterator<Item = &'a String>,
         this: NodeId,
         view: &ClusterView,
     ) -> Self {
+        let resumed: BTreeSet<String> = endpoints.cloned().collect();
+        let running = resumed.iter().map(|id| (id.clone(), TaskState::Running));
         let mut tasks = Self {
-            checked: endpoints
-                .map(|id| (id.clone(), TaskState::Running))
-                .collect(),
+            checked: running.collect(),
+            resumed,
             ..Self::default()
         };
         tasks.update_availability(this, view);
         tasks
+    }
+
+    /// Health checks that start from now on are not those of an earlier agent.
+    pub(super) fn forget_resumed(&mut self) {
+        self.resumed.clear();
     }
 
     /// A health check has a new result.
@@ -131,6 +139,7 @@ impl Tasks {
             namespace: endpoint.namespace,
             address: endpoint.addresses().next()?,
             initial: initial.unwrap_or(TaskState::Starting),
+            is_resumed: self.resumed.contains(&endpoint.id),
         })
     }
 }

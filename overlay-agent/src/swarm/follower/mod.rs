@@ -226,6 +226,7 @@ impl<L: Leases> Follower<L> {
                 }
                 () = &mut inherited_lifetime, if has_inherited_state => {
                     has_inherited_state = false;
+                    self.tasks.forget_resumed();
                     if self.commands.send(Command::ForgetInherited).await.is_err() {
                         return;
                     }
