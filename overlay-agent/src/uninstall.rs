@@ -8,7 +8,7 @@ use overlay_cluster::node::Disk;
 use overlay_datapath::bpf;
 use overlay_dns::NetnsFile;
 use overlay_files::{FileError, if_exists};
-use overlay_model::{ClusterView, NodeId, Role};
+use overlay_model::{Attachment, ClusterView, NodeId, Role};
 
 use super::{
     Error,
@@ -125,19 +125,7 @@ pub fn uninstall(data_dir: &Path, run_dir: &Path, extent: Extent) -> Result<Vec<
     if extent != Extent::Kernel {
         disk.destroy().map_err(super::MemberError::from)?;
     }
-    let endpoints = Store::destroy(data_dir)?;
-    let files = endpoints
-        .iter()
-        .filter_map(|endpoint| NetnsFile::of(&endpoint.netns));
-    for file in files.chain(NetnsFile::all_of(run_dir)) {
-        file.take().map_err(FileError::of("remove", file.path()))?;
-    }
-    for endpoint in endpoints {
-        gone.push(format!(
-            "endpoint {} of {}",
-            endpoint.name, endpoint.network
-        ));
-    }
+    gone.extend(remove_records(data_dir, run_dir)?);
 
     drop(locks);
     overlay_files::remove(&socket_path(run_dir))?;
@@ -148,8 +136,28 @@ pub fn uninstall(data_dir: &Path, run_dir: &Path, extent: Extent) -> Result<Vec<
     Ok(gone)
 }
 
-/// Names of what was removed.
-fn remove_devices(plumbing: &mut KernelPlumbing) -> Result<Vec<String>, Error> {
+/// Removes the endpoints of a node whose data plane does not run.
+pub(super) fn remove_endpoints(data_dir: &Path, run_dir: &Path) -> Result<(), Error> {
+    // The port does not matter: nothing is made.
+    remove_interfaces(&mut KernelPlumbing::open(0, run_dir)?)?;
+    remove_records(data_dir, run_dir).map(drop)
+}
+
+/// Removes the files of all endpoints; returns the endpoints' names.
+fn remove_records(data_dir: &Path, run_dir: &Path) -> Result<Vec<String>, Error> {
+    let endpoints = Store::destroy(data_dir)?;
+    let files = endpoints
+        .iter()
+        .filter_map(|endpoint| NetnsFile::of(&endpoint.netns));
+    for file in files.chain(NetnsFile::all_of(run_dir)) {
+        file.take().map_err(FileError::of("remove", file.path()))?;
+    }
+    let name = |endpoint: Attachment| format!("endpoint {} of {}", endpoint.name, endpoint.network);
+    Ok(endpoints.into_iter().map(name).collect())
+}
+
+/// Removes the interfaces of all endpoints; returns their names.
+fn remove_interfaces(plumbing: &mut KernelPlumbing) -> Result<Vec<String>, Error> {
     let mut gone = Vec::new();
     for end in plumbing.host_ends()? {
         if plumbing.host_end(end.ifindex)?.is_none() {
@@ -158,6 +166,12 @@ fn remove_devices(plumbing: &mut KernelPlumbing) -> Result<Vec<String>, Error> {
         plumbing.remove(&end.name, end.ifindex)?;
         gone.push(format!("interface {}", end.name));
     }
+    Ok(gone)
+}
+
+/// Names of what was removed.
+fn remove_devices(plumbing: &mut KernelPlumbing) -> Result<Vec<String>, Error> {
+    let mut gone = remove_interfaces(plumbing)?;
     gone.extend(plumbing.remove_gateway()?);
     if plumbing.remove_tunnel()? {
         gone.push(format!("interface {TUNNEL_NAME}"));

@@ -65,6 +65,37 @@ fn a_node_that_leaves_is_forgotten() {
 }
 
 #[test]
+fn a_node_that_cannot_resume_keeps_its_data_until_it_leaves_by_force_with_its_endpoints() {
+    let mut swarm = Swarm::start(&["a", "b"], 1).expect("a swarm");
+    swarm.network("blue", &[]).expect("a network");
+    let (guest, _) = swarm.guest(1, "blue", "one").expect("a container");
+    let has_interface = || guest.namespace().ip(&["link show eth0"]).is_ok();
+    let certificate = swarm[1].data_dir().join("swarm/certificates/node.pem");
+    swarm.host_mut(1).stop_agent().expect("a stop");
+    fs::write(&certificate, "damaged").expect("a file");
+    swarm.host_mut(1).start_agent().expect("a start");
+
+    let made = swarm[1].overlay(&["swarm", "init"]);
+    for refused in [made, swarm.join(1, Role::Worker)] {
+        let refusal = format!("{:#}", refused.expect_err("a refusal"));
+        assert!(refusal.contains("already part of a swarm"), "{refusal}");
+    }
+    assert_eq!(fs::read(&certificate).expect("a file"), b"damaged");
+    assert!(has_interface());
+
+    let left = swarm[1].overlay(&["swarm", "leave", "--force"]);
+
+    left.expect("swarm leave");
+    assert!(!has_interface());
+    assert!(swarm[1].namespace().ip(&["link show ovl-vxlan"]).is_err());
+    let forgotten = swarm[0].overlay(&["node", "rm", "--force", "b"]);
+    forgotten.expect("node rm");
+    swarm.join(1, Role::Worker).expect("it may come again");
+    let listed = swarm[1].overlay_json(&["endpoint", "ls"]);
+    assert_eq!(listed.expect("endpoints"), Value::Array(Vec::new()));
+}
+
+#[test]
 fn a_removed_node_is_shut_out() {
     let swarm = Swarm::start(&["a", "b"], 1).expect("a swarm");
 

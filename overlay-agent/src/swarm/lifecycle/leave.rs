@@ -8,7 +8,10 @@ use overlay_model::Role;
 use tracing::info;
 
 use super::Lifecycle;
-use crate::swarm::member::{Access, remove_plane};
+use crate::{
+    swarm::member::{Access, remove_plane},
+    uninstall::remove_endpoints,
+};
 
 /// How long a leaving manager waits until the others no longer need its vote.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(20);
@@ -68,8 +71,7 @@ impl Lifecycle {
 
     /// Gives up a membership that could not be resumed; only by force.
     fn discard_leftovers(&self, request: SwarmLeave) -> Result<(), ApiError> {
-        let saved = self.context.disk.node();
-        if matches!(saved, Ok(None)) {
+        if !self.has_saved_membership() {
             return Err(refusals::not_in_swarm());
         }
         if !request.force {
@@ -82,6 +84,11 @@ impl Lifecycle {
                 "this node's part in its swarm could not be taken up; see the agent's log";
             return Err(ApiError::conflict(message).with_help(help));
         }
+        // Otherwise the next swarm would take them for endpoints of its own network with the same VNI.
+        let settings = &self.context.settings;
+        let removed = remove_endpoints(&settings.data_dir, &settings.run_dir);
+        removed.map_err(|error| ApiError::internal(&error))?;
+        remove_plane(settings);
         let deleted = self.context.disk.destroy();
         deleted.map_err(|error| ApiError::internal(&error))
     }

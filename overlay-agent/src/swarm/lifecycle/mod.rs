@@ -91,10 +91,17 @@ impl Lifecycle {
 
     /// Why there is no access to a swarm.
     pub(crate) fn absence(&self) -> ApiError {
-        match self.context.disk.node() {
-            Ok(None) => refusals::not_in_swarm(),
-            Ok(Some(_)) | Err(_) => refusals::not_taken_up(),
+        if self.has_saved_membership() {
+            refusals::not_taken_up()
+        } else {
+            refusals::not_in_swarm()
         }
+    }
+
+    /// Whether this node is in a swarm, even if it cannot take up its part. A damaged file also stands for a
+    /// membership; its error says what to do.
+    fn has_saved_membership(&self) -> bool {
+        !matches!(self.context.disk.node(), Ok(None))
     }
 
     /// Access to the swarm as a manager.
@@ -129,8 +136,7 @@ impl Lifecycle {
                 continue;
             }
             sleep(RETRY_INTERVAL).await;
-            // A damaged file also stands for a membership; its error says what to do.
-            if !matches!(self.context.disk.node(), Ok(None)) {
+            if self.has_saved_membership() {
                 self.begin().await;
             }
         }
