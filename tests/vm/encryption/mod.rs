@@ -141,6 +141,25 @@ fn an_encrypted_network_is_sealed_repaired_and_given_new_keys() {
     repair::others_states_stay_when_ours_are_taken_away(&mut scene);
 }
 
+#[test]
+fn an_encrypted_network_follows_a_node_to_its_new_address() {
+    let scene = Scene::start();
+    let (host, address) = (&scene.swarm[1], "192.0.2.102");
+    let added = format!("address add {address}/24 dev eth0");
+    host.namespace().ip(&[added]).expect("an address");
+
+    let moved = host.overlay(&["swarm", "relocate", "--advertise-addr", address]);
+
+    moved.expect("another place");
+    let is_followed = interrupt::wait_until(AGREED, || {
+        let listed = scene.swarm[0].namespace().exec("ip", &["xfrm", "state"]);
+        listed.is_ok_and(|listed| listed.contains(&format!("src {address} ")))
+    });
+    assert!(is_followed.expect("no interruption"));
+    scene.await_replies();
+    scene.exchange_messages();
+}
+
 fn encryption(host: &Host) -> Value {
     host.status().expect("a status")["encryption"].clone()
 }

@@ -24,7 +24,8 @@ const REFUSAL: &str = "a_kernel_that_is_too_old_is_refused_with_the_reason";
 const RECORDING: &str = "the_verifier_has_no_more_work_than_was_recorded";
 
 /// Parts of the names of tests that take long on an emulated machine, or that only rare changes break.
-const LONG: [&str; 8] = [
+const LONG: [&str; 9] = [
+    "to_its_new_address",
     "with_gro_of_esp",
     "sctp::",
     "ten_rotations",

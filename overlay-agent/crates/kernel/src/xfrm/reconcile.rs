@@ -210,6 +210,8 @@ fn install(
     }
     match installed.states.get(&spec.id) {
         None => Ok(false),
+        // The sender has another address now, and the kernel cannot change that of a state.
+        Some(present) if present.source != spec.source => Ok(false),
         // After a start the peer's number is not known yet: the present mark is right.
         Some(present) if is_unmarked || *present == row => Ok(true),
         Some(_) => {

@@ -46,6 +46,28 @@ fn a_node_that_was_away_for_three_rotations_agrees_on_new_keys_by_itself() {
 }
 
 #[test]
+fn a_node_with_a_new_address_agrees_on_new_keys() {
+    let mut simulation = Simulation::new(2);
+    simulation.settle();
+    let before = simulation.encrypting_spi(0, 1);
+
+    simulation.addresses[0] = address(99);
+    for place in [1, 0] {
+        simulation.record_loss(place);
+    }
+    for place in [0, 1] {
+        simulation.restart(place, false);
+    }
+    simulation.settle();
+
+    assert!(simulation.is_settled());
+    assert_ne!(simulation.encrypting_spi(0, 1), before);
+    for node in &mut simulation.nodes {
+        assert_eq!(node.audit().unwrap(), []);
+    }
+}
+
+#[test]
 fn nothing_reaches_the_kernel_that_the_disk_did_not_take() {
     let mut simulation = Simulation::new(2);
     while let Some((from, to, message)) = simulation.messages.pop() {

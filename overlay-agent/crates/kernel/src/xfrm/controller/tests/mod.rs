@@ -39,6 +39,7 @@ fn ring(newest: u32) -> KeyRing {
 
 struct Simulation {
     nodes: Vec<XfrmController<FakeKernel>>,
+    addresses: Vec<IpAddr>,
     /// The newest key generation that each node knows.
     rings: Vec<u32>,
     messages: Vec<(usize, usize, KeyMessage)>,
@@ -53,6 +54,7 @@ impl Simulation {
     fn new(count: usize) -> Self {
         let mut simulation = Self {
             nodes: Vec::new(),
+            addresses: (0..count).map(address).collect(),
             rings: vec![3; count],
             messages: Vec::new(),
             now: Duration::ZERO,
@@ -81,7 +83,7 @@ impl Simulation {
         let mut next = self.seed;
         let identity = Identity {
             this: node(place),
-            local: address(place),
+            local: self.addresses[place],
             port: PORT,
             mark: MARK,
             run: self.run,
@@ -95,7 +97,7 @@ impl Simulation {
             XfrmController::new(kernel, identity, schedule, kept, random, self.now).unwrap();
         let others = (0..self.rings.len()).filter(|other| *other != place);
         let peer = |other: usize| Peer {
-            address: address(other),
+            address: self.addresses[other],
             number: Some(u32::try_from(other).unwrap() + 1),
         };
         keeper.set_peers(EncryptionPeers {
@@ -121,12 +123,12 @@ impl Simulation {
     fn encrypting_spi(&mut self, from: usize, to: usize) -> Option<u32> {
         let kernel = self.nodes[from].kernel();
         let mut policies = kernel.policies.iter();
-        let (_, action) = policies.find(|(key, _)| key.destination == Some(address(to)))?;
+        let (_, action) = policies.find(|(key, _)| key.destination == Some(self.addresses[to]))?;
         let PolicyAction::Encrypt(spi) = *action else {
             return None;
         };
         let id = StateId {
-            destination: address(to),
+            destination: self.addresses[to],
             spi,
         };
         kernel.states.contains_key(&id).then_some(spi)
@@ -151,12 +153,12 @@ impl Simulation {
                 continue;
             }
             let id = StateId {
-                destination: address(to),
+                destination: self.addresses[to],
                 spi,
             };
             let there = self.nodes[to].kernel().states.get(&id).copied();
             let there = there.unwrap_or_else(|| panic!("{to} cannot open what {from} seals"));
-            assert_eq!(there.source, address(from));
+            assert_eq!(there.source, self.addresses[from]);
             assert_eq!(there.mark, Some(MARK | (u32::try_from(from).unwrap() + 1)));
         }
         let mut all = BTreeSet::new();
