@@ -1,5 +1,5 @@
-//! `FLOW` and `FLOW_NEW`: the flows of the programs. These add flows and never remove them. Here old flows are
-//! removed, and the oldest ones if there is no room.
+//! `FLOW` and `FLOW_NEW`: the flows of the programs. These only remove a flow when another one takes its ports.
+//! Here old flows are removed, and those closest to their timeouts if there is no room.
 
 use std::{
     cmp::Reverse,
@@ -39,6 +39,12 @@ fn lifetime(timeouts: &FlowTimeouts, key: &FlowKey, flow: &Flow) -> u64 {
         _ => timeouts.other,
     };
     timeout.as_secs()
+}
+
+/// How much of its lifetime a flow has been idle, in 2^32 parts. So many connections that have ended do not push out
+/// one that is open and idle.
+fn spent(timeouts: &FlowTimeouts, key: &FlowKey, flow: &Flow, now: u32) -> u64 {
+    (age(flow, now) << u32::BITS) / lifetime(timeouts, key, flow).max(1)
 }
 
 /// The result of one sweep. A flow has two entries, one for each direction.
@@ -102,13 +108,13 @@ impl Flows {
         })
     }
 
-    /// Removes flows that are too old, and the oldest ones if the table of answered ones is nearly full.
+    /// Removes flows that are too old, and those closest to their timeouts if the table of answered ones is nearly full.
     pub fn sweep(&mut self, timeouts: &FlowTimeouts) -> Result<Sweep, Error> {
         let now = now()?;
         let is_old = |key: &FlowKey, flow: &Flow| age(flow, now) >= lifetime(timeouts, key, flow);
         let (answered, expired) = expire(&mut self.answered, map::FLOW, is_old)?;
         let (unanswered, more) = expire(&mut self.unanswered, map::FLOW_NEW, is_old)?;
-        let evicted = self.evict(excess(answered, self.capacity), now)?;
+        let evicted = self.evict(answered, |key, flow| spent(timeouts, key, flow, now))?;
         Ok(Sweep {
             answered: answered.saturating_sub(evicted),
             unanswered,
@@ -121,7 +127,8 @@ impl Flows {
     pub(super) fn make_room(&mut self) -> Result<u64, Error> {
         let mut entries = 0;
         visit(&self.answered, map::FLOW, |_, _| entries += 1)?;
-        self.evict(excess(entries, self.capacity), now()?)
+        let now = now()?;
+        self.evict(entries, |_, flow| age(flow, now))
     }
 
     /// The flows inside networks that lead to these backends.
@@ -141,14 +148,17 @@ impl Flows {
         Ok(clients)
     }
 
-    fn evict(&mut self, excess: u64, now: u32) -> Result<u64, Error> {
-        if excess == 0 {
+    /// Makes room if the `counted` entries are too many; the oldest by `age` go first.
+    fn evict(&mut self, counted: u64, age: impl Fn(&FlowKey, &Flow) -> u64) -> Result<u64, Error> {
+        if excess(counted, self.capacity) == 0 {
             return Ok(0);
         }
         let mut flows = BTreeMap::new();
         visit(&self.answered, map::FLOW, |key, flow| {
-            flows.insert(*key, (flow.reverse_key(key), age(flow, now)));
+            flows.insert(*key, (flow.reverse_key(key), age(key, flow)));
         })?;
+        // The first count may have had entries twice.
+        let excess = excess(flows.len() as u64, self.capacity);
         let mut evicted = 0;
         for key in oldest(&flows, excess) {
             evicted += u64::from(remove(&mut self.answered, map::FLOW, &key)?);
@@ -227,7 +237,8 @@ fn now() -> Result<u32, Error> {
     Ok(u32::try_from(time.tv_sec()).unwrap_or(u32::MAX))
 }
 
-/// Visits every entry. The programs write meanwhile: an entry may be missed until the next time.
+/// Visits every entry. The programs write meanwhile: an entry may be missed until the next time. If they remove the
+/// entry that was visited last, the kernel begins again at the first one.
 fn visit(
     table: &Entries,
     name: &'static str,

@@ -73,6 +73,31 @@ fn every_protocol_has_its_time() {
 }
 
 #[test]
+fn ended_connections_and_old_datagrams_leave_before_an_idle_connection() {
+    let minutes = Duration::from_mins;
+    let timeouts = FlowTimeouts {
+        tcp: minutes(5 * 24 * 60),
+        tcp_closing: minutes(2),
+        udp: minutes(5),
+        sctp: minutes(1),
+        other: minutes(1),
+    };
+    let after = |seconds, protocol, state| {
+        let flow = flow(FLOW_FORWARD, TASK, state);
+        spent(&timeouts, &key(protocol, 1), &flow, seconds)
+    };
+
+    let idle = after(3600, TCP, STATE_OPEN);
+
+    assert!(after(5, TCP, STATE_CLOSING) > idle && after(5, UDP, STATE_OPEN) > idle);
+    assert!(
+        after(0, TCP, STATE_CLOSING) < idle,
+        "half closed, and in use"
+    );
+    assert!(after(3599, TCP, STATE_OPEN) < idle);
+}
+
+#[test]
 fn a_table_makes_room_before_it_is_full() {
     assert_eq!(excess(0, 1600), 0);
     assert_eq!(excess(1500, 1600), 0);
