@@ -217,7 +217,9 @@ impl Responder {
             .collect();
         let as_it_is = replies.next().await.unwrap_or(Err(Failure::Refused));
         let is_found = |reply: &[u8]| is_knowledge(reply) && !is_denial(reply);
-        if candidates.is_empty() || as_it_is.as_ref().is_ok_and(|reply| is_found(reply)) {
+        // Names like `wiki` and `dev` exist as top-level domains, without addresses.
+        let found = as_it_is.as_deref().ok().filter(|reply| is_found(reply));
+        if candidates.is_empty() || found.is_some_and(header::has_answers) {
             return as_it_is;
         }
         let mut failure = None;
@@ -234,6 +236,7 @@ impl Responder {
             }
         }
         match failure {
+            _ if found.is_some() => as_it_is,
             Some(failure) => Err(failure),
             // Some resolvers refuse names without a domain.
             None => query.denial().ok_or(Failure::Refused),

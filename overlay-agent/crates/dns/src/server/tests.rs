@@ -206,7 +206,7 @@ async fn clients_without_edns_come_over_tcp_to_hear_of_a_failure() {
     assert_eq!(reply.metadata.response_code, ResponseCode::ServFail);
 }
 
-/// A resolver that knows `mail.corp.test` and no other name.
+/// A resolver that knows `mail.corp.test` and `wiki.corp.test`, and the top-level domains `wiki` and `dev`.
 async fn corporate_resolver(socket: UdpSocket) {
     let mut buffer = [0; 512];
     loop {
@@ -214,10 +214,11 @@ async fn corporate_resolver(socket: UdpSocket) {
         let mut reply = Message::from_vec(&buffer[..length]).unwrap();
         reply.metadata.message_type = MessageType::Response;
         let name = reply.queries[0].name().clone();
-        if name == Name::from_ascii("mail.corp.test.").unwrap() {
+        let text = name.to_ascii();
+        if ["mail.corp.test.", "wiki.corp.test."].contains(&text.as_str()) {
             let address = RData::A(A::new(198, 51, 100, 99));
             reply.add_answer(Record::from_rdata(name, 60, address));
-        } else {
+        } else if !["wiki.", "dev."].contains(&text.as_str()) {
             reply.metadata.response_code = ResponseCode::NXDomain;
         }
         socket
@@ -241,6 +242,11 @@ async fn short_names_are_found_in_the_hosts_search_domains_unless_a_container_ha
 
     let found = server.ask(&bytes("mail.", RecordType::A)).await;
     assert_eq!(data(&found), ["198.51.100.99", "mail.corp.test."]);
+    let found = server.ask(&bytes("wiki.", RecordType::A)).await;
+    assert_eq!(data(&found), ["198.51.100.99", "wiki.corp.test."]);
+    let empty = server.ask(&bytes("dev.", RecordType::A)).await;
+    assert_eq!(empty.metadata.response_code, ResponseCode::NoError);
+    assert!(empty.answers.is_empty());
     let container = server.ask(&bytes("box.", RecordType::A)).await;
     assert_eq!(data(&container), ["10.1.0.2"]);
     for unknown in ["nobody.", "mail.test."] {

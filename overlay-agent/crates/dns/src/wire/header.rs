@@ -37,6 +37,11 @@ pub(crate) fn code(message: &[u8]) -> Option<u8> {
     message.get(3).map(|flags| flags & CODE)
 }
 
+/// Whether the message has records in its answer section, or would have without truncation.
+pub(crate) fn has_answers(message: &[u8]) -> bool {
+    is_truncated(message) || message.get(6..8).is_some_and(|count| count != [0, 0])
+}
+
 /// Where the question ends; `None` if there is not exactly one, or its name is compressed.
 pub(crate) fn question_end(message: &[u8]) -> Option<usize> {
     if message.get(4..6)? != [0, 1] {
