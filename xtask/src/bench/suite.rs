@@ -7,13 +7,16 @@ use std::{
 
 use anyhow::{Context, Result};
 use overlay_tests::{
-    Binaries, Session, Wiring, interrupt, static_config::Encap, underlay::Offloads,
+    Binaries, Session, Wiring, interrupt,
+    static_config::{Encap, Interfaces},
+    underlay::Offloads,
 };
 
 use super::{
     PACKAGES,
     case::{Case, Metric},
-    interruption,
+    effort::Effort,
+    guest, interruption,
     machine::{self, Placement},
     progress::Progress,
     report,
@@ -63,6 +66,10 @@ pub(crate) struct Options {
     #[arg(long)]
     gro: bool,
 
+    /// Measure in a virtual machine with this kernel of Debian's: 6.1, 6.12, 6.18, … or `newest`.
+    #[arg(long, value_name = "VERSION", conflicts_with_all = ["svg", "with_docker"])]
+    kernel: Option<String>,
+
     /// Write the figures to this file.
     #[arg(long)]
     json: Option<PathBuf>,
@@ -111,9 +118,13 @@ pub(super) fn run(options: &Options) -> Result<()> {
         names.insert(Name::Docker);
     }
     packages::ensure(&PACKAGES, options.need.install())?;
+    if let Some(kernel) = &options.kernel {
+        return run_in_guest(kernel, options);
+    }
     let ours = [
         Name::Overlay,
         Name::OverlayDevice,
+        Name::OverlayNetkit,
         Name::Swarm,
         Name::Encrypted,
         Name::Driver,
@@ -137,6 +148,32 @@ pub(super) fn run(options: &Options) -> Result<()> {
         report::write_plot(path, &results)?;
     }
     Ok(())
+}
+
+/// Has a virtual machine run the same comparison.
+fn run_in_guest(kernel: &str, options: &Options) -> Result<()> {
+    let subjects = options.subjects.iter();
+    let cases = options.cases.iter();
+    let flags = [
+        ("--unpinned", options.unpinned),
+        ("--awake", options.awake),
+        ("--gro", options.gro),
+    ];
+    let flags = flags.into_iter().filter(|(_, is_set)| *is_set);
+    let arguments: Vec<String> = subjects
+        .map(|name| format!("--subjects={name}"))
+        .chain(cases.map(|case| format!("--cases={case}")))
+        .chain(flags.map(|(flag, _)| flag.to_owned()))
+        .collect();
+    let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
+    let effort = Effort {
+        rounds: options.rounds,
+        seconds: options.seconds,
+        patience: options.patience,
+    };
+    let binaries = super::build(&options.need)?;
+    let json = options.json.as_deref();
+    guest::measure((kernel, &["tcp_bbr"]), &binaries, &arguments, effort, json)
 }
 
 fn measure(
@@ -183,13 +220,14 @@ fn bring_up(
     };
     let maker = Maker(options.need.install());
     let binaries = || binaries.context("BUG: the agent was not built");
-    let overlay = |encap| Subject::overlay(session, wiring, encap, binaries()?);
+    let overlay = |configure| Subject::overlay(name, session, wiring, configure, binaries()?);
     match name {
         Name::Host => Subject::host(session, wiring),
         Name::Routed => Subject::routed(session, wiring),
         Name::Kernel => Subject::kernel(session, wiring),
-        Name::Overlay => overlay(Encap::Native),
-        Name::OverlayDevice => overlay(Encap::Device),
+        Name::Overlay => overlay(|config| config.encap(Encap::Native)),
+        Name::OverlayDevice => overlay(|config| config.encap(Encap::Device)),
+        Name::OverlayNetkit => overlay(|config| config.interfaces(Interfaces::Netkit)),
         Name::Swarm => Subject::swarm(wiring, binaries()?),
         Name::Docker => Subject::docker(wiring, maker, None),
         Name::Driver => Subject::docker(wiring, maker, Some(binaries()?)),

@@ -26,12 +26,13 @@ const BOTTOM: f64 = 40.0;
 const LEGEND: f64 = 110.0;
 
 /// Colours that the colour-blind can distinguish (Okabe and Ito's).
-const COLOURS: [(Name, &str); 7] = [
+const COLOURS: [(Name, &str); 8] = [
     (Name::Host, "#999999"),
     (Name::Routed, "#f0e442"),
     (Name::Kernel, "#e69f00"),
     (Name::Overlay, "#0072b2"),
     (Name::OverlayDevice, "#56b4e9"),
+    (Name::OverlayNetkit, "#d55e00"),
     (Name::Docker, "#cc79a7"),
     (Name::Driver, "#009e73"),
 ];

@@ -10,9 +10,7 @@ mod swarm;
 use std::fmt;
 
 use anyhow::Result;
-use overlay_tests::{
-    Binaries, Session, Underlay, Wiring, debian::Hosts, esp, static_config::Encap,
-};
+use overlay_tests::{Binaries, Session, StaticConfig, Underlay, Wiring, debian::Hosts, esp};
 
 use super::{case::Place, measure::Route};
 use crate::debian::Maker;
@@ -33,6 +31,8 @@ pub(crate) enum Name {
     Overlay,
     /// Our agent with the kernel's vxlan device.
     OverlayDevice,
+    /// Our agent with netkit pairs instead of veth pairs (Linux 6.12).
+    OverlayNetkit,
     /// Our agents in a swarm, instead of with a file each.
     Swarm,
     /// Containers of Docker on its own overlay network.
@@ -55,6 +55,7 @@ impl fmt::Display for Name {
             Self::Kernel => "kernel",
             Self::Overlay => "overlay",
             Self::OverlayDevice => "overlay-device",
+            Self::OverlayNetkit => "overlay-netkit",
             Self::Swarm => "swarm",
             Self::Docker => "docker",
             Self::Driver => "driver",
@@ -136,18 +137,15 @@ impl Subject {
         Ok(Self::new(Name::KernelEsp, built, Resources::Kernel))
     }
 
-    /// Our overlay.
+    /// Our overlay; `configure` makes it the subject of this name.
     pub(crate) fn overlay(
+        name: Name,
         session: &Session,
         wiring: Wiring,
-        encap: Encap,
+        configure: fn(StaticConfig) -> StaticConfig,
         binaries: &Binaries,
     ) -> Result<Self> {
-        let name = match encap {
-            Encap::Native | Encap::Auto => Name::Overlay,
-            Encap::Device => Name::OverlayDevice,
-        };
-        let built = overlay::build(session, &name.to_string(), wiring, encap, binaries)?;
+        let built = overlay::build(session, &name.to_string(), wiring, configure, binaries)?;
         Ok(Self::new(name, built, Resources::Overlay))
     }
 

@@ -3,7 +3,7 @@
 use anyhow::{Result, bail};
 use overlay_tests::{
     Binaries, Container, Host, Session, StaticConfig, Underlay, Wiring,
-    static_config::{Encap, Network, Node},
+    static_config::{Network, Node},
 };
 
 use super::Route;
@@ -20,7 +20,7 @@ pub(super) fn build(
     session: &Session,
     label: &str,
     wiring: Wiring,
-    encap: Encap,
+    configure: fn(StaticConfig) -> StaticConfig,
     binaries: &Binaries,
 ) -> Result<(Resources, Route, Route)> {
     let underlay = Underlay::build(session, label, &["a", "b"], wiring)?;
@@ -31,8 +31,8 @@ pub(super) fn build(
         Node::on(a).blocks("blue", &["10.1.0.0/26"]),
         Node::on(b).blocks("blue", &["10.1.0.64/26"]),
     ];
-    let config =
-        StaticConfig::new(nodes, vec![Network::new("blue", 4096, &["10.1.0.0/24"])]).encap(encap);
+    let networks = vec![Network::new("blue", 4096, &["10.1.0.0/24"])];
+    let config = configure(StaticConfig::new(nodes, networks));
     let host_a = Host::start(session, label, a, &config, binaries)?;
     let host_b = Host::start(session, label, b, &config, binaries)?;
     let one = Container::new(session, &format!("{label}-one"))?;

@@ -16,6 +16,10 @@ use super::{Error, Link, Namespace, Socket, check_name, socket::CREATE};
 /// Without it netkit pairs have no Ethernet addresses.
 const ETHERNET: InfoNetkit = InfoNetkit::Mode(NetkitMode::L2);
 
+/// Room that the kernel leaves before each packet of a netkit pair, bytes: enough for VXLAN over IPv6. Without it, the
+/// kernel has to copy the headers of a datagram before they can be encapsulated. Kernels before 6.14 ignore it.
+const HEADROOM: InfoNetkit = InfoNetkit::Headroom(70);
+
 /// The settings of a new pair. This end is created in the socket's namespace.
 #[derive(Clone, Copy, Debug)]
 pub struct VethPair<'a> {
@@ -44,7 +48,7 @@ impl Socket {
 
     /// Creates a netkit pair in the same way; this end is the primary one, to which programs are attached.
     pub fn create_netkit(&mut self, pair: &VethPair<'_>) -> Result<Link, Error> {
-        let with = |peer| InfoData::Netkit(vec![ETHERNET, InfoNetkit::Peer(peer)]);
+        let with = |peer| InfoData::Netkit(vec![ETHERNET, HEADROOM, InfoNetkit::Peer(peer)]);
         self.create_pair(pair, InfoKind::Netkit, with)
     }
 
