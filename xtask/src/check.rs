@@ -20,20 +20,27 @@ pub(crate) struct Options {
 const PROGRAMS: [&str; 4] = ["overlay", "overlay-agent", "overlay-crowd", "xtask"];
 
 pub(crate) fn run(options: &Options) -> Result<()> {
-    let outcomes = [
-        ("format", format()),
-        ("sources", sources::check()),
-        ("lints", lints()),
-        ("eBPF object", build::check_ebpf(&options.need)),
-        (
-            "lints of the eBPF programs",
-            build::lint_ebpf(&options.need),
-        ),
-        ("documentation", documentation()),
-        ("dependencies", dependencies()),
-    ];
+    let of_host = || {
+        [
+            ("format", format()),
+            ("sources", sources::check()),
+            ("lints", lints()),
+            ("documentation", documentation()),
+            ("dependencies", dependencies()),
+        ]
+    };
+    let of_ebpf = || {
+        [
+            ("eBPF object", build::check_ebpf(&options.need)),
+            (
+                "lints of the eBPF programs",
+                build::lint_ebpf(&options.need),
+            ),
+        ]
+    };
+    let (of_host, of_ebpf) = process::meanwhile(of_host, of_ebpf);
     let mut failed = Vec::new();
-    for (name, outcome) in outcomes {
+    for (name, outcome) in of_host.into_iter().chain(of_ebpf) {
         if let Err(error) = outcome {
             eprintln!("error: {name}: {error:#}");
             failed.push(name);

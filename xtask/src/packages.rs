@@ -75,15 +75,15 @@ pub(crate) fn missing<'a>(wanted: &[&'a str]) -> Result<Vec<&'a str>> {
 /// Installs `names`, or upgrades them to apt's newest version.
 pub(crate) fn install(names: &[&str]) -> Result<()> {
     let mut updated = false;
-    if !names.iter().all(|name| is_known(name)) {
+    if first_unknown(names).is_some() {
         update()?;
         updated = true;
-    }
-    if let Some(unknown) = names.iter().find(|name| !is_known(name)) {
-        bail!(
-            "apt knows no package `{unknown}`: check that /etc/apt/sources.list and \
-             /etc/apt/sources.list.d name Debian 12 (bookworm) with bookworm-security"
-        );
+        if let Some(unknown) = first_unknown(names) {
+            bail!(
+                "apt knows no package `{unknown}`: check that /etc/apt/sources.list and \
+                 /etc/apt/sources.list.d name Debian 12 (bookworm) with bookworm-security"
+            );
+        }
     }
     let title = format!("installing {}", names.join(" "));
     let attempt = || run_apt(&title, "install", names);
@@ -100,7 +100,7 @@ pub(crate) fn install(names: &[&str]) -> Result<()> {
 
 /// Downloads the package `name` and unpacks it into `directory`. Nothing is installed, so its services do not start.
 pub(crate) fn unpack(name: &str, directory: &Path) -> Result<()> {
-    if !is_known(name) {
+    if first_unknown(&[name]).is_some() {
         update()?;
     }
     let fresh = directory.with_extension("new");
@@ -139,11 +139,18 @@ pub(crate) fn is_on_path(name: impl AsRef<OsStr>) -> bool {
     })
 }
 
-fn is_known(name: &str) -> bool {
-    Command::new("apt-cache")
-        .args(["show", "--no-all-versions", name])
-        .output()
-        .is_ok_and(|output| output.status.success() && !output.stdout.is_empty())
+/// The first of `names` that apt's lists do not have. One call asks for all, because each takes a second.
+fn first_unknown<'a>(names: &[&'a str]) -> Option<&'a str> {
+    let mut show = Command::new("apt-cache");
+    show.args(["show", "--no-all-versions"]).args(names);
+    let shown = show.output().map(|output| output.stdout);
+    let shown = shown.unwrap_or_default();
+    let shown = String::from_utf8_lossy(&shown);
+    let known: BTreeSet<&str> = shown
+        .lines()
+        .filter_map(|line| line.strip_prefix("Package: "))
+        .collect();
+    names.iter().copied().find(|name| !known.contains(name))
 }
 
 /// Runs apt-get. It waits for dpkg's lock by itself, but fails if another apt is downloading.

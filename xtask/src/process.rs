@@ -2,7 +2,9 @@
 
 use std::{
     io::{BufRead, BufReader, IsTerminal, pipe, stderr},
+    panic::resume_unwind,
     process::{Command, Stdio},
+    thread,
     time::{Duration, Instant},
 };
 
@@ -75,6 +77,22 @@ pub(crate) fn output(mut command: Command) -> Result<String> {
         .with_context(|| format!("`{}` wrote something else than text", shown(&command)))
 }
 
+/// Does two jobs at the same time, and returns both results. Downloads and installations leave the processors idle, so
+/// they belong `beside` a build.
+pub(crate) fn meanwhile<A, B: Send>(
+    main: impl FnOnce() -> A,
+    beside: impl FnOnce() -> B + Send,
+) -> (A, B) {
+    thread::scope(|scope| {
+        let beside = scope.spawn(beside);
+        let main = main();
+        (
+            main,
+            beside.join().unwrap_or_else(|cause| resume_unwind(cause)),
+        )
+    })
+}
+
 /// `command` as typed in a shell, without its environment.
 pub(crate) fn shown(command: &Command) -> String {
     let arguments = std::iter::once(command.get_program()).chain(command.get_args());
@@ -85,7 +103,8 @@ pub(crate) fn shown(command: &Command) -> String {
 }
 
 fn bar(title: &str) -> ProgressBar {
-    if !stderr().is_terminal() {
+    // The terminal's last line belongs to the main job.
+    if !stderr().is_terminal() || thread::current().name() != Some("main") {
         eprintln!("{title} …");
         return ProgressBar::hidden();
     }

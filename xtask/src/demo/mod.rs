@@ -12,7 +12,7 @@ use self::{checks::Checks, cluster::Cluster};
 use crate::{
     bench::{PACKAGES, interruption},
     build::{self, Need},
-    packages, workspace,
+    packages, process, workspace,
 };
 
 /// Name of the session, and so of every namespace: `ovl-demo-…`.
@@ -52,8 +52,11 @@ pub(crate) fn run(options: &Options) -> Result<()> {
     }
     let mut wanted = PACKAGES.to_vec();
     wanted.push(nginx::PACKAGE);
-    packages::ensure(&wanted, options.need.install())?;
-    let binaries = build::named_or(&options.need, build::quick)?;
+    let (binaries, installed) = process::meanwhile(
+        || build::named_or(&options.need, build::quick),
+        || packages::ensure(&wanted, options.need.install()),
+    );
+    let binaries = installed.and(binaries)?;
     let broken = interruption::interruptible(|| show(options, &binaries))?;
     ensure!(
         broken == 0,

@@ -21,7 +21,7 @@ use crate::{
     build::{self, Need},
     debian,
     packages::{self, Install},
-    workspace,
+    process, workspace,
 };
 
 /// Packages with programs that the tests call.
@@ -100,26 +100,22 @@ enum Which {
 
 pub(crate) fn run(options: &Options) -> Result<ExitCode> {
     let suites = suites(options)?;
-    if suites.iter().any(|suite| suite.needs_root()) {
-        ensure!(
-            nix::unistd::geteuid().is_root(),
-            "these tests make network namespaces and load eBPF programs: run them as root, \
-             or run `cargo xtask test unit`"
-        );
-        packages::ensure(&PACKAGES, options.need.install())?;
-        unpack("prometheus", &promtool::package(), options.need.install())?;
-        unpack("musl-dev", &resolvers::musl(), options.need.install())?;
-    }
-    build::ebpf(&options.need)?;
-    if let [suite] = suites[..] {
-        // The tests use the agent that the environment names, if any.
-        if suite.needs_agent() && env::var_os(binaries::VARIABLE).is_none() {
-            build::tested("--test=testbed")?;
-        }
-    } else {
-        // Nothing else is built at the same time, as it would slow the tests down.
-        build::tested("--tests")?;
-    }
+    let needs_root = suites.iter().any(|suite| suite.needs_root());
+    ensure!(
+        !needs_root || nix::unistd::geteuid().is_root(),
+        "these tests make network namespaces and load eBPF programs: run them as root, \
+         or run `cargo xtask test unit`"
+    );
+    let (built, fetched) = process::meanwhile(
+        || build(&suites, &options.need),
+        || {
+            if needs_root {
+                fetch(&suites, options.need.install())?;
+            }
+            anyhow::Ok(())
+        },
+    );
+    built.and(fetched)?;
 
     if options.which == Some(Which::Upgrade) {
         // Before the tests, because it takes minutes the first time.
@@ -155,6 +151,31 @@ pub(crate) fn run(options: &Options) -> Result<ExitCode> {
     } else {
         ExitCode::FAILURE
     })
+}
+
+/// Builds what the suites run. Nothing is built during the tests of several suites, as it would slow them down.
+fn build(suites: &[Suite], need: &Need) -> Result<()> {
+    build::ebpf(need)?;
+    match suites {
+        // The tests use the agent that the environment names, if any.
+        [suite] if !suite.needs_agent() || env::var_os(binaries::VARIABLE).is_some() => Ok(()),
+        [_] => build::tested("--test=testbed"),
+        _ => build::tested("--tests"),
+    }
+}
+
+/// Gets the programs, Debian systems and kernels that the suites need.
+fn fetch(suites: &[Suite], install: Install) -> Result<()> {
+    packages::ensure(&PACKAGES, install)?;
+    unpack("prometheus", &promtool::package(), install)?;
+    unpack("musl-dev", &resolvers::musl(), install)?;
+    for suite in suites {
+        // The suite tries again and reports it, and the other suites still run.
+        if let Err(error) = suite.fetch(install) {
+            eprintln!("warning: {suite}: {error:#}");
+        }
+    }
+    Ok(())
 }
 
 fn side_by_side(suites: &[Suite], run_options: &RunOptions<'_>) -> Tally {

@@ -12,7 +12,7 @@ use super::{
     tally::Tally,
     upgrade,
 };
-use crate::{build::Need, debian::Maker, docker_plugin, package, vm};
+use crate::{build::Need, debian::Maker, docker_plugin, package, packages::Install, vm};
 
 /// Number of parallel tests that have their own hosts.
 const SIDE_BY_SIDE: usize = 4;
@@ -82,6 +82,17 @@ impl Suite {
                 | Self::DockerSwarm(..)
                 | Self::Vm(_)
         )
+    }
+
+    /// Gets the Debian systems or the kernel of a usual suite, unless they are there.
+    pub(super) fn fetch(self, install: Install) -> Result<()> {
+        if let Self::Engines(version) = self {
+            engines(version, install)?;
+        }
+        if let Self::Vm(kernel) = self {
+            vm::fetch(kernel)?;
+        }
+        Ok(())
     }
 
     /// Whether a usual run has both at the same time: each leaves a part of two processors idle.
@@ -231,7 +242,7 @@ fn with_docker(version: &str, run_options: &RunOptions<'_>, tally: &mut Tally) -
         &[]
     };
     let mut cargo = tests(&["--test=engines"], skipped, run_options.filter);
-    cargo.envs(engines(version, run_options.need)?);
+    cargo.envs(engines(version, run_options.need.install())?);
     let containers = tallied(cargo, tally);
     if run_options.is_short {
         return containers;
@@ -242,8 +253,8 @@ fn with_docker(version: &str, run_options: &RunOptions<'_>, tally: &mut Tally) -
 }
 
 /// Environment variables that name what hosts with Docker are made of.
-fn engines(version: &str, need: &Need) -> Result<Vec<(&'static str, PathBuf)>> {
-    let debian = Maker(need.install());
+fn engines(version: &str, install: Install) -> Result<Vec<(&'static str, PathBuf)>> {
+    let debian = Maker(install);
     Ok(vec![
         (TREE, debian.hosts_with_docker(version)?),
         ("OVERLAY_IMAGE", debian.image()?),
@@ -253,7 +264,7 @@ fn engines(version: &str, need: &Need) -> Result<Vec<(&'static str, PathBuf)>> {
 /// As [`engines`], with the managed plugin.
 fn docker_swarm(version: &str, need: &Need) -> Result<Vec<(&'static str, PathBuf)>> {
     let plugin = docker_plugin::make(&Binaries::find()?, need)?;
-    let mut environment = engines(version, need)?;
+    let mut environment = engines(version, need.install())?;
     environment.push(("OVERLAY_PLUGIN", plugin));
     Ok(environment)
 }

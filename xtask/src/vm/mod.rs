@@ -127,14 +127,21 @@ pub(crate) fn boot(guest: &Guest, on_line: &mut dyn FnMut(&str)) -> Result<u8> {
         "the virtual machines are x86_64 and run this machine's programs, which are {}",
         env::consts::ARCH
     );
-    let (tools, kernel) = {
-        let _lock = workspace::lock(VM_DIRECTORY)?;
-        let archive = Archive::default();
-        let tools = Tools::ready(&archive)?;
-        let kernel = Kernel::ready(&guest.kernel, &archive, &tools)?;
-        (tools, kernel)
-    };
+    let (tools, kernel) = ready(&guest.kernel)?;
     qemu::run(guest, &kernel, &tools, on_line)
+}
+
+/// Downloads the kernel of this version and the tools, unless they are there.
+pub(crate) fn fetch(kernel: &str) -> Result<()> {
+    ready(kernel).map(drop)
+}
+
+fn ready(kernel: &str) -> Result<(Tools, Kernel)> {
+    let _lock = workspace::lock(VM_DIRECTORY)?;
+    let archive = Archive::default();
+    let tools = Tools::ready(&archive)?;
+    let kernel = Kernel::ready(kernel, &archive, &tools)?;
+    Ok((tools, kernel))
 }
 
 fn guest(options: &Options) -> Result<Guest> {
