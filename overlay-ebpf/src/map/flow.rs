@@ -46,8 +46,8 @@ impl Found {
     /// Its entry.
     #[inline(always)]
     pub(crate) fn flow(&self) -> &Flow {
-        // SAFETY: a valid entry. Programs on other CPUs may write `seen` and `state` meanwhile, each in one
-        // piece; an entry of the LRU table may be given to another flow by then, which sends one
+        // SAFETY: a valid entry. Programs on other CPUs may write `seen`, `state` and `peer` meanwhile, each in
+        // one piece; an entry of the LRU table may be given to another flow by then, which sends one
         // packet astray, as if it had been forgotten.
         unsafe { &*self.flow }
     }
@@ -61,6 +61,15 @@ impl Found {
             // SAFETY: as above; every writer writes the time.
             unsafe { seen.write_volatile(now) };
         }
+    }
+
+    /// Changes the node to which its packets go.
+    #[inline(always)]
+    pub(crate) fn set_peer(&self, peer: u32) {
+        // SAFETY: as above.
+        let place = unsafe { &raw mut (*self.flow).peer };
+        // SAFETY: as above; one aligned word.
+        unsafe { place.write_volatile(peer) };
     }
 
     /// Changes its state.

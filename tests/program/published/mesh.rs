@@ -1,5 +1,9 @@
 //! What nodes send each other in the ingress network.
 
+use std::time::Duration;
+
+use overlay_tests::interrupt;
+
 use super::{
     refusals::{datagram, expect_errors_to_pass, transport_at},
     *,
@@ -92,6 +96,29 @@ fn the_tasks_node_delivers_and_answers_through_the_entry_node() {
             let at_client = between(macs, node, client, protocol, &at_client);
             assert_eq!(decapsulated(&answered)[12..], at_client[12..]);
         }
+    }
+}
+
+#[test]
+fn answers_follow_an_address_that_moves_to_another_entry_node() {
+    let mut fixture = published();
+    fixture.send_as_server();
+    let flows = || families_here().flat_map(|family| [(family, TCP), (family, UDP)]);
+    for (family, protocol) in flows() {
+        let packet = from_entry_node(&family, protocol, FAR, SYN);
+        fixture.run(FROM_UNDERLAY, &encapsulated(OTHER_PEER, &packet));
+    }
+    // The programs read a clock of whole seconds, which is some milliseconds late.
+    interrupt::pause(Duration::from_millis(1100)).expect("no interruption");
+
+    for (family, protocol) in flows() {
+        let packet = from_entry_node(&family, protocol, FAR, ACK);
+        let delivered = fixture.run(FROM_UNDERLAY, &encapsulated(PEER_VTEP, &packet));
+        let answered = fixture.run(FROM_CONTAINER, &from_task(&family, protocol, ACK));
+
+        expect(&delivered, Walk::MeshDelivered);
+        expect(&answered, Walk::MeshAnswered);
+        assert_eq!(answered.packet[30..34], PEER_VTEP);
     }
 }
 

@@ -21,9 +21,9 @@ fn a_tcp_flow_is_kept_when_both_sides_have_sent_more_than_a_syn() {
     assert_eq!(state_of(&mut fixture, FLOW_NEW), [STATE_NEW; 2]);
     fixture.run(FROM_UNDERLAY, &tcp_back(&family, 4000, SYN_ACK));
     assert_eq!(state_of(&mut fixture, FLOW_NEW), [STATE_OPEN; 2]);
-    assert_eq!(state_of(&mut fixture, FLOW), []);
+    assert_eq!(state_of(&mut fixture, FLOW), [0_u8; 0]);
     fixture.run(FROM_CONTAINER, &tcp_to(&family, family.far, 4000, ACK));
-    assert_eq!(state_of(&mut fixture, FLOW_NEW), []);
+    assert_eq!(state_of(&mut fixture, FLOW_NEW), [0_u8; 0]);
     assert_eq!(state_of(&mut fixture, FLOW), [STATE_OPEN; 2]);
     fixture.run(FROM_UNDERLAY, &tcp_back(&family, 4000, FIN_ACK));
     assert_eq!(state_of(&mut fixture, FLOW), [STATE_CLOSING; 2]);
@@ -94,7 +94,7 @@ fn a_port_used_again_past_the_service_is_answered_by_the_task() {
     assert_eq!(last.walks, [(Walk::BalancedAnswer, 1)]);
     assert_eq!(own.walks, [(Walk::Decapsulated, 1)]);
     assert_eq!(next.walks, [(Walk::Decapsulated, 1)]);
-    assert_eq!(state_of(&mut fixture, FLOW), []);
+    assert_eq!(state_of(&mut fixture, FLOW), [0_u8; 0]);
 }
 
 #[test]

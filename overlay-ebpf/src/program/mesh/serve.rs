@@ -167,6 +167,7 @@ fn continue_flow(
         reverse_flow(port, work);
         flow::remember_missing(&work.reverse_key, &work.flow);
     }
+    follow_entry_node(work, found.flow().seen);
     flow::progress(
         found,
         Direction::Forward,
@@ -176,6 +177,20 @@ fn continue_flow(
     );
     work.port = port.target;
     Ok(Next::ToLocalTask)
+}
+
+/// Sends a flow's answers to the node that its packets come from now: the client's destination may be an address that
+/// moves between nodes. Only the first packet of each second looks; `seen` is the second of the last one.
+#[inline(never)]
+fn follow_entry_node(work: &Work, seen: u32) {
+    if work.mesh_peer != 0
+        && seen != map::flow::now()
+        && let Some(answers) = map::flow::find(&work.reverse_key)
+        // With direct return they pass no node.
+        && answers.flow().peer != 0
+    {
+        answers.set_peer(work.mesh_peer);
+    }
 }
 
 /// The first packet of a flow.
