@@ -4,13 +4,11 @@ use std::collections::BTreeMap;
 
 use ipnet::IpNet;
 use overlay_api::types::NetworkCreate;
+use overlay_cluster::state::encrypted;
 use overlay_docker::engine::EngineNetwork;
 use overlay_model::ClusterNetwork;
 
 use super::records::NetworkRecord;
-
-/// The driver option for a network that is encrypted between nodes.
-const ENCRYPTED: &str = "encrypted";
 
 /// How a network of Docker differs from the one of the cluster that it is to stand for; `None`: not at all.
 pub(super) fn difference(wanted: &NetworkRecord, known: &ClusterNetwork) -> Option<String> {
@@ -29,7 +27,7 @@ pub(super) fn difference(wanted: &NetworkRecord, known: &ClusterNetwork) -> Opti
         let word = if known.internal { "" } else { "not " };
         return Some(format!("it is {word}internal"));
     }
-    if wanted.options.contains_key(ENCRYPTED) && !known.encrypted {
+    if encrypted(&wanted.options).unwrap_or(true) && !known.encrypted {
         return Some("it is not encrypted".to_owned());
     }
     None
@@ -95,6 +93,8 @@ mod tests {
 
     use super::*;
 
+    const ENCRYPTED: &str = "encrypted";
+
     fn known() -> ClusterNetwork {
         let network = Network {
             name: "blue".to_owned(),
@@ -120,6 +120,16 @@ mod tests {
     #[test]
     fn a_network_of_docker_may_leave_out_a_family() {
         assert_eq!(difference(&record(), &known()), None);
+    }
+
+    #[test]
+    fn encryption_that_is_switched_off_is_no_difference() {
+        let plain = NetworkRecord {
+            options: [(ENCRYPTED.to_owned(), "false".to_owned())].into(),
+            ..record()
+        };
+
+        assert_eq!(difference(&plain, &known()), None);
     }
 
     #[test]

@@ -162,11 +162,11 @@ impl<'a> Networks<'a> {
         self.note_misfit(&found.id, &name, outcome.err());
     }
 
-    /// The cluster may have lost the network since it was adopted, and may have another one of this name by now.
+    /// The cluster may have another network of this name by now than the one that was adopted.
     fn check_again(&self, id: &str, record: &NetworkRecord, name: &str) {
         let known = self.driver.network(name).ok();
-        let misfit = known.as_ref().and_then(|known| misfit(record, known));
-        if record.is_origin && (known.is_none() || misfit.is_some()) {
+        let misfit = known.and_then(|known| misfit(record, &known));
+        if record.is_origin && misfit.is_some() {
             // Otherwise `docker network rm` would remove that other network.
             let orphan = NetworkRecord {
                 is_origin: false,

@@ -25,6 +25,7 @@ pub(super) struct Returning {
 impl Returning {
     /// This address must not go to the next container: its own one will ask for it again.
     pub(super) fn fix(&mut self, address: IpAddr) {
+        self.last.retain(|_, (last, _)| *last != address);
         self.fixed.insert(address);
     }
 
@@ -65,5 +66,9 @@ mod tests {
 
         returning.release(subnet, chosen, now);
         assert_eq!(returning.take(subnet, now + RETURN_TIME), None);
+
+        returning.release(subnet, chosen, now);
+        returning.fix(chosen);
+        assert_eq!(returning.take(subnet, now), None);
     }
 }

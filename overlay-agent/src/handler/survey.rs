@@ -28,7 +28,7 @@ const PATIENCE: Duration = Duration::from_secs(3);
 
 /// Whether this node has a part in a swarm, which it could not take up yet.
 pub(super) fn is_resuming(settings: &Settings) -> bool {
-    !matches!(Disk::new(&settings.data_dir).node(), Ok(None))
+    Disk::new(&settings.data_dir).has_node()
 }
 
 /// What is wrong with a node that could not take up its part.

@@ -31,7 +31,7 @@ impl Lifecycle {
         if request.force_new_cluster {
             return self.force_new(&mut member, &request).await;
         }
-        if member.is_some() || self.has_saved_membership() {
+        if member.is_some() || self.context.disk.has_node() {
             return Err(refusals::already_in_swarm());
         }
         let settings = self.clear_settings();

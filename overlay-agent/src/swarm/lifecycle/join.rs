@@ -29,7 +29,7 @@ impl Lifecycle {
     /// Joins a swarm.
     pub(crate) async fn join(&self, request: SwarmJoin) -> Result<SwarmJoined, ApiError> {
         let mut member = self.member.lock().await;
-        if member.is_some() || self.has_saved_membership() {
+        if member.is_some() || self.context.disk.has_node() {
             return Err(refusals::already_in_swarm());
         }
         let token: pki::JoinToken = request

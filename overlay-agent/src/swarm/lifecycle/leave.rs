@@ -71,7 +71,7 @@ impl Lifecycle {
 
     /// Gives up a membership that could not be resumed; only by force.
     fn discard_leftovers(&self, request: SwarmLeave) -> Result<(), ApiError> {
-        if !self.has_saved_membership() {
+        if !self.context.disk.has_node() {
             return Err(refusals::not_in_swarm());
         }
         if !request.force {

@@ -91,17 +91,11 @@ impl Lifecycle {
 
     /// Why there is no access to a swarm.
     pub(crate) fn absence(&self) -> ApiError {
-        if self.has_saved_membership() {
+        if self.context.disk.has_node() {
             refusals::not_taken_up()
         } else {
             refusals::not_in_swarm()
         }
-    }
-
-    /// Whether this node is in a swarm, even if it cannot take up its part. A damaged file also stands for a
-    /// membership; its error says what to do.
-    fn has_saved_membership(&self) -> bool {
-        !matches!(self.context.disk.node(), Ok(None))
     }
 
     /// Access to the swarm as a manager.
@@ -136,7 +130,7 @@ impl Lifecycle {
                 continue;
             }
             sleep(RETRY_INTERVAL).await;
-            if self.has_saved_membership() {
+            if self.context.disk.has_node() {
                 self.begin().await;
             }
         }

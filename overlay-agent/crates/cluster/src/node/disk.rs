@@ -182,6 +182,11 @@ impl Disk {
         self.save_formatted(VIEW, view)
     }
 
+    /// Whether this host is a node of a swarm. A damaged file also says so; [`Self::node`] tells what to do then.
+    pub fn has_node(&self) -> bool {
+        !matches!(self.node(), Ok(None))
+    }
+
     /// Whether there is a consensus log.
     pub fn has_log(&self) -> bool {
         self.directory.join(LOG).exists()

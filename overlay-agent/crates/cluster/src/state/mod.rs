@@ -50,7 +50,7 @@ pub use self::{
     leases::policy,
     maintenance::{Maintenance, Schedule},
     members::NodeRecord,
-    options::without_effect,
+    options::{encrypted, without_effect},
     pool::Pool,
     refusal::Refusal,
     reply::Reply,

@@ -41,7 +41,7 @@ pub(super) fn vni(options: &Typed) -> Result<Option<Vni>, Refusal> {
 }
 
 /// Whether the network is encrypted.
-pub(super) fn encrypted(options: &Typed) -> Result<bool, Refusal> {
+pub fn encrypted(options: &BTreeMap<String, String>) -> Result<bool, Refusal> {
     Ok(read(options, ENCRYPTED, is_on)?.unwrap_or(false))
 }
 
