@@ -272,17 +272,40 @@ fn a_page_stays_small_however_many_networks_and_tasks_there_are() {
     services.push(service("large", 10_000));
     let networks = (0..4096).map(|number| network(name(number))).collect();
 
-    let page = page(&snapshot(Traffic {
+    let mut snapshot = snapshot(Traffic {
         networks,
         services,
         ..Traffic::default()
-    }));
+    });
+    let without_local_tasks = page(&snapshot).unwrap().len();
+    assert!(without_local_tasks < 1_000_000, "{without_local_tasks}");
+    let plane = snapshot.plane.as_mut().unwrap();
+    plane.tasks.clear();
+    for service in (0..4096).map(name) {
+        let states = [
+            TaskState::Starting,
+            TaskState::Running,
+            TaskState::Unhealthy,
+            TaskState::Draining,
+        ];
+        plane
+            .tasks
+            .extend(states.map(|state| ((service.clone(), state), 1)));
+        let volumes = &mut plane.service_volumes;
+        volumes.entry((service, "blue".to_owned())).or_default();
+    }
 
-    let page = page.unwrap();
-    assert!(page.len() < 1_000_000, "{}", page.len());
+    let page = page(&snapshot).unwrap();
+
+    let states = page
+        .lines()
+        .filter(|line| line.starts_with("overlay_tasks{"));
+    assert_eq!(states.count(), 4 * LIMIT);
+    assert!(page.len() < 1_200_000, "{}", page.len());
     let omitted = |kind, count| format!("overlay_omitted_series{{kind=\"{kind}\"}} {count}\n");
     assert!(page.contains(&omitted("networks", 4096 - LIMIT)));
     assert!(page.contains(&omitted("services", 4097 - LIMIT)));
+    assert!(page.contains(&omitted("service_networks", 4096 - LIMIT)));
     assert!(page.contains(&omitted("tasks", 14_096 - LIMIT)));
 }
 

@@ -2,7 +2,7 @@
 //!
 //! A host may have thousands of each, so a page has only [`LIMIT`] of each, and says how many are missing.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use overlay_api::types::{NetworkTraffic, ServiceTraffic, Traffic, Volume};
 use overlay_model::TaskState;
@@ -33,6 +33,10 @@ pub(super) fn families(plane: &Plane) -> Vec<Family> {
     let omitted = [
         ("networks", networks.len().saturating_sub(LIMIT)),
         ("services", services.len().saturating_sub(LIMIT)),
+        (
+            "service_networks",
+            service_volumes.len().saturating_sub(LIMIT),
+        ),
         ("tasks", all_tasks - shown_tasks),
     ];
     let endpoints = endpoints.iter().take(LIMIT);
@@ -211,7 +215,10 @@ fn task_states(tasks: &BTreeMap<(String, TaskState), u64>) -> Family {
         "overlay_tasks",
         "Tasks of services on this node; a task on two networks counts twice",
     );
-    for ((service, state), count) in tasks.iter().take(LIMIT) {
+    let services: BTreeSet<&String> = tasks.keys().map(|(service, _)| service).collect();
+    let first_omitted = services.into_iter().nth(LIMIT);
+    let is_shown = |service: &String| first_omitted.is_none_or(|omitted| service < omitted);
+    for ((service, state), count) in tasks.iter().filter(|((service, _), _)| is_shown(service)) {
         let state = match state {
             TaskState::Starting => "starting",
             TaskState::Running => "running",
