@@ -90,12 +90,20 @@ fn containers_go_on_and_the_removed_node_stays_out_when_a_new_host_restores_the_
     assert!(output.contains("newer than the backup"), "{output}");
 
     let new = &swarm[NEW];
+    let advice = output.lines().find(|line| line.contains("node rm"));
+    let advice: Vec<&str> = advice.expect("advice").split_whitespace().collect();
+    new.overlay(&advice[1..])
+        .expect("the lost manager is removed");
     let ready = ["n", "v", "w"].map(|name| (name.to_owned(), "ready".to_owned()));
     let came_back = interrupt::wait_until(AGREED * 2, || {
         ready.iter().all(|node| nodes(new).contains(node))
     });
     assert!(came_back.expect("no interruption"), "{:?}", nodes(new));
-    assert!(nodes(new).iter().all(|(name, _)| name != "x"));
+    assert!(
+        nodes(new)
+            .iter()
+            .all(|(name, _)| name != "x" && name != "a")
+    );
     for place in [1, 2, NEW] {
         let name = format!("new{place}");
         let (guest, eth0) = swarm.guest(place, "blue", &name).expect("a new container");

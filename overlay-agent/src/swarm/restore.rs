@@ -1,6 +1,6 @@
 //! Restores a swarm whose managers are lost: this node becomes its only manager.
 
-use std::{sync::Arc, time::Duration};
+use std::{net::SocketAddr, sync::Arc, time::Duration};
 
 use overlay_api::{
     ApiError, refusals,
@@ -40,10 +40,10 @@ impl Lifecycle {
         let before = self.former_node(&backup, member.as_ref())?;
         let backup = match kept(&self.context.disk) {
             // This node's own copy of the managers' backup may be newer.
-            Some(own) if before.is_some() => {
-                let files: Vec<&[u8]> = files.into_iter().chain([&own[..]]).collect();
-                Backup::newest(&files).unwrap_or(backup)
-            }
+            Some(own) if before.is_some() => backup.or_kept(&own).map_err(|_other_root| {
+                ApiError::conflict("the swarm's root certificate was replaced after this backup, so its nodes would reject the restored manager")
+                    .with_help("use a backup from after the last `overlay swarm ca --rotate`")
+            })?,
             Some(_) | None => backup,
         };
         let node_addresses = match &before {
@@ -114,29 +114,19 @@ impl Lifecycle {
             Tls::new(credentials, clock.clone()).map_err(|error| ApiError::internal(&error))?;
         let (_unchanging, tls) = watch::channel(Arc::new(tls));
         let own = successor.host.control;
-        if let Some(alive) = find_live_manager(
-            &backup,
-            own,
-            tls.clone(),
-            ClientOptions::tcp(manager::jitter()),
-        )
-        .await
-        {
-            return Err(ApiError::conflict(format!(
-                "the swarm is not lost: its manager at {alive} answers"
-            ))
-            .with_help(
-                "if the other managers are lost, `overlay swarm init --force-new-cluster` there makes it the only one; \
-                 if it is to be given up, stop its agent first",
-            ));
-        }
+        // First: it only works as long as this host has not asked for the nodes' Ethernet addresses.
         announce_address(&backup, own.ip());
+        refuse_live_swarm(&backup, own, tls.clone()).await?;
         let address = successor.listen;
         let listener = Tcp.listen(address).await;
         let listener = listener
             .map_err(|source| ApiError::internal(&NodeError::Listen { address, source }))?;
         let (newest, keeper) =
-            Survivors::newest(backup, listener, tls, clock, WORKER_TIMEOUT).await;
+            Survivors::newest(backup, listener, tls.clone(), clock, WORKER_TIMEOUT).await;
+        if keeper.is_some() {
+            // The newer state may have more nodes.
+            refuse_live_swarm(&newest, own, tls).await?;
+        }
         let keeper = keeper.map(|node| newest.name_of(node));
         Ok((newest, keeper))
     }
@@ -180,11 +170,32 @@ impl Lifecycle {
             content: content(backup),
             keeper,
             former_managers: managers
-                .map(|(hostname, address)| FormerManager { hostname, address })
+                .map(|member| FormerManager {
+                    id: member.id,
+                    hostname: member.hostname,
+                    address: member.control,
+                })
                 .collect(),
             is_found: takeover.summary.is_found,
         })
     }
+}
+
+/// Fails if a node of the backup answers as a manager. `own` is this host's address.
+async fn refuse_live_swarm(
+    backup: &Backup,
+    own: SocketAddr,
+    tls: watch::Receiver<Arc<Tls>>,
+) -> Result<(), ApiError> {
+    let options = ClientOptions::tcp(manager::jitter());
+    let Some(alive) = find_live_manager(backup, own, tls, options).await else {
+        return Ok(());
+    };
+    let problem = format!("the swarm is not lost: its manager at {alive} answers");
+    Err(ApiError::conflict(problem).with_help(
+        "if the other managers are lost, `overlay swarm init --force-new-cluster` there makes it the only one; \
+         if it is to be given up, stop its agent first",
+    ))
 }
 
 fn new_node() -> NodeId {

@@ -136,6 +136,8 @@ pub struct SwarmRestored {
 /// A manager that is none any more.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
 pub struct FormerManager {
+    /// Its identifier. The new manager may have the same name.
+    pub id: NodeId,
     /// Its name.
     pub hostname: String,
     /// Where it answered.

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use overlay_api::types::{BackupContent, GOSSIP_PORT, SwarmRestored};
+use overlay_api::types::{BackupContent, FormerManager, GOSSIP_PORT, SwarmRestored};
 use overlay_model::Role;
 
 use super::{quantity::count, swarm::join_command, time};
@@ -27,10 +27,13 @@ pub(crate) fn swarm_restored(restored: &SwarmRestored) -> String {
         is_found,
     } = restored;
     let made = time::seconds(content.made);
-    let source = keeper.as_ref().map_or_else(
-        || "from the backup; no worker had kept anything newer".to_owned(),
-        |keeper| format!("newer than the backup: worker {keeper} had kept it"),
-    );
+    let source = match (keeper, is_found) {
+        (Some(keeper), _) => format!("newer than the backup: worker {keeper} had kept it"),
+        (None, true) => "from the backup; no worker has sent anything newer".to_owned(),
+        (None, false) => {
+            "from the files; workers cannot find this host to send anything newer".to_owned()
+        }
+    };
     let mut parts = vec![
         format!("Swarm restored: current node ({node_id}) is now its only manager."),
         format!("State of {made}, {source}.\nIt has {}.", counts(content)),
@@ -39,13 +42,14 @@ pub(crate) fn swarm_restored(restored: &SwarmRestored) -> String {
             .to_owned(),
     ];
     if !former_managers.is_empty() {
-        let names: Vec<&str> = former_managers
-            .iter()
-            .map(|manager| manager.hostname.as_str())
-            .collect();
-        let names = names.join(" ");
+        let list = |word: fn(&FormerManager) -> String, between| {
+            let words: Vec<String> = former_managers.iter().map(word).collect();
+            words.join(between)
+        };
+        let names = list(|manager| manager.hostname.clone(), ", ");
+        let ids = list(|manager| manager.id.to_string(), " ");
         parts.push(format!(
-            "Managers that it had count as workers now. If they are lost:\n\n    overlay node rm --force {names}"
+            "Its former managers ({names}) count as workers now. If they are lost:\n\n    overlay node rm --force {ids}"
         ));
     }
     if *is_found {
@@ -58,8 +62,8 @@ pub(crate) fn swarm_restored(restored: &SwarmRestored) -> String {
             .map(|manager| manager.address.to_string())
             .collect();
         parts.push(format!(
-            "Workers look for managers at {}, and this one answers at {address}. They come back as soon as this host has \
-             one of those addresses, too; until then their containers go on as they are.",
+            "Workers look for managers at {}, and this one answers at {address}. Their containers keep working. Give this \
+             host one of those addresses, too, or run on each worker:\n\n    overlay swarm relocate --manager {address}",
             addresses.join(", ")
         ));
     }

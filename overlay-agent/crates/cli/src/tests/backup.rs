@@ -88,7 +88,7 @@ async fn after_a_restore_what_the_backup_could_not_know_is_reported() {
         replying::<SwarmRestore>(json!({
             "node_id": "a3d5k8m2p9q1r4s6t7u0v2w4x", "worker_token": "SWMTKN-1-w",
             "address": "192.0.2.1:2377", "content": content(), "keeper": keeper,
-            "former_managers": [{"hostname": "m", "address": "192.0.2.9:2377"}], "is_found": is_found,
+            "former_managers": [{"id": "b3d5k8m2p9q1r4s6t7u0v2w4x", "hostname": "m", "address": "192.0.2.9:2377"}], "is_found": is_found,
         }))
     };
 
@@ -99,9 +99,10 @@ async fn after_a_restore_what_the_backup_could_not_know_is_reported() {
         "{output}"
     );
     for part in [
-        "\nState of 2025-11-22T15:00:00Z, from the backup; no worker had kept anything newer.\n",
+        "\nState of 2025-11-22T15:00:00Z, from the backup; no worker has sent anything newer.\n",
         "\nIt has 3 nodes, 1 network, 0 services.\n",
-        "    overlay node rm --force m\n",
+        "managers (m) count as workers",
+        "    overlay node rm --force b3d5k8m2p9q1r4s6t7u0v2w4x\n",
         "Workers come back by themselves",
         "    overlay swarm join --token SWMTKN-1-w 192.0.2.1:2377\n",
     ] {
@@ -113,6 +114,7 @@ async fn after_a_restore_what_the_backup_could_not_know_is_reported() {
     for part in [
         "worker w had kept it",
         "Workers look for managers at 192.0.2.9:2377",
+        "    overlay swarm relocate --manager 192.0.2.1:2377\n",
     ] {
         assert!(newer.contains(part), "{part} in {newer}");
     }

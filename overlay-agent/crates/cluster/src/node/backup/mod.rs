@@ -102,6 +102,20 @@ impl Backup {
         Ok(newest)
     }
 
+    /// The newer of this backup and the sealed one that a node of its swarm has kept. A damaged sealed one is ignored.
+    ///
+    /// # Errors
+    /// The sealed one is newer, and was made after the root certificate was replaced: nodes would reject this backup's.
+    pub fn or_kept(self, kept: &[u8]) -> Result<Self, BackupError> {
+        let sealed = Sealed::from_bytes(kept).ok();
+        let newer = sealed.filter(|sealed| sealed.index() > self.about.index);
+        match newer.map(|sealed| sealed.open(&self.state)) {
+            Some(Ok(opened)) => opened.or_newer(Some(self)),
+            Some(Err(error @ BackupError::OtherKey)) => Err(error),
+            Some(Err(_)) | None => Ok(self),
+        }
+    }
+
     /// The newer of two backups of the same swarm.
     pub(crate) fn or_newer(self, other: Option<Self>) -> Result<Self, BackupError> {
         match other {

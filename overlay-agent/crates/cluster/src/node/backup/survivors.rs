@@ -34,15 +34,16 @@ use crate::{
 /// Timeout for a live manager to respond.
 const TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Looks for a manager from the backup that responds: then the swarm is not lost. `own` is the address of the new
-/// manager, and is skipped.
+/// Looks for a node of the backup that responds as a manager, which it may have become later: then the swarm is not lost.
+/// `own` is the address of the new manager, and is skipped.
 pub async fn find_live_manager(
     backup: &Backup,
     own: SocketAddr,
     tls: Receiver<Arc<Tls>>,
     options: ClientOptions,
 ) -> Option<SocketAddr> {
-    let managers = backup.state.managers().map(|node| node.member.control);
+    let nodes = backup.state.nodes().filter(|node| node.is_present());
+    let managers = nodes.map(|node| node.member.control);
     let asking = managers.filter(|manager| *manager != own).map(|manager| {
         let timing = Timing {
             connect: TIMEOUT,
@@ -104,11 +105,12 @@ struct Received {
 }
 
 impl Received {
-    /// Whether all workers that are known to keep a backup have sent it.
+    /// Whether all workers that are known to keep a backup have sent it. A backup from before the first worker joined
+    /// knows none, so one is always expected.
     fn is_complete(&self) -> bool {
         let nodes = self.newest.state.nodes().filter(|node| node.is_present());
         let workers = nodes.filter(|node| node.member.role == Role::Worker);
-        self.nodes.len() >= workers.count().min(KEEPERS)
+        self.nodes.len() >= workers.count().clamp(1, KEEPERS)
     }
 }
 
@@ -128,7 +130,7 @@ impl Survivors {
             nodes: BTreeSet::new(),
         };
         let this = Arc::new(Self {
-            is_complete: watch::Sender::new(heard.is_complete()),
+            is_complete: watch::Sender::new(false),
             heard: Mutex::new(heard),
             known_agents: Arc::default(),
         });

@@ -2,7 +2,7 @@
 
 use std::{fs, io, net::SocketAddr};
 
-use overlay_model::{ClusterId, NodeId, Role};
+use overlay_model::{ClusterId, Member, NodeId, Role};
 
 use super::Backup;
 use crate::{
@@ -68,8 +68,8 @@ pub struct RestoreSummary {
     pub swarm: ClusterId,
     /// Time of its state, seconds since 1970. Later changes are lost.
     pub made: u64,
-    /// The previous managers, by host name; they are workers now, if they still run.
-    pub managers: Vec<(String, SocketAddr)>,
+    /// The previous managers; they are workers now, if they still run.
+    pub managers: Vec<Member>,
     /// Whether nodes that look for the previous managers find this host, because it has the address of one.
     pub is_found: bool,
 }
@@ -106,11 +106,11 @@ impl Backup {
         } = successor;
         let index = further(self.about.index, now);
         let join = join_of(node, Role::Manager, host.clone());
-        let managers: Vec<(String, SocketAddr)> = self
+        let managers: Vec<Member> = self
             .state
             .managers()
             .filter(|manager| manager.member.id != node)
-            .map(|manager| (manager.member.hostname.clone(), manager.member.control))
+            .map(|manager| manager.member.clone())
             .collect();
         let mut addresses = self.state.managers().map(|manager| manager.member.control);
         let summary = RestoreSummary {

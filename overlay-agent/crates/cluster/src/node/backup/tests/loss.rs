@@ -2,22 +2,31 @@
 
 use std::{collections::BTreeSet, fs, time::Duration};
 
-use overlay_model::{NetworkId, RequestId, Role};
+use overlay_model::{NetworkId, NodeId, RequestId, Role};
 use tokio::{net::TcpListener, time::sleep};
 
 use super::swarm::{Running, Worker, host, port};
 use crate::{
     client::ClientOptions,
     consensus::Start,
-    manager::{ManagerRequest, jitter},
+    manager::{ManagerRequest, jitter, join_of},
     node::{
         Disk,
-        backup::{Backup, Sealed, Successor, Survivors, find_live_manager, remake_credentials},
+        backup::{
+            Backup, BackupError, Sealed, Successor, Survivors, find_live_manager,
+            remake_credentials,
+        },
     },
     pki::testing::{NOW, clock},
     service::{Managers as _, MemberStatus, testing::fixed},
     state::{Change, Family, Secret, State},
 };
+
+async fn back_up(manager: &Running) -> Backup {
+    let sealed = manager.client(&manager.credentials).sealed_backup(0).await;
+    let opened = manager.manager.open_backup(&sealed.unwrap().unwrap());
+    opened.unwrap()
+}
 
 /// Waits until a worker has a backup of the manager's whole state.
 async fn kept(worker: &Worker, manager: &Running) -> Vec<u8> {
@@ -60,11 +69,7 @@ async fn a_new_host_goes_on_with_what_the_backup_and_the_workers_know() {
     let mut at_work = Worker::start(here.path(), &worker, first.address);
     at_work.sees(|view| view.network("blue").is_some()).await;
 
-    let sealed = first.client(&first.credentials).sealed_backup(0).await;
-    let backup = first
-        .manager
-        .open_backup(&sealed.unwrap().unwrap())
-        .unwrap();
+    let backup = back_up(&first).await;
     assert!(backup.about.is_current);
     assert_eq!(backup.about.hostname, "n1");
     let file = backup.to_bytes().unwrap();
@@ -95,7 +100,7 @@ async fn a_new_host_goes_on_with_what_the_backup_and_the_workers_know() {
     // While the manager runs, no host can replace it.
     let backup = Backup::newest(&[&file[..]]).unwrap();
     let successor = Successor {
-        node: overlay_model::NodeId::from_random(99),
+        node: NodeId::from_random(99),
         host: host(9, first.address),
         listen: first.address,
         epoch: None,
@@ -125,7 +130,9 @@ async fn a_new_host_goes_on_with_what_the_backup_and_the_workers_know() {
     assert_eq!(newest.name_of(worker_id), "n2");
     let takeover = newest.take_over(successor, NOW).unwrap();
     assert!(takeover.summary.is_found);
-    assert_eq!(takeover.summary.managers, [("n1".to_owned(), address)]);
+    let former = takeover.summary.managers.iter();
+    let former: Vec<_> = former.map(|it| (&*it.hostname, it.control)).collect();
+    assert_eq!(former, [("n1", address)]);
     let disk = Disk::new(new.path());
     takeover.write(&disk).unwrap();
     takeover.write(&disk).unwrap();
@@ -151,6 +158,66 @@ async fn a_new_host_goes_on_with_what_the_backup_and_the_workers_know() {
     second.create(7, "green").await;
     at_work.sees(|view| view.network("green").is_some()).await;
     second.stop().await;
+}
+
+#[tokio::test]
+async fn a_backup_from_before_the_first_worker_gets_that_workers_state() {
+    let [lost, here] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let first = Running::found(lost.path()).await;
+    let backup = back_up(&first).await;
+    let worker = first.join(2).await;
+    first.create(5, "blue").await;
+    let at_work = Worker::start(here.path(), &worker, first.address);
+    kept(&at_work, &first).await;
+    let address = first.address;
+    first.stop().await;
+
+    let listener = TcpListener::bind(address).await.unwrap();
+    let tls = fixed(backup.credentials(NodeId::from_random(99), NOW).unwrap());
+    let patience = Duration::from_secs(30);
+    let (newest, keeper) = Survivors::newest(backup, listener, tls, clock(), patience).await;
+
+    assert_eq!(keeper, Some(worker.identity().node));
+    assert!(newest.state.view().network("blue").is_some());
+}
+
+#[tokio::test]
+async fn a_manager_is_found_that_was_a_worker_at_the_time_of_the_backup() {
+    let here = tempfile::tempdir().unwrap();
+    let first = Running::found(here.path()).await;
+    let mut backup = back_up(&first).await;
+    let elsewhere = port().await.local_addr().unwrap();
+    let mut other = host(9, elsewhere);
+    other.data_path = [192, 0, 2, 99].into();
+    let join = join_of(NodeId::from_random(9), Role::Manager, other);
+    backup.state = backup.state.taken_over(99, NOW, join).unwrap();
+
+    let tls = fixed(backup.credentials(NodeId::from_random(99), NOW).unwrap());
+    let found = find_live_manager(&backup, elsewhere, tls, ClientOptions::tcp(jitter())).await;
+
+    assert_eq!(found, Some(first.address));
+    first.stop().await;
+}
+
+#[tokio::test]
+async fn a_worker_refuses_a_backup_from_before_the_root_certificate_was_replaced() {
+    let here = tempfile::tempdir().unwrap();
+    let first = Running::found(here.path()).await;
+    let sealed = async || Sealed::seal(&back_up(&first).await).unwrap().to_bytes();
+    let (backup, oldest) = (back_up(&first).await, sealed().await);
+    first.create(5, "blue").await;
+    let newer = backup.clone().or_kept(&sealed().await).unwrap();
+    let (rotation, _name) = first.manager.next_authority().unwrap().unwrap();
+    first.change(rotation).await;
+
+    let refused = backup.clone().or_kept(&sealed().await);
+
+    assert!(matches!(refused, Err(BackupError::OtherKey)), "{refused:?}");
+    assert!(newer.about.index > backup.about.index);
+    for useless in [&oldest[..], b"damaged"] {
+        assert_eq!(newer.clone().or_kept(useless).unwrap(), newer);
+    }
+    first.stop().await;
 }
 
 /// Also a copy that was continued before, by a host that was then lost, too.
