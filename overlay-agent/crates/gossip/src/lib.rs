@@ -12,7 +12,7 @@ mod testing;
 mod transport;
 
 pub use self::{
-    core::{Changes, ClaimError, Pace},
+    core::{Changes, ClaimError, Pace, announced_aliases},
     seal::Refusals,
     service::{
         ClaimRefused, GossipCounters, GossipHandle, GossipService, GossipSettings, Known,

@@ -50,7 +50,8 @@ impl Stream {
             return None;
         }
         let is_same = have.epoch == self.head.epoch;
-        let is_forgotten = is_same && have.seq < self.reaped;
+        // Also a node that begins anew must know that withdrawals are missing: others may ask it later.
+        let is_forgotten = if is_same { have.seq } else { 0 } < self.reaped;
         Some(Cursor {
             epoch: self.head.epoch,
             after: if is_same && !is_forgotten {

@@ -6,14 +6,14 @@
 //! 4. the responder sends what the initiator lacks.
 
 use std::{
-    collections::{BTreeMap, VecDeque},
+    collections::{BTreeMap, BTreeSet, VecDeque},
     time::Duration,
 };
 
 use overlay_model::NodeId;
 
 use super::{
-    Effect, FRAME, Gossip, Refused,
+    Effect, Event, FRAME, Gossip, Refused,
     delta::{Cursor, Plan},
     topic::Topic,
     wire::{self, Digest, Head, Kind, Pull, WireMember},
@@ -194,7 +194,11 @@ impl Gossip {
         match (kind, exchange.is_own) {
             (Kind::Hello, false) => self.answer_digests(exchange, &wire::items(items)?),
             (Kind::Members, _) => {
-                let members: Vec<WireMember> = wire::items(items)?;
+                let mut members: Vec<WireMember> = wire::items(items)?;
+                for node in self.membership.take_gone_hosts(&mut members, now) {
+                    self.hide_node(node);
+                    effects.push(Effect::Event(Event::MemberFailed(node)));
+                }
                 exchange.heard_members = true;
                 let (outcomes, strangers) = self.membership.learn(members, now);
                 self.counters.unknown_owners += strangers as u64;
@@ -296,6 +300,23 @@ impl Gossip {
                 }
             }
         }
+        // A node that has just started would take the endpoints of these for alive.
+        let owners = exchange.due.iter().map(|(_, owner, _)| *owner);
+        let gone: BTreeSet<NodeId> = owners
+            .filter(|owner| *owner != exchange.with && self.table.is_hidden(*owner))
+            .collect();
+        let gone = gone
+            .into_iter()
+            .filter_map(|node| self.membership.gone_host(node));
+        let gone = gone.map(|member| wire::encoded(&member));
+        exchange
+            .ready
+            .extend(wire::packed(Kind::Members, gone, FRAME));
+    }
+
+    /// The stream that an [`Effect::Exchange`] asked for could not be opened.
+    pub fn fail_exchange(&mut self, with: NodeId, now: Duration, effects: &mut Vec<Effect>) {
+        self.exchanged(with, true, false, now, effects);
     }
 
     /// The stream of an exchange is closed, after success or failure.

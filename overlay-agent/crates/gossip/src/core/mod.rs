@@ -43,6 +43,7 @@ pub use exchange::Exchange;
 pub use gossip::Gossip;
 pub use settings::{Pace, Settings};
 pub use timer::Timer;
+pub use value::announced_aliases;
 
 /// Largest frame of an exchange, bytes before encryption.
 pub const FRAME: usize = 60_000;

@@ -20,7 +20,7 @@ pub(super) struct Stream {
     pub(super) head: Head,
     /// From this position on rows of older epochs are void.
     pub(super) base: u64,
-    /// Greatest position of a withdrawal that is no longer remembered.
+    /// Up to here withdrawals may be missing: they were forgotten here, or by the node that sent the stream.
     pub(super) reaped: u64,
     /// Known ranges beyond a gap: start and end.
     ahead: BTreeMap<u64, u64>,
@@ -185,6 +185,9 @@ impl Stream {
         } else if span.manner == Manner::Whole {
             self.drop_unlisted(span, &mut applied.changed);
         }
+        if span.manner == Manner::Whole {
+            self.reaped = self.reaped.max(span.upto);
+        }
         self.insert(span, now, &mut applied.changed);
         applied.is_news |= self.advance(span.after, span.upto);
         applied.is_gap = span.upto > self.head.seq;
@@ -259,7 +262,6 @@ impl Stream {
         self.drop_if(changed, |key, row| {
             !row.old && row.seq > span.after && row.seq <= span.upto && !is_listed(key)
         });
-        self.reaped = self.reaped.max(span.upto.min(self.head.seq));
     }
 
     fn drop_old(&mut self, changed: &mut Vec<Key>) {

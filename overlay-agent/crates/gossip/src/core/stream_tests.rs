@@ -121,6 +121,25 @@ fn a_node_that_missed_a_forgotten_withdrawal_gets_the_whole_stream() {
 }
 
 #[test]
+fn a_forgotten_withdrawal_also_reaches_a_node_that_asks_a_third_one() {
+    for is_middle_new in [true, false] {
+        let mut own = began(5, 3);
+        let [mut middle, mut known] = [(); 2].map(|()| Stream::default());
+        send_missing(&own, &mut known);
+        if !is_middle_new {
+            send_missing(&own, &mut middle);
+        }
+        own.put(key(2), Content::withdrawn(0, Duration::ZERO));
+        own.reap(1);
+
+        send_missing(&own, &mut middle);
+        send_missing(&middle, &mut known);
+
+        assert_eq!(live(&known), [key(1), key(3)], "{is_middle_new}");
+    }
+}
+
+#[test]
 fn rows_of_an_earlier_run_stay_until_the_new_one_is_known_and_then_go() {
     let before = began(5, 3);
     let mut known = Stream::default();

@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use overlay_model::{Claim, MacAddress, ServiceId, TaskClaim, TaskState, Vni};
+use overlay_model::{Attachment, Claim, MacAddress, ServiceId, TaskClaim, TaskState, Vni};
 use serde::{Deserialize, Serialize};
 
 use super::{ClaimError, wire};
@@ -81,6 +81,27 @@ pub(super) fn written(claim: &Claim) -> Result<Box<[u8]>, ClaimError> {
         });
     }
     Ok(bytes.into_boxed_slice())
+}
+
+/// How many of an endpoint's aliases its claims have room for: name and aliases may take about 450 bytes together.
+pub fn announced_aliases(endpoint: &Attachment) -> usize {
+    let digits = bytes_of(&endpoint.id);
+    let without = wire::encoded(&Value {
+        name: &endpoint.name,
+        endpoint: digits
+            .as_deref()
+            .map_or(Endpoint::Text(&endpoint.id), Endpoint::Digits),
+        mac: Some(endpoint.mac.0),
+        aliases: Vec::new(),
+        task: Some((u128::MAX, TaskState::Running)),
+    });
+    // The number of aliases may take a second byte.
+    let mut room = wire::VALUE.checked_sub(without.len() + 1);
+    let fits = |alias: &&String| {
+        room = room.and_then(|room| room.checked_sub(wire::encoded(alias).len()));
+        room.is_some()
+    };
+    endpoint.aliases.iter().take_while(fits).count()
 }
 
 fn bytes_of(digits: &str) -> Option<Vec<u8>> {

@@ -48,7 +48,7 @@ impl Exchanges {
         reap(&mut self.opened);
         if self.opened.len() >= self.limit {
             transport.traffic().streams().crowded += 1;
-            return;
+            return session::fail(with, &self.sender);
         }
         let link = transport.connect(with, address);
         self.opened
@@ -81,6 +81,10 @@ impl Exchanges {
             Request::Begin(with, reply) => {
                 let exchange = core.begin_exchange(with);
                 reply.send(self.add(with, exchange)).is_ok()
+            }
+            Request::Fail(with) => {
+                core.fail_exchange(with, now, effects);
+                true
             }
             Request::Next(number, reply) => reply.send(self.next_action(number, core)).is_ok(),
             Request::Received(number, frame, reply) => {

@@ -18,7 +18,8 @@ use crate::core::{Changes, ClaimError};
 /// A handle to the running gossip. Every call waits until the gossip has done it.
 #[derive(Clone, Debug)]
 pub struct GossipHandle {
-    pub(super) commands: mpsc::Sender<Command>,
+    /// The queue stays short: every sender waits for its reply, and a visit ends once.
+    pub(super) commands: mpsc::UnboundedSender<Command>,
     pub(super) states: watch::Receiver<BTreeMap<NodeId, NodeState>>,
     pub(super) observed_addresses: watch::Receiver<BTreeMap<NodeId, SocketAddr>>,
     pub(super) shared_counters: SharedCounters,
@@ -77,7 +78,7 @@ pub enum Update {
 pub struct Subscription {
     vni: Vni,
     is_new: bool,
-    commands: mpsc::Sender<Command>,
+    commands: mpsc::UnboundedSender<Command>,
 }
 
 impl Subscription {
@@ -89,8 +90,8 @@ impl Subscription {
 
 impl Drop for Subscription {
     fn drop(&mut self) {
-        if self.commands.try_send(Command::EndVisit(self.vni)).is_err() {
-            debug!(network = %self.vni, "the visit lasts: the gossip is busy, or has ended");
+        if self.commands.send(Command::EndVisit(self.vni)).is_err() {
+            debug!(network = %self.vni, "the gossip ended during a visit");
         }
     }
 }
@@ -222,7 +223,6 @@ impl GossipHandle {
         let (reply, answer) = oneshot::channel();
         self.commands
             .send(command(reply))
-            .await
             .map_err(|_ended| Stopped)?;
         answer.await.map_err(|_ended| Stopped)
     }

@@ -39,9 +39,6 @@ use super::{
     transport::{ListenError, Sockets, Transport},
 };
 
-/// Capacity of the command queue.
-const COMMANDS: usize = 256;
-
 /// Capacity of the update queue; further updates are merged.
 const UPDATES: usize = 4;
 
@@ -98,7 +95,7 @@ impl GossipService {
             &mut transport_tasks,
         );
         let shared_counters = SharedCounters::new(transport.traffic().clone());
-        let (commands_in, commands) = mpsc::channel(COMMANDS);
+        let (commands_in, commands) = mpsc::unbounded_channel();
         let (updates, updates_out) = mpsc::channel(UPDATES);
         let (states, states_out) = watch::channel(std::collections::BTreeMap::new());
         let (observed_addresses, sightings_out) = watch::channel(std::collections::BTreeMap::new());

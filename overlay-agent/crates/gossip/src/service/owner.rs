@@ -45,7 +45,7 @@ pub(super) struct Owner {
     pub(super) inbound: Inbound,
     pub(super) transport_tasks: JoinSet<()>,
     pub(super) members: BTreeMap<NodeId, SocketAddr>,
-    pub(super) commands: mpsc::Receiver<Command>,
+    pub(super) commands: mpsc::UnboundedReceiver<Command>,
     pub(super) updates: mpsc::Sender<Update>,
     pub(super) states: watch::Sender<BTreeMap<NodeId, NodeState>>,
     /// Nodes that are not where the managers expect them.

@@ -15,6 +15,8 @@ use crate::transport::{Link, LinkError};
 pub(super) enum Request {
     /// A stream to this node is open.
     Begin(NodeId, oneshot::Sender<u64>),
+    /// No stream to this node could be opened.
+    Fail(NodeId),
     /// What to do next.
     Next(u64, oneshot::Sender<Action>),
     /// A frame from the other side. The answer `false` ends the exchange.
@@ -53,7 +55,17 @@ pub(super) async fn begin(
                 run(link, number, sender).await;
             }
         }
-        Err(error) => debug!(error = chain(&error), %with, "no exchange"),
+        Err(error) => {
+            debug!(error = chain(&error), %with, "no exchange");
+            fail(with, &sender);
+        }
+    }
+}
+
+/// Reports that no stream could be opened, so that the core does not wait for this exchange.
+pub(super) fn fail(with: NodeId, sender: &RequestSender) {
+    if sender.send(Request::Fail(with)).is_err() {
+        debug!("the gossip ended before an exchange");
     }
 }
 

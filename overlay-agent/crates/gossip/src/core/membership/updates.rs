@@ -25,6 +25,32 @@ impl Membership {
             .collect()
     }
 
+    /// Says that a node's host is gone, in the form of a member: down, in a life before all others. To older releases
+    /// this is old news.
+    pub(in crate::core) fn gone_host(&self, node: NodeId) -> Option<wire::WireMember> {
+        Some(foca::Member::down(Life {
+            node,
+            address: self.address(node)?,
+            generation: 0,
+        }))
+    }
+
+    /// Takes the [gone hosts](Self::gone_host) out of the members that another node has sent. Those that this node has
+    /// never heard from count as failed now, and are returned.
+    pub(in crate::core) fn take_gone_hosts(
+        &mut self,
+        members: &mut Vec<wire::WireMember>,
+        now: Duration,
+    ) -> Vec<NodeId> {
+        let gone = members.extract_if(.., |member| member.id().generation == 0);
+        let mut gone: Vec<NodeId> = gone.map(|member| member.id().node).collect();
+        gone.retain(|node| matches!(self.state_of(*node), Some(MemberState::Unheard { .. })));
+        for node in &gone {
+            self.set_state(*node, MemberState::Failed, now);
+        }
+        gone
+    }
+
     /// Applies the members that another node has sent. If that node declares a node down that answers here, the node is
     /// only suspected: the sender may have been cut off. Also returns how many of the members the managers do not know.
     pub(in crate::core) fn learn(

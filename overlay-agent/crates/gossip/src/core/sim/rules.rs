@@ -81,6 +81,30 @@ fn the_endpoints_of_a_failed_node_are_hidden_and_come_back_within_a_second_of_it
 }
 
 #[test]
+fn a_node_that_restarts_does_not_take_the_endpoints_of_a_failed_one_for_alive() {
+    for has_rebooted in [false, true] {
+        let mut world = three();
+        world.crash(2);
+        world.run_for(Duration::from_secs(30));
+        if has_rebooted {
+            world.silence(2);
+        }
+
+        world.crash(0);
+        world.boot(0, vec![claim(0, 1)]);
+
+        for _ in 0..600 {
+            world.run_for(Duration::from_millis(50));
+            assert!(!owners(&world, 0).contains(&2));
+        }
+        assert!(world.gossip(0).observed().failed.contains(&node(2)));
+        world.boot(2, vec![claim(2, 1)]);
+        world.run_for(Duration::from_secs(1));
+        assert_eq!(owners(&world, 0), [1, 2]);
+    }
+}
+
+#[test]
 fn a_restart_disturbs_nobody() {
     let mut world = three();
     drop(world.gossip_mut(0).take_changes());

@@ -17,6 +17,11 @@ use super::{
 };
 
 impl Table {
+    /// Whether the claims of a node are hidden.
+    pub(in crate::core) fn is_hidden(&self, owner: NodeId) -> bool {
+        self.hidden.contains(&owner)
+    }
+
     /// Hides or shows a node's claims.
     pub(in crate::core) fn hide(&mut self, owner: NodeId, is_hidden: bool) {
         let is_change = if is_hidden {

@@ -63,6 +63,25 @@ async fn a_visit_ends_no_stay_and_no_other_visit() {
 }
 
 #[tokio::test]
+async fn a_thousand_visits_end_at_once() {
+    let guest = run(1, known()).await;
+    let networks = (1..=1000).map(|number| Vni::try_from(number).unwrap());
+    let mut visits = Vec::new();
+    for vni in networks.clone() {
+        visits.push(guest.handle.visit(vni).await.unwrap());
+    }
+
+    drop(visits);
+
+    for vni in networks {
+        assert!(
+            guest.handle.attendees(vni).await.unwrap().is_empty(),
+            "{vni}"
+        );
+    }
+}
+
+#[tokio::test]
 async fn updates_tell_what_is_new_and_what_is_gone() {
     let mut nodes = cluster(2).await;
     nodes[1].handle.attend(vni()).await.unwrap();
