@@ -9,7 +9,7 @@ use std::{
 };
 
 use overlay_tests::{
-    Host, Namespace, Swarm,
+    Container, Host, Namespace, Swarm,
     traffic::{DnsAnswer, DnsLoad, DnsResults},
 };
 use serde_json::json;
@@ -179,4 +179,43 @@ fn names_of_another_network_are_never_answered_while_names_change() {
             assert_eq!(addresses(result, name), BTreeSet::new(), "{name}");
         }
     }
+}
+
+#[test]
+fn an_endpoint_with_too_many_aliases_is_found_by_its_name_and_the_first_ones() {
+    let swarm = Swarm::start(&["a", "b"], 1).expect("a swarm");
+    swarm.network("blue", &[]).expect("a network");
+    let aliases: Vec<String> = (0..20).map(|number| format!("{number:x>30}")).collect();
+    let proxy = Container::new(swarm.session(), "proxy").expect("a container");
+    let netns = proxy.namespace().path();
+    let request = json!({ "netns": netns, "network": "blue", "name": "proxy", "aliases": aliases });
+
+    let made = swarm[0]
+        .api()
+        .post("/endpoints", &request)
+        .expect("an endpoint");
+
+    let warning = made["warnings"][0].as_str().expect("a warning");
+    assert!(
+        warning.contains(&aliases[14]) && !warning.contains(&aliases[13]),
+        "{warning}"
+    );
+    let script = format!(
+        "until getent hosts proxy {}; do sleep 0.1; done",
+        aliases[13]
+    );
+    let asking = [
+        "run",
+        "--network",
+        "blue",
+        "--",
+        "timeout",
+        "20",
+        "sh",
+        "-c",
+        &script,
+    ];
+    swarm[1]
+        .overlay(&asking)
+        .expect("the other node knows the names");
 }

@@ -274,3 +274,34 @@ fn a_detached_task_drains_first() {
     );
     await_all(&maps, vip, AGREED, open_at(&[one.address]));
 }
+
+#[test]
+fn a_task_that_ends_drains_no_task_of_the_same_name() {
+    let swarm = Swarm::start(&["a"], 1).expect("a swarm");
+    let host = &swarm[0];
+    let [mut shop, _blog] = [("shop", "front"), ("blog", "back")].map(|(service, network)| {
+        swarm.network(network, &[]).expect("a network");
+        let created = host.overlay(&["service", "create", "--name", service, "--network", network]);
+        created.expect("a service");
+        let mut run = host.cli(&[
+            "run",
+            "--service",
+            service,
+            "--name",
+            "web",
+            "--",
+            "sleep",
+            "1000",
+        ]);
+        let log = swarm.session().directory().join(format!("{service}.log"));
+        let run = Daemon::start(service, &mut run, &log).expect("a task");
+        let runs = interrupt::wait_until(AGREED, || command_of(&run).is_some());
+        assert!(runs.expect("no interruption"), "{}", run.log_tail(20));
+        run
+    });
+
+    shop.stop().expect("an end");
+
+    let tasks = host.overlay(&["service", "ps", "blog"]).expect("its tasks");
+    assert!(tasks.contains("Running"), "{tasks}");
+}

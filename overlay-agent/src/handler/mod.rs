@@ -49,7 +49,7 @@ use super::{
     owner::{Command, Membership, ask},
     plane::Plane,
     shared::Shared,
-    swarm::{Access, Lifecycle},
+    swarm::{Access, Lifecycle, unannounced_aliases},
 };
 
 /// How long it may take until this node hears of what the managers have just made.
@@ -138,6 +138,7 @@ impl AgentHandler {
         let mut info = EndpointInfo::new(&attached, EndpointState::Up, pools);
         if let Ok(access) = self.access() {
             info.warnings = roster::namesakes(&access, &plane.shared, &attached).await;
+            info.warnings.extend(unannounced_aliases(&attached));
         }
         Ok(info)
     }
@@ -256,14 +257,19 @@ async fn all_endpoints(
     Ok(roster::all_endpoints(&access, &plane.shared).await)
 }
 
-async fn attach(agent: Arc<AgentHandler>, call: AttachRequest) -> Result<EndpointInfo, ApiError> {
+async fn attach(
+    agent: Arc<AgentHandler>,
+    mut call: AttachRequest,
+) -> Result<EndpointInfo, ApiError> {
+    call.network = agent.network_name(call.network);
     dns_names(call.aliases.iter().chain([&call.name]))?;
     let membership = agent.membership(&call).await?;
     agent.attach_as(call, membership).await
 }
 
 async fn detach(agent: Arc<AgentHandler>, call: Detach) -> Result<Vec<EndpointInfo>, ApiError> {
-    let command = |answer| Command::Detach(call.name, call.network, answer);
+    let network = call.network.map(|network| agent.network_name(network));
+    let command = |answer| Command::Detach(call.name, network, answer);
     let plane = agent.plane()?;
     let detached = ask(&plane.commands, command).await??;
     if let Some(records) = &agent.docker {
@@ -278,11 +284,9 @@ async fn detach(agent: Arc<AgentHandler>, call: Detach) -> Result<Vec<EndpointIn
 
 async fn drain(agent: Arc<AgentHandler>, call: Drain) -> Result<Vec<EndpointInfo>, ApiError> {
     let plane = agent.plane()?;
-    let found = crate::detach::find(
-        &plane.shared.directory(),
-        &call.name,
-        call.network.as_deref(),
-    )?;
+    let network = call.network.map(|network| agent.network_name(network));
+    let mut found = crate::detach::find(&plane.shared.directory(), &call.name, network.as_deref())?;
+    found.retain(|one| call.inode.is_none_or(|inode| inode == one.namespace.inode));
     if let Ok(access) = agent.access() {
         let view = access.view.borrow().clone();
         crate::drain::drain(&plane, &view, &found).await?;

@@ -126,7 +126,7 @@ async fn connect(agent: Arc<AgentHandler>, call: NetworkConnect) -> Result<Endpo
     let known = agent.one_of(&call.endpoint)?;
     let request = AttachRequest {
         netns: known.netns.clone(),
-        network: call.network,
+        network: agent.network_name(call.network),
         name: known.name.clone(),
         addresses: call.addresses,
         mac: call.mac,
@@ -144,6 +144,15 @@ async fn connect(agent: Arc<AgentHandler>, call: NetworkConnect) -> Result<Endpo
 }
 
 impl AgentHandler {
+    /// The name of the network that a user gave by name or identifier. Other text stays as it is: the network of an
+    /// endpoint may be gone.
+    pub(super) fn network_name(&self, reference: String) -> String {
+        let found = self
+            .access()
+            .and_then(|access| roster::find_network(&access, &reference));
+        found.map_or(reference, |found| found.network.name)
+    }
+
     async fn remove_network(
         &self,
         access: &Access,

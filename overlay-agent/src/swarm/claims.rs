@@ -5,6 +5,7 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use overlay_datapath::control::planner::Cluster;
+use overlay_gossip::announced_aliases;
 use overlay_model::{Attachment, Claim, MacAddress, Place};
 use tracing::warn;
 
@@ -31,7 +32,7 @@ pub(super) fn claims<'a>(
             let index = index(cluster, endpoint, place, before.get(&place));
             let derived = MacAddress::derived(place.address);
             let claim = Claim {
-                aliases: endpoint.aliases.clone(),
+                aliases: endpoint.aliases[..announced_aliases(endpoint)].to_vec(),
                 task: tasks.claim(endpoint, cluster.view()),
                 vni: place.vni,
                 address: place.address,
@@ -43,6 +44,18 @@ pub(super) fn claims<'a>(
             (place, claim)
         })
         .collect()
+}
+
+/// A warning if an endpoint has more aliases than its claims have room for.
+pub(crate) fn unannounced_aliases(endpoint: &Attachment) -> Option<String> {
+    let left_out = &endpoint.aliases[announced_aliases(endpoint)..];
+    (!left_out.is_empty()).then(|| {
+        format!(
+            "the names of {} are too long together, so other nodes do not know these: {}; use fewer or shorter aliases",
+            endpoint.name,
+            left_out.join(", ")
+        )
+    })
 }
 
 /// Index of the claim in the managers' log.

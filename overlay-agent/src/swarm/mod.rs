@@ -28,6 +28,7 @@ mod watcher;
 
 pub(super) use addresses::host_routes;
 pub(super) use backup::content;
+pub(super) use claims::unannounced_aliases;
 pub(super) use encryption::remove_xfrm;
 pub(super) use follower::{Follower, SwarmEvent};
 pub(super) use handle::{AttachPermit, Handle};

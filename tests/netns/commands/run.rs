@@ -192,3 +192,63 @@ fn a_command_keeps_its_files_whatever_happens_to_those_of_the_host() {
     assert!(said.contains("Read-only file system"), "{said}");
     assert!(!path("lost").exists());
 }
+
+#[test]
+fn the_command_sees_its_own_interfaces_in_sys_and_later_mounts_of_the_host() {
+    let pair = Pair::start().expect("a pair");
+    let directory = pair.session().directory().join("shared");
+    fs::create_dir(&directory).expect("a directory");
+    let line = "echo $(ls /sys/class/net) $(cat /sys/class/net/eth0/mtu); touch ready; \
+                until [ -e mounted ]; do sleep 0.05; done; ls disk";
+    let inner = shell(&pair.a, &[], line);
+    // The host's mounts are shared, as systemd makes them.
+    let script = "mount -t tmpfs --make-shared none \"$0\" && cd \"$0\" && mkdir disk && { \"$@\" & }; \
+                  until [ -e ready ] || ! kill -0 $!; do sleep 0.05; done; \
+                  mount -t tmpfs none disk; touch disk/news mounted; wait $!";
+    let mut outer = Command::new("unshare");
+    outer.args(["--mount", "sh", "-c", script]).arg(&directory);
+    outer.arg(inner.get_program()).args(inner.get_args());
+
+    let printed = process::run(&mut outer).expect("success");
+
+    assert_eq!(printed, "eth0 lo 1450\nnews\n");
+}
+
+/// The terminal sends the signal of Ctrl+C to the command, too; `kill` does not.
+#[test]
+fn in_a_terminal_the_command_gets_each_interrupt_once() {
+    let pair = Pair::start().expect("a pair");
+    let directory = pair.session().directory();
+    let [said, pid] = ["said", "pid"].map(|name| directory.join(name));
+    let line = format!(
+        "trap 'echo INT >>{said}' INT; trap 'echo TERM >>{said}; exit' TERM; echo $PPID >{pid}; \
+         while :; do sleep 0.05; done",
+        said = said.display(),
+        pid = pid.display()
+    );
+    let inner = shell(&pair.a, &[], &line);
+    let words = [inner.get_program()].into_iter().chain(inner.get_args());
+    let quoted = words.map(|word| format!("'{}'", word.to_string_lossy().replace('\'', r"'\''")));
+    let inner = format!("exec {}", quoted.collect::<Vec<_>>().join(" "));
+    let keyboard = directory.join("keyboard");
+    process::run(Command::new("mkfifo").arg(&keyboard)).expect("a pipe");
+    let mut terminal = Command::new("sh");
+    let script = "exec env --default-signal script --quiet --command \"$1\" /dev/null <>\"$0\"";
+    terminal.args(["-c", script]).arg(&keyboard).arg(inner);
+    let log = directory.join("terminal.log");
+    let mut terminal = Daemon::start("a terminal", &mut terminal, &log).expect("started");
+    let read = |file: &Path| fs::read_to_string(file).unwrap_or_default();
+    wait_for(|| read(&pid).ends_with('\n'));
+    let kill = |signal| {
+        process::run(Command::new("kill").args([signal, read(&pid).trim()])).expect("a signal")
+    };
+
+    fs::write(&keyboard, "\x03").expect("Ctrl+C");
+    wait_for(|| read(&said) == "INT\n");
+    kill("-INT");
+    wait_for(|| read(&said) == "INT\nINT\n");
+    kill("-TERM");
+
+    wait_for(|| terminal.ended().expect("a status").is_some());
+    assert_eq!(read(&said), "INT\nINT\nTERM\n");
+}

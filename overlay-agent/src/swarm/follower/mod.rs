@@ -29,10 +29,10 @@ use tokio::{
     task::JoinSet,
     time::{MissedTickBehavior, sleep},
 };
-use tracing::{error, trace};
+use tracing::{error, trace, warn};
 
 use self::endpoints::Endpoints;
-use super::{Announce, Leases, idle::Idle, tasks::Tasks};
+use super::{Announce, Leases, claims::unannounced_aliases, idle::Idle, tasks::Tasks};
 use crate::{
     addresses::LeaseRequest,
     clock::unix_time,
@@ -289,6 +289,9 @@ impl<L: Leases> Follower<L> {
                 self.step.lost.push((place, reason));
             }
             SwarmEvent::Attached(attachment) => {
+                if let Some(warning) = unannounced_aliases(&attachment) {
+                    warn!("{warning}");
+                }
                 self.endpoints.insert(attachment);
             }
             SwarmEvent::Detached(attachment) => {
@@ -325,7 +328,7 @@ impl<L: Leases> Follower<L> {
 
     /// Sends what has changed to the owner and the gossip, then the answers. Fails when the owner has ended.
     async fn settle(&mut self) -> Result<(), Stopping> {
-        if self.step.has_detached {
+        if self.step.has_detached || self.step.is_new_view {
             self.clean_up(Instant::now());
         }
         let present = self.present();

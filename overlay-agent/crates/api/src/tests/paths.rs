@@ -31,6 +31,7 @@ fn queries_have_what_is_chosen() {
     let drain = |network: Option<&str>| Drain {
         name: name(),
         network: network.map(str::to_owned),
+        inode: None,
     };
     let remove = |force| NodeRemove {
         name: name(),

@@ -227,6 +227,8 @@ pub struct Drain {
     pub name: String,
     /// Only in this network.
     pub network: Option<String>,
+    /// Only those in the network namespace with this inode number.
+    pub inode: Option<u64>,
 }
 
 impl Call for Drain {

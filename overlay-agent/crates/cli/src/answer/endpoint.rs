@@ -81,6 +81,7 @@ async fn drain(client: &Client, names: &[String], network: Option<&str>) {
         patient.send(Drain {
             name: name.clone(),
             network: network.map(str::to_owned),
+            inode: None,
         })
     });
     for outcome in join_all(drained).await {

@@ -29,7 +29,7 @@ const SIGNALLED: i32 = 128;
 const ENDING: [Signal; 2] = [Signal::SIGTERM, Signal::SIGINT];
 
 /// Starts the command, passes signals on, and returns its status when it has ended. The first signal that asks it to
-/// end waits for `farewell`; the next one does not.
+/// end waits for `farewell`; the next one does not. After such a signal, the command is not started.
 pub(super) async fn supervise(
     program: &OsStr,
     arguments: &[impl AsRef<OsStr>],
@@ -39,6 +39,9 @@ pub(super) async fn supervise(
     let mut farewell = pin!(farewell);
     let mut held = None;
     let mut is_asked = false;
+    if let Some(signal) = signals.before_start() {
+        return Ok(code(ExitStatus::from_raw(signal as i32)));
+    }
     let mut child = match Command::new(program).args(arguments).spawn() {
         Ok(child) => child,
         Err(error) => return Ok(not_started(program, &error)),
@@ -47,6 +50,7 @@ pub(super) async fn supervise(
         tokio::select! {
             status = child.wait() => return status.map(code).context("wait for the command"),
             signal = signals.next() => {
+                let signal = signal.context("wait for signals")?;
                 if ENDING.contains(&signal) && !is_asked {
                     is_asked = true;
                     held = Some(signal);

@@ -134,16 +134,17 @@ impl<'a> Endpoints<'a> {
     /// If they are a task, waits until its connections have ended, or its service's drain time is over. An agent
     /// that is being started anew is waited for.
     pub(super) async fn drain(&self, is_task: bool) {
-        if !is_task || self.attached.is_empty() {
+        let Some(first) = self.attached.first().filter(|_| is_task) else {
             return;
-        }
+        };
         let patient = self.client.clone().with_patience(LONGEST_DRAIN);
         let until = Instant::now() + RESTART;
         loop {
-            // By name: the task has gone with its service from network to network.
+            // By name: the task has gone with its service from network to network. Other networks may have the name, too.
             let request = Drain {
                 name: self.name.clone(),
                 network: None,
+                inode: Some(first.namespace.inode),
             };
             match patient.send(request).await {
                 Ok(_) => return,

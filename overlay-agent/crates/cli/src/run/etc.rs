@@ -139,7 +139,8 @@ fn path_of(directory: &File) -> PathBuf {
     format!("/proc/self/fd/{}", directory.as_raw_fd()).into()
 }
 
-fn bind(source: &Path, target: &Path) -> io::Result<()> {
+/// Mounts a file or directory at a second place, with all that is mounted in it.
+pub(super) fn bind(source: &Path, target: &Path) -> io::Result<()> {
     let flags = MsFlags::MS_BIND | MsFlags::MS_REC;
     Ok(mount(
         Some(source),

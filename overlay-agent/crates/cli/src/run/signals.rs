@@ -1,9 +1,10 @@
 //! Signals that are for the command.
 
-use std::{fs, io, task::Poll};
+use std::{collections::VecDeque, fs, io};
 
-use nix::sys::signal::Signal;
-use tokio::signal::unix::{self, SignalKind};
+use nix::{libc::SI_KERNEL, sys::signal::Signal};
+use signal_hook::iterator::{backend::SignalDelivery, exfiltrator::WithRawSiginfo};
+use tokio::{io::AsyncReadExt as _, net::UnixStream};
 
 /// What is passed on.
 const PASSED: [Signal; 7] = [
@@ -19,9 +20,19 @@ const PASSED: [Signal; 7] = [
 /// What a terminal sends to every process of its foreground group, the command included.
 const FROM_TERMINAL: [Signal; 3] = [Signal::SIGINT, Signal::SIGQUIT, Signal::SIGWINCH];
 
+/// What ends a command that has no handler for it.
+const FATAL: [Signal; 4] = [
+    Signal::SIGHUP,
+    Signal::SIGINT,
+    Signal::SIGQUIT,
+    Signal::SIGTERM,
+];
+
 /// Signals as they arrive.
 pub(super) struct Signals {
-    streams: Vec<(Signal, unix::Signal)>,
+    /// Its socket gets a byte for each signal.
+    delivery: SignalDelivery<UnixStream, WithRawSiginfo>,
+    queued: VecDeque<Signal>,
 }
 
 impl Signals {
@@ -29,37 +40,37 @@ impl Signals {
     /// too.
     pub(super) fn listen() -> io::Result<Self> {
         let ignored = ignored()?;
-        let mut streams = Vec::with_capacity(PASSED.len());
-        for signal in PASSED {
-            let number = signal as i32;
-            if ignored >> (number - 1) & 1 == 0 {
-                let stream = unix::signal(SignalKind::from_raw(number))?;
-                streams.push((signal, stream));
-            }
-        }
-        Ok(Self { streams })
+        let numbers = PASSED.map(|signal| signal as i32).into_iter();
+        let numbers = numbers.filter(|number| ignored >> (number - 1) & 1 == 0);
+        let (read, write) = UnixStream::pair()?;
+        Ok(Self {
+            delivery: SignalDelivery::with_pipe(read, write, WithRawSiginfo, numbers)?,
+            queued: VecDeque::new(),
+        })
+    }
+
+    /// Takes the signals that have come before there is a command. Returns the first that would have ended it.
+    pub(super) fn before_start(&mut self) -> Option<Signal> {
+        let pending = self.delivery.pending();
+        let mut signals = pending.filter_map(|info| Signal::try_from(info.si_signo).ok());
+        signals.find(|signal| FATAL.contains(signal))
     }
 
     /// The next signal that the command has not got by itself.
-    pub(super) async fn next(&mut self) -> Signal {
+    pub(super) async fn next(&mut self) -> io::Result<Signal> {
         loop {
-            let signal = self.any().await;
-            if !FROM_TERMINAL.contains(&signal) || !is_in_foreground() {
-                return signal;
+            if let Some(signal) = self.queued.pop_front() {
+                return Ok(signal);
             }
+            self.delivery.get_read_mut().read_u8().await?;
+            self.queued
+                .extend(self.delivery.pending().filter_map(|info| {
+                    let signal = Signal::try_from(info.si_signo).ok()?;
+                    let is_from_terminal =
+                        info.si_code == SI_KERNEL && FROM_TERMINAL.contains(&signal);
+                    (!is_from_terminal).then_some(signal)
+                }));
         }
-    }
-
-    async fn any(&mut self) -> Signal {
-        std::future::poll_fn(|context| {
-            let mut streams = self.streams.iter_mut();
-            let ready = streams.find_map(|(signal, stream)| match stream.poll_recv(context) {
-                Poll::Ready(Some(())) => Some(*signal),
-                Poll::Ready(None) | Poll::Pending => None,
-            });
-            ready.map_or(Poll::Pending, Poll::Ready)
-        })
-        .await
     }
 }
 
@@ -73,14 +84,4 @@ fn ignored() -> io::Result<u64> {
         Some(Ok(bits)) => Ok(bits),
         Some(Err(_)) | None => Err(io::Error::other("/proc/self/status has no SigIgn")),
     }
-}
-
-/// Whether this process is in the foreground group of its terminal (proc(5): `pgrp` and `tpgid`).
-/// What cannot be read is taken for no terminal: a signal twice is better than none.
-fn is_in_foreground() -> bool {
-    let stat = fs::read_to_string("/proc/self/stat").unwrap_or_default();
-    let after_name = stat.rsplit_once(')').map_or("", |(_, rest)| rest);
-    let mut fields = after_name.split_whitespace();
-    let (group, foreground) = (fields.nth(2), fields.nth(2));
-    group.is_some() && group == foreground
 }

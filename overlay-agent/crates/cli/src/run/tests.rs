@@ -10,7 +10,7 @@ use std::{
 };
 
 use nix::{
-    sys::signal::{Signal, kill},
+    sys::signal::{Signal, kill, raise},
     unistd,
 };
 use overlay_api::{
@@ -76,7 +76,7 @@ struct Scene {
 }
 
 impl Scene {
-    /// The agent knows any network but `red`. A task is taken away when the file `ready` is there.
+    /// The agent knows any network but `red`, and a signal comes while it attaches to `interrupted`. A task is taken away when the file `ready` is there.
     fn new() -> Self {
         let directory = tempfile::tempdir().unwrap();
         let [namespace, ready] = ["namespace", "ready"].map(|name| directory.path().join(name));
@@ -85,6 +85,9 @@ impl Scene {
             .on(move |call: AttachRequest| {
                 if call.network == "red" {
                     return Err(refusals::no_network("red"));
+                }
+                if call.network == "interrupted" {
+                    raise(Signal::SIGTERM).unwrap();
                 }
                 let attached = fs::read_link(call.netns).unwrap();
                 fs::write(&namespace, attached.to_str().unwrap()).unwrap();
@@ -203,6 +206,19 @@ async fn signals_reach_the_command() {
 }
 
 #[tokio::test]
+async fn a_signal_during_the_attachment_keeps_the_command_from_starting() {
+    let _alone = ALONE.lock().await;
+    let scene = Scene::new();
+    let script = format!("touch {}", scene.path("ran").display());
+
+    let code = scene.run(shell(&["interrupted"], &script)).await;
+
+    assert_eq!(code, Ok(ExitCode::from(128 + 15)));
+    assert!(!scene.path("ran").exists());
+    scene.assert_nothing_is_left();
+}
+
+#[tokio::test]
 async fn a_command_ends_with_its_service() {
     let _alone = ALONE.lock().await;
     let scene = Scene::new();
@@ -219,7 +235,9 @@ async fn a_command_ends_with_its_service() {
 
     assert_eq!(code, Ok(ExitCode::from(43)));
     let asked = scene.assert_nothing_is_left();
-    assert_eq!(asked.last().unwrap(), "POST /endpoints/web/drain");
+    let inode = endpoint("web").namespace.inode;
+    let drain = format!("POST /endpoints/web/drain?inode={inode}");
+    assert_eq!(asked.last(), Some(&drain));
 }
 
 #[tokio::test]

@@ -26,7 +26,7 @@ use rustix::{
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 
 use super::{
-    etc::{ETC, Etc, OwnFile},
+    etc::{ETC, Etc, OwnFile, bind},
     files::own_files,
 };
 use crate::failure::warn;
@@ -34,6 +34,9 @@ use crate::failure::warn;
 /// Directories with sockets of the host's name daemons, which do not know the command's networks. glibc asks nscd
 /// before anything else.
 const DAEMONS: [&str; 2] = ["/var/run/nscd", "/run/systemd/resolve"];
+
+/// Where programs find the network interfaces.
+const INTERFACES: &str = "/sys/class/net";
 
 /// Room for some changes at once, in bytes; one takes at most 272.
 const BUFFER: usize = 4096;
@@ -64,9 +67,15 @@ impl View {
     /// Gives it to this thread. `lines` come first in /etc/hosts, and `servers`, if there are any, answer all queries.
     pub(super) fn make(lines: &str, servers: &[IpAddr]) -> anyhow::Result<Self> {
         unshare(CloneFlags::CLONE_NEWNS).context("make a mount namespace")?;
-        let private = MsFlags::MS_REC | MsFlags::MS_PRIVATE;
-        mount(None::<&str>, "/", None::<&str>, private, None::<&str>)
+        // The host's later mounts still reach the command.
+        let one_way = MsFlags::MS_REC | MsFlags::MS_SLAVE;
+        mount(None::<&str>, "/", None::<&str>, one_way, None::<&str>)
             .context("keep mounts from spreading to the host")?;
+        if let Err(error) = show_own_interfaces() {
+            warn(&format!(
+                "{INTERFACES} shows the host's interfaces: {error}"
+            ));
+        }
         let own = own_files(lines, servers)?;
         let inotify = inotify::init(CreateFlags::CLOEXEC).context("watch directories")?;
         let inotify = Arc::new(inotify);
@@ -126,6 +135,27 @@ impl View {
         self.hidden.iter().copied().for_each(hide);
         Ok(())
     }
+}
+
+/// Lets /sys show the interfaces of this thread's network namespace: a sysfs shows those of whoever mounted it. The rest
+/// stays the host's, with its cgroups and other file systems.
+fn show_own_interfaces() -> io::Result<()> {
+    let flags = MsFlags::MS_NOSUID | MsFlags::MS_NODEV | MsFlags::MS_NOEXEC;
+    // The second of its parts covers it.
+    mount(
+        Some("sysfs"),
+        INTERFACES,
+        Some("sysfs"),
+        flags,
+        None::<&str>,
+    )?;
+    for part in ["devices/virtual/net", "class/net"] {
+        bind(
+            &Path::new(INTERFACES).join(part),
+            &Path::new("/sys").join(part),
+        )?;
+    }
+    Ok(())
 }
 
 /// Watches for entries that come and go. A directory that is not there has none.
