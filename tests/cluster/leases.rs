@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, net::IpAddr};
 
 use overlay_tests::{
-    Swarm,
+    Container, Swarm, interrupt,
     swarm::{AGREED, await_reply},
 };
 
@@ -52,4 +52,69 @@ fn the_doctor_warns_of_a_network_whose_addresses_cannot_rest() {
 
     let said = diagnosis();
     assert!(said.contains("5 of 5 in small are in use"), "{said}");
+}
+
+#[test]
+fn a_node_gets_the_addresses_that_another_has_leased_and_does_not_use() {
+    /// 10.9.0.0/26 without network, broadcast and gateway address.
+    const USABLE: usize = 61;
+    let swarm = Swarm::start(&["a", "b"], 1).expect("a swarm");
+    let subnet = ["--subnet", "10.9.0.0/26"];
+    swarm.network("small", &subnet).expect("a network");
+    let guest = |number| swarm.guest(0, "small", &format!("a{number}"));
+    let mut guests: Vec<_> = (0..24)
+        .map(|number| guest(number).expect("a container"))
+        .collect();
+    // One address of each pair stays in use, so that no block is free.
+    guests.retain(|(guest, eth0)| {
+        let stays = eth0.need_v4().expect("an address").octets()[3] % 2 == 0;
+        stays || guest.detach(&swarm[0], "small").is_err()
+    });
+    let old = guests.len();
+
+    for number in old..USABLE {
+        let guest = Container::new(swarm.session(), &format!("b{number}")).expect("a container");
+        let mut eth0 = guest.attach(&swarm[1], "small", &[]);
+        let attached = interrupt::wait_until(AGREED, || {
+            if eth0.is_err() {
+                eth0 = guest.attach(&swarm[1], "small", &[]);
+            }
+            eth0.is_ok()
+        });
+        attached.expect("no interruption");
+        guests.push((guest, eth0.expect("an address")));
+    }
+
+    let addresses = guests.iter().flat_map(|(_, eth0)| eth0.addresses());
+    let addresses: BTreeSet<IpAddr> = addresses.collect();
+    assert_eq!(addresses.len(), USABLE, "no address is given twice");
+    for address in addresses {
+        await_reply(&guests[0].0, address, AGREED).expect("every one of them answers");
+    }
+}
+
+#[test]
+fn a_network_is_found_by_its_identifier() {
+    let swarm = Swarm::start(&["a"], 1).expect("a swarm");
+    let overlay = |arguments: &[&str]| swarm[0].overlay(arguments).expect("success");
+    let [blue, red] =
+        ["blue", "red"].map(|name| overlay(&["network", "create", "--attachable", name]));
+    let (blue, red) = (blue.trim(), &red[..12]);
+    let guest = Container::new(swarm.session(), "box").expect("a container");
+    let netns = guest.namespace().path().display().to_string();
+
+    overlay(&[
+        "attach",
+        "--netns",
+        &netns,
+        "--name",
+        "box",
+        "--network",
+        blue,
+    ]);
+    overlay(&["network", "connect", red, "box"]);
+    overlay(&["network", "disconnect", blue, "box"]);
+
+    let left = overlay(&["endpoint", "ls"]);
+    assert!(left.contains("red") && !left.contains("blue"), "{left}");
 }

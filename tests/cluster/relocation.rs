@@ -116,3 +116,29 @@ fn nodes_go_on_when_their_hosts_get_other_addresses_and_names() {
     let answer = swarm[1].overlay(&["network", "create", "red"]);
     answer.expect("the managers decide as before");
 }
+
+#[test]
+fn nodes_go_on_when_their_hosts_get_each_others_addresses() {
+    let mut swarm = Swarm::start(&NAMES, 3).expect("a swarm");
+    swarm.network("blue", &[]).expect("a network");
+    let guests = guests(&swarm);
+    let places = [MANAGER, WORKER];
+    for place in places {
+        swarm.host_mut(place).stop_agent().expect("a stop");
+        take_address(&swarm[place]);
+    }
+
+    let addresses = [WORKER, MANAGER].map(|other| swarm[other].machine().address().to_string());
+    for (place, address) in places.into_iter().zip(&addresses) {
+        ip(
+            &swarm[place],
+            &["address", "add", &format!("{address}/24"), "dev", "eth0"],
+        );
+        swarm.host_mut(place).start_agent().expect("a start");
+    }
+
+    for (place, address) in places.into_iter().zip(&addresses) {
+        await_node(&swarm[0], NAMES[place], address);
+    }
+    all_talk(&guests);
+}

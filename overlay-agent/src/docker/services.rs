@@ -187,6 +187,7 @@ fn pattern(port: &PublishedPort) -> PortPattern {
         protocol: port.protocol,
         mode: port.mode,
         published: Some(port.published),
+        address: None,
     }
 }
 

@@ -77,7 +77,8 @@ impl AgentHandler {
     ) -> Result<(), ApiError> {
         let is_new = |port: &PortSpec| port.following > 0 || !port.from.is_empty();
         let is_added = added.iter().any(is_new);
-        if !is_added && !removed.iter().any(is_new) {
+        let is_new_pattern = |port| is_new(port) || pattern(port).address.is_some();
+        if !is_added && !removed.iter().any(is_new_pattern) {
             return Ok(());
         }
         let older = self.older_nodes(access).await.into_iter();
@@ -87,7 +88,7 @@ impl AgentHandler {
             return Ok(());
         }
         let problem = format!(
-            "nodes of an earlier release know neither long ranges of ports nor `from`: {}",
+            "nodes of an earlier release know neither long ranges of ports, nor addresses in --publish-rm, nor `from`: {}",
             older.join(", ")
         );
         Err(ApiError::conflict(problem).with_help("upgrade them first"))
@@ -330,5 +331,6 @@ fn pattern(port: &PortSpec) -> PortPattern {
         protocol: port.protocol,
         mode: port.mode,
         published: port.published,
+        address: port.address.filter(|address| !address.is_unspecified()),
     }
 }

@@ -5,7 +5,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use overlay_cluster::state::policy;
+use overlay_cluster::state::policy::{self, Supply};
 use overlay_model::{Lease, Vni};
 
 /// How long an unused block is kept: until nobody knows any more which endpoints had its addresses. A single address is
@@ -15,7 +15,7 @@ pub(super) const KEEP_UNUSED: Duration = Duration::from_secs(policy::REST);
 
 /// The same if most of a network's addresses are leased: containers that are replaced find their network as it was, also
 /// while no manager answers.
-pub(super) const KEEP_SCARCE: Duration = Duration::from_mins(5);
+pub(super) const KEEP_TIGHT: Duration = Duration::from_mins(5);
 
 /// Since when leases have been unused.
 #[derive(Debug, Default)]
@@ -30,20 +30,20 @@ pub(super) struct Use {
     pub(super) is_used: bool,
     /// Whether its network exists here.
     pub(super) is_present: bool,
-    /// Whether most of its network's addresses are leased.
-    pub(super) is_scarce: bool,
+    /// How many addresses of its network and family the managers have left.
+    pub(super) supply: Supply,
 }
 
 impl Idle {
     /// Checks all leases of this node; returns those to give back. A network that exists keeps one unused lease of
-    /// each family in reserve.
+    /// each family in reserve, unless addresses are scarce.
     pub(super) fn due(&mut self, now: Instant, uses: &[Use]) -> Vec<Lease> {
         let unused: Vec<&Use> = uses.iter().filter(|one| !one.is_used).collect();
         let mut reserved: BTreeSet<(Vni, bool)> = BTreeSet::new();
         let mut since = BTreeMap::new();
         let mut due = Vec::new();
         for one in unused {
-            if is_single(&one.lease) {
+            if is_single(&one.lease) || one.supply == Supply::Scarce {
                 due.push(one.lease);
                 continue;
             }
@@ -53,8 +53,8 @@ impl Idle {
                 continue;
             }
             let start = self.since.get(&one.lease).copied().unwrap_or(now);
-            let keep = if one.is_scarce {
-                KEEP_SCARCE
+            let keep = if one.supply == Supply::Tight {
+                KEEP_TIGHT
             } else {
                 KEEP_UNUSED
             };
@@ -93,7 +93,7 @@ mod tests {
             lease: lease(block),
             is_used: false,
             is_present,
-            is_scarce: false,
+            supply: Supply::Ample,
         }
     }
 
@@ -109,16 +109,16 @@ mod tests {
     }
 
     #[test]
-    fn scarce_addresses_are_given_back_sooner() {
+    fn addresses_in_tight_supply_are_given_back_sooner() {
         let mut idle = Idle::default();
         let start = Instant::now();
         let uses = [Use {
-            is_scarce: true,
+            supply: Supply::Tight,
             ..unused("10.0.0.0/26", false)
         }];
 
         assert!(idle.due(start, &uses).is_empty());
-        assert_eq!(idle.due(start + KEEP_SCARCE, &uses).len(), 1);
+        assert_eq!(idle.due(start + KEEP_TIGHT, &uses).len(), 1);
     }
 
     #[test]

@@ -55,12 +55,17 @@ impl ClusterService {
         self.labels.contains_key(Self::OF_DOCKER)
     }
 
+    /// The addresses of the label [`Self::ADDRESSES`]; `None` without that label.
+    pub fn chosen_addresses(labels: &BTreeMap<String, String>) -> Option<Vec<IpAddr>> {
+        let chosen = labels.get(Self::ADDRESSES)?.split(',');
+        Some(chosen.filter_map(|address| address.parse().ok()).collect())
+    }
+
     /// The service with the addresses of that label instead of the managers', in the networks where it has one. `subnets`
     /// are those of a network.
     #[must_use]
     pub fn with_chosen_addresses(&self, subnets: impl Fn(Vni) -> Vec<IpNet>) -> Option<Self> {
-        let chosen = self.labels.get(Self::ADDRESSES)?.split(',');
-        let chosen: Vec<IpAddr> = chosen.filter_map(|address| address.parse().ok()).collect();
+        let chosen = Self::chosen_addresses(&self.labels)?;
         let mut service = self.clone();
         for (vni, addresses) in &mut service.networks {
             let subnets = subnets(*vni);

@@ -78,3 +78,54 @@ pub fn least_mtu(subnets: &[IpNet]) -> (&'static str, u32) {
         ("IPv4", LEAST_MTU_IPV4)
     }
 }
+
+/// The lower and the upper half of a block; `None` for a single address.
+pub fn halves(block: IpNet) -> Option<[IpNet; 2]> {
+    let half = |address| Some(IpNet::new(address, block.prefix_len() + 1).ok()?.trunc());
+    Some([half(block.network())?, half(block.broadcast())?])
+}
+
+/// What is left of `whole` without `part`, in as few blocks as possible, the largest first.
+pub fn without(whole: IpNet, part: IpNet) -> Vec<IpNet> {
+    if !overlap(whole, part) {
+        return vec![whole];
+    }
+    let mut rest = Vec::new();
+    let mut around = whole;
+    while !part.contains(&around)
+        && let Some([lower, upper]) = halves(around)
+    {
+        let (with, other) = if upper.contains(&part) {
+            (upper, lower)
+        } else {
+            (lower, upper)
+        };
+        rest.push(other);
+        around = with;
+    }
+    rest
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_rest_of_a_block() {
+        let net = |text: &str| text.parse::<IpNet>().unwrap();
+        for (part, expected) in [
+            ("10.1.0.0/28", "[]"),
+            ("10.1.0.0/24", "[]"),
+            ("10.1.0.16/29", "[10.1.0.0/28]"),
+            ("10.1.0.8/29", "[10.1.0.0/29]"),
+            (
+                "10.1.0.5/32",
+                "[10.1.0.8/29, 10.1.0.0/30, 10.1.0.6/31, 10.1.0.4/32]",
+            ),
+        ] {
+            let rest = without(net("10.1.0.0/28"), net(part));
+
+            assert_eq!(format!("{rest:?}"), expected, "{part}");
+        }
+    }
+}

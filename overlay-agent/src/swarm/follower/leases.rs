@@ -1,9 +1,19 @@
 //! Leases of addresses: admits endpoints, asks the managers for leases, and gives them back.
 
-use std::{collections::BTreeMap, mem, sync::Arc, time::Instant};
+use std::{
+    cmp::Reverse,
+    collections::{BTreeMap, BTreeSet},
+    mem,
+    net::IpAddr,
+    sync::Arc,
+    time::Instant,
+};
 
-use ipnet::IpNet;
 use overlay_api::{ApiError, refusals};
+use overlay_cluster::state::{
+    Family,
+    policy::{self, Supply},
+};
 use overlay_model::{Availability, Lease, Place, ServiceId, Vni};
 use tokio::sync::oneshot;
 use tracing::{debug, trace};
@@ -13,6 +23,9 @@ use super::{
     Answer, Follower, Response,
 };
 use crate::addresses::{LeaseRequest, size};
+
+/// The most parts of leases that one cleanup gives back. Each is a request, and the first ones may be enough.
+const MOST_PARTS: usize = 32;
 
 impl<L: Leases> Follower<L> {
     pub(super) fn admit(
@@ -140,24 +153,25 @@ impl<L: Leases> Follower<L> {
         }));
     }
 
-    /// Gives back leases that have been unused for long. The owner stops using them first.
+    /// Gives back leases that have been unused for long, and unused parts of leases if other nodes need them. The owner
+    /// stops using them first.
     pub(super) fn clean_up(&mut self, now: Instant) {
-        let mut scarce = BTreeMap::new();
+        let supplies = policy::supplies(self.cluster.view());
         let uses: Vec<Use> = self
             .cluster
             .own_leases()
             .map(|lease| {
-                let is_used = self.is_used(&lease);
-                let pool = scarce.entry((lease.vni, lease.block.addr().is_ipv4()));
+                let supply = supplies.get(&(lease.vni, Family::of(lease.block)));
                 Use {
                     lease,
-                    is_used,
+                    is_used: self.is_used(&lease),
                     is_present: self.cluster.has(lease.vni),
-                    is_scarce: !is_used && *pool.or_insert_with(|| self.is_scarce(&lease)),
+                    supply: supply.copied().unwrap_or(Supply::Ample),
                 }
             })
             .collect();
-        let due = self.idle.due(now, &uses);
+        let mut due = self.idle.due(now, &uses);
+        due.extend(self.needed_parts(&uses));
         if due.is_empty() {
             return;
         }
@@ -179,21 +193,26 @@ impl<L: Leases> Follower<L> {
         }
     }
 
-    /// Whether most addresses of a lease's network and family are leased.
-    fn is_scarce(&self, lease: &Lease) -> bool {
-        let view = self.cluster.view();
-        let Some(network) = view.networks.get(&lease.vni) else {
-            return false;
-        };
-        let is_ipv4 = lease.block.addr().is_ipv4();
-        let sum = |nets: &mut dyn Iterator<Item = IpNet>| {
-            let nets = nets.filter(|net| net.addr().is_ipv4() == is_ipv4);
-            nets.map(size).fold(0, u128::saturating_add)
-        };
-        let subnets = &network.network.subnets;
-        let room = sum(&mut subnets.iter().map(|subnet| network.range_of(*subnet)));
-        let leased = sum(&mut view.leases_of(lease.vni).map(|lease| lease.block));
-        leased > room / 2
+    /// The largest unused parts of leases that are in use, in networks whose addresses are scarce.
+    fn needed_parts(&self, uses: &[Use]) -> Vec<Lease> {
+        let is_needed = |one: &&Use| one.is_used && one.supply == Supply::Scarce;
+        if !uses.iter().any(|one| is_needed(&one)) {
+            return Vec::new();
+        }
+        let mut taken: BTreeMap<Vni, BTreeSet<IpAddr>> = BTreeMap::new();
+        for endpoint in self.endpoints.iter() {
+            let addresses = taken.entry(endpoint.vni).or_default();
+            addresses.extend(endpoint.addresses());
+        }
+        let mut parts = Vec::new();
+        for &Use { lease, .. } in uses.iter().filter(is_needed) {
+            let blocks = policy::unused_parts(lease.block, taken.entry(lease.vni).or_default());
+            parts.extend(blocks.into_iter().map(|block| Lease { block, ..lease }));
+        }
+        parts.retain(|part| !self.is_used(part));
+        parts.sort_by_key(|part| Reverse(size(part.block)));
+        parts.truncate(MOST_PARTS);
+        parts
     }
 
     pub(super) fn is_used(&self, lease: &Lease) -> bool {

@@ -501,3 +501,34 @@ async fn unused_leases_are_given_back_after_a_while_and_not_at_once() {
     time::sleep(idle::KEEP_UNUSED + Duration::from_mins(1)).await;
     assert_eq!(world.leases.state().returned, [block]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn unused_addresses_are_given_back_as_soon_as_the_network_has_hardly_any_left() {
+    let mut tight = view(5);
+    tight.leases = BTreeSet::from([
+        lease("10.1.0.0/29", 1, 1),
+        lease("10.1.0.8/29", 1, 2),
+        lease("10.1.0.64/26", 2, 3),
+        lease("10.1.0.128/25", 2, 4),
+    ]);
+    let mut scarce = ClusterView {
+        index: 7,
+        ..tight.clone()
+    };
+    let rest = [lease("10.1.0.16/28", 2, 6), lease("10.1.0.32/27", 2, 7)];
+    scarce.leases.extend(rest);
+    let world = World::new(tight, &[attachment(1)]);
+    world.settle().await;
+    assert!(world.leases.state().returned.is_empty());
+
+    world.send(SwarmEvent::View(Arc::new(scarce)));
+    world.settle().await;
+
+    let returned = world.leases.state().returned.clone();
+    let returned: BTreeSet<_> = returned.iter().map(|it| it.block.to_string()).collect();
+    let unused = ["10.1.0.0/31", "10.1.0.3/32", "10.1.0.4/30", "10.1.0.8/29"];
+    assert_eq!(returned, unused.map(String::from).into());
+    let used = "10.1.0.2/32".parse().unwrap();
+    let plan = world.plan();
+    assert_eq!(plan.desired.this_node().unwrap().blocks[&blue()], [used]);
+}

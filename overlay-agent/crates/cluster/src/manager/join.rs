@@ -1,16 +1,17 @@
-//! How a host becomes a node.
+//! How a host becomes a node, and how a node gets other addresses.
 
 use std::{
     collections::BTreeSet,
+    mem,
     net::{IpAddr, SocketAddr},
 };
 
-use overlay_model::{NodeId, Role};
+use overlay_model::{Member, NodeId, Role};
 
-use super::Manager;
+use super::{Manager, undecided};
 use crate::{
-    service::{ErrorKind, Host, ServiceError},
-    state::Join,
+    service::{ErrorKind, Host, ServiceError, removed},
+    state::{Change, Join, State},
 };
 
 /// The command by which a host becomes a node.
@@ -67,6 +68,64 @@ impl Manager {
             ..join_of(node, role, host)
         }
     }
+
+    /// Notes another name or other addresses of a node. If another node had that data-path address and has lost it, as
+    /// when DHCP deals addresses anew, that node gets a placeholder. It stays in the swarm, and reports its new address
+    /// when it is back.
+    pub(super) async fn move_node(
+        &self,
+        node: NodeId,
+        host: Host,
+        from: SocketAddr,
+    ) -> Result<(), ServiceError> {
+        let members = |state: &State| -> Vec<Member> {
+            let present = state.nodes().filter(|record| record.is_present());
+            present.map(|record| record.member.clone()).collect()
+        };
+        let members = self.consensus.read(members).await;
+        let members = members.map_err(|error| undecided(&error))?;
+        let own = members.iter().find(|member| member.id == node);
+        let role = own.ok_or_else(removed)?.role;
+        let is_translated = host.is_translated;
+        let mut join = self.join_change(node, role, host, from);
+        join.is_move = true;
+        // With these, the state machine would end the membership of the node that had the address.
+        let down = mem::take(&mut join.down);
+        let has_lost_it = |other: &&Member| {
+            // Several hosts may be behind one translated address.
+            let is_proven = other.control.ip() == from.ip() && !is_translated;
+            other.id != node
+                && other.data_path == join.data_path
+                && (is_proven || down.contains(&other.id))
+        };
+        let displaced = members.iter().find(has_lost_it);
+        let displaced = displaced.and_then(|other| to_placeholder(other, &members));
+        for join in displaced.into_iter().chain([join]) {
+            self.decide(Change::Join(Box::new(join))).await?;
+        }
+        Ok(())
+    }
+}
+
+/// Gives a node a data-path address that no host has: a reserved one (240.0.0.0/4), or one for discarded packets
+/// (`100::/64`, RFC 6666).
+fn to_placeholder(member: &Member, all: &[Member]) -> Option<Join> {
+    let taken: BTreeSet<IpAddr> = all.iter().map(|other| other.data_path).collect();
+    let mut placeholders = (1..=u16::MAX).map(|number| match member.data_path {
+        IpAddr::V4(_) => IpAddr::from((240 << 24 | u32::from(number)).to_be_bytes()),
+        IpAddr::V6(_) => IpAddr::from([0x100, 0, 0, 0, 0, 0, 0, number]),
+    });
+    Some(Join {
+        node: member.id,
+        hostname: member.hostname.clone(),
+        role: member.role,
+        data_path: placeholders.find(|address| !taken.contains(address))?,
+        gossip: member.gossip,
+        control: member.control,
+        down: BTreeSet::new(),
+        availability: member.availability,
+        is_move: true,
+    })
 }
 
 #[cfg(test)]

@@ -26,7 +26,7 @@ use crate::{
         Caller, Changes, DuplicateNode, ErrorKind, Host, Indexed, Joined, Joining, KnownAgents,
         Managers, MemberStatus, Privilege, Released, Relocated, Renewed, ServiceError, removed,
     },
-    state::{Change, Command, Join, Reply, State, Times, Trust, ViewUpdate},
+    state::{Change, Command, Reply, State, Times, Trust, ViewUpdate},
 };
 
 /// How often a manager checks whether it is out of touch with the others, and after how many such checks in a row it
@@ -50,7 +50,7 @@ impl Manager {
         let now = self.clock.now();
         let vips = self
             .consensus
-            .with_state(|state| state.rested_vips(&change, now));
+            .with_state(|state| state.preferred_vips(&change, now));
         let vips = if self.all_know_vips() {
             vips
         } else {
@@ -308,17 +308,7 @@ impl Managers for Manager {
         host: Host,
         from: SocketAddr,
     ) -> Result<Relocated, ServiceError> {
-        let role = |state: &State| state.node(node).map(|record| record.member.role);
-        let role = self.consensus.read(role).await;
-        let role = role.map_err(|error| undecided(&error))?.ok_or_else(|| {
-            ServiceError::new(ErrorKind::Forbidden, "this node was removed from the swarm")
-        })?;
-        let join = Join {
-            is_move: true,
-            ..self.join_change(node, role, host, from)
-        };
-        self.propose(super::random_bits(), Change::Join(Box::new(join)))
-            .await?;
+        self.move_node(node, host, from).await?;
         Ok(Relocated {})
     }
 
@@ -368,15 +358,15 @@ impl Managers for Manager {
         let rested = self
             .consensus
             .with_state(|state| state.rested_lease(&wanted, now));
-        let proposed = match rested {
-            None => self.propose(id.bits(), wanted).await,
-            Some(rested) => match self.propose(id.bits(), rested).await {
-                // Another node was given the chosen address meanwhile.
-                Err(refusal) if refusal.kind == ErrorKind::Conflict => {
-                    self.propose(super::random_bits(), wanted).await
-                }
-                proposed => proposed,
-            },
+        let is_any_lease = matches!(wanted, Change::LeaseBlocks { .. });
+        let first = rested.unwrap_or_else(|| wanted.clone());
+        let proposed = match self.propose(id.bits(), first).await {
+            // Another node was given the chosen address meanwhile, perhaps at an earlier try of this request. The second
+            // command has an identifier that follows from the request's, so that it is executed once, too.
+            Err(refusal) if is_any_lease && refusal.kind == ErrorKind::Conflict => {
+                self.propose(id.bits() ^ 1, wanted).await
+            }
+            proposed => proposed,
         };
         let (index, reply) = proposed?;
         Ok(ManagerReply { index, reply })

@@ -33,7 +33,7 @@ const KNOWN: &str = "overlay-commands";
 /// | generation | since then |
 /// |---|---|
 /// | 1 | the first release |
-/// | 2 | published ranges of ports, clients that may use a port, and preferred virtual addresses |
+/// | 2 | published ranges of ports, clients that may use a port, removal of a port at one address, and preferred virtual addresses |
 pub const COMMANDS: u32 = 2;
 
 /// The longest version that is accepted.

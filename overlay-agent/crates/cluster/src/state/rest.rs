@@ -5,13 +5,13 @@
 
 use std::{collections::BTreeMap, net::IpAddr};
 
-use overlay_model::{EndpointMode, Vni};
+use overlay_model::{ClusterService, EndpointMode, NetworkId, Vni};
 
 use super::{Change, Cluster, State, networks::NetworkRecord};
 
 impl State {
-    /// What to propose instead of a lease of any single address: the lease of one that has rested, at the time `now`
-    /// in seconds since 1970. `None` for other changes.
+    /// What to propose instead of a lease of the next free addresses, if one of these rests: the lease of a single address
+    /// that has rested, at the time `now` in seconds since 1970. `None` for other changes.
     pub fn rested_lease(&self, change: &Change, now: u64) -> Option<Change> {
         let &Change::LeaseBlocks {
             node,
@@ -31,48 +31,57 @@ impl State {
         })
     }
 
-    /// Better virtual addresses than the next free ones for the services that a change creates or moves, by network.
-    /// Empty if the next ones have rested.
-    pub fn rested_vips(&self, change: &Change, now: u64) -> BTreeMap<Vni, Vec<IpAddr>> {
+    /// Better virtual addresses than the next free ones for the services that a change creates or moves, by network:
+    /// those that Docker's swarm has chosen, then such as have rested. Empty if the next ones are good.
+    pub fn preferred_vips(&self, change: &Change, now: u64) -> BTreeMap<Vni, Vec<IpAddr>> {
         let Some(cluster) = &self.cluster else {
             return BTreeMap::new();
         };
-        let vips = cluster.networks_of_change(change).into_iter();
-        let vips = vips.filter_map(|vni| {
+        let (networks, chosen) = cluster.new_vips(change);
+        let vips = networks.into_iter().filter_map(|vni| {
             let record = cluster.networks.get(vni)?;
-            let rested = rested(record, now);
-            (!rested.is_empty()).then_some((vni, rested))
+            let is_there = |address: &IpAddr| record.network.network.subnet_of(*address).is_some();
+            let chosen = chosen.iter().copied().filter(is_there);
+            let preferred: Vec<IpAddr> = chosen.chain(rested(record, now)).collect();
+            (!preferred.is_empty()).then_some((vni, preferred))
         });
         vips.collect()
     }
 }
 
 impl Cluster {
-    /// The networks in which a change may give a service a virtual address.
-    fn networks_of_change(&self, change: &Change) -> Vec<Vni> {
-        let (service, ids) = if let Change::UpdateService { service, edit } = change {
-            (self.services.get(*service), &edit.add_networks)
-        } else if let Change::CreateService(spec) = change
+    /// The networks in which a change may give a service a new virtual address, and the addresses that Docker's swarm
+    /// has chosen for the service.
+    fn new_vips(&self, change: &Change) -> (Vec<Vni>, Vec<IpAddr>) {
+        let vnis = |ids: &[NetworkId]| -> Vec<Vni> {
+            let records = ids.iter().filter_map(|id| self.networks.by_id(*id));
+            records.map(|record| record.network.network.vni).collect()
+        };
+        let (mut networks, is_on_ingress, chosen) = if let Change::CreateService(spec) = change
             && spec.mode == EndpointMode::Vip
         {
-            (None, &spec.networks)
+            let chosen = ClusterService::chosen_addresses(&spec.labels);
+            (vnis(&spec.networks), spec.networks.is_empty(), chosen)
+        } else if let Change::UpdateService { service, edit } = change
+            && let Some(before) = self.services.get(*service)
+            && edit.mode.unwrap_or(before.mode) == EndpointMode::Vip
+        {
+            let mut networks = vnis(&edit.add_networks);
+            if before.mode != EndpointMode::Vip {
+                networks.extend(before.networks.keys());
+            }
+            let leaves_all = edit.remove_networks.len() >= before.networks.len();
+            let chosen = ClusterService::chosen_addresses(&edit.add_labels);
+            (networks, leaves_all && edit.add_networks.is_empty(), chosen)
         } else {
-            return Vec::new();
+            return (Vec::new(), Vec::new());
         };
-        let present = service
-            .into_iter()
-            .flat_map(|service| service.networks.keys());
-        let requested = ids
-            .iter()
-            .filter_map(|id| Some(self.networks.by_id(*id)?.network.network.vni));
-        let networks = present.copied().chain(requested);
-        networks.chain(self.networks.ingress()).collect()
+        networks.extend(self.networks.ingress().filter(|_| is_on_ingress));
+        (networks, chosen.unwrap_or_default())
     }
 }
 
-fn rested(record: &NetworkRecord, now: u64) -> Vec<IpAddr> {
+fn rested(record: &NetworkRecord, now: u64) -> impl Iterator<Item = IpAddr> + '_ {
     let families = record.leases.families();
-    families
-        .filter_map(|family| record.leases.rested(family, now))
-        .collect()
+    families.filter_map(move |family| record.leases.rested(family, now))
 }

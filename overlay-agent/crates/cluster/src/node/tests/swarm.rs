@@ -97,3 +97,31 @@ async fn a_change_of_managers_is_finished_after_a_year_off_and_at_other_addresse
     world.create_network("new").await.unwrap();
     world.end().await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn nodes_stay_in_the_swarm_when_they_get_each_others_addresses() {
+    for are_started_together in [false, true] {
+        let mut world = of_three().await;
+        world.host(4);
+        world.join(4, Role::Worker).await.unwrap();
+        let before = world.settled().await.unwrap();
+        world.stop(3).await;
+        world.stop(4).await;
+        world.exchange_addresses([3, 4]);
+
+        world.start(4).await;
+        if !are_started_together {
+            world.settled().await.unwrap();
+        }
+        world.start(3).await;
+
+        let after = world.settled().await.unwrap();
+        let [manager, worker] = [3, 4].map(|number| world.id(number).unwrap());
+        for (node, other) in [(manager, worker), (worker, manager)] {
+            assert_eq!(after.members[&node].role, before.members[&node].role);
+            let address = before.members[&other].data_path;
+            assert_eq!(after.members[&node].data_path, address);
+        }
+        world.end().await;
+    }
+}

@@ -302,6 +302,15 @@ impl World {
         }
     }
 
+    /// Gives two stopped hosts each other's address.
+    pub(super) fn exchange_addresses(&mut self, numbers: [u64; 2]) {
+        let [first, second] = numbers.map(|number| self.hosts[&number].address);
+        for (number, address) in numbers.into_iter().zip([second, first]) {
+            self.lab.place(address, number);
+            self.hosts.get_mut(&number).unwrap().address = address;
+        }
+    }
+
     pub(super) fn is_running(&self, number: u64) -> bool {
         self.hosts[&number].running.is_some()
     }

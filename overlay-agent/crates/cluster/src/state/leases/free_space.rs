@@ -33,8 +33,7 @@ impl FreeSpace {
     /// Removes the lowest block of 2^`wanted` addresses from the smallest free block that is large enough. If there is
     /// none, removes the lowest of the largest blocks. Returns the exponent and the first address.
     pub(super) fn take(&mut self, wanted: u8) -> Option<(u8, u128)> {
-        let enough = self.blocks.range((wanted, 0)..).next().copied();
-        let (mut exponent, start) = enough.or_else(|| self.lowest_of_the_largest())?;
+        let (mut exponent, start) = self.to_split(wanted)?;
         self.blocks.remove(&(exponent, start));
         while exponent > wanted {
             exponent -= 1;
@@ -42,6 +41,12 @@ impl FreeSpace {
         }
         self.count -= 1 << exponent;
         Some((exponent, start))
+    }
+
+    /// What [`take`](Self::take) would return.
+    pub(super) fn next(&self, wanted: u8) -> Option<(u8, u128)> {
+        let (exponent, start) = self.to_split(wanted)?;
+        Some((exponent.min(wanted), start))
     }
 
     /// Every free address, in the order in which [`take`](Self::take) gives single ones.
@@ -102,9 +107,13 @@ impl FreeSpace {
         true
     }
 
-    fn lowest_of_the_largest(&self) -> Option<(u8, u128)> {
+    /// The smallest block of at least 2^`wanted` addresses, or else the largest; of several the lowest.
+    fn to_split(&self, wanted: u8) -> Option<(u8, u128)> {
         let (largest, _) = self.blocks.last()?;
-        self.blocks.range((*largest, 0)..).next().copied()
+        self.blocks
+            .range((wanted.min(*largest), 0)..)
+            .next()
+            .copied()
     }
 }
 

@@ -1,11 +1,14 @@
 //! How many addresses a node gets at a time, and which it should return.
 
-use std::{collections::BTreeSet, net::IpAddr};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::IpAddr,
+};
 
 use ipnet::IpNet;
-use overlay_model::ClusterNetwork;
+use overlay_model::{ClusterView, Vni, subnet::halves};
 
-use super::super::family::{Family, bits, exponent, is_single, size};
+use super::super::family::{Family, size};
 
 /// Maximum block size: a /26 of IPv4, a /122 of IPv6.
 const MAX_BLOCK: u128 = 64;
@@ -29,23 +32,53 @@ pub fn block_exponent(room: u128, held: u128, free: u128) -> u8 {
     wanted.clamp(1, most).ilog2() as u8
 }
 
-/// Whether nodes should return unused addresses for others: less than a sixteenth of a network's addresses of a family
-/// is outside the `leased` blocks.
-pub fn is_scarce(
-    network: &ClusterNetwork,
-    family: Family,
-    leased: impl IntoIterator<Item = IpNet>,
-) -> bool {
-    let is_of_family = |net: &IpNet| Family::of(*net) == family;
-    let subnets = network.network.subnets.iter().copied();
-    let ranges = subnets.map(|subnet| network.range_of(subnet));
-    let room = ranges
-        .filter(is_of_family)
-        .map(size)
-        .fold(0, u128::saturating_add);
-    let leased = leased.into_iter().filter(is_of_family).map(size);
-    let leased = leased.fold(0, u128::saturating_add);
-    room.saturating_sub(leased) < room / FREE_PART
+/// How many addresses of a network's family the managers can still give.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum Supply {
+    /// At least half.
+    Ample,
+    /// Less than half: nodes return unused blocks sooner.
+    Tight,
+    /// Less than a sixteenth: nodes return every unused address, for the others.
+    Scarce,
+}
+
+/// The supply of every network and family. Reads the view once.
+pub fn supplies(view: &ClusterView) -> BTreeMap<(Vni, Family), Supply> {
+    let mut vips: BTreeMap<Vni, Vec<IpAddr>> = BTreeMap::new();
+    for (vni, addresses) in view.services.values().flat_map(|service| &service.networks) {
+        vips.entry(*vni).or_default().extend(addresses);
+    }
+    let mut supplies = BTreeMap::new();
+    for (&vni, network) in &view.networks {
+        let subnets = network.network.subnets.iter();
+        let ranges: Vec<IpNet> = subnets.map(|subnet| network.range_of(*subnet)).collect();
+        let vips = vips.remove(&vni).unwrap_or_default();
+        let leased = view.leases_of(vni).map(|lease| lease.block);
+        let taken: Vec<IpNet> = leased
+            .chain(vips.into_iter().map(IpNet::from))
+            .filter(|net| ranges.iter().any(|range| range.contains(net)))
+            .collect();
+        for family in ranges.iter().map(|range| Family::of(*range)) {
+            let sum = |nets: &[IpNet]| {
+                let nets = nets.iter().filter(|net| Family::of(**net) == family);
+                nets.map(|net| size(*net)).fold(0, u128::saturating_add)
+            };
+            let supply = || supply(sum(&ranges), sum(&taken));
+            supplies.entry((vni, family)).or_insert_with(supply);
+        }
+    }
+    supplies
+}
+
+fn supply(room: u128, taken: u128) -> Supply {
+    if room.saturating_sub(taken) < room / FREE_PART {
+        Supply::Scarce
+    } else if taken > room / 2 {
+        Supply::Tight
+    } else {
+        Supply::Ample
+    }
 }
 
 /// The largest parts of a block in which no address is used, to be returned.
@@ -57,23 +90,14 @@ pub fn unused_parts(block: IpNet, used: &BTreeSet<IpAddr>) -> Vec<IpNet> {
     let mut unused = Vec::new();
     let mut parts = vec![block.trunc()];
     while let Some(part) = parts.pop() {
-        if !is_used(&part) {
+        if is_used(&part) {
+            parts.extend(halves(part).into_iter().flatten());
+        } else {
             unused.push(part);
-        } else if !is_single(part) {
-            parts.extend(halves(part));
         }
     }
     unused.sort_unstable();
     unused
-}
-
-/// The two halves of a subnet of two addresses or more, the upper one first.
-pub(super) fn halves(net: IpNet) -> [IpNet; 2] {
-    let family = Family::of(net);
-    let exponent = exponent(net).saturating_sub(1);
-    let lower = family.net(bits(net.network()), exponent);
-    let upper = family.net(bits(net.network()) + size(lower), exponent);
-    [upper, lower]
 }
 
 #[cfg(test)]

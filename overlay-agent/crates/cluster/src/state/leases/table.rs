@@ -10,7 +10,10 @@ use std::{
 };
 
 use ipnet::IpNet;
-use overlay_model::{ClusterNetwork, NodeId, subnet::not_a_host};
+use overlay_model::{
+    ClusterNetwork, NodeId,
+    subnet::{not_a_host, without},
+};
 use serde::{Deserialize, Serialize};
 
 use super::{
@@ -209,7 +212,7 @@ impl LeaseTable {
         }
         self.blocks.remove(&lease.block.network());
         let mut touched = vec![lease.block];
-        for part in rest(lease.block, block) {
+        for part in without(lease.block, block) {
             if is_single(part)
                 && let Some(holding) = self.inside.remove(&part.addr())
             {
@@ -234,8 +237,8 @@ impl LeaseTable {
         touched
     }
 
-    /// Reserves one free address of each family, IPv4 first: a preferred one if it is free. Reserves none if a family has
-    /// no free address, and returns that family.
+    /// Reserves one address of each family, IPv4 first: a preferred one if nobody has it, also outside the ranges, or else
+    /// a free one. Reserves none if a family has no such address, and returns that family.
     pub(in super::super) fn reserve_in_each_family(
         &mut self,
         preferred: &[IpAddr],
@@ -243,23 +246,28 @@ impl LeaseTable {
         let families: Vec<Family> = self.spaces.keys().copied().collect();
         let mut reserved: Vec<IpAddr> = Vec::with_capacity(families.len());
         for family in families {
-            let preferred = preferred
-                .iter()
-                .filter(|address| Family::of_address(**address) == family);
-            let mut preferred = preferred.map(|address| bits(*address));
-            let given = self.spaces.get_mut(&family).and_then(|space| {
-                let free = &mut space.free;
-                let preferred = preferred.find(|address| free.carve(*address));
-                preferred.or_else(|| free.take(0).map(|(_, start)| start))
+            let preferred = preferred.iter().copied().find(|address| {
+                Family::of_address(*address) == family
+                    && !self.reserved.contains(address)
+                    && self.block_around(*address).is_none()
             });
-            let Some(start) = given else {
+            let next = || {
+                Some(
+                    family
+                        .net(self.spaces.get(&family)?.free.next(0)?.1, 0)
+                        .addr(),
+                )
+            };
+            let Some(address) = preferred.or_else(next) else {
                 for address in reserved {
                     self.release(address);
                 }
                 return Err(family);
             };
-            let address = family.net(start, 0).addr();
-            self.reserved.insert(address);
+            // Outside the ranges, Docker's managers decide who has an address.
+            if self.carve(address) {
+                self.reserved.insert(address);
+            }
             reserved.push(address);
         }
         Ok(reserved)
@@ -297,19 +305,21 @@ impl LeaseTable {
         }
     }
 
+    /// Whether a container or a service had an address until recently.
+    fn is_resting(&self, address: IpAddr, now: u64) -> bool {
+        let since = self.resting.get(&address);
+        since.is_some_and(|since| now < since.saturating_add(policy::REST))
+    }
+
     /// A better choice than the next free address, if that was in use until recently: one that was not, or the one that
     /// has been free for longest.
     pub(in super::super) fn rested(&self, family: Family, now: u64) -> Option<IpAddr> {
         let free = &self.spaces.get(&family)?.free;
-        let addresses = free.addresses().map(|start| family.net(start, 0).addr());
-        let since = |address: &IpAddr| {
-            let since = self.resting.get(address).copied();
-            since.filter(|since| now < since.saturating_add(policy::REST))
-        };
-        let mut addresses = addresses.peekable();
-        let next = *addresses.peek()?;
-        since(&next)?;
-        let rested = addresses.find(|address| since(address).is_none());
+        let mut addresses = free.addresses().map(|start| family.net(start, 0).addr());
+        let next = addresses
+            .next()
+            .filter(|next| self.is_resting(*next, now))?;
+        let rested = addresses.find(|address| !self.is_resting(*address, now));
         let longest = || {
             let resting = self.resting.iter().map(|(address, since)| (since, address));
             let free = resting.filter(|(_, address)| {
@@ -320,16 +330,22 @@ impl LeaseTable {
         rested.or_else(longest).filter(|chosen| *chosen != next)
     }
 
-    /// The same for the next lease of a node, if that is a single address.
+    /// The same for the next lease of a node. Instead of a block in which some addresses rest, it is another address of
+    /// that block: this splits the block, so that the lease after it is a whole one again.
     pub(in super::super) fn rested_lease(
         &self,
         node: NodeId,
         family: Family,
         now: u64,
     ) -> Option<IpAddr> {
-        (self.next_exponent(node, family)? == 0)
-            .then(|| self.rested(family, now))
-            .flatten()
+        let wanted = self.next_exponent(node, family)?;
+        let (exponent, start) = self.spaces.get(&family)?.free.next(wanted)?;
+        let block = (start..start + (1 << exponent)).map(|bits| family.net(bits, 0).addr());
+        let (resting, rested): (Vec<_>, Vec<_>) =
+            block.partition(|address| self.is_resting(*address, now));
+        resting.first()?;
+        let other = || self.rested(family, now);
+        rested.first().copied().or_else(other)
     }
 
     /// The binary logarithm of the size of the next block that a node gets.
@@ -382,10 +398,10 @@ impl LeaseTable {
             .copied()
     }
 
-    fn carve(&mut self, address: IpAddr) {
-        if let Some(space) = self.spaces.get_mut(&Family::of_address(address)) {
-            space.free.carve(bits(address));
-        }
+    /// Takes an address out of the free space; returns whether it was there.
+    fn carve(&mut self, address: IpAddr) -> bool {
+        let space = self.spaces.get_mut(&Family::of_address(address));
+        space.is_some_and(|space| space.free.carve(bits(address)))
     }
 
     /// Addresses outside the ranges do not become free: they are leased only on request.
@@ -394,45 +410,6 @@ impl LeaseTable {
             && space.holds(block)
         {
             space.free.add(exponent(block), bits(block.network()));
-        }
-    }
-}
-
-/// The rest of `whole` without `part`, in as few blocks as possible.
-fn rest(whole: IpNet, part: IpNet) -> Vec<IpNet> {
-    let mut rest = Vec::new();
-    let mut around = whole;
-    while around != part && !is_single(around) {
-        let [upper, lower] = policy::halves(around);
-        let (with, without) = if upper.contains(&part) {
-            (upper, lower)
-        } else {
-            (lower, upper)
-        };
-        rest.push(without);
-        around = with;
-    }
-    rest
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_rest_of_a_block() {
-        let net = |text: &str| text.parse::<IpNet>().unwrap();
-        for (part, expected) in [
-            ("10.1.0.0/28", "[]"),
-            ("10.1.0.8/29", "[10.1.0.0/29]"),
-            (
-                "10.1.0.5/32",
-                "[10.1.0.8/29, 10.1.0.0/30, 10.1.0.6/31, 10.1.0.4/32]",
-            ),
-        ] {
-            let rest = rest(net("10.1.0.0/28"), net(part));
-
-            assert_eq!(format!("{rest:?}"), expected, "{part}");
         }
     }
 }

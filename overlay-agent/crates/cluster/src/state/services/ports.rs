@@ -91,6 +91,9 @@ pub(super) fn remove(
         let offset = pattern.target.wrapping_sub(port.target);
         let is_meant = (port.protocol, port.mode) == (pattern.protocol, pattern.mode)
             && pattern
+                .address
+                .is_none_or(|address| port.address == Some(address))
+            && pattern
                 .published
                 .is_none_or(|published| published == port.published.wrapping_add(offset));
         if is_meant {

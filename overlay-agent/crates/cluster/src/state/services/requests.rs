@@ -1,6 +1,9 @@
 //! Requests to create and change services.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::IpAddr,
+};
 
 use overlay_model::{
     EndpointMode, HealthCheck, NetworkId, PortSpec, Protocol, PublishMode, ServiceId,
@@ -81,4 +84,7 @@ pub struct PortPattern {
     pub mode: PublishMode,
     /// The published port, if given.
     pub published: Option<u16>,
+    /// The host's address, if given.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub address: Option<IpAddr>,
 }

@@ -2,16 +2,19 @@
 
 use std::net::IpAddr;
 
-use overlay_model::Vni;
+use overlay_model::{ClusterService, Vni};
 
 use super::{
-    super::{Change, Command, Family, Reply, State, leases::policy},
-    world::{self, World, address, lease, service, service_spec},
+    super::{
+        Change, Command, CreateNetwork, CreateService, Family, Reply, ServiceEdit, State,
+        leases::policy,
+    },
+    world::{self, World, address, lease, net, network_spec, service, service_spec},
 };
 
 /// Applies a change as a leader proposes it.
 fn lead(world: &mut World, change: Change) -> Reply {
-    let vips = world.state.rested_vips(&change, world.now);
+    let vips = world.state.preferred_vips(&change, world.now);
     let rested = world.state.rested_lease(&change, world.now);
     let change = rested.unwrap_or(change);
     world.index += 1;
@@ -113,4 +116,81 @@ fn what_a_leader_prefers_is_a_hint_and_survives_a_snapshot() {
     assert_eq!(service.networks[&vni], [address("10.1.0.9")]);
     assert_eq!(world.state.last_preference(), world.index);
     assert_ne!(taken, [address("10.1.0.9")]);
+}
+
+#[test]
+fn a_node_does_not_get_the_address_of_a_service_that_just_ended_as_part_of_a_block() {
+    let mut world = World::with_nodes(2);
+    world.network(1, &["10.1.0.0/24"]);
+    let vips: Vec<_> = (1..=6)
+        .flat_map(|number| serve(&mut world, number))
+        .collect();
+    assert_eq!(vips[5], address("10.1.0.4"));
+    remove(&mut world, 6);
+
+    for node in [1, 2] {
+        lead(&mut world, lease(node, 1, &[Family::Ipv4]));
+    }
+
+    let leases = world.state.view().leases;
+    let blocks: Vec<_> = leases.iter().map(|lease| lease.block.to_string()).collect();
+    assert_eq!(blocks, ["10.1.0.5/32", "10.1.0.248/30"]);
+}
+
+/// Every command with preferred addresses costs each manager a snapshot.
+#[test]
+fn only_an_update_that_gives_a_new_address_prefers_one() {
+    let mut world = World::with_nodes(1);
+    let vnis = [1, 2].map(|number| world.network(number, &[&format!("10.{number}.0.0/24")]));
+    serve(&mut world, 1);
+    world.serve(service_spec(2, "s2", &[1, 2]));
+    remove(&mut world, 2);
+    let networks = |edit| {
+        let (service, edit) = (service(1), Box::new(edit));
+        let change = Change::UpdateService { service, edit };
+        let vips = world.state.preferred_vips(&change, world.now);
+        vips.into_keys().collect::<Vec<_>>()
+    };
+
+    let labelled = networks(ServiceEdit {
+        add_labels: [("tier".to_owned(), "front".to_owned())].into(),
+        ..ServiceEdit::default()
+    });
+    let moved = networks(ServiceEdit {
+        add_networks: vec![world::id(2)],
+        ..ServiceEdit::default()
+    });
+
+    assert_eq!((labelled, moved), (vec![], vec![vnis[1]]));
+}
+
+#[test]
+fn services_of_dockers_swarm_leave_the_range_of_a_network_to_others() {
+    let mut world = World::with_nodes(1);
+    let spec = CreateNetwork {
+        subnets: vec![net("10.1.0.0/24")],
+        ranges: vec![net("10.1.0.192/26")],
+        ..network_spec(1, "blue")
+    };
+    world.create(spec);
+    let before = world.state.clone();
+
+    for number in 2..=100 {
+        let chosen = format!("10.0.0.{number},10.1.0.{number}");
+        let spec = CreateService {
+            labels: [(ClusterService::ADDRESSES.to_owned(), chosen)].into(),
+            ..service_spec(number, &format!("s{number}"), &[1])
+        };
+        lead(&mut world, Change::CreateService(Box::new(spec)));
+    }
+    let vips = world.state.view().services[&service(100)].networks.clone();
+    remove(&mut world, 100);
+    let leased = world.lease(1, 1).unwrap().block;
+
+    assert_eq!(
+        vips.into_values().collect::<Vec<_>>(),
+        [[address("10.1.0.100")]]
+    );
+    world.state = before;
+    assert_eq!(leased, world.lease(1, 1).unwrap().block);
 }

@@ -308,6 +308,7 @@ fn ports_come_and_go() {
             ServiceEdit {
                 add_ports: vec![port(8443, 443), port(8080, 80)],
                 remove_ports: vec![PortPattern {
+                    address: None,
                     target: 80,
                     following: 0,
                     protocol: Protocol::Tcp,
@@ -363,6 +364,7 @@ fn a_long_range_is_one_port_of_which_parts_can_go() {
     assert_eq!(shown(&web), expected);
 
     let pattern = |target, following| PortPattern {
+        address: None,
         target,
         following,
         protocol: Protocol::Tcp,
@@ -381,6 +383,35 @@ fn a_long_range_is_one_port_of_which_parts_can_go() {
 
     let expected = ["*:10000->20000/tcp", "*:10002-20000->20002-30000/tcp"];
     assert_eq!(shown(&web), expected);
+}
+
+#[test]
+fn a_port_is_removed_at_one_address_and_stays_at_the_other() {
+    let mut world = world();
+    let at = |address: &str| PortSpec {
+        address: Some(address.parse().unwrap()),
+        ..port(443, 443)
+    };
+    world.serve(CreateService {
+        ports: vec![at("192.0.2.1"), at("10.9.0.1")],
+        ..service_spec(1, "web", &[1])
+    });
+    let edit = ServiceEdit {
+        remove_ports: vec![PortPattern {
+            target: 443,
+            following: 0,
+            protocol: Protocol::Tcp,
+            mode: PublishMode::Ingress,
+            published: Some(443),
+            address: at("192.0.2.1").address,
+        }],
+        ..ServiceEdit::default()
+    };
+
+    let web = world.edit(1, edit.clone()).unwrap();
+
+    assert_eq!(web.ports, [at("10.9.0.1").at(0)].into());
+    assert!(world.edit(1, edit).is_err());
 }
 
 #[test]

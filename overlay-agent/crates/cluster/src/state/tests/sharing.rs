@@ -8,8 +8,8 @@ use std::{
 use proptest::prelude::*;
 
 use super::{
-    super::{Family, Refusal, policy},
-    world::{World, net, network_spec, node},
+    super::{CreateNetwork, Family, Refusal, policy},
+    world::{World, net, network_spec, node, service_spec},
 };
 
 const NODES: u128 = 30;
@@ -66,10 +66,8 @@ impl Sharing {
 
     fn is_scarce(&self) -> bool {
         let view = self.world.state.view();
-        let network = view.network("shared").unwrap();
-        let all = view.leases_of(network.network.vni);
-        let leased = all.map(|lease| lease.block);
-        policy::is_scarce(network, Family::Ipv4, leased)
+        let vni = view.network("shared").unwrap().network.vni;
+        policy::supplies(&view)[&(vni, Family::Ipv4)] == policy::Supply::Scarce
     }
 
     fn all_used(&self) -> BTreeSet<IpAddr> {
@@ -112,6 +110,33 @@ fn scarcity_shows_in_the_view() {
         sharing.attach(1).unwrap();
     }
     assert!(sharing.is_scarce());
+}
+
+#[test]
+fn virtual_addresses_make_a_network_scarce_and_leases_outside_its_range_do_not() {
+    let mut world = World::with_nodes(1);
+    let spec = CreateNetwork {
+        subnets: vec![net("10.1.0.0/24")],
+        ranges: vec![net("10.1.0.192/27")],
+        ..network_spec(1, "shared")
+    };
+    world.create(spec);
+    let supply = |world: &World| policy::supplies(&world.state.view()).pop_last().unwrap().1;
+    for host in 2..40 {
+        let address = format!("10.1.0.{host}");
+        world.lease_address(1, 1, &address).unwrap();
+    }
+    assert_eq!(supply(&world), policy::Supply::Ample);
+
+    let mut supplies = Vec::new();
+    for number in 1..=31 {
+        world.serve(service_spec(number, &format!("s{number}"), &[1]));
+        supplies.push(supply(&world));
+    }
+
+    assert_eq!(supplies[15], policy::Supply::Ample);
+    assert_eq!(supplies[16..30], [policy::Supply::Tight; 14]);
+    assert_eq!(supplies[30], policy::Supply::Scarce);
 }
 
 proptest! {

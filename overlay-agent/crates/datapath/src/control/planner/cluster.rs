@@ -3,6 +3,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    iter,
     net::IpAddr,
     sync::Arc,
 };
@@ -10,7 +11,7 @@ use std::{
 use ipnet::IpNet;
 use overlay_model::{
     Claim, ClusterNetwork, ClusterView, Desired, Exact, Lease, MacAddress, Member, Node, NodeId,
-    Observed, Place, ServiceChange, Vni,
+    Observed, Place, ServiceChange, Vni, subnet::without,
 };
 
 use super::services::Services;
@@ -25,7 +26,7 @@ pub struct Cluster {
     pub(super) present: BTreeSet<Vni>,
     /// Leases that were given to this node and that the view does not have yet.
     early: BTreeSet<Lease>,
-    /// Leases of this node that it is about to give back.
+    /// Leases of this node, or parts of them, that it is about to give back.
     retired: BTreeSet<Lease>,
     /// The owner of each block of the networks here. Computed from all of the above but the claims.
     owners: BTreeMap<(Vni, IpNet), Lease>,
@@ -98,8 +99,11 @@ impl Cluster {
         self.early.retain(|lease| lease.index > view.index);
         let before = std::mem::replace(&mut self.view, view);
         self.touch_changed(&before);
-        let all = &self.view.leases;
-        self.retired.retain(|lease| all.contains(lease));
+        let is_leased = |lease| self.view.leases.contains(&lease) || self.early.contains(&lease);
+        self.retired.retain(|part| {
+            let mut around = iter::successors(Some(part.block), IpNet::supernet);
+            around.any(|block| is_leased(Lease { block, ..*part }))
+        });
         let owners = std::mem::take(&mut self.owners);
         self.index();
         before.members != self.view.members
@@ -160,10 +164,9 @@ impl Cluster {
         }
     }
 
-    /// Uses leases no longer, although the view still has them.
+    /// Uses leases or parts of them no longer, although the view still has them.
     pub fn retire(&mut self, leases: &[Lease]) {
         self.retired.extend(leases);
-        self.early.retain(|lease| !self.retired.contains(lease));
         self.index();
     }
 
@@ -176,7 +179,8 @@ impl Cluster {
     /// The leases of this node in all networks, also where they do not exist here.
     pub fn own_leases(&self) -> impl Iterator<Item = Lease> + '_ {
         let all = self.view.leases.iter().chain(&self.early).copied();
-        all.filter(|lease| lease.node == self.this && !self.retired.contains(lease))
+        let own = all.filter(|lease| lease.node == self.this);
+        own.flat_map(|lease| self.without_retired(lease))
     }
 
     /// The narrowest lease around an address, if it is this node's.
@@ -234,21 +238,36 @@ impl Cluster {
             self.addresses = addresses;
             self.touch_all();
         }
-        let leases = self.view.leases.iter().chain(&self.early);
+        let others = self.view.leases.iter().copied();
+        let others = others.filter(|lease| lease.node != self.this);
+        let leases = others.chain(self.own_leases());
         let here = leases.filter(|lease| {
             self.present.contains(&lease.vni)
-                && !self.retired.contains(lease)
                 && self.addresses.contains_key(&lease.node)
                 && !self.observed.failed.contains(&lease.node)
         });
         let mut owners: BTreeMap<(Vni, IpNet), Lease> = BTreeMap::new();
         for lease in here {
-            let owner = owners.entry((lease.vni, lease.block)).or_insert(*lease);
+            let owner = owners.entry((lease.vni, lease.block)).or_insert(lease);
             if (lease.index, lease.node) > (owner.index, owner.node) {
-                *owner = *lease;
+                *owner = lease;
             }
         }
         self.owners = owners;
+    }
+
+    /// The parts of a lease of this node that it still uses.
+    fn without_retired(&self, lease: Lease) -> impl Iterator<Item = Lease> + use<> {
+        let is_inside = |part: &&Lease| part.vni == lease.vni && lease.block.contains(&part.block);
+        let retired = self.retired.range(Lease { index: 0, ..lease }..);
+        let retired = retired.take_while(is_inside);
+        let mut blocks = vec![lease.block];
+        for part in retired.filter(|part| part.index == lease.index) {
+            let left = blocks.iter().flat_map(|block| without(*block, part.block));
+            blocks = left.collect();
+        }
+        let blocks = blocks.into_iter();
+        blocks.map(move |block| Lease { block, ..lease })
     }
 
     fn blocks(&self) -> BTreeMap<NodeId, BTreeMap<Vni, Vec<IpNet>>> {

@@ -258,6 +258,26 @@ fn a_lease_is_used_before_the_view_has_it_and_not_after_it_was_retired() {
 }
 
 #[test]
+fn a_retired_part_of_a_lease_stays_unused_until_the_view_has_the_rest() {
+    let mut cluster = here(&[0]);
+    let own = |block| lease(0, block, 1, 1);
+    let rest = ["4096 10.0.1.0/28", "4096 10.0.1.24/29"];
+
+    cluster.retire(&[own("10.0.1.32/27"), own("10.0.1.16/29")]);
+    assert_eq!(blocks(&cluster.plan().unwrap(), 1), rest);
+
+    let mut later = view();
+    later.index += 1;
+    later.leases.remove(&own("10.0.1.0/26"));
+    later.leases.insert(own("10.0.1.0/27"));
+    cluster.set_view(Arc::new(later));
+    assert_eq!(blocks(&cluster.plan().unwrap(), 1), rest);
+
+    cluster.restore(&own("10.0.1.16/29"));
+    assert_eq!(blocks(&cluster.plan().unwrap(), 1), ["4096 10.0.1.0/27"]);
+}
+
+#[test]
 fn a_node_that_the_managers_do_not_know_wants_nothing() {
     let mut gone = view();
     gone.index = 20;

@@ -290,6 +290,7 @@ fn editing(view: &ClusterView, network: u8, form: u8) -> ServiceEdit {
             };
             edit.add_ports = vec![port(8080, 80), range];
             edit.remove_ports = vec![PortPattern {
+                address: None,
                 target: 80,
                 following: 0,
                 protocol: Protocol::Tcp,

@@ -242,6 +242,7 @@ fn ports() {
             (
                 editing(|edit| {
                     edit.remove_ports = vec![PortPattern {
+                        address: None,
                         target: 80,
                         following: 0,
                         protocol: Protocol::Udp,
