@@ -5,7 +5,7 @@ use std::{fs, net::Ipv4Addr, thread, time::Duration};
 use anyhow::{Result, ensure};
 use overlay_tests::{
     Binaries, Host, Machine, Namespace, Session, StaticConfig, Underlay, Wiring,
-    cluster::{self, BLUE, Guest, Pair},
+    cluster::{self, BLUE, Guest, Pair, Single},
     interrupt, link,
     static_config::{Limits, Network, Node},
     traffic::{Flood, Iperf},
@@ -195,22 +195,22 @@ fn a_container_deleted_while_the_agent_was_down_is_gone_after_its_start() {
 
 #[test]
 fn a_container_deleted_under_a_running_agent_is_forgotten() {
-    let pair = Pair::start().expect("a pair");
-    let doomed = Guest::new(pair.session(), &pair.a, "doomed").expect("a container");
+    let single = Single::start().expect("a host");
+    let doomed = Guest::new(single.session(), &single.a, "doomed").expect("a container");
 
     drop(doomed);
 
-    let is_forgotten = || names(&endpoints(&pair.a)) == ["one"];
+    let is_forgotten = || names(&endpoints(&single.a)) == ["one"];
     assert!(interrupt::wait_until(TIMEOUT, is_forgotten).expect("not interrupted"));
     assert_eq!(
-        Pinned::of(&pair.a)
+        Pinned::of(&single.a)
             .entries("INTERFACE")
             .expect("entries")
             .len(),
         1
     );
     assert_eq!(
-        Pinned::of(&pair.a)
+        Pinned::of(&single.a)
             .links("from_container")
             .expect("links")
             .len(),

@@ -3,7 +3,7 @@
 
 use std::fs;
 
-use overlay_tests::{Counters, Host, Pair, cluster};
+use overlay_tests::{Counters, Host, Pair, Single, cluster};
 
 use crate::pinned::{self, Pinned};
 
@@ -17,8 +17,8 @@ fn links(host: &Host) -> usize {
 
 #[test]
 fn a_detached_program_and_a_lost_namespace_are_found_and_restored() {
-    let pair = Pair::start().expect("a pair");
-    let pinned = Pinned::of(&pair.a);
+    let single = Single::start().expect("a host");
+    let pinned = Pinned::of(&single.a);
     let links = pinned.links("sock_connect4").expect("links");
     let namespaces = pinned.entries("NAMESPACE").expect("entries");
     // The host's own namespace, and that of its container.
@@ -35,14 +35,14 @@ fn a_detached_program_and_a_lost_namespace_are_found_and_restored() {
 
     for (injure, repairs) in injuries {
         injure();
-        let report = pair.a.overlay_json(&["audit"]).expect("audited");
+        let report = single.a.overlay_json(&["audit"]).expect("audited");
 
         let repaired = report["repaired"].as_array().map(Vec::len);
         assert_eq!(repaired, Some(repairs), "{report}");
         assert_eq!(pinned.links("sock_connect4").expect("links"), links);
         assert_eq!(pinned.entries("NAMESPACE").expect("entries"), namespaces);
     }
-    let report = pair.a.overlay_json(&["audit"]).expect("audited");
+    let report = single.a.overlay_json(&["audit"]).expect("audited");
     assert_eq!(report["repaired"].as_array().map(Vec::len), Some(0));
 }
 

@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 
 use overlay_tests::{
-    Host, Pair,
+    Host, Pair, Single,
     cluster::{BLUE, Guest},
     traffic::{Exchange, Ping},
 };
@@ -102,15 +102,15 @@ fn busy_pairs_are_estimated() {
 #[test]
 fn many_endpoints_are_counted() {
     const MANY: usize = 40;
-    let pair = Pair::start().expect("a pair");
-    let guest = |number| Guest::new(pair.session(), &pair.a, &format!("n{number}"));
+    let single = Single::start().expect("a host");
+    let guest = |number| Guest::new(single.session(), &single.a, &format!("n{number}"));
     let crowd: Vec<Guest> = (0..MANY)
         .map(|number| guest(number).expect("a container"))
         .collect();
 
     exchange(&crowd[0], &crowd[MANY - 1], &[100]);
 
-    let traffic = traffic(&pair.a);
+    let traffic = traffic(&single.a);
     let once = (1, HEADERS + 100);
     for busy in [&crowd[0], &crowd[MANY - 1]] {
         assert_eq!(counted(&traffic, "endpoints", busy.name()), [once, once]);

@@ -183,3 +183,41 @@ impl Drop for Pair {
         }
     }
 }
+
+/// Host `a` of a [`Pair`] with its container `one`, for tests that need no answer from `b`: that machine has no agent.
+#[derive(Debug)]
+pub struct Single {
+    /// On host `a`.
+    pub one: Guest,
+    /// The host.
+    pub a: Host,
+    _underlay: Underlay,
+    session: Session,
+}
+
+impl Single {
+    /// Starts it with [`config`].
+    pub fn start() -> Result<Self> {
+        let session = Session::for_test()?;
+        let underlay = Underlay::build(&session, "u", &["a", "b"], Wiring::direct())?;
+        let machines = underlay.machines();
+        let a = Host::start(
+            &session,
+            "host",
+            &machines[0],
+            &config(machines),
+            &Binaries::find()?,
+        )?;
+        Ok(Self {
+            one: Guest::new(&session, &a, "one")?,
+            a,
+            _underlay: underlay,
+            session,
+        })
+    }
+
+    /// The session that owns it.
+    pub fn session(&self) -> &Session {
+        &self.session
+    }
+}

@@ -254,9 +254,10 @@ impl Host {
             .with_context(|| format!("reading the JSON of `overlay {}`", arguments.join(" ")))
     }
 
-    /// `overlay status` as JSON.
+    /// The agent's status. Tests poll it, so it comes from the API: a process for each look would take most of an emulated
+    /// machine's time.
     pub fn status(&self) -> Result<Value> {
-        self.overlay_json(&["status"])
+        self.api().get("/status")
     }
 
     /// Runs `overlay-agent uninstall`; the agent must not be running.

@@ -35,7 +35,7 @@ pub mod traffic;
 pub mod underlay;
 
 pub use binaries::Binaries;
-pub use cluster::Pair;
+pub use cluster::{Pair, Single};
 pub use container::Container;
 pub use counters::Counters;
 pub use debian::Debian;

@@ -3,7 +3,7 @@
 use std::{fs, path::Path, time::Duration};
 
 use overlay_tests::{
-    Counters, Host, Pair,
+    Counters, Host, Pair, Single,
     cluster::BLUE_NOBODY,
     interrupt,
     process::{self, Daemon, tail},
@@ -19,10 +19,10 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 
 #[test]
 fn status_tells_what_the_agent_is_and_has() {
-    let pair = Pair::start().expect("a pair");
+    let single = Single::start().expect("a host");
 
-    let status = pair.a.status().expect("a status");
-    let text = pair.a.overlay(&["status"]).expect("text");
+    let status = single.a.overlay_json(&["status"]).expect("a status");
+    let text = single.a.overlay(&["status"]).expect("text");
 
     for (key, value) in [
         ("node", "a"),
@@ -41,7 +41,7 @@ fn status_tells_what_the_agent_is_and_has() {
     ] {
         assert_eq!(status[key], value, "{status}");
     }
-    assert_eq!(status["pid"].as_u64(), pair.a.agent_pid().map(u64::from));
+    assert_eq!(status["pid"].as_u64(), single.a.agent_pid().map(u64::from));
     let maps = status["maps"].as_array().expect("maps");
     let entries = |name: &str| {
         let mut maps = maps.iter().filter(|map| map["name"] == name);

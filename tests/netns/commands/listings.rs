@@ -2,23 +2,23 @@
 
 use std::os::unix::fs::MetadataExt as _;
 
-use overlay_tests::{Container, Pair, cluster::BLUE, link, process};
+use overlay_tests::{Container, Single, cluster::BLUE, link, process};
 
 use super::{answer, names};
 
 #[test]
 fn endpoints_are_shown_as_table_json_and_template() {
-    let pair = Pair::start().expect("a pair");
+    let single = Single::start().expect("a host");
 
-    let table = pair.a.overlay(&["endpoint", "ls"]).expect("a table");
-    let (_, list) = answer(&pair.a, &["endpoint", "ls"]);
-    let (_, inspected) = answer(&pair.a, &["endpoint", "inspect", "one"]);
+    let table = single.a.overlay(&["endpoint", "ls"]).expect("a table");
+    let (_, list) = answer(&single.a, &["endpoint", "ls"]);
+    let (_, inspected) = answer(&single.a, &["endpoint", "inspect", "one"]);
     let template = "{{.Name}}={{.IPv4}}";
-    let line = pair
+    let line = single
         .a
         .overlay(&["--format", template, "endpoint", "ls"])
         .expect("a line");
-    let quiet = pair
+    let quiet = single
         .a
         .overlay(&["endpoint", "ls", "--quiet"])
         .expect("an identifier");
@@ -70,29 +70,35 @@ fn endpoints_are_shown_as_table_json_and_template() {
     );
     assert_eq!(line, "one=10.1.0.2/23\n");
     assert_eq!(quiet.trim(), cells[0]);
-    let (_, by_id) = answer(&pair.a, &["endpoint", "inspect", cells[0]]);
+    let (_, by_id) = answer(&single.a, &["endpoint", "inspect", cells[0]]);
     assert_eq!(by_id, inspected);
 }
 
 #[test]
 fn an_endpoint_whose_interface_is_switched_off_is_down() {
-    let pair = Pair::start().expect("a pair");
-    pair.one
+    let single = Single::start().expect("a host");
+    single
+        .one
         .namespace()
         .ip(&["link set eth0 down"])
         .expect("down");
 
-    let (_, list) = answer(&pair.a, &["endpoint", "ls"]);
+    let (_, list) = answer(&single.a, &["endpoint", "ls"]);
 
     assert_eq!(list[0]["state"], "down");
 }
 
 #[test]
 fn the_api_lists_the_endpoints_of_one_namespace() {
-    let pair = Pair::start().expect("a pair");
-    let api = pair.a.api();
+    let single = Single::start().expect("a host");
+    let api = single.a.api();
     let all = api.get("/endpoints").expect("a list");
-    let file = pair.one.namespace().path().metadata().expect("a namespace");
+    let file = single
+        .one
+        .namespace()
+        .path()
+        .metadata()
+        .expect("a namespace");
     let of = |inode: u64| {
         api.get(&format!("/endpoints?device={}&inode={inode}", file.dev()))
             .expect("a list")
@@ -106,10 +112,10 @@ fn the_api_lists_the_endpoints_of_one_namespace() {
 
 #[test]
 fn networks_are_shown_with_containers_and_peers() {
-    let pair = Pair::start().expect("a pair");
+    let single = Single::start().expect("a host");
 
-    let table = pair.a.overlay(&["network", "ls"]).expect("a table");
-    let (_, blue) = answer(&pair.a, &["network", "inspect", BLUE]);
+    let table = single.a.overlay(&["network", "ls"]).expect("a table");
+    let (_, blue) = answer(&single.a, &["network", "inspect", BLUE]);
 
     let rows: Vec<Vec<&str>> = table
         .lines()
@@ -141,12 +147,12 @@ fn networks_are_shown_with_containers_and_peers() {
 
 #[test]
 fn a_container_is_connected_to_and_disconnected_from_one_more_network() {
-    let pair = Pair::start().expect("a pair");
+    let single = Single::start().expect("a host");
 
-    let (_, made) = answer(&pair.a, &["network", "connect", "red", "one"]);
-    let silent = pair.a.overlay(&["network", "disconnect", "red", "one"]);
-    let (_, left) = answer(&pair.a, &["endpoint", "inspect", "one"]);
-    let mut gone = pair.a.cli(&["network", "connect", "red", "nobody"]);
+    let (_, made) = answer(&single.a, &["network", "connect", "red", "one"]);
+    let silent = single.a.overlay(&["network", "disconnect", "red", "one"]);
+    let (_, left) = answer(&single.a, &["endpoint", "inspect", "one"]);
+    let mut gone = single.a.cli(&["network", "connect", "red", "nobody"]);
     let gone = process::capture(&mut gone).expect("it runs");
 
     assert_eq!(made["name"], "one");
@@ -161,13 +167,13 @@ fn a_container_is_connected_to_and_disconnected_from_one_more_network() {
 
 #[test]
 fn a_container_is_attached_to_and_detached_from_each_network_by_itself() {
-    let pair = Pair::start().expect("a pair");
-    let both = Container::new(pair.session(), "both").expect("a namespace");
+    let single = Single::start().expect("a host");
+    let both = Container::new(single.session(), "both").expect("a namespace");
     let blue = both
-        .attach(&pair.a, BLUE, &["--ip", "10.1.0.9", "--ip6", "fd00:1::9"])
+        .attach(&single.a, BLUE, &["--ip", "10.1.0.9", "--ip6", "fd00:1::9"])
         .expect("blue");
     let red = both
-        .attach(&pair.a, "red", &["--mac", "02:00:00:00:00:07"])
+        .attach(&single.a, "red", &["--mac", "02:00:00:00:00:07"])
         .expect("red");
     assert_eq!(
         (blue.link.name.as_str(), red.link.name.as_str()),
@@ -179,7 +185,7 @@ fn a_container_is_attached_to_and_detached_from_each_network_by_itself() {
     );
     assert_eq!((red.link.mac.as_str(), red.v6), ("02:00:00:00:00:07", None));
 
-    both.detach(&pair.a, BLUE).expect("detached");
+    both.detach(&single.a, BLUE).expect("detached");
     let left = link::list(both.namespace()).expect("links");
     assert_eq!(
         left.iter()
@@ -187,26 +193,29 @@ fn a_container_is_attached_to_and_detached_from_each_network_by_itself() {
             .collect::<Vec<_>>(),
         ["lo", "eth1"]
     );
-    let again = both.attach(&pair.a, BLUE, &[]).expect("blue again");
+    let again = both.attach(&single.a, BLUE, &[]).expect("blue again");
     assert_eq!(again.link.name, "eth0");
-    let output = pair.a.overlay(&["detach", "both"]).expect("detached");
+    let output = single.a.overlay(&["detach", "both"]).expect("detached");
 
     assert_eq!(output, "both\nboth\n");
-    assert_eq!(names(&pair.a), ["one"]);
+    assert_eq!(names(&single.a), ["one"]);
     assert_eq!(link::list(both.namespace()).expect("links").len(), 1);
 }
 
 #[test]
 fn completions_are_scripts_of_their_shells() {
-    let pair = Pair::start().expect("a pair");
+    let single = Single::start().expect("a host");
     for shell in ["bash", "zsh", "fish"] {
-        let script = pair.a.overlay(&["completions", shell]).expect("a script");
+        let script = single.a.overlay(&["completions", shell]).expect("a script");
         assert!(
             script.contains("overlay") && script.contains("endpoint"),
             "{shell}"
         );
     }
-    let script = pair.a.overlay(&["completions", "bash"]).expect("a script");
+    let script = single
+        .a
+        .overlay(&["completions", "bash"])
+        .expect("a script");
     let mut check = std::process::Command::new("bash");
     process::feed(check.args(["-n", "/dev/stdin"]), &script).expect("no syntax error");
 }

@@ -3,7 +3,7 @@
 use std::{fs, path::Path, process::Command, time::Duration};
 
 use overlay_tests::{
-    Host, Pair,
+    Host, Pair, Single,
     cluster::BLUE,
     interrupt,
     process::{self, Daemon, tail},
@@ -27,8 +27,8 @@ fn wait_for(ready: impl FnMut() -> bool) {
 
 #[test]
 fn run_ends_as_its_command_does() {
-    let pair = Pair::start().expect("a pair");
-    let before = Traces::of(&pair.a).expect("traces");
+    let single = Single::start().expect("a host");
+    let before = Traces::of(&single.a).expect("traces");
     for (command, code) in [
         (&["sh", "-c", "exit 0"][..], 0),
         (&["sh", "-c", "exit 7"], 7),
@@ -36,7 +36,7 @@ fn run_ends_as_its_command_does() {
         (&["/nowhere/at-all"], 127),
         (&["/etc/passwd"], 126),
     ] {
-        let mut run = pair.a.cli(&["run", "--network", BLUE, "--"]);
+        let mut run = single.a.cli(&["run", "--network", BLUE, "--"]);
 
         let finished = process::capture(run.args(command)).expect("it runs");
 
@@ -45,9 +45,9 @@ fn run_ends_as_its_command_does() {
             Some(code),
             "{command:?}: {finished:?}"
         );
-        assert_eq!(names(&pair.a), ["one"], "{command:?}");
+        assert_eq!(names(&single.a), ["one"], "{command:?}");
     }
-    assert_eq!(Traces::of(&pair.a).expect("traces"), before);
+    assert_eq!(Traces::of(&single.a).expect("traces"), before);
 }
 
 #[test]
@@ -74,10 +74,11 @@ fn the_command_has_an_address_and_reaches_other_hosts() {
 
 #[test]
 fn the_command_has_an_interface_in_each_of_its_networks() {
-    let pair = Pair::start().expect("a pair");
+    let single = Single::start().expect("a host");
     let options = ["--network", "name=red,ip=10.2.0.9"];
 
-    let printed = process::run(&mut shell(&pair.a, &options, "ip -o -4 address")).expect("success");
+    let printed =
+        process::run(&mut shell(&single.a, &options, "ip -o -4 address")).expect("success");
 
     let interface = |name: &str, address: &str| {
         let mut lines = printed.lines();
@@ -85,12 +86,12 @@ fn the_command_has_an_interface_in_each_of_its_networks() {
     };
     assert!(interface("eth0", "10.1.0.3/23"), "{printed}");
     assert!(interface("eth1", "10.2.0.9/24"), "{printed}");
-    assert_eq!(names(&pair.a), ["one"]);
+    assert_eq!(names(&single.a), ["one"]);
 }
 
 #[test]
 fn the_commands_hosts_and_resolv_conf_are_its_own() {
-    let pair = Pair::start().expect("a pair");
+    let single = Single::start().expect("a host");
     let state = || {
         let text = |file: &str| fs::read_to_string(file).expect("a file");
         let mounts = text("/proc/self/mountinfo");
@@ -102,7 +103,8 @@ fn the_commands_hosts_and_resolv_conf_are_its_own() {
     let line = "cat /etc/hosts; echo 192.0.2.99 theirs >>/etc/hosts; \
                 echo nameserver 192.0.2.53 >/etc/resolv.conf; cat /etc/resolv.conf";
 
-    let printed = process::run(&mut shell(&pair.a, &["--name", "worker"], line)).expect("success");
+    let printed =
+        process::run(&mut shell(&single.a, &["--name", "worker"], line)).expect("success");
 
     assert_eq!(state(), before, "the host's files are as they were");
     assert!(printed.contains("10.1.0.3\tworker"), "{printed}");
@@ -126,27 +128,27 @@ fn start(host: &Host, log: &Path, then: &str) -> (Daemon, u32) {
 
 #[test]
 fn a_signal_is_passed_on_to_the_command() {
-    let pair = Pair::start().expect("a pair");
-    let log = pair.session().directory().join("run.log");
+    let single = Single::start().expect("a host");
+    let log = single.session().directory().join("run.log");
     let trap = "trap 'exit 5' TERM; while :; do sleep 0.05; done";
-    let (mut run, _) = start(&pair.a, &log, trap);
+    let (mut run, _) = start(&single.a, &log, trap);
 
     let status = run.stop().expect("an end");
 
     assert_eq!(status.code(), Some(5), "{}", tail(&log, 5));
-    assert_eq!(names(&pair.a), ["one"]);
+    assert_eq!(names(&single.a), ["one"]);
 }
 
 #[test]
 fn a_killed_run_takes_its_command_and_its_name_along() {
-    let pair = Pair::start().expect("a pair");
-    let log = pair.session().directory().join("run.log");
+    let single = Single::start().expect("a host");
+    let log = single.session().directory().join("run.log");
     // The command has started another one in a session of its own.
-    let (mut run, command) = start(&pair.a, &log, "setsid sleep 1000 & sleep 1000");
+    let (mut run, command) = start(&single.a, &log, "setsid sleep 1000 & sleep 1000");
 
     run.kill().expect("killed");
 
-    wait_for(|| names(&pair.a) == ["one"]);
+    wait_for(|| names(&single.a) == ["one"]);
     // A process that has ended has no command line, even if nobody has asked for its status.
     let line = fs::read(format!("/proc/{command}/cmdline"));
     assert_eq!(line.unwrap_or_default(), b"");
@@ -155,8 +157,8 @@ fn a_killed_run_takes_its_command_and_its_name_along() {
 /// As `NetworkManager`, `sed -i` and careless hands do.
 #[test]
 fn a_command_keeps_its_files_whatever_happens_to_those_of_the_host() {
-    let pair = Pair::start().expect("a pair");
-    let directory = pair.session().directory();
+    let single = Single::start().expect("a host");
+    let directory = single.session().directory();
     let etc = directory.join("etc");
     process::run(Command::new("cp").args(["-a", "/etc"]).arg(&etc)).expect("a copy");
     let path = |name: &str| etc.join(name);
@@ -166,14 +168,14 @@ fn a_command_keeps_its_files_whatever_happens_to_those_of_the_host() {
          touch /etc/lost 2>&1"
     );
     // The host's /etc is a copy, as this machine's is not the test's.
-    let inner = shell(&pair.a, &["--name", "worker"], &line);
+    let inner = shell(&single.a, &["--name", "worker"], &line);
     let mut outer = Command::new("unshare");
     let script = "mount --bind \"$0\" /etc && exec \"$@\"";
     outer.args(["--mount", "sh", "-c", script]).arg(&etc);
     outer.arg(inner.get_program()).args(inner.get_args());
     let log = directory.join("run.log");
     let mut run = Daemon::start("overlay run", &mut outer, &log).expect("started");
-    wait_for(|| names(&pair.a) == ["one", "worker"]);
+    wait_for(|| names(&single.a) == ["one", "worker"]);
 
     fs::write(path("new"), "nameserver 192.0.2.53\n").expect("written");
     fs::rename(path("new"), path("resolv.conf")).expect("replaced");
@@ -195,12 +197,12 @@ fn a_command_keeps_its_files_whatever_happens_to_those_of_the_host() {
 
 #[test]
 fn the_command_sees_its_own_interfaces_in_sys_and_later_mounts_of_the_host() {
-    let pair = Pair::start().expect("a pair");
-    let directory = pair.session().directory().join("shared");
+    let single = Single::start().expect("a host");
+    let directory = single.session().directory().join("shared");
     fs::create_dir(&directory).expect("a directory");
     let line = "echo $(ls /sys/class/net) $(cat /sys/class/net/eth0/mtu); touch ready; \
                 until [ -e mounted ]; do sleep 0.05; done; ls disk";
-    let inner = shell(&pair.a, &[], line);
+    let inner = shell(&single.a, &[], line);
     // The host's mounts are shared, as systemd makes them.
     let script = "mount -t tmpfs --make-shared none \"$0\" && cd \"$0\" && mkdir disk && { \"$@\" & }; \
                   until [ -e ready ] || ! kill -0 $!; do sleep 0.05; done; \
@@ -217,8 +219,8 @@ fn the_command_sees_its_own_interfaces_in_sys_and_later_mounts_of_the_host() {
 /// The terminal sends the signal of Ctrl+C to the command, too; `kill` does not.
 #[test]
 fn in_a_terminal_the_command_gets_each_interrupt_once() {
-    let pair = Pair::start().expect("a pair");
-    let directory = pair.session().directory();
+    let single = Single::start().expect("a host");
+    let directory = single.session().directory();
     let [said, pid] = ["said", "pid"].map(|name| directory.join(name));
     let line = format!(
         "trap 'echo INT >>{said}' INT; trap 'echo TERM >>{said}; exit' TERM; echo $PPID >{pid}; \
@@ -226,7 +228,7 @@ fn in_a_terminal_the_command_gets_each_interrupt_once() {
         said = said.display(),
         pid = pid.display()
     );
-    let inner = shell(&pair.a, &[], &line);
+    let inner = shell(&single.a, &[], &line);
     let words = [inner.get_program()].into_iter().chain(inner.get_args());
     let quoted = words.map(|word| format!("'{}'", word.to_string_lossy().replace('\'', r"'\''")));
     let inner = format!("exec {}", quoted.collect::<Vec<_>>().join(" "));

@@ -3,7 +3,7 @@
 use std::{fs, path::Path};
 
 use overlay_tests::{
-    Container, Pair,
+    Container, Pair, Single,
     cluster::{self, BLUE},
     process,
 };
@@ -144,7 +144,7 @@ fn an_attachment_that_cannot_be_made_leaves_nothing() {
 
 #[test]
 fn what_is_not_there_is_named() {
-    let pair = Pair::start().expect("a pair");
+    let single = Single::start().expect("a host");
     for (arguments, parts) in [
         (
             &["detach", "nobody"][..],
@@ -172,7 +172,7 @@ fn what_is_not_there_is_named() {
             &["`green`", "there are: blue, red"],
         ),
     ] {
-        let mut command = pair.a.cli(arguments);
+        let mut command = single.a.cli(arguments);
         let finished = process::capture(&mut command).expect("it runs");
         if arguments[1] == "inspect" {
             // The objects that were found are printed nevertheless.
@@ -183,7 +183,7 @@ fn what_is_not_there_is_named() {
             );
             assert_eq!(finished.status.code(), Some(FAILURE), "{finished:?}");
         } else {
-            expect_refusal(&pair.a, &mut command, FAILURE, parts);
+            expect_refusal(&single.a, &mut command, FAILURE, parts);
         }
     }
 }

@@ -12,7 +12,7 @@ use overlay_tests::binaries;
 use super::{
     programs::{built, listed, must_exist},
     record::Records,
-    suite::{RunOptions, TOO_OLD, USUAL_KERNELS},
+    suite::{RunOptions, TOO_OLD},
     tally::Tally,
 };
 use crate::{vm, workspace};
@@ -36,8 +36,12 @@ const LONG: [&str; 9] = [
     "reach::",
 ];
 
-/// Parts of the names of tests that a usual run leaves to the last of its kernels: what they test is the same on all.
-const ONCE: [&str; 2] = ["external_keys::", "an_underlay_of_ipv6_carries_esp"];
+/// Parts of the names of tests that a usual run has on one kernel only, with that kernel: what they test is the same on
+/// all. They are dealt so that the machines end at about the same time.
+const ONCE: [(&str, &str); 2] = [
+    ("external_keys::", "6.1"),
+    ("an_underlay_of_ipv6_carries_esp", "6.12"),
+];
 
 /// Timeout of all tests on one machine.
 const TIMEOUT: Duration = Duration::from_mins(45);
@@ -69,9 +73,8 @@ pub(super) fn every_kernel(
     };
     command.extend(filter.map(Into::into));
     if run_options.is_short {
-        let is_last = USUAL_KERNELS.last() == Some(&kernel);
-        let once = ONCE.iter().filter(|_| !is_last);
-        let skipped = LONG.iter().chain(once);
+        let elsewhere = ONCE.iter().filter(|(_, only)| *only != kernel);
+        let skipped = LONG.iter().chain(elsewhere.map(|(part, _)| part));
         command.extend(skipped.flat_map(|part| ["--skip".into(), part.into()]));
     }
     let mut guest = vm::Guest::new(kernel, command);
