@@ -75,6 +75,10 @@ impl Leases for FakeLeases {
         state.returned.push(lease);
         Ok(())
     }
+
+    fn is_reachable(&self) -> bool {
+        !self.state().is_away
+    }
 }
 
 /// Records announcements as text.

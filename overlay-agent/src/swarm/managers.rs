@@ -13,10 +13,17 @@ use overlay_model::{ClusterView, Lease, NetworkId, RequestId, Vni};
 use tokio::{sync::watch, time::sleep};
 
 use super::Leases;
+use crate::clock::unix_time;
 
 /// How often an address that another node has is requested again, and how long that node may take to give it back.
 const RETURN_RETRIES: u32 = 2;
 const RETURN_WAIT: Duration = Duration::from_millis(250);
+
+/// Pause before a lease is given back again whose fate is not known.
+const GIVE_BACK_PAUSE: Duration = Duration::from_secs(5);
+
+/// A manager sends a line within this many seconds, also when nothing changes.
+const HEARD_S: u64 = 7;
 
 /// Sends requests to any manager that answers.
 #[derive(Clone, Debug)]
@@ -95,9 +102,26 @@ impl Leases for ManagersClient {
     async fn give_back(&self, lease: Lease) -> Result<(), ApiError> {
         let network = self.id_of(lease.vni)?;
         let blocks = BTreeSet::from([lease.block]);
-        self.ask(ManagerRequest::GiveBack { network, blocks })
-            .await?;
-        Ok(())
+        let request = ManagerRequest::GiveBack { network, blocks };
+        let id = RequestId::from_random(rand::random());
+        let mut may_be_done = false;
+        loop {
+            let Err(error) = self.client.request::<_, ManagerReply>(id, &request).await else {
+                return Ok(());
+            };
+            // Then another node may have the addresses already, so only an answer helps.
+            may_be_done |= error.may_be_done();
+            let error = api_error(&error);
+            if !may_be_done || error.kind != ErrorKind::Unavailable {
+                return Err(error);
+            }
+            sleep(GIVE_BACK_PAUSE).await;
+        }
+    }
+
+    fn is_reachable(&self) -> bool {
+        let heard = self.client.heard();
+        heard.is_some_and(|heard| unix_time().as_secs().saturating_sub(heard) <= HEARD_S)
     }
 }
 

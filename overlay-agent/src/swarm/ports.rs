@@ -21,8 +21,11 @@ pub(crate) trait Leases: Send + Sync + 'static {
         address: IpAddr,
     ) -> impl Future<Output = Result<Lease, ApiError>> + Send;
 
-    /// Gives back an unused lease.
+    /// Gives back an unused lease, or a part of one. After an error it is certain that the node may go on using it.
     fn give_back(&self, lease: Lease) -> impl Future<Output = Result<(), ApiError>> + Send;
+
+    /// Whether a manager was heard a moment ago.
+    fn is_reachable(&self) -> bool;
 }
 
 /// Announcements to the other nodes. No call blocks.

@@ -153,10 +153,16 @@ impl<L: Leases> Follower<L> {
         }));
     }
 
-    /// Gives back leases that have been unused for long, and unused parts of leases if other nodes need them. The owner
-    /// stops using them first.
-    pub(super) fn clean_up(&mut self, now: Instant) {
+    /// Gives back leases that have been unused for long. With `may_share`, also every unused address of a network in which
+    /// other nodes need it. The owner stops using them first.
+    pub(super) fn clean_up(&mut self, now: Instant, may_share: bool) {
         let supplies = policy::supplies(self.cluster.view());
+        // While no manager answers, the node could not get them back.
+        let most = if may_share && self.leases.is_reachable() {
+            Supply::Scarce
+        } else {
+            Supply::Tight
+        };
         let uses: Vec<Use> = self
             .cluster
             .own_leases()
@@ -166,7 +172,7 @@ impl<L: Leases> Follower<L> {
                     lease,
                     is_used: self.is_used(&lease),
                     is_present: self.cluster.has(lease.vni),
-                    supply: supply.copied().unwrap_or(Supply::Ample),
+                    supply: supply.map_or(Supply::Ample, |supply| most.min(*supply)),
                 }
             })
             .collect();

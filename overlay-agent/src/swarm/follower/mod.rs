@@ -222,7 +222,7 @@ impl<L: Leases> Follower<L> {
                 },
                 now = cleanup.tick() => {
                     self.regain();
-                    self.clean_up(now.into_std());
+                    self.clean_up(now.into_std(), true);
                 }
                 () = &mut inherited_lifetime, if has_inherited_state => {
                     has_inherited_state = false;
@@ -329,7 +329,8 @@ impl<L: Leases> Follower<L> {
     /// Sends what has changed to the owner and the gossip, then the answers. Fails when the owner has ended.
     async fn settle(&mut self) -> Result<(), Stopping> {
         if self.step.has_detached || self.step.is_new_view {
-            self.clean_up(Instant::now());
+            // A container that restarts finds its address still here.
+            self.clean_up(Instant::now(), self.step.is_new_view);
         }
         let present = self.present();
         self.step.is_new_plan |= self.cluster.set_present(present.clone());

@@ -532,3 +532,19 @@ async fn unused_addresses_are_given_back_as_soon_as_the_network_has_hardly_any_l
     let plan = world.plan();
     assert_eq!(plan.desired.this_node().unwrap().blocks[&blue()], [used]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_node_keeps_its_scarce_addresses_while_no_manager_answers() {
+    let mut scarce = view(5);
+    scarce.leases = BTreeSet::from([lease("10.1.0.0/24", 1, 1)]);
+    let world = World::new(scarce, &[attachment(1), attachment(2)]);
+    world.leases.state().is_away = true;
+
+    world.detach(2);
+    time::sleep(Duration::from_mins(1)).await;
+
+    let whole = "10.1.0.0/24".parse().unwrap();
+    for plan in &lock(&world.owner).plans {
+        assert_eq!(plan.desired.this_node().unwrap().blocks[&blue()], [whole]);
+    }
+}

@@ -69,9 +69,10 @@ impl Manager {
         }
     }
 
-    /// Notes another name or other addresses of a node. If another node had that data-path address and has lost it, as
-    /// when DHCP deals addresses anew, that node gets a placeholder. It stays in the swarm, and reports its new address
-    /// when it is back.
+    /// Notes another name or other addresses of a node. Another node may still be listed at its data-path address, as
+    /// when DHCP deals addresses anew. If that node is down, it gets a placeholder: it stays in the swarm, and reports its
+    /// new address when it is back. Otherwise the move is refused, and the mover gets the placeholder, because the other
+    /// node may wait for its old address. Both try again.
     pub(super) async fn move_node(
         &self,
         node: NodeId,
@@ -85,21 +86,15 @@ impl Manager {
         let members = self.consensus.read(members).await;
         let members = members.map_err(|error| undecided(&error))?;
         let own = members.iter().find(|member| member.id == node);
-        let role = own.ok_or_else(removed)?.role;
-        let is_translated = host.is_translated;
-        let mut join = self.join_change(node, role, host, from);
+        let own = own.ok_or_else(removed)?;
+        let mut join = self.join_change(node, own.role, host, from);
         join.is_move = true;
         // With these, the state machine would end the membership of the node that had the address.
         let down = mem::take(&mut join.down);
-        let has_lost_it = |other: &&Member| {
-            // Several hosts may be behind one translated address.
-            let is_proven = other.control.ip() == from.ip() && !is_translated;
-            other.id != node
-                && other.data_path == join.data_path
-                && (is_proven || down.contains(&other.id))
-        };
-        let displaced = members.iter().find(has_lost_it);
-        let displaced = displaced.and_then(|other| to_placeholder(other, &members));
+        let is_there = |other: &&Member| other.id != node && other.data_path == join.data_path;
+        let other = members.iter().find(is_there);
+        let displaced = other.map(|other| if down.contains(&other.id) { other } else { own });
+        let displaced = displaced.and_then(|member| to_placeholder(member, &members));
         for join in displaced.into_iter().chain([join]) {
             self.decide(Change::Join(Box::new(join))).await?;
         }
@@ -108,13 +103,22 @@ impl Manager {
 }
 
 /// Gives a node a data-path address that no host has: a reserved one (240.0.0.0/4), or one for discarded packets
-/// (`100::/64`, RFC 6666).
+/// (`100::/64`, RFC 6666). `None` if it has one already.
 fn to_placeholder(member: &Member, all: &[Member]) -> Option<Join> {
     let taken: BTreeSet<IpAddr> = all.iter().map(|other| other.data_path).collect();
-    let mut placeholders = (1..=u16::MAX).map(|number| match member.data_path {
-        IpAddr::V4(_) => IpAddr::from((240 << 24 | u32::from(number)).to_be_bytes()),
-        IpAddr::V6(_) => IpAddr::from([0x100, 0, 0, 0, 0, 0, 0, number]),
-    });
+    let mut placeholders =
+        (1..=u16::MAX)
+            .take(all.len())
+            .map(|number: u16| match member.data_path {
+                IpAddr::V4(_) => IpAddr::from((240 << 24 | u32::from(number)).to_be_bytes()),
+                IpAddr::V6(_) => IpAddr::from([0x100, 0, 0, 0, 0, 0, 0, number]),
+            });
+    if placeholders
+        .clone()
+        .any(|address| address == member.data_path)
+    {
+        return None;
+    }
     Some(Join {
         node: member.id,
         hostname: member.hostname.clone(),

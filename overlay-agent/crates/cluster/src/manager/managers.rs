@@ -65,6 +65,34 @@ impl Manager {
         Ok((index, reply.map_err(|refusal| refused(&refusal))?))
     }
 
+    /// Proposes a lease of the next free addresses, or of one that has rested instead.
+    async fn lease_blocks(
+        &self,
+        id: RequestId,
+        wanted: Change,
+    ) -> Result<(u64, Reply), ServiceError> {
+        let rested = || {
+            let look = |state: &State| state.rested_lease(&wanted, self.clock.now());
+            self.consensus.with_state(look)
+        };
+        let proposed = if rested().is_none() {
+            let _beside_others = self.leasing.read().await;
+            self.propose(id.bits(), wanted.clone()).await
+        } else {
+            let _alone = self.leasing.write().await;
+            let change = rested().unwrap_or_else(|| wanted.clone());
+            self.propose(id.bits(), change).await
+        };
+        match proposed {
+            // A service or a node has taken the chosen address meanwhile, perhaps at an earlier try of this request. The
+            // second command has an identifier that follows from the request's, so that it is executed once, too.
+            Err(refusal) if refusal.kind == ErrorKind::Conflict => {
+                self.propose(id.bits() ^ 1, wanted).await
+            }
+            proposed => proposed,
+        }
+    }
+
     /// Whether every manager answers and knows commands with preferred virtual addresses.
     fn all_know_vips(&self) -> bool {
         let own = self.consensus.id();
@@ -354,21 +382,11 @@ impl Managers for Manager {
         request: ManagerRequest,
     ) -> Result<ManagerReply, ServiceError> {
         let wanted = request.into_change(caller.node, self.down());
-        let now = self.clock.now();
-        let rested = self
-            .consensus
-            .with_state(|state| state.rested_lease(&wanted, now));
-        let is_any_lease = matches!(wanted, Change::LeaseBlocks { .. });
-        let first = rested.unwrap_or_else(|| wanted.clone());
-        let proposed = match self.propose(id.bits(), first).await {
-            // Another node was given the chosen address meanwhile, perhaps at an earlier try of this request. The second
-            // command has an identifier that follows from the request's, so that it is executed once, too.
-            Err(refusal) if is_any_lease && refusal.kind == ErrorKind::Conflict => {
-                self.propose(id.bits() ^ 1, wanted).await
-            }
-            proposed => proposed,
+        let (index, reply) = if matches!(wanted, Change::LeaseBlocks { .. }) {
+            self.lease_blocks(id, wanted).await?
+        } else {
+            self.propose(id.bits(), wanted).await?
         };
-        let (index, reply) = proposed?;
         Ok(ManagerReply { index, reply })
     }
 

@@ -23,7 +23,7 @@ pub use leader::run_leader_tasks;
 pub use link::Link;
 use overlay_model::NodeId;
 pub use request::{ManagerReply, ManagerRequest};
-use tokio::sync::watch;
+use tokio::sync::{RwLock, watch};
 pub use trust::TrustError;
 pub(crate) use trust::certificate;
 
@@ -47,6 +47,9 @@ pub struct Manager {
     known_agents: Arc<KnownAgents>,
     /// The client that sends consensus messages.
     peers: Option<Client>,
+    /// Held while a lease is proposed; alone if the leader chooses its address, which could otherwise be inside a block
+    /// that is being leased.
+    leasing: Arc<RwLock<()>>,
 }
 
 impl Manager {
@@ -58,6 +61,7 @@ impl Manager {
             down,
             known_agents: Arc::default(),
             peers: None,
+            leasing: Arc::default(),
         }
     }
 

@@ -182,6 +182,60 @@ async fn a_node_leases_for_itself_and_a_removed_one_is_turned_away() {
 }
 
 #[tokio::test]
+async fn leases_that_are_requested_together_do_not_overlap_while_addresses_rest() {
+    let directory = tempfile::tempdir().unwrap();
+    let (manager, _) = founded(&directory).await;
+    let network = NetworkId::from_random(5);
+    let create = Change::CreateNetwork(Box::new(CreateNetwork::new(network, "blue")));
+    manager.decide(create).await.unwrap();
+    let mut nodes = Vec::new();
+    for number in 2..10 {
+        let (joining, _key) = joining(number, Role::Worker);
+        nodes.push(manager.join(joining).await.unwrap().node);
+    }
+    let (node, address) = (nodes[0], [10, 0, 1, 5].into());
+    let blocks = BTreeSet::from([ipnet::IpNet::from(address)]);
+    for change in [
+        Change::LeaseAddress {
+            node,
+            network,
+            address,
+        },
+        Change::GiveBack {
+            node,
+            network,
+            blocks,
+        },
+    ] {
+        manager.decide(change).await.unwrap();
+    }
+
+    let asking = nodes.iter().map(|&node| {
+        let families = BTreeSet::from([Family::Ipv4]);
+        let lease = ManagerRequest::LeaseBlocks { network, families };
+        let caller = Caller {
+            node,
+            role: Role::Worker,
+        };
+        manager.request(caller, RequestId::from_random(rand::random()), lease)
+    });
+    futures_util::future::try_join_all(asking).await.unwrap();
+
+    let leases = view(&manager, None).await.leases;
+    let granted: Vec<_> = leases.iter().map(|lease| lease.block).collect();
+    assert_eq!(granted.len(), nodes.len());
+    assert!(
+        granted.iter().all(|block| !block.contains(&address)),
+        "{granted:?}"
+    );
+    assert!(
+        granted.is_sorted_by(|one, next| one.broadcast() < next.network()),
+        "{granted:?}"
+    );
+    manager.consensus().shutdown().await;
+}
+
+#[tokio::test]
 async fn a_snapshot_is_the_whole_state() {
     let directory = tempfile::tempdir().unwrap();
     let (manager, _) = founded(&directory).await;

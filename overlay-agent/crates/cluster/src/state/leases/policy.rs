@@ -33,7 +33,7 @@ pub fn block_exponent(room: u128, held: u128, free: u128) -> u8 {
 }
 
 /// How many addresses of a network's family the managers can still give.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+#[derive(Clone, Copy, Debug, Eq, PartialEq, Ord, PartialOrd)]
 pub enum Supply {
     /// At least half.
     Ample,
@@ -43,7 +43,8 @@ pub enum Supply {
     Scarce,
 }
 
-/// The supply of every network and family. Reads the view once.
+/// The supply of every network and family. Reads the view once. Addresses that the view does not show count as free: those
+/// of nodes that have left, those that a restore has reserved, and auxiliary ones.
 pub fn supplies(view: &ClusterView) -> BTreeMap<(Vni, Family), Supply> {
     let mut vips: BTreeMap<Vni, Vec<IpAddr>> = BTreeMap::new();
     for (vni, addresses) in view.services.values().flat_map(|service| &service.networks) {
