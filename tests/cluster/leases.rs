@@ -112,6 +112,8 @@ fn a_network_is_found_by_its_identifier() {
         "--network",
         blue,
     ]);
+    let too_short = swarm[0].overlay(&["network", "connect", &red[..2], "box"]);
+    assert!(too_short.is_err(), "{too_short:?}");
     overlay(&["network", "connect", red, "box"]);
     overlay(&["network", "disconnect", blue, "box"]);
 

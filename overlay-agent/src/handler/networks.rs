@@ -21,6 +21,9 @@ use crate::{
     swarm::{Access, host_routes},
 };
 
+/// Characters of an identifier that lists show.
+const SHORT_ID: usize = 12;
+
 pub(super) fn routes(routes: Routes<AgentHandler>) -> Routes<AgentHandler> {
     routes
         .on(on_network_create)
@@ -147,6 +150,10 @@ impl AgentHandler {
     /// The name of the network that a user gave by name or identifier. Other text stays as it is: the network of an
     /// endpoint may be gone.
     pub(super) fn network_name(&self, reference: String) -> String {
+        // A mistyped name such as `db` must not lead into the network whose identifier begins so.
+        if reference.len() < SHORT_ID {
+            return reference;
+        }
         let found = self
             .access()
             .and_then(|access| roster::find_network(&access, &reference));

@@ -87,6 +87,7 @@ impl Manager {
             // A service or a node has taken the chosen address meanwhile, perhaps at an earlier try of this request. The
             // second command has an identifier that follows from the request's, so that it is executed once, too.
             Err(refusal) if refusal.kind == ErrorKind::Conflict => {
+                let _beside_others = self.leasing.read().await;
                 self.propose(id.bits() ^ 1, wanted).await
             }
             proposed => proposed,
