@@ -19,7 +19,7 @@ use overlay_docker::{
     },
     plugin::{ADDRESS_SPACE, Driver, Refusal},
 };
-use overlay_model::{ClusterNetwork, MacAddress, Place, subnet::first_host};
+use overlay_model::{ClusterNetwork, MacAddress, Place, SHORT_ID, subnet::first_host};
 use tokio::{
     sync::{Notify, mpsc},
     time::{Instant, timeout},
@@ -51,9 +51,6 @@ const NAME_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How long it may take until Docker lists a network that it has announced.
 const LISTED_WITHIN: Duration = Duration::from_secs(5);
-
-/// Characters of an endpoint's identifier that name it until its container has started.
-const SHORT_ID: usize = 12;
 
 /// The network and address driver.
 #[derive(Debug)]

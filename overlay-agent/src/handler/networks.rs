@@ -11,7 +11,7 @@ use overlay_api::{
     },
 };
 use overlay_cluster::state::{Change, CreateNetwork, Family, Reply, without_effect};
-use overlay_model::{Attachment, ClusterNetwork, NetworkId, is_name};
+use overlay_model::{Attachment, ClusterNetwork, NetworkId, SHORT_ID, is_name};
 
 use super::{AgentHandler, roster};
 use crate::{
@@ -20,9 +20,6 @@ use crate::{
     owner::{Command, ask},
     swarm::{Access, host_routes},
 };
-
-/// Characters of an identifier that lists show.
-const SHORT_ID: usize = 12;
 
 pub(super) fn routes(routes: Routes<AgentHandler>) -> Routes<AgentHandler> {
     routes

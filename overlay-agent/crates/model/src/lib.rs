@@ -65,3 +65,6 @@ pub use transit::{
     transit_position,
 };
 pub use underlay::{UnderlayRoute, is_link_local};
+
+/// Characters of an identifier that lists show, and by which the thing is found too, as in Docker.
+pub const SHORT_ID: usize = 12;

@@ -1,6 +1,7 @@
 //! Leases of addresses: admits endpoints, asks the managers for leases, and gives them back.
 
 use std::{
+    cell::LazyCell,
     cmp::Reverse,
     collections::{BTreeMap, BTreeSet},
     mem,
@@ -156,7 +157,7 @@ impl<L: Leases> Follower<L> {
     /// Gives back leases that have been unused for long. With `may_share`, also every unused address of a network in which
     /// other nodes need it. The owner stops using them first.
     pub(super) fn clean_up(&mut self, now: Instant, may_share: bool) {
-        let supplies = policy::supplies(self.cluster.view());
+        let supplies = LazyCell::new(|| policy::supplies(self.cluster.view()));
         // While no manager answers, the node could not get them back.
         let most = if may_share && self.leases.is_reachable() {
             Supply::Scarce
@@ -167,10 +168,14 @@ impl<L: Leases> Follower<L> {
             .cluster
             .own_leases()
             .map(|lease| {
-                let supply = supplies.get(&(lease.vni, Family::of(lease.block)));
+                let is_used = self.is_used(&lease);
+                // Most detachments leave every lease in use, and need not read the whole view.
+                let matters = !is_used || most == Supply::Scarce;
+                let key = (lease.vni, Family::of(lease.block));
+                let supply = matters.then(|| supplies.get(&key)).flatten();
                 Use {
                     lease,
-                    is_used: self.is_used(&lease),
+                    is_used,
                     is_present: self.cluster.has(lease.vni),
                     supply: supply.map_or(Supply::Ample, |supply| most.min(*supply)),
                 }

@@ -27,6 +27,7 @@ pub(super) use explanation::explanation;
 pub(super) use headline::headline;
 pub(super) use network::{networks, pruned};
 pub(super) use node::{manager, nodes, state};
+use overlay_model::SHORT_ID;
 pub(super) use quantity::{count, memory};
 use serde::Serialize;
 use serde_json::Value;
@@ -65,14 +66,11 @@ pub(super) trait Row: Serialize {
     }
 }
 
-/// Digits of an identifier that Docker shows.
-const SHORT: usize = 12;
-
 fn short(id: &str, in_full: bool) -> String {
     if in_full {
         id.to_owned()
     } else {
-        id.chars().take(SHORT).collect()
+        id.chars().take(SHORT_ID).collect()
     }
 }
 

@@ -8,14 +8,11 @@ use bollard::models::{
     EventMessageTypeEnum, HealthStatusEnum, Network, Service,
 };
 use ipnet::IpNet;
-use overlay_model::{PortSpec, Protocol, PublishMode, TaskState};
+use overlay_model::{PortSpec, Protocol, PublishMode, SHORT_ID, TaskState};
 use time::{OffsetDateTime, format_description::well_known::Rfc3339};
 
 use super::{Container, ContainerEndpoint, EngineEvent, EngineNetwork, EngineService};
 use crate::NETWORK_OPTION;
-
-/// Characters of a container's identifier by which it is found, too: its host name.
-const SHORT_ID: usize = 12;
 
 pub(super) fn container(found: ContainerInspectResponse) -> Container {
     let id = found.id.unwrap_or_default();

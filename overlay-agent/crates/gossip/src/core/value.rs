@@ -27,6 +27,13 @@ enum Endpoint<'a> {
     Text(&'a str),
 }
 
+impl<'a> Endpoint<'a> {
+    /// `digits` is what [`bytes_of`] makes of the identifier.
+    fn new(id: &'a str, digits: Option<&'a [u8]>) -> Self {
+        digits.map_or(Self::Text(id), Self::Digits)
+    }
+}
+
 impl<'a> Value<'a> {
     /// Reads it; `None` where the bytes are no value.
     pub(super) fn read(bytes: &'a [u8]) -> Option<Self> {
@@ -66,9 +73,7 @@ pub(super) fn written(claim: &Claim) -> Result<Box<[u8]>, ClaimError> {
     let digits = bytes_of(&claim.endpoint);
     let bytes = wire::encoded(&Value {
         name: &claim.name,
-        endpoint: digits
-            .as_deref()
-            .map_or(Endpoint::Text(&claim.endpoint), Endpoint::Digits),
+        endpoint: Endpoint::new(&claim.endpoint, digits.as_deref()),
         mac: claim.mac.map(|mac| mac.0),
         aliases: claim.aliases.iter().map(String::as_str).collect(),
         task: claim.task.map(|task| (task.service.bits(), task.state)),
@@ -88,9 +93,7 @@ pub fn announced_aliases(endpoint: &Attachment) -> usize {
     let digits = bytes_of(&endpoint.id);
     let without = wire::encoded(&Value {
         name: &endpoint.name,
-        endpoint: digits
-            .as_deref()
-            .map_or(Endpoint::Text(&endpoint.id), Endpoint::Digits),
+        endpoint: Endpoint::new(&endpoint.id, digits.as_deref()),
         mac: Some(endpoint.mac.0),
         aliases: Vec::new(),
         task: Some((u128::MAX, TaskState::Running)),

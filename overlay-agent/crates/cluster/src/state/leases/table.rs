@@ -251,13 +251,7 @@ impl LeaseTable {
                     && !self.reserved.contains(address)
                     && self.block_around(*address).is_none()
             });
-            let next = || {
-                Some(
-                    family
-                        .net(self.spaces.get(&family)?.free.next(0)?.1, 0)
-                        .addr(),
-                )
-            };
+            let next = || self.free_addresses(family).next();
             let Some(address) = preferred.or_else(next) else {
                 for address in reserved {
                     self.release(address);
@@ -305,6 +299,13 @@ impl LeaseTable {
         }
     }
 
+    /// Every free address of a family, in the order in which single ones are given.
+    fn free_addresses(&self, family: Family) -> impl Iterator<Item = IpAddr> + '_ {
+        let space = self.spaces.get(&family).into_iter();
+        let free = space.flat_map(|space| space.free.addresses());
+        free.map(move |start| family.net(start, 0).addr())
+    }
+
     /// Whether a container or a service had an address until recently.
     fn is_resting(&self, address: IpAddr, now: u64) -> bool {
         let since = self.resting.get(&address);
@@ -315,7 +316,7 @@ impl LeaseTable {
     /// has been free for longest.
     pub(in super::super) fn rested(&self, family: Family, now: u64) -> Option<IpAddr> {
         let free = &self.spaces.get(&family)?.free;
-        let mut addresses = free.addresses().map(|start| family.net(start, 0).addr());
+        let mut addresses = self.free_addresses(family);
         let next = addresses
             .next()
             .filter(|next| self.is_resting(*next, now))?;
