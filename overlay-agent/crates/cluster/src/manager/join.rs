@@ -2,16 +2,15 @@
 
 use std::{
     collections::BTreeSet,
-    mem,
     net::{IpAddr, SocketAddr},
 };
 
-use overlay_model::{Member, NodeId, Role};
+use overlay_model::{Member, NodeId, RequestId, Role};
 
-use super::{Manager, undecided};
+use super::{Manager, identifiers, undecided};
 use crate::{
     service::{ErrorKind, Host, ServiceError, removed},
-    state::{Change, Join, State},
+    state::{Change, Join, NodeRecord, State},
 };
 
 /// The command by which a host becomes a node.
@@ -45,61 +44,101 @@ pub(super) fn refuse_untranslated(host: &Host, seen: IpAddr) -> Result<(), Servi
     Err(ServiceError::new(ErrorKind::Conflict, error).with_help(help))
 }
 
+/// `from` replaces the addresses that a host does not know itself.
+fn completed(mut host: Host, from: SocketAddr) -> Host {
+    for address in [&mut host.gossip, &mut host.control] {
+        if address.ip().is_unspecified() {
+            address.set_ip(from.ip());
+        }
+    }
+    if host.data_path.is_unspecified() {
+        host.data_path = from.ip();
+    }
+    host
+}
+
 impl Manager {
-    /// A node that joins, or returns with another host name or other addresses. `from` replaces addresses that it does
-    /// not know itself.
-    pub(super) fn join_change(
+    /// Adds a node, unless an earlier attempt of this join has. Returns the role for its certificate.
+    pub(super) async fn admit(
         &self,
         node: NodeId,
+        request: RequestId,
         role: Role,
-        mut host: Host,
+        host: Host,
         from: SocketAddr,
-    ) -> Join {
-        for address in [&mut host.gossip, &mut host.control] {
-            if address.ip().is_unspecified() {
-                address.set_ip(from.ip());
-            }
+    ) -> Result<Role, ServiceError> {
+        let records = self.records().await?;
+        if let Some(known) = records.iter().find(|record| record.member.id == node) {
+            let role = role.min(known.member.role);
+            return known.is_present().then_some(role).ok_or_else(removed);
         }
-        if host.data_path.is_unspecified() {
-            host.data_path = from.ip();
-        }
-        Join {
-            down: self.down(),
-            ..join_of(node, role, host)
-        }
+        let members = present(records);
+        let join = join_of(node, role, completed(host, from));
+        let former = holder(&members, &join).filter(|holder| self.has_lost_address(holder, from));
+        self.displace(former, &members).await?;
+        let id = identifiers::of_command(node, request);
+        self.propose(id, Change::Join(Box::new(join))).await?;
+        Ok(role)
     }
 
     /// Notes another name or other addresses of a node. Another node may still be listed at its data-path address, as
-    /// when DHCP deals addresses anew. If that node is down, it gets a placeholder: it stays in the swarm, and reports its
-    /// new address when it is back. Otherwise the move is refused, and the mover gets the placeholder, because the other
-    /// node may wait for its old address. Both try again.
+    /// when DHCP deals addresses anew. Unless that node has lost the address, the move is refused, and the mover gets
+    /// the placeholder, because the other node may wait for its old address. Both try again.
     pub(super) async fn move_node(
         &self,
         node: NodeId,
         host: Host,
         from: SocketAddr,
     ) -> Result<(), ServiceError> {
-        let members = |state: &State| -> Vec<Member> {
-            let present = state.nodes().filter(|record| record.is_present());
-            present.map(|record| record.member.clone()).collect()
-        };
-        let members = self.consensus.read(members).await;
-        let members = members.map_err(|error| undecided(&error))?;
+        let members = present(self.records().await?);
         let own = members.iter().find(|member| member.id == node);
         let own = own.ok_or_else(removed)?;
-        let mut join = self.join_change(node, own.role, host, from);
-        join.is_move = true;
-        // With these, the state machine would end the membership of the node that had the address.
-        let down = mem::take(&mut join.down);
-        let is_there = |other: &&Member| other.id != node && other.data_path == join.data_path;
-        let other = members.iter().find(is_there);
-        let displaced = other.map(|other| if down.contains(&other.id) { other } else { own });
-        let displaced = displaced.and_then(|member| to_placeholder(member, &members));
-        for join in displaced.into_iter().chain([join]) {
+        let join = Join {
+            is_move: true,
+            ..join_of(node, own.role, completed(host, from))
+        };
+        let displaced = holder(&members, &join).map(|holder| {
+            if self.has_lost_address(holder, from) {
+                holder
+            } else {
+                own
+            }
+        });
+        self.displace(displaced, &members).await?;
+        self.decide(Change::Join(Box::new(join))).await?;
+        Ok(())
+    }
+
+    async fn records(&self) -> Result<Vec<NodeRecord>, ServiceError> {
+        let all = |state: &State| state.nodes().cloned().collect();
+        let records = self.consensus.read(all).await;
+        records.map_err(|error| undecided(&error))
+    }
+
+    /// Whether a node is down, and another host connects from its address. Merely naming the address proves nothing.
+    fn has_lost_address(&self, holder: &Member, from: SocketAddr) -> bool {
+        let addresses = [holder.data_path, holder.control.ip()];
+        addresses.contains(&from.ip().to_canonical()) && self.down().contains(&holder.id)
+    }
+
+    /// Gives a node a placeholder. It keeps its role and its leases, and reports its new address when it is back.
+    async fn displace(&self, member: Option<&Member>, all: &[Member]) -> Result<(), ServiceError> {
+        if let Some(join) = member.and_then(|member| to_placeholder(member, all)) {
             self.decide(Change::Join(Box::new(join))).await?;
         }
         Ok(())
     }
+}
+
+fn present(records: Vec<NodeRecord>) -> Vec<Member> {
+    let present = records.into_iter().filter(NodeRecord::is_present);
+    present.map(|record| record.member).collect()
+}
+
+/// The other node that is listed at the data-path address of `join`.
+fn holder<'a>(members: &'a [Member], join: &Join) -> Option<&'a Member> {
+    let mut others = members.iter().filter(|other| other.id != join.node);
+    others.find(|other| other.data_path == join.data_path)
 }
 
 /// Gives a node a data-path address that no host has: a reserved one (240.0.0.0/4), or one for discarded packets

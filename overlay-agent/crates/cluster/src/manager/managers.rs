@@ -13,7 +13,7 @@ use overlay_model::{NodeId, RequestId, Role, chain};
 use tokio::time::{sleep, timeout};
 
 use super::{
-    Manager, ManagerReply, ManagerRequest, TrustError, begin,
+    Manager, ManagerReply, ManagerRequest, TrustError, begin, identifiers,
     join::refuse_untranslated,
     leader, refused,
     trust::{self, Denial, Issued},
@@ -21,7 +21,7 @@ use super::{
 };
 use crate::{
     consensus::{MembershipError, RaftCall},
-    pki::JoinTokens,
+    pki::{JoinTokens, requested_key},
     service::{
         Caller, Changes, DuplicateNode, ErrorKind, Host, Indexed, Joined, Joining, KnownAgents,
         Managers, MemberStatus, Privilege, Released, Relocated, Renewed, ServiceError, removed,
@@ -66,29 +66,25 @@ impl Manager {
     }
 
     /// Proposes a lease of the next free addresses, or of one that has rested instead.
-    async fn lease_blocks(
-        &self,
-        id: RequestId,
-        wanted: Change,
-    ) -> Result<(u64, Reply), ServiceError> {
+    async fn lease_blocks(&self, id: u128, wanted: Change) -> Result<(u64, Reply), ServiceError> {
         let rested = || {
             let look = |state: &State| state.rested_lease(&wanted, self.clock.now());
             self.consensus.with_state(look)
         };
         let proposed = if rested().is_none() {
             let _beside_others = self.leasing.read().await;
-            self.propose(id.bits(), wanted.clone()).await
+            self.propose(id, wanted.clone()).await
         } else {
             let _alone = self.leasing.write().await;
             let change = rested().unwrap_or_else(|| wanted.clone());
-            self.propose(id.bits(), change).await
+            self.propose(id, change).await
         };
         match proposed {
             // A service or a node has taken the chosen address meanwhile, perhaps at an earlier try of this request. The
             // second command has an identifier that follows from the request's, so that it is executed once, too.
             Err(refusal) if refusal.kind == ErrorKind::Conflict => {
                 let _beside_others = self.leasing.read().await;
-                self.propose(id.bits() ^ 1, wanted).await
+                self.propose(id ^ 1, wanted).await
             }
             proposed => proposed,
         }
@@ -271,16 +267,12 @@ impl Managers for Manager {
             from,
         } = host;
         refuse_untranslated(&host, from.ip())?;
-        // The same attempt creates the same node.
-        let node = NodeId::from_random(id.bits());
+        let key = requested_key(&csr).map_err(|error| unusable(&error.into()))?;
+        let node = identifiers::of_node(id, &key, role);
+        let role = self.admit(node, id, role, host, from).await?;
         let now = self.clock.now();
         let issue = |known: (&Trust, Times)| trust::issue(known, &csr, node, role, now);
-        // An invalid request adds no node.
-        self.with_trust(issue).await?;
-        let join = self.join_change(node, role, host, from);
-        self.propose(id.bits(), Change::Join(Box::new(join)))
-            .await?;
-        // The authority may have changed meanwhile; from here on a change of the authority waits for this node.
+        // From here on a change of the authority waits for this node.
         let Issued {
             certificate,
             bundle,
@@ -382,11 +374,12 @@ impl Managers for Manager {
         id: RequestId,
         request: ManagerRequest,
     ) -> Result<ManagerReply, ServiceError> {
+        let id = identifiers::of_command(caller.node, id);
         let wanted = request.into_change(caller.node, self.down());
         let (index, reply) = if matches!(wanted, Change::LeaseBlocks { .. }) {
             self.lease_blocks(id, wanted).await?
         } else {
-            self.propose(id.bits(), wanted).await?
+            self.propose(id, wanted).await?
         };
         Ok(ManagerReply { index, reply })
     }

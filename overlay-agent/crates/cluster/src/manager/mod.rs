@@ -6,6 +6,7 @@
 mod backup;
 mod begin;
 mod certify;
+mod identifiers;
 mod join;
 mod leader;
 mod link;

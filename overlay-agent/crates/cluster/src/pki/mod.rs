@@ -22,6 +22,7 @@ pub mod tls;
 mod token;
 mod validity;
 
+pub(crate) use authority::requested_key;
 pub use authority::{Authority, IssueError, LIFETIME, Rotation};
 pub use bundle::{BundleError, TrustBundle};
 pub use clock::Clock;

@@ -21,8 +21,7 @@ pub enum Command {
 /// A requested change.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
 pub struct Request {
-    /// Random bits chosen by the client. A repeated request with the same bits gets the same reply and is not executed
-    /// again.
+    /// Identifies the request and its sender. A repeated request gets the same reply and is not executed again.
     pub id: u128,
     /// When it was requested, seconds since 1970.
     pub at: u64,
@@ -256,7 +255,8 @@ pub struct Join {
     pub gossip: SocketAddr,
     /// The address where it answers if it is a manager.
     pub control: SocketAddr,
-    /// Nodes that do not answer: their data-path addresses can be taken over.
+    /// Nodes whose data-path addresses can be taken over, which ends their membership. Only a restore and
+    /// logs of 0.1.0 name any.
     pub down: BTreeSet<NodeId>,
     /// Its availability; a node that returns keeps the one that it had.
     #[serde(default)]

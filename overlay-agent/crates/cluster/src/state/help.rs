@@ -29,8 +29,7 @@ impl Refusal {
             }
             Self::AddressTaken { node, .. } => {
                 return format!(
-                    "use another --data-path-addr; if that node is gone, wait until it is seen as \
-                     down, or run `overlay node rm --force {node}`"
+                    "use another --data-path-addr; if that node is gone, remove it with `overlay node rm --force {node}`"
                 )
                 .into();
             }

@@ -2,6 +2,7 @@
 
 mod calendar;
 mod certify;
+mod identity;
 
 use std::collections::BTreeSet;
 

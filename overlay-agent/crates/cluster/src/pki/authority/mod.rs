@@ -9,10 +9,10 @@ use overlay_model::{ClusterId, NodeId, Role, base36};
 use rcgen::{
     BasicConstraints, Certificate, CertificateParams, CertificateSigningRequestParams,
     DistinguishedName, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair, KeyUsagePurpose,
-    PKCS_ECDSA_P256_SHA256, SerialNumber, date_time_ymd,
+    PKCS_ECDSA_P256_SHA256, PublicKeyData as _, SerialNumber, date_time_ymd,
 };
 use ring::digest::{SHA256, digest};
-use rustls::pki_types::CertificateDer;
+use rustls::pki_types::{CertificateDer, CertificateSigningRequestDer};
 use zeroize::Zeroizing;
 
 use super::{KeyError, RootDigest, SecretKey, TrustBundle, identity::with_parsed, pem, subject};
@@ -121,14 +121,7 @@ impl Authority {
         now: u64,
         lifetime: Duration,
     ) -> Result<String, IssueError> {
-        let short = Some(request).filter(|request| request.len() <= LONGEST_REQUEST);
-        let der = short.and_then(pem::read_request);
-        let der = der.ok_or(IssueError::NotARequest)?;
-        let request =
-            CertificateSigningRequestParams::from_der(&der).map_err(IssueError::Request)?;
-        if request.public_key.algorithm() != &PKCS_ECDSA_P256_SHA256 {
-            return Err(IssueError::OtherKey);
-        }
+        let (der, request) = read_request(request)?;
         let before = (lifetime / BACKDATED_PART).max(BACKDATED);
         let mut params = params(now, before, lifetime);
         params.distinguished_name = subject::node(node, role, self.cluster);
@@ -217,6 +210,31 @@ impl fmt::Debug for Authority {
             .field("digest", &self.digest())
             .finish_non_exhaustive()
     }
+}
+
+/// The public key of a certificate request (PEM) that is signed with this key.
+pub(crate) fn requested_key(request: &str) -> Result<Vec<u8>, IssueError> {
+    let (_, request) = read_request(request)?;
+    Ok(request.public_key.der_bytes().to_vec())
+}
+
+fn read_request(
+    request: &str,
+) -> Result<
+    (
+        CertificateSigningRequestDer<'static>,
+        CertificateSigningRequestParams,
+    ),
+    IssueError,
+> {
+    let short = Some(request).filter(|request| request.len() <= LONGEST_REQUEST);
+    let der = short.and_then(pem::read_request);
+    let der = der.ok_or(IssueError::NotARequest)?;
+    let request = CertificateSigningRequestParams::from_der(&der).map_err(IssueError::Request)?;
+    if request.public_key.algorithm() != &PKCS_ECDSA_P256_SHA256 {
+        return Err(IssueError::OtherKey);
+    }
+    Ok((der, request))
 }
 
 fn root_params(cluster: ClusterId, pair: &KeyPair, now: u64) -> CertificateParams {

@@ -1,0 +1,108 @@
+//! No caller chooses who it is, and none changes another member.
+
+use super::*;
+use crate::{service::Joining, state::NodeRecord};
+
+fn record(manager: &Manager, node: NodeId) -> NodeRecord {
+    let look = |state: &State| state.node(node).cloned();
+    manager.consensus().with_state(look).unwrap()
+}
+
+#[tokio::test]
+async fn a_join_with_the_identifier_of_a_member_makes_a_new_worker() {
+    let directory = tempfile::tempdir().unwrap();
+    let (manager, beginning) = founded(&directory).await;
+    let first = beginning.credentials.identity().node;
+    let (second_join, _) = joining(2, Role::Manager);
+    let second = manager.join(second_join.clone()).await.unwrap().node;
+    let before = [first, second].map(|node| record(&manager, node));
+
+    let stolen = [first.bits(), second.bits(), second_join.id.bits()];
+    for (number, bits) in (3..).zip(stolen) {
+        let request = Joining {
+            id: RequestId::from_random(bits),
+            ..joining(number, Role::Worker).0
+        };
+        let joined = manager.join(request).await.unwrap();
+
+        assert!(![first, second].contains(&joined.node));
+        let identity = crate::pki::identity_in_pem(&joined.certificate).unwrap();
+        assert_eq!((identity.node, identity.role), (joined.node, Role::Worker));
+    }
+    assert_eq!([first, second].map(|node| record(&manager, node)), before);
+    manager.consensus().shutdown().await;
+}
+
+#[tokio::test]
+async fn a_repeated_join_undoes_no_demotion() {
+    let directory = tempfile::tempdir().unwrap();
+    let (manager, _) = founded(&directory).await;
+    let (request, key) = joining(2, Role::Manager);
+    let node = manager.join(request.clone()).await.unwrap().node;
+    let (role, down) = (Role::Worker, BTreeSet::new());
+    let demotion = Change::SetRole { node, role, down };
+    manager.decide(demotion).await.unwrap();
+
+    // Signatures differ, so this is another request for the same key.
+    let csr = key.request().unwrap();
+    let again = manager.join(Joining { csr, ..request }).await.unwrap();
+
+    let identity = crate::pki::identity_in_pem(&again.certificate).unwrap();
+    assert_eq!((identity.node, identity.role), (node, Role::Worker));
+    assert_eq!(record(&manager, node).member.role, Role::Worker);
+    manager.consensus().shutdown().await;
+}
+
+#[tokio::test]
+async fn only_a_host_that_has_the_address_of_a_stopped_node_gets_it() {
+    let directory = tempfile::tempdir().unwrap();
+    let (mut manager, _) = founded(&directory).await;
+    let stopped = manager.join(joining(2, Role::Manager).0).await.unwrap();
+    let stopped = stopped.node;
+    manager.down = watch::channel(BTreeSet::from([stopped])).1;
+    let before = record(&manager, stopped);
+
+    let elsewhere = Joining {
+        host: host(2),
+        ..joining(3, Role::Worker).0
+    };
+    let from = elsewhere.from;
+    let refused = manager.join(elsewhere).await.unwrap_err();
+    assert_eq!(refused.kind, ErrorKind::Conflict);
+    let mover = manager.join(joining(3, Role::Worker).0).await.unwrap().node;
+    let refused = manager.relocate(mover, host(2), from).await.unwrap_err();
+    assert_eq!(refused.kind, ErrorKind::Conflict);
+    assert_eq!(record(&manager, stopped), before);
+
+    let successor = manager.join(joining(2, Role::Worker).0).await.unwrap().node;
+    let address = record(&manager, successor).member.data_path;
+    assert_eq!(address, host(2).data_path);
+    let status = manager.member_status(stopped);
+    assert_eq!(status, MemberStatus::Member(Role::Manager));
+    manager.consensus().shutdown().await;
+}
+
+#[tokio::test]
+async fn a_remembered_reply_belongs_to_the_node_that_asked() {
+    let directory = tempfile::tempdir().unwrap();
+    let (manager, _) = founded(&directory).await;
+    let network = NetworkId::from_random(5);
+    let create = Change::CreateNetwork(Box::new(CreateNetwork::new(network, "blue")));
+    manager.decide(create).await.unwrap();
+
+    for number in [2, 3] {
+        let joined = manager.join(joining(number, Role::Worker).0).await;
+        let (node, role) = (joined.unwrap().node, Role::Worker);
+        let mut replies = Vec::new();
+        for _attempt in 0..2 {
+            let families = BTreeSet::from([Family::Ipv4]);
+            let lease = ManagerRequest::LeaseBlocks { network, families };
+            let asked = manager.request(Caller { node, role }, RequestId::from_random(7), lease);
+            replies.push(asked.await.unwrap().reply);
+        }
+
+        assert!(matches!(&replies[0], Reply::Leases(leases) if leases[0].node == node));
+        assert_eq!(replies[0], replies[1]);
+    }
+    manager.consensus().shutdown().await;
+}
