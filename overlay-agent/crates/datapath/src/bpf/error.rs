@@ -64,6 +64,15 @@ pub enum Error {
         /// What aya says.
         source: MapError,
     },
+    /// The kernel lets one program interrupt another.
+    #[error(
+        "kernel {kernel} is a real-time kernel (PREEMPT_RT) on which eBPF programs can interrupt each other and would \
+         mix up packets; run a kernel without PREEMPT_RT, or a real-time kernel up to Linux 6.16"
+    )]
+    RealTime {
+        /// Its release.
+        kernel: String,
+    },
     /// A map is not what this version expects.
     #[error(
         "BUG: map {map} has {what} {actual}, not {expected}; the BPF object was built from another version"
@@ -133,6 +142,7 @@ impl Error {
             Self::TrafficControl(error) => return error.kind,
             Self::NoRoom { .. } => return PortErrorKind::Full,
             Self::Unsupported { .. }
+            | Self::RealTime { .. }
             | Self::File(_)
             | Self::Object { .. }
             | Self::NoProgram { .. }

@@ -58,10 +58,13 @@ pub struct SocketHooks {
 impl Features {
     /// Probes the kernel. Fails if it lacks a required feature, or the requested way of attaching programs.
     pub fn probe(requested: Attach) -> Result<Self, Error> {
-        let kernel = uname().map_or_else(
-            |_never| String::new(),
-            |name| name.release().to_string_lossy().into_owned(),
+        let [kernel, version] = uname().map_or_else(
+            |_never| Default::default(),
+            |name| [name.release(), name.version()].map(|it| it.to_string_lossy().into_owned()),
         );
+        if can_interrupt_programs(&kernel, &version) {
+            return Err(Error::RealTime { kernel });
+        }
         require(&kernel)?;
         let has_tcx = SchedClassifier::query_tcx(LOOPBACK, TcAttachType::Ingress).is_ok();
         let attach = match requested {
@@ -110,6 +113,19 @@ impl Features {
             missing,
         })
     }
+}
+
+/// Whether one program can interrupt another on the same processor, which would mix up their packets in the per-CPU
+/// maps. Real-time kernels prevented that with a lock until Linux 6.18; their own patches (`-rt`) dropped it in 6.17.
+/// `version` is what `uname -v` prints.
+fn can_interrupt_programs(kernel: &str, version: &str) -> bool {
+    let is_real_time = version.split_whitespace().any(|word| word == "PREEMPT_RT");
+    let first = if kernel.contains("-rt") {
+        (6, 17)
+    } else {
+        (6, 18)
+    };
+    is_real_time && release(kernel) >= first
 }
 
 fn require(kernel: &str) -> Result<(), Error> {
@@ -192,6 +208,35 @@ fn release(kernel: &str) -> (u32, u32) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn real_time_kernels_are_refused_from_the_release_that_lets_programs_interrupt_each_other() {
+        let real_time = "#1 SMP PREEMPT_RT Debian 6.18.15-1 (2026-02-27)";
+        for (kernel, version, is_refused) in [
+            ("6.18.15+deb13-rt-amd64", real_time, true),
+            ("7.0.1", real_time, true),
+            ("6.17.5-rt7", real_time, true),
+            ("6.17.5", real_time, false),
+            ("6.12.57+deb13-rt-amd64", real_time, false),
+            (
+                "6.18.15+deb13-amd64",
+                "#1 SMP PREEMPT_DYNAMIC Debian",
+                false,
+            ),
+        ] {
+            assert_eq!(
+                can_interrupt_programs(kernel, version),
+                is_refused,
+                "{kernel}"
+            );
+        }
+        let kernel = "7.0.1".to_owned();
+        let message = Error::RealTime { kernel }.to_string();
+        assert!(
+            message.contains("7.0.1") && message.contains("PREEMPT_RT"),
+            "{message}"
+        );
+    }
 
     #[test]
     fn releases_are_compared_by_number() {
