@@ -1,16 +1,23 @@
 //! The agent's log on standard error: which events, and in which form.
 
-use std::{env, fmt, io, io::IsTerminal as _};
+use std::{
+    backtrace::{Backtrace, BacktraceStatus},
+    env,
+    io::{self, IsTerminal as _, Write as _},
+    panic::{self, PanicHookInfo},
+    thread,
+};
 
 use nix::sys::stat::fstat;
-use tracing::{Event, Level, Subscriber};
+use serde_json::json;
+use tracing::{Level, Metadata};
 use tracing_subscriber::{
     EnvFilter,
     fmt::{
-        FmtContext, FormatEvent, FormatFields,
-        format::{Format, Full, Writer},
+        MakeWriter,
+        format::Writer,
+        time::{FormatTime as _, SystemTime},
     },
-    registry::LookupSpan,
 };
 
 /// Names of levels, each with the one that the filter understands: first its own, then those of syslog and others.
@@ -90,50 +97,111 @@ fn level(name: &str) -> Option<&'static str> {
     found.map(|(_, level)| *level)
 }
 
-/// Logs to standard error from now on.
+/// Logs to standard error from now on, panics too.
 pub fn start(filter: EnvFilter, format: LogFormat) {
+    let is_journal = is_journal();
     let log = tracing_subscriber::fmt()
         .with_env_filter(filter)
         // They would be written to standard error too, which may be a closed terminal, and end the agent.
         .log_internal_errors(false)
-        .with_writer(io::stderr);
+        .with_writer(Stderr { is_journal });
     match format {
         LogFormat::Json => log.json().flatten_event(true).init(),
-        LogFormat::Text if is_journal() => {
-            let plain = tracing_subscriber::fmt::format()
-                .without_time()
-                .with_level(false)
-                .with_ansi(false);
-            log.with_ansi(false).event_format(Journal(plain)).init();
+        LogFormat::Text if is_journal => {
+            log.without_time().with_level(false).with_ansi(false).init();
         }
         LogFormat::Text => log.with_ansi(io::stderr().is_terminal()).init(),
+    }
+    if is_journal || format == LogFormat::Json {
+        panic::set_hook(Box::new(move |panic| fatal(&describe(panic), format)));
+    }
+}
+
+/// Writes an error that ends the agent or one of its tasks, whatever the filter selects.
+pub fn fatal(message: &str, format: LogFormat) {
+    let message = message.trim_end();
+    let text = match format {
+        LogFormat::Text => format!("{message}\n"),
+        LogFormat::Json => {
+            let mut timestamp = String::new();
+            let _infallible = SystemTime.format_time(&mut Writer::new(&mut timestamp));
+            let event = json!({
+                "timestamp": timestamp,
+                "level": Level::ERROR.as_str(),
+                "message": message,
+                "target": "overlay_agent",
+            });
+            format!("{event}\n")
+        }
+    };
+    let mut lines = Stderr {
+        is_journal: is_journal(),
+    }
+    .at(Level::ERROR);
+    // If standard error is closed, only the exit status reports the failure.
+    drop(lines.write_all(text.as_bytes()));
+}
+
+fn describe(panic: &PanicHookInfo<'_>) -> String {
+    let thread = thread::current();
+    let text = format!("thread '{}' {panic}", thread.name().unwrap_or("<unnamed>"));
+    let backtrace = Backtrace::capture();
+    if backtrace.status() == BacktraceStatus::Captured {
+        format!("{text}\n{backtrace}")
+    } else {
+        text
     }
 }
 
 /// Whether standard error is journald's, by the device and the inode that systemd names.
-fn is_journal() -> bool {
+pub fn is_journal() -> bool {
     let Ok(stream) = env::var("JOURNAL_STREAM") else {
         return false;
     };
     fstat(io::stderr()).is_ok_and(|own| stream == format!("{}:{}", own.st_dev, own.st_ino))
 }
 
-/// Lines with the priority that journald takes from their beginning (sd-daemon(3)).
-struct Journal(Format<Full, ()>);
+/// Standard error.
+#[derive(Clone, Copy)]
+struct Stderr {
+    is_journal: bool,
+}
 
-impl<S, N> FormatEvent<S, N> for Journal
-where
-    S: Subscriber + for<'a> LookupSpan<'a>,
-    N: for<'a> FormatFields<'a> + 'static,
-{
-    fn format_event(
-        &self,
-        context: &FmtContext<'_, S, N>,
-        mut writer: Writer<'_>,
-        event: &Event<'_>,
-    ) -> fmt::Result {
-        write!(writer, "<{}>", priority(*event.metadata().level()))?;
-        self.0.format_event(context, writer, event)
+impl Stderr {
+    fn at(self, level: Level) -> Lines {
+        Lines(self.is_journal.then(|| priority(level)))
+    }
+}
+
+impl MakeWriter<'_> for Stderr {
+    type Writer = Lines;
+
+    fn make_writer(&self) -> Lines {
+        self.at(Level::INFO)
+    }
+
+    fn make_writer_for(&self, event: &Metadata<'_>) -> Lines {
+        self.at(*event.level())
+    }
+}
+
+/// Writes whole events. journald takes the priority from the beginning of every line, and removes it (sd-daemon(3)).
+struct Lines(Option<u8>);
+
+impl io::Write for Lines {
+    fn write(&mut self, event: &[u8]) -> io::Result<usize> {
+        let prefix = self
+            .0
+            .map(|priority| format!("<{priority}>"))
+            .unwrap_or_default();
+        let lines = event.split_inclusive(|byte| *byte == b'\n');
+        let parts: Vec<&[u8]> = lines.flat_map(|line| [prefix.as_bytes(), line]).collect();
+        io::stderr().lock().write_all(&parts.concat())?;
+        Ok(event.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
     }
 }
 
@@ -149,7 +217,53 @@ fn priority(level: Level) -> u8 {
 
 #[cfg(test)]
 mod tests {
+    use std::{fs, os::unix::fs::MetadataExt as _, process::Command};
+
     use super::*;
+
+    /// The log belongs to the process, so this test runs itself in another one.
+    #[test]
+    fn every_line_of_a_warning_or_a_panic_has_its_priority() {
+        const FORMAT: &str = "OVERLAY_TEST_LOG_FORMAT";
+        if let Ok(format) = env::var(FORMAT) {
+            let format = clap::ValueEnum::from_str(&format, false).unwrap();
+            start(filter("warn").unwrap(), format);
+            tracing::warn!("one\ntwo");
+            panic!("three\nfour");
+        }
+        let log_of = |format| {
+            let file = tempfile::NamedTempFile::new().unwrap();
+            let stream = file.as_file().metadata().unwrap();
+            Command::new(env::current_exe().unwrap())
+                .args(["--exact", "--nocapture", thread::current().name().unwrap()])
+                .env(FORMAT, format)
+                .env(
+                    "JOURNAL_STREAM",
+                    format!("{}:{}", stream.dev(), stream.ino()),
+                )
+                .env("RUST_BACKTRACE", "0")
+                .stderr(file.reopen().unwrap())
+                .output()
+                .unwrap();
+            fs::read_to_string(file.path()).unwrap()
+        };
+
+        let text = log_of("text");
+        let priorities: Vec<&str> = text.lines().map(|line| &line[..3]).collect();
+        assert_eq!(priorities, ["<4>", "<4>", "<3>", "<3>", "<3>"], "{text}");
+        let json = log_of("json");
+        let [warning, panic] = json.lines().collect::<Vec<_>>()[..] else {
+            panic!("{json}");
+        };
+        assert!(warning.starts_with("<4>{"), "{json}");
+        let panic: serde_json::Value =
+            serde_json::from_str(panic.strip_prefix("<3>").unwrap()).unwrap();
+        assert_eq!(panic["level"], "ERROR");
+        assert!(
+            panic["message"].as_str().unwrap().ends_with("three\nfour"),
+            "{json}"
+        );
+    }
 
     #[test]
     fn levels_have_their_usual_names() {

@@ -115,6 +115,38 @@ fn journald_gets_priorities_and_no_times() {
 }
 
 #[test]
+fn the_reason_why_the_agent_does_not_start_is_an_error_in_every_format() {
+    let service = Service::new();
+    fs::write(service.idle.host.config_file(), "\"no\\nde\": a").expect("a file");
+    let log = service.idle.session.directory().join("refusal");
+    let refusal = |arguments: &[&str], is_journal: bool| {
+        let file = File::create(&log).expect("a file");
+        let stream = file.metadata().expect("a file");
+        let mut command = service.command();
+        command.args(["--log", "off"]).args(arguments).stderr(file);
+        if is_journal {
+            command.env(
+                "JOURNAL_STREAM",
+                format!("{}:{}", stream.dev(), stream.ino()),
+            );
+        }
+        assert!(!command.status().expect("it runs").success());
+        fs::read_to_string(&log).expect("a log")
+    };
+
+    for (arguments, reason) in [(&[][..], "unknown field"), (&["--fly"], "--fly")] {
+        let text = refusal(arguments, true);
+        assert!(text.contains(reason) && text.lines().count() > 1, "{text}");
+        assert!(text.lines().all(|line| line.starts_with("<3>")), "{text}");
+
+        let json = refusal(&[arguments, &["--log-format", "json"]].concat(), false);
+        let event: Value = serde_json::from_str(&json).expect("one object");
+        assert_eq!(event["level"], "ERROR", "{json}");
+        assert!(json.contains(reason) && json.lines().count() == 1, "{json}");
+    }
+}
+
+#[test]
 fn an_agent_outlives_its_terminal() {
     let service = Service::new();
     let agent = service.command();

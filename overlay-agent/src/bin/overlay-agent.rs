@@ -3,6 +3,8 @@
 #![forbid(unsafe_code)]
 
 use std::{
+    env,
+    ffi::OsString,
     io::{self, Write as _},
     os::unix::net::UnixStream,
     path::{Path, PathBuf},
@@ -97,17 +99,19 @@ enum Command {
 }
 
 fn main() -> ExitCode {
-    let arguments = Arguments::parse();
+    let arguments = match Arguments::try_parse() {
+        Ok(arguments) => arguments,
+        Err(error) => return wrong_usage(&error),
+    };
     let filter = match log::filter(&arguments.log) {
         Ok(filter) => filter,
-        Err(error) => Arguments::command()
-            .error(
-                ErrorKind::ValueValidation,
-                format!("--log {}: {error}", arguments.log),
-            )
-            .exit(),
+        Err(error) => {
+            let message = format!("--log {}: {error}", arguments.log);
+            return wrong_usage(&Arguments::command().error(ErrorKind::ValueValidation, message));
+        }
     };
-    log::start(filter, arguments.log_format);
+    let format = arguments.log_format;
+    log::start(filter, format);
     let done = match &arguments.command {
         Some(Command::Uninstall { force, keep_data }) => {
             let extent = match (force, keep_data) {
@@ -120,23 +124,40 @@ fn main() -> ExitCode {
         Some(Command::Manual { directory }) => write_manual(Arguments::command(), "8", directory)
             .with_context(|| format!("write to {}", directory.display())),
         None => match &arguments.check {
-            Some(file) => return check(file),
+            Some(file) => return check(file, format),
             None => daemon(arguments),
         },
     };
     match done {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            // If standard error is closed, only the exit status reports the failure.
-            let written = writeln!(io::stderr().lock(), "overlay-agent: {error:#}");
-            drop(written);
+            log::fatal(&format!("overlay-agent: {error:#}"), format);
             ExitCode::FAILURE
         }
     }
 }
 
+/// Prints clap's message, or help and version. Where standard error is a log, the message has the form of that.
+fn wrong_usage(error: &clap::Error) -> ExitCode {
+    let typed: Vec<OsString> = env::args_os().collect();
+    let is_json = typed.iter().any(|word| word == "--log-format=json")
+        || typed
+            .windows(2)
+            .any(|words| words == ["--log-format", "json"]);
+    if !error.use_stderr() || !is_json && !log::is_journal() {
+        error.exit();
+    }
+    let format = if is_json {
+        LogFormat::Json
+    } else {
+        LogFormat::Text
+    };
+    log::fatal(&error.to_string(), format);
+    ExitCode::from(2)
+}
+
 /// Checks a configuration file, and reports every error.
-fn check(file: &Path) -> ExitCode {
+fn check(file: &Path, format: LogFormat) -> ExitCode {
     let errors = match Settings::check(file) {
         Ok(settings) => {
             let kind = match settings.cluster {
@@ -154,11 +175,9 @@ fn check(file: &Path) -> ExitCode {
         }
         Err(errors) => errors,
     };
-    let lines = errors
-        .into_iter()
-        .map(|error| format!("{:#}\n", anyhow::Error::from(error)));
-    let lines: Vec<String> = lines.collect();
-    drop(io::stderr().lock().write_all(lines.concat().as_bytes()));
+    for error in errors {
+        log::fatal(&format!("{:#}", anyhow::Error::from(error)), format);
+    }
     ExitCode::FAILURE
 }
 
