@@ -10,6 +10,7 @@ use futures_util::{Stream, future::BoxFuture};
 use http_body_util::{BodyExt, Full};
 use hyper::{Method, Request, StatusCode};
 use serde::Serialize;
+use serde_json::{Map, Value};
 use tokio::time::timeout;
 
 use super::{
@@ -22,6 +23,9 @@ use super::{
 
 /// An audit of a million entries on a busy machine takes seconds; more means that the agent hangs.
 const PATIENCE: Duration = Duration::from_mins(1);
+
+/// Bytes of the longest name in a path or query. Several of them, escaped, still fit into a URI.
+const LONGEST_NAME: usize = 4096;
 
 /// Asks the agent of one run directory; every request has a connection of its own.
 #[derive(Clone, Debug)]
@@ -59,6 +63,7 @@ impl Client {
             Some(_) => serde_json::to_vec(&call).map_err(|source| self.not_understood(source))?,
             None => Vec::new(),
         };
+        check_lengths(&mut call, body.len())?;
         let request = request(C::METHOD, &target(&mut call), body.into())?;
         let reply = self.round_trip(request).await?;
         serde_json::from_slice(&reply).map_err(|source| self.not_understood(source))
@@ -122,6 +127,32 @@ impl Client {
         let socket = self.socket.clone();
         ClientError::NotUnderstood { socket, source }
     }
+}
+
+/// Refuses what HTTP cannot carry, or the agent would not read.
+fn check_lengths<C: Call>(call: &mut C, body: usize) -> Result<(), ClientError> {
+    let check = |what, length, limit| {
+        if length > limit {
+            return Err(ClientError::TooLong {
+                what,
+                length,
+                limit,
+            });
+        }
+        Ok(())
+    };
+    check(
+        "a name",
+        call.name().map_or(0, |name| name.len()),
+        LONGEST_NAME,
+    )?;
+    if C::BODY.is_some() {
+        return check("the request", body, C::MAX_BODY);
+    }
+    let fields = serde_json::to_value(call).unwrap_or_default();
+    let values = fields.as_object().into_iter().flat_map(Map::values);
+    let mut texts = values.filter_map(Value::as_str);
+    texts.try_for_each(|text| check("a name", text.len(), LONGEST_NAME))
 }
 
 fn request(method: Method, path: &str, body: Bytes) -> Result<Request<Full<Bytes>>, ClientError> {

@@ -62,6 +62,16 @@ pub enum ClientError {
         #[source]
         source: serde_json::Error,
     },
+    /// The request was not sent.
+    #[error("{what} is too long: it has {length} bytes, and the limit is {limit}")]
+    TooLong {
+        /// Which part of it.
+        what: &'static str,
+        /// Its length, bytes.
+        length: usize,
+        /// The most that it may have.
+        limit: usize,
+    },
     /// BUG: a request that HTTP cannot carry was made.
     #[error("BUG: the request cannot be written")]
     Request {
@@ -91,7 +101,7 @@ impl ClientError {
                 Some("use an `overlay` of the same version as the agent".to_owned())
             }
             Self::Refused(refusal) => refusal.help.clone(),
-            Self::Connect { .. } | Self::Request { .. } => None,
+            Self::Connect { .. } | Self::TooLong { .. } | Self::Request { .. } => None,
         }
     }
 }

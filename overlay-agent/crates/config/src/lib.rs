@@ -13,6 +13,7 @@ mod load;
 mod locate;
 mod metrics;
 mod name;
+mod nesting;
 mod network;
 mod node;
 mod outside;

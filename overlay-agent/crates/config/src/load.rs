@@ -15,7 +15,7 @@ use super::{
     encryption,
     endpoint::{self, EndpointFile},
     locate::{self, Step},
-    metrics, network, node, outside,
+    metrics, nesting, network, node, outside,
     problem::{Place, Problem, Refusal, Refusals, names},
     services, swarm,
     text::{self, Slip},
@@ -61,6 +61,7 @@ impl Settings {
         data_dir: impl Into<PathBuf>,
         run_dir: impl Into<PathBuf>,
     ) -> Result<Self, SettingsError> {
+        check_nesting(text, path)?;
         let typed: Option<typed::File> =
             serde_yaml::from_str(text).map_err(|source| not_understood(source, text, path))?;
         let directories = [
@@ -82,6 +83,7 @@ impl Settings {
             let path = path.to_owned();
             vec![SettingsError::Read { path, source }]
         })?;
+        check_nesting(&text, path).map_err(|error| vec![error])?;
         if let Err(error) = serde_yaml::from_str::<IgnoredAny>(&text) {
             return Err(vec![not_understood(error, &text, path)]);
         }
@@ -145,6 +147,14 @@ fn follows_from(error: &SettingsError, left_out: &BTreeSet<locate::Path>, text: 
     let list = [Step::Key("cluster".to_owned()), Step::Key(list.to_owned())];
     let is_out = left_out.iter().any(|path| list.starts_with(path));
     is_out || name.is_some_and(|name| locate::names_in(text, &list).contains(name))
+}
+
+fn check_nesting(text: &str, path: &Path) -> Result<(), SettingsError> {
+    let path = path.to_owned();
+    match nesting::too_deep(text) {
+        Some(Slip { line, what }) => Err(SettingsError::Slip { path, line, what }),
+        None => Ok(()),
+    }
 }
 
 fn not_understood(source: serde_yaml::Error, text: &str, path: &Path) -> SettingsError {

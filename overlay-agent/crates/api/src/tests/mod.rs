@@ -55,6 +55,29 @@ fn hanging() -> FakeAgent {
 }
 
 #[tokio::test]
+async fn what_is_too_long_is_refused_with_its_limit_before_it_is_sent() {
+    let nobody = Client::new(&PathBuf::from("/proc/none"));
+    let (longest, long) = ("%".repeat(4096), "a".repeat(70_000));
+
+    for error in [
+        nobody.send(detach(&long, None)).await.unwrap_err(),
+        nobody.send(explain("a", &long, None)).await.unwrap_err(),
+    ] {
+        let message = "a name is too long: it has 70000 bytes, and the limit is 4096";
+        assert_eq!(error.to_string(), message);
+    }
+    let large = nobody.send(request(&long.repeat(30))).await.unwrap_err();
+    assert!(
+        large.to_string().ends_with("the limit is 2097152"),
+        "{large}"
+    );
+    let fits = nobody
+        .send(explain(&longest, &longest, Some(&longest)))
+        .await;
+    assert!(matches!(fits, Err(ClientError::NotRunning { .. })));
+}
+
+#[tokio::test]
 async fn requests_and_replies_arrive_as_they_are() {
     let sent = AttachRequest {
         addresses: vec!["10.1.0.77".parse().unwrap()],

@@ -1,8 +1,8 @@
 //! `overlay swarm backup` and `overlay swarm init --restore`.
 
 use std::{
-    fs,
-    io::{self, IsTerminal as _, Read as _},
+    fs::File,
+    io::{self, IsTerminal as _, Read},
     path::Path,
 };
 
@@ -11,6 +11,7 @@ use overlay_api::{
     Client,
     types::{BackupFile, BackupOptions, SwarmBackup, SwarmRestore},
 };
+use overlay_files::TextError;
 use zeroize::Zeroizing;
 
 use super::Answer;
@@ -18,6 +19,9 @@ use crate::{arguments::swarm::InitArguments, format::Format, output, private_fil
 
 /// Standard input or output.
 const STREAM: &str = "-";
+
+/// Bytes of the longest backup that is read.
+const LONGEST: u64 = 512 << 20;
 
 /// How a backup begins.
 const BACKUP: &[u8] = b"overlay swarm backup ";
@@ -96,15 +100,23 @@ pub(super) async fn restore(
 
 fn read(file: &Path) -> anyhow::Result<BackupFile> {
     let bytes = if file == Path::new(STREAM) {
-        let mut bytes = Zeroizing::new(Vec::new());
-        let read = io::stdin().lock().read_to_end(&mut bytes);
-        read.context("read the backup from standard input")?;
-        bytes
+        let read = read_at_most(io::stdin().lock(), LONGEST);
+        read.context("read the backup from standard input")?
     } else {
-        let read = fs::read(file).with_context(|| format!("read the backup {}", file.display()));
-        Zeroizing::new(read?)
+        let read = File::open(file).and_then(|file| read_at_most(file, LONGEST));
+        read.with_context(|| format!("read the backup {}", file.display()))?
     };
     Ok(BackupFile::new(original(bytes)))
+}
+
+fn read_at_most(input: impl Read, limit: u64) -> io::Result<Zeroizing<Vec<u8>>> {
+    let mut bytes = Zeroizing::new(Vec::new());
+    if input.take(limit + 1).read_to_end(&mut bytes)? as u64 > limit {
+        // It is no backup, and wiping it would take longer than reading it.
+        drop(std::mem::take(&mut *bytes));
+        return Err(io::Error::other(TextError::TooLarge { limit }));
+    }
+    Ok(bytes)
 }
 
 /// The file as it was written, if a program that takes it for text has changed its encoding or its line ends since.
@@ -124,6 +136,13 @@ fn original(bytes: Zeroizing<Vec<u8>>) -> Zeroizing<Vec<u8>> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_endless_input_is_refused() {
+        assert_eq!(*read_at_most(&b"1234"[..], 4).unwrap(), b"1234");
+        let refused = read_at_most(io::repeat(0), 4).unwrap_err().to_string();
+        assert!(refused.contains("more than 4 bytes"), "{refused}");
+    }
 
     #[test]
     fn a_backup_that_went_through_an_editor_is_read_as_it_was_written() {

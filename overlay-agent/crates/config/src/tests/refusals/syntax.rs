@@ -69,3 +69,11 @@ fn a_value_of_the_wrong_kind() {
         &["vni: invalid type: integer `-1`"],
     );
 }
+
+#[test]
+fn brackets_that_are_nested_too_deeply() {
+    misread(
+        &format!("\nnode: {}", "[".repeat(100_000)),
+        &["agent.yaml, line 2: lists and maps are nested more than 64 levels deep"],
+    );
+}
