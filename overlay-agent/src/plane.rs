@@ -54,6 +54,7 @@ pub(super) async fn start(
 ) -> Result<(Arc<Shared>, mpsc::Sender<Command>, BackgroundTasks), Error> {
     // Before the present state is read, so that no later change is missed.
     let watcher = Watcher::open()?;
+    let policies = kernel_watch::policies();
     let interval = settings.audit_interval;
     let (gone, gone_backends) = mpsc::unbounded_channel();
     let senders = Senders { changes, gone };
@@ -71,7 +72,7 @@ pub(super) async fn start(
     spawn_until(&mut tasks, cancel.clone(), {
         let (commands, shared) = (commands.clone(), Arc::clone(&shared));
         async move {
-            kernel_watch::watch(watcher, commands, shared).await?;
+            kernel_watch::watch(watcher, policies, commands, shared).await?;
             Ok("watch")
         }
     });

@@ -139,7 +139,7 @@ fn take_over(
     }
     let directory = restore(&store, &mut plumbing, &desired, pools)?;
 
-    let underlay = KernelUnderlay::open()?;
+    let underlay = KernelUnderlay::open(&settings)?;
     let ports = Ports {
         datapath,
         underlay,

@@ -1,14 +1,19 @@
 //! The host's own network, read over netlink.
 
 use std::{
+    array,
     collections::{BTreeMap, BTreeSet},
     net::IpAddr,
 };
 
 use ipnet::IpNet;
-use overlay_datapath::control::{PortError, PortErrorKind, Underlay, UnderlayDevice};
-use overlay_kernel::netlink::{self, Link, LinkFlags, Resolved, Socket};
-use overlay_model::UnderlayRoute;
+use overlay_config::Settings;
+use overlay_datapath::control::{PortError, PortErrorKind, Underlay, UnderlayDevice, planner};
+use overlay_kernel::{
+    netlink::{self, Link, LinkFlags, Resolved, Socket},
+    xfrm::{self, HostPolicies, Treatment, XfrmSocket},
+};
+use overlay_model::{EncryptionMark, UnderlayRoute};
 
 use super::plumbing::is_our_name;
 
@@ -22,13 +27,18 @@ const MIN_LEARNED_MTU: u32 = 1280 + 50;
 #[derive(Debug)]
 pub(super) struct KernelUnderlay {
     socket: Socket,
+    /// UDP port of VXLAN.
+    port: u16,
+    mark: EncryptionMark,
 }
 
 impl KernelUnderlay {
     /// Works in the calling thread's network namespace.
-    pub(super) fn open() -> Result<Self, netlink::Error> {
+    pub(super) fn open(settings: &Settings) -> Result<Self, netlink::Error> {
         Ok(Self {
             socket: Socket::open()?,
+            port: settings.port,
+            mark: settings.encryption.mark,
         })
     }
 
@@ -36,6 +46,7 @@ impl KernelUnderlay {
         &mut self,
         source: IpAddr,
         destination: IpAddr,
+        treatment: Treatment,
         devices: &mut BTreeMap<u32, Link>,
     ) -> Result<Option<UnderlayRoute>, netlink::Error> {
         // If the lookup fails, a packet would be refused as well.
@@ -53,11 +64,19 @@ impl KernelUnderlay {
                 link => devices.entry(ifindex).or_insert(link?),
             },
         };
+        // The route may be gone by now; its removal causes another look.
+        let paths = self.socket.paths(destination, source).unwrap_or_default();
+        let others: BTreeSet<u32> = paths.into_iter().filter(|it| *it != ifindex).collect();
+        let mut others = others.into_iter();
+        let mtu = path_mtu(&resolved, destination, link.mtu);
         Ok(Some(UnderlayRoute {
             ifindex,
             next_hop: resolved.gateway.unwrap_or(destination),
-            mtu: path_mtu(&resolved, destination, link.mtu),
+            mtu: within_ipsec(mtu, treatment.overhead, destination),
             is_ethernet: is_ethernet(link),
+            other_devices: array::from_fn(|_| others.next().unwrap_or(0)),
+            outbound: treatment.outbound,
+            inbound: treatment.inbound,
         }))
     }
 }
@@ -70,8 +89,17 @@ impl Underlay for KernelUnderlay {
     ) -> Result<BTreeMap<IpAddr, UnderlayRoute>, PortError> {
         let mut devices = BTreeMap::new();
         let mut underlay_routes = BTreeMap::new();
+        let policies = host_policies(self.mark).map_err(|error| {
+            PortError::new(
+                "read",
+                "the host's IPsec policies",
+                PortErrorKind::Other,
+                error,
+            )
+        })?;
         for destination in destinations {
-            let way = self.way(source, destination, &mut devices);
+            let treatment = policies.treatment(source, destination, self.port);
+            let way = self.way(source, destination, treatment, &mut devices);
             let way = way.map_err(|error| failed("find the way to", destination, error))?;
             underlay_routes.extend(way.map(|way| (destination, way)));
         }
@@ -157,6 +185,21 @@ impl Underlay for KernelUnderlay {
     }
 }
 
+/// The xfrm policies of other programs. A kernel without `xfrm_user` has none that could be read.
+pub(super) fn host_policies(ours: EncryptionMark) -> Result<HostPolicies, xfrm::Error> {
+    match XfrmSocket::open() {
+        Err(error) if error.is_unsupported() => Ok(HostPolicies::default()),
+        socket => socket?.host_policies(ours),
+    }
+}
+
+/// The MTU that is left of a path if the host's `IPsec` adds at most `added` bytes. Since it mostly adds less, the
+/// containers' IPv6 keeps the 1280 bytes that it needs.
+fn within_ipsec(mtu: u32, added: u32, destination: IpAddr) -> u32 {
+    let least = mtu.min(1280 + planner::overhead(destination));
+    mtu.saturating_sub(added).max(least)
+}
+
 /// Whether the host's own stack receives packets from others by this device. The ports of a bridge or a bond hand
 /// everything to that.
 fn may_bring_clients(link: &Link) -> bool {
@@ -193,6 +236,16 @@ fn failed(operation: &'static str, address: IpAddr, error: netlink::Error) -> Po
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_hosts_ipsec_leaves_room_for_ipv6() {
+        let (v4, v6) = (IpAddr::from([192, 0, 2, 2]), IpAddr::from([1; 16]));
+
+        assert_eq!(within_ipsec(1500, 84, v4), 1416);
+        assert_eq!(within_ipsec(1400, 84, v4), 1330);
+        assert_eq!(within_ipsec(1400, 84, v6), 1350);
+        assert_eq!(within_ipsec(1300, 84, v4), 1300);
+    }
 
     #[test]
     fn only_ipv4_believes_what_the_kernel_learned_and_within_limits() {

@@ -5,7 +5,10 @@
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use nix::net::if_::if_indextoname;
-use overlay_kernel::netlink::{Change, Error, Watcher};
+use overlay_kernel::{
+    netlink::{Change, Error, Watcher},
+    xfrm::Monitor,
+};
 use tokio::{sync::mpsc, time::Instant};
 use tracing::warn;
 
@@ -17,15 +20,23 @@ const DEBOUNCE: Duration = Duration::from_millis(200);
 /// Reports to the owner which devices are gone, and when the underlay may have changed.
 pub(super) async fn watch(
     mut watcher: Watcher,
+    mut policies: Option<Monitor>,
     commands: mpsc::Sender<Command>,
     shared: Arc<Shared>,
 ) -> Result<(), Error> {
     let mut refresh_at: Option<Instant> = None;
+    let mut quiet_until = Instant::now();
     loop {
         let change = tokio::select! {
             change = watcher.next() => change?,
+            () = changed(&mut policies) => {
+                // Packets bypass a new policy until the refresh, so the first one of a burst does not wait.
+                refresh_at = Some(quiet_until);
+                continue;
+            }
             () = until(refresh_at) => {
                 refresh_at = None;
+                quiet_until = Instant::now() + DEBOUNCE;
                 if commands.send(Command::Refresh).await.is_err() {
                     return Ok(());
                 }
@@ -42,6 +53,35 @@ pub(super) async fn watch(
             return Ok(());
         }
     }
+}
+
+/// Subscribes to changes of the xfrm policies, if the kernel can report them.
+pub(super) fn policies() -> Option<Monitor> {
+    match Monitor::of_policies() {
+        Ok(monitor) => Some(monitor),
+        Err(error) if error.is_unsupported() => None,
+        Err(error) => {
+            warn_of_silence(&error);
+            None
+        }
+    }
+}
+
+async fn changed(policies: &mut Option<Monitor>) {
+    let Some(monitor) = policies else {
+        return std::future::pending().await;
+    };
+    if let Err(error) = monitor.changed().await {
+        warn_of_silence(&error);
+        *policies = None;
+    }
+}
+
+fn warn_of_silence(error: &(dyn std::error::Error + 'static)) {
+    warn!(
+        error,
+        "changes of the host's IPsec policies take effect at the next audit only"
+    );
 }
 
 #[derive(Default)]

@@ -89,6 +89,8 @@ pub mod map {
     pub const PEER: &str = "PEER";
     /// `Address` → `u32` peer id: the peer with this outer source address.
     pub const PEER_BY_ADDR: &str = "PEER_BY_ADDR";
+    /// `ArrivalKey` → `u32` peer id: the peers whose packets the programs decapsulate, and at which devices.
+    pub const ARRIVAL: &str = "ARRIVAL";
     /// `u32` VNI → `Network`.
     pub const NETWORK: &str = "NETWORK";
     /// Index 0 → `Node`: this node.
@@ -147,7 +149,7 @@ pub mod map {
     pub const SOCKET_END: &str = "SOCKET_END";
 
     /// Every map of the object that is pinned.
-    pub const ALL: [&str; 32] = [
+    pub const ALL: [&str; 33] = [
         ENDPOINT,
         INTERFACE,
         ROUTE,
@@ -180,6 +182,7 @@ pub mod map {
         PORT_RANGE,
         CLIENT,
         SOCKET_END,
+        ARRIVAL,
     ];
 }
 

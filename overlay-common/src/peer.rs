@@ -21,6 +21,28 @@ shared! {
         /// Zero.
         pub _reserved: u32,
     }
+
+    /// Key: a peer's address, and a device at which the programs believe it.
+    pub struct ArrivalKey [24] {
+        /// Outer source.
+        pub address: Address,
+        /// Index of a device that leads to the peer.
+        pub ifindex: u32,
+        /// Zero.
+        pub _reserved: u32,
+    }
+}
+
+impl ArrivalKey {
+    /// The key of packets from `address` that the device `ifindex` receives.
+    #[inline(always)]
+    pub const fn new(address: Address, ifindex: u32) -> Self {
+        Self {
+            address,
+            ifindex,
+            _reserved: 0,
+        }
+    }
 }
 
 /// [`Peer::encap`]: the program writes the outer headers itself.

@@ -24,7 +24,8 @@ pub enum Walk {
     NeighbourAnswered = 8,
     /// Fragmentation-needed or packet-too-big sent to a container.
     MtuReported = 9,
-    /// VXLAN for this node that only the kernel can decapsulate: outer fragments, IP options.
+    /// VXLAN for this node that the kernel has to decapsulate: outer fragments, IP options, and packets that must pass
+    /// the host's rules first.
     LeftToKernel = 10,
     /// From a container to a VIP, sent on to a task.
     Balanced = 20,

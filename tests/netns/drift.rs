@@ -21,13 +21,14 @@ const VXLAN: &str = "ovl-vxlan";
 const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// For each map, the index of a key's byte that may have any value.
-const FREE_BYTE: [(&str, usize); 7] = [
+const FREE_BYTE: [(&str, usize); 8] = [
     ("ENDPOINT", 15),
     ("INTERFACE", 2),
     ("ROUTE", 15),
     ("BLOCK", 7),
     ("PEER", 2),
     ("PEER_BY_ADDR", 15),
+    ("ARRIVAL", 15),
     ("NETWORK", 1),
 ];
 

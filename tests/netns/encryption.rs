@@ -1,11 +1,7 @@
 //! Encrypted networks on a kernel that need not be able to encrypt: nothing leaves unencrypted, and only decrypted
 //! packets are delivered.
 
-use std::{
-    io::ErrorKind,
-    net::{IpAddr, UdpSocket},
-    time::Duration,
-};
+use std::net::IpAddr;
 
 use overlay_tests::{
     Counters, Namespace, Pair, Session, StaticConfig, Underlay, Wiring,
@@ -14,15 +10,13 @@ use overlay_tests::{
     traffic::{Capture, Cleartext, Form, ping},
 };
 
+use crate::scene::Inbox;
+
 const BLUE_VNI: u32 = 4096;
 const RED_VNI: u32 = 4097;
-const PORT: u16 = 7000;
 
 /// Forged packets of all forms together.
 const FORGERIES: u32 = 1_000_000;
-
-/// How long to wait for packets that must not come.
-const QUIET_PERIOD: Duration = Duration::from_millis(500);
 
 /// Counters of packets that were delivered to a container.
 const DELIVERIES: [&str; 4] = ["decapsulated", "tunnelled", "decrypted", "balanced-answer"];
@@ -66,7 +60,7 @@ fn forgery(pair: &Pair, vni: u32, inner: (IpAddr, IpAddr)) -> Cleartext {
         hosts: (v4(1), v4(0)),
         vni,
         inner,
-        port: PORT,
+        port: Inbox::PORT,
     }
 }
 
@@ -76,29 +70,6 @@ fn blue(pair: &Pair) -> [(IpAddr, IpAddr); 2] {
         (pair.two.v4().into(), pair.one.v4().into()),
         (pair.two.v6().into(), pair.one.v6().into()),
     ]
-}
-
-/// Listens in `one` on every address.
-fn listen(pair: &Pair) -> UdpSocket {
-    let bind = || UdpSocket::bind(("::", PORT));
-    let socket = pair.one.namespace().run(bind).expect("the namespace");
-    let socket = socket.expect("a socket");
-    socket
-        .set_read_timeout(Some(QUIET_PERIOD))
-        .expect("a limit");
-    socket
-}
-
-/// Number of datagrams received, until none comes for a while.
-fn count_received(socket: &UdpSocket) -> u64 {
-    let mut count = 0;
-    loop {
-        match socket.recv(&mut [0; 64]) {
-            Ok(_) => count += 1,
-            Err(error) if error.kind() == ErrorKind::WouldBlock => return count,
-            Err(error) => panic!("{error}"),
-        }
-    }
 }
 
 fn counted(pair: &Pair, action: impl FnOnce()) -> Counters {
@@ -115,7 +86,7 @@ fn of_a_million_forgeries_none_is_delivered_and_all_are_counted() {
     let (pair, [red_one, red_two]) = scene();
     let nft = [ACCEPTS_EVERYTHING];
     pair.a.namespace().exec("nft", &nft).expect("a firewall");
-    let server = listen(&pair);
+    let server = Inbox::of(pair.one.namespace());
     let forms = [Form::Whole, Form::Options, Form::Parts];
     let each = FORGERIES / (2 * 3) + 1;
 
@@ -128,7 +99,7 @@ fn of_a_million_forgeries_none_is_delivered_and_all_are_counted() {
         }
     });
 
-    assert_eq!(count_received(&server), 0);
+    assert_eq!(server.count(), 0);
     for delivery in DELIVERIES {
         assert_eq!(counters.walk(delivery), 0, "{counters:?}");
     }
@@ -140,13 +111,13 @@ fn of_a_million_forgeries_none_is_delivered_and_all_are_counted() {
             plain.send(forger(&pair), form, 10).expect("sent");
         }
     });
-    assert_eq!(count_received(&server), 30, "{counters:?}");
+    assert_eq!(server.count(), 30, "{counters:?}");
 }
 
 #[test]
 fn a_packet_is_taken_only_with_the_mark_of_the_node_that_has_its_sender() {
     let (pair, [red_one, red_two]) = scene();
-    let server = listen(&pair);
+    let server = Inbox::of(pair.one.namespace());
     let [v4, v6] = blue(&pair);
     let nobody = (cluster::BLUE_NOBODY.into(), v4.1);
     let own = (pair.one.v4().into(), v4.1);
@@ -183,11 +154,11 @@ fn a_packet_is_taken_only_with_the_mark_of_the_node_that_has_its_sender() {
             Ok(walk) => {
                 assert_eq!(counters.walk(walk), 10, "{case}");
                 assert_eq!(counters.losses(), [], "{case}");
-                assert_eq!(count_received(&server), 10, "{case}");
+                assert_eq!(server.count(), 10, "{case}");
             }
             Err(reason) => {
                 assert_eq!(counters.losses(), [(reason, 10)], "{case}");
-                assert_eq!(count_received(&server), 0, "{case}");
+                assert_eq!(server.count(), 0, "{case}");
             }
         }
     }
@@ -198,7 +169,7 @@ fn a_packet_is_taken_only_with_the_mark_of_the_node_that_has_its_sender() {
         plain.send(forger(&pair), Form::Options, 5).expect("sent");
     });
     assert_eq!(counters.walk("tunnelled"), 5, "{counters:?}");
-    assert_eq!(count_received(&server), 5);
+    assert_eq!(server.count(), 5);
 }
 
 #[test]

@@ -1,5 +1,6 @@
 //! Real agents, real packets: hosts and containers made of network namespaces. Needs root.
 
+mod arrival;
 mod commands;
 mod drift;
 mod driver;
@@ -7,6 +8,7 @@ mod encryption;
 mod engine_names;
 mod firewalls;
 mod fragments;
+mod host_ipsec;
 mod idle;
 mod interop;
 mod isolation;

@@ -11,13 +11,14 @@ use overlay_tests::{Host, process};
 use serde::{Deserialize, de::DeserializeOwned};
 
 /// The maps whose entries the agent writes.
-pub(crate) const TABLES: [&str; 7] = [
+pub(crate) const TABLES: [&str; 8] = [
     "ENDPOINT",
     "INTERFACE",
     "ROUTE",
     "BLOCK",
     "PEER",
     "PEER_BY_ADDR",
+    "ARRIVAL",
     "NETWORK",
 ];
 

@@ -1,6 +1,10 @@
 //! Set-up and traffic that several of these tests share.
 
-use std::net::IpAddr;
+use std::{
+    io::ErrorKind,
+    net::{IpAddr, UdpSocket},
+    time::Duration,
+};
 
 use anyhow::{Context as _, Result, ensure};
 use overlay_tests::{
@@ -95,4 +99,34 @@ pub(crate) fn set_mtu(guest: &Guest, mtu: u32) -> Result<()> {
         .ip(&[format!("link set eth0 mtu {mtu}")])
         .with_context(|| format!("changing the MTU of {}", guest.name()))?;
     Ok(())
+}
+
+/// A UDP socket on every address of a namespace.
+pub(crate) struct Inbox(UdpSocket);
+
+impl Inbox {
+    pub(crate) const PORT: u16 = 7000;
+
+    /// How long to wait for packets that must not come.
+    const QUIET_PERIOD: Duration = Duration::from_millis(500);
+
+    pub(crate) fn of(namespace: &Namespace) -> Self {
+        let socket = namespace.run(|| UdpSocket::bind(("::", Self::PORT)));
+        let socket = socket.expect("the namespace").expect("a socket");
+        let limited = socket.set_read_timeout(Some(Self::QUIET_PERIOD));
+        limited.expect("a limit");
+        Self(socket)
+    }
+
+    /// Number of datagrams received, until none comes for a while.
+    pub(crate) fn count(&self) -> u64 {
+        let mut count = 0;
+        loop {
+            match self.0.recv(&mut [0; 64]) {
+                Ok(_) => count += 1,
+                Err(error) if error.kind() == ErrorKind::WouldBlock => return count,
+                Err(error) => panic!("{error}"),
+            }
+        }
+    }
 }

@@ -26,7 +26,7 @@ use overlay_common::{
     interface::Interface,
     network::{NETWORK_INTERNAL, Network},
     node::Node,
-    peer::{ENCAP_DEVICE, ENCAP_NATIVE, Peer},
+    peer::{ArrivalKey, ENCAP_DEVICE, ENCAP_NATIVE, Peer},
     reason::Reason,
     route::{self, BlockKey, Route},
     walk::{Count, Walk},
@@ -297,6 +297,16 @@ impl Fixture {
             .expect("remove");
     }
 
+    /// Lets the route to a peer leave by another device than the one at which test packets arrive.
+    pub(crate) fn reroute(&mut self, peer: Address) {
+        let mut arrivals: HashMap<_, ArrivalKey, u32> = self.map(abi::map::ARRIVAL);
+        let id = arrivals.get(&ArrivalKey::new(peer, 1), 0).expect("a peer");
+        arrivals.remove(&ArrivalKey::new(peer, 1)).expect("remove");
+        arrivals
+            .insert(ArrivalKey::new(peer, 5), id, 0)
+            .expect("insert");
+    }
+
     pub(crate) fn set_peer_mtu(&mut self, id: u32, mtu: u32) {
         let mut peers: HashMap<_, u32, Peer> = self.map(abi::map::PEER);
         let mut peer = peers.get(&id, 0).expect("the peer");
@@ -406,6 +416,9 @@ impl Fixture {
             by_id.insert(id, peer, 0).expect("insert");
             let mut by_address: HashMap<_, Address, u32> = self.map(abi::map::PEER_BY_ADDR);
             by_address.insert(peer.remote, id, 0).expect("insert");
+            let mut arrivals: HashMap<_, ArrivalKey, u32> = self.map(abi::map::ARRIVAL);
+            let at_loopback = ArrivalKey::new(peer.remote, 1);
+            arrivals.insert(at_loopback, id, 0).expect("insert");
         }
     }
 

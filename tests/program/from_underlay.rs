@@ -2,6 +2,7 @@
 
 use overlay_common::{
     abi::program::{FROM_CONTAINER, FROM_TUNNEL, FROM_UNDERLAY},
+    address::Address,
     reason::Reason,
     walk::Walk,
 };
@@ -86,6 +87,25 @@ fn mixed_families_are_decapsulated_where_the_kernel_can_and_left_to_its_device_e
             );
             assert_eq!(outcome.packet, packet);
         }
+    }
+}
+
+#[test]
+fn at_a_device_that_does_not_lead_to_the_peer_its_packets_are_left_to_the_kernel() {
+    let mut fixture = Fixture::new();
+    fixture.reroute(Address::from_v4(PEER_VTEP));
+    fixture.reroute(Address::from_v6(PEER_VTEP_V6));
+    for packet in [
+        from_peer(VNI, &inner(0)),
+        from_peer(OTHER_VNI, &inner(0)),
+        from_peer_v6(&inner_v6()),
+    ] {
+        let outcome = fixture.run(FROM_UNDERLAY, &packet);
+
+        assert_eq!(
+            (outcome.action, outcome.walks, outcome.packet),
+            (Action::Pass, vec![(Walk::LeftToKernel, 1)], packet)
+        );
     }
 }
 
@@ -343,9 +363,8 @@ fn too_big(mtu: u32, label: u32) -> Vec<u8> {
     ethernet(NEXT_MAC, HOST_MAC, 0x86dd, &packet)
 }
 
-#[test]
-fn a_narrow_path_is_known_from_the_first_report_about_a_packet_of_ours() {
-    let mut fixture = Fixture::new();
+/// Sends a large packet to peer 2; returns it, and the flow label that a true [`too_big`] quotes.
+fn large_packet(fixture: &mut Fixture) -> (Vec<u8>, u32) {
     let ip = Ipv4 {
         flags_offset: Ipv4::DF,
         ..Ipv4::udp()
@@ -356,15 +375,35 @@ fn a_narrow_path_is_known_from_the_first_report_about_a_packet_of_ours() {
     assert_eq!(sent.walks, [(Walk::Encapsulated, 1)]);
     let label = u32::from_be_bytes(sent.packet[14..18].try_into().expect("four bytes")) & 0xf_ffff;
     let port = u32::from(u16::from_be_bytes([sent.packet[54], sent.packet[55]]));
+    (large, label ^ port ^ 0x9c40)
+}
 
-    let forged = fixture.run(FROM_UNDERLAY, &too_big(1400, label ^ port ^ 0x9c40 ^ 1));
+#[test]
+fn a_narrow_path_is_known_from_the_first_report_about_a_packet_of_ours() {
+    let mut fixture = Fixture::new();
+    let (large, label) = large_packet(&mut fixture);
+
+    let forged = fixture.run(FROM_UNDERLAY, &too_big(1400, label ^ 1));
     assert_eq!(forged.action, Action::Pass);
     let sent = fixture.run(FROM_CONTAINER, &large);
     assert_eq!(sent.walks, [(Walk::Encapsulated, 1)]);
 
-    let real = fixture.run(FROM_UNDERLAY, &too_big(1400, label ^ port ^ 0x9c40));
+    let real = fixture.run(FROM_UNDERLAY, &too_big(1400, label));
     assert_eq!(real.action, Action::Pass, "the host learns it too");
     let answered = fixture.run(FROM_CONTAINER, &large);
     assert_eq!(answered.walks, [(Walk::MtuReported, 1)]);
     assert_eq!(answered.packet[40..42], 1330_u16.to_be_bytes());
+}
+
+#[test]
+fn a_report_at_a_device_that_does_not_lead_to_the_peer_is_left_to_the_host() {
+    let mut fixture = Fixture::new();
+    fixture.reroute(Address::from_v6(PEER_VTEP_V6));
+    let (large, label) = large_packet(&mut fixture);
+
+    let report = fixture.run(FROM_UNDERLAY, &too_big(1280, label));
+
+    assert_eq!(report.action, Action::Pass);
+    let sent = fixture.run(FROM_CONTAINER, &large);
+    assert_eq!(sent.walks, [(Walk::Encapsulated, 1)]);
 }

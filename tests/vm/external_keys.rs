@@ -18,7 +18,7 @@ const MAX_PACKETS: u32 = 20_000;
 /// The mark of packets that a state decrypted from the only peer.
 const PEER: &str = "output-mark 0xe5000001 mask 0xffffffff";
 
-const ESP: u8 = 50;
+pub(crate) const ESP: u8 = 50;
 const UDP: u8 = 17;
 
 /// A pair whose network is encrypted.
@@ -62,7 +62,7 @@ fn xfrm(host: &Host, lines: &[String]) {
 }
 
 /// The protocols of the IPv4 packets that enter and leave host `a` while `action` runs.
-fn protocols(pair: &Pair, action: impl FnOnce()) -> Vec<u8> {
+pub(crate) fn protocols(pair: &Pair, action: impl FnOnce()) -> Vec<u8> {
     let directory = pair.session().directory();
     let capture = Capture::whole(pair.a.namespace(), "eth0", "ip", MAX_PACKETS, directory);
     let capture = capture.expect("a capture");

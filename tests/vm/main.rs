@@ -6,6 +6,7 @@ mod disturbance;
 mod driver;
 mod encryption;
 mod external_keys;
+mod host_ipsec;
 mod kernel;
 mod netkit;
 mod reach;
@@ -93,6 +94,7 @@ fn two_hosts_work_from_the_first_start_to_the_uninstallation() {
     containers_of_two_hosts_talk(&pair);
     a_removed_program_comes_back_with_an_audit(&pair);
     traffic_goes_on_while_agents_are_killed_stopped_and_started(&mut pair);
+    host_ipsec::the_hosts_own_ipsec_carries_a_plain_network(&pair);
     nothing_is_left_of_an_uninstalled_agent(&mut pair);
 }
 

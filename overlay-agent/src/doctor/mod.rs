@@ -42,6 +42,7 @@ pub(super) fn examine(shared: &Shared, expected: Option<&Expected>) -> Vec<Check
     checks.push(underlay::address(shared));
     checks.push(underlay::routes(shared));
     checks.push(underlay::encapsulation(shared));
+    checks.extend(underlay::ipsec(shared));
     checks.push(underlay::ports(shared));
     checks.extend(underlay::mtus(shared));
     checks.extend(subnets::overlaps(shared));

@@ -1,15 +1,15 @@
 //! The underlay: device, address and routes to the other nodes.
 
 use overlay_api::types::Check;
-use overlay_datapath::control::{Underlay as _, XdpStatus, planner::overhead};
+use overlay_datapath::control::{Table, Underlay as _, XdpStatus, planner::overhead};
 use overlay_kernel::netlink::Socket;
-use overlay_model::{Encap, Network, Xdp};
+use overlay_model::{Encap, HostPolicy, Network, UnderlayRoute, Xdp};
 
 use super::{chain, fail, ok, some_of, warn};
 use crate::{
     plumbing::{TUNNEL_NAME, holder_of},
     shared::Shared,
-    underlay::KernelUnderlay,
+    underlay::{KernelUnderlay, host_policies},
 };
 
 /// Smallest MTU that IPv6 allows (RFC 8200, 5).
@@ -48,7 +48,7 @@ pub(super) fn tunnel(shared: &Shared) -> Check {
 pub(super) fn address(shared: &Shared) -> Check {
     const NAME: &str = "address";
     let this = shared.desired().this;
-    let device = KernelUnderlay::open()
+    let device = KernelUnderlay::open(&shared.settings)
         .map_err(|error| chain(&error))
         .and_then(|mut underlay| underlay.device_of(this).map_err(|error| chain(&error)));
     match device {
@@ -99,8 +99,13 @@ pub(super) fn encapsulation(shared: &Shared) -> Check {
         .filter(|(_, way)| !way.is_ethernet)
         .map(|(address, _)| address.to_string())
         .collect();
+    let has_policies = (summary.underlay_routes.values()).any(UnderlayRoute::has_host_policy);
     match shared.settings.encap {
         Encap::Device => ok(NAME, format!("by {TUNNEL_NAME}, as configured")),
+        Encap::Native | Encap::Auto if without.is_empty() && has_policies => ok(
+            NAME,
+            format!("by {TUNNEL_NAME} where the host's IPsec policies apply, else by the programs"),
+        ),
         Encap::Native | Encap::Auto if without.is_empty() => ok(NAME, "by the programs"),
         Encap::Native | Encap::Auto => warn(
             NAME,
@@ -111,6 +116,55 @@ pub(super) fn encapsulation(shared: &Shared) -> Check {
             "nothing is lost but speed; use an Ethernet underlay for that",
         ),
     }
+}
+
+/// What the host's own xfrm policies do with our packets, and which of these bypass them. Nothing on a host without any.
+pub(super) fn ipsec(shared: &Shared) -> Vec<Check> {
+    const NAME: &str = "host's IPsec";
+    let policies = match host_policies(shared.settings.encryption.mark) {
+        Ok(policies) => policies,
+        Err(error) => return vec![fail(NAME, chain(&error), "see the agent's log")],
+    };
+    let desired = shared.desired();
+    let summary = shared.summary();
+    let nodes = |is_meant: fn(&UnderlayRoute) -> bool| -> Vec<String> {
+        let routes = summary.underlay_routes.iter();
+        let meant = routes.filter(|(_, route)| is_meant(route));
+        meant.map(|(address, _)| address.to_string()).collect()
+    };
+    let selected = nodes(UnderlayRoute::has_host_policy);
+    let blocked = nodes(|route| [route.outbound, route.inbound].contains(&HostPolicy::Blocks));
+    let port = shared.settings.port;
+    let mut checks = Vec::new();
+    if !blocked.is_empty() {
+        checks.push(fail(
+            NAME,
+            format!("xfrm policies block VXLAN to or from {}", some_of(&blocked)),
+            format!("allow UDP port {port} between the nodes; see `ip xfrm policy` and `ip xfrm policy getdefault`"),
+        ));
+    } else if !selected.is_empty() {
+        let detail = format!(
+            "xfrm policies apply to VXLAN to and from {}",
+            some_of(&selected)
+        );
+        checks.push(ok(NAME, detail));
+    }
+    if !selected.is_empty() && desired.networks.iter().any(|known| known.encrypted) {
+        checks.push(warn(
+            NAME,
+            format!("xfrm policies conflict with encrypted networks towards {}", some_of(&selected)),
+            format!("use networks without `--opt encrypted`, or limit the policies so that they do not select UDP port {port}"),
+        ));
+    }
+    let has_ports = (summary.entries.get(&Table::Port)).is_some_and(|ports| *ports > 0);
+    if has_ports && policies.protect_anything() {
+        checks.push(warn(
+            NAME,
+            "xfrm policies do not apply to published ports: requests are accepted and answered in cleartext",
+            "give clients that need protection a VPN device, such as WireGuard, and limit each port to them with `from=`",
+        ));
+    }
+    checks
 }
 
 /// Whether published ports are open, and where their packets are balanced first.

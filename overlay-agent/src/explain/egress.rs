@@ -8,7 +8,7 @@ use overlay_datapath::{
 use overlay_kernel::netlink::Socket;
 use overlay_model::{Encap, InterfaceEntry, PeerEntry, PeerId, Place, RouteEntry};
 
-use super::{delivery, outside, query::Query, service, steps::Steps};
+use super::{delivery, ipsec, outside, query::Query, service, steps::Steps};
 use crate::{plumbing::TUNNEL_NAME, shared::Shared};
 
 /// Walks to the end or to the step that stops the packet; returns whether it arrives.
@@ -264,6 +264,9 @@ fn send(
             "encryption",
             format!("by the kernel's xfrm, which the mark {mark:#010x} asks for it"),
         );
+    }
+    if !ipsec::explain(shared, (peer, is_encrypted), true, steps) {
+        return false;
     }
     note_mtu(shared, query, (peer, is_encrypted), steps);
     true

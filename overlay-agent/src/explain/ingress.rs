@@ -4,9 +4,9 @@ use overlay_datapath::{
     bpf::KernelInspector,
     control::{Hook, Inspect as _, Key, PortError, Program, Row},
 };
-use overlay_model::{PeerEntry, PeerId, Place};
+use overlay_model::{Encap, PeerEntry, PeerId, Place};
 
-use super::{delivery, query::Query, steps::Steps};
+use super::{delivery, ipsec, query::Query, steps::Steps};
 use crate::shared::Shared;
 
 /// Walks to the end or to the step that stops the packet; returns whether it arrives.
@@ -61,6 +61,9 @@ pub(super) fn walk(
         "network",
         format!("{} is VNI {}", query.network.name, query.network.vni),
     );
+    if !ipsec::explain(shared, (&peer, network.is_encrypted), false, steps) {
+        return Ok(false);
+    }
     if network.is_encrypted {
         let mark = shared.settings.encryption.mark.inbound(id);
         steps.pass(
@@ -104,7 +107,7 @@ fn has_program(
         program: Program::FromUnderlay,
         ifindex: peer.ifindex,
     };
-    if peer.ifindex != 0 && inspector.is_attached(underlay)? {
+    if peer.ifindex != 0 && peer.encap == Encap::Native && inspector.is_attached(underlay)? {
         steps.pass(
             "program",
             format!("from_underlay is attached to interface {}", peer.ifindex),

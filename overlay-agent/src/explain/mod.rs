@@ -5,6 +5,7 @@ mod delivery;
 mod egress;
 mod host;
 mod ingress;
+mod ipsec;
 mod outside;
 mod port;
 mod published;

@@ -14,9 +14,13 @@ use crate::context;
 #[map]
 static NARROW_PATH: LruHashMap<Address, Narrow> = LruHashMap::pinned(4096, 0);
 
-/// 1 once there was a report. Most hosts have no narrow path, and need no lookup for each packet.
+/// 1 once there was a report of a kind. Most hosts have no narrow path, and need no lookup for each packet.
 #[map]
-static NARROW_SEEN: Array<u32> = Array::pinned(1, 0);
+static NARROW_SEEN: Array<u32> = Array::pinned(2, 0);
+
+/// The kinds of reports: those in `NARROW_PATH`, and those that only the host's routing table may know.
+const STORED: u32 = 0;
+const LEFT_TO_HOST: u32 = 1;
 
 /// The secret number in flow labels, or 0 before the first packet.
 #[map]
@@ -47,18 +51,40 @@ pub(crate) fn remember(report: &Report) {
         mtu: report.mtu,
         reported: now(),
     };
-    if NARROW_PATH.insert(report.receiver, narrow, 0).is_ok()
-        && let Some(seen) = NARROW_SEEN.get_ptr_mut(0)
-    {
+    if NARROW_PATH.insert(report.receiver, narrow, 0).is_ok() {
+        note(STORED);
+    }
+}
+
+/// Notes that a report was left to the host.
+#[inline(always)]
+pub(crate) fn leave_to_host() {
+    note(LEFT_TO_HOST);
+}
+
+/// Whether the host's routing table may know a narrower path than [`mtu`].
+#[inline(always)]
+pub(crate) fn is_left_to_host() -> bool {
+    was_seen(LEFT_TO_HOST)
+}
+
+#[inline(always)]
+fn note(kind: u32) {
+    if let Some(seen) = NARROW_SEEN.get_ptr_mut(kind) {
         // SAFETY: a valid entry, which is never set back.
         unsafe { seen.write_volatile(1) };
     }
 }
 
+#[inline(always)]
+fn was_seen(kind: u32) -> bool {
+    NARROW_SEEN.get(kind).is_some_and(|seen| *seen != 0)
+}
+
 /// MTU of the path to a peer: the largest outer layer-3 packet, bytes.
 #[inline(always)]
 pub(crate) fn mtu(peer: &Peer) -> u32 {
-    if peer.remote.is_v4() || NARROW_SEEN.get(0).is_none_or(|seen| *seen == 0) {
+    if peer.remote.is_v4() || !was_seen(STORED) {
         return peer.mtu;
     }
     // SAFETY: plain data. If the entry is given to another path meanwhile, one packet is measured by that.

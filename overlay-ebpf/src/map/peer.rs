@@ -1,13 +1,19 @@
 //! The other nodes.
 
 use aya_ebpf::{macros::map, maps::HashMap};
-use overlay_common::{address::Address, peer::Peer};
+use overlay_common::{
+    address::Address,
+    peer::{ArrivalKey, Peer},
+};
 
 #[map]
 static PEER: HashMap<u32, Peer> = HashMap::pinned(4096, 0);
 
 #[map]
 static PEER_BY_ADDR: HashMap<Address, u32> = HashMap::pinned(4096, 0);
+
+#[map]
+static ARRIVAL: HashMap<ArrivalKey, u32> = HashMap::pinned(16384, 0);
 
 /// The peer with this number.
 #[inline(always)]
@@ -21,4 +27,11 @@ pub(crate) fn get(id: u32) -> Option<&'static Peer> {
 pub(crate) fn id_of(address: &Address) -> Option<u32> {
     // SAFETY: one word, read at once.
     unsafe { PEER_BY_ADDR.get(address) }.copied()
+}
+
+/// The same, if the address may be believed at this device without asking the host's rules.
+#[inline(always)]
+pub(crate) fn id_at(address: &Address, ifindex: u32) -> Option<u32> {
+    // SAFETY: one word, read at once.
+    unsafe { ARRIVAL.get(ArrivalKey::new(*address, ifindex)) }.copied()
 }

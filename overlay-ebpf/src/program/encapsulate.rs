@@ -89,7 +89,8 @@ fn learned_limit(frame: &TcFrame, length: u32, peer: &Peer, protection: Protecti
     let mut mtu = map::path::mtu(peer);
     // The vxlan device drops what is larger than the host's routing table says, which also knows reports about the host's
     // own packets.
-    if protection == Protection::Encrypted || peer.encap == ENCAP_DEVICE {
+    let is_by_device = protection == Protection::Encrypted || peer.encap == ENCAP_DEVICE;
+    if is_by_device || map::path::is_left_to_host() {
         mtu = mtu.min(frame.0.route_mtu(peer));
     }
     path_mtu::inner_mtu(is_v4, mtu, protection)

@@ -120,7 +120,11 @@ fn receive<const AT: usize>(
     if encryption::sender(config::mark(), frame.0.mark()).is_some() {
         return Ok(Verdict::leave(Walk::LeftToKernel));
     }
-    let peer_id = map::peer::id_of(&header.source).ok_or(Reason::UnknownPeer)?;
+    let Some(peer_id) = map::peer::id_at(&header.source, frame.0.ifindex()) else {
+        // The host's firewall, `rp_filter` and xfrm policies decide; `from_tunnel` gets what they let pass.
+        map::peer::id_of(&header.source).ok_or(Reason::UnknownPeer)?;
+        return Ok(Verdict::leave(Walk::LeftToKernel));
+    };
 
     // Inner Ethernet and IPv4.
     frame.0.pull(AT as u32 + 34);

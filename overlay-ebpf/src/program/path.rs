@@ -9,7 +9,8 @@ use overlay_ebpf::{
 use super::TcFrame;
 use crate::map::{self, config};
 
-/// Stores what a router reports about a packet to a peer. The host gets the report as well.
+/// Stores what a router reports about a packet to a peer. The host gets the report as well. If it arrives at a device
+/// that does not lead to the peer, the host's rules decide whether it counts.
 #[inline(always)]
 pub(super) fn learn(frame: &mut TcFrame) {
     let is_v6 = frame
@@ -28,9 +29,10 @@ fn learn_from(frame: &mut TcFrame) {
     frame.0.pull(size_of::<PacketTooBig>() as u32);
     let local = config::local_ipv6().bytes();
     let report = too_big::read(frame, &local, config::port(), map::path::secret());
-    if let Some(report) = report
-        && map::peer::id_of(&report.receiver).is_some()
-    {
+    let Some(report) = report else { return };
+    if map::peer::id_at(&report.receiver, frame.0.ifindex()).is_some() {
         map::path::remember(&report);
+    } else if map::peer::id_of(&report.receiver).is_some() {
+        map::path::leave_to_host();
     }
 }

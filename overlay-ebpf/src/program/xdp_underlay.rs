@@ -196,6 +196,9 @@ fn path_to_task(
     if !fits || peer.encap != ENCAP_NATIVE || peer.ifindex != frame.0.ifindex() {
         return None;
     }
+    if !peer.remote.is_v4() && map::path::is_left_to_host() {
+        return None;
+    }
     let hop = frame.0.fib_lookup(peer)?;
     // The frame is for another host, and the device received it by chance.
     if frame.header::<Ethernet>(0).ok()?.destination != hop.sender {

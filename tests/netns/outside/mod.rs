@@ -1,5 +1,6 @@
 //! External access: traffic between containers and the outside, and between containers and their own host.
 
+mod host;
 mod upkeep;
 
 use std::{

@@ -57,14 +57,14 @@ pub use service::{
     TaskClaim, TaskState,
 };
 pub use tables::{
-    EndpointEntry, InterfaceEntry, NAMESPACE_NETWORKS, NamespaceEntry, NetworkEntry, NodeEntry,
-    PeerEntry, PeerId, Place, RouteEntry,
+    Arrival, EndpointEntry, InterfaceEntry, NAMESPACE_NETWORKS, NamespaceEntry, NetworkEntry,
+    NodeEntry, PeerEntry, PeerId, Place, RouteEntry,
 };
 pub use transit::{
     TransitPools, free_transit_pool, last_transit_position, transit_address, transit_conflict,
     transit_position,
 };
-pub use underlay::{UnderlayRoute, is_link_local};
+pub use underlay::{HostPolicy, UnderlayRoute, is_link_local};
 
 /// Characters of an identifier that lists show, and by which the thing is found too, as in Docker.
 pub const SHORT_ID: usize = 12;

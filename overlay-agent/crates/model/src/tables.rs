@@ -41,6 +41,15 @@ pub struct PeerEntry {
     pub encap: Encap,
 }
 
+/// A peer's address, and a device at which the programs decapsulate its packets.
+#[derive(Clone, Copy, Debug, Eq, PartialEq, Ord, PartialOrd)]
+pub struct Arrival {
+    /// Outer source.
+    pub address: IpAddr,
+    /// A device that leads to the peer.
+    pub ifindex: u32,
+}
+
 /// The location of a remote address or block.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize, Deserialize)]
 pub struct RouteEntry {

@@ -1,6 +1,6 @@
 //! Routes over the underlay.
 
-use std::net::IpAddr;
+use std::{iter::once, net::IpAddr};
 
 use serde::{Deserialize, Serialize};
 
@@ -11,10 +11,44 @@ pub struct UnderlayRoute {
     pub ifindex: u32,
     /// The gateway, or the peer itself if it is on the link.
     pub next_hop: IpAddr,
-    /// Largest outer layer-3 packet, bytes: the route's MTU, else the device's.
+    /// Largest outer layer-3 packet, bytes: the route's MTU, else the device's; less what the host's own `IPsec` adds.
     pub mtu: u32,
     /// Whether the device carries Ethernet frames, which native encapsulation requires.
     pub is_ethernet: bool,
+    /// The other devices of a route with several paths, padded with 0.
+    pub other_devices: [u32; Self::MAX_DEVICES - 1],
+    /// What the host's own xfrm policies do with VXLAN to the peer.
+    pub outbound: HostPolicy,
+    /// What they do with VXLAN from the peer.
+    pub inbound: HostPolicy,
+}
+
+impl UnderlayRoute {
+    /// The most devices at which the programs decapsulate a peer's packets. The kernel does it at further ones.
+    pub const MAX_DEVICES: usize = 4;
+
+    /// The devices that lead to the peer.
+    pub fn devices(&self) -> impl Iterator<Item = u32> + use<> {
+        let others = self.other_devices.into_iter();
+        once(self.ifindex).chain(others.filter(|ifindex| *ifindex != 0))
+    }
+
+    /// Whether the host's own xfrm policies concern VXLAN in either direction. Only the kernel's device obeys them.
+    pub fn has_host_policy(&self) -> bool {
+        self.outbound != HostPolicy::None || self.inbound != HostPolicy::None
+    }
+}
+
+/// What the xfrm (`IPsec`) policies of other programs do with the VXLAN packets between two nodes, in one direction.
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
+pub enum HostPolicy {
+    /// They let all of them pass as they are.
+    #[default]
+    None,
+    /// They protect or block some of them, or protect all.
+    Selects,
+    /// They block all of them.
+    Blocks,
 }
 
 /// Whether an address is link-local, so that every device may have the same one.

@@ -12,7 +12,7 @@ use overlay_common::{
     interface::Interface,
     network::Network,
     node::Node,
-    peer::Peer,
+    peer::{ArrivalKey, Peer},
     route::{BlockKey, Route},
     service::{Backend, ClientKey, PortKey, PortRange, PortRangeKey, PublishedPort, Slots, Vip},
     socket::Namespace,
@@ -102,6 +102,7 @@ macro_rules! define_maps {
 define_maps! {
     Peer => peer: HashMap<MapData, u32, Peer> = map::PEER,
     PeerAddress => peer_address: HashMap<MapData, Address, u32> = map::PEER_BY_ADDR,
+    Arrival => arrival: HashMap<MapData, ArrivalKey, u32> = map::ARRIVAL,
     Network => network: HashMap<MapData, u32, Network> = map::NETWORK,
     Route => route: HashMap<MapData, EndpointKey, Route> = map::ROUTE,
     Block => block: LpmTrie<MapData, BlockKey, Route> = map::BLOCK,

@@ -17,7 +17,7 @@ use overlay_common::{
     traffic::{Connections, TRAFFIC_SLOTS, TalkKey, TaskKey, Traffic},
     walk::{Count, WALK_CAPACITY},
 };
-use overlay_model::Limits;
+use overlay_model::{Limits, UnderlayRoute};
 
 use super::{Error, maps::table_spec, table_map::TableMap};
 use crate::control::Table;
@@ -207,6 +207,7 @@ pub(super) fn maps(limits: &Limits) -> [MapSpec; map::ALL.len()] {
         table_spec(Table::PortRange).sized(ports),
         table_spec(Table::Client).sized(ports),
         MapSpec::new::<SocketDestinationKey, SocketDestination>(map::SOCKET_END, MapType::LruHash),
+        table_spec(Table::Arrival).sized(peers.saturating_mul(UnderlayRoute::MAX_DEVICES as u32)),
     ]
 }
 

@@ -8,7 +8,7 @@ use std::{
 
 use ipnet::IpNet;
 use overlay_model::{
-    BackendEntry, BackendId, ClientKey, Encap, EndpointEntry, InterfaceEntry, MacAddress,
+    Arrival, BackendEntry, BackendId, ClientKey, Encap, EndpointEntry, InterfaceEntry, MacAddress,
     NamespaceEntry, NetworkEntry, NodeEntry, PeerEntry, PeerId, Place, PortEntry, PortKey,
     PortPrefix, Protocol, RangeEntry, RingSpan, RouteEntry, SLOTS, VipEntry, Vni,
 };
@@ -41,6 +41,10 @@ pub(super) fn rows() -> Vec<Row> {
         ifindex: 7,
         mtu: 1500,
         encap,
+    };
+    let arrival = |address: &str| Arrival {
+        address: ip(address),
+        ifindex: 7,
     };
     let network = |mtu| NetworkEntry {
         gateway_ipv4: Some(ip("10.1.0.1")),
@@ -119,6 +123,8 @@ pub(super) fn rows() -> Vec<Row> {
         Row::Peer(PeerId(2), peer("2001:db8::2", Encap::Device)),
         Row::PeerAddress(ip("192.0.2.2"), PeerId(1)),
         Row::PeerAddress(ip("2001:db8::2"), PeerId(2)),
+        Row::Arrival(arrival("192.0.2.2"), PeerId(1)),
+        Row::Arrival(arrival("2001:db8::2"), PeerId(2)),
         Row::Network(vni(1), network(1450)),
         Row::Network(vni(2), network(1280)),
         Row::Route(place(1, "10.1.0.200"), route(1, Some(mac(1)))),

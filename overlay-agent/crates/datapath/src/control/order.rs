@@ -91,6 +91,7 @@ mod tests {
             Table::Interface,
             Table::Block,
             Table::Route,
+            Table::Arrival,
             Table::PortRange,
             Table::Port,
             Table::Client,

@@ -9,7 +9,7 @@ use std::{
 
 use ipnet::IpNet;
 use overlay_model::{
-    BackendEntry, BackendId, ClientKey, EndpointEntry, FIRST_LOCAL_NUMBER, InterfaceEntry,
+    Arrival, BackendEntry, BackendId, ClientKey, EndpointEntry, FIRST_LOCAL_NUMBER, InterfaceEntry,
     NamespaceEntry, NetworkEntry, NodeEntry, PeerEntry, PeerId, Place, PortEntry, PortKey,
     PortPrefix, RangeEntry, RouteEntry, Slots, VipEntry, Vni,
 };
@@ -22,6 +22,8 @@ define_tables! {
     Peer(PeerId, PeerEntry) in peers,
     /// Which peer an outer source is.
     PeerAddress(IpAddr, PeerId) in peer_addresses,
+    /// The devices at which the programs decapsulate each peer's packets. Elsewhere the kernel does.
+    Arrival(Arrival, PeerId) in arrivals,
     /// Networks.
     Network(Vni, NetworkEntry) in networks,
     /// Exact routes.
@@ -62,6 +64,9 @@ impl fmt::Display for Key {
             Self::Peer(PeerId(number)) => write!(f, "{number}"),
             Self::PeerAddress(address) | Self::OwnAddress(address) | Self::Transit(address) => {
                 address.fmt(f)
+            }
+            Self::Arrival(Arrival { address, ifindex }) => {
+                write!(f, "{address} at interface {ifindex}")
             }
             Self::OwnRange(range) => range.fmt(f),
             Self::Network(vni) => write!(f, "vni {vni}"),
@@ -152,6 +157,7 @@ impl Tables {
     pub fn with_underlay_of(mut self, other: &Self) -> Self {
         self.peers = Arc::clone(&other.peers);
         self.peer_addresses = Arc::clone(&other.peer_addresses);
+        self.arrivals = Arc::clone(&other.arrivals);
         self.networks = Arc::clone(&other.networks);
         self.own_addresses = Arc::clone(&other.own_addresses);
         self.own_ranges = Arc::clone(&other.own_ranges);

@@ -39,6 +39,11 @@ impl Error {
         matches!(self.errno(), Some(libc::ESRCH | libc::ENOENT))
     }
 
+    /// Whether the kernel has no netlink interface to xfrm (the module `xfrm_user`).
+    pub fn is_unsupported(&self) -> bool {
+        self.errno() == Some(libc::EPROTONOSUPPORT)
+    }
+
     fn errno(&self) -> Option<i32> {
         match self {
             Self::Refused { source, .. } => source.raw_os_error(),

@@ -7,6 +7,7 @@ mod controller;
 mod error;
 #[cfg(test)]
 mod fake;
+mod host;
 mod kernel;
 mod key_exchange;
 mod message;
@@ -20,6 +21,7 @@ pub use controller::{
     EncryptionPeers, Identity, XfrmController, XfrmControllerError, XfrmStatus, clear,
 };
 pub use error::Error;
+pub use host::{HostPolicies, Treatment};
 pub use kernel::{
     Direction, Kernel, Policy, PolicyAction, PolicyKey, StateId, StateInfo, StateSpec,
 };

@@ -31,10 +31,22 @@ impl Monitor {
     /// # Panics
     /// Outside of a tokio runtime.
     pub fn open() -> Result<Self, Error> {
+        Self::of(&[XFRMNLGRP_SA, XFRMNLGRP_POLICY])
+    }
+
+    /// The same for policies and their defaults only.
+    ///
+    /// # Panics
+    /// Outside of a tokio runtime.
+    pub fn of_policies() -> Result<Self, Error> {
+        Self::of(&[XFRMNLGRP_POLICY])
+    }
+
+    fn of(groups: &[u32]) -> Result<Self, Error> {
         let open = || {
             let mut socket = TokioSocket::new(NETLINK_XFRM)?;
             socket.socket_mut().bind(&SocketAddr::new(0, 0))?;
-            for group in [XFRMNLGRP_SA, XFRMNLGRP_POLICY] {
+            for &group in groups {
                 socket.socket_mut().add_membership(group)?;
             }
             Ok(Self { socket })

@@ -1,7 +1,7 @@
-//! `PEER`: how each peer is reached.
+//! `PEER` and `ARRIVAL`: how each peer is reached, and where its packets arrive.
 
-use overlay_common::peer::{ENCAP_DEVICE, ENCAP_NATIVE, Peer};
-use overlay_model::{Encap, PeerEntry};
+use overlay_common::peer::{ArrivalKey, ENCAP_DEVICE, ENCAP_NATIVE, Peer};
+use overlay_model::{Arrival, Encap, PeerEntry};
 
 use super::Codec;
 
@@ -38,5 +38,21 @@ impl Codec for PeerEntry {
                 _ => Encap::Auto,
             },
         })
+    }
+}
+
+impl Codec for Arrival {
+    type Encoded = ArrivalKey;
+
+    fn encode(self) -> ArrivalKey {
+        ArrivalKey::new(self.address.into(), self.ifindex)
+    }
+
+    fn decode(key: ArrivalKey) -> Option<Self> {
+        let arrival = Self {
+            address: key.address.into(),
+            ifindex: key.ifindex,
+        };
+        (arrival.encode() == key).then_some(arrival)
     }
 }

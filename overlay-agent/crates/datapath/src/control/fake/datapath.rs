@@ -46,7 +46,7 @@ impl State {
         let names_nobody = |row: &Row| {
             let named = match row {
                 Row::Route(_, entry) | Row::Block(_, entry) => Key::Peer(entry.peer),
-                Row::PeerAddress(_, peer) => Key::Peer(*peer),
+                Row::PeerAddress(_, peer) | Row::Arrival(_, peer) => Key::Peer(*peer),
                 Row::Endpoint(_, entry) => Key::Interface(entry.ifindex),
                 Row::Transit(_, place) => Key::Endpoint(*place),
                 Row::PortRange(prefix, entry) => Key::Port(prefix.range(entry)),

@@ -8,7 +8,7 @@ use std::{
 
 use ipnet::IpNet;
 use overlay_model::{
-    ClusterNetwork, Desired, Encap, Exact, NetworkEntry, Node, PeerEntry, PeerId, Place,
+    Arrival, ClusterNetwork, Desired, Encap, Exact, NetworkEntry, Node, PeerEntry, PeerId, Place,
     RouteEntry, UnderlayRoute, Vni, Xdp,
 };
 
@@ -90,6 +90,7 @@ pub fn underlay_tables(facts: Facts<'_>) -> Tables {
     let addresses = peers.iter().map(|(id, peer)| (peer.remote, *id));
     Tables {
         peer_addresses: Arc::new(addresses.collect()),
+        arrivals: arrivals(facts).into(),
         peers: peers.into(),
         networks: networks(facts).into(),
         own_addresses: facts.own_addresses.clone().into(),
@@ -114,6 +115,20 @@ fn peers(facts: Facts<'_>) -> BTreeMap<PeerId, PeerEntry> {
         (id, entry)
     };
     facts.peers().map(entry).collect()
+}
+
+/// Where the programs decapsulate: at the devices that lead to a peer to which they also send by themselves.
+fn arrivals(facts: Facts<'_>) -> BTreeMap<Arrival, PeerId> {
+    let mut arrivals = BTreeMap::new();
+    for (id, node) in facts.peers() {
+        let address = node.address;
+        let route = facts.underlay_routes.get(&address);
+        if encap(facts.encap, route) == Encap::Native {
+            let devices = route.into_iter().flat_map(UnderlayRoute::devices);
+            arrivals.extend(devices.map(|ifindex| (Arrival { address, ifindex }, id)));
+        }
+    }
+    arrivals
 }
 
 /// Networks with the MTU that was configured, else with the one that the narrowest path allows.
@@ -242,7 +257,7 @@ fn encap(requested: Encap, way: Option<&UnderlayRoute>) -> Encap {
     match requested {
         Encap::Device => Encap::Device,
         Encap::Native | Encap::Auto => match way {
-            Some(way) if !way.is_ethernet => Encap::Device,
+            Some(way) if !way.is_ethernet || way.has_host_policy() => Encap::Device,
             Some(_) | None => Encap::Native,
         },
     }

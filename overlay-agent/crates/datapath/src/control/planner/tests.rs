@@ -5,8 +5,8 @@ use std::{
 
 use ipnet::IpNet;
 use overlay_model::{
-    ClusterNetwork, Desired, Encap, Exact, MacAddress, Network, Node, PeerId, Place, UnderlayRoute,
-    Vni, Xdp,
+    ClusterNetwork, Desired, Encap, Exact, HostPolicy, MacAddress, Network, Node, PeerId, Place,
+    UnderlayRoute, Vni, Xdp,
 };
 
 use super::*;
@@ -64,6 +64,9 @@ fn way(ifindex: u32, next_hop: &str, mtu: u32, is_ethernet: bool) -> UnderlayRou
         next_hop: ip(next_hop),
         mtu,
         is_ethernet,
+        other_devices: [0; 3],
+        outbound: HostPolicy::None,
+        inbound: HostPolicy::None,
     }
 }
 
@@ -198,6 +201,44 @@ fn an_ipv6_underlay_costs_twenty_bytes_more() {
         BTreeMap::from([(ip("2001:db8::2"), way(2, "2001:db8::2", 1500, true))]);
 
     assert_eq!(scene.mtu(), 1430);
+}
+
+/// The addresses and devices at which the programs decapsulate.
+fn arrivals(scene: &Scene, encap: Encap) -> Vec<(IpAddr, u32)> {
+    let arrivals = underlay_tables(scene.facts(encap)).arrivals;
+    arrivals.keys().map(|at| (at.address, at.ifindex)).collect()
+}
+
+#[test]
+fn a_peer_is_believed_at_the_devices_of_its_route_only() {
+    let mut scene = Scene::new();
+    let (b, k) = (ip("192.0.2.2"), ip("192.0.2.3"));
+    assert_eq!(arrivals(&scene, Encap::Auto), [(b, 2), (k, 3)]);
+    assert_eq!(arrivals(&scene, Encap::Device), []);
+
+    scene.underlay_routes.remove(&b);
+    scene.underlay_routes.get_mut(&k).unwrap().other_devices = [5, 0, 0];
+
+    assert_eq!(arrivals(&scene, Encap::Auto), [(k, 3), (k, 5)]);
+}
+
+#[test]
+fn a_policy_of_the_host_in_either_direction_leaves_both_to_the_kernel() {
+    let (b, k) = (ip("192.0.2.2"), ip("192.0.2.3"));
+    for (outbound, inbound) in [
+        (HostPolicy::Selects, HostPolicy::None),
+        (HostPolicy::None, HostPolicy::Blocks),
+    ] {
+        let mut scene = Scene::new();
+        let route = scene.underlay_routes.get_mut(&b).unwrap();
+        (route.outbound, route.inbound) = (outbound, inbound);
+
+        let peers = underlay_tables(scene.facts(Encap::Native)).peers;
+
+        assert_eq!(peers[&scene.numbers[&b]].encap, Encap::Device);
+        assert_eq!(peers[&scene.numbers[&k]].encap, Encap::Native);
+        assert_eq!(arrivals(&scene, Encap::Native), [(k, 3)]);
+    }
 }
 
 #[test]

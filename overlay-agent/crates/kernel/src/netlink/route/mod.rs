@@ -34,11 +34,14 @@ const RTA_OIF: u16 = 4;
 const RTA_GATEWAY: u16 = 5;
 const RTA_PREFSRC: u16 = 7;
 const RTA_METRICS: u16 = 8;
+const RTA_MULTIPATH: u16 = 9;
 const RTA_CACHEINFO: u16 = 12;
 const RTA_TABLE: u16 = 15;
 const RTA_VIA: u16 = 18;
 const RTAX_MTU: u16 = 2;
 const VIA_FAMILY_LENGTH: usize = 2;
+/// Length of `struct rtnexthop`: its length with attributes, flags, weight and interface.
+const NEXT_HOP_LENGTH: usize = 8;
 /// Where `struct rta_cacheinfo` says when the kernel forgets what it has learned.
 const CACHE_EXPIRES: std::ops::Range<usize> = 8..12;
 
@@ -213,19 +216,18 @@ impl Socket {
         destination: IpAddr,
         source: Option<IpAddr>,
     ) -> Result<Resolved, Error> {
-        let mut message = RouteMessage::default();
-        message.header.address_family = family(destination);
-        message.header.destination_prefix_length = host_prefix(destination);
-        message.attributes = vec![RouteAttribute::Destination(destination.into())];
-        if let Some(source) = source {
-            message.header.source_prefix_length = host_prefix(source);
-            message
-                .attributes
-                .push(RouteAttribute::Source(source.into()));
-        }
+        let message = question(destination, source);
         self.get(RouteNetlinkMessage::GetRoute(message), decode)
             .and_then(|resolved| resolved.ok_or_else(unreachable))
             .map_err(|failure| failure.during("find a route to", destination.to_string()))
+    }
+
+    /// The interfaces of all paths of the route that [`lookup`](Socket::lookup) chooses one from; none if it has only one.
+    pub fn paths(&mut self, destination: IpAddr, source: IpAddr) -> Result<Vec<u32>, Error> {
+        let mut message = question(destination, Some(source));
+        message.header.flags = RouteFlags::FibMatch;
+        self.get(RouteNetlinkMessage::GetRoute(message), decode_paths)
+            .map_err(|failure| failure.during("find the paths to", destination.to_string()))
     }
 
     /// The destinations of all `local` routes in the table `local`: the addresses of this namespace, and ranges that are
@@ -284,6 +286,36 @@ impl Socket {
             .unwrap_or_default();
         format!("the route to {destination}/{prefix_length}{via} on {interface}")
     }
+}
+
+fn question(destination: IpAddr, source: Option<IpAddr>) -> RouteMessage {
+    let mut message = RouteMessage::default();
+    message.header.address_family = family(destination);
+    message.header.destination_prefix_length = host_prefix(destination);
+    message.attributes = vec![RouteAttribute::Destination(destination.into())];
+    if let Some(source) = source {
+        message.header.source_prefix_length = host_prefix(source);
+        message
+            .attributes
+            .push(RouteAttribute::Source(source.into()));
+    }
+    message
+}
+
+fn decode_paths(payload: &[u8]) -> Result<Vec<u32>, DecodeError> {
+    let mut devices = Vec::new();
+    for attribute in attributes(payload, HEADER_LENGTH) {
+        let (kind, mut hops) = attribute?;
+        while kind == RTA_MULTIPATH
+            && let Some(hop) = hops.first_chunk::<NEXT_HOP_LENGTH>()
+        {
+            devices.push(parse_u32(&hop[4..])?);
+            let length = usize::from(u16::from_ne_bytes([hop[0], hop[1]]));
+            let next = length.max(NEXT_HOP_LENGTH).next_multiple_of(4);
+            hops = hops.get(next..).unwrap_or_default();
+        }
+    }
+    Ok(devices)
 }
 
 /// Returns `None` for a route that forbids sending.

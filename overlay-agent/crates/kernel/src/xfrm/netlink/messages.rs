@@ -2,6 +2,7 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
+use ipnet::IpNet;
 use netlink_packet_core::{DecodeError, NlasIterator, Parseable as _, parse_u32};
 use netlink_packet_xfrm::{
     Address, AlgAead, Id, Mark, ReplayEsn, Selector, UserPolicyInfo, UserSaInfo, UserTemplate,
@@ -9,7 +10,10 @@ use netlink_packet_xfrm::{
     state::ModifyMessage as StateMessage,
 };
 
-use crate::xfrm::{Policy, PolicyAction, PolicyKey, StateId, StateInfo, StateSpec};
+use crate::xfrm::{
+    Policy, PolicyAction, PolicyKey, StateId, StateInfo, StateSpec,
+    host::{Effect, PROTOCOL_UDP, Rule},
+};
 
 /// The `reqid` of our states: "ovly".
 const REQID: u32 = 0x6f76_6c79;
@@ -28,7 +32,10 @@ const REPLAY_WINDOW: u32 = 1024;
 const ALGORITHM: &[u8] = b"rfc4106(gcm(aes))";
 const ICV_BITS: u32 = 128;
 
-const PROTOCOL_UDP: u8 = 17;
+/// The most bytes that the usual algorithms add to a packet: UDP encapsulation (8), the ESP header (8), an initialisation
+/// vector (16), padding and trailer (20) and a check value (32). A tunnel adds an IP header of either family.
+const TRANSPORT_OVERHEAD: u32 = 84;
+const TUNNEL_OVERHEAD: u32 = TRANSPORT_OVERHEAD + 40;
 
 pub(super) fn state(spec: &StateSpec) -> StateMessage {
     let mut info = UserSaInfo {
@@ -206,4 +213,65 @@ pub(super) fn decode_policy(payload: &[u8]) -> Result<Option<Policy>, DecodeErro
         PolicyAction::Encrypt(spi)
     };
     Ok(Some((key, action)))
+}
+
+/// Decodes a policy of another program, if it concerns packets to or from the host itself.
+pub(super) fn decode_rule(payload: &[u8]) -> Result<Option<Rule>, DecodeError> {
+    let info = UserPolicyInfo::parse(payload)?;
+    let is_outbound = info.direction == constants::XFRM_POLICY_OUT;
+    let is_ours = is_outbound && [ENCRYPT_PRIORITY, BLOCK_PRIORITY].contains(&info.priority);
+    if is_ours || !is_outbound && info.direction != constants::XFRM_POLICY_IN {
+        return Ok(None);
+    }
+    let selector = info.selector;
+    let prefix = |first, length| {
+        let prefix = IpNet::new(address(first, selector.family), length);
+        prefix.map_err(|_too_long| DecodeError::from("a policy's prefix is too long"))
+    };
+    let mut rule = Rule {
+        is_outbound,
+        source: prefix(selector.saddr, selector.prefixlen_s)?,
+        destination: prefix(selector.daddr, selector.prefixlen_d)?,
+        protocol: selector.proto,
+        port: (selector.dport, selector.dport_mask),
+        mark: 0,
+        is_partial: selector.sport_mask != 0 || selector.ifindex != 0,
+        priority: info.priority,
+        effect: Effect::Pass,
+    };
+    let rest = payload.get(netlink_packet_xfrm::XFRM_USER_POLICY_INFO_LEN..);
+    for attribute in NlasIterator::new(rest.unwrap_or_default()) {
+        let attribute = attribute?;
+        match attribute.kind() {
+            // It only selects packets of an xfrm interface.
+            constants::XFRMA_IF_ID if parse_u32(attribute.value())? != 0 => return Ok(None),
+            constants::XFRMA_SEC_CTX => rule.is_partial = true,
+            // The priority of a sub-policy says nothing about main policies.
+            constants::XFRMA_POLICY_TYPE if attribute.value().first() != Some(&0) => {
+                (rule.is_partial, rule.priority) = (true, 0);
+            }
+            constants::XFRMA_MARK | constants::XFRMA_TMPL => {
+                let attribute = XfrmAttrs::parse(&attribute)?;
+                if let XfrmAttrs::Mark(mark) = attribute {
+                    rule.mark = mark.value & mark.mask;
+                    rule.is_partial |= mark.mask != 0;
+                } else if let XfrmAttrs::Template(templates) = attribute {
+                    rule.effect = Effect::Protect(templates.iter().map(overhead).sum());
+                }
+            }
+            _ => {}
+        }
+    }
+    if info.action == constants::XFRM_POLICY_BLOCK {
+        rule.effect = Effect::Block;
+    }
+    Ok(Some(rule))
+}
+
+fn overhead(template: &UserTemplate) -> u32 {
+    if template.mode == constants::XFRM_MODE_TRANSPORT {
+        TRANSPORT_OVERHEAD
+    } else {
+        TUNNEL_OVERHEAD
+    }
 }

@@ -13,7 +13,7 @@ use netlink_packet_core::{
 };
 use netlink_packet_xfrm::{
     UserPolicyId, UserSaId, XfrmAttrs, XfrmMessage, constants,
-    policy::DelGetMessage as PolicyId,
+    policy::{DefaultMessage, DelGetMessage as PolicyId},
     state::{DelGetMessage as StateName, GetDumpMessage, ModifyMessage as StateMessage},
 };
 use netlink_sys::{Socket, SocketAddr, protocols::NETLINK_XFRM};
@@ -24,10 +24,13 @@ use nix::{
         time::TimeVal,
     },
 };
+use overlay_model::EncryptionMark;
 use zeroize::{Zeroize as _, Zeroizing};
 
-use self::messages::{decode_policy, decode_state, mark, policy, selector, state};
-use super::{Error, Kernel, Policy, PolicyAction, PolicyKey, StateId, StateInfo, StateSpec};
+use self::messages::{decode_policy, decode_rule, decode_state, mark, policy, selector, state};
+use super::{
+    Error, HostPolicies, Kernel, Policy, PolicyAction, PolicyKey, StateId, StateInfo, StateSpec,
+};
 
 /// Longer than any answer: the kernel cuts dumps into datagrams of at most 32 KiB.
 const DATAGRAM_LENGTH: usize = 64 << 10;
@@ -108,6 +111,40 @@ impl XfrmSocket {
             sequence: 0,
             buffer: Zeroizing::new(vec![0; DATAGRAM_LENGTH]),
         })
+    }
+
+    /// The policies of other programs, except those for packets with our mark.
+    pub fn host_policies(&mut self, ours: EncryptionMark) -> Result<HostPolicies, Error> {
+        let mut read = || -> Result<_, Failure> {
+            let rules = self.dump(&XfrmMessage::GetPolicy(PolicyId::default()), decode_rule)?;
+            let [inbound, _forwarded, outbound] = self.defaults()?;
+            Ok(HostPolicies {
+                rules,
+                blocks_outbound: outbound == constants::XFRM_USERPOLICY_BLOCK,
+                blocks_inbound: inbound == constants::XFRM_USERPOLICY_BLOCK,
+            })
+        };
+        let policies = read().map_err(|failure| failure.during("list xfrm policies"))?;
+        Ok(policies.without(ours))
+    }
+
+    /// What happens to packets that no policy selects (`struct xfrm_userpolicy_default`).
+    fn defaults(&mut self) -> Result<[u8; 3], Failure> {
+        let mut defaults = [constants::XFRM_USERPOLICY_ACCEPT; 3];
+        let request = XfrmMessage::GetPolicyDefault(DefaultMessage::default());
+        self.send(request, NLM_F_ACK)?;
+        let received = self.receive(|payload| {
+            let answer = payload.first_chunk();
+            defaults = *answer.ok_or(DecodeError::from("the defaults are cut short"))?;
+            Ok(())
+        });
+        match received {
+            // Before Linux 5.15 there are none.
+            Err(Failure::Refused(_, error)) if error.raw_os_error() == Some(libc::EINVAL) => {
+                Ok(defaults)
+            }
+            received => received.map(|_is_consistent| defaults),
+        }
     }
 
     fn change(&mut self, message: XfrmMessage) -> Result<(), Failure> {

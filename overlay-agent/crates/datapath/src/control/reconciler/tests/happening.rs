@@ -2,7 +2,9 @@
 
 use std::{net::IpAddr, rc::Rc, sync::Arc};
 
-use overlay_model::{Encap, Exact, MacAddress, PeerId, Place, RouteEntry, UnderlayRoute, Xdp};
+use overlay_model::{
+    Encap, Exact, HostPolicy, MacAddress, PeerId, Place, RouteEntry, UnderlayRoute, Xdp,
+};
 use proptest::prelude::*;
 
 use super::world::{TUNNEL, World, attachment, desired, pools, underlay_address, vni};
@@ -92,6 +94,9 @@ impl World {
                     next_hop: address,
                     mtu,
                     is_ethernet,
+                    other_devices: [0; 3],
+                    outbound: HostPolicy::None,
+                    inbound: HostPolicy::None,
                 });
                 match way {
                     Some(way) => drop(self.underlay_routes.borrow_mut().insert(address, way)),
@@ -242,6 +247,10 @@ pub(super) fn spoil(row: &mut Row) {
         Row::OwnAddress(_, ifindex) => *ifindex += 1,
         Row::Node((), entry) => entry.gateway_mtu += 1,
         Row::PortRange(_, entry) => entry.first += 1,
-        Row::PeerAddress(..) | Row::Transit(..) | Row::Client(..) | Row::OwnRange(..) => {}
+        Row::PeerAddress(..)
+        | Row::Arrival(..)
+        | Row::Transit(..)
+        | Row::Client(..)
+        | Row::OwnRange(..) => {}
     }
 }

@@ -1,0 +1,59 @@
+//! What containers get from their host: its `IPsec` policies, and its agent's DNS server.
+
+use std::{net::UdpSocket, time::Duration};
+
+use super::{DNS, Scene, TIMEOUT, both};
+use crate::scene::Inbox;
+
+#[test]
+fn the_hosts_outbound_policies_apply_to_what_containers_send_to_the_outside() {
+    let scene = Scene::new();
+    let guest = scene.guest("one");
+    scene.exchange_all(guest.namespace()).expect("a way out");
+    let inbox = Inbox::of(&scene.outside.namespace);
+    let delivered = || {
+        for address in both(&scene.outside) {
+            let send = || UdpSocket::bind("[::]:0")?.send_to(b"?", (address, Inbox::PORT));
+            guest
+                .namespace()
+                .run(send)
+                .expect("the namespace")
+                .expect("sent");
+        }
+        inbox.count()
+    };
+    assert_eq!(delivered(), 2);
+
+    for (own, outside) in both(&scene.own).into_iter().zip(both(&scene.outside)) {
+        let policy =
+            format!("xfrm policy add src {own} dst {outside} proto udp dir out tmpl proto esp");
+        scene.host.namespace().ip(&[policy]).expect("a policy");
+    }
+
+    assert_eq!(delivered(), 0, "there is no state to encrypt with");
+}
+
+#[test]
+fn dns_stops_with_the_agent_and_returns_with_it_while_traffic_goes_on() {
+    /// A query for the IPv4 address of `one`.
+    const QUERY: &[u8] = b"\0\x07\x01\0\0\x01\0\0\0\0\0\0\x03one\0\0\x01\0\x01";
+    let mut scene = Scene::new();
+    let guest = scene.guest("one");
+    let is_answered = |patience| {
+        let ask = || {
+            let socket = UdpSocket::bind("0.0.0.0:0")?;
+            socket.set_read_timeout(Some(patience))?;
+            socket.send_to(QUERY, (DNS, 53))?;
+            socket.recv(&mut [0; 512])
+        };
+        guest.namespace().run(ask).expect("the namespace").is_ok()
+    };
+    assert!(is_answered(TIMEOUT));
+
+    scene.host.stop_agent().expect("stopped");
+    assert!(!is_answered(Duration::from_millis(500)));
+    scene.exchange_all(guest.namespace()).expect("a way out");
+
+    scene.host.start_agent().expect("started");
+    assert!((0..10).any(|_| is_answered(Duration::from_secs(1))));
+}

@@ -1,0 +1,27 @@
+//! Hosts that protect all their traffic with `IPsec` of their own.
+
+use overlay_tests::{Pair, esp, interrupt};
+
+use super::{
+    TIMEOUT, exchange_messages,
+    external_keys::{ESP, protocols},
+};
+
+pub(crate) fn the_hosts_own_ipsec_carries_a_plain_network(pair: &Pair) {
+    esp::between(pair.machines()).expect("states and policies");
+    for (host, other) in [(&pair.a, 1), (&pair.b, 0)] {
+        let other = pair.machines()[other].address();
+        let inbound = format!("xfrm policy add src {other} dir in tmpl proto esp");
+        host.namespace().ip(&[inbound]).expect("a policy");
+        let is_noticed = || {
+            host.status()
+                .is_ok_and(|status| status["encap"] == "device")
+        };
+        assert!(interrupt::wait_until(TIMEOUT, is_noticed).expect("not interrupted"));
+    }
+
+    // The containers still have the MTU from before, and send packets of that size.
+    let seen = protocols(pair, || exchange_messages(pair));
+
+    assert_eq!(seen, [ESP]);
+}
