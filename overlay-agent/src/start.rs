@@ -10,12 +10,13 @@ use overlay_datapath::{
     control::{Balancer, PortError, Ports, Reconciler, Sockets, planner::Plan},
 };
 use overlay_kernel::netlink::Namespace;
-use overlay_model::{Attachment, Desired, Encap, FIRST_LOCAL_NUMBER, TransitPools, Xdp};
+use overlay_model::{Attachment, Desired, Encap, FIRST_LOCAL_NUMBER, Place, TransitPools, Xdp};
 use tokio::sync::mpsc;
 use tracing::{info, warn};
 
 use super::{
     Error,
+    addresses::Resting,
     directory::Directory,
     neighbour_limit,
     owner::{KernelReconciler, Owner},
@@ -137,7 +138,8 @@ fn take_over(
     if sockets.are_balanced && sockets.host.is_some() {
         plumbing.rely_on_checked_binds();
     }
-    let directory = restore(&store, &mut plumbing, &desired, pools)?;
+    let mut resting = store.resting();
+    let directory = restore(&store, &mut resting, &mut plumbing, &desired, pools)?;
 
     let underlay = KernelUnderlay::open(&settings)?;
     let ports = Ports {
@@ -171,7 +173,7 @@ fn take_over(
     shared.summary_mut().programmed = programmed;
     let mut owner = Owner {
         reconciler,
-        resting: store.resting(),
+        resting,
         store,
         shared,
         backend_end: Box::new(SocketTerminator::new(senders.gone)),
@@ -259,8 +261,10 @@ pub(super) fn local_ports() -> (u16, u16) {
 }
 
 /// Loads the endpoints of an earlier agent that still have their interfaces. One without a transit address gets one.
+/// The addresses of the others rest from now on: nobody knows when they became free.
 fn restore(
     store: &Store,
+    resting: &mut Resting,
     plumbing: &mut KernelPlumbing,
     desired: &Desired,
     pools: TransitPools,
@@ -281,6 +285,8 @@ fn restore(
                 network = attachment.network,
                 "gone meanwhile"
             );
+            let vni = attachment.vni;
+            resting.begin(attachment.addresses().map(|address| Place { vni, address }));
             store.remove(&attachment.id)?;
         }
     }

@@ -4,7 +4,7 @@ use std::{fs, net::Ipv4Addr, thread, time::Duration};
 
 use anyhow::{Result, ensure};
 use overlay_tests::{
-    Binaries, Host, Machine, Namespace, Session, StaticConfig, Underlay, Wiring,
+    Binaries, Container, Host, Machine, Namespace, Session, StaticConfig, Underlay, Wiring,
     cluster::{self, BLUE, Guest, Pair, Single},
     interrupt, link,
     static_config::{Limits, Network, Node},
@@ -189,7 +189,10 @@ fn a_container_deleted_while_the_agent_was_down_is_gone_after_its_start() {
         1
     );
     let next = Guest::new(pair.session(), &pair.a, "next").expect("a container");
-    assert_eq!(next.v4(), address, "its address is free again");
+    assert_ne!(next.v4(), address, "its address rests");
+    let heir = Container::new(pair.session(), "heir").expect("a container");
+    heir.attach(&pair.a, BLUE, &["--ip", &address.to_string()])
+        .expect("its address is free again");
     pair.check_reach().expect("it reaches");
 }
 

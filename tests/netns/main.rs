@@ -2,6 +2,7 @@
 
 mod arrival;
 mod commands;
+mod docker_addresses;
 mod drift;
 mod driver;
 mod encryption;

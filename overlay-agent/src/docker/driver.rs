@@ -362,13 +362,13 @@ impl DockerDriver {
         drop(permit);
     }
 
-    /// Disconnects an endpoint, if it is connected.
-    async fn disconnect(&self, id: String) {
+    /// Disconnects an endpoint; returns whether it was connected.
+    async fn disconnect(&self, id: String) -> bool {
         let Ok(plane) = self.plane().await else {
-            return;
+            return false;
         };
         if plane.shared.directory().get(&id).is_none() {
-            return;
+            return false;
         }
         let command = |answer| Command::Detach(id, None, answer);
         let outcome = ask(&plane.commands, command).await;
@@ -376,6 +376,7 @@ impl DockerDriver {
         if let Err(error) = outcome {
             warn!(%error, "an endpoint of Docker's is not taken away wholly; the next audit does it");
         }
+        true
     }
 
     /// Changes an endpoint that is connected.
@@ -469,7 +470,13 @@ impl Driver for DockerDriver {
     }
 
     async fn leave(self: Arc<Self>, call: EndpointCall) {
-        self.disconnect(call.id).await;
+        let record = self.records.endpoints.get(&call.id);
+        if !self.disconnect(call.id).await {
+            // Docker cleans up after a reboot or a crash. The next container is probably not this one.
+            for address in record.into_iter().flat_map(|record| record.addresses) {
+                lock(&self.returning).fix(address);
+            }
+        }
     }
 
     async fn delete_endpoint(self: Arc<Self>, call: EndpointCall) {

@@ -23,7 +23,7 @@ pub(super) struct Returning {
 }
 
 impl Returning {
-    /// This address must not go to the next container: its own one will ask for it again.
+    /// This address must not go to the next container: its own one will ask for it again, or has ended long ago.
     pub(super) fn fix(&mut self, address: IpAddr) {
         self.last.retain(|_, (last, _)| *last != address);
         self.fixed.insert(address);
