@@ -26,10 +26,17 @@ impl Answers {
         self.0.get(&node).is_some_and(|answer| answer.is_complete)
     }
 
-    /// What these nodes have said, by endpoint.
-    pub(super) fn of(&self, nodes: &BTreeSet<NodeId>) -> BTreeMap<String, String> {
-        let answers = nodes.iter().filter_map(|node| self.0.get(node));
-        let failures = answers.flat_map(|answer| answer.failures.clone());
+    /// What these nodes have said, by endpoint. A node is only believed about the endpoints that it claims.
+    pub(super) fn of(
+        &self,
+        nodes: &BTreeSet<NodeId>,
+        claims: &[(NodeId, Claim)],
+    ) -> BTreeMap<String, String> {
+        let asked = claims.iter().filter(|(node, _)| nodes.contains(node));
+        let failures = asked.filter_map(|(node, claim)| {
+            let failure = self.0.get(node)?.failures.get(&claim.endpoint)?;
+            Some((claim.endpoint.clone(), failure.clone()))
+        });
         failures.collect()
     }
 }
@@ -189,8 +196,35 @@ mod tests {
         states.record(node, failure("c3"), true);
 
         assert!(answers.borrow().is_complete(node));
-        let known: Vec<String> = answers.borrow().of(&nodes).into_keys().collect();
+        let claims = ["c0", "c1", "c2", "c3"].map(|id| (node, claim_of(id)));
+        let known: Vec<String> = answers.borrow().of(&nodes, &claims).into_keys().collect();
         assert_eq!(known, ["c2", "c3"]);
+    }
+
+    #[test]
+    fn a_node_cannot_explain_the_tasks_of_another() {
+        let [one, other] = [1, 2].map(NodeId::from_random);
+        let nodes = [one, other].into();
+        let states = TaskStates::default();
+        let answers = states.expect(&nodes);
+
+        states.record(other, vec![("c1".to_owned(), "made up".to_owned())], true);
+
+        let claims = [(one, claim_of("c1")), (other, claim_of("c2"))];
+        assert_eq!(answers.borrow().of(&nodes, &claims), BTreeMap::new());
+    }
+
+    fn claim_of(endpoint: &str) -> Claim {
+        Claim {
+            vni: blue(),
+            address: [10, 1, 0, 2].into(),
+            name: endpoint.to_owned(),
+            endpoint: endpoint.to_owned(),
+            mac: None,
+            aliases: Vec::new(),
+            task: None,
+            index: 0,
+        }
     }
 
     #[test]

@@ -124,7 +124,8 @@ impl AgentHandler {
             .iter()
             .filter_map(|(node, claim)| unexplained.contains(&claim.endpoint).then_some(*node));
         let nodes: BTreeSet<NodeId> = owners.filter(|node| *node != access.local.node).collect();
-        let failures = task_failures::ask(&access.gossip, &shared.task_states, &nodes).await;
+        let failures =
+            task_failures::ask(&access.gossip, &shared.task_states, &nodes, &claims).await;
         explain(&mut tasks, &claims, &failures);
         Ok(tasks)
     }

@@ -9,7 +9,7 @@ use std::{
 };
 
 use overlay_gossip::{GossipHandle, UserMessage};
-use overlay_model::NodeId;
+use overlay_model::{Claim, NodeId};
 use serde::{Deserialize, Serialize};
 use tokio::{sync::mpsc, time::timeout};
 use tracing::debug;
@@ -102,11 +102,12 @@ pub(super) async fn exchange(
     }
 }
 
-/// Why health checks fail at these nodes, by endpoint, as far as they answer soon.
+/// Why health checks fail at these nodes, for the endpoints that they claim, as far as they answer soon.
 pub(crate) async fn ask(
     gossip: &GossipHandle,
     states: &TaskStates,
     nodes: &BTreeSet<NodeId>,
+    claims: &[(NodeId, Claim)],
 ) -> BTreeMap<String, String> {
     if nodes.is_empty() {
         return BTreeMap::new();
@@ -123,7 +124,7 @@ pub(crate) async fn ask(
         debug!("not every node says why its tasks are not ready");
     }
     let answers = answers.borrow();
-    answers.of(nodes)
+    answers.of(nodes, claims)
 }
 
 #[cfg(test)]
