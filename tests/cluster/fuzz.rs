@@ -53,7 +53,7 @@ fn memory(host: &Host) -> u64 {
 }
 
 /// The agent's counter of an event on a port of the control plane.
-fn counted(host: &Host, port: &str, event: &str) -> u64 {
+pub(crate) fn counted(host: &Host, port: &str, event: &str) -> u64 {
     let stats = host.api().get("/stats").expect("stats");
     let counts = stats["control"].as_array().expect("a list");
     let found = counts
@@ -64,7 +64,7 @@ fn counted(host: &Host, port: &str, event: &str) -> u64 {
         .unwrap_or_else(|| panic!("no {event} of {port} in {stats}"))
 }
 
-fn gossip(host: &Host, fact: &str) -> u64 {
+pub(crate) fn gossip(host: &Host, fact: &str) -> u64 {
     let status = host.api().get("/status").expect("a status");
     let number = &status["cluster"]["gossip"][fact];
     number

@@ -22,4 +22,5 @@ mod tasks;
 mod traffic;
 mod trouble;
 mod trust;
+mod trust_gossip;
 mod walkthrough;

@@ -51,6 +51,7 @@ pub(super) fn counts(access: &Access) -> Vec<ControlCount> {
             ("strangers", core.strangers),
             ("malformed", core.malformed),
             ("unknown-owners", core.unknown_owners),
+            ("unleased-claims", core.unleased_claims),
         ],
     );
     if let Some(counters) = access.counters() {

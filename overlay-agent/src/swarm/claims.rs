@@ -62,7 +62,7 @@ pub(crate) fn unannounced_aliases(endpoint: &Attachment) -> Option<String> {
 fn index(cluster: &Cluster, endpoint: &Attachment, place: Place, before: Option<&Claim>) -> u64 {
     match (cluster.own_lease(place), before) {
         (Some(lease), _) => lease.index,
-        // The managers leased it to another node while this one was away: a later claim wins.
+        // The managers leased it to another node while this one was away, or lost the lease: the holder's claim wins.
         (None, Some(before)) => before.index,
         (None, None) => {
             warn!(

@@ -242,12 +242,13 @@ async fn forward_sightings(gossip: GossipHandle, node: Node) {
 async fn bind_gossip(
     local: &LocalNode,
     cluster: ClusterId,
-    view: &ClusterView,
+    view: &Arc<ClusterView>,
     claims: Vec<Claim>,
 ) -> Result<(GossipService, GossipHandle, mpsc::Receiver<Update>), Error> {
     let known = Known {
         keys: view.keys.clone(),
         members: watcher::gossip_addresses(view),
+        leases: Arc::clone(view),
         claims,
     };
     let settings = GossipSettings {

@@ -46,10 +46,12 @@ pub(super) async fn forward(
     while views.changed().await.is_ok() {
         let latest = with_chosen_addresses(Arc::clone(&views.borrow_and_update()));
         // Keys first: a removed node must not read the next messages.
-        let sent = match gossip.set_keys(latest.keys.clone()).await {
-            Ok(()) => gossip.set_members(gossip_addresses(&latest)).await,
-            stopped => stopped,
+        let sent = async {
+            gossip.set_keys(latest.keys.clone()).await?;
+            gossip.set_members(gossip_addresses(&latest)).await?;
+            gossip.set_leases(Arc::clone(&latest)).await
         };
+        let sent = sent.await;
         names.view(&latest);
         view.send_replace(Arc::clone(&latest));
         if sent.is_err() || swarm_events.send(SwarmEvent::View(latest)).is_err() {

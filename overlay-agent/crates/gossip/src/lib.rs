@@ -4,6 +4,8 @@
 //! task that connects them. The rest of the agent uses a [`GossipHandle`].
 
 pub mod core;
+#[cfg(feature = "forge")]
+pub mod forge;
 mod host;
 mod seal;
 mod service;

@@ -132,6 +132,12 @@ impl ClusterView {
         self.networks.values().find(|network| network.ingress)
     }
 
+    /// Whether a restore or `--force-new-cluster` lies between this view and a later position of the log. Only these
+    /// skip positions, and more than two thousand million.
+    pub fn is_taken_over_by(&self, index: u64) -> bool {
+        index.saturating_sub(self.index) >= 1 << 31
+    }
+
     /// The leases of a network, in the order of blocks.
     pub fn leases_of(&self, vni: Vni) -> impl Iterator<Item = &Lease> {
         let first = Lease {
@@ -169,8 +175,7 @@ pub struct Claim {
     pub aliases: Vec<String>,
     /// Its task, if it belongs to a service.
     pub task: Option<TaskClaim>,
-    /// Position in the managers' log at the time of the claim. Of two claims on one address the greater index wins,
-    /// and with equal ones the greater node identifier.
+    /// Position of its lease in the managers' log. Nodes of release 0.1 let the claim with the greatest one win.
     pub index: u64,
 }
 

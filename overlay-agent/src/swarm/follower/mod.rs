@@ -245,6 +245,7 @@ impl<L: Leases> Follower<L> {
                 let before = self.cluster.view();
                 self.tasks.assume_running(self.endpoints.iter(), before);
                 let replaced = regain::replaced(before, &view);
+                let is_takeover = before.is_taken_over_by(view.index);
                 let is_new = self.cluster.set_view(view);
                 self.tasks
                     .update_availability(self.cluster.this(), self.cluster.view());
@@ -252,6 +253,9 @@ impl<L: Leases> Follower<L> {
                 self.step.is_new_view |= is_new;
                 self.find_removed_networks(&replaced);
                 self.endpoints.touch_all();
+                if is_takeover {
+                    self.regain_at_once(&replaced);
+                }
             }
             SwarmEvent::Failed(failed) => {
                 self.cluster.set_failed(failed);

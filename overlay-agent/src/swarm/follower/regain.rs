@@ -12,6 +12,21 @@ impl<L: Leases> Follower<L> {
     /// Asks for the addresses of endpoints here that no lease of this node covers, now and at the last cleanup: the
     /// managers' newest view may not have arrived yet.
     pub(super) fn regain(&mut self) {
+        let unleased = self.find_unleased();
+        self.request_addresses(&self.unleased & &unleased);
+        self.unleased = unleased;
+    }
+
+    /// Asks for the addresses that a new manager does not know, except in `replaced` networks. Nodes that never saw
+    /// their leases do not reach these endpoints until then.
+    pub(super) fn regain_at_once(&mut self, replaced: &BTreeSet<Vni>) {
+        let mut unleased = self.find_unleased();
+        unleased.retain(|place| !replaced.contains(&place.vni));
+        self.request_addresses(unleased);
+        self.unleased.clear();
+    }
+
+    fn find_unleased(&self) -> BTreeSet<Place> {
         let present = self.endpoints.iter().filter(|endpoint| {
             endpoint.conflict.is_none()
                 && self.cluster.member().is_some()
@@ -22,19 +37,21 @@ impl<L: Leases> Follower<L> {
             let addresses = endpoint.addresses();
             addresses.map(move |address| Place { vni, address })
         });
-        // If another node claims the address, the gossip decides.
+        // If its holder claims the address, the gossip cuts the endpoint off.
         let unleased = places.filter(|place| {
             self.cluster.own_lease(*place).is_none() && self.cluster.claimant(*place).is_none()
         });
-        let unleased: BTreeSet<Place> = unleased.collect();
-        for Place { vni, address } in self.unleased.intersection(&unleased).copied() {
+        unleased.collect()
+    }
+
+    fn request_addresses(&mut self, places: BTreeSet<Place>) {
+        for Place { vni, address } in places {
             let leases = Arc::clone(&self.leases);
             self.pending_requests.spawn(async move {
                 let granted = leases.lease_exact(vni, address).await;
                 Response::Leased(vni, LeaseRequest::Exact(address), granted)
             });
         }
-        self.unleased = unleased;
     }
 }
 

@@ -15,6 +15,7 @@ async fn an_address_that_the_managers_have_lost_is_requested_again() {
     world.send(SwarmEvent::View(Arc::new(view(1 << 32))));
     world.settle().await;
     assert!(lock(&world.owner).isolated.is_empty(), "it goes on");
+    assert_eq!(world.leases.state().asked, 1, "at once");
     time::sleep(Duration::from_secs(35)).await;
 
     assert_eq!(world.leases.state().asked, 1);

@@ -12,15 +12,15 @@ use super::{
 };
 
 /// The packet without the members that `is_known` rejects, and how many those were. A packet whose header names another
-/// node than its sender is refused.
+/// node than its sender, or a life that `is_known` rejects, is refused.
 pub(super) fn admitted(
     packet: &[u8],
     from: NodeId,
-    is_known: impl Fn(NodeId) -> bool,
+    is_known: impl Fn(&Life) -> bool,
 ) -> Result<(Cow<'_, [u8]>, usize), Refused> {
     let (header, rest): (Header<Life>, _) =
         postcard::take_from_bytes(packet).map_err(|_not_ours| Refused::Malformed)?;
-    if header.src.node != from || header.message == Message::Broadcast {
+    if header.src.node != from || !is_known(&header.src) || header.message == Message::Broadcast {
         return Err(Refused::Malformed);
     }
     let header_size = packet.len() - rest.len();
@@ -34,7 +34,7 @@ pub(super) fn admitted(
     let total = members.len();
     let members: Vec<WireMember> = members
         .into_iter()
-        .filter(|member| is_known(member.id().node))
+        .filter(|member| is_known(member.id()))
         .collect();
     if members.len() == total {
         return Ok((Cow::Borrowed(packet), 0));

@@ -100,8 +100,11 @@ pub struct Counters {
     pub strangers: u64,
     /// Datagrams and frames that are malformed, or of another version.
     pub malformed: u64,
-    /// Rows and members received from others about nodes that the managers do not know.
+    /// Rows and members received from others about nodes that the managers do not know, or about runs that no node
+    /// can have had.
     pub unknown_owners: u64,
+    /// Claims that arrived while the managers' view had no lease for them. They count once it has one.
+    pub unleased_claims: u64,
     /// Own claims that lost their address.
     pub lost_claims: u64,
     /// Gaps that had to be requested.

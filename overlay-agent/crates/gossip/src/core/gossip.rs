@@ -3,10 +3,11 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     net::{IpAddr, SocketAddr},
+    sync::Arc,
     time::Duration,
 };
 
-use overlay_model::{Claim, NodeId, Observed, Vni};
+use overlay_model::{Claim, ClusterView, NodeId, Observed, Vni};
 
 use super::{
     Changes, ClaimError, Counters, Effect, Event, Refused, Settings, Timer,
@@ -111,6 +112,18 @@ impl Gossip {
         self.report_changes(now, effects);
     }
 
+    /// Sets the leases to those of this view. A claim of another node counts only while that node holds the address; one
+    /// that arrives before its lease is kept until then.
+    pub fn leases_known(
+        &mut self,
+        view: Arc<ClusterView>,
+        now: Duration,
+        effects: &mut Vec<Effect>,
+    ) {
+        self.table.set_leases(view, now);
+        self.report_changes(now, effects);
+    }
+
     /// Sends one node a message for its agent, not for its gossip. It may be lost. At most
     /// [`Pace::datagram`](super::Pace::datagram) bytes, less a few.
     pub fn say(&mut self, to: NodeId, message: &[u8], effects: &mut Vec<Effect>) {
@@ -161,6 +174,9 @@ impl Gossip {
                 let (outcomes, strangers) = self.membership.handle_packet(from, items, now)?;
                 self.counters.unknown_owners += strangers as u64;
                 self.handle_outcomes(outcomes, now, effects);
+                if self.membership.knows_later_life(items) {
+                    self.correct(from, now, effects);
+                }
             }
             Kind::News | Kind::Answer => {
                 let spans = wire::spans(items)?;
@@ -239,6 +255,7 @@ impl Gossip {
                 self.start_timer(Duty::Reap, REAP, effects);
                 let limit = now.saturating_sub(self.settings.pace.tombstone).as_millis();
                 self.table.reap(u64::try_from(limit).unwrap_or(u64::MAX));
+                self.table.expire_lost_leases(now);
             }
         }
     }
@@ -261,9 +278,7 @@ impl Gossip {
         effects: &mut Vec<Effect>,
     ) -> Result<(), ClaimError> {
         let value = value::written(claim)?;
-        if let Some((index, winner, _)) = self.table.rival(claim.vni, claim.address)
-            && (index, winner) > (claim.index, self.settings.node)
-        {
+        if let Some((_, winner, _)) = self.table.beating(claim.vni, claim.address, claim.index) {
             return Err(ClaimError::Taken { winner });
         }
         self.attend(claim.vni, now, effects);

@@ -2,6 +2,7 @@
 
 use std::{collections::BTreeMap, net::IpAddr, time::Duration};
 
+use ipnet::IpNet;
 use overlay_model::NodeId;
 
 use super::{
@@ -144,6 +145,12 @@ impl Ledger {
     /// Addresses that other nodes claim.
     pub(super) fn addresses(&self) -> impl Iterator<Item = IpAddr> {
         self.holders.keys().copied()
+    }
+
+    /// Addresses in a block that other nodes claim.
+    pub(super) fn addresses_in(&self, block: IpNet) -> impl Iterator<Item = IpAddr> {
+        let inside = self.holders.range(block.network()..=block.broadcast());
+        inside.map(|(address, _)| *address)
     }
 
     fn changing<T>(

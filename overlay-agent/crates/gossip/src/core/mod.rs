@@ -13,6 +13,8 @@ mod effect;
 mod error;
 mod exchange;
 mod fingerprint;
+#[cfg(any(test, feature = "forge"))]
+pub mod forge;
 mod gossip;
 mod identity;
 mod ledger;
@@ -44,6 +46,7 @@ pub use gossip::Gossip;
 pub use settings::{Pace, Settings};
 pub use timer::Timer;
 pub use value::announced_aliases;
+pub use wire::Kind;
 
 /// Largest frame of an exchange, bytes before encryption.
 pub const FRAME: usize = 60_000;

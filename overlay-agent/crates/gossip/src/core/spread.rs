@@ -234,12 +234,16 @@ impl Gossip {
                 self.defend(span.topic, head, now, effects);
                 continue;
             }
-            if !self.membership.knows(span.owner) {
+            if !self.membership.admits(span.owner, span.epoch, now) {
                 self.counters.unknown_owners += 1;
                 continue;
             }
             let applied = self.table.apply(span, now);
             self.counters.received += applied.changed.len() as u64;
+            let unleased = self
+                .table
+                .count_unleased(span.topic, span.owner, &applied.changed);
+            self.counters.unleased_claims += unleased as u64;
             let is_marker = span.after == span.upto && span.upto > 0;
             if applied.is_gap {
                 self.repairs
@@ -270,7 +274,7 @@ impl Gossip {
     }
 
     /// Another node has sent a part of this node's own stream. If that is ahead of the stream, it is from an earlier
-    /// run, and everything is announced again.
+    /// run or forged, and everything is announced again.
     pub(super) fn defend(
         &mut self,
         topic: Topic,
@@ -278,7 +282,8 @@ impl Gossip {
         now: Duration,
         effects: &mut Vec<Effect>,
     ) {
-        if self.table.supersede(topic, head, now) {
+        let is_possible = self.membership.admits(self.settings.node, head.epoch, now);
+        if is_possible && self.table.supersede(topic, head, now) {
             self.fresh.clear();
             let topics: Vec<Topic> = self.table.attended().collect();
             for topic in topics {

@@ -105,6 +105,15 @@ impl Gossip {
         }
     }
 
+    /// Begins an exchange with a node that is known here in a later life than the one in which it speaks. There it hears
+    /// of that life, and continues above it; until then the membership protocol ignores it.
+    pub(super) fn correct(&mut self, node: NodeId, now: Duration, effects: &mut Vec<Effect>) {
+        if now.saturating_sub(self.sync.last) >= SETTLING_TIME {
+            self.sync.last = now;
+            self.begin(node, now, effects);
+        }
+    }
+
     /// Exchanges everything with a random node.
     pub(super) fn exchange_with_anyone(&mut self, now: Duration, effects: &mut Vec<Effect>) {
         let active = self.membership.active().to_vec();

@@ -22,16 +22,16 @@ pub(super) const VALUE: usize = 512;
 
 /// What a message is about.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(super) enum Kind {
+pub enum Kind {
     /// One packet of the membership protocol, as it is.
     Membership = 1,
-    /// Changes: [`Span`]s.
+    /// Changes: `Span`s.
     News = 2,
-    /// Requests for parts of streams: [`Pull`]s.
+    /// Requests for parts of streams: `Pull`s.
     Pulls = 3,
-    /// What was requested: [`Span`]s.
+    /// What was requested: `Span`s.
     Answer = 4,
-    /// Fingerprints: one [`Digest`] of the members and one of each topic.
+    /// Fingerprints: one `Digest` of the members and one of each topic.
     Probe = 5,
     /// The sender leaves: one `u64`, its generation.
     Leaving = 6,
@@ -45,9 +45,9 @@ pub(super) enum Kind {
     Hello = 16,
     /// Members, of any state.
     Members = 17,
-    /// How far the sender knows each stream: [`Pull`]s.
+    /// How far the sender knows each stream: `Pull`s.
     Heads = 18,
-    /// Parts of streams: [`Span`]s.
+    /// Parts of streams: `Span`s.
     Spans = 19,
     /// Passes the turn to the other side.
     Turn = 20,
@@ -56,7 +56,8 @@ pub(super) enum Kind {
 }
 
 impl Kind {
-    const ALL: [Self; 15] = [
+    /// Every kind; a message of any other is refused.
+    pub const ALL: [Self; 15] = [
         Self::Membership,
         Self::News,
         Self::Pulls,

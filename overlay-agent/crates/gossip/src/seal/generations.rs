@@ -39,6 +39,12 @@ impl Generations {
             .collect();
     }
 
+    /// Whether a generation is accepted that this ring lacks.
+    pub(super) fn has_other_than(&self, ring: &KeyRing) -> bool {
+        let mut numbers = self.secrets.iter().map(|(number, _)| *number);
+        numbers.any(|number| ring.key(number).is_none())
+    }
+
     pub(super) fn primary(&self) -> u32 {
         self.primary
     }

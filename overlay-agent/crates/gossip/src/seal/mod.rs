@@ -82,9 +82,12 @@ impl Seal {
 
     /// Seals with the primary generation of this ring from now on, and accepts exactly its generations.
     pub(crate) fn set_ring(&mut self, ring: &KeyRing) {
+        let retires = self.generations.has_other_than(ring);
         self.generations.replace(ring);
         self.sealer.derive(&self.generations);
-        self.opener.forget(&self.generations);
+        if retires {
+            self.opener.forget(&self.generations);
+        }
     }
 
     /// Accepts exactly these senders.

@@ -48,12 +48,14 @@ impl Opener {
         }
     }
 
-    /// Forgets keys of generations that are no longer accepted.
+    /// Forgets the keys of retired generations, and the runs that have used no other. So a run or a counter that was
+    /// forged with a retired key does not lock the real node out any longer.
     pub(super) fn forget(&mut self, generations: &Generations) {
-        self.members.retain(|_, run| {
-            if let Some(run) = run {
+        self.members.retain(|_, known| {
+            known.take_if(|run| {
                 run.keys.retain(|(number, _)| generations.accepts(*number));
-            }
+                run.keys.is_empty()
+            });
             true
         });
     }

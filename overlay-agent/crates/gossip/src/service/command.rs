@@ -3,9 +3,10 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     net::{IpAddr, SocketAddr},
+    sync::Arc,
 };
 
-use overlay_model::{Claim, KeyRing, NodeId, Observed, Vni};
+use overlay_model::{Claim, ClusterView, KeyRing, NodeId, Observed, Vni};
 use tokio::sync::{mpsc, oneshot};
 
 use super::handle::UserMessage;
@@ -20,6 +21,7 @@ pub(super) enum Command {
     Subscription(Vni, oneshot::Sender<bool>),
     EndVisit(Vni),
     SetMembers(BTreeMap<NodeId, SocketAddr>, oneshot::Sender<()>),
+    SetLeases(Arc<ClusterView>, oneshot::Sender<()>),
     SetKeys(KeyRing, oneshot::Sender<()>),
     Attendees(Vni, oneshot::Sender<BTreeSet<NodeId>>),
     Named(Vni, String, oneshot::Sender<BTreeSet<NodeId>>),

@@ -3,9 +3,10 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     net::{IpAddr, SocketAddr},
+    sync::Arc,
 };
 
-use overlay_model::{Claim, KeyRing, NodeId, Observed, Vni};
+use overlay_model::{Claim, ClusterView, KeyRing, NodeId, Observed, Vni};
 use tokio::sync::{mpsc, oneshot, watch};
 use tracing::debug;
 
@@ -131,6 +132,11 @@ impl GossipHandle {
     /// Admits exactly these nodes, which the managers know. Once this returns, nothing from any other node is accepted.
     pub async fn set_members(&self, members: BTreeMap<NodeId, SocketAddr>) -> Result<(), Stopped> {
         self.ask(|reply| Command::SetMembers(members, reply)).await
+    }
+
+    /// Counts only the claims for which this view has a lease.
+    pub async fn set_leases(&self, view: Arc<ClusterView>) -> Result<(), Stopped> {
+        self.ask(|reply| Command::SetLeases(view, reply)).await
     }
 
     /// Accepts exactly these keys, and seals with the primary one.

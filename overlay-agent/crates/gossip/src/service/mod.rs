@@ -19,6 +19,9 @@ mod settings;
 mod tests;
 mod timers;
 
+use std::sync::Arc;
+
+use overlay_model::ClusterView;
 use tokio::{
     sync::{mpsc, watch},
     task::JoinSet,
@@ -45,6 +48,7 @@ const UPDATES: usize = 4;
 /// A gossip that listens, and sends once it runs.
 pub struct GossipService {
     owner: Owner,
+    leases: Arc<ClusterView>,
 }
 
 impl GossipService {
@@ -120,12 +124,13 @@ impl GossipService {
             shared_counters,
             address,
         };
-        Ok((Self { owner }, handle, updates_out))
+        let leases = known.leases;
+        Ok((Self { owner, leases }, handle, updates_out))
     }
 
     /// Runs until it is cancelled, which announces nothing; until [`GossipHandle::leave`], which announces that the
     /// node leaves; or until every handle is dropped.
     pub async fn run(self, cancel: CancellationToken) {
-        Box::pin(self.owner.run(cancel)).await;
+        Box::pin(self.owner.run(self.leases, cancel)).await;
     }
 }

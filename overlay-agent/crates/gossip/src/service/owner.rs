@@ -6,10 +6,11 @@
 use std::{
     collections::{BTreeMap, VecDeque},
     net::SocketAddr,
+    sync::Arc,
     time::Duration,
 };
 
-use overlay_model::NodeId;
+use overlay_model::{ClusterView, NodeId};
 use tokio::{
     sync::{mpsc, oneshot, watch},
     task::{JoinError, JoinSet},
@@ -90,7 +91,7 @@ enum Flow {
 }
 
 impl Owner {
-    pub(super) async fn run(self, cancel: CancellationToken) {
+    pub(super) async fn run(self, leases: Arc<ClusterView>, cancel: CancellationToken) {
         let running = Running {
             exchanges: Exchanges::new(self.transport.limits().opened),
             owner: self,
@@ -101,15 +102,16 @@ impl Owner {
             changed: false,
             lost: VecDeque::new(),
         };
-        running.run(cancel).await;
+        running.run(leases, cancel).await;
     }
 }
 
 impl Running {
-    async fn run(mut self, cancel: CancellationToken) {
+    async fn run(mut self, leases: Arc<ClusterView>, cancel: CancellationToken) {
         let members = self.owner.members.clone();
         self.set_members(members);
         let now = self.now();
+        self.owner.core.leases_known(leases, now, &mut self.effects);
         self.owner.core.start(now, &mut self.effects);
         self.perform();
         loop {
@@ -205,6 +207,10 @@ impl Running {
             }
             Command::SetMembers(members, reply) => {
                 self.set_members(members);
+                reply.send(()).is_ok()
+            }
+            Command::SetLeases(view, reply) => {
+                core.leases_known(view, now, effects);
                 reply.send(()).is_ok()
             }
             Command::SetKeys(ring, reply) => {

@@ -1,8 +1,8 @@
 //! Settings of a node's gossip, fixed at its start.
 
-use std::{collections::BTreeMap, net::SocketAddr};
+use std::{collections::BTreeMap, net::SocketAddr, sync::Arc};
 
-use overlay_model::{Claim, KeyRing, NodeId};
+use overlay_model::{Claim, ClusterView, KeyRing, NodeId};
 
 use crate::{Limits, Pace, host};
 
@@ -32,6 +32,8 @@ pub struct Known {
     pub keys: KeyRing,
     /// Every node, with the gossip address that the managers have for it.
     pub members: BTreeMap<NodeId, SocketAddr>,
+    /// The managers' view, for its leases.
+    pub leases: Arc<ClusterView>,
     /// This node's claims.
     pub claims: Vec<Claim>,
 }

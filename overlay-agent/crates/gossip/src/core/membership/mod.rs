@@ -20,6 +20,10 @@ use super::{
     wire,
 };
 
+/// How far an epoch or a generation may be ahead of this node's clock, milliseconds. No clock is that wrong; the limit
+/// leaves room above every number that was accepted, so that a node can always supersede what was said in its name.
+const FURTHEST_AHEAD: u64 = 1 << 62;
+
 /// The state of a node, as seen here.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(super) enum MemberState {
@@ -44,6 +48,8 @@ pub(super) struct Membership {
     foca: Foca<Life, PostcardCodec, StdRng, NoCustomBroadcast>,
     /// Number of the protocol's instance; timers of earlier instances are void.
     instance: u32,
+    /// The epoch of this run: the clock at its start.
+    started: u64,
     pace: Pace,
     nodes: BTreeMap<NodeId, Node>,
     active: Vec<NodeId>,
@@ -83,6 +89,7 @@ impl Membership {
         Self {
             foca: begun(life, &settings.pace, 1, &mut rng),
             instance: 0,
+            started: settings.epoch,
             pace: settings.pace.clone(),
             nodes: BTreeMap::new(),
             active: Vec::new(),
@@ -136,9 +143,11 @@ impl Membership {
         self.nodes.get(&node).map(|known| known.state)
     }
 
-    /// Whether the managers know a node.
-    pub(super) fn knows(&self, node: NodeId) -> bool {
-        node == self.foca.identity().node || self.nodes.contains_key(&node)
+    /// Whether the managers know a node, and it can have reached this epoch or generation.
+    pub(super) fn admits(&self, node: NodeId, epoch: u64, now: Duration) -> bool {
+        let latest = u128::from(self.started) + now.as_millis() + u128::from(FURTHEST_AHEAD);
+        let is_known = node == self.foca.identity().node || self.nodes.contains_key(&node);
+        is_known && u128::from(epoch) <= latest
     }
 
     /// The address where a node listens.
@@ -219,7 +228,9 @@ impl Membership {
         packet: &[u8],
         now: Duration,
     ) -> Result<(Vec<Outcome>, usize), Refused> {
-        let (packet, strangers) = admission::admitted(packet, from, |node| self.knows(node))?;
+        let (packet, strangers) = admission::admitted(packet, from, |life| {
+            self.admits(life.node, life.generation, now)
+        })?;
         let mut collected = Collected::default();
         let outcome = self.foca.handle_data(&packet, &mut collected);
         let outcomes = self.settle(collected, now);

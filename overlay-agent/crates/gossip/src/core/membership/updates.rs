@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use foca::State;
+use foca::{Header, Identity as _, State};
 use overlay_model::NodeId;
 
 use super::{
@@ -61,7 +61,7 @@ impl Membership {
         let total = members.len();
         let members: Vec<_> = members
             .into_iter()
-            .filter(|member| self.knows(member.id().node))
+            .filter(|member| self.admits(member.id().node, member.id().generation, now))
             .collect();
         let strangers = total - members.len();
         let this = self.foca.identity().node;
@@ -70,7 +70,7 @@ impl Membership {
         let mut news = Vec::with_capacity(members.len());
         for member in members {
             let life = *member.id();
-            if life.node == this && life.generation > self.generation() {
+            if life.node == this && life.win_addr_conflict(self.foca.identity()) {
                 suspicions.extend(self.supersede(life, now));
                 continue;
             }
@@ -91,7 +91,17 @@ impl Membership {
         (outcomes, strangers)
     }
 
-    /// Another node knows a later life of this node: the clock was set back since. Continues above that one.
+    /// Whether the sender of a packet is known here in a later life than the one that the packet names.
+    pub(in crate::core) fn knows_later_life(&self, packet: &[u8]) -> bool {
+        let Ok((Header::<Life> { src, .. }, _)) = postcard::take_from_bytes(packet) else {
+            return false;
+        };
+        let mut lives = self.foca.iter_membership_state().map(foca::Member::id);
+        lives.any(|life| life.node == src.node && life.win_addr_conflict(&src))
+    }
+
+    /// Another node knows a later life of this node: the clock was set back since, or a member has made it up. Continues
+    /// above that one.
     fn supersede(&mut self, later: Life, now: Duration) -> Vec<Outcome> {
         let Some(generation) = later.generation.checked_add(1) else {
             return Vec::new();

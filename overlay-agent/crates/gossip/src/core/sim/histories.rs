@@ -16,7 +16,6 @@ struct History {
     /// Claims that each node has on disk.
     disks: BTreeMap<usize, Vec<Claim>>,
     admitted: usize,
-    index: u64,
     log: Vec<String>,
 }
 
@@ -36,7 +35,6 @@ impl History {
             nodes,
             disks: BTreeMap::new(),
             admitted,
-            index: 0,
             log: Vec::new(),
         }
     }
@@ -76,18 +74,25 @@ impl History {
 
     /// A small pool of addresses, so that containers move and two nodes claim the same one.
     fn claim(&mut self, number: usize) {
-        self.index += self.world.rng.random_range(0..2);
         let last = self.world.rng.random_range(1..12);
         let network = self.world.rng.random_range(0..NETWORKS);
+        let address = std::net::IpAddr::from([10, 0, 0, last]);
+        // One claim in ten has no lease.
+        let index = if self.world.rng.random_bool(0.9) {
+            self.world.grant(number, vni(network), address.into())
+        } else {
+            self.world.rng.random()
+        };
+        self.world.spread_view();
         let claim = Claim {
             aliases: Vec::new(),
             task: None,
             vni: vni(network),
-            address: std::net::Ipv4Addr::new(10, 0, 0, last).into(),
+            address,
             name: format!("c{}", self.log.len()),
             endpoint: String::new(),
             mac: None,
-            index: self.index,
+            index,
         };
         let claimed = self.world.at(number, |gossip, now, effects| {
             gossip.claim(&claim, now, effects)

@@ -10,7 +10,7 @@ fn claims(at: usize, networks: usize, share: usize, endpoints: usize) -> Vec<Cla
     (0..endpoints)
         .map(|number| {
             let network = (at + number % share) % networks;
-            let host = u32::try_from(at * endpoints + number).unwrap();
+            let host = u32::try_from((at << 12) + number).unwrap();
             Claim {
                 aliases: Vec::new(),
                 task: None,
@@ -34,6 +34,12 @@ fn all_agree_a_minute_after_the_last_of_many_joins() {
     let networks = size("OVERLAY_SIM_NETWORKS", nodes);
     let mut world = World::new(5);
     world.wires.loss = 0.01;
+    for at in 0..nodes {
+        for claim in claims(at, networks, share, share) {
+            let block = ipnet::IpNet::new(claim.address, 20).unwrap();
+            world.grant(at, claim.vni, block.trunc());
+        }
+    }
     let began = Instant::now();
     for at in 0..nodes {
         world.admit(at);

@@ -28,6 +28,7 @@ mod rules;
 mod scale;
 mod silence;
 mod split;
+mod trust;
 mod truth;
 mod watch;
 mod world;

@@ -73,6 +73,7 @@ fn measure(world: &mut World, what: &str, rounds: usize) -> Duration {
     for round in 0..rounds {
         let from = world.rng.random_range(0..NODES);
         let claim = claim(round, 1);
+        world.lease(from, claim.vni, claim.address.into());
         claims.extend(reach(world, from, &claim, true, Duration::from_mins(1)));
         withdrawals.extend(reach(world, from, &claim, false, Duration::from_mins(1)));
         world.run_for(Duration::from_millis(300));
@@ -110,6 +111,9 @@ fn news_reaches_25_quiet_nodes_within_the_bar() {
 fn news_reaches_25_nodes_under_churn_within_the_bar() {
     let mut world = World::settled(2, NODES);
     everyone_attends(&mut world);
+    for at in 0..NODES {
+        world.lease(at, vni(0), format!("10.{at}.0.0/16").parse().unwrap());
+    }
     world.wires.loss = 0.02;
     let mut times = Vec::new();
     let mut own: BTreeMap<NodeId, Vec<Claim>> = BTreeMap::new();
@@ -118,7 +122,7 @@ fn news_reaches_25_nodes_under_churn_within_the_bar() {
     for step in 0..size("OVERLAY_SIM_ROUNDS", 30) * 30 {
         let alive = world.alive();
         let at = *alive.choose(&mut world.rng).unwrap();
-        let fresh = claim(1000 + step, 1);
+        let fresh = claim((at << 16) + step, 1);
         let claims = own.entry(node(at)).or_default();
         claims.push(fresh.clone());
         let old = (claims.len() > 20).then(|| claims.remove(0));

@@ -27,9 +27,7 @@ fn three() -> World {
     let mut world = World::settled(1, 3);
     for at in 0..3 {
         let claim = claim(u8::try_from(at).unwrap(), 1);
-        world.at(at, |gossip, now, effects| {
-            gossip.claim(&claim, now, effects).unwrap();
-        });
+        world.lease_and_claim(at, &claim);
     }
     world.run_for(Duration::from_secs(5));
     assert!(world.all_agree_on_members() && world.all_right());
@@ -135,6 +133,7 @@ fn a_clock_that_went_back_changes_nothing() {
     let mut world = three();
 
     world.crash(2);
+    world.lease(2, vni(0), claim(7, 1).address.into());
     world.boot_as(2, vec![claim(7, 1)], 1);
     world.run_for(Duration::from_secs(5));
 
@@ -178,11 +177,8 @@ fn of_two_claims_in_a_split_the_later_wins_and_the_loser_withdraws() {
     let mut world = three();
     world.split(2, 1);
     world.run_for(Duration::from_secs(15));
-    for (at, index) in [(0, 5), (2, 6)] {
-        let claim = claim(50, index);
-        world.at(at, |gossip, now, effects| {
-            gossip.claim(&claim, now, effects).unwrap();
-        });
+    for (at, index) in [(0, 4), (2, 5)] {
+        world.lease_and_claim(at, &claim(50, index));
     }
     world.run_for(Duration::from_secs(5));
     world.events.clear();
@@ -201,9 +197,9 @@ fn of_two_claims_in_a_split_the_later_wins_and_the_loser_withdraws() {
         .map(|(_, at, event)| (*at, event.clone()))
         .collect();
     let expected = Event::ClaimLost {
-        claim: claim(50, 5),
+        claim: claim(50, 4),
         winner: node(2),
-        index: 6,
+        index: 5,
     };
     assert_eq!(lost, [(0, expected)]);
     assert!(world.all_right());
@@ -218,7 +214,11 @@ fn a_withdrawal_is_announced_after_a_partition_that_outlived_its_memory() {
     }
     for at in 0..3 {
         let claims = (0..5).map(|number| claim(u8::try_from(at * 10 + number).unwrap(), 1));
-        world.boot(at, claims.collect());
+        let claims: Vec<Claim> = claims.collect();
+        for claim in &claims {
+            world.lease(at, claim.vni, claim.address.into());
+        }
+        world.boot(at, claims);
     }
     world.run_for(Duration::from_secs(10));
     assert!(world.all_right());

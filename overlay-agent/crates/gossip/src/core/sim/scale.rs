@@ -15,6 +15,7 @@ fn a_large_network_is_learned_by_one_exchange() {
     for at in 0..5 {
         world.admit(at);
     }
+    world.lease(0, vni(0), "10.0.0.0/8".parse().unwrap());
     world.boot(0, claims(endpoints));
     for at in 1..5 {
         world.boot(at, Vec::new());

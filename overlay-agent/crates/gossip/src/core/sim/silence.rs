@@ -26,9 +26,7 @@ fn five(is_watchful: bool) -> World {
         World::settled(3, 5)
     };
     for at in 0..5 {
-        world.at(at, |gossip, now, effects| {
-            gossip.claim(&quiet::claim(at, 1), now, effects).unwrap();
-        });
+        world.lease_and_claim(at, &quiet::claim(at, 1));
     }
     world.run_for(Duration::from_secs(2));
     for at in 0..5 {

@@ -26,11 +26,10 @@ fn busy(seed: u64) -> World {
     let mut world = World::settled(seed, NODES);
     world.wires.loss = 0.01;
     for at in 0..NODES {
+        world.lease(at, vni(0), format!("10.0.{at}.0/24").parse().unwrap());
         for number in 0..20 {
             let claim = claim(at, number);
-            world.at(at, |gossip, now, effects| {
-                gossip.claim(&claim, now, effects).unwrap();
-            });
+            world.claim(at, &claim);
         }
     }
     world.run_for(Duration::from_secs(10));

@@ -23,7 +23,7 @@ impl World {
             })
     }
 
-    /// For each address the best claim of the running nodes.
+    /// For each address the claim of the running node that holds it.
     fn winners(&self) -> Winners {
         let mut winners = Winners::new();
         for at in self.alive() {
@@ -32,10 +32,10 @@ impl World {
                 let network = winners.entry(vni).or_default();
                 for address in table.own_addresses(vni) {
                     let claim = table.own_claim(vni, address).expect("own");
-                    let is_better = network.get(&address).is_none_or(|(owner, known)| {
-                        (claim.index, node(at)) > (known.index, *owner)
-                    });
-                    if is_better {
+                    let around = self.view.leases_of(vni);
+                    let around = around.filter(|lease| lease.block.contains(&address));
+                    let holder = around.max_by_key(|lease| lease.block.prefix_len());
+                    if holder.is_some_and(|lease| lease.node == node(at)) {
                         network.insert(address, (node(at), claim));
                     }
                 }
@@ -53,8 +53,20 @@ impl World {
                     .iter()
                     .map(move |(address, winner)| ((vni, *address), winner))
             })
-            .filter(|(_, (owner, _))| *owner != node(at))
+            .filter(|((vni, address), _)| {
+                let own = self.gossip(at).table.own_claim(*vni, *address);
+                own.is_none()
+            })
             .collect();
+        let table = &self.gossip(at).table;
+        let beaten = winners.iter().flat_map(|(vni, network)| {
+            let others = network.iter().filter(|(_, (owner, _))| *owner != node(at));
+            others.filter_map(|(address, _)| table.own_claim(*vni, *address))
+        });
+        let mut beaten = beaten.filter(|own| own.index <= self.view.index);
+        if let Some(own) = beaten.next() {
+            return Some(format!("node {at}: should have withdrawn {own:?}"));
+        }
         let observed = self.gossip(at).observed().claims;
         let missing = expected
             .iter()
@@ -66,7 +78,7 @@ impl World {
             .then(|| format!("node {at}: should have {missing:?}, has {stale:?}"))
     }
 
-    /// The difference between what a node observes and the best claims of the running nodes, without its own; `None`:
+    /// The difference between what a node observes and the leased claims of the running nodes, without its own; `None`:
     /// there is none.
     pub(crate) fn wrong(&self, at: usize) -> Option<String> {
         self.wrong_in(at, &self.winners())

@@ -152,9 +152,7 @@ fn a_withdrawal_is_known_to_all_within_200_ms() {
         world.wires.loss = 0.01;
         for at in 0..25 {
             let claim = super::quiet::claim(at, 1);
-            world.at(at, |gossip, now, effects| {
-                gossip.claim(&claim, now, effects).unwrap();
-            });
+            world.lease_and_claim(at, &claim);
         }
         world.run_for(Duration::from_secs(5));
 

@@ -1,4 +1,5 @@
-//! Which node wins an address.
+//! Which node wins an address: the one that claims it and holds its lease. The position that another node's claim names
+//! is not believed; only earlier releases decide by it.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -46,29 +47,43 @@ impl Table {
         }
     }
 
-    /// The best claim of another node, unless an own claim beats it.
+    /// The claim of another node that counts, unless an own claim stands against it.
     pub(in crate::core) fn winner(&self, vni: Vni, address: IpAddr) -> Option<(NodeId, Claim)> {
         let (index, node, value) = self.winning_rival(vni, address)?;
         Some((node, Value::read(value)?.into_claim(vni, address, index)))
     }
 
     fn winning_rival(&self, vni: Vni, address: IpAddr) -> Option<(u64, NodeId, &[u8])> {
-        let rival = self.rival(vni, address)?;
-        let (index, node, _) = rival;
-        (self.own_index(vni, address) <= Some((index, node))).then_some(rival)
+        if let Some(own) = self.own_index(vni, address) {
+            return self.beating(vni, address, own);
+        }
+        let claim_of = |node| self.claim_of(node, vni, address);
+        let held = self.leases.holder(vni, address).and_then(claim_of);
+        held.or_else(|| self.leases.former_holder(vni, address).and_then(claim_of))
     }
 
-    /// The best claim of another node.
-    pub(in crate::core) fn rival(&self, vni: Vni, address: IpAddr) -> Option<(u64, NodeId, &[u8])> {
-        self.ledger(Topic::Network(vni))?
-            .claims(address)
-            .filter(|(_, node, _)| !self.hidden.contains(node))
-            .max_by_key(|(index, node, _)| (*index, *node))
+    /// The claim that beats an own one with this position. An own claim that is ahead of the view has a lease that the
+    /// view does not show yet.
+    pub(in crate::core) fn beating(
+        &self,
+        vni: Vni,
+        address: IpAddr,
+        own: u64,
+    ) -> Option<(u64, NodeId, &[u8])> {
+        let holder = self.leases.holder(vni, address)?;
+        let claim = self.claim_of(holder, vni, address);
+        claim.filter(|_| own <= self.leases.index())
     }
 
-    fn own_index(&self, vni: Vni, address: IpAddr) -> Option<(u64, NodeId)> {
+    /// The claim of another node, unless it is hidden.
+    fn claim_of(&self, node: NodeId, vni: Vni, address: IpAddr) -> Option<(u64, NodeId, &[u8])> {
+        let mut claims = self.ledger(Topic::Network(vni))?.claims(address);
+        claims.find(|(_, claimant, _)| *claimant == node && !self.hidden.contains(&node))
+    }
+
+    pub(super) fn own_index(&self, vni: Vni, address: IpAddr) -> Option<u64> {
         match self.own(Topic::Network(vni))?.get(&Key::Address(address))? {
-            Content::Claimed { index, .. } => Some((*index, self.this)),
+            Content::Claimed { index, .. } => Some(*index),
             Content::Attending | Content::Withdrawn { .. } => None,
         }
     }
@@ -82,11 +97,7 @@ impl Table {
     }
 
     fn lost(&self, vni: Vni, address: IpAddr) -> Option<LostClaim> {
-        let own = self.own_index(vni, address)?;
-        let (index, winner, _) = self.rival(vni, address)?;
-        if own > (index, winner) {
-            return None;
-        }
+        let (index, winner, _) = self.beating(vni, address, self.own_index(vni, address)?)?;
         Some(LostClaim {
             claim: self.own_claim(vni, address)?,
             winner,
@@ -136,7 +147,7 @@ impl Table {
             .collect()
     }
 
-    fn claimed_addresses(&self) -> impl Iterator<Item = (Vni, IpAddr)> {
+    pub(super) fn claimed_addresses(&self) -> impl Iterator<Item = (Vni, IpAddr)> {
         self.attended()
             .filter_map(|topic| match topic {
                 Topic::Attendance => None,

@@ -2,6 +2,7 @@
 
 mod attendance;
 mod conflict;
+mod leases;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -11,6 +12,7 @@ use std::{
 
 use overlay_model::{Claim, NodeId, Vni};
 
+use self::leases::Leases;
 use super::{
     ledger::Ledger,
     stream::{Applied, Content, Stream},
@@ -28,6 +30,7 @@ pub(super) struct Table {
     ledgers: BTreeMap<Topic, Ledger>,
     attendees: BTreeMap<Vni, BTreeSet<NodeId>>,
     hidden: BTreeSet<NodeId>,
+    leases: Leases,
     /// Addresses whose owner may have changed since the last call that took them.
     dirty: BTreeSet<(Vni, IpAddr)>,
     /// Those of them that this node claims.
@@ -54,6 +57,7 @@ impl Table {
             ledgers: BTreeMap::new(),
             attendees: BTreeMap::new(),
             hidden: BTreeSet::new(),
+            leases: Leases::default(),
             dirty: BTreeSet::new(),
             contested: BTreeSet::new(),
         };

@@ -124,6 +124,22 @@ fn a_forged_later_run_evicts_nothing() {
 }
 
 #[test]
+fn a_run_that_a_member_has_forged_ends_with_its_key() {
+    let (mut a, mut b) = pair();
+    let forged = seal(1, u64::MAX).seal(node(2), b"x").unwrap();
+    assert!(open(&mut b, &forged).is_ok());
+    a.set_ring(&ring(2, &[1, 2]));
+    b.set_ring(&ring(2, &[1, 2]));
+    let genuine = a.seal(node(2), b"1").unwrap();
+    assert_eq!(open(&mut b, &genuine), Err(Refusal::OldEpoch));
+
+    b.set_ring(&ring(2, &[2]));
+
+    assert!(open(&mut b, &genuine).is_ok());
+    assert_eq!(open(&mut b, &forged), Err(Refusal::UnknownKey));
+}
+
+#[test]
 fn keys_change_without_a_gap() {
     let (mut a, mut b) = pair();
     let old = a.seal(node(2), b"old").unwrap();

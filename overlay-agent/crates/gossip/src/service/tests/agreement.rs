@@ -5,6 +5,10 @@ async fn five_nodes_agree() {
     let nodes = cluster(5).await;
     for one in &nodes {
         one.handle.attend(vni()).await.unwrap();
+        one.handle
+            .set_leases(leases(1..=5, u128::from))
+            .await
+            .unwrap();
     }
 
     for (last, one) in (1..).zip(&nodes) {
@@ -34,6 +38,7 @@ async fn five_nodes_agree() {
 #[tokio::test]
 async fn a_visit_ends_no_stay_and_no_other_visit() {
     let nodes = cluster(2).await;
+    lease(&nodes, 2, 1..=1).await;
     let (guest, host) = (&nodes[0], &nodes[1]);
     host.handle.claim(claim(1, 1)).await.unwrap();
     let is_there = async || {
@@ -84,6 +89,7 @@ async fn a_thousand_visits_end_at_once() {
 #[tokio::test]
 async fn updates_tell_what_is_new_and_what_is_gone() {
     let mut nodes = cluster(2).await;
+    lease(&nodes, 1, 1..=1).await;
     nodes[1].handle.attend(vni()).await.unwrap();
     all_up(&nodes).await;
 
@@ -92,6 +98,21 @@ async fn updates_tell_what_is_new_and_what_is_gone() {
     assert_eq!(next_owner(&mut nodes[1], 1).await, Some(id));
     nodes[0].handle.withdraw(vni(), address(1)).await.unwrap();
     assert_eq!(next_owner(&mut nodes[1], 1).await, None);
+}
+
+#[tokio::test]
+async fn a_node_that_starts_with_claims_and_leases_gets_updates() {
+    let resumed = Known {
+        leases: leases(1..=2, u128::from),
+        claims: vec![claim(2, 1)],
+        ..known()
+    };
+    let mut nodes = [run(1, known()).await, run(2, resumed).await];
+    acquaint(&nodes).await;
+
+    nodes[0].handle.claim(claim(1, 1)).await.unwrap();
+
+    assert_eq!(next_owner(&mut nodes[1], 1).await, Some(node(1)));
 }
 
 async fn next_owner(node: &mut Running, last: u32) -> Option<NodeId> {
@@ -108,6 +129,7 @@ async fn next_owner(node: &mut Running, last: u32) -> Option<NodeId> {
 #[tokio::test]
 async fn of_two_claims_the_loser_is_informed() {
     let mut nodes = cluster(2).await;
+    lease(&nodes, 2, 7..=7).await;
     for (index, one) in (1..).zip(&nodes) {
         one.handle.claim(claim(7, index)).await.unwrap();
     }
@@ -134,6 +156,7 @@ async fn of_two_claims_the_loser_is_informed() {
 #[tokio::test]
 async fn keys_change_while_events_flow_and_none_is_lost() {
     let nodes = cluster(3).await;
+    lease(&nodes, 1, 1..=15).await;
     for one in &nodes {
         one.handle.attend(vni()).await.unwrap();
     }
@@ -183,6 +206,7 @@ async fn large_tables_come_over_streams() {
         run_as(unasking(1), whole).await,
         run_as(unasking(2), known()).await,
     ];
+    lease(&nodes, 1, 1..=CLAIMS).await;
     nodes[1].handle.attend(vni()).await.unwrap();
 
     acquaint(&nodes).await;
@@ -206,6 +230,7 @@ async fn nodes_on_ipv6_agree() {
         nodes.push(run_at(number, listen, next_epoch(None), known()).await);
     }
     acquaint(&nodes).await;
+    lease(&nodes, 3, 1..=1).await;
     nodes[0].handle.attend(vni()).await.unwrap();
 
     nodes[2].handle.claim(claim(1, 1)).await.unwrap();
@@ -218,6 +243,7 @@ async fn nodes_on_ipv6_agree() {
 async fn a_node_without_keys_takes_part_once_it_has_them() {
     let nodes = [run(1, Known::default()).await, run(2, known()).await];
     acquaint(&nodes).await;
+    lease(&nodes, 1, 1..=1).await;
     nodes[1].handle.attend(vni()).await.unwrap();
     nodes[0].handle.claim(claim(1, 1)).await.unwrap();
     eventually(

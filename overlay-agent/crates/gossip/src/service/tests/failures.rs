@@ -4,6 +4,7 @@ use super::*;
 /// knows that.
 async fn two_and_one_with_an_endpoint() -> (Vec<Running>, Running) {
     let mut nodes = cluster(3).await;
+    lease(&nodes, 3, 1..=2).await;
     nodes[0].handle.attend(vni()).await.unwrap();
     all_up(&nodes).await;
     let last = nodes.pop().unwrap();
@@ -15,6 +16,7 @@ async fn two_and_one_with_an_endpoint() -> (Vec<Running>, Running) {
 #[tokio::test]
 async fn a_node_that_leaves_is_known_to_have_left() {
     let mut nodes = cluster(3).await;
+    lease(&nodes, 3, 1..=1).await;
     nodes[0].handle.attend(vni()).await.unwrap();
     let leaving = nodes.pop().unwrap();
     leaving.handle.claim(claim(1, 1)).await.unwrap();
@@ -56,6 +58,7 @@ async fn a_node_that_kept_its_epoch_is_heard_though_its_clock_went_back() {
     let future = next_epoch(None) + 86_400_000;
     nodes.push(run_at(3, listen, future, known()).await);
     acquaint(&nodes).await;
+    lease(&nodes, 3, 2..=2).await;
     all_up(&nodes).await;
     let crashing = nodes.pop().unwrap();
     let at = crashing.handle.address();

@@ -29,6 +29,7 @@ fn core(number: u128, claims: Vec<Claim>) -> Gossip {
         .collect();
     let mut effects = Vec::new();
     core.members_known(&members, Duration::ZERO, &mut effects);
+    core.leases_known(leases(1..=30, |_| 1), Duration::ZERO, &mut effects);
     core.attend(vni(), Duration::ZERO, &mut effects);
     core
 }

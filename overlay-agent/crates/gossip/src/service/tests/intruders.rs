@@ -8,6 +8,7 @@ use crate::testing::first_key;
 #[tokio::test]
 async fn a_node_with_another_key_stays_out_and_is_counted() {
     let mut nodes = cluster(2).await;
+    lease(&nodes, 3, 1..=1).await;
     let wrong = run(
         3,
         Known {
@@ -38,6 +39,7 @@ async fn a_node_with_another_key_stays_out_and_is_counted() {
 #[tokio::test]
 async fn a_node_that_the_managers_do_not_know_stays_out_and_is_counted() {
     let nodes = cluster(2).await;
+    lease(&nodes, 9, 1..=1).await;
     nodes[0].handle.attend(vni()).await.unwrap();
     let stranger = run(
         9,
@@ -61,6 +63,7 @@ async fn a_node_that_the_managers_do_not_know_stays_out_and_is_counted() {
 #[tokio::test]
 async fn a_removed_node_is_out_as_soon_as_the_others_know() {
     let mut nodes = cluster(3).await;
+    lease(&nodes, 3, 1..=2).await;
     nodes[0].handle.attend(vni()).await.unwrap();
     nodes[2].handle.claim(claim(1, 1)).await.unwrap();
     nodes[0].sees(1, Some(node(3))).await;
@@ -85,6 +88,7 @@ async fn a_removed_node_is_out_as_soon_as_the_others_know() {
 #[tokio::test]
 async fn nodes_agree_through_a_flood_of_garbage() {
     let nodes = cluster(2).await;
+    lease(&nodes, 2, 1..=50).await;
     nodes[0].handle.attend(vni()).await.unwrap();
     let target = nodes[0].handle.address();
     let mut flood = JoinSet::new();
@@ -134,6 +138,7 @@ async fn tap(to: SocketAddr, tasks: &mut JoinSet<()>) -> (SocketAddr, Arc<Mutex<
 async fn a_capture_that_is_played_again_brings_nothing_back() {
     let mut taps = JoinSet::new();
     let nodes = [run(1, known()).await, run(2, known()).await];
+    lease(&nodes, 2, 1..=1).await;
     let (tapped, capture) = tap(nodes[0].handle.address(), &mut taps).await;
     let through = BTreeMap::from([(node(1), tapped), (node(2), nodes[1].handle.address())]);
     nodes[0].handle.attend(vni()).await.unwrap();

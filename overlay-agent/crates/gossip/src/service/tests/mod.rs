@@ -8,10 +8,12 @@ mod intruders;
 use std::{
     collections::BTreeMap,
     net::{IpAddr, SocketAddr},
+    ops::RangeInclusive,
+    sync::Arc,
     time::Duration,
 };
 
-use overlay_model::{Claim, NodeId, Vni};
+use overlay_model::{Claim, ClusterView, Lease, NodeId, Vni};
 use tokio::{sync::mpsc, task::JoinSet, time::timeout};
 use tokio_util::sync::CancellationToken;
 
@@ -134,6 +136,29 @@ fn remembered(nodes: &[Running], number: u128, at: SocketAddr, claims: Vec<Claim
 async fn acquaint(nodes: &[Running]) {
     for one in nodes {
         one.handle.set_members(members(nodes)).await.unwrap();
+    }
+}
+
+/// A view in which each of these addresses is leased to the node that `holder` gives.
+fn leases(lasts: RangeInclusive<u32>, holder: impl Fn(u32) -> u128) -> Arc<ClusterView> {
+    let leases = lasts.map(|last| Lease {
+        vni: vni(),
+        block: address(last).into(),
+        node: node(holder(last)),
+        index: 1,
+    });
+    Arc::new(ClusterView {
+        index: 2,
+        leases: leases.collect(),
+        ..ClusterView::default()
+    })
+}
+
+/// These nodes learn that addresses are leased to a node.
+async fn lease(nodes: &[Running], holder: u128, lasts: RangeInclusive<u32>) {
+    let view = leases(lasts, |_| holder);
+    for one in nodes {
+        one.handle.set_leases(Arc::clone(&view)).await.unwrap();
     }
 }
 

@@ -1,16 +1,18 @@
 //! The nodes, the wires between them, and the clock.
 
 mod agreement;
+mod leases;
 mod sessions;
 
 use std::{
     cmp::Reverse,
     collections::{BTreeMap, BTreeSet, BinaryHeap},
     net::SocketAddr,
+    sync::Arc,
     time::Duration,
 };
 
-use overlay_model::{Claim, NodeId, Vni};
+use overlay_model::{Claim, ClusterView, NodeId, Vni};
 use rand::{RngExt, SeedableRng, rngs::StdRng};
 
 use self::sessions::Session;
@@ -30,7 +32,7 @@ fn number(node: NodeId) -> usize {
     usize::try_from(node.bits()).unwrap() - 1
 }
 
-fn address(number: usize) -> SocketAddr {
+pub(super) fn address(number: usize) -> SocketAddr {
     let number = u32::try_from(number).unwrap();
     (std::net::Ipv4Addr::from(0x0aff_0000 + number), 7946).into()
 }
@@ -106,6 +108,8 @@ pub(crate) struct World {
     pub(crate) events: Vec<(Duration, usize, Event)>,
     /// What node 0 receives, if that is recorded.
     pub(crate) captured: Option<Vec<Vec<u8>>>,
+    /// The managers' view, for its leases.
+    pub(crate) view: Arc<ClusterView>,
     /// Nodes that the managers know.
     members: BTreeMap<NodeId, SocketAddr>,
     /// The side of the split that each node is on.
@@ -135,6 +139,7 @@ impl World {
             traffic: Vec::new(),
             events: Vec::new(),
             captured: None,
+            view: Arc::default(),
             members: BTreeMap::new(),
             sides: BTreeMap::new(),
             cut: None,
@@ -177,7 +182,8 @@ impl World {
         self.spread_view();
     }
 
-    fn spread_view(&mut self) {
+    /// Every running node gets the members and the leases soon.
+    pub(crate) fn spread_view(&mut self) {
         for at in 0..self.runs.len() {
             if let Some(life) = self.runs[at].as_ref().map(|run| run.life) {
                 let delay = Duration::from_micros(self.rng.random_range(1_000..200_000));
@@ -206,6 +212,7 @@ impl World {
         assert!(errors.is_empty(), "{errors:?}");
         let mut effects = Vec::new();
         gossip.members_known(&self.members, self.now, &mut effects);
+        gossip.leases_known(Arc::clone(&self.view), self.now, &mut effects);
         gossip.start(self.now, &mut effects);
         self.runs[number] = Some(Run {
             gossip,
@@ -420,6 +427,7 @@ impl World {
                     self.at(at, |gossip, now, effects| {
                         gossip.members_known(&members, now, effects);
                     });
+                    self.show_leases(at);
                 }
             }
         }

@@ -1,0 +1,217 @@
+//! A node is believed only as far as the managers' leases go, and refutes what is said in its name.
+
+use std::{sync::Arc, time::Duration};
+
+use overlay_model::{Claim, NodeId};
+
+use super::{
+    super::{
+        Event, Kind,
+        forge::{Fields, Named},
+    },
+    World, node,
+    quiet::claim,
+    vni,
+    world::address,
+};
+
+/// The node that holds 10.0.0.0/28 and claims [`HELD`], the node that looks on, and the third.
+const OWNER: usize = 0;
+const WITNESS: usize = 1;
+const OTHER: usize = 2;
+
+const HELD: usize = 5;
+const UNLEASED: usize = 99;
+
+fn three() -> World {
+    let mut world = World::settled(1, 3);
+    world.lease(OWNER, vni(0), "10.0.0.0/28".parse().unwrap());
+    world.claim(OWNER, &claim(HELD, 1));
+    for at in [WITNESS, OTHER] {
+        world.at(at, |gossip, now, effects| {
+            gossip.attend(vni(0), now, effects);
+        });
+    }
+    settle(&mut world);
+    assert_eq!(owner(&world, HELD), Some(node(OWNER)));
+    world
+}
+
+fn settle(world: &mut World) {
+    world.run_for(Duration::from_secs(3));
+}
+
+fn seen(world: &World, number: usize) -> Option<(NodeId, Claim)> {
+    let place = (vni(0), claim(number, 0).address);
+    world.gossip(WITNESS).observed().claims.remove(&place)
+}
+
+fn owner(world: &World, number: usize) -> Option<NodeId> {
+    seen(world, number).map(|(node, _)| node)
+}
+
+fn losers(world: &World) -> Vec<usize> {
+    let events = world.events.iter();
+    let lost = events.filter(|(_, _, event)| matches!(event, Event::ClaimLost { .. }));
+    lost.map(|(_, at, _)| *at).collect()
+}
+
+fn reported(world: &mut World, number: usize) -> Option<NodeId> {
+    let mut changes = world.gossip_mut(WITNESS).take_changes().claims;
+    let change = changes.remove(&(vni(0), claim(number, 0).address));
+    change.expect("a change").map(|(node, _)| node)
+}
+
+#[test]
+fn a_claim_without_a_lease_counts_nowhere_whatever_position_it_names() {
+    let mut world = three();
+
+    for number in [HELD, HELD + 1, UNLEASED] {
+        world.claim(OTHER, &claim(number, u64::MAX));
+    }
+    settle(&mut world);
+
+    let owners = [HELD, HELD + 1, UNLEASED].map(|number| owner(&world, number));
+    assert_eq!(owners, [Some(node(OWNER)), None, None]);
+    assert_eq!(losers(&world), []);
+    assert_eq!(world.gossip(WITNESS).counters().unleased_claims, 3);
+    world.claim(OWNER, &claim(HELD + 1, 1));
+    settle(&mut world);
+    assert_eq!(owner(&world, HELD + 1), Some(node(OWNER)));
+}
+
+#[test]
+fn an_address_moves_at_each_node_when_its_view_has_the_lease() {
+    let mut world = three();
+    let index = world.grant(OTHER, vni(0), claim(HELD, 0).address.into());
+
+    world.claim(OTHER, &claim(HELD, index));
+    settle(&mut world);
+    assert_eq!(reported(&mut world, HELD), Some(node(OWNER)));
+    assert_eq!(losers(&world), []);
+
+    world.show_leases(WITNESS);
+    assert_eq!(reported(&mut world, HELD), Some(node(OTHER)));
+    world.show_leases(OTHER);
+    world.show_leases(OWNER);
+    assert_eq!(losers(&world), [OWNER]);
+}
+
+#[test]
+fn an_own_claim_ahead_of_the_view_loses_once_the_view_has_passed_it_without_a_lease() {
+    let mut world = three();
+    world.claim(OTHER, &claim(HELD, 2));
+    settle(&mut world);
+    assert_eq!(losers(&world), []);
+
+    world.lease(WITNESS, vni(1), "10.1.0.0/28".parse().unwrap());
+
+    assert_eq!(losers(&world), [OTHER]);
+}
+
+#[test]
+fn a_claim_counts_as_long_as_a_part_of_its_lease_covers_it() {
+    let mut world = three();
+
+    Arc::make_mut(&mut world.view).leases.clear();
+    world.lease(OWNER, vni(0), "10.0.0.4/31".parse().unwrap());
+    assert_eq!(reported(&mut world, HELD), Some(node(OWNER)));
+
+    Arc::make_mut(&mut world.view).leases.clear();
+    world.lease(OWNER, vni(0), "10.0.0.4/32".parse().unwrap());
+    assert_eq!(reported(&mut world, HELD), None);
+}
+
+/// The managers go on from a state that has no leases.
+fn take_over(world: &mut World) {
+    let view = Arc::make_mut(&mut world.view);
+    view.index += 1 << 32;
+    view.leases.clear();
+    for at in world.alive() {
+        world.show_leases(at);
+    }
+}
+
+#[test]
+fn a_lease_that_a_restore_has_lost_counts_until_the_address_is_leased_again() {
+    let mut world = three();
+    world.claim(OTHER, &claim(UNLEASED, 1));
+
+    take_over(&mut world);
+    settle(&mut world);
+    assert_eq!(owner(&world, HELD), Some(node(OWNER)));
+    assert_eq!(owner(&world, UNLEASED), None);
+
+    world.lease(OTHER, vni(0), "10.0.0.0/29".parse().unwrap());
+    assert_eq!(reported(&mut world, HELD), None);
+}
+
+#[test]
+fn a_lease_that_a_restore_has_lost_counts_for_a_day() {
+    let mut world = three();
+    take_over(&mut world);
+    let now = world.now;
+
+    for (hours, holder) in [(23, Some(node(OWNER))), (24, None)] {
+        let table = &mut world.gossip_mut(WITNESS).table;
+        table.expire_lost_leases(now + Duration::from_hours(hours));
+        assert_eq!(owner(&world, HELD), holder);
+    }
+}
+
+/// [`OTHER`] tells a node something about [`OWNER`].
+fn slander(world: &mut World, to: usize, kind: Kind, about: Named, is_down: bool) {
+    let named = |at| Named {
+        node: node(at),
+        address: address(at),
+        run: world.gossip(at).membership.generation(),
+    };
+    let fields = Fields {
+        from: named(OTHER),
+        to: named(to),
+        about,
+        is_down,
+        claim: claim(HELD + 1, u64::MAX),
+    };
+    let message = fields.messages(kind).swap_remove(0);
+    world.at(to, |gossip, now, effects| {
+        let handled = gossip.handle_datagram(node(OTHER), &message, now, effects);
+        assert_eq!(handled, Ok(()));
+    });
+}
+
+#[test]
+fn a_node_refutes_what_is_said_in_its_name_whatever_run_that_names() {
+    let lies = [
+        (Kind::News, false, address(OWNER)),
+        (Kind::Answer, false, address(OWNER)),
+        (Kind::Pulls, false, address(OWNER)),
+        (Kind::Membership, true, address(OWNER)),
+        (Kind::Membership, false, address(77)),
+    ];
+    for (kind, is_down, at) in lies {
+        for ahead in [0, 1 << 40, 1 << 62, u64::MAX - 1_000_000, u64::MAX] {
+            for to in [WITNESS, OWNER] {
+                let mut world = three();
+                let run = world.gossip(OWNER).membership.generation();
+                let about = Named {
+                    node: node(OWNER),
+                    address: at,
+                    run: run.saturating_add(ahead),
+                };
+
+                slander(&mut world, to, kind, about, is_down);
+                world.run_for(Duration::from_secs(15));
+                world.claim(OWNER, &claim(HELD + 2, 1));
+                settle(&mut world);
+
+                let case = format!("{kind:?} to {to}, {about:?}, down: {is_down}");
+                assert!(world.all_agree_on_members(), "{case}");
+                assert_eq!(world.wrong(WITNESS), None, "{case}");
+                let moved = world.gossip(WITNESS).membership.moved_to(node(OWNER));
+                assert_eq!(moved, None, "{case}");
+                assert_eq!(losers(&world), [], "{case}");
+            }
+        }
+    }
+}
