@@ -223,6 +223,44 @@ mod tests {
     }
 
     #[test]
+    fn the_records_of_880d4438_are_read() {
+        let data = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/format-1-880d4438");
+        let ip = |text: &str| text.parse::<IpAddr>().unwrap();
+
+        let records = Records::open(&data).unwrap();
+
+        let blue = records.networks.get(&"a".repeat(64)).unwrap();
+        assert_eq!(blue.network.as_deref(), Some("blue"));
+        assert_eq!(blue.gateways, [ip("10.9.0.1"), ip("fd00:9::1")]);
+        let unnamed = NetworkRecord {
+            subnets: vec!["10.8.0.0/24".parse().unwrap()],
+            gateways: vec![ip("10.8.0.1")],
+            reserved: [("printer".to_owned(), ip("10.8.0.9"))].into(),
+            is_internal: true,
+            options: [(
+                "com.docker.network.driver.mtu".to_owned(),
+                "1400".to_owned(),
+            )]
+            .into(),
+            ..NetworkRecord::default()
+        };
+        assert_eq!(records.networks.get(&"b".repeat(64)), Some(unnamed));
+        let fixed = EndpointRecord {
+            addresses: vec![ip("10.9.0.50")],
+            fixed: vec![ip("10.9.0.50")],
+            mac: Some(MacAddress([2, 0, 0, 0, 0, 0x50])),
+            ..endpoint()
+        };
+        assert_eq!(records.endpoints.get(&"e".repeat(64)), Some(fixed));
+        let attached = records.attached.get(&"c".repeat(64)).unwrap();
+        let attached = &serde_json::to_value(attached).unwrap()["endpoints"][0];
+        assert_eq!(attached["addresses"][1], "fd00:9::40");
+        assert_eq!(attached["service"], "web");
+        assert_eq!(attached["aliases"][0], "shop");
+        assert_eq!(attached["ports"][0]["published"], 8081);
+    }
+
+    #[test]
     fn an_identifier_never_leads_to_another_file() {
         let directory = tempfile::tempdir().unwrap();
         let records = Records::open(directory.path()).unwrap();
