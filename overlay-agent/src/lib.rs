@@ -89,7 +89,7 @@ pub use swarm::MemberError;
 use tokio::sync::{broadcast, mpsc};
 use tokio_util::sync::CancellationToken;
 use tracing::{error, info};
-pub use uninstall::{Extent, Loss, uninstall};
+pub use uninstall::{Extent, Loss, Uninstalled, uninstall};
 
 /// Runs the agent until `cancel`. After that everything stays in the kernel, and traffic goes on.
 ///

@@ -1,7 +1,11 @@
 //! Removes everything that an agent with these directories has created. Works without an agent; refuses while one
-//! runs, or if a swarm would be lost. A second run finds nothing.
+//! runs, or if a swarm would be lost. Only `--force` deletes a manager's log: without an agent, nobody knows whether the
+//! other managers still have theirs.
 
-use std::{fs, io, path::Path};
+use std::{
+    fs, io,
+    path::{Path, PathBuf},
+};
 
 use overlay_api::socket_path;
 use overlay_cluster::node::Disk;
@@ -12,6 +16,7 @@ use overlay_model::{Attachment, ClusterView, NodeId, Role};
 
 use super::{
     Error,
+    clock::unix_time,
     lock::{DATA_LOCK, LockFile, RUN_LOCK},
     plumbing::{KernelPlumbing, TUNNEL_NAME, TunnelError},
     store::Store,
@@ -22,12 +27,27 @@ use super::{
 /// What to remove.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Extent {
-    /// Everything, unless the swarm needs this node's files.
+    /// Everything but managers' logs, which are moved aside; nothing if the swarm needs this node.
     Harmless,
     /// Everything.
     All,
     /// Only what is in the kernel. The next agent continues as the same member of the swarm.
     Kernel,
+}
+
+/// The beginning of the names of directories with swarm data that was moved aside.
+const MOVED_ASIDE: &str = "swarm.old-";
+
+/// The beginning of the names of a manager's log and of its damaged copies.
+const LOG: &str = "managers.redb";
+
+/// The result of [`uninstall`].
+#[derive(Debug)]
+pub struct Uninstalled {
+    /// What was removed.
+    pub removed: Vec<String>,
+    /// Directories that were not deleted because they contain a manager's log.
+    pub kept: Vec<PathBuf>,
 }
 
 /// What a swarm would lose with the files of a node.
@@ -81,7 +101,7 @@ fn loss(view: Option<&ClusterView>, node: NodeId) -> Option<Loss> {
 
 /// Removes everything, in the calling thread's network namespace, and returns what there was. Programs go first, so
 /// that no packet meets an incomplete set.
-pub fn uninstall(data_dir: &Path, run_dir: &Path, extent: Extent) -> Result<Vec<String>, Error> {
+pub fn uninstall(data_dir: &Path, run_dir: &Path, extent: Extent) -> Result<Uninstalled, Error> {
     if !nix::unistd::geteuid().is_root() {
         return Err(Error::NotRoot);
     }
@@ -89,7 +109,7 @@ pub fn uninstall(data_dir: &Path, run_dir: &Path, extent: Extent) -> Result<Vec<
     let disk = Disk::new(data_dir);
     if extent == Extent::Harmless {
         let node = disk.node().map_err(super::MemberError::from)?;
-        let manager = node.filter(|node| node.is_manager);
+        let manager = node.filter(|node| node.is_manager || disk.has_log());
         if let Some(loss) = manager.and_then(|node| loss(disk.view().as_ref(), node.node)) {
             return Err(loss.into());
         }
@@ -122,9 +142,7 @@ pub fn uninstall(data_dir: &Path, run_dir: &Path, extent: Extent) -> Result<Vec<
     if encrypting > 0 {
         gone.push(format!("{encrypting} xfrm states and policies"));
     }
-    if extent != Extent::Kernel {
-        disk.destroy().map_err(super::MemberError::from)?;
-    }
+    let kept = remove_swarm_data(data_dir, extent)?;
     gone.extend(remove_records(data_dir, run_dir)?);
 
     drop(locks);
@@ -133,7 +151,56 @@ pub fn uninstall(data_dir: &Path, run_dir: &Path, extent: Extent) -> Result<Vec<
     overlay_files::remove(&data_dir.join(DATA_LOCK))?;
     remove_if_empty(run_dir)?;
     remove_if_empty(data_dir)?;
-    Ok(gone)
+    Ok(Uninstalled {
+        removed: gone,
+        kept,
+    })
+}
+
+/// Removes the node's swarm data, also what was moved aside earlier. Returns the directories that stay for a log.
+fn remove_swarm_data(data_dir: &Path, extent: Extent) -> Result<Vec<PathBuf>, FileError> {
+    if extent == Extent::Kernel {
+        return Ok(Vec::new());
+    }
+    let present = Disk::new(data_dir).directory().to_owned();
+    let mut kept = Vec::new();
+    for directory in named(data_dir, MOVED_ASIDE)?
+        .into_iter()
+        .chain([present.clone()])
+    {
+        if extent == Extent::All || named(&directory, LOG)?.is_empty() {
+            if_exists(fs::remove_dir_all(&directory))
+                .map_err(FileError::of("remove", &directory))?;
+        } else if directory == present {
+            let mut time = unix_time().as_secs();
+            let aside = loop {
+                let aside = data_dir.join(format!("{MOVED_ASIDE}{time}"));
+                if !aside.exists() {
+                    break aside;
+                }
+                time += 1;
+            };
+            fs::rename(&directory, &aside).map_err(FileError::of("move", &directory))?;
+            kept.push(aside);
+        } else {
+            kept.push(directory);
+        }
+    }
+    Ok(kept)
+}
+
+/// The entries of a directory whose names have this beginning, in order.
+fn named(directory: &Path, beginning: &str) -> Result<Vec<PathBuf>, FileError> {
+    let entries = fs::read_dir(directory).and_then(Iterator::collect::<io::Result<Vec<_>>>);
+    let entries = if_exists(entries).map_err(FileError::of("list", directory))?;
+    let mut paths: Vec<PathBuf> = entries
+        .into_iter()
+        .flatten()
+        .filter(|entry| entry.file_name().to_string_lossy().starts_with(beginning))
+        .map(|entry| entry.path())
+        .collect();
+    paths.sort();
+    Ok(paths)
 }
 
 /// Removes the endpoints of a node whose data plane does not run.
@@ -226,6 +293,34 @@ mod tests {
         ClusterView {
             members: roles.iter().enumerate().map(member).collect(),
             ..ClusterView::default()
+        }
+    }
+
+    #[test]
+    fn only_force_deletes_a_managers_log() {
+        for log in ["managers.redb", "managers.redb.damaged-7"] {
+            let data = tempfile::tempdir().unwrap();
+            let data = data.path();
+            for (directory, file) in [
+                ("swarm", log),
+                ("swarm.old-1", log),
+                ("swarm.old-2", "view.json"),
+            ] {
+                fs::create_dir(data.join(directory)).unwrap();
+                fs::write(data.join(directory).join(file), "state").unwrap();
+            }
+            assert!(remove_swarm_data(data, Extent::Kernel).unwrap().is_empty());
+            assert_eq!(named(data, "").unwrap().len(), 3);
+
+            let kept = remove_swarm_data(data, Extent::Harmless).unwrap();
+
+            assert_eq!(kept.len(), 2);
+            assert_eq!(named(data, "").unwrap(), kept);
+            assert!(!data.join("swarm").exists());
+            assert!(kept.iter().all(|directory| directory.join(log).exists()));
+            assert_eq!(remove_swarm_data(data, Extent::Harmless).unwrap(), kept);
+            assert!(remove_swarm_data(data, Extent::All).unwrap().is_empty());
+            assert!(named(data, "").unwrap().is_empty());
         }
     }
 

@@ -151,3 +151,19 @@ fn the_last_manager_is_uninstalled_only_by_force_and_may_keep_its_data() {
     uninstall(&swarm[MANAGER], "--force").expect("uninstalled");
     assert!(!swarm[MANAGER].data_dir().join("swarm").exists());
 }
+
+#[test]
+fn a_log_whose_node_is_unknown_is_moved_aside_by_uninstall() {
+    let mut swarm = Swarm::start(&["a"], 1).expect("a swarm");
+    swarm.host_mut(MANAGER).stop_agent().expect("a stop");
+    let host = &swarm[MANAGER];
+    std::fs::remove_file(host.data_dir().join("swarm/node.json")).expect("a file");
+
+    let output = host.uninstall().expect("uninstalled");
+
+    let kept = output.lines().find_map(|line| line.strip_prefix("kept "));
+    let (kept, _) = kept.and_then(|rest| rest.split_once(':')).expect(&output);
+    assert!(std::path::Path::new(kept).join("managers.redb").is_file());
+    uninstall(host, "--force").expect("uninstalled");
+    assert!(!host.data_dir().exists());
+}

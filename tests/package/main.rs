@@ -21,7 +21,13 @@ const AGREED: Duration = Duration::from_secs(30);
 const CLIENTS: u32 = 20;
 const INTERVAL: Duration = Duration::from_millis(20);
 
-const INSTALL: &str = "dpkg --install /share/overlay.deb";
+const INSTALL: &str = "apt-get install --yes /share/overlay.deb";
+const INSTALL_FORMER: &str = "apt-get install --yes /share/former.deb";
+const PURGE: &str = "apt-get purge --yes overlay 2>&1";
+
+/// Prints the version of the installed package, and that of the agent that runs.
+const VERSIONS: &str = "dpkg-query --show --showformat='${Version} ' overlay; \
+    /proc/$(systemctl show --property=MainPID --value overlay-agent)/exe --version";
 
 /// Succeeds if systemd has nothing to say about the units.
 const VERIFY: &str = "said=$(systemd-analyze verify --man=no overlay-agent.service overlay-docker.socket \
@@ -40,8 +46,13 @@ struct Installations {
 
 impl Installations {
     fn boot() -> Self {
-        let package = env::var_os("OVERLAY_PACKAGE").expect("OVERLAY_PACKAGE");
-        let hosts = Hosts::for_test(&NAMES, &[(package.into(), "overlay.deb")]).expect("hosts");
+        let packages = [
+            ("OVERLAY_PACKAGE", "overlay.deb"),
+            ("OVERLAY_FORMER_PACKAGE", "former.deb"),
+        ];
+        let packages =
+            packages.map(|(variable, name)| (env::var_os(variable).expect(variable).into(), name));
+        let hosts = Hosts::for_test(&NAMES, &packages).expect("hosts");
         let share = hosts.session().directory().join("share");
         fs::write(share.join("nginx.conf"), NGINX).expect("a configuration");
         Self { hosts }
@@ -64,7 +75,9 @@ impl Installations {
     }
 
     fn changed_files(&self, place: usize) -> Vec<String> {
-        self.hosts[place].changed_files().expect("files")
+        let mut files = self.hosts[place].changed_files().expect("files");
+        files.retain(|file| !file.starts_with("var/lib/apt/"));
+        files
     }
 
     fn form_swarm(&self) {
@@ -107,10 +120,13 @@ fn a_host_lives_with_the_package_from_its_installation_to_its_purge() {
     let hosts = Installations::boot();
     let before = hosts.changed_files(2);
     for place in 0..NAMES.len() {
-        hosts.sh(place, INSTALL);
-        hosts.sh(place, VERIFY);
-        assert!(hosts.sh(place, "overlay status").contains("no swarm yet"));
+        hosts.sh(place, INSTALL_FORMER);
     }
+    hosts.form_swarm();
+    hosts.start_containers();
+
+    upgrade_under_load(&hosts);
+    hosts.sh(0, VERIFY);
     let exposure = hosts.sh(
         0,
         "systemd-analyze security overlay-agent --no-pager | tail -n1",
@@ -119,17 +135,11 @@ fn a_host_lives_with_the_package_from_its_installation_to_its_purge() {
         .split_whitespace()
         .find_map(|word| word.parse::<f64>().ok());
     assert!(exposure.expect("a figure") <= 4.0, "{exposure:?}");
-    hosts.form_swarm();
-    hosts.start_containers();
-
-    upgrade_under_load(&hosts);
     end_the_agent_in_every_way(&hosts);
 
     let last = NAMES.len() - 1;
-    hosts.sh(
-        last,
-        "systemctl stop task; ip netns del box; dpkg --remove overlay",
-    );
+    hosts.sh(last, "systemctl stop task; ip netns del box");
+    remove_while_docker_calls(&hosts, last);
     let left = hosts.changed_files(last);
     let is_kept = |file: &&String| {
         ["etc/overlay/", "var/lib/overlay/", "etc/systemd/system/"]
@@ -146,13 +156,56 @@ fn a_host_lives_with_the_package_from_its_installation_to_its_purge() {
 
     hosts.sh(last, INSTALL);
     hosts.await_success(0, "test $(overlay node ls | grep -c Ready) = 3");
-    hosts.sh(last, "dpkg --purge overlay");
+    hosts.sh(last, PURGE);
     let left = hosts.changed_files(last);
     let new: Vec<_> = left.iter().filter(|file| !before.contains(file)).collect();
     assert!(new.is_empty(), "{new:?}");
+    hosts.sh(last, INSTALL);
+    assert!(hosts.sh(last, "overlay status").contains("no swarm yet"));
+
+    purge_the_manager(&hosts);
 }
 
-/// Installs the package again on all hosts, under a stream and a thousand requests in a second.
+/// Every call at Docker's socket would start the agent again.
+fn remove_while_docker_calls(hosts: &Installations, place: usize) {
+    hosts.sh(
+        place,
+        "systemctl is-active overlay-docker.socket
+         systemd-run --quiet --unit=caller sh -c 'while :; do \
+             curl -s -m 0.1 --unix-socket /run/docker/plugins/overlay-ebpf.sock http://driver/; sleep 0.01; done'
+         dpkg --remove overlay
+         systemctl stop caller
+         test -z \"$(pgrep -x overlay-agent)\"",
+    );
+}
+
+/// Without a terminal, a purge only deletes a manager's log if the answer was given before.
+fn purge_the_manager(hosts: &Installations) {
+    let kept = "kept /var/lib/overlay";
+    let said = hosts.sh(0, PURGE);
+    assert!(said.contains(kept), "{said}");
+    hosts.sh(0, INSTALL);
+    hosts.await_success(0, "overlay network ls | grep blue");
+
+    hosts.sh(
+        0,
+        "dpkg --remove overlay; mv /var/lib/overlay/swarm /var/lib/overlay/swarm.old-1",
+    );
+    let said = hosts.sh(0, PURGE);
+    assert!(said.contains(kept), "{said}");
+    hosts.sh(0, "test -s /var/lib/overlay/swarm.old-1/managers.redb");
+
+    hosts.sh(0, INSTALL);
+    hosts.sh(
+        0,
+        "echo overlay overlay/delete-manager-data boolean true | debconf-set-selections",
+    );
+    let said = hosts.sh(0, PURGE);
+    assert!(!said.contains(kept), "{said}");
+    hosts.sh(0, "test ! -e /var/lib/overlay");
+}
+
+/// Installs the package over the earlier one on all hosts, under a stream and a thousand requests in a second.
 fn upgrade_under_load(hosts: &Installations) {
     let (client, server) = (hosts.container(0), hosts.container(1));
     let address_of = |name: &str| {
@@ -172,8 +225,11 @@ fn upgrade_under_load(hosts: &Installations) {
     web.await_answer(AGREED).expect("an answer");
     let load = web.load(CLIENTS, INTERVAL);
     for place in 0..NAMES.len() {
+        let versions = format!("{0} overlay-agent {0}", env!("CARGO_PKG_VERSION"));
+        assert!(!hosts.sh(place, VERSIONS).starts_with(&versions));
         hosts.sh(place, INSTALL);
-        hosts.sh(place, "systemctl is-active overlay-agent");
+        let now = hosts.sh(place, VERSIONS);
+        assert!(now.starts_with(&versions), "{now}");
     }
     interrupt::pause(Duration::from_secs(3)).expect("no interruption");
     let record = load.stop().expect("requests");

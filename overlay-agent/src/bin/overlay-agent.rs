@@ -83,7 +83,7 @@ struct Arguments {
 enum Command {
     /// Remove everything that the agent has created on this node: endpoints, devices, eBPF programs, files
     Uninstall {
-        /// Remove the node even if the swarm loses its last manager or its quorum
+        /// Remove the node even if the swarm loses its last manager or its quorum, and delete a manager's log
         #[arg(short, long, conflicts_with = "keep_data")]
         force: bool,
         /// Keep the data of this node, so that the next agent returns to the swarm as the same node
@@ -239,11 +239,19 @@ fn uninstall(arguments: &Arguments, extent: Extent) -> anyhow::Result<()> {
             socket.display()
         );
     }
-    let removed = overlay_agent::uninstall(data_dir, run_dir, extent)?;
-    let lines: Vec<String> = removed
+    let done = overlay_agent::uninstall(data_dir, run_dir, extent)?;
+    let removed = done
+        .removed
         .iter()
-        .map(|object| format!("removed {object}\n"))
-        .collect();
+        .map(|object| format!("removed {object}\n"));
+    let kept = done.kept.iter().map(|directory| {
+        format!(
+            "kept {}: it contains a manager's log, with the swarm's state and keys. Delete it when you no longer need \
+             it, or run `overlay-agent uninstall --force`\n",
+            directory.display()
+        )
+    });
+    let lines: Vec<String> = removed.chain(kept).collect();
     match io::stdout().lock().write_all(lines.concat().as_bytes()) {
         Err(error) if error.kind() != io::ErrorKind::BrokenPipe => {
             Err(error).context("write to standard output")

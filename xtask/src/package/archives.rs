@@ -10,10 +10,7 @@ use std::{
 use anyhow::{Context as _, Result, bail};
 
 use super::tree::{SOURCES, Tree};
-use crate::{process, workspace};
-
-/// The version of all programs.
-const VERSION: &str = env!("CARGO_PKG_VERSION");
+use crate::process;
 
 /// The configuration of a host.
 const CONFIGURATION: &str = "etc/overlay/agent.yaml";
@@ -49,14 +46,14 @@ impl Target {
         })
     }
 
-    fn name(self) -> String {
-        format!("overlay_{VERSION}_{}", self.architecture)
+    fn name(self, tree: &Tree) -> String {
+        format!("overlay_{}_{}", tree.version(), self.architecture)
     }
 }
 
 /// Writes the archive: everything but the configuration, to unpack in `/`.
 pub(super) fn tar(tree: &Tree, target: Target, directory: &Path) -> Result<PathBuf> {
-    let archive = directory.join(target.name() + ".tar.xz");
+    let archive = directory.join(target.name(tree) + ".tar.xz");
     let mut tar = Command::new("tar");
     tar.args([
         "--create",
@@ -76,9 +73,14 @@ pub(super) fn tar(tree: &Tree, target: Target, directory: &Path) -> Result<PathB
     Ok(archive)
 }
 
-/// Writes the Debian package.
-pub(super) fn debian(tree: &Tree, target: Target, directory: &Path) -> Result<PathBuf> {
-    let sources = workspace::root().join(SOURCES);
+/// Writes the Debian package, with a compression that `dpkg-deb -Z` knows.
+pub(super) fn debian(
+    tree: &Tree,
+    target: Target,
+    compression: &str,
+    directory: &Path,
+) -> Result<PathBuf> {
+    let sources = tree.source().join(SOURCES);
     tree.copy(&sources.join("agent.yaml"), CONFIGURATION, 0o644)?;
     for (name, mode) in CONTROL {
         let source = sources.join("debian").join(name);
@@ -87,14 +89,14 @@ pub(super) fn debian(tree: &Tree, target: Target, directory: &Path) -> Result<Pa
     let control = sources.join("debian/control");
     let control = fs::read_to_string(&control)
         .with_context(|| format!("read {}", control.display()))?
-        .replace("@VERSION@", VERSION)
+        .replace("@VERSION@", tree.version())
         .replace("@ARCHITECTURE@", target.architecture)
         .replace("@SIZE@", &kibibytes(tree.root())?);
     tree.write("DEBIAN/control", &control)?;
 
-    let package = directory.join(target.name() + ".deb");
+    let package = directory.join(target.name(tree) + ".deb");
     let mut dpkg = Command::new("dpkg-deb");
-    dpkg.args(["--root-owner-group", "-Zxz", "--build"])
+    dpkg.args(["--root-owner-group", &format!("-Z{compression}"), "--build"])
         .arg(tree.root())
         .arg(&package);
     process::step("writing the Debian package", dpkg)?;

@@ -5,7 +5,10 @@ mod archives;
 mod programs;
 mod tree;
 
-use std::{fs, path::PathBuf};
+use std::{
+    fs,
+    path::{Path, PathBuf},
+};
 
 use anyhow::{Context as _, Result};
 use overlay_tests::Binaries;
@@ -51,9 +54,18 @@ pub(crate) fn make(need: &Need) -> Result<[PathBuf; 2]> {
 
     let directory = workspace::made("package");
     let _lock = workspace::lock("package")?;
-    let tree = Tree::lay_out(&directory.join("tree"), &binaries)?;
+    let tree = Tree::lay_out(&directory.join("tree"), workspace::root(), &binaries)?;
     Ok([
-        archives::debian(&tree, target, &directory)?,
+        archives::debian(&tree, target, "xz", &directory)?,
         archives::tar(&tree, target, &directory)?,
     ])
+}
+
+/// Makes an uncompressed Debian package for a test, of given programs and the scripts and units of the repository at
+/// `source`; returns its path below `target/package/NAME`.
+pub(crate) fn of_programs(name: &str, source: &Path, binaries: &Binaries) -> Result<PathBuf> {
+    let directory = workspace::made("package").join(name);
+    let _lock = workspace::lock("package")?;
+    let tree = Tree::lay_out(&directory.join("tree"), source, binaries)?;
+    archives::debian(&tree, Target::of_this_machine()?, "none", &directory)
 }

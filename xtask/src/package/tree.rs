@@ -40,16 +40,26 @@ const COPIED: [(&str, &str); 7] = [
 #[derive(Debug)]
 pub(super) struct Tree {
     root: PathBuf,
+    /// The repository that the files come from.
+    source: PathBuf,
+    /// The version of the programs.
+    version: String,
 }
 
 impl Tree {
     /// Lays out all files but the configuration in `/etc`, which an archive must not overwrite.
-    pub(super) fn lay_out(root: &Path, binaries: &Binaries) -> Result<Self> {
+    pub(super) fn lay_out(root: &Path, source: &Path, binaries: &Binaries) -> Result<Self> {
         if root.exists() {
             fs::remove_dir_all(root).with_context(|| format!("remove {}", root.display()))?;
         }
+        let mut agent = Command::new(&binaries.agent);
+        agent.arg("--version");
+        let printed = process::output(agent)?;
+        let version = printed.split_whitespace().nth(1);
         let tree = Self {
             root: root.to_owned(),
+            source: source.to_owned(),
+            version: version.context("the agent prints no version")?.to_owned(),
         };
         for (program, name) in [
             (&binaries.cli, "overlay"),
@@ -58,7 +68,7 @@ impl Tree {
             tree.copy(program, &format!("usr/bin/{name}"), 0o755)?;
         }
         for (source, directory) in COPIED {
-            let source = workspace::root().join(source);
+            let source = tree.source.join(source);
             let name = source.file_name().unwrap_or_default().to_string_lossy();
             tree.copy(&source, &format!("{directory}/{name}"), 0o644)?;
         }
@@ -77,6 +87,14 @@ impl Tree {
 
     pub(super) fn root(&self) -> &Path {
         &self.root
+    }
+
+    pub(super) fn source(&self) -> &Path {
+        &self.source
+    }
+
+    pub(super) fn version(&self) -> &str {
+        &self.version
     }
 
     /// Copies a file to `path`.
@@ -129,7 +147,7 @@ impl Tree {
     }
 
     fn write_documentation(&self) -> Result<()> {
-        let pages = workspace::root().join("docs");
+        let pages = self.source.join("docs");
         let listed = fs::read_dir(&pages).with_context(|| format!("list {}", pages.display()))?;
         for page in listed {
             let page = page

@@ -66,9 +66,10 @@ pub(crate) struct Options {
     #[arg(long, value_name = "VERSION", default_value = debian::USUAL_ENGINE, value_parser = debian::engine)]
     docker: &'static str,
 
-    /// With `upgrade`, the release that the swarm begins with.
-    #[arg(long, value_name = "COMMIT", default_value = upgrade::FIRST)]
-    from: String,
+    /// With `upgrade` and `package`, the release that the swarm begins with; by default the first one that the test
+    /// can use.
+    #[arg(long, value_name = "COMMIT")]
+    from: Option<String>,
 
     /// Run only tests whose names contain this.
     #[arg(long)]
@@ -117,16 +118,20 @@ pub(crate) fn run(options: &Options) -> Result<ExitCode> {
     );
     built.and(fetched)?;
 
+    let from = options.from.as_deref().unwrap_or(match options.which {
+        Some(Which::Package) => upgrade::FIRST_PACKAGED,
+        _ => upgrade::FIRST,
+    });
     if options.which == Some(Which::Upgrade) {
         // Before the tests, because it takes minutes the first time.
-        upgrade::programs(&options.from)?;
+        upgrade::programs(from)?;
     }
 
     let mut tally = Tally::default();
     let is_short = options.which.is_none() && !options.all;
     let run_options = RunOptions {
         filter: options.filter.as_deref(),
-        from: &options.from,
+        from,
         need: &options.need,
         is_short,
         records: options.record,

@@ -12,7 +12,7 @@ use super::{
     tally::Tally,
     upgrade,
 };
-use crate::{build::Need, debian::Maker, docker_plugin, package, packages::Install, vm};
+use crate::{build::Need, debian::Maker, docker_plugin, package, packages::Install, vm, workspace};
 
 /// Number of parallel tests that have their own hosts.
 const SIDE_BY_SIDE: usize = 4;
@@ -135,7 +135,7 @@ impl Suite {
             Self::Netns => netns(filter, tally),
             Self::Services => one_by_one("services", filter, tally),
             Self::Upgrade => upgraded(run_options.from, filter, tally),
-            Self::Package => packaged(run_options.need, filter, tally),
+            Self::Package => packaged(run_options, tally),
             Self::Engines(version) => with_docker(version, run_options, tally),
             Self::DockerSwarm(version, kernel) => {
                 let environment = docker_swarm(version, run_options.need)?;
@@ -220,15 +220,24 @@ fn upgraded(from: &str, filter: Option<&str>, tally: &mut Tally) -> Result<()> {
     here.and(guests::upgrade(&former, filter, tally))
 }
 
-fn packaged(need: &Need, filter: Option<&str>, tally: &mut Tally) -> Result<()> {
+fn packaged(run_options: &RunOptions<'_>, tally: &mut Tally) -> Result<()> {
+    let RunOptions {
+        need, filter, from, ..
+    } = *run_options;
     must_exist("package")?;
     let mut cargo = tests(
         &["--test=package"],
         &["--ignored", "--test-threads=1"],
         filter,
     );
-    let [package, _archive] = package::make(need)?;
+    let package = if env::var_os(binaries::VARIABLE).is_some() {
+        package::of_programs("named", workspace::root(), &Binaries::find()?)?
+    } else {
+        let [package, _archive] = package::make(need)?;
+        package
+    };
     cargo.env("OVERLAY_PACKAGE", package);
+    cargo.env("OVERLAY_FORMER_PACKAGE", upgrade::package(from)?);
     cargo.env(TREE, Maker(need.install()).hosts()?);
     tallied(cargo, tally)
 }

@@ -1,4 +1,4 @@
-//! The programs of an earlier release, for the upgrade test.
+//! The programs of an earlier release, for the tests of upgrades.
 
 use std::{
     env, fs,
@@ -6,13 +6,16 @@ use std::{
     process::Command,
 };
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, ensure};
 use overlay_tests::{Binaries, binaries};
 
-use crate::{process, workspace};
+use crate::{package, process, workspace};
 
 /// The first release: every later one can read its files.
 pub(super) const FIRST: &str = "5d0eb7a";
+
+/// The first release that has a Debian package.
+pub(super) const FIRST_PACKAGED: &str = "880d4438";
 
 /// The directory of earlier releases.
 const RELEASES: &str = "releases";
@@ -26,15 +29,11 @@ pub(super) fn programs(commit: &str) -> Result<PathBuf> {
     if let Some(named) = env::var_os(binaries::FORMER) {
         return Ok(named.into());
     }
+    let source = source(commit)?;
     let _lock = workspace::lock(RELEASES)?;
-    let name = full_name(commit)?;
-    let source = workspace::made(RELEASES).join(&name);
     let built = source.join("target/release");
     if Binaries::within(&built).is_ok() {
         return Ok(built);
-    }
-    if !source.exists() {
-        check_out(&name, &source)?;
     }
     share_linker(&source)?;
     let mut cargo = workspace::cargo();
@@ -45,6 +44,27 @@ pub(super) fn programs(commit: &str) -> Result<PathBuf> {
     process::follow(&format!("building the release of {commit}"), cargo)?;
     Binaries::within(&built)?;
     Ok(built)
+}
+
+/// The Debian package of `commit`: its [`programs`], scripts and units.
+pub(super) fn package(commit: &str) -> Result<PathBuf> {
+    let source = source(commit)?;
+    ensure!(
+        source.join("overlay-agent/package/debian").is_dir(),
+        "{commit} has no Debian package; the first release with one is {FIRST_PACKAGED}"
+    );
+    package::of_programs("former", &source, &Binaries::within(&programs(commit)?)?)
+}
+
+/// The directory with the files of `commit`.
+fn source(commit: &str) -> Result<PathBuf> {
+    let _lock = workspace::lock(RELEASES)?;
+    let name = full_name(commit)?;
+    let source = workspace::made(RELEASES).join(&name);
+    if !source.exists() {
+        check_out(&name, &source)?;
+    }
+    Ok(source)
 }
 
 fn git() -> Command {
