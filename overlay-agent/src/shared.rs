@@ -90,6 +90,12 @@ pub(super) struct Summary {
 }
 
 impl Shared {
+    /// This node's name, which may change while the agent runs.
+    pub(super) fn node_name(&self) -> String {
+        let own = self.desired().this_node().map(|node| node.name.clone());
+        own.unwrap_or_else(|| self.settings.node.clone())
+    }
+
     /// The state at the start of the agent.
     pub(super) fn new(
         settings: Settings,

@@ -158,30 +158,16 @@ pub fn uninstall(data_dir: &Path, run_dir: &Path, extent: Extent) -> Result<Unin
 }
 
 /// Removes the node's swarm data, also what was moved aside earlier. Returns the directories that stay for a log.
-fn remove_swarm_data(data_dir: &Path, extent: Extent) -> Result<Vec<PathBuf>, FileError> {
+fn remove_swarm_data(data_dir: &Path, extent: Extent) -> Result<Vec<PathBuf>, Error> {
     if extent == Extent::Kernel {
         return Ok(Vec::new());
     }
-    let present = Disk::new(data_dir).directory().to_owned();
+    let cleared = Disk::new(data_dir).clear(unix_time().as_secs());
+    cleared.map_err(super::MemberError::from)?;
     let mut kept = Vec::new();
-    for directory in named(data_dir, MOVED_ASIDE)?
-        .into_iter()
-        .chain([present.clone()])
-    {
+    for directory in named(data_dir, MOVED_ASIDE)? {
         if extent == Extent::All || named(&directory, LOG)?.is_empty() {
-            if_exists(fs::remove_dir_all(&directory))
-                .map_err(FileError::of("remove", &directory))?;
-        } else if directory == present {
-            let mut time = unix_time().as_secs();
-            let aside = loop {
-                let aside = data_dir.join(format!("{MOVED_ASIDE}{time}"));
-                if !aside.exists() {
-                    break aside;
-                }
-                time += 1;
-            };
-            fs::rename(&directory, &aside).map_err(FileError::of("move", &directory))?;
-            kept.push(aside);
+            fs::remove_dir_all(&directory).map_err(FileError::of("remove", &directory))?;
         } else {
             kept.push(directory);
         }

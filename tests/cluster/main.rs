@@ -1,9 +1,13 @@
 //! Real agents that become one cluster by `swarm init` and `swarm join`, with real packets. Needs root.
 
+mod advice;
+mod autolock;
 mod backup;
+mod damage;
 mod encryption;
 mod explain;
 mod fuzz;
+mod health;
 mod hints;
 mod histories;
 mod leases;

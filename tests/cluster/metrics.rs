@@ -9,7 +9,7 @@ use overlay_tests::{
     traffic::ping,
 };
 
-const LISTEN: &str = "metrics: {listen: 127.0.0.1:9469}\n";
+pub(crate) const LISTEN: &str = "metrics: {listen: 127.0.0.1:9469}\n";
 
 /// Longer than an agent waits before it tries again to listen.
 const RETRIED: Duration = Duration::from_secs(20);
@@ -24,7 +24,7 @@ fn swarm(names: &[&str]) -> Swarm {
 }
 
 /// A page of metrics that promtool accepts.
-fn page(host: &Host) -> String {
+pub(crate) fn page(host: &Host) -> String {
     let request = [
         "--fail",
         "--silent",
@@ -37,7 +37,7 @@ fn page(host: &Host) -> String {
 }
 
 /// The value of a time series.
-fn value(page: &str, series: &str) -> u64 {
+pub(crate) fn value(page: &str, series: &str) -> u64 {
     let found = page.lines().find_map(|line| {
         let value = line.strip_prefix(series)?.strip_prefix(' ')?;
         value.parse().ok()

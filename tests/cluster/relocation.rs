@@ -113,6 +113,12 @@ fn nodes_go_on_when_their_hosts_get_other_addresses_and_names() {
     let (late, _) = swarm.guest(WORKER, "blue", "late").expect("a container");
     await_reply(&late, guests[1].1, AGREED).expect("a reply");
 
+    // A name needs no restart.
+    let config = format!("node: again\ncluster:\n  mode: swarm\n  advertise: {address}\n");
+    fs::write(swarm[WORKER].config_file(), config).expect("a configuration");
+    await_node(&swarm[1], "again", &address);
+    assert_eq!(swarm[WORKER].status().expect("a status")["node"], "again");
+
     let answer = swarm[1].overlay(&["network", "create", "red"]);
     answer.expect("the managers decide as before");
 }

@@ -12,7 +12,7 @@ use std::{net::IpAddr, time::Duration};
 
 use overlay_tests::{
     Binaries, Container, Service, Session, Swarm, Wiring, interrupt,
-    swarm::{AGREED, await_reply},
+    swarm::{AGREED, Role, await_reply},
     traffic::{Flood, ping},
 };
 use serde_json::Value;
@@ -190,4 +190,36 @@ fn a_worker_learns_what_its_earlier_release_has_ignored() {
         explained.is_err_and(|error| format!("{error:#}").contains("client-not-allowed"))
     });
     assert!(is_closed.expect("no interruption"));
+}
+
+#[test]
+#[ignore = "`cargo xtask test upgrade` has the programs of the earlier release"]
+fn nodes_of_the_earlier_release_join_a_swarm_of_this_one() {
+    let former = Binaries::former().expect("the earlier release");
+    let mut swarm = Swarm::apart(&NAMES).expect("hosts");
+    swarm.init(0).expect("a swarm");
+    for place in 1..NAMES.len() {
+        swarm.host_mut(place).use_binaries(&former);
+        swarm.host_mut(place).restart_agent().expect("it starts");
+        let role = if place < MANAGERS {
+            Role::Manager
+        } else {
+            Role::Worker
+        };
+        swarm.join(place, role).expect("it joins");
+    }
+
+    await_whole(&swarm);
+    swarm.network("blue", &[]).expect("a network");
+    Guests::attach(&swarm);
+
+    let help = swarm[1].overlay(&["swarm", "update", "--help"]);
+    let knows_autolock = help.expect("help").contains("--autolock");
+    match swarm[0].overlay(&["swarm", "update", "--autolock"]) {
+        Ok(_) => assert!(knows_autolock),
+        Err(error) => assert!(
+            format!("{error:#}").contains("managers of an earlier release"),
+            "{error:#}"
+        ),
+    }
 }

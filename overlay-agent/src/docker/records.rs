@@ -93,6 +93,12 @@ impl Records {
         self.silence.borrow().clone()
     }
 
+    /// Files of containers that cannot be read. Those of networks are written anew from what Docker says.
+    pub(crate) fn damaged(&self) -> Vec<String> {
+        let files = self.endpoints.damaged().chain(self.attached.damaged());
+        files.map(|path| path.display().to_string()).collect()
+    }
+
     /// Why some of Docker's networks cannot be used.
     pub(crate) fn misfits(&self) -> Vec<String> {
         self.misfits.borrow().values().cloned().collect()
@@ -104,6 +110,8 @@ impl Records {
 pub(super) struct Shelf<T> {
     directory: PathBuf,
     objects: Mutex<BTreeMap<String, T>>,
+    /// Files that could not be read at the start, by identifier.
+    damaged: BTreeMap<String, PathBuf>,
 }
 
 impl<T: Clone + Serialize + DeserializeOwned> Shelf<T> {
@@ -111,7 +119,7 @@ impl<T: Clone + Serialize + DeserializeOwned> Shelf<T> {
     fn open(directory: PathBuf) -> Result<Self, FileError> {
         overlay_files::create_directory(&directory).map_err(FileError::of("make", &directory))?;
         let list = fs::read_dir(&directory).map_err(FileError::of("list", &directory))?;
-        let mut objects = BTreeMap::new();
+        let (mut objects, mut damaged) = (BTreeMap::new(), BTreeMap::new());
         for path in list.flatten().map(|entry| entry.path()) {
             let id = path.file_stem().and_then(|stem| stem.to_str());
             let Some(id) = id.filter(|_| path.extension().is_some_and(|end| end == "json")) else {
@@ -120,13 +128,26 @@ impl<T: Clone + Serialize + DeserializeOwned> Shelf<T> {
             let text = fs::read(&path).map_err(FileError::of("read", &path))?;
             match format::read(&text, FORMAT) {
                 Ok(object) => drop(objects.insert(id.to_owned(), object)),
-                Err(error) => warn!(%error, file = %path.display(), "cannot be read"),
+                Err(error) => {
+                    warn!(%error, file = %path.display(), "cannot be read");
+                    damaged.insert(id.to_owned(), path.clone());
+                }
             }
         }
         Ok(Self {
             directory,
             objects: Mutex::new(objects),
+            damaged,
         })
+    }
+
+    /// Files that could not be read, and were neither replaced nor removed since.
+    fn damaged(&self) -> impl Iterator<Item = &PathBuf> {
+        let left = self
+            .damaged
+            .iter()
+            .filter(|(id, path)| self.get(id).is_none() && path.exists());
+        left.map(|(_, path)| path)
     }
 
     pub(super) fn get(&self, id: &str) -> Option<T> {

@@ -64,19 +64,24 @@ pub(super) fn packages() -> Check {
 }
 
 /// Whether the next agent will find what this one knows.
-pub(super) fn data_directory(data_dir: &Path) -> Check {
+pub(crate) fn data_directory(data_dir: &Path) -> Check {
     const NAME: &str = "data directory";
     let path = data_dir.display();
     if data_directory::is_there(data_dir) {
-        ok(NAME, path.to_string())
+        let remedy = "free some space there, or repair the disk; the agent then goes on by itself";
+        match data_directory::fault(data_dir) {
+            Some(fault) => fail(NAME, fault, remedy),
+            None => ok(NAME, path.to_string()),
+        }
     } else {
         fail(
             NAME,
             format!(
                 "{path} was removed: after a restart, this host would not know its swarm and its endpoints"
             ),
-            "run `overlay swarm leave`, restart the agent, and join again; on the last manager, run \
-             `overlay swarm backup FILE` first, and `overlay swarm init --restore FILE` after the restart",
+            "on the last manager, run `overlay swarm backup FILE`, restart the agent, and run `overlay swarm init --restore \
+             FILE`; on other nodes, run `overlay swarm leave`, restart the agent, and join with the command from \
+             `overlay swarm join-token worker`",
         )
     }
 }

@@ -11,14 +11,17 @@ mod sockets;
 mod subnets;
 mod underlay;
 
-use std::{net::SocketAddr, path::Path};
+use std::net::SocketAddr;
 
 pub(super) use cluster::{
     AgentReport, KnownNode, ManagerReport, PortState, Report, findings as examine_cluster,
 };
 pub(super) use datapath::limits;
-pub(super) use host::configuration;
-use overlay_api::types::{Check, CheckVerdict};
+pub(super) use host::{configuration, data_directory};
+use overlay_api::{
+    ApiError,
+    types::{Check, CheckVerdict},
+};
 use overlay_cluster::pki::Validity;
 use overlay_datapath::control::Expected;
 use overlay_model::chain;
@@ -59,12 +62,11 @@ pub(super) fn examine(shared: &Shared, expected: Option<&Expected>) -> Vec<Check
 }
 
 /// The checks of a node that is in no cluster: what it will need.
-pub(super) fn prepare(data_dir: &Path) -> Vec<Check> {
+pub(super) fn prepare() -> Vec<Check> {
     vec![
         waiting(),
         host::packages(),
         host::jit(),
-        host::data_directory(data_dir),
         host::source_ports(),
     ]
 }
@@ -78,13 +80,15 @@ fn waiting() -> Check {
 }
 
 /// The checks of a node that is in a cluster, but could not resume its membership yet.
-pub(super) fn resuming(certificate: Option<Validity>, now: u64) -> Vec<Check> {
-    let stuck = fail(
-        "swarm",
-        "this node could not take up its part in its swarm yet",
-        "the agent's log says why; it tries again every few seconds, and traffic goes on meanwhile",
-    );
-    vec![stuck, cluster::certificate(certificate, now)]
+pub(super) fn resuming(obstacle: ApiError, certificate: Option<Validity>, now: u64) -> Vec<Check> {
+    let mut checks = vec![failure("swarm", obstacle)];
+    // If there is none, that is the obstacle.
+    checks.extend(certificate.map(|own| cluster::certificate(Some(own), now)));
+    checks
+}
+
+fn failure(name: &str, error: ApiError) -> Check {
+    fail(name, error.error, error.help.unwrap_or_default())
 }
 
 /// Whether metrics are served; `None` where nobody wants them.
@@ -118,6 +122,18 @@ pub(super) fn docker(silence: Option<String>, misfits: Vec<String>) -> Vec<Check
     let remedy = "remove one of the two; containers cannot join Docker's";
     let checks = misfits.into_iter().map(|why| warn(NAME, why, remedy));
     checks.collect()
+}
+
+/// Records of Docker's containers that cannot be read; no check if there are none.
+pub(super) fn docker_records(damaged: &[String]) -> Option<Check> {
+    let remedy = "delete the files; then restart the containers concerned, and repeat their `overlay attach --docker`";
+    (!damaged.is_empty()).then(|| {
+        warn(
+            "docker",
+            format!("cannot read {}", some_of(damaged)),
+            remedy,
+        )
+    })
 }
 
 fn ok(name: &str, detail: impl Into<String>) -> Check {

@@ -4,10 +4,11 @@ use overlay_api::{
     ApiError,
     types::{ClusterStatus, ClusterSummary, ManagerInfo, NodeState},
 };
-use overlay_model::Availability;
+use overlay_model::{Availability, Role};
 
 use super::{
     control_counts,
+    managers::observed_nodes,
     roster::{leader, members, nodes, state},
 };
 use crate::{clock::unix_time, swarm::Access};
@@ -16,10 +17,16 @@ use crate::{clock::unix_time, swarm::Access};
 pub(super) async fn status(
     access: &Access,
     short_services: Option<u64>,
+    is_verbose: bool,
 ) -> Result<ClusterStatus, ApiError> {
     let view = access.view.borrow().clone();
     let leader = leader(access);
-    let managers = nodes(access);
+    // Every worker is scraped, and none should ask every manager for that.
+    let managers = if is_verbose || access.role() == Role::Manager {
+        observed_nodes(access).await
+    } else {
+        nodes(access)
+    };
     let managers = managers.into_iter().filter_map(|node| {
         let status = node.manager_status?;
         Some(ManagerInfo {
@@ -28,6 +35,7 @@ pub(super) async fn status(
             addr: status.addr,
             leader: leader == Some(node.id),
             reachability: status.reachability,
+            problem: status.problem,
         })
     });
     let own = view.members.get(&access.local.node);

@@ -20,10 +20,10 @@ use overlay_model::{
 };
 
 use super::Outline;
-use crate::{plumbing::endpoint_states, shared::Shared};
+use crate::{data_directory, plumbing::endpoint_states, shared::Shared};
 
 /// The agent at a glance before it has its place in a cluster.
-pub(super) fn waiting(outline: &Outline, resuming: bool) -> Status {
+pub(super) fn waiting(outline: &Outline, resuming: bool, locked: bool) -> Status {
     let Outline {
         settings,
         features,
@@ -54,6 +54,8 @@ pub(super) fn waiting(outline: &Outline, resuming: bool) -> Status {
         names: None,
         encryption: None,
         resuming,
+        locked,
+        disk_fault: data_directory::fault(&settings.data_dir),
         cluster: None,
     }
 }
@@ -83,7 +85,7 @@ pub(super) fn status(shared: &Shared, uses: &[bpf::MapUse]) -> Status {
     });
     let features = &shared.features;
     Status {
-        node: settings.node.clone(),
+        node: shared.node_name(),
         mode: mode(settings),
         version: env!("CARGO_PKG_VERSION").to_owned(),
         pid: std::process::id(),
@@ -111,6 +113,8 @@ pub(super) fn status(shared: &Shared, uses: &[bpf::MapUse]) -> Status {
         names: names(shared),
         encryption: shared.encryption(),
         resuming: false,
+        locked: false,
+        disk_fault: data_directory::fault(&shared.settings.data_dir),
         cluster: None,
     }
 }

@@ -1,9 +1,11 @@
 //! What the agent answers to requests. Reads what the owner published and what the maps hold; has
 //! the owner do the rest.
 
+mod autolock;
 mod control_counts;
 mod glance;
 mod local;
+mod managers;
 mod networks;
 mod nodes;
 mod roster;
@@ -91,7 +93,9 @@ impl AgentHandler {
 
     /// Whether this node has a part in a cluster, which it may not have taken up yet.
     pub(super) fn is_resuming(&self) -> bool {
-        survey::is_resuming(&self.outline.settings)
+        self.life
+            .as_ref()
+            .is_some_and(|life| life.disk().has_node())
     }
 
     /// Why there is no data plane.
@@ -185,6 +189,7 @@ impl Handler for AgentHandler {
             .on(audit);
         let groups = [
             swarm::routes,
+            autolock::routes,
             nodes::routes,
             networks::routes,
             services::routes,
@@ -213,8 +218,11 @@ impl Handler for AgentHandler {
 
 pub(super) async fn status(agent: Arc<AgentHandler>, call: GetStatus) -> Result<Status, ApiError> {
     if agent.plane().is_err() {
-        let resuming = survey::is_resuming(&agent.outline.settings);
-        return Ok(local::waiting(&agent.outline, resuming));
+        let locked = agent
+            .life
+            .as_ref()
+            .is_some_and(|life| life.disk().is_locked());
+        return Ok(local::waiting(&agent.outline, agent.is_resuming(), locked));
     }
     let cluster = match agent.access() {
         Ok(access) => {
@@ -223,7 +231,7 @@ pub(super) async fn status(agent: Arc<AgentHandler>, call: GetStatus) -> Result<
             } else {
                 None
             };
-            Some(glance::status(&access, short).await?)
+            Some(glance::status(&access, short, call.verbose).await?)
         }
         Err(_not_in_one) => None,
     };
@@ -350,13 +358,19 @@ async fn diagnose(agent: Arc<AgentHandler>, _: Diagnose) -> Result<Vec<Check>, A
     // The package's agent is a driver also where there is no Docker.
     let docker = agent.docker.as_ref().filter(|_| settings.docker.is_there());
     let docker = docker.map(|records| doctor::docker(records.silence(), records.misfits()));
-    let docker = docker.unwrap_or_default();
+    let mut docker = docker.unwrap_or_default();
+    docker.extend(
+        agent
+            .docker
+            .as_ref()
+            .and_then(|records| doctor::docker_records(&records.damaged())),
+    );
     let Ok(plane) = agent.plane() else {
-        let mut checks = if survey::is_resuming(settings) {
-            survey::resuming(settings)
-        } else {
-            doctor::prepare(&settings.data_dir)
+        let mut checks = match agent.life.as_ref().filter(|_| agent.is_resuming()) {
+            Some(life) => survey::resuming(life),
+            None => doctor::prepare(),
         };
+        checks.push(doctor::data_directory(&settings.data_dir));
         checks.extend(metrics);
         checks.extend(docker);
         return Ok(checks);
@@ -366,7 +380,7 @@ async fn diagnose(agent: Arc<AgentHandler>, _: Diagnose) -> Result<Vec<Check>, A
         let local = &access.local;
         ClusterPorts {
             gossip: local.gossip.port(),
-            manager: local.is_manager.then_some(local.listen.port()),
+            manager: access.manager().map(|_| local.listen.port()),
         }
     });
     let examining = agent.blocking(move |shared| {

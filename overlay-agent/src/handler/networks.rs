@@ -63,6 +63,7 @@ pub(crate) async fn create_network(
         labels: call.labels,
         options: call.options,
         host_routes: host_routes()?,
+        creator: None,
     };
     match access
         .managers

@@ -10,10 +10,13 @@ use overlay_api::{
         NodeUpdated,
     },
 };
-use overlay_cluster::state::{Change, Refusal, Secret};
-use overlay_model::NodeId;
+use overlay_cluster::{
+    service::AUTOLOCK,
+    state::{Change, Refusal, Secret},
+};
+use overlay_model::{NodeId, Role};
 
-use super::{AgentHandler, roster};
+use super::{AgentHandler, autolock, managers::observed_nodes, roster};
 use crate::swarm::{Access, refused};
 
 pub(super) fn routes(routes: Routes<AgentHandler>) -> Routes<AgentHandler> {
@@ -26,12 +29,13 @@ pub(super) fn routes(routes: Routes<AgentHandler>) -> Routes<AgentHandler> {
 }
 
 async fn nodes(agent: Arc<AgentHandler>, _: ListNodes) -> Result<Vec<NodeInfo>, ApiError> {
-    Ok(roster::nodes(&*agent.manager()?))
+    Ok(observed_nodes(&*agent.manager()?).await)
 }
 
 async fn node(agent: Arc<AgentHandler>, call: GetNode) -> Result<NodeInfo, ApiError> {
     let access = agent.manager()?;
-    node_info(&access, find_node(&access, &call.name)?)
+    let node = find_node(&access, &call.name)?;
+    node_info(observed_nodes(&access).await, node)
 }
 
 async fn node_endpoints(
@@ -47,7 +51,7 @@ async fn node_endpoints(
 async fn update_node(agent: Arc<AgentHandler>, call: NodeUpdate) -> Result<NodeUpdated, ApiError> {
     let access = agent.manager()?;
     let node = find_node(&access, &call.name)?;
-    let before = node_info(&access, node)?;
+    let before = node_info(roster::nodes(&access), node)?;
     let NodeUpdate {
         availability,
         role,
@@ -55,6 +59,13 @@ async fn update_node(agent: Arc<AgentHandler>, call: NodeUpdate) -> Result<NodeU
         remove_labels: remove,
         name: _,
     } = call;
+    if role == Some(Role::Manager) && autolock::key(&access)?.is_some() {
+        let older = agent.older_nodes(&access, AUTOLOCK).await;
+        if older.iter().any(|older| older.id == node) {
+            let error = "this swarm has autolock on, and the node's version of overlay cannot lock a manager";
+            return Err(ApiError::conflict(error).with_help("upgrade it first"));
+        }
+    }
     if !add.is_empty() || !remove.is_empty() {
         let change = Change::SetLabels { node, add, remove };
         access.managers.change(change).await?;
@@ -68,7 +79,7 @@ async fn update_node(agent: Arc<AgentHandler>, call: NodeUpdate) -> Result<NodeU
         let change = Change::SetRole { node, role, down };
         access.managers.change(change).await?;
     }
-    let node = node_info(&access, node)?;
+    let node = node_info(observed_nodes(&access).await, node)?;
     let changed = node.spec != before.spec;
     Ok(NodeUpdated { node, changed })
 }
@@ -76,7 +87,7 @@ async fn update_node(agent: Arc<AgentHandler>, call: NodeUpdate) -> Result<NodeU
 async fn remove_node(agent: Arc<AgentHandler>, call: NodeRemove) -> Result<NodeInfo, ApiError> {
     let access = agent.manager()?;
     let node = find_node(&access, &call.name)?;
-    let info = node_info(&access, node)?;
+    let info = node_info(roster::nodes(&access), node)?;
     let change = Change::RemoveNode {
         node,
         force: call.force,
@@ -102,8 +113,7 @@ fn find_node(access: &Access, name: &str) -> Result<NodeId, ApiError> {
     })
 }
 
-fn node_info(access: &Access, node: NodeId) -> Result<NodeInfo, ApiError> {
-    let all = roster::nodes(access);
+fn node_info(all: Vec<NodeInfo>, node: NodeId) -> Result<NodeInfo, ApiError> {
     let found = all.into_iter().find(|info| info.id == node);
     found.ok_or_else(|| {
         refused(&Refusal::NoNode {

@@ -3,7 +3,6 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     ops::RangeInclusive,
-    time::Duration,
 };
 
 use overlay_api::{
@@ -13,7 +12,7 @@ use overlay_api::{
         NodeEndpoint, NodeInfo, NodeState, Reachability,
     },
 };
-use overlay_cluster::service::Managers as _;
+use overlay_cluster::{manager::Manager, service::Managers as _};
 use overlay_gossip::{self, Subscription};
 use overlay_model::{
     Attachment, Claim, ClusterNetwork, ClusterView, MacAddress, Member, NodeId, Place,
@@ -22,12 +21,13 @@ use overlay_model::{
 use tokio::time::sleep;
 
 use super::local;
-use crate::{shared::Shared, swarm::Access};
+use crate::{
+    shared::Shared,
+    swarm::{Access, HEARSAY},
+};
 
-/// How long it takes until another node has announced what is claimed in a network.
-const HEARSAY: Duration = Duration::from_millis(500);
-
-/// Every node, sorted by host name. Of several with one name those come first that have not left.
+/// Every node, sorted by host name. Of several with one name those come first that have not left. A manager
+/// counts as reachable if its agent runs: [`observed_nodes`](super::managers::observed_nodes) knows better.
 pub(super) fn nodes(access: &Access) -> Vec<NodeInfo> {
     let leader = leader(access);
     let mut heard = access
@@ -44,6 +44,7 @@ pub(super) fn nodes(access: &Access) -> Vec<NodeInfo> {
             leader: leader == Some(member.id),
             reachability: reachability(state),
             addr: member.control,
+            problem: None,
         });
         let mut node = NodeInfo::new(member, state, status);
         let visitor = heard.remove(&member.id);
@@ -63,7 +64,7 @@ pub(super) fn nodes(access: &Access) -> Vec<NodeInfo> {
 
 /// The nodes, and whether each takes part: managers remember those that left.
 pub(super) fn members(access: &Access) -> Vec<(Member, bool)> {
-    let Some(manager) = access.manager() else {
+    let Some(manager) = access.manager().filter(Manager::has_vote) else {
         let view = access.view.borrow();
         let members = view.members.values().cloned();
         return members.map(|member| (member, true)).collect();

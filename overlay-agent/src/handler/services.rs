@@ -11,6 +11,7 @@ use overlay_api::{
         TaskAttach,
     },
 };
+use overlay_cluster::service::PORT_RANGES;
 use overlay_cluster::state::{Change, CreateService, HealthEdit, PortPattern, Reply, ServiceEdit};
 use overlay_model::{ClusterService, EndpointMode, NetworkId, NodeId, PortSpec, Role, ServiceId};
 
@@ -81,9 +82,9 @@ impl AgentHandler {
         if !is_added && !removed.iter().any(is_new_pattern) {
             return Ok(());
         }
-        let older = self.older_nodes(access).await.into_iter();
-        let older = older.filter(|(role, _)| is_added || *role == Role::Manager);
-        let older: Vec<String> = older.map(|(_, name)| name).collect();
+        let older = self.older_nodes(access, PORT_RANGES).await.into_iter();
+        let older = older.filter(|node| is_added || node.role == Role::Manager);
+        let older: Vec<String> = older.map(|node| node.hostname).collect();
         if older.is_empty() {
             return Ok(());
         }

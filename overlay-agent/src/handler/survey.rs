@@ -1,7 +1,7 @@
 //! What this node can find out about its cluster now, for the doctor and for the first line of the status. Every manager
 //! is asked whether it answers.
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeMap, path::PathBuf, sync::Arc, time::Duration};
 
 use futures_util::future::join_all;
 use overlay_api::types::Check;
@@ -10,31 +10,25 @@ use overlay_cluster::{
     manager::{Manager, jitter},
     node::Disk,
     pki::{Clock, Credentials, tls::Tls},
-    service::{AgentInfo, COMMANDS, ErrorKind, Managers as _},
+    service::{AgentInfo, ErrorKind, Managers as _},
 };
-use overlay_config::Settings;
-use overlay_model::{Role, chain};
+use overlay_model::{Member, Role, chain};
 use tokio::sync::watch;
 use tracing::debug;
 
-use super::{AgentHandler, roster};
+use super::{AgentHandler, managers::observed_nodes, roster};
 use crate::{
     doctor::{self, AgentReport, KnownNode, ManagerReport, PortState, Report},
-    swarm::Access,
+    swarm::{Access, Lifecycle},
 };
 
 /// How long a manager may take to answer the doctor.
 const PATIENCE: Duration = Duration::from_secs(3);
 
-/// Whether this node has a part in a swarm, which it could not take up yet.
-pub(super) fn is_resuming(settings: &Settings) -> bool {
-    Disk::new(&settings.data_dir).has_node()
-}
-
 /// What is wrong with a node that could not take up its part.
-pub(super) fn resuming(settings: &Settings) -> Vec<Check> {
-    let certificate = credentials(settings).map(|own| own.identity().validity);
-    doctor::resuming(certificate, Clock::system().now())
+pub(super) fn resuming(life: &Lifecycle) -> Vec<Check> {
+    let certificate = credentials(life.disk()).map(|own| own.identity().validity);
+    doctor::resuming(life.absence(), certificate, Clock::system().now())
 }
 
 impl AgentHandler {
@@ -50,10 +44,10 @@ impl AgentHandler {
         Some(short.count() as u64)
     }
 
-    /// The nodes that do not understand the newest [`COMMANDS`]: other managers that answer, and workers that
+    /// The nodes that do not understand this generation of commands: other managers that answer, and workers that
     /// are connected to this one.
-    pub(super) async fn older_nodes(&self, access: &Access) -> Vec<(Role, String)> {
-        let client = credentials(&self.outline.settings).and_then(client);
+    pub(super) async fn older_nodes(&self, access: &Access, generation: u32) -> Vec<Member> {
+        let client = credentials(access.node.disk()).and_then(client);
         let known = access.manager().map(|it| it.known_agents().latest());
         let view = access.view.borrow().clone();
         let others = view
@@ -68,7 +62,7 @@ impl AgentHandler {
                 let agent = known.as_ref()?.get(&member.id);
                 agent.filter(|agent| agent.seen.is_zero())?.commands
             };
-            (commands < Some(COMMANDS)).then(|| (member.role, member.hostname.clone()))
+            (commands < Some(generation)).then(|| member.clone())
         });
         join_all(asking).await.into_iter().flatten().collect()
     }
@@ -76,12 +70,22 @@ impl AgentHandler {
     /// Everything that can be known of the cluster here and now.
     pub(super) async fn survey(&self, access: &Access) -> Report {
         let now = Clock::system().now();
-        let credentials = credentials(&self.outline.settings);
+        let credentials = credentials(access.node.disk());
         let certificate = credentials.as_ref().map(|own| own.identity().validity);
         let client = credentials.and_then(client);
         let mut nodes = nodes(access);
-        if let Some(client) = &client {
-            greet(client, access, &mut nodes).await;
+        let greeting = async {
+            if let Some(client) = &client {
+                greet(client, access, &mut nodes).await;
+            }
+        };
+        let ((), observed) = tokio::join!(greeting, observed_nodes(access));
+        let observed = observed.into_iter();
+        let mut observed: BTreeMap<_, _> = observed
+            .filter_map(|it| Some((it.id, it.manager_status?)))
+            .collect();
+        for node in &mut nodes {
+            node.as_manager = observed.remove(&node.id);
         }
         let managing = match access.manager() {
             Some(manager) => Some(ManagerReport {
@@ -95,13 +99,14 @@ impl AgentHandler {
             version: env!("CARGO_PKG_VERSION").to_owned(),
             now,
             certificate,
-            does: if access.local.is_manager {
+            does: if managing.is_some() {
                 Role::Manager
             } else {
                 Role::Worker
             },
             nodes,
             managing,
+            manager_fault: access.manager_fault(),
             original: client.and_then(|client| client.original()),
         }
     }
@@ -137,6 +142,7 @@ fn nodes(access: &Access) -> Vec<KnownNode> {
                 ahead: visitor.ahead,
             }),
             port: None,
+            as_manager: None,
         }
     });
     known.collect()
@@ -190,11 +196,22 @@ fn managing(access: &Access, manager: &Manager) -> ManagerReport {
         root_ends: manager.root().map(|(_, ends, _)| ends),
         duplicates: manager.duplicates(),
         services: Vec::new(),
+        autolock: autolock(access),
     }
 }
 
-fn credentials(settings: &Settings) -> Option<Credentials> {
-    let loaded = Disk::new(&settings.data_dir).certificates().load();
+/// `None` if autolock is off, and the files agree.
+fn autolock(access: &Access) -> Option<Result<Vec<PathBuf>, String>> {
+    let disk = access.node.disk();
+    let files = access.node.autolock().borrow().clone();
+    match files {
+        Ok(_) => disk.vault().encrypts().then(|| Ok(disk.set_aside())),
+        Err(why) => Some(Err(why)),
+    }
+}
+
+fn credentials(disk: &Disk) -> Option<Credentials> {
+    let loaded = disk.certificates().load();
     let report = |error: &overlay_cluster::pki::FileError| {
         let error: &dyn std::error::Error = error;
         debug!(error, "the doctor finds no certificate");

@@ -8,17 +8,18 @@ use overlay_api::{
     types::{
         BackupFile, BackupOptions, GetGossipKeys, GetJoinToken, GetRootCa, GossipKeys, JoinToken,
         JoinWay, NodeInfo, NodeState, RootCa, RotateGossipKeys, RotateJoinToken, RotateRootCa,
-        SwarmBackup, SwarmInit, SwarmInitialized, SwarmJoin, SwarmJoined, SwarmLeave,
+        SwarmBackup, SwarmInit, SwarmInitialized, SwarmJoin, SwarmJoined, SwarmLeave, SwarmLeft,
         SwarmRelocate, SwarmRelocated, SwarmRestore, SwarmRestored, SwarmUpdate, parse_role,
     },
 };
 use overlay_cluster::{
     manager::rotated_token,
+    service::AUTOLOCK,
     state::{Change, Secret, Times},
 };
 use overlay_model::Role;
 
-use super::{AgentHandler, roster};
+use super::{AgentHandler, autolock, roster};
 use crate::swarm::{Access, Lifecycle, content};
 
 pub(super) fn routes(routes: Routes<AgentHandler>) -> Routes<AgentHandler> {
@@ -39,7 +40,7 @@ pub(super) fn routes(routes: Routes<AgentHandler>) -> Routes<AgentHandler> {
 }
 
 impl AgentHandler {
-    fn life(&self) -> Result<&Arc<Lifecycle>, ApiError> {
+    pub(super) fn life(&self) -> Result<&Arc<Lifecycle>, ApiError> {
         self.life.as_ref().ok_or_else(refusals::is_static)
     }
 
@@ -55,7 +56,7 @@ impl AgentHandler {
 }
 
 /// Goes on with what was begun when the one who asked for it is gone: half of it would be worse than all or nothing.
-async fn to_its_end<T: Send + 'static>(
+pub(super) async fn to_its_end<T: Send + 'static>(
     work: impl Future<Output = Result<T, ApiError>> + Send + 'static,
 ) -> Result<T, ApiError> {
     #[expect(
@@ -98,9 +99,10 @@ async fn relocate(
     to_its_end(async move { life.relocate(call).await }).await
 }
 
-async fn leave(agent: Arc<AgentHandler>, call: SwarmLeave) -> Result<(), ApiError> {
+async fn leave(agent: Arc<AgentHandler>, call: SwarmLeave) -> Result<Option<SwarmLeft>, ApiError> {
     let life = Arc::clone(agent.life()?);
-    to_its_end(async move { life.leave(call).await }).await
+    let warnings = to_its_end(async move { life.leave(call).await }).await?;
+    Ok((!warnings.is_empty()).then_some(SwarmLeft { warnings }))
 }
 
 async fn join_token(agent: Arc<AgentHandler>, call: GetJoinToken) -> Result<JoinWay, ApiError> {
@@ -197,10 +199,29 @@ async fn rotate_gossip_keys(
 
 async fn update(agent: Arc<AgentHandler>, call: SwarmUpdate) -> Result<(), ApiError> {
     let access = agent.manager()?;
+    if call.worker_networks.is_some() || call.autolock.is_some() {
+        let older = agent.older_nodes(&access, AUTOLOCK).await.into_iter();
+        let older = older.filter(|node| node.role == Role::Manager);
+        let older: Vec<String> = older.map(|node| node.hostname).collect();
+        if !older.is_empty() {
+            let error = format!(
+                "managers of an earlier release do not know this setting: {}",
+                older.join(", ")
+            );
+            return Err(ApiError::conflict(error).with_help("upgrade them first"));
+        }
+    }
     let times = Times {
         certificates: call.cert_expiry_s,
         keys: call.key_rotation_s,
     };
     access.managers.change(Change::SetTimes(times)).await?;
+    if let Some(limit) = call.worker_networks {
+        let change = Change::SetWorkerNetworks { limit };
+        access.managers.change(change).await?;
+    }
+    if let Some(is_on) = call.autolock {
+        autolock::turn(&access, is_on).await?;
+    }
     Ok(())
 }

@@ -249,7 +249,7 @@ impl Names<'_> {
             name: Some(endpoint.name.clone()),
             network: endpoint.network.clone(),
             addresses: endpoint.addresses().collect(),
-            node: self.shared.settings.node.clone(),
+            node: self.shared.node_name(),
             received: Some(volume(metered.received)),
             sent: Some(volume(metered.sent)),
             opened: opened.sum(),

@@ -7,7 +7,7 @@ use std::{
 
 use overlay_api::{
     ApiError,
-    types::{GetStats, GetStatus},
+    types::{GetStats, GetStatus, Reachability, Status},
 };
 use overlay_cluster::{manager::Manager, state::State};
 use overlay_metrics::{Certificates, Consensus, Plane, Snapshot};
@@ -34,6 +34,9 @@ impl Collector {
         let access = self.agent.access().ok();
         let status = status(Arc::clone(&self.agent), GetStatus::default()).await?;
         let manager = access.as_ref().and_then(|access| access.manager());
+        let consensus = access
+            .as_ref()
+            .and_then(|access| consensus(access, &status));
         Ok(Snapshot {
             process: process.map_err(|error| ApiError::internal(&error))?,
             status,
@@ -41,10 +44,7 @@ impl Collector {
             certificates: access
                 .as_ref()
                 .map(|access| certificates(access, manager.as_ref())),
-            consensus: access
-                .as_ref()
-                .zip(manager.as_ref())
-                .map(|(access, manager)| consensus(access, manager)),
+            consensus,
         })
     }
 
@@ -120,7 +120,18 @@ fn certificates(access: &Access, manager: Option<&Manager>) -> Certificates {
     }
 }
 
-fn consensus(access: &Access, manager: &Manager) -> Consensus {
+/// `None` on a worker.
+fn consensus(access: &Access, status: &Status) -> Option<Consensus> {
+    let managers = status.cluster.iter().flat_map(|cluster| &cluster.managers);
+    let unreachable = managers.filter(|manager| manager.reachability == Reachability::Unreachable);
+    let unreachable = unreachable.count() as u64;
+    let Some(manager) = access.manager() else {
+        return access.node.role_fault().map(|_| Consensus {
+            unreachable,
+            is_failed: true,
+            ..Consensus::default()
+        });
+    };
     let consensus = manager.consensus();
     let this = consensus.id();
     let leader = *consensus.leader().borrow();
@@ -139,7 +150,8 @@ fn consensus(access: &Access, manager: &Manager) -> Consensus {
             *lag = behind.max(*lag);
         }
     }
-    Consensus {
+    Some(Consensus {
+        unreachable,
         is_leader: leader.is_some_and(|leader| leader.id == this),
         has_leader: leader.is_some(),
         term,
@@ -148,5 +160,5 @@ fn consensus(access: &Access, manager: &Manager) -> Consensus {
         voters: participants.iter().filter(|one| one.votes).count() as u64,
         lags,
         is_failed: consensus.fault().is_some(),
-    }
+    })
 }

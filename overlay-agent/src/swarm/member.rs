@@ -2,11 +2,11 @@
 
 use std::{sync::Arc, time::Duration};
 
-use overlay_api::types::Event;
+use overlay_api::{ApiError, types::Event};
 use overlay_cluster::{
     manager::Manager,
-    node::{Begin, Disk, DiskError, LocalNode, Node, NodeError, backup::TakeoverError},
-    pki::{Clock, Credentials, FileError, tls::Tls},
+    node::{Begin, Disk, DiskError, LocalNode, Node, NodeError, RoleFault},
+    pki::{Clock, Credentials, tls::Tls},
     service::Counters,
 };
 use overlay_config::Settings;
@@ -19,7 +19,7 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
-use super::{managers::ManagersClient, startup};
+use super::{advice, managers::ManagersClient, startup};
 use crate::{
     Error,
     plane::{BackgroundTasks, Planes, finish},
@@ -38,24 +38,23 @@ pub enum MemberError {
     /// The saved state.
     #[error(transparent)]
     Disk(#[from] DiskError),
-    /// The certificate.
-    #[error(transparent)]
-    Files(#[from] FileError),
-    /// The certificate is missing.
-    #[error(
-        "this node's certificate is gone from its data directory; a worker leaves with `overlay swarm leave --force`, \
-         then joins again"
-    )]
-    NoCertificate,
-    /// A new certificate could not be issued.
-    #[error("this manager could not make itself another certificate")]
-    Remake(#[from] TakeoverError),
     /// The gossip's port.
     #[error("could not start the gossip")]
     Gossip(#[from] overlay_gossip::ListenError),
     /// The managers do not know this node.
-    #[error("the managers do not know this node; `overlay swarm leave --force`, then join again")]
+    #[error("the managers do not know this node")]
     Unknown,
+}
+
+impl MemberError {
+    /// Whether this host cannot be the same node again.
+    pub(super) fn is_final(&self) -> bool {
+        match self {
+            Self::Node(error) => error.is_final(),
+            Self::Unknown => true,
+            Self::Disk(_) | Self::Gossip(_) => false,
+        }
+    }
 }
 
 impl From<NodeError> for MemberError {
@@ -67,7 +66,7 @@ impl From<NodeError> for MemberError {
 /// Access to a running member and its swarm.
 #[derive(Debug)]
 pub(crate) struct Access {
-    /// Who this node is.
+    /// Who this node is, and where. Its role changes: see [`Self::manager`].
     pub(crate) local: LocalNode,
     /// The node in the cluster.
     pub(crate) node: Node,
@@ -129,6 +128,18 @@ impl Access {
     /// The manager on this node; none on a worker.
     pub(crate) fn manager(&self) -> Option<Manager> {
         self.node.managing().map(|managing| managing.manager)
+    }
+
+    /// Why this node does not run as the manager that it should be.
+    pub(crate) fn manager_fault(&self) -> Option<ApiError> {
+        let RoleFault { cause, is_log_lost } = self.node.role_fault()?;
+        let help = if is_log_lost {
+            advice::lost_log(&self.view.borrow(), self.local.node)
+        } else {
+            "remove the cause; the agent retries every few seconds".to_owned()
+        };
+        let is_starting = self.manager().is_none();
+        is_starting.then(|| ApiError::unavailable(cause).with_help(help))
     }
 
     /// Counters of the manager's port; none on a worker.

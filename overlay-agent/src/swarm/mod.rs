@@ -1,6 +1,7 @@
 //! This node as a member of a swarm. It follows the managers and the gossip, and announces its own endpoints.
 
 mod addresses;
+pub(super) mod advice;
 mod backup;
 mod beside_docker;
 mod claims;
@@ -14,6 +15,7 @@ mod idle;
 mod lifecycle;
 mod managers;
 mod member;
+mod occupancy;
 mod ports;
 mod relay;
 mod relocation;
@@ -36,4 +38,5 @@ pub(super) use lifecycle::Lifecycle;
 pub(super) use managers::refused;
 pub(super) use member::Access;
 pub use member::MemberError;
+pub(super) use occupancy::HEARSAY;
 pub(super) use ports::{Announce, Leases};

@@ -3,7 +3,7 @@
 //! managers.
 
 use overlay_api::{
-    ApiError, refusals,
+    ApiError,
     types::{SwarmRelocate, SwarmRelocated},
 };
 use overlay_cluster::node::{Begin, Configured, LocalNode};
@@ -29,9 +29,10 @@ impl Lifecycle {
             known.extend(resolve(manager).await?);
         }
         let mut member = self.member.lock().await;
-        let saved = self.context.disk.node();
-        let saved = saved.map_err(|error| ApiError::internal(&error))?;
-        let before = saved.ok_or_else(refusals::not_in_swarm)?;
+        let before = match self.access() {
+            Ok(access) => access.node.local(),
+            Err(absence) => self.disk().node().ok().flatten().ok_or(absence)?,
+        };
         known.extend(
             before
                 .managers
@@ -63,10 +64,15 @@ impl Lifecycle {
         })
     }
 
-    /// Restarts with the new address, if the host has lost the one that the others know.
-    pub(super) async fn follow_host_address(&self) {
+    /// Takes a new name. Restarts with the new address, if the host has lost the one that the others know.
+    pub(super) async fn follow_host(&self) {
         let mut member = self.member.lock().await;
         let Ok(access) = self.access() else { return };
+        let name = self.context.settings.current_name();
+        if let Some(name) = name.filter(|name| *name != access.node.local().hostname) {
+            info!(name, "this node has a new name");
+            access.node.rename(name);
+        }
         let before = access.node.local();
         drop(access);
         if addresses::is_local(before.source()) {
@@ -90,7 +96,7 @@ impl Lifecycle {
         let configured = configured(&self.swarm);
         let before = saved.configured.clone();
         let local = LocalNode {
-            hostname: self.context.settings.node.clone(),
+            hostname: self.hostname(),
             configured: Some(configured.clone()),
             ..saved
         };

@@ -1,6 +1,6 @@
 //! Restores a swarm whose managers are lost: this node becomes its only manager.
 
-use std::{net::SocketAddr, sync::Arc, time::Duration};
+use std::{net::SocketAddr, path::PathBuf, sync::Arc, time::Duration};
 
 use overlay_api::{
     ApiError, refusals,
@@ -10,9 +10,10 @@ use overlay_cluster::{
     client::ClientOptions,
     manager,
     node::{
-        Begin, LocalNode, NodeError,
+        Begin, DiskError, LocalNode, NodeError,
         backup::{
-            Backup, Successor, Survivors, Takeover, announce_address, find_live_manager, kept,
+            Backup, Heard, Successor, Survivors, Takeover, announce_address, find_live_manager,
+            kept,
         },
     },
     pki::tls::Tls,
@@ -23,6 +24,7 @@ use tokio::sync::watch;
 
 use super::{
     addresses::{self, NodeAddresses},
+    advice,
     backup::content,
     lifecycle::{Lifecycle, Running},
     member::Member,
@@ -37,12 +39,11 @@ impl Lifecycle {
         let mut member = self.member.lock().await;
         let files: Vec<&[u8]> = request.files.iter().map(BackupFile::reveal).collect();
         let backup = Backup::newest(&files).map_err(|error| ApiError::conflict(chain(&error)))?;
-        let before = self.former_node(&backup, member.as_ref())?;
+        let before = self.former_node(&backup)?;
         let backup = match kept(&self.context.disk) {
             // This node's own copy of the managers' backup may be newer.
             Some(own) if before.is_some() => backup.or_kept(&own).map_err(|_other_root| {
-                ApiError::conflict("the swarm's root certificate was replaced after this backup, so its nodes would reject the restored manager")
-                    .with_help("use a backup from after the last `overlay swarm ca --rotate`")
+                old_root("the swarm's root certificate was replaced after this backup, so its nodes would reject the restored manager".to_owned())
             })?,
             Some(_) | None => backup,
         };
@@ -64,34 +65,38 @@ impl Lifecycle {
             listen: node_addresses.listen,
             epoch: before.as_ref().and_then(|saved| saved.epoch),
         };
-        let (backup, keeper) = self.newest(backup, &successor).await?;
-        let takeover = backup.take_over(successor, self.context.clock.now());
+        let heard = self.newest(backup, &successor).await?;
+        let takeover = heard.newest.take_over(successor, self.context.clock.now());
         let mut takeover = takeover.map_err(|error| ApiError::conflict(chain(&error)))?;
         takeover.local.behind = node_addresses.behind;
         if let Some(running) = member.take() {
             self.stop(running).await;
         }
-        *member = Some(self.enter_restored(&takeover, before.is_none()).await?);
-        self.restored(&backup, takeover, keeper)
+        let (running, kept) = self.enter_restored(&takeover, before.is_none()).await?;
+        *member = Some(running);
+        self.restored(&heard, takeover, kept)
     }
 
     /// This node, if it is a member of the restored swarm: it keeps its identity and its endpoints.
-    fn former_node(
-        &self,
-        backup: &Backup,
-        running: Option<&Running>,
-    ) -> Result<Option<LocalNode>, ApiError> {
-        let disk = &self.context.disk;
-        let saved = disk.node().map_err(|error| ApiError::internal(&error))?;
+    fn former_node(&self, backup: &Backup) -> Result<Option<LocalNode>, ApiError> {
+        let access = self.access().ok();
+        let saved = match (&access, self.disk().node()) {
+            (Some(access), _) => Some(access.node.local()),
+            (None, Ok(saved)) => saved,
+            (None, Err(DiskError::Damaged { .. })) => None,
+            (None, Err(error)) => return Err(ApiError::internal(&error)),
+        };
         let Some(saved) = saved else {
             return Ok(None);
         };
-        let credentials = disk.certificates().load().ok().flatten();
-        let swarm = credentials.map(|credentials| credentials.identity().cluster);
-        if swarm != Some(backup.about.swarm) {
+        let is_member = match self.disk().certificates().load() {
+            Ok(Some(credentials)) => credentials.identity().cluster == backup.about.swarm,
+            Ok(None) | Err(_) => backup.has_node(saved.node),
+        };
+        if !is_member {
             return Err(refusals::already_in_swarm());
         }
-        if saved.is_manager && running.is_some() {
+        if access.is_some_and(|access| access.manager().is_some()) {
             return Err(
                 ApiError::conflict("this node is a manager of the swarm, and has all that it knew").with_help(
                     "if the other managers are lost, `overlay swarm init --force-new-cluster` makes it the only one",
@@ -101,12 +106,8 @@ impl Lifecycle {
         Ok(Some(saved))
     }
 
-    /// The newest backup: the given one, or a worker's newer one with that worker's name.
-    async fn newest(
-        &self,
-        backup: Backup,
-        successor: &Successor,
-    ) -> Result<(Backup, Option<String>), ApiError> {
+    /// The newest backup: the given one, or a worker's newer one.
+    async fn newest(&self, backup: Backup, successor: &Successor) -> Result<Heard, ApiError> {
         let clock = self.context.clock.clone();
         let credentials = backup.credentials(successor.node, clock.now());
         let credentials = credentials.map_err(|error| ApiError::internal(&error))?;
@@ -121,43 +122,56 @@ impl Lifecycle {
         let listener = Tcp.listen(address).await;
         let listener = listener
             .map_err(|source| ApiError::internal(&NodeError::Listen { address, source }))?;
-        let (newest, keeper) =
-            Survivors::newest(backup, listener, tls.clone(), clock, WORKER_TIMEOUT).await;
-        if keeper.is_some() {
-            // The newer state may have more nodes.
-            refuse_live_swarm(&newest, own, tls).await?;
+        let heard = Survivors::newest(backup, listener, tls.clone(), clock, WORKER_TIMEOUT).await;
+        if let Some(node) = heard.rejecting {
+            return Err(old_root(format!(
+                "node {} rejects the certificate from this backup: the swarm's root certificate was replaced after it, or \
+                 a clock is wrong",
+                heard.newest.name_of(node)
+            )));
         }
-        let keeper = keeper.map(|node| newest.name_of(node));
-        Ok((newest, keeper))
+        if heard.keeper.is_some() {
+            // The newer state may have more nodes.
+            refuse_live_swarm(&heard.newest, own, tls).await?;
+        }
+        Ok(heard)
     }
 
-    /// Starts the restored node. If that fails, a new node is deleted, and an existing one tries again with its
-    /// agent.
-    async fn enter_restored(&self, takeover: &Takeover, is_new: bool) -> Result<Running, ApiError> {
-        let disk = &self.context.disk;
+    /// Starts the restored node, and tells where an earlier log was moved. If that fails, a new node is deleted, and an
+    /// existing one tries again with its agent.
+    async fn enter_restored(
+        &self,
+        takeover: &Takeover,
+        is_new: bool,
+    ) -> Result<(Running, Option<PathBuf>), ApiError> {
+        let now = self.context.clock.now();
+        // Before anything can fail, so that undoing deletes nothing of an earlier membership.
+        let earlier = if is_new {
+            self.disk().clear(now)
+        } else {
+            Ok(None)
+        };
+        let earlier = earlier.map_err(|error| ApiError::internal(&error))?;
         let starting = async {
-            let written = takeover.write(disk);
-            written.map_err(|error| ApiError::internal(&error))?;
+            let written = takeover.write(self.disk(), now);
+            let kept = written.map_err(|error| ApiError::internal(&error))?;
             let (local, credentials) = (takeover.local.clone(), takeover.credentials.clone());
             let started = Member::start(&self.context, local, credentials, Begin::Restart).await;
-            started.map_err(|error| ApiError::internal(&error))
+            let started = started.map_err(|error| ApiError::internal(&error))?;
+            Ok((self.start(started), earlier.or(kept)))
         };
-        match starting.await {
-            Ok(started) => Ok(self.start(started)),
-            Err(failure) => {
-                if is_new && let Err(error) = disk.destroy() {
-                    tracing::error!(%error, "remains of the failed attempt");
-                }
-                Err(failure)
+        starting.await.inspect_err(|_| {
+            if is_new {
+                self.setup().undo();
             }
-        }
+        })
     }
 
     fn restored(
         &self,
-        backup: &Backup,
+        heard: &Heard,
         takeover: Takeover,
-        keeper: Option<String>,
+        kept: Option<PathBuf>,
     ) -> Result<SwarmRestored, ApiError> {
         let access = self.access()?;
         let tokens = access.manager().and_then(|manager| manager.join_tokens());
@@ -167,8 +181,10 @@ impl Lifecycle {
             node_id: access.local.node,
             worker_token: JoinToken::new(tokens.worker.reveal().to_string()),
             address: access.local.control,
-            content: content(backup),
-            keeper,
+            content: content(&heard.newest),
+            keeper: heard.keeper.map(|node| heard.newest.name_of(node)),
+            workers_heard: heard.nodes.len() as u64,
+            warnings: advice::kept(kept),
             former_managers: managers
                 .map(|member| FormerManager {
                     id: member.id,
@@ -196,6 +212,13 @@ async fn refuse_live_swarm(
         "if the other managers are lost, `overlay swarm init --force-new-cluster` there makes it the only one; \
          if it is to be given up, stop its agent first",
     ))
+}
+
+fn old_root(problem: String) -> ApiError {
+    ApiError::conflict(problem).with_help(
+        "use a backup from after the last `overlay swarm ca --rotate`; if there is none, run `overlay swarm leave --force` \
+         on every node, restore this backup, and join the nodes again",
+    )
 }
 
 fn new_node() -> NodeId {

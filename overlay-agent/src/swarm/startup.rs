@@ -10,6 +10,7 @@
 //! | `hosts` | suspicions of the gossip, ICMP echo replies | hosts that run though their agents are silent |
 //! | `health` | the wanted checks, time | [`SwarmEvent`]s, why checks fail |
 //! | `task_failures` | questions of other nodes, why checks fail | answers |
+//! | `occupancy` | questions of the manager here | which node has an endpoint at an address |
 //! | `task_networks` | the view, the endpoints, time | endpoints that follow their services |
 //! | `encryption` | the view, networks here, messages of nodes, xfrm changes | xfrm states and policies, messages |
 //! | `cluster::node::backup::keep` (some workers) | the view, time | the managers' state, sealed, on disk |
@@ -24,7 +25,7 @@ use std::{
 use overlay_cluster::{
     client::ClientOptions,
     consensus::{Compaction, Timing},
-    manager,
+    manager::{self, Occupancy},
     node::{self, Begin, LocalNode, Node, backup},
     pki::Credentials,
     service::Limits,
@@ -47,6 +48,7 @@ use super::{
     hosts,
     managers::ManagersClient,
     member::{Access, Context, MemberError},
+    occupancy,
     relay::{self, Announcer},
     task_failures, task_networks, tasks, watcher,
 };
@@ -69,6 +71,7 @@ fn environment(
     context: &Context,
     local: &LocalNode,
     down: watch::Receiver<BTreeSet<NodeId>>,
+    occupancy: Occupancy,
 ) -> node::Environment {
     node::Environment {
         disk: context.disk.clone(),
@@ -78,6 +81,7 @@ fn environment(
             ..ClientOptions::tcp(manager::jitter())
         },
         down,
+        occupancy: Some(occupancy),
         timing: Timing::default(),
         compaction: Compaction::default(),
         limits: Limits::default(),
@@ -95,7 +99,8 @@ pub(super) async fn start(
 ) -> Result<Access, Error> {
     let cluster_id = credentials.identity().cluster;
     let (down, down_now) = watch::channel(BTreeSet::new());
-    let environment = environment(context, &local, down_now);
+    let (occupancy, addresses) = mpsc::channel(occupancy::QUESTIONS);
+    let environment = environment(context, &local, down_now, occupancy);
     local.epoch = Some(next_epoch(local.epoch));
     let started = Node::start(environment, local, credentials, begin).await;
     let (node, node_task) = started.map_err(MemberError::from)?;
@@ -179,10 +184,7 @@ pub(super) async fn start(
     run_as(tasks, cancel, "updates", incoming);
     let watcher = watcher::forward(views, view, gossip.clone(), swarm_events, names);
     run_as(tasks, cancel, "watcher", watcher);
-    let observed_addresses = forward_sightings(gossip.clone(), node.clone());
-    run_as(tasks, cancel, "sightings", observed_addresses);
-    let backup = keep_backup(context, &node, view_now.clone());
-    run_as(tasks, cancel, "managers' backup", backup);
+    serve_node(tasks, cancel, &node, &gossip, &plane, addresses);
     let task_networks = task_networks::follow(plane, view_now.clone());
     run_as(tasks, cancel, "tenancy", task_networks);
     info!(node = %local.node, manager = local.is_manager, "takes part in the swarm");
@@ -220,13 +222,27 @@ fn run_out(
     });
 }
 
-/// Stores the managers' state, sealed, if this node is one of those that do so.
-fn keep_backup(
-    context: &Context,
+/// Runs the tasks that serve the managers.
+fn serve_node(
+    tasks: &mut BackgroundTasks,
+    cancel: &CancellationToken,
     node: &Node,
-    view: watch::Receiver<Arc<ClusterView>>,
-) -> impl Future<Output = ()> + Send + use<> {
-    backup::keep(node.client().clone(), context.disk.clone(), node.id(), view)
+    gossip: &GossipHandle,
+    plane: &Plane,
+    addresses: occupancy::Questions,
+) {
+    let observed_addresses = forward_sightings(gossip.clone(), node.clone());
+    run_as(tasks, cancel, "sightings", observed_addresses);
+    let backup = backup::keep(
+        node.client().clone(),
+        node.disk().clone(),
+        node.id(),
+        node.view(),
+    );
+    run_as(tasks, cancel, "managers' backup", backup);
+    let here = (node.id(), Arc::clone(&plane.shared));
+    let answers = occupancy::answer(addresses, gossip.clone(), here);
+    run_as(tasks, cancel, "occupancy", answers);
 }
 
 /// A node that gossips at another address than the managers say may be a manager that has moved.

@@ -13,8 +13,15 @@ pub fn not_in_swarm() -> ApiError {
 
 /// A verb of the cluster on a node that has a part in one, but could not take it up yet.
 pub fn not_taken_up() -> ApiError {
-    ApiError::unavailable("this node could not take up its part in its swarm yet")
-        .with_help("the agent's log says why; it tries again every few seconds")
+    ApiError::unavailable("this node could not take up its part in its swarm yet").with_help(
+        "the agent's log says why; it tries again every few seconds, and traffic goes on meanwhile",
+    )
+}
+
+/// A verb of the cluster on a manager that has restarted with autolock on.
+pub fn locked() -> ApiError {
+    ApiError::unavailable("Swarm is encrypted and needs to be unlocked before it can be used")
+        .with_help("run `overlay swarm unlock`; traffic goes on meanwhile")
 }
 
 /// `init` or `join` on a node that is in a cluster.

@@ -18,6 +18,7 @@ mod private_file;
 mod publish;
 mod resolver;
 mod run;
+mod secret_input;
 mod stdout;
 #[cfg(test)]
 mod tests;

@@ -4,9 +4,11 @@
 
 pub mod client;
 pub mod consensus;
+pub mod lock;
 pub mod manager;
 pub mod node;
 pub mod pki;
 pub mod service;
 pub mod state;
 pub mod underlay;
+mod writes;

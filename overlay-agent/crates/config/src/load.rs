@@ -50,6 +50,13 @@ impl Settings {
         Self::parse(&text, path, data_dir, run_dir)
     }
 
+    /// This node's name as the file and the host have it now; `None` while the file has an error.
+    pub fn current_name(&self) -> Option<String> {
+        let file = Some(self.file.as_path()).filter(|file| *file != Path::new(DEFAULT_FILE));
+        let now = Self::load(file, &self.data_dir, &self.run_dir);
+        now.ok().map(|now| now.node)
+    }
+
     /// Checks the text of a configuration. `path` is for error messages, and files of endpoints are relative to its
     /// directory.
     ///

@@ -56,7 +56,20 @@ pub fn replace(path: &Path, unfinished: &Path, content: &[u8]) -> Result<(), Fil
         file.sync_all()?;
         rename(unfinished, path)
     };
-    write().map_err(FileError::of("write", path))
+    write().map_err(|error| {
+        // It would keep a full disk full.
+        drop(fs::remove_file(unfinished));
+        FileError::of("write", path)(error)
+    })
+}
+
+/// Checks that a directory takes a write. Nothing is synced, so this is cheap, and wears out no flash memory.
+pub fn probe(directory: &Path) -> Result<(), FileError> {
+    let path = directory.join(".probe");
+    let written = fs::write(&path, [1; 4096]);
+    let removed = if_exists(fs::remove_file(&path));
+    let both = written.and(removed).map(drop);
+    both.map_err(FileError::of("write to", directory))
 }
 
 /// Creates a file that only its owner can use. An older one with this name is removed.

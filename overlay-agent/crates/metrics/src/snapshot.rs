@@ -80,8 +80,10 @@ pub struct Consensus {
     pub applied_index: u64,
     /// Managers whose votes count.
     pub voters: u64,
+    /// Managers that do not answer, or do not follow the log.
+    pub unreachable: u64,
     /// Entries that the others have not confirmed, by host name; only the leader knows them.
     pub lags: BTreeMap<String, u64>,
-    /// Whether it cannot write its log.
+    /// Whether it cannot open or write its log.
     pub is_failed: bool,
 }

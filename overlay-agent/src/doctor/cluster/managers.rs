@@ -7,7 +7,7 @@ use overlay_cluster::consensus::Participant;
 use overlay_model::{NodeId, Role};
 
 use super::{KnownNode, ManagerReport, PortState, Report, any_of, list, span};
-use crate::doctor::{fail, ok, warn};
+use crate::doctor::{fail, failure, ok, warn};
 
 const NAME: &str = "managers";
 const LOG: &str = "manager log";
@@ -18,22 +18,28 @@ const MAX_LAG: u64 = 500;
 /// Longest normal time without an answer to the leader, which contacts every manager several times a second.
 const MAX_SILENCE: Duration = Duration::from_secs(10);
 
-/// Whether the managers have a majority and a leader.
-pub(super) fn managers(report: &Report) -> Option<Check> {
-    match &report.managing {
+/// Whether the managers have a majority and a leader, and each of them takes part.
+pub(super) fn findings(report: &Report) -> Vec<Check> {
+    if let Some(fault) = &report.manager_fault {
+        return vec![failure(LOG, fault.clone())];
+    }
+    let mut checks = Vec::from_iter(match &report.managing {
         Some(managing) => Some(majority(report, managing)),
         None => answers(report),
-    }
+    });
+    checks.extend(ports(report));
+    checks.extend(log(report));
+    checks
 }
 
 fn majority(report: &Report, managing: &ManagerReport) -> Check {
     let voters = voters(report, managing);
     let total = voters.len();
-    let away = away(&voters);
+    let away = away(&voters, KnownNode::takes_no_part);
     let (present, needed) = (total - away.len(), total / 2 + 1);
     let answer = if present == 1 { "answers" } else { "answer" };
     let Some(leader) = managing.leader else {
-        return majority_lost(&voters, "here").unwrap_or_else(|| {
+        return majority_lost(total, &away, "here").unwrap_or_else(|| {
             warn(
                 NAME,
                 format!("{present} of {total} {answer}, but none of them leads at this moment"),
@@ -59,7 +65,7 @@ fn majority(report: &Report, managing: &ManagerReport) -> Check {
             format!(
                 "{present} of {total} {answer}, led by {leader}: if one more goes, nothing can be changed in the swarm"
             ),
-            format!("start {} again", list(&away)),
+            bring_back(&away, away.len()),
         );
     }
     let more = one_more(report);
@@ -86,31 +92,44 @@ fn majority(report: &Report, managing: &ManagerReport) -> Check {
     ok(NAME, detail)
 }
 
-fn away<'a>(managers: &[&'a KnownNode]) -> Vec<&'a str> {
-    let away = managers.iter().filter(|manager| manager.is_away());
-    away.map(|manager| manager.name.as_str()).collect()
+fn away<'a>(managers: &[&'a KnownNode], is_away: fn(&KnownNode) -> bool) -> Vec<&'a KnownNode> {
+    managers
+        .iter()
+        .copied()
+        .filter(|manager| is_away(manager))
+        .collect()
+}
+
+/// How to get `count` of these managers back.
+fn bring_back(away: &[&KnownNode], count: usize) -> String {
+    let names = away.iter().map(|manager| &manager.name);
+    let which = match count {
+        _ if count == away.len() => list(names),
+        1 => any_of(names),
+        more => format!("{more} of {}", list(names)),
+    };
+    if away.iter().all(|manager| manager.is_away()) {
+        format!("start {which} again")
+    } else {
+        format!("start or repair {which} (`overlay doctor` there says how)")
+    }
 }
 
 /// Fails if some managers answer, but no majority. `survivor`: where a manager is that could go on alone.
-fn majority_lost(managers: &[&KnownNode], survivor: &str) -> Option<Check> {
+fn majority_lost(total: usize, away: &[&KnownNode], survivor: &str) -> Option<Check> {
     const CONSEQUENCES: &str = "networks, services and nodes cannot be changed. Traffic and names go on, and so do new \
                           containers within this node's leases";
-    let total = managers.len();
-    let away = away(managers);
     let (present, needed) = (total - away.len(), total / 2 + 1);
     let answer = if present == 1 { "answers" } else { "answer" };
     if present == 0 || present >= needed {
         return None;
     }
-    let start = match needed - present {
-        1 => any_of(&away),
-        more => format!("{more} of {}", list(&away)),
-    };
+    let start = bring_back(away, needed - present);
     Some(fail(
         NAME,
         format!("{present} of {total} {answer}, and {needed} must: {CONSEQUENCES}"),
         format!(
-            "start {start} again, or let this host reach them; if they are lost for ever, `overlay swarm init \
+            "{start}, or let this host reach them; if they are lost for ever, `overlay swarm init \
              --force-new-cluster` {survivor} goes on with that manager alone"
         ),
     ))
@@ -147,7 +166,19 @@ fn one_more(report: &Report) -> String {
 /// Whether any manager sends this worker updates. No check if the managers do not know this node.
 fn answers(report: &Report) -> Option<Check> {
     let managers: Vec<&KnownNode> = report.managers().collect();
-    if let Some(check) = majority_lost(&managers, "on one that is left") {
+    // A manager that sends updates has a leader, whatever this worker sees of the others.
+    let is_led = managers
+        .iter()
+        .any(|manager| manager.port == Some(PortState::Open));
+    let away = away(
+        &managers,
+        if is_led {
+            KnownNode::is_away
+        } else {
+            KnownNode::takes_no_part
+        },
+    );
+    if let Some(check) = majority_lost(managers.len(), &away, "on one that is left") {
         return Some(check);
     }
     let ports = managers.iter().copied().filter_map(with_port);
@@ -177,12 +208,12 @@ fn answers(report: &Report) -> Option<Check> {
     Some(fail(
         NAME,
         format!("none of {total} sends this worker updates{why}"),
-        "start one, or let this host reach TCP port 2377 there; traffic and names go on meanwhile",
+        "start one, or let this host reach TCP port 2377 there; if one runs, `overlay doctor` there says more; traffic and names go on meanwhile",
     ))
 }
 
 /// Managers that run, but do not answer this node.
-pub(super) fn ports(report: &Report) -> Option<Check> {
+fn ports(report: &Report) -> Option<Check> {
     let ports: Vec<(&KnownNode, &PortState)> = report.managers().filter_map(with_port).collect();
     let hears = ports.iter().any(|(_, port)| **port == PortState::Open);
     if report.managing.is_none() && !hears {
@@ -219,7 +250,7 @@ fn closed(port: &PortState) -> Option<&String> {
 }
 
 /// Whether every manager has the log and is a voter.
-pub(super) fn log(report: &Report) -> Vec<Check> {
+fn log(report: &Report) -> Vec<Check> {
     let Some(managing) = &report.managing else {
         return Vec::new();
     };
@@ -231,12 +262,12 @@ pub(super) fn log(report: &Report) -> Vec<Check> {
             remedy,
         )];
     }
-    let mut checks = Vec::new();
+    let mut checks = problems(report, managing);
     let is_away = |id: NodeId| {
         report
             .nodes
             .iter()
-            .any(|node| node.id == id && node.is_away())
+            .any(|node| node.id == id && node.takes_no_part())
     };
     let others: Vec<&Participant> = managing
         .voters
@@ -297,4 +328,21 @@ pub(super) fn log(report: &Report) -> Vec<Check> {
         ));
     }
     checks
+}
+
+/// Voters whose agents run, but that take no part, or whose disks have a problem.
+fn problems(report: &Report, managing: &ManagerReport) -> Vec<Check> {
+    let voters = report.managers().filter(|node| managing.counts_on(node));
+    let checks = voters.filter_map(|node| {
+        let (name, problem) = (&node.name, node.as_manager.as_ref()?.problem.as_ref()?);
+        let remedy = if node.id == report.this {
+            "repair what the other checks name; if the log was removed, run `overlay swarm backup FILE` now, and restart \
+             the agent"
+                .to_owned()
+        } else {
+            format!("`overlay doctor` on {name} says what to do")
+        };
+        Some(fail(LOG, format!("{name} {problem}"), remedy))
+    });
+    checks.collect()
 }

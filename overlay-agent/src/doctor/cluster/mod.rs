@@ -10,10 +10,14 @@ mod tests;
 
 use std::{
     net::{IpAddr, SocketAddr},
+    path::PathBuf,
     time::Duration,
 };
 
-use overlay_api::types::{Check, NodeState, ServiceStatus};
+use overlay_api::{
+    ApiError,
+    types::{Check, ManagerStatus, NodeState, Reachability, ServiceStatus},
+};
 use overlay_cluster::{consensus::Participant, pki::Validity, service::DuplicateNode};
 use overlay_model::{NodeId, Role};
 pub(super) use own::certificate;
@@ -35,6 +39,8 @@ pub(crate) struct Report {
     pub(crate) nodes: Vec<KnownNode>,
     /// What it knows as a manager.
     pub(crate) managing: Option<ManagerReport>,
+    /// Why it does not run as the manager that it should be, and what to do.
+    pub(crate) manager_fault: Option<ApiError>,
     /// Address of the machine of which this one is a copy.
     pub(crate) original: Option<IpAddr>,
 }
@@ -59,6 +65,8 @@ pub(crate) struct KnownNode {
     pub(crate) seen: Option<Duration>,
     /// How it has just answered at its port as a manager; `None` for workers and for this node.
     pub(crate) port: Option<PortState>,
+    /// What it has just said of its log and its disk; `None` for workers.
+    pub(crate) as_manager: Option<ManagerStatus>,
 }
 
 /// What an agent reports of itself.
@@ -97,14 +105,14 @@ pub(crate) struct ManagerReport {
     pub(crate) duplicates: Vec<DuplicateNode>,
     /// Services and their tasks, if they could be counted.
     pub(crate) services: Vec<(String, ServiceStatus)>,
+    /// With autolock: files that were set aside, or why this manager's files do not follow the setting.
+    pub(crate) autolock: Option<Result<Vec<PathBuf>, String>>,
 }
 
 /// All checks of the cluster.
 pub(crate) fn findings(report: &Report) -> Vec<Check> {
     let mut checks = own::membership(report);
-    checks.extend(managers::managers(report));
-    checks.extend(managers::ports(report));
-    checks.extend(managers::log(report));
+    checks.extend(managers::findings(report));
     checks.push(nodes::nodes(report));
     checks.extend(nodes::gossip(report));
     checks.extend(nodes::services(report));
@@ -113,6 +121,7 @@ pub(crate) fn findings(report: &Report) -> Vec<Check> {
     checks.push(agents::versions(report));
     checks.push(certificate(report.certificate, report.now));
     checks.extend(own::root(report));
+    checks.extend(own::autolock(report));
     checks
 }
 
@@ -152,6 +161,14 @@ impl KnownNode {
     /// Whether it answers no other node, nor this one as a manager.
     fn is_away(&self) -> bool {
         self.state != NodeState::Ready && !self.answers_here()
+    }
+
+    /// Whether it is away, or runs without following the log.
+    fn takes_no_part(&self) -> bool {
+        let is_out = |it: &ManagerStatus| {
+            it.problem.is_some() && it.reachability == Reachability::Unreachable
+        };
+        self.is_away() || self.as_manager.as_ref().is_some_and(is_out)
     }
 
     /// Whether it answers this node as a manager, but not the gossip.

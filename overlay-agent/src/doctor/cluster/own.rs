@@ -4,7 +4,7 @@ use overlay_api::types::Check;
 use overlay_cluster::pki::Validity;
 use overlay_model::Role;
 
-use super::{PortState, Report, span};
+use super::{PortState, Report, list, span};
 use crate::doctor::{fail, ok, warn};
 
 const CERTIFICATE: &str = "certificate";
@@ -34,6 +34,8 @@ pub(super) fn membership(report: &Report) -> Vec<Check> {
         return vec![fail(NAME, detail, REJOIN)];
     }
     let own = report.nodes.iter().find(|node| node.id == report.this);
+    // Another check reports a fault.
+    let own = own.filter(|_| report.manager_fault.is_none());
     let Some(wanted) = own.map(|own| own.role).filter(|role| *role != report.does) else {
         return Vec::new();
     };
@@ -55,7 +57,7 @@ pub(in crate::doctor) fn certificate(validity: Option<Validity>, now: u64) -> Ch
         return fail(
             CERTIFICATE,
             "this node's is gone, or cannot be read",
-            "the agent's log says why",
+            "restart the agent: a manager issues itself a new one, and on a worker `overlay doctor` then says what to do",
         );
     };
     if now < not_before {
@@ -101,5 +103,26 @@ pub(super) fn root(report: &Report) -> Option<Check> {
             format!("ends in {}", span(left)),
             "`overlay swarm ca --rotate` makes another, and every node follows",
         )
+    })
+}
+
+/// Whether this manager's files are encrypted; no check while autolock is off.
+pub(super) fn autolock(report: &Report) -> Option<Check> {
+    const NAME: &str = "autolock";
+    Some(match report.managing.as_ref()?.autolock.as_ref()? {
+        Ok(aside) if aside.is_empty() => ok(NAME, "this manager's files are encrypted"),
+        Ok(aside) => warn(
+            NAME,
+            format!(
+                "{} may hold keys in cleartext",
+                list(aside.iter().map(|path| path.display()))
+            ),
+            "delete what you no longer need, or move it to an encrypted disk",
+        ),
+        Err(why) => fail(
+            NAME,
+            format!("this manager's files do not follow the setting yet: {why}"),
+            "remove the cause; the agent retries every few seconds",
+        ),
     })
 }

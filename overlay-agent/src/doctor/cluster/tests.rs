@@ -1,7 +1,5 @@
 //! The findings for each state. Only failed checks are compared; for a healthy swarm, all checks.
 
-use std::path::Path;
-
 use overlay_api::types::CheckVerdict;
 
 use super::*;
@@ -34,6 +32,7 @@ fn healthy() -> Report {
         }),
         seen: (number > 1).then_some(Duration::ZERO),
         port: (number == 2 || number == 3).then_some(PortState::Open),
+        as_manager: None,
     });
     let voter = |number: u8| Participant {
         id: id(number.into()),
@@ -58,6 +57,7 @@ fn healthy() -> Report {
             root_ends: Some(NOW + 5_000 * DAY),
             ..ManagerReport::default()
         }),
+        manager_fault: None,
         original: None,
     }
 }
@@ -206,7 +206,7 @@ fn a_worker_hears_from_no_manager() {
         trouble(&report),
         "\
 ✗ managers: none of 3 sends this worker updates: no answer
-  → start one, or let this host reach TCP port 2377 there; traffic and names go on meanwhile
+  → start one, or let this host reach TCP port 2377 there; if one runs, `overlay doctor` there says more; traffic and names go on meanwhile
 "
     );
     for node in &mut report.nodes[..3] {
@@ -422,13 +422,17 @@ fn a_manager_knows_of_copies_and_of_services_without_tasks() {
 #[test]
 fn there_is_no_swarm_yet_or_not_again() {
     assert_eq!(
-        text(&crate::doctor::prepare(Path::new("/nowhere"))[..1]),
+        text(&crate::doctor::prepare()[..1]),
         "\
 ! swarm: this node is not part of a swarm, so it forwards nothing
   → `overlay swarm init` makes one; `overlay swarm join-token worker` on a manager shows how to join another's
 "
     );
-    let stuck = crate::doctor::resuming(healthy().certificate, NOW + 61 * DAY);
+    let stuck = crate::doctor::resuming(
+        overlay_api::refusals::not_taken_up(),
+        healthy().certificate,
+        NOW + 61 * DAY,
+    );
     assert_eq!(
         text(&stuck),
         "\

@@ -2,19 +2,21 @@
 
 use overlay_api::{
     ApiError, refusals,
-    types::{Addresses, JoinToken, SwarmInit, SwarmInitialized},
+    types::{Addresses, JoinToken, SwarmInit, SwarmInitialized, UnlockKey},
 };
 use overlay_cluster::{
+    lock::format_key,
     manager::{NewCluster, begin},
     node::{Begin, LocalNode},
     state::Pool,
 };
+use overlay_model::Role;
 
 use super::{Lifecycle, Running};
 use crate::swarm::{
     addresses::{self},
     beside_docker,
-    member::Member,
+    member::{Access, Member, MemberError},
     relocation::with_addresses,
 };
 
@@ -31,9 +33,7 @@ impl Lifecycle {
         if request.force_new_cluster {
             return self.force_new(&mut member, &request).await;
         }
-        if member.is_some() || self.context.disk.has_node() {
-            return Err(refusals::already_in_swarm());
-        }
+        self.refuse_member(member.as_ref())?;
         let settings = self.clear_settings();
         let node_addresses =
             addresses::select(&request.addresses, &settings, request.gossip_port, None)?;
@@ -52,14 +52,31 @@ impl Lifecycle {
             pools,
             data_path_port: request.data_path_port.unwrap_or(data_path_port),
             host_routes: addresses::host_routes()?,
+            autolock: request.autolock,
         };
         let beginning = begin(spec, self.context.clock.now());
         let beginning = beginning.map_err(|error| ApiError::internal(&error))?;
         let credentials = beginning.credentials.clone();
-        let local = self.local(&credentials, node_addresses, vec![node_addresses.control]);
-        let begin = Begin::Found(Box::new(beginning));
-        *member = Some(self.begin_membership(local, credentials, begin).await?);
-        self.initialized()
+        let identity = (credentials.identity().node, Role::Manager);
+        let local = self.local(identity, node_addresses, vec![node_addresses.control]);
+        let unlock_key = beginning
+            .unlock_key
+            .as_ref()
+            .map(format_key)
+            .map(UnlockKey::new);
+        let (warnings, setup) = (self.clear_leftovers()?, self.setup());
+        let starting = async {
+            setup.found(&beginning).map_err(MemberError::from)?;
+            let begin = Begin::Found(Box::new(beginning));
+            Member::start(&self.context, local, credentials, begin).await
+        };
+        let started = starting.await.inspect_err(|_| setup.undo());
+        *member = Some(self.start(started.map_err(|error| ApiError::internal(&error))?));
+        Ok(SwarmInitialized {
+            unlock_key,
+            warnings,
+            ..self.initialized()?
+        })
     }
 
     async fn force_new(
@@ -67,9 +84,30 @@ impl Lifecycle {
         member: &mut Option<Running>,
         request: &SwarmInit,
     ) -> Result<SwarmInitialized, ApiError> {
-        let local = self.context.disk.node();
-        let local = local.map_err(|error| ApiError::internal(&error))?;
-        let Some(local) = local.filter(|local| local.is_manager) else {
+        if request.autolock {
+            return Err(ApiError::bad_request(
+                "a forced new cluster keeps its setting of autolock",
+            )
+            .with_help("change it afterwards with `overlay swarm update --autolock`"));
+        }
+        let access = self.access();
+        let is_log_lost =
+            |access: &Access| access.node.role_fault().is_some_and(|it| it.is_log_lost);
+        let local = match &access {
+            Ok(access) if is_log_lost(access) => {
+                return Err(access
+                    .manager_fault()
+                    .unwrap_or_else(refusals::not_a_manager));
+            }
+            Ok(access) => Some(access.node.local()),
+            Err(absence) if self.disk().is_locked() => return Err(absence.clone()),
+            Err(_) => self
+                .disk()
+                .node()
+                .map_err(|error| ApiError::internal(&error))?,
+        };
+        drop(access);
+        let Some(local) = local.filter(|_| self.disk().has_log()) else {
             return Err(refusals::not_a_manager());
         };
         let local = if request.addresses == Addresses::default() {
@@ -104,6 +142,8 @@ impl Lifecycle {
             worker_token: JoinToken::new(tokens.worker.reveal().to_string()),
             address: access.local.control,
             gossip_port: access.local.gossip.port(),
+            unlock_key: None,
+            warnings: Vec::new(),
         })
     }
 }

@@ -1,37 +1,34 @@
 //! `swarm join`: makes this host a node of a swarm.
 
-use std::{
-    net::{IpAddr, SocketAddr},
-    sync::Arc,
-};
+use std::{net::IpAddr, time::Duration};
 
 use overlay_api::{
-    ApiError, refusals,
+    ApiError,
     types::{SwarmJoin, SwarmJoined},
 };
 use overlay_cluster::{
-    client::{Client, ClientOptions, Join, join},
-    manager::{self, ManagerRequest},
-    node::Begin,
-    pki::{self, Credentials, SecretKey, tls::Tls},
+    manager::Manager,
+    node::{Begin, NodeError, Prepared},
+    pki,
 };
-use overlay_model::{ClusterView, RequestId};
-use tokio::sync::watch;
-use tracing::warn;
+use overlay_model::{NodeId, Role};
+use tokio::time::timeout;
 
 use super::{Lifecycle, resolve};
 use crate::swarm::{
     addresses::{self, NodeAddresses},
-    managers::{ManagersClient, api_error},
+    managers::api_error,
+    member::Member,
 };
+
+/// How long `swarm join` waits until a new manager votes. It gets its vote later, too.
+const VOTE_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl Lifecycle {
     /// Joins a swarm.
     pub(crate) async fn join(&self, request: SwarmJoin) -> Result<SwarmJoined, ApiError> {
         let mut member = self.member.lock().await;
-        if member.is_some() || self.context.disk.has_node() {
-            return Err(refusals::already_in_swarm());
-        }
+        self.refuse_member(member.as_ref())?;
         let token: pki::JoinToken = request
             .token
             .reveal()
@@ -44,59 +41,53 @@ impl Lifecycle {
             request.gossip_port,
             remotes.first().copied(),
         )?;
-        let key = SecretKey::generate().map_err(|error| ApiError::internal(&error))?;
-        let request = Join {
-            id: RequestId::from_random(rand::random()),
-            token,
-            key,
-            host: self.host(node_addresses, request.availability),
-        };
-        let clock = self.context.clock.clone();
-        let joined = join(
-            request,
-            remotes,
-            clock,
-            ClientOptions::tcp(manager::jitter()),
-        )
-        .await;
-        let joined = joined.map_err(|error| api_error(&error))?;
-        let role = joined.credentials.identity().role;
-        let local = self.local(&joined.credentials, node_addresses, joined.managers.clone());
-        let node_id = local.node;
-        let credentials = joined.credentials.clone();
-        let warnings = joined
-            .seen
-            .and_then(|seen| seen_elsewhere(node_addresses, seen));
-        match self
-            .begin_membership(local, joined.credentials, Begin::Joined)
-            .await
-        {
-            Ok(running) => *member = Some(running),
-            Err(error) => {
-                self.withdraw_join(credentials, joined.managers).await;
-                return Err(error);
+        let (mut warnings, setup) = (self.clear_leftovers()?, self.setup());
+        let nobody_yet = (NodeId::from_random(0), Role::Worker);
+        let local = self.local(nobody_yet, node_addresses, remotes);
+        let joined = setup.join(&token, local, request.availability).await;
+        let Prepared {
+            local,
+            credentials,
+            seen,
+        } = joined.map_err(|error| {
+            if let NodeError::Join(error) = &error {
+                api_error(error)
+            } else {
+                ApiError::internal(&error)
             }
+        })?;
+        warnings.extend(seen.and_then(|seen| seen_elsewhere(node_addresses, seen)));
+        let (identity, managers) = (credentials.identity(), local.managers.clone());
+        let started =
+            match Member::start(&self.context, local, credentials.clone(), Begin::Joined).await {
+                Ok(started) => started,
+                Err(error) => {
+                    setup.withdraw(credentials, managers).await;
+                    return Err(ApiError::internal(&error));
+                }
+            };
+        let manager = started.access.manager();
+        *member = Some(self.start(started));
+        drop(member);
+        if let Some(manager) = manager
+            && timeout(VOTE_TIMEOUT, gets_vote(&manager)).await.is_err()
+        {
+            warnings.push(
+                "this manager does not vote yet; check that the others reach its TCP port 2377"
+                    .to_owned(),
+            );
         }
         Ok(SwarmJoined {
-            node_id,
-            role,
-            warnings: warnings.into_iter().collect(),
+            node_id: identity.node,
+            role: identity.role,
+            warnings,
         })
     }
+}
 
-    /// Tells the managers that this node has joined but could not start.
-    async fn withdraw_join(&self, credentials: Credentials, managers: Vec<SocketAddr>) {
-        let Ok(tls) = Tls::new(credentials, self.context.clock.clone()) else {
-            return;
-        };
-        let (_tls, tls) = watch::channel(Arc::new(tls));
-        let client = Client::new(tls, managers, ClientOptions::tcp(manager::jitter()));
-        let (_view, view) = watch::channel(Arc::new(ClusterView::default()));
-        let leaving = ManagersClient::new(client, view);
-        if let Err(error) = leaving.ask(ManagerRequest::Leave { force: true }).await {
-            warn!(%error, "the managers have a node now that is none; `overlay node rm --force` takes it out");
-        }
-    }
+async fn gets_vote(manager: &Manager) {
+    let mut applied = manager.consensus().applied();
+    while !manager.has_vote() && applied.changed().await.is_ok() {}
 }
 
 /// A warning for a host that a manager sees at an address where the others do not look for it.

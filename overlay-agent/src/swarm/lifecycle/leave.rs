@@ -8,17 +8,18 @@ use overlay_model::Role;
 use tracing::info;
 
 use super::Lifecycle;
-use crate::{
-    swarm::member::{Access, remove_plane},
-    uninstall::remove_endpoints,
+use crate::swarm::{
+    advice,
+    member::{Access, remove_plane},
 };
 
 /// How long a leaving manager waits until the others no longer need its vote.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(20);
 
 impl Lifecycle {
-    /// Leaves the swarm. A manager's log is deleted only when the others can go on without it, or by force.
-    pub(crate) async fn leave(&self, request: SwarmLeave) -> Result<(), ApiError> {
+    /// Leaves the swarm. A manager's log is deleted only when the others can go on without it, or by force. One
+    /// that is not in use is kept, and the returned warning says where.
+    pub(crate) async fn leave(&self, request: SwarmLeave) -> Result<Vec<String>, ApiError> {
         let mut member = self.member.lock().await;
         let access = self.access.borrow().clone();
         let Some(access) = access else {
@@ -31,7 +32,7 @@ impl Lifecycle {
             && !force
         {
             return Err(if error.kind == ErrorKind::Unavailable {
-                error.with_help(if access.local.is_manager {
+                error.with_help(if access.manager().is_some() {
                     "bring a majority of the managers back; `overlay swarm leave --force` leaves all the same, and \
                      deletes what this one knows of the swarm"
                 } else {
@@ -58,39 +59,32 @@ impl Lifecycle {
             info!("the gossip had ended before");
         }
         self.detach_all().await?;
+        let is_log_in_use = access.manager().is_some();
         drop(access);
         if let Some(running) = member.take() {
             self.stop(running).await;
         }
         remove_plane(&self.context.settings);
-        let deleted = self.context.disk.destroy();
-        deleted.map_err(|error| ApiError::internal(&error))?;
+        let kept = if is_log_in_use {
+            self.disk().destroy().map(|()| None)
+        } else {
+            self.disk().clear(self.context.clock.now())
+        };
+        let kept = kept.map_err(|error| ApiError::internal(&error))?;
         info!("left the swarm");
-        Ok(())
+        Ok(advice::kept(kept))
     }
 
     /// Gives up a membership that could not be resumed; only by force.
-    fn discard_leftovers(&self, request: SwarmLeave) -> Result<(), ApiError> {
+    fn discard_leftovers(&self, request: SwarmLeave) -> Result<Vec<String>, ApiError> {
         if !self.context.disk.has_node() {
             return Err(refusals::not_in_swarm());
         }
         if !request.force {
-            let help = if self.context.disk.has_log() {
-                "let the agent take it up again; --force deletes this manager's log, which may be the swarm's last"
-            } else {
-                "use --force to give it up"
-            };
-            let message =
-                "this node's part in its swarm could not be taken up; see the agent's log";
-            return Err(ApiError::conflict(message).with_help(help));
+            return Err(ApiError::conflict(self.absence().error)
+                .with_help("use --force to leave all the same"));
         }
-        // Otherwise the next swarm would take them for endpoints of its own network with the same VNI.
-        let settings = &self.context.settings;
-        let removed = remove_endpoints(&settings.data_dir, &settings.run_dir);
-        removed.map_err(|error| ApiError::internal(&error))?;
-        remove_plane(settings);
-        let deleted = self.context.disk.destroy();
-        deleted.map_err(|error| ApiError::internal(&error))
+        self.clear()
     }
 
     async fn detach_all(&self) -> Result<(), ApiError> {

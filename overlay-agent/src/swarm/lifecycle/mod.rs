@@ -3,40 +3,44 @@
 mod init;
 mod join;
 mod leave;
+mod unlock;
 
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 
 use overlay_api::{ApiError, refusals, types::Event};
 use overlay_cluster::{
-    node::{Begin, Disk, LocalNode, backup::remake_credentials},
-    pki::{Clock, Credentials, FileError},
+    client::ClientOptions,
+    manager,
+    node::{Begin, Disk, LocalNode, Setup},
+    pki::{Clock, Credentials},
     service::Host,
 };
 use overlay_config::{Settings, SwarmSettings};
-use overlay_model::{Availability, Role, chain};
+use overlay_model::{Availability, NodeId, Role, chain};
 use tokio::{
     net::lookup_host,
     sync::{Mutex, broadcast, mpsc, watch},
     time::{sleep, timeout},
 };
 use tokio_util::sync::CancellationToken;
-use tracing::{error, info, warn};
+use tracing::{error, info};
 
 use super::{
     addresses::NodeAddresses,
-    beside_docker,
-    member::{Access, Context, Member, MemberError},
+    advice, beside_docker,
+    member::{Access, Context, Member, MemberError, remove_plane},
     relocation::configured,
 };
 use crate::{
     Error,
     plane::{Planes, finish},
+    uninstall::remove_endpoints,
 };
 
 /// Time between two attempts to start.
 const RETRY_INTERVAL: Duration = Duration::from_secs(3);
 
-/// Time between two checks of the host's addresses.
+/// Time between two checks of the host's name and addresses.
 const ADDRESS_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Starts and ends this node's membership in a swarm.
@@ -46,6 +50,8 @@ pub(crate) struct Lifecycle {
     pub(super) swarm: SwarmSettings,
     pub(super) member: Mutex<Option<Running>>,
     access: watch::Sender<Option<Arc<Access>>>,
+    /// Why the last attempt to resume the membership has failed.
+    obstacle: watch::Sender<Option<ApiError>>,
     /// Errors that end the membership.
     failures: mpsc::UnboundedSender<Error>,
 }
@@ -78,6 +84,7 @@ impl Lifecycle {
             swarm,
             member: Mutex::default(),
             access: watch::Sender::new(None),
+            obstacle: watch::Sender::new(None),
             failures,
         };
         (life, receiver)
@@ -89,10 +96,16 @@ impl Lifecycle {
         access.ok_or_else(|| self.absence())
     }
 
+    /// This node's files.
+    pub(crate) fn disk(&self) -> &Disk {
+        &self.context.disk
+    }
+
     /// Why there is no access to a swarm.
     pub(crate) fn absence(&self) -> ApiError {
-        if self.context.disk.has_node() {
-            refusals::not_taken_up()
+        if self.disk().has_node() {
+            let obstacle = self.obstacle.borrow().clone();
+            obstacle.unwrap_or_else(refusals::not_taken_up)
         } else {
             refusals::not_in_swarm()
         }
@@ -101,20 +114,52 @@ impl Lifecycle {
     /// Access to the swarm as a manager.
     pub(crate) fn manager_access(&self) -> Result<Arc<Access>, ApiError> {
         let access = self.access()?;
-        if access.manager().is_some() && access.role() == Role::Manager {
-            Ok(access)
-        } else {
-            Err(refusals::not_a_manager())
+        match (access.role(), access.manager()) {
+            (Role::Manager, Some(_)) => Ok(access),
+            (Role::Manager, None) => Err(access
+                .manager_fault()
+                .unwrap_or_else(refusals::not_a_manager)),
+            (Role::Worker, _) => Err(refusals::not_a_manager()),
         }
     }
 
     /// Resumes the membership of an earlier agent, if that is possible at once.
     pub(crate) async fn begin(&self) {
-        if let Err(error) = self.resume().await {
-            let error: &dyn std::error::Error = &error;
-            let message = "could not take up this node's part in its swarm; tries again";
-            error!(error, "{message}");
+        let obstacle = self.resume().await.err().map(|error| self.explain(&error));
+        let before = self.obstacle.send_replace(obstacle.clone());
+        if let Some(ApiError { error, help, .. }) =
+            obstacle.filter(|now| before.as_ref() != Some(now))
+        {
+            error!(help, "{error}");
         }
+    }
+
+    /// What keeps this node from starting, and what to do.
+    fn explain(&self, error: &Error) -> ApiError {
+        let disk = self.disk();
+        let is_final = matches!(error, Error::Member { source } if source.is_final());
+        if !is_final && disk.is_locked() {
+            return refusals::locked();
+        }
+        let help = if is_final {
+            let id = disk
+                .node()
+                .ok()
+                .flatten()
+                .map(|local| local.node.to_string());
+            let name = id.as_ref().unwrap_or(&self.context.settings.node);
+            advice::lost_identity(name, disk.has_log())
+        } else {
+            "remove the cause; the agent retries every few seconds, and traffic goes on meanwhile"
+                .to_owned()
+        };
+        let why = if let Error::Member { source } = error {
+            chain(source)
+        } else {
+            chain(error)
+        };
+        let what = refusals::not_taken_up().error;
+        ApiError::unavailable(format!("{what}: {why}")).with_help(help)
     }
 
     /// Resumes the membership whenever the node has one and it does not run. Never ends.
@@ -125,7 +170,7 @@ impl Lifecycle {
                 match timeout(ADDRESS_CHECK_INTERVAL, access.changed()).await {
                     Ok(Ok(())) => {}
                     Ok(Err(_ended)) => return,
-                    Err(_elapsed) => self.follow_host_address().await,
+                    Err(_elapsed) => self.follow_host().await,
                 }
                 continue;
             }
@@ -142,34 +187,64 @@ impl Lifecycle {
         if member.is_some() {
             return Ok(());
         }
-        let Some(local) = self.context.disk.node().map_err(MemberError::from)? else {
+        let Some(prepared) = self.setup().resume().await.map_err(MemberError::from)? else {
             info!("waits for `overlay swarm init` or `overlay swarm join`");
             return Ok(());
         };
-        let local = self.with_current_settings(local);
-        let credentials = self.credentials(&local)?;
-        let started = Member::start(&self.context, local, credentials, Begin::Restart).await?;
-        *member = Some(self.start(started));
+        let local = self.with_current_settings(prepared.local);
+        let started = Member::start(&self.context, local, prepared.credentials, Begin::Restart);
+        *member = Some(self.start(started.await?));
         Ok(())
+    }
+
+    pub(super) fn setup(&self) -> Setup {
+        Setup {
+            disk: self.disk().clone(),
+            clock: self.context.clock.clone(),
+            options: ClientOptions::tcp(manager::jitter()),
+        }
     }
 
     /// This node's certificate. A manager that has lost it issues itself a new one.
     pub(super) fn credentials(&self, local: &LocalNode) -> Result<Credentials, MemberError> {
-        let disk = &self.context.disk;
-        let lost = match disk.certificates().load() {
-            Ok(Some(credentials)) => return Ok(credentials),
-            Ok(None) => MemberError::NoCertificate,
-            Err(error @ FileError::Contents { .. }) => error.into(),
-            Err(error) => return Err(error.into()),
-        };
-        if !(local.is_manager && disk.has_log()) {
-            return Err(lost);
+        Ok(self.setup().credentials(local)?)
+    }
+
+    /// Refuses a node that is part of a swarm, and says what to do if it cannot take part.
+    fn refuse_member(&self, running: Option<&Running>) -> Result<(), ApiError> {
+        let mut refusal = refusals::already_in_swarm();
+        if running.is_some() {
+            return Err(refusal);
         }
-        let why = chain(&lost);
-        warn!(%why, "this manager makes itself another certificate");
-        let made = remake_credentials(disk, local.node, Clock::system().now())?;
-        disk.certificates().save(&made)?;
-        Ok(made)
+        if self.disk().has_node() {
+            let obstacle = self.absence();
+            refusal.error = format!("{}; {}", refusal.error, obstacle.error);
+            refusal.help = obstacle.help;
+            return Err(refusal);
+        }
+        Ok(())
+    }
+
+    /// Removes what is left of an earlier membership. Returns a warning if a manager's files were kept.
+    fn clear(&self) -> Result<Vec<String>, ApiError> {
+        // Otherwise the next swarm would take them for endpoints of its own network with the same VNI.
+        let settings = &self.context.settings;
+        let removed = remove_endpoints(&settings.data_dir, &settings.run_dir);
+        removed.map_err(|error| ApiError::internal(&error))?;
+        remove_plane(settings);
+        let kept = self.disk().clear(self.context.clock.now());
+        Ok(advice::kept(
+            kept.map_err(|error| ApiError::internal(&error))?,
+        ))
+    }
+
+    /// [`Self::clear`], if anything is left.
+    fn clear_leftovers(&self) -> Result<Vec<String>, ApiError> {
+        if self.disk().directory().exists() {
+            self.clear()
+        } else {
+            Ok(Vec::new())
+        }
     }
 
     /// The configured addresses and ports, clear of those that Docker's swarm needs.
@@ -199,34 +274,6 @@ impl Lifecycle {
         }
     }
 
-    /// Saves this node's identity and starts it as a member. Nothing is left when that fails.
-    async fn begin_membership(
-        &self,
-        local: LocalNode,
-        credentials: Credentials,
-        begin: Begin,
-    ) -> Result<Running, ApiError> {
-        let disk = &self.context.disk;
-        let starting = async {
-            disk.destroy().map_err(MemberError::from)?;
-            disk.certificates()
-                .save(&credentials)
-                .map_err(MemberError::from)?;
-            disk.save_node(&local).map_err(MemberError::from)?;
-            Member::start(&self.context, local, credentials, begin).await
-        };
-        match starting.await {
-            Ok(started) => Ok(self.start(started)),
-            Err(failure) => {
-                if let Err(error) = disk.destroy() {
-                    let error: &dyn std::error::Error = &error;
-                    error!(error, "remains of the failed attempt");
-                }
-                Err(ApiError::internal(&failure))
-            }
-        }
-    }
-
     pub(super) fn start(&self, started: Member) -> Running {
         let Member {
             access,
@@ -234,6 +281,7 @@ impl Lifecycle {
             cancel,
         } = started;
         self.access.send_replace(Some(access));
+        self.obstacle.send_replace(None);
         let failures = self.failures.clone();
         let may_end = CancellationToken::new();
         let (task_may_end, task_cancel) = (may_end.clone(), cancel.clone());
@@ -256,9 +304,16 @@ impl Lifecycle {
         }
     }
 
+    pub(super) fn hostname(&self) -> String {
+        let settings = &self.context.settings;
+        settings
+            .current_name()
+            .unwrap_or_else(|| settings.node.clone())
+    }
+
     pub(super) fn host(&self, node_addresses: NodeAddresses, availability: Availability) -> Host {
         Host {
-            hostname: self.context.settings.node.clone(),
+            hostname: self.hostname(),
             data_path: node_addresses.data_path,
             gossip: node_addresses.gossip,
             control: node_addresses.control,
@@ -269,21 +324,20 @@ impl Lifecycle {
 
     fn local(
         &self,
-        credentials: &Credentials,
+        (node, role): (NodeId, Role),
         node_addresses: NodeAddresses,
         managers: Vec<SocketAddr>,
     ) -> LocalNode {
-        let identity = credentials.identity();
         LocalNode {
-            node: identity.node,
-            hostname: self.context.settings.node.clone(),
+            node,
+            hostname: self.hostname(),
             listen: node_addresses.listen,
             control: node_addresses.control,
             gossip: node_addresses.gossip,
             data_path: node_addresses.data_path,
             behind: node_addresses.behind,
             managers,
-            is_manager: identity.role == Role::Manager,
+            is_manager: role == Role::Manager,
             epoch: None,
             configured: Some(configured(&self.swarm)),
         }

@@ -48,6 +48,7 @@ fn node(name: char, role: Role) -> NodeInfo {
             addr,
         },
         manager_status: (role == Role::Manager).then_some(ManagerStatus {
+            problem: None,
             leader: name == 'a',
             reachability: Reachability::Reachable,
             addr: (addr, 2377).into(),

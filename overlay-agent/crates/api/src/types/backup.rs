@@ -131,6 +131,12 @@ pub struct SwarmRestored {
     pub former_managers: Vec<FormerManager>,
     /// Whether nodes look for managers at this host's address.
     pub is_found: bool,
+    /// How many workers have contacted this host and accepted its certificate.
+    #[serde(default)]
+    pub workers_heard: u64,
+    /// Where earlier files were moved.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
 }
 
 /// A manager that is none any more.

@@ -62,8 +62,12 @@ pub struct ManagerInfo {
     pub addr: SocketAddr,
     /// Whether it decides the order of the log.
     pub leader: bool,
-    /// Whether it answers.
+    /// Whether it takes part in the log. A worker only asks it for a verbose status, and otherwise says whether its agent
+    /// runs.
     pub reachability: Reachability,
+    /// What is wrong with it, although its agent runs.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub problem: Option<String>,
 }
 
 /// The gossip between the nodes, counted since the agent started.

@@ -2,6 +2,7 @@
 
 mod address;
 mod audit;
+mod autolock;
 mod backup;
 mod check;
 mod cluster;
@@ -23,6 +24,7 @@ mod traffic;
 
 pub use address::*;
 pub use audit::*;
+pub use autolock::*;
 pub use backup::*;
 pub use check::*;
 pub use cluster::*;

@@ -90,17 +90,20 @@ impl NodeState {
 }
 
 /// How a manager is.
-#[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
 pub struct ManagerStatus {
     /// Whether it decides the order of the log.
     pub leader: bool,
-    /// Whether the leader reaches it.
+    /// Whether it takes part in the log.
     pub reachability: Reachability,
     /// Where it listens (2377/tcp).
     pub addr: SocketAddr,
+    /// What is wrong with it, although its agent runs.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub problem: Option<String>,
 }
 
-/// Whether a manager answers the leader.
+/// Whether a manager answers, votes and follows the log.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Reachability {
@@ -108,7 +111,7 @@ pub enum Reachability {
     Reachable,
     /// It does not.
     Unreachable,
-    /// Nobody knows.
+    /// Nobody knows, or it is new and does not vote yet.
     Unknown,
 }
 

@@ -87,6 +87,12 @@ pub struct Status {
     /// Whether this node has a part in a swarm that it could not take up yet.
     #[serde(default)]
     pub resuming: bool,
+    /// Whether that is because it needs the unlock key.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub locked: bool,
+    /// Why the data directory takes no write.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub disk_fault: Option<String>,
     /// The cluster; `None` outside one.
     #[serde(default)]
     pub cluster: Option<ClusterStatus>,

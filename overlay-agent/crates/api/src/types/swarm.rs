@@ -7,7 +7,7 @@ use ipnet::IpNet;
 use overlay_model::{Availability, NodeId, Role};
 use serde::{Deserialize, Serialize};
 
-use super::{HostAddress, HostPort, JoinToken};
+use super::{HostAddress, HostPort, JoinToken, UnlockKey};
 use crate::{ApiError, Call};
 
 /// Where this node is to be found.
@@ -47,6 +47,9 @@ pub struct SwarmInit {
     pub force_new_cluster: bool,
     /// What this node is wanted for.
     pub availability: Availability,
+    /// Whether managers encrypt their files.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub autolock: bool,
 }
 
 impl Call for SwarmInit {
@@ -68,6 +71,12 @@ pub struct SwarmInitialized {
     /// UDP and TCP port of this node's gossip, which new nodes use as well.
     #[serde(default = "gossip_port")]
     pub gossip_port: u16,
+    /// The key that unlocks managers, if autolock is on.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unlock_key: Option<UnlockKey>,
+    /// Where earlier files were moved.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
 }
 
 fn gossip_port() -> u16 {
@@ -105,7 +114,7 @@ pub struct SwarmJoined {
     pub node_id: NodeId,
     /// As what; follows from the token.
     pub role: Role,
-    /// What may be wrong with its addresses.
+    /// What may be wrong with its addresses, and where earlier files were moved.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
 }
@@ -150,7 +159,14 @@ pub struct SwarmLeave {
 impl Call for SwarmLeave {
     const METHOD: Method = Method::POST;
     const PATH: &str = "/swarm/leave";
-    type Reply = ();
+    type Reply = Option<SwarmLeft>;
+}
+
+/// What there is to know after leaving.
+#[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
+pub struct SwarmLeft {
+    /// Where a manager's files were moved.
+    pub warnings: Vec<String>,
 }
 
 /// Asks how nodes of a role get in. Managers only.
@@ -292,6 +308,12 @@ pub struct SwarmUpdate {
     /// Time between rotations of the gossip's keys, seconds.
     #[serde(default)]
     pub key_rotation_s: Option<u64>,
+    /// How many networks each worker may create.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub worker_networks: Option<u32>,
+    /// Whether managers encrypt their files.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub autolock: Option<bool>,
 }
 
 impl Call for SwarmUpdate {

@@ -1,46 +1,59 @@
-//! What lets a node into a cluster.
+//! Secrets that users type. `Debug` leaves them out, and there is no `Display`.
 
 use std::{convert::Infallible, fmt, str::FromStr};
 
 use serde::{Deserialize, Serialize};
 use zeroize::Zeroize as _;
 
-/// A join token as it is typed, `SWMTKN-1-…`, not yet checked. It is a secret: `Debug` leaves it out,
-/// and there is no `Display`.
-#[derive(Clone, Eq, PartialEq, Serialize, Deserialize)]
-#[serde(transparent)]
-pub struct JoinToken(String);
+macro_rules! secret {
+    ($(#[$doc:meta])* $name:ident) => {
+        $(#[$doc])*
+        #[derive(Clone, Eq, PartialEq, Serialize, Deserialize)]
+        #[serde(transparent)]
+        pub struct $name(String);
 
-impl JoinToken {
-    /// A token of this text.
-    pub fn new(text: String) -> Self {
-        Self(text)
-    }
+        impl $name {
+            /// Wraps the text.
+            pub fn new(text: String) -> Self {
+                Self(text)
+            }
 
-    /// The text, for whoever checks it or was asked to show it.
-    pub fn reveal(&self) -> &str {
-        &self.0
-    }
+            /// The text, for whoever checks it or was asked to show it.
+            pub fn reveal(&self) -> &str {
+                &self.0
+            }
+        }
+
+        impl FromStr for $name {
+            type Err = Infallible;
+
+            fn from_str(text: &str) -> Result<Self, Infallible> {
+                Ok(Self(text.to_owned()))
+            }
+        }
+
+        impl fmt::Debug for $name {
+            fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+                write!(f, "{}(…)", stringify!($name))
+            }
+        }
+
+        impl Drop for $name {
+            fn drop(&mut self) {
+                self.0.zeroize();
+            }
+        }
+    };
 }
 
-impl FromStr for JoinToken {
-    type Err = Infallible;
-
-    fn from_str(text: &str) -> Result<Self, Infallible> {
-        Ok(Self(text.to_owned()))
-    }
+secret! {
+    /// A join token as it is typed, `SWMTKN-1-…`, not yet checked.
+    JoinToken
 }
 
-impl fmt::Debug for JoinToken {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("JoinToken(…)")
-    }
-}
-
-impl Drop for JoinToken {
-    fn drop(&mut self) {
-        self.0.zeroize();
-    }
+secret! {
+    /// An unlock key as it is typed, `SWMKEY-1-…`, not yet checked.
+    UnlockKey
 }
 
 #[cfg(test)]

@@ -94,8 +94,11 @@ pub(super) async fn restore(
         availability: typed.addresses.availability.into(),
     };
     let restored = client.send(request).await?;
-    let text = output::document(&restored, format, output::swarm_restored)?;
-    Ok(text.into())
+    Ok(Answer {
+        text: output::document(&restored, format, output::swarm_restored)?,
+        warnings: restored.warnings,
+        ..Answer::default()
+    })
 }
 
 fn read(file: &Path) -> anyhow::Result<BackupFile> {

@@ -23,8 +23,16 @@ pub(super) async fn node(
     match verb {
         NodeVerb::Ls { filter, quiet } => {
             let nodes = client.send(ListNodes {}).await?;
-            let no_trunc = true;
-            Ok(filtered(nodes, &filter, List { quiet, no_trunc }, format)?.into())
+            let warnings = nodes.iter().filter_map(|node| {
+                let problem = node.manager_status.as_ref()?.problem.as_ref()?;
+                Some(format!("manager {} {problem}", node.description.hostname))
+            });
+            let (warnings, no_trunc) = (warnings.collect(), true);
+            Ok(Answer {
+                text: filtered(nodes, &filter, List { quiet, no_trunc }, format)?,
+                warnings,
+                ..Answer::default()
+            })
         }
         NodeVerb::Inspect { nodes, pretty } => {
             let format = if pretty { format } else { inspecting };

@@ -3,8 +3,9 @@
 use overlay_api::{
     Client,
     types::{
-        GetGossipKeys, GetJoinToken, GetRootCa, RootCa, RotateGossipKeys, RotateJoinToken,
-        RotateRootCa, SwarmInit, SwarmJoin, SwarmLeave, SwarmRelocate, SwarmUpdate,
+        GetGossipKeys, GetJoinToken, GetRootCa, GetUnlockKey, RootCa, RotateGossipKeys,
+        RotateJoinToken, RotateRootCa, RotateUnlockKey, SwarmInit, SwarmJoin, SwarmLeave,
+        SwarmRelocate, SwarmUnlock, SwarmUnlockKey, SwarmUpdate, UnlockKey,
     },
 };
 use overlay_model::Role;
@@ -14,6 +15,7 @@ use crate::{
     arguments::swarm::SwarmVerb,
     format::Format,
     output::{self, OutputError},
+    secret_input,
 };
 
 pub(super) async fn swarm(
@@ -27,7 +29,11 @@ pub(super) async fn swarm(
         }
         SwarmVerb::Init(typed) => {
             let made = client.send(SwarmInit::from(typed)).await?;
-            output::document(&made, format, output::swarm_initialized)?
+            return Ok(Answer {
+                text: output::document(&made, format, output::swarm_initialized)?,
+                warnings: made.warnings,
+                ..Answer::default()
+            });
         }
         SwarmVerb::Backup {
             force,
@@ -51,8 +57,12 @@ pub(super) async fn swarm(
             output::document(&relocated, format, output::swarm_relocated)?
         }
         SwarmVerb::Leave { force } => {
-            client.send(SwarmLeave { force }).await?;
-            done("Node left the swarm.", format)?
+            let left = client.send(SwarmLeave { force }).await?;
+            return Ok(Answer {
+                text: done("Node left the swarm.", format)?,
+                warnings: left.map(|left| left.warnings).unwrap_or_default(),
+                ..Answer::default()
+            });
         }
         SwarmVerb::JoinToken {
             role,
@@ -80,12 +90,45 @@ pub(super) async fn swarm(
             };
             output::document(&keys, format, output::gossip_keys)?
         }
-        SwarmVerb::Update(typed) => {
-            client.send(SwarmUpdate::try_from(typed)?).await?;
-            done("Swarm updated.", format)?
+        SwarmVerb::Unlock => {
+            let unlock_key = UnlockKey::new(secret_input::ask("unlock key")?);
+            client.send(SwarmUnlock { unlock_key }).await?;
+            output::document(&(), format, |()| String::new())?
         }
+        SwarmVerb::UnlockKey { rotate, quiet } => unlock_key(client, rotate, quiet, format).await?,
+        SwarmVerb::Update(typed) => update(client, typed.try_into()?, format).await?,
     };
     Ok(text.into())
+}
+
+async fn unlock_key(
+    client: &Client,
+    rotate: bool,
+    quiet: bool,
+    format: &Format,
+) -> anyhow::Result<String> {
+    let (key, rotated) = if rotate {
+        let key = client.send(RotateUnlockKey {}).await?;
+        (key, "Successfully rotated manager unlock key.\n\n")
+    } else {
+        (client.send(GetUnlockKey {}).await?, "")
+    };
+    if quiet {
+        return Ok(format!("{}\n", key.unlock_key.reveal()));
+    }
+    let text = |key: &SwarmUnlockKey| rotated.to_owned() + &output::unlock_key(&key.unlock_key);
+    Ok(output::document(&key, format, text)?)
+}
+
+async fn update(client: &Client, request: SwarmUpdate, format: &Format) -> anyhow::Result<String> {
+    client.send(request).await?;
+    if request.autolock != Some(true) {
+        return Ok(done("Swarm updated.", format)?);
+    }
+    let key = client.send(GetUnlockKey {}).await?;
+    let text =
+        |key: &SwarmUnlockKey| format!("Swarm updated.\n{}", output::unlock_key(&key.unlock_key));
+    Ok(output::document(&key, format, text)?)
 }
 
 /// There is nothing to print but that it is done: `null` as JSON.

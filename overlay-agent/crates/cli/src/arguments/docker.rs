@@ -15,8 +15,6 @@ const END: &str = "overlay does not end containers; end the command itself, or u
                    networks away";
 const IMAGES: &str = "overlay has no images; use `overlay run --network NETWORK -- COMMAND` for a program of this host, \
                       or `overlay attach` for a container of Docker";
-const LOCK: &str =
-    "overlay does not lock managers; an encrypted disk for /var/lib/overlay protects their keys";
 const LOGS: &str = "overlay keeps no output of containers; look where `overlay run` was started";
 const TASKS: &str = "overlay does not start the tasks of a service; start each one with `overlay run --service SERVICE \
                      -- COMMAND`";
@@ -116,9 +114,6 @@ const WORDS: &[(&str, &str, &str)] = &[
         "--replicas --image --force -d --detach",
         TASKS,
     ),
-    ("swarm", "unlock unlock-key", LOCK),
-    ("swarm init", "--autolock", LOCK),
-    ("swarm update", "--autolock", LOCK),
     (
         "network connect",
         "--alias",

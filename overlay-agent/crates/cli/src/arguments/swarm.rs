@@ -1,7 +1,7 @@
 //! `overlay swarm …` as it may be typed.
 
 use std::{
-    io::{self, BufRead as _},
+    io,
     net::{IpAddr, SocketAddr},
     path::PathBuf,
     time::Duration,
@@ -15,9 +15,9 @@ use overlay_api::types::{
 };
 use overlay_config::parse_duration;
 use overlay_model::{Availability, Role};
-use zeroize::Zeroizing;
 
 use super::invalid;
+use crate::secret_input::first_line;
 
 /// Where managers listen when nobody says otherwise.
 const PORT: u16 = 2377;
@@ -77,6 +77,17 @@ pub(crate) enum SwarmVerb {
         #[arg(long)]
         rotate: bool,
     },
+    /// Unlock this manager after a restart; the key is read from the terminal or from standard input
+    Unlock,
+    /// Show or replace the key that unlocks managers
+    UnlockKey {
+        /// Replace the key
+        #[arg(long)]
+        rotate: bool,
+        /// Only print the key
+        #[arg(short, long)]
+        quiet: bool,
+    },
     /// Update the settings of the swarm
     #[command(arg_required_else_help = true)]
     Update(SwarmUpdateArguments),
@@ -124,6 +135,9 @@ pub(crate) struct InitArguments {
     /// Prefix length of the subnets from these pools [default: 24, and 64 for IPv6]
     #[arg(long, value_name = "LENGTH", value_parser = clap::value_parser!(u8).range(1..=126))]
     pub(crate) default_addr_pool_mask_length: Option<u8>,
+    /// Encrypt the files of managers, which then need an unlock key after a restart
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true", conflicts_with_all = ["force_new_cluster", "restore"])]
+    pub(crate) autolock: Option<bool>,
     /// Make this manager the only one, after a majority of the managers is lost
     #[arg(long)]
     pub(crate) force_new_cluster: bool,
@@ -194,6 +208,12 @@ pub(crate) struct SwarmUpdateArguments {
     /// Time between two rotations of the keys for gossip and encrypted networks, like 12h
     #[arg(long, value_name = "DURATION", value_parser = duration)]
     key_rotation: Option<Duration>,
+    /// Number of networks that each worker may create through Docker; 0 forbids it [default: 64]
+    #[arg(long, value_name = "COUNT")]
+    worker_networks: Option<u32>,
+    /// Encrypt the files of managers, which then need an unlock key after a restart
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    autolock: Option<bool>,
 }
 
 impl From<PlaceArguments> for Addresses {
@@ -215,6 +235,7 @@ impl From<InitArguments> for SwarmInit {
             address_pools: typed.default_addr_pool,
             pool_mask_length: typed.default_addr_pool_mask_length,
             force_new_cluster: typed.force_new_cluster,
+            autolock: typed.autolock.unwrap_or_default(),
             availability: typed.addresses.availability.into(),
         }
     }
@@ -240,6 +261,8 @@ impl TryFrom<SwarmUpdateArguments> for SwarmUpdate {
         Ok(Self {
             cert_expiry_s: at_least("--cert-expiry", expiry, Self::LEAST_CERT_EXPIRY_S)?,
             key_rotation_s: at_least("--key-rotation", rotation, Self::LEAST_KEY_ROTATION_S)?,
+            worker_networks: typed.worker_networks,
+            autolock: typed.autolock,
         })
     }
 }
@@ -265,32 +288,12 @@ pub(super) fn duration(text: &str) -> Result<Duration, String> {
     read.ok_or_else(|| "this is no duration; write one like 90m, 12h or 1h30m".to_owned())
 }
 
-/// Much more than a token.
-const LONGEST_LINE: u64 = 4096;
-
 /// A token as it is typed, or for `-` the first line of standard input.
 fn token(text: &str) -> Result<JoinToken, String> {
     if text == "-" {
-        first_line(io::stdin().lock())
+        first_line(io::stdin().lock(), "token").map(JoinToken::new)
     } else {
         Ok(JoinToken::new(text.to_owned()))
-    }
-}
-
-fn first_line(input: impl io::BufRead) -> Result<JoinToken, String> {
-    let mut line = Zeroizing::new(Vec::new());
-    let read = input.take(LONGEST_LINE).read_until(b'\n', &mut line);
-    read.map_err(|error| format!("standard input cannot be read: {error}"))?;
-    line.pop_if(|byte| *byte == b'\n');
-    if line.len() % 2 == 1 {
-        // The other half of the line's end in UTF-16.
-        line.pop_if(|byte| *byte == 0);
-    }
-    let line = overlay_files::decode(line.to_vec()).map(Zeroizing::new);
-    let line = line.map_err(|error| format!("standard input is no token: {error}"))?;
-    match line.trim() {
-        "" => Err("standard input has no token".to_owned()),
-        token => Ok(JoinToken::new(token.to_owned())),
     }
 }
 
@@ -350,23 +353,5 @@ mod tests {
         ] {
             assert!(remote(text).is_err(), "{text}");
         }
-    }
-
-    #[test]
-    fn a_token_is_the_first_line_of_the_input() {
-        assert_eq!(
-            first_line(&b"SWMTKN-1-x \nmore"[..]).unwrap().reveal(),
-            "SWMTKN-1-x"
-        );
-        for text in ["\u{feff}SWMTKN-1-x\r\n", "\u{feff}SWMTKN-1-x"] {
-            let marked = first_line(text.as_bytes()).unwrap();
-            assert_eq!(marked.reveal(), "SWMTKN-1-x");
-            for order in [u16::to_le_bytes, u16::to_be_bytes] {
-                let utf16: Vec<u8> = text.encode_utf16().flat_map(order).collect();
-                assert_eq!(first_line(&utf16[..]).unwrap().reveal(), "SWMTKN-1-x");
-            }
-        }
-        assert!(first_line(&b"\n"[..]).unwrap_err().contains("no token"));
-        assert!(first_line(&b""[..]).is_err());
     }
 }

@@ -25,6 +25,8 @@ pub(crate) fn swarm_restored(restored: &SwarmRestored) -> String {
         keeper,
         former_managers,
         is_found,
+        workers_heard,
+        warnings: _,
     } = restored;
     let made = time::seconds(content.made);
     let source = match (keeper, is_found) {
@@ -52,9 +54,13 @@ pub(crate) fn swarm_restored(restored: &SwarmRestored) -> String {
             "Its former managers ({names}) count as workers now. If they are lost:\n\n    overlay node rm --force {ids}"
         ));
     }
-    if *is_found {
+    if *workers_heard > 0 {
         parts.push(format!(
             "Workers come back by themselves: they look for managers at {address}, too."
+        ));
+    } else if *is_found {
+        parts.push(format!(
+            "No worker has contacted this host yet. They look for managers at {address}, too."
         ));
     } else {
         let addresses: Vec<String> = former_managers
@@ -66,6 +72,13 @@ pub(crate) fn swarm_restored(restored: &SwarmRestored) -> String {
              host one of those addresses, too, or run on each worker:\n\n    overlay swarm relocate --manager {address}",
             addresses.join(", ")
         ));
+    }
+    if *workers_heard == 0 {
+        parts.push(
+            "If the root CA was replaced after this backup, workers reject this manager. Then run `overlay swarm leave \
+             --force` on each, and join it again."
+                .to_owned(),
+        );
     }
     parts.push(join_command(
         Role::Worker,

@@ -13,8 +13,32 @@ const GOES_ON: &str =
 
 /// One line; more only where something has to be done.
 pub(crate) fn headline(status: &Status) -> String {
+    let cluster = status.cluster.as_ref();
+    let managers = cluster.iter().flat_map(|cluster| &cluster.managers);
+    let problems = managers.filter_map(|manager| {
+        let (name, problem) = (&manager.hostname, manager.problem.as_ref()?);
+        Some(format!(
+            "  manager {name} {problem}\n  → `overlay doctor` on {name} says what to do\n"
+        ))
+    });
+    let disk = status.disk_fault.iter().map(|fault| {
+        format!(
+            "  {fault}\n  → free some space there, or repair the disk; traffic goes on meanwhile\n"
+        )
+    });
+    [summary(status)]
+        .into_iter()
+        .chain(problems)
+        .chain(disk)
+        .collect()
+}
+
+fn summary(status: &Status) -> String {
     match (&status.cluster, status.mode) {
         (Some(cluster), _) => swarm(cluster, status.uptime_s),
+        (None, Mode::None) if status.locked => {
+            "this manager is locked; traffic goes on\n  → run `overlay swarm unlock`\n".to_owned()
+        }
         (None, Mode::None) if status.resuming => {
             "not back in its swarm yet; traffic goes on\n  → `overlay doctor` and the agent's log say why\n"
                 .to_owned()
@@ -70,7 +94,14 @@ fn swarm(cluster: &ClusterStatus, uptime_s: u64) -> String {
         } else {
             "where one is left"
         };
+        // Starting an agent that runs does not help.
+        if away.iter().all(|manager| manager.problem.is_some()) {
+            return text + GOES_ON;
+        }
         return text + &way_out(&away, (present, needed), place);
+    }
+    if is_manager && present == 0 {
+        return line(&["no manager works".to_owned(), nodes, networks, services]) + GOES_ON;
     }
     if is_manager {
         let electing = format!("no leader: {present} of {total} managers choose one");
@@ -163,6 +194,7 @@ mod tests {
     ) -> String {
         let present = names.len() - away;
         let managers = names.iter().enumerate().map(|(place, name)| ManagerInfo {
+            problem: None,
             node_id: NodeId::from_random(place as u128),
             hostname: (*name).to_owned(),
             addr: ([192, 0, 2, place as u8 + 1], 2377).into(),

@@ -34,7 +34,9 @@ use serde_json::Value;
 pub(super) use service::services;
 pub(super) use stats::stats;
 pub(super) use status::status;
-pub(super) use swarm::{gossip_keys, join_way, swarm_initialized, swarm_joined, swarm_relocated};
+pub(super) use swarm::{
+    gossip_keys, join_way, swarm_initialized, swarm_joined, swarm_relocated, unlock_key,
+};
 pub(super) use time::clock;
 
 use super::format::{Format, Template, TemplateError, table};

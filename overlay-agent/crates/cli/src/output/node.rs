@@ -68,9 +68,10 @@ fn pretty(node: &NodeInfo) -> String {
         ("Data path", node.description.data_path.to_string()),
         ("Gossip", node.description.gossip.to_string()),
     ];
-    if let Some(manager) = node.manager_status {
+    if let Some(manager) = &node.manager_status {
         let how = format!("{} ({})", manager_status(node), manager.addr);
         facts.push(("Manager status", how));
+        facts.extend(manager.problem.clone().map(|problem| ("Problem", problem)));
     }
     if let Some(version) = &node.description.engine_version {
         facts.push(("Engine version", version.clone()));
@@ -101,7 +102,7 @@ fn availability(availability: Availability) -> &'static str {
 
 /// Nothing for a worker.
 fn manager_status(node: &NodeInfo) -> &'static str {
-    let status = node.manager_status;
+    let status = node.manager_status.as_ref();
     status.map_or("", |status| manager(status.leader, status.reachability))
 }
 

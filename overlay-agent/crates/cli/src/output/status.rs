@@ -123,6 +123,7 @@ fn cluster(status: &ClusterStatus) -> String {
 
 fn one_manager(manager: &ManagerInfo) -> String {
     let ManagerInfo {
+        problem: _,
         hostname,
         addr,
         leader,

@@ -1,7 +1,7 @@
 //! The cluster as a whole, in Docker's words.
 
 use overlay_api::types::{
-    GOSSIP_PORT, GossipKeys, JoinWay, SwarmInitialized, SwarmJoined, SwarmRelocated,
+    GOSSIP_PORT, GossipKeys, JoinWay, SwarmInitialized, SwarmJoined, SwarmRelocated, UnlockKey,
 };
 use overlay_model::Role;
 
@@ -15,9 +15,19 @@ pub(crate) fn swarm_initialized(made: &SwarmInitialized) -> String {
         &made.address,
         made.gossip_port,
     );
+    let key = made.unlock_key.as_ref();
+    let key = key.map_or_else(String::new, |key| format!("\n{}", unlock_key(key)));
     format!(
         "Swarm initialized: current node ({id}) is now a manager.\n\n{command}\nTo add a manager to \
-         this swarm, run 'overlay swarm join-token manager' and follow the instructions.\n"
+         this swarm, run 'overlay swarm join-token manager' and follow the instructions.\n{key}"
+    )
+}
+
+pub(crate) fn unlock_key(key: &UnlockKey) -> String {
+    format!(
+        "After a restart, a manager is locked. Run `overlay swarm unlock` there, and enter this key:\n\n    {}\n\n\
+         Keep the key away from the managers. If all of them are locked and the key is lost, only a backup helps.\n",
+        key.reveal()
     )
 }
 

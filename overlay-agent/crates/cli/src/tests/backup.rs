@@ -89,6 +89,7 @@ async fn after_a_restore_what_the_backup_could_not_know_is_reported() {
             "node_id": "a3d5k8m2p9q1r4s6t7u0v2w4x", "worker_token": "SWMTKN-1-w",
             "address": "192.0.2.1:2377", "content": content(), "keeper": keeper,
             "former_managers": [{"id": "b3d5k8m2p9q1r4s6t7u0v2w4x", "hostname": "m", "address": "192.0.2.9:2377"}], "is_found": is_found,
+            "workers_heard": u64::from(is_found),
         }))
     };
 
@@ -115,6 +116,7 @@ async fn after_a_restore_what_the_backup_could_not_know_is_reported() {
         "worker w had kept it",
         "Workers look for managers at 192.0.2.9:2377",
         "    overlay swarm relocate --manager 192.0.2.1:2377\n",
+        "If the root CA was replaced after this backup, workers reject this manager",
     ] {
         assert!(newer.contains(part), "{part} in {newer}");
     }

@@ -70,7 +70,10 @@ async fn nodes_join_move_and_leave() {
             warnings: Vec::new(),
         })
     };
-    let agent = Replies::none().on(reply).on(|_: SwarmLeave| Ok(())).start();
+    let agent = Replies::none()
+        .on(reply)
+        .on(|_: SwarmLeave| Ok(None))
+        .start();
 
     assert_printed(
         &agent,

@@ -99,7 +99,6 @@ fn dockers_words_are_answered_with_ours() {
             "overlay network create -d bridge b",
             "`bridge`: overlay only has overlay networks",
         ),
-        ("overlay swarm init --autolock", "does not lock managers"),
         (
             "overlay network connect --alias db b web",
             "`--alias`: leave it out",

@@ -43,7 +43,7 @@ pub(super) fn nodes(history: &History) -> Panel {
 }
 
 fn node(node: &NodeInfo) -> Row {
-    let role = match (node.spec.role, node.manager_status) {
+    let role = match (node.spec.role, &node.manager_status) {
         (Role::Manager, Some(status)) if status.leader => "Leader",
         (Role::Manager, _) => "Manager",
         (Role::Worker, _) => "Worker",

@@ -12,11 +12,17 @@ use hyper::{
 use hyper_util::rt::TokioIo;
 use overlay_model::NodeId;
 use rustls::{ClientConfig, pki_types::ServerName};
-use tokio::{task::JoinSet, time::timeout};
+use tokio::{
+    task::JoinSet,
+    time::{Instant, timeout},
+};
 use tokio_rustls::TlsConnector;
 
 use super::{ClientError, ClientOptions};
-use crate::pki::{peer_identity, tls::peer_error};
+use crate::pki::{
+    peer_identity,
+    tls::{alert, peer_error},
+};
 
 /// An idle connection.
 pub(super) struct Connection {
@@ -25,6 +31,8 @@ pub(super) struct Connection {
     pub(super) node: NodeId,
     /// The TLS configuration that it was made with; another one means other credentials.
     pub(super) config: Arc<ClientConfig>,
+    /// When the handshake ended, or the last response arrived.
+    pub(super) last_event: Instant,
     /// Closes the connection when dropped.
     _running: JoinSet<()>,
 }
@@ -71,6 +79,7 @@ pub(super) async fn connect(
         sender,
         node: identity.node,
         config,
+        last_event: Instant::now(),
         _running: running,
     })
 }
@@ -84,6 +93,7 @@ impl Connection {
     ) -> Result<Exchange, ClientError> {
         let response = self.sender.send_request(request).await;
         let response = response.map_err(|source| broken(manager, source))?;
+        self.last_event = Instant::now();
         Ok(Exchange {
             response,
             connection: self,
@@ -117,9 +127,4 @@ fn not_connected(manager: SocketAddr, source: io::Error) -> ClientError {
         Some(source) => ClientError::TurnedAway { manager, source },
         None => ClientError::Connect { manager, source },
     }
-}
-
-fn alert(error: &io::Error) -> Option<rustls::Error> {
-    let error: &rustls::Error = error.get_ref()?.downcast_ref()?;
-    matches!(error, rustls::Error::AlertReceived(_)).then(|| error.clone())
 }

@@ -212,6 +212,11 @@ impl ClientError {
         }
     }
 
+    /// Whether the same request would fail again.
+    pub(crate) fn is_final(&self) -> bool {
+        self.retry() == Retry::Never
+    }
+
     /// Whether the request may have been executed, or may still be.
     pub fn may_be_done(&self) -> bool {
         if let Self::All { failures } = self {

@@ -11,6 +11,7 @@ use futures_util::{StreamExt as _, stream::FuturesUnordered};
 use tokio::time::{Instant, sleep_until};
 
 use super::{Client, ClientError, Target, error::Retry, round::Round};
+use crate::service::Path;
 
 /// After this silence of a manager the next one is asked too. The first one may still respond.
 const HEAD_START: Duration = Duration::from_secs(1);
@@ -19,7 +20,7 @@ impl Client {
     /// Tries all managers, round after round, until one responds or the time is up.
     pub(super) async fn ask_any(
         &self,
-        path: &'static str,
+        path: Path,
         body: Bytes,
     ) -> Result<(SocketAddr, Bytes), ClientError> {
         let options = &self.shared.options;

@@ -9,7 +9,8 @@ use zeroize::Zeroizing;
 use super::{Client, ClientError, ClientOptions, Source, answer};
 use crate::{
     pki::{Clock, Credentials, JoinToken, SecretKey, tls::first_contact},
-    service::{Host, JoinRequest, Joined, TypedToken},
+    service::{COMMANDS, Host, JoinRequest, Joined, Path, TypedToken},
+    state::Autolock,
 };
 
 /// A host's request to join.
@@ -34,6 +35,8 @@ pub struct NewNode {
     pub managers: Vec<SocketAddr>,
     /// The address at which the manager sees this host; `None`: an older manager, which does not tell.
     pub seen: Option<IpAddr>,
+    /// For a manager, if autolock is on.
+    pub autolock: Option<Autolock>,
 }
 
 /// Joins through any of these managers. The token is sent only to a server that proves to be a manager of the token's
@@ -61,16 +64,18 @@ pub async fn join(
         token: TypedToken::from(&token),
         csr: key.request()?,
         host,
+        commands: COMMANDS,
     };
     let body = serde_json::to_vec(&request).map_err(ClientError::Encode)?;
     let body = Bytes::from_owner(Zeroizing::new(body));
-    let (manager, answer) = client.ask_any("/v1/join", body).await?;
+    let (manager, answer) = client.ask_any(Path::Join, body).await?;
     let Joined {
         node,
         certificate,
         bundle,
         managers,
         seen,
+        autolock,
     } = answer::parse(manager, &answer)?;
     if !bundle.has(token.digest()) {
         let what = "roots without that of the token";
@@ -86,5 +91,6 @@ pub async fn join(
         credentials,
         managers,
         seen,
+        autolock,
     })
 }

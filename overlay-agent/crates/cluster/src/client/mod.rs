@@ -53,7 +53,7 @@ use super::{
     consensus::RaftCall,
     pki::tls::Tls,
     service::{
-        Host, Numbered, ReleaseRequest, Released, Relocated, RenewRequest, Renewed, headers,
+        Host, Numbered, Path, ReleaseRequest, Released, Relocated, RenewRequest, Renewed, headers,
     },
 };
 
@@ -269,12 +269,12 @@ impl Client {
         id: RequestId,
         request: &Q,
     ) -> Result<R, ClientError> {
-        self.ask("/v1/request", &Numbered { id, request }).await
+        self.ask(Path::Request, &Numbered { id, request }).await
     }
 
     /// Requests a new certificate for the key that signed `csr` (PKCS #10 in PEM).
     pub async fn renew(&self, csr: String) -> Result<Renewed, ClientError> {
-        self.ask("/v1/renew", &RenewRequest { csr }).await
+        self.ask(Path::Renew, &RenewRequest { csr }).await
     }
 
     /// Watches the cluster's state from after `index` on; `None`: from the beginning.
@@ -285,12 +285,12 @@ impl Client {
     /// Asks whether the managers no longer need this node's log, so that it can be deleted. `holds_log` says whether
     /// there is one; a manager that still has its log keeps it.
     pub async fn release(&self, holds_log: bool) -> Result<Released, ClientError> {
-        self.ask("/v1/release", &ReleaseRequest { holds_log }).await
+        self.ask(Path::Release, &ReleaseRequest { holds_log }).await
     }
 
     /// Reports this node's current host name and addresses.
     pub async fn relocate(&self, host: &Host) -> Result<(), ClientError> {
-        let Relocated {} = self.ask("/v1/relocate", host).await?;
+        let Relocated {} = self.ask(Path::Relocate, host).await?;
         Ok(())
     }
 
@@ -318,7 +318,9 @@ impl Client {
                 manager,
                 node: Some(to),
             };
-            let called = client.attempt(target, call.path(), body, deadline).await;
+            let called = client
+                .attempt(target, Path::Raft(call), body, deadline)
+                .await;
             if called.as_ref().is_err_and(|error| !error.is_refusal()) {
                 // It may have left the address where it was last found.
                 client
@@ -334,7 +336,7 @@ impl Client {
 
     async fn ask<Q: Serialize + Sync, R: DeserializeOwned>(
         &self,
-        path: &'static str,
+        path: Path,
         request: &Q,
     ) -> Result<R, ClientError> {
         let body = serde_json::to_vec(request).map_err(ClientError::Encode)?;
@@ -345,20 +347,28 @@ impl Client {
     async fn attempt(
         &self,
         target: Target,
-        path: &'static str,
+        path: Path,
         body: Bytes,
         deadline: Instant,
     ) -> Result<Bytes, ClientError> {
         let Target { manager, node } = target;
         let mut is_sent = false;
         let asking = async {
-            let mut request = || {
+            let mut request = |connection: &Connection| {
                 is_sent = true;
-                request(self, manager, Method::POST, path, body.clone())
+                let mut request =
+                    request(self, manager, Method::POST, path.as_str(), body.clone())?;
+                // Consensus orders its messages itself.
+                if node.is_none() {
+                    let timeout = deadline.saturating_duration_since(connection.last_event);
+                    headers::add_timeout(request.headers_mut(), timeout);
+                }
+                Ok::<_, ClientError>(request)
             };
             let idle = self.shared.pool.take(manager, &self.config());
             if let Some(connection) = idle.filter(|it| node.is_none_or(|node| it.node == node)) {
-                match connection.send(manager, request()?).await {
+                let request = request(&connection)?;
+                match connection.send(manager, request).await {
                     Ok(exchange) => return self.finish(manager, exchange).await,
                     // It was closed while it was idle.
                     Err(error) if error.is_lost_connection() => (),
@@ -376,7 +386,8 @@ impl Client {
                     wanted,
                 });
             }
-            let exchange = connection.send(manager, request()?).await?;
+            let request = request(&connection)?;
+            let exchange = connection.send(manager, request).await?;
             self.finish(manager, exchange).await
         };
         match timeout_at(deadline, asking).await {

@@ -8,7 +8,6 @@ use std::{
 };
 
 use rustls::ClientConfig;
-use tokio::time::Instant;
 
 use super::connection::Connection;
 
@@ -21,12 +20,7 @@ const MAX_IDLE: usize = 4;
 /// Idle connections by manager, the most recently used last.
 #[derive(Default)]
 pub(super) struct Pool {
-    idle: Mutex<BTreeMap<SocketAddr, Vec<Idle>>>,
-}
-
-struct Idle {
-    connection: Connection,
-    since: Instant,
+    idle: Mutex<BTreeMap<SocketAddr, Vec<Connection>>>,
 }
 
 impl Pool {
@@ -39,11 +33,11 @@ impl Pool {
         let mut idle = self.idle();
         let of_manager = idle.get_mut(&manager)?;
         of_manager.retain(|idle| {
-            Arc::ptr_eq(&idle.connection.config, config)
-                && !idle.connection.is_closed()
-                && idle.since.elapsed() < MAX_IDLE_TIME
+            Arc::ptr_eq(&idle.config, config)
+                && !idle.is_closed()
+                && idle.last_event.elapsed() < MAX_IDLE_TIME
         });
-        of_manager.pop().map(|idle| idle.connection)
+        of_manager.pop()
     }
 
     /// Returns a connection after its last response was read.
@@ -53,10 +47,7 @@ impl Pool {
         if of_manager.len() == MAX_IDLE {
             of_manager.remove(0);
         }
-        of_manager.push(Idle {
-            connection,
-            since: Instant::now(),
-        });
+        of_manager.push(connection);
     }
 
     /// Closes the connections to other managers.
@@ -65,7 +56,7 @@ impl Pool {
             .retain(|manager, _connections| managers.contains(manager));
     }
 
-    fn idle(&self) -> MutexGuard<'_, BTreeMap<SocketAddr, Vec<Idle>>> {
+    fn idle(&self) -> MutexGuard<'_, BTreeMap<SocketAddr, Vec<Connection>>> {
         self.idle.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

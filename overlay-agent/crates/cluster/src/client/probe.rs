@@ -1,13 +1,14 @@
-//! Asks one manager for its version and clock, and whether it serves this node.
+//! Asks one manager about itself.
 
-use std::net::SocketAddr;
+use std::{net::SocketAddr, time::Duration};
 
 use bytes::Bytes;
 use hyper::{Method, StatusCode};
-use tokio::time::timeout;
+use overlay_model::NodeId;
+use tokio::time::{Instant, timeout};
 
-use super::{Client, ClientError, answer, request};
-use crate::service::AgentInfo;
+use super::{Client, ClientError, Target, answer, request};
+use crate::service::{AgentInfo, Health, Path};
 
 /// A manager's response to this node.
 #[derive(Debug)]
@@ -19,6 +20,19 @@ pub struct Greeted {
 }
 
 impl Client {
+    /// Asks the manager `node` how it is, once.
+    pub async fn health(
+        &self,
+        node: NodeId,
+        manager: SocketAddr,
+        patience: Duration,
+    ) -> Result<Health, ClientError> {
+        let node = Some(node);
+        let (target, deadline) = (Target { manager, node }, Instant::now() + patience);
+        let asking = self.attempt(target, Path::Health, Bytes::new(), deadline);
+        answer::parse(manager, &asking.await?)
+    }
+
     /// Requests the changes after `index`, and closes the connection after the response header.
     ///
     /// # Errors

@@ -8,7 +8,7 @@ use overlay_model::NodeId;
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum StoreError {
     /// The file does not exist.
-    #[error("{} is missing: this node is no manager, or its data directory was changed", .path.display())]
+    #[error("{} is missing", .path.display())]
     Missing {
         /// The file.
         path: PathBuf,
@@ -32,9 +32,7 @@ pub enum StoreError {
         path: PathBuf,
     },
     /// The file is damaged.
-    #[error(
-        "{} is damaged ({reason}): restore it from a backup, or move it away and join this node again as a manager", .path.display()
-    )]
+    #[error("{} is damaged ({reason})", .path.display())]
     Damaged {
         /// The file.
         path: PathBuf,
@@ -218,6 +216,14 @@ pub struct TransportError {
 }
 
 impl StoreError {
+    /// Whether the log is lost: neither waiting nor another version of the program brings it back.
+    pub fn is_loss(&self) -> bool {
+        matches!(
+            self,
+            Self::Missing { .. } | Self::Damaged { .. } | Self::Foreign { .. }
+        )
+    }
+
     #[expect(
         clippy::wildcard_enum_match_arm,
         reason = "of all other kinds there is one thing to say"

@@ -4,6 +4,7 @@ use std::{
     collections::BTreeMap,
     fmt,
     net::SocketAddr,
+    path::Path,
     sync::{Arc, atomic::AtomicBool},
     time::Duration,
 };
@@ -34,6 +35,12 @@ pub enum Start {
     },
     /// Without a log, until the leader of a swarm adds it.
     Join,
+    /// Without a log, as a voter that the leader still counts on. It votes at once, so this is only safe if the other
+    /// voters have every entry that this one has confirmed.
+    Rejoin {
+        /// The epoch of the others.
+        epoch: u64,
+    },
     /// With its existing log.
     Restart,
     /// With its existing log, as the only voter of a swarm that has no other manager any more. The previous managers
@@ -102,10 +109,12 @@ impl<S: StateMachine> Consensus<S> {
         options: Options,
         transport: impl Transport,
     ) -> Result<Self, OpenError> {
-        let medium = FileMedium::new(&options.data_dir);
+        let medium = FileMedium::new(&options.data_dir, &options.vault);
         let id = options.id;
         let open = move || match start {
-            Start::Init { epoch } => Store::create(medium, id, epoch.max(1)),
+            Start::Init { epoch } | Start::Rejoin { epoch } => {
+                Store::create(medium, id, epoch.max(1))
+            }
             Start::Join => Store::create(medium, id, 0),
             Start::Restart | Start::ForceNewCluster { .. } => Store::open(medium, id),
         };
@@ -133,7 +142,7 @@ impl<S: StateMachine> Consensus<S> {
         options.raft()?;
         let forced = match start {
             Start::ForceNewCluster { epoch, now } => Some((epoch.max(1), now)),
-            Start::Init { .. } | Start::Join | Start::Restart => None,
+            Start::Init { .. } | Start::Join | Start::Rejoin { .. } | Start::Restart => None,
         };
         let (id, peer) = (options.id.into(), Peer::at(options.address));
         let prepare = move || {
@@ -184,7 +193,7 @@ impl<S: StateMachine> Consensus<S> {
     async fn come_up(&self, start: Start, raft: &Raft) -> Result<(), OpenError> {
         let options = &self.inner.options;
         match start {
-            Start::Join | Start::Restart => return Ok(()),
+            Start::Join | Start::Rejoin { .. } | Start::Restart => return Ok(()),
             Start::ForceNewCluster { .. } => {}
             Start::Init { .. } => {
                 let voters = BTreeMap::from([(options.id.into(), Peer::at(options.address))]);
@@ -223,6 +232,24 @@ impl<S: StateMachine> Consensus<S> {
         {
             debug!(%error, "no snapshot now");
         }
+    }
+
+    /// Encrypts or decrypts the store after autolock has changed. Writes wait meanwhile.
+    pub async fn convert(&self) -> Result<(), StoreError> {
+        Arc::clone(&self.inner.store).later(Store::convert).await
+    }
+
+    /// Completes when the store turns out to be damaged or missing.
+    pub async fn lost(&self) {
+        let mut engine = self.inner.engine.subscribe();
+        let is_lost = |engine: &Engine| matches!(engine, Engine::Failed(fault) if fault.is_loss());
+        // `self` keeps the sender.
+        drop(engine.wait_for(is_lost).await);
+    }
+
+    /// The file of the store.
+    pub fn path(&self) -> &Path {
+        self.inner.store.path()
     }
 
     /// This manager.

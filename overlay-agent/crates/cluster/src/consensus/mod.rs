@@ -31,5 +31,6 @@ pub use manager::{Consensus, Start};
 pub use membership::{Participant, Settled};
 pub use options::{Compaction, Options, Timing};
 pub use propose::Leader;
+pub(crate) use store::FILE as LOG_FILE;
 pub use store::{begin_alone, further, latest_state};
 pub use transport::{RaftCall, Transport};

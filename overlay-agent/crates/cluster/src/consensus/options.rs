@@ -6,6 +6,7 @@ use openraft::{Config, SnapshotPolicy};
 use overlay_model::NodeId;
 
 use super::OpenError;
+use crate::lock::Vault;
 
 /// Bytes of a snapshot in one message.
 const SNAPSHOT_CHUNK: u64 = 1024 * 1024;
@@ -26,6 +27,8 @@ pub struct Options {
     pub timing: Timing,
     /// When the log is compacted.
     pub compaction: Compaction,
+    /// Encrypts the store.
+    pub vault: Vault,
 }
 
 /// Timeouts of a manager. All managers should use the same.

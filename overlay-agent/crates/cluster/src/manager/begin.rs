@@ -5,6 +5,7 @@ use overlay_model::{ClusterId, NetworkId, NodeId, Role};
 
 use super::{Manager, TrustError, join::join_of, random_bits, trust};
 use crate::{
+    lock::Key,
     pki::{Authority, Credentials, CredentialsError, JoinToken, KeyError, LIFETIME, SecretKey},
     service::{Host, ServiceError},
     state::{Change, Init, Pool, Secret, Trust},
@@ -21,6 +22,8 @@ pub struct NewCluster {
     pub data_path_port: u16,
     /// Subnets that its first host is in.
     pub host_routes: Vec<IpNet>,
+    /// Whether its managers encrypt their files.
+    pub autolock: bool,
 }
 
 /// A new cluster before its first log entry.
@@ -28,6 +31,8 @@ pub struct NewCluster {
 pub struct Beginning {
     /// The credentials of the first node.
     pub credentials: Credentials,
+    /// The unlock key, if autolock is on.
+    pub unlock_key: Option<Key>,
     /// The first entries of the log.
     changes: Vec<Change>,
 }
@@ -78,13 +83,20 @@ pub fn begin(spec: NewCluster, now: u64) -> Result<Beginning, BeginError> {
         node,
         authority: name,
     };
+    let mut changes = vec![
+        Change::Init(Box::new(init)),
+        Change::Join(Box::new(join)),
+        report,
+    ];
+    let unlock_key = spec.autolock.then(|| Key::new(rand::random()));
+    if unlock_key.is_some() {
+        let key = unlock_key.clone();
+        changes.push(Change::SetAutolock { key });
+    }
     Ok(Beginning {
         credentials,
-        changes: vec![
-            Change::Init(Box::new(init)),
-            Change::Join(Box::new(join)),
-            report,
-        ],
+        unlock_key,
+        changes,
     })
 }
 

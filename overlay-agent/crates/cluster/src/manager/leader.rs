@@ -44,10 +44,10 @@ pub async fn run_leader_tasks(manager: Manager) {
             changed = leader.changed() => if changed.is_err() { return },
         }
         interval = CHECK_INTERVAL;
-        // An earlier release would give other virtual addresses if it had to apply these commands again.
-        let preference = manager.consensus.with_state(State::last_preference);
-        if preference > compacted {
-            compacted = preference;
+        // After a downgrade, an earlier release must not have to apply these commands.
+        let incompatible = manager.consensus.with_state(State::last_incompatible);
+        if incompatible > compacted {
+            compacted = incompatible;
             manager.consensus.compact().await;
         }
         let leads = |leader: &Leader| leader.id == manager.consensus.id();

@@ -17,16 +17,17 @@ use super::{
     join::refuse_untranslated,
     leader, refused,
     trust::{self, Denial, Issued},
-    undecided,
+    undecided, worker_networks,
 };
 use crate::{
     consensus::{MembershipError, RaftCall},
-    pki::{JoinTokens, requested_key},
+    pki::{JoinTokens, identity_in_pem, requested_key},
     service::{
-        Caller, Changes, DuplicateNode, ErrorKind, Host, Indexed, Joined, Joining, KnownAgents,
-        Managers, MemberStatus, Privilege, Released, Relocated, Renewed, ServiceError, removed,
+        AUTOLOCK, Caller, Changes, DuplicateNode, ErrorKind, Health, Host, Indexed, Joined,
+        Joining, KnownAgents, Managers, MemberStatus, Privilege, Released, Relocated, Renewed,
+        ServiceError, removed,
     },
-    state::{Change, Command, Reply, State, Times, Trust, ViewUpdate},
+    state::{Autolock, Change, Command, CreateNetwork, Reply, State, Times, Trust, ViewUpdate},
 };
 
 /// How often a manager checks whether it is out of touch with the others, and after how many such checks in a row it
@@ -88,6 +89,26 @@ impl Manager {
             }
             proposed => proposed,
         }
+    }
+
+    async fn create_for_worker(
+        &self,
+        id: u128,
+        worker: NodeId,
+        mut spec: Box<CreateNetwork>,
+    ) -> Result<(u64, Reply), ServiceError> {
+        let _one_at_a_time = self.creating.lock().await;
+        let check = |state: &State| worker_networks::check(state, worker, &spec);
+        self.consensus.with_state(check)?;
+        spec.creator = Some(worker);
+        self.propose(id, Change::CreateNetwork(spec)).await
+    }
+
+    /// The setting of autolock, for a node that gets this certificate: a manager must have it before it stores anything.
+    fn autolock_for(&self, certificate: &str) -> Option<Autolock> {
+        let identity = identity_in_pem(certificate).ok()?;
+        let autolock = self.consensus.with_state(State::autolock);
+        (identity.role == Role::Manager && autolock.key.is_some()).then_some(autolock)
     }
 
     /// Whether every manager answers and knows commands with preferred virtual addresses.
@@ -199,7 +220,7 @@ impl Manager {
 
     /// Whether this manager votes and follows a leader. Otherwise it may not know a new manager, and must let that one
     /// update it.
-    pub(super) fn is_current(&self) -> bool {
+    pub(crate) fn is_current(&self) -> bool {
         let own = self.consensus.id();
         let votes = self.consensus.voters().iter().any(|(id, _)| *id == own);
         votes && self.consensus.leader().borrow().is_some()
@@ -265,8 +286,14 @@ impl Managers for Manager {
             csr,
             host,
             from,
+            commands,
         } = host;
         refuse_untranslated(&host, from.ip())?;
+        let is_locked = self.consensus.with_state(State::autolock).key.is_some();
+        if is_locked && role == Role::Manager && commands < AUTOLOCK {
+            let error = "this swarm has autolock on, and this host's version of overlay cannot lock a manager";
+            return Err(ServiceError::new(ErrorKind::Conflict, error).with_help("upgrade it first"));
+        }
         let key = requested_key(&csr).map_err(|error| unusable(&error.into()))?;
         let node = identifiers::of_node(id, &key, role);
         let role = self.admit(node, id, role, host, from).await?;
@@ -281,6 +308,7 @@ impl Managers for Manager {
         self.report(node, authority).await?;
         Ok(Joined {
             node,
+            autolock: self.autolock_for(&certificate),
             certificate,
             bundle,
             managers: self.consensus.with_state(Self::addresses),
@@ -303,6 +331,7 @@ impl Managers for Manager {
             .map_err(|error| undecided(&error))?
             .map_err(|denial| denied(&denial))?;
         Ok(Renewed {
+            autolock: self.autolock_for(&certificate),
             certificate,
             bundle,
         })
@@ -376,8 +405,17 @@ impl Managers for Manager {
     ) -> Result<ManagerReply, ServiceError> {
         let id = identifiers::of_command(caller.node, id);
         let wanted = request.into_change(caller.node, self.down());
+        // Without a majority, the entry would wait in the log, and take effect long after the request has failed.
+        let has_majority = self.consensus.read(|_| ()).await;
+        has_majority.map_err(|error| undecided(&error))?;
+        let is_worker = caller.role == Role::Worker;
+        if is_worker {
+            self.check_unoccupied(&wanted).await?;
+        }
         let (index, reply) = if matches!(wanted, Change::LeaseBlocks { .. }) {
             self.lease_blocks(id, wanted).await?
+        } else if is_worker && let Change::CreateNetwork(spec) = wanted {
+            self.create_for_worker(id, caller.node, spec).await?
         } else {
             self.propose(id, wanted).await?
         };
@@ -386,6 +424,10 @@ impl Managers for Manager {
 
     async fn sealed_backup(&self, after: u64) -> Result<Bytes, ServiceError> {
         self.seal_backup(after).await
+    }
+
+    async fn health(&self) -> Result<Health, ServiceError> {
+        Ok(self.observe().await)
     }
 
     async fn raft(&self, from: NodeId, call: RaftCall, body: Bytes) -> Result<Bytes, ServiceError> {

@@ -6,14 +6,17 @@
 mod backup;
 mod begin;
 mod certify;
+mod health;
 mod identifiers;
 mod join;
 mod leader;
 mod link;
 mod machine;
 mod managers;
+mod occupancy;
 mod request;
 mod trust;
+mod worker_networks;
 
 use std::{collections::BTreeSet, fmt, sync::Arc};
 
@@ -22,9 +25,10 @@ pub use certify::CertifyError;
 pub(crate) use join::join_of;
 pub use leader::run_leader_tasks;
 pub use link::Link;
+pub use occupancy::Occupancy;
 use overlay_model::NodeId;
 pub use request::{ManagerReply, ManagerRequest};
-use tokio::sync::{RwLock, watch};
+use tokio::sync::{Mutex, RwLock, watch};
 pub use trust::TrustError;
 pub(crate) use trust::certificate;
 
@@ -48,9 +52,13 @@ pub struct Manager {
     known_agents: Arc<KnownAgents>,
     /// The client that sends consensus messages.
     peers: Option<Client>,
+    /// `None` in simulations, which have no endpoints.
+    occupancy: Option<Occupancy>,
     /// Held while a lease is proposed; alone if the leader chooses its address, which could otherwise be inside a block
     /// that is being leased.
     leasing: Arc<RwLock<()>>,
+    /// Held from the count of a worker's networks until its new one exists.
+    creating: Arc<Mutex<()>>,
 }
 
 impl Manager {
@@ -62,7 +70,9 @@ impl Manager {
             down,
             known_agents: Arc::default(),
             peers: None,
+            occupancy: None,
             leasing: Arc::default(),
+            creating: Arc::default(),
         }
     }
 
@@ -73,9 +83,20 @@ impl Manager {
         Self { peers, ..self }
     }
 
+    /// The same with a way to learn which addresses are in use.
+    #[must_use]
+    pub fn with_occupancy(self, occupancy: Option<Occupancy>) -> Self {
+        Self { occupancy, ..self }
+    }
+
     /// Its consensus instance.
     pub fn consensus(&self) -> &Consensus<State> {
         &self.consensus
+    }
+
+    /// Whether it votes. Until then it copies the log, and its state may be empty or old.
+    pub fn has_vote(&self) -> bool {
+        self.consensus.counts_vote(self.consensus.id())
     }
 
     fn down(&self) -> BTreeSet<NodeId> {

@@ -50,6 +50,7 @@ pub(crate) fn beginning(host: Host, now: u64) -> Beginning {
         pools: Vec::new(),
         data_path_port: 4789,
         host_routes: Vec::new(),
+        autolock: false,
     };
     begin(spec, now).unwrap()
 }
@@ -57,6 +58,7 @@ pub(crate) fn beginning(host: Host, now: u64) -> Beginning {
 /// The usual options of a manager with this identifier and address.
 pub(crate) fn options(directory: &Path, id: NodeId, address: SocketAddr) -> Options {
     Options {
+        vault: crate::lock::Vault::default(),
         data_dir: directory.to_owned(),
         id,
         address,
@@ -82,6 +84,7 @@ pub(crate) fn joining(number: u8, role: Role) -> (Joining, SecretKey) {
         csr: key.request().unwrap(),
         from: SocketAddr::new(host.data_path, 1),
         host,
+        commands: service::COMMANDS,
     };
     (joining, key)
 }

@@ -1,6 +1,14 @@
-//! The files of a node in `<data-dir>/swarm`: its identity (`node.json`), the last view from the managers (`view.json`,
-//! with the gossip keys), its certificate and key (`certificates/node.pem`), on a manager the log (`managers.redb`),
-//! and information about the keys used for encryption, without the keys themselves (`encryption.json`).
+//! The files of a node in `<data-dir>/swarm`.
+//!
+//! | file | contents |
+//! |---|---|
+//! | `node.json` | its identity and addresses |
+//! | `view.json` | the last view from the managers, with the gossip keys |
+//! | `certificates/node.pem` | its certificate and key |
+//! | `managers.redb` | on a manager, the log |
+//! | `lock.json` | on a manager with [autolock](crate::lock), the key of the three files above |
+//! | `joining.json` | a join that is not complete |
+//! | `encryption.json` | the state of encryption with other nodes, without keys |
 //!
 //! Every file is either complete or missing, whenever the agent is killed or the power fails, and only root can read
 //! it.
@@ -8,6 +16,7 @@
 use std::{
     fs,
     net::{IpAddr, SocketAddr},
+    os::unix::ffi::OsStrExt as _,
     path::{Path, PathBuf},
     sync::Arc,
 };
@@ -17,20 +26,26 @@ use overlay_files::{
     format::{self, FormatError, Formatted},
     if_exists,
 };
-use overlay_model::{ClusterView, NodeId};
+use overlay_model::{Availability, ClusterView, NodeId};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use tracing::warn;
 use zeroize::Zeroizing;
 
 use crate::{
+    consensus::LOG_FILE as LOG,
+    lock::{Key, Vault},
     pki::Files,
+    service::Host,
+    state::Autolock,
     underlay::{Tcp, TranslatedTcp, Underlay},
+    writes,
 };
 
 const DIRECTORY: &str = "swarm";
 const NODE: &str = "node.json";
 const VIEW: &str = "view.json";
-const LOG: &str = "managers.redb";
+const LOCK: &str = "lock.json";
+pub(super) const JOINING: &str = "joining.json";
 const CERTIFICATES: &str = "certificates";
 
 /// The format that is written, and the newest that is read, for each JSON file here.
@@ -56,7 +71,7 @@ pub struct LocalNode {
     pub behind: Option<IpAddr>,
     /// The last known addresses of the managers.
     pub managers: Vec<SocketAddr>,
-    /// Whether it has a consensus log.
+    /// Whether it has a consensus log, or should have one. A log counts even if this says otherwise.
     pub is_manager: bool,
     /// The epoch of its last run in the gossip.
     pub epoch: Option<u64>,
@@ -69,6 +84,18 @@ impl LocalNode {
     /// The address of this host from which it sends encapsulated packets, and at which they arrive.
     pub fn source(&self) -> IpAddr {
         self.behind.unwrap_or(self.data_path)
+    }
+
+    /// What it tells the managers about itself.
+    pub fn host(&self, availability: Availability) -> Host {
+        Host {
+            hostname: self.hostname.clone(),
+            data_path: self.data_path,
+            gossip: self.gossip,
+            control: self.control,
+            availability,
+            is_translated: self.behind.is_some(),
+        }
     }
 
     /// How this node connects to the managers, itself included.
@@ -100,10 +127,20 @@ pub struct Configured {
     pub gossip_port: u16,
 }
 
-/// The files of one agent.
+/// The contents of `lock.json`.
+#[derive(Serialize, Deserialize)]
+struct Lock {
+    /// The data key, encrypted with the unlock key.
+    data_key: Vec<u8>,
+    /// Position in the log at which that unlock key was set.
+    index: u64,
+}
+
+/// The files of one agent. Clones share the key that opens them.
 #[derive(Clone, Debug)]
 pub struct Disk {
     directory: PathBuf,
+    vault: Vault,
 }
 
 /// The data about the swarm could not be saved or loaded.
@@ -113,18 +150,12 @@ pub enum DiskError {
     #[error(transparent)]
     File(#[from] FileError),
     /// A file is damaged.
-    #[error(
-        "{} is damaged; bring it back from a copy, or, if there is none and the swarm has other managers, remove {} \
-         and join again",
-        .path.display(), .directory.display()
-    )]
+    #[error("{} is damaged", .path.display())]
     Damaged {
         /// The file.
         path: PathBuf,
-        /// Its directory.
-        directory: PathBuf,
-        /// The JSON error.
-        source: serde_json::Error,
+        /// What is wrong with it.
+        source: Box<dyn std::error::Error + Send + Sync>,
     },
     /// A newer release wrote a file.
     #[error(
@@ -145,7 +176,8 @@ impl Disk {
     /// The files below a data directory.
     pub fn new(data_dir: &Path) -> Self {
         let directory = data_dir.join(DIRECTORY);
-        Self { directory }
+        let vault = Vault::default();
+        Self { directory, vault }
     }
 
     /// The directory of the files.
@@ -155,7 +187,7 @@ impl Disk {
 
     /// The files of the certificate.
     pub fn certificates(&self) -> Files {
-        Files::new(&self.directory.join(CERTIFICATES))
+        Files::new(&self.directory.join(CERTIFICATES)).with_vault(self.vault.clone())
     }
 
     /// The identity of this node, if it is part of a swarm.
@@ -179,67 +211,213 @@ impl Disk {
 
     /// Saves the view from the managers.
     pub fn save_view(&self, view: &ClusterView) -> Result<(), DiskError> {
-        self.save_formatted(VIEW, view)
+        let path = self.directory.join(VIEW);
+        Ok(self.vault.write(&path, &json(&path, &formatted(view))?)?)
     }
 
-    /// Whether this host is a node of a swarm. A damaged file also says so; [`Self::node`] tells what to do then.
+    /// Whether this host is a node of a swarm, or is becoming one. A lost `node.json` follows from the certificate and
+    /// the view.
     pub fn has_node(&self) -> bool {
-        !matches!(self.node(), Ok(None))
+        let has = |name| self.directory.join(name).exists();
+        has(NODE) || has(JOINING) || (has(VIEW) && self.certificates().path().exists())
     }
 
     /// Whether there is a consensus log.
     pub fn has_log(&self) -> bool {
-        self.directory.join(LOG).exists()
+        self.log().exists()
+    }
+
+    /// The path of the consensus log.
+    pub(super) fn log(&self) -> PathBuf {
+        self.directory.join(LOG)
     }
 
     /// Deletes the consensus log of a node that is no longer a manager.
     pub fn remove_log(&self) -> Result<(), DiskError> {
-        Ok(overlay_files::remove(&self.directory.join(LOG))?)
+        self.remove(LOG)
+    }
+
+    /// Keeps an unusable log, if there is one, under another name. `now` is in seconds since 1970.
+    pub(super) fn set_log_aside(&self, now: u64) -> Result<Option<PathBuf>, DiskError> {
+        let log = self.log();
+        log.exists()
+            .then(|| set_aside(&log, "damaged", now))
+            .transpose()
     }
 
     /// Deletes all files; missing ones are no error.
     pub fn destroy(&self) -> Result<(), DiskError> {
-        if_exists(fs::remove_dir_all(&self.directory))
-            .map_err(FileError::of("remove", &self.directory))?;
+        self.sweep()?;
+        if self.directory.exists() {
+            // Some of the files would be taken for a node.
+            writes::rename(&self.directory, &self.trash())?;
+        }
+        self.vault.forget();
+        self.sweep()
+    }
+
+    /// Finishes an interrupted [`Self::destroy`].
+    pub(super) fn sweep(&self) -> Result<(), DiskError> {
+        let trash = self.trash();
+        if_exists(fs::remove_dir_all(&trash)).map_err(FileError::of("remove", &trash))?;
+        Ok(())
+    }
+
+    fn trash(&self) -> PathBuf {
+        self.directory.with_extension("removed")
+    }
+
+    /// Makes room for another membership. Files with a log may be a swarm's only state, so they are moved to the
+    /// returned directory; others are deleted. `now` is in seconds since 1970.
+    pub fn clear(&self, now: u64) -> Result<Option<PathBuf>, DiskError> {
+        if !self.has_log() && self.damaged_logs().next().is_none() {
+            return self.destroy().map(|()| None);
+        }
+        let aside = set_aside(&self.directory, "old", now)?;
+        self.vault.forget();
+        Ok(Some(aside))
+    }
+
+    /// Files and directories that were set aside. Autolock does not encrypt them later.
+    pub fn set_aside(&self) -> Vec<PathBuf> {
+        let old = siblings(&self.directory, "old");
+        old.chain(self.damaged_logs()).collect()
+    }
+
+    fn damaged_logs(&self) -> impl Iterator<Item = PathBuf> + use<> {
+        siblings(&self.log(), "damaged")
+    }
+
+    /// Encrypts the files while autolock is on.
+    pub fn vault(&self) -> &Vault {
+        &self.vault
+    }
+
+    /// Whether this node needs the unlock key.
+    pub fn is_locked(&self) -> bool {
+        !self.vault.has_key() && self.directory.join(LOCK).exists() && self.has_node()
+    }
+
+    /// Opens the files with the unlock key. False if it is another key.
+    pub fn unlock(&self, key: &Key) -> Result<bool, DiskError> {
+        let lock: Option<Lock> = self.load(LOCK)?;
+        Ok(lock.is_some_and(|lock| self.vault.open(key, &lock.data_key)))
+    }
+
+    /// Position in the log at which the unlock key of these files was set; 0 without one.
+    pub(super) fn lock_index(&self) -> Result<u64, DiskError> {
+        Ok(self.load::<Lock>(LOCK)?.map_or(0, |lock| lock.index))
+    }
+
+    /// Follows this setting in what is written from now on.
+    pub(super) fn set_lock(&self, Autolock { key, index }: &Autolock) -> Result<(), DiskError> {
+        let Some(key) = key else {
+            self.vault.turn_off();
+            return Ok(());
+        };
+        if self.vault.encrypts() && self.lock_index().is_ok_and(|stored| stored == *index) {
+            return Ok(());
+        }
+        let path = self.directory.join(LOCK);
+        Ok(self.vault.turn_on(key, |data_key| {
+            let index = *index;
+            writes::replace(&path, &json(&path, &formatted(&Lock { data_key, index }))?)
+        })?)
+    }
+
+    /// Converts the files that were written before [`Self::set_lock`]. The log must be converted already.
+    pub(super) fn finish_lock(&self) -> Result<(), DiskError> {
+        self.vault.convert(&self.certificates().path())?;
+        self.vault.convert(&self.directory.join(VIEW))?;
+        if !self.vault.encrypts() {
+            self.remove(LOCK)?;
+        }
         Ok(())
     }
 
     /// Loads the value from the file of this name, if it exists.
     pub fn load<T: DeserializeOwned>(&self, name: &str) -> Result<Option<T>, DiskError> {
         let path = self.directory.join(name);
-        let Some(text) = overlay_files::read(&path)?.map(Zeroizing::new) else {
+        let Some(stored) = overlay_files::read(&path)?.map(Zeroizing::new) else {
             return Ok(None);
         };
-        format::read(&text, FORMAT)
-            .map(Some)
-            .map_err(|error| match error {
-                FormatError::Newer { found, readable } => DiskError::Newer {
+        let source = match self
+            .vault
+            .decode(&stored)
+            .map(|text| format::read(&text, FORMAT))
+        {
+            Ok(Ok(value)) => return Ok(Some(value)),
+            Ok(Err(FormatError::Newer { found, readable })) => {
+                return Err(DiskError::Newer {
                     path,
                     found,
                     readable,
-                },
-                FormatError::Damaged(source) => DiskError::Damaged {
-                    path,
-                    directory: self.directory.clone(),
-                    source,
-                },
-            })
+                });
+            }
+            Ok(Err(FormatError::Damaged(error))) => error.into(),
+            Err(error) => error.into(),
+        };
+        Err(DiskError::Damaged { path, source })
     }
 
-    fn save_formatted<T: Serialize>(&self, name: &str, content: &T) -> Result<(), DiskError> {
-        let format = FORMAT;
-        self.save(name, &Formatted { format, content })
+    pub(super) fn save_formatted<T: Serialize>(
+        &self,
+        name: &str,
+        content: &T,
+    ) -> Result<(), DiskError> {
+        self.save(name, &formatted(content))
     }
 
-    /// Saves a value as JSON in the file of this name.
+    /// Saves a value as JSON in the file of this name, in cleartext.
     pub fn save<T: Serialize>(&self, name: &str, value: &T) -> Result<(), DiskError> {
         let path = self.directory.join(name);
-        let text = serde_json::to_vec(value)
-            .map_err(|error| FileError::of("write", &path)(error.into()))?;
-        let text = Zeroizing::new(text);
-        let unfinished = path.with_extension("new");
-        Ok(overlay_files::replace(&path, &unfinished, &text)?)
+        Ok(writes::replace(&path, &json(&path, value)?)?)
     }
+
+    pub(super) fn remove(&self, name: &str) -> Result<(), DiskError> {
+        Ok(writes::remove(&self.directory.join(name))?)
+    }
+}
+
+fn formatted<T: Serialize>(content: &T) -> impl Serialize {
+    let format = FORMAT;
+    Formatted { format, content }
+}
+
+fn json(path: &Path, value: &impl Serialize) -> Result<Zeroizing<Vec<u8>>, FileError> {
+    let text = serde_json::to_vec(value).map(Zeroizing::new);
+    text.map_err(|error| FileError::of("write", path)(error.into()))
+}
+
+/// Renames `NAME` to `NAME.WHY-TIME`.
+fn set_aside(path: &Path, why: &str, mut time: u64) -> Result<PathBuf, DiskError> {
+    loop {
+        let aside = path.with_added_extension(format!("{why}-{time}"));
+        if !aside.exists() {
+            writes::rename(path, &aside)?;
+            return Ok(aside);
+        }
+        time += 1;
+    }
+}
+
+/// What [`set_aside`] has made of `path`.
+fn siblings(path: &Path, why: &str) -> impl Iterator<Item = PathBuf> + use<> {
+    let prefix = path.with_added_extension(format!("{why}-"));
+    let all = path
+        .parent()
+        .and_then(|directory| fs::read_dir(directory).ok());
+    let all = all
+        .into_iter()
+        .flatten()
+        .flatten()
+        .map(|entry| entry.path());
+    all.filter(move |found| {
+        found
+            .as_os_str()
+            .as_bytes()
+            .starts_with(prefix.as_os_str().as_bytes())
+    })
 }
 
 #[cfg(test)]

@@ -2,11 +2,11 @@
 
 use std::{io, net::SocketAddr};
 
-use super::{DiskError, FIRST_VIEW_TIMEOUT};
+use super::{DiskError, FIRST_VIEW_TIMEOUT, backup::TakeoverError};
 use crate::{
     client::ClientError,
-    consensus::OpenError,
-    pki::{BundleError, CredentialsError, FileError, KeyError, tls::TlsError},
+    consensus::{OpenError, StoreError},
+    pki::{BundleError, CredentialsError, FileError, KeyError, TokenError, tls::TlsError},
     service::ServiceError,
 };
 
@@ -19,6 +19,27 @@ pub enum NodeError {
     /// The certificate's file could not be read or written.
     #[error(transparent)]
     Files(#[from] FileError),
+    /// The files are encrypted.
+    #[error("this manager is locked")]
+    Locked,
+    /// The certificate's file is missing.
+    #[error("this node's certificate is missing from its data directory")]
+    NoCertificate,
+    /// `node.json` is missing, and the other files do not replace it.
+    #[error("node.json is missing from this node's data directory")]
+    NoIdentity,
+    /// A manager that lost its certificate could not issue another.
+    #[error("this manager has lost its certificate, and could not issue a new one")]
+    Remake(#[source] Box<TakeoverError>),
+    /// The managers did not let this host join.
+    #[error("could not join the swarm")]
+    Join(#[source] Box<ClientError>),
+    /// The key of a new node is unusable.
+    #[error(transparent)]
+    Key(#[from] KeyError),
+    /// The token of an interrupted join is unusable.
+    #[error(transparent)]
+    Token(#[from] TokenError),
     /// There is no new certificate.
     #[error(transparent)]
     Renew(#[from] RenewError),
@@ -28,6 +49,9 @@ pub enum NodeError {
     /// The managers' log could not be opened.
     #[error("could not start as a manager")]
     Consensus(#[from] OpenError),
+    /// The managers' log could not be encrypted or decrypted.
+    #[error(transparent)]
+    Store(#[from] StoreError),
     /// The first entries of the log could not be written.
     #[error("could not begin the swarm")]
     Found(#[from] ServiceError),
@@ -43,19 +67,36 @@ pub enum NodeError {
     },
     /// No manager sent the state of the swarm.
     #[error("no manager told this node about its swarm")]
-    NoView(#[source] ClientError),
+    NoView(#[source] Box<ClientError>),
     /// No manager responded.
     #[error("no manager answered within {} s", FIRST_VIEW_TIMEOUT.as_secs())]
     Silence,
     /// The managers did not say whether they still need this one.
     #[error("could not ask the managers whether they still count on this node's log")]
-    Release(#[source] ClientError),
+    Release(#[source] Box<ClientError>),
     /// The managers still need this one.
     #[error("the other managers still count on this node's vote")]
     StillVotes,
     /// This node has no manager's certificate yet.
     #[error("this node has no manager's certificate yet")]
     Uncertified,
+}
+
+impl NodeError {
+    /// Whether this host cannot be the same node again: its identity is lost, or the managers refuse it.
+    pub fn is_final(&self) -> bool {
+        if let Self::NoView(error) = self {
+            return error.is_final();
+        }
+        matches!(
+            self,
+            Self::NoCertificate
+                | Self::NoIdentity
+                | Self::Remake(_)
+                | Self::Disk(DiskError::Damaged { .. })
+                | Self::Files(FileError::Contents { .. } | FileError::Encrypted { .. })
+        )
+    }
 }
 
 /// Why there is no new certificate yet.
@@ -84,6 +125,9 @@ pub enum RenewError {
     /// The certificate could not be saved.
     #[error("the new certificate could not be kept")]
     Files(#[from] FileError),
+    /// The key for the new certificate's file could not be saved.
+    #[error("the new certificate could not be kept")]
+    Lock(#[from] DiskError),
     /// TLS could not be set up.
     #[error("could not set up TLS")]
     Tls(#[from] TlsError),

@@ -5,6 +5,7 @@
 //! | `watcher` (two) | the managers' stream | the view: for all receivers, and on disk |
 //! | `role` | the view | this node as a manager or as a worker |
 //! | `renewal` | time, the view | certificates |
+//! | `autolock` | the managers' state, the role | encrypted or decrypted files |
 //! | `relocation` | the managers' data about this node | this node's host name and addresses, sent to them |
 //!
 //! Time, network and disk are arguments, so that simulations run many nodes in virtual time.
@@ -12,12 +13,14 @@
 //! [`Node::start`] and [`Tasks::run`] return boxes. An `async fn` is compiled by the crate that awaits it, so the agent
 //! would compile all of consensus again after each change.
 
+mod autolock;
 pub mod backup;
 mod disk;
 mod error;
 mod relocation;
 mod renewal;
 mod role;
+mod setup;
 #[cfg(test)]
 mod tests;
 mod view_file;
@@ -25,14 +28,16 @@ mod watcher;
 
 use std::{
     net::{IpAddr, SocketAddr},
-    sync::{Arc, Mutex, PoisonError},
+    sync::Arc,
     time::Duration,
 };
 
 pub use disk::{Configured, Disk, DiskError, LocalNode};
 pub use error::{NodeError, RenewError};
 use futures_util::future::BoxFuture;
-use overlay_model::{ClusterView, NodeId, Role};
+use overlay_model::{ClusterView, NodeId, Role, chain};
+pub use role::RoleFault;
+pub use setup::{Prepared, Setup};
 use tokio::{
     sync::watch,
     time::{sleep, timeout},
@@ -44,7 +49,7 @@ use self::role::ManagerRole;
 use crate::{
     client::{Client, ClientOptions},
     consensus::{Compaction, Timing},
-    manager::{Beginning, Down, Manager},
+    manager::{Beginning, Down, Manager, Occupancy},
     pki::{Clock, Credentials, tls::Tls},
     service::{Counters, Limits, Released},
 };
@@ -66,6 +71,8 @@ pub struct Environment {
     pub way: ClientOptions,
     /// Nodes that do not answer.
     pub down: Down,
+    /// Addresses that endpoints have; `None` in simulations.
+    pub occupancy: Option<Occupancy>,
     /// Timeouts of its consensus.
     pub timing: Timing,
     /// When the managers' log is compacted.
@@ -99,10 +106,8 @@ struct Shared {
     id: NodeId,
     environment: Environment,
     client: Client,
-    /// The same as on disk.
+    /// A task saves every change.
     local: watch::Sender<LocalNode>,
-    /// Locked while the local node is changed.
-    saving: Mutex<()>,
     tls: watch::Sender<Arc<Tls>>,
     /// The last view from the managers.
     heard: watch::Sender<Arc<ClusterView>>,
@@ -110,6 +115,9 @@ struct Shared {
     /// The same with this node's own current host name and addresses.
     view: watch::Sender<Arc<ClusterView>>,
     managing: watch::Sender<Option<Managing>>,
+    role_fault: watch::Sender<Option<RoleFault>>,
+    /// Position in the log of the setting of autolock that the files follow, or why they do not.
+    autolock: watch::Sender<Result<u64, String>>,
 }
 
 /// The manager on this node.
@@ -131,7 +139,8 @@ pub struct Tasks {
 impl Node {
     /// Starts the node. After an error nothing runs, and the files are still there.
     ///
-    /// A manager that only restarts does not need its port or its log for that: it tries again until it has them.
+    /// A node that only restarts needs no free space, and a manager neither its port nor its log: it tries again until
+    /// it has them.
     pub fn start(
         environment: Environment,
         local: LocalNode,
@@ -143,10 +152,12 @@ impl Node {
 
     async fn starting(
         environment: Environment,
-        local: LocalNode,
+        mut local: LocalNode,
         credentials: Credentials,
         begin: Begin,
     ) -> Result<(Self, Tasks), NodeError> {
+        local.is_manager |= environment.disk.has_log();
+        let is_founder = matches!(begin, Begin::Found(_));
         let tls = Arc::new(Tls::new(credentials, environment.clock.clone())?);
         let (tls, tls_now) = watch::channel(tls);
         let client = Client::new(tls_now, local.managers.clone(), environment.way.clone());
@@ -156,23 +167,31 @@ impl Node {
             id: local.node,
             client,
             local: watch::Sender::new(local),
-            saving: Mutex::default(),
             tls,
             view_file: view_file::ViewFile::new(environment.disk.clone(), heard.subscribe()),
             heard,
             view: watch::Sender::default(),
             managing: watch::Sender::new(None),
+            role_fault: watch::Sender::new(None),
+            autolock: watch::Sender::new(Ok(0)),
             environment,
         });
         let mut role = ManagerRole::new(Arc::clone(&shared));
         let starting = async {
             role.begin(begin).await?;
-            match kept {
-                Some(view) => shared.publish(view),
-                None => shared.publish(first_view(&shared).await?),
+            if let Some(view) = kept {
+                shared.publish(view);
+                shared.view_file.mark_saved();
+            } else {
+                shared.publish(first_view(&shared).await?);
+                shared.view_file.save();
             }
             shared.find_managers();
-            shared.change_local(|local| local.managers = shared.client.all_managers())?;
+            shared.remember_managers();
+            let saved = shared.save_local();
+            if is_founder {
+                saved?;
+            }
             Ok(())
         };
         let started: Result<(), NodeError> = starting.await;
@@ -194,6 +213,14 @@ impl Node {
     /// Its saved identity and addresses.
     pub fn local(&self) -> LocalNode {
         self.shared.local.borrow().clone()
+    }
+
+    /// Gives this node another host name, and reports that to the managers.
+    pub fn rename(&self, hostname: String) {
+        self.shared.change_local(|local| local.hostname = hostname);
+        self.shared
+            .heard
+            .send_modify(|heard| self.shared.show(heard));
     }
 
     /// Whether it is a member according to its view.
@@ -239,6 +266,21 @@ impl Node {
         self.shared.managing.borrow().clone()
     }
 
+    /// Why this node does not run as the manager that it should be.
+    pub fn role_fault(&self) -> Option<RoleFault> {
+        self.shared.role_fault.borrow().clone()
+    }
+
+    /// Position in the log of the setting of autolock that this node's files follow, or why they do not.
+    pub fn autolock(&self) -> watch::Receiver<Result<u64, String>> {
+        self.shared.autolock.subscribe()
+    }
+
+    /// Its files.
+    pub fn disk(&self) -> &Disk {
+        &self.shared.environment.disk
+    }
+
     /// Waits until the managers no longer need this node, so that its log can be deleted. Returns false if they do not
     /// confirm that within `patience`.
     pub async fn is_released(&self, patience: Duration) -> bool {
@@ -267,7 +309,9 @@ impl Tasks {
             tokio::join!(
                 role.run(cancel.clone()),
                 shared.view_file.keep(cancel.clone()),
+                cancel.run_until_cancelled(shared.keep_local()),
                 cancel.run_until_cancelled(watcher::follow(&shared)),
+                cancel.run_until_cancelled(autolock::follow(&shared)),
                 cancel.run_until_cancelled(renewal::renew(&shared)),
                 cancel.run_until_cancelled(relocation::report(&shared)),
             );
@@ -276,14 +320,38 @@ impl Tasks {
 }
 
 impl Shared {
-    /// Changes this node's saved data, first on disk.
-    fn change_local(&self, change: impl FnOnce(&mut LocalNode)) -> Result<(), DiskError> {
-        let _one_at_a_time = self.saving.lock().unwrap_or_else(PoisonError::into_inner);
-        let mut local = self.local.borrow().clone();
-        change(&mut local);
-        self.environment.disk.save_node(&local)?;
-        self.local.send_replace(local);
-        Ok(())
+    fn change_local(&self, change: impl FnOnce(&mut LocalNode)) {
+        self.local.send_if_modified(|local| {
+            let before = local.clone();
+            change(local);
+            *local != before
+        });
+    }
+
+    /// Writes `node.json`, unless it is up to date.
+    fn save_local(&self) -> Result<(), DiskError> {
+        let (disk, local) = (&self.environment.disk, self.local.borrow().clone());
+        if disk
+            .node()
+            .is_ok_and(|saved| saved.as_ref() == Some(&local))
+        {
+            return Ok(());
+        }
+        disk.save_node(&local)
+    }
+
+    /// Saves every change of the local node, and repeats a write that fails. Never ends.
+    async fn keep_local(&self) {
+        let mut local = self.local.subscribe();
+        local.mark_changed();
+        while local.changed().await.is_ok() {
+            if let Err(error) = self.save_local() {
+                warn!(error = chain(&error), "retrying until it works");
+                while self.save_local().is_err() {
+                    sleep(RETRY_INTERVAL).await;
+                }
+            }
+        }
     }
 
     /// Updates the client's list of managers. It contains this node as long as it has the log, whatever the view says:
@@ -301,24 +369,25 @@ impl Shared {
     /// Saves the managers' addresses for the next start.
     fn remember_managers(&self) {
         let managers = self.client.all_managers();
-        if self.local.borrow().managers != managers
-            && let Err(error) = self.change_local(|local| local.managers = managers)
-        {
-            warn!(%error, "a restart would look for the managers where they were before");
-        }
+        self.change_local(|local| local.managers = managers);
     }
 
     /// Sends a view to all receivers.
-    fn publish(&self, heard: ClusterView) {
-        let heard = Arc::new(heard);
-        let mut view = Arc::clone(&heard);
-        let local = self.local.borrow();
-        if relocation::is_outdated(&heard, &local) || local.behind.is_some() {
+    fn publish(&self, new: ClusterView) {
+        // One step, so that whoever sees a lease can have it saved.
+        self.heard.send_modify(|heard| {
+            *heard = Arc::new(new);
+            self.show(heard);
+        });
+    }
+
+    /// Sends the managers' view with this node's own name and addresses.
+    fn show(&self, heard: &Arc<ClusterView>) {
+        let mut view = Arc::clone(heard);
+        let local = self.local.borrow().clone();
+        if relocation::is_outdated(heard, &local) || local.behind.is_some() {
             relocation::correct(Arc::make_mut(&mut view), &local);
         }
-        drop(local);
-        // First, so that whoever sees a lease can have it saved.
-        self.heard.send_replace(heard);
         self.view.send_replace(view);
     }
 
@@ -343,7 +412,7 @@ impl Shared {
                     Ok(Released::Free)
                 }
             }
-            Err(error) => Err(NodeError::Release(error)),
+            Err(error) => Err(NodeError::Release(error.into())),
         }
     }
 }
@@ -358,7 +427,5 @@ pub fn managers(view: &ClusterView) -> Vec<SocketAddr> {
 async fn first_view(shared: &Shared) -> Result<ClusterView, NodeError> {
     let view = timeout(FIRST_VIEW_TIMEOUT, watcher::first(&shared.client)).await;
     let view = view.map_err(|_elapsed| NodeError::Silence)?;
-    let view = view.map_err(NodeError::NoView)?;
-    shared.environment.disk.save_view(&view)?;
-    Ok(view)
+    view.map_err(|error| NodeError::NoView(error.into()))
 }

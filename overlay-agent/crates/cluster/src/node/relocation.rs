@@ -85,14 +85,7 @@ fn host(shared: &Shared) -> Host {
     let local = shared.local.borrow();
     let view = shared.view.borrow();
     let member = view.members.get(&local.node);
-    Host {
-        hostname: local.hostname.clone(),
-        data_path: local.data_path,
-        gossip: local.gossip,
-        control: local.control,
-        availability: member.map_or(Availability::Active, |member| member.availability),
-        is_translated: local.behind.is_some(),
-    }
+    local.host(member.map_or(Availability::Active, |member| member.availability))
 }
 
 #[cfg(test)]

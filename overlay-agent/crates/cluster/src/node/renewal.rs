@@ -11,7 +11,8 @@ use crate::{
     client::ClientError,
     manager::{Manager, ManagerReply, ManagerRequest},
     pki::{
-        BundleError, Credentials, RenewalReason, RootDigest, TrustBundle, renewal_reason, tls::Tls,
+        BundleError, Credentials, RenewalReason, RootDigest, SecretKey, TrustBundle,
+        renewal_reason, tls::Tls,
     },
 };
 
@@ -107,7 +108,7 @@ impl Shared {
         self.renew_certificate(RenewalReason::Age).await
     }
 
-    /// Gets a new certificate for the node's key, with the role that the managers have for it, and uses it.
+    /// Gets a new certificate, with the role that the managers have for it, and uses it.
     async fn renew_certificate(&self, reason: RenewalReason) -> Result<(), RenewError> {
         let own = self.tls.borrow().credentials().clone();
         let managing = self.managing.borrow().clone();
@@ -148,8 +149,12 @@ impl Shared {
     }
 
     async fn ask_for_certificate(&self, own: &Credentials) -> Result<Credentials, RenewError> {
-        let key = own.key().clone();
+        // The old key may lie in cleartext on a disk that autolock protects by now.
+        let key = SecretKey::generate()?;
         let renewed = self.client.renew(key.request()?).await?;
+        if let Some(autolock) = &renewed.autolock {
+            self.environment.disk.set_lock(autolock)?;
+        }
         let new = Credentials::new(key, &renewed.certificate, renewed.bundle)?;
         let (old, now) = (own.identity().validity, self.environment.clock.now());
         if new.identity().validity.may_replace(old, now) {

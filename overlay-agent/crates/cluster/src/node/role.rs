@@ -3,11 +3,11 @@
 //! The other managers rely on a node's log. So it is deleted only after they have agreed to continue without it, twice:
 //! first while this node still answers, because the others may need its vote for that change; and again when it no
 //! longer answers, because it may have been promoted again in between. A node without a log asks them to forget its
-//! possible previous log before it starts a new one.
+//! possible previous log before it starts a new one. A damaged log counts as none, and is kept under another name.
 
-use std::sync::Arc;
+use std::{collections::BTreeSet, future::pending, sync::Arc};
 
-use overlay_model::Role;
+use overlay_model::{Role, chain};
 use tokio::{
     task::JoinSet,
     time::{sleep, timeout},
@@ -15,14 +15,23 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 use tracing::{error, info, warn};
 
-use super::{Begin, Managing, NodeError, RETRY_INTERVAL, Shared};
+use super::{Begin, Environment, Managing, NodeError, RETRY_INTERVAL, Shared};
 use crate::{
-    consensus::{Consensus, Options, Start},
+    consensus::{Consensus, OpenError, Options, Start},
     manager::{self, Link, Manager},
     service::{Released, Service},
     state::{Change, State},
     underlay::Listener,
 };
+
+/// Why a node does not run as the manager that it should be.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub struct RoleFault {
+    /// The error, with its causes.
+    pub cause: String,
+    /// Whether its log is damaged or missing, so that it needs the other managers or a backup.
+    pub is_log_lost: bool,
+}
 
 /// The manager on this node, while there is one.
 #[derive(Debug)]
@@ -63,8 +72,8 @@ impl ManagerRole {
                 self.start(Start::Join, listener).await?;
             }
             Begin::Restart => {
-                if let Err(error) = self.become_manager().await {
-                    report(&error, "this node is no manager yet; tries again");
+                if let Err(error) = self.restart().await {
+                    self.report(&error);
                 }
             }
             Begin::Forced => {
@@ -87,77 +96,141 @@ impl ManagerRole {
         while !cancel.is_cancelled() {
             view.borrow_and_update();
             let done = match (self.shared.wanted(), &self.running) {
-                (Some(Role::Manager), None) => self.become_manager().await,
-                (Some(Role::Worker), Some(_)) => self.become_worker().await,
-                (Some(Role::Worker), None) => self.delete_released_log().await,
+                (Some(Role::Manager), None) => self.become_manager(&cancel).await,
+                (Some(Role::Worker), _) => self.become_worker(&cancel).await,
                 (Some(Role::Manager), Some(_)) | (None, _) => Ok(()),
             };
-            let has_failed = done.is_err();
             if let Err(error) = done {
-                report(
-                    &error,
-                    "this node's role is not yet what the managers want; tries again",
-                );
+                self.report(&error);
+                cancel.run_until_cancelled(sleep(RETRY_INTERVAL)).await;
+                continue;
             }
-            let next = async {
-                if has_failed {
-                    sleep(RETRY_INTERVAL).await;
-                } else if view.changed().await.is_err() {
-                    std::future::pending::<()>().await;
+            self.shared.role_fault.send_replace(None);
+            let consensus = self.running.as_ref().map(|it| it.consensus.clone());
+            let lost = async {
+                match &consensus {
+                    Some(consensus) => consensus.lost().await,
+                    None => pending().await,
                 }
             };
-            cancel.run_until_cancelled(next).await;
+            tokio::select! {
+                () = cancel.cancelled() => {}
+                () = lost => {
+                    self.end().await;
+                    // The damage may only show when the log is read.
+                    cancel.run_until_cancelled(sleep(RETRY_INTERVAL)).await;
+                }
+                // `self` keeps the sender.
+                _ = view.changed() => {}
+            }
         }
         self.end().await;
     }
 
-    /// Becomes a manager, or starts as one again.
-    async fn become_manager(&mut self) -> Result<(), NodeError> {
-        let disk = &self.shared.environment.disk;
-        let has_log = self.shared.local.borrow().is_manager && disk.has_log();
-        if !has_log {
-            self.wait_for_certificate().await?;
-        }
-        // Open the port before anything is given up.
+    /// Logs an error, and keeps it for `doctor`. A lost log is the cause of whatever fails afterwards.
+    fn report(&self, error: &NodeError) {
+        let (cause, is_log_lost) = (chain(error), is_loss(error));
+        warn!(
+            error = cause,
+            "this node does not have its role yet; retrying"
+        );
+        self.shared.role_fault.send_modify(|known| {
+            if is_log_lost || known.as_ref().is_none_or(|known| !known.is_log_lost) {
+                *known = Some(RoleFault { cause, is_log_lost });
+            }
+        });
+    }
+
+    /// Whether this node has a log, or should have one.
+    fn expects_log(&self) -> bool {
+        self.shared.local.borrow().is_manager || self.shared.environment.disk.has_log()
+    }
+
+    /// Starts with the existing log.
+    async fn restart(&mut self) -> Result<(), NodeError> {
         let listener = self.listen().await?;
-        if has_log {
-            self.start(Start::Restart, listener).await?;
-        } else {
-            self.shared.release(false).await?;
-            disk.remove_log()?;
-            self.start(Start::Join, listener).await?;
-            self.shared.change_local(|local| local.is_manager = true)?;
+        self.start(Start::Restart, listener).await.map(drop)
+    }
+
+    /// Becomes a manager, or starts as one again. Without a usable log it gets a new one from the others.
+    async fn become_manager(&mut self, cancel: &CancellationToken) -> Result<(), NodeError> {
+        if self.expects_log() {
+            match self.restart().await {
+                Err(error) if is_loss(&error) => self.report(&error),
+                done => return done,
+            }
         }
-        info!("is a manager");
-        Ok(())
+        let Some(start) = cancel
+            .run_until_cancelled(self.ask_for_log())
+            .await
+            .transpose()?
+        else {
+            return Ok(());
+        };
+        let listener = self.listen().await?;
+        let Environment { disk, clock, .. } = &self.shared.environment;
+        if let Some(kept) = disk.set_log_aside(clock.now())? {
+            warn!(kept = %kept.display(), "replacing the damaged log with a copy from the other managers");
+        }
+        self.shared.role_fault.send_replace(None);
+        self.start(start, listener).await.map(drop)
+    }
+
+    /// Returns when it is safe to start with an empty log.
+    async fn ask_for_log(&self) -> Result<Start, NodeError> {
+        self.wait_for_certificate().await?;
+        // Try the port before anything is given up.
+        drop(self.listen().await?);
+        if let Some(epoch) = self.epoch_of_pair().await {
+            return Ok(Start::Rejoin { epoch });
+        }
+        self.shared.release(false).await?;
+        Ok(Start::Join)
+    }
+
+    /// The epoch of the other manager, if it and this node are the only voters. It cannot release this node without a
+    /// majority, and need not: nothing was agreed without it, so its log is complete.
+    async fn epoch_of_pair(&self) -> Option<u64> {
+        let view = Arc::clone(&self.shared.view.borrow());
+        let managers = view
+            .members
+            .values()
+            .filter(|one| one.role == Role::Manager);
+        let others: Vec<_> = managers.filter(|one| one.id != self.shared.id).collect();
+        let [other] = others[..] else { return None };
+        let asking = self
+            .shared
+            .client
+            .health(other.id, other.control, RETRY_INTERVAL);
+        let health = asking.await.ok()?;
+        let is_pair = health.voters == BTreeSet::from([other.id, self.shared.id]);
+        health.epoch.filter(|_| is_pair)
     }
 
     /// Becomes a worker, when the other managers no longer need this one.
-    async fn become_worker(&mut self) -> Result<(), NodeError> {
-        if self.shared.release(true).await? == Released::Wanted {
+    async fn become_worker(&mut self, cancel: &CancellationToken) -> Result<(), NodeError> {
+        if !self.expects_log() {
+            return Ok(());
+        }
+        let shared = Arc::clone(&self.shared);
+        let is_free = async || {
+            let released = cancel.run_until_cancelled(shared.release(true)).await;
+            released.transpose().map(|it| it == Some(Released::Free))
+        };
+        if self.running.is_some() && !is_free().await? {
             return Ok(());
         }
         self.end().await;
-        let forgotten = self.delete_released_log().await;
-        if self.shared.local.borrow().is_manager {
+        match is_free().await {
+            Ok(true) => {
+                shared.environment.disk.remove_log()?;
+                shared.change_local(|local| local.is_manager = false);
+                info!("is a worker");
+                Ok(())
+            }
             // It was promoted again, or no manager could confirm the demotion: the others may need it.
-            self.become_manager().await?;
+            unreleased => self.become_manager(cancel).await.and(unreleased.map(drop)),
         }
-        forgotten
-    }
-
-    /// Deletes the log of a node that no longer runs as a manager, when the managers have released it.
-    async fn delete_released_log(&mut self) -> Result<(), NodeError> {
-        let disk = &self.shared.environment.disk;
-        if !self.shared.local.borrow().is_manager && !disk.has_log() {
-            return Ok(());
-        }
-        if self.shared.release(true).await? == Released::Free {
-            disk.remove_log()?;
-            self.shared.change_local(|local| local.is_manager = false)?;
-            info!("is a worker");
-        }
-        Ok(())
     }
 
     /// Other managers accept only nodes with a manager's certificate.
@@ -189,12 +262,14 @@ impl ManagerRole {
             address: self.shared.local.borrow().control,
             timing: environment.timing,
             compaction: environment.compaction,
+            vault: environment.disk.vault().clone(),
         };
         let link = Link::new(self.shared.client.clone());
         let consensus = Consensus::start(start, options, link).await?;
         let (clock, down) = (environment.clock.clone(), environment.down.clone());
         let manager = Manager::new(consensus.clone(), clock.clone(), down)
-            .with_peers(self.shared.client.clone());
+            .with_peers(self.shared.client.clone())
+            .with_occupancy(environment.occupancy.clone());
         let tls = self.shared.tls.subscribe();
         let service = Service::new(Arc::new(manager.clone()), tls, clock, environment.limits);
         let counters = service.counters();
@@ -211,6 +286,8 @@ impl ManagerRole {
             cancel,
             tasks,
         });
+        self.shared.change_local(|local| local.is_manager = true);
+        info!("is a manager");
         self.shared.managing.send_replace(Some(Managing {
             manager: manager.clone(),
             counters,
@@ -234,7 +311,6 @@ impl ManagerRole {
     }
 }
 
-fn report(error: &NodeError, message: &'static str) {
-    let error: &dyn std::error::Error = error;
-    warn!(error, "{message}");
+fn is_loss(error: &NodeError) -> bool {
+    matches!(error, NodeError::Consensus(OpenError::Store(fault)) if fault.is_loss())
 }

@@ -13,7 +13,7 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 use tracing::warn;
 
-use super::Disk;
+use super::{Disk, RETRY_INTERVAL};
 
 /// Pause after a write, as a multiple of the time that the write took: the whole view is written, and thousands of
 /// changes in a row would otherwise leave no time for anything else.
@@ -44,12 +44,16 @@ impl ViewFile {
     /// Saves the newest view until `cancel`, including the last one.
     pub(super) async fn keep(&self, cancel: CancellationToken) {
         let mut view = self.view.clone();
-        view.mark_unchanged();
+        view.mark_changed();
         let saving = async {
             while view.changed().await.is_ok() {
                 let saved = Arc::clone(&view.borrow_and_update());
                 let begun = Instant::now();
-                self.save_if(|_, _| true);
+                if !self.save() {
+                    sleep(RETRY_INTERVAL).await;
+                    view.mark_changed();
+                    continue;
+                }
                 let took = begun.elapsed();
                 let rest = (took * REST).min(LONGEST_REST);
                 sleep(took.min(rest)).await;
@@ -60,10 +64,18 @@ impl ViewFile {
             }
         };
         cancel.run_until_cancelled(saving).await;
-        if view.has_changed().unwrap_or(true) {
-            self.save_if(|_, _| true);
-        }
+        self.save();
         *self.written() = None;
+    }
+
+    /// Notes that the file has the present view.
+    pub(super) fn mark_saved(&self) {
+        *self.written() = Some(Arc::clone(&self.view.borrow()));
+    }
+
+    /// Saves the view now. False if that has failed.
+    pub(super) fn save(&self) -> bool {
+        self.save_if(|_, _| true)
     }
 
     /// Saves the view now, unless the file has its leases.
@@ -72,22 +84,22 @@ impl ViewFile {
     }
 
     /// Saves a view that is newer than the written one, if `is_needed(written, newest)`.
-    fn save_if(&self, is_needed: impl Fn(&ClusterView, &ClusterView) -> bool) {
+    fn save_if(&self, is_needed: impl Fn(&ClusterView, &ClusterView) -> bool) -> bool {
         let mut written = self.written();
         let newest = Arc::clone(&self.view.borrow());
         if !written
             .as_ref()
             .is_some_and(|old| !Arc::ptr_eq(old, &newest) && is_needed(old, &newest))
         {
-            return;
+            return true;
         }
-        match self.disk.save_view(&newest) {
-            Ok(()) => *written = Some(newest),
-            Err(error) => {
-                let error: &dyn std::error::Error = &error;
-                warn!(error, "a restart would begin with an older view");
-            }
+        if let Err(error) = self.disk.save_view(&newest) {
+            let error: &dyn std::error::Error = &error;
+            warn!(error, "a restart would begin with an older view; retrying");
+            return false;
         }
+        *written = Some(newest);
+        true
     }
 
     fn written(&self) -> MutexGuard<'_, Option<Arc<ClusterView>>> {

@@ -14,9 +14,10 @@ use overlay_files::if_exists;
 use zeroize::Zeroizing;
 
 use super::{Credentials, CredentialsError};
+use crate::lock::{Vault, VaultError};
 
 const FILE: &str = "node.pem";
-const UNFINISHED: &str = "node.pem.new";
+const UNFINISHED: &str = "node.new";
 /// The format that is written, and the newest that is read.
 const FORMAT: u64 = 1;
 const FORMAT_LINE: &str = "format: ";
@@ -27,6 +28,7 @@ const LONGEST: usize = 256 << 10;
 #[derive(Clone, Debug)]
 pub struct Files {
     directory: PathBuf,
+    vault: Vault,
 }
 
 /// The credentials could not be saved or loaded.
@@ -47,16 +49,21 @@ pub enum FileError {
         mode: u32,
     },
     /// The contents are invalid.
-    #[error(
-        "the credentials in {} cannot be used; bring the file back from a copy; a worker can also leave \
-         the cluster and join again", .path.display()
-    )]
+    #[error("the credentials in {} are damaged", .path.display())]
     Contents {
         /// The file.
         path: PathBuf,
         /// What is wrong.
         #[source]
         source: CredentialsError,
+    },
+    /// The file is encrypted, and cannot be decrypted.
+    #[error("the credentials in {} cannot be read", .path.display())]
+    Encrypted {
+        /// The file.
+        path: PathBuf,
+        /// The reason.
+        source: VaultError,
     },
     /// A newer release wrote it.
     #[error(
@@ -76,12 +83,22 @@ impl Files {
     pub fn new(directory: &Path) -> Self {
         Self {
             directory: directory.to_owned(),
+            vault: Vault::default(),
         }
+    }
+
+    /// The same, encrypted while autolock is on.
+    pub(crate) fn with_vault(self, vault: Vault) -> Self {
+        Self { vault, ..self }
+    }
+
+    pub(crate) fn path(&self) -> PathBuf {
+        self.directory.join(FILE)
     }
 
     /// Loads the saved credentials, if there are any.
     pub fn load(&self) -> Result<Option<Credentials>, FileError> {
-        let path = self.directory.join(FILE);
+        let path = self.path();
         let failed = |operation| overlay_files::FileError::of(operation, &path);
         let Some(file) = if_exists(File::open(&path)).map_err(failed("open"))? else {
             return Ok(None);
@@ -91,10 +108,15 @@ impl Files {
             return Err(FileError::Open { path, mode });
         }
         // The buffer never grows, so no copy of the key stays behind.
-        let mut text = Zeroizing::new(String::with_capacity(LONGEST + 1));
+        let mut stored = Zeroizing::new(Vec::with_capacity(LONGEST + 1));
         file.take(LONGEST as u64)
-            .read_to_string(&mut text)
+            .read_to_end(&mut stored)
             .map_err(failed("read"))?;
+        let clear = match self.vault.decode(&stored) {
+            Ok(clear) => clear,
+            Err(source) => return Err(FileError::Encrypted { path, source }),
+        };
+        let text = String::from_utf8_lossy(&clear);
         if let Some(found) = format(&text).filter(|found| *found > FORMAT) {
             return Err(FileError::Newer { path, found });
         }
@@ -105,10 +127,9 @@ impl Files {
 
     /// Replaces the saved credentials. They are durable when this returns.
     pub fn save(&self, credentials: &Credentials) -> Result<(), FileError> {
-        let (path, unfinished) = (self.directory.join(FILE), self.directory.join(UNFINISHED));
         let first_line = format!("{FORMAT_LINE}{FORMAT}\n");
         let text = Zeroizing::new([&first_line, credentials.to_pem().as_str()].concat());
-        Ok(overlay_files::replace(&path, &unfinished, text.as_bytes())?)
+        Ok(self.vault.write(&self.path(), text.as_bytes())?)
     }
 
     /// Deletes the credentials; missing ones are no error.

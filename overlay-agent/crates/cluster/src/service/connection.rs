@@ -34,10 +34,14 @@ use super::{
     Counter, Managers, Peer, Service,
     admission::Slot,
     agents::{AgentConnection, refuse_copy},
+    deadline::{self, LastEvent},
     headers::{add_agent, add_original},
     limits::HEAD,
 };
-use crate::{pki::peer_identity, underlay::BoxStream};
+use crate::{
+    pki::{peer_identity, tls::alert},
+    underlay::BoxStream,
+};
 
 /// A new, unauthenticated connection.
 pub(super) struct NewConnection {
@@ -59,7 +63,8 @@ pub(super) async fn serve<M: Managers>(
         slot,
     } = connection;
     let counters = &service.counters;
-    let Some(stream) = handshake(&service, stream, &cancel).await else {
+    let last_event = &LastEvent::now();
+    let Some(stream) = handshake(&service, stream, address, &cancel).await else {
         return;
     };
     let chain = stream.get_ref().1.peer_certificates();
@@ -87,12 +92,16 @@ pub(super) async fn serve<M: Managers>(
         let agent = agent.as_ref();
         let original = agent.and_then(|agent| agent.ask(managers, request.headers(), clock.now()));
         let refused = original.filter(|_| request.method() != Method::GET);
-        let answering = router.call(request);
+        let deadline = last_event.deadline(request.headers());
+        let answering = deadline::until(deadline, router.call(request));
         async move {
             let mut response = match refused {
                 Some(original) => refuse_copy(original).into_response(),
-                None => answering.await?,
+                None => answering
+                    .await
+                    .unwrap_or_else(|expired| Ok(expired.into_response()))?,
             };
+            last_event.update();
             if agent.is_some() {
                 add_agent(response.headers_mut(), clock.now());
             }
@@ -132,6 +141,7 @@ pub(super) async fn serve<M: Managers>(
 async fn handshake<M: Managers>(
     service: &Service<M>,
     stream: BoxStream,
+    address: SocketAddr,
     cancel: &CancellationToken,
 ) -> Option<TlsStream<BoxStream>> {
     let config = Arc::clone(service.tls.borrow().server());
@@ -148,6 +158,9 @@ async fn handshake<M: Managers>(
         Ok(Err(error)) => {
             debug!(%error, "a handshake with the manager failed");
             service.counters.count(Counter::HandshakeFailed);
+            if alert(&error).is_some() {
+                service.managers.rejected_by(address.ip().to_canonical());
+            }
             None
         }
         Err(_elapsed) => {

@@ -167,6 +167,7 @@ impl Managers for FakeManager {
         let authority = &state.world.authority;
         let issued = authority.issue(&host.csr, node, host.role, NOW, LIFETIME);
         let joined = Joined {
+            autolock: None,
             node,
             certificate: issued
                 .map_err(|error| ServiceError::new(ErrorKind::Malformed, chain(&error)))?,
@@ -188,6 +189,7 @@ impl Managers for FakeManager {
         let authority = &state.world.authority;
         let issued = authority.issue(&csr, node, role, NOW, LIFETIME);
         Ok(Renewed {
+            autolock: None,
             certificate: issued
                 .map_err(|error| ServiceError::new(ErrorKind::Malformed, chain(&error)))?,
             bundle: state.world.bundle.clone(),

@@ -6,6 +6,7 @@
 //! | `overlay-clock` | its clock, seconds since 1970 |
 //! | `overlay-commands` | the newest [`COMMANDS`] that it understands |
 //! | `overlay-run`, `overlay-run-seconds` | a number that its process has chosen, and how long that has run |
+//! | `overlay-timeout-ms` (requests) | the request's [deadline](super::deadline) |
 //! | `overlay-original` (responses) | the address of the original machine, if the client is a copy of it |
 //!
 //! Nodes send them with each request, managers with each response to a node; older agents do not. They are only
@@ -26,6 +27,7 @@ const RUN: &str = "overlay-run";
 const LASTED: &str = "overlay-run-seconds";
 const ORIGINAL: &str = "overlay-original";
 const KNOWN: &str = "overlay-commands";
+const TIMEOUT: &str = "overlay-timeout-ms";
 
 /// The generation of commands in the managers' log. A manager that does not understand a command stops, so one of a newer
 /// generation may only be proposed when all managers know it.
@@ -34,7 +36,14 @@ const KNOWN: &str = "overlay-commands";
 /// |---|---|
 /// | 1 | the first release |
 /// | 2 | published ranges of ports, clients that may use a port, removal of a port at one address, and preferred virtual addresses |
-pub const COMMANDS: u32 = 2;
+/// | 3 | autolock, and the limit for networks of workers |
+pub const COMMANDS: u32 = AUTOLOCK;
+
+/// Generation 2 of [`COMMANDS`].
+pub const PORT_RANGES: u32 = 2;
+
+/// Generation 3 of [`COMMANDS`].
+pub const AUTOLOCK: u32 = 3;
 
 /// The longest version that is accepted.
 const MAX_VERSION: usize = 64;
@@ -93,9 +102,19 @@ pub(crate) fn add_agent(headers: &mut HeaderMap, clock: u64) {
     headers.insert(LASTED, begun.elapsed().as_secs().into());
 }
 
+/// Adds the time from the last event on the connection until the client gives up.
+pub(crate) fn add_timeout(headers: &mut HeaderMap, timeout: Duration) {
+    let milliseconds = u64::try_from(timeout.as_millis()).unwrap_or(u64::MAX);
+    headers.insert(TIMEOUT, milliseconds.into());
+}
+
+pub(super) fn timeout(headers: &HeaderMap) -> Option<Duration> {
+    read(headers, TIMEOUT).map(Duration::from_millis)
+}
+
 /// Whether a manager knows commands with preferred virtual addresses; others ignore these.
 pub(crate) fn knows_vips(headers: &HeaderMap) -> bool {
-    read::<u32>(headers, KNOWN).is_some_and(|known| known >= 2)
+    read::<u32>(headers, KNOWN).is_some_and(|known| known >= PORT_RANGES)
 }
 
 /// The address of the original, if the manager reports that this client is a copy.

@@ -12,7 +12,7 @@ use overlay_model::{NodeId, RequestId, Role};
 use serde::{Serialize, de::DeserializeOwned};
 
 use super::{
-    ErrorKind, Host, Indexed, Joined, KnownAgents, RaftCall, Released, Relocated, Renewed,
+    ErrorKind, Health, Host, Indexed, Joined, KnownAgents, RaftCall, Released, Relocated, Renewed,
     ServiceError,
 };
 use crate::pki::JoinTokens;
@@ -65,6 +65,8 @@ pub struct Joining {
     pub host: Host,
     /// Its source address.
     pub from: SocketAddr,
+    /// The newest [`COMMANDS`](super::COMMANDS) that it understands; 0: it does not say.
+    pub commands: u32,
 }
 
 /// The manager behind the service. A manager that does not lead refuses what the leader must decide, with
@@ -95,7 +97,7 @@ pub trait Managers: Send + Sync + 'static {
     /// The valid join tokens: only the leader knows them.
     fn tokens(&self) -> impl Future<Output = Result<JoinTokens, ServiceError>> + Send;
 
-    /// Creates a node. The same identifier gives the same node.
+    /// Creates a node. The same identifier, key and role give the same node.
     fn join(&self, host: Joining) -> impl Future<Output = Result<Joined, ServiceError>> + Send;
 
     /// Issues a new certificate for the key of `csr` (PKCS #10 in PEM, not validated yet), with the node's current
@@ -159,6 +161,14 @@ pub trait Managers: Send + Sync + 'static {
     fn take_backup(&self, _from: NodeId, _sealed: &[u8]) -> Result<(), ServiceError> {
         self.expects_backups()
     }
+
+    /// What this manager observes about itself; no other manager is asked.
+    fn health(&self) -> impl Future<Output = Result<Health, ServiceError>> + Send {
+        ready(Err(ServiceError::unavailable("this manager has no log")))
+    }
+
+    /// Reports that the client at this address has rejected this manager's certificate.
+    fn rejected_by(&self, _client: IpAddr) {}
 
     /// Passes a message of another manager to consensus.
     fn raft(

@@ -10,6 +10,7 @@
 //! | `POST /v1/request` | nodes; managers for most | a reply of the state machine |
 //! | `POST /v1/backup` | nodes | a sealed backup, if there is a newer one |
 //! | `POST /v1/backup/return` | nodes | returns their backup to a manager that is being restored |
+//! | `POST /v1/health` | nodes | whether this manager votes, has a leader, and can write |
 //! | `POST /v1/raft/{append,vote,snapshot}` | managers | consensus messages |
 //!
 //! [`Managers`] is the interface to the manager. Every host can reach the port, so no input is trusted, awaited or
@@ -22,12 +23,14 @@ mod authorisation;
 mod backup;
 mod connection;
 mod counters;
+mod deadline;
 mod error;
 #[cfg(test)]
 pub(crate) mod fake;
 pub(crate) mod headers;
 mod limits;
 mod managers;
+mod path;
 mod routes;
 #[cfg(test)]
 pub(crate) mod testing;
@@ -45,12 +48,13 @@ pub(crate) use backup::BackupRequest;
 pub use counters::{Counter, Counters};
 pub(crate) use error::ErrorBody;
 pub use error::{ErrorKind, ServiceError};
-pub use headers::{AgentInfo, COMMANDS};
+pub use headers::{AUTOLOCK, AgentInfo, COMMANDS, PORT_RANGES};
 pub use limits::Limits;
 pub use managers::{Caller, Changes, Joining, Managers, MemberStatus, Privilege};
+pub use path::Path;
 use tokio::sync::watch::Receiver;
 pub use wire::{
-    Host, Indexed, JoinRequest, Joined, Numbered, ReleaseRequest, Released, Relocated,
+    Health, Host, Indexed, JoinRequest, Joined, Numbered, ReleaseRequest, Released, Relocated,
     RenewRequest, Renewed, TypedToken,
 };
 

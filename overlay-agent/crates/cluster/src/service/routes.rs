@@ -18,9 +18,9 @@ use tokio_util::sync::CancellationToken;
 use tracing::{debug, info};
 
 use super::{
-    Caller, Counter, ErrorBody, ErrorKind, Host, JoinRequest, Joined, Joining, Managers, Numbered,
-    Peer, Privilege, RaftCall, ReleaseRequest, Released, Relocated, RenewRequest, Renewed, Route,
-    Service, ServiceError, TypedToken,
+    Caller, Counter, ErrorBody, ErrorKind, Health, Host, JoinRequest, Joined, Joining, Managers,
+    Numbered, Path, Peer, Privilege, RaftCall, ReleaseRequest, Released, Relocated, RenewRequest,
+    Renewed, Route, Service, ServiceError, TypedToken,
     authorisation::status_for,
     authorise, backup, effective_role,
     error::UNKNOWN_PATH,
@@ -29,19 +29,22 @@ use super::{
 };
 
 pub(super) fn router<M: Managers>(service: Arc<Service<M>>, cancel: CancellationToken) -> Router {
-    let raft = |call| post(move |state, peer, body| raft::<M>(call, state, peer, body));
-    Router::new()
-        .route("/v1/join", post(join::<M>))
-        .route("/v1/renew", post(renew::<M>))
-        .route("/v1/release", post(release::<M>))
-        .route("/v1/relocate", post(relocate::<M>))
-        .route("/v1/watch", get(watch::<M>))
-        .route("/v1/request", post(request::<M>))
-        .route("/v1/backup", post(backup::fetch::<M>))
-        .route("/v1/backup/return", post(backup::give_back::<M>))
-        .route(RaftCall::Append.path(), raft(RaftCall::Append))
-        .route(RaftCall::Vote.path(), raft(RaftCall::Vote))
-        .route(RaftCall::Snapshot.path(), raft(RaftCall::Snapshot))
+    let handler = |path| match path {
+        Path::Join => post(join::<M>),
+        Path::Renew => post(renew::<M>),
+        Path::Release => post(release::<M>),
+        Path::Relocate => post(relocate::<M>),
+        Path::Watch => get(watch::<M>),
+        Path::Request => post(request::<M>),
+        Path::Backup => post(backup::fetch::<M>),
+        Path::ReturnBackup => post(backup::give_back::<M>),
+        Path::Health => post(health::<M>),
+        Path::Raft(call) => post(move |state, peer, body| raft::<M>(call, state, peer, body)),
+    };
+    let add = |router: Router<_>, path: Path| router.route(path.as_str(), handler(path));
+    Path::ALL
+        .into_iter()
+        .fold(Router::new(), add)
         .fallback(no_such_path)
         .method_not_allowed_fallback(no_such_method)
         .layer(Extension(cancel))
@@ -60,13 +63,20 @@ async fn join<M: Managers>(
     service.allow(&peer, Route::Join)?;
     let body = service.receive(body, Route::Join, None).await?;
     let role = service.role_by_token(&body).await?;
-    let JoinRequest { id, csr, host, .. } = service.parse(&body)?;
+    let JoinRequest {
+        id,
+        csr,
+        host,
+        commands,
+        token: _,
+    } = service.parse(&body)?;
     let joining = Joining {
         id,
         role,
         csr,
         host,
         from: peer.address,
+        commands,
     };
     let joined = service.managers.join(joining).await?;
     service.counters.count(Counter::Joined);
@@ -150,6 +160,14 @@ async fn request<M: Managers>(
         .request(caller, id, request)
         .await
         .map(Json)
+}
+
+async fn health<M: Managers>(
+    State(service): State<Arc<Service<M>>>,
+    Extension(peer): Extension<Peer>,
+) -> Answer<Health> {
+    service.node(&peer, Route::Watch)?;
+    service.managers.health().await.map(Json)
 }
 
 async fn raft<M: Managers>(

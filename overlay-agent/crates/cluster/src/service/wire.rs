@@ -1,6 +1,7 @@
 //! JSON messages between nodes and managers.
 
 use std::{
+    collections::BTreeSet,
     fmt,
     net::{IpAddr, SocketAddr},
 };
@@ -9,7 +10,10 @@ use overlay_model::{Availability, NodeId, RequestId};
 use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
 
-use crate::pki::{JoinToken, TokenError, TrustBundle};
+use crate::{
+    pki::{JoinToken, TokenError, TrustBundle},
+    state::Autolock,
+};
 
 /// A host requests to join.
 #[derive(Debug, Serialize, Deserialize)]
@@ -22,6 +26,9 @@ pub struct JoinRequest {
     pub csr: String,
     /// The properties of the host.
     pub host: Host,
+    /// The newest [`COMMANDS`](super::COMMANDS) that it understands. Hosts of 0.1.0 do not say.
+    #[serde(default)]
+    pub commands: u32,
 }
 
 /// The properties of a host, as reported by itself.
@@ -58,6 +65,9 @@ pub struct Joined {
     /// The address from which the host has asked, as the manager sees it. Older managers do not tell.
     #[serde(default)]
     pub seen: Option<IpAddr>,
+    /// For a manager, if autolock is on.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub autolock: Option<Autolock>,
 }
 
 /// A node requests a new certificate.
@@ -74,6 +84,9 @@ pub struct Renewed {
     pub certificate: String,
     /// The roots to trust.
     pub bundle: TrustBundle,
+    /// For a manager, if autolock is on.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub autolock: Option<Autolock>,
 }
 
 /// A node asks whether the managers no longer need its log.
@@ -97,6 +110,21 @@ pub enum Released {
 /// The managers have stored the node's addresses.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize, Deserialize)]
 pub struct Relocated {}
+
+/// What a manager has just observed about itself.
+#[derive(Clone, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
+pub struct Health {
+    /// The managers that vote, according to its log.
+    pub voters: BTreeSet<NodeId>,
+    /// Whether it follows a leader, or leads a majority.
+    pub has_leader: bool,
+    /// Distinguishes its log from those of other swarms.
+    pub epoch: Option<u64>,
+    /// Why its log cannot be used.
+    pub log_fault: Option<String>,
+    /// Why its disk takes no write.
+    pub disk_fault: Option<String>,
+}
 
 /// A request with an identifier, so that a repeated one is not executed again.
 #[derive(Clone, Debug, Serialize, Deserialize)]

@@ -201,6 +201,16 @@ pub enum Change {
         /// The service.
         service: ServiceId,
     },
+    /// Limits the networks that a worker may create.
+    SetWorkerNetworks {
+        /// The limit for each worker.
+        limit: u32,
+    },
+    /// Turns autolock on or off, or replaces its key.
+    SetAutolock {
+        /// The unlock key, 256 random bits; `None`: off.
+        key: Option<Secret<[u8; 32]>>,
+    },
 }
 
 /// The initial settings of a cluster.
@@ -296,4 +306,7 @@ pub struct CreateNetwork {
     pub options: BTreeMap<String, String>,
     /// Routes of the requesting host: subnets must not overlap them. Default routes are ignored.
     pub host_routes: Vec<IpNet>,
+    /// The worker that has asked for it; `None`: a manager. The leader sets this.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub creator: Option<NodeId>,
 }

@@ -23,6 +23,7 @@ mod rest;
 mod ring;
 mod secret;
 mod services;
+mod settings;
 mod takeover;
 #[cfg(test)]
 mod tests;
@@ -42,6 +43,7 @@ use self::{
     networks::Networks,
     ring::Ring,
     services::Services,
+    settings::Settings,
 };
 pub use self::{
     command::{Authority, Change, Command, CreateNetwork, Init, Join, Request},
@@ -56,6 +58,7 @@ pub use self::{
     reply::Reply,
     secret::Secret,
     services::{CreateService, HealthEdit, PortPattern, ServiceEdit, ServiceRefusal},
+    settings::Autolock,
     times::Times,
     trust::Trust,
     view::{ViewChange, ViewDelta, ViewGap, ViewUpdate},
@@ -73,7 +76,8 @@ pub struct State {
     cluster: Option<Cluster>,
     answers: Answers,
     history: History,
-    /// Position in the log of the last command with preferred virtual addresses; 0: there was none.
+    /// Position in the log of the last command that an earlier release would apply differently, or not at all; 0: there
+    /// was none.
     #[serde(default, skip_serializing_if = "is_zero")]
     preferring: u64,
 }
@@ -102,6 +106,8 @@ struct Cluster {
     /// Whether there is an ingress network, or was one that a user removed.
     #[serde(default)]
     had_ingress: bool,
+    #[serde(default, skip_serializing_if = "Settings::is_default")]
+    settings: Settings,
 }
 
 impl State {
@@ -120,7 +126,11 @@ impl State {
             vips: request.vips,
             ..Entry::new(index, request.at)
         };
-        if !entry.vips.is_empty() {
+        let is_new = matches!(
+            request.change,
+            Change::SetWorkerNetworks { .. } | Change::SetAutolock { .. }
+        );
+        if is_new || !entry.vips.is_empty() {
             self.preferring = index;
         }
         let answer = self.change(&mut entry, request.change);
@@ -140,8 +150,8 @@ impl State {
         self.applied
     }
 
-    /// Position in the log of the last command with preferred virtual addresses; 0: there was none.
-    pub fn last_preference(&self) -> u64 {
+    /// Position in the log of the last command that an earlier release must not apply; 0: there was none.
+    pub fn last_incompatible(&self) -> u64 {
         self.preferring
     }
 
@@ -282,6 +292,7 @@ impl Cluster {
             pools: pool::complete(init.pools, init.cluster)?,
             services: Services::default(),
             had_ingress: false,
+            settings: Settings::default(),
         };
         if let Some(id) = init.ingress {
             cluster.create_network(entry, &CreateNetwork::ingress(id, init.host_routes))?;
@@ -328,6 +339,15 @@ impl Cluster {
                 self.ring.retire(oldest)
             }
             Change::SetTimes(times) => self.times.change(times),
+            Change::SetWorkerNetworks { limit } => {
+                self.settings.worker_networks = Some(limit);
+                Ok(())
+            }
+            Change::SetAutolock { key } => {
+                let index = entry.index;
+                self.settings.autolock = Autolock { key, index };
+                Ok(())
+            }
             Change::RemoveNetwork { network, endpoints } => {
                 self.remove_network(entry, network, endpoints)
             }

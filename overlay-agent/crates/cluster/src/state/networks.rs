@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use ipnet::IpNet;
-use overlay_model::{ClusterNetwork, NetworkId, Vni, is_name};
+use overlay_model::{ClusterNetwork, NetworkId, NodeId, Vni, is_name};
 use serde::{Deserialize, Serialize};
 
 use super::{
@@ -25,6 +25,9 @@ const FIRST_VNI: u32 = 4096;
 pub(super) struct NetworkRecord {
     pub(super) network: ClusterNetwork,
     pub(super) leases: LeaseTable,
+    /// The worker that has created it; `None`: a manager.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) creator: Option<NodeId>,
 }
 
 /// All networks, by identifier, name and VNI.
@@ -156,7 +159,11 @@ impl Cluster {
         let leases = LeaseTable::new(&network, &spec.kept);
         let (id, vni) = (network.id, network.network.vni);
         self.had_ingress |= network.ingress;
-        self.networks.insert(NetworkRecord { network, leases });
+        self.networks.insert(NetworkRecord {
+            network,
+            leases,
+            creator: spec.creator,
+        });
         entry.touch([Touch::Network(vni)]);
         Ok(Reply::Network { id, vni })
     }
@@ -254,6 +261,7 @@ impl CreateNetwork {
             labels: BTreeMap::new(),
             options: BTreeMap::new(),
             host_routes: Vec::new(),
+            creator: None,
         }
     }
 

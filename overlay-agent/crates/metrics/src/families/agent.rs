@@ -70,6 +70,16 @@ pub(super) fn families(process: &Process, status: &Status) -> Vec<Family> {
             "Differences that the last audit has repaired",
             audit.last_repaired,
         ),
+        Family::single(
+            "overlay_data_directory_is_writable",
+            "Whether the data directory has just taken a write",
+            status.disk_fault.is_none(),
+        ),
+        Family::single(
+            "overlay_is_outside_swarm",
+            "Whether this node belongs to a swarm but cannot take part, as when it is locked",
+            status.resuming,
+        ),
     ];
     if let Some(last) = audit.last_unix_s {
         families.push(Family::single(

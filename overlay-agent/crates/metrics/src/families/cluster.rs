@@ -47,7 +47,7 @@ pub(super) fn families(cluster: &ClusterStatus) -> Vec<Family> {
 }
 
 /// The managers' log.
-pub(super) fn consensus(consensus: &Consensus) -> [Family; 8] {
+pub(super) fn consensus(consensus: &Consensus) -> [Family; 9] {
     let lags = consensus.lags.iter();
     [
         Family::single(
@@ -80,6 +80,11 @@ pub(super) fn consensus(consensus: &Consensus) -> [Family; 8] {
             "Managers whose votes count",
             consensus.voters,
         ),
+        Family::single(
+            "overlay_consensus_unreachable_managers",
+            "Managers that do not answer, or do not follow the log",
+            consensus.unreachable,
+        ),
         Family::by(
             "manager",
             "overlay_consensus_lag_entries",
@@ -88,7 +93,7 @@ pub(super) fn consensus(consensus: &Consensus) -> [Family; 8] {
         ),
         Family::single(
             "overlay_consensus_is_failed",
-            "Whether this manager cannot write its log",
+            "Whether this manager cannot open or write its log",
             consensus.is_failed,
         ),
     ]

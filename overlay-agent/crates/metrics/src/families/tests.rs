@@ -55,6 +55,8 @@ fn status() -> Status {
             ..EncryptionStatus::default()
         }),
         resuming: false,
+        locked: false,
+        disk_fault: None,
         cluster: Some(ClusterStatus {
             node_id: NodeId::from_random(1),
             role: Role::Manager,

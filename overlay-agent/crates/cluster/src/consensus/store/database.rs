@@ -16,9 +16,11 @@ use tokio::task;
 
 use super::{
     super::StoreError,
-    FileMedium, Medium,
+    FileMedium, Medium, encryption, medium,
     tables::{FORMAT, LOG, META, PROBE, SNAPSHOT, decode, encode, meta},
 };
+
+use crate::{lock::Vault, writes};
 
 /// Size of the page cache, bytes.
 const CACHE: usize = 4 << 20;
@@ -37,9 +39,7 @@ pub(crate) struct Store {
 impl Store {
     /// Creates the file of a manager that is in no swarm yet, or opens one that was created but never used.
     pub(crate) fn create(medium: FileMedium, id: NodeId, epoch: u64) -> Result<Self, StoreError> {
-        let made = medium.create(&builder(), |database| {
-            fill(database, id, epoch).map_err(|error| fault("make", medium.path(), error))
-        });
+        let made = medium.create(|database| fill(database, id, epoch));
         match made {
             Err(exists @ StoreError::Exists { .. }) => {
                 let store = Self::open(medium, id)?;
@@ -82,6 +82,31 @@ impl Store {
         drop(slot);
         self.take_fault();
         self.probe()
+    }
+
+    /// Encrypts or decrypts what was stored before autolock changed. The file is replaced, because its free pages hold
+    /// old values.
+    pub(crate) fn convert(&self) -> Result<(), StoreError> {
+        let vault = self.vault();
+        if self.read(|from| encryption::is_current(&vault, from))? {
+            return Ok(());
+        }
+        let mut slot = self
+            .database
+            .write()
+            .unwrap_or_else(PoisonError::into_inner);
+        let copied = medium::replace(self.path(), |to| {
+            let from = slot.as_ref().ok_or(redb::Error::DatabaseClosed)?;
+            guarded(|| encryption::copy(&vault, &from.begin_read()?, to))
+        });
+        // Also after an error: the file may have been replaced.
+        close(slot.take());
+        *slot = Some(open(&*self.medium)?);
+        copied
+    }
+
+    pub(super) fn vault(&self) -> Vault {
+        self.medium.vault()
     }
 
     /// Closes the database; every later use fails.
@@ -128,6 +153,7 @@ impl Store {
         change: impl FnOnce(&WriteTransaction) -> Result<R, redb::Error>,
     ) -> Result<R, StoreError> {
         self.with("write", |database| {
+            writes::check(self.path())?;
             commit(database, Durability::Immediate, change)
         })
     }
@@ -166,7 +192,8 @@ impl Store {
         self.later(move |store| store.note(change)).await
     }
 
-    async fn later<R: Send + 'static>(
+    /// Runs `work` on a blocking thread.
+    pub(crate) async fn later<R: Send + 'static>(
         self: Arc<Self>,
         work: impl FnOnce(&Self) -> Result<R, StoreError> + Send + 'static,
     ) -> Result<R, StoreError> {

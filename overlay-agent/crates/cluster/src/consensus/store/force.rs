@@ -19,12 +19,15 @@ use super::{
         types::{Entry, LogId, Membership, Peer, RaftId, SnapshotMeta, StoredMembership, Vote},
     },
     FileMedium, Medium as _, Store,
-    database::{builder, commit, fault, fill},
+    database::{commit, fill},
+    encryption::stored_form,
     log::{entry, last_log_id, single},
     machine::{Payload, prepare, stored},
     snapshot_buffer::LIMIT,
     tables::{LOG, META, SNAPSHOT, encode, meta, snapshot},
 };
+
+use crate::lock::Vault;
 
 /// More than the number of entries that a manager can write without the others' knowledge.
 const FURTHER: u64 = 1 << 32;
@@ -96,7 +99,7 @@ impl Store {
             state: state.snapshot().map_err(self.unusable("take"))?,
         };
         beginning.check(self.path())?;
-        self.write(|transaction| beginning.write(transaction))
+        self.write(|transaction| beginning.write(&self.vault(), transaction))
     }
 
     /// This manager's data, with every entry of the log applied.
@@ -108,6 +111,7 @@ impl Store {
             }
             None => (S::default(), None),
         };
+        let vault = self.vault();
         let (entries, last, vote) = self.read(|transaction| {
             let vote: Option<Vote> = single(transaction, meta::VOTE)?;
             let next = covered.map_or(0, |covered| covered.index + 1);
@@ -117,9 +121,13 @@ impl Store {
                 if place.value() != index {
                     return Err(redb::Error::Corrupted(format!("entry {index} is missing")));
                 }
-                entries.push(entry(index, bytes.value())?);
+                entries.push(entry(&vault, index, bytes.value())?);
             }
-            Ok((entries, last_log_id(transaction)?.max(covered), vote))
+            Ok((
+                entries,
+                last_log_id(&vault, transaction)?.max(covered),
+                vote,
+            ))
         })?;
         for entry in entries {
             let prepared = prepare::<S::Command>(entry)?;
@@ -145,8 +153,12 @@ impl Store {
 ///
 /// # Errors
 /// There is no log, or it cannot be read.
-pub fn latest_state<S: StateMachine>(data_dir: &Path, node: NodeId) -> Result<S, StoreError> {
-    let store = Store::open(FileMedium::new(data_dir), node)?;
+pub fn latest_state<S: StateMachine>(
+    data_dir: &Path,
+    vault: &Vault,
+    node: NodeId,
+) -> Result<S, StoreError> {
+    let store = Store::open(FileMedium::new(data_dir, vault), node)?;
     Ok(store.latest()?.state)
 }
 
@@ -157,11 +169,12 @@ pub fn latest_state<S: StateMachine>(data_dir: &Path, node: NodeId) -> Result<S,
 /// There is no new file; an existing one is unchanged.
 pub fn begin_alone<S: StateMachine>(
     data_dir: &Path,
+    vault: &Vault,
     (id, address): (NodeId, SocketAddr),
     epoch: u64,
     (index, state): (u64, &S),
 ) -> Result<(), StoreError> {
-    let medium = FileMedium::new(data_dir);
+    let medium = FileMedium::new(data_dir, vault);
     let path = medium.path().to_owned();
     let state = state.snapshot().map_err(|error| StoreError::Snapshot {
         operation: "take",
@@ -177,14 +190,11 @@ pub fn begin_alone<S: StateMachine>(
         state,
     };
     beginning.check(&path)?;
-    medium.create(&builder(), |database| {
-        fill(database, id, beginning.epoch)
-            .and_then(|()| {
-                commit(database, Durability::Immediate, |transaction| {
-                    beginning.write(transaction)
-                })
-            })
-            .map_err(|error| fault("make", &path, error))
+    medium.create(|database| {
+        fill(database, id, beginning.epoch)?;
+        commit(database, Durability::Immediate, |transaction| {
+            beginning.write(vault, transaction)
+        })
     })
 }
 
@@ -202,7 +212,7 @@ impl Beginning {
 
     /// Writes a snapshot and no entry. The snapshot already contains the voter: managers that get it later never learn
     /// of the previous ones.
-    fn write(&self, transaction: &WriteTransaction) -> Result<(), redb::Error> {
+    fn write(&self, vault: &Vault, transaction: &WriteTransaction) -> Result<(), redb::Error> {
         let last = LogId::new(CommittedLeaderId::new(self.term, self.id), self.index);
         let voters = vec![BTreeSet::from([self.id])];
         let membership = Membership::new(voters, BTreeMap::from([(self.id, self.peer)]));
@@ -214,7 +224,7 @@ impl Beginning {
         transaction.open_table(LOG)?.retain(|_, _| false)?;
         let mut table = transaction.open_table(SNAPSHOT)?;
         table.insert(snapshot::META, &*encode(&description)?)?;
-        table.insert(snapshot::DATA, &*self.state)?;
+        table.insert(snapshot::DATA, stored_form(vault, &self.state)?.as_slice())?;
         let mut table = transaction.open_table(META)?;
         table.insert(meta::PURGED, &*encode(&last)?)?;
         table.insert(meta::COMMITTED, &*encode(&last)?)?;

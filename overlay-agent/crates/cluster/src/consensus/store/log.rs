@@ -18,8 +18,10 @@ use super::{
         types::{Entry, LogId, StorageError, TypeConfig, Vote},
     },
     Store, Written,
+    encryption::{clear_form, stored_form},
     tables::{LOG, META, decode, encode, meta},
 };
+use crate::lock::Vault;
 
 /// Maximum number of bytes of entries read at once; a single entry may be longer.
 const BATCH: usize = 1 << 20;
@@ -50,6 +52,7 @@ impl LogStore {
         range: (Bound<u64>, Bound<u64>),
         limit: usize,
     ) -> Result<Vec<Entry>, StorageError> {
+        let vault = self.store.vault();
         Arc::clone(&self.store)
             .read_later(move |transaction| {
                 let mut entries = Vec::new();
@@ -61,7 +64,7 @@ impl LogStore {
                     if size > limit && !entries.is_empty() {
                         break;
                     }
-                    entries.push(entry(index.value(), bytes)?);
+                    entries.push(entry(&vault, index.value(), bytes)?);
                 }
                 Ok(entries)
             })
@@ -79,8 +82,8 @@ pub(super) fn single<T: Written>(
     bytes.map(|bytes| decode(name, bytes.value())).transpose()
 }
 
-pub(super) fn entry(index: u64, bytes: &[u8]) -> Result<Entry, redb::Error> {
-    let entry: Entry = decode(&format!("entry {index}"), bytes)?;
+pub(super) fn entry(vault: &Vault, index: u64, stored: &[u8]) -> Result<Entry, redb::Error> {
+    let entry: Entry = decode(&format!("entry {index}"), &clear_form(vault, stored)?)?;
     if entry.log_id.index == index {
         Ok(entry)
     } else {
@@ -91,10 +94,13 @@ pub(super) fn entry(index: u64, bytes: &[u8]) -> Result<Entry, redb::Error> {
     }
 }
 
-pub(super) fn last_log_id(transaction: &ReadTransaction) -> Result<Option<LogId>, redb::Error> {
+pub(super) fn last_log_id(
+    vault: &Vault,
+    transaction: &ReadTransaction,
+) -> Result<Option<LogId>, redb::Error> {
     let table = transaction.open_table(LOG)?;
     match table.last()? {
-        Some((index, bytes)) => Ok(Some(entry(index.value(), bytes.value())?.log_id)),
+        Some((index, bytes)) => Ok(Some(entry(vault, index.value(), bytes.value())?.log_id)),
         None => single(transaction, meta::PURGED),
     }
 }
@@ -134,11 +140,12 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     type LogReader = Self;
 
     async fn get_log_state(&mut self) -> Result<LogState<TypeConfig>, StorageError> {
+        let vault = self.store.vault();
         Arc::clone(&self.store)
-            .read_later(|transaction| {
+            .read_later(move |transaction| {
                 Ok(LogState {
                     last_purged_log_id: single(transaction, meta::PURGED)?,
-                    last_log_id: last_log_id(transaction)?,
+                    last_log_id: last_log_id(&vault, transaction)?,
                 })
             })
             .await
@@ -198,11 +205,12 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             .map(|entry| Ok((entry.log_id.index, encode(&entry)?)))
             .collect::<Result<Vec<_>, redb::Error>>()
             .map_err(|error| unencodable(&error))?;
+        let vault = self.store.vault();
         Arc::clone(&self.store)
             .write_later(move |transaction| {
                 let mut table = transaction.open_table(LOG)?;
                 for (index, bytes) in &rows {
-                    table.insert(index, &**bytes)?;
+                    table.insert(index, stored_form(&vault, bytes)?.as_slice())?;
                 }
                 Ok(())
             })

@@ -2,6 +2,7 @@
 
 use std::{
     collections::BTreeSet,
+    mem,
     sync::{
         Arc, PoisonError, RwLock,
         atomic::{AtomicU64, Ordering},
@@ -25,6 +26,7 @@ use super::{
         },
     },
     SnapshotBuffer, Store,
+    encryption::{clear_form, stored_form},
     snapshot_buffer::LIMIT,
     tables::{SNAPSHOT, decode, encode, snapshot},
 };
@@ -166,7 +168,8 @@ pub(super) fn stored(store: &Store) -> Result<Option<(SnapshotMeta, Vec<u8>)>, S
             return Ok(None);
         };
         let meta = decode("the snapshot's description", meta.value())?;
-        Ok(Some((meta, data.value().to_vec())))
+        let mut data = clear_form(&store.vault(), data.value())?;
+        Ok(Some((meta, mem::take(&mut *data))))
     })
 }
 
@@ -186,7 +189,10 @@ fn keep(store: &Store, meta: &SnapshotMeta, bytes: &[u8]) -> Result<(), StoreErr
             return Ok(());
         }
         table.insert(snapshot::META, &*encode(meta)?)?;
-        table.insert(snapshot::DATA, bytes)?;
+        table.insert(
+            snapshot::DATA,
+            stored_form(&store.vault(), bytes)?.as_slice(),
+        )?;
         Ok(())
     })
 }

@@ -4,9 +4,14 @@ use std::path::{Path, PathBuf};
 
 use redb::{Builder, Database, DatabaseError, backends::FileBackend};
 
-use super::super::StoreError;
+use super::{
+    super::StoreError,
+    database::{builder, fault},
+};
+use crate::{lock::Vault, writes};
 
-const NAME: &str = "managers.redb";
+/// The name of the file.
+pub(crate) const FILE: &str = "managers.redb";
 
 /// A storage for one database.
 pub(crate) trait Medium: Send + Sync + 'static {
@@ -15,43 +20,58 @@ pub(crate) trait Medium: Send + Sync + 'static {
 
     /// Opens the existing database.
     fn open(&self, builder: &Builder) -> Result<Database, DatabaseError>;
+
+    /// Encrypts entries and snapshots.
+    fn vault(&self) -> Vault {
+        Vault::default()
+    }
 }
 
 /// `managers.redb` in a directory.
 pub(crate) struct FileMedium {
     path: PathBuf,
+    vault: Vault,
 }
 
 impl FileMedium {
-    pub(crate) fn new(data_dir: &Path) -> Self {
+    pub(crate) fn new(data_dir: &Path, vault: &Vault) -> Self {
         Self {
-            path: data_dir.join(NAME),
+            path: data_dir.join(FILE),
+            vault: vault.clone(),
         }
     }
 
-    /// Creates the file with the complete result of `content`, or leaves none. Only its owner can read it.
+    /// Creates the file with the complete result of `content`, or leaves none.
     pub(crate) fn create(
         &self,
-        builder: &Builder,
-        content: impl FnOnce(&Database) -> Result<(), StoreError>,
+        content: impl FnOnce(&Database) -> Result<(), redb::Error>,
     ) -> Result<(), StoreError> {
         if self.path.exists() {
             return Err(StoreError::Exists {
                 path: self.path.clone(),
             });
         }
-        let unfinished = self.path.with_extension("new");
-        let failed = StoreError::io("make", &self.path);
-        let file = overlay_files::create(&unfinished).map_err(&failed)?;
-        let backend = FileBackend::new(file)
-            .map_err(|error| super::database::fault("make", &self.path, error))?;
-        let database = builder
-            .create_with_backend(backend)
-            .map_err(|error| super::database::fault("make", &self.path, error))?;
-        content(&database)?;
-        drop(database);
-        overlay_files::rename(&unfinished, &self.path).map_err(&failed)
+        replace(&self.path, content)
     }
+}
+
+/// Puts a new database with the complete result of `content` at `path`. Only its owner can read it.
+pub(super) fn replace(
+    path: &Path,
+    content: impl FnOnce(&Database) -> Result<(), redb::Error>,
+) -> Result<(), StoreError> {
+    let unfinished = path.with_extension("new");
+    let make = || -> Result<(), redb::Error> {
+        writes::check(path)?;
+        let backend = FileBackend::new(overlay_files::create(&unfinished)?)?;
+        content(&builder().create_with_backend(backend)?)?;
+        Ok(overlay_files::rename(&unfinished, path)?)
+    };
+    make().map_err(|error| {
+        // It would keep a full disk full.
+        drop(overlay_files::remove(&unfinished));
+        fault("make", path, error)
+    })
 }
 
 impl Medium for FileMedium {
@@ -61,5 +81,9 @@ impl Medium for FileMedium {
 
     fn open(&self, builder: &Builder) -> Result<Database, DatabaseError> {
         builder.open(&self.path)
+    }
+
+    fn vault(&self) -> Vault {
+        self.vault.clone()
     }
 }

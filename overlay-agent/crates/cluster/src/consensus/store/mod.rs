@@ -4,6 +4,7 @@
 //! for an interrupted commit. So an opened store has everything that was acknowledged.
 
 mod database;
+mod encryption;
 mod epoch;
 mod force;
 mod form;
@@ -18,6 +19,7 @@ mod testing;
 mod tests;
 
 pub use self::force::{begin_alone, further, latest_state};
+pub(crate) use self::medium::FILE;
 #[cfg(test)]
 pub(super) use self::testing::Disk;
 pub(super) use self::{

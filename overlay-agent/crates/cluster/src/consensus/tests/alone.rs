@@ -93,8 +93,22 @@ async fn a_manager_begins_with_a_state_that_it_never_had_a_log_of() {
         data_dir: directory.path().to_owned(),
         ..cluster.options(5)
     };
-    begin_alone(directory.path(), (id(5), address(5)), 0, (1000, &state)).unwrap();
-    begin_alone(directory.path(), (id(5), address(5)), 0, (1000, &state)).unwrap_err();
+    begin_alone(
+        directory.path(),
+        &options.vault,
+        (id(5), address(5)),
+        0,
+        (1000, &state),
+    )
+    .unwrap();
+    begin_alone(
+        directory.path(),
+        &options.vault,
+        (id(5), address(5)),
+        0,
+        (1000, &state),
+    )
+    .unwrap_err();
 
     let plug = cluster.switch.plug(id(5));
     let manager = Consensus::<Table>::start(Start::Restart, options, plug);

@@ -65,6 +65,7 @@ impl Cluster {
 
     pub(in super::super) fn options(&self, number: u64) -> Options {
         Options {
+            vault: crate::lock::Vault::default(),
             data_dir: PathBuf::new(),
             id: id(number),
             address: address(number),

@@ -20,6 +20,7 @@ const ROUNDS: u64 = 5;
 
 fn options(directory: &Path) -> Options {
     Options {
+        vault: crate::lock::Vault::default(),
         data_dir: directory.to_owned(),
         id: id(1),
         address: address(1),

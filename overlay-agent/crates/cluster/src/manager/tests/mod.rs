@@ -2,7 +2,9 @@
 
 mod calendar;
 mod certify;
+mod growth;
 mod identity;
+mod worker_networks;
 
 use std::collections::BTreeSet;
 

@@ -20,10 +20,10 @@ pub use self::{
     file::BackupError,
     keeper::{keep, kept},
     sealed::{Sealed, is_sealed},
-    survivors::{Survivors, announce_address, find_live_manager},
+    survivors::{Heard, Survivors, announce_address, find_live_manager},
     takeover::{RestoreSummary, Successor, Takeover, TakeoverError, remake_credentials},
 };
-use crate::state::State;
+use crate::state::{NodeRecord, State};
 
 /// The origin of a backup. Later releases may add fields; fields that they omit have a default.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
@@ -73,6 +73,11 @@ impl Backup {
         let nodes = self.state.nodes().filter(|node| node.is_present()).count();
         let (networks, services) = (self.state.networks(), self.state.services());
         [nodes, networks.count(), services.count()]
+    }
+
+    /// Whether a node is a member of its swarm.
+    pub fn has_node(&self, node: NodeId) -> bool {
+        self.state.node(node).is_some_and(NodeRecord::is_present)
     }
 
     /// A node's host name, otherwise its identifier.

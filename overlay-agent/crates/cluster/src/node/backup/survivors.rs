@@ -91,20 +91,25 @@ pub fn announce_address(backup: &Backup, from: IpAddr) {
 
 /// Listens on the address of the new manager, and receives the backups that workers have kept.
 pub struct Survivors {
-    heard: Mutex<Received>,
+    heard: Mutex<Heard>,
     known_agents: Arc<KnownAgents>,
     is_complete: watch::Sender<bool>,
 }
 
-/// The newest state so far.
-struct Received {
-    newest: Backup,
+/// What the workers have sent.
+#[derive(Clone, Debug)]
+pub struct Heard {
+    /// The newest state.
+    pub newest: Backup,
     /// The worker that sent it; `None`: it is the given backup.
-    keeper: Option<NodeId>,
-    nodes: BTreeSet<NodeId>,
+    pub keeper: Option<NodeId>,
+    /// The workers that have sent their backup, and so accept the new manager.
+    pub nodes: BTreeSet<NodeId>,
+    /// A node that has rejected the new manager's certificate.
+    pub rejecting: Option<NodeId>,
 }
 
-impl Received {
+impl Heard {
     /// Whether all workers that are known to keep a backup have sent it. A backup from before the first worker joined
     /// knows none, so one is always expected.
     fn is_complete(&self) -> bool {
@@ -115,16 +120,17 @@ impl Received {
 }
 
 impl Survivors {
-    /// Waits until all workers that are known to keep a backup have sent it, at most for `patience`. Returns the newest
-    /// of the given backup and theirs, and the worker that sent it.
+    /// Waits until all workers that are known to keep a backup have sent it, or one rejects this host, at most
+    /// for `patience`.
     pub async fn newest(
         backup: Backup,
         listener: impl Listener,
         tls: Receiver<Arc<Tls>>,
         clock: Clock,
         patience: Duration,
-    ) -> (Backup, Option<NodeId>) {
-        let heard = Received {
+    ) -> Heard {
+        let heard = Heard {
+            rejecting: None,
             newest: backup,
             keeper: None,
             nodes: BTreeSet::new(),
@@ -147,7 +153,7 @@ impl Survivors {
         };
         tokio::join!(service.serve(listener, cancel.clone()), waiting);
         let heard = this.heard.lock().unwrap_or_else(PoisonError::into_inner);
-        (heard.newest.clone(), heard.keeper)
+        heard.clone()
     }
 
     fn refusal() -> ServiceError {
@@ -225,6 +231,20 @@ impl Managers for Survivors {
         Err(ServiceError::new(ErrorKind::Conflict, message))
     }
 
+    fn rejected_by(&self, client: IpAddr) {
+        let mut heard = self.heard.lock().unwrap_or_else(PoisonError::into_inner);
+        let nodes = heard.newest.state.nodes().filter(|node| node.is_present());
+        let mut members = nodes.map(|node| &node.member);
+        let known =
+            members.find(|member| [member.control.ip(), member.data_path].contains(&client));
+        let known = known.map(|member| member.id);
+        drop(members);
+        if known.is_some() {
+            heard.rejecting = known;
+            self.is_complete.send_replace(true);
+        }
+    }
+
     fn expects_backups(&self) -> Result<(), ServiceError> {
         Ok(())
     }
@@ -245,7 +265,8 @@ impl Managers for Survivors {
             Err(error) => warn!(%error, node = %from, "its backup cannot be used"),
         }
         heard.nodes.insert(from);
-        self.is_complete.send_replace(heard.is_complete());
+        self.is_complete
+            .send_replace(heard.is_complete() || heard.rejecting.is_some());
         Ok(())
     }
 

@@ -1,6 +1,6 @@
 //! Turns a backup into a node that starts as the only manager of its swarm.
 
-use std::{fs, io, net::SocketAddr};
+use std::{net::SocketAddr, path::PathBuf};
 
 use overlay_model::{ClusterId, Member, NodeId, Role};
 
@@ -13,8 +13,6 @@ use crate::{
     service::Host,
     state::{Refusal, State},
 };
-
-const LOG: &str = "managers.redb";
 
 /// The host that takes over.
 #[derive(Clone, Debug)]
@@ -53,9 +51,6 @@ pub enum TakeoverError {
     /// Another file could not be written.
     #[error(transparent)]
     Disk(#[from] DiskError),
-    /// The directory of the log could not be prepared.
-    #[error("could not put the managers' log in its place")]
-    Place(#[from] io::Error),
     /// The backup contains no swarm.
     #[error("there is no swarm in it")]
     Empty,
@@ -151,7 +146,7 @@ pub fn remake_credentials(
     node: NodeId,
     now: u64,
 ) -> Result<Credentials, TakeoverError> {
-    let state: State = latest_state(disk.directory(), node)?;
+    let state: State = latest_state(disk.directory(), disk.vault(), node)?;
     manager_credentials(&state, node, now)
 }
 
@@ -168,29 +163,32 @@ fn manager_credentials(
 }
 
 impl Takeover {
-    /// Writes the node's files. The last one makes it a node of the swarm; until then it stays what it was.
-    pub fn write(&self, disk: &Disk) -> Result<(), TakeoverError> {
-        let is_same = disk.node().ok().flatten();
-        if is_same.is_none_or(|before| before.node != self.local.node) {
-            disk.destroy()?;
-        }
+    /// Writes the node's files, in the [order](crate::node::Setup) that an interruption needs. Returns where an earlier
+    /// log was moved. `now` is in seconds since 1970.
+    pub fn write(&self, disk: &Disk, now: u64) -> Result<Option<PathBuf>, TakeoverError> {
+        let before = disk.node().ok().flatten();
+        let is_same = before.is_some_and(|before| before.node == self.local.node);
+        let kept = if is_same && !disk.is_locked() {
+            disk.set_log_aside(now)?
+        } else {
+            disk.clear(now)?
+        };
+        disk.set_lock(&self.state.autolock())?;
         disk.certificates().save(&self.credentials)?;
-        self.place_log(disk)?;
+        let (manager, state) = (
+            (self.local.node, self.local.control),
+            (self.index, &self.state),
+        );
+        begin_alone(
+            disk.directory(),
+            disk.vault(),
+            manager,
+            rand::random(),
+            state,
+        )?;
         disk.save_view(&self.state.view())?;
         disk.save_node(&self.local)?;
-        Ok(())
-    }
-
-    /// Creates the log beside an existing one, and replaces that when the new one is complete.
-    fn place_log(&self, disk: &Disk) -> Result<(), TakeoverError> {
-        let making = disk.directory().join("restored");
-        if making.exists() {
-            fs::remove_dir_all(&making)?;
-        }
-        overlay_files::create_directory(&making)?;
-        let manager = (self.local.node, self.local.control);
-        begin_alone(&making, manager, rand::random(), (self.index, &self.state))?;
-        overlay_files::rename(&making.join(LOG), &disk.directory().join(LOG))?;
-        Ok(fs::remove_dir(&making)?)
+        disk.finish_lock()?;
+        Ok(kept)
     }
 }

@@ -7,7 +7,7 @@ use tokio::time::sleep;
 
 use super::world::World;
 
-async fn of_three() -> World {
+pub(super) async fn of_three() -> World {
     let mut world = World::new();
     for number in 1..=3 {
         world.host(number);

@@ -3,6 +3,7 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     net::{IpAddr, SocketAddr},
+    path::Path,
     sync::{
         Arc,
         atomic::{AtomicU64, Ordering},
@@ -10,7 +11,7 @@ use std::{
     time::Duration,
 };
 
-use overlay_model::{ClusterView, NetworkId, NodeId, RequestId, Role, chain};
+use overlay_model::{Availability, ClusterView, NetworkId, NodeId, RequestId, Role, chain};
 use tokio::{
     sync::watch,
     task::JoinSet,
@@ -19,11 +20,14 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 use crate::{
-    client::{self, Client, ClientError, ClientOptions, Jitter, Join, NewNode, join},
+    client::{self, ClientError, ClientOptions, Jitter},
     consensus::{Compaction, Timing},
     manager::{ManagerReply, ManagerRequest, testing::beginning},
-    node::{Begin, Disk, Environment, LocalNode, Node, NodeError},
-    pki::{Clock, SecretKey, testing::NOW, tls::Tls},
+    node::{
+        Begin, Disk, Environment, LocalNode, Node, NodeError, Prepared, Setup,
+        backup::{Backup, Successor},
+    },
+    pki::{Clock, Credentials, testing::NOW},
     service::{Host, Limits, testing::host},
     state::{Change, CreateNetwork, Secret, State},
     underlay::lab::Lab,
@@ -49,7 +53,9 @@ pub(super) struct World {
 /// One host.
 pub(super) struct Machine {
     pub(super) address: IpAddr,
-    disk: tempfile::TempDir,
+    directory: tempfile::TempDir,
+    /// The files as the running agent has them: a stop forgets their key.
+    disk: Disk,
     running: Option<Running>,
 }
 
@@ -85,9 +91,11 @@ impl World {
     /// Adds a host.
     pub(super) fn host(&mut self, number: u64) {
         let address = self.free_address(number);
+        let directory = tempfile::tempdir_in(MEMORY).unwrap();
         let machine = Machine {
             address,
-            disk: tempfile::tempdir_in(MEMORY).unwrap(),
+            disk: Disk::new(directory.path()),
+            directory,
             running: None,
         };
         self.hosts.insert(number, machine);
@@ -111,6 +119,7 @@ impl World {
             clock: self.clock(),
             way,
             down: self.down.subscribe(),
+            occupancy: None,
             timing: Timing::default(),
             compaction: Compaction {
                 every: 60,
@@ -121,7 +130,22 @@ impl World {
     }
 
     pub(super) fn disk(&self, number: u64) -> Disk {
-        Disk::new(self.hosts[&number].disk.path())
+        self.hosts[&number].disk.clone()
+    }
+
+    pub(super) fn data_dir(&self, number: u64) -> &Path {
+        self.hosts[&number].directory.path()
+    }
+
+    fn setup(&self, number: u64) -> Setup {
+        let Environment {
+            disk, clock, way, ..
+        } = self.environment(number);
+        Setup {
+            disk,
+            clock,
+            options: way,
+        }
     }
 
     fn itself(&self, number: u64) -> Host {
@@ -145,8 +169,12 @@ impl World {
         }
     }
 
-    async fn run(&mut self, number: u64, local: LocalNode, how: Begin) -> Result<(), NodeError> {
-        let credentials = self.disk(number).certificates().load().unwrap().unwrap();
+    async fn run(
+        &mut self,
+        number: u64,
+        (local, credentials): (LocalNode, Credentials),
+        how: Begin,
+    ) -> Result<(), NodeError> {
         let environment = self.environment(number);
         let (node, living) = Node::start(environment, local, credentials, how).await?;
         let cancel = CancellationToken::new();
@@ -164,18 +192,24 @@ impl World {
 
     /// Creates a swarm.
     pub(super) async fn init(&mut self, number: u64) {
-        let beginning = beginning(self.itself(number), self.clock().now());
-        let credentials = beginning.credentials.clone();
-        let disk = self.disk(number);
-        disk.certificates().save(&credentials).unwrap();
-        let node = credentials.identity().node;
-        let managers = vec![self.itself(number).control];
-        let local = self.local(number, node, Role::Manager, managers);
-        let how = Begin::Found(Box::new(beginning));
-        self.run(number, local, how).await.unwrap();
+        self.try_init(number).await.unwrap();
     }
 
-    /// Joins through any manager.
+    /// The steps of `swarm init` in an agent.
+    pub(super) async fn try_init(&mut self, number: u64) -> Result<(), NodeError> {
+        let (setup, now) = (self.setup(number), self.clock().now());
+        setup.disk.clear(now)?;
+        let beginning = beginning(self.itself(number), now);
+        let credentials = beginning.credentials.clone();
+        let managers = vec![self.itself(number).control];
+        let local = self.local(number, credentials.identity().node, Role::Manager, managers);
+        setup.found(&beginning).inspect_err(|_| setup.undo())?;
+        let how = Begin::Found(Box::new(beginning));
+        let started = self.run(number, (local, credentials), how).await;
+        started.inspect_err(|_| setup.undo())
+    }
+
+    /// The steps of `swarm join` in an agent, through any manager.
     pub(super) async fn join(&mut self, number: u64, role: Role) -> Result<(), String> {
         let managers = self.managers();
         let tokens = managers.iter().find_map(|(_, node)| {
@@ -183,42 +217,58 @@ impl World {
             manager.join_tokens()
         });
         let tokens = tokens.ok_or("no manager has a token")?;
-        let request = Join {
-            id: RequestId::from_random(rand::random()),
-            token: match role {
-                Role::Worker => tokens.worker,
-                Role::Manager => tokens.manager,
-            },
-            key: SecretKey::generate().unwrap(),
-            host: self.itself(number),
+        let token = match role {
+            Role::Worker => tokens.worker,
+            Role::Manager => tokens.manager,
         };
         let known = managers.iter().map(|(_, node)| node.local().control);
-        let way = self.environment(number).way;
-        let joined = join(request, known.collect(), self.clock(), way).await;
-        let joined = joined.map_err(|error| error.to_string())?;
-        let disk = self.disk(number);
-        disk.destroy().unwrap();
-        disk.certificates().save(&joined.credentials).unwrap();
-        let node = joined.credentials.identity().node;
-        let local = self.local(number, node, role, joined.managers.clone());
-        disk.save_node(&local).unwrap();
-        if let Err(error) = self.run(number, local, Begin::Joined).await {
-            disk.destroy().unwrap();
-            self.withdraw_join(number, joined).await;
-            return Err(error.to_string());
+        let local = self.local(number, NodeId::from_random(0), role, known.collect());
+        let setup = self.setup(number);
+        setup
+            .disk
+            .clear(self.clock().now())
+            .map_err(|error| chain(&error))?;
+        let joined = setup.join(&token, local, Availability::Active).await;
+        let Prepared {
+            local, credentials, ..
+        } = joined.map_err(|error| chain(&error))?;
+        let managers = local.managers.clone();
+        if let Err(error) = self
+            .run(number, (local, credentials.clone()), Begin::Joined)
+            .await
+        {
+            setup.withdraw(credentials, managers).await;
+            return Err(chain(&error));
         }
         Ok(())
     }
 
-    /// Tells the managers that a host has joined but could not start, as an agent does.
-    async fn withdraw_join(&self, number: u64, joined: NewNode) {
-        let tls = Tls::new(joined.credentials, self.clock()).unwrap();
-        let (_tls, tls) = watch::channel(Arc::new(tls));
-        let client = Client::new(tls, joined.managers, self.environment(number).way);
-        let leave = ManagerRequest::Leave { force: true };
-        let id = RequestId::from_random(rand::random());
-        // If nobody hears it, an administrator removes the node.
-        let _unheard = client.request::<_, ManagerReply>(id, &leave).await;
+    /// The steps of `swarm init --restore` in an agent.
+    pub(super) async fn restore(&mut self, number: u64, backup: &Backup) -> Result<(), String> {
+        let before = self.id(number);
+        let successor = Successor {
+            node: before.unwrap_or_else(|| NodeId::from_random(rand::random())),
+            host: self.itself(number),
+            listen: "0.0.0.0:2377".parse().unwrap(),
+            epoch: None,
+        };
+        let (setup, now) = (self.setup(number), self.clock().now());
+        let takeover = backup.take_over(successor, now).unwrap();
+        self.end_tasks(number).await;
+        let starting = async {
+            takeover
+                .write(&setup.disk, now)
+                .map_err(|error| chain(&error))?;
+            let node = (takeover.local, takeover.credentials);
+            self.run(number, node, Begin::Restart)
+                .await
+                .map_err(|error| chain(&error))
+        };
+        starting.await.inspect_err(|_| {
+            if before.is_none() {
+                setup.undo();
+            }
+        })
     }
 
     /// Removes all members that no host knows of: they joined, and did not hear of it.
@@ -260,8 +310,11 @@ impl World {
         if self.is_running(number) {
             return true;
         }
-        let Some(local) = self.disk(number).node().unwrap() else {
-            return true;
+        let (local, credentials) = match self.setup(number).resume().await {
+            Ok(Some(prepared)) => (prepared.local, prepared.credentials),
+            Ok(None) => return true,
+            Err(NodeError::Join(_) | NodeError::Locked) => return false,
+            Err(error) => panic!("host {number}: {}", chain(&error)),
         };
         let host = self.itself(number);
         let local = LocalNode {
@@ -270,7 +323,7 @@ impl World {
             data_path: host.data_path,
             ..local
         };
-        match self.run(number, local, Begin::Restart).await {
+        match self.run(number, (local, credentials), Begin::Restart).await {
             Ok(()) => true,
             Err(NodeError::Silence) => false,
             Err(error) => panic!("host {number}: {}", chain(&error)),
@@ -280,13 +333,19 @@ impl World {
     /// Turns a host off. Nothing that it still sends arrives.
     pub(super) async fn stop(&mut self, number: u64) {
         self.lab.cable(number, false);
+        self.end_tasks(number).await;
+        let machine = self.hosts.get_mut(&number).unwrap();
+        machine.disk = Disk::new(machine.directory.path());
+        self.lab.cable(number, true);
+        self.notice();
+    }
+
+    async fn end_tasks(&mut self, number: u64) {
         let running = self.hosts.get_mut(&number).unwrap().running.take();
         if let Some(mut running) = running {
             running.cancel.cancel();
             while running.tasks.join_next().await.is_some() {}
         }
-        self.lab.cable(number, true);
-        self.notice();
     }
 
     /// Gives a host another address, with a restart.
@@ -395,7 +454,8 @@ impl World {
     }
 
     pub(super) fn id(&self, number: u64) -> Option<NodeId> {
-        Some(self.disk(number).node().unwrap()?.node)
+        let running = self.node(number).map(|node| node.id());
+        running.or_else(|| Some(self.disk(number).node().unwrap()?.node))
     }
 
     /// Waits until all running nodes agree on the managers and have their intended roles; returns the managers' view.

@@ -79,6 +79,12 @@ pub fn peer_error(error: &io::Error) -> Option<PeerError> {
     other.downcast_ref::<PeerError>().cloned()
 }
 
+/// The alert with which the other side has rejected this one, if that is the error.
+pub(crate) fn alert(error: &io::Error) -> Option<rustls::Error> {
+    let error: &rustls::Error = error.get_ref()?.downcast_ref()?;
+    matches!(error, rustls::Error::AlertReceived(_)).then(|| error.clone())
+}
+
 impl From<PeerError> for rustls::Error {
     fn from(error: PeerError) -> Self {
         Self::InvalidCertificate(CertificateError::Other(OtherError(Arc::new(error))))

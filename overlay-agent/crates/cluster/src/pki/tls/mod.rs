@@ -15,6 +15,7 @@ mod verify;
 
 use std::sync::Arc;
 
+pub(crate) use error::alert;
 pub use error::{PeerError, TlsError, peer_error};
 pub use first_contact::first_contact;
 use rustls::{

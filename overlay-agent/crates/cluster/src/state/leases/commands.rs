@@ -4,15 +4,45 @@ use std::{collections::BTreeSet, net::IpAddr};
 
 use ipnet::IpNet;
 use overlay_model::{
-    Lease, NetworkId, NodeId, Vni,
+    Lease, NetworkId, NodeId, Place, Vni,
     subnet::{not_a_host, overlap},
 };
 
 use super::{
-    super::{Cluster, Family, Refusal, Reply, entry::Entry, family::is_single, history::Touch},
+    super::{
+        Change, Cluster, Family, Refusal, Reply, State, entry::Entry, family::is_single,
+        history::Touch,
+    },
     Holding,
     table::Denial,
 };
+
+impl State {
+    /// If a change leases an address that another node holds: the address, that node, and the refusal in case it uses
+    /// the address.
+    pub fn contested(&self, change: &Change) -> Option<(Place, NodeId, Refusal)> {
+        let &Change::LeaseAddress {
+            node,
+            network,
+            address,
+        } = change
+        else {
+            return None;
+        };
+        let cluster = self.cluster.as_ref()?;
+        let record = cluster.networks.by_id(network)?;
+        let holder = record.leases.holder(address);
+        let holder = holder.filter(|holder| *holder != node && cluster.is_present(*holder))?;
+        let definition = &record.network.network;
+        let refusal = Refusal::AddressInUse {
+            address,
+            network: definition.name.clone(),
+            node: holder,
+        };
+        let vni = definition.vni;
+        Some((Place { vni, address }, holder, refusal))
+    }
+}
 
 impl Cluster {
     pub(in super::super) fn lease_blocks(

@@ -385,6 +385,12 @@ impl LeaseTable {
         }
     }
 
+    /// The node whose lease decides about an address.
+    pub(in super::super) fn holder(&self, address: IpAddr) -> Option<NodeId> {
+        let holding = self.inside.get(&address).or(self.block_around(address));
+        holding.map(|holding| holding.node)
+    }
+
     fn block_around(&self, address: IpAddr) -> Option<&Holding> {
         let (_, holding) = self.blocks.range(..=address).next_back()?;
         holding.block.contains(&address).then_some(holding)

@@ -166,6 +166,7 @@ async fn a_manager_of_the_first_release_goes_on_with_what_it_has() {
     for name in ["log", "snapshot"] {
         let (local, expected) = kept(name);
         let options = Options {
+            vault: crate::lock::Vault::default(),
             data_dir: PathBuf::new(),
             id: local.node,
             address: local.control,

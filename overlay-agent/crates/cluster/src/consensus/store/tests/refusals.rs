@@ -10,15 +10,16 @@ use crate::consensus::{
     StoreError,
     store::{FileMedium, Store, database::builder, tables},
 };
+use crate::lock::Vault;
 
 const ID: NodeId = NodeId::from_random(7);
 
 fn create(directory: &Path) -> Result<Store, StoreError> {
-    Store::create(FileMedium::new(directory), ID, 1)
+    Store::create(FileMedium::new(directory, &Vault::default()), ID, 1)
 }
 
 fn open(directory: &Path) -> Result<Store, StoreError> {
-    Store::open(FileMedium::new(directory), ID)
+    Store::open(FileMedium::new(directory, &Vault::default()), ID)
 }
 
 fn made() -> TempDir {
@@ -78,7 +79,7 @@ fn a_file_in_use_or_of_another_node_is_refused() {
     drop(first);
 
     let other = NodeId::from_random(8);
-    let refused = Store::open(FileMedium::new(directory.path()), other)
+    let refused = Store::open(FileMedium::new(directory.path(), &Vault::default()), other)
         .err()
         .unwrap();
 

@@ -6,6 +6,7 @@ use overlay_model::{NetworkId, NodeId, RequestId, Role};
 use tokio::{net::TcpListener, time::sleep};
 
 use super::swarm::{Running, Worker, host, port};
+use crate::node::backup::Heard;
 use crate::{
     client::ClientOptions,
     consensus::Start,
@@ -125,7 +126,7 @@ async fn a_new_host_goes_on_with_what_the_backup_and_the_workers_know() {
         Duration::from_secs(30),
     );
     // The other worker in the backup was removed, and this one knows that: there is no waiting for it.
-    let (newest, keeper) = hearing.await;
+    let Heard { newest, keeper, .. } = hearing.await;
     assert_eq!(keeper, Some(worker_id));
     assert_eq!(newest.name_of(worker_id), "n2");
     let takeover = newest.take_over(successor, NOW).unwrap();
@@ -134,8 +135,8 @@ async fn a_new_host_goes_on_with_what_the_backup_and_the_workers_know() {
     let former: Vec<_> = former.map(|it| (&*it.hostname, it.control)).collect();
     assert_eq!(former, [("n1", address)]);
     let disk = Disk::new(new.path());
-    takeover.write(&disk).unwrap();
-    takeover.write(&disk).unwrap();
+    takeover.write(&disk, NOW).unwrap();
+    takeover.write(&disk, NOW).unwrap();
 
     assert_eq!(disk.node().unwrap(), Some(takeover.local.clone()));
     let listener = TcpListener::bind(address).await.unwrap();
@@ -175,7 +176,8 @@ async fn a_backup_from_before_the_first_worker_gets_that_workers_state() {
     let listener = TcpListener::bind(address).await.unwrap();
     let tls = fixed(backup.credentials(NodeId::from_random(99), NOW).unwrap());
     let patience = Duration::from_secs(30);
-    let (newest, keeper) = Survivors::newest(backup, listener, tls, clock(), patience).await;
+    let Heard { newest, keeper, .. } =
+        Survivors::newest(backup, listener, tls, clock(), patience).await;
 
     assert_eq!(keeper, Some(worker.identity().node));
     assert!(newest.state.view().network("blue").is_some());

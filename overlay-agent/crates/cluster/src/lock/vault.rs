@@ -1,0 +1,140 @@
+//! A node's data key, in memory.
+
+use std::{
+    io,
+    path::Path,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+};
+
+use overlay_files::FileError;
+use zeroize::Zeroizing;
+
+use super::{Key, cipher};
+use crate::writes;
+
+/// Encrypts what a node stores while autolock is on, and passes it through otherwise. Clones share the key.
+#[derive(Clone, Debug, Default)]
+pub struct Vault {
+    keys: Arc<Mutex<Keys>>,
+    /// Held while a file is written, so that no cleartext replaces a file after its conversion.
+    writing: Arc<Mutex<()>>,
+}
+
+#[derive(Clone, Debug, Default)]
+struct Keys {
+    /// Stays after autolock is turned off: some data may not be converted yet.
+    data: Option<Key>,
+    encrypts: bool,
+}
+
+/// Data could not be encrypted or decrypted.
+#[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
+pub enum VaultError {
+    /// There is no data key.
+    #[error("it is encrypted, and lock.json with its key is missing")]
+    NoKey,
+    /// The data was changed, or has another key.
+    #[error("it cannot be decrypted")]
+    Damaged,
+    /// AES-GCM refused.
+    #[error("it is too long to be encrypted")]
+    TooLong,
+}
+
+impl Vault {
+    /// Whether new data is encrypted.
+    pub fn encrypts(&self) -> bool {
+        self.keys().encrypts
+    }
+
+    /// Whether encrypted data can be read.
+    pub(crate) fn has_key(&self) -> bool {
+        self.keys().data.is_some()
+    }
+
+    /// Encrypts from now on, after `save` has stored the data key as `unlock` opens it.
+    pub(crate) fn turn_on(
+        &self,
+        unlock: &Key,
+        save: impl FnOnce(Vec<u8>) -> Result<(), FileError>,
+    ) -> Result<(), FileError> {
+        let known = self.keys().data.clone();
+        let data = known.unwrap_or_else(|| Key::new(rand::random()));
+        let wrapped = cipher::encrypt(unlock, data.expose());
+        save(wrapped.expect("AES-GCM takes 32 bytes"))?;
+        self.set(Some(data));
+        Ok(())
+    }
+
+    /// Stores cleartext from now on.
+    pub(crate) fn turn_off(&self) {
+        self.keys().encrypts = false;
+    }
+
+    /// Takes the data key that [`Self::turn_on`] has stored. False for another unlock key.
+    pub(crate) fn open(&self, unlock: &Key, wrapped: &[u8]) -> bool {
+        let data = cipher::decrypt(unlock, wrapped);
+        let data = data.and_then(|data| data.as_slice().try_into().ok());
+        data.map(|data| self.set(Some(Key::new(data)))).is_some()
+    }
+
+    /// Forgets the data key, when its files are gone.
+    pub(crate) fn forget(&self) {
+        self.set(None);
+    }
+
+    /// Data as it is to be stored now.
+    pub(crate) fn encode(&self, clear: &[u8]) -> Result<Zeroizing<Vec<u8>>, VaultError> {
+        let Keys { data, encrypts } = self.keys().clone();
+        let stored = match data.filter(|_| encrypts) {
+            Some(key) => cipher::encrypt(&key, clear).ok_or(VaultError::TooLong)?,
+            None => clear.to_vec(),
+        };
+        Ok(Zeroizing::new(stored))
+    }
+
+    /// The cleartext of stored data, encrypted or not.
+    pub(crate) fn decode(&self, stored: &[u8]) -> Result<Zeroizing<Vec<u8>>, VaultError> {
+        if !cipher::is_encrypted(stored) {
+            return Ok(Zeroizing::new(stored.to_vec()));
+        }
+        let key = self.keys().data.clone().ok_or(VaultError::NoKey)?;
+        cipher::decrypt(&key, stored).ok_or(VaultError::Damaged)
+    }
+
+    /// Whether data is stored as it would be now.
+    pub(crate) fn is_current(&self, stored: &[u8]) -> bool {
+        cipher::is_encrypted(stored) == self.encrypts()
+    }
+
+    /// Replaces a file atomically.
+    pub(crate) fn write(&self, path: &Path, clear: &[u8]) -> Result<(), FileError> {
+        let _alone = self.writing.lock().unwrap_or_else(PoisonError::into_inner);
+        self.replace(path, clear)
+    }
+
+    /// Encrypts or decrypts a file that was written before autolock changed.
+    pub(crate) fn convert(&self, path: &Path) -> Result<(), FileError> {
+        let _alone = self.writing.lock().unwrap_or_else(PoisonError::into_inner);
+        let stored = overlay_files::read(path)?.map(Zeroizing::new);
+        let Some(stored) = stored.filter(|stored| !self.is_current(stored)) else {
+            return Ok(());
+        };
+        let clear = self.decode(&stored).map_err(io::Error::other);
+        self.replace(path, &clear.map_err(FileError::of("read", path))?)
+    }
+
+    fn replace(&self, path: &Path, clear: &[u8]) -> Result<(), FileError> {
+        let stored = self.encode(clear).map_err(io::Error::other);
+        writes::replace(path, &stored.map_err(FileError::of("write", path))?)
+    }
+
+    fn set(&self, data: Option<Key>) {
+        let encrypts = data.is_some();
+        *self.keys() = Keys { data, encrypts };
+    }
+
+    fn keys(&self) -> MutexGuard<'_, Keys> {
+        self.keys.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}

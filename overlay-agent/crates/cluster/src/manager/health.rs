@@ -1,0 +1,37 @@
+//! What a manager observes about itself.
+
+use overlay_model::chain;
+
+use super::Manager;
+use crate::service::Health;
+
+impl Manager {
+    /// Looks at the log, and tries a write on its disk.
+    pub async fn observe(&self) -> Health {
+        let consensus = &self.consensus;
+        let log = consensus.path().to_owned();
+        let probing = tokio::task::spawn_blocking(move || {
+            let directory = log.with_file_name("");
+            if log.exists() {
+                overlay_files::probe(&directory)
+                    .err()
+                    .map(|error| chain(&error))
+            } else {
+                Some(format!(
+                    "{} was removed while the agent runs",
+                    log.display()
+                ))
+            }
+        });
+        let disk_fault = probing
+            .await
+            .unwrap_or_else(|panic| Some(panic.to_string()));
+        Health {
+            voters: consensus.voters().into_iter().map(|(id, _)| id).collect(),
+            has_leader: consensus.leader().borrow().is_some(),
+            epoch: consensus.epoch(),
+            log_fault: consensus.fault().map(|fault| chain(&fault)),
+            disk_fault,
+        }
+    }
+}

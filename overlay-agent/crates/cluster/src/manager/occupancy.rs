@@ -1,0 +1,34 @@
+//! Addresses that a worker wants from another node's block. The log knows who holds the block, but only the gossip
+//! knows whether an endpoint has the address.
+
+use overlay_model::{NodeId, Place};
+use tokio::sync::{mpsc, oneshot};
+
+use super::{Manager, refused};
+use crate::{
+    service::ServiceError,
+    state::{Change, State},
+};
+
+/// Asks the agent which node has an endpoint at an address.
+pub type Occupancy = mpsc::Sender<(Place, oneshot::Sender<Option<NodeId>>)>;
+
+impl Manager {
+    /// Refuses a lease that would disconnect another node's endpoint.
+    pub(super) async fn check_unoccupied(&self, change: &Change) -> Result<(), ServiceError> {
+        let contested = |state: &State| state.contested(change);
+        let (Some(agent), Some((place, holder, refusal))) =
+            (&self.occupancy, self.consensus.with_state(contested))
+        else {
+            return Ok(());
+        };
+        let (answer, answered) = oneshot::channel();
+        // If that fails, there is no answer.
+        drop(agent.send((place, answer)).await);
+        match answered.await {
+            Ok(occupant) if occupant == Some(holder) => Err(refused(&refusal)),
+            Ok(_) => Ok(()),
+            Err(_stopped) => Err(ServiceError::unavailable("this manager is shutting down")),
+        }
+    }
+}

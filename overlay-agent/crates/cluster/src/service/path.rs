@@ -1,0 +1,62 @@
+//! The paths of the managers' port. The router is built from this list, so it has no others.
+
+use super::RaftCall;
+
+/// A path of the managers' port.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum Path {
+    /// Joins the swarm.
+    Join,
+    /// Gets a new certificate.
+    Renew,
+    /// Asks whether the node's log can be deleted.
+    Release,
+    /// Reports a new host name or new addresses.
+    Relocate,
+    /// Watches the state; the only one with the method `GET`.
+    Watch,
+    /// Sends a request to the state machine.
+    Request,
+    /// Fetches a sealed backup.
+    Backup,
+    /// Returns a sealed backup to a manager that is being restored.
+    ReturnBackup,
+    /// Asks a manager how it is.
+    Health,
+    /// A consensus message.
+    Raft(RaftCall),
+}
+
+impl Path {
+    /// Every path.
+    pub const ALL: [Self; 12] = [
+        Self::Join,
+        Self::Renew,
+        Self::Release,
+        Self::Relocate,
+        Self::Watch,
+        Self::Request,
+        Self::Backup,
+        Self::ReturnBackup,
+        Self::Health,
+        Self::Raft(RaftCall::Append),
+        Self::Raft(RaftCall::Vote),
+        Self::Raft(RaftCall::Snapshot),
+    ];
+
+    /// The path in a URL.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Join => "/v1/join",
+            Self::Renew => "/v1/renew",
+            Self::Release => "/v1/release",
+            Self::Relocate => "/v1/relocate",
+            Self::Watch => "/v1/watch",
+            Self::Request => "/v1/request",
+            Self::Backup => "/v1/backup",
+            Self::ReturnBackup => "/v1/backup/return",
+            Self::Health => "/v1/health",
+            Self::Raft(call) => call.path(),
+        }
+    }
+}

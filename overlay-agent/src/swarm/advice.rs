@@ -1,0 +1,51 @@
+//! What to do about a node whose files are lost. `doctor` and the refusals say the same.
+
+use std::path::PathBuf;
+
+use overlay_model::{ClusterView, NodeId, Role};
+
+const RESTORE: &str = "run `overlay swarm init --restore FILE` here with a backup; without one, run `overlay swarm leave \
+                       --force` on every node, and create a new swarm";
+
+/// For a manager whose log is damaged or missing.
+pub(crate) fn lost_log(view: &ClusterView, this: NodeId) -> String {
+    let members = view.members.values();
+    let others = members.filter(|member| member.role == Role::Manager && member.id != this);
+    if others.count() == 0 {
+        return format!("it is the only manager, so {RESTORE}");
+    }
+    format!(
+        "it gets a new copy by itself when enough other managers run. If they are lost or damaged too, run \
+         `overlay swarm init --force-new-cluster` on one whose log is intact. If there is none, {RESTORE}"
+    )
+}
+
+/// For a host that cannot be the node `name` again.
+pub(super) fn lost_identity(name: &str, is_manager: bool) -> String {
+    let join = |role| {
+        format!(
+            "`overlay node rm --force {name}`; then run `overlay swarm leave --force` here, and join with the command \
+             from `overlay swarm join-token {role}`"
+        )
+    };
+    if is_manager {
+        let join = join(Role::Manager);
+        format!(
+            "on another manager, run `overlay node demote {name}` and {join}. If there is none, {RESTORE}"
+        )
+    } else {
+        format!("on a manager, run {}", join(Role::Worker))
+    }
+}
+
+/// The warning about a manager's files that were set aside.
+pub(super) fn kept(path: Option<PathBuf>) -> Vec<String> {
+    let warn = |path: PathBuf| {
+        format!(
+            "this host's earlier state as a manager was moved to {}; it holds the keys of its swarm, so delete it when \
+             you no longer need it",
+            path.display()
+        )
+    };
+    path.into_iter().map(warn).collect()
+}

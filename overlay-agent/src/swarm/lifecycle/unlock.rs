@@ -1,0 +1,26 @@
+//! `swarm unlock`: lets a manager read its encrypted files after a restart.
+
+use overlay_api::{ApiError, types::SwarmUnlock};
+use overlay_cluster::lock::parse_key;
+
+use super::Lifecycle;
+
+impl Lifecycle {
+    /// Unlocks this manager, and resumes its membership.
+    pub(crate) async fn unlock(&self, request: &SwarmUnlock) -> Result<(), ApiError> {
+        const HELP: &str = "`overlay swarm unlock-key` shows the key on a manager that is not locked; if the key was \
+                            rotated while this one was down, enter the previous key";
+        if !self.disk().is_locked() {
+            self.access()?;
+            return Err(ApiError::conflict("swarm is not locked"));
+        }
+        let key = parse_key(request.unlock_key.reveal());
+        let key = key.map_err(|error| ApiError::bad_request(error.to_string()).with_help(HELP))?;
+        match self.disk().unlock(&key) {
+            Ok(false) => return Err(ApiError::forbidden("invalid unlock key").with_help(HELP)),
+            // Resuming finds the same error, and says what to do.
+            Ok(true) | Err(_) => self.begin().await,
+        }
+        self.access().map(drop)
+    }
+}

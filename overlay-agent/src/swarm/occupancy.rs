@@ -1,0 +1,52 @@
+//! Tells this node's manager which node has an endpoint at an address.
+
+use std::{sync::Arc, time::Duration};
+
+use futures_util::{StreamExt as _, stream};
+use overlay_gossip::{GossipHandle, Subscription};
+use overlay_model::{NodeId, Place};
+use tokio::{
+    sync::{mpsc, oneshot},
+    time::sleep,
+};
+
+use crate::shared::Shared;
+
+/// How long it takes until other nodes have announced what they claim in a network.
+pub(crate) const HEARSAY: Duration = Duration::from_millis(500);
+
+/// Questions that may wait, and that are answered at the same time.
+pub(super) const QUESTIONS: usize = 64;
+
+/// Addresses, each with the channel for its answer.
+pub(super) type Questions = mpsc::Receiver<(Place, oneshot::Sender<Option<NodeId>>)>;
+
+/// Answers until nobody can ask any more.
+pub(super) async fn answer(
+    mut questions: Questions,
+    gossip: GossipHandle,
+    (this, shared): (NodeId, Arc<Shared>),
+) {
+    let questions = stream::poll_fn(|context| questions.poll_recv(context));
+    let (gossip, shared) = (&gossip, &shared);
+    let answer = |(place, answer): (Place, oneshot::Sender<_>)| async move {
+        let is_here = shared.directory().at(place).is_some();
+        let occupant = if is_here {
+            Some(this)
+        } else {
+            elsewhere(gossip, place).await
+        };
+        // The request may have expired.
+        let _unheard = answer.send(occupant);
+    };
+    questions.for_each_concurrent(QUESTIONS, answer).await;
+}
+
+async fn elsewhere(gossip: &GossipHandle, Place { vni, address }: Place) -> Option<NodeId> {
+    let visit = gossip.visit(vni).await;
+    if visit.as_ref().is_ok_and(Subscription::is_new) {
+        sleep(HEARSAY).await;
+    }
+    let observed = gossip.observed().await.ok()?;
+    observed.claims.get(&(vni, address)).map(|(node, _)| *node)
+}
