@@ -11,8 +11,10 @@ use overlay_api::{
         TaskAttach,
     },
 };
-use overlay_cluster::service::PORT_RANGES;
-use overlay_cluster::state::{Change, CreateService, HealthEdit, PortPattern, Reply, ServiceEdit};
+use overlay_cluster::{
+    service::PORT_RANGES,
+    state::{Change, CreateService, HealthEdit, PortPattern, Reply, ServiceEdit},
+};
 use overlay_model::{ClusterService, EndpointMode, NetworkId, NodeId, PortSpec, Role, ServiceId};
 
 use super::{

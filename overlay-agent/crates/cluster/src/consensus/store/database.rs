@@ -19,7 +19,6 @@ use super::{
     FileMedium, Medium, encryption, medium,
     tables::{FORMAT, LOG, META, PROBE, SNAPSHOT, decode, encode, meta},
 };
-
 use crate::{lock::Vault, writes};
 
 /// Size of the page cache, bytes.

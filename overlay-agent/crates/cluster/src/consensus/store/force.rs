@@ -26,7 +26,6 @@ use super::{
     snapshot_buffer::LIMIT,
     tables::{LOG, META, SNAPSHOT, encode, meta, snapshot},
 };
-
 use crate::lock::Vault;
 
 /// More than the number of entries that a manager can write without the others' knowledge.

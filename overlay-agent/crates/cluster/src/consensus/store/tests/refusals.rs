@@ -6,11 +6,13 @@ use overlay_model::NodeId;
 use redb::ReadableDatabase;
 use tempfile::TempDir;
 
-use crate::consensus::{
-    StoreError,
-    store::{FileMedium, Store, database::builder, tables},
+use crate::{
+    consensus::{
+        StoreError,
+        store::{FileMedium, Store, database::builder, tables},
+    },
+    lock::Vault,
 };
-use crate::lock::Vault;
 
 const ID: NodeId = NodeId::from_random(7);
 

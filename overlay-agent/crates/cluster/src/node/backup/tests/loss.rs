@@ -6,7 +6,6 @@ use overlay_model::{NetworkId, NodeId, RequestId, Role};
 use tokio::{net::TcpListener, time::sleep};
 
 use super::swarm::{Running, Worker, host, port};
-use crate::node::backup::Heard;
 use crate::{
     client::ClientOptions,
     consensus::Start,
@@ -14,7 +13,7 @@ use crate::{
     node::{
         Disk,
         backup::{
-            Backup, BackupError, Sealed, Successor, Survivors, find_live_manager,
+            Backup, BackupError, Heard, Sealed, Successor, Survivors, find_live_manager,
             remake_credentials,
         },
     },
