@@ -346,7 +346,7 @@ impl Shared {
         local.mark_changed();
         while local.changed().await.is_ok() {
             if let Err(error) = self.save_local() {
-                warn!(error = chain(&error), "retrying until it works");
+                warn!(error = chain(&error), "could not save this node; retrying");
                 while self.save_local().is_err() {
                     sleep(RETRY_INTERVAL).await;
                 }
