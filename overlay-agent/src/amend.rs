@@ -3,7 +3,7 @@
 use std::{path::PathBuf, sync::Arc};
 
 use overlay_api::ApiError;
-use overlay_model::{Attachment, PortSpec, ServiceId};
+use overlay_model::{Attachment, PortSpec, ServiceId, chain};
 use tracing::warn;
 
 use super::{addresses::Chosen, owner::Owner, swarm::SwarmEvent};
@@ -99,9 +99,8 @@ impl Owner {
 
     fn unpublished(&mut self, present: &Attachment) -> Attachment {
         if let Err(error) = self.reconciler.unpublish(present) {
-            let error: &dyn std::error::Error = &error;
             warn!(
-                error,
+                error = chain(&error),
                 endpoint = present.name,
                 "its ports are not all closed; the next audit does it"
             );

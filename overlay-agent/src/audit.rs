@@ -14,6 +14,7 @@ use overlay_datapath::{
     bpf::{self, map_name, program_name},
     control::{Action, DriftKind, DriftReport, Expected, PortError, Repair},
 };
+use overlay_model::chain;
 use tokio::{sync::mpsc, task};
 use tracing::error;
 
@@ -57,8 +58,7 @@ pub(super) async fn audit_regularly(
             Ok(_) => {}
             Err(AuditError::Stopping(_)) => return,
             Err(error) => {
-                let error: &dyn std::error::Error = &error;
-                error!(error, "the audit came to no end");
+                error!(error = chain(&error), "the audit came to no end");
             }
         }
     }

@@ -9,6 +9,7 @@ use std::{
 };
 
 use overlay_datapath::bpf::{self, Flows, Sweep};
+use overlay_model::chain;
 use tokio::task;
 use tracing::{error, warn};
 
@@ -82,8 +83,7 @@ fn record(shared: &Shared, sweep: Result<Sweep, bpf::Error>) {
             shared.flows.note(&sweep);
         }
         Err(error) => {
-            let error: &dyn std::error::Error = &error;
-            error!(error, "old flows could not be taken away");
+            error!(error = chain(&error), "old flows could not be taken away");
         }
     }
 }

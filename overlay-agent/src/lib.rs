@@ -80,6 +80,7 @@ use lock::{DATA_LOCK, LockFile, NamespaceLock};
 use overlay_api::{Listener, server, types::Event};
 use overlay_config::{Cluster, Settings, StaticCluster};
 use overlay_datapath::{bpf::Features, control::planner::Plan};
+use overlay_model::chain;
 use plane::{BackgroundTasks, Plane, Planes, finish, spawn_until};
 pub use plumbing::{GatewayError, PortHolder, ReserveError, RulesError, TunnelError};
 pub use standalone::StandaloneDatapath;
@@ -114,8 +115,7 @@ async fn run_agent(mut settings: Settings, cancel: CancellationToken) -> Result<
     let features = Features::probe(settings.attach)?;
     plumbing::require(settings.interfaces, &features.kernel)?;
     let docker = docker::listen(&settings.docker).unwrap_or_else(|error| {
-        let error: &dyn std::error::Error = &error;
-        error!(error, "Docker cannot use the networks");
+        error!(error = chain(&error), "Docker cannot use the networks");
         None
     });
     settings.docker.is_enabled |= docker.is_some();

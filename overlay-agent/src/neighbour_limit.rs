@@ -6,6 +6,7 @@
 use std::{fs, io, path::Path};
 
 use overlay_files::if_exists;
+use overlay_model::chain;
 use tracing::{info, warn};
 
 /// Where the limits of a family are. Only a host's first network namespace has them.
@@ -25,8 +26,10 @@ const MIN_LIMITS: [(&str, u64); 3] = [
 pub(super) fn raise() {
     for family in FAMILIES {
         if let Err(error) = raise_family(Path::new(family)) {
-            let error: &dyn std::error::Error = &error;
-            warn!(error, family, "the neighbour table stays as small as it is");
+            warn!(
+                error = chain(&error),
+                family, "the neighbour table stays as small as it is"
+            );
         }
     }
 }

@@ -16,7 +16,7 @@ use overlay_datapath::{
         BackendCleanup, DriftReport, Expected, PortError, Reconciler, Repair, Table, planner::Plan,
     },
 };
-use overlay_model::{Attachment, Exact, Place, Protocol, ServiceChange, ServiceId};
+use overlay_model::{Attachment, Exact, Place, Protocol, ServiceChange, ServiceId, chain};
 use tokio::sync::{mpsc, oneshot};
 use tracing::{debug, error, trace, warn};
 
@@ -223,9 +223,8 @@ impl Owner {
         match followed {
             Ok(changes) => debug!(changes, "followed the cluster"),
             Err(error) => {
-                let error: &dyn std::error::Error = &error;
                 error!(
-                    error,
+                    error = chain(&error),
                     "could not follow the cluster; the next audit tries again"
                 );
             }
@@ -237,9 +236,8 @@ impl Owner {
         match written {
             Ok(changes) => trace!(changes, "followed services"),
             Err(error) => {
-                let error: &dyn std::error::Error = &error;
                 error!(
-                    error,
+                    error = chain(&error),
                     "could not follow services; the next audit tries again"
                 );
             }
@@ -273,9 +271,8 @@ impl Owner {
         match self.reconciler.reroute(moved) {
             Ok(changes) => trace!(changes, "followed single addresses"),
             Err(error) => {
-                let error: &dyn std::error::Error = &error;
                 error!(
-                    error,
+                    error = chain(&error),
                     "could not follow addresses of other nodes; the next audit tries again"
                 );
             }
@@ -296,17 +293,15 @@ impl Owner {
             ..(*present).clone()
         });
         if let Err(error) = self.reconciler.isolate(&attachment) {
-            let error: &dyn std::error::Error = &error;
             warn!(
-                error,
+                error = chain(&error),
                 endpoint = attachment.name,
                 "not cut off wholly; the next audit does it"
             );
         }
         if let Err(error) = self.store.save(&attachment) {
-            let error: &dyn std::error::Error = &error;
             warn!(
-                error,
+                error = chain(&error),
                 endpoint = attachment.name,
                 "that it is cut off could not be kept"
             );

@@ -1,7 +1,7 @@
 //! The owner's reactions to changes by others: drift, interfaces that are gone, another underlay.
 
 use overlay_datapath::control::{Action, DriftKind, DriftReport, PortError, PortErrorKind, Repair};
-use overlay_model::Attachment;
+use overlay_model::{Attachment, chain};
 use tracing::{error, info, warn};
 
 use super::owner::Owner;
@@ -116,9 +116,8 @@ impl Owner {
     /// Removes an endpoint whose interface is gone. The next audit retries what fails.
     fn forget(&mut self, attachment: &Attachment) {
         if let Err(error) = self.disconnect(attachment) {
-            let error: &dyn std::error::Error = &error;
             error!(
-                error,
+                error = chain(&error),
                 endpoint = attachment.name,
                 "could not take all of it away"
             );
@@ -127,9 +126,8 @@ impl Owner {
 
     pub(super) fn sweep(&mut self) {
         if let Err(error) = self.forget_gone() {
-            let error: &dyn std::error::Error = &error;
             error!(
-                error,
+                error = chain(&error),
                 "could not look for endpoints that are gone; the next audit tries again"
             );
         }
@@ -140,9 +138,8 @@ impl Owner {
             Ok(0) => {}
             Ok(changes) => info!(changes, "followed a change of the underlay"),
             Err(error) => {
-                let error: &dyn std::error::Error = &error;
                 error!(
-                    error,
+                    error = chain(&error),
                     "could not follow a change of the underlay; the next audit tries again"
                 );
             }

@@ -18,7 +18,7 @@ use overlay_datapath::{
     control::{BackendCleanup, Ended},
 };
 use overlay_kernel::netlink::{Conversation, Error, Namespace, SocketDiagnosis, Transport};
-use overlay_model::{NamespaceId, Vni};
+use overlay_model::{NamespaceId, Vni, chain};
 use tokio::{sync::mpsc, task, time::timeout};
 use tracing::{debug, trace, warn};
 
@@ -112,8 +112,10 @@ async fn terminate(gone: GoneBackends, shared: &Arc<Shared>) {
                 debug!(count, took = ?started.elapsed(), "ended sockets whose task is gone");
             }
             Err(error) => {
-                let error: &dyn std::error::Error = &error;
-                warn!(error, "sockets of clients of a task that is gone may hang");
+                warn!(
+                    error = chain(&error),
+                    "sockets of clients of a task that is gone may hang"
+                );
             }
         }
     });
@@ -215,8 +217,10 @@ fn count_or_log(ended: Result<usize, Error>) -> usize {
     ended.unwrap_or_else(|error| {
         // The doctor reports a kernel that cannot terminate sockets.
         if !error.is_unsupported() {
-            let error: &dyn std::error::Error = &error;
-            warn!(error, "sockets of a task that is gone may hang");
+            warn!(
+                error = chain(&error),
+                "sockets of a task that is gone may hang"
+            );
         }
         0
     })

@@ -10,7 +10,9 @@ use overlay_datapath::{
     control::{Balancer, PortError, Ports, Reconciler, Sockets, planner::Plan},
 };
 use overlay_kernel::netlink::Namespace;
-use overlay_model::{Attachment, Desired, Encap, FIRST_LOCAL_NUMBER, Place, TransitPools, Xdp};
+use overlay_model::{
+    Attachment, Desired, Encap, FIRST_LOCAL_NUMBER, Place, TransitPools, Xdp, chain,
+};
 use tokio::sync::mpsc;
 use tracing::{info, warn};
 
@@ -69,9 +71,8 @@ pub(super) fn start(settings: Settings, plan: Plan, senders: Senders) -> Result<
     let outside = (pools, dns_namespace);
     take_over(settings, plan, plumbing, outside, senders).inspect_err(|_| {
         if is_first && let Err(error) = remove_datapath(&run_dir) {
-            let error: &dyn std::error::Error = &error;
             warn!(
-                error,
+                error = chain(&error),
                 "a part of what was made is left; `overlay-agent uninstall` removes it"
             );
         }
@@ -99,8 +100,10 @@ fn dns_namespace_for(settings: &DnsSettings) -> Option<Arc<Namespace>> {
     }
     make_dns_namespace()
         .inspect_err(|error| {
-            let error: &dyn std::error::Error = error;
-            warn!(error, "the host's firewall sees containers' DNS queries");
+            warn!(
+                error = chain(error),
+                "the host's firewall sees containers' DNS queries"
+            );
         })
         .ok()
 }
@@ -162,8 +165,10 @@ fn take_over(
     reconciler.plumbing().release_local_ports();
     remove_unfinished(&mut reconciler, &directory)?;
     if let Err(error) = complete_takeover(&mut reconciler) {
-        let error: &dyn std::error::Error = &error;
-        warn!(error, "something of an earlier agent is left");
+        warn!(
+            error = chain(&error),
+            "something of an earlier agent is left"
+        );
     }
 
     let mut shared = Shared::new(settings, desired, features, pins);

@@ -47,7 +47,6 @@ pub enum Interfaces {
 
 /// Sizes of the agent's maps, in entries.
 #[derive(Clone, Copy, Debug, Serialize)]
-#[expect(missing_docs, reason = "the names of the configuration's keys say it")]
 pub struct Limits {
     pub endpoints: u32,
     pub routes: u32,

@@ -15,7 +15,7 @@ use std::{
 use overlay_api::{ApiError, types::AttachRequest};
 use overlay_datapath::control::{PortError, PortErrorKind};
 use overlay_kernel::netlink::Namespace;
-use overlay_model::{Attachment, PublishedPort};
+use overlay_model::{Attachment, PublishedPort, chain};
 use tracing::{info, warn};
 
 pub(super) use self::check::dns_names;
@@ -129,8 +129,7 @@ impl Owner {
             .map_err(|error| refused(&error))?;
         self.store.save(attachment).map_err(|error| {
             if let Err(leftover) = self.reconciler.remove(attachment) {
-                let leftover: &dyn std::error::Error = &leftover;
-                warn!(leftover, "the next audit takes it away");
+                warn!(error = chain(&leftover), "the next audit takes it away");
             }
             ApiError::internal(&error)
         })
@@ -139,9 +138,8 @@ impl Owner {
     fn remove_interface(&mut self, pair: &Pair) {
         let plumbing = self.reconciler.plumbing();
         if let Err(error) = plumbing.remove(&pair.host_interface, pair.host_ifindex) {
-            let error: &dyn std::error::Error = &error;
             warn!(
-                error,
+                error = chain(&error),
                 interface = pair.host_interface,
                 "a half-made interface is left"
             );

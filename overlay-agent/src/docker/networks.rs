@@ -12,7 +12,7 @@ use overlay_docker::{
     DRIVER,
     engine::{Engine, EngineError, EngineNetwork},
 };
-use overlay_model::{ClusterNetwork, subnet::overlap};
+use overlay_model::{ClusterNetwork, chain, subnet::overlap};
 use tokio::time::{Instant, sleep};
 use tracing::{debug, info, warn};
 
@@ -173,8 +173,11 @@ impl<'a> Networks<'a> {
                 ..record.clone()
             };
             if let Err(error) = self.driver.records.networks.put(id, orphan) {
-                let error: &dyn std::error::Error = &error;
-                warn!(error, network = name, "could not note that it is gone");
+                warn!(
+                    error = chain(&error),
+                    network = name,
+                    "could not note that it is gone"
+                );
             }
         }
         self.note_misfit(id, name, misfit);

@@ -15,7 +15,7 @@ use overlay_files::{
     FileError,
     format::{self, Formatted},
 };
-use overlay_model::MacAddress;
+use overlay_model::{MacAddress, chain};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use tokio::sync::watch;
 use tracing::warn;
@@ -182,8 +182,7 @@ impl<T: Clone + Serialize + DeserializeOwned> Shelf<T> {
         let mut objects = self.objects();
         let taken = objects.remove(id)?;
         if let Err(error) = overlay_files::remove(&self.path(id)) {
-            let error: &dyn std::error::Error = &error;
-            warn!(error, "will be known again after a restart");
+            warn!(error = chain(&error), "will be known again after a restart");
         }
         Some(taken)
     }

@@ -213,8 +213,7 @@ fn autolock(access: &Access) -> Option<Result<Vec<PathBuf>, String>> {
 fn credentials(disk: &Disk) -> Option<Credentials> {
     let loaded = disk.certificates().load();
     let report = |error: &overlay_cluster::pki::FileError| {
-        let error: &dyn std::error::Error = error;
-        debug!(error, "the doctor finds no certificate");
+        debug!(error = chain(error), "the doctor finds no certificate");
     };
     loaded.inspect_err(report).ok().flatten()
 }

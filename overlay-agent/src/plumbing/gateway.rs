@@ -150,8 +150,7 @@ impl HostGateway {
             Ok(configured) => configured,
             Err(error) => {
                 if was_made && let Err(leftover) = socket.delete_link(link.ifindex) {
-                    let leftover: &dyn std::error::Error = &leftover;
-                    tracing::warn!(leftover, "a half-made {NEAR} is left");
+                    tracing::warn!(error = chain(&leftover), "a half-made {NEAR} is left");
                 }
                 return Err(error.into());
             }

@@ -11,6 +11,7 @@ use std::{
 };
 
 use overlay_files::if_exists;
+use overlay_model::chain;
 use tracing::warn;
 
 /// Ports that are not given away, in the calling thread's namespace.
@@ -47,9 +48,8 @@ impl LocalPorts {
         match self.replace(&wanted) {
             Ok(()) => self.own = Some(wanted),
             Err(error) => {
-                let error: &dyn std::error::Error = &error;
                 warn!(
-                    error,
+                    error = chain(&error),
                     "the host may use ports of published ranges for its own connections; reserve them with \
                      `sysctl net.ipv4.ip_local_reserved_ports`"
                 );

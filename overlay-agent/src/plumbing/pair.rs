@@ -7,7 +7,7 @@ use std::{
 
 use ipnet::IpNet;
 use overlay_kernel::netlink::{Error, Link, Namespace, Route, Socket, VethPair};
-use overlay_model::{MacAddress, NamespaceId};
+use overlay_model::{MacAddress, NamespaceId, chain};
 
 use super::{routes, sysctl::set_ipv6};
 
@@ -101,9 +101,8 @@ pub(super) fn make(
     };
     if let Err(error) = set_host_end_up(socket, &link) {
         if let Err(leftover) = remove(socket, &link.name, link.ifindex) {
-            let leftover: &dyn std::error::Error = &leftover;
             tracing::warn!(
-                leftover,
+                error = chain(&leftover),
                 interface = link.name,
                 "a half-made interface is left"
             );
@@ -234,9 +233,8 @@ fn configure(config: &InterfaceConfig, interface: &str) -> Result<(), Error> {
     if let Some((address, _)) = config.ipv6
         && let Err(error) = socket.wait_until_local(address.into(), ADDRESS_TIMEOUT)
     {
-        let error: &dyn std::error::Error = &error;
         tracing::warn!(
-            error,
+            error = chain(&error),
             interface,
             "the container cannot be reached by it yet"
         );

@@ -5,6 +5,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use ipnet::IpNet;
 use overlay_kernel::netlink::{Error, Route, Socket};
+use overlay_model::chain;
 
 use super::InterfaceConfig;
 
@@ -57,9 +58,8 @@ pub(super) fn add(
             .delete_rules(source, table)
             .and_then(|()| socket.add_source_rule(source, table));
         if let Err(error) = added {
-            let error: &dyn std::error::Error = &error;
             tracing::warn!(
-                error,
+                error = chain(&error),
                 interface,
                 "what answers from this network leaves by another one"
             );

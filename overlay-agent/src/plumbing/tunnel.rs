@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use nix::libc;
 use overlay_datapath::control::Action;
 use overlay_kernel::netlink::{Error, Link, Socket, VxlanDevice, VxlanSettings};
+use overlay_model::chain;
 
 use super::{
     port::{PortHolder, holder},
@@ -95,8 +96,7 @@ impl Tunnel {
         };
         let was_repaired = self.configure(socket, &link).inspect_err(|_| {
             if was_made && let Err(leftover) = delete(socket, &link) {
-                let leftover: &dyn std::error::Error = &leftover;
-                tracing::warn!(leftover, "a half-made {NAME} is left");
+                tracing::warn!(error = chain(&leftover), "a half-made {NAME} is left");
             }
         })?;
         self.ifindex = Some(link.ifindex);

@@ -11,7 +11,7 @@ use overlay_cluster::{
 };
 use overlay_config::Settings;
 use overlay_gossip::{self, GossipHandle};
-use overlay_model::{ClusterView, Role};
+use overlay_model::{ClusterView, Role, chain};
 use tokio::{
     sync::{broadcast, watch},
     time::timeout,
@@ -115,8 +115,7 @@ impl Member {
                 cancel.cancel();
                 context.planes.send_replace(None);
                 if let Err(error) = finish(tasks, cancel.clone(), cancel).await {
-                    let error: &dyn std::error::Error = &error;
-                    warn!(error, "after a failed start");
+                    warn!(error = chain(&error), "after a failed start");
                 }
                 Err(error)
             }
@@ -180,16 +179,14 @@ impl Access {
 /// Removes the data plane of a former member.
 pub(super) fn remove_plane(settings: &Settings) {
     if let Err(error) = start::remove_datapath(&settings.run_dir) {
-        let error: &dyn std::error::Error = &error;
         warn!(
-            error,
+            error = chain(&error),
             "a part of the data plane is left; `overlay-agent uninstall` removes it"
         );
     }
     if let Err(error) = super::remove_xfrm() {
-        let error: &dyn std::error::Error = &error;
         warn!(
-            error,
+            error = chain(&error),
             "xfrm states are left; `overlay-agent uninstall` removes them"
         );
     }

@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, net::IpAddr, sync::Arc};
 
 use overlay_gossip::{Changes, ClaimError, ClaimRefused, GossipHandle, Update};
-use overlay_model::{Claim, NodeId, Place, Vni};
+use overlay_model::{Claim, NodeId, Place, Vni, chain};
 use tokio::sync::{mpsc, watch};
 use tracing::{debug, error, warn};
 
@@ -116,9 +116,8 @@ pub(super) async fn send(
                         Ok(())
                     }
                     Err(ClaimRefused::Refused(refused)) => {
-                        let refused: &dyn std::error::Error = &refused;
                         error!(
-                            refused,
+                            error = chain(&refused),
                             "an address could not be announced to the other nodes"
                         );
                         Ok(())

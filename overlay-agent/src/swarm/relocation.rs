@@ -8,6 +8,7 @@ use overlay_api::{
 };
 use overlay_cluster::node::{Begin, Configured, LocalNode};
 use overlay_config::SwarmSettings;
+use overlay_model::chain;
 use tokio::sync::MutexGuard;
 use tracing::{error, info, warn};
 
@@ -82,9 +83,8 @@ impl Lifecycle {
             return;
         };
         if let Err(error) = self.restart(&mut member, now).await {
-            let error: &dyn std::error::Error = &error;
             error!(
-                error,
+                error = chain(&error),
                 "could not take part from the new address; tries again"
             );
         }

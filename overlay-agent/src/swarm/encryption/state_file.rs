@@ -6,7 +6,7 @@ use std::{collections::BTreeMap, io};
 
 use overlay_cluster::node::Disk;
 use overlay_kernel::xfrm::SavedExchange;
-use overlay_model::NodeId;
+use overlay_model::{NodeId, chain};
 use tracing::warn;
 
 const FILE: &str = "encryption.json";
@@ -14,8 +14,10 @@ const FILE: &str = "encryption.json";
 /// Loads the state. If it is missing, or a newer release wrote it, the nodes agree on new keys.
 pub(super) fn load(disk: &Disk) -> BTreeMap<NodeId, SavedExchange> {
     let kept = disk.load(FILE).unwrap_or_else(|error| {
-        let error: &dyn std::error::Error = &error;
-        warn!(error, "agreeing on new keys with all others");
+        warn!(
+            error = chain(&error),
+            "agreeing on new keys with all others"
+        );
         None
     });
     let kept: Vec<(NodeId, SavedExchange)> = kept.unwrap_or_default();

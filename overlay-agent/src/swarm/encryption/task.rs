@@ -317,8 +317,10 @@ impl Task {
                 drift.into_iter().map(api_repair).collect()
             }
             Err(error) => {
-                let error: &dyn std::error::Error = &error;
-                error!(error, "could not compare the kernel's xfrm; tries again");
+                error!(
+                    error = chain(&error),
+                    "could not compare the kernel's xfrm; tries again"
+                );
                 Vec::new()
             }
         }

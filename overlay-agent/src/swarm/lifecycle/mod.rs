@@ -293,8 +293,7 @@ impl Lifecycle {
             if let Err(error) = finish(tasks, task_may_end, task_cancel).await
                 && let Err(unsent) = failures.send(error)
             {
-                let error: &dyn std::error::Error = &unsent.0;
-                error!(error, "while the agent ended");
+                error!(error = chain(&unsent.0), "while the agent ended");
             }
         });
         Running {

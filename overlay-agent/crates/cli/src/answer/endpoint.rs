@@ -7,6 +7,7 @@ use overlay_api::{
     Client,
     types::{AttachRequest, Detach, DockerAttach, Drain, EndpointInfo, ListEndpoints, TaskAttach},
 };
+use overlay_model::chain;
 
 use super::{
     Answer,
@@ -86,8 +87,7 @@ async fn drain(client: &Client, names: &[String], network: Option<&str>) {
     });
     for outcome in join_all(drained).await {
         if let Err(error) = outcome {
-            let error: &dyn std::error::Error = &error;
-            tracing::debug!(error, "could not drain");
+            tracing::debug!(error = chain(&error), "could not drain");
         }
     }
 }

@@ -26,7 +26,7 @@ use overlay_files::{
     format::{self, FormatError, Formatted},
     if_exists,
 };
-use overlay_model::{Availability, ClusterView, NodeId};
+use overlay_model::{Availability, ClusterView, NodeId, chain};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use tracing::warn;
 use zeroize::Zeroizing;
@@ -203,8 +203,7 @@ impl Disk {
     /// The last view from the managers. An unreadable copy is ignored, because the managers have the view.
     pub fn view(&self) -> Option<ClusterView> {
         self.load(VIEW).unwrap_or_else(|error| {
-            let error: &dyn std::error::Error = &error;
-            warn!(error, "asking the managers for everything");
+            warn!(error = chain(&error), "asking the managers for everything");
             None
         })
     }

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use overlay_model::{Availability, ClusterView};
+use overlay_model::{Availability, ClusterView, chain};
 use tokio::time::sleep;
 use tracing::{debug, info, warn};
 
@@ -52,9 +52,8 @@ pub(super) async fn report(shared: &Shared) {
             }
             Err(error) if is_reported => debug!(%error, "still cannot tell the managers"),
             Err(error) => {
-                let error: &dyn std::error::Error = &error;
                 warn!(
-                    error,
+                    error = chain(&error),
                     "the managers do not know yet where this node is; tries again"
                 );
                 is_reported = true;

@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use overlay_model::{RequestId, Role, Roots};
+use overlay_model::{RequestId, Role, Roots, chain};
 use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
 
@@ -41,8 +41,7 @@ enum Due {
 }
 
 fn report(error: &RenewError) {
-    let error: &dyn std::error::Error = error;
-    warn!(error, "tries again");
+    warn!(error = chain(error), "tries again");
 }
 
 /// Keeps the node's certificate valid. Never ends.

@@ -5,7 +5,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use overlay_model::ClusterView;
+use overlay_model::{ClusterView, chain};
 use tokio::{
     sync::watch,
     time::{sleep, timeout},
@@ -94,8 +94,10 @@ impl ViewFile {
             return true;
         }
         if let Err(error) = self.disk.save_view(&newest) {
-            let error: &dyn std::error::Error = &error;
-            warn!(error, "a restart would begin with an older view; retrying");
+            warn!(
+                error = chain(&error),
+                "a restart would begin with an older view; retrying"
+            );
             return false;
         }
         *written = Some(newest);

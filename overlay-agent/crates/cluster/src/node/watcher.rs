@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 
 use futures_util::FutureExt as _;
-use overlay_model::ClusterView;
+use overlay_model::{ClusterView, chain};
 use tracing::{debug, info};
 
 use super::Shared;
@@ -139,7 +139,7 @@ fn some_members(view: &ClusterView) -> Vec<SocketAddr> {
 
 /// Every attempt fails while no manager responds; only the first failure is a warning.
 fn report(error: &ClientError, is_known: bool) {
-    let error: &dyn std::error::Error = error;
+    let error = chain(error);
     if is_known {
         debug!(error, "still no manager sends changes");
     } else {

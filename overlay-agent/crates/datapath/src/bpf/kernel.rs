@@ -7,7 +7,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use overlay_model::Vni;
+use overlay_model::{Vni, chain};
 use tracing::{debug, warn};
 
 use super::{
@@ -187,8 +187,7 @@ impl KernelDatapath {
 
     fn write_earlier(&mut self, write: impl FnOnce(&mut Maps) -> Result<(), Error>) {
         if let Some(Err(error)) = self.earlier.as_mut().map(write) {
-            let error: &dyn std::error::Error = &error;
-            debug!(error, "the earlier programs miss a change");
+            debug!(error = chain(&error), "the earlier programs miss a change");
         }
     }
 
@@ -324,8 +323,10 @@ impl Datapath for KernelDatapath {
 /// An endpoint works without counters.
 fn warn_uncounted(ifindex: u32, outcome: Result<(), Error>) {
     if let Err(error) = outcome {
-        let error: &dyn std::error::Error = &error;
-        warn!(error, ifindex, "the traffic of an endpoint is not counted");
+        warn!(
+            error = chain(&error),
+            ifindex, "the traffic of an endpoint is not counted"
+        );
     }
 }
 

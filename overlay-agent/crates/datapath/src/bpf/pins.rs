@@ -31,7 +31,7 @@ use nix::{
 };
 use overlay_common::abi;
 use overlay_files::{FileError, if_exists};
-use overlay_model::Limits;
+use overlay_model::{Limits, chain};
 use tracing::{info, warn};
 
 use super::{
@@ -210,9 +210,8 @@ impl Pins {
     /// Somebody else may have pinned a map there.
     fn remove_mismatched_maps(&self, limits: &Limits) -> Result<(), Error> {
         for (path, error) in self.mismatched_maps(limits) {
-            let error: &dyn std::error::Error = &error;
             warn!(
-                error,
+                error = chain(&error),
                 "a pinned map is not what it should be; starting with an empty one"
             );
             fs::remove_file(&path).map_err(FileError::of("remove", &path))?;

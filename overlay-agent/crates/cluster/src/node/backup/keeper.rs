@@ -7,7 +7,7 @@ use std::{fs, path::Path, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use overlay_files::FileError;
-use overlay_model::{ClusterView, NodeId, Role};
+use overlay_model::{ClusterView, NodeId, Role, chain};
 use tokio::{
     sync::watch,
     time::{Instant, sleep},
@@ -124,8 +124,10 @@ fn save(file: &Path, bytes: &[u8], before: u64) -> Option<u64> {
     match write() {
         Ok(()) => Some(index),
         Err(error) => {
-            let error: &dyn std::error::Error = &error;
-            warn!(error, "could not keep a newer backup for the managers");
+            warn!(
+                error = chain(&error),
+                "could not keep a newer backup for the managers"
+            );
             None
         }
     }

@@ -8,7 +8,7 @@ use std::{
     time::Duration,
 };
 
-use overlay_model::{KeyRing, NodeId};
+use overlay_model::{KeyRing, NodeId, chain};
 use tracing::warn;
 
 use super::{
@@ -193,8 +193,7 @@ impl<K: Kernel> XfrmController<K> {
             &mut self.exchanges,
         )?;
         for error in refused {
-            let error: &dyn std::error::Error = &error;
-            warn!(error, "agrees on another key");
+            warn!(error = chain(&error), "agrees on another key");
         }
         // Replaces the states that were lost.
         self.update_exchanges(now);
