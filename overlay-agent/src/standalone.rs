@@ -1,9 +1,10 @@
 //! The data plane without an agent, to measure how long its tables take to fill.
 
+use anyhow::Result;
 use overlay_config::Settings;
 use overlay_datapath::bpf::{Features, KernelDatapath, MapUse, Pins, map_uses};
 
-use super::{Error, start::datapath_config, traffic::KernelTraffic};
+use crate::{owner::datapath_config, plumbing::KernelTraffic};
 
 /// Programs that are attached nowhere, and tables that only their owner writes. They stay in the run directory's bpffs
 /// until that is unmounted.
@@ -20,7 +21,7 @@ impl StandaloneDatapath {
     ///
     /// # Errors
     /// What the kernel refuses.
-    pub fn load(settings: Settings) -> Result<Self, Error> {
+    pub fn load(settings: Settings) -> Result<Self> {
         let features = Features::probe(settings.attach)?;
         let pins = Pins::prepare(&settings.run_dir, &settings.limits)?;
         let address = std::net::Ipv4Addr::LOCALHOST.into();
@@ -40,7 +41,7 @@ impl StandaloneDatapath {
     ///
     /// # Errors
     /// What the kernel refuses.
-    pub fn uses(&self) -> Result<Vec<MapUse>, Error> {
+    pub fn uses(&self) -> Result<Vec<MapUse>> {
         Ok(map_uses(&self.pins, &self.settings.limits)?)
     }
 }

@@ -7,12 +7,12 @@ use overlay_model::{
 };
 
 /// The network `blue`.
-pub(super) fn blue() -> Vni {
+pub(crate) fn blue() -> Vni {
     Vni::try_from(4096).unwrap()
 }
 
 /// The endpoint `c<number>` of `blue`, 10.1.0.<number + 1>.
-pub(super) fn attachment(number: u8) -> Attachment {
+pub(crate) fn attachment(number: u8) -> Attachment {
     let address = [10, 1, 0, number + 1].into();
     Attachment {
         id: format!("{number:02x}").repeat(32),
@@ -46,7 +46,7 @@ pub(super) fn attachment(number: u8) -> Attachment {
 }
 
 /// Nodes `a` (this one) and `b`, which share `10.1.0.0/24` and `fd00:1::/64` of `blue`.
-pub(super) fn desired() -> Desired {
+pub(crate) fn desired() -> Desired {
     let node = |name: &str, last: u8, blocks: [&str; 2]| Node {
         name: name.to_owned(),
         address: [192, 0, 2, last].into(),

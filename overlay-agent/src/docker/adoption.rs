@@ -8,7 +8,7 @@ use overlay_cluster::state::encrypted;
 use overlay_docker::engine::EngineNetwork;
 use overlay_model::ClusterNetwork;
 
-use super::records::NetworkRecord;
+use crate::agent::docker::records::NetworkRecord;
 
 /// How a network of Docker differs from the one of the cluster that it is to stand for; `None`: not at all.
 pub(super) fn difference(wanted: &NetworkRecord, known: &ClusterNetwork) -> Option<String> {

@@ -7,8 +7,11 @@ use overlay_model::{Attachment, ClusterView, ServiceId};
 use tokio::task::JoinSet;
 use tracing::{debug, warn};
 
-use super::{attached::attach_again, driver::DockerDriver, service_id, services::is_ending};
-use crate::{amend::Amendment, drain::drain};
+use super::{driver::DockerDriver, service_id, services::is_ending};
+use crate::{
+    agent::{docker::attached::attach_again, drain},
+    owner::Amendment,
+};
 
 /// The label that makes a container a task of a service of the cluster.
 const SERVICE: &str = "overlay.service";
@@ -62,7 +65,7 @@ impl<'a> Containers<'a> {
             return Ok(());
         }
         for endpoint in &container.endpoints {
-            let settle = Amendment::Settle(container.namespace.clone());
+            let settle = Amendment::Moved(container.namespace.clone());
             let names = Amendment::Names {
                 name: container.name.clone(),
                 aliases: endpoint.aliases.clone(),

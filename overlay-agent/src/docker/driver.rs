@@ -26,21 +26,16 @@ use tokio::{
 };
 use tracing::{debug, info, warn};
 
-use super::{
-    adoption::difference,
-    moves::Move,
-    records::{EndpointRecord, NetworkRecord, Records},
-    returning::Returning,
-};
+use super::{adoption::difference, moves::Move, returning::Returning};
 use crate::{
-    addresses::AddressRequest,
-    amend::Amendment,
-    arrival,
-    handler::{AgentHandler, remove_network},
-    owner::{Command, ask},
-    plane::Plane,
+    agent::{
+        Agent,
+        docker::records::{EndpointRecord, NetworkRecord, Records},
+    },
+    owner,
+    owner::{Amendment, addresses::AddressRequest},
     plumbing::waiting_interface,
-    swarm::{AttachPermit, host_routes},
+    swarm::{AttachPermit, Plane, host_routes},
 };
 
 /// How long a call waits for an agent that has just started. Docker itself waits longer.
@@ -55,7 +50,7 @@ const LISTED_WITHIN: Duration = Duration::from_secs(5);
 /// The network and address driver.
 #[derive(Debug)]
 pub(crate) struct DockerDriver {
-    pub(super) agent: Arc<AgentHandler>,
+    pub(super) agent: Arc<Agent>,
     pub(super) records: Arc<Records>,
     /// Endpoints into whose container Docker moves the interface.
     pub(super) moves: mpsc::UnboundedSender<Move>,
@@ -72,7 +67,7 @@ pub(crate) struct DockerDriver {
 impl DockerDriver {
     /// Whether it is for the networks of Docker's swarm.
     pub(super) fn is_for_swarm(&self) -> bool {
-        self.agent.outline.settings.docker.is_for_swarm
+        self.agent.settings.docker.is_for_swarm
     }
 
     /// From when on Docker lists every network that has a record.
@@ -193,7 +188,7 @@ impl DockerDriver {
             let with_length = IpNet::new(address, subnet.prefix_len());
             with_length.map_err(|error| ApiError::internal(&error))
         };
-        let plane = self.plane().await?;
+        self.plane().await?;
         let network = self.network_with(subnet);
         if call.is_for_gateway() {
             let gateway = network.and_then(|known| {
@@ -211,9 +206,11 @@ impl DockerDriver {
         };
         let (address, permit) = match call.address {
             Some(address) => {
-                arrival::reserve(&plane, &name, AddressRequest::Exact(address)).await?
+                self.agent
+                    .reserve_address(&name, AddressRequest::Exact(address))
+                    .await?
             }
-            None => self.reserve_any(&plane, &name, subnet).await?,
+            None => self.reserve_any(&name, subnet).await?,
         };
         if call.address.is_some() {
             lock(&self.returning).fix(address.addr());
@@ -227,19 +224,22 @@ impl DockerDriver {
     /// Reserves the address of a container that may be restarting, otherwise any free one.
     async fn reserve_any(
         &self,
-        plane: &Plane,
         network: &str,
         subnet: IpNet,
     ) -> Result<(IpNet, Option<AttachPermit>), ApiError> {
         let last = lock(&self.returning).take(subnet, Instant::now());
         if let Some(last) = last
-            && let Ok(reserved) =
-                arrival::reserve(plane, network, AddressRequest::Exact(last)).await
+            && let Ok(reserved) = self
+                .agent
+                .reserve_address(network, AddressRequest::Exact(last))
+                .await
         {
             return Ok(reserved);
         }
         let is_ipv4 = subnet.addr().is_ipv4();
-        arrival::reserve(plane, network, AddressRequest::Any { is_ipv4 }).await
+        self.agent
+            .reserve_address(network, AddressRequest::Any { is_ipv4 })
+            .await
     }
 
     /// Docker's network with this subnet, by identifier.
@@ -343,7 +343,7 @@ impl DockerDriver {
             id: Some(call.id.clone()),
             ..AttachRequest::default()
         };
-        self.agent.attach_as(request, None).await?;
+        self.agent.attach(request, None).await?;
         for address in &record.addresses {
             self.forget_permit(&record.network, *address);
         }
@@ -370,10 +370,7 @@ impl DockerDriver {
         if plane.shared.directory().get(&id).is_none() {
             return false;
         }
-        let command = |answer| Command::Detach(id, None, answer);
-        let outcome = ask(&plane.commands, command).await;
-        let outcome = outcome.map_err(ApiError::from).and_then(|outcome| outcome);
-        if let Err(error) = outcome {
+        if let Err(error) = self.agent.detach(id, None).await {
             warn!(%error, "an endpoint of Docker's is not taken away wholly; the next audit does it");
         }
         true
@@ -381,9 +378,8 @@ impl DockerDriver {
 
     /// Changes an endpoint that is connected.
     pub(super) async fn amend(&self, id: String, amendment: Amendment) -> Result<(), ApiError> {
-        let plane = self.plane().await?;
-        let command = |answer| Command::Amend(id, amendment, answer);
-        ask(&plane.commands, command).await?.map(drop)
+        self.plane().await?;
+        self.agent.amend(id, amendment).await
     }
 }
 
@@ -408,8 +404,9 @@ impl Driver for DockerDriver {
         };
         self.forget_permit(&network.network.name, address);
         let vni = network.network.vni;
-        let release = Command::Release(Place { vni, address });
-        if plane.commands.send(release).await.is_err() {
+        let unused = Place { vni, address };
+        let release = owner::call(&plane.commands, move |owner| owner.release_address(unused));
+        if release.await.is_err() {
             debug!("the agent stops; the address is free then");
         }
         lock(&self.returning).release(subnet, address, Instant::now());
@@ -440,7 +437,7 @@ impl Driver for DockerDriver {
             return;
         };
         // It comes back in Docker if the cluster keeps it.
-        match remove_network(&self.agent, &name).await {
+        match self.agent.remove_network(&name).await {
             Ok(_) => info!(network = name, "removed from the cluster as well"),
             Err(error) => info!(network = name, %error, "stays in the cluster"),
         }

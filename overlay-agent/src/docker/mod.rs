@@ -13,14 +13,12 @@
 //! Docker waits for the driver while it starts. So a call never waits for an answer of Docker.
 
 mod adoption;
-mod attached;
 mod containers;
 mod driver;
 mod follower;
 mod moves;
 mod networks;
 mod plan;
-mod records;
 mod returning;
 mod services;
 mod socket;
@@ -30,23 +28,19 @@ use std::{
     sync::{Arc, Mutex},
 };
 
-pub(super) use attached::{attach, forget};
 use driver::DockerDriver;
 use overlay_docker::plugin::{self, Scope};
 use overlay_model::{ClusterService, ServiceId};
-pub(super) use records::Records;
-pub(super) use socket::listen;
+pub(crate) use socket::listen;
 use tokio::{
     net::UnixListener,
     sync::{Notify, mpsc},
     time::Instant,
 };
-use tokio_util::sync::CancellationToken;
 
-use super::{
-    Error,
-    handler::AgentHandler,
-    plane::{BackgroundTasks, spawn_until},
+use crate::{
+    agent::{Agent, docker::Records},
+    supervisor::Supervisor,
 };
 
 /// Labels networks and services of the cluster that Docker's swarm has, with Docker's identifier.
@@ -61,14 +55,13 @@ fn service_id(id: &str) -> ServiceId {
 }
 
 /// Starts the tasks that serve Docker.
-pub(super) fn start(
+pub(crate) fn start(
     listener: UnixListener,
-    agent: Arc<AgentHandler>,
+    agent: Arc<Agent>,
     records: Arc<Records>,
-    tasks: &mut BackgroundTasks,
-    cancel: &CancellationToken,
+    tasks: &mut Supervisor,
 ) {
-    let settings = &agent.outline.settings;
+    let settings = &agent.settings;
     let engine: PathBuf = settings.docker.engine.clone();
     let scope = if settings.docker.is_for_swarm {
         Scope::Swarm
@@ -85,19 +78,13 @@ pub(super) fn start(
         all_listed_at: Mutex::new(Instant::now()),
         new_network: Notify::new(),
     });
-    let (serving, until) = (Arc::clone(&driver), cancel.clone());
-    tasks.spawn(async move {
-        let served = plugin::serve(listener, serving, scope, until).await;
-        served.map_err(|source| Error::Serve { source })?;
-        Ok("Docker's driver")
-    });
-    let settling = Arc::clone(&driver);
-    spawn_until(tasks, cancel.clone(), async move {
-        moves::settle(settling, waiting).await;
-        Ok("Docker's interfaces")
-    });
-    spawn_until(tasks, cancel.clone(), async move {
+    let server = plugin::serve(listener, Arc::clone(&driver), scope, tasks.token());
+    tasks.spawn_graceful("Docker driver", server);
+    tasks.spawn(
+        "Docker interfaces",
+        moves::settle(Arc::clone(&driver), waiting),
+    );
+    tasks.spawn("Docker sync", async move {
         follower::follow(driver, &engine).await;
-        Ok("Docker's networks")
     });
 }

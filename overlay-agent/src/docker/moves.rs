@@ -12,7 +12,7 @@ use tokio::{
 use tracing::{debug, warn};
 
 use super::driver::DockerDriver;
-use crate::amend::Amendment;
+use crate::owner::Amendment;
 
 /// Time between two looks while Docker is expected to be at work, and afterwards.
 const INTERVALS: (Duration, Duration) = (Duration::from_millis(3), Duration::from_millis(100));
@@ -48,7 +48,7 @@ async fn settle_one(driver: Arc<DockerDriver>, one: Move) {
     let (expected, longest) = TIMES;
     while began.elapsed() < longest {
         if one.namespace.exists() {
-            let settle = Amendment::Settle(one.namespace.clone());
+            let settle = Amendment::Moved(one.namespace.clone());
             match driver.amend(one.endpoint.clone(), settle).await {
                 Ok(()) => return,
                 // The file is there before the namespace is, and that before the interface.

@@ -21,9 +21,8 @@ use super::{
     adoption::{misfit, record, request},
     driver::{DockerDriver, refusal},
     plan::{MANAGED, Plan, plan},
-    records::NetworkRecord,
 };
-use crate::handler::{create_network, remove_network};
+use crate::agent::docker::records::NetworkRecord;
 
 /// Time until Docker is asked again for a network that it has just announced to the driver.
 const SOON: Duration = Duration::from_millis(20);
@@ -213,7 +212,7 @@ impl<'a> Networks<'a> {
                 request.labels.extend([origin]);
             }
             self.make_room(&found.id, &record.subnets).await;
-            match create_network(&self.driver.agent, request).await {
+            match self.driver.agent.create_network(request).await {
                 // Another host was faster.
                 Err(error) if error.kind == ErrorKind::Conflict && self.comes(name).await => {}
                 Err(error) => return Err(refusal(error).0),
@@ -232,7 +231,7 @@ impl<'a> Networks<'a> {
             let mut taken = known.network.subnets.iter();
             if origin.is_some_and(|origin| origin != id)
                 && taken.any(|taken| subnets.iter().any(|subnet| overlap(*subnet, *taken)))
-                && let Err(error) = remove_network(&self.driver.agent, &known.network.name).await
+                && let Err(error) = self.driver.agent.remove_network(&known.network.name).await
             {
                 debug!(network = known.network.name, %error, "stays for now");
             }
@@ -303,7 +302,7 @@ impl<'a> Networks<'a> {
             if now.duration_since(since) < GONE_AFTER {
                 continue;
             }
-            match remove_network(&self.driver.agent, &name).await {
+            match self.driver.agent.remove_network(&name).await {
                 Ok(_) => info!(network = name, "removed, as in Docker's swarm"),
                 Err(error) => debug!(network = name, %error, "stays for now"),
             }

@@ -10,7 +10,7 @@ use overlay_datapath::{
 };
 
 use super::{chain, fail, is_nearly_full, ok, some_of, warn};
-use crate::{plumbing::endpoint_states, shared::Shared, traffic::inspect};
+use crate::{plumbing::endpoint_states, shared::Shared};
 
 /// The mounts of the host, `proc_pid_mountinfo(5)`.
 const HOST_MOUNTS: &str = "/proc/1/mountinfo";
@@ -35,7 +35,7 @@ pub(super) fn pins(shared: &Shared) -> Check {
             "install run-overlay-bpf.mount, which mounts it on the host, and restart the agent",
         );
     }
-    match inspect(shared) {
+    match shared.inspect() {
         Ok(_) => ok("pins", format!("{} is complete", shared.pins.generation())),
         Err(error) => fail(
             "pins",
@@ -66,7 +66,7 @@ pub(super) fn hooks(shared: &Shared, expected: Option<&Expected>) -> Check {
             REMEDY,
         );
     };
-    let inspector = match inspect(shared) {
+    let inspector = match shared.inspect() {
         Ok(inspector) => inspector,
         Err(error) => return fail(NAME, chain(&error), "restart the agent"),
     };

@@ -6,7 +6,11 @@ use overlay_api::types::Check;
 use overlay_config::Settings;
 
 use super::{fail, ok, warn};
-use crate::{data_directory, neighbour_limit, plumbing::NFT, shared::Shared, start::local_ports};
+use crate::{
+    plumbing::{NFT, local_ports, neighbour_limit},
+    shared::Shared,
+    upkeep::data_directory,
+};
 
 const JIT: &str = "/proc/sys/net/core/bpf_jit_enable";
 

@@ -13,24 +13,70 @@ mod underlay;
 
 use std::net::SocketAddr;
 
-pub(super) use cluster::{
-    AgentReport, KnownNode, ManagerReport, PortState, Report, findings as examine_cluster,
-};
-pub(super) use datapath::limits;
-pub(super) use host::{configuration, data_directory};
+use cluster::survey;
 use overlay_api::{
     ApiError,
     types::{Check, CheckVerdict},
 };
 use overlay_cluster::pki::Validity;
-use overlay_datapath::control::Expected;
+use overlay_datapath::{bpf::map_uses, control::Expected};
 use overlay_model::chain;
-pub(super) use rules::{ClusterPorts, firewall, rule_against};
+use rules::ClusterPorts;
+pub(crate) use rules::rule_against;
 
-use crate::shared::Shared;
+use crate::{
+    agent::Agent,
+    owner::{self, Owner},
+    shared::Shared,
+    status,
+};
 
-/// Runs all checks. `expected` is what should be attached, if that is known.
-pub(super) fn examine(shared: &Shared, expected: Option<&Expected>) -> Vec<Check> {
+/// Runs all checks. Users and scripts see them in this order.
+pub(crate) async fn diagnose(agent: &Agent) -> Result<Vec<Check>, ApiError> {
+    let Ok(plane) = agent.plane() else {
+        let mut checks = match agent.lifecycle.as_ref().filter(|_| agent.is_resuming()) {
+            Some(lifecycle) => survey::resuming(lifecycle),
+            None => prepare(),
+        };
+        checks.push(host::data_directory(&agent.settings.data_dir));
+        checks.extend(integrations(agent));
+        return Ok(checks);
+    };
+    let expected = owner::call(&plane.commands, Owner::expected).await?;
+    let ports = agent.access().ok().map(|access| ClusterPorts {
+        gossip: access.local.gossip.port(),
+        manager: access.manager().map(|_| access.local.listen.port()),
+    });
+    let mut checks = agent
+        .blocking(move |shared| Ok(this_host(shared, expected.as_ref(), ports)))
+        .await?;
+    checks.extend(integrations(agent));
+    if let Ok(access) = agent.access() {
+        checks.extend(cluster::findings(&survey::survey(agent, &access).await));
+    }
+    Ok(checks)
+}
+
+/// The checks of metrics and Docker.
+fn integrations(agent: &Agent) -> Vec<Check> {
+    let problem = agent.metrics_problem.borrow().clone();
+    let mut checks = Vec::from_iter(metrics(agent.settings.metrics, problem.as_deref()));
+    if let Some(records) = &agent.docker {
+        // The package's agent is a driver also where there is no Docker.
+        if agent.settings.docker.is_there() {
+            checks.extend(docker(records.silence(), records.misfits()));
+        }
+        checks.extend(docker_records(&records.damaged()));
+    }
+    checks
+}
+
+/// The checks of the host and its data plane. `expected` is what should be attached, if that is known. Blocks.
+fn this_host(
+    shared: &Shared,
+    expected: Option<&Expected>,
+    ports: Option<ClusterPorts>,
+) -> Vec<Check> {
     let mut checks = Vec::new();
     checks.extend(host::kernel(shared));
     checks.push(host::jit());
@@ -58,11 +104,16 @@ pub(super) fn examine(shared: &Shared, expected: Option<&Expected>) -> Vec<Check
     checks.push(names::server(shared));
     checks.push(names::resolvers(shared));
     checks.extend(names::containers(shared));
+    checks.extend(rules::firewall(shared, ports));
+    // Another check says if the maps cannot be opened.
+    let uses = map_uses(&shared.pins, &shared.settings.limits).unwrap_or_default();
+    checks.extend(datapath::limits(&status::local::status(shared, &uses).maps));
+    checks.extend(host::configuration(&shared.settings.file));
     checks
 }
 
 /// The checks of a node that is in no cluster: what it will need.
-pub(super) fn prepare() -> Vec<Check> {
+fn prepare() -> Vec<Check> {
     vec![
         waiting(),
         host::packages(),
@@ -80,7 +131,7 @@ fn waiting() -> Check {
 }
 
 /// The checks of a node that is in a cluster, but could not resume its membership yet.
-pub(super) fn resuming(obstacle: ApiError, certificate: Option<Validity>, now: u64) -> Vec<Check> {
+fn resuming(obstacle: ApiError, certificate: Option<Validity>, now: u64) -> Vec<Check> {
     let mut checks = vec![failure("swarm", obstacle)];
     // If there is none, that is the obstacle.
     checks.extend(certificate.map(|own| cluster::certificate(Some(own), now)));
@@ -92,7 +143,7 @@ fn failure(name: &str, error: ApiError) -> Check {
 }
 
 /// Whether metrics are served; `None` where nobody wants them.
-pub(super) fn metrics(place: Option<SocketAddr>, problem: Option<&str>) -> Option<Check> {
+fn metrics(place: Option<SocketAddr>, problem: Option<&str>) -> Option<Check> {
     const NAME: &str = "metrics";
     let place = place?;
     Some(match problem {
@@ -110,7 +161,7 @@ pub(super) fn metrics(place: Option<SocketAddr>, problem: Option<&str>) -> Optio
 
 /// Whether Docker can use the networks. `silence` is why the agent does not follow Docker, and `misfits` why networks of
 /// Docker's are not the cluster's.
-pub(super) fn docker(silence: Option<String>, misfits: Vec<String>) -> Vec<Check> {
+fn docker(silence: Option<String>, misfits: Vec<String>) -> Vec<Check> {
     const NAME: &str = "docker";
     if let Some(why) = silence {
         let remedy = "start Docker, or correct docker.engine; containers stay connected meanwhile";
@@ -125,7 +176,7 @@ pub(super) fn docker(silence: Option<String>, misfits: Vec<String>) -> Vec<Check
 }
 
 /// Records of Docker's containers that cannot be read; no check if there are none.
-pub(super) fn docker_records(damaged: &[String]) -> Option<Check> {
+fn docker_records(damaged: &[String]) -> Option<Check> {
     let remedy = "delete the files; then restart the containers concerned, and repeat their `overlay attach --docker`";
     (!damaged.is_empty()).then(|| {
         warn(

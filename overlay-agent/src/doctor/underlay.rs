@@ -7,9 +7,8 @@ use overlay_model::{Encap, HostPolicy, Network, UnderlayRoute, Xdp};
 
 use super::{chain, fail, ok, some_of, warn};
 use crate::{
-    plumbing::{TUNNEL_NAME, holder_of},
+    plumbing::{KernelUnderlay, TUNNEL_NAME, holder_of, host_policies},
     shared::Shared,
-    underlay::{KernelUnderlay, host_policies},
 };
 
 /// Smallest MTU that IPv6 allows (RFC 8200, 5).

@@ -17,17 +17,19 @@ use overlay_api::{ApiError, types::Explanation};
 use query::Query;
 use steps::Steps;
 
-use crate::{shared::Shared, traffic::inspect};
+use crate::shared::Shared;
 
 /// Explains what would happen to a packet.
-pub(super) fn explain(
+pub(crate) fn explain(
     shared: &Shared,
     source: &str,
     destination: &str,
     network: Option<&str>,
 ) -> Result<Explanation, ApiError> {
     let (destination, port) = port::split(destination)?;
-    let inspector = inspect(shared).map_err(|error| ApiError::internal(&error))?;
+    let inspector = shared
+        .inspect()
+        .map_err(|error| ApiError::internal(&error))?;
     if let (Ok(client), Ok(address), Some(port)) = (source.parse(), destination.parse(), port)
         && network.is_none()
         && published::is_meant(shared, client, address)

@@ -10,7 +10,8 @@ use overlay_datapath::{
 use overlay_model::{Place, PortEntry, PortKey};
 
 use super::{
-    host::{self, HostRoute},
+    host,
+    host::HostRoute,
     query::{networks_around, no_common_family},
     service,
     steps::Steps,

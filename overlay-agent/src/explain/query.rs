@@ -11,7 +11,7 @@ use overlay_api::ApiError;
 use overlay_model::{Attachment, Network, Place, Vni};
 
 use super::{port::Port, steps::Steps};
-use crate::{directory::Ambiguous, shared::Shared};
+use crate::shared::{Ambiguous, Shared};
 
 /// Source or destination of a packet.
 #[derive(Clone, Debug)]

@@ -12,24 +12,19 @@ use overlay_metrics::{Problem, ServiceTotals, page};
 use overlay_model::chain;
 use tokio::sync::watch;
 
-use super::handler::AgentHandler;
-use crate::clock::unix_time;
+use crate::{agent::Agent, clock::unix_time};
 
 /// What lasts from page to page.
 #[derive(Debug)]
 struct Collector {
-    agent: Arc<AgentHandler>,
+    agent: Arc<Agent>,
     /// When the agent started, seconds since 1970.
     started_unix_s: u64,
     totals: Mutex<ServiceTotals>,
 }
 
 /// Serves metrics at this address until the future is dropped.
-pub(super) async fn serve(
-    place: SocketAddr,
-    agent: Arc<AgentHandler>,
-    problem: watch::Sender<Problem>,
-) {
+pub(crate) async fn serve(place: SocketAddr, agent: Arc<Agent>, problem: watch::Sender<Problem>) {
     let started = unix_time();
     let collector = Arc::new(Collector {
         agent,

@@ -1,13 +1,10 @@
 //! Collects a snapshot from the same sources as the answers to requests.
 
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, PoisonError},
-};
+use std::{collections::BTreeMap, sync::PoisonError};
 
 use overlay_api::{
     ApiError,
-    types::{GetStats, GetStatus, Reachability, Status},
+    types::{Reachability, Status},
 };
 use overlay_cluster::{manager::Manager, state::State};
 use overlay_metrics::{Certificates, Consensus, Plane, Snapshot};
@@ -15,8 +12,8 @@ use overlay_model::{Place, ServiceId, TaskState, Vni};
 
 use super::{Collector, process};
 use crate::{
-    handler::{stats, status, totals},
     shared::Shared,
+    status::{stats, status, traffic::totals},
     swarm::Access,
 };
 
@@ -32,7 +29,7 @@ impl Collector {
     pub(super) async fn snapshot(&self) -> Result<Snapshot, ApiError> {
         let process = process::read(self.started_unix_s);
         let access = self.agent.access().ok();
-        let status = status(Arc::clone(&self.agent), GetStatus::default()).await?;
+        let status = status(&self.agent, false).await?;
         let manager = access.as_ref().and_then(|access| access.manager());
         let consensus = access
             .as_ref()
@@ -52,7 +49,7 @@ impl Collector {
         let Ok(plane) = self.agent.plane() else {
             return Ok(None);
         };
-        let stats = stats(Arc::clone(&self.agent), GetStats {}).await?;
+        let stats = stats(&self.agent).await?;
         let traffic = totals(&self.agent).await?;
         let service_volumes = {
             let mut totals = self.totals.lock().unwrap_or_else(PoisonError::into_inner);

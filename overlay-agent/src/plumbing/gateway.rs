@@ -12,10 +12,13 @@ use overlay_kernel::netlink::{Error, Link, LinkFlags, Namespace, Socket, VethPai
 use overlay_model::{MacAddress, TransitPools, chain};
 
 use super::{
-    dns::{self, DnsPair},
+    dns,
+    dns::DnsPair,
     hops::{ensure_pool, remove_other_pools, remove_policy_rules},
-    pools::{self, Overlap, Pools},
-    rules::{self, Rules, RulesError},
+    pools,
+    pools::{Overlap, Pools},
+    rules,
+    rules::{Rules, RulesError},
     sysctl::{has_ipv6, set_ipv6},
 };
 

@@ -38,7 +38,7 @@ impl LocalPorts {
 
     /// Reserves exactly these ports, as far as the kernel would give them away.
     pub(super) fn reserve(&mut self, ranges: impl Iterator<Item = RangeInclusive<u16>>) {
-        let (first, last) = crate::start::local_ports();
+        let (first, last) = local_ports();
         let wanted: BTreeSet<u16> = ranges
             .flat_map(|range| first.max(*range.start())..=last.min(*range.end()))
             .collect();
@@ -100,6 +100,22 @@ fn text(ports: &BTreeSet<u16>) -> String {
         .iter()
         .map(|range| format!("{}-{}", range.start(), range.end()));
     ranges.collect::<Vec<_>>().join(",") + "\n"
+}
+
+const LOCAL_PORTS: &str = "/proc/sys/net/ipv4/ip_local_port_range";
+
+/// The kernel's default.
+const DEFAULT_LOCAL_PORTS: (u16, u16) = (32_768, 60_999);
+
+/// The range of ports for outgoing connections in this namespace. The kernel takes VXLAN's source ports from it as
+/// well.
+pub(crate) fn local_ports() -> (u16, u16) {
+    let text = fs::read_to_string(LOCAL_PORTS).unwrap_or_default();
+    let mut numbers = text.split_whitespace().map(str::parse);
+    match (numbers.next(), numbers.next()) {
+        (Some(Ok(first)), Some(Ok(last))) if first <= last => (first, last),
+        _ => DEFAULT_LOCAL_PORTS,
+    }
 }
 
 #[cfg(test)]

@@ -1,26 +1,34 @@
-//! Devices that the agent creates: interface pairs, the gateway and the vxlan device.
+//! The host's network: the devices, rules and settings that the agent creates, and the underlay that it reads.
 
+#[cfg(test)]
+mod datapath_tests;
 mod dns;
 mod gateway;
 mod hops;
 mod local_ports;
+pub(crate) mod neighbour_limit;
 mod pair;
 mod pools;
 mod port;
 mod reserve;
 mod routes;
 mod rules;
+pub(crate) mod socket_lists;
 mod sysctl;
+mod tc;
 #[cfg(test)]
 mod tests;
 mod tunnel;
+mod underlay;
 
 use std::{collections::BTreeSet, path::Path, sync::Arc};
 
-pub(super) use dns::make_namespace as make_dns_namespace;
-pub use gateway::GatewayError;
+pub(crate) use dns::make_namespace as make_dns_namespace;
 use gateway::HostGateway;
-pub(super) use gateway::{DNS_ADDRESSES, DNS_PORT, DNS_V4, DNS_V6, NEAR as GATEWAY_NAME};
+pub(crate) use gateway::{
+    DNS_ADDRESSES, DNS_PORT, DNS_V4, DNS_V6, GatewayError, NEAR as GATEWAY_NAME,
+};
+pub(crate) use local_ports::local_ports;
 use overlay_api::types::EndpointState;
 use overlay_datapath::{
     bpf,
@@ -28,19 +36,17 @@ use overlay_datapath::{
 };
 use overlay_kernel::netlink::{self, Interface, Link, Namespace, Socket};
 use overlay_model::{Attachment, Interfaces, MacAddress, PortKey, Protocol, TransitPools};
-pub(super) use pair::{InterfaceConfig, Pair, PairSpec};
+pub(crate) use pair::{InterfaceConfig, Pair, PairSpec};
 use pools::Pools;
-pub(super) use pools::{Overlap, overlap, routes_into};
-pub use port::PortHolder;
-pub(super) use reserve::MAX_SOCKETS;
-pub use reserve::ReserveError;
-use reserve::Reserved;
-pub use rules::RulesError;
-pub(super) use rules::{NFT, TABLE as RULES_TABLE};
-pub(super) use sysctl::make_writable as make_sysctls_writable;
+pub(crate) use pools::{Overlap, overlap, routes_into};
+pub(crate) use reserve::MAX_SOCKETS;
+use reserve::{ReserveError, Reserved};
+pub(crate) use rules::{NFT, TABLE as RULES_TABLE};
+pub(crate) use sysctl::make_writable as make_sysctls_writable;
+pub(crate) use tc::KernelTraffic;
 use tunnel::Tunnel;
-pub use tunnel::TunnelError;
-pub(super) use tunnel::{NAME as TUNNEL_NAME, holder_of};
+pub(crate) use tunnel::{NAME as TUNNEL_NAME, TunnelError, holder_of};
+pub(crate) use underlay::{KernelUnderlay, host_policies};
 
 /// Prefix of the names of host ends; twelve digits of the endpoint's identifier follow.
 const HOST_PREFIX: &str = "ov";
@@ -50,7 +56,7 @@ const HOST_DIGITS: usize = 12;
 
 /// Creates devices over netlink.
 #[derive(Debug)]
-pub(super) struct KernelPlumbing {
+pub(crate) struct KernelPlumbing {
     socket: Socket,
     uses_netkit: bool,
     tunnel: Tunnel,
@@ -60,7 +66,7 @@ pub(super) struct KernelPlumbing {
 
 impl KernelPlumbing {
     /// Works in the calling thread's network namespace, for the agent with this run directory.
-    pub(super) fn open(port: u16, run_dir: &Path) -> Result<Self, netlink::Error> {
+    pub(crate) fn open(port: u16, run_dir: &Path) -> Result<Self, netlink::Error> {
         let tunnel = Tunnel {
             port,
             run_dir: run_dir.to_owned(),
@@ -85,7 +91,7 @@ impl KernelPlumbing {
     }
 
     /// Sets the kind of new interfaces.
-    pub(super) fn set_interface_kind(&mut self, interfaces: Interfaces) {
+    pub(crate) fn set_interface_kind(&mut self, interfaces: Interfaces) {
         self.uses_netkit = match interfaces {
             Interfaces::Veth => false,
             Interfaces::Netkit => true,
@@ -94,28 +100,28 @@ impl KernelPlumbing {
     }
 
     /// Reserves this port for DNS.
-    pub(super) fn reserve_dns_port(&mut self, port: u16) {
+    pub(crate) fn reserve_dns_port(&mut self, port: u16) {
         self.reserved.dns_port = Some(port);
     }
 
     /// Relies on programs that keep the host's processes off the ports of published ranges.
-    pub(super) fn rely_on_checked_binds(&mut self) {
+    pub(crate) fn rely_on_checked_binds(&mut self) {
         self.reserved.are_binds_checked = true;
     }
 
     /// Gives the host back the ports of ranges that an earlier agent published.
-    pub(super) fn release_local_ports(&mut self) {
+    pub(crate) fn release_local_ports(&mut self) {
         self.reserved.reserve_local_ports();
     }
 
     /// Counts these ports as reserved though Docker's swarm listens there.
-    pub(super) fn lend(&mut self, ports: BTreeSet<(Protocol, u16)>) {
+    pub(crate) fn lend(&mut self, ports: BTreeSet<(Protocol, u16)>) {
         self.reserved.lent = ports;
     }
 
     /// Enables the gateway to the outside. Returns the pools of its transit addresses: the configured ones, or else free
     /// ones.
-    pub(super) fn enable_gateway(
+    pub(crate) fn enable_gateway(
         &mut self,
         configured: Option<TransitPools>,
     ) -> Result<TransitPools, netlink::Error> {
@@ -125,7 +131,7 @@ impl KernelPlumbing {
 
     /// Moves pools that the user has not chosen out of the way of other routes of the host. Returns the pools; `None`
     /// without a gateway.
-    pub(super) fn settle_pools(&mut self) -> Result<Option<TransitPools>, netlink::Error> {
+    pub(crate) fn settle_pools(&mut self) -> Result<Option<TransitPools>, netlink::Error> {
         let Some(pools) = &mut self.gateway.pools else {
             return Ok(None);
         };
@@ -136,27 +142,27 @@ impl KernelPlumbing {
     }
 
     /// Has the DNS server listen in a namespace of its own.
-    pub(super) fn use_dns_namespace(&mut self, namespace: Arc<netlink::Namespace>) {
+    pub(crate) fn use_dns_namespace(&mut self, namespace: Arc<netlink::Namespace>) {
         self.gateway.dns = Some(dns::DnsPair::new(namespace));
     }
 
     /// Removes the gateway and its rules; returns the names of what there was.
-    pub(super) fn remove_gateway(&mut self) -> Result<Vec<String>, GatewayError> {
+    pub(crate) fn remove_gateway(&mut self) -> Result<Vec<String>, GatewayError> {
         self.gateway.remove(&mut self.socket)
     }
 
     /// Makes sure that the vxlan device is there and up; returns its index and what had to be done.
-    pub(super) fn tunnel(&mut self) -> Result<(u32, Option<Action>), TunnelError> {
+    pub(crate) fn tunnel(&mut self) -> Result<(u32, Option<Action>), TunnelError> {
         self.tunnel.ensure(&mut self.socket)
     }
 
     /// Whether the vxlan device is there. Fails if the namespace belongs to another agent.
-    pub(super) fn has_tunnel(&mut self) -> Result<bool, TunnelError> {
+    pub(crate) fn has_tunnel(&mut self) -> Result<bool, TunnelError> {
         Ok(self.tunnel.find(&mut self.socket)?.is_some())
     }
 
     /// Removes the vxlan device; returns whether there was one.
-    pub(super) fn remove_tunnel(&mut self) -> Result<bool, TunnelError> {
+    pub(crate) fn remove_tunnel(&mut self) -> Result<bool, TunnelError> {
         self.tunnel.remove(&mut self.socket)
     }
 }
@@ -165,7 +171,7 @@ impl KernelPlumbing {
 impl KernelPlumbing {
     /// Makes an interface pair whose container end is in `namespace`, not yet configured. Nothing is left behind when
     /// it fails.
-    pub(super) fn make(
+    pub(crate) fn make(
         &mut self,
         spec: &PairSpec,
         namespace: &Namespace,
@@ -175,7 +181,7 @@ impl KernelPlumbing {
     }
 
     /// Configures the container end of a pair in `namespace`, and moves it there first if it is still on the host.
-    pub(super) fn enter(
+    pub(crate) fn enter(
         &mut self,
         pair: &mut Pair,
         namespace: &Namespace,
@@ -187,7 +193,7 @@ impl KernelPlumbing {
 
     /// Configures a container end that Docker has moved into `namespace`; returns its name there. The pair is given by name
     /// and index of its host end. [`PortErrorKind::Gone`]: it has not arrived.
-    pub(super) fn settle(
+    pub(crate) fn settle(
         pair: (&str, u32),
         mac: MacAddress,
         namespace: &Namespace,
@@ -209,7 +215,7 @@ impl KernelPlumbing {
     }
 
     /// Removes an interface pair by its host end; it is no error if it is gone.
-    pub(super) fn remove(
+    pub(crate) fn remove(
         &mut self,
         host_interface: &str,
         host_ifindex: u32,
@@ -219,7 +225,7 @@ impl KernelPlumbing {
     }
 
     /// The host end with this index, if there is one.
-    pub(super) fn host_end(&mut self, ifindex: u32) -> Result<Option<Interface>, PortError> {
+    pub(crate) fn host_end(&mut self, ifindex: u32) -> Result<Option<Interface>, PortError> {
         match self.socket.link_by_index(ifindex) {
             Ok(link) => Ok(Some(link).filter(is_host_end).map(Interface::from)),
             Err(error) if error.is_not_found() => Ok(None),
@@ -228,7 +234,7 @@ impl KernelPlumbing {
     }
 
     /// Every interface with the name of a host end. [`Self::host_end`] also checks the kind of one.
-    pub(super) fn host_ends(&mut self) -> Result<Vec<Interface>, PortError> {
+    pub(crate) fn host_ends(&mut self) -> Result<Vec<Interface>, PortError> {
         let listed = self.socket.interfaces();
         let mut ends = listed.map_err(|error| failed("list", "the interfaces", error))?;
         ends.retain(|end| is_end(&end.name, HOST_PREFIX));
@@ -236,7 +242,7 @@ impl KernelPlumbing {
     }
 
     /// Switches a host end on.
-    pub(super) fn raise(&mut self, end: &Interface) -> Result<(), PortError> {
+    pub(crate) fn raise(&mut self, end: &Interface) -> Result<(), PortError> {
         self.socket
             .set_up(end.ifindex)
             .map_err(|error| failed("switch on", &end.name, error))
@@ -268,33 +274,33 @@ impl Plumbing for KernelPlumbing {
     }
 }
 
-/// Fails if the kernel has no interfaces of this kind.
-pub(super) fn require(interfaces: Interfaces, kernel: &str) -> Result<(), super::Error> {
-    if interfaces != Interfaces::Netkit || Socket::open()?.has_netkit() {
-        return Ok(());
-    }
-    Err(bpf::Error::Unsupported {
+/// Whether the kernel has interfaces of this kind.
+pub(crate) fn supports(interfaces: Interfaces) -> Result<bool, netlink::Error> {
+    Ok(interfaces != Interfaces::Netkit || Socket::open()?.has_netkit())
+}
+
+pub(crate) fn no_netkit(kernel: &str) -> bpf::Error {
+    bpf::Error::Unsupported {
         feature: "netkit interfaces with Ethernet addresses of one's choice",
         kernel: kernel.to_owned(),
         since: "6.12",
     }
-    .into())
 }
 
 /// The host end's name for an endpoint with this identifier.
-pub(super) fn host_interface(id: &str) -> String {
+pub(crate) fn host_interface(id: &str) -> String {
     let digits = id.get(..HOST_DIGITS).unwrap_or(id);
     format!("{HOST_PREFIX}{digits}")
 }
 
 /// The container end's name on the host, until Docker moves it.
-pub(super) fn waiting_interface(id: &str) -> String {
+pub(crate) fn waiting_interface(id: &str) -> String {
     let digits = id.get(..HOST_DIGITS).unwrap_or(id);
     format!("{WAITING_PREFIX}{digits}")
 }
 
 /// The state of each endpoint's interface pair.
-pub(super) fn endpoint_states(
+pub(crate) fn endpoint_states(
     endpoints: &[Arc<Attachment>],
 ) -> Result<Vec<EndpointState>, netlink::Error> {
     let indexes = endpoints.iter().map(|endpoint| endpoint.host_ifindex);
@@ -318,7 +324,7 @@ fn is_host_end(link: &Link) -> bool {
 }
 
 /// Whether agents make interfaces with this name.
-pub(super) fn is_our_name(name: &str) -> bool {
+pub(crate) fn is_our_name(name: &str) -> bool {
     [GATEWAY_NAME, gateway::FAR, TUNNEL_NAME, dns::NAME].contains(&name)
         || is_end(name, HOST_PREFIX)
         || is_end(name, WAITING_PREFIX)

@@ -10,7 +10,7 @@ const TIME_WAIT: &str = "06";
 
 /// The user of a port of this namespace.
 #[derive(Clone, Debug, Eq, PartialEq)]
-pub enum PortHolder {
+pub(crate) enum PortHolder {
     /// A vxlan device.
     Device {
         /// Its name.

@@ -34,7 +34,7 @@ const MAX_HOLDERS: usize = 16;
 
 /// Why a port cannot be published here.
 #[derive(Debug, thiserror::Error)]
-pub enum ReserveError {
+pub(crate) enum ReserveError {
     /// It is in use.
     #[error("{key} is taken by {holder}")]
     Taken {

@@ -26,7 +26,7 @@ const ALIAS: &str = "overlay ";
 
 /// Why there is no vxlan device.
 #[derive(Debug, thiserror::Error)]
-pub enum TunnelError {
+pub(crate) enum TunnelError {
     /// Another device has the name.
     #[error(
         "interface {NAME} is there and was not made by overlay; rename it or delete it with `ip link \

@@ -11,7 +11,7 @@ use tokio::{
 };
 
 use super::{SwarmEvent, encryption::Encryption};
-use crate::addresses::LeaseRequest;
+use crate::owner::addresses::LeaseRequest;
 
 /// How long a new network may take to reach this node.
 const VIEW_DELAY: Duration = Duration::from_millis(500);

@@ -19,11 +19,10 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
-use super::{advice, managers::ManagersClient, startup};
+use super::{Planes, advice, managers::ManagersClient, startup};
 use crate::{
-    Error,
-    plane::{BackgroundTasks, Planes, finish},
-    start,
+    owner::{self, DataPlaneError},
+    supervisor::Supervisor,
 };
 
 /// How long a manager that replaces the root CA waits for its own new certificate.
@@ -31,7 +30,9 @@ const CERTIFICATE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Why a node could not start as a member.
 #[derive(Debug, thiserror::Error)]
-pub enum MemberError {
+pub(crate) enum MemberError {
+    #[error(transparent)]
+    DataPlane(#[from] DataPlaneError),
     /// The node could not start.
     #[error(transparent)]
     Node(Box<NodeError>),
@@ -52,7 +53,7 @@ impl MemberError {
         match self {
             Self::Node(error) => error.is_final(),
             Self::Unknown => true,
-            Self::Disk(_) | Self::Gossip(_) => false,
+            Self::DataPlane(_) | Self::Disk(_) | Self::Gossip(_) => false,
         }
     }
 }
@@ -79,9 +80,7 @@ pub(crate) struct Access {
 #[derive(Debug)]
 pub(super) struct Member {
     pub(super) access: Arc<Access>,
-    pub(super) tasks: BackgroundTasks,
-    /// Ends the tasks.
-    pub(super) cancel: CancellationToken,
+    pub(super) tasks: Supervisor,
 }
 
 /// What a member needs of its agent.
@@ -101,20 +100,17 @@ impl Member {
         local: LocalNode,
         credentials: Credentials,
         begin: Begin,
-    ) -> Result<Self, Error> {
-        let cancel = CancellationToken::new();
-        let mut tasks = BackgroundTasks::new();
-        let started = startup::start(context, local, credentials, begin, &mut tasks, &cancel);
+    ) -> Result<Self, MemberError> {
+        let mut tasks = Supervisor::new(CancellationToken::new());
+        let started = startup::start(context, local, credentials, begin, &mut tasks);
         match started.await {
             Ok(access) => Ok(Self {
                 access: Arc::new(access),
                 tasks,
-                cancel,
             }),
             Err(error) => {
-                cancel.cancel();
                 context.planes.send_replace(None);
-                if let Err(error) = finish(tasks, cancel.clone(), cancel).await {
+                if let Err(error) = tasks.stop().await {
                     warn!(error = chain(&error), "after a failed start");
                 }
                 Err(error)
@@ -178,13 +174,13 @@ impl Access {
 
 /// Removes the data plane of a former member.
 pub(super) fn remove_plane(settings: &Settings) {
-    if let Err(error) = start::remove_datapath(&settings.run_dir) {
+    if let Err(error) = owner::remove_datapath(&settings.run_dir) {
         warn!(
             error = chain(&error),
             "a part of the data plane is left; `overlay-agent uninstall` removes it"
         );
     }
-    if let Err(error) = super::remove_xfrm() {
+    if let Err(error) = owner::remove_xfrm() {
         warn!(
             error = chain(&error),
             "xfrm states are left; `overlay-agent uninstall` removes them"

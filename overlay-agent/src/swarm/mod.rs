@@ -1,7 +1,7 @@
 //! This node as a member of a swarm. It follows the managers and the gossip, and announces its own endpoints.
 
 mod addresses;
-pub(super) mod advice;
+pub(crate) mod advice;
 mod backup;
 mod beside_docker;
 mod claims;
@@ -9,34 +9,37 @@ mod encryption;
 #[cfg(test)]
 mod fake;
 mod follower;
+pub(crate) mod greeting;
 mod handle;
+mod health;
 mod hosts;
 mod idle;
 mod lifecycle;
 mod managers;
 mod member;
 mod occupancy;
-mod ports;
+mod plane;
 mod relay;
 mod relocation;
+mod remote_claims;
 mod restore;
 mod startup;
-pub(super) mod task_failures;
-mod task_networks;
+pub(crate) mod task_failures;
 mod tasks;
 #[cfg(test)]
 mod tests;
+mod traits;
 mod watcher;
 
-pub(super) use addresses::host_routes;
-pub(super) use backup::content;
-pub(super) use claims::unannounced_aliases;
-pub(super) use encryption::remove_xfrm;
-pub(super) use follower::{Follower, SwarmEvent};
-pub(super) use handle::{AttachPermit, Handle};
-pub(super) use lifecycle::Lifecycle;
-pub(super) use managers::refused;
-pub(super) use member::Access;
-pub use member::MemberError;
-pub(super) use occupancy::HEARSAY;
-pub(super) use ports::{Announce, Leases};
+pub(crate) use addresses::host_routes;
+pub(crate) use backup::content;
+pub(crate) use claims::unannounced_aliases;
+pub(crate) use follower::{Follower, SwarmEvent};
+pub(crate) use handle::{AttachPermit, Handle};
+pub(crate) use lifecycle::Lifecycle;
+pub(crate) use managers::refused;
+pub(crate) use member::Access;
+use member::MemberError;
+pub(crate) use plane::{Plane, Planes};
+pub(crate) use remote_claims::{all_claims, claims_in, known_claims};
+pub(crate) use traits::{Announce, Leases};

@@ -1,19 +1,14 @@
 //! Tells this node's manager which node has an endpoint at an address.
 
-use std::{sync::Arc, time::Duration};
+use std::sync::Arc;
 
 use futures_util::{StreamExt as _, stream};
-use overlay_gossip::{GossipHandle, Subscription};
+use overlay_gossip::GossipHandle;
 use overlay_model::{NodeId, Place};
-use tokio::{
-    sync::{mpsc, oneshot},
-    time::sleep,
-};
+use tokio::sync::{mpsc, oneshot};
 
+use super::remote_claims::visit;
 use crate::shared::Shared;
-
-/// How long it takes until other nodes have announced what they claim in a network.
-pub(crate) const HEARSAY: Duration = Duration::from_millis(500);
 
 /// Questions that may wait, and that are answered at the same time.
 pub(super) const QUESTIONS: usize = 64;
@@ -43,10 +38,7 @@ pub(super) async fn answer(
 }
 
 async fn elsewhere(gossip: &GossipHandle, Place { vni, address }: Place) -> Option<NodeId> {
-    let visit = gossip.visit(vni).await;
-    if visit.as_ref().is_ok_and(Subscription::is_new) {
-        sleep(HEARSAY).await;
-    }
+    let _visit = visit(gossip, &[vni].into()).await;
     let observed = gossip.observed().await.ok()?;
     observed.claims.get(&(vni, address)).map(|(node, _)| *node)
 }

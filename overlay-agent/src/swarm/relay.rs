@@ -8,7 +8,7 @@ use tokio::sync::{mpsc, watch};
 use tracing::{debug, error, warn};
 
 use super::{Announce, SwarmEvent};
-use crate::{names::Names, task_states::TaskStates};
+use crate::shared::{Names, TaskStates};
 
 /// Queues announcements for the gossip; never blocks.
 #[derive(Clone, Debug)]

@@ -13,11 +13,11 @@ use tokio::sync::MutexGuard;
 use tracing::{error, info, warn};
 
 use super::{
-    addresses::{self, NodeAddresses},
+    MemberError, addresses,
+    addresses::NodeAddresses,
     lifecycle::{Lifecycle, Running, resolve},
     member::Member,
 };
-use crate::Error;
 
 impl Lifecycle {
     /// Changes the addresses of this node and of the managers.
@@ -143,7 +143,7 @@ impl Lifecycle {
         &self,
         member: &mut MutexGuard<'_, Option<Running>>,
         now: LocalNode,
-    ) -> Result<(), Error> {
+    ) -> Result<(), MemberError> {
         let running = member.take();
         if let Some(running) = running {
             self.stop(running).await;

@@ -23,7 +23,8 @@ use overlay_model::{NodeId, chain};
 use tokio::sync::watch;
 
 use super::{
-    addresses::{self, NodeAddresses},
+    addresses,
+    addresses::NodeAddresses,
     advice,
     backup::content,
     lifecycle::{Lifecycle, Running},

@@ -11,10 +11,9 @@
 //! | `health` | the wanted checks, time | [`SwarmEvent`]s, why checks fail |
 //! | `task_failures` | questions of other nodes, why checks fail | answers |
 //! | `occupancy` | questions of the manager here | which node has an endpoint at an address |
-//! | `task_networks` | the view, the endpoints, time | endpoints that follow their services |
 //! | `encryption` | the view, networks here, messages of nodes, xfrm changes | xfrm states and policies, messages |
 //! | `cluster::node::backup::keep` (some workers) | the view, time | the managers' state, sealed, on disk |
-//! | `follower` and the data plane | see `agent` | |
+//! | `follower` and the data plane | see `upkeep` | |
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -37,27 +36,26 @@ use overlay_gossip::{
 };
 use overlay_model::{Claim, ClusterId, ClusterView, NodeId, Place};
 use tokio::sync::{mpsc, watch};
-use tokio_util::sync::CancellationToken;
-use tracing::info;
+use tracing::{info, trace};
 
 use super::{
-    Follower, Handle, SwarmEvent,
+    Follower, Handle, Plane, SwarmEvent,
     claims::claims,
-    encryption::{self, Encryption},
+    encryption,
+    encryption::Encryption,
     follower::Environment,
-    hosts,
+    health, hosts,
     managers::ManagersClient,
     member::{Access, Context, MemberError},
-    occupancy,
-    relay::{self, Announcer},
-    task_failures, task_networks, tasks, watcher,
+    occupancy, relay,
+    relay::Announcer,
+    task_failures, tasks, watcher,
 };
 use crate::{
-    Error, health,
-    owner::Command,
-    plane::{self, BackgroundTasks, Plane, spawn_until},
+    owner::{Command, DataPlaneError, EndpointChange, Store},
     shared::Shared,
-    store::Store,
+    supervisor::Supervisor,
+    upkeep,
 };
 
 /// Requests to the encryption task that may wait.
@@ -88,23 +86,21 @@ fn environment(
     }
 }
 
-/// Starts all tasks. If one fails to start, `cancel` ends those that run already.
+/// Starts all tasks. If one fails to start, the caller ends those that run already.
 pub(super) async fn start(
     context: &Context,
     mut local: LocalNode,
     credentials: Credentials,
     begin: Begin,
-    tasks: &mut BackgroundTasks,
-    cancel: &CancellationToken,
-) -> Result<Access, Error> {
+    tasks: &mut Supervisor,
+) -> Result<Access, MemberError> {
     let cluster_id = credentials.identity().cluster;
     let (down, down_now) = watch::channel(BTreeSet::new());
     let (occupancy, addresses) = mpsc::channel(occupancy::QUESTIONS);
     let environment = environment(context, &local, down_now, occupancy);
     local.epoch = Some(next_epoch(local.epoch));
-    let started = Node::start(environment, local, credentials, begin).await;
-    let (node, node_task) = started.map_err(MemberError::from)?;
-    run_out(tasks, "node", node_task.run(cancel.clone()));
+    let (node, node_task) = Node::start(environment, local, credentials, begin).await?;
+    tasks.spawn_graceful("node", node_task.run(tasks.token()));
     let local = &node.local();
     let mut views = node.view();
     let view = watcher::with_chosen_addresses(Arc::clone(&views.borrow_and_update()));
@@ -114,9 +110,7 @@ pub(super) async fn start(
     let bound = bind_gossip(local, cluster_id, cluster.view(), claims).await?;
     let (service, gossip, updates) = bound;
     let (swarm_events, event_queue) = mpsc::unbounded_channel();
-    let plane = start_plane(context, &mut cluster, &swarm_events, cancel).await?;
-    let (shared, commands, plane_tasks) = plane;
-    tasks.spawn(watch_plane(plane_tasks, cancel.clone()));
+    let (shared, commands) = start_plane(context, &mut cluster, &swarm_events, tasks).await?;
 
     let (view, view_now) = watch::channel(Arc::clone(cluster.view()));
     let managers = ManagersClient::new(node.client().clone(), view_now.clone());
@@ -157,7 +151,7 @@ pub(super) async fn start(
     let (questions, asked) = mpsc::channel(QUEUED_MESSAGES);
     let states = Arc::clone(&plane.shared.task_states);
     let answers = task_failures::exchange(asked, gossip.clone(), states);
-    run_as(tasks, cancel, "task failures", answers);
+    tasks.spawn("task failures", answers);
     let inputs = encryption::Inputs {
         this: local.node,
         cluster: cluster_id.to_string(),
@@ -170,23 +164,21 @@ pub(super) async fn start(
         requests: queue,
         others: questions,
     };
-    run_as(tasks, cancel, "encryption", encryption::run(inputs));
-    run_out(tasks, "gossip", Box::pin(service.run(cancel.clone())));
-    run_as(tasks, cancel, "follower", follower.run(event_queue));
+    tasks.spawn("encryption", encryption::run(inputs));
+    tasks.spawn_graceful("gossip", Box::pin(service.run(tasks.token())));
+    tasks.spawn("follower", follower.run(event_queue));
     let task_states = Arc::clone(&plane.shared.task_states);
     let health_checks = health::check(wanted, swarm_events.clone(), task_states);
-    run_as(tasks, cancel, "checks", health_checks);
+    tasks.spawn("checks", health_checks);
     let probes = hosts::probe(gossip.clone(), view_now.clone(), local.node);
-    run_as(tasks, cancel, "hosts", probes);
+    tasks.spawn("hosts", probes);
     let outgoing = relay::send(announcements, gossip.clone(), swarm_events.clone());
-    run_as(tasks, cancel, "words", outgoing);
+    tasks.spawn("words", outgoing);
     let incoming = relay::receive(updates, swarm_events.clone(), down, Arc::clone(&names));
-    run_as(tasks, cancel, "updates", incoming);
+    tasks.spawn("updates", incoming);
     let watcher = watcher::forward(views, view, gossip.clone(), swarm_events, names);
-    run_as(tasks, cancel, "watcher", watcher);
-    serve_node(tasks, cancel, &node, &gossip, &plane, addresses);
-    let task_networks = task_networks::follow(plane, view_now.clone());
-    run_as(tasks, cancel, "tenancy", task_networks);
+    tasks.spawn("watcher", watcher);
+    serve_node(tasks, &node, &gossip, &plane, addresses);
     info!(node = %local.node, manager = local.is_manager, "takes part in the swarm");
     Ok(Access {
         local: local.clone(),
@@ -197,52 +189,26 @@ pub(super) async fn start(
     })
 }
 
-/// Runs a task that never ends by itself, until `cancel`.
-fn run_as(
-    tasks: &mut BackgroundTasks,
-    cancel: &CancellationToken,
-    name: &'static str,
-    task: impl Future<Output = ()> + Send + 'static,
-) {
-    spawn_until(tasks, cancel.clone(), async move {
-        task.await;
-        Ok(name)
-    });
-}
-
-/// Runs a task that ends by itself after `cancel`, when it has cleaned up.
-fn run_out(
-    tasks: &mut BackgroundTasks,
-    name: &'static str,
-    task: impl Future<Output = ()> + Send + 'static,
-) {
-    tasks.spawn(async move {
-        task.await;
-        Ok(name)
-    });
-}
-
 /// Runs the tasks that serve the managers.
 fn serve_node(
-    tasks: &mut BackgroundTasks,
-    cancel: &CancellationToken,
+    tasks: &mut Supervisor,
     node: &Node,
     gossip: &GossipHandle,
     plane: &Plane,
     addresses: occupancy::Questions,
 ) {
     let observed_addresses = forward_sightings(gossip.clone(), node.clone());
-    run_as(tasks, cancel, "sightings", observed_addresses);
+    tasks.spawn("sightings", observed_addresses);
     let backup = backup::keep(
         node.client().clone(),
         node.disk().clone(),
         node.id(),
         node.view(),
     );
-    run_as(tasks, cancel, "managers' backup", backup);
+    tasks.spawn("managers' backup", backup);
     let here = (node.id(), Arc::clone(&plane.shared));
     let answers = occupancy::answer(addresses, gossip.clone(), here);
-    run_as(tasks, cancel, "occupancy", answers);
+    tasks.spawn("occupancy", answers);
 }
 
 /// A node that gossips at another address than the managers say may be a manager that has moved.
@@ -260,7 +226,7 @@ async fn bind_gossip(
     cluster: ClusterId,
     view: &Arc<ClusterView>,
     claims: Vec<Claim>,
-) -> Result<(GossipService, GossipHandle, mpsc::Receiver<Update>), Error> {
+) -> Result<(GossipService, GossipHandle, mpsc::Receiver<Update>), MemberError> {
     let known = Known {
         keys: view.keys.clone(),
         members: watcher::gossip_addresses(view),
@@ -276,8 +242,7 @@ async fn bind_gossip(
         pace: Pace::default(),
         limits: overlay_gossip::Limits::default(),
     };
-    let bound = GossipService::bind(settings, known).await;
-    Ok(bound.map_err(MemberError::from)?)
+    Ok(GossipService::bind(settings, known).await?)
 }
 
 /// The cluster with the endpoints that an earlier agent left here, and the claims for them.
@@ -285,9 +250,11 @@ fn initial_cluster(
     context: &Context,
     local: &LocalNode,
     view: Arc<ClusterView>,
-) -> Result<(Cluster, BTreeMap<Place, Claim>), Error> {
+) -> Result<(Cluster, BTreeMap<Place, Claim>), MemberError> {
     let mut cluster = Cluster::new(local.node, view);
-    let here = Store::open(&context.settings.data_dir)?.load()?;
+    let here = Store::open(&context.settings.data_dir)
+        .and_then(|store| store.load())
+        .map_err(DataPlaneError::from)?;
     cluster.set_present(here.iter().map(|endpoint| endpoint.vni).collect());
     let here: Vec<_> = here.into_iter().map(Arc::new).collect();
     let endpoints = here.iter().map(|endpoint| &endpoint.id);
@@ -301,36 +268,23 @@ async fn start_plane(
     context: &Context,
     cluster: &mut Cluster,
     swarm_events: &mpsc::UnboundedSender<SwarmEvent>,
-    cancel: &CancellationToken,
-) -> Result<(Arc<Shared>, mpsc::Sender<Command>, BackgroundTasks), Error> {
+    tasks: &mut Supervisor,
+) -> Result<(Arc<Shared>, mpsc::Sender<Command>), MemberError> {
     let mut plan = cluster.plan().ok_or(MemberError::Unknown)?;
     plan.services = cluster.take_services();
     let settings = Settings {
         port: cluster.view().data_path_port,
         ..context.settings.clone()
     };
-    plane::start(
-        settings,
-        plan,
-        swarm_events.clone(),
-        context.events.clone(),
-        cancel,
-    )
-    .await
-}
-
-/// Ends when a part of the data plane does.
-async fn watch_plane(
-    mut tasks: BackgroundTasks,
-    cancel: CancellationToken,
-) -> Result<&'static str, Error> {
-    while let Some(ended) = tasks.join_next().await {
-        let ended = ended.unwrap_or(Err(Error::TaskEnded {
-            task: "task that panicked",
-        }))?;
-        if !cancel.is_cancelled() {
-            return Err(Error::TaskEnded { task: ended });
+    let swarm_events = swarm_events.clone();
+    let on_change = Box::new(move |change| {
+        let event = match change {
+            EndpointChange::Attached(endpoint) => SwarmEvent::Attached(endpoint),
+            EndpointChange::Detached(endpoint) => SwarmEvent::Detached(endpoint),
+        };
+        if swarm_events.send(event).is_err() {
+            trace!("endpoint change dropped: the node is stopping");
         }
-    }
-    Ok("data plane")
+    });
+    Ok(upkeep::start(settings, plan, on_change, context.events.clone(), tasks).await?)
 }

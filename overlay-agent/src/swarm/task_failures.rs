@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use tokio::{sync::mpsc, time::timeout};
 use tracing::debug;
 
-use crate::task_states::TaskStates;
+use crate::shared::TaskStates;
 
 /// The first byte of these messages; those of the encryption begin with 1.
 const KIND: u8 = 16;

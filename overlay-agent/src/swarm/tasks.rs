@@ -8,8 +8,7 @@ use std::{
 use overlay_datapath::control::planner::{Cluster, OwnTask};
 use overlay_model::{Attachment, Availability, ClusterView, NodeId, TaskClaim, TaskState};
 
-use super::claims::claimed_places;
-use crate::health::Check;
+use super::{claims::claimed_places, health::Check};
 
 /// The states of the tasks here.
 #[derive(Debug, Default)]

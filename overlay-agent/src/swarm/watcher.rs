@@ -7,7 +7,7 @@ use overlay_model::{ClusterView, NodeId, Vni};
 use tokio::sync::{mpsc, watch};
 
 use super::SwarmEvent;
-use crate::names::Names;
+use crate::shared::Names;
 
 /// Gossip addresses of the nodes of a view.
 pub(super) fn gossip_addresses(view: &ClusterView) -> BTreeMap<NodeId, SocketAddr> {

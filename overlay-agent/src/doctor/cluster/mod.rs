@@ -5,6 +5,7 @@ mod agents;
 mod managers;
 mod nodes;
 mod own;
+pub(super) mod survey;
 #[cfg(test)]
 mod tests;
 

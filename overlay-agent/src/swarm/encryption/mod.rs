@@ -8,15 +8,10 @@ mod task;
 use std::sync::Arc;
 
 use overlay_api::{ApiError, types::Repair};
-use overlay_kernel::{
-    netlink::Namespace,
-    xfrm::{self, XfrmSocket},
-};
+use overlay_kernel::{netlink::Namespace, xfrm};
 use overlay_model::{ClusterView, Vni, chain};
 pub(super) use task::{Inputs, run};
 use tokio::sync::{mpsc, oneshot, watch};
-
-use crate::Error;
 
 /// Sends requests to the encryption task.
 #[derive(Clone, Debug)]
@@ -77,17 +72,4 @@ fn probe() -> Result<(), String> {
     let namespace = Namespace::create().map_err(|error| chain(&error))?;
     let tested = namespace.run(xfrm::probe).map_err(|error| chain(&error))?;
     tested.map_err(|error| chain(&error))
-}
-
-/// Removes all of our states and policies from the calling thread's namespace. Returns how many there were.
-pub(crate) fn remove_xfrm() -> Result<usize, Error> {
-    let mut kernel = match XfrmSocket::open() {
-        Ok(kernel) => kernel,
-        // A kernel without xfrm holds nothing of it.
-        Err(error) => {
-            tracing::debug!(%error, "no xfrm");
-            return Ok(0);
-        }
-    };
-    xfrm::clear(&mut kernel).map_err(|source| Error::Xfrm { source })
 }

@@ -28,7 +28,7 @@ use tokio::{
 use tracing::{debug, error, info, warn};
 
 use super::{Request, peers::encryption_peers, probe, state_file};
-use crate::plane::Plane;
+use crate::swarm::Plane;
 
 /// Time from an xfrm notification to the audit: notifications come in bursts.
 const DEBOUNCE: Duration = Duration::from_millis(50);

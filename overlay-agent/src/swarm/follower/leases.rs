@@ -19,11 +19,11 @@ use overlay_model::{Availability, Lease, Place, ServiceId, Vni};
 use tokio::sync::oneshot;
 use tracing::{debug, trace};
 
-use super::{
-    super::{Leases, idle::Use},
-    Answer, Follower, Response,
+use super::{Answer, Follower, Response};
+use crate::{
+    owner::addresses::{LeaseRequest, size},
+    swarm::{Leases, idle::Use},
 };
-use crate::addresses::{LeaseRequest, size};
 
 /// The most parts of leases that one cleanup gives back. Each is a request, and the first ones may be enough.
 const MOST_PARTS: usize = 32;

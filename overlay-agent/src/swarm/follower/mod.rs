@@ -32,12 +32,12 @@ use tokio::{
 use tracing::{error, trace, warn};
 
 use self::endpoints::Endpoints;
-use super::{Announce, Leases, claims::unannounced_aliases, idle::Idle, tasks::Tasks};
+use super::{
+    Announce, Leases, claims::unannounced_aliases, health::Checks, idle::Idle, tasks::Tasks,
+};
 use crate::{
-    addresses::LeaseRequest,
     clock::unix_time,
-    health::Checks,
-    owner::{Command, Stopping, ask},
+    owner::{Command, Stopping, addresses::LeaseRequest, ask},
 };
 
 /// Time between two searches for unused leases.
@@ -408,7 +408,7 @@ impl<L: Leases> Follower<L> {
             // Existing endpoints go on. The managers have removed this node; it reports that elsewhere.
             return Ok(());
         };
-        ask(&self.commands, |answer| Command::Follow(plan, answer)).await
+        ask(&self.commands, |answer| Command::Apply(plan, answer)).await
     }
 
     /// Sends changed services to the owner, and watches the nodes that have their tasks.

@@ -5,8 +5,8 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use overlay_model::{ClusterView, Place, Vni};
 
-use super::{super::Leases, Follower, Response};
-use crate::addresses::LeaseRequest;
+use super::{Follower, Response};
+use crate::{owner::addresses::LeaseRequest, swarm::Leases};
 
 impl<L: Leases> Follower<L> {
     /// Asks for the addresses of endpoints here that no lease of this node covers, now and at the last cleanup: the

@@ -14,8 +14,7 @@ use overlay_model::Role;
 
 use super::{Lifecycle, Running};
 use crate::swarm::{
-    addresses::{self},
-    beside_docker,
+    addresses, beside_docker,
     member::{Access, Member, MemberError},
     relocation::with_addresses,
 };

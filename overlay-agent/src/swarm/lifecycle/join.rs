@@ -15,11 +15,7 @@ use overlay_model::{NodeId, Role};
 use tokio::time::timeout;
 
 use super::{Lifecycle, resolve};
-use crate::swarm::{
-    addresses::{self, NodeAddresses},
-    managers::api_error,
-    member::Member,
-};
+use crate::swarm::{addresses, addresses::NodeAddresses, managers::api_error, member::Member};
 
 /// How long `swarm join` waits until a new manager votes. It gets its vote later, too.
 const VOTE_TIMEOUT: Duration = Duration::from_secs(10);

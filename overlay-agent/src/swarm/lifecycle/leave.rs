@@ -8,9 +8,12 @@ use overlay_model::Role;
 use tracing::info;
 
 use super::Lifecycle;
-use crate::swarm::{
-    advice,
-    member::{Access, remove_plane},
+use crate::{
+    owner,
+    swarm::{
+        advice,
+        member::{Access, remove_plane},
+    },
 };
 
 /// How long a leaving manager waits until the others no longer need its vote.
@@ -93,8 +96,7 @@ impl Lifecycle {
         };
         let all = plane.shared.directory().all();
         for id in all.into_keys() {
-            let command = |answer| crate::owner::Command::Detach(id, None, answer);
-            crate::owner::ask(&plane.commands, command).await??;
+            owner::call(&plane.commands, move |owner| owner.detach(&id, None)).await??;
         }
         Ok(())
     }

@@ -26,16 +26,13 @@ use tokio_util::sync::CancellationToken;
 use tracing::{error, info};
 
 use super::{
+    Planes,
     addresses::NodeAddresses,
     advice, beside_docker,
     member::{Access, Context, Member, MemberError, remove_plane},
     relocation::configured,
 };
-use crate::{
-    Error,
-    plane::{Planes, finish},
-    uninstall::remove_endpoints,
-};
+use crate::{owner::remove_endpoints, supervisor::TaskError};
 
 /// Time between two attempts to start.
 const RETRY_INTERVAL: Duration = Duration::from_secs(3);
@@ -53,7 +50,7 @@ pub(crate) struct Lifecycle {
     /// Why the last attempt to resume the membership has failed.
     obstacle: watch::Sender<Option<ApiError>>,
     /// Errors that end the membership.
-    failures: mpsc::UnboundedSender<Error>,
+    failures: mpsc::UnboundedSender<TaskError>,
 }
 
 #[derive(Debug)]
@@ -71,7 +68,7 @@ impl Lifecycle {
         swarm: SwarmSettings,
         planes: Planes,
         events: broadcast::Sender<Event>,
-    ) -> (Self, mpsc::UnboundedReceiver<Error>) {
+    ) -> (Self, mpsc::UnboundedReceiver<TaskError>) {
         let (failures, receiver) = mpsc::unbounded_channel();
         let life = Self {
             context: Context {
@@ -94,6 +91,11 @@ impl Lifecycle {
     pub(crate) fn access(&self) -> Result<Arc<Access>, ApiError> {
         let access = self.access.borrow().clone();
         access.ok_or_else(|| self.absence())
+    }
+
+    /// Changes whenever this node starts or stops running as a member.
+    pub(crate) fn subscribe(&self) -> watch::Receiver<Option<Arc<Access>>> {
+        self.access.subscribe()
     }
 
     /// This node's files.
@@ -135,9 +137,9 @@ impl Lifecycle {
     }
 
     /// What keeps this node from starting, and what to do.
-    fn explain(&self, error: &Error) -> ApiError {
+    fn explain(&self, error: &MemberError) -> ApiError {
         let disk = self.disk();
-        let is_final = matches!(error, Error::Member { source } if source.is_final());
+        let is_final = error.is_final();
         if !is_final && disk.is_locked() {
             return refusals::locked();
         }
@@ -153,11 +155,7 @@ impl Lifecycle {
             "remove the cause; the agent retries every few seconds, and traffic goes on meanwhile"
                 .to_owned()
         };
-        let why = if let Error::Member { source } = error {
-            chain(source)
-        } else {
-            chain(error)
-        };
+        let why = chain(error);
         let what = refusals::not_taken_up().error;
         ApiError::unavailable(format!("{what}: {why}")).with_help(help)
     }
@@ -182,12 +180,12 @@ impl Lifecycle {
     }
 
     /// Resumes the membership of an earlier agent. Managers need not answer.
-    async fn resume(&self) -> Result<(), Error> {
+    async fn resume(&self) -> Result<(), MemberError> {
         let mut member = self.member.lock().await;
         if member.is_some() {
             return Ok(());
         }
-        let Some(prepared) = self.setup().resume().await.map_err(MemberError::from)? else {
+        let Some(prepared) = self.setup().resume().await? else {
             info!("waits for `overlay swarm init` or `overlay swarm join`");
             return Ok(());
         };
@@ -275,22 +273,19 @@ impl Lifecycle {
     }
 
     pub(super) fn start(&self, started: Member) -> Running {
-        let Member {
-            access,
-            tasks,
-            cancel,
-        } = started;
+        let Member { access, tasks } = started;
+        let cancel = tasks.token();
         self.access.send_replace(Some(access));
         self.obstacle.send_replace(None);
         let failures = self.failures.clone();
         let may_end = CancellationToken::new();
-        let (task_may_end, task_cancel) = (may_end.clone(), cancel.clone());
+        let finished = tasks.wait(may_end.clone());
         #[expect(
             clippy::disallowed_methods,
             reason = "it outlives the request that starts it; `Running` waits for it"
         )]
         let done = tokio::spawn(async move {
-            if let Err(error) = finish(tasks, task_may_end, task_cancel).await
+            if let Err(error) = finished.await
                 && let Err(unsent) = failures.send(error)
             {
                 error!(error = chain(&unsent.0), "while the agent ended");

@@ -33,9 +33,8 @@ use super::{
     tasks::Tasks,
 };
 use crate::{
-    addresses::LeaseRequest,
-    directory::Directory,
-    owner::Command,
+    owner::{Command, addresses::LeaseRequest},
+    shared::Directory,
     testing::{attachment, blue},
 };
 
@@ -112,7 +111,7 @@ struct FakeOwner {
 impl FakeOwner {
     fn execute(&mut self, command: Command) {
         match command {
-            Command::Follow(plan, answer) => {
+            Command::Apply(plan, answer) => {
                 self.plans.push(plan);
                 answer.send(()).unwrap();
             }
@@ -130,14 +129,8 @@ impl FakeOwner {
                 self.isolated.push(reason);
                 answer.send(cut_off).unwrap();
             }
-            Command::Attach(..)
-            | Command::Reserve(..)
-            | Command::Release(_)
+            Command::Call(_)
             | Command::Lend(_)
-            | Command::Amend(..)
-            | Command::Detach(..)
-            | Command::Expect(..)
-            | Command::Repair(..)
             | Command::LinkGone(..)
             | Command::Sweep
             | Command::Refresh => panic!("{command:?}"),

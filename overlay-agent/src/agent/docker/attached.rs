@@ -1,0 +1,156 @@
+//! Containers of Docker on other networks than ours, attached by `overlay attach --docker`. Docker knows nothing of these
+//! endpoints, so the agent makes them again whenever the container starts.
+
+use std::{net::IpAddr, sync::Arc};
+
+use overlay_api::{
+    ApiError,
+    types::{AttachRequest, DockerAttach},
+};
+use overlay_docker::engine::{Container, Engine, EngineError};
+use overlay_model::{Attachment, MacAddress, PortSpec};
+use serde::{Deserialize, Serialize};
+use tracing::{info, warn};
+
+use super::records::Records;
+use crate::agent::{Agent, check_dns_names};
+
+/// The endpoints that a container is to have.
+#[derive(Clone, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
+pub(crate) struct AttachedRecord {
+    endpoints: Vec<Wanted>,
+}
+
+/// One of them.
+#[derive(Clone, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
+struct Wanted {
+    /// Its identifier when it was made last.
+    endpoint: String,
+    network: String,
+    addresses: Vec<IpAddr>,
+    mac: Option<MacAddress>,
+    service: Option<String>,
+    aliases: Vec<String>,
+    ports: Vec<PortSpec>,
+}
+
+/// Attaches a running container, and remembers that.
+pub(crate) async fn attach(agent: &Agent, call: DockerAttach) -> Result<Arc<Attachment>, ApiError> {
+    check_dns_names(call.aliases.iter())?;
+    let records = agent.docker.clone().ok_or_else(|| {
+        ApiError::conflict("this agent does not follow Docker")
+            .with_help("set `docker.enabled: true` in its configuration, and restart it")
+    })?;
+    let engine = Engine::connect(&agent.settings.docker.engine).await;
+    let engine = engine.map_err(|error| refused(&error))?;
+    let container = engine.container(&call.container).await;
+    let container = container.map_err(|error| refused(&error))?;
+    if container.namespace.as_os_str().is_empty() {
+        return Err(
+            ApiError::conflict(format!("container {} does not run", container.name))
+                .with_help("start it with `docker start`"),
+        );
+    }
+    let mut wanted = Wanted {
+        endpoint: String::new(),
+        network: call.network,
+        addresses: call.addresses,
+        mac: call.mac,
+        service: call.service,
+        aliases: call.aliases,
+        ports: call.ports,
+    };
+    let made = connect(agent, &container, &wanted).await?;
+    wanted.endpoint.clone_from(&made.id);
+    wanted.addresses = made.addresses().collect();
+    let mut all = records.attached.get(&container.id).unwrap_or_default();
+    all.endpoints.push(wanted);
+    let kept = records.attached.put(&container.id, all);
+    kept.map_err(|error| ApiError::internal(&error))?;
+    Ok(made)
+}
+
+/// A container runs: it gets the endpoints that it does not have.
+pub(crate) async fn attach_again(agent: &Agent, records: &Records, container: &Container) {
+    let Some(mut all) = records.attached.get(&container.id) else {
+        return;
+    };
+    let before = all.clone();
+    for wanted in &mut all.endpoints {
+        let Ok(plane) = agent.plane() else {
+            return;
+        };
+        if plane.shared.directory().get(&wanted.endpoint).is_some() {
+            continue;
+        }
+        let mut made = connect(agent, container, wanted).await;
+        if made.is_err() {
+            // Somebody else may have its address by now.
+            let addresses = Vec::new();
+            let other = Wanted {
+                addresses,
+                ..wanted.clone()
+            };
+            made = connect(agent, container, &other).await;
+        }
+        let network = &wanted.network;
+        match made {
+            Ok(made) => {
+                info!(container = container.name, network, "attached again");
+                wanted.endpoint.clone_from(&made.id);
+            }
+            Err(error) => {
+                warn!(container = container.name, network, %error, "could not be attached again");
+            }
+        }
+    }
+    if all != before
+        && let Err(error) = records.attached.put(&container.id, all)
+    {
+        warn!(%error, container = container.name, "will not be attached again after a restart");
+    }
+}
+
+/// An endpoint was detached: its container does not get it again.
+pub(crate) fn forget(records: &Records, endpoint: &str) {
+    for (container, mut all) in records.attached.all() {
+        let count = all.endpoints.len();
+        all.endpoints.retain(|one| one.endpoint != endpoint);
+        if all.endpoints.is_empty() {
+            drop(records.attached.take(&container));
+        } else if all.endpoints.len() < count
+            && let Err(error) = records.attached.put(&container, all)
+        {
+            warn!(%error, container, "will be attached again");
+        }
+    }
+}
+
+async fn connect(
+    agent: &Agent,
+    container: &Container,
+    wanted: &Wanted,
+) -> Result<Arc<Attachment>, ApiError> {
+    let request = AttachRequest {
+        netns: container.namespace.clone(),
+        network: wanted.network.clone(),
+        name: container.name.clone(),
+        addresses: wanted.addresses.clone(),
+        mac: wanted.mac,
+        service: wanted.service.clone(),
+        aliases: wanted.aliases.clone(),
+        ports: wanted.ports.clone(),
+        id: None,
+    };
+    let membership = agent.membership(&request).await?;
+    agent.attach(request, membership).await
+}
+
+fn refused(error: &EngineError) -> ApiError {
+    if let EngineError::Refused { message, .. } = error {
+        let error = ApiError::not_found(format!("Docker says: {message}"));
+        return error.with_help("`docker ps` lists the running containers");
+    }
+    ApiError::unavailable(ApiError::internal(error).error)
+        .with_help("start Docker, or correct `docker.engine` in the agent's configuration")
+}

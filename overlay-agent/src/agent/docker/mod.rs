@@ -1,0 +1,6 @@
+//! What the agent keeps about Docker's networks and containers. Both the API and Docker's driver use it.
+
+pub(crate) mod attached;
+pub(crate) mod records;
+
+pub(crate) use records::Records;

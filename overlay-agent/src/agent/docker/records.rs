@@ -1,0 +1,294 @@
+//! What Docker says once of its networks and endpoints, on disk: after a restart of the agent or of Docker nobody
+//! repeats it. One JSON file for each, in `networks`, `endpoints` and `attached` below
+//! `<data-dir>/docker`.
+
+use std::{
+    collections::BTreeMap,
+    fs,
+    net::IpAddr,
+    path::{Path, PathBuf},
+    sync::{Mutex, MutexGuard, PoisonError},
+};
+
+use ipnet::IpNet;
+use overlay_files::{
+    FileError,
+    format::{self, Formatted},
+};
+use overlay_model::{MacAddress, chain};
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
+use tokio::sync::watch;
+use tracing::warn;
+
+use super::attached::AttachedRecord;
+
+/// The newest format of these files, and the one that is written.
+const FORMAT: u64 = 1;
+
+/// Characters of the longest identifier that Docker makes.
+const LONGEST_ID: usize = 64;
+
+/// A network as Docker made it.
+#[derive(Clone, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
+pub(crate) struct NetworkRecord {
+    /// Its subnets.
+    pub(crate) subnets: Vec<IpNet>,
+    /// Their gateways.
+    pub(crate) gateways: Vec<IpAddr>,
+    /// Addresses that no container gets, by name.
+    pub(crate) reserved: BTreeMap<String, IpAddr>,
+    /// Whether it has no way out.
+    pub(crate) is_internal: bool,
+    /// Driver options by name.
+    pub(crate) options: BTreeMap<String, String>,
+    /// The network of the cluster that it stands for, once that is known.
+    pub(crate) network: Option<String>,
+    /// Whether the cluster has got that network because of this one, and loses it with this one.
+    #[serde(default)]
+    pub(crate) is_origin: bool,
+}
+
+/// An endpoint as Docker made it.
+#[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
+pub(crate) struct EndpointRecord {
+    /// The network of the cluster.
+    pub(crate) network: String,
+    /// Its addresses.
+    pub(crate) addresses: Vec<IpAddr>,
+    /// Those of them that somebody chose.
+    #[serde(default)]
+    pub(crate) fixed: Vec<IpAddr>,
+    /// Its Ethernet address, if somebody chose one.
+    pub(crate) mac: Option<MacAddress>,
+}
+
+/// Everything that Docker said.
+#[derive(Debug)]
+pub(crate) struct Records {
+    pub(crate) networks: Shelf<NetworkRecord>,
+    pub(crate) endpoints: Shelf<EndpointRecord>,
+    /// Endpoints that Docker knows nothing of, by container.
+    pub(crate) attached: Shelf<AttachedRecord>,
+    /// Networks of Docker that stand for none of the cluster, each with the reason. Sent whenever a network has found its
+    /// counterpart, too. Not on disk.
+    pub(crate) misfits: watch::Sender<BTreeMap<String, String>>,
+    /// Why Docker is not followed at present. Not on disk.
+    pub(crate) silence: watch::Sender<Option<String>>,
+}
+
+impl Records {
+    pub(crate) fn open(data_dir: &Path) -> Result<Self, FileError> {
+        let directory = data_dir.join("docker");
+        Ok(Self {
+            networks: Shelf::open(directory.join("networks"))?,
+            endpoints: Shelf::open(directory.join("endpoints"))?,
+            attached: Shelf::open(directory.join("attached"))?,
+            misfits: watch::Sender::default(),
+            silence: watch::Sender::default(),
+        })
+    }
+
+    /// Why Docker is not followed at present; `None`: it is.
+    pub(crate) fn silence(&self) -> Option<String> {
+        self.silence.borrow().clone()
+    }
+
+    /// Files of containers that cannot be read. Those of networks are written anew from what Docker says.
+    pub(crate) fn damaged(&self) -> Vec<String> {
+        let files = self.endpoints.damaged().chain(self.attached.damaged());
+        files.map(|path| path.display().to_string()).collect()
+    }
+
+    /// Why some of Docker's networks cannot be used.
+    pub(crate) fn misfits(&self) -> Vec<String> {
+        self.misfits.borrow().values().cloned().collect()
+    }
+}
+
+/// Objects by Docker's identifier, in memory and on disk.
+#[derive(Debug)]
+pub(crate) struct Shelf<T> {
+    directory: PathBuf,
+    objects: Mutex<BTreeMap<String, T>>,
+    /// Files that could not be read at the start, by identifier.
+    damaged: BTreeMap<String, PathBuf>,
+}
+
+impl<T: Clone + Serialize + DeserializeOwned> Shelf<T> {
+    /// Loads every file. One that cannot be read stays, and counts as missing.
+    fn open(directory: PathBuf) -> Result<Self, FileError> {
+        overlay_files::create_directory(&directory).map_err(FileError::of("make", &directory))?;
+        let list = fs::read_dir(&directory).map_err(FileError::of("list", &directory))?;
+        let (mut objects, mut damaged) = (BTreeMap::new(), BTreeMap::new());
+        for path in list.flatten().map(|entry| entry.path()) {
+            let id = path.file_stem().and_then(|stem| stem.to_str());
+            let Some(id) = id.filter(|_| path.extension().is_some_and(|end| end == "json")) else {
+                continue;
+            };
+            let text = fs::read(&path).map_err(FileError::of("read", &path))?;
+            match format::read(&text, FORMAT) {
+                Ok(object) => drop(objects.insert(id.to_owned(), object)),
+                Err(error) => {
+                    warn!(%error, file = %path.display(), "cannot be read");
+                    damaged.insert(id.to_owned(), path.clone());
+                }
+            }
+        }
+        Ok(Self {
+            directory,
+            objects: Mutex::new(objects),
+            damaged,
+        })
+    }
+
+    /// Files that could not be read, and were neither replaced nor removed since.
+    fn damaged(&self) -> impl Iterator<Item = &PathBuf> {
+        let left = self
+            .damaged
+            .iter()
+            .filter(|(id, path)| self.get(id).is_none() && path.exists());
+        left.map(|(_, path)| path)
+    }
+
+    pub(crate) fn get(&self, id: &str) -> Option<T> {
+        self.objects().get(id).cloned()
+    }
+
+    pub(crate) fn all(&self) -> BTreeMap<String, T> {
+        self.objects().clone()
+    }
+
+    /// Keeps an object. Nothing changes if it cannot be written.
+    pub(crate) fn put(&self, id: &str, object: T) -> Result<(), RecordError> {
+        // It becomes the name of a file.
+        let is_plain = id.bytes().all(|byte| byte.is_ascii_alphanumeric());
+        if !is_plain || !(1..=LONGEST_ID).contains(&id.len()) {
+            return Err(RecordError::Identifier { id: id.to_owned() });
+        }
+        let file = Formatted {
+            format: FORMAT,
+            content: &object,
+        };
+        let text = serde_json::to_vec_pretty(&file)?;
+        let path = self.path(id);
+        let mut objects = self.objects();
+        overlay_files::replace(&path, &path.with_extension("new"), &text)?;
+        objects.insert(id.to_owned(), object);
+        Ok(())
+    }
+
+    /// Forgets an object, if there is one.
+    pub(crate) fn take(&self, id: &str) -> Option<T> {
+        let mut objects = self.objects();
+        let taken = objects.remove(id)?;
+        if let Err(error) = overlay_files::remove(&self.path(id)) {
+            warn!(error = chain(&error), "will be known again after a restart");
+        }
+        Some(taken)
+    }
+
+    fn path(&self, id: &str) -> PathBuf {
+        self.directory.join(id).with_extension("json")
+    }
+
+    fn objects(&self) -> MutexGuard<'_, BTreeMap<String, T>> {
+        self.objects.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Why an object cannot be kept.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum RecordError {
+    /// No identifier of Docker looks like that.
+    #[error("`{id}` is no identifier")]
+    Identifier {
+        /// What was given.
+        id: String,
+    },
+    /// The file system refused.
+    #[error(transparent)]
+    File(#[from] FileError),
+    /// It has no JSON form.
+    #[error("BUG: it cannot be written as JSON")]
+    Encode(#[from] serde_json::Error),
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn endpoint() -> EndpointRecord {
+        EndpointRecord {
+            network: "blue".to_owned(),
+            addresses: vec![[10, 0, 1, 5].into()],
+            fixed: Vec::new(),
+            mac: None,
+        }
+    }
+
+    #[test]
+    fn what_docker_said_is_known_after_a_restart() {
+        let directory = tempfile::tempdir().unwrap();
+        let records = Records::open(directory.path()).unwrap();
+        records.endpoints.put("ab12", endpoint()).unwrap();
+        records.endpoints.put("cd34", endpoint()).unwrap();
+        assert_eq!(records.endpoints.take("cd34"), Some(endpoint()));
+        fs::write(directory.path().join("docker/endpoints/ee.json"), "{").unwrap();
+
+        let again = Records::open(directory.path()).unwrap();
+
+        let known = BTreeMap::from([("ab12".to_owned(), endpoint())]);
+        assert_eq!(again.endpoints.all(), known);
+        assert!(again.networks.all().is_empty());
+    }
+
+    #[test]
+    fn the_records_of_880d4438_are_read() {
+        let data = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/format-1-880d4438");
+        let ip = |text: &str| text.parse::<IpAddr>().unwrap();
+
+        let records = Records::open(&data).unwrap();
+
+        let blue = records.networks.get(&"a".repeat(64)).unwrap();
+        assert_eq!(blue.network.as_deref(), Some("blue"));
+        assert_eq!(blue.gateways, [ip("10.9.0.1"), ip("fd00:9::1")]);
+        let unnamed = NetworkRecord {
+            subnets: vec!["10.8.0.0/24".parse().unwrap()],
+            gateways: vec![ip("10.8.0.1")],
+            reserved: [("printer".to_owned(), ip("10.8.0.9"))].into(),
+            is_internal: true,
+            options: [(
+                "com.docker.network.driver.mtu".to_owned(),
+                "1400".to_owned(),
+            )]
+            .into(),
+            ..NetworkRecord::default()
+        };
+        assert_eq!(records.networks.get(&"b".repeat(64)), Some(unnamed));
+        let fixed = EndpointRecord {
+            addresses: vec![ip("10.9.0.50")],
+            fixed: vec![ip("10.9.0.50")],
+            mac: Some(MacAddress([2, 0, 0, 0, 0, 0x50])),
+            ..endpoint()
+        };
+        assert_eq!(records.endpoints.get(&"e".repeat(64)), Some(fixed));
+        let attached = records.attached.get(&"c".repeat(64)).unwrap();
+        let attached = &serde_json::to_value(attached).unwrap()["endpoints"][0];
+        assert_eq!(attached["addresses"][1], "fd00:9::40");
+        assert_eq!(attached["service"], "web");
+        assert_eq!(attached["aliases"][0], "shop");
+        assert_eq!(attached["ports"][0]["published"], 8081);
+    }
+
+    #[test]
+    fn an_identifier_never_leads_to_another_file() {
+        let directory = tempfile::tempdir().unwrap();
+        let records = Records::open(directory.path()).unwrap();
+
+        for id in ["", "../a", "a/b", "a.b", &"a".repeat(65)] {
+            let refused = records.endpoints.put(id, endpoint()).unwrap_err();
+
+            assert_eq!(refused.to_string(), format!("`{id}` is no identifier"));
+        }
+    }
+}

@@ -1,0 +1,111 @@
+//! Creates, finds and removes the networks of a swarm.
+
+use std::collections::BTreeSet;
+
+use overlay_api::{
+    ApiError, refusals,
+    types::{NetworkCreate, NetworkCreated},
+};
+use overlay_cluster::state::{Change, CreateNetwork, Family, Reply, without_effect};
+use overlay_model::{ClusterNetwork, NetworkId, SHORT_ID};
+
+use super::Agent;
+use crate::swarm::{Access, claims_in, host_routes};
+
+impl Agent {
+    /// Has the managers create a network.
+    pub(crate) async fn create_network(
+        &self,
+        call: NetworkCreate,
+    ) -> Result<NetworkCreated, ApiError> {
+        let access = self.access()?;
+        let families = [(Family::Ipv4, call.ipv4), (Family::Ipv6, call.ipv6)];
+        let families = families.into_iter().filter(|(_, is_wanted)| *is_wanted);
+        let families = families.map(|(family, _)| family).collect();
+        let warning = without_effect(&call.options);
+        let request = CreateNetwork {
+            id: NetworkId::from_random(rand::random()),
+            name: call.name,
+            subnets: call.subnets,
+            ranges: call.ranges,
+            gateways: call.gateways,
+            kept: call.reserved.into_values().collect(),
+            families,
+            internal: call.internal,
+            attachable: call.attachable,
+            ingress: call.ingress,
+            labels: call.labels,
+            options: call.options,
+            host_routes: host_routes()?,
+            creator: None,
+        };
+        match access
+            .managers
+            .change(Change::CreateNetwork(Box::new(request)))
+            .await?
+        {
+            Reply::Network { id, .. } => Ok(NetworkCreated {
+                id,
+                warnings: warning.into_iter().collect(),
+            }),
+            Reply::Done | Reply::Leases(_) | Reply::Reaped(_) | Reply::Service { .. } => Err(
+                ApiError::unavailable("the managers answered without a network"),
+            ),
+        }
+    }
+
+    /// Has the managers remove a network, by name or identifier, if nobody uses it. Only on a manager.
+    pub(crate) async fn remove_network(&self, reference: &str) -> Result<ClusterNetwork, ApiError> {
+        let network = find_network(&*self.manager()?, reference)?;
+        self.remove_unused(&network).await?;
+        Ok(network)
+    }
+
+    pub(crate) async fn remove_unused(&self, network: &ClusterNetwork) -> Result<(), ApiError> {
+        let (access, plane) = (self.manager()?, self.plane()?);
+        let claims = claims_in(&access, &plane.shared, &[network.network.vni].into()).await;
+        let endpoints: BTreeSet<_> = claims
+            .into_iter()
+            .map(|(node, claim)| (node, claim.endpoint))
+            .collect();
+        let change = Change::RemoveNetwork {
+            network: network.id,
+            endpoints: endpoints.len() as u64,
+        };
+        access.managers.change(change).await.map(drop)
+    }
+
+    /// The name of the network that a user gave by name or identifier. Other text stays as it is: the network of an
+    /// endpoint may be gone.
+    pub(crate) fn network_name(&self, reference: String) -> String {
+        // A mistyped name such as `db` must not lead into the network whose identifier begins so.
+        if reference.len() < SHORT_ID {
+            return reference;
+        }
+        let found = self
+            .access()
+            .and_then(|access| find_network(&access, &reference));
+        found.map_or(reference, |found| found.network.name)
+    }
+}
+
+/// The network of this name, identifier, or unique beginning of that.
+pub(crate) fn find_network(access: &Access, name: &str) -> Result<ClusterNetwork, ApiError> {
+    let view = access.view.borrow();
+    if let Some(network) = view.network(name) {
+        return Ok(network.clone());
+    }
+    let alike = view.networks.values();
+    let mut alike = alike.filter(|network| {
+        let id = network.id.to_string();
+        !name.is_empty() && id.starts_with(name)
+    });
+    match (alike.next(), alike.next()) {
+        (Some(network), None) => Ok(network.clone()),
+        (Some(_), Some(_)) => Err(ApiError::bad_request(format!(
+            "more than one network's identifier begins with {name}"
+        ))
+        .with_help("give more of it, or the network's name")),
+        (None, _) => Err(refusals::no_network(name)),
+    }
+}

@@ -1,0 +1,181 @@
+//! Requests that attach, list, drain and detach endpoints.
+
+use std::sync::Arc;
+
+use overlay_api::{
+    ApiError,
+    server::Routes,
+    types::{
+        AttachRequest, Detach, DockerAttach, Drain, EndpointInfo, EndpointState, ListAllEndpoints,
+        ListEndpoints, NetworkConnect, NodeEndpoint, TaskAttach,
+    },
+};
+use overlay_model::Attachment;
+use tracing::warn;
+
+use crate::{
+    agent::{self, Agent, Membership, check_dns_names, docker},
+    owner,
+    shared::Ambiguous,
+    status::{self, local},
+};
+
+pub(super) fn routes(routes: Routes<Agent>) -> Routes<Agent> {
+    routes
+        .on(attach)
+        .on(attach_docker)
+        .on(attach_task)
+        .on(connect)
+        .on(list)
+        .on(list_all)
+        .on(drain)
+        .on(detach)
+}
+
+async fn attach(agent: Arc<Agent>, mut call: AttachRequest) -> Result<EndpointInfo, ApiError> {
+    call.network = agent.network_name(call.network);
+    check_dns_names(call.aliases.iter().chain([&call.name]))?;
+    let membership = agent.membership(&call).await?;
+    let endpoint = agent.attach(call, membership).await?;
+    status::endpoints::attached(&agent, &endpoint).await
+}
+
+async fn attach_docker(agent: Arc<Agent>, call: DockerAttach) -> Result<EndpointInfo, ApiError> {
+    let endpoint = docker::attached::attach(&agent, call).await?;
+    status::endpoints::attached(&agent, &endpoint).await
+}
+
+async fn attach_task(agent: Arc<Agent>, call: TaskAttach) -> Result<Vec<EndpointInfo>, ApiError> {
+    check_dns_names(call.aliases.iter().chain([&call.name]))?;
+    let (view, found) = agent.wait_for_service(&call.service).await?;
+    let networks = found.networks.keys();
+    let networks = networks.filter_map(|vni| view.networks.get(vni));
+    let networks: Vec<String> = networks
+        .map(|network| network.network.name.clone())
+        .collect();
+    let membership = Membership {
+        service: found.id,
+        joins_all_networks: true,
+        index: view.index,
+    };
+    let mut made: Vec<EndpointInfo> = Vec::with_capacity(networks.len());
+    for network in networks {
+        let request = AttachRequest {
+            netns: call.netns.clone(),
+            network,
+            name: call.name.clone(),
+            aliases: call.aliases.clone(),
+            // Its node answers for it once, by its first endpoint.
+            ports: if made.is_empty() {
+                call.ports.clone()
+            } else {
+                Vec::new()
+            },
+            ..AttachRequest::default()
+        };
+        match agent.attach(request, Some(membership)).await {
+            Ok(endpoint) => made.push(status::endpoints::attached(&agent, &endpoint).await?),
+            Err(error) => {
+                roll_back(&agent, &made).await;
+                return Err(error);
+            }
+        }
+    }
+    Ok(made)
+}
+
+/// Detaches the endpoints of a task that could not join all of its networks.
+async fn roll_back(agent: &Agent, made: &[EndpointInfo]) {
+    for endpoint in made {
+        if let Err(error) = agent.detach(endpoint.id.clone(), None).await {
+            warn!(%error, endpoint = endpoint.name, "half of a task is left");
+        }
+    }
+}
+
+async fn connect(agent: Arc<Agent>, call: NetworkConnect) -> Result<EndpointInfo, ApiError> {
+    let known = find_one(&agent, &call.endpoint)?;
+    let request = AttachRequest {
+        netns: known.netns.clone(),
+        network: agent.network_name(call.network),
+        name: known.name.clone(),
+        addresses: call.addresses,
+        mac: call.mac,
+        aliases: known.aliases.clone(),
+        ..AttachRequest::default()
+    };
+    let made = agent.attach(request, None).await?;
+    if made.namespace == known.namespace {
+        return status::endpoints::attached(&agent, &made).await;
+    }
+    // The path belongs to another namespace by now.
+    agent.detach(made.id.clone(), None).await?;
+    Err(gone(&known))
+}
+
+/// The endpoint of this name or identifier; any one where a namespace has several of that name.
+fn find_one(agent: &Agent, reference: &str) -> Result<Arc<Attachment>, ApiError> {
+    let ambiguous = || {
+        ApiError::bad_request(format!("more than one endpoint is called {reference}"))
+            .with_help("give its identifier, which `overlay endpoint ls` shows")
+    };
+    let found = agent.plane()?.shared.directory().find(reference, None);
+    let found = found.map_err(|Ambiguous| ambiguous())?;
+    let Some(first) = found.first() else {
+        return Err(
+            ApiError::not_found(format!("there is no endpoint {reference} on this node"))
+                .with_help("`overlay endpoint ls` lists them"),
+        );
+    };
+    if found.iter().any(|other| other.namespace != first.namespace) {
+        return Err(ambiguous());
+    }
+    Ok(Arc::clone(first))
+}
+
+fn gone(endpoint: &Attachment) -> ApiError {
+    ApiError::conflict(format!(
+        "the network namespace of endpoint {} is gone",
+        endpoint.name
+    ))
+    .with_help("attach its new one with `overlay attach`")
+}
+
+async fn list(agent: Arc<Agent>, call: ListEndpoints) -> Result<Vec<EndpointInfo>, ApiError> {
+    let namespace = call.namespace()?;
+    agent
+        .blocking(move |shared| local::endpoints(shared, namespace))
+        .await
+}
+
+async fn list_all(agent: Arc<Agent>, _: ListAllEndpoints) -> Result<Vec<NodeEndpoint>, ApiError> {
+    let (access, plane) = (agent.access()?, agent.plane()?);
+    Ok(status::endpoints::all(&access, &plane.shared).await)
+}
+
+async fn drain(agent: Arc<Agent>, call: Drain) -> Result<Vec<EndpointInfo>, ApiError> {
+    let plane = agent.plane()?;
+    let network = call.network.map(|network| agent.network_name(network));
+    let mut found = owner::find(&plane.shared.directory(), &call.name, network.as_deref())?;
+    found.retain(|one| call.inode.is_none_or(|inode| inode == one.namespace.inode));
+    if let Ok(access) = agent.access() {
+        let view = access.view.borrow().clone();
+        agent::drain(&plane, &view, &found).await?;
+    }
+    let pools = local::pools(&plane.shared);
+    let info = |attachment| EndpointInfo::new(attachment, EndpointState::Up, pools);
+    Ok(found.iter().map(|attachment| info(attachment)).collect())
+}
+
+async fn detach(agent: Arc<Agent>, call: Detach) -> Result<Vec<EndpointInfo>, ApiError> {
+    let pools = local::pools(&agent.plane()?.shared);
+    let network = call.network.map(|network| agent.network_name(network));
+    let detached = agent.detach(call.name, network).await?;
+    if let Some(records) = &agent.docker {
+        for endpoint in &detached {
+            docker::attached::forget(records, &endpoint.id);
+        }
+    }
+    let info = |attachment| EndpointInfo::new(attachment, EndpointState::Gone, pools);
+    Ok(detached.iter().map(|attachment| info(attachment)).collect())
+}

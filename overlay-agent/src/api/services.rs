@@ -1,0 +1,215 @@
+//! Requests about services.
+
+use std::sync::Arc;
+
+use overlay_api::{
+    ApiError, refusals,
+    server::Routes,
+    types::{
+        GetService, ListServices, ListTasks, ServiceCreate, ServiceCreated, ServiceInfo,
+        ServiceRemove, ServiceStatus, ServiceTask, ServiceUpdate,
+    },
+};
+use overlay_cluster::{
+    service::PORT_RANGES,
+    state::{Change, CreateService, HealthEdit, PortPattern, Reply, ServiceEdit},
+};
+use overlay_model::{EndpointMode, NetworkId, PortSpec, Role, ServiceId};
+
+use super::capacity::{self, Entries};
+use crate::{
+    agent::{Agent, find_network},
+    status::services::{self, tasks_of, with_tasks},
+    swarm::{Access, greeting::older_nodes, refused},
+};
+
+pub(super) fn routes(routes: Routes<Agent>) -> Routes<Agent> {
+    routes
+        .on(list)
+        .on(get)
+        .on(create)
+        .on(update)
+        .on(remove)
+        .on(tasks)
+}
+
+/// The service that a manager means by a name.
+fn find_service(access: &Access, name: &str) -> Result<ServiceId, ApiError> {
+    let manager = access.manager();
+    let manager = manager.ok_or_else(refusals::not_a_manager)?;
+    manager.consensus().with_state(|state| {
+        let found = state.find_service(name);
+        found
+            .map(|service| service.id)
+            .map_err(|refusal| refused(&refusal))
+    })
+}
+
+/// Fails if the eBPF maps have no room for a service's new ports and networks.
+fn check_capacity(
+    agent: &Agent,
+    access: &Access,
+    ports: &[PortSpec],
+    networks: &[NetworkId],
+) -> Result<(), ApiError> {
+    let view = access.view.borrow().clone();
+    let known = view.networks.values();
+    let known = known.filter(|network| networks.contains(&network.id));
+    let new = Entries::new(ports, known);
+    let plane = agent.plane()?;
+    let shared = &plane.shared;
+    let has_programs = shared.features.sockets.is_some() && shared.settings.services.socket_lb;
+    capacity::check_ranges(ports, has_programs)?;
+    capacity::check(&shared.settings.limits, &view, new)
+}
+
+/// Fails if a manager of an earlier release could not read these ports in the log, or such a worker would open them to
+/// all clients.
+async fn check_versions(
+    access: &Access,
+    added: &[PortSpec],
+    removed: &[PortSpec],
+) -> Result<(), ApiError> {
+    let is_new = |port: &PortSpec| port.following > 0 || !port.from.is_empty();
+    let is_added = added.iter().any(is_new);
+    let is_new_pattern = |port| is_new(port) || pattern(port).address.is_some();
+    if !is_added && !removed.iter().any(is_new_pattern) {
+        return Ok(());
+    }
+    let older = older_nodes(access, PORT_RANGES).await.into_iter();
+    let older = older.filter(|node| is_added || node.role == Role::Manager);
+    let older: Vec<String> = older.map(|node| node.hostname).collect();
+    if older.is_empty() {
+        return Ok(());
+    }
+    let problem = format!(
+        "nodes of an earlier release know neither long ranges of ports, nor addresses in --publish-rm, nor `from`: {}",
+        older.join(", ")
+    );
+    Err(ApiError::conflict(problem).with_help("upgrade them first"))
+}
+
+/// A service as the managers announced it last, without its tasks.
+fn service_info(access: &Access, id: ServiceId) -> Result<ServiceInfo, ApiError> {
+    let view = access.view.borrow();
+    let service = view.services.get(&id);
+    let service = service.ok_or_else(|| refusals::no_service(&id.to_string()))?;
+    Ok(ServiceInfo::new(service, &view, ServiceStatus::default()))
+}
+
+async fn list(agent: Arc<Agent>, _: ListServices) -> Result<Vec<ServiceInfo>, ApiError> {
+    services::list(&agent).await
+}
+
+async fn get(agent: Arc<Agent>, call: GetService) -> Result<ServiceInfo, ApiError> {
+    let access = agent.manager()?;
+    let id = find_service(&access, &call.name)?;
+    let view = access.view.borrow().clone();
+    let service = view.services.get(&id);
+    let service = service.ok_or_else(|| refusals::no_service(&call.name))?;
+    let tasks = tasks_of(&agent, &access, service).await?;
+    Ok(with_tasks(service, &view, &tasks))
+}
+
+async fn create(agent: Arc<Agent>, call: ServiceCreate) -> Result<ServiceCreated, ApiError> {
+    let access = agent.manager()?;
+    let networks = network_ids(&access, &call.networks)?;
+    let with_vips = match call.mode {
+        EndpointMode::Vip => networks.as_slice(),
+        EndpointMode::Dnsrr => &[],
+    };
+    check_capacity(&agent, &access, &call.ports, with_vips)?;
+    check_versions(&access, &call.ports, &[]).await?;
+    let request = CreateService {
+        id: ServiceId::from_random(rand::random()),
+        networks,
+        name: call.name,
+        mode: call.mode,
+        ports: call.ports,
+        drain_s: call.drain_s,
+        health: call.health,
+        labels: call.labels,
+        options: call.options,
+    };
+    match access
+        .managers
+        .change(Change::CreateService(Box::new(request)))
+        .await?
+    {
+        Reply::Service { id } => Ok(ServiceCreated {
+            id,
+            warnings: Vec::new(),
+        }),
+        Reply::Done | Reply::Network { .. } | Reply::Leases(_) | Reply::Reaped(_) => Err(
+            ApiError::unavailable("the managers answered without a service"),
+        ),
+    }
+}
+
+async fn update(agent: Arc<Agent>, call: ServiceUpdate) -> Result<ServiceInfo, ApiError> {
+    let access = agent.manager()?;
+    let service = find_service(&access, &call.name)?;
+    let add_networks = network_ids(&access, &call.add_networks)?;
+    check_capacity(&agent, &access, &call.add_ports, &add_networks)?;
+    check_versions(&access, &call.add_ports, &call.remove_ports).await?;
+    let edit = ServiceEdit {
+        add_networks,
+        remove_networks: network_ids(&access, &call.remove_networks)?,
+        add_ports: call.add_ports,
+        remove_ports: call.remove_ports.iter().map(pattern).collect(),
+        add_labels: call.add_labels,
+        remove_labels: call.remove_labels,
+        mode: call.mode,
+        health: match (call.no_health, call.health) {
+            (true, _) => HealthEdit::Remove,
+            (false, Some(health)) => HealthEdit::Set(health),
+            (false, None) => HealthEdit::Keep,
+        },
+        drain_s: call.drain_s,
+        options: call.options,
+    };
+    let edit = Box::new(edit);
+    access
+        .managers
+        .change(Change::UpdateService { service, edit })
+        .await?;
+    service_info(&access, service)
+}
+
+async fn remove(agent: Arc<Agent>, call: ServiceRemove) -> Result<ServiceInfo, ApiError> {
+    let access = agent.manager()?;
+    let service = find_service(&access, &call.name)?;
+    let info = service_info(&access, service)?;
+    access
+        .managers
+        .change(Change::RemoveService { service })
+        .await?;
+    Ok(info)
+}
+
+async fn tasks(agent: Arc<Agent>, call: ListTasks) -> Result<Vec<ServiceTask>, ApiError> {
+    let access = agent.manager()?;
+    let id = find_service(&access, &call.name)?;
+    let service = access.view.borrow().services.get(&id).cloned();
+    let service = service.ok_or_else(|| refusals::no_service(&call.name))?;
+    tasks_of(&agent, &access, &service).await
+}
+
+/// The networks of these names, identifiers or beginnings of them.
+fn network_ids(access: &Access, names: &[String]) -> Result<Vec<NetworkId>, ApiError> {
+    let found = names
+        .iter()
+        .map(|name| find_network(access, name).map(|network| network.id));
+    found.collect()
+}
+
+fn pattern(port: &PortSpec) -> PortPattern {
+    PortPattern {
+        target: port.target,
+        following: port.following,
+        protocol: port.protocol,
+        mode: port.mode,
+        published: port.published,
+        address: port.address.filter(|address| !address.is_unspecified()),
+    }
+}

@@ -1,0 +1,175 @@
+//! Gathers the [`Report`]. Every manager is asked whether it answers.
+
+use std::{collections::BTreeMap, path::PathBuf};
+
+use futures_util::future::join_all;
+use overlay_api::types::{Check, ServiceStatus};
+use overlay_cluster::{
+    client::{Client, ClientError, Greeted},
+    manager::Manager,
+    pki::Clock,
+    service::{AgentInfo, ErrorKind, Managers as _},
+};
+use overlay_model::{Role, chain};
+
+use super::{AgentReport, KnownNode, ManagerReport, PortState, Report};
+use crate::{
+    agent::Agent,
+    doctor,
+    status::{self, managers::observed_nodes},
+    swarm::{
+        Access, Lifecycle,
+        greeting::{client, credentials},
+    },
+};
+
+/// What is wrong with a node that could not take up its part.
+pub(in crate::doctor) fn resuming(lifecycle: &Lifecycle) -> Vec<Check> {
+    let certificate = credentials(lifecycle.disk()).map(|own| own.identity().validity);
+    doctor::resuming(lifecycle.absence(), certificate, Clock::system().now())
+}
+
+/// Everything that can be known of the cluster here and now.
+pub(in crate::doctor) async fn survey(agent: &Agent, access: &Access) -> Report {
+    let now = Clock::system().now();
+    let credentials = credentials(access.node.disk());
+    let certificate = credentials.as_ref().map(|own| own.identity().validity);
+    let client = credentials.and_then(client);
+    let mut nodes = nodes(access);
+    let greeting = async {
+        if let Some(client) = &client {
+            greet(client, access, &mut nodes).await;
+        }
+    };
+    let ((), observed) = tokio::join!(greeting, observed_nodes(access));
+    let observed = observed.into_iter();
+    let mut observed: BTreeMap<_, _> = observed
+        .filter_map(|it| Some((it.id, it.manager_status?)))
+        .collect();
+    for node in &mut nodes {
+        node.as_manager = observed.remove(&node.id);
+    }
+    let managing = match access.manager() {
+        Some(manager) => Some(ManagerReport {
+            services: counted_services(agent).await,
+            ..managing(access, &manager)
+        }),
+        None => None,
+    };
+    Report {
+        this: access.local.node,
+        version: env!("CARGO_PKG_VERSION").to_owned(),
+        now,
+        certificate,
+        does: if managing.is_some() {
+            Role::Manager
+        } else {
+            Role::Worker
+        },
+        nodes,
+        managing,
+        manager_fault: access.manager_fault(),
+        original: client.and_then(|client| client.original()),
+    }
+}
+
+async fn counted_services(agent: &Agent) -> Vec<(String, ServiceStatus)> {
+    let services = status::services::list(agent)
+        .await
+        .unwrap_or_default()
+        .into_iter();
+    services
+        .map(|service| (service.spec.name, service.service_status))
+        .collect()
+}
+
+/// The nodes, and what those said that asked this manager.
+fn nodes(access: &Access) -> Vec<KnownNode> {
+    let manager = access.manager();
+    let mut known_agents = manager
+        .map(|manager| manager.known_agents().latest())
+        .unwrap_or_default();
+    let known = status::nodes::members(access).into_iter();
+    let known = known.map(|(member, is_present)| {
+        let visitor = known_agents.remove(&member.id);
+        KnownNode {
+            id: member.id,
+            name: member.hostname,
+            role: member.role,
+            state: status::nodes::state(access, member.id),
+            has_left: !is_present,
+            control: member.control,
+            gossip: member.gossip,
+            seen: visitor.as_ref().map(|visitor| visitor.seen),
+            word: visitor.map(|visitor| AgentReport {
+                version: visitor.version,
+                ahead: visitor.ahead,
+            }),
+            port: None,
+            as_manager: None,
+        }
+    });
+    known.collect()
+}
+
+/// Asks every other manager at once.
+async fn greet(client: &Client, access: &Access, nodes: &mut [KnownNode]) {
+    let index = access.view.borrow().index;
+    let this = access.local.node;
+    let others = nodes.iter_mut().filter(|node| {
+        let is_manager = node.role == Role::Manager && !node.has_left;
+        is_manager && node.id != this
+    });
+    let asking = others.map(async |node| {
+        let (port_state, greeting) = port_state(client.greet(node.control, index).await);
+        let now = Clock::system().now();
+        node.port = Some(port_state);
+        if let Some(greeting) = greeting {
+            node.word = Some(AgentReport {
+                ahead: greeting.ahead(now),
+                version: greeting.version,
+            });
+        }
+    });
+    join_all(asking).await;
+}
+
+/// What a manager's answer means.
+fn port_state(greeted: Result<Greeted, ClientError>) -> (PortState, Option<AgentInfo>) {
+    match greeted {
+        Ok(Greeted { greeting, refusal }) => {
+            let port_state = match refusal.as_ref().and_then(ClientError::refusal) {
+                None => PortState::Open,
+                Some(refusal) if refusal.kind == ErrorKind::Forbidden => PortState::Unknown,
+                Some(refusal) => PortState::Busy(refusal.error.clone()),
+            };
+            (port_state, Some(greeting))
+        }
+        Err(ClientError::Connect { source, .. }) => (PortState::Closed(source.to_string()), None),
+        Err(ClientError::TimedOut { .. }) => (PortState::Closed("no answer".to_owned()), None),
+        Err(error) => (PortState::Closed(chain(&error)), None),
+    }
+}
+
+fn managing(access: &Access, manager: &Manager) -> ManagerReport {
+    let consensus = manager.consensus();
+    ManagerReport {
+        leader: status::nodes::leader(access),
+        voters: consensus.progress(),
+        fault: consensus.fault().map(|fault| chain(&fault)),
+        root_ends: manager.root().map(|(_, ends, _)| ends),
+        duplicates: manager.duplicates(),
+        services: Vec::new(),
+        autolock: autolock(access),
+    }
+}
+
+/// `None` if autolock is off, and the files agree.
+fn autolock(access: &Access) -> Option<Result<Vec<PathBuf>, String>> {
+    let disk = access.node.disk();
+    let files = access.node.autolock().borrow().clone();
+    match files {
+        Ok(_) => disk.vault().encrypts().then(|| Ok(disk.set_aside())),
+        Err(why) => Some(Err(why)),
+    }
+}

@@ -1,0 +1,164 @@
+//! Connects endpoints to their networks, and disconnects them: eBPF maps, endpoint file and directory change together.
+
+use std::sync::Arc;
+
+use overlay_api::ApiError;
+use overlay_datapath::control::PortError;
+use overlay_dns::NetnsFile;
+use overlay_model::{Attachment, Place, chain};
+use tracing::{info, warn};
+
+use super::{EndpointChange, Owner, interface::refused, store::StoreError};
+use crate::shared::{Ambiguous, Directory};
+
+/// What could not be removed of an endpoint. The rest was removed.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum DetachError {
+    /// A table, hook or device.
+    #[error("could not disconnect it")]
+    Port {
+        /// Why.
+        #[from]
+        source: PortError,
+    },
+    /// Its file.
+    #[error("could not forget it")]
+    Store {
+        /// Why.
+        #[from]
+        source: StoreError,
+    },
+}
+
+/// Finds endpoints by name or identifier, in one network or in all. At least one.
+pub(crate) fn find(
+    directory: &Directory,
+    reference: &str,
+    network: Option<&str>,
+) -> Result<Vec<Arc<Attachment>>, ApiError> {
+    let found = directory.find(reference, network);
+    let found = found.map_err(|Ambiguous| {
+        ApiError::bad_request(format!(
+            "more than one endpoint's identifier begins with {reference}"
+        ))
+        .with_help("give more of it, or the endpoint's name")
+    })?;
+    if found.is_empty() {
+        let place = network
+            .map(|network| format!(" in network {network}"))
+            .unwrap_or_default();
+        return Err(ApiError::not_found(format!(
+            "there is no endpoint {reference} on this node{place}"
+        ))
+        .with_help("`overlay endpoint ls` lists them"));
+    }
+    Ok(found)
+}
+
+impl Owner {
+    /// Writes a new endpoint into the eBPF maps and to disk, and announces it. A failure changes nothing.
+    pub(crate) fn connect(&mut self, attachment: Attachment) -> Result<Arc<Attachment>, ApiError> {
+        self.reconciler
+            .add(&attachment)
+            .map_err(|error| refused(&error))?;
+        if let Err(error) = self.store.save(&attachment) {
+            if let Err(leftover) = self.reconciler.remove(&attachment) {
+                warn!(error = chain(&leftover), "the next audit takes it away");
+            }
+            return Err(ApiError::internal(&error));
+        }
+        info!(
+            endpoint = attachment.name,
+            network = attachment.network,
+            interface = attachment.host_interface,
+            "attached"
+        );
+        let attachment = Arc::new(attachment);
+        self.shared.directory_mut().insert(Arc::clone(&attachment));
+        (self.on_change)(EndpointChange::Attached(Arc::clone(&attachment)));
+        Ok(attachment)
+    }
+
+    /// Cuts off an endpoint and saves the reason; `None` if there is no such endpoint.
+    pub(super) fn isolate(&mut self, place: Place, reason: String) -> Option<Arc<Attachment>> {
+        let present = self.shared.directory().at(place).cloned()?;
+        let attachment = Arc::new(Attachment {
+            conflict: Some(reason),
+            ..(*present).clone()
+        });
+        if let Err(error) = self.reconciler.isolate(&attachment) {
+            warn!(
+                error = chain(&error),
+                endpoint = attachment.name,
+                "not cut off wholly; the next audit does it"
+            );
+        }
+        if let Err(error) = self.store.save(&attachment) {
+            warn!(
+                error = chain(&error),
+                endpoint = attachment.name,
+                "that it is cut off could not be kept"
+            );
+        }
+        self.shared.directory_mut().insert(Arc::clone(&attachment));
+        Some(attachment)
+    }
+
+    /// Detaches endpoints, by name or identifier, in one network or in all. A failure of one does not stop the
+    /// others.
+    pub(crate) fn detach(
+        &mut self,
+        reference: &str,
+        network: Option<&str>,
+    ) -> Result<Vec<Arc<Attachment>>, ApiError> {
+        let found = find(&self.shared.directory(), reference, network)?;
+        let mut outcome = Ok(());
+        for attachment in &found {
+            outcome = outcome.and(self.disconnect(attachment));
+            info!(
+                endpoint = attachment.name,
+                network = attachment.network,
+                "detached"
+            );
+        }
+        outcome.map_err(|error| ApiError::internal(&error))?;
+        Ok(found)
+    }
+
+    /// Removes as much of an endpoint as possible.
+    pub(super) fn disconnect(&mut self, attachment: &Attachment) -> Result<(), DetachError> {
+        let connection = self.reconciler.remove(attachment);
+        let interface = &attachment.host_interface;
+        let device = self
+            .reconciler
+            .plumbing()
+            .remove(interface, attachment.host_ifindex);
+        self.end_flows();
+        let file = self.store.remove(&attachment.id);
+        let gone = self.shared.directory_mut().remove(&attachment.id);
+        if let Some(gone) = gone {
+            let vni = gone.vni;
+            let places = gone.addresses().map(|address| Place { vni, address });
+            self.resting.begin(places);
+            self.forget_resolver(&gone);
+            (self.on_change)(EndpointChange::Detached(gone));
+        }
+        connection.and(device)?;
+        Ok(file?)
+    }
+
+    /// Removes the `resolv.conf` of a named namespace without endpoints: it uses the host's resolvers again.
+    fn forget_resolver(&self, gone: &Attachment) {
+        let directory = self.shared.directory();
+        if directory.all_of_namespace(gone.namespace).next().is_some() {
+            return;
+        }
+        drop(directory);
+        let Some(file) = NetnsFile::of(&gone.netns) else {
+            return;
+        };
+        if let Err(error) = file.take() {
+            warn!(%error, file = %file.path().display(), "could not be removed; nobody answers there");
+        }
+    }
+}

@@ -1,0 +1,177 @@
+//! An endpoint's interface pair, with the addresses and routes of the container's end.
+
+use std::{net::IpAddr, path::Path};
+
+use ipnet::{IpNet, Ipv4Net, Ipv6Net};
+use overlay_api::{ApiError, refusals};
+use overlay_datapath::control::{PortError, PortErrorKind};
+use overlay_kernel::netlink::{self, Namespace};
+use overlay_model::{Attachment, chain};
+use tracing::warn;
+
+use super::{Allocation, Owner, addresses::Chosen};
+use crate::plumbing::{
+    DNS_V4, DNS_V6, InterfaceConfig, KernelPlumbing, Pair, PairSpec, host_interface,
+    waiting_interface,
+};
+
+/// Opens the network namespace of a container.
+pub(crate) fn open_namespace(path: &Path) -> Result<Namespace, ApiError> {
+    Namespace::open(path).map_err(|error| match &error {
+        error if error.is_not_found() => {
+            ApiError::not_found(format!("there is no network namespace {}", path.display()))
+                .with_help("give a file like /run/netns/NAME or /proc/PID/ns/net")
+        }
+        netlink::Error::NotANamespace { .. } => ApiError::bad_request(error.to_string()),
+        netlink::Error::Refused { .. }
+        | netlink::Error::Malformed { .. }
+        | netlink::Error::Inconsistent { .. }
+        | netlink::Error::InvalidName { .. }
+        | netlink::Error::InvalidSysctl { .. } => ApiError::internal(&error),
+    })
+}
+
+impl Owner {
+    /// Makes the interface pair of the endpoint `id`. Its container end is in `namespace`, not yet configured; without
+    /// one it waits on the host.
+    pub(crate) fn create_interface(
+        &mut self,
+        id: &str,
+        allocation: &Allocation,
+        namespace: Option<&Namespace>,
+    ) -> Result<Pair, ApiError> {
+        let spec = PairSpec {
+            host_interface: host_interface(id),
+            mac: allocation.mac,
+            mtu: allocation.mtu,
+            interface: namespace.is_none().then(|| waiting_interface(id)),
+        };
+        let plumbing = self.reconciler.plumbing();
+        let made = if let Some(namespace) = namespace {
+            plumbing.make(&spec, namespace)
+        } else {
+            let host = Namespace::current().map_err(|error| ApiError::internal(&error))?;
+            plumbing.make(&spec, &host)
+        };
+        made.map_err(|error| refused(&error))
+    }
+
+    /// Gives the container's end its name, addresses and routes. `is_task`: the endpoint belongs to a service.
+    pub(crate) fn configure_interface(
+        &mut self,
+        pair: &mut Pair,
+        namespace: &Namespace,
+        allocation: &Allocation,
+        is_task: bool,
+    ) -> Result<(), ApiError> {
+        self.reconciler
+            .plumbing()
+            .enter(pair, namespace, &config(allocation, is_task))
+            .map_err(|error| refused(&error))
+    }
+
+    /// Configures the interface of an endpoint that Docker has moved into its container. Nothing changes if it is configured there
+    /// already. `NotFound`: there is no such namespace; `Conflict`: the interface has not arrived.
+    pub(super) fn configure_moved(
+        &mut self,
+        present: &Attachment,
+        path: &Path,
+    ) -> Result<Attachment, ApiError> {
+        let namespace = open_namespace(path)?;
+        if namespace.id() == present.namespace {
+            return Ok(present.clone());
+        }
+        let desired = self.shared.desired();
+        let network = desired.network_by_vni(present.vni);
+        let network = network.ok_or_else(|| refusals::no_network(&present.network))?;
+        let allocation = Allocation {
+            network: network.clone(),
+            chosen: Chosen {
+                ipv4: present.ipv4,
+                ipv6: present.ipv6,
+            },
+            mac: present.mac,
+            mtu: present.mtu,
+            transit: present.transit,
+        };
+        let config = config(&allocation, present.service.is_some());
+        let pair = (present.host_interface.as_str(), present.host_ifindex);
+        let interface = KernelPlumbing::settle(pair, present.mac, &namespace, &config);
+        let interface = interface.map_err(|error| refused(&error))?;
+        let moved = Attachment {
+            netns: path.to_owned(),
+            namespace: namespace.id(),
+            cookie: namespace.cookie().ok(),
+            interface,
+            ..present.clone()
+        };
+        self.reconciler
+            .settle(&moved)
+            .map_err(|error| refused(&error))?;
+        Ok(moved)
+    }
+
+    pub(crate) fn remove_interface(&mut self, pair: &Pair) {
+        let plumbing = self.reconciler.plumbing();
+        if let Err(error) = plumbing.remove(&pair.host_interface, pair.host_ifindex) {
+            warn!(
+                error = chain(&error),
+                interface = pair.host_interface,
+                "a half-made interface is left"
+            );
+        }
+    }
+}
+
+/// The configuration of an endpoint's interface. `is_task`: the endpoint belongs to a service.
+fn config(allocation: &Allocation, is_task: bool) -> InterfaceConfig {
+    let chosen = allocation.chosen;
+    let subnets = allocation.network.network.subnets.iter().copied();
+    let is_own = |subnet: &IpNet| chosen.addresses().any(|address| subnet.contains(&address));
+    let config = InterfaceConfig {
+        ipv4: chosen.ipv4,
+        ipv6: chosen.ipv6,
+        on_link: subnets.filter(|subnet| !is_own(subnet)).collect(),
+        ..InterfaceConfig::default()
+    };
+    match allocation.transit {
+        Some(_) => with_gateway_routes(config, allocation, is_task),
+        None => config,
+    }
+}
+
+/// Routes through the network's gateway: to this node's DNS, and to everything else unless the network is internal.
+/// In an internal network a task still replies to outside clients of its service's published ports.
+fn with_gateway_routes(
+    mut config: InterfaceConfig,
+    allocation: &Allocation,
+    is_task: bool,
+) -> InterfaceConfig {
+    let network = &allocation.network.network;
+    for own in allocation.chosen.addresses() {
+        let mut subnets = network.subnets.iter().zip(&network.gateways);
+        let Some((_, gateway)) = subnets.find(|(subnet, _)| subnet.contains(&own)) else {
+            continue;
+        };
+        let (dns, everywhere): (IpAddr, IpNet) = match own {
+            IpAddr::V4(_) => (DNS_V4.into(), Ipv4Net::default().into()),
+            IpAddr::V6(_) => (DNS_V6.into(), Ipv6Net::default().into()),
+        };
+        config.via.push((dns.into(), *gateway));
+        if !allocation.network.internal {
+            config.via.push((everywhere, *gateway));
+        } else if is_task {
+            config.answers.push((everywhere, *gateway));
+        }
+    }
+    config
+}
+
+pub(super) fn refused(error: &PortError) -> ApiError {
+    match error.kind {
+        PortErrorKind::Full | PortErrorKind::Gone => ApiError::conflict(error.to_string()),
+        PortErrorKind::Taken => ApiError::conflict(error.source.to_string())
+            .with_help("publish another port, or end whoever has it"),
+        PortErrorKind::Other => ApiError::internal(error),
+    }
+}

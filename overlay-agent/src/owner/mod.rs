@@ -1,0 +1,342 @@
+//! The owner: the only thread that changes eBPF maps, hooks, devices and endpoint files. All other tasks send it
+//! commands, and read the result in [`Shared`]. It ends when every sender of commands is gone.
+
+pub(crate) mod addresses;
+mod allocation;
+mod amend;
+mod connection;
+mod error;
+mod interface;
+mod ports;
+mod repair;
+mod start;
+mod store;
+mod teardown;
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt,
+    sync::Arc,
+    time::Instant,
+};
+
+use overlay_api::ApiError;
+use overlay_datapath::{
+    bpf::KernelDatapath,
+    control::{BackendCleanup, Expected, PortError, Reconciler, Table, planner::Plan},
+};
+use overlay_model::{Attachment, Exact, Place, Protocol, ServiceChange, chain};
+use tokio::sync::{mpsc, oneshot};
+use tracing::{debug, error, trace};
+
+use self::addresses::Resting;
+pub(crate) use self::{
+    allocation::Allocation,
+    amend::Amendment,
+    connection::find,
+    error::DataPlaneError,
+    interface::open_namespace,
+    start::{Listeners, datapath_config, start},
+    store::Store,
+    teardown::{
+        remove_datapath, remove_endpoints, remove_from_kernel, remove_records, remove_xfrm,
+    },
+};
+use crate::{
+    plumbing::{KernelPlumbing, KernelUnderlay},
+    shared::{Shared, Summary},
+};
+
+/// The reconciler over the kernel.
+type KernelReconciler = Reconciler<KernelDatapath, KernelUnderlay, KernelPlumbing>;
+
+/// What the swarm and the kernel report is plain data, which the owner can merge and tests can observe. Everything else
+/// is a [`call`].
+#[derive(Debug)]
+pub(crate) enum Command {
+    Call(Call),
+    /// Apply a new plan. The next audit retries what fails.
+    Apply(Plan, Answer<()>),
+    /// Apply changed or removed services to the load balancer.
+    Balance(Vec<ServiceChange>),
+    /// Take these ports as reserved for services: Docker's swarm listens there, and publishes them for the same tasks.
+    Lend(BTreeSet<(Protocol, u16)>),
+    /// Forget what an earlier agent knew of other nodes: they have announced their endpoints by now.
+    ForgetInherited,
+    /// Apply changed routes of single addresses.
+    Reroute(Vec<(Place, Option<Exact>)>),
+    /// Cut off the endpoint with this address, for this reason.
+    Isolate(Place, String, Answer<Option<Arc<Attachment>>>),
+    /// A device may be gone.
+    LinkGone(u32),
+    /// Any device may be gone.
+    Sweep,
+    /// The underlay may have changed.
+    Refresh,
+}
+
+pub(crate) struct Call(Box<dyn FnOnce(&mut Owner) + Send>);
+
+impl fmt::Debug for Call {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str("Call")
+    }
+}
+
+#[derive(Debug)]
+pub(crate) enum EndpointChange {
+    /// The endpoint is new, or has changed.
+    Attached(Arc<Attachment>),
+    Detached(Arc<Attachment>),
+}
+
+/// Runs on the owner's thread, before the command that caused the change is answered. Must not block.
+pub(crate) type OnChange = Box<dyn Fn(EndpointChange) + Send>;
+
+/// The channel for an answer; its receiver may be gone.
+pub(crate) type Answer<T> = oneshot::Sender<T>;
+
+/// The owner takes no more commands.
+#[derive(Debug, thiserror::Error)]
+#[error("the agent is stopping")]
+pub(crate) struct Stopping;
+
+impl From<Stopping> for ApiError {
+    fn from(error: Stopping) -> Self {
+        Self::internal(&error)
+    }
+}
+
+/// Sends a command and waits for its answer.
+pub(crate) async fn ask<T>(
+    commands: &mpsc::Sender<Command>,
+    command: impl FnOnce(Answer<T>) -> Command,
+) -> Result<T, Stopping> {
+    let (answer, answered) = oneshot::channel();
+    let sent = commands.send(command(answer)).await;
+    sent.map_err(|_closed| Stopping)?;
+    answered.await.map_err(|_closed| Stopping)
+}
+
+/// Runs `work` on the owner's thread, after the commands that were sent before.
+pub(crate) async fn call<T: Send + 'static>(
+    commands: &mpsc::Sender<Command>,
+    work: impl FnOnce(&mut Owner) -> T + Send + 'static,
+) -> Result<T, Stopping> {
+    ask(commands, |answer| {
+        Command::Call(Call(Box::new(|owner| reply(answer, work(owner)))))
+    })
+    .await
+}
+
+fn reply<T>(answer: Answer<T>, value: T) {
+    if answer.send(value).is_err() {
+        debug!("the caller is no longer waiting for the result");
+    }
+}
+
+pub(crate) struct Owner {
+    reconciler: KernelReconciler,
+    store: Store,
+    /// Addresses that endpoints had until recently.
+    resting: Resting,
+    shared: Arc<Shared>,
+    /// Ends flows to backends that are gone.
+    backend_cleanup: Box<dyn BackendCleanup>,
+    on_change: OnChange,
+}
+
+impl Owner {
+    /// Executes commands until all senders are gone. Everything in the kernel stays then.
+    pub(crate) fn run(mut self, mut commands: mpsc::Receiver<Command>) {
+        let mut next = None;
+        while let Some(mut command) = next.take().or_else(|| commands.blocking_recv()) {
+            if let Command::Balance(changes) = &mut command {
+                next = merge_queued(changes, &mut commands);
+            }
+            let started = Instant::now();
+            self.execute(command);
+            debug!(took = ?started.elapsed(), "a command was done");
+        }
+    }
+
+    pub(crate) fn shared(&self) -> &Arc<Shared> {
+        &self.shared
+    }
+
+    /// What the kernel should hold.
+    pub(crate) fn expected(&mut self) -> Option<Expected> {
+        self.reconciler.expected()
+    }
+
+    fn execute(&mut self, command: Command) {
+        match command {
+            Command::Call(Call(work)) => work(self),
+            Command::Apply(plan, answer) => {
+                self.apply(plan);
+                reply(answer, ());
+            }
+            Command::Balance(changes) => {
+                let written = self.reconciler.balance(&changes);
+                self.finish_balancing(written);
+            }
+            Command::Lend(ports) => self.reconciler.plumbing().lend(ports),
+            Command::ForgetInherited => {
+                let written = self.reconciler.drop_unconfirmed();
+                self.finish_balancing(written);
+            }
+            Command::Reroute(moved) => self.reroute(&moved),
+            Command::Isolate(place, reason, answer) => reply(answer, self.isolate(place, reason)),
+            Command::LinkGone(ifindex) => self.link_gone(ifindex),
+            Command::Sweep => self.sweep(),
+            Command::Refresh => self.refresh(),
+        }
+    }
+
+    fn apply(&mut self, plan: Plan) {
+        let desired = Arc::new(plan.desired);
+        self.shared.set_desired(Arc::clone(&desired));
+        let directory = self.shared.directory();
+        let followed = self
+            .reconciler
+            .follow(desired, plan.exact, directory.iter());
+        drop(directory);
+        match followed {
+            Ok(changes) => debug!(changes, "followed the cluster"),
+            Err(error) => {
+                error!(
+                    error = chain(&error),
+                    "could not follow the cluster; the next audit tries again"
+                );
+            }
+        }
+        self.update_summary();
+    }
+
+    fn finish_balancing(&mut self, written: Result<usize, PortError>) {
+        match written {
+            Ok(changes) => trace!(changes, "followed services"),
+            Err(error) => {
+                error!(
+                    error = chain(&error),
+                    "could not follow services; the next audit tries again"
+                );
+            }
+        }
+        self.end_flows();
+        let mut summary = self.shared.summary_mut();
+        self.summarise_omissions(&mut summary);
+        if let Some(tables) = self.reconciler.tables() {
+            for table in [
+                Table::Backend,
+                Table::Ring,
+                Table::Client,
+                Table::Port,
+                Table::PortRange,
+                Table::Vip,
+            ] {
+                summary.entries.insert(table, tables.len(table));
+            }
+        }
+    }
+
+    /// Ends the flows and sockets of backends that are gone from the tables.
+    fn end_flows(&mut self) {
+        let ended = self.reconciler.take_removed_backends();
+        if !ended.is_empty() {
+            self.backend_cleanup.ended(&ended);
+        }
+    }
+
+    fn reroute(&mut self, moved: &[(Place, Option<Exact>)]) {
+        match self.reconciler.reroute(moved) {
+            Ok(changes) => trace!(changes, "followed single addresses"),
+            Err(error) => {
+                error!(
+                    error = chain(&error),
+                    "could not follow addresses of other nodes; the next audit tries again"
+                );
+            }
+        }
+        let tables = self.reconciler.tables();
+        let routes = tables.map_or(0, |tables| tables.len(Table::Route));
+        self.shared
+            .summary_mut()
+            .entries
+            .insert(Table::Route, routes);
+    }
+
+    /// Shares what the tables hold now.
+    fn update_summary(&self) {
+        let mut summary = self.shared.summary_mut();
+        summary.tunnel = self.reconciler.tunnel();
+        summary.inner_mtu = self.reconciler.inner_mtu(false);
+        summary.encrypted_mtu = self.reconciler.inner_mtu(true);
+        summary.transit_pools = self.reconciler.transit_pools();
+        summary.gateway_error = self.reconciler.gateway_error().map(str::to_owned);
+        summary.early = self.reconciler.xdp_status();
+        self.summarise_omissions(&mut summary);
+        if let Some(tables) = self.reconciler.tables() {
+            summary.update(
+                tables,
+                self.reconciler.underlay_routes(),
+                self.shared.settings.encap,
+            );
+        }
+    }
+
+    /// Shares what of the services this node leaves out.
+    fn summarise_omissions(&self, summary: &mut Summary) {
+        let refused = self.reconciler.refused_ports();
+        summary.refused_ports = refused.map(|(_, reason)| reason.to_owned()).collect();
+        summary.entries_without_room = self.reconciler.entries_without_room();
+    }
+}
+
+/// Merges the changes of services that come next in the queue, so that each service is written once. Returns the command
+/// after them.
+fn merge_queued(
+    changes: &mut Vec<ServiceChange>,
+    queue: &mut mpsc::Receiver<Command>,
+) -> Option<Command> {
+    let mut latest: BTreeMap<_, _> = changes.drain(..).collect();
+    let mut next = None;
+    for _ in 0..queue.len() {
+        match queue.try_recv().ok() {
+            Some(Command::Balance(later)) => latest.extend(later),
+            other => {
+                next = other;
+                break;
+            }
+        }
+    }
+    changes.extend(latest);
+    next
+}
+
+#[cfg(test)]
+mod tests {
+    use overlay_model::ServiceId;
+
+    use super::*;
+
+    #[test]
+    fn queued_changes_of_services_are_merged_up_to_the_next_other_command() {
+        let removed = |number| (ServiceId::from_random(number), None);
+        let (commands, mut queue) = mpsc::channel(4);
+        for command in [
+            Command::Balance(vec![removed(1), removed(2)]),
+            Command::Sweep,
+            Command::Balance(vec![removed(3)]),
+        ] {
+            commands.try_send(command).unwrap();
+        }
+        let mut changes = vec![removed(1)];
+
+        let next = merge_queued(&mut changes, &mut queue);
+
+        assert_eq!(changes, [removed(1), removed(2)]);
+        assert!(matches!(next, Some(Command::Sweep)));
+        assert_eq!(queue.len(), 1);
+    }
+}

@@ -1,0 +1,149 @@
+//! The owner's reactions to changes by others: drift, interfaces that are gone, another underlay.
+
+use overlay_datapath::control::{Action, DriftKind, DriftReport, PortError, PortErrorKind, Repair};
+use overlay_model::{Attachment, chain};
+use tracing::{error, info, warn};
+
+use super::Owner;
+use crate::clock::unix_time;
+
+impl Owner {
+    pub(crate) fn repair(&mut self, survey: &DriftReport) -> Result<Vec<Repair>, PortError> {
+        let mut repairs = self.forget_gone()?;
+        repairs.extend(self.set_ends_up()?);
+        self.settle_pools()?;
+        let directory = self.shared.directory();
+        let repaired = self.reconciler.repair(survey, directory.iter());
+        drop(directory);
+        self.end_flows();
+        self.update_summary();
+        repairs.extend(repaired?);
+        self.count(&repairs);
+        for repair in &repairs {
+            warn!(kind = ?repair.kind, object = repair.object, action = ?repair.action, "repaired");
+        }
+        Ok(repairs)
+    }
+
+    /// Gives endpoints other transit addresses if another part of the host uses theirs.
+    fn settle_pools(&mut self) -> Result<(), PortError> {
+        let settled = self.reconciler.plumbing().settle_pools();
+        let settled = settled.map_err(|error| {
+            PortError::new("compare", "the host's routes", PortErrorKind::Other, error)
+        })?;
+        let pools = settled.unwrap_or_default();
+        if pools != self.reconciler.transit_pools() {
+            let directory = self.shared.directory();
+            self.reconciler.move_transit(pools, directory.iter())?;
+        }
+        Ok(())
+    }
+
+    fn count(&self, repairs: &[Repair]) {
+        let now = unix_time();
+        let audit = &mut self.shared.summary_mut().audit;
+        audit.runs += 1;
+        audit.last_unix_s = Some(now.as_secs());
+        audit.last_repaired = repairs.len() as u64;
+        audit.repaired_total += repairs.len() as u64;
+    }
+
+    /// Removes every endpoint whose interface is gone.
+    fn forget_gone(&mut self) -> Result<Vec<Repair>, PortError> {
+        let ends = self.reconciler.plumbing().host_ends()?;
+        let mut gone = self.shared.directory().host_ends();
+        for end in ends {
+            gone.remove(&end.ifindex);
+        }
+        let mut repairs = Vec::new();
+        for ifindex in gone {
+            let Some(attachment) = self.shared.directory().behind(ifindex).cloned() else {
+                continue;
+            };
+            self.forget(&attachment);
+            repairs.push(Repair {
+                kind: DriftKind::Endpoint,
+                object: format!("{} in {}", attachment.name, attachment.network),
+                action: Action::Removed,
+            });
+        }
+        Ok(repairs)
+    }
+
+    /// Sets host ends up that were set down.
+    fn set_ends_up(&mut self) -> Result<Vec<Repair>, PortError> {
+        let ends = self.reconciler.plumbing().host_ends()?;
+        let mut repairs = Vec::new();
+        for end in ends.iter().filter(|end| !end.is_up) {
+            let Some(attachment) = self.shared.directory().behind(end.ifindex).cloned() else {
+                continue;
+            };
+            match self.reconciler.plumbing().raise(end) {
+                Ok(()) => repairs.push(Repair {
+                    kind: DriftKind::Endpoint,
+                    object: format!("{} in {}", attachment.name, attachment.network),
+                    action: Action::Changed,
+                }),
+                Err(error) if error.kind == PortErrorKind::Gone => {}
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(repairs)
+    }
+
+    pub(super) fn link_gone(&mut self, ifindex: u32) {
+        if ifindex == self.reconciler.tunnel() {
+            // The audit restores and counts it.
+            return;
+        }
+        let Some(attachment) = self.shared.directory().behind(ifindex).cloned() else {
+            return;
+        };
+        let end = self.reconciler.plumbing().host_end(ifindex);
+        let is_there = end.map_or(true, |end| {
+            end.is_some_and(|end| end.name == attachment.host_interface)
+        });
+        if !is_there {
+            info!(
+                endpoint = attachment.name,
+                network = attachment.network,
+                "its namespace is gone"
+            );
+            self.forget(&attachment);
+        }
+    }
+
+    /// Removes an endpoint whose interface is gone. The next audit retries what fails.
+    fn forget(&mut self, attachment: &Attachment) {
+        if let Err(error) = self.disconnect(attachment) {
+            error!(
+                error = chain(&error),
+                endpoint = attachment.name,
+                "could not take all of it away"
+            );
+        }
+    }
+
+    pub(super) fn sweep(&mut self) {
+        if let Err(error) = self.forget_gone() {
+            error!(
+                error = chain(&error),
+                "could not look for endpoints that are gone; the next audit tries again"
+            );
+        }
+    }
+
+    pub(super) fn refresh(&mut self) {
+        match self.settle_pools().and_then(|()| self.reconciler.refresh()) {
+            Ok(0) => {}
+            Ok(changes) => info!(changes, "followed a change of the underlay"),
+            Err(error) => {
+                error!(
+                    error = chain(&error),
+                    "could not follow a change of the underlay; the next audit tries again"
+                );
+            }
+        }
+        self.update_summary();
+    }
+}

@@ -1,0 +1,308 @@
+//! Starts the data plane from a configuration: everything before the first request. Blocking.
+
+use std::{collections::BTreeMap, fs, net::IpAddr, sync::Arc, time::Instant};
+
+use overlay_config::{DnsSettings, Settings};
+use overlay_datapath::{
+    bpf::{DatapathConfig, Features, KernelDatapath, Pins, is_mounted},
+    control::{BackendCleanup, Balancer, PortError, Ports, Reconciler, Sockets, planner::Plan},
+};
+use overlay_kernel::netlink::Namespace;
+use overlay_model::{
+    Attachment, Desired, Encap, FIRST_LOCAL_NUMBER, Place, TransitPools, Xdp, chain,
+};
+use tracing::{info, warn};
+
+use super::{
+    DataPlaneError, KernelReconciler, OnChange, Owner, Store, addresses::Resting, remove_datapath,
+};
+use crate::{
+    plumbing::{
+        DNS_ADDRESSES, DNS_PORT, KernelPlumbing, KernelTraffic, KernelUnderlay, local_ports,
+        make_dns_namespace, neighbour_limit,
+    },
+    shared::{Directory, Shared},
+};
+
+const UPTIME: &str = "/proc/uptime";
+
+/// Who hears of the owner's changes.
+pub(crate) struct Listeners {
+    pub(crate) on_change: OnChange,
+    pub(crate) backend_cleanup: Box<dyn BackendCleanup>,
+}
+
+/// Takes over what an earlier agent left, or starts from nothing. Running traffic goes on: tables are compared, not
+/// emptied, and programs are replaced in place. A first start that fails removes what it created.
+pub(crate) fn start(
+    settings: Settings,
+    plan: Plan,
+    listeners: Listeners,
+) -> Result<Owner, DataPlaneError> {
+    neighbour_limit::raise();
+    let mut plumbing = KernelPlumbing::open(settings.port, &settings.run_dir)?;
+    plumbing.set_interface_kind(settings.interfaces);
+    if settings.dns.enabled {
+        plumbing.reserve_dns_port(settings.dns.port);
+    }
+    let mut pools = TransitPools::default();
+    let mut dns_namespace = None;
+    if settings.outside.enabled {
+        pools = plumbing.enable_gateway(settings.outside.pools)?;
+        dns_namespace = dns_namespace_for(&settings.dns);
+    }
+    if let Some(namespace) = &dns_namespace {
+        plumbing.use_dns_namespace(Arc::clone(namespace));
+    }
+    let is_first = !plumbing.has_tunnel()? && !is_mounted(&settings.run_dir);
+    let run_dir = settings.run_dir.clone();
+    let outside = (pools, dns_namespace);
+    take_over(settings, plan, plumbing, outside, listeners).inspect_err(|_| {
+        if is_first && let Err(error) = remove_datapath(&run_dir) {
+            warn!(
+                error = chain(&error),
+                "a part of what was made is left; `overlay-agent uninstall` removes it"
+            );
+        }
+    })
+}
+
+/// The namespace for the DNS server, if it listens where containers ask by default.
+fn dns_namespace_for(settings: &DnsSettings) -> Option<Arc<Namespace>> {
+    let is_usual = settings.enabled
+        && settings.port == DNS_PORT
+        && DNS_ADDRESSES
+            .iter()
+            .any(|address| settings.addresses.contains(address));
+    if !is_usual {
+        return None;
+    }
+    make_dns_namespace()
+        .inspect_err(|error| {
+            warn!(
+                error = chain(error),
+                "the host's firewall sees containers' DNS queries"
+            );
+        })
+        .ok()
+}
+
+/// `outside`: the pools of transit addresses, and the namespace of the DNS server.
+fn take_over(
+    settings: Settings,
+    plan: Plan,
+    mut plumbing: KernelPlumbing,
+    outside: (TransitPools, Option<Arc<Namespace>>),
+    listeners: Listeners,
+) -> Result<Owner, DataPlaneError> {
+    let (pools, dns_namespace) = outside;
+    let features = Features::probe(settings.attach)?;
+    for missing in &features.missing {
+        warn!(
+            feature = missing.feature,
+            costs = missing.costs,
+            "missing in this kernel"
+        );
+    }
+    let store = Store::open(&settings.data_dir)?;
+    let (tunnel, _) = plumbing.tunnel()?;
+    let pins = Pins::prepare(&settings.run_dir, &settings.limits)?;
+
+    let desired = Arc::new(plan.desired);
+    let config = datapath_config(&settings, desired.this, &features, tunnel);
+    let traffic = KernelTraffic::open()?;
+    let mode = features.attach;
+    let datapath = KernelDatapath::load(pins.clone(), config, mode, traffic, &settings.run_dir)?;
+    let sockets = Sockets {
+        are_balanced: config.sockets.is_some(),
+        host: own_cookie(),
+    };
+    if sockets.are_balanced && sockets.host.is_some() {
+        plumbing.rely_on_checked_binds();
+    }
+    let mut resting = store.resting();
+    let directory = restore(&store, &mut resting, &mut plumbing, &desired, pools)?;
+
+    let underlay = KernelUnderlay::open(&settings)?;
+    let ports = Ports {
+        datapath,
+        underlay,
+        plumbing,
+    };
+    let mut reconciler: KernelReconciler =
+        Reconciler::new(ports, Arc::clone(&desired), settings.encap, tunnel)
+            .with_balancer(Balancer::new(settings.limits.slots, first_backend()))
+            .with_transit_pools(pools)
+            .with_sockets(sockets)
+            .with_xdp(xdp(&settings, &features));
+    reconciler.balance(&plan.services)?;
+    let started = Instant::now();
+    let written = reconciler.follow(Arc::clone(&desired), plan.exact, directory.iter())?;
+    let programmed = started.elapsed();
+    info!(changes = written, took = ?programmed, endpoints = directory.len(), "the data plane is in line");
+
+    reconciler.plumbing().release_local_ports();
+    remove_unfinished(&mut reconciler, &directory)?;
+    if let Err(error) = complete_takeover(&mut reconciler) {
+        warn!(
+            error = chain(&error),
+            "something of an earlier agent is left"
+        );
+    }
+
+    let mut shared = Shared::new(settings, desired, features, pins);
+    shared.dns_namespace = dns_namespace;
+    let shared = Arc::new(shared);
+    *shared.directory_mut() = directory;
+    shared.summary_mut().programmed = programmed;
+    let mut owner = Owner {
+        reconciler,
+        resting,
+        store,
+        shared,
+        backend_cleanup: listeners.backend_cleanup,
+        on_change: listeners.on_change,
+    };
+    owner.end_flows();
+    owner.update_summary();
+    Ok(owner)
+}
+
+/// Removes what only an earlier agent's programs needed. All hooks have the new ones.
+fn complete_takeover(reconciler: &mut KernelReconciler) -> Result<(), DataPlaneError> {
+    let datapath = reconciler.datapath();
+    datapath.detach_other_mode()?;
+    if datapath.complete_takeover()? {
+        reconciler.attach_again()?;
+    }
+    Ok(())
+}
+
+/// The first number for backends: the time since boot in 64ths of a second. So no number of an earlier agent, which
+/// flows may still hold, is used again: nobody starts 64 tasks a second for long. The numbers last for a year.
+fn first_backend() -> u32 {
+    let uptime = fs::read_to_string(UPTIME).unwrap_or_default();
+    let whole = uptime
+        .split('.')
+        .next()
+        .and_then(|text| text.parse::<u32>().ok());
+    let ticks = whole.unwrap_or_default().wrapping_mul(64);
+    (ticks % FIRST_LOCAL_NUMBER).max(1)
+}
+
+pub(crate) fn datapath_config(
+    settings: &Settings,
+    address: IpAddr,
+    features: &Features,
+    tunnel: u32,
+) -> DatapathConfig {
+    DatapathConfig {
+        address,
+        tunnel_ifindex: tunnel,
+        port: settings.port,
+        source_ports: local_ports(),
+        event_sample: settings.event_sample,
+        kernel_vxlan: settings.encap == Encap::Device,
+        decap_l3: features.decap_l3,
+        mark: settings.encryption.mark,
+        sockets: features.sockets.filter(|_| settings.services.socket_lb),
+        packet_lb: settings.services.packet_lb,
+        xdp: xdp(settings, features) != Xdp::Off,
+        limits: settings.limits,
+    }
+}
+
+/// Whether published ports are balanced in the driver of the underlay device (XDP), as far as the kernel can.
+fn xdp(settings: &Settings, features: &Features) -> Xdp {
+    if features.xdp {
+        settings.services.xdp
+    } else {
+        Xdp::Off
+    }
+}
+
+/// Loads the endpoints of an earlier agent that still have their interfaces. One without a transit address gets one.
+/// The addresses of the others rest from now on: nobody knows when they became free.
+fn restore(
+    store: &Store,
+    resting: &mut Resting,
+    plumbing: &mut KernelPlumbing,
+    desired: &Desired,
+    pools: TransitPools,
+) -> Result<Directory, DataPlaneError> {
+    let ends = plumbing.host_ends()?.into_iter();
+    let ends: BTreeMap<u32, String> = ends.map(|end| (end.ifindex, end.name)).collect();
+    let mut directory = Directory::default();
+    for mut attachment in store.load()? {
+        // The configuration file may have changed.
+        if let Some(network) = desired.network_by_vni(attachment.vni) {
+            attachment.encrypted = network.encrypted;
+        }
+        if ends.get(&attachment.host_ifindex) == Some(&attachment.host_interface) {
+            directory.insert(with_cookie(attachment, store)?);
+        } else {
+            info!(
+                endpoint = attachment.name,
+                network = attachment.network,
+                "gone meanwhile"
+            );
+            let vni = attachment.vni;
+            resting.begin(attachment.addresses().map(|address| Place { vni, address }));
+            store.remove(&attachment.id)?;
+        }
+    }
+    let without: Vec<Attachment> = directory
+        .iter()
+        .filter(|attachment| attachment.transit.is_none())
+        .cloned()
+        .collect();
+    for mut attachment in without {
+        attachment.transit = directory.free_transit(pools);
+        if attachment.transit.is_some() {
+            store.save(&attachment)?;
+            directory.insert(attachment);
+        }
+    }
+    Ok(directory)
+}
+
+/// Adds the namespace cookie, which older agents did not save.
+fn with_cookie(attachment: Attachment, store: &Store) -> Result<Attachment, DataPlaneError> {
+    if attachment.cookie.is_some() {
+        return Ok(attachment);
+    }
+    let namespace = Namespace::open(&attachment.netns);
+    let same = namespace.ok().filter(|it| it.id() == attachment.namespace);
+    let Some(cookie) = same.and_then(|namespace| namespace.cookie().ok()) else {
+        return Ok(attachment);
+    };
+    let attachment = Attachment {
+        cookie: Some(cookie),
+        ..attachment
+    };
+    store.save(&attachment)?;
+    Ok(attachment)
+}
+
+/// The cookie by which socket programs know the agent's namespace; `None` on kernels without cookies.
+fn own_cookie() -> Option<u64> {
+    Namespace::current().ok()?.cookie().ok()
+}
+
+/// Removes host ends of endpoints that an earlier agent did not finish.
+fn remove_unfinished(
+    reconciler: &mut KernelReconciler,
+    directory: &Directory,
+) -> Result<(), PortError> {
+    let plumbing = reconciler.plumbing();
+    for end in plumbing.host_ends()? {
+        if directory.behind(end.ifindex).is_none() && plumbing.host_end(end.ifindex)?.is_some() {
+            warn!(
+                interface = end.name,
+                "removing the interface of an unfinished endpoint"
+            );
+            plumbing.remove(&end.name, end.ifindex)?;
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,58 @@
+//! The kernel's lists of a network namespace's sockets.
+
+use std::{
+    fs,
+    net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr},
+};
+
+/// The calling thread's namespace; `/proc/self` shows that of the main thread.
+const LISTS: &str = "/proc/thread-self/net";
+
+/// A list of the calling thread's namespace, such as `tcp6`; empty if there is none.
+pub(crate) fn read(name: &str) -> String {
+    fs::read_to_string(format!("{LISTS}/{name}")).unwrap_or_default()
+}
+
+/// A socket in a list.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct ListedSocket<'a> {
+    /// Its own address.
+    pub(crate) local: SocketAddr,
+    /// Its own and the other end's address, as the kernel writes them.
+    pub(crate) ends: [&'a str; 2],
+    /// Its state, two hexadecimal digits.
+    pub(crate) state: &'a str,
+}
+
+/// The sockets in a list, `proc_net_tcp` in the kernel's documentation.
+pub(crate) fn sockets(list: &str) -> impl Iterator<Item = ListedSocket<'_>> {
+    list.lines().filter_map(|line| {
+        let mut words = line.split_whitespace();
+        let (_number, local, remote, state) =
+            (words.next()?, words.next()?, words.next()?, words.next()?);
+        let (address, port) = local.split_once(':')?;
+        let port = u16::from_str_radix(port, 16).ok()?;
+        Some(ListedSocket {
+            local: SocketAddr::new(read_address(address)?, port),
+            ends: [local, remote],
+            state,
+        })
+    })
+}
+
+/// Words of 32 bits in the machine's byte order, each as a number.
+fn read_address(text: &str) -> Option<IpAddr> {
+    let word = |at: usize| {
+        let digits = text.get(at * 8..at * 8 + 8)?;
+        Some(u32::from_str_radix(digits, 16).ok()?.to_ne_bytes())
+    };
+    match text.len() {
+        8 => Some(Ipv4Addr::from(word(0)?).into()),
+        32 => {
+            let words = [word(0)?, word(1)?, word(2)?, word(3)?];
+            let bytes: [u8; 16] = words.concat().try_into().ok()?;
+            Some(Ipv6Addr::from(bytes).to_canonical())
+        }
+        _ => None,
+    }
+}

@@ -1,0 +1,272 @@
+//! The host's own network, read over netlink.
+
+use std::{
+    array,
+    collections::{BTreeMap, BTreeSet},
+    net::IpAddr,
+};
+
+use ipnet::IpNet;
+use overlay_config::Settings;
+use overlay_datapath::control::{PortError, PortErrorKind, Underlay, UnderlayDevice, planner};
+use overlay_kernel::{
+    netlink::{self, Link, LinkFlags, Resolved, Socket},
+    xfrm::{self, HostPolicies, Treatment, XfrmSocket},
+};
+use overlay_model::{EncryptionMark, UnderlayRoute};
+
+use super::is_our_name;
+
+/// Capacity of the table of own addresses.
+const MAX_ADDRESSES: usize = 1024;
+
+/// The smallest MTU that is learned, bytes: IPv6 needs 1280 inside the tunnel.
+const MIN_LEARNED_MTU: u32 = 1280 + 50;
+
+/// Reads routes, addresses and devices from the kernel.
+#[derive(Debug)]
+pub(crate) struct KernelUnderlay {
+    socket: Socket,
+    /// UDP port of VXLAN.
+    port: u16,
+    mark: EncryptionMark,
+}
+
+impl KernelUnderlay {
+    /// Works in the calling thread's network namespace.
+    pub(crate) fn open(settings: &Settings) -> Result<Self, netlink::Error> {
+        Ok(Self {
+            socket: Socket::open()?,
+            port: settings.port,
+            mark: settings.encryption.mark,
+        })
+    }
+
+    fn way(
+        &mut self,
+        source: IpAddr,
+        destination: IpAddr,
+        treatment: Treatment,
+        devices: &mut BTreeMap<u32, Link>,
+    ) -> Result<Option<UnderlayRoute>, netlink::Error> {
+        // If the lookup fails, a packet would be refused as well.
+        let Ok(resolved) = self.socket.lookup(destination, Some(source)) else {
+            return Ok(None);
+        };
+        if resolved.is_local {
+            return Ok(None);
+        }
+        let ifindex = resolved.ifindex;
+        let link = match devices.get(&ifindex) {
+            Some(link) => link,
+            None => match self.socket.link_by_index(ifindex) {
+                Err(error) if error.is_not_found() => return Ok(None),
+                link => devices.entry(ifindex).or_insert(link?),
+            },
+        };
+        // The route may be gone by now; its removal causes another look.
+        let paths = self.socket.paths(destination, source).unwrap_or_default();
+        let others: BTreeSet<u32> = paths.into_iter().filter(|it| *it != ifindex).collect();
+        let mut others = others.into_iter();
+        let mtu = path_mtu(&resolved, destination, link.mtu);
+        Ok(Some(UnderlayRoute {
+            ifindex,
+            next_hop: resolved.gateway.unwrap_or(destination),
+            mtu: within_ipsec(mtu, treatment.overhead, destination),
+            is_ethernet: is_ethernet(link),
+            other_devices: array::from_fn(|_| others.next().unwrap_or(0)),
+            outbound: treatment.outbound,
+            inbound: treatment.inbound,
+        }))
+    }
+}
+
+impl Underlay for KernelUnderlay {
+    fn underlay_routes(
+        &mut self,
+        source: IpAddr,
+        destinations: &mut dyn Iterator<Item = IpAddr>,
+    ) -> Result<BTreeMap<IpAddr, UnderlayRoute>, PortError> {
+        let mut devices = BTreeMap::new();
+        let mut underlay_routes = BTreeMap::new();
+        let policies = host_policies(self.mark).map_err(|error| {
+            PortError::new(
+                "read",
+                "the host's IPsec policies",
+                PortErrorKind::Other,
+                error,
+            )
+        })?;
+        for destination in destinations {
+            let treatment = policies.treatment(source, destination, self.port);
+            let way = self.way(source, destination, treatment, &mut devices);
+            let way = way.map_err(|error| failed("find the way to", destination, error))?;
+            underlay_routes.extend(way.map(|way| (destination, way)));
+        }
+        Ok(underlay_routes)
+    }
+
+    fn own_addresses(&mut self) -> Result<BTreeMap<IpAddr, u32>, PortError> {
+        let listed = self.socket.all_addresses();
+        let listed = listed.map_err(failed_to_list)?;
+        let mut devices: BTreeMap<u32, bool> = BTreeMap::new();
+        let mut own = BTreeMap::new();
+        for entry in listed {
+            if entry.address.is_loopback() || entry.is_duplicate {
+                continue;
+            }
+            let ifindex = entry.ifindex;
+            let is_ethernet = match devices.get(&ifindex) {
+                Some(is_ethernet) => *is_ethernet,
+                None => match self.socket.link_by_index(ifindex) {
+                    Err(error) if error.is_not_found() => continue,
+                    link => is_ethernet(&link.map_err(failed_to_list)?),
+                },
+            };
+            devices.insert(ifindex, is_ethernet);
+            // If several devices have an address, the Ethernet device counts.
+            let device = own.entry(entry.address).or_insert(0);
+            if is_ethernet {
+                *device = ifindex;
+            }
+        }
+        // Ethernet devices first: if there are too many addresses, the others matter least, as no outside client uses
+        // them.
+        let (wired, others): (Vec<_>, Vec<_>) =
+            own.into_iter().partition(|(_, ifindex)| *ifindex != 0);
+        Ok(wired
+            .into_iter()
+            .chain(others)
+            .take(MAX_ADDRESSES)
+            .collect())
+    }
+
+    fn own_ranges(&mut self, listed: &BTreeMap<IpAddr, u32>) -> Result<BTreeSet<IpNet>, PortError> {
+        let local = self.socket.local_destinations();
+        let mut ranges: BTreeSet<IpNet> = local.map_err(failed_to_list)?.into_iter().collect();
+        ranges.retain(|range| {
+            let is_single = range.prefix_len() == range.max_prefix_len();
+            let is_listed = is_single && listed.contains_key(&range.addr());
+            !is_listed && !range.addr().is_loopback()
+        });
+        Ok(ranges)
+    }
+
+    fn client_devices(&mut self) -> Result<BTreeMap<u32, bool>, PortError> {
+        let links = self.socket.links_named(|name| !is_our_name(name));
+        let links = links.map_err(|error| {
+            PortError::new("list", "the host's devices", PortErrorKind::Other, error)
+        })?;
+        let asked = links.iter().filter(|link| may_bring_clients(link));
+        Ok(asked
+            .map(|link| (link.ifindex, is_ethernet(link)))
+            .collect())
+    }
+
+    fn device_of(&mut self, address: IpAddr) -> Result<Option<UnderlayDevice>, PortError> {
+        let find = || {
+            let addresses = self.socket.all_addresses()?;
+            let Some(found) = addresses.iter().find(|found| found.address == address) else {
+                return Ok(None);
+            };
+            match self.socket.link_by_index(found.ifindex) {
+                Err(error) if error.is_not_found() => Ok(None),
+                link => link.map(Some),
+            }
+        };
+        let mut find = find;
+        let link = find().map_err(|error| failed("find the device of", address, error))?;
+        Ok(link.map(|link| UnderlayDevice {
+            ifindex: link.ifindex,
+            mtu: link.mtu,
+            is_ethernet: is_ethernet(&link),
+            is_virtual: link.kind.is_some(),
+        }))
+    }
+}
+
+/// The xfrm policies of other programs. A kernel without `xfrm_user` has none that could be read.
+pub(crate) fn host_policies(ours: EncryptionMark) -> Result<HostPolicies, xfrm::Error> {
+    match XfrmSocket::open() {
+        Err(error) if error.is_unsupported() => Ok(HostPolicies::default()),
+        socket => socket?.host_policies(ours),
+    }
+}
+
+/// The MTU that is left of a path if the host's `IPsec` adds at most `added` bytes. Since it mostly adds less, the
+/// containers' IPv6 keeps the 1280 bytes that it needs.
+fn within_ipsec(mtu: u32, added: u32, destination: IpAddr) -> u32 {
+    let least = mtu.min(1280 + planner::overhead(destination));
+    mtu.saturating_sub(added).max(least)
+}
+
+/// Whether the host's own stack receives packets from others by this device. The ports of a bridge or a bond hand
+/// everything to that.
+fn may_bring_clients(link: &Link) -> bool {
+    link.is_up()
+        && !link.flags.contains(LinkFlags::Loopback)
+        && link.port_of.as_deref().is_none_or(|kind| kind == "vrf")
+}
+
+/// The largest packet to a node, bytes. Anybody can forge the ICMP errors from which the kernel learns the MTU of a
+/// path. So on IPv4, where routers fragment what is too large, an MTU that would stop the containers' IPv6 is not
+/// believed. On IPv6 the programs learn the MTU themselves.
+fn path_mtu(resolved: &Resolved, destination: IpAddr, link: u32) -> u32 {
+    let learned = resolved.path_mtu.filter(|_| destination.is_ipv4());
+    let learned = learned.map(|mtu| mtu.max(MIN_LEARNED_MTU));
+    let known = resolved.mtu.into_iter().chain(learned);
+    known.min().map_or(link, |mtu| mtu.min(link))
+}
+
+/// Tunnels have other addresses than Ethernet's; the loopback device has one, but frames there never
+/// leave.
+pub(crate) fn is_ethernet(link: &Link) -> bool {
+    link.mac.is_some() && !link.flags.contains(LinkFlags::Loopback)
+}
+
+fn failed_to_list(error: netlink::Error) -> PortError {
+    let object = "the host's own addresses";
+    PortError::new("list", object, PortErrorKind::Other, error)
+}
+
+fn failed(operation: &'static str, address: IpAddr, error: netlink::Error) -> PortError {
+    PortError::new(operation, address, PortErrorKind::Other, error)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_hosts_ipsec_leaves_room_for_ipv6() {
+        let (v4, v6) = (IpAddr::from([192, 0, 2, 2]), IpAddr::from([1; 16]));
+
+        assert_eq!(within_ipsec(1500, 84, v4), 1416);
+        assert_eq!(within_ipsec(1400, 84, v4), 1330);
+        assert_eq!(within_ipsec(1400, 84, v6), 1350);
+        assert_eq!(within_ipsec(1300, 84, v4), 1300);
+    }
+
+    #[test]
+    fn only_ipv4_believes_what_the_kernel_learned_and_within_limits() {
+        let largest = |destination: &str, mtu, path_mtu| {
+            let resolved = Resolved {
+                ifindex: 2,
+                gateway: None,
+                preferred_source: None,
+                mtu,
+                path_mtu,
+                is_local: false,
+            };
+            super::path_mtu(&resolved, destination.parse().expect("an address"), 1500)
+        };
+
+        assert_eq!(largest("192.0.2.2", None, None), 1500);
+        assert_eq!(largest("192.0.2.2", None, Some(1400)), 1400);
+        assert_eq!(largest("192.0.2.2", None, Some(552)), 1330);
+        assert_eq!(largest("192.0.2.2", Some(1300), None), 1300);
+        assert_eq!(largest("2001:db8::2", Some(1400), None), 1400);
+        assert_eq!(largest("2001:db8::2", None, Some(1280)), 1500);
+        assert_eq!(largest("2001:db8::2", Some(9000), None), 1500);
+    }
+}

@@ -1,0 +1,195 @@
+//! The agent as a process: what it checks and starts, in which order, and how it ends.
+//!
+//! When it ends, everything in the kernel stays and keeps working: programs, maps and links are pinned, and the next
+//! agent takes them over.
+
+mod file_limit;
+mod lock;
+pub mod log;
+mod systemd;
+mod uninstall;
+
+use std::{sync::Arc, time::Instant};
+
+use anyhow::{Context as _, Result, ensure};
+use futures_util::{FutureExt as _, future::BoxFuture};
+use overlay_api::{Listener, server, types::Event};
+use overlay_config::{Cluster, Settings, StaticCluster, SwarmSettings};
+use overlay_datapath::{bpf::Features, control::planner::Plan};
+use overlay_model::chain;
+use tokio::sync::{broadcast, mpsc, watch};
+use tokio_util::sync::CancellationToken;
+use tracing::{error, info, trace};
+
+use self::lock::{LockFile, NamespaceLock};
+pub use self::uninstall::{Extent, Uninstalled, uninstall};
+use crate::{
+    agent::{Agent, docker::Records, task_networks},
+    docker, metrics,
+    owner::DataPlaneError,
+    plumbing,
+    supervisor::Supervisor,
+    swarm::{Lifecycle, Plane, Planes},
+    upkeep::{
+        self,
+        data_directory::{self, DATA_LOCK},
+    },
+};
+
+/// Runs the agent until `cancel`. If it cannot start, it leaves only what the next agent takes over.
+///
+/// The future is boxed, so that the compiler translates it with this library, and not once more with the program.
+pub fn run(settings: Settings, cancel: CancellationToken) -> BoxFuture<'static, Result<()>> {
+    run_agent(settings, cancel).boxed()
+}
+
+async fn run_agent(mut settings: Settings, cancel: CancellationToken) -> Result<()> {
+    // First, because the listener also locks the run directory. Requests wait until the server runs.
+    let listener =
+        Listener::bind(&settings.run_dir).context("could not open the agent's socket")?;
+    let _locks = (
+        LockFile::take(&settings.data_dir, DATA_LOCK)?,
+        NamespaceLock::take()?,
+    );
+    let features = prepare_host(&settings)?;
+    let docker_socket = docker::listen(&settings.docker).unwrap_or_else(|error| {
+        error!(error = chain(&error), "Docker cannot use the networks");
+        None
+    });
+    settings.docker.is_enabled |= docker_socket.is_some();
+    let docker_records = match docker_socket {
+        Some(_) => Some(Arc::new(Records::open(&settings.data_dir)?)),
+        None => None,
+    };
+
+    let started = Instant::now();
+    let mut tasks = Supervisor::new(cancel.clone());
+    let (events, _) = broadcast::channel(upkeep::EVENT_BACKLOG);
+    let (planes, current_plane) = watch::channel(None);
+    let lifecycle = match settings.cluster.clone() {
+        Cluster::Static(cluster) => {
+            start_static(&settings, cluster, &events, planes, &mut tasks).await?;
+            None
+        }
+        Cluster::Swarm(swarm) => {
+            Some(start_swarm(&settings, swarm, &events, planes, &mut tasks).await)
+        }
+    };
+    let (metrics_problem, current_problem) = watch::channel(None);
+    let agent = Arc::new(Agent {
+        settings,
+        features,
+        started,
+        planes: current_plane,
+        lifecycle,
+        docker: docker_records.clone(),
+        metrics_problem: current_problem,
+        events,
+        cancel: cancel.clone(),
+    });
+
+    tasks.spawn("task networks", task_networks::sync(Arc::clone(&agent)));
+    if let (Some(socket), Some(records)) = (docker_socket, docker_records) {
+        docker::start(socket, Arc::clone(&agent), records, &mut tasks);
+    }
+    if let Some(address) = agent.settings.metrics {
+        let server = metrics::serve(address, Arc::clone(&agent), metrics_problem);
+        tasks.spawn("metrics", server);
+    }
+    let server = server::serve(listener, Arc::clone(&agent), cancel.clone());
+    tasks.spawn_graceful("API server", server);
+    let (data_dir, interval) = (
+        agent.settings.data_dir.clone(),
+        agent.settings.audit_interval,
+    );
+    tasks.spawn("data directory", data_directory::watch(data_dir, interval));
+
+    info!("ready");
+    systemd::ready();
+    tasks.spawn_graceful("systemd", systemd::report(agent));
+    let outcome = tasks.wait(cancel).await;
+    info!("stopped; traffic goes on");
+    Ok(outcome?)
+}
+
+fn prepare_host(settings: &Settings) -> Result<Features> {
+    require_root()?;
+    file_limit::raise();
+    plumbing::make_sysctls_writable();
+    let features = Features::probe(settings.attach).map_err(DataPlaneError::from)?;
+    let supported = plumbing::supports(settings.interfaces).map_err(DataPlaneError::from)?;
+    if !supported {
+        return Err(DataPlaneError::from(plumbing::no_netkit(&features.kernel)).into());
+    }
+    Ok(features)
+}
+
+fn require_root() -> Result<()> {
+    ensure!(
+        nix::unistd::geteuid().is_root(),
+        "overlay-agent must run as root: it loads eBPF programs and creates network interfaces"
+    );
+    Ok(())
+}
+
+/// In a swarm, the data plane runs while this node is a member.
+async fn start_swarm(
+    settings: &Settings,
+    swarm: SwarmSettings,
+    events: &broadcast::Sender<Event>,
+    planes: Planes,
+    tasks: &mut Supervisor,
+) -> Arc<Lifecycle> {
+    let (lifecycle, mut failures) = Lifecycle::new(settings.clone(), swarm, planes, events.clone());
+    let lifecycle = Arc::new(lifecycle);
+    // Before the first request: the new agent continues where the last one stopped.
+    lifecycle.begin().await;
+    let (running, stopping) = (Arc::clone(&lifecycle), Arc::clone(&lifecycle));
+    tasks.spawn("swarm lifecycle", async move { running.run().await });
+    tasks.spawn(
+        "swarm",
+        async move { failures.recv().await.map_or(Ok(()), Err) },
+    );
+    let cancel = tasks.token();
+    tasks.spawn_graceful("swarm shutdown", async move {
+        cancel.cancelled().await;
+        stopping.end().await;
+    });
+    lifecycle
+}
+
+/// In a static cluster, the data plane runs as long as the agent.
+async fn start_static(
+    settings: &Settings,
+    StaticCluster { desired, exact }: StaticCluster,
+    events: &broadcast::Sender<Event>,
+    planes: Planes,
+    tasks: &mut Supervisor,
+) -> Result<(), DataPlaneError> {
+    let plan = Plan {
+        desired: desired.clone(),
+        exact,
+        services: Vec::new(),
+    };
+    let (changes, received) = mpsc::unbounded_channel();
+    let on_change = Box::new(move |change| {
+        if changes.send(change).is_err() {
+            trace!("endpoint change dropped: the agent is stopping");
+        }
+    });
+    let (shared, commands) =
+        upkeep::start(settings.clone(), plan, on_change, events.clone(), tasks).await?;
+    let zone = upkeep::dns::sync_static_zone(Arc::clone(&shared), desired, received);
+    tasks.spawn("DNS zone", zone);
+    planes.send_replace(Some(Arc::new(Plane {
+        shared,
+        commands,
+        swarm: None,
+    })));
+    let cancel = tasks.token();
+    tasks.spawn_graceful("data plane shutdown", async move {
+        cancel.cancelled().await;
+        planes.send_replace(None);
+    });
+    Ok(())
+}

@@ -1,0 +1,235 @@
+//! The state of a running data plane that all tasks can read. The owner writes the endpoints, the desired state and the
+//! summary; every other field has one task that writes it. Readers hold a lock just long enough to copy what they need,
+//! never across an await.
+
+mod directory;
+pub(crate) mod drain_counts;
+mod flow_counts;
+mod names;
+mod task_states;
+
+use std::{
+    collections::BTreeMap,
+    net::IpAddr,
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use overlay_api::types::{AuditSummary, EncryptionStatus};
+use overlay_config::Settings;
+use overlay_datapath::{
+    bpf::{self, Features, KernelInspector, Pins},
+    control::{Table, Tables, XdpStatus},
+};
+use overlay_kernel::netlink::Namespace;
+use overlay_model::{Desired, Encap, PeerId, TransitPools, UnderlayRoute, Vni};
+use parking_lot::{Mutex, RwLock, RwLockReadGuard, RwLockWriteGuard};
+
+use self::drain_counts::DrainCounts;
+pub(crate) use self::{
+    directory::{Ambiguous, Directory},
+    flow_counts::FlowCounts,
+    names::Names,
+    task_states::TaskStates,
+};
+use crate::plumbing::KernelTraffic;
+
+/// How long this node does without spare addresses after the managers had none.
+const SCARCE: Duration = Duration::from_secs(15);
+
+/// State for every part of the agent.
+#[derive(Debug)]
+pub(crate) struct Shared {
+    /// The configuration.
+    pub(crate) settings: Settings,
+    /// What the kernel can do.
+    pub(crate) features: Features,
+    /// Where maps and programs are pinned.
+    pub(crate) pins: Pins,
+    /// When the agent started.
+    pub(crate) started: Instant,
+    /// DNS names of containers.
+    pub(crate) names: Arc<Names>,
+    /// The namespace in which the DNS server has its sockets for containers; `None`: in the host's own.
+    pub(crate) dns_namespace: Option<Arc<Namespace>>,
+    /// Announced states of this node's tasks.
+    pub(crate) task_states: Arc<TaskStates>,
+    /// Number of flows. Written by the task that sweeps them.
+    pub(crate) flows: FlowCounts,
+    /// What became of the connections of draining tasks.
+    pub(crate) drained: DrainCounts,
+    /// Networks for which the managers had no addresses to spare, and when.
+    scarce_leases: Mutex<BTreeMap<Vni, Instant>>,
+    desired: RwLock<Arc<Desired>>,
+    directory: RwLock<Directory>,
+    summary: RwLock<Summary>,
+    encryption: RwLock<Option<EncryptionStatus>>,
+}
+
+/// The state of the tables, in numbers.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Summary {
+    /// The vxlan device.
+    pub(crate) tunnel: u32,
+    /// Entries of each table.
+    pub(crate) entries: BTreeMap<Table, usize>,
+    /// Number of entries that found no room, for each table.
+    pub(crate) entries_without_room: BTreeMap<Table, usize>,
+    /// Largest layer-3 packet inside each network, bytes.
+    pub(crate) mtus: BTreeMap<Vni, u32>,
+    /// The MTU for networks without a configured one, also for networks that do not exist here.
+    pub(crate) inner_mtu: u32,
+    /// The same for encrypted networks.
+    pub(crate) encrypted_mtu: u32,
+    /// The underlay routes to the other nodes, by underlay address.
+    pub(crate) underlay_routes: BTreeMap<IpAddr, UnderlayRoute>,
+    /// The numbers of the other nodes in the tables, by underlay address.
+    pub(crate) numbers: BTreeMap<IpAddr, PeerId>,
+    /// The pools of transit addresses; empty without outside access.
+    pub(crate) transit_pools: TransitPools,
+    /// How packets to most peers are encapsulated.
+    pub(crate) encap: Encap,
+    /// How long the first programming took.
+    pub(crate) programmed: Duration,
+    /// Why the gateway is missing although it is enabled.
+    pub(crate) gateway_error: Option<String>,
+    /// Published ports that are not answered here, each with the reason.
+    pub(crate) refused_ports: Vec<String>,
+    /// Where packets for published ports are balanced first: driver (XDP) or kernel.
+    pub(crate) early: XdpStatus,
+    /// What audits found.
+    pub(crate) audit: AuditSummary,
+}
+
+impl Shared {
+    /// This node's name, which may change while the agent runs.
+    pub(crate) fn node_name(&self) -> String {
+        let own = self.desired().this_node().map(|node| node.name.clone());
+        own.unwrap_or_else(|| self.settings.node.clone())
+    }
+
+    /// The state at the start of the agent.
+    pub(crate) fn new(
+        settings: Settings,
+        desired: Arc<Desired>,
+        features: Features,
+        pins: Pins,
+    ) -> Self {
+        Self {
+            settings,
+            features,
+            pins,
+            started: Instant::now(),
+            names: Arc::default(),
+            dns_namespace: None,
+            task_states: Arc::default(),
+            flows: FlowCounts::default(),
+            drained: DrainCounts::default(),
+            scarce_leases: Mutex::default(),
+            desired: RwLock::new(desired),
+            directory: RwLock::default(),
+            summary: RwLock::default(),
+            encryption: RwLock::default(),
+        }
+    }
+
+    /// Opens the programs and maps for reading, beside the owner.
+    pub(crate) fn inspect(&self) -> Result<KernelInspector, bpf::Error> {
+        KernelInspector::open(&self.pins, self.features.attach, KernelTraffic::open()?)
+    }
+
+    pub(crate) fn desired(&self) -> Arc<Desired> {
+        Arc::clone(&self.desired.read())
+    }
+
+    /// For the owner.
+    pub(crate) fn set_desired(&self, desired: Arc<Desired>) {
+        *self.desired.write() = desired;
+    }
+
+    /// The managers had no addresses of a network to spare, or did not answer in time.
+    pub(crate) fn note_scarce_leases(&self, vni: Vni) {
+        self.scarce_leases.lock().insert(vni, Instant::now());
+    }
+
+    /// Whether that happened within [`SCARCE`].
+    pub(crate) fn has_scarce_leases(&self, vni: Vni) -> bool {
+        let since = self.scarce_leases.lock().get(&vni).map(Instant::elapsed);
+        since.is_some_and(|since| since < SCARCE)
+    }
+
+    /// Whether services are balanced once for each socket.
+    pub(crate) fn balances_sockets(&self) -> bool {
+        self.settings.services.socket_lb && self.features.sockets.is_some()
+    }
+
+    /// The endpoints of this node.
+    pub(crate) fn directory(&self) -> RwLockReadGuard<'_, Directory> {
+        self.directory.read()
+    }
+
+    pub(crate) fn summary(&self) -> RwLockReadGuard<'_, Summary> {
+        self.summary.read()
+    }
+
+    /// The pools of transit addresses; `None` without outside access.
+    pub(crate) fn transit_pools(&self) -> Option<TransitPools> {
+        let is_enabled = self.settings.outside.enabled;
+        is_enabled.then(|| self.summary().transit_pools)
+    }
+
+    /// `None` outside a swarm.
+    pub(crate) fn encryption(&self) -> Option<EncryptionStatus> {
+        self.encryption.read().clone()
+    }
+
+    /// For the encryption task.
+    pub(crate) fn set_encryption(&self, status: EncryptionStatus) {
+        *self.encryption.write() = Some(status);
+    }
+
+    /// For the owner.
+    pub(crate) fn directory_mut(&self) -> RwLockWriteGuard<'_, Directory> {
+        self.directory.write()
+    }
+
+    /// For the owner.
+    pub(crate) fn summary_mut(&self) -> RwLockWriteGuard<'_, Summary> {
+        self.summary.write()
+    }
+}
+
+impl Summary {
+    /// Takes over what the tables hold now.
+    pub(crate) fn update(
+        &mut self,
+        tables: &Tables,
+        underlay_routes: &BTreeMap<IpAddr, UnderlayRoute>,
+        configured: Encap,
+    ) {
+        self.entries = Table::ALL
+            .into_iter()
+            .map(|table| (table, tables.len(table)))
+            .collect();
+        // The table also has subnets, for addresses that nobody has.
+        let blocks = tables.blocks.values();
+        let of_nodes = blocks.filter(|route| route.peer != PeerId::NOBODY).count();
+        self.entries.insert(Table::Block, of_nodes);
+        self.mtus = tables
+            .networks
+            .iter()
+            .map(|(vni, entry)| (*vni, entry.mtu))
+            .collect();
+        self.underlay_routes.clone_from(underlay_routes);
+        let peers = tables.peers.iter();
+        self.numbers = peers.map(|(number, peer)| (peer.remote, *number)).collect();
+        let is_native = tables
+            .peers
+            .values()
+            .any(|peer| peer.encap == Encap::Native);
+        self.encap = match configured {
+            Encap::Native | Encap::Auto if is_native || tables.peers.is_empty() => Encap::Native,
+            Encap::Native | Encap::Auto | Encap::Device => Encap::Device,
+        };
+    }
+}

@@ -1,0 +1,114 @@
+//! The DNS zone of this node's containers, and the state of the server.
+
+use std::{
+    net::{IpAddr, SocketAddr},
+    sync::{Arc, OnceLock},
+};
+
+use overlay_dns::{Counters, Endpoint, ListenerErrors, Origin, Servers, Zone};
+use overlay_model::{Claim, ClusterView, DnsCounts, NodeId, Place, ServiceId, Vni};
+use tokio::sync::watch;
+
+/// The zone, and the state of the server.
+#[derive(Debug)]
+pub(crate) struct Names {
+    pub(crate) zone: watch::Sender<Arc<Zone>>,
+    pub(crate) listeners: watch::Sender<ListenerErrors>,
+    /// The same of the sockets for containers, in the DNS server's own namespace.
+    pub(crate) inside: watch::Sender<ListenerErrors>,
+    pub(crate) counters: Arc<Counters>,
+    /// The upstream servers, once the server runs.
+    pub(crate) servers: OnceLock<Servers>,
+}
+
+/// The state of the DNS server.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct State {
+    /// Addresses where it listens, or why it does not.
+    pub(crate) listeners: ListenerErrors,
+    /// The upstream servers.
+    pub(crate) servers: Arc<[SocketAddr]>,
+    /// Addresses that have a name.
+    pub(crate) addresses: usize,
+    pub(crate) counts: DnsCounts,
+}
+
+impl Default for Names {
+    fn default() -> Self {
+        Self {
+            zone: watch::channel(Arc::default()).0,
+            listeners: watch::channel(ListenerErrors::default()).0,
+            inside: watch::channel(ListenerErrors::default()).0,
+            counters: Arc::default(),
+            servers: OnceLock::new(),
+        }
+    }
+}
+
+impl Names {
+    /// Applies the managers' view.
+    pub(crate) fn view(&self, view: &Arc<ClusterView>) {
+        self.change(|zone| zone.set_view(view));
+    }
+
+    /// Applies claims of other nodes.
+    pub(crate) fn claims(&self, claims: &[(Place, Option<(NodeId, Claim)>)]) {
+        self.change(|zone| {
+            for (place, winner) in claims {
+                let endpoint = winner.as_ref().map(|(_, claim)| Endpoint::from(claim));
+                zone.set_endpoint(*place, Origin::Remote, endpoint);
+            }
+        });
+    }
+
+    /// Applies a claim for one of this node's endpoints.
+    pub(crate) fn claim(&self, claim: &Claim) {
+        let place = Place {
+            vni: claim.vni,
+            address: claim.address,
+        };
+        self.own(place, Some(Endpoint::from(claim)));
+    }
+
+    /// An address of this node is free.
+    pub(crate) fn withdraw(&self, vni: Vni, address: IpAddr) {
+        self.own(Place { vni, address }, None);
+    }
+
+    pub(crate) fn own(&self, place: Place, endpoint: Option<Endpoint>) {
+        self.change(|zone| zone.set_endpoint(place, Origin::Local, endpoint));
+    }
+
+    /// Changes the zone in place, or a copy if a query is using it.
+    pub(crate) fn change(&self, change: impl FnOnce(&mut Zone)) {
+        self.zone.send_modify(|zone| change(Arc::make_mut(zone)));
+    }
+
+    /// The zone as it is now. Changes copy it while it is held.
+    pub(crate) fn zone(&self) -> Arc<Zone> {
+        Arc::clone(&self.zone.borrow())
+    }
+
+    /// The name of the service `task`, else of the one behind an address.
+    pub(crate) fn service(&self, place: Place, task: Option<ServiceId>) -> Option<String> {
+        let zone = self.zone.borrow();
+        let name = match task {
+            Some(id) => zone.service(id),
+            None => zone.service_at(place),
+        };
+        name.map(str::to_owned)
+    }
+
+    /// The state of the DNS server.
+    pub(crate) fn state(&self) -> State {
+        // What counts are the sockets that containers reach.
+        let mut listeners = self.listeners.borrow().clone();
+        listeners.extend(self.inside.borrow().clone());
+        State {
+            listeners,
+            servers: self.servers.get().map(Servers::now).unwrap_or_default(),
+            addresses: self.zone.borrow().addresses(),
+            counts: self.counters.read(),
+        }
+    }
+}

@@ -1,0 +1,278 @@
+//! This node and its networks, as the API describes them.
+
+use std::{collections::BTreeMap, net::Ipv4Addr};
+
+use overlay_api::{
+    ApiError,
+    types::{
+        AttachKind, AuditSummary, Balancing, DropCount, EndpointInfo, EndpointState, MapUse,
+        MissingFeature, Mode, NameServer, NamesStatus, NetworkContainer, NetworkInfo, NetworkPeer,
+        Stats, Status, WalkCount,
+    },
+};
+use overlay_config::{Cluster, Settings};
+use overlay_datapath::{
+    bpf::{self, ABI_VERSION, AttachMode, Counters, Features, map_name},
+    control::{Table, XdpStatus},
+};
+use overlay_model::{
+    ClusterNetwork, DnsCounts, Exact, NamespaceId, Network, Node, Place, TransitPools,
+};
+
+use crate::{agent::Agent, plumbing::endpoint_states, shared::Shared, upkeep::data_directory};
+
+/// The agent at a glance before it has its place in a cluster.
+pub(crate) fn waiting(agent: &Agent, locked: bool) -> Status {
+    let Agent {
+        settings,
+        features,
+        started,
+        ..
+    } = agent;
+    Status {
+        node: settings.node.clone(),
+        mode: Mode::None,
+        version: env!("CARGO_PKG_VERSION").to_owned(),
+        pid: std::process::id(),
+        uptime_s: started.elapsed().as_secs(),
+        abi: ABI_VERSION,
+        kernel: features.kernel.clone(),
+        attach: attach_kind(features.attach),
+        balancing: Balancing::default(),
+        encap: settings.encap,
+        port: settings.port,
+        address: Ipv4Addr::UNSPECIFIED.into(),
+        endpoints: 0,
+        networks: 0,
+        peers: 0,
+        routes: 0,
+        blocks: 0,
+        programmed_ms: 0,
+        maps: Vec::new(),
+        audit: AuditSummary::default(),
+        missing_features: missing(features),
+        names: None,
+        encryption: None,
+        resuming: agent.is_resuming(),
+        locked,
+        disk_fault: data_directory::fault(&settings.data_dir),
+        cluster: None,
+    }
+}
+
+/// The agent at a glance.
+pub(crate) fn status(shared: &Shared, uses: &[bpf::MapUse]) -> Status {
+    let summary = shared.summary().clone();
+    let settings = &shared.settings;
+    let entries = |table| summary.entries.get(&table).copied().unwrap_or_default() as u64;
+    let maps = uses.iter().map(|map| {
+        let table = Table::ALL
+            .into_iter()
+            .find(|table| map_name(*table) == map.name);
+        MapUse {
+            name: map.name.to_owned(),
+            entries: match table {
+                // The tables of endpoints change without being counted anew.
+                Some(Table::Endpoint) => shared.directory().addresses() as u64,
+                Some(Table::Interface) => shared.directory().len() as u64,
+                Some(table) => entries(table),
+                None => (shared.flows.entries(map.name))
+                    .unwrap_or_else(|| map.entries.unwrap_or_default().into()),
+            },
+            max_entries: map.capacity.into(),
+            bytes: map.bytes,
+        }
+    });
+    let features = &shared.features;
+    Status {
+        node: shared.node_name(),
+        mode: mode(settings),
+        version: env!("CARGO_PKG_VERSION").to_owned(),
+        pid: std::process::id(),
+        uptime_s: shared.started.elapsed().as_secs(),
+        abi: ABI_VERSION,
+        kernel: features.kernel.clone(),
+        attach: attach_kind(features.attach),
+        balancing: Balancing {
+            sockets: shared.balances_sockets(),
+            packets: settings.services.packet_lb,
+            driver: matches!(summary.early, XdpStatus::Driver(_)),
+        },
+        encap: summary.encap,
+        port: settings.port,
+        address: shared.desired().this,
+        endpoints: shared.directory().len() as u64,
+        networks: entries(Table::Network),
+        peers: entries(Table::Peer),
+        routes: entries(Table::Route),
+        blocks: entries(Table::Block),
+        programmed_ms: u64::try_from(summary.programmed.as_millis()).unwrap_or(u64::MAX),
+        maps: maps.collect(),
+        audit: summary.audit,
+        missing_features: missing(features),
+        names: names(shared),
+        encryption: shared.encryption(),
+        resuming: false,
+        locked: false,
+        disk_fault: data_directory::fault(&shared.settings.data_dir),
+        cluster: None,
+    }
+}
+
+fn mode(settings: &Settings) -> Mode {
+    match settings.cluster {
+        Cluster::Static(_) => Mode::Static,
+        Cluster::Swarm(_) => Mode::Swarm,
+    }
+}
+
+fn attach_kind(mode: AttachMode) -> AttachKind {
+    match mode {
+        AttachMode::Tcx => AttachKind::Tcx,
+        AttachMode::Clsact => AttachKind::Clsact,
+    }
+}
+
+fn missing(features: &Features) -> Vec<MissingFeature> {
+    let missing = features.missing.iter().map(|missing| MissingFeature {
+        feature: missing.feature.to_owned(),
+        costs: missing.costs.to_owned(),
+    });
+    missing.collect()
+}
+
+/// The endpoints of one namespace or of all, sorted by network and name.
+pub(crate) fn endpoints(
+    shared: &Shared,
+    namespace: Option<NamespaceId>,
+) -> Result<Vec<EndpointInfo>, ApiError> {
+    let mut endpoints = match namespace {
+        Some(id) => shared.directory().all_of_namespace(id).cloned().collect(),
+        None => shared.directory().list(),
+    };
+    endpoints.sort_by(|a, b| (&a.network, &a.name).cmp(&(&b.network, &b.name)));
+    let states = endpoint_states(&endpoints).map_err(|error| ApiError::internal(&error))?;
+    let pools = pools(shared);
+    let infos = endpoints.iter().zip(states);
+    Ok(infos
+        .map(|(endpoint, state)| EndpointInfo::new(endpoint, state, pools))
+        .collect())
+}
+
+/// Every network, without containers and peers.
+pub(crate) fn networks(shared: &Shared) -> Vec<NetworkInfo> {
+    let desired = shared.desired();
+    let networks = desired.networks.iter();
+    networks
+        .map(|network| summary_of(shared, network))
+        .collect()
+}
+
+/// One network with its containers on this node and its peers.
+pub(crate) fn network(shared: &Shared, name: &str) -> Option<NetworkInfo> {
+    let desired = shared.desired();
+    let known = desired.network(name)?;
+    let network = &known.network;
+    let exact = match &shared.settings.cluster {
+        Cluster::Static(cluster) => Some(&*cluster.exact),
+        Cluster::Swarm(_) => None,
+    };
+    let mut containers: Vec<NetworkContainer> = shared
+        .directory()
+        .iter()
+        .filter(|attachment| attachment.vni == network.vni)
+        .map(|attachment| EndpointInfo::new(attachment, EndpointState::Up, pools(shared)))
+        .map(|endpoint| NetworkContainer::from(&endpoint))
+        .collect();
+    containers.sort_by(|a, b| a.name.cmp(&b.name));
+    Some(NetworkInfo {
+        containers,
+        peers: desired
+            .others()
+            .filter_map(|node| peer(node, network, exact))
+            .collect(),
+        ..summary_of(shared, known)
+    })
+}
+
+/// Every counter.
+pub(crate) fn stats(shared: &Shared, counters: &Counters) -> Stats {
+    let walks = counters.walks.iter().map(|(walk, total)| WalkCount {
+        walk: walk.label().to_owned(),
+        packets: total.packets,
+        bytes: total.bytes,
+    });
+    let drops = counters.drops.iter().map(|(reason, total)| DropCount {
+        reason: reason.label().to_owned(),
+        number: *reason as u32,
+        packets: total.packets,
+        bytes: total.bytes,
+        hint: reason.hint().to_owned(),
+    });
+    Stats {
+        walks: walks.collect(),
+        drops: drops.collect(),
+        events_lost: counters.events_lost,
+        names: names_count(shared),
+        control: Vec::new(),
+        flows_evicted: shared.flows.evicted(),
+    }
+}
+
+/// How questions for names are answered.
+fn names(shared: &Shared) -> Option<NamesStatus> {
+    if !shared.settings.dns.enabled {
+        return None;
+    }
+    let state = shared.names.state();
+    let problem = |address| match state.listeners.get(address) {
+        Some(problem) => problem.clone(),
+        None => Some("not tried yet".to_owned()),
+    };
+    let addresses = shared.settings.dns.addresses.iter();
+    let servers = addresses.map(|address| NameServer {
+        address: *address,
+        problem: problem(address),
+    });
+    Some(NamesStatus {
+        servers: servers.collect(),
+        addresses: state.addresses as u64,
+        upstream: state.servers.to_vec(),
+    })
+}
+
+fn names_count(shared: &Shared) -> Option<DnsCounts> {
+    if !shared.settings.dns.enabled {
+        return None;
+    }
+    Some(shared.names.state().counts)
+}
+
+fn summary_of(shared: &Shared, known: &ClusterNetwork) -> NetworkInfo {
+    let mtu = shared.summary().mtus.get(&known.network.vni).copied();
+    NetworkInfo::of_file(known, mtu.or(known.network.mtu).unwrap_or_default())
+}
+
+/// A node, if it has addresses in the network. `exact` are the single addresses of a configuration file.
+fn peer(
+    node: &Node,
+    network: &Network,
+    exact: Option<&BTreeMap<Place, Exact>>,
+) -> Option<NetworkPeer> {
+    let blocks = node.blocks.get(&network.vni).cloned().unwrap_or_default();
+    let singles = exact.into_iter().flatten();
+    let endpoints = singles
+        .filter(|(place, exact)| place.vni == network.vni && exact.node == node.address)
+        .count();
+    (!blocks.is_empty() || endpoints > 0).then(|| NetworkPeer {
+        name: node.name.clone(),
+        address: node.address,
+        blocks,
+        endpoints: endpoints as u64,
+    })
+}
+
+/// Where transit addresses come from.
+pub(crate) fn pools(shared: &Shared) -> TransitPools {
+    shared.transit_pools().unwrap_or_default()
+}

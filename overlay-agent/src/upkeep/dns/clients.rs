@@ -1,0 +1,39 @@
+//! Finds the container behind a transit address.
+
+use std::{net::IpAddr, sync::Arc};
+
+use overlay_dns::{DnsClient, DnsClients};
+use overlay_model::{TransitPools, transit_position};
+
+use crate::shared::{Directory, Shared};
+
+/// The containers of this node.
+#[derive(Debug)]
+pub(super) struct Containers(pub(super) Arc<Shared>);
+
+impl DnsClients for Containers {
+    fn client_at(&self, source: IpAddr) -> Option<DnsClient> {
+        let pools = self.0.transit_pools()?;
+        behind(&self.0.directory(), pools, source)
+    }
+}
+
+/// The container behind a transit address. It is on all networks of its namespace, in the order in which its
+/// interfaces were created, except those where it was cut off.
+pub(super) fn behind(
+    directory: &Directory,
+    pools: TransitPools,
+    source: IpAddr,
+) -> Option<DnsClient> {
+    let position = pools
+        .iter()
+        .find_map(|pool| transit_position(pool, source))?;
+    let asking = directory.at_transit(position)?;
+    let all = directory.all_of_namespace(asking.namespace);
+    let mut connected: Vec<_> = all.filter(|it| it.conflict.is_none()).collect();
+    connected.sort_by_key(|it| (it.created, it.interface.len(), it.interface.clone()));
+    Some(DnsClient {
+        namespace: asking.namespace,
+        networks: connected.into_iter().map(|it| it.vni).collect(),
+    })
+}

@@ -1,0 +1,104 @@
+//! Reaches the resolver that a container engine such as Docker runs in a container's own namespace.
+//!
+//! It listens at 127.0.0.11, whatever attached the container to our networks. The engine leads port 53 to its real port
+//! by firewall rules, but the socket programs lead port 53 to this node's server before.
+
+use std::{
+    io,
+    net::{IpAddr, Ipv4Addr, SocketAddr, TcpStream, UdpSocket},
+    time::Duration,
+};
+
+use overlay_dns::EngineSockets;
+use overlay_kernel::netlink::Namespace;
+use overlay_model::NamespaceId;
+use tracing::debug;
+
+use super::clients::Containers;
+use crate::plumbing::socket_lists::{read, sockets};
+
+/// The address of Docker's resolver, which other engines took over.
+const ADDRESS: IpAddr = IpAddr::V4(Ipv4Addr::new(127, 0, 0, 11));
+
+const DNS_PORT: u16 = 53;
+
+/// `TCP_LISTEN` and `TCP_CLOSE` in `include/net/tcp_states.h`; UDP sockets without a peer have the latter.
+const LISTENING: &str = "0A";
+const UNCONNECTED: &str = "07";
+
+/// A connection within a namespace takes far less.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
+
+impl Containers {
+    /// Runs a task in a namespace, which lives on only meanwhile and as long as the sockets that the task makes.
+    fn run<T: Send>(
+        &self,
+        id: NamespaceId,
+        task: impl FnOnce() -> io::Result<T> + Send,
+    ) -> io::Result<T> {
+        let path = self
+            .0
+            .directory()
+            .all_of_namespace(id)
+            .next()
+            .map(|it| it.netns.clone());
+        let namespace = match path {
+            Some(path) => Namespace::find(&path, id).map_err(io::Error::other)?,
+            None => None,
+        };
+        let namespace = namespace.ok_or_else(|| io::Error::other("its namespace is gone"))?;
+        namespace.run(task).map_err(io::Error::other)?
+    }
+}
+
+impl EngineSockets for Containers {
+    fn find(&self, namespace: NamespaceId) -> Option<u16> {
+        let found = self.run(namespace, || Ok(port(&read("udp"), UNCONNECTED)));
+        found.unwrap_or_else(|error| {
+            debug!(%error, "cannot look for a container engine's resolver");
+            None
+        })
+    }
+
+    fn datagrams(&self, namespace: NamespaceId, port: u16) -> io::Result<UdpSocket> {
+        self.run(namespace, || {
+            let socket = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0))?;
+            socket.connect((ADDRESS, port))?;
+            Ok(socket)
+        })
+    }
+
+    fn stream(&self, namespace: NamespaceId) -> io::Result<TcpStream> {
+        self.run(namespace, || {
+            let port = port(&read("tcp"), LISTENING).ok_or(io::ErrorKind::ConnectionRefused)?;
+            TcpStream::connect_timeout(&SocketAddr::new(ADDRESS, port), CONNECT_TIMEOUT)
+        })
+    }
+}
+
+/// The resolver's port in a list of sockets. Port 53 would lead back to this node's server.
+fn port(list: &str, state: &str) -> Option<u16> {
+    let mut listeners = sockets(list).filter(|socket| socket.state == state);
+    let found =
+        listeners.find(|socket| socket.local.ip() == ADDRESS && socket.local.port() != DNS_PORT)?;
+    Some(found.local.port())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const HEAD: &str = "  sl  local_address rem_address   st tx_queue rx_queue\n";
+
+    #[test]
+    fn an_engines_resolver_is_known_by_its_address() {
+        let wildcard = "   1: 00000000:1F90 00000000:0000 07 00000000:00000000\n";
+        let usual = "   2: 0B00007F:0035 00000000:0000 07 00000000:00000000\n";
+        let connected = "   3: 0B00007F:C350 0100007F:1F90 01 00000000:00000000\n";
+        let resolver = "   4: 0B00007F:9C40 00000000:0000 07 00000000:00000000\n";
+        let port = |lines: &[&str]| port(&(HEAD.to_owned() + &lines.concat()), UNCONNECTED);
+
+        assert_eq!(port(&[wildcard, usual, connected]), None);
+        assert_eq!(port(&[wildcard, usual, connected, resolver]), Some(40_000));
+    }
+}

@@ -1,0 +1,120 @@
+//! The DNS server for this node's containers. In a swarm, `swarm::relay` and `swarm::watcher` fill its zone; in a static
+//! cluster, [`sync_static_zone`] does.
+
+mod clients;
+mod engine;
+mod leftovers;
+#[cfg(test)]
+mod tests;
+
+use std::{collections::BTreeMap, io, path::Path, sync::Arc};
+
+use clients::Containers;
+use leftovers::remove_leftovers;
+use overlay_dns::{Endpoint, NetworkFacts, Responder, Servers, serve, serve_with};
+use overlay_model::{Attachment, Desired, Place, Vni};
+use tokio::sync::mpsc;
+
+use crate::{
+    owner::EndpointChange,
+    plumbing::{DNS_ADDRESSES, DNS_PORT},
+    shared::{Names, Shared},
+};
+
+const RESOLV_CONF: &str = "/etc/resolv.conf";
+
+/// Runs the DNS server for this node's containers, and removes files that it does not need any more, until the future is
+/// dropped.
+pub(crate) async fn answer(shared: Arc<Shared>) {
+    tokio::join!(
+        remove_leftovers(Arc::clone(&shared)),
+        answer_queries(shared)
+    );
+}
+
+async fn answer_queries(shared: Arc<Shared>) {
+    let settings = &shared.settings.dns;
+    if !settings.enabled {
+        return std::future::pending().await;
+    }
+    let names = &shared.names;
+    let file = Path::new(RESOLV_CONF);
+    let (servers, follower) = Servers::of_file(file, &settings.addresses, &settings.upstream);
+    let servers = names.servers.get_or_init(|| servers).clone();
+    let containers = Arc::new(Containers(Arc::clone(&shared)));
+    let desk = Arc::new(Responder::new(
+        names.zone.subscribe(),
+        Arc::clone(&containers) as _,
+        containers,
+        servers,
+        settings.ttl_s,
+        Arc::clone(&names.counters),
+    ));
+    let for_containers = answer_inside(&shared, Arc::clone(&desk));
+    let for_host = serve(
+        desk,
+        settings.addresses.clone(),
+        settings.port,
+        names.listeners.clone(),
+    );
+    tokio::join!(for_containers, for_host, follower.run());
+}
+
+/// Answers containers in the DNS server's own namespace, if it has one.
+async fn answer_inside(shared: &Shared, desk: Arc<Responder>) {
+    let Some(namespace) = &shared.dns_namespace else {
+        return;
+    };
+    let namespace = Arc::clone(namespace);
+    let bind_there = move |place| {
+        let bound = namespace.run(|| overlay_dns::bind(place));
+        bound.map_err(io::Error::other)?
+    };
+    let configured = shared.settings.dns.addresses.iter().copied();
+    let addresses = configured.filter(|address| DNS_ADDRESSES.contains(address));
+    let listeners = shared.names.inside.clone();
+    serve_with(
+        desk,
+        addresses.collect(),
+        DNS_PORT,
+        listeners,
+        Arc::new(bind_there),
+    )
+    .await;
+}
+
+/// Keeps the zone in sync with this node's endpoints until the owner ends.
+pub(crate) async fn sync_static_zone(
+    shared: Arc<Shared>,
+    desired: Desired,
+    mut changes: mpsc::UnboundedReceiver<EndpointChange>,
+) {
+    let names = &shared.names;
+    names.change(|zone| zone.set_networks(&networks(&desired)));
+    let present = shared.directory().all();
+    for attachment in present.values() {
+        update(names, attachment, true);
+    }
+    while let Some(change) = changes.recv().await {
+        match change {
+            EndpointChange::Attached(attachment) => update(names, &attachment, true),
+            EndpointChange::Detached(attachment) => update(names, &attachment, false),
+        }
+    }
+}
+
+fn update(names: &Names, attachment: &Attachment, is_here: bool) {
+    for address in attachment.addresses() {
+        let vni = attachment.vni;
+        let endpoint = is_here
+            .then(|| Endpoint::new(&attachment.name, &attachment.id, &attachment.aliases, None));
+        names.own(Place { vni, address }, endpoint);
+    }
+}
+
+fn networks(desired: &Desired) -> BTreeMap<Vni, NetworkFacts> {
+    let networks = desired.networks.iter();
+    networks
+        .map(|known| (known.network.vni, known.into()))
+        .collect()
+}

@@ -1,0 +1,155 @@
+//! Tests with glibc's resolver: a server in a network namespace of its own, and `getent` there with the `resolv.conf`
+//! of containers.
+
+use std::{
+    fs, io,
+    net::{IpAddr, TcpStream, UdpSocket},
+    path::Path,
+    sync::Arc,
+    time::Duration,
+};
+
+use overlay_dns::{
+    Counters, DnsClient, DnsClients, Endpoint, EngineSockets, ListenerErrors, NetworkFacts, Origin,
+    ResolvConf, Responder, Servers, Zone, serve,
+};
+use overlay_kernel::netlink::{Namespace, Socket};
+use overlay_model::{NamespaceId, Place};
+use tokio::{process::Command, runtime, sync::watch, task::JoinSet, time::timeout};
+
+use super::{ip, vni};
+
+const LOOPBACK: u32 = 1;
+const TIMEOUT: Duration = Duration::from_secs(30);
+
+#[derive(Debug)]
+struct AnyClient;
+
+impl DnsClients for AnyClient {
+    fn client_at(&self, _source: IpAddr) -> Option<DnsClient> {
+        Some(DnsClient {
+            namespace: Namespace::current().unwrap().id(),
+            networks: vec![vni(4096)],
+        })
+    }
+}
+
+#[derive(Debug)]
+struct NoEngine;
+
+impl EngineSockets for NoEngine {
+    fn find(&self, _namespace: NamespaceId) -> Option<u16> {
+        None
+    }
+
+    fn datagrams(&self, _namespace: NamespaceId, _port: u16) -> io::Result<UdpSocket> {
+        Err(io::ErrorKind::ConnectionRefused.into())
+    }
+
+    fn stream(&self, _namespace: NamespaceId) -> io::Result<TcpStream> {
+        Err(io::ErrorKind::ConnectionRefused.into())
+    }
+}
+
+fn zone() -> Zone {
+    let mut zone = Zone::default();
+    let facts = NetworkFacts {
+        name: "blue".to_owned(),
+        subnets: vec!["10.1.0.0/24".parse().unwrap()],
+        ..NetworkFacts::default()
+    };
+    zone.set_networks(&[(vni(4096), facts)].into());
+    for (name, address) in [
+        ("box", "10.1.0.2"),
+        ("db.example", "10.1.0.3"),
+        ("box", "fd00:1::2"),
+    ] {
+        let place = Place {
+            vni: vni(4096),
+            address: ip(address),
+        };
+        let endpoint = Endpoint::new(name, &"ab".repeat(32), &[], None);
+        zone.set_endpoint(place, Origin::Local, Some(endpoint));
+    }
+    zone
+}
+
+/// The output of `getent` with this `resolv.conf` on the host, its words joined by spaces.
+async fn getent(directory: &Path, host: &str, arguments: &[&str]) -> String {
+    let file = directory.join("resolv.conf");
+    let content = ResolvConf::parse(host).for_container(&[ip("169.254.53.53")]);
+    fs::write(&file, content).unwrap();
+    let script = "mount --bind \"$1\" /etc/resolv.conf && shift && exec getent \"$@\"";
+    let ran = Command::new("unshare")
+        .args(["--mount", "sh", "-c", script, "sh"])
+        .arg(&file)
+        .args(arguments)
+        .output();
+    let output = timeout(TIMEOUT, ran).await.unwrap().unwrap();
+    assert_eq!(String::from_utf8_lossy(&output.stderr), "");
+    let text = String::from_utf8(output.stdout).unwrap();
+    text.split_whitespace().collect::<Vec<_>>().join(" ")
+}
+
+async fn ask() {
+    let (_sender, zone) = watch::channel(Arc::new(zone()));
+    let counters = Arc::new(Counters::default());
+    let desk = Responder::new(
+        zone,
+        Arc::new(AnyClient),
+        Arc::new(NoEngine),
+        Servers::fixed(&[]),
+        2,
+        counters,
+    );
+    let (listeners, mut open) = watch::channel(ListenerErrors::new());
+    let mut tasks = JoinSet::new();
+    tasks.spawn(serve(
+        Arc::new(desk),
+        vec![ip("169.254.53.53")],
+        53,
+        listeners,
+    ));
+    let opened = open.wait_for(|listeners| listeners.values().any(Option::is_none));
+    timeout(TIMEOUT, opened).await.unwrap().unwrap();
+
+    let directory = tempfile::tempdir().unwrap();
+    let plain = "nameserver 192.0.2.53\n";
+    let search = "nameserver 192.0.2.53\nsearch other.example example\n";
+    for (host, arguments, found) in [
+        (plain, ["hosts", "box"], "fd00:1::2 box"),
+        (
+            plain,
+            ["ahostsv4", "Box"],
+            "10.1.0.2 STREAM Box 10.1.0.2 DGRAM 10.1.0.2 RAW",
+        ),
+        (plain, ["hosts", "box.blue"], "fd00:1::2 box.blue"),
+        (plain, ["hosts", "db.example"], "10.1.0.3 db.example"),
+        (plain, ["hosts", "10.1.0.3"], "10.1.0.3 db.example.blue"),
+        // The host's search domains apply to names outside our zone.
+        (search, ["hosts", "db"], "10.1.0.3 db.example"),
+        (search, ["hosts", "box"], "fd00:1::2 box"),
+        (plain, ["hosts", "db"], ""),
+        (plain, ["hosts", "10.1.0.9"], ""),
+    ] {
+        let output = getent(directory.path(), host, &arguments).await;
+        assert_eq!(output, found, "{arguments:?} with {host:?}");
+    }
+}
+
+#[test]
+fn glibc_finds_names_through_the_file_that_containers_get() {
+    let namespace = Namespace::create().expect("making a network namespace takes root");
+    let mut socket = Socket::open_in(&namespace).unwrap();
+    socket.set_up(LOOPBACK).unwrap();
+    socket
+        .add_address(LOOPBACK, ip("169.254.53.53"), 32)
+        .unwrap();
+
+    // One thread, because a namespace belongs to a thread.
+    let asking = namespace.run(|| {
+        let runtime = runtime::Builder::new_current_thread().enable_all().build();
+        runtime.unwrap().block_on(ask());
+    });
+    asking.unwrap();
+}

@@ -1,0 +1,76 @@
+//! Sampled drops, from the ring buffer to clients that monitor.
+//!
+//! Input: the ring buffer. Output: a broadcast channel, which drops what a slow listener does not
+//! take. Ends when the ring buffer fails.
+
+use std::{io, sync::Arc};
+
+use nix::net::if_::if_indextoname;
+use overlay_api::types::Event;
+use overlay_datapath::bpf::{DropEvent, DropEvents};
+use overlay_model::{Place, Vni};
+use tokio::sync::broadcast;
+use tracing::debug;
+
+use crate::shared::Shared;
+
+/// Events that may wait for a slow listener.
+pub(crate) const BACKLOG: usize = 4096;
+
+/// Forwards drops. Reads them also without listeners: a full ring buffer would count them as lost.
+pub(crate) async fn report(
+    mut drops: DropEvents,
+    events: broadcast::Sender<Event>,
+    shared: Arc<Shared>,
+) -> io::Result<()> {
+    loop {
+        let drop = drops.next().await?;
+        if events.receiver_count() > 0 && events.send(api_event(&drop, &shared)).is_err() {
+            debug!("the last listener went just now");
+        }
+    }
+}
+
+fn api_event(drop: &DropEvent, shared: &Shared) -> Event {
+    let name = if_indextoname(drop.ifindex)
+        .ok()
+        .and_then(|name| name.into_string().ok());
+    let endpoint = shared
+        .directory()
+        .behind(drop.ifindex)
+        .map(|endpoint| endpoint.name.clone());
+    let network = drop.vni.map(|vni| {
+        let network = Vni::try_from(vni)
+            .ok()
+            .and_then(|vni| Some(shared.desired().network_by_vni(vni)?.network.name.clone()));
+        network.unwrap_or_else(|| vni.to_string())
+    });
+    Event {
+        unix_ns: drop.unix_ns,
+        place: drop.place.to_owned(),
+        reason: drop.reason.to_owned(),
+        interface: name.unwrap_or_else(|| format!("#{}", drop.ifindex)),
+        endpoint,
+        network,
+        services: services(drop, shared),
+        source: drop.source,
+        destination: drop.destination,
+        length: drop.length,
+        sample: drop.sample,
+    }
+}
+
+/// The services of the sender and of the receiver, each once.
+fn services(drop: &DropEvent, shared: &Shared) -> Vec<String> {
+    let vni = drop.vni.and_then(|vni| Vni::try_from(vni).ok());
+    let ends = [drop.source, drop.destination].into_iter().flatten();
+    let services = ends.filter_map(|address| {
+        let place = Place { vni: vni?, address };
+        // Also a task that takes no connections now.
+        let task = shared.directory().at(place).and_then(|found| found.service);
+        shared.names.service(place, task)
+    });
+    let mut services: Vec<String> = services.collect();
+    services.dedup();
+    services
+}

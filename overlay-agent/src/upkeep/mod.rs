@@ -1,0 +1,87 @@
+//! Starts the owner, and the tasks that keep the data plane in order while it runs.
+//!
+//! | task | takes | gives |
+//! |---|---|---|
+//! | `netlink` | notifications about links, addresses, routes and xfrm policies | commands to the owner |
+//! | `firewall` | notifications about nftables | repairs |
+//! | `audit` | time | repairs |
+//! | `flows` | time | flow tables without expired flows |
+//! | `sockets` | backends that are gone | terminated sockets in containers |
+//! | `drops` | the ring buffer of sampled drops | events for `overlay monitor` |
+//! | `dns` | DNS queries of containers | replies |
+
+mod audit;
+pub(crate) mod data_directory;
+pub(crate) mod dns;
+mod drops;
+mod firewall;
+mod flows;
+mod netlink;
+mod sockets;
+
+use std::sync::Arc;
+
+use overlay_api::types::Event;
+use overlay_config::Settings;
+use overlay_datapath::{bpf::DropEvents, control::planner::Plan};
+use overlay_kernel::netlink::Watcher;
+use tokio::{
+    sync::{broadcast, mpsc},
+    task,
+};
+
+use self::sockets::SocketTerminator;
+pub(crate) use self::{audit::audit, drops::BACKLOG as EVENT_BACKLOG};
+use crate::{
+    owner::{self, Command, DataPlaneError, Listeners, OnChange},
+    shared::Shared,
+    supervisor::{Supervisor, TaskError},
+};
+
+/// Commands that may wait for the owner; beyond that, senders wait.
+const QUEUED_COMMANDS: usize = 256;
+
+/// Starts the data plane. When its tasks end, everything in the kernel stays.
+pub(crate) async fn start(
+    settings: Settings,
+    plan: Plan,
+    on_change: OnChange,
+    events: broadcast::Sender<Event>,
+    tasks: &mut Supervisor,
+) -> Result<(Arc<Shared>, mpsc::Sender<Command>), DataPlaneError> {
+    // Before the present state is read, so that no later change is missed.
+    let watcher = Watcher::open()?;
+    let policies = netlink::policies();
+    let interval = settings.audit_interval;
+    let (gone, gone_backends) = mpsc::unbounded_channel();
+    let listeners = Listeners {
+        on_change,
+        backend_cleanup: Box::new(SocketTerminator::new(gone)),
+    };
+    let owner = task::spawn_blocking(move || owner::start(settings, plan, listeners))
+        .await
+        .map_err(|_panic| TaskError::Panicked)??;
+    let state = Arc::clone(owner.shared());
+    let ring = DropEvents::open(&state.pins)?;
+
+    let (sender, queue) = mpsc::channel(QUEUED_COMMANDS);
+    let (commands, shared) = (|| sender.clone(), || Arc::clone(&state));
+    tasks.spawn_blocking("owner", move || owner.run(queue));
+    tasks.spawn(
+        "netlink",
+        netlink::watch(watcher, policies, commands(), shared()),
+    );
+    tasks.spawn("firewall", firewall::watch(commands()));
+    tasks.spawn(
+        "audit",
+        audit::audit_regularly(interval, commands(), shared()),
+    );
+    tasks.spawn("flows", flows::sweep_regularly(shared()));
+    tasks.spawn(
+        "sockets",
+        sockets::terminate_sockets(gone_backends, shared()),
+    );
+    tasks.spawn("drops", drops::report(ring, events, shared()));
+    tasks.spawn("DNS", dns::answer(shared()));
+    Ok((state, sender))
+}

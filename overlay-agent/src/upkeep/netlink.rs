@@ -1,0 +1,141 @@
+//! Follows changes of the host's network by others.
+//!
+//! Input: netlink notifications. Output: commands to the owner. Ends when the owner does.
+
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
+
+use nix::net::if_::if_indextoname;
+use overlay_kernel::{
+    netlink::{Change, Error, Watcher},
+    xfrm::Monitor,
+};
+use tokio::{sync::mpsc, time::Instant};
+use tracing::warn;
+
+use crate::{owner::Command, plumbing::is_our_name, shared::Shared};
+
+/// Notifications come in bursts; one refresh after a burst is enough.
+const DEBOUNCE: Duration = Duration::from_millis(200);
+
+/// Reports to the owner which devices are gone, and when the underlay may have changed.
+pub(crate) async fn watch(
+    mut watcher: Watcher,
+    mut policies: Option<Monitor>,
+    commands: mpsc::Sender<Command>,
+    shared: Arc<Shared>,
+) -> Result<(), Error> {
+    let mut refresh_at: Option<Instant> = None;
+    let mut quiet_until = Instant::now();
+    loop {
+        let change = tokio::select! {
+            change = watcher.next() => change?,
+            () = changed(&mut policies) => {
+                // Packets bypass a new policy until the refresh, so the first one of a burst does not wait.
+                refresh_at = Some(quiet_until);
+                continue;
+            }
+            () = until(refresh_at) => {
+                refresh_at = None;
+                quiet_until = Instant::now() + DEBOUNCE;
+                if commands.send(Command::Refresh).await.is_err() {
+                    return Ok(());
+                }
+                continue;
+            }
+        };
+        let reaction = read(change, &shared);
+        if reaction.may_concern_the_underlay {
+            refresh_at.get_or_insert_with(|| Instant::now() + DEBOUNCE);
+        }
+        if let Some(command) = reaction.command
+            && commands.send(command).await.is_err()
+        {
+            return Ok(());
+        }
+    }
+}
+
+/// Subscribes to changes of the xfrm policies, if the kernel can report them.
+pub(crate) fn policies() -> Option<Monitor> {
+    match Monitor::of_policies() {
+        Ok(monitor) => Some(monitor),
+        Err(error) if error.is_unsupported() => None,
+        Err(error) => {
+            warn_of_silence(&error);
+            None
+        }
+    }
+}
+
+async fn changed(policies: &mut Option<Monitor>) {
+    let Some(monitor) = policies else {
+        return std::future::pending().await;
+    };
+    if let Err(error) = monitor.changed().await {
+        warn_of_silence(&error);
+        *policies = None;
+    }
+}
+
+fn warn_of_silence(error: &(dyn std::error::Error + 'static)) {
+    warn!(
+        error,
+        "changes of the host's IPsec policies take effect at the next audit only"
+    );
+}
+
+#[derive(Default)]
+struct Reaction {
+    command: Option<Command>,
+    may_concern_the_underlay: bool,
+}
+
+fn read(change: Change, shared: &Shared) -> Reaction {
+    match change {
+        Change::LinkGone { ifindex } if shared.directory().behind(ifindex).is_some() => Reaction {
+            command: Some(Command::LinkGone(ifindex)),
+            may_concern_the_underlay: false,
+        },
+        Change::LinkGone { ifindex } => Reaction {
+            command: None,
+            may_concern_the_underlay: underlay_devices(shared).contains(&ifindex),
+        },
+        Change::LinkChanged { ifindex } => Reaction {
+            command: None,
+            may_concern_the_underlay: !is_ours(ifindex),
+        },
+        Change::AddressChanged | Change::RouteChanged => Reaction {
+            command: None,
+            may_concern_the_underlay: true,
+        },
+        Change::NeighbourChanged { .. } => Reaction::default(),
+        Change::Overrun => {
+            warn!("the kernel's news came too fast; looking at everything");
+            Reaction {
+                command: Some(Command::Sweep),
+                may_concern_the_underlay: true,
+            }
+        }
+    }
+}
+
+/// Whether an agent made this interface, or it is gone again. There may be thousands of them.
+fn is_ours(ifindex: u32) -> bool {
+    if_indextoname(ifindex).map_or(true, |name| name.to_str().is_ok_and(is_our_name))
+}
+
+fn underlay_devices(shared: &Shared) -> BTreeSet<u32> {
+    shared
+        .summary()
+        .underlay_routes
+        .values()
+        .map(|way| way.ifindex)
+        .collect()
+}
+
+async fn until(deadline: Option<Instant>) {
+    match deadline {
+        Some(deadline) => tokio::time::sleep_until(deadline).await,
+        None => std::future::pending().await,
+    }
+}

@@ -1,0 +1,332 @@
+//! Terminates sockets whose backend task is gone. A socket that was redirected to a task at `connect` has no flow
+//! that could be cut, and a connection whose packets are balanced notices the end only when it sends: both would
+//! hang. Other sockets stay: a client that uses a task's own address has not asked for a service.
+//!
+//! Input: [`GoneBackends`], until the data plane ends. Output: none; failures are logged.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    mem,
+    net::SocketAddr,
+    path::PathBuf,
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use overlay_datapath::{
+    bpf::{self, ClientFlow, Flows, RedirectedSocket, RedirectedSockets},
+    control::{BackendCleanup, Ended},
+};
+use overlay_kernel::netlink::{Conversation, Error, Namespace, SocketDiagnosis, Transport};
+use overlay_model::{NamespaceId, Vni, chain};
+use tokio::{sync::mpsc, task, time::timeout};
+use tracing::{debug, trace, warn};
+
+use crate::shared::Shared;
+
+/// Backends whose task is gone: their numbers and networks.
+pub(crate) type GoneBackends = BTreeMap<u32, Vni>;
+
+/// Protocol number of TCP (IANA).
+const TCP: u8 = 6;
+
+/// Time to a second search: a socket may connect to a backend while the tables change.
+const RECHECK_DELAY: Duration = Duration::from_millis(500);
+
+/// Messages that are handled together, so that each namespace is entered once for a service with many tasks.
+const BATCH_SIZE: usize = 1024;
+
+/// Namespaces of containers to search, with the paths by which they were attached.
+type Namespaces = BTreeMap<NamespaceId, PathBuf>;
+
+/// Forwards which backends have ended. Flows stay in the tables: the programs see at the next packet that the backend
+/// is gone.
+#[derive(Debug)]
+pub(crate) struct SocketTerminator {
+    gone_backends: mpsc::UnboundedSender<GoneBackends>,
+}
+
+impl SocketTerminator {
+    /// Sends to [`terminate_sockets`].
+    pub(crate) fn new(gone_backends: mpsc::UnboundedSender<GoneBackends>) -> Self {
+        Self { gone_backends }
+    }
+}
+
+impl BackendCleanup for SocketTerminator {
+    fn ended(&mut self, backends: &[Ended]) {
+        let gone = backends.iter().map(|Ended { id, was }| {
+            debug!(backend = id.0, service = was.service, "ended");
+            (id.0, was.place.vni)
+        });
+        if self.gone_backends.send(gone.collect()).is_err() {
+            trace!("nobody ends sockets any more");
+        }
+    }
+}
+
+/// Terminates the sockets of these backends. Ends when all senders are gone.
+pub(crate) async fn terminate_sockets(
+    mut gone_backends: mpsc::UnboundedReceiver<GoneBackends>,
+    shared: Arc<Shared>,
+) {
+    let mut recheck = GoneBackends::new();
+    loop {
+        let mut received = Vec::new();
+        let new = gone_backends.recv_many(&mut received, BATCH_SIZE);
+        let new = if recheck.is_empty() {
+            new.await
+        } else {
+            match timeout(RECHECK_DELAY, new).await {
+                Ok(new) => new,
+                Err(_elapsed) => {
+                    terminate(mem::take(&mut recheck), &shared).await;
+                    continue;
+                }
+            }
+        };
+        if new == 0 {
+            return;
+        }
+        let new: GoneBackends = received.into_iter().flatten().collect();
+        let mut gone = mem::replace(&mut recheck, new.clone());
+        gone.extend(new);
+        terminate(gone, &shared).await;
+    }
+}
+
+async fn terminate(gone: GoneBackends, shared: &Arc<Shared>) {
+    let shared = Arc::clone(shared);
+    // There may be very many sockets and flows to look at.
+    let ended = task::spawn_blocking(move || {
+        let started = Instant::now();
+        match find(&shared, &gone) {
+            Ok(found) => {
+                let count: usize = found
+                    .iter()
+                    .map(|(vni, filter)| {
+                        terminate_in(&namespaces(&shared, *vni, filter), filter)
+                            + terminate_in_host(filter)
+                    })
+                    .sum();
+                debug!(count, took = ?started.elapsed(), "ended sockets whose task is gone");
+            }
+            Err(error) => {
+                warn!(
+                    error = chain(&error),
+                    "sockets of clients of a task that is gone may hang"
+                );
+            }
+        }
+    });
+    if let Err(error) = ended.await {
+        warn!(%error, "sockets of clients of a task that is gone may hang");
+    }
+}
+
+/// The sockets to terminate, of one network's containers or of the host.
+#[derive(Debug, Default)]
+struct SocketFilter {
+    /// Sockets that were redirected to a task: cookie and peer address.
+    led: BTreeSet<(u64, SocketAddr)>,
+    /// Connections whose packets were redirected: addresses of client and service.
+    clients: BTreeSet<(SocketAddr, SocketAddr)>,
+}
+
+impl SocketFilter {
+    fn add_led(&mut self, socket: &RedirectedSocket) {
+        self.led.insert((socket.cookie, socket.peer));
+    }
+
+    /// The next UDP datagram gets another task anyway.
+    fn add_client(&mut self, flow: &ClientFlow) {
+        if flow.protocol == TCP {
+            self.clients.insert((flow.client, flow.service));
+        }
+    }
+
+    fn matches(&self, socket: &Conversation) -> bool {
+        self.led.contains(&(socket.cookie, socket.peer))
+            || (socket.transport == Transport::Tcp
+                && self.clients.contains(&(socket.local, socket.peer)))
+    }
+}
+
+fn find(shared: &Shared, gone: &GoneBackends) -> Result<BTreeMap<Vni, SocketFilter>, bpf::Error> {
+    let numbers = gone.keys().copied().collect();
+    let mut found: BTreeMap<Vni, SocketFilter> = BTreeMap::new();
+    for socket in RedirectedSockets::open(&shared.pins)?.redirected_to(&numbers)? {
+        if let Some(vni) = gone.get(&socket.backend) {
+            found.entry(*vni).or_default().add_led(&socket);
+        }
+    }
+    let flows = Flows::open(&shared.pins, shared.settings.limits.flows)?;
+    for flow in flows.clients_of(&numbers)? {
+        found.entry(flow.network).or_default().add_client(&flow);
+    }
+    Ok(found)
+}
+
+/// The client of a flow is known by its address; a redirected socket may be in any container of the network.
+fn namespaces(shared: &Shared, vni: Vni, filter: &SocketFilter) -> Namespaces {
+    let clients: BTreeSet<_> = filter
+        .clients
+        .iter()
+        .map(|(client, _)| client.ip())
+        .collect();
+    let directory = shared.directory();
+    let attachments = directory.iter().filter(|attachment| attachment.vni == vni);
+    attachments
+        .filter(|attachment| {
+            !filter.led.is_empty() || attachment.addresses().any(|own| clients.contains(&own))
+        })
+        .map(|attachment| (attachment.namespace, attachment.netns.clone()))
+        .collect()
+}
+
+/// Terminates sockets in these namespaces; returns how many. Each namespace is held open only meanwhile.
+fn terminate_in(namespaces: &Namespaces, filter: &SocketFilter) -> usize {
+    let ended = namespaces.iter().map(|(id, path)| {
+        let Some(namespace) = Namespace::find(path, *id)? else {
+            return Ok(0);
+        };
+        terminate_matching(&mut SocketDiagnosis::open_in(&namespace)?, filter)
+    });
+    ended.map(count_or_log).sum()
+}
+
+/// The same in the host's namespace, where only sockets are redirected, not packets.
+fn terminate_in_host(filter: &SocketFilter) -> usize {
+    if filter.led.is_empty() {
+        return 0;
+    }
+    let ended = SocketDiagnosis::open()
+        .and_then(|mut diagnosis| terminate_matching(&mut diagnosis, filter));
+    count_or_log(ended)
+}
+
+fn terminate_matching(
+    diagnosis: &mut SocketDiagnosis,
+    filter: &SocketFilter,
+) -> Result<usize, Error> {
+    diagnosis.end(|conversation| filter.matches(conversation))
+}
+
+/// The number of terminated sockets; 0 after a failure.
+fn count_or_log(ended: Result<usize, Error>) -> usize {
+    ended.unwrap_or_else(|error| {
+        // The doctor reports a kernel that cannot terminate sockets.
+        if !error.is_unsupported() {
+            warn!(
+                error = chain(&error),
+                "sockets of a task that is gone may hang"
+            );
+        }
+        0
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::{
+        io::Read as _,
+        net::{TcpListener, TcpStream},
+    };
+
+    use overlay_kernel::netlink::Socket;
+
+    use super::*;
+
+    const COOKIE: u64 = 77;
+
+    fn at(text: &str) -> SocketAddr {
+        text.parse().unwrap()
+    }
+
+    fn conversation(transport: Transport, cookie: u64, local: &str, peer: &str) -> Conversation {
+        Conversation {
+            transport,
+            cookie,
+            local: at(local),
+            peer: at(peer),
+        }
+    }
+
+    #[test]
+    fn a_led_socket_ends_and_others_that_talk_to_the_same_task_do_not() {
+        let mut filter = SocketFilter::default();
+        filter.add_led(&RedirectedSocket {
+            cookie: COOKIE,
+            peer: at("10.1.0.7:80"),
+            backend: 1,
+        });
+        let matches = |transport, cookie, peer| {
+            filter.matches(&conversation(transport, cookie, "10.1.0.5:4000", peer))
+        };
+
+        assert!(matches(Transport::Tcp, COOKIE, "10.1.0.7:80"));
+        assert!(matches(Transport::Udp, COOKIE, "10.1.0.7:80"));
+        // It was connected anew.
+        assert!(!matches(Transport::Udp, COOKIE, "10.1.0.8:80"));
+        assert!(!matches(Transport::Tcp, COOKIE + 1, "10.1.0.7:80"));
+    }
+
+    #[test]
+    fn a_flow_ends_the_connection_of_its_client_and_no_datagrams() {
+        let flow = |protocol| ClientFlow {
+            network: Vni::try_from(4096).unwrap(),
+            protocol,
+            client: at("10.1.0.5:4000"),
+            service: at("10.1.0.9:80"),
+        };
+        let mut filter = SocketFilter::default();
+        filter.add_client(&flow(17));
+        filter.add_client(&flow(1));
+        assert!(filter.clients.is_empty());
+        filter.add_client(&flow(TCP));
+        let matches =
+            |transport, local, peer| filter.matches(&conversation(transport, COOKIE, local, peer));
+
+        assert!(matches(Transport::Tcp, "10.1.0.5:4000", "10.1.0.9:80"));
+        assert!(!matches(Transport::Tcp, "10.1.0.5:4001", "10.1.0.9:80"));
+        assert!(!matches(Transport::Tcp, "10.1.0.5:4000", "10.1.0.9:81"));
+        assert!(!matches(Transport::Udp, "10.1.0.5:4000", "10.1.0.9:80"));
+    }
+
+    #[test]
+    fn sockets_are_ended_in_the_namespaces_that_are_still_there() {
+        let namespace = Namespace::create().unwrap();
+        let mut socket = Socket::open_in(&namespace).unwrap();
+        let loopback = socket.link_by_name("lo").unwrap();
+        socket.set_up(loopback.ifindex).unwrap();
+        let (mut client, server) = namespace
+            .run(|| {
+                let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+                let client = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
+                (client, listener.accept().unwrap().0)
+            })
+            .unwrap();
+        let mut filter = SocketFilter::default();
+        let ends = (client.local_addr().unwrap(), client.peer_addr().unwrap());
+        filter.clients.insert(ends);
+        let gone = NamespaceId {
+            inode: 1,
+            ..namespace.id()
+        };
+        let path = path_of(&namespace);
+        let namespaces = Namespaces::from([(gone, path.clone()), (namespace.id(), path)]);
+
+        assert_eq!(terminate_in(&namespaces, &filter), 1);
+
+        let error = client.read(&mut [0]).unwrap_err();
+        assert_eq!(error.kind(), std::io::ErrorKind::ConnectionAborted);
+        assert_eq!(terminate_in(&namespaces, &filter), 0);
+        drop(server);
+    }
+
+    fn path_of(namespace: &Namespace) -> PathBuf {
+        use std::os::fd::{AsFd as _, AsRawFd as _};
+        let descriptor = namespace.as_fd().as_raw_fd();
+        PathBuf::from(format!("/proc/self/fd/{descriptor}"))
+    }
+}
