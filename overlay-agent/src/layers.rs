@@ -15,7 +15,7 @@ const LAYERS: &[&[&str]] = &[
     &["owner"],
     &["shared"],
     &["plumbing"],
-    &["clock", "supervisor", "testing"],
+    &["advice", "clock", "supervisor", "testing"],
 ];
 
 /// Files and folders of `src` that are not in a layer.
