@@ -10,7 +10,11 @@ use overlay_datapath::{
 };
 
 use super::{chain, fail, is_nearly_full, ok, some_of, warn};
-use crate::{plumbing::endpoint_states, shared::Shared};
+use crate::{
+    advice::{read_log, restart_agent},
+    plumbing::endpoint_states,
+    shared::Shared,
+};
 
 /// The mounts of the host, `proc_pid_mountinfo(5)`.
 const HOST_MOUNTS: &str = "/proc/1/mountinfo";
@@ -21,31 +25,40 @@ pub(super) fn pins(shared: &Shared) -> Check {
     if !is_mounted(run_dir) {
         return fail(
             "pins",
-            format!("no bpffs is mounted at {}/bpf any more", run_dir.display()),
-            "restart the agent, which mounts it",
+            format!("bpffs is no longer mounted at {}/bpf", run_dir.display()),
+            format!("{} to mount it", restart_agent()),
         );
     }
     if !outlives_agent(&run_dir.join("bpf")) {
         return warn(
             "pins",
             format!(
-                "{}/bpf is mounted for the agent's service only: traffic ends with it",
+                "{}/bpf is mounted only in the agent's mount namespace, so traffic stops when the agent stops",
                 run_dir.display()
             ),
-            "install run-overlay-bpf.mount, which mounts it on the host, and restart the agent",
+            format!(
+                "install run-overlay-bpf.mount to mount it on the host, then {}",
+                restart_agent()
+            ),
         );
     }
     match shared.inspect() {
-        Ok(_) => ok("pins", format!("{} is complete", shared.pins.generation())),
+        Ok(_) => ok(
+            "pins",
+            format!(
+                "all programs and maps of {} are pinned",
+                shared.pins.generation()
+            ),
+        ),
         Err(error) => fail(
             "pins",
             chain(&error),
-            "restart the agent, which pins them again",
+            format!("{} to recreate the pins", restart_agent()),
         ),
     }
 }
 
-/// Whether a mounted file system is mounted on the host too: a service may have mounts of its own, which end with it.
+/// Whether a file system is mounted on the host too. A systemd unit's private mounts disappear when it stops.
 fn outlives_agent(mounted: &Path) -> bool {
     let (Ok(here), Ok(on_host)) = (fs::metadata(mounted), fs::read_to_string(HOST_MOUNTS)) else {
         return true;
@@ -58,17 +71,17 @@ fn outlives_agent(mounted: &Path) -> bool {
 /// Whether every program is attached.
 pub(super) fn hooks(shared: &Shared, expected: Option<&Expected>) -> Check {
     const NAME: &str = "programs";
-    const REMEDY: &str = "`overlay audit` attaches them";
+    const REMEDY: &str = "run `overlay audit` to attach the programs";
     let Some(expected) = expected else {
         return warn(
             NAME,
-            "an earlier change failed, so it is not known what is attached",
+            "could not determine which programs are attached because an earlier change failed",
             REMEDY,
         );
     };
     let inspector = match shared.inspect() {
         Ok(inspector) => inspector,
-        Err(error) => return fail(NAME, chain(&error), "restart the agent"),
+        Err(error) => return fail(NAME, chain(&error), restart_agent()),
     };
     let mut missing = Vec::new();
     for hook in &expected.hooks {
@@ -91,28 +104,31 @@ pub(super) fn hooks(shared: &Shared, expected: Option<&Expected>) -> Check {
 /// Whether the entries of services fit in the tables.
 pub(super) fn tables(shared: &Shared) -> Check {
     const NAME: &str = "tables";
-    let entries_without_room: Vec<String> = shared
+    let omitted: Vec<String> = shared
         .summary()
         .entries_without_room
         .iter()
         .map(|(table, count)| format!("{count} in {}", map_name(*table)))
         .collect();
-    if entries_without_room.is_empty() {
-        return ok(NAME, "everything has room");
+    if omitted.is_empty() {
+        return ok(NAME, "all entries fit in the eBPF maps");
     }
     fail(
         NAME,
         format!(
-            "no room for entries of services: {}",
-            some_of(&entries_without_room)
+            "service entries do not fit in the eBPF maps: {}",
+            some_of(&omitted)
         ),
-        "raise `vips` or `ports` in datapath.limits, and restart the agent",
+        format!(
+            "increase `vips` or `ports` in datapath.limits, then {}",
+            restart_agent()
+        ),
     )
 }
 
 /// Maps that will soon be full.
 pub(crate) fn limits(maps: &[MapUse]) -> Option<Check> {
-    /// The key in `datapath.limits` for each map. The other maps never fill before these, or make room by themselves.
+    /// The key in `datapath.limits` for each map. The other maps never fill before these, or evict old entries.
     const KEYS: [(Table, &str); 11] = [
         (Table::Endpoint, "endpoints"),
         (Table::Route, "routes"),
@@ -126,19 +142,24 @@ pub(crate) fn limits(maps: &[MapUse]) -> Option<Check> {
         (Table::Backend, "backends"),
         (Table::Ring, "slots"),
     ];
-    let full = KEYS.iter().filter_map(|(table, key)| {
-        let map = maps.iter().find(|map| map.name == map_name(*table))?;
-        let MapUse {
-            name,
-            entries,
-            max_entries,
-            ..
-        } = map;
-        is_nearly_full(*entries, *max_entries)
-            .then(|| format!("{name} has {entries} of {max_entries} entries (`{key}`)"))
-    });
-    let full: Vec<String> = full.collect();
-    let remedy = "raise that in datapath.limits, and restart the agent; no connection ends";
+    let full: Vec<String> = KEYS
+        .iter()
+        .filter_map(|(table, key)| {
+            let map = maps.iter().find(|map| map.name == map_name(*table))?;
+            let MapUse {
+                name,
+                entries,
+                max_entries,
+                ..
+            } = map;
+            is_nearly_full(*entries, *max_entries)
+                .then(|| format!("{name} uses {entries} of {max_entries} entries (`{key}`)"))
+        })
+        .collect();
+    let remedy = format!(
+        "increase the limit in datapath.limits, then {}; existing connections are not affected",
+        restart_agent()
+    );
     (!full.is_empty()).then(|| warn("limits", some_of(&full), remedy))
 }
 
@@ -146,7 +167,7 @@ pub(crate) fn limits(maps: &[MapUse]) -> Option<Check> {
 pub(super) fn endpoints(shared: &Shared) -> Check {
     const NAME: &str = "endpoints";
     let directory = shared.directory().list();
-    let cut_off: Vec<String> = directory
+    let disconnected: Vec<String> = directory
         .iter()
         .filter_map(|attachment| {
             let reason = attachment.conflict.as_ref()?;
@@ -156,16 +177,16 @@ pub(super) fn endpoints(shared: &Shared) -> Check {
             ))
         })
         .collect();
-    if !cut_off.is_empty() {
+    if !disconnected.is_empty() {
         return fail(
             NAME,
-            format!("cut off: {}", some_of(&cut_off)),
-            "detach them, and attach them again with other addresses",
+            format!("disconnected: {}", some_of(&disconnected)),
+            "detach the affected endpoints and reattach them with different addresses",
         );
     }
     let states = match endpoint_states(&directory) {
         Ok(states) => states,
-        Err(error) => return fail(NAME, chain(&error), "see the agent's log"),
+        Err(error) => return fail(NAME, chain(&error), read_log()),
     };
     let down: Vec<String> = directory
         .iter()
@@ -174,12 +195,12 @@ pub(super) fn endpoints(shared: &Shared) -> Check {
         .map(|(attachment, _)| format!("{} in {}", attachment.name, attachment.network))
         .collect();
     if down.is_empty() {
-        ok(NAME, format!("{} with both ends up", directory.len()))
+        ok(NAME, format!("{} up", directory.len()))
     } else {
         warn(
             NAME,
-            format!("down or gone: {}", some_of(&down)),
-            "switch the interface on in the container, or detach the endpoint",
+            format!("down or missing: {}", some_of(&down)),
+            "bring the interface up in the container, or detach the endpoint",
         )
     }
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use overlay_api::types::Check;
 use overlay_kernel::netlink::{Feature, feature};
 
-use super::{fail, ok, warn};
+use super::{count, fail, ok, warn};
 use crate::shared::Shared;
 
 const NAME: &str = "encryption";
@@ -21,40 +21,42 @@ pub(super) fn encryption(shared: &Shared) -> Vec<Check> {
     let Some(status) = shared.encryption() else {
         return Vec::new();
     };
-    let trouble = status.trouble.clone().unwrap_or_default();
+    let error = status.trouble.clone().unwrap_or_default();
     let check = if !status.available && status.networks == 0 {
         ok(
             NAME,
-            format!("not possible here ({trouble}), and no network needs it"),
+            format!("not available ({error}), but no network requires it"),
         )
     } else if !status.available {
         fail(
             NAME,
             format!(
-                "not possible here: {trouble}; containers of this node cannot join encrypted networks"
+                "not available: {error}; containers on this node cannot join encrypted networks"
             ),
-            "load the kernel's modules: `modprobe -a xfrm_user esp4 esp6 gcm`; or use another kernel",
+            "load the kernel modules with `modprobe -a xfrm_user esp4 esp6 gcm`, or use a different kernel",
         )
-    } else if !trouble.is_empty() {
-        fail(
-            NAME,
-            trouble,
-            "remove the cause; the agent tries again every second",
-        )
+    } else if !error.is_empty() {
+        fail(NAME, error, "fix the cause; the agent retries every second")
     } else if status.settled < status.partners {
         warn(
             NAME,
             format!(
-                "{} of {} nodes use the present keys in both directions",
-                status.settled, status.partners
+                "the current keys are in use in both directions with {} of {}",
+                status.settled,
+                count(status.partners, "node")
             ),
-            "look at `overlay node ls`: a node that does not answer has none; others follow within seconds",
+            "check `overlay node ls`: nodes that are down cannot get the keys; the others get them within seconds",
         )
     } else {
-        let kept = if release(&shared.features.kernel) >= Some(PER_CPU_STATES) {
-            "one for all processors (this kernel could have one for each)"
+        let sharing = if release(&shared.features.kernel) >= Some(PER_CPU_STATES) {
+            "shared by all CPUs, although this kernel supports per-CPU states"
         } else {
-            "one for all processors"
+            "shared by all CPUs"
+        };
+        let policies = if status.policies == 1 {
+            "policy"
+        } else {
+            "policies"
         };
         let generation = status
             .generation
@@ -62,11 +64,10 @@ pub(super) fn encryption(shared: &Shared) -> Vec<Check> {
         ok(
             NAME,
             format!(
-                "ESP with AES-GCM; {} networks, generation {generation} with {} nodes, {} states, {kept}, {} \
-                 policies; {}",
-                status.networks,
-                status.settled,
-                status.states,
+                "ESP with AES-GCM; {}, key generation {generation} with {}, {} ({sharing}), {} {policies}; {}",
+                count(status.networks, "network"),
+                count(status.settled, "node"),
+                count(status.states, "state"),
                 status.policies,
                 devices(shared)
             ),
@@ -78,7 +79,10 @@ pub(super) fn encryption(shared: &Shared) -> Vec<Check> {
 /// Whether the devices on the routes to other nodes have ESP offload.
 fn devices(shared: &Shared) -> &'static str {
     let underlay_routes = shared.summary().underlay_routes.clone();
-    let devices: BTreeSet<u32> = underlay_routes.values().map(|way| way.ifindex).collect();
+    let devices: BTreeSet<u32> = underlay_routes
+        .values()
+        .map(|route| route.ifindex)
+        .collect();
     // A device that is gone offloads nothing.
     let has = |device: &u32| feature(*device, DEVICE_ESP).unwrap_or(Feature::Absent);
     if devices
@@ -86,9 +90,9 @@ fn devices(shared: &Shared) -> &'static str {
         .map(has)
         .any(|found| found != Feature::Absent)
     {
-        "the underlay's device could encrypt by itself, which is not used"
+        "the underlay device supports ESP offload, which is not used"
     } else {
-        "the underlay's device cannot encrypt by itself"
+        "the underlay device does not support ESP offload"
     }
 }
 

@@ -7,6 +7,7 @@ use overlay_config::Settings;
 
 use super::{fail, ok, warn};
 use crate::{
+    advice::restart_agent,
     plumbing::{NFT, local_ports, neighbour_limit},
     shared::Shared,
     upkeep::data_directory,
@@ -23,20 +24,26 @@ pub(super) fn kernel(shared: &Shared) -> Vec<Check> {
     if features.missing.is_empty() {
         return vec![ok(
             "kernel",
-            format!("{} has all that overlay uses", features.kernel),
+            format!(
+                "{} supports all features that overlay uses",
+                features.kernel
+            ),
         )];
     }
-    let missing = features.missing.iter().map(|missing| {
-        warn(
-            "kernel",
-            format!(
-                "{} lacks {}: {}",
-                features.kernel, missing.feature, missing.costs
-            ),
-            "run a newer kernel",
-        )
-    });
-    missing.collect()
+    features
+        .missing
+        .iter()
+        .map(|missing| {
+            warn(
+                "kernel",
+                format!(
+                    "{} does not support {}: {}",
+                    features.kernel, missing.feature, missing.costs
+                ),
+                "upgrade to a newer kernel",
+            )
+        })
+        .collect()
 }
 
 /// Whether BPF programs are compiled (JIT).
@@ -44,15 +51,18 @@ pub(super) fn jit() -> Check {
     match fs::read_to_string(JIT).as_deref().map(str::trim) {
         Ok("0") => warn(
             "bpf jit",
-            "switched off: programs are interpreted, several times slower",
-            "sysctl -w net.core.bpf_jit_enable=1, and restart the agent",
+            "disabled: eBPF programs are interpreted, which is several times slower",
+            format!(
+                "run `sysctl -w net.core.bpf_jit_enable=1`, then {}",
+                restart_agent()
+            ),
         ),
-        Ok(_) => ok("bpf jit", "on"),
-        Err(_) => ok("bpf jit", "this kernel has no switch for it"),
+        Ok(_) => ok("bpf jit", "enabled"),
+        Err(_) => ok("bpf jit", "not configurable on this kernel"),
     }
 }
 
-/// Programs of other packages that the agent calls.
+/// External programs that the agent runs.
 pub(super) fn packages() -> Check {
     const NAME: &str = "packages";
     let directories = env::var_os("PATH").unwrap_or_default();
@@ -61,18 +71,18 @@ pub(super) fn packages() -> Check {
     } else {
         fail(
             NAME,
-            "nft is missing: containers would have no names, and reach neither this host nor the internet",
-            "install it (Debian: `apt install nftables`)",
+            "nft is not installed: containers will not be able to resolve names or reach this host or the internet",
+            "install nftables (on Debian, run `apt install nftables`)",
         )
     }
 }
 
-/// Whether the next agent will find what this one knows.
+/// Whether the agent's state would survive a restart.
 pub(crate) fn data_directory(data_dir: &Path) -> Check {
     const NAME: &str = "data directory";
     let path = data_dir.display();
     if data_directory::is_there(data_dir) {
-        let remedy = "free some space there, or repair the disk; the agent then goes on by itself";
+        let remedy = "free up space or repair the disk; the agent then recovers automatically";
         match data_directory::fault(data_dir) {
             Some(fault) => fail(NAME, fault, remedy),
             None => ok(NAME, path.to_string()),
@@ -81,11 +91,15 @@ pub(crate) fn data_directory(data_dir: &Path) -> Check {
         fail(
             NAME,
             format!(
-                "{path} was removed: after a restart, this host would not know its swarm and its endpoints"
+                "{path} was removed: this host will lose its swarm membership and its endpoints when the agent \
+                 restarts"
             ),
-            "on the last manager, run `overlay swarm backup FILE`, restart the agent, and run `overlay swarm init --restore \
-             FILE`; on other nodes, run `overlay swarm leave`, restart the agent, and join with the command from \
-             `overlay swarm join-token worker`",
+            format!(
+                "on the last manager, run `overlay swarm backup FILE`, {restart}, then run `overlay swarm init \
+                 --restore FILE`; on any other node, run `overlay swarm leave`, {restart}, then rejoin with the \
+                 command from `overlay swarm join-token worker`",
+                restart = restart_agent()
+            ),
         )
     }
 }
@@ -97,7 +111,7 @@ pub(crate) fn configuration(file: &Path) -> Option<Check> {
     }
     let errors = Settings::check(file).err()?;
     let remedy = format!(
-        "the agent would not start again; `overlay-agent --check {}` shows all errors",
+        "fix the file, or the agent will fail to restart; run `overlay-agent --check {}` to list all errors",
         file.display()
     );
     Some(warn("configuration", super::chain(errors.first()?), remedy))
@@ -108,7 +122,7 @@ pub(super) fn neighbours(shared: &Shared) -> Check {
     let Some(limit) = neighbour_limit::hard_limit() else {
         return ok(
             "neighbours",
-            "the limit belongs to the host's first network namespace, which is not this one",
+            "the limit is set in the host's initial network namespace and is not visible from this one",
         );
     };
     let endpoints = u64::from(shared.settings.limits.endpoints);
@@ -116,14 +130,17 @@ pub(super) fn neighbours(shared: &Shared) -> Check {
         return warn(
             "neighbours",
             format!(
-                "room for {limit} entries of all containers together, fewer than the {endpoints} endpoints that there may be"
+                "all containers share a limit of {limit} entries, which is below the endpoint limit of {endpoints}"
             ),
-            "restart the agent, which raises net.ipv4.neigh.default.gc_thresh3",
+            format!(
+                "{} to raise net.ipv4.neigh.default.gc_thresh3",
+                restart_agent()
+            ),
         );
     }
     ok(
         "neighbours",
-        format!("room for {limit} entries of all containers together"),
+        format!("all containers share a limit of {limit} entries"),
     )
 }
 
@@ -134,14 +151,18 @@ pub(super) fn source_ports() -> Check {
         return warn(
             "source ports",
             format!(
-                "only {first} to {last}: flows share outer source ports, so queues and paths are used unevenly"
+                "limited to {first}-{last}: flows share outer source ports, so they spread unevenly over queues and \
+                 paths"
             ),
-            "widen net.ipv4.ip_local_port_range in the agent's namespace, and restart the agent",
+            format!(
+                "widen net.ipv4.ip_local_port_range in the agent's network namespace, then {}",
+                restart_agent()
+            ),
         );
     }
     ok(
         "source ports",
-        format!("{first} to {last}, as net.ipv4.ip_local_port_range says"),
+        format!("{first}-{last} (net.ipv4.ip_local_port_range)"),
     )
 }
 
@@ -149,6 +170,7 @@ pub(super) fn source_ports() -> Check {
 pub(super) fn forwarding() -> Check {
     ok(
         "forwarding",
-        "net.ipv4.ip_forward, rp_filter and bridge settings do not matter: packets of containers are not forwarded by the host",
+        "the host does not forward container packets, so net.ipv4.ip_forward, rp_filter and bridge settings have no \
+         effect",
     )
 }

@@ -1,4 +1,4 @@
-//! Checks everything that could keep this node from working: each check has a verdict and a remedy.
+//! `overlay doctor`: checks for anything that could keep this node from working. Each check has a verdict and a remedy.
 
 mod cluster;
 mod datapath;
@@ -22,9 +22,10 @@ use overlay_cluster::pki::Validity;
 use overlay_datapath::{bpf::map_uses, control::Expected};
 use overlay_model::chain;
 use rules::ClusterPorts;
-pub(crate) use rules::rule_against;
+pub(crate) use rules::dropping_rule;
 
 use crate::{
+    advice::restart_agent,
     agent::Agent,
     owner::{self, Owner},
     shared::Shared,
@@ -36,7 +37,7 @@ pub(crate) async fn diagnose(agent: &Agent) -> Result<Vec<Check>, ApiError> {
     let Ok(plane) = agent.plane() else {
         let mut checks = match agent.lifecycle.as_ref().filter(|_| agent.is_resuming()) {
             Some(lifecycle) => survey::resuming(lifecycle),
-            None => prepare(),
+            None => prerequisites(),
         };
         checks.push(host::data_directory(&agent.settings.data_dir));
         checks.extend(integrations(agent));
@@ -62,7 +63,7 @@ fn integrations(agent: &Agent) -> Vec<Check> {
     let problem = agent.metrics_problem.borrow().clone();
     let mut checks = Vec::from_iter(metrics(agent.settings.metrics, problem.as_deref()));
     if let Some(records) = &agent.docker {
-        // The package's agent is a driver also where there is no Docker.
+        // The package enables the Docker driver even on hosts without Docker.
         if agent.settings.docker.is_there() {
             checks.extend(docker(records.silence(), records.misfits()));
         }
@@ -95,45 +96,46 @@ fn this_host(
     checks.push(underlay::ports(shared));
     checks.extend(underlay::mtus(shared));
     checks.extend(subnets::overlaps(shared));
-    checks.extend(subnets::crowded(shared));
+    checks.extend(subnets::nearly_full(shared));
     checks.push(host::neighbours(shared));
     checks.push(host::source_ports());
-    checks.extend(outside::egress(shared));
+    checks.extend(outside::access(shared));
     checks.extend(encryption::encryption(shared));
     checks.push(host::forwarding());
     checks.push(names::server(shared));
     checks.push(names::resolvers(shared));
     checks.extend(names::containers(shared));
     checks.extend(rules::firewall(shared, ports));
-    // Another check says if the maps cannot be opened.
+    // Another check reports maps that cannot be opened.
     let uses = map_uses(&shared.pins, &shared.settings.limits).unwrap_or_default();
     checks.extend(datapath::limits(&status::local::status(shared, &uses).maps));
     checks.extend(host::configuration(&shared.settings.file));
     checks
 }
 
-/// The checks of a node that is in no cluster: what it will need.
-fn prepare() -> Vec<Check> {
+/// The prerequisites, for a node that has not joined a cluster.
+fn prerequisites() -> Vec<Check> {
     vec![
-        waiting(),
+        no_swarm(),
         host::packages(),
         host::jit(),
         host::source_ports(),
     ]
 }
 
-fn waiting() -> Check {
+fn no_swarm() -> Check {
     warn(
         "swarm",
-        "this node is not part of a swarm, so it forwards nothing",
-        "`overlay swarm init` makes one; `overlay swarm join-token worker` on a manager shows how to join another's",
+        "this node is not part of a swarm, so it forwards no traffic",
+        "run `overlay swarm init` to create a swarm, or run `overlay swarm join-token worker` on a manager to get \
+         the command to join one",
     )
 }
 
 /// The checks of a node that is in a cluster, but could not resume its membership yet.
-fn resuming(obstacle: ApiError, certificate: Option<Validity>, now: u64) -> Vec<Check> {
-    let mut checks = vec![failure("swarm", obstacle)];
-    // If there is none, that is the obstacle.
+fn resuming(error: ApiError, certificate: Option<Validity>, now: u64) -> Vec<Check> {
+    let mut checks = vec![failure("swarm", error)];
+    // A missing certificate is already reported as the error above.
     checks.extend(certificate.map(|own| cluster::certificate(Some(own), now)));
     checks
 }
@@ -142,46 +144,53 @@ fn failure(name: &str, error: ApiError) -> Check {
     fail(name, error.error, error.help.unwrap_or_default())
 }
 
-/// Whether metrics are served; `None` where nobody wants them.
-fn metrics(place: Option<SocketAddr>, problem: Option<&str>) -> Option<Check> {
+/// Whether metrics are served; `None` if they are disabled.
+fn metrics(address: Option<SocketAddr>, problem: Option<&str>) -> Option<Check> {
     const NAME: &str = "metrics";
-    let place = place?;
+    let address = address?;
     Some(match problem {
         Some(problem) => warn(
             NAME,
             problem,
-            "correct metrics.listen and restart the agent, or free the port: the agent tries again",
+            format!(
+                "free the port (the agent keeps retrying), or correct metrics.listen and {}",
+                restart_agent()
+            ),
         ),
         None => ok(
             NAME,
-            format!("served at http://{place}{}", overlay_metrics::PATH),
+            format!("served at http://{address}{}", overlay_metrics::PATH),
         ),
     })
 }
 
-/// Whether Docker can use the networks. `silence` is why the agent does not follow Docker, and `misfits` why networks of
-/// Docker's are not the cluster's.
-fn docker(silence: Option<String>, misfits: Vec<String>) -> Vec<Check> {
+/// Whether Docker can use the networks. `engine_error` is why the agent cannot watch Docker, and `conflicts` are the
+/// Docker networks that differ from the cluster's network of the same name.
+fn docker(engine_error: Option<String>, conflicts: Vec<String>) -> Vec<Check> {
     const NAME: &str = "docker";
-    if let Some(why) = silence {
-        let remedy = "start Docker, or correct docker.engine; containers stay connected meanwhile";
+    if let Some(why) = engine_error {
+        let remedy = "start Docker or correct docker.engine; running containers stay connected";
         return vec![warn(NAME, why, remedy)];
     }
-    if misfits.is_empty() {
+    if conflicts.is_empty() {
         return vec![ok(NAME, "containers can use the networks")];
     }
-    let remedy = "remove one of the two; containers cannot join Docker's";
-    let checks = misfits.into_iter().map(|why| warn(NAME, why, remedy));
-    checks.collect()
+    let remedy =
+        "remove one of the two networks; until then, containers cannot join the Docker network";
+    conflicts
+        .into_iter()
+        .map(|why| warn(NAME, why, remedy))
+        .collect()
 }
 
-/// Records of Docker's containers that cannot be read; no check if there are none.
+/// Unreadable Docker records, if there are any.
 fn docker_records(damaged: &[String]) -> Option<Check> {
-    let remedy = "delete the files; then restart the containers concerned, and repeat their `overlay attach --docker`";
+    let remedy = "delete the unreadable files, restart the affected containers, then run \
+                  `overlay attach --docker` for them again";
     (!damaged.is_empty()).then(|| {
         warn(
             "docker",
-            format!("cannot read {}", some_of(damaged)),
+            format!("could not read {}", some_of(damaged)),
             remedy,
         )
     })
@@ -212,12 +221,18 @@ fn fail(name: &str, detail: impl Into<String>, remedy: impl Into<String>) -> Che
     }
 }
 
-/// Whether nine tenths of something are in use.
+/// Whether at least 90% is in use.
 fn is_nearly_full(used: u64, size: u64) -> bool {
     used >= size - size / 10
 }
 
-/// The first few of many things.
+/// `1 node`, `2 nodes`. Only for nouns with a regular plural.
+fn count(number: u64, noun: &str) -> String {
+    let suffix = if number == 1 { "" } else { "s" };
+    format!("{number} {noun}{suffix}")
+}
+
+/// Joins the first few items, and counts the rest.
 fn some_of(all: &[String]) -> String {
     const SHOWN: usize = 5;
     let shown = all
@@ -234,7 +249,15 @@ fn some_of(all: &[String]) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::some_of;
+    use super::{count, some_of};
+
+    #[test]
+    fn only_one_is_singular() {
+        assert_eq!(
+            [0, 1, 2].map(|n| count(n, "node")),
+            ["0 nodes", "1 node", "2 nodes"]
+        );
+    }
 
     #[test]
     fn a_long_list_is_cut() {

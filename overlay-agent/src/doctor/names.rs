@@ -27,7 +27,7 @@ pub(super) fn server(shared: &Shared) -> Check {
     const NAME: &str = "names";
     let settings = &shared.settings.dns;
     if !settings.enabled {
-        return ok(NAME, "switched off (dns.enabled)");
+        return ok(NAME, "disabled (dns.enabled)");
     }
     let listeners = shared.names.state().listeners;
     let problems: Vec<String> = listeners.values().flatten().cloned().collect();
@@ -35,53 +35,60 @@ pub(super) fn server(shared: &Shared) -> Check {
         return warn(
             NAME,
             some_of(&problems),
-            "free the port, or set dns.addresses; the agent tries again every second",
+            "free the port or set dns.addresses; the agent retries every second",
         );
     }
-    let places: Vec<String> = listeners.keys().map(ToString::to_string).collect();
-    if places.len() < settings.addresses.len() {
-        return warn(NAME, "not answered yet", "look again in a second");
+    let addresses: Vec<String> = listeners.keys().map(ToString::to_string).collect();
+    if addresses.len() < settings.addresses.len() {
+        return warn(
+            NAME,
+            "the DNS server is not listening yet",
+            "try again in a few seconds",
+        );
     }
-    ok(NAME, format!("answered at {}", some_of(&places)))
+    ok(
+        NAME,
+        format!("the DNS server is listening on {}", some_of(&addresses)),
+    )
 }
 
 /// Whether the upstream resolvers answer.
 pub(super) fn resolvers(shared: &Shared) -> Check {
     const NAME: &str = "resolvers";
     if !shared.settings.dns.enabled {
-        return ok(NAME, "none are asked: dns.enabled is off");
+        return ok(NAME, "not used: the DNS server is disabled (dns.enabled)");
     }
     let servers = shared.names.state().servers;
     if servers.is_empty() {
         return warn(
             NAME,
-            "there is none, so containers learn no names outside the cluster",
-            "name one in /etc/resolv.conf, or in dns.upstream",
+            "no upstream resolver is configured, so containers cannot resolve external names",
+            "add one to /etc/resolv.conf or dns.upstream",
         );
     }
     let mut faults = Vec::new();
-    for (server, conduct) in try_out(&servers) {
-        if let Some(fault) = conduct.fault() {
+    for (server, outcome) in probe(&servers) {
+        if let Some(fault) = outcome.fault() {
             faults.push(format!("{server} {fault}"));
         }
     }
     if faults.is_empty() {
         let names: Vec<String> = servers.iter().map(ToString::to_string).collect();
-        return ok(NAME, format!("{} answer", some_of(&names)));
+        return ok(NAME, format!("{} responded", some_of(&names)));
     }
-    let cost = if faults.len() < servers.len() {
-        "containers wait longer for some names outside the cluster"
+    let impact = if faults.len() < servers.len() {
+        "some external names take longer to resolve in containers"
     } else {
-        "containers learn no names outside the cluster"
+        "containers cannot resolve external names"
     };
     warn(
         NAME,
         some_of(&faults),
-        format!("{cost}; correct /etc/resolv.conf or dns.upstream"),
+        format!("correct /etc/resolv.conf or dns.upstream; until then, {impact}"),
     )
 }
 
-/// What keeps containers from finding each other by name although the server runs.
+/// Problems that keep containers from resolving each other's names although the server runs.
 pub(super) fn containers(shared: &Shared) -> Vec<Check> {
     const NAME: &str = "container names";
     let directory = shared.directory();
@@ -90,57 +97,67 @@ pub(super) fn containers(shared: &Shared) -> Vec<Check> {
         aliases.chain([&endpoint.name]).cloned().collect::<Vec<_>>()
     });
     let networks = shared.desired();
-    let networks = networks.networks.iter();
-    let networks = networks.map(|known| known.network.name.clone());
-    let unaskable: BTreeSet<String> = names
+    let networks = networks
+        .networks
+        .iter()
+        .map(|known| known.network.name.clone());
+    let invalid: BTreeSet<String> = names
         .chain(networks)
         .filter(|it| !is_dns_name(it))
         .collect();
     let mut checks = Vec::new();
-    if !unaskable.is_empty() {
-        let unaskable: Vec<String> = unaskable.into_iter().collect();
+    if !invalid.is_empty() {
+        let invalid: Vec<String> = invalid.into_iter().collect();
         checks.push(warn(
             NAME,
-            format!("no resolver can ask for {}", some_of(&unaskable)),
-            "use at most 63 letters between two dots: give endpoints another --alias, and networks another name",
+            format!("not valid in DNS: {}", some_of(&invalid)),
+            "use at most 63 characters between dots: choose a different --alias for an endpoint, or a different name \
+             for a network",
         ));
     }
     let files = directory.iter().filter_map(|it| NetnsFile::of(&it.netns));
-    // Without the file, nobody may use `ip netns exec` there.
+    // A missing file suggests that `ip netns exec` is not used for that namespace.
     let files: BTreeSet<NetnsFile> = files.filter(|file| file.path().exists()).collect();
     drop(directory);
     if !shared.settings.dns.enabled {
         return checks;
     }
     let ours = &shared.settings.dns.addresses;
-    let astray = files.iter().filter(|file| !leads_to(file.path(), ours));
-    let astray: Vec<String> = astray.map(|it| it.path().display().to_string()).collect();
-    if let (false, Some(address)) = (astray.is_empty(), ours.first()) {
+    let misconfigured = files.iter().filter(|file| !lists_any(file.path(), ours));
+    let misconfigured: Vec<String> = misconfigured
+        .map(|it| it.path().display().to_string())
+        .collect();
+    if let (false, Some(address)) = (misconfigured.is_empty(), ours.first()) {
         checks.push(warn(
             NAME,
-            format!("{} does not lead to this node's server", some_of(&astray)),
-            format!("write `nameserver {address}` there, for programs that `ip netns exec` starts"),
+            format!(
+                "this node's DNS server is not listed in {}",
+                some_of(&misconfigured)
+            ),
+            format!("add `nameserver {address}` there for programs started with `ip netns exec`"),
         ));
     }
     if let (false, Some(daemon)) = (files.is_empty(), name_daemon()) {
         checks.push(warn(
             NAME,
-            format!("{daemon} of this host answers programs that `ip netns exec` starts, and does not know the cluster's names"),
-            "use `overlay run`, where it is hidden, or stop it",
+            format!("programs started with `ip netns exec` use the host's {daemon}, which cannot resolve \
+                 cluster names"),
+            "use `overlay run`, which bypasses it, or stop it",
         ));
     }
     if checks.is_empty() {
-        checks.push(ok(NAME, "resolvers can ask for all of them"));
+        checks.push(ok(NAME, "all names are valid in DNS"));
     }
     checks
 }
 
-/// Whether a resolv.conf names one of these servers.
-fn leads_to(file: &Path, servers: &[IpAddr]) -> bool {
+/// Whether a resolv.conf lists one of these servers.
+fn lists_any(file: &Path, servers: &[IpAddr]) -> bool {
     let text = fs::read(file).unwrap_or_default();
     let read = ResolvConf::parse(&String::from_utf8_lossy(&text));
-    let mut named = read.servers.iter();
-    named.any(|server| servers.contains(&server.address))
+    read.servers
+        .iter()
+        .any(|server| servers.contains(&server.address))
 }
 
 /// A daemon that glibc asks for names before it asks a DNS server.
@@ -149,11 +166,11 @@ fn name_daemon() -> Option<&'static str> {
         return Some("nscd");
     }
     let sources = fs::read_to_string("/etc/nsswitch.conf").unwrap_or_default();
-    asks_resolved(&sources).then_some("systemd-resolved")
+    prefers_resolved(&sources).then_some("systemd-resolved")
 }
 
 /// Whether the sources of names in nsswitch.conf have `resolve` before `dns`.
-fn asks_resolved(text: &str) -> bool {
+fn prefers_resolved(text: &str) -> bool {
     let mut lines = text
         .lines()
         .filter_map(|line| line.trim().strip_prefix("hosts:"));
@@ -162,26 +179,26 @@ fn asks_resolved(text: &str) -> bool {
     sources.any(|source| source == "resolve")
 }
 
-/// What a resolver does with a query.
+/// How a resolver responded to the test query.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-enum Conduct {
-    Answers,
-    /// It replies that it does not answer.
-    Refuses,
-    /// Its reply is none to the query.
-    Lies,
-    Silent,
+enum Outcome {
+    Answered,
+    /// It responded with an error code.
+    Refused,
+    /// Its reply does not match the query.
+    Invalid,
+    TimedOut,
     Unreachable,
 }
 
-impl Conduct {
+impl Outcome {
     fn fault(self) -> Option<&'static str> {
         match self {
-            Self::Answers => None,
-            Self::Refuses => Some("refuses queries of this host"),
-            Self::Lies => Some("sends replies that are no answers"),
-            Self::Silent => Some("does not answer"),
-            Self::Unreachable => Some("cannot be reached, or nobody listens there"),
+            Self::Answered => None,
+            Self::Refused => Some("refuses queries from this host"),
+            Self::Invalid => Some("sends invalid responses"),
+            Self::TimedOut => Some("does not respond"),
+            Self::Unreachable => Some("is unreachable or not listening"),
         }
     }
 
@@ -194,31 +211,35 @@ impl Conduct {
                 if [*first, *second] == QUERY[..2] && flags & RESPONSE != 0 =>
             {
                 if matches!(code & CODE, 0 | NO_SUCH_NAME) {
-                    Self::Answers
+                    Self::Answered
                 } else {
-                    Self::Refuses
+                    Self::Refused
                 }
             }
-            _ => Self::Lies,
+            _ => Self::Invalid,
         }
     }
 }
 
-/// Asks all servers at once.
-fn try_out(servers: &[SocketAddr]) -> Vec<(SocketAddr, Conduct)> {
+/// Queries all servers in parallel.
+fn probe(servers: &[SocketAddr]) -> Vec<(SocketAddr, Outcome)> {
     let deadline = Instant::now() + TIMEOUT;
     let asked: Vec<(SocketAddr, io::Result<UdpSocket>)> = servers
         .iter()
-        .map(|server| (*server, ask(*server)))
+        .map(|server| (*server, send_query(*server)))
         .collect();
-    let tried = asked.into_iter().map(|(server, socket)| {
-        let conduct = socket.map_or(Conduct::Unreachable, |socket| listen(&socket, deadline));
-        (server, conduct)
-    });
-    tried.collect()
+    asked
+        .into_iter()
+        .map(|(server, socket)| {
+            let outcome = socket.map_or(Outcome::Unreachable, |socket| {
+                receive_reply(&socket, deadline)
+            });
+            (server, outcome)
+        })
+        .collect()
 }
 
-fn ask(server: SocketAddr) -> io::Result<UdpSocket> {
+fn send_query(server: SocketAddr) -> io::Result<UdpSocket> {
     let local: SocketAddr = match server {
         SocketAddr::V4(_) => (Ipv4Addr::UNSPECIFIED, 0).into(),
         SocketAddr::V6(_) => (Ipv6Addr::UNSPECIFIED, 0).into(),
@@ -229,8 +250,8 @@ fn ask(server: SocketAddr) -> io::Result<UdpSocket> {
     Ok(socket)
 }
 
-fn listen(socket: &UdpSocket, deadline: Instant) -> Conduct {
-    let mut conduct = Conduct::Silent;
+fn receive_reply(socket: &UdpSocket, deadline: Instant) -> Outcome {
+    let mut outcome = Outcome::TimedOut;
     loop {
         // Waiting for the first servers may have used up the time, but later answers may be here already.
         let left = deadline.saturating_duration_since(Instant::now());
@@ -238,14 +259,14 @@ fn listen(socket: &UdpSocket, deadline: Instant) -> Conduct {
         let mut reply = [0; 512];
         let received = socket.set_read_timeout(Some(wait));
         match received.and_then(|()| socket.recv(&mut reply)) {
-            Ok(length) => conduct = Conduct::of(&reply[..length]),
+            Ok(length) => outcome = Outcome::of(&reply[..length]),
             Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => {
-                return Conduct::Unreachable;
+                return Outcome::Unreachable;
             }
-            Err(_timeout) => return conduct,
+            Err(_timeout) => return outcome,
         }
-        if conduct != Conduct::Lies || left.is_zero() {
-            return conduct;
+        if outcome != Outcome::Invalid || left.is_zero() {
+            return outcome;
         }
     }
 }
@@ -255,22 +276,22 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_fault_of_a_resolver_is_told() {
+    fn each_resolver_fault_is_detected() {
         let bind = || UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
         let (silent, gone) = (bind(), bind().local_addr().unwrap());
-        let kinds: [(u8, u8, Conduct); 3] = [
-            (0, 0, Conduct::Answers),
-            (0, 5, Conduct::Refuses),
-            (1, 0, Conduct::Lies),
+        let kinds: [(u8, u8, Outcome); 3] = [
+            (0, 0, Outcome::Answered),
+            (0, 5, Outcome::Refused),
+            (1, 0, Outcome::Invalid),
         ];
         let mut expected = vec![
-            (silent.local_addr().unwrap(), Conduct::Silent),
-            (gone, Conduct::Unreachable),
+            (silent.local_addr().unwrap(), Outcome::TimedOut),
+            (gone, Outcome::Unreachable),
         ];
         let mut answering = Vec::new();
-        for (other_id, code, conduct) in kinds {
+        for (other_id, code, outcome) in kinds {
             let resolver = bind();
-            expected.push((resolver.local_addr().unwrap(), conduct));
+            expected.push((resolver.local_addr().unwrap(), outcome));
             answering.push(std::thread::spawn(move || {
                 let mut query = [0; 512];
                 let (length, from) = resolver.recv_from(&mut query).unwrap();
@@ -282,7 +303,7 @@ mod tests {
         }
         let servers: Vec<SocketAddr> = expected.iter().map(|(server, _)| *server).collect();
 
-        assert_eq!(try_out(&servers), expected);
+        assert_eq!(probe(&servers), expected);
         for thread in answering {
             thread.join().unwrap();
         }
@@ -290,10 +311,10 @@ mod tests {
 
     #[test]
     fn resolved_is_asked_only_where_it_comes_before_dns() {
-        assert!(asks_resolved(
+        assert!(prefers_resolved(
             "hosts: files resolve [!UNAVAIL=return] dns\n"
         ));
-        assert!(!asks_resolved("hosts: files dns resolve\n"));
-        assert!(!asks_resolved("passwd: files\n"));
+        assert!(!prefers_resolved("hosts: files dns resolve\n"));
+        assert!(!prefers_resolved("passwd: files\n"));
     }
 }

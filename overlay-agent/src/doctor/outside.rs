@@ -1,28 +1,28 @@
-//! Traffic from containers to the outside (egress).
+//! Outside access: traffic from containers to the host and beyond.
 
 use overlay_api::types::Check;
 
 use super::{fail, ok, warn};
 use crate::{
+    advice::restart_agent,
     plumbing::{GATEWAY_NAME, Overlap, overlap},
     shared::Shared,
 };
 
 const NAME: &str = "way out";
 
-/// Whether containers reach the outside.
-pub(super) fn egress(shared: &Shared) -> Vec<Check> {
+pub(super) fn access(shared: &Shared) -> Vec<Check> {
     let Some(pools) = shared.transit_pools() else {
         return vec![ok(
             NAME,
-            "switched off by outside.enabled; services only get fragments that come in order",
+            "outside access is disabled (outside.enabled); services only receive fragments that arrive in order",
         )];
     };
-    if let Some(trouble) = &shared.summary().gateway_error {
+    if let Some(error) = &shared.summary().gateway_error {
         return vec![fail(
             NAME,
-            trouble.clone(),
-            "remove the cause, then `overlay audit` makes the way out",
+            error.clone(),
+            "fix the cause, then run `overlay audit` to set up outside access",
         )];
     }
     let mut checks = Vec::new();
@@ -34,10 +34,11 @@ pub(super) fn egress(shared: &Shared) -> Vec<Check> {
         } = overlap;
         checks.push(warn(
             NAME,
+            format!("transit pool {pool} overlaps the route to {route} on {device}"),
             format!(
-                "the transit pool {pool} is also used by {device}, which has a route to {route}"
+                "set a different range in outside.transit_pools, then {}",
+                restart_agent()
             ),
-            "give another range under outside.transit_pools, and restart the agent",
         ));
     }
     if checks.is_empty() {
@@ -45,7 +46,8 @@ pub(super) fn egress(shared: &Shared) -> Vec<Check> {
         checks.push(ok(
             NAME,
             format!(
-                "by {GATEWAY_NAME}, with addresses of {}; policies of forward chains, net.ipv4.ip_forward and rp_filter do not matter",
+                "through {GATEWAY_NAME}, with transit addresses from {}; forward chain policies, net.ipv4.ip_forward \
+                 and rp_filter have no effect",
                 pools.join(" and ")
             ),
         ));

@@ -3,8 +3,8 @@
 use overlay_api::types::Check;
 use overlay_kernel::netlink::SocketDiagnosis;
 
-use super::{chain, ok, warn};
-use crate::shared::Shared;
+use super::{chain, count, ok, warn};
+use crate::{advice::read_log, shared::Shared};
 
 /// Whether services are balanced once for each socket.
 pub(super) fn balancing(shared: &Shared) -> Check {
@@ -12,14 +12,14 @@ pub(super) fn balancing(shared: &Shared) -> Check {
     if !shared.settings.services.socket_lb {
         return ok(
             NAME,
-            "switched off by services.socket_lb: packets are balanced instead",
+            "disabled (services.socket_lb): using per-packet load balancing instead",
         );
     }
     if !shared.balances_sockets() {
         return warn(
             NAME,
-            "not on this kernel: packets are balanced instead, and 127.0.0.11 leads nowhere",
-            "see `kernel` above for what it lacks",
+            "not supported by this kernel: using per-packet load balancing instead, and 127.0.0.11 is unreachable",
+            "see the `kernel` check above for the missing features",
         );
     }
     let directory = shared.directory();
@@ -30,23 +30,29 @@ pub(super) fn balancing(shared: &Shared) -> Check {
     if unknown > 0 {
         return warn(
             NAME,
-            format!("on, but the namespaces of {unknown} endpoints could not be told apart"),
-            "detach and attach them again",
+            format!(
+                "enabled, but could not identify the network namespace of {}",
+                count(unknown as u64, "endpoint")
+            ),
+            "detach and reattach the affected endpoints",
         );
     }
-    ok(NAME, "on")
+    ok(NAME, "enabled")
 }
 
 /// Whether sockets whose task is gone can be terminated.
 pub(super) fn termination() -> Check {
     const NAME: &str = "ending sockets";
     match SocketDiagnosis::open().and_then(|mut diagnosis| diagnosis.can_end()) {
-        Ok(true) => ok(NAME, "this kernel can end those whose task has ended"),
+        Ok(true) => ok(
+            NAME,
+            "this kernel can close sockets that are connected to a stopped task",
+        ),
         Ok(false) => warn(
             NAME,
-            "this kernel cannot: a process that waits for a task that is gone notices by its own timeout only",
-            "run a kernel with CONFIG_INET_DIAG_DESTROY",
+            "not supported by this kernel: a client of a stopped task waits until its own timeout expires",
+            "use a kernel built with CONFIG_INET_DIAG_DESTROY",
         ),
-        Err(error) => warn(NAME, chain(&error), "see the agent's log"),
+        Err(error) => warn(NAME, chain(&error), read_log()),
     }
 }

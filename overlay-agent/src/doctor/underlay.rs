@@ -7,6 +7,7 @@ use overlay_model::{Encap, HostPolicy, Network, UnderlayRoute, Xdp};
 
 use super::{chain, fail, ok, some_of, warn};
 use crate::{
+    advice::read_log,
     plumbing::{KernelUnderlay, TUNNEL_NAME, holder_of, host_policies},
     shared::Shared,
 };
@@ -26,20 +27,21 @@ pub(super) fn tunnel(shared: &Shared) -> Check {
         ))
     };
     match read() {
-        Ok((Some(link), _)) if link.is_up() => {
-            ok(NAME, format!("{TUNNEL_NAME} listens on UDP port {port}"))
-        }
+        Ok((Some(link), _)) if link.is_up() => ok(
+            NAME,
+            format!("{TUNNEL_NAME} is listening on UDP port {port}"),
+        ),
         Ok((_, Some(holder))) => fail(
             NAME,
-            format!("{TUNNEL_NAME} is missing or down, and {holder} has UDP port {port}"),
-            "stop that, then `overlay audit` restores the device",
+            format!("{TUNNEL_NAME} is missing or down, and UDP port {port} is in use by {holder}"),
+            "free the port, then run `overlay audit` to restore the device",
         ),
         Ok((_, None)) => fail(
             NAME,
             format!("{TUNNEL_NAME} is missing or down"),
-            "`overlay audit` restores it",
+            "run `overlay audit` to restore the device",
         ),
-        Err(error) => fail(NAME, chain(&error), "see the agent's log"),
+        Err(error) => fail(NAME, chain(&error), read_log()),
     }
 }
 
@@ -51,13 +53,19 @@ pub(super) fn address(shared: &Shared) -> Check {
         .map_err(|error| chain(&error))
         .and_then(|mut underlay| underlay.device_of(this).map_err(|error| chain(&error)));
     match device {
-        Ok(Some(device)) => ok(NAME, format!("{this} is on interface {}", device.ifindex)),
+        Ok(Some(device)) => ok(
+            NAME,
+            format!("{this} is assigned to interface {}", device.ifindex),
+        ),
         Ok(None) => fail(
             NAME,
-            format!("{this} is on no interface of this namespace, so nothing can be sent from it"),
-            "give it to an interface, or correct this node's data-path address",
+            format!(
+                "{this} is not assigned to any interface in this network namespace, so it cannot be used as a source \
+                 address"
+            ),
+            "assign it to an interface, or correct this node's data-path address",
         ),
-        Err(error) => fail(NAME, error, "see the agent's log"),
+        Err(error) => fail(NAME, error, read_log()),
     }
 }
 
@@ -66,24 +74,24 @@ pub(super) fn routes(shared: &Shared) -> Check {
     const NAME: &str = "ways";
     let summary = shared.summary();
     let desired = shared.desired();
-    let lost: Vec<String> = desired
+    let unroutable: Vec<String> = desired
         .others()
         .filter(|node| !summary.underlay_routes.contains_key(&node.address))
         .map(|node| format!("{} ({})", node.name, node.address))
         .collect();
-    if lost.is_empty() {
+    if unroutable.is_empty() {
         ok(
             NAME,
-            format!(
-                "there is a route to each of {} nodes",
-                summary.underlay_routes.len()
-            ),
+            match summary.underlay_routes.len() {
+                0 => "no other nodes to route to".to_owned(),
+                nodes => format!("routes exist to all other nodes ({nodes})"),
+            },
         )
     } else {
         warn(
             NAME,
-            format!("no route to {}", some_of(&lost)),
-            "see `ip route get ADDRESS`; a route is followed as soon as it is there",
+            format!("no route to {}", some_of(&unroutable)),
+            "check `ip route get ADDRESS`; the agent uses a new route as soon as it appears",
         )
     }
 }
@@ -92,44 +100,48 @@ pub(super) fn routes(shared: &Shared) -> Check {
 pub(super) fn encapsulation(shared: &Shared) -> Check {
     const NAME: &str = "encapsulation";
     let summary = shared.summary();
-    let without: Vec<String> = summary
+    let non_ethernet: Vec<String> = summary
         .underlay_routes
         .iter()
-        .filter(|(_, way)| !way.is_ethernet)
+        .filter(|(_, route)| !route.is_ethernet)
         .map(|(address, _)| address.to_string())
         .collect();
     let has_policies = (summary.underlay_routes.values()).any(UnderlayRoute::has_host_policy);
     match shared.settings.encap {
-        Encap::Device => ok(NAME, format!("by {TUNNEL_NAME}, as configured")),
-        Encap::Native | Encap::Auto if without.is_empty() && has_policies => ok(
+        Encap::Device => ok(NAME, format!("done by {TUNNEL_NAME}, as configured")),
+        Encap::Native | Encap::Auto if non_ethernet.is_empty() && has_policies => ok(
             NAME,
-            format!("by {TUNNEL_NAME} where the host's IPsec policies apply, else by the programs"),
+            format!(
+                "done by {TUNNEL_NAME} where the host's IPsec policies apply, otherwise by the eBPF programs"
+            ),
         ),
-        Encap::Native | Encap::Auto if without.is_empty() => ok(NAME, "by the programs"),
+        Encap::Native | Encap::Auto if non_ethernet.is_empty() => {
+            ok(NAME, "done by the eBPF programs")
+        }
         Encap::Native | Encap::Auto => warn(
             NAME,
             format!(
-                "by {TUNNEL_NAME} towards {}: the way there carries no Ethernet frames",
-                some_of(&without)
+                "done by {TUNNEL_NAME} for {}: the route does not use an Ethernet device",
+                some_of(&non_ethernet)
             ),
-            "nothing is lost but speed; use an Ethernet underlay for that",
+            "this only affects performance; use an Ethernet underlay for full speed",
         ),
     }
 }
 
-/// What the host's own xfrm policies do with our packets, and which of these bypass them. Nothing on a host without any.
+/// How the host's own xfrm policies affect overlay traffic, and what bypasses them. Empty on a host without policies.
 pub(super) fn ipsec(shared: &Shared) -> Vec<Check> {
     const NAME: &str = "host's IPsec";
     let policies = match host_policies(shared.settings.encryption.mark) {
         Ok(policies) => policies,
-        Err(error) => return vec![fail(NAME, chain(&error), "see the agent's log")],
+        Err(error) => return vec![fail(NAME, chain(&error), read_log())],
     };
     let desired = shared.desired();
     let summary = shared.summary();
-    let nodes = |is_meant: fn(&UnderlayRoute) -> bool| -> Vec<String> {
+    let nodes = |matches: fn(&UnderlayRoute) -> bool| -> Vec<String> {
         let routes = summary.underlay_routes.iter();
-        let meant = routes.filter(|(_, route)| is_meant(route));
-        meant.map(|(address, _)| address.to_string()).collect()
+        let matching = routes.filter(|(_, route)| matches(route));
+        matching.map(|(address, _)| address.to_string()).collect()
     };
     let selected = nodes(UnderlayRoute::has_host_policy);
     let blocked = nodes(|route| [route.outbound, route.inbound].contains(&HostPolicy::Blocks));
@@ -151,8 +163,10 @@ pub(super) fn ipsec(shared: &Shared) -> Vec<Check> {
     if !selected.is_empty() && desired.networks.iter().any(|known| known.encrypted) {
         checks.push(warn(
             NAME,
-            format!("xfrm policies conflict with encrypted networks towards {}", some_of(&selected)),
-            format!("use networks without `--opt encrypted`, or limit the policies so that they do not select UDP port {port}"),
+            format!("xfrm policies conflict with encrypted network traffic to {}", some_of(&selected)),
+            format!(
+                "use networks without `--opt encrypted`, or narrow the policies so that they do not \
+                 match UDP port {port}"),
         ));
     }
     let has_ports = (summary.entries.get(&Table::Port)).is_some_and(|ports| *ports > 0);
@@ -160,7 +174,8 @@ pub(super) fn ipsec(shared: &Shared) -> Vec<Check> {
         checks.push(warn(
             NAME,
             "xfrm policies do not apply to published ports: requests are accepted and answered in cleartext",
-            "give clients that need protection a VPN device, such as WireGuard, and limit each port to them with `from=`",
+            "connect clients that need protection through a VPN device such as WireGuard, and restrict each port to \
+             them with `from=`",
         ));
     }
     checks
@@ -169,32 +184,38 @@ pub(super) fn ipsec(shared: &Shared) -> Vec<Check> {
 /// Whether published ports are open, and where their packets are balanced first.
 pub(super) fn ports(shared: &Shared) -> Check {
     const NAME: &str = "published ports";
-    const LATER: &str = "balanced by the kernel's traffic control";
+    const IN_TC: &str = "load balanced in the kernel's traffic control layer";
     let configured = shared.settings.services.xdp;
     let summary = shared.summary();
     if !summary.refused_ports.is_empty() {
         return warn(
             NAME,
-            format!("not answered here: {}", some_of(&summary.refused_ports)),
-            "free them, or publish others; the other hosts answer meanwhile",
+            format!(
+                "not served on this node: {}",
+                some_of(&summary.refused_ports)
+            ),
+            "free the affected ports or publish different ones; the other nodes still serve them",
         );
     }
     match &summary.early {
         XdpStatus::Driver(ifindex) => {
-            let detail = format!("balanced by the driver of interface {ifindex} (XDP)");
+            let detail = format!("load balanced in the driver of interface {ifindex} (XDP)");
             ok(NAME, detail)
         }
         XdpStatus::Refused(why) if configured == Xdp::On => warn(
             NAME,
-            format!("{LATER}: {why}"),
-            "nothing is lost but speed; `services.xdp: auto` takes what the driver offers",
+            format!("{IN_TC}: {why}"),
+            "this only affects performance; set `services.xdp: auto` to use XDP only where the driver supports it",
         ),
-        XdpStatus::Refused(why) => ok(NAME, format!("{LATER}: {why}")),
-        XdpStatus::Kernel if configured == Xdp::Off => ok(NAME, format!("{LATER}, as configured")),
+        XdpStatus::Refused(why) => ok(NAME, format!("{IN_TC}: {why}")),
+        XdpStatus::Kernel if configured == Xdp::Off => ok(NAME, format!("{IN_TC}, as configured")),
         XdpStatus::Kernel if !shared.features.xdp => {
-            ok(NAME, format!("{LATER}: XDP takes Linux 5.18 here"))
+            ok(NAME, format!("{IN_TC}: XDP support requires Linux 5.18"))
         }
-        XdpStatus::Kernel => ok(NAME, format!("{LATER}: the underlay is no network card")),
+        XdpStatus::Kernel => ok(
+            NAME,
+            format!("{IN_TC}: the underlay device is not a network card"),
+        ),
     }
 }
 
@@ -215,7 +236,7 @@ fn mtu(shared: &Shared, network: &Network) -> Check {
     let narrowest = summary
         .underlay_routes
         .iter()
-        .map(|(address, way)| (way.mtu.saturating_sub(overhead(*address)), address))
+        .map(|(address, route)| (route.mtu.saturating_sub(overhead(*address)), address))
         .min();
     if let Some((fits, address)) = narrowest
         && mtu > fits
@@ -223,17 +244,17 @@ fn mtu(shared: &Shared, network: &Network) -> Check {
         return warn(
             &name,
             format!(
-                "{mtu}, and only {fits} fit the way to {address}: larger packets are refused or fragmented"
+                "{mtu} bytes, but the path to {address} only allows {fits}: larger packets are rejected or fragmented"
             ),
-            format!("set the network's mtu to {fits}, or raise the underlay's"),
+            format!("set the network's MTU to {fits}, or increase the underlay MTU"),
         );
     }
     let has_ipv6 = network.subnets.iter().any(|subnet| subnet.addr().is_ipv6());
     if has_ipv6 && mtu < MIN_IPV6_MTU {
         return warn(
             &name,
-            format!("{mtu}, and IPv6 needs {MIN_IPV6_MTU}"),
-            "raise the underlay's MTU",
+            format!("{mtu} bytes, but IPv6 requires at least {MIN_IPV6_MTU}"),
+            "increase the underlay MTU",
         );
     }
     ok(&name, format!("{mtu} bytes"))

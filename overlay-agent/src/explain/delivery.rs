@@ -5,7 +5,7 @@ use overlay_model::EndpointEntry;
 
 use super::steps::Steps;
 
-/// Checks the interface of an endpoint; returns whether it takes the packet. `prefix` starts the text if it does.
+/// Checks an endpoint's interface; returns whether the packet is delivered. `prefix` starts the detail if it is.
 pub(super) fn explain(entry: &EndpointEntry, prefix: &str, steps: &mut Steps) -> bool {
     let link = Socket::open().and_then(|mut socket| socket.link_by_index(entry.ifindex));
     match link {
@@ -19,14 +19,14 @@ pub(super) fn explain(entry: &EndpointEntry, prefix: &str, steps: &mut Steps) ->
         Ok(link) => steps.stop(
             "delivery",
             format!(
-                "an end of {} is down; switch the container's interface on",
+                "one end of {} is down; bring the interface up in the container",
                 link.name
             ),
         ),
         Err(_gone) => steps.stop(
             "delivery",
             format!(
-                "interface {} is gone; `overlay audit` takes the endpoint away",
+                "interface {} no longer exists; run `overlay audit` to remove the endpoint",
                 entry.ifindex
             ),
         ),

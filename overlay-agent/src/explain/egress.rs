@@ -37,7 +37,7 @@ pub(super) fn walk(
         return Ok(steps.stop(
             "peer",
             format!(
-                "the route names peer {}, which is not in PEER; `overlay audit` repairs that",
+                "the route points to peer {}, which is missing from the PEER map; run `overlay audit` to repair it",
                 route.peer.0
             ),
         ));
@@ -46,12 +46,12 @@ pub(super) fn walk(
     let node = desired.node_at(peer.remote);
     let name = node.map_or("unknown", |node| node.name.as_str());
     steps.pass("peer", format!("node {name} at {}", peer.remote));
-    Ok(is_taken(shared, query, name, steps)
+    Ok(is_in_use(shared, query, name, steps)
         && send(shared, query, (&peer, interface.is_encrypted), steps))
 }
 
 /// Whether an endpoint of the node has the destination, as far as this node knows.
-fn is_taken(shared: &Shared, query: &Query, node: &str, steps: &mut Steps) -> bool {
+fn is_in_use(shared: &Shared, query: &Query, node: &str, steps: &mut Steps) -> bool {
     let address = query.destination.address;
     if let Cluster::Static(_) = shared.settings.cluster {
         let detail = format!("in a static cluster, only {node} knows whether {address} is in use");
@@ -60,15 +60,19 @@ fn is_taken(shared: &Shared, query: &Query, node: &str, steps: &mut Steps) -> bo
     }
     let zone = shared.names.zone();
     let Some(name) = zone.endpoint_at(query.target()) else {
-        let detail = format!("{address} is free: node {node} drops the packet (no-endpoint)");
+        let detail =
+            format!("{address} is not in use, so node {node} drops the packet (no-endpoint)");
         return steps.stop("endpoint", detail);
     };
-    steps.pass("endpoint", format!("{name} has {address} there"));
+    steps.pass(
+        "endpoint",
+        format!("{address} belongs to {name} on that node"),
+    );
     true
 }
 
-/// The other node that has leased an address. There is no route to it if it has failed.
-fn lessee(shared: &Shared, place: Place) -> Option<String> {
+/// The other node that leases an address. A node that is down has no routes.
+fn lease_holder(shared: &Shared, place: Place) -> Option<String> {
     let zone = shared.names.zone();
     let leases = zone.view().leases.iter();
     let around = leases.filter(|it| it.vni == place.vni && it.block.contains(&place.address));
@@ -98,13 +102,15 @@ fn may_send(
     if let Some(reason) = &endpoint.conflict {
         return stop(
             "endpoint",
-            format!("{} is cut off: {reason}", endpoint.name),
+            format!("{} is disconnected: {reason}", endpoint.name),
         );
     }
     if !inspector.is_attached(hook)? {
         return stop(
             "program",
-            format!("from_container is not attached to {interface}; `overlay audit` attaches it"),
+            format!(
+                "from_container is not attached to {interface}; run `overlay audit` to attach it"
+            ),
         );
     }
     steps.pass(
@@ -116,7 +122,7 @@ fn may_send(
         steps.stop(
             "interface",
             format!(
-                "{interface} is not in INTERFACE (unknown-interface); `overlay audit` repairs that"
+                "{interface} is missing from the INTERFACE map (unknown-interface); run `overlay audit` to repair it"
             ),
         );
         return Ok(None);
@@ -130,13 +136,17 @@ fn may_send(
     if entry.vni != query.network.vni || allowed != Some(source) {
         steps.stop(
             "source",
-            format!("{interface} may not send as {source} (spoofed-address); `overlay audit` repairs the tables"),
+            format!("{interface} is not allowed to send from {source} (spoofed-address); run `overlay audit` to repair \
+                 the eBPF maps"),
         );
         return Ok(None);
     }
     steps.pass(
         "source",
-        format!("{interface} may send as {source} and {}", entry.mac),
+        format!(
+            "{interface} is allowed to send from {source} and {}",
+            entry.mac
+        ),
     );
     Ok(Some(entry))
 }
@@ -160,10 +170,7 @@ fn find_route(
 ) -> Result<Option<RouteEntry>, PortError> {
     let target = query.target();
     if let Some(Row::Route(_, entry)) = inspector.get(&Key::Route(target))? {
-        steps.pass(
-            "route",
-            format!("{} has an entry of its own", target.address),
-        );
+        steps.pass("route", format!("{} has its own route", target.address));
         return Ok(Some(entry));
     }
     if let Some(Row::Block((_, block), entry)) =
@@ -175,11 +182,11 @@ fn find_route(
     }
     let network = &query.network;
     let why = if network.gateways.contains(&target.address) {
-        "it is the gateway, which answers who it is and takes no packets".to_owned()
+        "it is the gateway address, which only responds to address resolution".to_owned()
     } else if network.subnet_of(target.address).is_none() {
-        format!("it is in no subnet of network {}", network.name)
-    } else if let Some(node) = lessee(shared, target) {
-        format!("it belongs to node {node}, which does not answer")
+        format!("it is not in any subnet of network {}", network.name)
+    } else if let Some(node) = lease_holder(shared, target) {
+        format!("it belongs to node {node}, which is unreachable")
     } else {
         let desired = shared.desired();
         let this = desired.this_node();
@@ -187,14 +194,14 @@ fn find_route(
         let is_own =
             own.is_some_and(|blocks| blocks.iter().any(|block| block.contains(&target.address)));
         if is_own {
-            "it is in this node's own block, and no endpoint has it".to_owned()
+            "it is in this node's block but is not assigned to an endpoint".to_owned()
         } else {
-            "it is in no node's block and no single entry".to_owned()
+            "it is not in any node's block and has no route of its own".to_owned()
         }
     };
     steps.stop(
         "route",
-        format!("nobody has {} (no-route): {why}", target.address),
+        format!("no route to {} (no-route): {why}", target.address),
     );
     Ok(None)
 }
@@ -224,17 +231,17 @@ fn send(
             let via = via.map_or_else(String::new, |hop| format!(" via {hop}"));
             steps.pass(
                 "underlay",
-                format!("out of {}{via}, from {}", link.name, peer.local),
+                format!("sent on {}{via} from {}", link.name, peer.local),
             );
         }
         Ok(link) => {
-            return steps.stop("underlay", format!("{} is down; switch it on", link.name));
+            return steps.stop("underlay", format!("{} is down; bring it up", link.name));
         }
         Err(_gone) => {
             return steps.stop(
                 "underlay",
                 format!(
-                    "interface {} is gone; `overlay audit` looks for another way",
+                    "interface {} no longer exists; run `overlay audit` to find another route",
                     peer.ifindex
                 ),
             );
@@ -245,24 +252,24 @@ fn send(
             Ok(Some(link)) if link.is_up() => {
                 steps.pass(
                     "encapsulation",
-                    format!("by the kernel's device {TUNNEL_NAME}"),
+                    format!("done by the kernel device {TUNNEL_NAME}"),
                 );
             }
             Ok(Some(_) | None) | Err(_) => {
                 return steps.stop(
                     "encapsulation",
-                    format!("{TUNNEL_NAME} is missing or down; `overlay audit` restores it"),
+                    format!("{TUNNEL_NAME} is missing or down; run `overlay audit` to restore it"),
                 );
             }
         }
     } else {
-        steps.pass("encapsulation", "by the program itself");
+        steps.pass("encapsulation", "done by the eBPF program");
     }
     if is_encrypted {
         let mark = shared.settings.encryption.mark.outbound();
         steps.pass(
             "encryption",
-            format!("by the kernel's xfrm, which the mark {mark:#010x} asks for it"),
+            format!("done by the kernel (xfrm), selected by mark {mark:#010x}"),
         );
     }
     if !ipsec::explain(shared, (peer, is_encrypted), true, steps) {
@@ -289,8 +296,9 @@ fn note_mtu(
     match network {
         Some(mtu) if mtu > largest => steps.note(
             "mtu",
-            format!("packets over {largest} bytes do not fit the way, the network's MTU is {mtu}: senders are told, or the kernel fragments"),
+            format!("the network's MTU is {mtu}, but the path only allows {largest} bytes: larger packets are rejected \
+                 with an ICMP error or fragmented"),
         ),
-        Some(_) | None => steps.pass("mtu", format!("packets up to {largest} bytes fit")),
+        Some(_) | None => steps.pass("mtu", format!("the path allows packets of up to {largest} bytes")),
     }
 }

@@ -6,7 +6,6 @@ use overlay_kernel::netlink::{Error, Link, Socket};
 
 /// How the host sends to an address.
 pub(super) struct HostRoute {
-    /// The outgoing device.
     pub(super) link: Link,
     /// Whether the address is the host's own.
     pub(super) is_local: bool,
@@ -14,7 +13,7 @@ pub(super) struct HostRoute {
 }
 
 impl HostRoute {
-    /// Asks the kernel, which follows all rules and tables. Fails if there is no route.
+    /// Asks the kernel, so all routing rules and tables apply. Fails if there is no route.
     pub(super) fn find(destination: IpAddr, source: Option<IpAddr>) -> Result<Self, Error> {
         let mut socket = Socket::open()?;
         let resolved = socket.lookup(destination, source)?;
@@ -28,12 +27,11 @@ impl HostRoute {
 
 impl fmt::Display for HostRoute {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "out of {}", self.link.name)?;
+        write!(f, "on {}", self.link.name)?;
         self.gateway.map_or(Ok(()), |hop| write!(f, " via {hop}"))
     }
 }
 
-/// Whether an address is the host's own.
 pub(super) fn is_own(address: IpAddr) -> bool {
     HostRoute::find(address, None).is_ok_and(|route| route.is_local)
 }

@@ -19,10 +19,7 @@ pub(super) fn walk(
     let Some((id, peer)) = sender(inspector, query)? else {
         return Ok(steps.stop(
             "sender",
-            format!(
-                "no other node has {}, so nobody would send as it",
-                query.source.address
-            ),
+            format!("{} does not belong to any other node", query.source.address),
         ));
     };
     let desired = shared.desired();
@@ -41,7 +38,7 @@ pub(super) fn walk(
         return Ok(steps.stop(
             "outer source",
             format!(
-                "{} is not in PEER_BY_ADDR (unknown-peer); `overlay audit` repairs that",
+                "{} is missing from the PEER_BY_ADDR map (unknown-peer); run `overlay audit` to repair it",
                 peer.remote
             ),
         ));
@@ -54,12 +51,12 @@ pub(super) fn walk(
     let Some(Row::Network(_, network)) = inspector.get(&Key::Network(query.network.vni))? else {
         return Ok(steps.stop(
             "network",
-            "the network is not in NETWORK (unknown-network); `overlay audit` repairs that",
+            "the network is missing from the NETWORK map (unknown-network); run `overlay audit` to repair it",
         ));
     };
     steps.pass(
         "network",
-        format!("{} is VNI {}", query.network.name, query.network.vni),
+        format!("{} has VNI {}", query.network.name, query.network.vni),
     );
     if !ipsec::explain(shared, (&peer, network.is_encrypted), false, steps) {
         return Ok(false);
@@ -68,7 +65,8 @@ pub(super) fn walk(
         let mark = shared.settings.encryption.mark.inbound(id);
         steps.pass(
             "encryption",
-            format!("taken only with the mark {mark:#010x}, which the kernel's xfrm sets on what that node encrypted"),
+            format!("accepted only with mark {mark:#010x}, which the kernel (xfrm) sets on packets encrypted \
+                 by that node"),
         );
     }
     deliver(inspector, query, steps)
@@ -119,12 +117,15 @@ fn has_program(
         ifindex: shared.summary().tunnel,
     };
     if inspector.is_attached(tunnel)? {
-        steps.pass("program", "from_tunnel takes what the kernel decapsulates");
+        steps.pass(
+            "program",
+            "from_tunnel receives the packet after the kernel decapsulates it",
+        );
         return Ok(true);
     }
     Ok(steps.stop(
         "program",
-        "neither from_underlay nor from_tunnel is attached; `overlay audit` attaches them",
+        "neither from_underlay nor from_tunnel is attached; run `overlay audit` to attach them",
     ))
 }
 
@@ -141,14 +142,14 @@ fn deliver(
     if let Some(reason) = conflict {
         return Ok(steps.stop(
             "endpoint",
-            format!("{} is cut off: {reason}", query.destination),
+            format!("{} is disconnected: {reason}", query.destination),
         ));
     }
     let Some(Row::Endpoint(_, entry)) = inspector.get(&Key::Endpoint(query.target()))? else {
         return Ok(steps.stop(
             "delivery",
             format!(
-                "{} is not in ENDPOINT (no-endpoint); `overlay audit` repairs that",
+                "{} is missing from the ENDPOINT map (no-endpoint); run `overlay audit` to repair it",
                 query.destination
             ),
         ));

@@ -26,15 +26,18 @@ pub(super) fn explain(
     match policy {
         HostPolicy::None => steps.pass(
             STEP,
-            format!("no xfrm policy selects {packets}; it takes {TUNNEL_NAME} because one selects the other direction"),
+            format!("no xfrm policy matches {packets}; the packet goes through {TUNNEL_NAME} because a policy matches \
+                 the opposite direction"),
         ),
         HostPolicy::Selects | HostPolicy::Blocks if is_encrypted => steps.note(
             STEP,
-            format!("an xfrm policy of the host selects {packets}; if it takes precedence over this network's encryption, the packet is dropped"),
+            format!("a host xfrm policy matches {packets}; if it takes precedence over this network's encryption, the \
+                 packet is dropped"),
         ),
         HostPolicy::Selects => steps.pass(
             STEP,
-            format!("an xfrm policy of the host selects {packets}, and applies as it passes {TUNNEL_NAME}; /proc/net/xfrm_stat counts what it drops"),
+            format!("a host xfrm policy matches {packets} and is applied as the packet goes through {TUNNEL_NAME}; see \
+                 /proc/net/xfrm_stat for drops"),
         ),
         HostPolicy::Blocks => {
             return steps.stop(

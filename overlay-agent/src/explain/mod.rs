@@ -1,5 +1,5 @@
-//! Explains whether a packet would arrive: walks through the maps like the BPF programs, and reports the step that
-//! decides.
+//! `overlay explain`: predicts whether a packet would arrive. Looks up the maps as the eBPF programs do, and reports
+//! each step up to the one that decides.
 
 mod delivery;
 mod egress;
@@ -19,7 +19,6 @@ use steps::Steps;
 
 use crate::shared::Shared;
 
-/// Explains what would happen to a packet.
 pub(crate) fn explain(
     shared: &Shared,
     source: &str,
@@ -32,7 +31,7 @@ pub(crate) fn explain(
         .map_err(|error| ApiError::internal(&error))?;
     if let (Ok(client), Ok(address), Some(port)) = (source.parse(), destination.parse(), port)
         && network.is_none()
-        && published::is_meant(shared, client, address)
+        && published::is_external(shared, client, address)
     {
         return published::explain(shared, &inspector, client, port.at(address));
     }
@@ -41,7 +40,7 @@ pub(crate) fn explain(
     let walked = match (&query.source.endpoint, &query.destination.endpoint) {
         (Some(_), _) => egress::walk(shared, &inspector, &query, &mut steps),
         (None, Some(_)) => ingress::walk(shared, &inspector, &query, &mut steps),
-        (None, None) => return Err(query.nobody_here()),
+        (None, None) => return Err(query.not_on_this_node()),
     };
     let arrives = walked.map_err(|error| ApiError::internal(&error))?;
     Ok(Explanation {

@@ -27,36 +27,37 @@ pub(super) fn walk(
     let network = &query.network.name;
     if inspector.get(&Key::Node(()))?.is_none() {
         let why = match &shared.summary().gateway_error {
-            Some(trouble) => trouble.clone(),
-            None => "the way out is switched off (outside.enabled)".to_owned(),
+            Some(error) => error.clone(),
+            None => "outside access is disabled (outside.enabled)".to_owned(),
         };
-        let detail = format!("nobody in {network} has {destination} (no-route), and {why}");
+        let detail = format!("no route to {destination} in network {network} (no-route): {why}");
         return Ok(steps.stop("way out", detail));
     }
     steps.pass(
         "route",
-        format!("{destination} is in no subnet of network {network}: it is outside"),
+        format!("{destination} is outside the subnets of network {network}"),
     );
     if DNS_ADDRESSES.contains(&destination)
         && query.port.is_some_and(|port| port.number == DNS_PORT)
     {
         if !shared.settings.dns.enabled {
-            return Ok(steps.stop("names", "the DNS server is switched off (dns.enabled)"));
+            return Ok(steps.stop("names", "the DNS server is disabled (dns.enabled)"));
         }
-        steps.pass("names", "this node's DNS server gets it");
+        steps.pass("names", "delivered to this node's DNS server");
         return Ok(true);
     }
     let found = inspector.get(&Key::Network(query.network.vni))?;
     if let Some(Row::Network(_, entry)) = found
         && entry.is_internal
     {
-        let detail =
-            format!("network {network} is internal (internal): only this node's DNS is reached");
+        let detail = format!(
+            "network {network} is internal, so only this node's DNS server is reachable (internal)"
+        );
         return Ok(steps.stop("way out", detail));
     }
     if inspector.get(&Key::Transit(destination))?.is_some() {
         let detail = format!(
-            "{destination} is a transit address (transit-destination): only the host uses it"
+            "{destination} is a transit address, which only the host can reach (transit-destination)"
         );
         return Ok(steps.stop("way out", detail));
     }
@@ -68,13 +69,13 @@ pub(super) fn walk(
     let Some(transit) = transit else {
         return Ok(steps.stop(
             "way out",
-            "no transit address stands for the container (no-transit-address); see outside.transit_pools",
+            "the container has no transit address (no-transit-address); check outside.transit_pools",
         ));
     };
     steps.pass(
         "way out",
         format!(
-            "into {GATEWAY_NAME}, where {transit} stands for {}",
+            "through {GATEWAY_NAME}, with {} translated to transit address {transit}",
             query.source.address
         ),
     );
@@ -92,14 +93,14 @@ fn through_host(
     let route = match HostRoute::find(destination, None) {
         Ok(route) => route,
         Err(error) => {
-            let detail = format!("the host has no way to {destination}: {error}");
+            let detail = format!("the host has no route to {destination}: {error}");
             return Ok(steps.stop("host", detail));
         }
     };
     let detail = if route.is_local {
-        format!("{destination} is this host's own address")
+        format!("{destination} is a local address of this host")
     } else {
-        format!("{route} with the host's own address (masqueraded)")
+        format!("sent {route}, masqueraded as the host's address")
     };
     steps.pass("host", detail);
     let Some(port) = query.port.map(|port| port.at(destination)) else {
@@ -112,8 +113,8 @@ fn through_host(
         return published::serve(inspector, destination, port, found, steps);
     }
     let device = (!route.is_local).then_some(route.link.name.as_str());
-    Ok(match doctor::rule_against(transit, port, device) {
-        Some(rule) => steps.stop("firewall", format!("{rule} drops it")),
+    Ok(match doctor::dropping_rule(transit, port, device) {
+        Some(rule) => steps.stop("firewall", format!("dropped by {rule}")),
         None => true,
     })
 }

@@ -5,7 +5,6 @@ use std::net::IpAddr;
 use overlay_api::ApiError;
 use overlay_model::{PortKey, Protocol};
 
-/// A destination port.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(super) struct Port {
     pub(super) protocol: Protocol,
@@ -13,7 +12,6 @@ pub(super) struct Port {
 }
 
 impl Port {
-    /// This port of an address.
     pub(super) fn at(self, address: IpAddr) -> PortKey {
         PortKey {
             address,
@@ -31,8 +29,8 @@ pub(super) fn split(text: &str) -> Result<(&str, Option<Port>), ApiError> {
         return Ok((text, None));
     };
     let port = parse(port).ok_or_else(|| {
-        ApiError::bad_request(format!("`{port}` in {text} is no port"))
-            .with_help("write one like 80, 53/udp or 5000/sctp")
+        ApiError::bad_request(format!("invalid port `{port}` in {text}"))
+            .with_help("specify a port such as 80, 53/udp or 5000/sctp")
     })?;
     Ok((host.trim_matches(['[', ']']), Some(port)))
 }
@@ -54,7 +52,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_port_is_told_from_an_address() {
+    fn a_port_is_split_from_its_host() {
         for (text, host, protocol, number) in [
             ("192.0.2.1:80", "192.0.2.1", Protocol::Tcp, 80),
             ("[::1]:53/udp", "::1", Protocol::Udp, 53),

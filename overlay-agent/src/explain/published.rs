@@ -12,14 +12,14 @@ use overlay_model::{Place, PortEntry, PortKey};
 use super::{
     host,
     host::HostRoute,
-    query::{networks_around, no_common_family},
+    query::{networks_containing, no_common_family},
     service,
     steps::Steps,
 };
 use crate::shared::Shared;
 
-/// Whether a packet between these addresses is that of a client outside, and not that of a container.
-pub(super) fn is_meant(shared: &Shared, client: IpAddr, address: IpAddr) -> bool {
+/// Whether a packet between these addresses comes from an external client rather than from a container.
+pub(super) fn is_external(shared: &Shared, client: IpAddr, address: IpAddr) -> bool {
     let is_endpoint = |vni| {
         shared
             .directory()
@@ -29,12 +29,13 @@ pub(super) fn is_meant(shared: &Shared, client: IpAddr, address: IpAddr) -> bool
             })
             .is_some()
     };
-    let is_inside = networks_around(shared, client).into_iter().any(is_endpoint)
-        || !networks_around(shared, address).is_empty();
+    let is_inside = networks_containing(shared, client)
+        .into_iter()
+        .any(is_endpoint)
+        || !networks_containing(shared, address).is_empty();
     host::is_own(address) || !is_inside
 }
 
-/// Explains a packet of a client outside.
 pub(super) fn explain(
     shared: &Shared,
     inspector: &KernelInspector,
@@ -45,13 +46,13 @@ pub(super) fn explain(
         return Err(no_common_family());
     }
     let mut steps = Steps::default();
-    let found = walk(shared, inspector, client, port, &mut steps);
-    let found = found.map_err(|error| ApiError::internal(&error))?;
+    let found = walk(shared, inspector, client, port, &mut steps)
+        .map_err(|error| ApiError::internal(&error))?;
     let desired = shared.desired();
     let network = found.and_then(|entry| desired.network_by_vni(entry.vni));
     Ok(Explanation {
         source: client.to_string(),
-        destination: format!("port {}/{} of {}", port.port, port.protocol, port.address),
+        destination: format!("port {}/{} on {}", port.port, port.protocol, port.address),
         network: network.map_or_else(String::new, |known| known.network.name.clone()),
         arrives: found.is_some(),
         steps: steps.into_vec(),
@@ -68,16 +69,18 @@ fn walk(
 ) -> Result<Option<PortEntry>, PortError> {
     let address = port.address;
     if !host::is_own(address) {
-        let detail = format!("{address} is not this host's; ask on the node that has it");
+        let detail = format!(
+            "{address} is not a local address of this host; run this command on the node that has it"
+        );
         steps.stop("address", detail);
         return Ok(None);
     }
     steps.pass(
         "address",
-        format!("{address} is this host's, by its routing table `local`"),
+        format!("{address} is a local address of this host (routing table `local`)"),
     );
     let Some(published) = find(inspector, port)? else {
-        let detail = format!("{port} is not published: the host itself gets the packet");
+        let detail = format!("{port} is not published, so the packet goes to the host itself");
         steps.stop("port", detail);
         return Ok(None);
     };
@@ -86,10 +89,10 @@ fn walk(
     }
     let (_, entry) = published;
     note_stand_in(shared, client, &entry, steps);
-    Ok(has_way_back(inspector, client, address, steps)?.then_some(entry))
+    Ok(has_return_route(inspector, client, address, steps)?.then_some(entry))
 }
 
-/// The published port or range that has a port.
+/// The published port or range that contains a port.
 pub(super) fn find(
     inspector: &KernelInspector,
     port: PortKey,
@@ -97,16 +100,16 @@ pub(super) fn find(
     let mut published = Vec::new();
     inspector.rows(Table::Port, &mut |row| {
         if let Row::Port(key, entry) = row
-            && has(&key, &port)
+            && contains(&key, &port)
         {
             published.push((key, entry));
         }
     })?;
-    // As for the programs, a port of its own comes before a range.
+    // As in the eBPF programs, a single port takes precedence over a range.
     Ok(published.into_iter().min_by_key(|(key, _)| key.is_range()))
 }
 
-/// Whether a task takes a client's packet for a published port.
+/// Whether a task accepts a client's packet for a published port.
 pub(super) fn serve(
     inspector: &KernelInspector,
     client: IpAddr,
@@ -116,7 +119,7 @@ pub(super) fn serve(
 ) -> Result<bool, PortError> {
     steps.pass("port", format!("{key} is published"));
     if !entry.is_restricted {
-        steps.pass("client", "everybody may use it");
+        steps.pass("client", "all clients are allowed");
     } else if !is_allowed(inspector, client, key, steps)? {
         return Ok(false);
     }
@@ -129,7 +132,7 @@ pub(super) fn serve(
         return Ok(steps.stop("task", service::NO_TASK));
     }
     let target = entry.target.wrapping_add(port.port.wrapping_sub(key.port));
-    steps.pass("task", format!("it goes to port {target} of a task"));
+    steps.pass("task", format!("forwarded to port {target} of a task"));
     Ok(true)
 }
 
@@ -155,10 +158,15 @@ fn is_allowed(
         all.join(", ")
     };
     if !allowed.iter().any(|clients| clients.contains(&client)) {
-        let detail = format!("only {all} may use it, not {client} (client-not-allowed)");
+        let detail = format!(
+            "{client} is not allowed (client-not-allowed); the port is restricted to {all}"
+        );
         return Ok(steps.stop("client", detail));
     }
-    steps.pass("client", format!("{client} may use it, as all of {all}"));
+    steps.pass(
+        "client",
+        format!("{client} is allowed; the port is restricted to {all}"),
+    );
     Ok(true)
 }
 
@@ -175,13 +183,15 @@ fn note_stand_in(shared: &Shared, client: IpAddr, entry: &PortEntry, steps: &mut
             STAND_IN_IPV6
         });
         let name = &known.network.name;
-        let detail = format!("{client} is also in network {name}, so the task sees {stand_in}");
+        let detail = format!(
+            "{client} is also in a subnet of network {name}, so the task sees {stand_in} as the source"
+        );
         steps.note("source", detail);
     }
 }
 
 /// Whether the host has a route to the client, and a program at the device of that route.
-fn has_way_back(
+fn has_return_route(
     inspector: &KernelInspector,
     client: IpAddr,
     address: IpAddr,
@@ -197,7 +207,7 @@ fn has_way_back(
             return Ok(steps.stop("way back", detail));
         }
     };
-    steps.pass("way back", format!("answers go {route}"));
+    steps.pass("way back", format!("replies are sent {route}"));
     let (ifindex, device) = (route.link.ifindex, &route.link.name);
     for program in [Program::FromUnderlay, Program::FromLayer3] {
         if inspector.is_attached(Hook { program, ifindex })? {
@@ -206,12 +216,12 @@ fn has_way_back(
             return Ok(true);
         }
     }
-    let detail = format!("no program is attached to {device}; `overlay audit` attaches it");
+    let detail = format!("no program is attached to {device}; run `overlay audit` to attach it");
     Ok(steps.stop("program", detail))
 }
 
-/// Whether a published port or range has this port of an address.
-fn has(key: &PortKey, port: &PortKey) -> bool {
+/// Whether a published port or range contains this address and port.
+fn contains(key: &PortKey, port: &PortKey) -> bool {
     let is_there = key.address == port.address
         || key.address.is_unspecified() && key.address.is_ipv4() == port.address.is_ipv4();
     is_there && key.protocol == port.protocol && key.ports().contains(&port.port)
@@ -233,9 +243,9 @@ mod tests {
             ..parse("0.0.0.0:8000").unwrap()
         };
 
-        assert!(has(&range, &parse("192.0.2.1:8010").unwrap()));
-        assert!(!has(&range, &parse("192.0.2.1:8011").unwrap()));
-        assert!(!has(&range, &parse("[::1]:8010").unwrap()));
-        assert!(!has(&range, &parse("192.0.2.1:8010/udp").unwrap()));
+        assert!(contains(&range, &parse("192.0.2.1:8010").unwrap()));
+        assert!(!contains(&range, &parse("192.0.2.1:8011").unwrap()));
+        assert!(!contains(&range, &parse("[::1]:8010").unwrap()));
+        assert!(!contains(&range, &parse("192.0.2.1:8010/udp").unwrap()));
     }
 }

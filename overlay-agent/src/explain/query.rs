@@ -16,7 +16,6 @@ use crate::shared::{Ambiguous, Shared};
 /// Source or destination of a packet.
 #[derive(Clone, Debug)]
 pub(super) struct Party {
-    /// Its address.
     pub(super) address: IpAddr,
     /// Its endpoint, if it is on this node.
     pub(super) endpoint: Option<Arc<Attachment>>,
@@ -34,13 +33,9 @@ impl fmt::Display for Party {
 /// The packet to explain.
 #[derive(Clone, Debug)]
 pub(super) struct Query {
-    /// The network.
     pub(super) network: Network,
-    /// Who sends.
     pub(super) source: Party,
-    /// Who should receive.
     pub(super) destination: Party,
-    /// At which port, if that is said.
     pub(super) port: Option<Port>,
 }
 
@@ -56,7 +51,7 @@ enum Reference<'a> {
 }
 
 impl Query {
-    /// Resolves both arguments. Each name that DNS has answered is a step.
+    /// Resolves both arguments. Each DNS lookup adds a step.
     pub(super) fn resolve(
         shared: &Shared,
         (source, destination): (&str, &str),
@@ -77,12 +72,12 @@ impl Query {
     }
 
     /// The error if neither side is on this node.
-    pub(super) fn nobody_here(&self) -> ApiError {
+    pub(super) fn not_on_this_node(&self) -> ApiError {
         ApiError::bad_request(format!(
             "neither {} nor {} is on this node in network {}",
             self.source, self.destination, self.network.name
         ))
-        .with_help("ask on the node that has one of them")
+        .with_help("run this command on the node that hosts the source or the destination")
     }
 
     /// The destination in its network.
@@ -95,7 +90,7 @@ impl Query {
 }
 
 impl<'a> Reference<'a> {
-    /// The name of an endpoint of this node comes first, then what DNS answers to `sender`, then the start of an identifier.
+    /// Tries a local endpoint's name first, then DNS as `sender` sees it, then an endpoint ID prefix.
     fn parse(shared: &Shared, text: &'a str, sender: Option<&Self>) -> Result<Self, ApiError> {
         if let Ok(address) = text.parse() {
             return Ok(Self::Address(address));
@@ -111,10 +106,8 @@ impl<'a> Reference<'a> {
             return Ok(name);
         }
         let found = found.map_err(|Ambiguous| {
-            ApiError::bad_request(format!(
-                "more than one endpoint's identifier begins with {text}"
-            ))
-            .with_help("give more of it, or the endpoint's name")
+            ApiError::bad_request(format!("multiple endpoints found with ID prefix {text}"))
+                .with_help("use a longer prefix or the endpoint name")
         })?;
         if !found.is_empty() {
             return Ok(Self::Endpoints(text, found));
@@ -124,9 +117,11 @@ impl<'a> Reference<'a> {
         let name = Self::by_dns(shared, text, all.collect())?;
         name.or_else(|| Self::outside(text)).ok_or_else(|| {
             ApiError::not_found(format!(
-                "there is no endpoint {text} on this node, and DNS does not know the name"
+                "{text} not found: it is neither an endpoint on this node nor a known DNS name"
             ))
-            .with_help("give the address; `overlay endpoint ls --all` lists them")
+            .with_help(
+                "specify an IP address; run `overlay endpoint ls --all` to list endpoint addresses",
+            )
         })
     }
 
@@ -144,8 +139,10 @@ impl<'a> Reference<'a> {
             }
         }
         if places.as_ref().is_some_and(Vec::is_empty) {
-            let problem = format!("{text} has no address: its service has no running task");
-            return Err(ApiError::not_found(problem).with_help("see `overlay service ps`"));
+            let problem = format!("{text} has no address: the service has no running tasks");
+            return Err(
+                ApiError::not_found(problem).with_help("run `overlay service ps` for details")
+            );
         }
         Ok(places.map(|places| Self::Name(text, places)))
     }
@@ -162,7 +159,7 @@ impl<'a> Reference<'a> {
     /// Networks in which it may be.
     fn networks(&self, shared: &Shared) -> BTreeSet<Vni> {
         match self {
-            Self::Address(address) => networks_around(shared, *address),
+            Self::Address(address) => networks_containing(shared, *address),
             Self::Endpoints(_, all) => all.iter().map(|endpoint| endpoint.vni).collect(),
             Self::Name(_, places) => places.iter().map(|place| place.vni).collect(),
             Self::Outside(..) => BTreeSet::new(),
@@ -184,8 +181,9 @@ impl<'a> Reference<'a> {
             Self::Outside(name, addresses) => (name, addresses.clone()),
         };
         if addresses.is_empty() {
-            let problem = format!("{name} is not in network {}", network.name);
-            return Err(ApiError::not_found(problem).with_help("attach both to one network"));
+            let problem = format!("{name} is not attached to network {}", network.name);
+            return Err(ApiError::not_found(problem)
+                .with_help("attach the source and the destination to the same network"));
         }
         Ok(addresses)
     }
@@ -208,20 +206,22 @@ impl<'a> Reference<'a> {
         let mut endpoint = shared.directory().at(Place { vni, address }).cloned();
         match self {
             Self::Address(_) => {}
-            // An endpoint that is cut off is not found by its address.
+            // A disconnected endpoint is not found by its address.
             Self::Endpoints(_, all) => endpoint = all.iter().find(|it| it.vni == vni).cloned(),
-            Self::Name(name, _) => steps.pass("name", format!("{name} is {address}{others}")),
+            Self::Name(name, _) => {
+                steps.pass("name", format!("{name} resolves to {address}{others}"))
+            }
             Self::Outside(name, _) => steps.pass(
                 "name",
-                format!("for the host's resolver, {name} is {address}{others}"),
+                format!("the host resolves {name} to {address}{others}"),
             ),
         }
         Ok(Party { address, endpoint })
     }
 }
 
-/// The networks of this node that have an address in a subnet.
-pub(super) fn networks_around(shared: &Shared, address: IpAddr) -> BTreeSet<Vni> {
+/// The networks on this node whose subnets contain the address.
+pub(super) fn networks_containing(shared: &Shared, address: IpAddr) -> BTreeSet<Vni> {
     let desired = shared.desired();
     let all = desired.networks.iter().map(|known| &known.network);
     let around = all.filter(|network| network.subnet_of(address).is_some());
@@ -238,8 +238,8 @@ fn find_network(
     if let Some(name) = network {
         let found = desired.network(name).map(|known| known.network.clone());
         return found.ok_or_else(|| {
-            ApiError::not_found(format!("there is no network {name}"))
-                .with_help("`overlay network ls` lists them")
+            ApiError::not_found(format!("network {name} not found"))
+                .with_help("run `overlay network ls` to list networks")
         });
     }
     let (mine, theirs) = (source.networks(shared), destination.networks(shared));
@@ -254,8 +254,8 @@ fn find_network(
     }
     .map(|known| known.network.clone())
     .ok_or_else(|| {
-        ApiError::bad_request("it is not clear which network is meant")
-            .with_help("say it with --network")
+        ApiError::bad_request("could not determine which network to use")
+            .with_help("specify one with --network")
     })
 }
 
@@ -276,6 +276,6 @@ fn family(
 
 /// The error if one side only has IPv4, and the other one IPv6.
 pub(super) fn no_common_family() -> ApiError {
-    ApiError::bad_request("the two have no address of the same family in that network")
-        .with_help("give two IPv4 or two IPv6 addresses")
+    ApiError::bad_request("the source and the destination have no address family in common")
+        .with_help("specify two IPv4 addresses or two IPv6 addresses")
 }

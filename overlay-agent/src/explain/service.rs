@@ -1,4 +1,4 @@
-//! A packet for a service's virtual address.
+//! A packet for a service's virtual IP.
 
 use overlay_datapath::{
     bpf::KernelInspector,
@@ -8,11 +8,10 @@ use overlay_model::VipEntry;
 
 use super::{query::Query, steps::Steps};
 
-/// Why a service refuses a packet.
 pub(super) const NO_TASK: &str =
-    "no task takes new flows (no-backend); `overlay service ps` says why";
+    "no task is accepting connections (no-backend); run `overlay service ps` for details";
 
-/// What is behind the destination, if it is a virtual address.
+/// The destination's entry, if it is a virtual IP.
 pub(super) fn at(
     inspector: &KernelInspector,
     query: &Query,
@@ -24,7 +23,7 @@ pub(super) fn at(
     })
 }
 
-/// Whether a task takes the packet.
+/// Whether a task accepts the packet.
 pub(super) fn walk(
     inspector: &KernelInspector,
     query: &Query,
@@ -44,14 +43,14 @@ pub(super) fn walk(
     if vip.ring.size == 0 {
         return Ok(steps.stop(
             "service",
-            format!("{address} is a service's, of which {NO_TASK}"),
+            format!("{address} is a service's virtual IP, but {NO_TASK}"),
         ));
     }
     tasks.sort_unstable();
     steps.pass(
         "service",
         format!(
-            "{address} is a service's; it goes to one of {}",
+            "{address} is a service's virtual IP, load balanced to {}",
             tasks.join(", ")
         ),
     );

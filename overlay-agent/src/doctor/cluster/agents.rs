@@ -1,71 +1,73 @@
-//! What agents report of themselves: clocks, versions, and copies of a node. A manager knows this of nodes that have
-//! contacted it, and every node knows it of managers.
+//! What agents report about themselves: clocks, versions, and duplicate nodes. A manager has the reports of the nodes
+//! that have contacted it, and every node has those of the managers.
 
 use overlay_api::types::Check;
 use overlay_cluster::service::DuplicateNode;
 
-use super::{KnownNode, Report, list, span};
+use super::{KnownNode, Report, duration, list};
 use crate::doctor::{fail, ok, warn};
 
 /// Seconds by which clocks may differ; a slow path to a manager adds to it.
 const MAX_CLOCK_OFFSET: u64 = 5;
 
-/// Machines that are copies of a node.
+/// Machines that share a node's identity.
 pub(super) fn copies(report: &Report) -> Vec<Check> {
     const NAME: &str = "copies";
+    const REMEDY: &str =
+        "run `overlay swarm leave --force` on each duplicate, then join it to the swarm again";
     let duplicates = report
         .managing
         .iter()
         .flat_map(|managing| &managing.duplicates);
-    let reported = duplicates.map(|duplicates| {
-        let DuplicateNode {
-            node,
-            original,
-            copies,
-        } = duplicates;
-        let node = report.name(*node);
-        match original {
-            Some(original) => fail(
-                NAME,
-                format!(
-                    "{} is a copy of node {node}, which is at {original}",
-                    list(copies)
+    duplicates
+        .map(|duplicates| {
+            let DuplicateNode {
+                node,
+                original,
+                copies,
+            } = duplicates;
+            let node = report.name(*node);
+            match original {
+                Some(original) => fail(
+                    NAME,
+                    format!(
+                        "node {node} at {original} is duplicated at {}",
+                        list(copies)
+                    ),
+                    REMEDY,
                 ),
-                "`overlay swarm leave --force` on the copy, then join from there",
-            ),
-            None => fail(
-                NAME,
-                format!("{} are one and the same node {node}", list(copies)),
-                "`overlay swarm leave --force` on the copy, then join from there",
-            ),
-        }
-    });
-    reported.collect()
+                None => fail(
+                    NAME,
+                    format!("{} share the identity of node {node}", list(copies)),
+                    REMEDY,
+                ),
+            }
+        })
+        .collect()
 }
 
-/// Whether the clocks agree.
 pub(super) fn clocks(report: &Report) -> Check {
     const NAME: &str = "clocks";
-    const SET: &str = "an NTP client keeps it right";
+    const USE_NTP: &str = "run an NTP client to keep it synchronised";
     let reported: Vec<(&str, i64)> = report
         .others()
-        .filter_map(|node| Some((node.name.as_str(), node.word.as_ref()?.ahead?)))
+        .filter_map(|node| Some((node.name.as_str(), node.agent.as_ref()?.ahead?)))
         .collect();
-    let is_apart = |(_, ahead): &&(&str, i64)| ahead.unsigned_abs() > MAX_CLOCK_OFFSET;
-    let deviating: Vec<&(&str, i64)> = reported.iter().filter(is_apart).collect();
+    let is_skewed = |(_, ahead): &&(&str, i64)| ahead.unsigned_abs() > MAX_CLOCK_OFFSET;
+    let deviating: Vec<&(&str, i64)> = reported.iter().filter(is_skewed).collect();
     if deviating.is_empty() {
         let names = reported.iter().map(|(name, _)| *name);
         return ok(
             NAME,
             agreement(
                 report,
-                &format!("within {MAX_CLOCK_OFFSET} s of this node's on"),
+                &format!("this node is within {MAX_CLOCK_OFFSET} s of"),
                 names,
             ),
         );
     }
     let describe = |ahead: i64| {
-        let by = span(ahead.unsigned_abs());
+        let by = duration(ahead.unsigned_abs());
         let side = if ahead > 0 { "ahead of" } else { "behind" };
         (by, side)
     };
@@ -79,29 +81,32 @@ pub(super) fn clocks(report: &Report) -> Check {
     if let Some(others) = majority(true).or_else(|| majority(false))
         && let Some((_, ahead)) = others.first()
     {
-        // This node's clock is wrong rather than most others.
+        // Most other clocks are off in the same direction, so this node's is probably the wrong one.
         let (by, side) = describe(-ahead);
         let names = list(others.iter().map(|(name, _)| name));
-        let detail = format!("this node's is {by} {side} those of {names}");
-        return warn(NAME, detail, format!("set it; {SET}"));
+        let detail = format!("this node is {by} {side} {names}");
+        return warn(
+            NAME,
+            detail,
+            format!("correct this node's clock, and {USE_NTP}"),
+        );
     }
     let reported = deviating.iter().map(|(name, ahead)| {
         let (by, side) = describe(*ahead);
-        format!("that of {name} is {by} {side} this node's")
+        format!("{name} is {by} {side} this node")
     });
     warn(
         NAME,
         list(reported),
-        format!("set the one that is wrong; {SET}"),
+        format!("correct whichever clock is wrong, and {USE_NTP}"),
     )
 }
 
-/// Whether all agents are of one version.
 pub(super) fn versions(report: &Report) -> Check {
     const NAME: &str = "versions";
     let others = report
         .others()
-        .filter_map(|node| Some((node.name.as_str(), node.word.as_ref()?.version.as_deref())));
+        .filter_map(|node| Some((node.name.as_str(), node.agent.as_ref()?.version.as_deref())));
     let own = ("this node", Some(report.version.as_str()));
     let all: Vec<(&str, Option<&str>)> = std::iter::once(own).chain(others).collect();
     let newest = all
@@ -118,18 +123,18 @@ pub(super) fn versions(report: &Report) -> Check {
         let names = all[1..].iter().map(|(name, _)| *name);
         return ok(
             NAME,
-            agreement(report, &format!("{newest} here and on"), names),
+            agreement(report, &format!("{newest} on this node and on"), names),
         );
     }
     let reported = older.iter().map(|(name, version)| match version {
-        Some(version) => format!("{name} has {version}"),
-        None => format!("{name} has an older one, which does not say its number"),
+        Some(version) => format!("{name} runs {version}"),
+        None => format!("{name} runs an unknown older version"),
     });
     warn(
         NAME,
-        format!("{newest} is not everywhere: {}", list(reported)),
+        format!("not all nodes run {newest}: {}", list(reported)),
         format!(
-            "finish the upgrade: install {newest} there and start the agent anew, node after node"
+            "finish the upgrade: install {newest} on each outdated node and restart its agent, one node at a time"
         ),
     )
 }
@@ -140,21 +145,24 @@ fn numbers(version: &str) -> Vec<u64> {
     parts.map_while(|part| part.parse().ok()).collect()
 }
 
-/// What holds for these nodes, and the nodes of which it is not known.
+/// Describes the nodes that agree, and names those that have not reported.
 fn agreement<'a>(report: &Report, what: &str, names: impl Iterator<Item = &'a str>) -> String {
     let names: Vec<&str> = names.collect();
     if names.is_empty() {
         return match report.members().count() {
-            1 => "this one alone".to_owned(),
-            _ => "no other node has said anything to this one yet".to_owned(),
+            1 => "this is the only node".to_owned(),
+            _ => "no other node has reported to this node yet".to_owned(),
         };
     }
-    let unknown: Vec<&KnownNode> = report.others().filter(|node| node.word.is_none()).collect();
+    let unknown: Vec<&KnownNode> = report
+        .others()
+        .filter(|node| node.agent.is_none())
+        .collect();
     let agreed = format!("{what} {}", list(&names));
-    // Workers ask managers, never each other.
+    // Workers contact only managers, never each other.
     if unknown.is_empty() || report.managing.is_none() {
         return agreed;
     }
     let unknown = list(unknown.iter().map(|node| &node.name));
-    format!("{agreed}; not known of {unknown}, which asked other managers")
+    format!("{agreed}; unknown for {unknown} (connected to other managers)")
 }

@@ -1,4 +1,4 @@
-//! Managers: whether enough of them answer each other and this node.
+//! Managers: quorum, reachability from this node, and replication of the Raft log.
 
 use std::time::Duration;
 
@@ -6,8 +6,11 @@ use overlay_api::types::{Check, NodeState};
 use overlay_cluster::consensus::Participant;
 use overlay_model::{NodeId, Role};
 
-use super::{KnownNode, ManagerReport, PortState, Report, any_of, list, span};
-use crate::doctor::{fail, failure, ok, warn};
+use super::{KnownNode, ManagerReport, PortState, Report, any_of, duration, list};
+use crate::{
+    advice::restart_agent,
+    doctor::{count, fail, failure, ok, warn},
+};
 
 const NAME: &str = "managers";
 const LOG: &str = "manager log";
@@ -18,43 +21,42 @@ const MAX_LAG: u64 = 500;
 /// Longest normal time without an answer to the leader, which contacts every manager several times a second.
 const MAX_SILENCE: Duration = Duration::from_secs(10);
 
-/// Whether the managers have a majority and a leader, and each of them takes part.
 pub(super) fn findings(report: &Report) -> Vec<Check> {
     if let Some(fault) = &report.manager_fault {
         return vec![failure(LOG, fault.clone())];
     }
     let mut checks = Vec::from_iter(match &report.managing {
-        Some(managing) => Some(majority(report, managing)),
-        None => answers(report),
+        Some(managing) => Some(quorum(report, managing)),
+        None => updates(report),
     });
     checks.extend(ports(report));
     checks.extend(log(report));
     checks
 }
 
-fn majority(report: &Report, managing: &ManagerReport) -> Check {
+fn quorum(report: &Report, managing: &ManagerReport) -> Check {
     let voters = voters(report, managing);
     let total = voters.len();
-    let away = away(&voters, KnownNode::takes_no_part);
+    let away = away(&voters, KnownNode::is_unavailable);
     let (present, needed) = (total - away.len(), total / 2 + 1);
-    let answer = if present == 1 { "answers" } else { "answer" };
     let Some(leader) = managing.leader else {
-        return majority_lost(total, &away, "here").unwrap_or_else(|| {
+        return quorum_lost(total, &away, "on this manager").unwrap_or_else(|| {
             warn(
                 NAME,
-                format!("{present} of {total} {answer}, but none of them leads at this moment"),
-                "they choose a leader within seconds; if they do not, let them reach each other at TCP port 2377",
+                format!("{present} of {total} available, but there is currently no leader"),
+                "wait a few seconds for an election; if no leader is elected, make sure the managers can reach each \
+                 other on TCP port 2377",
             )
         });
     };
     let leader = report.name(leader);
     if total == 1 {
-        let alone = format!("{leader} alone");
+        let alone = format!("{leader} is the only manager");
         return match report.others().count() {
             0 => ok(NAME, alone),
             _ => ok(
                 NAME,
-                alone + "; while it is away, nothing can be changed in the swarm",
+                alone + "; the swarm cannot be changed while it is down",
             ),
         };
     }
@@ -63,32 +65,34 @@ fn majority(report: &Report, managing: &ManagerReport) -> Check {
         return warn(
             NAME,
             format!(
-                "{present} of {total} {answer}, led by {leader}: if one more goes, nothing can be changed in the swarm"
+                "{present} of {total} available, leader is {leader}; if one more fails, the swarm cannot be changed"
             ),
             bring_back(&away, away.len()),
         );
     }
+    let tolerated = count(spare as u64, "failure");
     let more = one_more(report);
     let less = voters.iter().find(|voter| voter.name != leader);
     let less = less.map_or(leader.as_str(), |voter| voter.name.as_str());
     if total == 2 {
         return warn(
             NAME,
-            format!(
-                "2, led by {leader}: while one of them is away, nothing can be changed in the swarm"
-            ),
-            format!("have 3, of which one may be away: {more}"),
+            format!("2 managers, leader is {leader}; if either fails, the swarm cannot be changed"),
+            format!("add a third manager to tolerate one failure: {more}"),
         );
     }
     if total.is_multiple_of(2) {
         let odd = total - 1;
         return warn(
             NAME,
-            format!("{total}, led by {leader}: {spare} may be away, no more than of {odd}"),
-            format!("have an odd number: {more}, or `overlay node demote {less}`"),
+            format!(
+                "{total} managers, leader is {leader}; can tolerate {tolerated}, no more than with {odd} managers"
+            ),
+            format!("use an odd number of managers: {more}, or run `overlay node demote {less}`"),
         );
     }
-    let detail = format!("{present} of {total} {answer}, led by {leader}; {spare} may be away");
+    let detail =
+        format!("{present} of {total} available, leader is {leader}; can tolerate {tolerated}");
     ok(NAME, detail)
 }
 
@@ -100,45 +104,47 @@ fn away<'a>(managers: &[&'a KnownNode], is_away: fn(&KnownNode) -> bool) -> Vec<
         .collect()
 }
 
-/// How to get `count` of these managers back.
-fn bring_back(away: &[&KnownNode], count: usize) -> String {
+/// How to get `needed` of these managers back.
+fn bring_back(away: &[&KnownNode], needed: usize) -> String {
     let names = away.iter().map(|manager| &manager.name);
-    let which = match count {
-        _ if count == away.len() => list(names),
+    let which = match needed {
+        _ if needed == away.len() => list(names),
         1 => any_of(names),
         more => format!("{more} of {}", list(names)),
     };
     if away.iter().all(|manager| manager.is_away()) {
-        format!("start {which} again")
+        format!("bring {which} back online")
     } else {
-        format!("start or repair {which} (`overlay doctor` there says how)")
+        format!("start or repair {which} (run `overlay doctor` there for details)")
     }
 }
 
-/// Fails if some managers answer, but no majority. `survivor`: where a manager is that could go on alone.
-fn majority_lost(total: usize, away: &[&KnownNode], survivor: &str) -> Option<Check> {
-    const CONSEQUENCES: &str = "networks, services and nodes cannot be changed. Traffic and names go on, and so do new \
-                          containers within this node's leases";
+/// Fails if some managers are available, but too few for a quorum. `survivor` says where to recover the swarm.
+fn quorum_lost(total: usize, away: &[&KnownNode], survivor: &str) -> Option<Check> {
+    const CONSEQUENCES: &str = "networks, services and nodes cannot be changed; traffic and DNS keep working, and \
+                                new containers can start within this node's leases";
     let (present, needed) = (total - away.len(), total / 2 + 1);
-    let answer = if present == 1 { "answers" } else { "answer" };
     if present == 0 || present >= needed {
         return None;
     }
     let start = bring_back(away, needed - present);
     Some(fail(
         NAME,
-        format!("{present} of {total} {answer}, and {needed} must: {CONSEQUENCES}"),
+        format!("no quorum ({present} of {total} available, {needed} required): {CONSEQUENCES}"),
         format!(
-            "{start}, or let this host reach them; if they are lost for ever, `overlay swarm init \
-             --force-new-cluster` {survivor} goes on with that manager alone"
+            "{start}, or restore connectivity from this host; if the quorum is lost permanently, run `overlay swarm \
+             init --force-new-cluster` {survivor} to continue with it as the only manager"
         ),
     ))
 }
 
 /// The voters; until this manager knows them, all managers.
 fn voters<'a>(report: &'a Report, managing: &ManagerReport) -> Vec<&'a KnownNode> {
-    let known = report.nodes.iter();
-    let known: Vec<&KnownNode> = known.filter(|node| managing.counts_on(node)).collect();
+    let known: Vec<&KnownNode> = report
+        .nodes
+        .iter()
+        .filter(|node| managing.is_voter(node))
+        .collect();
     if known.is_empty() {
         report.managers().collect()
     } else {
@@ -147,10 +153,10 @@ fn voters<'a>(report: &'a Report, managing: &ManagerReport) -> Vec<&'a KnownNode
 }
 
 impl ManagerReport {
-    /// Whether a node is a voter.
-    fn counts_on(&self, node: &KnownNode) -> bool {
-        let mut voters = self.voters.iter();
-        voters.any(|voter| voter.id == node.id && voter.votes)
+    fn is_voter(&self, node: &KnownNode) -> bool {
+        self.voters
+            .iter()
+            .any(|voter| voter.id == node.id && voter.votes)
     }
 }
 
@@ -158,36 +164,36 @@ impl ManagerReport {
 fn one_more(report: &Report) -> String {
     let is_free = |node: &&KnownNode| node.role == Role::Worker && node.state == NodeState::Ready;
     match report.members().find(is_free) {
-        Some(worker) => format!("`overlay node promote {}`", worker.name),
-        None => "`overlay swarm join-token manager` shows how another host joins as one".to_owned(),
+        Some(worker) => format!("run `overlay node promote {}`", worker.name),
+        None => "run `overlay swarm join-token manager` to get the join command for another host"
+            .to_owned(),
     }
 }
 
-/// Whether any manager sends this worker updates. No check if the managers do not know this node.
-fn answers(report: &Report) -> Option<Check> {
+/// Whether any manager sends updates to this node. No check if the managers do not know it.
+fn updates(report: &Report) -> Option<Check> {
     let managers: Vec<&KnownNode> = report.managers().collect();
     // A manager that sends updates has a leader, whatever this worker sees of the others.
-    let is_led = managers
+    let has_quorum = managers
         .iter()
         .any(|manager| manager.port == Some(PortState::Open));
     let away = away(
         &managers,
-        if is_led {
+        if has_quorum {
             KnownNode::is_away
         } else {
-            KnownNode::takes_no_part
+            KnownNode::is_unavailable
         },
     );
-    if let Some(check) = majority_lost(managers.len(), &away, "on one that is left") {
+    if let Some(check) = quorum_lost(managers.len(), &away, "on a remaining manager") {
         return Some(check);
     }
     let ports = managers.iter().copied().filter_map(with_port);
     let ports: Vec<(&KnownNode, &PortState)> = ports.collect();
-    let total = ports.len();
     let open = ports.iter().filter(|(_, port)| **port == PortState::Open);
     let open: Vec<&str> = open.map(|(manager, _)| manager.name.as_str()).collect();
     if !open.is_empty() {
-        return Some(ok(NAME, format!("this worker hears from {}", list(open))));
+        return Some(ok(NAME, format!("receiving updates from {}", list(open))));
     }
     if ports.iter().any(|(_, port)| **port == PortState::Unknown) {
         return None;
@@ -199,24 +205,25 @@ fn answers(report: &Report) -> Option<Check> {
     if let Some((manager, why)) = busy {
         return Some(fail(
             NAME,
-            format!("{manager} answers, but sends this worker no updates: {why}"),
-            format!("`overlay doctor` on {manager} says more; traffic and names go on meanwhile"),
+            format!("{manager} is reachable but is not sending updates to this node: {why}"),
+            format!("run `overlay doctor` on {manager} for details; traffic and DNS keep working"),
         ));
     }
     let why = ports.iter().find_map(|(_, port)| closed(port));
     let why = why.map(|why| format!(": {why}")).unwrap_or_default();
     Some(fail(
         NAME,
-        format!("none of {total} sends this worker updates{why}"),
-        "start one, or let this host reach TCP port 2377 there; if one runs, `overlay doctor` there says more; traffic and names go on meanwhile",
+        format!("no manager is sending updates to this node{why}"),
+        "start a manager, or allow this host to reach one on TCP port 2377; if one is running, run `overlay doctor` \
+         there for details; traffic and DNS keep working",
     ))
 }
 
-/// Managers that run, but do not answer this node.
+/// Managers that are running, but unreachable from this node.
 fn ports(report: &Report) -> Option<Check> {
     let ports: Vec<(&KnownNode, &PortState)> = report.managers().filter_map(with_port).collect();
-    let hears = ports.iter().any(|(_, port)| **port == PortState::Open);
-    if report.managing.is_none() && !hears {
+    let is_connected = ports.iter().any(|(_, port)| **port == PortState::Open);
+    if report.managing.is_none() && !is_connected {
         // Another check reports that this worker gets no updates.
         return None;
     }
@@ -230,9 +237,9 @@ fn ports(report: &Report) -> Option<Check> {
         .map(|(manager, why)| format!("{} at {}: {why}", manager.name, manager.control));
     Some(warn(
         "manager ports",
-        format!("this node cannot ask {}", list(details)),
+        format!("could not reach {}", list(details)),
         format!(
-            "let this host reach {}; if it does, the agent's log on {} says more",
+            "allow this host to reach {}; if it already can, check the agent's log on {}",
             first.control, first.name
         ),
     ))
@@ -255,10 +262,10 @@ fn log(report: &Report) -> Vec<Check> {
         return Vec::new();
     };
     if let Some(fault) = &managing.fault {
-        let remedy = "free or repair its disk; it tries again every second";
+        let remedy = "free up space or repair the disk; the agent retries every second";
         return vec![fail(
             LOG,
-            format!("this manager cannot write: {fault}"),
+            format!("this manager cannot write to its log: {fault}"),
             remedy,
         )];
     }
@@ -267,7 +274,7 @@ fn log(report: &Report) -> Vec<Check> {
         report
             .nodes
             .iter()
-            .any(|node| node.id == id && node.takes_no_part())
+            .any(|node| node.id == id && node.is_unavailable())
     };
     let others: Vec<&Participant> = managing
         .voters
@@ -279,15 +286,15 @@ fn log(report: &Report) -> Vec<Check> {
     for voter in others.iter().filter(|voter| leads && silent(voter)) {
         let name = report.name(voter.id);
         let since = match voter.heard {
-            Some(heard) => format!("for {}", span(heard.as_secs())),
+            Some(heard) => format!("for {}", duration(heard.as_secs())),
             None => "yet".to_owned(),
         };
         let remedy = format!(
-            "let the leader reach it at TCP port 2377; if it does, the agent's log on {name} says more"
+            "allow the leader to reach {name} on TCP port 2377; if it already can, check the agent's log on {name}"
         );
         checks.push(warn(
             LOG,
-            format!("{name} has not taken it {since}"),
+            format!("{name} has not responded to the leader {since}"),
             remedy,
         ));
     }
@@ -296,13 +303,17 @@ fn log(report: &Report) -> Vec<Check> {
         let name = report.name(voter.id);
         let behind = voter.behind.unwrap_or_default();
         let remedy = format!(
-            "it catches up by itself; if the number does not fall, look at the disk of {name} and the way there"
+            "wait for it to catch up; if the lag does not shrink, check the disk on {name} and the network path to it"
         );
-        checks.push(warn(LOG, format!("{name} lacks {behind} entries"), remedy));
+        checks.push(warn(
+            LOG,
+            format!("{name} is {behind} entries behind"),
+            remedy,
+        ));
     }
     let mut waiting = report
         .managers()
-        .filter(|node| !managing.counts_on(node) && !node.is_away());
+        .filter(|node| !managing.is_voter(node) && !node.is_away());
     if !managing.voters.is_empty()
         && managing.leader.is_some()
         && let Some(node) = waiting.next()
@@ -310,8 +321,11 @@ fn log(report: &Report) -> Vec<Check> {
         let name = &node.name;
         checks.push(warn(
             LOG,
-            format!("{name} is to be a manager, and its vote does not count yet"),
-            format!("wait until it has the log; if that takes minutes, `overlay doctor` on {name} says more"),
+            format!("{name} is becoming a manager but cannot vote yet"),
+            format!(
+                "wait for it to replicate the log; if that takes more than a few minutes, run \
+                 `overlay doctor` on {name}"
+            ),
         ));
     }
     if checks.is_empty() && !others.is_empty() {
@@ -323,26 +337,29 @@ fn log(report: &Report) -> Vec<Check> {
                     list(others.iter().map(|other| report.name(other.id)))
                 )
             } else {
-                "the leader knows how far the others are".to_owned()
+                "replication progress is only known on the leader".to_owned()
             },
         ));
     }
     checks
 }
 
-/// Voters whose agents run, but that take no part, or whose disks have a problem.
+/// Running voters that report a problem with their log or disk.
 fn problems(report: &Report, managing: &ManagerReport) -> Vec<Check> {
-    let voters = report.managers().filter(|node| managing.counts_on(node));
-    let checks = voters.filter_map(|node| {
-        let (name, problem) = (&node.name, node.as_manager.as_ref()?.problem.as_ref()?);
-        let remedy = if node.id == report.this {
-            "repair what the other checks name; if the log was removed, run `overlay swarm backup FILE` now, and restart \
-             the agent"
-                .to_owned()
-        } else {
-            format!("`overlay doctor` on {name} says what to do")
-        };
-        Some(fail(LOG, format!("{name} {problem}"), remedy))
-    });
-    checks.collect()
+    let voters = report.managers().filter(|node| managing.is_voter(node));
+    voters
+        .filter_map(|node| {
+            let (name, problem) = (&node.name, node.manager_status.as_ref()?.problem.as_ref()?);
+            let remedy = if node.id == report.this {
+                format!(
+                    "fix the problems reported by the other checks; if the log was removed, run \
+                     `overlay swarm backup FILE` now, then {}",
+                    restart_agent()
+                )
+            } else {
+                format!("run `overlay doctor` on {name} for details")
+            };
+            Some(fail(LOG, format!("{name} {problem}"), remedy))
+        })
+        .collect()
 }

@@ -1,5 +1,4 @@
-//! Checks of the cluster, as this node knows it. [`Report`] has everything that is known; the checks send no
-//! requests.
+//! Checks of the cluster, as seen from this node. They send no requests: [`Report`] has all they need.
 
 mod agents;
 mod managers;
@@ -23,26 +22,23 @@ use overlay_cluster::{consensus::Participant, pki::Validity, service::DuplicateN
 use overlay_model::{NodeId, Role};
 pub(super) use own::certificate;
 
-/// The cluster as one node knows it at one moment.
+/// A snapshot of one node's view of the cluster.
 #[derive(Clone, Debug)]
 pub(crate) struct Report {
-    /// This node.
     pub(crate) this: NodeId,
-    /// The version of its agent.
     pub(crate) version: String,
-    /// Its clock, seconds since 1970.
+    /// Seconds since the Unix epoch.
     pub(crate) now: u64,
-    /// The validity of its certificate, if it has one.
     pub(crate) certificate: Option<Validity>,
-    /// The role that it has now.
-    pub(crate) does: Role,
-    /// Every node that it knows, itself included.
+    /// The current role, which may differ from the desired one.
+    pub(crate) role: Role,
+    /// Includes this node.
     pub(crate) nodes: Vec<KnownNode>,
-    /// What it knows as a manager.
+    /// `None` on a worker.
     pub(crate) managing: Option<ManagerReport>,
-    /// Why it does not run as the manager that it should be, and what to do.
+    /// Why this node's manager is not running although it should, and what to do.
     pub(crate) manager_fault: Option<ApiError>,
-    /// Address of the machine of which this one is a copy.
+    /// The address of the machine that this one was cloned from.
     pub(crate) original: Option<IpAddr>,
 }
 
@@ -51,44 +47,42 @@ pub(crate) struct Report {
 pub(crate) struct KnownNode {
     pub(crate) id: NodeId,
     pub(crate) name: String,
-    /// The role that the managers want for it.
+    /// The desired role.
     pub(crate) role: Role,
     pub(crate) state: NodeState,
     /// It left the swarm by itself, and the managers still list it.
     pub(crate) has_left: bool,
-    /// Its address as a manager.
+    /// The address of its manager port.
     pub(crate) control: SocketAddr,
-    /// Its gossip address.
     pub(crate) gossip: SocketAddr,
     /// The last report of its agent.
-    pub(crate) word: Option<AgentReport>,
+    pub(crate) agent: Option<AgentReport>,
     /// How long ago it was last connected to this manager.
     pub(crate) seen: Option<Duration>,
-    /// How it has just answered at its port as a manager; `None` for workers and for this node.
+    /// The result of probing its manager port; `None` for workers and for this node.
     pub(crate) port: Option<PortState>,
-    /// What it has just said of its log and its disk; `None` for workers.
-    pub(crate) as_manager: Option<ManagerStatus>,
+    /// The state of its log and disk, as just reported; `None` for workers.
+    pub(crate) manager_status: Option<ManagerStatus>,
 }
 
-/// What an agent reports of itself.
 #[derive(Clone, Debug)]
 pub(crate) struct AgentReport {
-    /// Its version; `None`: an older one, which does not report it.
+    /// `None` for an older agent, which does not report its version.
     pub(crate) version: Option<String>,
     /// Seconds by which its clock is ahead of this node's; negative: behind.
     pub(crate) ahead: Option<i64>,
 }
 
-/// How a manager answers this node.
+/// How a manager responds to this node.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub(crate) enum PortState {
     /// It sends this node updates.
     Open,
     /// It does not know this node.
     Unknown,
-    /// It sends no updates now, for this reason.
+    /// It responds but sends no updates, for this reason.
     Busy(String),
-    /// It does not answer, for this reason.
+    /// It is unreachable, for this reason.
     Closed(String),
 }
 
@@ -96,21 +90,20 @@ pub(crate) enum PortState {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ManagerReport {
     pub(crate) leader: Option<NodeId>,
-    /// All nodes that have the log or are getting it.
+    /// The Raft members, including those that are still catching up.
     pub(crate) voters: Vec<Participant>,
     /// Why this manager cannot write.
     pub(crate) fault: Option<String>,
-    /// When the root certificate ends, seconds since 1970.
-    pub(crate) root_ends: Option<u64>,
+    /// Seconds since the Unix epoch.
+    pub(crate) root_expiry: Option<u64>,
     /// Nodes that run on more than one machine.
     pub(crate) duplicates: Vec<DuplicateNode>,
     /// Services and their tasks, if they could be counted.
     pub(crate) services: Vec<(String, ServiceStatus)>,
-    /// With autolock: files that were set aside, or why this manager's files do not follow the setting.
+    /// With autolock: files that were set aside, or why the setting could not be applied.
     pub(crate) autolock: Option<Result<Vec<PathBuf>, String>>,
 }
 
-/// All checks of the cluster.
 pub(crate) fn findings(report: &Report) -> Vec<Check> {
     let mut checks = own::membership(report);
     checks.extend(managers::findings(report));
@@ -143,13 +136,14 @@ impl Report {
     }
 
     fn name(&self, node: NodeId) -> String {
-        let mut nodes = self.nodes.iter();
-        let node_is = nodes.find(|known| known.id == node);
-        node_is.map_or_else(|| node.to_string(), |known| known.name.clone())
+        self.nodes
+            .iter()
+            .find(|known| known.id == node)
+            .map_or_else(|| node.to_string(), |known| known.name.clone())
     }
 
-    /// Whether the managers have a majority, as far as this node knows.
-    fn is_led(&self) -> bool {
+    /// Whether the managers have a quorum, as far as this node knows.
+    fn has_quorum(&self) -> bool {
         if let Some(managing) = &self.managing {
             return managing.leader.is_some();
         }
@@ -159,25 +153,25 @@ impl Report {
 }
 
 impl KnownNode {
-    /// Whether it answers no other node, nor this one as a manager.
+    /// Whether it is unreachable both by gossip and at its manager port.
     fn is_away(&self) -> bool {
-        self.state != NodeState::Ready && !self.answers_here()
+        self.state != NodeState::Ready && !self.is_manager_port_reachable()
     }
 
-    /// Whether it is away, or runs without following the log.
-    fn takes_no_part(&self) -> bool {
+    /// Whether it is down, or runs without following the Raft log.
+    fn is_unavailable(&self) -> bool {
         let is_out = |it: &ManagerStatus| {
             it.problem.is_some() && it.reachability == Reachability::Unreachable
         };
-        self.is_away() || self.as_manager.as_ref().is_some_and(is_out)
+        self.is_away() || self.manager_status.as_ref().is_some_and(is_out)
     }
 
-    /// Whether it answers this node as a manager, but not the gossip.
+    /// Whether it is reachable at its manager port, but not by gossip.
     fn is_gossip_unreachable(&self) -> bool {
-        self.state.is_away() && self.answers_here()
+        self.state.is_away() && self.is_manager_port_reachable()
     }
 
-    fn answers_here(&self) -> bool {
+    fn is_manager_port_reachable(&self) -> bool {
         match &self.port {
             Some(PortState::Open | PortState::Unknown | PortState::Busy(_)) => true,
             Some(PortState::Closed(_)) | None => false,
@@ -210,8 +204,8 @@ fn listed<T: ToString>(all: impl IntoIterator<Item = T>, last: &str) -> String {
     }
 }
 
-/// A time in its largest unit.
-fn span(seconds: u64) -> String {
+/// Formats a duration in a single unit.
+fn duration(seconds: u64) -> String {
     const MINUTE: u64 = 60;
     const HOUR: u64 = 60 * MINUTE;
     const DAY: u64 = 24 * HOUR;

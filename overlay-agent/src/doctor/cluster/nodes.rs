@@ -1,12 +1,11 @@
-//! Nodes that are away, and services that have too few tasks.
+//! Nodes that are down, and services that have too few tasks.
 
 use overlay_api::types::{Check, ServiceStatus};
 use overlay_model::Role;
 
-use super::{KnownNode, Report, list, span};
-use crate::doctor::{ok, warn};
+use super::{KnownNode, Report, duration, list};
+use crate::doctor::{count, ok, warn};
 
-/// Whether every node answers.
 pub(super) fn nodes(report: &Report) -> Check {
     const NAME: &str = "nodes";
     let total = report.members().count();
@@ -15,18 +14,13 @@ pub(super) fn nodes(report: &Report) -> Check {
         let details = away.iter().map(|node| match node.seen {
             // A dead host's connection stays open for a while.
             Some(seen) if !seen.is_zero() => {
-                format!("{} (last heard {} ago)", node.name, span(seen.as_secs()))
+                format!("{} (last seen {} ago)", node.name, duration(seen.as_secs()))
             }
             Some(_) | None => node.name.clone(),
         });
-        let verb = if away.len() == 1 { "does" } else { "do" };
-        let detail = format!(
-            "{} of {total} {verb} not answer: {}",
-            away.len(),
-            list(details)
-        );
+        let detail = format!("{} of {total} unreachable: {}", away.len(), list(details));
         let remedy = if total > 2 && away.len() == total - 1 {
-            "it hears from nobody: look at this host's own way to the others first".to_owned()
+            "no other node is reachable; check this host's own network connection first".to_owned()
         } else {
             remedy_for(report, first)
         };
@@ -39,23 +33,23 @@ pub(super) fn nodes(report: &Report) -> Check {
         .map(|node| node.name.as_str())
         .collect();
     let detail = if total == 1 {
-        "this one alone".to_owned()
+        "this is the only node".to_owned()
     } else {
-        format!("all {total} answer")
+        format!("all {total} reachable")
     };
     match left.first() {
         None => ok(NAME, detail),
         Some(first) => ok(
             NAME,
             format!(
-                "{detail}; {} left, and `overlay node rm {first}` takes it off the list",
+                "{detail}; {} left the swarm (run `overlay node rm {first}` to remove {first} from the list)",
                 list(&left)
             ),
         ),
     }
 }
 
-/// Whether a manager answers at its control port only: its gossip port may be blocked.
+/// Reports a manager that is reachable at its manager port only: its gossip port may be blocked.
 pub(super) fn gossip(report: &Report) -> Option<Check> {
     let node = report.members().find(|node| node.is_gossip_unreachable())?;
     let KnownNode {
@@ -67,33 +61,32 @@ pub(super) fn gossip(report: &Report) -> Option<Check> {
     Some(warn(
         "gossip",
         format!(
-            "{name} answers at {control}, but its endpoints are hidden: nobody hears it at {gossip}"
+            "{name} is reachable at {control} but not at its gossip address {gossip}, so its endpoints are hidden"
         ),
-        "let UDP and TCP to that port pass, and back",
+        "allow UDP and TCP traffic to and from that port",
     ))
 }
 
-/// The remedy for a node that is away.
 fn remedy_for(report: &Report, away: &KnownNode) -> String {
-    const START: &str = "start host and agent again";
+    const START: &str = "start the host and its agent";
     let name = &away.name;
-    let forget = match away.role {
+    let remove = match away.role {
         Role::Manager => format!("`overlay node demote {name}`, then `overlay node rm {name}`"),
         Role::Worker => format!("`overlay node rm {name}`"),
     };
-    if !report.is_led() {
-        // Without a majority no node can be removed.
+    if !report.has_quorum() {
+        // Without a quorum no node can be removed.
         return START.to_owned();
     }
-    let place = if report.managing.is_some() {
+    let location = if report.managing.is_some() {
         ""
     } else {
         " on a manager"
     };
-    format!("{START}; if {name} is gone for good, {forget}{place}")
+    format!("{START}; if {name} is permanently gone, run {remove}{location}")
 }
 
-/// Whether the tasks of every service take new flows. Only managers know.
+/// Whether the tasks of every service accept new connections. Only managers know.
 pub(super) fn services(report: &Report) -> Option<Check> {
     const NAME: &str = "services";
     let services = &report.managing.as_ref()?.services;
@@ -103,7 +96,15 @@ pub(super) fn services(report: &Report) -> Option<Check> {
         .collect();
     let Some((first, _)) = short.first() else {
         let all = services.len();
-        return (all > 0).then(|| ok(NAME, format!("{all}, and all their tasks take new flows")));
+        return (all > 0).then(|| {
+            ok(
+                NAME,
+                format!(
+                    "{}, all tasks accepting connections",
+                    count(all as u64, "service")
+                ),
+            )
+        });
     };
     let details = short.iter().map(|(name, status)| {
         let ServiceStatus {
@@ -111,13 +112,13 @@ pub(super) fn services(report: &Report) -> Option<Check> {
             desired_tasks,
         } = status;
         match desired_tasks {
-            0 => format!("{name} has no task"),
-            _ => format!("{running_tasks} of {desired_tasks} tasks of {name} take new flows"),
+            0 => format!("{name} has no tasks"),
+            _ => format!("{name} has {running_tasks}/{desired_tasks} tasks accepting connections"),
         }
     });
     let remedy = match short.iter().find(|(_, status)| status.desired_tasks > 0) {
-        Some((some, _)) => format!("`overlay service ps {some}` shows how its tasks are"),
-        None => format!("`overlay run --service {first} -- COMMAND` starts one"),
+        Some((some, _)) => format!("run `overlay service ps {some}` to see the state of its tasks"),
+        None => format!("run `overlay run --service {first} -- COMMAND` to start a task"),
     };
     Some(warn(NAME, list(details), remedy))
 }

@@ -4,8 +4,11 @@ use overlay_api::types::Check;
 use overlay_cluster::pki::Validity;
 use overlay_model::Role;
 
-use super::{PortState, Report, list, span};
-use crate::doctor::{fail, ok, warn};
+use super::{PortState, Report, duration, list};
+use crate::{
+    advice::{read_log, restart_agent},
+    doctor::{fail, ok, warn},
+};
 
 const CERTIFICATE: &str = "certificate";
 
@@ -15,13 +18,14 @@ const MAX_USED_PERCENT: u64 = 90;
 /// How long before its expiry the root certificate should be replaced, seconds.
 const ROOT_NOTICE: u64 = 365 * 24 * 60 * 60;
 
-/// Whether this machine is a member and no copy of one, and has the role that the managers want.
+/// Whether this machine is a member, is not a clone of one, and has its desired role.
 pub(super) fn membership(report: &Report) -> Vec<Check> {
     const NAME: &str = "membership";
-    const REJOIN: &str = "`overlay swarm leave --force` here, then join again";
+    const REJOIN: &str =
+        "run `overlay swarm leave --force` on this machine, then join the swarm again";
     let name = report.name(report.this);
     if let Some(original) = report.original {
-        let detail = format!("this machine is a copy of node {name}, which is at {original}");
+        let detail = format!("this machine is a duplicate of node {name} at {original}");
         return vec![fail(NAME, detail, REJOIN)];
     }
     let ports: Vec<&PortState> = report
@@ -30,24 +34,27 @@ pub(super) fn membership(report: &Report) -> Vec<Check> {
         .collect();
     let is_known = ports.iter().any(|port| **port == PortState::Open);
     if !is_known && ports.iter().any(|port| **port == PortState::Unknown) {
-        let detail = "the managers do not know this node any more: it was removed";
+        let detail = "this node has been removed from the swarm";
         return vec![fail(NAME, detail, REJOIN)];
     }
     let own = report.nodes.iter().find(|node| node.id == report.this);
     // Another check reports a fault.
     let own = own.filter(|_| report.manager_fault.is_none());
-    let Some(wanted) = own.map(|own| own.role).filter(|role| *role != report.does) else {
+    let Some(wanted) = own.map(|own| own.role).filter(|role| *role != report.role) else {
         return Vec::new();
     };
-    let wait = "it changes by itself within seconds; if it does not, the agent's log says why";
+    let wait = format!(
+        "wait a few seconds; if the role does not change, {}",
+        read_log()
+    );
     let detail = match wanted {
-        Role::Manager => "this node is to be a manager, and is still a worker",
-        Role::Worker => "this node is to be a worker, and is still a manager",
+        Role::Manager => "this node was promoted to manager but is still a worker",
+        Role::Worker => "this node was demoted to worker but is still a manager",
     };
     vec![warn("role", detail, wait)]
 }
 
-/// Whether this node's certificate is valid, today and in some weeks.
+/// Whether this node's certificate is valid and is being renewed in time.
 pub(in crate::doctor) fn certificate(validity: Option<Validity>, now: u64) -> Check {
     let Some(Validity {
         not_before,
@@ -56,37 +63,47 @@ pub(in crate::doctor) fn certificate(validity: Option<Validity>, now: u64) -> Ch
     else {
         return fail(
             CERTIFICATE,
-            "this node's is gone, or cannot be read",
-            "restart the agent: a manager issues itself a new one, and on a worker `overlay doctor` then says what to do",
+            "this node's certificate is missing or unreadable",
+            format!(
+                "{}; on a manager, this issues a new certificate; on a worker, run `overlay doctor` \
+                 afterwards for the next step",
+                restart_agent()
+            ),
         );
     };
     if now < not_before {
-        let wait = span(not_before - now);
+        let wait = duration(not_before - now);
         return fail(
             CERTIFICATE,
-            format!("begins to count in {wait}: this node's clock is wrong, or a manager's was"),
-            "set the clock; an NTP client keeps it right",
+            format!(
+                "not valid for another {wait}: this node's clock is wrong, or the issuing manager's was"
+            ),
+            "correct the clock, and run an NTP client to keep it synchronised",
         );
     }
     if now > not_after {
         return fail(
             CERTIFICATE,
-            format!("ended {} ago by this node's clock", span(now - not_after)),
-            "if the clock is right, have a manager answer this node: it renews the certificate",
+            format!(
+                "expired {} ago according to this node's clock",
+                duration(now - not_after)
+            ),
+            "if the clock is correct, make sure this node can reach a manager, which renews the certificate",
         );
     }
-    let left = span(not_after - now);
+    let left = duration(not_after - now);
     let used = (now - not_before).saturating_mul(100) / (not_after - not_before).max(1);
     if used >= MAX_USED_PERCENT {
         return warn(
             CERTIFICATE,
-            format!("ends in {left}, and no manager has renewed it"),
-            "have a manager answer this node, and a majority of them each other: it is renewed then",
+            format!("expires in {left} and has not been renewed"),
+            "make sure this node can reach a manager and the managers have a quorum; the certificate is then renewed \
+             automatically",
         );
     }
     ok(
         CERTIFICATE,
-        format!("counts for another {left}, and is renewed before"),
+        format!("valid for another {left}; renewed automatically"),
     )
 }
 
@@ -95,13 +112,13 @@ pub(super) fn root(report: &Report) -> Option<Check> {
     let left = report
         .managing
         .as_ref()?
-        .root_ends?
+        .root_expiry?
         .saturating_sub(report.now);
     (left < ROOT_NOTICE).then(|| {
         warn(
             "root certificate",
-            format!("ends in {}", span(left)),
-            "`overlay swarm ca --rotate` makes another, and every node follows",
+            format!("expires in {}", duration(left)),
+            "run `overlay swarm ca --rotate` to replace it on all nodes",
         )
     })
 }
@@ -114,15 +131,15 @@ pub(super) fn autolock(report: &Report) -> Option<Check> {
         Ok(aside) => warn(
             NAME,
             format!(
-                "{} may hold keys in cleartext",
+                "{} may contain unencrypted keys",
                 list(aside.iter().map(|path| path.display()))
             ),
-            "delete what you no longer need, or move it to an encrypted disk",
+            "delete the files you no longer need, or move them to an encrypted disk",
         ),
         Err(why) => fail(
             NAME,
-            format!("this manager's files do not follow the setting yet: {why}"),
-            "remove the cause; the agent retries every few seconds",
+            format!("could not apply the autolock setting to this manager's files: {why}"),
+            "fix the cause; the agent retries every few seconds",
         ),
     })
 }

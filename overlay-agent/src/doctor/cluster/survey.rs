@@ -1,4 +1,4 @@
-//! Gathers the [`Report`]. Every manager is asked whether it answers.
+//! Gathers the [`Report`], probing every manager.
 
 use std::{collections::BTreeMap, path::PathBuf};
 
@@ -23,13 +23,12 @@ use crate::{
     },
 };
 
-/// What is wrong with a node that could not take up its part.
+/// The checks of a node that could not rejoin its swarm.
 pub(in crate::doctor) fn resuming(lifecycle: &Lifecycle) -> Vec<Check> {
     let certificate = credentials(lifecycle.disk()).map(|own| own.identity().validity);
     doctor::resuming(lifecycle.absence(), certificate, Clock::system().now())
 }
 
-/// Everything that can be known of the cluster here and now.
 pub(in crate::doctor) async fn survey(agent: &Agent, access: &Access) -> Report {
     let now = Clock::system().now();
     let credentials = credentials(access.node.disk());
@@ -42,12 +41,12 @@ pub(in crate::doctor) async fn survey(agent: &Agent, access: &Access) -> Report 
         }
     };
     let ((), observed) = tokio::join!(greeting, observed_nodes(access));
-    let observed = observed.into_iter();
     let mut observed: BTreeMap<_, _> = observed
+        .into_iter()
         .filter_map(|it| Some((it.id, it.manager_status?)))
         .collect();
     for node in &mut nodes {
-        node.as_manager = observed.remove(&node.id);
+        node.manager_status = observed.remove(&node.id);
     }
     let managing = match access.manager() {
         Some(manager) => Some(ManagerReport {
@@ -61,7 +60,7 @@ pub(in crate::doctor) async fn survey(agent: &Agent, access: &Access) -> Report 
         version: env!("CARGO_PKG_VERSION").to_owned(),
         now,
         certificate,
-        does: if managing.is_some() {
+        role: if managing.is_some() {
             Role::Manager
         } else {
             Role::Worker
@@ -74,45 +73,45 @@ pub(in crate::doctor) async fn survey(agent: &Agent, access: &Access) -> Report 
 }
 
 async fn counted_services(agent: &Agent) -> Vec<(String, ServiceStatus)> {
-    let services = status::services::list(agent)
+    status::services::list(agent)
         .await
         .unwrap_or_default()
-        .into_iter();
-    services
+        .into_iter()
         .map(|service| (service.spec.name, service.service_status))
         .collect()
 }
 
-/// The nodes, and what those said that asked this manager.
+/// The nodes, with the reports of those that have contacted this manager.
 fn nodes(access: &Access) -> Vec<KnownNode> {
     let manager = access.manager();
     let mut known_agents = manager
         .map(|manager| manager.known_agents().latest())
         .unwrap_or_default();
-    let known = status::nodes::members(access).into_iter();
-    let known = known.map(|(member, is_present)| {
-        let visitor = known_agents.remove(&member.id);
-        KnownNode {
-            id: member.id,
-            name: member.hostname,
-            role: member.role,
-            state: status::nodes::state(access, member.id),
-            has_left: !is_present,
-            control: member.control,
-            gossip: member.gossip,
-            seen: visitor.as_ref().map(|visitor| visitor.seen),
-            word: visitor.map(|visitor| AgentReport {
-                version: visitor.version,
-                ahead: visitor.ahead,
-            }),
-            port: None,
-            as_manager: None,
-        }
-    });
-    known.collect()
+    status::nodes::members(access)
+        .into_iter()
+        .map(|(member, is_present)| {
+            let agent = known_agents.remove(&member.id);
+            KnownNode {
+                id: member.id,
+                name: member.hostname,
+                role: member.role,
+                state: status::nodes::state(access, member.id),
+                has_left: !is_present,
+                control: member.control,
+                gossip: member.gossip,
+                seen: agent.as_ref().map(|agent| agent.seen),
+                agent: agent.map(|agent| AgentReport {
+                    version: agent.version,
+                    ahead: agent.ahead,
+                }),
+                port: None,
+                manager_status: None,
+            }
+        })
+        .collect()
 }
 
-/// Asks every other manager at once.
+/// Probes all other managers in parallel.
 async fn greet(client: &Client, access: &Access, nodes: &mut [KnownNode]) {
     let index = access.view.borrow().index;
     let this = access.local.node;
@@ -125,7 +124,7 @@ async fn greet(client: &Client, access: &Access, nodes: &mut [KnownNode]) {
         let now = Clock::system().now();
         node.port = Some(port_state);
         if let Some(greeting) = greeting {
-            node.word = Some(AgentReport {
+            node.agent = Some(AgentReport {
                 ahead: greeting.ahead(now),
                 version: greeting.version,
             });
@@ -134,7 +133,6 @@ async fn greet(client: &Client, access: &Access, nodes: &mut [KnownNode]) {
     join_all(asking).await;
 }
 
-/// What a manager's answer means.
 fn port_state(greeted: Result<Greeted, ClientError>) -> (PortState, Option<AgentInfo>) {
     match greeted {
         Ok(Greeted { greeting, refusal }) => {
@@ -146,7 +144,7 @@ fn port_state(greeted: Result<Greeted, ClientError>) -> (PortState, Option<Agent
             (port_state, Some(greeting))
         }
         Err(ClientError::Connect { source, .. }) => (PortState::Closed(source.to_string()), None),
-        Err(ClientError::TimedOut { .. }) => (PortState::Closed("no answer".to_owned()), None),
+        Err(ClientError::TimedOut { .. }) => (PortState::Closed("timed out".to_owned()), None),
         Err(error) => (PortState::Closed(chain(&error)), None),
     }
 }
@@ -157,14 +155,14 @@ fn managing(access: &Access, manager: &Manager) -> ManagerReport {
         leader: status::nodes::leader(access),
         voters: consensus.progress(),
         fault: consensus.fault().map(|fault| chain(&fault)),
-        root_ends: manager.root().map(|(_, ends, _)| ends),
+        root_expiry: manager.root().map(|(_, ends, _)| ends),
         duplicates: manager.duplicates(),
         services: Vec::new(),
         autolock: autolock(access),
     }
 }
 
-/// `None` if autolock is off, and the files agree.
+/// `None` if autolock is off and the files are not encrypted.
 fn autolock(access: &Access) -> Option<Result<Vec<PathBuf>, String>> {
     let disk = access.node.disk();
     let files = access.node.autolock().borrow().clone();

@@ -11,7 +11,7 @@ const fn id(number: u128) -> NodeId {
     NodeId::from_random(number)
 }
 
-/// Managers `a`, `b` and `c` and the worker `d`, as `a` knows them, which leads.
+/// Managers `a`, `b` and `c` and worker `d`, as seen by the leader `a`.
 fn healthy() -> Report {
     let nodes = ["a", "b", "c", "d"].iter().zip(1..);
     let nodes = nodes.map(|(name, number): (&&str, u8)| KnownNode {
@@ -26,13 +26,13 @@ fn healthy() -> Report {
         has_left: false,
         control: ([192, 0, 2, number], 2377).into(),
         gossip: ([192, 0, 2, number], 7946).into(),
-        word: (number > 1).then(|| AgentReport {
+        agent: (number > 1).then(|| AgentReport {
             version: Some("0.2.0".to_owned()),
             ahead: Some(1),
         }),
         seen: (number > 1).then_some(Duration::ZERO),
         port: (number == 2 || number == 3).then_some(PortState::Open),
-        as_manager: None,
+        manager_status: None,
     });
     let voter = |number: u8| Participant {
         id: id(number.into()),
@@ -49,12 +49,12 @@ fn healthy() -> Report {
             not_before: NOW - 30 * DAY,
             not_after: NOW + 60 * DAY,
         }),
-        does: Role::Manager,
+        role: Role::Manager,
         nodes: nodes.collect(),
         managing: Some(ManagerReport {
             leader: Some(id(1)),
             voters: vec![voter(1), voter(2), voter(3)],
-            root_ends: Some(NOW + 5_000 * DAY),
+            root_expiry: Some(NOW + 5_000 * DAY),
             ..ManagerReport::default()
         }),
         manager_fault: None,
@@ -69,13 +69,13 @@ fn managing(report: &mut Report) -> &mut ManagerReport {
 /// The report of node `d` instead of `a`: a worker, which contacts managers only.
 fn as_worker(mut report: Report) -> Report {
     report.this = id(4);
-    report.does = Role::Worker;
+    report.role = Role::Worker;
     report.managing = None;
     for node in &mut report.nodes {
         let is_manager = node.role == Role::Manager;
         node.port = is_manager.then_some(PortState::Open);
         node.seen = None;
-        node.word = node.word.take().filter(|_| is_manager);
+        node.agent = node.agent.take().filter(|_| is_manager);
     }
     report
 }
@@ -100,7 +100,7 @@ fn text(checks: &[Check]) -> String {
 }
 
 /// The checks that are not ok.
-fn trouble(report: &Report) -> String {
+fn problems(report: &Report) -> String {
     let mut checks = findings(report);
     checks.retain(|check| check.verdict != CheckVerdict::Ok);
     text(&checks)
@@ -111,15 +111,15 @@ fn a_healthy_swarm() {
     assert_eq!(
         text(&findings(&healthy())),
         "\
-✓ managers: 3 of 3 answer, led by a; 1 may be away
+✓ managers: 3 of 3 available, leader is a; can tolerate 1 failure
 ✓ manager log: up to date on b and c
-✓ nodes: all 4 answer
-✓ clocks: within 5 s of this node's on b, c and d
-✓ versions: 0.2.0 here and on b, c and d
-✓ certificate: counts for another 60 days, and is renewed before
+✓ nodes: all 4 reachable
+✓ clocks: this node is within 5 s of b, c and d
+✓ versions: 0.2.0 on this node and on b, c and d
+✓ certificate: valid for another 60 days; renewed automatically
 "
     );
-    assert_eq!(trouble(&as_worker(healthy())), "");
+    assert_eq!(problems(&as_worker(healthy())), "");
 }
 
 #[test]
@@ -128,10 +128,10 @@ fn a_node_is_down() {
     report.nodes[3].state = NodeState::Down;
     report.nodes[3].seen = Some(Duration::from_hours(3));
     assert_eq!(
-        trouble(&report),
+        problems(&report),
         "\
-! nodes: 1 of 4 does not answer: d (last heard 3 h ago)
-  → start host and agent again; if d is gone for good, `overlay node rm d`
+! nodes: 1 of 4 unreachable: d (last seen 3 h ago)
+  → start the host and its agent; if d is permanently gone, run `overlay node rm d`
 "
     );
 
@@ -139,12 +139,12 @@ fn a_node_is_down() {
     report.nodes[2].seen = None;
     report.nodes[2].port = Some(PortState::Closed("connection refused".to_owned()));
     assert_eq!(
-        trouble(&report),
+        problems(&report),
         "\
-! managers: 2 of 3 answer, led by a: if one more goes, nothing can be changed in the swarm
-  → start c again
-! nodes: 2 of 4 do not answer: c and d (last heard 3 h ago)
-  → start host and agent again; if c is gone for good, `overlay node demote c`, then `overlay node rm c`
+! managers: 2 of 3 available, leader is a; if one more fails, the swarm cannot be changed
+  → bring c back online
+! nodes: 2 of 4 unreachable: c and d (last seen 3 h ago)
+  → start the host and its agent; if c is permanently gone, run `overlay node demote c`, then `overlay node rm c`
 "
     );
 }
@@ -154,69 +154,69 @@ fn a_manager_is_reached_by_one_port_of_two() {
     let mut report = healthy();
     report.nodes[1].state = NodeState::Down;
     assert_eq!(
-        trouble(&report),
+        problems(&report),
         "\
-! gossip: b answers at 192.0.2.2:2377, but its endpoints are hidden: nobody hears it at 192.0.2.2:7946
-  → let UDP and TCP to that port pass, and back
+! gossip: b is reachable at 192.0.2.2:2377 but not at its gossip address 192.0.2.2:7946, so its endpoints are hidden
+  → allow UDP and TCP traffic to and from that port
 "
     );
 }
 
 #[test]
-fn the_majority_is_lost() {
+fn the_quorum_is_lost() {
     let mut report = healthy();
     for node in &mut report.nodes[1..3] {
         node.state = NodeState::Down;
-        node.port = Some(PortState::Closed("no answer".to_owned()));
+        node.port = Some(PortState::Closed("timed out".to_owned()));
     }
     managing(&mut report).leader = None;
     assert_eq!(
-        trouble(&report),
+        problems(&report),
         "\
-✗ managers: 1 of 3 answers, and 2 must: networks, services and nodes cannot be changed. Traffic and names go on, and so do new containers within this node's leases
-  → start b or c again, or let this host reach them; if they are lost for ever, `overlay swarm init --force-new-cluster` here goes on with that manager alone
-! nodes: 2 of 4 do not answer: b and c
-  → start host and agent again
+✗ managers: no quorum (1 of 3 available, 2 required): networks, services and nodes cannot be changed; traffic and DNS keep working, and new containers can start within this node's leases
+  → bring b or c back online, or restore connectivity from this host; if the quorum is lost permanently, run `overlay swarm init --force-new-cluster` on this manager to continue with it as the only manager
+! nodes: 2 of 4 unreachable: b and c
+  → start the host and its agent
 "
     );
 
-    // A worker finds it out as well.
+    // A worker detects it too.
     let mut worker = as_worker(report);
     for node in &mut worker.nodes[1..3] {
-        node.port = Some(PortState::Closed("no answer".to_owned()));
+        node.port = Some(PortState::Closed("timed out".to_owned()));
     }
-    let output = trouble(&worker);
+    let output = problems(&worker);
     assert!(
-        output.starts_with("✗ managers: 1 of 3 answers, and 2 must: "),
+        output.starts_with("✗ managers: no quorum (1 of 3 available, 2 required): "),
         "{output}"
     );
     assert!(
-        output.contains("--force-new-cluster` on one that is left goes on"),
+        output.contains("--force-new-cluster` on a remaining manager to continue"),
         "{output}"
     );
 }
 
 #[test]
-fn a_worker_hears_from_no_manager() {
+fn a_worker_reaches_no_manager() {
     let mut report = as_worker(healthy());
     for node in &mut report.nodes[..3] {
-        node.port = Some(PortState::Closed("no answer".to_owned()));
+        node.port = Some(PortState::Closed("timed out".to_owned()));
     }
     assert_eq!(
-        trouble(&report),
+        problems(&report),
         "\
-✗ managers: none of 3 sends this worker updates: no answer
-  → start one, or let this host reach TCP port 2377 there; if one runs, `overlay doctor` there says more; traffic and names go on meanwhile
+✗ managers: no manager is sending updates to this node: timed out
+  → start a manager, or allow this host to reach one on TCP port 2377; if one is running, run `overlay doctor` there for details; traffic and DNS keep working
 "
     );
     for node in &mut report.nodes[..3] {
         node.port = Some(PortState::Busy("this manager has no leader".to_owned()));
     }
     assert_eq!(
-        trouble(&report),
+        problems(&report),
         "\
-✗ managers: a answers, but sends this worker no updates: this manager has no leader
-  → `overlay doctor` on a says more; traffic and names go on meanwhile
+✗ managers: a is reachable but is not sending updates to this node: this manager has no leader
+  → run `overlay doctor` on a for details; traffic and DNS keep working
 "
     );
 }
@@ -230,37 +230,37 @@ fn a_manager_lags_or_is_not_reached() {
         "Connection refused (os error 111)".to_owned(),
     ));
     assert_eq!(
-        trouble(&report),
+        problems(&report),
         "\
-! manager ports: this node cannot ask c at 192.0.2.3:2377: Connection refused (os error 111)
-  → let this host reach 192.0.2.3:2377; if it does, the agent's log on c says more
-! manager log: c has not taken it for 4 min
-  → let the leader reach it at TCP port 2377; if it does, the agent's log on c says more
-! manager log: b lacks 5210 entries
-  → it catches up by itself; if the number does not fall, look at the disk of b and the way there
+! manager ports: could not reach c at 192.0.2.3:2377: Connection refused (os error 111)
+  → allow this host to reach 192.0.2.3:2377; if it already can, check the agent's log on c
+! manager log: c has not responded to the leader for 4 min
+  → allow the leader to reach c on TCP port 2377; if it already can, check the agent's log on c
+! manager log: b is 5210 entries behind
+  → wait for it to catch up; if the lag does not shrink, check the disk on b and the network path to it
 "
     );
 
     let mut report = healthy();
     managing(&mut report).voters.pop();
     managing(&mut report).fault = Some("the disk is full".to_owned());
-    let output = trouble(&report);
+    let output = problems(&report);
     assert!(
-        output.contains("✗ manager log: this manager cannot write: the disk is full\n"),
+        output.contains("✗ manager log: this manager cannot write to its log: the disk is full\n"),
         "{output}"
     );
 }
 
 #[test]
-fn as_many_managers_as_are_of_no_use() {
+fn an_even_number_of_managers() {
     let mut report = healthy();
     report.nodes[2].role = Role::Worker;
     managing(&mut report).voters.pop();
     assert_eq!(
-        trouble(&report),
+        problems(&report),
         "\
-! managers: 2, led by a: while one of them is away, nothing can be changed in the swarm
-  → have 3, of which one may be away: `overlay node promote c`
+! managers: 2 managers, leader is a; if either fails, the swarm cannot be changed
+  → add a third manager to tolerate one failure: run `overlay node promote c`
 "
     );
 
@@ -272,57 +272,57 @@ fn as_many_managers_as_are_of_no_use() {
     };
     managing(&mut report).voters.push(fourth);
     assert_eq!(
-        trouble(&report),
+        problems(&report),
         "\
-! managers: 4, led by a: 1 may be away, no more than of 3
-  → have an odd number: `overlay swarm join-token manager` shows how another host joins as one, or `overlay node demote b`
+! managers: 4 managers, leader is a; can tolerate 1 failure, no more than with 3 managers
+  → use an odd number of managers: run `overlay swarm join-token manager` to get the join command for another host, or run `overlay node demote b`
 "
     );
 }
 
 #[test]
-fn clocks_are_apart() {
+fn clocks_differ() {
     let ahead = |seconds: [i64; 3]| {
         let mut report = healthy();
         for (node, seconds) in report.nodes[1..].iter_mut().zip(seconds) {
-            node.word.as_mut().unwrap().ahead = Some(seconds);
+            node.agent.as_mut().unwrap().ahead = Some(seconds);
         }
-        trouble(&report)
+        problems(&report)
     };
 
     assert_eq!(
         ahead([0, 42, -5]),
         "\
-! clocks: that of c is 42 s ahead of this node's
-  → set the one that is wrong; an NTP client keeps it right
+! clocks: c is 42 s ahead of this node
+  → correct whichever clock is wrong, and run an NTP client to keep it synchronised
 "
     );
     assert_eq!(
         ahead([600, 601, 1]),
         "\
-! clocks: this node's is 10 min behind those of b and c
-  → set it; an NTP client keeps it right
+! clocks: this node is 10 min behind b and c
+  → correct this node's clock, and run an NTP client to keep it synchronised
 "
     );
 }
 
 #[test]
-fn versions_are_apart() {
+fn versions_differ() {
     let mut report = healthy();
-    report.nodes[1].word.as_mut().unwrap().version = Some("0.10.0".to_owned());
-    report.nodes[2].word.as_mut().unwrap().version = None;
-    report.nodes[3].word.as_mut().unwrap().version = Some("0.10.0".to_owned());
+    report.nodes[1].agent.as_mut().unwrap().version = Some("0.10.0".to_owned());
+    report.nodes[2].agent.as_mut().unwrap().version = None;
+    report.nodes[3].agent.as_mut().unwrap().version = Some("0.10.0".to_owned());
     assert_eq!(
-        trouble(&report),
+        problems(&report),
         "\
-! versions: 0.10.0 is not everywhere: this node has 0.2.0 and c has an older one, which does not say its number
-  → finish the upgrade: install 0.10.0 there and start the agent anew, node after node
+! versions: not all nodes run 0.10.0: this node runs 0.2.0 and c runs an unknown older version
+  → finish the upgrade: install 0.10.0 on each outdated node and restart its agent, one node at a time
 "
     );
 }
 
 #[test]
-fn a_certificate_is_close_to_its_end_or_over() {
+fn a_certificate_expires() {
     let left = |days: i64| {
         let mut report = healthy();
         let not_after = NOW.checked_add_signed(days * 86_400).unwrap();
@@ -330,29 +330,29 @@ fn a_certificate_is_close_to_its_end_or_over() {
             not_before: not_after - 90 * DAY,
             not_after,
         });
-        trouble(&report)
+        problems(&report)
     };
 
     assert_eq!(left(10), "");
     assert_eq!(
         left(8),
         "\
-! certificate: ends in 8 days, and no manager has renewed it
-  → have a manager answer this node, and a majority of them each other: it is renewed then
+! certificate: expires in 8 days and has not been renewed
+  → make sure this node can reach a manager and the managers have a quorum; the certificate is then renewed automatically
 "
     );
     assert_eq!(
         left(-3),
         "\
-✗ certificate: ended 3 days ago by this node's clock
-  → if the clock is right, have a manager answer this node: it renews the certificate
+✗ certificate: expired 3 days ago according to this node's clock
+  → if the clock is correct, make sure this node can reach a manager, which renews the certificate
 "
     );
     assert_eq!(
         left(91),
         "\
-✗ certificate: begins to count in 24 h: this node's clock is wrong, or a manager's was
-  → set the clock; an NTP client keeps it right
+✗ certificate: not valid for another 24 h: this node's clock is wrong, or the issuing manager's was
+  → correct the clock, and run an NTP client to keep it synchronised
 "
     );
 }
@@ -362,10 +362,10 @@ fn a_node_is_a_copy_or_was_removed_or_promoted() {
     let mut copy = as_worker(healthy());
     copy.original = Some([192, 0, 2, 4].into());
     assert_eq!(
-        trouble(&copy),
+        problems(&copy),
         "\
-✗ membership: this machine is a copy of node d, which is at 192.0.2.4
-  → `overlay swarm leave --force` here, then join again
+✗ membership: this machine is a duplicate of node d at 192.0.2.4
+  → run `overlay swarm leave --force` on this machine, then join the swarm again
 "
     );
 
@@ -374,18 +374,18 @@ fn a_node_is_a_copy_or_was_removed_or_promoted() {
         node.port = Some(PortState::Unknown);
     }
     assert_eq!(
-        trouble(&removed),
+        problems(&removed),
         "\
-✗ membership: the managers do not know this node any more: it was removed
-  → `overlay swarm leave --force` here, then join again
+✗ membership: this node has been removed from the swarm
+  → run `overlay swarm leave --force` on this machine, then join the swarm again
 "
     );
 
     let mut promoted = as_worker(healthy());
     promoted.nodes[3].role = Role::Manager;
-    let output = trouble(&promoted);
+    let output = problems(&promoted);
     assert!(
-        output.starts_with("! role: this node is to be a manager, and is still a worker\n"),
+        output.starts_with("! role: this node was promoted to manager but is still a worker\n"),
         "{output}"
     );
 }
@@ -409,37 +409,37 @@ fn a_manager_knows_of_copies_and_of_services_without_tasks() {
         ("web".to_owned(), status(1, 3)),
     ];
     assert_eq!(
-        trouble(&report),
+        problems(&report),
         "\
-! services: api has no task and 1 of 3 tasks of web take new flows
-  → `overlay service ps web` shows how its tasks are
-✗ copies: 192.0.2.9 is a copy of node d, which is at 192.0.2.4
-  → `overlay swarm leave --force` on the copy, then join from there
+! services: api has no tasks and web has 1/3 tasks accepting connections
+  → run `overlay service ps web` to see the state of its tasks
+✗ copies: node d at 192.0.2.4 is duplicated at 192.0.2.9
+  → run `overlay swarm leave --force` on each duplicate, then join it to the swarm again
 "
     );
 }
 
 #[test]
-fn there_is_no_swarm_yet_or_not_again() {
+fn the_node_has_not_joined_or_rejoined() {
     assert_eq!(
-        text(&crate::doctor::prepare()[..1]),
+        text(&crate::doctor::prerequisites()[..1]),
         "\
-! swarm: this node is not part of a swarm, so it forwards nothing
-  → `overlay swarm init` makes one; `overlay swarm join-token worker` on a manager shows how to join another's
+! swarm: this node is not part of a swarm, so it forwards no traffic
+  → run `overlay swarm init` to create a swarm, or run `overlay swarm join-token worker` on a manager to get the command to join one
 "
     );
     let stuck = crate::doctor::resuming(
-        overlay_api::refusals::not_taken_up(),
+        ApiError::unavailable("could not rejoin").with_help("try this"),
         healthy().certificate,
         NOW + 61 * DAY,
     );
     assert_eq!(
         text(&stuck),
         "\
-✗ swarm: this node could not take up its part in its swarm yet
-  → the agent's log says why; it tries again every few seconds, and traffic goes on meanwhile
-✗ certificate: ended 24 h ago by this node's clock
-  → if the clock is right, have a manager answer this node: it renews the certificate
+✗ swarm: could not rejoin
+  → try this
+✗ certificate: expired 24 h ago according to this node's clock
+  → if the clock is correct, make sure this node can reach a manager, which renews the certificate
 "
     );
 }

@@ -1,4 +1,4 @@
-//! Reads what `nft list ruleset` prints. As text, it also has the rules of iptables in nft's words; as JSON it has not.
+//! Parses the text output of `nft list ruleset`. Unlike the JSON output, it translates iptables rules into nft syntax.
 
 /// The base chains and other chains of all tables.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
@@ -6,7 +6,6 @@ pub(super) struct Ruleset {
     pub(super) chains: Vec<Chain>,
 }
 
-/// A chain with its rules.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub(super) struct Chain {
     /// `ip`, `ip6`, `inet`, …
@@ -22,10 +21,10 @@ pub(super) struct Chain {
 }
 
 impl Ruleset {
-    /// Reads a listing. Objects other than chains are passed over.
+    /// Objects other than chains are skipped.
     pub(super) fn read(listing: &str) -> Self {
         let mut ruleset = Self::default();
-        // The table, and the chain if the line is in one. Other blocks count by their depth.
+        // The current table and chain. Other blocks are tracked only by their depth.
         let (mut table, mut chain) = ((String::new(), String::new()), None);
         let mut depth = 0_usize;
         for line in statements(listing) {
@@ -64,12 +63,13 @@ impl Ruleset {
 
     /// A chain of the same table.
     pub(super) fn sibling(&self, of: &Chain, name: &str) -> Option<&Chain> {
-        let mut chains = self.chains.iter();
-        chains.find(|it| it.name == name && it.table == of.table && it.family == of.family)
+        self.chains
+            .iter()
+            .find(|it| it.name == name && it.table == of.table && it.family == of.family)
     }
 }
 
-/// The lines, without comments; a set that takes several lines is one.
+/// The lines without comments. A set that spans several lines is joined into one.
 fn statements(listing: &str) -> impl Iterator<Item = String> {
     let without_comment = |line| match str::split_once(line, " # ") {
         Some((block, _)) if block.ends_with('{') => block,

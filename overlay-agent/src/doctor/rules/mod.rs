@@ -1,6 +1,6 @@
-//! Rules of other programs on this host that drop packets of ours.
+//! Finds firewall rules of other programs that drop overlay traffic.
 
-mod judge;
+mod evaluate;
 mod listing;
 #[cfg(test)]
 mod tests;
@@ -10,7 +10,7 @@ use std::{
     process::Command,
 };
 
-use judge::{Dropped, Packet, dropped};
+use evaluate::{Dropped, Packet, dropped};
 use listing::Ruleset;
 use overlay_api::types::Check;
 use overlay_kernel::netlink::Socket;
@@ -28,65 +28,65 @@ const NAME: &str = "firewall";
 const RECEIVED: &[&str] = &["prerouting", "input"];
 /// Hooks that the host's own packets pass.
 const SENT: &[&str] = &["output", "postrouting"];
-/// Those of containers' packets to the outside, until they are masqueraded.
-const COPIED: &[&str] = &["output"];
+/// Hooks that containers' outbound packets pass before they are masqueraded.
+const OUTBOUND: &[&str] = &["output"];
 
-/// Addresses on the internet that nobody has (RFC 5737, RFC 3849), for packets to anywhere.
+/// Documentation addresses (RFC 5737, RFC 3849) that represent any destination on the internet.
 const ANYWHERE_V4: Ipv4Addr = Ipv4Addr::new(203, 0, 113, 1);
 const ANYWHERE_V6: Ipv6Addr = Ipv6Addr::new(0x2001, 0xdb8, 0xffff, 0, 0, 0, 0, 1);
 
-/// Any port that programs on the host get.
+/// An arbitrary ephemeral port.
 const ANY_PORT: u16 = 50_000;
 
 /// The ports at which other nodes reach this one.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ClusterPorts {
-    /// Of the gossip.
     pub(crate) gossip: u16,
-    /// Of the managers, if this node is one.
+    /// `None` on a worker.
     pub(crate) manager: Option<u16>,
 }
 
-/// Something of ours that needs a packet to pass.
-struct Need<'a> {
-    /// What does not work without it, as a sentence.
-    loss: &'static str,
-    /// What to allow.
+/// A packet that the firewall must allow.
+struct Requirement<'a> {
+    /// What breaks if it is dropped, as a clause.
+    impact: &'static str,
     remedy: String,
     hooks: &'static [&'static str],
     packet: Packet<'a>,
 }
 
-/// The rules that stop something of ours.
 pub(crate) fn firewall(shared: &Shared, cluster: Option<ClusterPorts>) -> Vec<Check> {
-    let Some(ruleset) = rules_of_others() else {
+    let Some(ruleset) = foreign_rules() else {
         // Another check says that nft is missing.
         return Vec::new();
     };
     let underlay = Underlay::of(shared);
-    let mut needs = Vec::new();
+    let mut requirements = Vec::new();
     if let Some(pools) = shared.transit_pools() {
-        needs.extend(needs_of_containers(
+        requirements.extend(container_requirements(
             shared,
             pools,
             underlay.device.as_deref(),
         ));
     }
-    needs.extend(underlay.needs(shared, cluster));
-    let checks = needs.iter().filter_map(|need| {
-        let dropped = dropped(&ruleset, need.hooks, &need.packet)?;
-        Some(report(need, &dropped))
+    requirements.extend(underlay.requirements(shared, cluster));
+    let checks = requirements.iter().filter_map(|requirement| {
+        let dropped = dropped(&ruleset, requirement.hooks, &requirement.packet)?;
+        Some(report(requirement, &dropped))
     });
     let mut checks: Vec<Check> = checks.collect();
     checks.dedup();
     if checks.is_empty() {
-        checks.push(ok(NAME, "no rule of this host stops packets of overlay"));
+        checks.push(ok(
+            NAME,
+            "no firewall rule on this host blocks overlay traffic",
+        ));
     }
     checks
 }
 
-/// The rule that drops a new flow from a container's transit address. It leaves by `device`, or is for the host itself.
-pub(crate) fn rule_against(transit: IpAddr, to: PortKey, device: Option<&str>) -> Option<String> {
+/// The rule that drops a new flow from a container's transit address. `device` is `None` if it is for the host itself.
+pub(crate) fn dropping_rule(transit: IpAddr, to: PortKey, device: Option<&str>) -> Option<String> {
     let packet = Packet {
         source: transit,
         destination: to.address,
@@ -94,14 +94,18 @@ pub(crate) fn rule_against(transit: IpAddr, to: PortKey, device: Option<&str>) -
         port: Some(to.port),
         is_received: device.is_none(),
         device: device.or(Some(GATEWAY_NAME)),
-        is_answer: false,
+        is_established: false,
     };
-    let hooks = if packet.is_received { RECEIVED } else { COPIED };
-    dropped(&rules_of_others()?, hooks, &packet).map(|rule| rule.to_string())
+    let hooks = if packet.is_received {
+        RECEIVED
+    } else {
+        OUTBOUND
+    };
+    dropped(&foreign_rules()?, hooks, &packet).map(|rule| rule.to_string())
 }
 
-/// `None` if nft fails.
-fn rules_of_others() -> Option<Ruleset> {
+/// The ruleset without the agent's own table; `None` if nft fails.
+fn foreign_rules() -> Option<Ruleset> {
     let output = Command::new(NFT)
         .args(["list", "ruleset"])
         .env("LC_ALL", "C")
@@ -112,17 +116,17 @@ fn rules_of_others() -> Option<Ruleset> {
     Some(ruleset)
 }
 
-fn report(need: &Need<'_>, rule: &Dropped) -> Check {
-    let detail = format!("{}: {rule} drops packets for that", need.loss);
-    warn(NAME, detail, need.remedy.clone())
+fn report(requirement: &Requirement<'_>, rule: &Dropped) -> Check {
+    let detail = format!("{}: packets are dropped by {rule}", requirement.impact);
+    warn(NAME, detail, requirement.remedy.clone())
 }
 
-fn needs_of_containers<'a>(
+fn container_requirements<'a>(
     shared: &'a Shared,
     pools: TransitPools,
     underlay: Option<&'a str>,
-) -> Vec<Need<'a>> {
-    let mut needs = Vec::new();
+) -> Vec<Requirement<'a>> {
+    let mut requirements = Vec::new();
     for pool in pools.iter() {
         let Some(container) = transit_address(pool, 1) else {
             continue;
@@ -140,37 +144,37 @@ fn needs_of_containers<'a>(
             port: Some(ANY_PORT),
             is_received: true,
             device: Some(GATEWAY_NAME),
-            is_answer: true,
+            is_established: true,
         };
         let allow = |what: &str| format!("allow packets {what} before that rule");
-        needs.push(Need {
-            loss: "this host does not reach its containers, nor published ports at 127.0.0.1",
+        requirements.push(Requirement {
+            impact: "this host cannot reach its containers or published ports at 127.0.0.1",
             remedy: allow(&format!("with `iifname {GATEWAY_NAME}`")),
             hooks: RECEIVED,
             packet: from_container,
         });
-        needs.push(Need {
-            loss: "this host does not reach its containers, nor published ports at 127.0.0.1",
+        requirements.push(Requirement {
+            impact: "this host cannot reach its containers or published ports at 127.0.0.1",
             remedy: allow(&format!("with `oifname {GATEWAY_NAME}`")),
             hooks: SENT,
             packet: Packet {
                 source: host,
                 destination: container,
                 is_received: false,
-                is_answer: false,
+                is_established: false,
                 ..from_container
             },
         });
-        needs.push(Need {
-            loss: "containers have no way out",
+        requirements.push(Requirement {
+            impact: "containers have no outside access",
             remedy: allow(&format!("from {pool} in the output hook")),
-            hooks: COPIED,
+            hooks: OUTBOUND,
             packet: Packet {
                 destination: anywhere,
                 port: Some(443),
                 is_received: false,
                 device: underlay,
-                is_answer: false,
+                is_established: false,
                 ..from_container
             },
         });
@@ -179,8 +183,8 @@ fn needs_of_containers<'a>(
             let is_inside = shared.dns_namespace.is_some() && DNS_ADDRESSES.contains(address);
             dns.enabled && address.is_ipv4() == is_ipv4 && !is_inside
         });
-        needs.extend(at_host.map(|address| Need {
-            loss: "containers get no answers for names",
+        requirements.extend(at_host.map(|address| Requirement {
+            impact: "containers cannot resolve names",
             remedy: allow(&format!(
                 "with `iifname {GATEWAY_NAME} udp dport {}`",
                 dns.port
@@ -190,12 +194,12 @@ fn needs_of_containers<'a>(
                 destination: *address,
                 protocol: "udp",
                 port: Some(dns.port),
-                is_answer: false,
+                is_established: false,
                 ..from_container
             },
         }));
     }
-    needs
+    requirements
 }
 
 /// How packets of another node arrive.
@@ -203,7 +207,7 @@ struct Underlay {
     this: IpAddr,
     /// Another node, if there is one.
     other: Option<IpAddr>,
-    /// The device to there, else to the internet, by name.
+    /// The name of the device that leads to that node, or else to the internet.
     device: Option<String>,
 }
 
@@ -232,16 +236,16 @@ impl Underlay {
         }
     }
 
-    /// What other nodes send to this one.
-    fn needs(&self, shared: &Shared, cluster: Option<ClusterPorts>) -> Vec<Need<'_>> {
+    /// The traffic that other nodes send to this one.
+    fn requirements(&self, shared: &Shared, cluster: Option<ClusterPorts>) -> Vec<Requirement<'_>> {
         let Some(other) = self.other else {
             return Vec::new();
         };
-        let need = |loss, protocol, port: Option<u16>| Need {
-            loss,
+        let requirement = |impact, protocol, port: Option<u16>| Requirement {
+            impact,
             remedy: match port {
-                Some(port) => format!("open port {port}/{protocol} for the other nodes"),
-                None => format!("allow the IP protocol {protocol} for the other nodes"),
+                Some(port) => format!("open port {port}/{protocol} to the other nodes"),
+                None => format!("allow IP protocol {protocol} from the other nodes"),
             },
             hooks: RECEIVED,
             packet: Packet {
@@ -251,11 +255,11 @@ impl Underlay {
                 port,
                 is_received: true,
                 device: self.device.as_deref(),
-                is_answer: false,
+                is_established: false,
             },
         };
-        let mut needs = vec![need(
-            "some packets of containers on other nodes are lost",
+        let mut requirements = vec![requirement(
+            "some traffic from containers on other nodes is lost",
             "udp",
             Some(shared.settings.port),
         )];
@@ -263,15 +267,19 @@ impl Underlay {
             .encryption()
             .is_some_and(|status| status.networks > 0);
         if has_encrypted {
-            needs.push(need("encrypted networks end at this node", "esp", None));
+            requirements.push(requirement(
+                "encrypted networks do not work on this node",
+                "esp",
+                None,
+            ));
         }
         if let Some(ClusterPorts { gossip, manager }) = cluster {
-            let loss = "other nodes take this one's agent for stopped";
-            needs.push(need(loss, "udp", Some(gossip)));
-            needs.push(need(loss, "tcp", Some(gossip)));
-            let loss = "other nodes do not reach this manager";
-            needs.extend(manager.map(|port| need(loss, "tcp", Some(port))));
+            let impact = "other nodes consider this node's agent stopped";
+            requirements.push(requirement(impact, "udp", Some(gossip)));
+            requirements.push(requirement(impact, "tcp", Some(gossip)));
+            let impact = "other nodes cannot reach this manager";
+            requirements.extend(manager.map(|port| requirement(impact, "tcp", Some(port))));
         }
-        needs
+        requirements
     }
 }

@@ -1,7 +1,7 @@
-//! Tests of the reader and the judge.
+//! Tests of parsing and evaluating rulesets.
 
 use super::{
-    judge::{Packet, dropped},
+    evaluate::{Packet, dropped},
     listing::Ruleset,
 };
 
@@ -40,7 +40,7 @@ fn from_outside(port: u16) -> Packet<'static> {
         port: Some(port),
         is_received: true,
         device: Some("eth0"),
-        is_answer: false,
+        is_established: false,
     }
 }
 
@@ -119,7 +119,7 @@ fn usual_firewalls_drop_what_is_not_open() {
         assert!(!is_dropped(2377), "{name}");
         assert!(is_dropped(2378), "{name}");
         let answer = Packet {
-            is_answer: true,
+            is_established: true,
             ..from_outside(2378)
         };
         assert_eq!(

@@ -1,5 +1,5 @@
-//! Decides which rule of a listing drops a packet. What cannot be read is taken in the packet's favour, so that nothing is
-//! reported that may be allowed.
+//! Evaluates an nftables ruleset to find the rule that drops a packet. Unknown expressions are resolved in the packet's
+//! favour, so a packet that might be allowed is never reported.
 
 use std::{fmt, net::IpAddr};
 
@@ -7,7 +7,7 @@ use ipnet::IpNet;
 
 use super::listing::{Chain, Ruleset};
 
-/// A chain may call others this deep; the kernel allows 16.
+/// Maximum depth of jumps, as in the kernel.
 const MAX_DEPTH: u32 = 16;
 
 /// What rules see of a packet.
@@ -24,7 +24,7 @@ pub(super) struct Packet<'a> {
     /// The device that receives or sends it, if that is known.
     pub(super) device: Option<&'a str>,
     /// Whether it belongs to a connection that was allowed before.
-    pub(super) is_answer: bool,
+    pub(super) is_established: bool,
 }
 
 /// The rule that drops a packet.
@@ -55,8 +55,8 @@ enum Match {
 enum Verdict {
     Accept,
     Drop(Dropped),
-    /// The chain's end is reached.
-    Through,
+    /// The packet reached the end of the chain, or a `return`.
+    Continue,
 }
 
 impl From<bool> for Match {
@@ -74,8 +74,8 @@ pub(super) fn dropped(ruleset: &Ruleset, hooks: &[&str], packet: &Packet<'_>) ->
     });
     bases.find_map(|chain| match run(ruleset, chain, packet, 0) {
         Verdict::Drop(dropped) => Some(dropped),
-        Verdict::Through if chain.drops => Some(by(chain, "policy drop")),
-        Verdict::Accept | Verdict::Through => None,
+        Verdict::Continue if chain.drops => Some(by(chain, "policy drop")),
+        Verdict::Accept | Verdict::Continue => None,
     })
 }
 
@@ -99,7 +99,7 @@ fn run(ruleset: &Ruleset, chain: &Chain, packet: &Packet<'_>, depth: u32) -> Ver
         let verdict = match (words.next().unwrap_or_default(), words.next()) {
             ("accept" | "queue", _) => Verdict::Accept,
             ("drop" | "reject", _) => Verdict::Drop(by(chain, rule)),
-            ("return", _) if matched == Match::Yes => return Verdict::Through,
+            ("return", _) if matched == Match::Yes => return Verdict::Continue,
             ("return", _) => {
                 may_have_left = true;
                 continue;
@@ -108,8 +108,8 @@ fn run(ruleset: &Ruleset, chain: &Chain, packet: &Packet<'_>, depth: u32) -> Ver
                 let called = ruleset.sibling(chain, name);
                 let called = called.map(|called| run(ruleset, called, packet, depth + 1));
                 match called {
-                    Some(Verdict::Through) if call == "goto" && matched == Match::Yes => {
-                        return Verdict::Through;
+                    Some(Verdict::Continue) if call == "goto" && matched == Match::Yes => {
+                        return Verdict::Continue;
                     }
                     Some(verdict) => verdict,
                     None => continue,
@@ -121,10 +121,10 @@ fn run(ruleset: &Ruleset, chain: &Chain, packet: &Packet<'_>, depth: u32) -> Ver
             Verdict::Accept => return Verdict::Accept,
             Verdict::Drop(_) if may_have_left || matched == Match::Maybe => {}
             Verdict::Drop(dropped) => return Verdict::Drop(dropped),
-            Verdict::Through => {}
+            Verdict::Continue => {}
         }
     }
-    Verdict::Through
+    Verdict::Continue
 }
 
 /// Whether a rule matches, and its last words: the verdict.
@@ -157,7 +157,7 @@ fn read(rule: &str, packet: &Packet<'_>) -> (Match, String) {
 /// A verdict map, such as `ct state vmap { established : accept, invalid : drop }`.
 fn vmap(key: &[&str], map: &str, matched: Match, packet: &Packet<'_>) -> (Match, String) {
     if !map.starts_with('{') {
-        // The elements stand elsewhere.
+        // A named map, whose elements are not part of the rule.
         return (Match::Maybe, "accept".to_owned());
     }
     for element in elements(map) {
@@ -173,7 +173,7 @@ fn vmap(key: &[&str], map: &str, matched: Match, packet: &Packet<'_>) -> (Match,
     (Match::No, String::new())
 }
 
-/// Whether a packet has this value.
+/// Tests a value against the packet.
 type Test<'a> = Box<dyn Fn(&str) -> Match + 'a>;
 
 /// Whether the first condition matches, and how many words it has.
@@ -197,7 +197,7 @@ fn condition(rest: &[&str], packet: &Packet<'_>) -> (Match, usize) {
             };
             Some((2, Box::new(move |value| Match::from(value == own))))
         }
-        ["ct", "state", ..] => Some((2, Box::new(|value| state(value, packet.is_answer)))),
+        ["ct", "state", ..] => Some((2, Box::new(|value| state(value, packet.is_established)))),
         [
             protocol @ ("tcp" | "udp" | "th" | "sctp" | "dccp"),
             field,
@@ -223,10 +223,10 @@ fn condition(rest: &[&str], packet: &Packet<'_>) -> (Match, usize) {
             Some((3, Box::new(move |value| Match::from(value == own))))
         }
         // nft lists `--ctstate ESTABLISHED,DNAT` of iptables without the first half.
-        ["ct", "status", ..] if packet.is_answer => Some((2, Box::new(|_| Match::Maybe))),
-        // Nobody translates the packets in question.
+        ["ct", "status", ..] if packet.is_established => Some((2, Box::new(|_| Match::Maybe))),
+        // The packets that are evaluated are never translated.
         ["ct", "status", ..] => Some((2, Box::new(|_| Match::No))),
-        // Packets of these protocols are none of ours.
+        // Packets of these protocols are never evaluated.
         ["icmp" | "icmpv6" | "igmp" | "arp", ..] => return (Match::No, rest.len()),
         _ => None,
     };
@@ -288,8 +288,8 @@ fn port(value: &str, own: u16) -> Match {
     }
 }
 
-fn state(value: &str, is_answer: bool) -> Match {
-    let own = if is_answer { "established" } else { "new" };
+fn state(value: &str, is_established: bool) -> Match {
+    let own = if is_established { "established" } else { "new" };
     value.split(',').any(|state| state == own).into()
 }
 
