@@ -10,7 +10,6 @@ use crate::{owner::datapath_config, plumbing::KernelTraffic};
 /// until that is unmounted.
 #[derive(Debug)]
 pub struct StandaloneDatapath {
-    /// Writes the tables.
     pub datapath: KernelDatapath,
     settings: Settings,
     pins: Pins,

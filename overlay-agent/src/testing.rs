@@ -6,7 +6,6 @@ use overlay_model::{
     Attachment, ClusterNetwork, Desired, MacAddress, NamespaceId, Network, Node, Vni,
 };
 
-/// The network `blue`.
 pub(crate) fn blue() -> Vni {
     Vni::try_from(4096).unwrap()
 }

@@ -194,7 +194,7 @@ async fn with_leases<T: Send + 'static>(
         }
     }
     Err(ApiError::conflict(format!(
-        "other endpoints took the addresses of network {network} first"
+        "could not allocate an address in network {network}: other endpoints took the free addresses first"
     ))
     .with_help("try again"))
 }

@@ -14,12 +14,11 @@ pub(crate) fn check_dns_names<'a>(
         return Ok(());
     };
     Err(
-        ApiError::bad_request(format!("no resolver can ask for the name `{name}`"))
-            .with_help("use at most 63 letters between two dots, and no dot at the end"),
+        ApiError::bad_request(format!("`{name}` is not a valid DNS name"))
+            .with_help("use at most 63 characters between dots, and no trailing dot"),
     )
 }
 
-/// Checks the endpoint's name and aliases.
 pub(super) fn check_names(request: &AttachRequest) -> Result<(), ApiError> {
     check_name(&request.name)?;
     request
@@ -37,8 +36,8 @@ fn check_name(name: &str) -> Result<(), ApiError> {
     if starts_well && name.len() <= MAX_NAME_LENGTH && name.bytes().all(is_allowed) {
         return Ok(());
     }
-    Err(ApiError::bad_request(format!("`{name}` cannot name an endpoint")).with_help(format!(
-        "a name has 1 to {MAX_NAME_LENGTH} letters, digits, `_`, `.` and `-`, and begins with a letter or digit"
+    Err(ApiError::bad_request(format!("`{name}` is not a valid endpoint name")).with_help(format!(
+        "use 1 to {MAX_NAME_LENGTH} letters, digits, `_`, `.` and `-`, starting with a letter or digit"
     )))
 }
 

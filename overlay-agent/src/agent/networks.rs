@@ -49,7 +49,7 @@ impl Agent {
                 warnings: warning.into_iter().collect(),
             }),
             Reply::Done | Reply::Leases(_) | Reply::Reaped(_) | Reply::Service { .. } => Err(
-                ApiError::unavailable("the managers answered without a network"),
+                ApiError::unavailable("unexpected response from the managers: no network ID"),
             ),
         }
     }
@@ -103,9 +103,9 @@ pub(crate) fn find_network(access: &Access, name: &str) -> Result<ClusterNetwork
     match (alike.next(), alike.next()) {
         (Some(network), None) => Ok(network.clone()),
         (Some(_), Some(_)) => Err(ApiError::bad_request(format!(
-            "more than one network's identifier begins with {name}"
+            "network {name} is ambiguous: more than one ID starts with it"
         ))
-        .with_help("give more of it, or the network's name")),
+        .with_help("use a longer prefix, or the network name")),
         (None, _) => Err(refusals::no_network(name)),
     }
 }

@@ -1,4 +1,4 @@
-//! Tasks follow their service: they join its new networks, leave those that it has left, and are detached when it is
+//! Keeps tasks on the networks of their service: they join its new networks, leave those that it has left, and are detached when it is
 //! removed.
 //!
 //! Input: the managers' view, the endpoints of this node, time. Output: endpoints are attached, drained and detached.
@@ -6,7 +6,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    future::pending,
+    future,
     sync::Arc,
     time::Duration,
 };
@@ -28,7 +28,7 @@ use crate::clock::unix_time;
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// After this many seconds a new task has been attached to all of its networks.
-const SETTLING_TIME: u64 = 5;
+const ATTACH_TIME_S: u64 = 5;
 
 /// Networks that tasks of this node have to join and leave.
 #[derive(Debug, Default, Eq, PartialEq)]
@@ -84,25 +84,25 @@ fn changes(
             tasks.entry(task).or_default();
         }
     }
-    let mut unsettled: BTreeSet<(ServiceId, NamespaceId)> = BTreeSet::new();
+    let mut pending: BTreeSet<(ServiceId, NamespaceId)> = BTreeSet::new();
     for ((id, namespace), present) in tasks {
         let Some(service) = view.services.get(&id) else {
             continue;
         };
         let leaving = leaving.remove(&(Some(id), namespace)).unwrap_or_default();
         let known: Vec<&Arc<Attachment>> = present.iter().copied().chain(leaving).collect();
-        let is_settled = known
+        let is_attached = known
             .iter()
             // The clock may have been set back since.
             .all(|endpoint| {
-                now < endpoint.created || endpoint.created.saturating_add(SETTLING_TIME) <= now
+                now < endpoint.created || endpoint.created.saturating_add(ATTACH_TIME_S) <= now
             });
         // The service has returned to a network that the task is still leaving. The task joins it again afterwards.
         let is_returning = present
             .iter()
             .any(|endpoint| leaving_ids.contains(&endpoint.id));
-        if !is_settled || is_returning {
-            unsettled.insert((id, namespace));
+        if !is_attached || is_returning {
+            pending.insert((id, namespace));
             continue;
         }
         let Some(first) = known.first() else {
@@ -118,7 +118,7 @@ fn changes(
     // Otherwise the task would be gone before it could follow.
     changes
         .leave
-        .retain(|(endpoint, _)| task_of(endpoint).is_none_or(|task| !unsettled.contains(&task)));
+        .retain(|(endpoint, _)| task_of(endpoint).is_none_or(|task| !pending.contains(&task)));
     changes
 }
 
@@ -131,7 +131,7 @@ fn task_of(endpoint: &Attachment) -> Option<(ServiceId, NamespaceId)> {
 /// Keeps the networks of tasks in sync with their services, whenever this node is a member of a swarm. Never ends.
 pub(crate) async fn sync(agent: Arc<Agent>) {
     let Ok(lifecycle) = agent.lifecycle() else {
-        return pending().await;
+        return future::pending().await;
     };
     let mut memberships = lifecycle.subscribe();
     loop {
@@ -144,7 +144,7 @@ pub(crate) async fn sync(agent: Arc<Agent>) {
                 let agent = Arc::clone(&agent);
                 TaskNetworks { agent, view }.run().await;
             }
-            pending::<()>().await;
+            future::pending::<()>().await;
         };
         tokio::select! {
             () = run => {}
@@ -167,7 +167,7 @@ impl TaskNetworks {
         let mut failed: BTreeSet<(String, String)> = BTreeSet::new();
         // Each endpoint drains first; nothing waits for that.
         let mut leaving: JoinSet<String> = JoinSet::new();
-        let turn = Arc::new(Mutex::new(()));
+        let detach_lock = Arc::new(Mutex::new(()));
         let mut leaving_ids: BTreeSet<String> = BTreeSet::new();
         loop {
             tokio::select! {
@@ -180,7 +180,7 @@ impl TaskNetworks {
                             continue;
                         }
                     }
-                    Err(error) => error!(%error, "BUG: leaving a network ended early"),
+                    Err(error) => error!(%error, "BUG: a task panicked while detaching an endpoint"),
                 },
                 _ = check.tick() => {}
             }
@@ -203,7 +203,7 @@ impl TaskNetworks {
                         incomplete.extend(task_of(&sibling));
                         let network = key.1.clone();
                         if failed.insert(key) {
-                            warn!(%error, endpoint = sibling.name, network, "could not follow its service; tries again");
+                            warn!(%error, endpoint = sibling.name, network, "could not attach the task to a new network of its service; will retry");
                         }
                     }
                 }
@@ -214,9 +214,9 @@ impl TaskNetworks {
                 }
                 if leaving_ids.insert(endpoint.id.clone()) {
                     let (agent, view) = (Arc::clone(&self.agent), Arc::clone(&view));
-                    let turn = Arc::clone(&turn);
+                    let detach_lock = Arc::clone(&detach_lock);
                     leaving.spawn(async move {
-                        leave(&agent, &view, &endpoint, &reason, &turn).await;
+                        leave(&agent, &view, &endpoint, &reason, &detach_lock).await;
                         endpoint.id.clone()
                     });
                 }
@@ -254,14 +254,14 @@ impl TaskNetworks {
             info!(
                 endpoint = made.name,
                 network = made.network,
-                "follows its service"
+                "attached the task to a new network of its service"
             );
             return Ok(());
         }
         // The path belongs to another namespace now.
         self.agent.detach(made.id.clone(), None).await?;
         Err(ApiError::conflict(format!(
-            "the network namespace of endpoint {} is gone",
+            "the network namespace of endpoint {} no longer exists",
             sibling.name
         )))
     }
@@ -273,17 +273,17 @@ async fn leave(
     view: &ClusterView,
     endpoint: &Arc<Attachment>,
     reason: &str,
-    turn: &Mutex<()>,
+    detach_lock: &Mutex<()>,
 ) {
     let service = endpoint.service;
     if service.is_some_and(|service| view.services.contains_key(&service))
         && let Ok(plane) = agent.plane()
         && let Err(error) = drain(&plane, view, std::slice::from_ref(endpoint)).await
     {
-        debug!(%error, endpoint = endpoint.name, "could not be drained");
+        debug!(%error, endpoint = endpoint.name, "could not drain the endpoint");
     }
     // One at a time: thousands in the owner's queue would delay the failover of other services for minutes.
-    let _turn = turn.lock().await;
+    let _guard = detach_lock.lock().await;
     match agent.detach(endpoint.id.clone(), None).await {
         Ok(_) => {
             info!(
@@ -294,7 +294,7 @@ async fn leave(
             );
         }
         Err(error) => {
-            debug!(%error, endpoint = endpoint.name, "could not be detached; tries again");
+            debug!(%error, endpoint = endpoint.name, "could not detach the endpoint; will retry");
         }
     }
 }

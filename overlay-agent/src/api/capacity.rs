@@ -1,4 +1,4 @@
-//! Whether the eBPF maps have room for a service before the managers store it. The sizes are those of this node: nodes with
+//! Whether the eBPF maps can hold a service before the managers store it. The sizes are those of this node: nodes with
 //! smaller ones leave out what does not fit, and `overlay doctor` says so there.
 
 use std::{collections::BTreeSet, net::IpAddr};
@@ -11,7 +11,6 @@ use overlay_model::{
 
 use crate::plumbing::MAX_SOCKETS;
 
-/// Entries of eBPF maps.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub(crate) struct Entries {
     vips: usize,
@@ -83,22 +82,22 @@ pub(crate) fn check_ranges(ports: &[PortSpec], are_binds_checked: bool) -> Resul
     };
     let count = u32::from(spec.following) + 1;
     let problem = format!(
-        "a range of {count} ports ({}) is too long here",
+        "a range of {count} {} ports is too large for this node",
         spec.protocol
     );
     Err(ApiError::conflict(problem).with_help(format!(
-        "publish at most {MAX_SOCKETS} ports at once; longer ranges of TCP and UDP take socket load balancing \
+        "publish at most {MAX_SOCKETS} ports at once; larger TCP and UDP ranges require socket load balancing \
          (services.socket_lb)"
     )))
 }
 
-/// Fails if there is no room for new entries beside those of all services.
+/// Fails if the new entries do not fit beside those of all services.
 pub(crate) fn check(limits: &Limits, view: &ClusterView, new: Entries) -> Result<(), ApiError> {
     let services = view.services.values();
     let present = services.map(|service| Entries::of_service(service));
     let all = present.fold(new, Entries::and);
     for (what, key, added, count, limit) in [
-        ("virtual addresses", "vips", new.vips, all.vips, limits.vips),
+        ("virtual IPs", "vips", new.vips, all.vips, limits.vips),
         (
             "published ports",
             "ports",
@@ -106,15 +105,9 @@ pub(crate) fn check(limits: &Limits, view: &ClusterView, new: Entries) -> Result
             all.ports,
             limits.ports,
         ),
+        ("port ranges", "ports", new.ranges, all.ranges, limits.ports),
         (
-            "ranges of ports",
-            "ports",
-            new.ranges,
-            all.ranges,
-            limits.ports,
-        ),
-        (
-            "clients of ports",
+            "allowed client subnets",
             "ports",
             new.clients,
             all.clients,
@@ -123,11 +116,11 @@ pub(crate) fn check(limits: &Limits, view: &ClusterView, new: Entries) -> Result
     ] {
         if added > 0 && count > limit as usize {
             let problem = format!(
-                "the tables have no room for so many {what}: all services together would take {count} entries of {limit}"
+                "too many {what}: all services together would need {count} map entries, and the limit is {limit}"
             );
             let help = format!(
-                "raise datapath.limits.{key} on every node and restart its agent, or publish less; a range of ports takes \
-                 little, whatever its length"
+                "raise datapath.limits.{key} on every node and restart its agent, or publish fewer ports; a port \
+                 range needs only a few entries, whatever its size"
             );
             return Err(ApiError::conflict(problem).with_help(help));
         }
@@ -209,7 +202,7 @@ mod tests {
 
         assert_eq!(
             refused.error,
-            "the tables have no room for so many published ports: all services together would take 102 entries of 101"
+            "too many published ports: all services together would need 102 map entries, and the limit is 101"
         );
         check(&limits(102), &view, new).unwrap();
     }

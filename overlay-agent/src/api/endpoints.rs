@@ -88,7 +88,7 @@ async fn attach_task(agent: Arc<Agent>, call: TaskAttach) -> Result<Vec<Endpoint
 async fn roll_back(agent: &Agent, made: &[EndpointInfo]) {
     for endpoint in made {
         if let Err(error) = agent.detach(endpoint.id.clone(), None).await {
-            warn!(%error, endpoint = endpoint.name, "half of a task is left");
+            warn!(%error, endpoint = endpoint.name, "could not remove an endpoint of a task that failed to attach");
         }
     }
 }
@@ -116,15 +116,15 @@ async fn connect(agent: Arc<Agent>, call: NetworkConnect) -> Result<EndpointInfo
 /// The endpoint of this name or identifier; any one where a namespace has several of that name.
 fn find_one(agent: &Agent, reference: &str) -> Result<Arc<Attachment>, ApiError> {
     let ambiguous = || {
-        ApiError::bad_request(format!("more than one endpoint is called {reference}"))
-            .with_help("give its identifier, which `overlay endpoint ls` shows")
+        ApiError::bad_request(format!("more than one endpoint is named {reference}"))
+            .with_help("use the endpoint ID, as shown by `overlay endpoint ls`")
     };
     let found = agent.plane()?.shared.directory().find(reference, None);
     let found = found.map_err(|Ambiguous| ambiguous())?;
     let Some(first) = found.first() else {
         return Err(
-            ApiError::not_found(format!("there is no endpoint {reference} on this node"))
-                .with_help("`overlay endpoint ls` lists them"),
+            ApiError::not_found(format!("endpoint {reference} not found on this node"))
+                .with_help("run `overlay endpoint ls` to list the endpoints"),
         );
     };
     if found.iter().any(|other| other.namespace != first.namespace) {
@@ -135,10 +135,10 @@ fn find_one(agent: &Agent, reference: &str) -> Result<Arc<Attachment>, ApiError>
 
 fn gone(endpoint: &Attachment) -> ApiError {
     ApiError::conflict(format!(
-        "the network namespace of endpoint {} is gone",
+        "the network namespace of endpoint {} no longer exists",
         endpoint.name
     ))
-    .with_help("attach its new one with `overlay attach`")
+    .with_help("attach the container's new namespace with `overlay attach`")
 }
 
 async fn list(agent: Arc<Agent>, call: ListEndpoints) -> Result<Vec<EndpointInfo>, ApiError> {

@@ -36,8 +36,8 @@ async fn inspect(agent: Arc<Agent>, call: GetNetwork) -> Result<NetworkInfo, Api
     }
     let found = local::network(&plane.shared, &call.name);
     found.ok_or_else(|| {
-        ApiError::not_found(format!("there is no network {}", call.name))
-            .with_help("`overlay network ls` lists them")
+        ApiError::not_found(format!("network {} not found", call.name))
+            .with_help("run `overlay network ls` to list the networks")
     })
 }
 
@@ -66,7 +66,7 @@ async fn prune(agent: Arc<Agent>, _: NetworkPrune) -> Result<Vec<NetworkInfo>, A
             Err(mut error) => {
                 let (name, count) = (&network.network.name, gone.len());
                 error.error = format!(
-                    "stopped at the network {name} ({count} removed): {}",
+                    "pruning stopped at network {name} ({count} removed): {}",
                     error.error
                 );
                 return Err(error);

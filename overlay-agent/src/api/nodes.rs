@@ -67,8 +67,8 @@ async fn update_node(agent: Arc<Agent>, call: NodeUpdate) -> Result<NodeUpdated,
     if role == Some(Role::Manager) && autolock::key(&access)?.is_some() {
         let older = older_nodes(&access, AUTOLOCK).await;
         if older.iter().any(|older| older.id == node) {
-            let error = "this swarm has autolock on, and the node's version of overlay cannot lock a manager";
-            return Err(ApiError::conflict(error).with_help("upgrade it first"));
+            let error = "autolock is enabled, but the node runs a version of overlay that does not support it";
+            return Err(ApiError::conflict(error).with_help("upgrade the node first"));
         }
     }
     if !add.is_empty() || !remove.is_empty() {
@@ -114,7 +114,7 @@ fn find_node(access: &Access, name: &str) -> Result<NodeId, ApiError> {
         let found = state.find_node(name);
         found
             .map(|record| record.member.id)
-            .map_err(|refusal| refused(&refusal))
+            .map_err(|error| refused(&error))
     })
 }
 

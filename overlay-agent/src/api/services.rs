@@ -41,11 +41,11 @@ fn find_service(access: &Access, name: &str) -> Result<ServiceId, ApiError> {
         let found = state.find_service(name);
         found
             .map(|service| service.id)
-            .map_err(|refusal| refused(&refusal))
+            .map_err(|error| refused(&error))
     })
 }
 
-/// Fails if the eBPF maps have no room for a service's new ports and networks.
+/// Fails if the eBPF maps cannot hold a service's new ports and networks.
 fn check_capacity(
     agent: &Agent,
     access: &Access,
@@ -83,7 +83,8 @@ async fn check_versions(
         return Ok(());
     }
     let problem = format!(
-        "nodes of an earlier release know neither long ranges of ports, nor addresses in --publish-rm, nor `from`: {}",
+        "these nodes run a version of overlay that does not support large port ranges, addresses in --publish-rm or \
+         `from`: {}",
         older.join(", ")
     );
     Err(ApiError::conflict(problem).with_help("upgrade them first"))
@@ -141,7 +142,7 @@ async fn create(agent: Arc<Agent>, call: ServiceCreate) -> Result<ServiceCreated
             warnings: Vec::new(),
         }),
         Reply::Done | Reply::Network { .. } | Reply::Leases(_) | Reply::Reaped(_) => Err(
-            ApiError::unavailable("the managers answered without a service"),
+            ApiError::unavailable("unexpected response from the managers: no service ID"),
         ),
     }
 }

@@ -44,7 +44,7 @@ pub(super) fn routes(routes: Routes<Agent>) -> Routes<Agent> {
 }
 
 /// Goes on with what was begun when the one who asked for it is gone: half of it would be worse than all or nothing.
-pub(super) async fn to_its_end<T: Send + 'static>(
+pub(super) async fn detached<T: Send + 'static>(
     work: impl Future<Output = Result<T, ApiError>> + Send + 'static,
 ) -> Result<T, ApiError> {
     #[expect(
@@ -56,13 +56,13 @@ pub(super) async fn to_its_end<T: Send + 'static>(
 }
 
 async fn init(agent: Arc<Agent>, call: SwarmInit) -> Result<SwarmInitialized, ApiError> {
-    let life = Arc::clone(agent.lifecycle()?);
-    to_its_end(async move { life.init(call).await }).await
+    let lifecycle = Arc::clone(agent.lifecycle()?);
+    detached(async move { lifecycle.init(call).await }).await
 }
 
 async fn join(agent: Arc<Agent>, call: SwarmJoin) -> Result<SwarmJoined, ApiError> {
-    let life = Arc::clone(agent.lifecycle()?);
-    to_its_end(async move { life.join(call).await }).await
+    let lifecycle = Arc::clone(agent.lifecycle()?);
+    detached(async move { lifecycle.join(call).await }).await
 }
 
 async fn backup(agent: Arc<Agent>, call: BackupOptions) -> Result<SwarmBackup, ApiError> {
@@ -75,18 +75,18 @@ async fn backup(agent: Arc<Agent>, call: BackupOptions) -> Result<SwarmBackup, A
 }
 
 async fn restore(agent: Arc<Agent>, call: SwarmRestore) -> Result<SwarmRestored, ApiError> {
-    let life = Arc::clone(agent.lifecycle()?);
-    to_its_end(async move { life.restore(call).await }).await
+    let lifecycle = Arc::clone(agent.lifecycle()?);
+    detached(async move { lifecycle.restore(call).await }).await
 }
 
 async fn relocate(agent: Arc<Agent>, call: SwarmRelocate) -> Result<SwarmRelocated, ApiError> {
-    let life = Arc::clone(agent.lifecycle()?);
-    to_its_end(async move { life.relocate(call).await }).await
+    let lifecycle = Arc::clone(agent.lifecycle()?);
+    detached(async move { lifecycle.relocate(call).await }).await
 }
 
 async fn leave(agent: Arc<Agent>, call: SwarmLeave) -> Result<Option<SwarmLeft>, ApiError> {
-    let life = Arc::clone(agent.lifecycle()?);
-    let warnings = to_its_end(async move { life.leave(call).await }).await?;
+    let lifecycle = Arc::clone(agent.lifecycle()?);
+    let warnings = detached(async move { lifecycle.leave(call).await }).await?;
     Ok((!warnings.is_empty()).then_some(SwarmLeft { warnings }))
 }
 
@@ -187,7 +187,7 @@ async fn update(agent: Arc<Agent>, call: SwarmUpdate) -> Result<(), ApiError> {
         let older: Vec<String> = older.map(|node| node.hostname).collect();
         if !older.is_empty() {
             let error = format!(
-                "managers of an earlier release do not know this setting: {}",
+                "these managers run a version of overlay that does not support this setting: {}",
                 older.join(", ")
             );
             return Err(ApiError::conflict(error).with_help("upgrade them first"));
@@ -203,7 +203,7 @@ async fn update(agent: Arc<Agent>, call: SwarmUpdate) -> Result<(), ApiError> {
         access.managers.change(change).await?;
     }
     if let Some(is_on) = call.autolock {
-        autolock::turn(&access, is_on).await?;
+        autolock::enable(&access, is_on).await?;
     }
     Ok(())
 }

@@ -30,7 +30,10 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
-/// Run the agent of this node
+/// Exists while systemd runs the package's service.
+const SYSTEMD_UNIT: &str = "/run/systemd/units/invocation:overlay-agent.service";
+
+/// Run the overlay agent on this node
 ///
 /// SIGTERM and SIGINT stop the agent. The eBPF programs and maps stay in the kernel, so traffic continues.
 #[derive(Debug, Parser)]
@@ -39,7 +42,7 @@ struct Arguments {
     /// Configuration file [default: /etc/overlay/agent.yaml]
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
-    /// Show every error in a configuration file, and start nothing. Exit status 1: there is one
+    /// Validate a configuration file and exit, with status 1 if it has errors
     #[arg(
         long,
         value_name = "FILE",
@@ -48,7 +51,7 @@ struct Arguments {
         conflicts_with = "config"
     )]
     check: Option<PathBuf>,
-    /// Directory for data that must survive a reboot
+    /// Directory for persistent data
     #[arg(
         long,
         global = true,
@@ -72,7 +75,7 @@ struct Arguments {
         default_value = "info,openraft=off"
     )]
     log: String,
-    /// Format of the log
+    /// Log format
     #[arg(long, global = true, value_enum, default_value = "text")]
     log_format: LogFormat,
     #[command(subcommand)]
@@ -86,7 +89,7 @@ enum Command {
         /// Remove the node even if the swarm loses its last manager or its quorum, and delete a manager's log
         #[arg(short, long, conflicts_with = "keep_data")]
         force: bool,
-        /// Keep the data of this node, so that the next agent returns to the swarm as the same node
+        /// Keep the node's data, so that a new agent rejoins the swarm as the same node
         #[arg(long)]
         keep_data: bool,
     },
@@ -122,7 +125,7 @@ fn main() -> ExitCode {
             uninstall(&arguments, extent)
         }
         Some(Command::Manual { directory }) => write_manual(Arguments::command(), "8", directory)
-            .with_context(|| format!("write to {}", directory.display())),
+            .with_context(|| format!("could not write to {}", directory.display())),
         None => match &arguments.check {
             Some(file) => return check(file, format),
             None => daemon(arguments),
@@ -161,11 +164,11 @@ fn check(file: &Path, format: LogFormat) -> ExitCode {
     let errors = match Settings::check(file) {
         Ok(settings) => {
             let kind = match settings.cluster {
-                Cluster::Static(_) => "of a static cluster",
-                Cluster::Swarm(_) => "for a swarm",
+                Cluster::Static(_) => "a static cluster",
+                Cluster::Swarm(_) => "a swarm",
             };
             let line = format!(
-                "{} is a valid configuration {kind}, for the host {}\n",
+                "{} is a valid configuration for {kind} (host {})\n",
                 file.display(),
                 settings.node
             );
@@ -195,22 +198,22 @@ fn daemon(arguments: Arguments) -> anyhow::Result<()> {
         .worker_threads(2)
         .enable_all()
         .build();
-    let runtime = runtime.context("start the asynchronous runtime")?;
+    let runtime = runtime.context("could not start the async runtime")?;
     runtime.block_on(run_until_signalled(settings))
 }
 
 /// Disables core dumps: the agent's memory holds keys, which must not end up in a file.
 fn disable_core_dumps() -> anyhow::Result<()> {
-    prctl::set_dumpable(false).context("forbid core dumps")?;
-    setrlimit(Resource::RLIMIT_CORE, 0, 0).context("forbid core dumps")
+    prctl::set_dumpable(false).context("could not disable core dumps")?;
+    setrlimit(Resource::RLIMIT_CORE, 0, 0).context("could not disable core dumps")
 }
 
 /// The first signal asks the agent to stop, the second does not wait for it.
 async fn run_until_signalled(settings: Settings) -> anyhow::Result<()> {
-    let mut terminate = signal(SignalKind::terminate()).context("listen for SIGTERM")?;
-    let mut interrupt = signal(SignalKind::interrupt()).context("listen for SIGINT")?;
+    let mut terminate = signal(SignalKind::terminate()).context("could not handle SIGTERM")?;
+    let mut interrupt = signal(SignalKind::interrupt()).context("could not handle SIGINT")?;
     // The agent goes on when its terminal is closed.
-    let _hangup = signal(SignalKind::hangup()).context("listen for SIGHUP")?;
+    let _hangup = signal(SignalKind::hangup()).context("could not handle SIGHUP")?;
     let cancel = CancellationToken::new();
     let mut running = pin!(overlay_agent::run(settings, cancel.clone()));
     tokio::select! {
@@ -218,12 +221,12 @@ async fn run_until_signalled(settings: Settings) -> anyhow::Result<()> {
         _ = terminate.recv() => {}
         _ = interrupt.recv() => {}
     }
-    tracing::info!("stopping; programs and maps stay, and traffic goes on");
+    tracing::info!("stopping; eBPF programs and maps stay loaded, so traffic continues to flow");
     cancel.cancel();
     tokio::select! {
         ended = running => Ok(ended?),
-        _ = terminate.recv() => bail!("a second signal ended the agent before it had stopped"),
-        _ = interrupt.recv() => bail!("a second signal ended the agent before it had stopped"),
+        _ = terminate.recv() => bail!("received a second signal; exiting without a clean shutdown"),
+        _ = interrupt.recv() => bail!("received a second signal; exiting without a clean shutdown"),
     }
 }
 
@@ -234,8 +237,13 @@ fn uninstall(arguments: &Arguments, extent: Extent) -> anyhow::Result<()> {
     require_root()?;
     let socket = overlay_api::socket_path(run_dir);
     if UnixStream::connect(&socket).is_ok() {
+        let stop = if Path::new(SYSTEMD_UNIT).is_symlink() {
+            "run `systemctl stop overlay-agent`"
+        } else {
+            "stop it"
+        };
         bail!(
-            "an agent answers on {} and would make everything anew; stop it first",
+            "an agent is running on {} and would recreate everything; {stop} first",
             socket.display()
         );
     }
@@ -254,7 +262,7 @@ fn uninstall(arguments: &Arguments, extent: Extent) -> anyhow::Result<()> {
     let lines: Vec<String> = removed.chain(kept).collect();
     match io::stdout().lock().write_all(lines.concat().as_bytes()) {
         Err(error) if error.kind() != io::ErrorKind::BrokenPipe => {
-            Err(error).context("write to standard output")
+            Err(error).context("could not write to standard output")
         }
         Ok(()) | Err(_) => Ok(()),
     }
@@ -264,6 +272,6 @@ fn require_root() -> anyhow::Result<()> {
     if nix::unistd::geteuid().is_root() {
         Ok(())
     } else {
-        bail!("the agent loads programs into the kernel, which needs root; use sudo")
+        bail!("must run as root to load eBPF programs and create network interfaces; use sudo")
     }
 }

@@ -17,7 +17,7 @@ pub(super) fn difference(wanted: &NetworkRecord, known: &ClusterNetwork) -> Opti
     if let Some(other) = wanted.subnets.iter().find(|subnet| !is_known(subnet)) {
         let subnets: Vec<String> = network.subnets.iter().map(IpNet::to_string).collect();
         let subnets = subnets.join(" and ");
-        return Some(format!("it has {subnets}, not {other}"));
+        return Some(format!("it uses {subnets}, not {other}"));
     }
     let mut gateways = wanted.gateways.iter();
     if let Some(other) = gateways.find(|gateway| !network.gateways.contains(gateway)) {
@@ -34,11 +34,11 @@ pub(super) fn difference(wanted: &NetworkRecord, known: &ClusterNetwork) -> Opti
 }
 
 /// Why a network of Docker cannot stand for this one of the cluster, and what to do; `None`: it can.
-pub(super) fn misfit(wanted: &NetworkRecord, known: &ClusterNetwork) -> Option<String> {
+pub(super) fn conflict(wanted: &NetworkRecord, known: &ClusterNetwork) -> Option<String> {
     let (name, difference) = (&known.network.name, difference(wanted, known)?);
     Some(format!(
-        "network {name} of the cluster is another one: {difference}; remove Docker's with `docker network rm {name}`, \
-         or the cluster's with `overlay network rm {name}`"
+        "the cluster already has a different network named {name}: {difference}; remove Docker's with `docker \
+         network rm {name}`, or the cluster's with `overlay network rm {name}`"
     ))
 }
 
@@ -141,7 +141,7 @@ mod tests {
                     subnets: vec!["10.0.2.0/24".parse().unwrap()],
                     ..record()
                 },
-                "it has 10.0.1.0/24 and fd00:1::/64, not 10.0.2.0/24",
+                "it uses 10.0.1.0/24 and fd00:1::/64, not 10.0.2.0/24",
             ),
             (
                 NetworkRecord {

@@ -28,7 +28,6 @@ const ENDING: [u8; 4] = [2, 3, 9, 15];
 /// SIGCONT, which does nothing to a running container. As its stop signal, it lets its connections end first.
 const CONTINUE: (u8, &str) = (18, "SIGCONT");
 
-/// The running containers.
 pub(super) struct Containers<'a> {
     driver: &'a Arc<DockerDriver>,
     engine: &'a Engine,
@@ -49,7 +48,7 @@ impl<'a> Containers<'a> {
     }
 
     /// Takes over what Docker says of a container.
-    pub(super) async fn look_at(&mut self, id: &str) -> Result<(), EngineError> {
+    pub(super) async fn refresh(&mut self, id: &str) -> Result<(), EngineError> {
         let mut container = match self.engine.container(id).await {
             Ok(container) => container,
             Err(error) if error.is_not_found() => return Ok(()),
@@ -65,15 +64,15 @@ impl<'a> Containers<'a> {
             return Ok(());
         }
         for endpoint in &container.endpoints {
-            let settle = Amendment::Moved(container.namespace.clone());
+            let moved = Amendment::Moved(container.namespace.clone());
             let names = Amendment::Names {
                 name: container.name.clone(),
                 aliases: endpoint.aliases.clone(),
             };
-            for amendment in [settle, names] {
+            for amendment in [moved, names] {
                 let amended = self.driver.amend(endpoint.id.clone(), amendment).await;
                 if let Err(error) = amended {
-                    debug!(container = container.name, %error, "ended before it had its name");
+                    debug!(container = container.name, %error, "container exited before its endpoint was updated");
                 }
             }
         }
@@ -83,12 +82,10 @@ impl<'a> Containers<'a> {
         Ok(())
     }
 
-    /// A container has ended.
     pub(super) fn forget(&mut self, id: &str) {
         self.known.remove(id);
     }
 
-    /// A container was removed.
     pub(super) fn removed(&self, id: &str) {
         drop(self.driver.records.attached.take(id));
     }
@@ -125,7 +122,7 @@ impl<'a> Containers<'a> {
             }
             let task = Amendment::Task(wanted);
             if let Err(error) = self.driver.amend(endpoint.id.clone(), task).await {
-                debug!(container = container.name, %error, "ended before it was a task");
+                debug!(container = container.name, %error, "container exited before it became a task");
             }
         }
     }
@@ -163,7 +160,7 @@ impl<'a> Containers<'a> {
             && !endpoints.is_empty()
             && let Err(error) = swarm.drain(endpoints).await
         {
-            debug!(%error, "the node leaves the swarm");
+            debug!(%error, "could not drain endpoints: the node is leaving the swarm");
         }
     }
 
@@ -188,10 +185,10 @@ impl<'a> Containers<'a> {
             let (engine, container) = (self.engine.clone(), container.clone());
             self.draining.spawn(async move {
                 if let Err(error) = drain(&plane, &view, &tasks).await {
-                    warn!(%error, "a container ends before its connections do");
+                    warn!(%error, "could not drain the container; stopping it with open connections");
                 }
                 if let Err(error) = engine.signal(&container, "SIGTERM").await {
-                    debug!(%error, "has ended already");
+                    debug!(%error, "container has already exited");
                 }
             });
         } else if ENDING.contains(&signal) {

@@ -1,11 +1,6 @@
 //! Answers Docker's calls with the agent's own endpoints and addresses.
 
-use std::{
-    collections::BTreeMap,
-    net::IpAddr,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use std::{collections::BTreeMap, net::IpAddr, sync::Arc, time::Duration};
 
 use ipnet::IpNet;
 use overlay_api::{ApiError, refusals, types::AttachRequest};
@@ -20,13 +15,14 @@ use overlay_docker::{
     plugin::{ADDRESS_SPACE, Driver, Refusal},
 };
 use overlay_model::{ClusterNetwork, MacAddress, Place, SHORT_ID, subnet::first_host};
+use parking_lot::Mutex;
 use tokio::{
     sync::{Notify, mpsc},
     time::{Instant, timeout},
 };
 use tracing::{debug, info, warn};
 
-use super::{adoption::difference, moves::Move, returning::Returning};
+use super::{adoption::difference, moves::Move, restarts::Restarts};
 use crate::{
     agent::{
         Agent,
@@ -59,35 +55,33 @@ pub(crate) struct DockerDriver {
     /// Keep the networks of reserved addresses here until their endpoints come.
     pub(super) permits: Mutex<BTreeMap<(String, IpAddr), AttachPermit>>,
     /// Addresses that wait for containers that restart.
-    pub(super) returning: Mutex<Returning>,
+    pub(super) restarts: Mutex<Restarts>,
     /// From when on Docker lists every network that it has announced.
     pub(super) all_listed_at: Mutex<Instant>,
 }
 
 impl DockerDriver {
-    /// Whether it is for the networks of Docker's swarm.
     pub(super) fn is_for_swarm(&self) -> bool {
         self.agent.settings.docker.is_for_swarm
     }
 
     /// From when on Docker lists every network that has a record.
     pub(super) fn all_listed_at(&self) -> Instant {
-        *lock(&self.all_listed_at)
+        *self.all_listed_at.lock()
     }
 
-    /// The data plane. Waits for it while the agent takes up its part in the swarm.
+    /// The data plane. Waits for it while the agent rejoins its swarm.
     async fn plane(&self) -> Result<Arc<Plane>, ApiError> {
         let mut planes = self.agent.planes.clone();
         if self.agent.is_resuming() {
             let resumed = planes.wait_for(Option::is_some);
             if timeout(START_TIMEOUT, resumed).await.is_err() {
-                debug!("Docker asks before this node has taken up its part");
+                debug!("Docker sent a request before this node rejoined its swarm");
             }
         }
         self.agent.plane()
     }
 
-    /// The networks of the cluster.
     pub(super) fn networks(&self) -> Vec<ClusterNetwork> {
         if let Ok(access) = self.agent.access() {
             return access.view.borrow().networks.values().cloned().collect();
@@ -99,7 +93,6 @@ impl DockerDriver {
         )
     }
 
-    /// The network of the cluster with this name.
     pub(super) fn network(&self, name: &str) -> Result<ClusterNetwork, ApiError> {
         let mut networks = self.networks().into_iter();
         let found = networks.find(|known| known.network.name == name);
@@ -113,23 +106,23 @@ impl DockerDriver {
 
     /// The network of the cluster that one of Docker's stands for.
     async fn counterpart(&self, id: &str) -> Result<String, ApiError> {
-        let mut misfits = self.records.misfits.subscribe();
+        let mut conflicts = self.records.conflicts.subscribe();
         let known = async {
             loop {
                 // First, so that no change after this look is missed.
-                if let Some(reason) = misfits.borrow_and_update().get(id) {
+                if let Some(reason) = conflicts.borrow_and_update().get(id) {
                     return Err(ApiError::conflict(reason.clone()));
                 }
                 let record = self.records.networks.get(id).ok_or_else(|| {
-                    ApiError::not_found("overlay does not know this network of Docker").with_help(
-                        "remove it with `docker network rm`; it comes back if the cluster has it",
+                    ApiError::not_found("this Docker network is unknown to overlay").with_help(
+                        "remove it with `docker network rm`; it is recreated if it exists in the cluster",
                     )
                 })?;
                 if let Some(name) = record.network {
                     return Ok(name);
                 }
-                if misfits.changed().await.is_err() {
-                    return Err(ApiError::unavailable("the agent stops"));
+                if conflicts.changed().await.is_err() {
+                    return Err(ApiError::unavailable("the agent is stopping"));
                 }
             }
         };
@@ -137,9 +130,9 @@ impl DockerDriver {
             .await
             .unwrap_or_else(|_elapsed| {
                 Err(
-                    ApiError::unavailable("Docker has not said yet what this network is called")
+                    ApiError::unavailable("Docker has not reported the name of this network yet")
                         .with_help(
-                            "try again; `overlay doctor` shows whether the agent reaches Docker",
+                            "try again, or run `overlay doctor` to check the connection to Docker",
                         ),
                 )
             })
@@ -154,7 +147,8 @@ impl DockerDriver {
         let used: Vec<IpNet> = of_cluster.chain(of_docker).chain(host_routes()?).collect();
         let free = AddressPool::default_ipv4().free_subnet(&used);
         free.ok_or_else(|| {
-            ApiError::conflict("no subnet is free").with_help("choose one with `--subnet`")
+            ApiError::conflict("no free subnet is available")
+                .with_help("specify one with `--subnet`")
         })
     }
 
@@ -163,8 +157,8 @@ impl DockerDriver {
         let Some(name) = call.options.get(NETWORK_OPTION) else {
             return match call.pool {
                 Some(pool) => Ok(pool),
-                None if call.v6 => Err(ApiError::bad_request("no IPv6 subnet was given")
-                    .with_help("choose one with `--subnet`")),
+                None if call.v6 => Err(ApiError::bad_request("no IPv6 subnet was specified")
+                    .with_help("specify one with `--subnet`")),
                 None => self.free_subnet(),
             };
         };
@@ -176,7 +170,7 @@ impl DockerDriver {
         found.ok_or_else(|| {
             let subnets: Vec<String> = network.subnets.iter().map(IpNet::to_string).collect();
             ApiError::conflict(format!(
-                "network {name} of the cluster has no such subnet, but {}",
+                "network {name} does not have the requested subnet; it uses {}",
                 subnets.join(" and ")
             ))
         })
@@ -213,10 +207,10 @@ impl DockerDriver {
             None => self.reserve_any(&name, subnet).await?,
         };
         if call.address.is_some() {
-            lock(&self.returning).fix(address.addr());
+            self.restarts.lock().fix(address.addr());
         }
         if let Some(permit) = permit {
-            lock(&self.permits).insert((name, address.addr()), permit);
+            self.permits.lock().insert((name, address.addr()), permit);
         }
         Ok(address)
     }
@@ -227,7 +221,7 @@ impl DockerDriver {
         network: &str,
         subnet: IpNet,
     ) -> Result<(IpNet, Option<AttachPermit>), ApiError> {
-        let last = lock(&self.returning).take(subnet, Instant::now());
+        let last = self.restarts.lock().take(subnet, Instant::now());
         if let Some(last) = last
             && let Ok(reserved) = self
                 .agent
@@ -250,23 +244,25 @@ impl DockerDriver {
             // The managers of Docker's swarm ask for addresses before this host has the network.
             if self.is_for_swarm() {
                 return ApiError::unavailable(format!(
-                    "the cluster has no network with the subnet {subnet} yet"
+                    "the cluster has no network with subnet {subnet} yet"
                 ))
-                .with_help("try again; `overlay network ls` lists the networks");
+                .with_help("try again, or run `overlay network ls` to list the networks");
             }
             ApiError::bad_request(format!(
-                "Docker's network with the subnet {subnet} belongs to another driver"
+                "the Docker network with subnet {subnet} uses a different network driver"
             ))
-            .with_help("make it again with `--driver overlay-ebpf` as well")
+            .with_help(
+                "recreate it with both `--driver overlay-ebpf` and `--ipam-driver overlay-ebpf`",
+            )
         })
     }
 
-    fn keep_network(&self, call: &CreateNetwork) -> Result<(), ApiError> {
+    fn save_network(&self, call: &CreateNetwork) -> Result<(), ApiError> {
         let is_foreign = |space: &str| space != ADDRESS_SPACE;
         // The managers of Docker's swarm give each address away once.
         if !self.is_for_swarm() && call.ranges().any(|range| is_foreign(&range.address_space)) {
             return Err(ApiError::bad_request(
-                "Docker would give the same addresses to containers of several hosts",
+                "Docker's address management would assign the same addresses on several hosts",
             )
             .with_help("add `--ipam-driver overlay-ebpf`"));
         }
@@ -289,10 +285,10 @@ impl DockerDriver {
             && let Some(difference) = difference(&record, &self.network(name)?)
         {
             return Err(ApiError::conflict(format!(
-                "network {name} of the cluster is another one: {difference}"
+                "the cluster already has a different network named {name}: {difference}"
             )));
         }
-        *lock(&self.all_listed_at) = Instant::now() + LISTED_WITHIN;
+        *self.all_listed_at.lock() = Instant::now() + LISTED_WITHIN;
         let kept = self.records.networks.put(&call.id, record);
         kept.map_err(|error| ApiError::internal(&error))
     }
@@ -309,7 +305,7 @@ impl DockerDriver {
             .map(|address| address.addr())
             .collect();
         let derived = addresses.first().copied().map(MacAddress::derived);
-        let is_fixed = |address: &IpAddr| lock(&self.returning).is_fixed(*address);
+        let is_fixed = |address: &IpAddr| self.restarts.lock().is_fixed(*address);
         let fixed = addresses.iter().copied().filter(is_fixed).collect();
         let record = EndpointRecord {
             network: self.counterpart(&call.network).await?,
@@ -331,7 +327,7 @@ impl DockerDriver {
         self.plane().await?;
         let record = self.records.endpoints.get(&call.id);
         let record =
-            record.ok_or_else(|| ApiError::not_found("overlay does not know this endpoint"))?;
+            record.ok_or_else(|| ApiError::not_found("this endpoint is unknown to overlay"))?;
         let network = self.network(&record.network)?;
         let name = call.id.get(..SHORT_ID).unwrap_or(&call.id).to_owned();
         let request = AttachRequest {
@@ -353,12 +349,12 @@ impl DockerDriver {
             namespace: call.sandbox_key.into(),
         };
         let sent = self.moves.send(moved);
-        sent.map_err(|_closed| ApiError::unavailable("the agent stops"))?;
+        sent.map_err(|_closed| ApiError::unavailable("the agent is stopping"))?;
         Ok(joined(&network, &record.addresses, interface))
     }
 
     fn forget_permit(&self, network: &str, address: IpAddr) {
-        let permit = lock(&self.permits).remove(&(network.to_owned(), address));
+        let permit = self.permits.lock().remove(&(network.to_owned(), address));
         drop(permit);
     }
 
@@ -371,7 +367,7 @@ impl DockerDriver {
             return false;
         }
         if let Err(error) = self.agent.detach(id, None).await {
-            warn!(%error, "an endpoint of Docker's is not taken away wholly; the next audit does it");
+            warn!(%error, "could not fully remove a Docker endpoint; will retry at the next audit");
         }
         true
     }
@@ -385,13 +381,13 @@ impl DockerDriver {
 
 impl Driver for DockerDriver {
     async fn request_pool(self: Arc<Self>, call: RequestPool) -> Result<Pool, Refusal> {
-        let pool = self.find_pool(call).await.map_err(refusal)?;
+        let pool = self.find_pool(call).await.map_err(driver_error)?;
         let id = pool.to_string();
         Ok(Pool { id, pool })
     }
 
     async fn request_address(self: Arc<Self>, call: RequestAddress) -> Result<Address, Refusal> {
-        let address = self.find_address(call).await.map_err(refusal)?;
+        let address = self.find_address(call).await.map_err(driver_error)?;
         Ok(Address { address })
     }
 
@@ -407,25 +403,27 @@ impl Driver for DockerDriver {
         let unused = Place { vni, address };
         let release = owner::call(&plane.commands, move |owner| owner.release_address(unused));
         if release.await.is_err() {
-            debug!("the agent stops; the address is free then");
+            debug!("address not released: the agent is stopping");
         }
-        lock(&self.returning).release(subnet, address, Instant::now());
+        self.restarts
+            .lock()
+            .release(subnet, address, Instant::now());
     }
 
     async fn create_network(self: Arc<Self>, call: CreateNetwork) -> Result<(), Refusal> {
-        self.plane().await.map_err(refusal)?;
-        self.keep_network(&call).map_err(refusal)?;
+        self.plane().await.map_err(driver_error)?;
+        self.save_network(&call).map_err(driver_error)?;
         self.new_network.notify_one();
         Ok(())
     }
 
     async fn allocate_network(self: Arc<Self>, call: AllocateNetwork) {
-        debug!(network = call.id, "new in Docker's swarm");
+        debug!(network = call.id, "network created in Docker's swarm");
         self.new_network.notify_one();
     }
 
     async fn free_network(self: Arc<Self>, call: DeleteNetwork) {
-        debug!(network = call.id, "removed from Docker's swarm");
+        debug!(network = call.id, "network removed from Docker's swarm");
         self.new_network.notify_one();
     }
 
@@ -438,17 +436,20 @@ impl Driver for DockerDriver {
         };
         // It comes back in Docker if the cluster keeps it.
         match self.agent.remove_network(&name).await {
-            Ok(_) => info!(network = name, "removed from the cluster as well"),
-            Err(error) => info!(network = name, %error, "stays in the cluster"),
+            Ok(_) => info!(
+                network = name,
+                "removed the network from the cluster as well"
+            ),
+            Err(error) => info!(network = name, %error, "keeping the network in the cluster"),
         }
     }
 
     async fn create_endpoint(self: Arc<Self>, call: CreateEndpoint) -> Result<Created, Refusal> {
-        self.prepare(call).await.map_err(refusal)
+        self.prepare(call).await.map_err(driver_error)
     }
 
     async fn join(self: Arc<Self>, call: Join) -> Result<Joined, Refusal> {
-        self.connect(call).await.map_err(refusal)
+        self.connect(call).await.map_err(driver_error)
     }
 
     async fn publish(self: Arc<Self>, call: ProgramExternalConnectivity) -> Result<(), Refusal> {
@@ -457,12 +458,12 @@ impl Driver for DockerDriver {
             return Ok(());
         }
         let published = self.amend(call.id, Amendment::Publish(ports)).await;
-        published.map_err(refusal)
+        published.map_err(driver_error)
     }
 
     async fn unpublish(self: Arc<Self>, call: EndpointCall) {
         if let Err(error) = self.amend(call.id, Amendment::Unpublish).await {
-            debug!(%error, "its ports are closed with the endpoint");
+            debug!(%error, "could not unpublish ports; they will be removed with the endpoint");
         }
     }
 
@@ -471,7 +472,7 @@ impl Driver for DockerDriver {
         if !self.disconnect(call.id).await {
             // Docker cleans up after a reboot or a crash. The next container is probably not this one.
             for address in record.into_iter().flat_map(|record| record.addresses) {
-                lock(&self.returning).fix(address);
+                self.restarts.lock().fix(address);
             }
         }
     }
@@ -480,7 +481,7 @@ impl Driver for DockerDriver {
         // An earlier agent may have made it. Docker gives its addresses back next.
         let record = self.records.endpoints.take(&call.id);
         for address in record.into_iter().flat_map(|record| record.fixed) {
-            lock(&self.returning).fix(address);
+            self.restarts.lock().fix(address);
         }
         // After a failed join there is no other call.
         self.disconnect(call.id).await;
@@ -488,7 +489,7 @@ impl Driver for DockerDriver {
 }
 
 /// What is left to Docker: it moves the interface into the container, and leads the default route through the gateway if
-/// this network is the container's way out.
+/// this network gives the container outside access.
 fn joined(network: &ClusterNetwork, addresses: &[IpAddr], interface: String) -> Joined {
     let gateway = |is_ipv4| {
         let mut gateways = network.network.gateways.iter().copied();
@@ -507,17 +508,14 @@ fn joined(network: &ClusterNetwork, addresses: &[IpAddr], interface: String) -> 
     }
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 fn subnet(pool: &str) -> Result<IpNet, ApiError> {
-    pool.parse()
-        .map_err(|_no_subnet| ApiError::bad_request(format!("`{pool}` is no subnet of overlay's")))
+    pool.parse().map_err(|_no_subnet| {
+        ApiError::bad_request(format!("`{pool}` is not a valid overlay address pool"))
+    })
 }
 
-/// What the user of Docker reads.
-pub(super) fn refusal(error: ApiError) -> Refusal {
+/// The error as Docker shows it to the user.
+pub(super) fn driver_error(error: ApiError) -> Refusal {
     let ApiError { error, help, .. } = error;
     Refusal(match help {
         Some(help) => format!("{error}; {help}"),

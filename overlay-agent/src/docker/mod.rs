@@ -1,36 +1,33 @@
-//! Docker's door: containers join the networks of the cluster by `docker run --network`.
+//! The Docker driver: containers join the networks of the cluster with `docker run --network`.
 //!
-//! | part | takes | gives |
+//! | module | input | output |
 //! |---|---|---|
-//! | `driver` | Docker's calls | endpoints, addresses |
-//! | `follower` | Docker's events, the managers' view | see the next three |
-//! | `networks` | networks of both sides | a network in Docker for each attachable one of the cluster, and the reverse |
-//! | `containers` | containers that start and end | their names, and tasks of services |
+//! | `driver` | Docker's calls | addresses, endpoints |
+//! | `moves` | interfaces that Docker moves into containers | their addresses and routes |
+//! | `sync` | Docker's events, the managers' view | calls of the next three |
+//! | `networks` | networks of both sides | a Docker network for each attachable one of the cluster, and the reverse |
+//! | `containers` | containers that start and exit | their names, and tasks of services |
 //! | `services` | services of Docker's swarm | the same services in the cluster |
-//! | `moves` | interfaces that Docker moves | endpoints that know their container |
-//! | `records` | what Docker says once | the same after a restart |
 //!
 //! Docker waits for the driver while it starts. So a call never waits for an answer of Docker.
 
 mod adoption;
 mod containers;
 mod driver;
-mod follower;
 mod moves;
 mod networks;
 mod plan;
-mod returning;
+mod restarts;
 mod services;
 mod socket;
+mod sync;
 
-use std::{
-    path::PathBuf,
-    sync::{Arc, Mutex},
-};
+use std::{path::PathBuf, sync::Arc};
 
 use driver::DockerDriver;
 use overlay_docker::plugin::{self, Scope};
 use overlay_model::{ClusterService, ServiceId};
+use parking_lot::Mutex;
 pub(crate) use socket::listen;
 use tokio::{
     net::UnixListener,
@@ -54,7 +51,6 @@ fn service_id(id: &str) -> ServiceId {
     }))
 }
 
-/// Starts the tasks that serve Docker.
 pub(crate) fn start(
     listener: UnixListener,
     agent: Arc<Agent>,
@@ -74,7 +70,7 @@ pub(crate) fn start(
         records,
         moves,
         permits: Mutex::default(),
-        returning: Mutex::default(),
+        restarts: Mutex::default(),
         all_listed_at: Mutex::new(Instant::now()),
         new_network: Notify::new(),
     });
@@ -82,9 +78,9 @@ pub(crate) fn start(
     tasks.spawn_graceful("Docker driver", server);
     tasks.spawn(
         "Docker interfaces",
-        moves::settle(Arc::clone(&driver), waiting),
+        moves::configure(Arc::clone(&driver), waiting),
     );
     tasks.spawn("Docker sync", async move {
-        follower::follow(driver, &engine).await;
+        sync::run(driver, &engine).await;
     });
 }

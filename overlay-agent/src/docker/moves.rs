@@ -23,19 +23,18 @@ const TIMES: (Duration, Duration) = (Duration::from_secs(2), Duration::from_mins
 /// An interface that Docker moves.
 #[derive(Clone, Debug)]
 pub(super) struct Move {
-    /// The endpoint's identifier.
     pub(super) endpoint: String,
     /// Where the container's namespace will be.
     pub(super) namespace: PathBuf,
 }
 
 /// Finishes every interface that Docker moves. Ends when no more can come.
-pub(super) async fn settle(driver: Arc<DockerDriver>, mut moves: mpsc::UnboundedReceiver<Move>) {
+pub(super) async fn configure(driver: Arc<DockerDriver>, mut moves: mpsc::UnboundedReceiver<Move>) {
     let mut waiting = JoinSet::new();
     loop {
         tokio::select! {
             one = moves.recv() => match one {
-                Some(one) => drop(waiting.spawn(settle_one(Arc::clone(&driver), one))),
+                Some(one) => drop(waiting.spawn(configure_one(Arc::clone(&driver), one))),
                 None => return,
             },
             Some(_) = waiting.join_next() => {}
@@ -43,19 +42,19 @@ pub(super) async fn settle(driver: Arc<DockerDriver>, mut moves: mpsc::Unbounded
     }
 }
 
-async fn settle_one(driver: Arc<DockerDriver>, one: Move) {
+async fn configure_one(driver: Arc<DockerDriver>, one: Move) {
     let began = Instant::now();
     let (expected, longest) = TIMES;
     while began.elapsed() < longest {
         if one.namespace.exists() {
-            let settle = Amendment::Moved(one.namespace.clone());
-            match driver.amend(one.endpoint.clone(), settle).await {
+            let moved = Amendment::Moved(one.namespace.clone());
+            match driver.amend(one.endpoint.clone(), moved).await {
                 Ok(()) => return,
                 // The file is there before the namespace is, and that before the interface.
                 Err(error) if matches!(error.kind, ErrorKind::Conflict | ErrorKind::BadRequest) => {
                 }
                 Err(error) => {
-                    debug!(%error, "ended before it had its interface");
+                    debug!(%error, "container exited before its interface was configured");
                     return;
                 }
             }
@@ -66,6 +65,6 @@ async fn settle_one(driver: Arc<DockerDriver>, one: Move) {
     warn!(
         endpoint = one.endpoint,
         namespace = %one.namespace.display(),
-        "Docker has not moved its interface"
+        "timed out waiting for Docker to move the interface into the container"
     );
 }

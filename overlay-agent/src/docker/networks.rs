@@ -18,28 +18,28 @@ use tracing::{debug, info, warn};
 
 use super::{
     ORIGIN,
-    adoption::{misfit, record, request},
-    driver::{DockerDriver, refusal},
+    adoption::{conflict, record, request},
+    driver::{DockerDriver, driver_error},
     plan::{MANAGED, Plan, plan},
 };
 use crate::agent::docker::records::NetworkRecord;
 
 /// Time until Docker is asked again for a network that it has just announced to the driver.
-const SOON: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Time until networks are tried again that could not be used.
-const MISFIT_INTERVAL: Duration = Duration::from_secs(1);
+const CONFLICT_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Time after which a network that Docker's swarm has no longer leaves the cluster, too. A manager of Docker's may hear of
 /// a new one later than the cluster does.
 const GONE_AFTER: Duration = Duration::from_secs(10);
 
-/// Keeps the networks of both sides in line.
+/// Keeps the networks of both sides in sync.
 pub(super) struct Networks<'a> {
     driver: &'a DockerDriver,
     engine: &'a Engine,
-    /// The networks for which Docker was last brought in line.
-    followed: Option<Vec<ClusterNetwork>>,
+    /// The networks for which Docker was last synced.
+    synced: Option<Vec<ClusterNetwork>>,
     /// Names that other networks of Docker have.
     taken: BTreeSet<String>,
     /// Networks of the cluster that Docker's swarm has no longer, and since when.
@@ -53,7 +53,7 @@ impl<'a> Networks<'a> {
         Self {
             driver,
             engine,
-            followed: None,
+            synced: None,
             taken: BTreeSet::new(),
             gone: BTreeMap::new(),
             next: None,
@@ -61,12 +61,12 @@ impl<'a> Networks<'a> {
     }
 
     /// Docker may have other networks than before.
-    pub(super) fn look_again(&mut self) {
-        self.followed = None;
+    pub(super) fn invalidate(&mut self) {
+        self.synced = None;
     }
 
     /// Waits until it is time to look again.
-    pub(super) fn next_look(&self) -> impl Future<Output = ()> + use<> {
+    pub(super) fn next_sync(&self) -> impl Future<Output = ()> + use<> {
         let next = self.next;
         async move {
             match next {
@@ -77,12 +77,12 @@ impl<'a> Networks<'a> {
     }
 
     /// Has Docker know the networks of the cluster, and the cluster those that were made with Docker.
-    pub(super) async fn bring_in_line(&mut self) -> Result<(), EngineError> {
+    pub(super) async fn sync(&mut self) -> Result<(), EngineError> {
         if self.driver.agent.plane().is_err() && self.driver.agent.is_resuming() {
             return Ok(());
         }
         let networks = self.driver.networks();
-        if self.followed.as_ref() == Some(&networks) {
+        if self.synced.as_ref() == Some(&networks) {
             return Ok(());
         }
         self.next = None;
@@ -94,10 +94,10 @@ impl<'a> Networks<'a> {
             self.adopt(network).await;
         }
         let listed: BTreeSet<&String> = present.iter().map(|found| &found.id).collect();
-        self.driver.records.misfits.send_if_modified(|misfits| {
-            let count = misfits.len();
-            misfits.retain(|id, _| listed.contains(id));
-            misfits.len() < count
+        self.driver.records.conflicts.send_if_modified(|conflicts| {
+            let count = conflicts.len();
+            conflicts.retain(|id, _| listed.contains(id));
+            conflicts.len() < count
         });
         let now = Instant::now();
         for (id, record) in records.all() {
@@ -105,10 +105,10 @@ impl<'a> Networks<'a> {
                 continue;
             }
             if asked >= self.driver.all_listed_at() {
-                debug!(id, "Docker has removed the network without a word");
+                debug!(id, "Docker removed a network without calling the driver");
                 drop(records.take(&id));
             } else if record.network.is_none() {
-                self.next = Some(now + SOON);
+                self.next = Some(now + POLL_INTERVAL);
             }
         }
         if self.driver.is_for_swarm() {
@@ -116,11 +116,11 @@ impl<'a> Networks<'a> {
         } else {
             self.change_docker(&present).await?;
         }
-        if !self.driver.records.misfits.borrow().is_empty() {
-            let again = Instant::now() + MISFIT_INTERVAL;
+        if !self.driver.records.conflicts.borrow().is_empty() {
+            let again = Instant::now() + CONFLICT_RETRY_INTERVAL;
             self.next = Some(self.next.map_or(again, |next| next.min(again)));
         }
-        self.followed = Some(self.driver.networks());
+        self.synced = Some(self.driver.networks());
         Ok(())
     }
 
@@ -155,17 +155,17 @@ impl<'a> Networks<'a> {
         if outcome.is_ok() {
             info!(
                 network = name,
-                "stands for the cluster's network of this name"
+                "linked a Docker network to the cluster network of the same name"
             );
         }
-        self.note_misfit(&found.id, &name, outcome.err());
+        self.set_conflict(&found.id, &name, outcome.err());
     }
 
     /// The cluster may have another network of this name by now than the one that was adopted.
     fn check_again(&self, id: &str, record: &NetworkRecord, name: &str) {
         let known = self.driver.network(name).ok();
-        let misfit = known.and_then(|known| misfit(record, &known));
-        if record.is_origin && misfit.is_some() {
+        let conflict = known.and_then(|known| conflict(record, &known));
+        if record.is_origin && conflict.is_some() {
             // Otherwise `docker network rm` would remove that other network.
             let orphan = NetworkRecord {
                 is_origin: false,
@@ -175,24 +175,24 @@ impl<'a> Networks<'a> {
                 warn!(
                     error = chain(&error),
                     network = name,
-                    "could not note that it is gone"
+                    "could not save the record of a Docker network"
                 );
             }
         }
-        self.note_misfit(id, name, misfit);
+        self.set_conflict(id, name, conflict);
     }
 
     /// Tells the driver why a network of Docker cannot be used, or that it can.
-    fn note_misfit(&self, id: &str, name: &str, reason: Option<String>) {
-        self.driver.records.misfits.send_modify(|misfits| {
+    fn set_conflict(&self, id: &str, name: &str, reason: Option<String>) {
+        self.driver.records.conflicts.send_modify(|conflicts| {
             let Some(reason) = reason else {
-                misfits.remove(id);
+                conflicts.remove(id);
                 return;
             };
-            if misfits.get(id) != Some(&reason) {
-                warn!(network = name, reason, "cannot be used");
+            if conflicts.get(id) != Some(&reason) {
+                warn!(network = name, reason, "Docker network cannot be used");
             }
-            misfits.insert(id.to_owned(), reason);
+            conflicts.insert(id.to_owned(), reason);
         });
     }
 
@@ -211,21 +211,22 @@ impl<'a> Networks<'a> {
                 let origin = (ORIGIN.to_owned(), found.id.clone());
                 request.labels.extend([origin]);
             }
-            self.make_room(&found.id, &record.subnets).await;
+            self.remove_overlapping(&found.id, &record.subnets).await;
             match self.driver.agent.create_network(request).await {
                 // Another host was faster.
-                Err(error) if error.kind == ErrorKind::Conflict && self.comes(name).await => {}
-                Err(error) => return Err(refusal(error).0),
+                Err(error)
+                    if error.kind == ErrorKind::Conflict && self.wait_for_network(name).await => {}
+                Err(error) => return Err(driver_error(error).0),
                 Ok(_) => return Ok(true),
             }
         }
         let known = self.driver.network(name).ok();
-        let misfit = known.and_then(|known| misfit(record, &known));
-        misfit.map_or(Ok(false), Err)
+        let conflict = known.and_then(|known| conflict(record, &known));
+        conflict.map_or(Ok(false), Err)
     }
 
     /// Docker's swarm uses a subnet again as soon as its network is removed. The cluster has that network a little longer.
-    async fn make_room(&self, id: &str, subnets: &[IpNet]) {
+    async fn remove_overlapping(&self, id: &str, subnets: &[IpNet]) {
         for known in self.driver.networks() {
             let origin = known.labels.get(ORIGIN);
             let mut taken = known.network.subnets.iter();
@@ -233,18 +234,18 @@ impl<'a> Networks<'a> {
                 && taken.any(|taken| subnets.iter().any(|subnet| overlap(*subnet, *taken)))
                 && let Err(error) = self.driver.agent.remove_network(&known.network.name).await
             {
-                debug!(network = known.network.name, %error, "stays for now");
+                debug!(network = known.network.name, %error, "could not remove an overlapping network yet");
             }
         }
     }
 
     /// Whether this node hears soon of a network that another one has made.
-    async fn comes(&self, name: &str) -> bool {
+    async fn wait_for_network(&self, name: &str) -> bool {
         for _ in 0..50 {
             if self.driver.network(name).is_ok() {
                 return true;
             }
-            sleep(SOON).await;
+            sleep(POLL_INTERVAL).await;
         }
         false
     }
@@ -254,9 +255,12 @@ impl<'a> Networks<'a> {
         let Plan { create, remove } = plan(&self.driver.networks(), present);
         for network in remove {
             match self.engine.remove_network(&network.id).await {
-                Ok(()) => info!(network = network.name, "taken out of Docker"),
+                Ok(()) => info!(network = network.name, "removed the network from Docker"),
                 Err(EngineError::Refused { message, .. }) => {
-                    debug!(network = network.name, message, "stays in Docker");
+                    debug!(
+                        network = network.name,
+                        message, "Docker refused to remove the network"
+                    );
                 }
                 Err(error) => return Err(error),
             }
@@ -265,13 +269,13 @@ impl<'a> Networks<'a> {
             match self.engine.create_network(&network).await {
                 Ok(()) => {
                     self.taken.remove(&network.name);
-                    info!(network = network.name, "made in Docker");
+                    info!(network = network.name, "created the network in Docker");
                 }
                 Err(EngineError::Refused { message, .. }) => {
                     if self.taken.insert(network.name.clone()) {
                         warn!(
                             network = network.name,
-                            message, "could not be made in Docker"
+                            message, "could not create the network in Docker"
                         );
                     }
                 }
@@ -303,8 +307,11 @@ impl<'a> Networks<'a> {
                 continue;
             }
             match self.driver.agent.remove_network(&name).await {
-                Ok(_) => info!(network = name, "removed, as in Docker's swarm"),
-                Err(error) => debug!(network = name, %error, "stays for now"),
+                Ok(_) => info!(
+                    network = name,
+                    "removed a network that no longer exists in Docker's swarm"
+                ),
+                Err(error) => debug!(network = name, %error, "could not remove the network yet"),
             }
         }
         Ok(())

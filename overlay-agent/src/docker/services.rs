@@ -23,7 +23,7 @@ const DRAIN_S: u32 = 10;
 const ENDING: &str = "overlay.docker.ending";
 
 /// Time between two looks while Docker still chooses ports and addresses.
-const SETTLING_INTERVAL: Duration = Duration::from_millis(100);
+const PENDING_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Time between two looks for tasks that are about to end.
 const TASK_INTERVAL: Duration = Duration::from_millis(400);
@@ -33,7 +33,7 @@ const ROLE_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Has the cluster know the services of Docker's swarm. Only managers of both swarms can do that. Returns how soon to look
 /// again.
-pub(super) async fn bring_in_line(
+pub(super) async fn sync(
     driver: &DockerDriver,
     engine: &Engine,
 ) -> Result<Option<Duration>, EngineError> {
@@ -54,27 +54,26 @@ pub(super) async fn bring_in_line(
     let view = access.view.borrow().clone();
     let mut has_failed = false;
     for change in changes(&services, &ending, &names, &view) {
-        debug!(?change, "follows a service of Docker's swarm");
+        debug!(?change, "syncing a Docker service");
         if let Err(error) = access.managers.change(change).await {
-            warn!(%error, "a service of Docker's swarm is not as it should be");
+            warn!(%error, "could not sync a Docker service; will retry");
             has_failed = true;
         }
     }
-    Ok(next_look(&services, has_failed))
+    Ok(next_sync(&services, has_failed))
 }
 
 /// How soon to look again; `None`: at Docker's next event.
-fn next_look(services: &[EngineService], has_failed: bool) -> Option<Duration> {
+fn next_sync(services: &[EngineService], has_failed: bool) -> Option<Duration> {
     if services.is_empty() {
         has_failed.then_some(ROLE_INTERVAL)
     } else if services.iter().any(|service| service.is_pending) {
-        Some(SETTLING_INTERVAL)
+        Some(PENDING_INTERVAL)
     } else {
         Some(TASK_INTERVAL)
     }
 }
 
-/// Whether a task is about to end.
 pub(super) fn is_ending(service: &ClusterService, task: &str) -> bool {
     let ending = service.labels.get(ENDING);
     ending.is_some_and(|ending| ending.split(',').any(|other| other == task))
@@ -310,9 +309,9 @@ mod tests {
 
     #[test]
     fn a_failed_removal_of_the_last_service_is_tried_again() {
-        assert_eq!(next_look(&[], true), Some(ROLE_INTERVAL));
-        assert_eq!(next_look(&[], false), None);
-        assert_eq!(next_look(&[web(80)], false), Some(TASK_INTERVAL));
+        assert_eq!(next_sync(&[], true), Some(ROLE_INTERVAL));
+        assert_eq!(next_sync(&[], false), None);
+        assert_eq!(next_sync(&[web(80)], false), Some(TASK_INTERVAL));
     }
 
     #[test]

@@ -14,26 +14,12 @@ use tokio::net::UnixListener;
 /// Why Docker cannot find the driver.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum SocketError {
-    /// Another driver has the socket.
-    #[error("another agent already answers Docker at {}: stop it, or set `docker.driver`", .path.display())]
-    InUse {
-        /// The socket.
-        path: PathBuf,
-    },
-    /// The system refused.
-    #[error("could not listen for Docker at {}", .path.display())]
-    Refused {
-        /// The socket.
-        path: PathBuf,
-        /// Why.
-        source: io::Error,
-    },
-    /// What systemd has handed over is no socket.
-    #[error("systemd has not handed over the socket for Docker")]
-    Inherited {
-        /// Why.
-        source: io::Error,
-    },
+    #[error("another agent is already listening for Docker on {}; stop it, or set `docker.driver`", .path.display())]
+    InUse { path: PathBuf },
+    #[error("could not listen for Docker on {}", .path.display())]
+    Refused { path: PathBuf, source: io::Error },
+    #[error("could not use the Docker socket passed by systemd")]
+    Inherited { source: io::Error },
 }
 
 /// Listens for Docker: at systemd's socket, else at the configured one; `None` if neither is wanted.

@@ -64,7 +64,7 @@ fn integrations(agent: &Agent) -> Vec<Check> {
     if let Some(records) = &agent.docker {
         // The package's agent is a driver also where there is no Docker.
         if agent.settings.docker.is_there() {
-            checks.extend(docker(records.silence(), records.misfits()));
+            checks.extend(docker(records.engine_error(), records.conflicts()));
         }
         checks.extend(docker_records(&records.damaged()));
     }

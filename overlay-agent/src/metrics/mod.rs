@@ -3,13 +3,11 @@
 mod process;
 mod snapshot;
 
-use std::{
-    net::SocketAddr,
-    sync::{Arc, Mutex},
-};
+use std::{net::SocketAddr, sync::Arc};
 
 use overlay_metrics::{Problem, ServiceTotals, page};
 use overlay_model::chain;
+use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use crate::{agent::Agent, clock::unix_time};

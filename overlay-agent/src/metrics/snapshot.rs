@@ -1,6 +1,6 @@
 //! Collects a snapshot from the same sources as the answers to requests.
 
-use std::{collections::BTreeMap, sync::PoisonError};
+use std::collections::BTreeMap;
 
 use overlay_api::{
     ApiError,
@@ -25,7 +25,6 @@ const TASK_STATES: [TaskState; 4] = [
 ];
 
 impl Collector {
-    /// Reads everything once.
     pub(super) async fn snapshot(&self) -> Result<Snapshot, ApiError> {
         let process = process::read(self.started_unix_s);
         let access = self.agent.access().ok();
@@ -51,10 +50,7 @@ impl Collector {
         };
         let stats = stats(&self.agent).await?;
         let traffic = totals(&self.agent).await?;
-        let service_volumes = {
-            let mut totals = self.totals.lock().unwrap_or_else(PoisonError::into_inner);
-            totals.update(&traffic).clone()
-        };
+        let service_volumes = self.totals.lock().update(&traffic).clone();
         Ok(Some(Plane {
             stats,
             traffic,

@@ -9,6 +9,6 @@ pub(crate) fn raise() {
     let raised = getrlimit(Resource::RLIMIT_NOFILE)
         .and_then(|(_soft, hard)| setrlimit(Resource::RLIMIT_NOFILE, hard, hard));
     if let Err(error) = raised {
-        warn!(%error, "few files may be open, so few ports can be published, and few questions for names passed on at once");
+        warn!(%error, "could not raise the open file limit; this limits published ports and concurrent upstream DNS queries");
     }
 }

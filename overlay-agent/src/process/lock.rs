@@ -20,13 +20,13 @@ pub(crate) const RUN_LOCK: &str = "agent.lock";
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Error {
-    #[error("another agent uses {}; stop it, or give this one its own --run-dir and --data-dir", .path.display())]
+    #[error("another agent is using {}; stop it, or use a different --run-dir and --data-dir", .path.display())]
     InUse { path: PathBuf },
     #[error(
-        "another agent runs in this network namespace; stop it, or start this one in another namespace"
+        "another agent is running in this network namespace; stop it, or start this one in a different namespace"
     )]
     NamespaceInUse,
-    #[error("could not claim the network namespace")]
+    #[error("could not lock the network namespace")]
     NamespaceLock { source: io::Error },
     #[error(transparent)]
     File(#[from] FileError),
@@ -42,12 +42,12 @@ impl LockFile {
     /// Locks a directory with the lock file of this name; creates the directory if it is missing.
     pub(crate) fn take(directory: &Path, lock: &str) -> Result<Self, Error> {
         let failed = |operation| FileError::of(operation, directory);
-        overlay_files::create_directory(directory).map_err(failed("make"))?;
+        overlay_files::create_directory(directory).map_err(failed("create"))?;
         let mut options = OpenOptions::new();
         options.create(true).append(true).mode(0o600);
         let lock = options
             .open(directory.join(lock))
-            .map_err(failed("open the lock in"))?;
+            .map_err(failed("open the lock file in"))?;
         match lock.try_lock() {
             Ok(()) => Ok(Self { _lock: lock }),
             Err(TryLockError::WouldBlock) => Err(Error::InUse {
@@ -68,7 +68,6 @@ pub(crate) struct NamespaceLock {
 }
 
 impl NamespaceLock {
-    /// Locks the namespace.
     pub(crate) fn take() -> Result<Self, Error> {
         let bind = || UnixDatagram::bind_addr(&SocketAddr::from_abstract_name(NAMESPACE_SOCKET)?);
         match bind() {

@@ -51,12 +51,11 @@ const CRATES: [&str; 10] = [
     "aya", "axum", "foca", "hyper", "mio", "openraft", "redb", "rustls", "tokio", "tower",
 ];
 
-/// The form of the log.
 #[derive(clap::ValueEnum, Clone, Copy, Debug, Eq, PartialEq)]
 pub enum LogFormat {
-    /// Lines for people; for journald with priorities and without times
+    /// Human-readable lines; under journald with priorities and without timestamps
     Text,
-    /// One JSON object for each event
+    /// One JSON object per event
     Json,
 }
 
@@ -74,7 +73,8 @@ pub fn filter(text: &str) -> Result<EnvFilter, String> {
     };
     if !directives.is_empty() && directives.iter().all(is_unknown) {
         return Err(format!(
-            "`{text}` is no level, and would silence the agent; use error, warn, info, debug, trace or off"
+            "`{text}` is not a valid log level and would disable all logging; use error, warn, info, debug, trace or \
+             off"
         ));
     }
     let known: Vec<String> = directives.into_iter().map(known).collect();
@@ -161,7 +161,6 @@ pub fn is_journal() -> bool {
     fstat(io::stderr()).is_ok_and(|own| stream == format!("{}:{}", own.st_dev, own.st_ino))
 }
 
-/// Standard error.
 #[derive(Clone, Copy)]
 struct Stderr {
     is_journal: bool,

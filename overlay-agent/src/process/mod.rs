@@ -11,7 +11,7 @@ mod uninstall;
 
 use std::{sync::Arc, time::Instant};
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result};
 use futures_util::{FutureExt as _, future::BoxFuture};
 use overlay_api::{Listener, server, types::Event};
 use overlay_config::{Cluster, Settings, StaticCluster, SwarmSettings};
@@ -45,15 +45,17 @@ pub fn run(settings: Settings, cancel: CancellationToken) -> BoxFuture<'static, 
 
 async fn run_agent(mut settings: Settings, cancel: CancellationToken) -> Result<()> {
     // First, because the listener also locks the run directory. Requests wait until the server runs.
-    let listener =
-        Listener::bind(&settings.run_dir).context("could not open the agent's socket")?;
+    let listener = Listener::bind(&settings.run_dir).context("could not open the API socket")?;
     let _locks = (
         LockFile::take(&settings.data_dir, DATA_LOCK)?,
         NamespaceLock::take()?,
     );
     let features = prepare_host(&settings)?;
     let docker_socket = docker::listen(&settings.docker).unwrap_or_else(|error| {
-        error!(error = chain(&error), "Docker cannot use the networks");
+        error!(
+            error = chain(&error),
+            "could not start the Docker driver; Docker cannot use overlay networks"
+        );
         None
     });
     settings.docker.is_enabled |= docker_socket.is_some();
@@ -108,12 +110,11 @@ async fn run_agent(mut settings: Settings, cancel: CancellationToken) -> Result<
     systemd::ready();
     tasks.spawn_graceful("systemd", systemd::report(agent));
     let outcome = tasks.wait(cancel).await;
-    info!("stopped; traffic goes on");
+    info!("stopped; traffic continues to flow");
     Ok(outcome?)
 }
 
 fn prepare_host(settings: &Settings) -> Result<Features> {
-    require_root()?;
     file_limit::raise();
     plumbing::make_sysctls_writable();
     let features = Features::probe(settings.attach).map_err(DataPlaneError::from)?;
@@ -122,14 +123,6 @@ fn prepare_host(settings: &Settings) -> Result<Features> {
         return Err(DataPlaneError::from(plumbing::no_netkit(&features.kernel)).into());
     }
     Ok(features)
-}
-
-fn require_root() -> Result<()> {
-    ensure!(
-        nix::unistd::geteuid().is_root(),
-        "overlay-agent must run as root: it loads eBPF programs and creates network interfaces"
-    );
-    Ok(())
 }
 
 /// In a swarm, the data plane runs while this node is a member.

@@ -43,6 +43,6 @@ async fn feed_watchdog(agent: &Agent) {
 
 fn notify(states: &[NotifyState<'_>]) {
     if let Err(error) = sd_notify::notify(states) {
-        warn!(%error, "systemd does not hear from the agent");
+        warn!(%error, "could not notify systemd");
     }
 }

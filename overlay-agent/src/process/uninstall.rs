@@ -33,10 +33,8 @@ const MOVED_ASIDE: &str = "swarm.old-";
 /// The beginning of the names of a manager's log and of its damaged copies.
 const LOG: &str = "managers.redb";
 
-/// The result of [`uninstall`].
 #[derive(Debug)]
 pub struct Uninstalled {
-    /// What was removed.
     pub removed: Vec<String>,
     /// Directories that were not deleted because they contain a manager's log.
     pub kept: Vec<PathBuf>,
@@ -45,24 +43,20 @@ pub struct Uninstalled {
 /// What a swarm would lose with the files of a node.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
 enum Loss {
-    /// The whole swarm.
     #[error(
-        "this node is the last manager of its swarm, and {nodes} nodes, {networks} networks and {services} services would \
-         be lost with it; start the agent and put them away with `overlay swarm backup FILE`, or promote another node; \
-         --keep-data leaves them here, --force gives them up"
+        "this node is the last manager of its swarm, so the swarm would be lost (nodes: {nodes}, networks: \
+         {networks}, services: {services}); start the agent and run `overlay swarm backup FILE` or promote another \
+         node, or use --keep-data to keep the data, or --force to delete it"
     )]
     Swarm {
         /// How many nodes it has, as far as this one knows.
         nodes: usize,
-        /// How many networks.
         networks: usize,
-        /// How many services.
         services: usize,
     },
-    /// The majority of its managers.
     #[error(
-        "this node is one of two managers of its swarm, and the other one decides nothing without it; start the agent and \
-         leave with `overlay swarm leave`; --keep-data leaves what it knows here, --force gives it up"
+        "this node is one of two managers, so the swarm would lose its quorum; start the agent and run `overlay \
+         swarm leave`, or use --keep-data to keep the data, or --force to delete it"
     )]
     Majority,
 }
@@ -94,7 +88,6 @@ fn loss(view: Option<&ClusterView>, node: NodeId) -> Option<Loss> {
 /// Removes everything, in the calling thread's network namespace, and returns what there was. Programs go first, so
 /// that no packet meets an incomplete set.
 pub fn uninstall(data_dir: &Path, run_dir: &Path, extent: Extent) -> Result<Uninstalled> {
-    super::require_root()?;
     let locks = (lock(run_dir, RUN_LOCK)?, lock(data_dir, DATA_LOCK)?);
     let disk = Disk::new(data_dir);
     if extent == Extent::Harmless {

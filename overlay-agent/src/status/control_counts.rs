@@ -64,7 +64,6 @@ pub(super) fn counts(access: &Access) -> Vec<ControlCount> {
     counts
 }
 
-/// The gossip at a glance.
 pub(super) async fn gossip(access: &Access) -> GossipStatus {
     let claims = access.gossip.claims_known().await.unwrap_or_default();
     let suspect = access.gossip.suspects().await.unwrap_or_default();

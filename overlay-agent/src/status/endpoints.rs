@@ -37,16 +37,16 @@ pub(crate) async fn of_node(access: &Access, shared: &Shared, node: NodeId) -> V
         all_claims(access, shared).await
     };
     let claims = claims.into_iter().filter(|(owner, _)| *owner == node);
-    gathered(access, shared, claims)
+    from_claims(access, shared, claims)
 }
 
 /// The endpoints of all nodes, sorted by network and name.
 pub(crate) async fn all(access: &Access, shared: &Shared) -> Vec<NodeEndpoint> {
     let claims = all_claims(access, shared).await;
-    gathered(access, shared, claims.into_iter())
+    from_claims(access, shared, claims.into_iter())
 }
 
-fn gathered(
+fn from_claims(
     access: &Access,
     shared: &Shared,
     claims: impl Iterator<Item = (NodeId, Claim)>,
@@ -112,7 +112,7 @@ async fn duplicate_name_warnings(
     let named = access.gossip.named(here.vni, here.name.clone()).await;
     let warn = |node: NodeId| {
         format!(
-            "node {} has an endpoint {} in network {}, too: the name stands for the addresses of both",
+            "node {} also has an endpoint named {} in network {}: the name resolves to the addresses of both",
             hostname(access, node),
             here.name,
             here.network

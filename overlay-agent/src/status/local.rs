@@ -21,7 +21,7 @@ use overlay_model::{
 
 use crate::{agent::Agent, plumbing::endpoint_states, shared::Shared, upkeep::data_directory};
 
-/// The agent at a glance before it has its place in a cluster.
+/// The status of a node without a data plane.
 pub(crate) fn waiting(agent: &Agent, locked: bool) -> Status {
     let Agent {
         settings,
@@ -60,7 +60,6 @@ pub(crate) fn waiting(agent: &Agent, locked: bool) -> Status {
     }
 }
 
-/// The agent at a glance.
 pub(crate) fn status(shared: &Shared, uses: &[bpf::MapUse]) -> Status {
     let summary = shared.summary().clone();
     let settings = &shared.settings;
@@ -195,7 +194,6 @@ pub(crate) fn network(shared: &Shared, name: &str) -> Option<NetworkInfo> {
     })
 }
 
-/// Every counter.
 pub(crate) fn stats(shared: &Shared, counters: &Counters) -> Stats {
     let walks = counters.walks.iter().map(|(walk, total)| WalkCount {
         walk: walk.label().to_owned(),
@@ -227,7 +225,7 @@ fn names(shared: &Shared) -> Option<NamesStatus> {
     let state = shared.names.state();
     let problem = |address| match state.listeners.get(address) {
         Some(problem) => problem.clone(),
-        None => Some("not tried yet".to_owned()),
+        None => Some("not started yet".to_owned()),
     };
     let addresses = shared.settings.dns.addresses.iter();
     let servers = addresses.map(|address| NameServer {

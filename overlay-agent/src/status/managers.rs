@@ -12,7 +12,7 @@ use super::nodes;
 use crate::swarm::Access;
 
 /// Enough for a new connection with a round-trip time of 300 ms.
-const PATIENCE: Duration = Duration::from_secs(2);
+const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The outcome of asking a manager.
 #[derive(Debug)]
@@ -44,24 +44,27 @@ pub(crate) async fn observed_nodes(access: &Access) -> Vec<NodeInfo> {
 async fn ask(access: &Access, node: NodeId, address: SocketAddr) -> Answer {
     if node == access.local.node {
         return match (access.manager(), access.node.role_fault()) {
-            (Some(manager), _) => match timeout(PATIENCE, manager.observe()).await {
+            (Some(manager), _) => match timeout(TIMEOUT, manager.observe()).await {
                 Ok(health) => Answer::Health(health),
-                Err(_elapsed) => Answer::Fault("has a disk that does not answer".to_owned()),
+                Err(_elapsed) => Answer::Fault("has an unresponsive disk".to_owned()),
             },
-            (None, Some(fault)) => Answer::Fault(format!("does not run: {}", fault.cause)),
+            (None, Some(fault)) => Answer::Fault(format!("is not running: {}", fault.cause)),
             (None, None) => Answer::Health(Health::default()),
         };
     }
-    match access.node.client().health(node, address, PATIENCE).await {
+    match access.node.client().health(node, address, TIMEOUT).await {
         Ok(health) => Answer::Health(health),
         Err(error) if error.is_unknown_call() => Answer::Older,
         Err(ClientError::Connect { source, .. }) => {
-            Answer::Fault(format!("does not answer at {address}: {source}"))
+            Answer::Fault(format!("is not responding at {address}: {source}"))
         }
         Err(ClientError::TimedOut { .. } | ClientError::Unanswered { .. }) => {
-            Answer::Fault(format!("does not answer at {address}"))
+            Answer::Fault(format!("is not responding at {address}"))
         }
-        Err(error) => Answer::Fault(format!("does not answer this node: {}", chain(&error))),
+        Err(error) => Answer::Fault(format!(
+            "cannot be reached from this node: {}",
+            chain(&error)
+        )),
     }
 }
 
@@ -75,14 +78,14 @@ fn judge(node: NodeId, answer: Answer, is_led: bool) -> (Reachability, Option<St
     if let Some(fault) = health.log_fault {
         (
             Reachability::Unreachable,
-            Some(format!("cannot use its log: {fault}")),
+            Some(format!("cannot use its Raft log: {fault}")),
         )
     } else if !health.voters.contains(&node) {
-        (Reachability::Unknown, Some("does not vote yet".to_owned()))
+        (Reachability::Unknown, Some("is not a voter yet".to_owned()))
     } else if is_led && !health.has_leader {
         (
             Reachability::Unreachable,
-            Some("does not follow the leader".to_owned()),
+            Some("is not following the leader".to_owned()),
         )
     } else {
         let problem = health

@@ -100,7 +100,7 @@ fn all_containers(
 }
 
 /// `80`, or `80-90`.
-fn in_words(ports: &RangeInclusive<u16>) -> String {
+fn format_range(ports: &RangeInclusive<u16>) -> String {
     let (first, last) = (ports.start(), ports.end());
     if first == last {
         first.to_string()
@@ -124,8 +124,8 @@ fn services_on(
             let (targets, published) = (port.targets(), port.ports());
             format!(
                 "Target: {}, Publish: {}",
-                in_words(&targets),
-                in_words(&published)
+                format_range(&targets),
+                format_range(&published)
             )
         });
         let mut tasks: BTreeMap<(String, NodeId), NetworkTask> = BTreeMap::new();

@@ -10,7 +10,7 @@ use crate::swarm::Access;
 /// counts as reachable if its agent runs: [`observed_nodes`](super::managers::observed_nodes) knows better.
 pub(crate) fn nodes(access: &Access) -> Vec<NodeInfo> {
     let leader = leader(access);
-    let mut heard = access
+    let mut known_agents = access
         .manager()
         .map(|manager| manager.known_agents().latest())
         .unwrap_or_default();
@@ -27,8 +27,8 @@ pub(crate) fn nodes(access: &Access) -> Vec<NodeInfo> {
             problem: None,
         });
         let mut node = NodeInfo::new(member, state, status);
-        let visitor = heard.remove(&member.id);
-        node.description.engine_version = visitor.and_then(|visitor| visitor.version);
+        let agent = known_agents.remove(&member.id);
+        node.description.engine_version = agent.and_then(|agent| agent.version);
         if member.id == access.local.node {
             node.is_self = true;
             node.description.engine_version = Some(env!("CARGO_PKG_VERSION").to_owned());

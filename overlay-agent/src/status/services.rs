@@ -31,7 +31,7 @@ pub(crate) async fn list(agent: &Agent) -> Result<Vec<ServiceInfo>, ApiError> {
     let failures = shared.task_states.failures();
     let infos = services.iter().map(|service| {
         let claims = claims.remove(&service.id).unwrap_or_default();
-        let mut tasks = gathered(service, &view, &claims, |node| answers(&access, node));
+        let mut tasks = from_claims(service, &view, &claims, |node| answers(&access, node));
         explain(&mut tasks, &claims, &failures);
         with_tasks(service, &view, &tasks)
     });
@@ -48,7 +48,7 @@ pub(crate) async fn tasks_of(
     let all = all_claims(access, &shared).await;
     let claims = by_service(all).remove(&service.id).unwrap_or_default();
     let view = access.view.borrow().clone();
-    let mut tasks = gathered(service, &view, &claims, |node| answers(access, node));
+    let mut tasks = from_claims(service, &view, &claims, |node| answers(access, node));
     explain(&mut tasks, &claims, &shared.task_states.failures());
     let unexplained = tasks
         .iter()
@@ -97,7 +97,7 @@ fn answers(access: &Access, node: NodeId) -> bool {
 
 /// The tasks of a service: what one node claims under one name is one. In networks that the service has left it counts
 /// only as long as it is in none of the others.
-fn gathered(
+fn from_claims(
     service: &ClusterService,
     view: &ClusterView,
     claims: &[(NodeId, Claim)],
@@ -266,7 +266,7 @@ mod tests {
             (here, stranger),
         ];
 
-        let tasks = gathered(&web(), &ClusterView::default(), &claims, |node| {
+        let tasks = from_claims(&web(), &ClusterView::default(), &claims, |node| {
             node == there
         });
 
@@ -291,7 +291,7 @@ mod tests {
         ];
         let failures = ["web-1-4097", "web-2-4097"].map(|id| (id.to_owned(), id.to_owned()));
         let view = ClusterView::default();
-        let mut tasks = gathered(&web(), &view, &claims, |_| true);
+        let mut tasks = from_claims(&web(), &view, &claims, |_| true);
 
         explain(&mut tasks, &claims, &failures.into());
 
@@ -315,7 +315,7 @@ mod tests {
             ..web()
         };
 
-        let tasks = gathered(&service, &ClusterView::default(), &claims, |_| true);
+        let tasks = from_claims(&service, &ClusterView::default(), &claims, |_| true);
 
         let states = tasks
             .iter()

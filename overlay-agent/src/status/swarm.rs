@@ -1,4 +1,4 @@
-//! The swarm at a glance.
+//! The summary of the swarm in `overlay status`.
 
 use overlay_api::{
     ApiError,
@@ -13,7 +13,7 @@ use super::{
 };
 use crate::{clock::unix_time, swarm::Access};
 
-/// The swarm at a glance. `short_services`: how many have too few tasks, if that was found out.
+/// `short_services`: how many have too few tasks, if that was found out.
 pub(super) async fn status(
     access: &Access,
     short_services: Option<u64>,

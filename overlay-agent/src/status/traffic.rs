@@ -49,7 +49,6 @@ pub(crate) async fn totals(agent: &Agent) -> Result<Traffic, ApiError> {
         .await
 }
 
-/// How much is reported.
 #[derive(Clone, Copy, Eq, PartialEq)]
 enum Extent {
     Everything,
@@ -63,7 +62,6 @@ struct Known {
     claims: BTreeMap<(Vni, IpAddr), (NodeId, Claim)>,
 }
 
-/// An endpoint and its counters.
 type Counted = (Arc<Attachment>, Metered);
 
 /// Reads the counters and gives them their names.

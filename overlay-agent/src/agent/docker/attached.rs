@@ -13,7 +13,10 @@ use serde::{Deserialize, Serialize};
 use tracing::{info, warn};
 
 use super::records::Records;
-use crate::agent::{Agent, check_dns_names};
+use crate::{
+    advice,
+    agent::{Agent, check_dns_names},
+};
 
 /// The endpoints that a container is to have.
 #[derive(Clone, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
@@ -21,7 +24,6 @@ pub(crate) struct AttachedRecord {
     endpoints: Vec<Wanted>,
 }
 
-/// One of them.
 #[derive(Clone, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
 struct Wanted {
     /// Its identifier when it was made last.
@@ -38,8 +40,10 @@ struct Wanted {
 pub(crate) async fn attach(agent: &Agent, call: DockerAttach) -> Result<Arc<Attachment>, ApiError> {
     check_dns_names(call.aliases.iter())?;
     let records = agent.docker.clone().ok_or_else(|| {
-        ApiError::conflict("this agent does not follow Docker")
-            .with_help("set `docker.enabled: true` in its configuration, and restart it")
+        ApiError::conflict("Docker support is disabled in this agent").with_help(format!(
+            "set `docker.enabled: true` in the configuration file and {}",
+            advice::restart_agent()
+        ))
     })?;
     let engine = Engine::connect(&agent.settings.docker.engine).await;
     let engine = engine.map_err(|error| refused(&error))?;
@@ -47,7 +51,7 @@ pub(crate) async fn attach(agent: &Agent, call: DockerAttach) -> Result<Arc<Atta
     let container = container.map_err(|error| refused(&error))?;
     if container.namespace.as_os_str().is_empty() {
         return Err(
-            ApiError::conflict(format!("container {} does not run", container.name))
+            ApiError::conflict(format!("container {} is not running", container.name))
                 .with_help("start it with `docker start`"),
         );
     }
@@ -96,18 +100,21 @@ pub(crate) async fn attach_again(agent: &Agent, records: &Records, container: &C
         let network = &wanted.network;
         match made {
             Ok(made) => {
-                info!(container = container.name, network, "attached again");
+                info!(
+                    container = container.name,
+                    network, "reattached the container"
+                );
                 wanted.endpoint.clone_from(&made.id);
             }
             Err(error) => {
-                warn!(container = container.name, network, %error, "could not be attached again");
+                warn!(container = container.name, network, %error, "could not reattach the container");
             }
         }
     }
     if all != before
         && let Err(error) = records.attached.put(&container.id, all)
     {
-        warn!(%error, container = container.name, "will not be attached again after a restart");
+        warn!(%error, container = container.name, "could not save the container's record; it will not be reattached after a restart");
     }
 }
 
@@ -121,7 +128,7 @@ pub(crate) fn forget(records: &Records, endpoint: &str) {
         } else if all.endpoints.len() < count
             && let Err(error) = records.attached.put(&container, all)
         {
-            warn!(%error, container, "will be attached again");
+            warn!(%error, container, "could not save the container's record; it will be reattached when it starts again");
         }
     }
 }
@@ -148,8 +155,8 @@ async fn connect(
 
 fn refused(error: &EngineError) -> ApiError {
     if let EngineError::Refused { message, .. } = error {
-        let error = ApiError::not_found(format!("Docker says: {message}"));
-        return error.with_help("`docker ps` lists the running containers");
+        let error = ApiError::not_found(format!("error response from Docker: {message}"));
+        return error.with_help("run `docker ps` to list the running containers");
     }
     ApiError::unavailable(ApiError::internal(error).error)
         .with_help("start Docker, or correct `docker.engine` in the agent's configuration")

@@ -1,5 +1,5 @@
-//! What Docker says once of its networks and endpoints, on disk: after a restart of the agent or of Docker nobody
-//! repeats it. One JSON file for each, in `networks`, `endpoints` and `attached` below
+//! Saves what Docker tells the driver about networks and endpoints: it does not repeat that after a restart of the
+//! agent or of Docker. One JSON file for each, in `networks`, `endpoints` and `attached` below
 //! `<data-dir>/docker`.
 
 use std::{
@@ -7,7 +7,6 @@ use std::{
     fs,
     net::IpAddr,
     path::{Path, PathBuf},
-    sync::{Mutex, MutexGuard, PoisonError},
 };
 
 use ipnet::IpNet;
@@ -16,6 +15,7 @@ use overlay_files::{
     format::{self, Formatted},
 };
 use overlay_model::{MacAddress, chain};
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use tokio::sync::watch;
 use tracing::warn;
@@ -31,15 +31,12 @@ const LONGEST_ID: usize = 64;
 /// A network as Docker made it.
 #[derive(Clone, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
 pub(crate) struct NetworkRecord {
-    /// Its subnets.
     pub(crate) subnets: Vec<IpNet>,
-    /// Their gateways.
     pub(crate) gateways: Vec<IpAddr>,
     /// Addresses that no container gets, by name.
     pub(crate) reserved: BTreeMap<String, IpAddr>,
-    /// Whether it has no way out.
+    /// Whether it has no outside access.
     pub(crate) is_internal: bool,
-    /// Driver options by name.
     pub(crate) options: BTreeMap<String, String>,
     /// The network of the cluster that it stands for, once that is known.
     pub(crate) network: Option<String>,
@@ -53,44 +50,42 @@ pub(crate) struct NetworkRecord {
 pub(crate) struct EndpointRecord {
     /// The network of the cluster.
     pub(crate) network: String,
-    /// Its addresses.
     pub(crate) addresses: Vec<IpAddr>,
-    /// Those of them that somebody chose.
+    /// The addresses that the user specified.
     #[serde(default)]
     pub(crate) fixed: Vec<IpAddr>,
-    /// Its Ethernet address, if somebody chose one.
+    /// Only if the user specified one.
     pub(crate) mac: Option<MacAddress>,
 }
 
-/// Everything that Docker said.
 #[derive(Debug)]
 pub(crate) struct Records {
-    pub(crate) networks: Shelf<NetworkRecord>,
-    pub(crate) endpoints: Shelf<EndpointRecord>,
+    pub(crate) networks: RecordSet<NetworkRecord>,
+    pub(crate) endpoints: RecordSet<EndpointRecord>,
     /// Endpoints that Docker knows nothing of, by container.
-    pub(crate) attached: Shelf<AttachedRecord>,
-    /// Networks of Docker that stand for none of the cluster, each with the reason. Sent whenever a network has found its
+    pub(crate) attached: RecordSet<AttachedRecord>,
+    /// Docker networks that cannot be linked to a network of the cluster, each with the reason. Sent whenever a network has found its
     /// counterpart, too. Not on disk.
-    pub(crate) misfits: watch::Sender<BTreeMap<String, String>>,
-    /// Why Docker is not followed at present. Not on disk.
-    pub(crate) silence: watch::Sender<Option<String>>,
+    pub(crate) conflicts: watch::Sender<BTreeMap<String, String>>,
+    /// Why the agent is not connected to Docker. Not on disk.
+    pub(crate) engine_error: watch::Sender<Option<String>>,
 }
 
 impl Records {
     pub(crate) fn open(data_dir: &Path) -> Result<Self, FileError> {
         let directory = data_dir.join("docker");
         Ok(Self {
-            networks: Shelf::open(directory.join("networks"))?,
-            endpoints: Shelf::open(directory.join("endpoints"))?,
-            attached: Shelf::open(directory.join("attached"))?,
-            misfits: watch::Sender::default(),
-            silence: watch::Sender::default(),
+            networks: RecordSet::open(directory.join("networks"))?,
+            endpoints: RecordSet::open(directory.join("endpoints"))?,
+            attached: RecordSet::open(directory.join("attached"))?,
+            conflicts: watch::Sender::default(),
+            engine_error: watch::Sender::default(),
         })
     }
 
-    /// Why Docker is not followed at present; `None`: it is.
-    pub(crate) fn silence(&self) -> Option<String> {
-        self.silence.borrow().clone()
+    /// Why the agent is not connected to Docker; `None`: it is.
+    pub(crate) fn engine_error(&self) -> Option<String> {
+        self.engine_error.borrow().clone()
     }
 
     /// Files of containers that cannot be read. Those of networks are written anew from what Docker says.
@@ -100,24 +95,24 @@ impl Records {
     }
 
     /// Why some of Docker's networks cannot be used.
-    pub(crate) fn misfits(&self) -> Vec<String> {
-        self.misfits.borrow().values().cloned().collect()
+    pub(crate) fn conflicts(&self) -> Vec<String> {
+        self.conflicts.borrow().values().cloned().collect()
     }
 }
 
 /// Objects by Docker's identifier, in memory and on disk.
 #[derive(Debug)]
-pub(crate) struct Shelf<T> {
+pub(crate) struct RecordSet<T> {
     directory: PathBuf,
     objects: Mutex<BTreeMap<String, T>>,
     /// Files that could not be read at the start, by identifier.
     damaged: BTreeMap<String, PathBuf>,
 }
 
-impl<T: Clone + Serialize + DeserializeOwned> Shelf<T> {
+impl<T: Clone + Serialize + DeserializeOwned> RecordSet<T> {
     /// Loads every file. One that cannot be read stays, and counts as missing.
     fn open(directory: PathBuf) -> Result<Self, FileError> {
-        overlay_files::create_directory(&directory).map_err(FileError::of("make", &directory))?;
+        overlay_files::create_directory(&directory).map_err(FileError::of("create", &directory))?;
         let list = fs::read_dir(&directory).map_err(FileError::of("list", &directory))?;
         let (mut objects, mut damaged) = (BTreeMap::new(), BTreeMap::new());
         for path in list.flatten().map(|entry| entry.path()) {
@@ -129,7 +124,7 @@ impl<T: Clone + Serialize + DeserializeOwned> Shelf<T> {
             match format::read(&text, FORMAT) {
                 Ok(object) => drop(objects.insert(id.to_owned(), object)),
                 Err(error) => {
-                    warn!(%error, file = %path.display(), "cannot be read");
+                    warn!(%error, file = %path.display(), "could not read a Docker record");
                     damaged.insert(id.to_owned(), path.clone());
                 }
             }
@@ -151,11 +146,11 @@ impl<T: Clone + Serialize + DeserializeOwned> Shelf<T> {
     }
 
     pub(crate) fn get(&self, id: &str) -> Option<T> {
-        self.objects().get(id).cloned()
+        self.objects.lock().get(id).cloned()
     }
 
     pub(crate) fn all(&self) -> BTreeMap<String, T> {
-        self.objects().clone()
+        self.objects.lock().clone()
     }
 
     /// Keeps an object. Nothing changes if it cannot be written.
@@ -171,18 +166,20 @@ impl<T: Clone + Serialize + DeserializeOwned> Shelf<T> {
         };
         let text = serde_json::to_vec_pretty(&file)?;
         let path = self.path(id);
-        let mut objects = self.objects();
+        let mut objects = self.objects.lock();
         overlay_files::replace(&path, &path.with_extension("new"), &text)?;
         objects.insert(id.to_owned(), object);
         Ok(())
     }
 
-    /// Forgets an object, if there is one.
     pub(crate) fn take(&self, id: &str) -> Option<T> {
-        let mut objects = self.objects();
+        let mut objects = self.objects.lock();
         let taken = objects.remove(id)?;
         if let Err(error) = overlay_files::remove(&self.path(id)) {
-            warn!(error = chain(&error), "will be known again after a restart");
+            warn!(
+                error = chain(&error),
+                "could not delete a Docker record; it will reappear after a restart"
+            );
         }
         Some(taken)
     }
@@ -190,26 +187,15 @@ impl<T: Clone + Serialize + DeserializeOwned> Shelf<T> {
     fn path(&self, id: &str) -> PathBuf {
         self.directory.join(id).with_extension("json")
     }
-
-    fn objects(&self) -> MutexGuard<'_, BTreeMap<String, T>> {
-        self.objects.lock().unwrap_or_else(PoisonError::into_inner)
-    }
 }
 
-/// Why an object cannot be kept.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum RecordError {
-    /// No identifier of Docker looks like that.
-    #[error("`{id}` is no identifier")]
-    Identifier {
-        /// What was given.
-        id: String,
-    },
-    /// The file system refused.
+    #[error("`{id}` is not a valid Docker ID")]
+    Identifier { id: String },
     #[error(transparent)]
     File(#[from] FileError),
-    /// It has no JSON form.
-    #[error("BUG: it cannot be written as JSON")]
+    #[error("BUG: could not encode the record as JSON")]
     Encode(#[from] serde_json::Error),
 }
 

@@ -7,7 +7,7 @@ use std::{path::Path, sync::Arc, time::Duration};
 use overlay_api::ApiError;
 use overlay_kernel::netlink::Namespace;
 use overlay_model::{Attachment, ClusterView, NamespaceId};
-use sockets::Tables;
+use sockets::SocketLists;
 use tokio::{
     sync::Semaphore,
     task,
@@ -20,7 +20,6 @@ use crate::{shared::drain_counts::Watch, swarm::Plane};
 /// Time until the other nodes know, lost packets included, and until what they sent before has arrived.
 const PROPAGATION_TIME: Duration = Duration::from_millis(500);
 
-/// Time between two checks for remaining flows.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Limits the checks that run at once: health checks need threads of the same pool.
@@ -56,17 +55,17 @@ pub(crate) async fn drain(
         .await?;
     info!(tasks = tasks.len(), longest, "drains");
     let mut watches = vec![Watch::default(); tasks.len()];
-    look(&tasks, &mut watches).await;
+    poll(&tasks, &mut watches).await;
     sleep_until(until.min(Instant::now() + PROPAGATION_TIME)).await;
     // Twice, because a connection may just be handed over between two processes.
     let mut quiet = 0;
     while quiet < 2 && Instant::now() < until {
-        let is_quiet = look(&tasks, &mut watches).await;
+        let is_quiet = poll(&tasks, &mut watches).await;
         quiet = if is_quiet { quiet + 1 } else { 0 };
         sleep(CHECK_INTERVAL).await;
     }
     if quiet < 2 {
-        look(&tasks, &mut watches).await;
+        poll(&tasks, &mut watches).await;
     }
     let services = tasks.iter().filter_map(|task| task.service);
     plane.shared.drained.add(services.zip(&watches), view);
@@ -75,7 +74,7 @@ pub(crate) async fn drain(
 }
 
 /// Notes the connections of each task; returns whether no task has a flow.
-async fn look(tasks: &[&Arc<Attachment>], watches: &mut [Watch]) -> bool {
+async fn poll(tasks: &[&Arc<Attachment>], watches: &mut [Watch]) -> bool {
     let mut is_quiet = true;
     for (task, watch) in tasks.iter().zip(watches) {
         let attachment = Arc::clone(task);
@@ -93,7 +92,7 @@ async fn look(tasks: &[&Arc<Attachment>], watches: &mut [Watch]) -> bool {
     is_quiet
 }
 
-fn read(netns: &Path, id: NamespaceId) -> Option<Tables> {
+fn read(netns: &Path, id: NamespaceId) -> Option<SocketLists> {
     let namespace = Namespace::find(netns, id).ok()??;
-    namespace.run(Tables::read).ok()
+    namespace.run(SocketLists::read).ok()
 }

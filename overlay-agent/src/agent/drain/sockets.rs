@@ -12,13 +12,13 @@ const UNCONNECTED: [&str; 3] = ["0A", "07", "06"];
 
 /// The kernel's lists of sockets, as text.
 #[derive(Debug, Default)]
-pub(super) struct Tables {
+pub(super) struct SocketLists {
     tcp: String,
     udp: String,
     sctp: String,
 }
 
-impl Tables {
+impl SocketLists {
     /// The lists of the calling thread's namespace.
     pub(super) fn read() -> Self {
         Self {
@@ -57,10 +57,10 @@ mod tests {
 
     const HEAD: &str = "  sl  local_address rem_address   st tx_queue rx_queue\n";
 
-    fn tcp(lines: &str) -> Tables {
-        Tables {
+    fn tcp(lines: &str) -> SocketLists {
+        SocketLists {
             tcp: format!("{HEAD}{lines}"),
-            ..Tables::default()
+            ..SocketLists::default()
         }
     }
 
@@ -88,40 +88,40 @@ mod tests {
     #[test]
     fn an_open_udp_socket_is_never_quiet() {
         let list = "   7: 00000000:0035 00000000:0000 07 00000000:00000000\n";
-        let tables = Tables {
+        let tables = SocketLists {
             udp: format!("{HEAD}{list}"),
-            ..Tables::default()
+            ..SocketLists::default()
         };
 
         assert!(!tables.is_quiet(&own()));
-        let associations = Tables {
+        let associations = SocketLists {
             sctp: format!("{HEAD} ffff 1 2\n"),
-            ..Tables::default()
+            ..SocketLists::default()
         };
         assert!(!associations.is_quiet(&own()));
-        assert!(Tables::default().is_quiet(&own()));
+        assert!(SocketLists::default().is_quiet(&own()));
     }
 
     #[test]
     fn the_kernels_own_lists_are_understood() {
         let address: IpAddr = "127.77.1.5".parse().unwrap();
         let listener = TcpListener::bind((address, 0)).unwrap();
-        assert!(Tables::read().is_quiet(&[address]));
+        assert!(SocketLists::read().is_quiet(&[address]));
 
         let client = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
         let server = listener.accept().unwrap();
-        let tables = Tables::read();
+        let tables = SocketLists::read();
         assert!(!tables.is_quiet(&[address]));
         let open = tables.open(&[address]).len();
         assert_eq!(open, 1, "the client's end has another address");
 
         drop((client, server, listener));
-        let tcp_only = Tables {
+        let tcp_only = SocketLists {
             udp: String::new(),
-            ..Tables::read()
+            ..SocketLists::read()
         };
         assert!(tcp_only.is_quiet(&[address]));
         let _udp = UdpSocket::bind((address, 0)).unwrap();
-        assert!(!Tables::read().is_quiet(&[address]));
+        assert!(!SocketLists::read().is_quiet(&[address]));
     }
 }

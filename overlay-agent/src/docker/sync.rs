@@ -1,4 +1,4 @@
-//! Follows Docker and the cluster, and keeps each in line with the other.
+//! Watches Docker's events and the managers' view, and keeps Docker and the cluster in sync.
 
 use std::{convert::Infallible, future::pending, path::Path, pin::pin, sync::Arc, time::Duration};
 
@@ -13,37 +13,36 @@ use tracing::info;
 
 use super::{containers::Containers, driver::DockerDriver, networks::Networks, services};
 
-/// Time between two attempts to reach Docker.
 const RETRY_INTERVAL: Duration = Duration::from_secs(3);
 
-/// Follows Docker whenever it answers. Never ends.
-pub(super) async fn follow(driver: Arc<DockerDriver>, socket: &Path) {
-    let mut was_there = true;
+/// Connects to Docker, and reconnects. Never ends.
+pub(super) async fn run(driver: Arc<DockerDriver>, socket: &Path) {
+    let mut was_connected = true;
     loop {
         let ended = match Engine::connect(socket).await {
             Ok(engine) => {
-                info!("follows Docker");
-                driver.records.silence.send_replace(None);
-                was_there = true;
-                match follow_engine(&driver, &engine).await {
+                info!("connected; the agent follows Docker events");
+                driver.records.engine_error.send_replace(None);
+                was_connected = true;
+                match run_connected(&driver, &engine).await {
                     Ok(never) => match never {},
                     Err(ended) => ended,
                 }
             }
             Err(error) => error,
         };
-        let why = chain(&ended);
-        if was_there {
-            info!(why, "waits for Docker");
+        let reason = chain(&ended);
+        if was_connected {
+            info!(reason, "not connected; the agent waits for Docker");
         }
-        driver.records.silence.send_replace(Some(why));
-        was_there = false;
+        driver.records.engine_error.send_replace(Some(reason));
+        was_connected = false;
         sleep(RETRY_INTERVAL).await;
     }
 }
 
-/// Follows until Docker does not answer any more.
-async fn follow_engine(
+/// Runs until the connection fails.
+async fn run_connected(
     driver: &Arc<DockerDriver>,
     engine: &Engine,
 ) -> Result<Infallible, EngineError> {
@@ -59,26 +58,26 @@ async fn follow_engine(
         }
         Ok(())
     };
-    let ((), never) = tokio::try_join!(reading, follow_events(driver, engine, events))?;
+    let ((), never) = tokio::try_join!(reading, handle_events(driver, engine, events))?;
     Ok(never)
 }
 
-/// Looks at everything once, then at what changes.
-async fn follow_events(
+/// Syncs everything once, then what changes.
+async fn handle_events(
     driver: &Arc<DockerDriver>,
     engine: &Engine,
     mut events: mpsc::UnboundedReceiver<Result<EngineEvent, EngineError>>,
 ) -> Result<Infallible, EngineError> {
     let mut networks = Networks::new(driver, engine);
     let mut containers = Containers::new(driver, engine);
-    networks.bring_in_line().await?;
-    let look_at_services = async || {
-        let again = services::bring_in_line(driver, engine).await?;
+    networks.sync().await?;
+    let sync_services = async || {
+        let again = services::sync(driver, engine).await?;
         Ok::<_, EngineError>(again.map(|interval| Instant::now() + interval))
     };
-    let mut services_at = look_at_services().await?;
+    let mut services_at = sync_services().await?;
     for id in engine.running().await? {
-        containers.look_at(&id).await?;
+        containers.refresh(&id).await?;
     }
     let mut planes = driver.agent.planes.clone();
     let mut view = None;
@@ -93,7 +92,7 @@ async fn follow_events(
                 None => pending().await,
             }
         };
-        let next_look = networks.next_look();
+        let next_sync = networks.next_sync();
         let next_services = async {
             match services_at {
                 Some(time) => sleep_until(time).await,
@@ -102,30 +101,30 @@ async fn follow_events(
         };
         tokio::select! {
             event = events.recv() => match event {
-                Some(Ok(EngineEvent::Container(id))) => containers.look_at(&id).await?,
+                Some(Ok(EngineEvent::Container(id))) => containers.refresh(&id).await?,
                 Some(Ok(EngineEvent::Signalled { container, signal, at_ns })) => {
                     containers.signalled(&container, signal, at_ns).await;
                 }
                 Some(Ok(EngineEvent::Ended(id))) => containers.forget(&id),
                 Some(Ok(EngineEvent::Removed(id))) => containers.removed(&id),
                 Some(Ok(EngineEvent::Networks)) => {
-                    networks.look_again();
-                    networks.bring_in_line().await?;
+                    networks.invalidate();
+                    networks.sync().await?;
                 }
                 Some(Ok(EngineEvent::Services)) => {
-                    services_at = look_at_services().await?;
+                    services_at = sync_services().await?;
                 }
                 Some(Err(error)) => return Err(error),
                 None => return Err(EngineError::Ended),
             },
             is_there = is_new_view => {
                 if is_there {
-                    networks.bring_in_line().await?;
+                    networks.sync().await?;
                     containers.assign_all().await;
                 } else {
                     // This node has left the swarm, or its agent begins anew.
                     view = None;
-                    networks.bring_in_line().await?;
+                    networks.sync().await?;
                 }
             }
             changed = planes.changed() => {
@@ -133,19 +132,19 @@ async fn follow_events(
                     return pending().await;
                 }
                 view = None;
-                networks.bring_in_line().await?;
+                networks.sync().await?;
             }
             () = driver.new_network.notified() => {
-                networks.look_again();
-                networks.bring_in_line().await?;
+                networks.invalidate();
+                networks.sync().await?;
             }
-            () = next_look => {
-                networks.look_again();
-                networks.bring_in_line().await?;
-                services_at = look_at_services().await?;
+            () = next_sync => {
+                networks.invalidate();
+                networks.sync().await?;
+                services_at = sync_services().await?;
             }
             () = next_services => {
-                services_at = look_at_services().await?;
+                services_at = sync_services().await?;
             }
         }
     }

@@ -15,14 +15,14 @@ const RETURN_TIME: Duration = Duration::from_mins(1);
 
 /// The addresses that wait for their containers.
 #[derive(Debug, Default)]
-pub(super) struct Returning {
+pub(super) struct Restarts {
     /// The last address of each subnet that Docker gave back, and when.
     last: BTreeMap<IpNet, (IpAddr, Instant)>,
     /// Addresses in use that Docker has asked for by name (`--ip`).
     fixed: BTreeSet<IpAddr>,
 }
 
-impl Returning {
+impl Restarts {
     /// This address must not go to the next container: its own one will ask for it again, or has ended long ago.
     pub(super) fn fix(&mut self, address: IpAddr) {
         self.last.retain(|_, (last, _)| *last != address);
@@ -56,19 +56,19 @@ mod tests {
     fn only_an_address_that_the_driver_chose_waits_and_only_for_a_while() {
         let subnet: IpNet = "10.9.1.0/24".parse().unwrap();
         let [chosen, fixed] = [2, 77].map(|last| IpAddr::from([10, 9, 1, last]));
-        let (mut returning, now) = (Returning::default(), Instant::now());
-        returning.fix(fixed);
+        let (mut restarts, now) = (Restarts::default(), Instant::now());
+        restarts.fix(fixed);
 
-        returning.release(subnet, chosen, now);
-        returning.release(subnet, fixed, now);
-        assert_eq!(returning.take(subnet, now), Some(chosen));
-        assert_eq!(returning.take(subnet, now), None);
+        restarts.release(subnet, chosen, now);
+        restarts.release(subnet, fixed, now);
+        assert_eq!(restarts.take(subnet, now), Some(chosen));
+        assert_eq!(restarts.take(subnet, now), None);
 
-        returning.release(subnet, chosen, now);
-        assert_eq!(returning.take(subnet, now + RETURN_TIME), None);
+        restarts.release(subnet, chosen, now);
+        assert_eq!(restarts.take(subnet, now + RETURN_TIME), None);
 
-        returning.release(subnet, chosen, now);
-        returning.fix(chosen);
-        assert_eq!(returning.take(subnet, now), None);
+        restarts.release(subnet, chosen, now);
+        restarts.fix(chosen);
+        assert_eq!(restarts.take(subnet, now), None);
     }
 }
