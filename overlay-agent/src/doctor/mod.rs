@@ -65,7 +65,7 @@ fn integrations(agent: &Agent) -> Vec<Check> {
     if let Some(records) = &agent.docker {
         // The package enables the Docker driver even on hosts without Docker.
         if agent.settings.docker.is_there() {
-            checks.extend(docker(records.silence(), records.misfits()));
+            checks.extend(docker(records.engine_error(), records.conflicts()));
         }
         checks.extend(docker_records(&records.damaged()));
     }
