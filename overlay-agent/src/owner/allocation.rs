@@ -1,4 +1,4 @@
-//! Chooses what a new endpoint gets in a network. Nothing in the kernel changes.
+//! Allocates the addresses, MAC address and MTU of a new endpoint. Changes nothing in the kernel.
 
 use std::net::IpAddr;
 
@@ -13,7 +13,7 @@ use super::{
     Owner,
     addresses::{AddressRequest, Addresses, Chosen, NoAddress, Origin, now},
 };
-use crate::shared::Directory;
+use crate::{advice::restart_agent, shared::Directory};
 
 /// What an endpoint gets in a network.
 #[derive(Debug)]
@@ -23,12 +23,12 @@ pub(crate) struct Allocation {
     pub(crate) mac: MacAddress,
     /// Largest layer-3 packet, bytes.
     pub(crate) mtu: u32,
-    /// Its position in the transit pools; `None`: it has no external access.
+    /// Its position in the transit pools; `None` if it has no outside access.
     pub(crate) transit: Option<u32>,
 }
 
 impl Owner {
-    /// Checks that the network has no endpoint of this name, and the namespace none in the network.
+    /// Checks that the endpoint name is unused in the network, and that the namespace is not already attached to it.
     pub(crate) fn check_unique(
         &self,
         request: &AttachRequest,
@@ -42,22 +42,22 @@ impl Owner {
         let directory = self.shared.directory();
         if directory.named(&network.name, &request.name).is_some() {
             return Err(ApiError::conflict(format!(
-                "endpoint {} exists already in network {}",
+                "endpoint {} already exists in network {}",
                 request.name, network.name
             ))
-            .with_help("choose another name, or detach that one first"));
+            .with_help("choose another name, or detach the existing endpoint first"));
         }
         let Some(namespace) = namespace.map(Namespace::id) else {
             return Ok(());
         };
         if let Some(other) = directory.of_namespace(namespace, network.vni) {
             return Err(ApiError::conflict(format!(
-                "{} is in network {} already, as endpoint {}",
+                "{} is already attached to network {} as endpoint {}",
                 request.netns.display(),
                 network.name,
                 other.name
             ))
-            .with_help("a namespace has one endpoint in a network; detach that one first"));
+            .with_help("a namespace can have only one endpoint per network; detach the existing endpoint first"));
         }
         let own = Namespace::current().map_err(|error| ApiError::internal(&error))?;
         if own.id() == namespace {
@@ -65,7 +65,7 @@ impl Owner {
             return Err(ApiError::bad_request(format!(
                 "{path} is the agent's own network namespace"
             ))
-            .with_help("give the namespace of a container"));
+            .with_help("specify the network namespace of a container"));
         }
         Ok(())
     }
@@ -79,8 +79,9 @@ impl Owner {
         mac: Option<MacAddress>,
     ) -> Result<Allocation, NoAddress> {
         let desired = self.shared.desired();
-        let known = desired.network(network);
-        let known = known.ok_or_else(|| self.no_network(network))?;
+        let known = desired
+            .network(network)
+            .ok_or_else(|| self.no_network(network))?;
         let network = &known.network;
         let directory = self.shared.directory();
         let choose = |addresses: Addresses<'_>| addresses.choose(requested);
@@ -93,15 +94,18 @@ impl Owner {
             .map(|entry| entry.mtu)
             .or(network.mtu)
             .ok_or_else(|| {
-                ApiError::conflict(format!("network {} is not programmed yet", network.name))
-                    .with_help("try again after the next audit, or run `overlay audit`")
+                ApiError::conflict(format!(
+                    "network {} is not set up in the data plane yet",
+                    network.name
+                ))
+                .with_help("retry after the next audit, or run `overlay audit`")
             })?;
         let pools = self.shared.transit_pools();
         let transit = pools.and_then(|pools| directory.free_transit(pools));
         if pools.is_some() && transit.is_none() {
             warn!(
                 network = network.name,
-                "outside.transit_pools is used up: a new endpoint has no way out"
+                "outside.transit_pools is exhausted; the new endpoint has no outside access"
             );
         }
         Ok(Allocation {
@@ -113,7 +117,7 @@ impl Owner {
         })
     }
 
-    /// Reserves one address for an endpoint that is still to come.
+    /// Reserves one address for an endpoint that will be created later.
     pub(crate) fn reserve_address(
         &self,
         network: &str,
@@ -136,7 +140,6 @@ impl Owner {
         self.shared.directory_mut().release(place);
     }
 
-    /// Chooses with everything that decides about a network's addresses.
     fn with_addresses<T>(
         &self,
         desired: &Desired,
@@ -157,34 +160,38 @@ impl Owner {
                 }
                 Cluster::Swarm(_) => Origin::Managers,
             },
-            resting: &self.resting,
+            cooldown: &self.cooldown,
             now: now(),
         })
     }
 
-    /// The error for a network that does not exist here.
     fn no_network(&self, name: &str) -> ApiError {
         let desired = self.shared.desired();
         let networks = desired.networks.iter();
         let names: Vec<&str> = networks.map(|known| known.network.name.as_str()).collect();
-        let help = if names.is_empty() {
-            "there is none; add one under cluster.networks".to_owned()
-        } else {
-            format!("there are: {}", names.join(", "))
+        let help = match self.shared.settings.cluster {
+            _ if !names.is_empty() => format!("available networks: {}", names.join(", ")),
+            Cluster::Static(_) => {
+                "no networks are configured; add one under cluster.networks".to_owned()
+            }
+            Cluster::Swarm(_) => "run `overlay network ls` to list networks".to_owned(),
         };
-        ApiError::not_found(format!("there is no network {name}")).with_help(help)
+        ApiError::not_found(format!("network {name} not found")).with_help(help)
     }
 
     fn check_capacity(&self, directory: &Directory, chosen: &Chosen) -> Result<(), ApiError> {
-        let room = self.shared.settings.limits.endpoints as usize;
-        if directory.addresses() + chosen.addresses().count() <= room {
+        let limit = self.shared.settings.limits.endpoints as usize;
+        if directory.addresses() + chosen.addresses().count() <= limit {
             return Ok(());
         }
         Err(ApiError::conflict(format!(
-            "this node has {} endpoint addresses, and room for {room}",
+            "endpoint address limit reached on this node: {} of {limit} in use",
             directory.addresses()
         ))
-        .with_help("raise datapath.limits.endpoints and restart the agent"))
+        .with_help(format!(
+            "increase datapath.limits.endpoints and {}",
+            restart_agent()
+        )))
     }
 }
 
@@ -192,11 +199,11 @@ fn choose_mac(requested: Option<MacAddress>, chosen: &Chosen) -> Result<MacAddre
     match (requested, chosen.addresses().next()) {
         (Some(mac), _) if mac.is_unicast() => Ok(mac),
         (Some(mac), _) => Err(ApiError::bad_request(format!(
-            "{mac} cannot be the address of one interface"
+            "invalid MAC address `{mac}`: expected a unicast address"
         ))
-        .with_help("choose one whose first byte is even, such as 02:42:0a:01:00:05")),
+        .with_help("choose an address whose first byte is even, such as 02:42:0a:01:00:05")),
         (None, Some(address)) => Ok(MacAddress::derived(address)),
-        (None, None) => Err(ApiError::bad_request("an endpoint needs an address")),
+        (None, None) => Err(ApiError::bad_request("an endpoint must have an IP address")),
     }
 }
 

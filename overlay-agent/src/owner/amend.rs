@@ -1,4 +1,4 @@
-//! Changes of an endpoint that is connected: what is known of a container only after it has started.
+//! Updates a connected endpoint with what is only known after its container has started.
 
 use std::{path::PathBuf, sync::Arc};
 
@@ -8,23 +8,21 @@ use tracing::warn;
 
 use super::{EndpointChange, Owner, addresses::Chosen};
 
-/// A change of an endpoint.
 #[derive(Clone, Debug)]
 pub(crate) enum Amendment {
-    /// It is found by these names.
+    /// Sets its DNS names.
     Names {
         /// The container's name. If another endpoint of this node has it in the network, it becomes an alias.
         name: String,
-        /// Other names.
         aliases: Vec<String>,
     },
-    /// Its container has this network namespace, into which Docker has moved its interface.
+    /// Docker has moved its interface into this network namespace.
     Moved(PathBuf),
-    /// It is a task of this service, or of none.
+    /// Sets or clears the service that it is a task of.
     Task(Option<ServiceId>),
-    /// It answers at these ports of this node, unless it has ports already.
+    /// Publishes these ports on this node, unless it already has published ports.
     Publish(Vec<PortSpec>),
-    /// It answers at no port of this node.
+    /// Removes its published ports.
     Unpublish,
 }
 
@@ -35,9 +33,12 @@ impl Owner {
         id: &str,
         amendment: Amendment,
     ) -> Result<Arc<Attachment>, ApiError> {
-        let present = self.shared.directory().get(id).cloned();
-        let present =
-            present.ok_or_else(|| ApiError::not_found(format!("there is no endpoint {id}")))?;
+        let present = self
+            .shared
+            .directory()
+            .get(id)
+            .cloned()
+            .ok_or_else(|| ApiError::not_found(format!("endpoint {id} not found")))?;
         let amended = match amendment {
             Amendment::Names { name, aliases } => self.named(&present, name, aliases),
             Amendment::Moved(namespace) => self.configure_moved(&present, &namespace)?,
@@ -102,7 +103,7 @@ impl Owner {
             warn!(
                 error = chain(&error),
                 endpoint = present.name,
-                "its ports are not all closed; the next audit does it"
+                "could not unpublish all of the endpoint's ports; will retry at the next audit"
             );
         }
         self.end_flows();

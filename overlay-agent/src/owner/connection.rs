@@ -11,46 +11,41 @@ use tracing::{info, warn};
 use super::{EndpointChange, Owner, interface::refused, store::StoreError};
 use crate::shared::{Ambiguous, Directory};
 
-/// What could not be removed of an endpoint. The rest was removed.
+/// The part of an endpoint that could not be removed. Everything else was removed.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum DetachError {
-    /// A table, hook or device.
-    #[error("could not disconnect it")]
+pub(super) enum DetachError {
+    #[error("could not disconnect the endpoint")]
     Port {
-        /// Why.
         #[from]
         source: PortError,
     },
-    /// Its file.
-    #[error("could not forget it")]
+    #[error("could not remove the endpoint's saved state")]
     Store {
-        /// Why.
         #[from]
         source: StoreError,
     },
 }
 
-/// Finds endpoints by name or identifier, in one network or in all. At least one.
+/// Finds endpoints by name or ID, in one network or in all. Fails if there is none.
 pub(crate) fn find(
     directory: &Directory,
     reference: &str,
     network: Option<&str>,
 ) -> Result<Vec<Arc<Attachment>>, ApiError> {
-    let found = directory.find(reference, network);
-    let found = found.map_err(|Ambiguous| {
+    let found = directory.find(reference, network).map_err(|Ambiguous| {
         ApiError::bad_request(format!(
-            "more than one endpoint's identifier begins with {reference}"
+            "multiple endpoints found with ID prefix {reference}"
         ))
-        .with_help("give more of it, or the endpoint's name")
+        .with_help("use a longer prefix or the endpoint's name")
     })?;
     if found.is_empty() {
-        let place = network
+        let scope = network
             .map(|network| format!(" in network {network}"))
             .unwrap_or_default();
         return Err(ApiError::not_found(format!(
-            "there is no endpoint {reference} on this node{place}"
+            "endpoint {reference} not found{scope} on this node"
         ))
-        .with_help("`overlay endpoint ls` lists them"));
+        .with_help("run `overlay endpoint ls` to list endpoints"));
     }
     Ok(found)
 }
@@ -63,7 +58,10 @@ impl Owner {
             .map_err(|error| refused(&error))?;
         if let Err(error) = self.store.save(&attachment) {
             if let Err(leftover) = self.reconciler.remove(&attachment) {
-                warn!(error = chain(&leftover), "the next audit takes it away");
+                warn!(
+                    error = chain(&leftover),
+                    "could not remove the unsaved endpoint from the data plane; will retry at the next audit"
+                );
             }
             return Err(ApiError::internal(&error));
         }
@@ -79,7 +77,7 @@ impl Owner {
         Ok(attachment)
     }
 
-    /// Cuts off an endpoint and saves the reason; `None` if there is no such endpoint.
+    /// Isolates an endpoint and saves the reason; `None` if there is no such endpoint.
     pub(super) fn isolate(&mut self, place: Place, reason: String) -> Option<Arc<Attachment>> {
         let present = self.shared.directory().at(place).cloned()?;
         let attachment = Arc::new(Attachment {
@@ -90,14 +88,14 @@ impl Owner {
             warn!(
                 error = chain(&error),
                 endpoint = attachment.name,
-                "not cut off wholly; the next audit does it"
+                "could not fully isolate the endpoint; will retry at the next audit"
             );
         }
         if let Err(error) = self.store.save(&attachment) {
             warn!(
                 error = chain(&error),
                 endpoint = attachment.name,
-                "that it is cut off could not be kept"
+                "could not save the endpoint's conflict state"
             );
         }
         self.shared.directory_mut().insert(Arc::clone(&attachment));
@@ -139,7 +137,7 @@ impl Owner {
         if let Some(gone) = gone {
             let vni = gone.vni;
             let places = gone.addresses().map(|address| Place { vni, address });
-            self.resting.begin(places);
+            self.cooldown.begin(places);
             self.forget_resolver(&gone);
             (self.on_change)(EndpointChange::Detached(gone));
         }
@@ -158,7 +156,11 @@ impl Owner {
             return;
         };
         if let Err(error) = file.take() {
-            warn!(%error, file = %file.path().display(), "could not be removed; nobody answers there");
+            warn!(
+                error = chain(&error),
+                file = %file.path().display(),
+                "could not remove a stale resolv.conf; DNS lookups in its namespace will fail"
+            );
         }
     }
 }

@@ -15,18 +15,18 @@ pub(crate) enum DataPlaneError {
     #[error("could not prepare the data plane")]
     Datapath(#[from] bpf::Error),
     #[error(
-        "could not take away what encrypts; `ip xfrm state` and `ip xfrm policy` show what is left"
+        "could not remove the IPsec state (run `ip xfrm state` and `ip xfrm policy` to see what is left)"
     )]
     Xfrm(#[from] xfrm::Error),
-    #[error("could not prepare the tunnel")]
+    #[error("could not set up the VXLAN tunnel")]
     Tunnel(#[from] TunnelError),
-    #[error("could not take the way out away")]
+    #[error("could not remove outside access")]
     Gateway(#[from] GatewayError),
-    #[error("could not look at the host's network")]
+    #[error("could not read the host's network configuration")]
     Netlink(#[from] netlink::Error),
-    #[error("could not restore the endpoints")]
+    #[error("could not access the saved endpoints")]
     Store(#[from] StoreError),
-    #[error("could not bring the data plane in line with the configuration")]
+    #[error("could not update the data plane")]
     Sync(#[from] PortError),
     #[error(transparent)]
     File(#[from] FileError),

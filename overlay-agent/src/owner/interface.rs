@@ -19,8 +19,8 @@ use crate::plumbing::{
 pub(crate) fn open_namespace(path: &Path) -> Result<Namespace, ApiError> {
     Namespace::open(path).map_err(|error| match &error {
         error if error.is_not_found() => {
-            ApiError::not_found(format!("there is no network namespace {}", path.display()))
-                .with_help("give a file like /run/netns/NAME or /proc/PID/ns/net")
+            ApiError::not_found(format!("network namespace {} not found", path.display()))
+                .with_help("specify a path such as /run/netns/NAME or /proc/PID/ns/net")
         }
         netlink::Error::NotANamespace { .. } => ApiError::bad_request(error.to_string()),
         netlink::Error::Refused { .. }
@@ -32,8 +32,8 @@ pub(crate) fn open_namespace(path: &Path) -> Result<Namespace, ApiError> {
 }
 
 impl Owner {
-    /// Makes the interface pair of the endpoint `id`. Its container end is in `namespace`, not yet configured; without
-    /// one it waits on the host.
+    /// Creates the interface pair of the endpoint `id`. The unconfigured container end is created in `namespace`, or on
+    /// the host if there is none.
     pub(crate) fn create_interface(
         &mut self,
         id: &str,
@@ -47,13 +47,13 @@ impl Owner {
             interface: namespace.is_none().then(|| waiting_interface(id)),
         };
         let plumbing = self.reconciler.plumbing();
-        let made = if let Some(namespace) = namespace {
-            plumbing.make(&spec, namespace)
+        let created = if let Some(namespace) = namespace {
+            plumbing.create_pair(&spec, namespace)
         } else {
             let host = Namespace::current().map_err(|error| ApiError::internal(&error))?;
-            plumbing.make(&spec, &host)
+            plumbing.create_pair(&spec, &host)
         };
-        made.map_err(|error| refused(&error))
+        created.map_err(|error| refused(&error))
     }
 
     /// Gives the container's end its name, addresses and routes. `is_task`: the endpoint belongs to a service.
@@ -66,12 +66,13 @@ impl Owner {
     ) -> Result<(), ApiError> {
         self.reconciler
             .plumbing()
-            .enter(pair, namespace, &config(allocation, is_task))
+            .configure_pair(pair, namespace, &config(allocation, is_task))
             .map_err(|error| refused(&error))
     }
 
-    /// Configures the interface of an endpoint that Docker has moved into its container. Nothing changes if it is configured there
-    /// already. `NotFound`: there is no such namespace; `Conflict`: the interface has not arrived.
+    /// Configures the interface of an endpoint that Docker has moved into its container. Does nothing if it is already
+    /// configured there. Fails with `NotFound` if the namespace does not exist, and with `Conflict` if the interface
+    /// has not been moved yet.
     pub(super) fn configure_moved(
         &mut self,
         present: &Attachment,
@@ -82,8 +83,9 @@ impl Owner {
             return Ok(present.clone());
         }
         let desired = self.shared.desired();
-        let network = desired.network_by_vni(present.vni);
-        let network = network.ok_or_else(|| refusals::no_network(&present.network))?;
+        let network = desired
+            .network_by_vni(present.vni)
+            .ok_or_else(|| refusals::no_network(&present.network))?;
         let allocation = Allocation {
             network: network.clone(),
             chosen: Chosen {
@@ -96,8 +98,8 @@ impl Owner {
         };
         let config = config(&allocation, present.service.is_some());
         let pair = (present.host_interface.as_str(), present.host_ifindex);
-        let interface = KernelPlumbing::settle(pair, present.mac, &namespace, &config);
-        let interface = interface.map_err(|error| refused(&error))?;
+        let interface = KernelPlumbing::configure_moved(pair, present.mac, &namespace, &config)
+            .map_err(|error| refused(&error))?;
         let moved = Attachment {
             netns: path.to_owned(),
             namespace: namespace.id(),
@@ -117,7 +119,7 @@ impl Owner {
             warn!(
                 error = chain(&error),
                 interface = pair.host_interface,
-                "a half-made interface is left"
+                "could not remove a partially created interface"
             );
         }
     }
@@ -161,7 +163,7 @@ fn with_gateway_routes(
         if !allocation.network.internal {
             config.via.push((everywhere, *gateway));
         } else if is_task {
-            config.answers.push((everywhere, *gateway));
+            config.reply_routes.push((everywhere, *gateway));
         }
     }
     config
@@ -171,7 +173,7 @@ pub(super) fn refused(error: &PortError) -> ApiError {
     match error.kind {
         PortErrorKind::Full | PortErrorKind::Gone => ApiError::conflict(error.to_string()),
         PortErrorKind::Taken => ApiError::conflict(error.source.to_string())
-            .with_help("publish another port, or end whoever has it"),
+            .with_help("publish a different port, or stop whatever is using this one"),
         PortErrorKind::Other => ApiError::internal(error),
     }
 }

@@ -1,5 +1,5 @@
 //! The owner: the only thread that changes eBPF maps, hooks, devices and endpoint files. All other tasks send it
-//! commands, and read the result in [`Shared`]. It ends when every sender of commands is gone.
+//! commands and read the result from [`Shared`]. It exits when all command senders are dropped.
 
 pub(crate) mod addresses;
 mod allocation;
@@ -29,7 +29,7 @@ use overlay_model::{Attachment, Exact, Place, Protocol, ServiceChange, chain};
 use tokio::sync::{mpsc, oneshot};
 use tracing::{debug, error, trace};
 
-use self::addresses::Resting;
+use self::addresses::Cooldown;
 pub(crate) use self::{
     allocation::Allocation,
     amend::Amendment,
@@ -47,7 +47,6 @@ use crate::{
     shared::{Shared, Summary},
 };
 
-/// The reconciler over the kernel.
 type KernelReconciler = Reconciler<KernelDatapath, KernelUnderlay, KernelPlumbing>;
 
 /// What the swarm and the kernel report is plain data, which the owner can merge and tests can observe. Everything else
@@ -59,13 +58,15 @@ pub(crate) enum Command {
     Apply(Plan, Answer<()>),
     /// Apply changed or removed services to the load balancer.
     Balance(Vec<ServiceChange>),
-    /// Take these ports as reserved for services: Docker's swarm listens there, and publishes them for the same tasks.
+    /// Treat these ports as reserved for services: Docker's swarm listens on them and publishes them for the same
+    /// tasks.
     Lend(BTreeSet<(Protocol, u16)>),
-    /// Forget what an earlier agent knew of other nodes: they have announced their endpoints by now.
+    /// Drop the entries for other nodes that were inherited from a previous agent: those nodes have announced their
+    /// endpoints by now.
     ForgetInherited,
     /// Apply changed routes of single addresses.
     Reroute(Vec<(Place, Option<Exact>)>),
-    /// Cut off the endpoint with this address, for this reason.
+    /// Isolate the endpoint with this address, for this reason.
     Isolate(Place, String, Answer<Option<Arc<Attachment>>>),
     /// A device may be gone.
     LinkGone(u32),
@@ -96,7 +97,7 @@ pub(crate) type OnChange = Box<dyn Fn(EndpointChange) + Send>;
 /// The channel for an answer; its receiver may be gone.
 pub(crate) type Answer<T> = oneshot::Sender<T>;
 
-/// The owner takes no more commands.
+/// The owner no longer accepts commands.
 #[derive(Debug, thiserror::Error)]
 #[error("the agent is stopping")]
 pub(crate) struct Stopping;
@@ -113,8 +114,10 @@ pub(crate) async fn ask<T>(
     command: impl FnOnce(Answer<T>) -> Command,
 ) -> Result<T, Stopping> {
     let (answer, answered) = oneshot::channel();
-    let sent = commands.send(command(answer)).await;
-    sent.map_err(|_closed| Stopping)?;
+    commands
+        .send(command(answer))
+        .await
+        .map_err(|_closed| Stopping)?;
     answered.await.map_err(|_closed| Stopping)
 }
 
@@ -138,8 +141,7 @@ fn reply<T>(answer: Answer<T>, value: T) {
 pub(crate) struct Owner {
     reconciler: KernelReconciler,
     store: Store,
-    /// Addresses that endpoints had until recently.
-    resting: Resting,
+    cooldown: Cooldown,
     shared: Arc<Shared>,
     /// Ends flows to backends that are gone.
     backend_cleanup: Box<dyn BackendCleanup>,
@@ -147,7 +149,7 @@ pub(crate) struct Owner {
 }
 
 impl Owner {
-    /// Executes commands until all senders are gone. Everything in the kernel stays then.
+    /// Executes commands until all senders are dropped. The kernel state is left in place.
     pub(crate) fn run(mut self, mut commands: mpsc::Receiver<Command>) {
         let mut next = None;
         while let Some(mut command) = next.take().or_else(|| commands.blocking_recv()) {
@@ -156,7 +158,7 @@ impl Owner {
             }
             let started = Instant::now();
             self.execute(command);
-            debug!(took = ?started.elapsed(), "a command was done");
+            debug!(took = ?started.elapsed(), "command completed");
         }
     }
 
@@ -164,7 +166,7 @@ impl Owner {
         &self.shared
     }
 
-    /// What the kernel should hold.
+    /// The expected kernel state.
     pub(crate) fn expected(&mut self) -> Option<Expected> {
         self.reconciler.expected()
     }
@@ -180,7 +182,7 @@ impl Owner {
                 let written = self.reconciler.balance(&changes);
                 self.finish_balancing(written);
             }
-            Command::Lend(ports) => self.reconciler.plumbing().lend(ports),
+            Command::Lend(ports) => self.reconciler.plumbing().share_ports_with_docker(ports),
             Command::ForgetInherited => {
                 let written = self.reconciler.drop_unconfirmed();
                 self.finish_balancing(written);
@@ -197,16 +199,16 @@ impl Owner {
         let desired = Arc::new(plan.desired);
         self.shared.set_desired(Arc::clone(&desired));
         let directory = self.shared.directory();
-        let followed = self
+        let applied = self
             .reconciler
             .follow(desired, plan.exact, directory.iter());
         drop(directory);
-        match followed {
-            Ok(changes) => debug!(changes, "followed the cluster"),
+        match applied {
+            Ok(changes) => debug!(changes, "applied the cluster state"),
             Err(error) => {
                 error!(
                     error = chain(&error),
-                    "could not follow the cluster; the next audit tries again"
+                    "could not apply the cluster state; will retry at the next audit"
                 );
             }
         }
@@ -215,11 +217,11 @@ impl Owner {
 
     fn finish_balancing(&mut self, written: Result<usize, PortError>) {
         match written {
-            Ok(changes) => trace!(changes, "followed services"),
+            Ok(changes) => trace!(changes, "applied service changes"),
             Err(error) => {
                 error!(
                     error = chain(&error),
-                    "could not follow services; the next audit tries again"
+                    "could not apply service changes; will retry at the next audit"
                 );
             }
         }
@@ -240,7 +242,7 @@ impl Owner {
         }
     }
 
-    /// Ends the flows and sockets of backends that are gone from the tables.
+    /// Terminates the flows and sockets of backends that were removed from the maps.
     fn end_flows(&mut self) {
         let ended = self.reconciler.take_removed_backends();
         if !ended.is_empty() {
@@ -250,11 +252,11 @@ impl Owner {
 
     fn reroute(&mut self, moved: &[(Place, Option<Exact>)]) {
         match self.reconciler.reroute(moved) {
-            Ok(changes) => trace!(changes, "followed single addresses"),
+            Ok(changes) => trace!(changes, "updated routes to remote endpoints"),
             Err(error) => {
                 error!(
                     error = chain(&error),
-                    "could not follow addresses of other nodes; the next audit tries again"
+                    "could not update routes to remote endpoints; will retry at the next audit"
                 );
             }
         }
@@ -266,7 +268,7 @@ impl Owner {
             .insert(Table::Route, routes);
     }
 
-    /// Shares what the tables hold now.
+    /// Copies the current state of the maps into the shared summary.
     fn update_summary(&self) {
         let mut summary = self.shared.summary_mut();
         summary.tunnel = self.reconciler.tunnel();
@@ -285,7 +287,7 @@ impl Owner {
         }
     }
 
-    /// Shares what of the services this node leaves out.
+    /// Records the ports and map entries of services that this node could not install.
     fn summarise_omissions(&self, summary: &mut Summary) {
         let refused = self.reconciler.refused_ports();
         summary.refused_ports = refused.map(|(_, reason)| reason.to_owned()).collect();
@@ -293,8 +295,8 @@ impl Owner {
     }
 }
 
-/// Merges the changes of services that come next in the queue, so that each service is written once. Returns the command
-/// after them.
+/// Merges the service changes at the head of the queue, so that each service is written once. Returns the first other
+/// command.
 fn merge_queued(
     changes: &mut Vec<ServiceChange>,
     queue: &mut mpsc::Receiver<Command>,

@@ -1,4 +1,4 @@
-//! Published ports of a single endpoint: chosen if the request leaves them open, and reserved on the host.
+//! The published ports of a single endpoint: chooses those that the request leaves open, and reserves them on the host.
 
 use std::{net::IpAddr, ops::RangeInclusive};
 
@@ -35,7 +35,6 @@ impl Owner {
         Ok(ports)
     }
 
-    /// Releases reserved ports.
     pub(crate) fn release_ports(&mut self, ports: &[PublishedPort], addresses: &[IpAddr]) {
         let all = ports.iter();
         let keys = all.flat_map(|port| planner::port_keys(port, addresses.iter().copied()));
@@ -49,7 +48,9 @@ impl Owner {
         addresses: &[IpAddr],
     ) -> Result<PublishedPort, ApiError> {
         if spec.is_too_long() {
-            return Err(ApiError::bad_request("a range of ports ends after 65535"));
+            return Err(ApiError::bad_request(
+                "invalid port range: the last port exceeds 65535",
+            ));
         }
         let Some(published) = spec.published else {
             return self.publish_any(spec, addresses);
@@ -79,11 +80,11 @@ impl Owner {
             }
         }
         Err(ApiError::conflict(format!(
-            "no port from {} to {} is free",
+            "no free port in the range {}-{}",
             DYNAMIC_PORTS.start(),
             DYNAMIC_PORTS.end()
         ))
-        .with_help("say which one to publish"))
+        .with_help("specify the port to publish"))
     }
 
     fn reserve(&mut self, port: &PublishedPort, addresses: &[IpAddr]) -> Result<(), PublishError> {
@@ -98,7 +99,7 @@ impl Owner {
 
 /// Why a port is not published.
 enum PublishError {
-    /// It is at an address of a family that the network does not have.
+    /// The host address is in a family that the network does not have.
     Family(PublishedPort),
     /// It is in use, or the system refuses it.
     Port(PortError),
@@ -115,7 +116,7 @@ fn check(port: &PublishedPort) -> Result<(), ApiError> {
     let published = port.published.max(*MASQUERADE_PORTS.start());
     Err(
         ApiError::bad_request(format!("port {published} cannot be published")).with_help(format!(
-            "ports from {} to {} are for connections of containers to the outside",
+            "ports {}-{} are reserved for outgoing connections from containers",
             MASQUERADE_PORTS.start(),
             MASQUERADE_PORTS.end()
         )),
@@ -127,14 +128,14 @@ fn refused(error: PublishError) -> ApiError {
         PublishError::Family(port) => {
             let at = port.address.map(|address| address.to_string());
             ApiError::bad_request(format!(
-                "the endpoint has no address that {} could lead to",
+                "cannot publish on {}: the endpoint has no address in the same IP family",
                 at.unwrap_or_else(|| port.to_string())
             ))
-            .with_help("publish it at an address of the network's family")
+            .with_help("publish the port on an address in an IP family that the network uses")
         }
         PublishError::Port(error) if is_taken(&error) => {
             ApiError::conflict(error.source.to_string())
-                .with_help("publish another port, or end whoever has this one")
+                .with_help("publish a different port, or stop whatever is using this one")
         }
         PublishError::Port(error) => ApiError::internal(&error),
     }

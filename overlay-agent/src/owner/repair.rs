@@ -1,4 +1,4 @@
-//! The owner's reactions to changes by others: drift, interfaces that are gone, another underlay.
+//! Reacts to external changes: drift, removed interfaces and changes in the underlay.
 
 use overlay_datapath::control::{Action, DriftKind, DriftReport, PortError, PortErrorKind, Repair};
 use overlay_model::{Attachment, chain};
@@ -8,12 +8,12 @@ use super::Owner;
 use crate::clock::unix_time;
 
 impl Owner {
-    pub(crate) fn repair(&mut self, survey: &DriftReport) -> Result<Vec<Repair>, PortError> {
+    pub(crate) fn repair(&mut self, drift: &DriftReport) -> Result<Vec<Repair>, PortError> {
         let mut repairs = self.forget_gone()?;
         repairs.extend(self.set_ends_up()?);
-        self.settle_pools()?;
+        self.relocate_pools()?;
         let directory = self.shared.directory();
-        let repaired = self.reconciler.repair(survey, directory.iter());
+        let repaired = self.reconciler.repair(drift, directory.iter());
         drop(directory);
         self.end_flows();
         self.update_summary();
@@ -25,13 +25,16 @@ impl Owner {
         Ok(repairs)
     }
 
-    /// Gives endpoints other transit addresses if another part of the host uses theirs.
-    fn settle_pools(&mut self) -> Result<(), PortError> {
-        let settled = self.reconciler.plumbing().settle_pools();
-        let settled = settled.map_err(|error| {
-            PortError::new("compare", "the host's routes", PortErrorKind::Other, error)
-        })?;
-        let pools = settled.unwrap_or_default();
+    /// Assigns new transit addresses to endpoints if another route on the host conflicts with their pool.
+    fn relocate_pools(&mut self) -> Result<(), PortError> {
+        let relocated = self
+            .reconciler
+            .plumbing()
+            .relocate_pools()
+            .map_err(|error| {
+                PortError::new("check", "the host's routes", PortErrorKind::Other, error)
+            })?;
+        let pools = relocated.unwrap_or_default();
         if pools != self.reconciler.transit_pools() {
             let directory = self.shared.directory();
             self.reconciler.move_transit(pools, directory.iter())?;
@@ -70,7 +73,7 @@ impl Owner {
         Ok(repairs)
     }
 
-    /// Sets host ends up that were set down.
+    /// Brings up host ends that were set down.
     fn set_ends_up(&mut self) -> Result<Vec<Repair>, PortError> {
         let ends = self.reconciler.plumbing().host_ends()?;
         let mut repairs = Vec::new();
@@ -78,7 +81,7 @@ impl Owner {
             let Some(attachment) = self.shared.directory().behind(end.ifindex).cloned() else {
                 continue;
             };
-            match self.reconciler.plumbing().raise(end) {
+            match self.reconciler.plumbing().set_up(end) {
                 Ok(()) => repairs.push(Repair {
                     kind: DriftKind::Endpoint,
                     object: format!("{} in {}", attachment.name, attachment.network),
@@ -107,7 +110,7 @@ impl Owner {
             info!(
                 endpoint = attachment.name,
                 network = attachment.network,
-                "its namespace is gone"
+                "removing an endpoint whose namespace or interface is gone"
             );
             self.forget(&attachment);
         }
@@ -119,7 +122,7 @@ impl Owner {
             error!(
                 error = chain(&error),
                 endpoint = attachment.name,
-                "could not take all of it away"
+                "could not fully remove the endpoint"
             );
         }
     }
@@ -128,19 +131,22 @@ impl Owner {
         if let Err(error) = self.forget_gone() {
             error!(
                 error = chain(&error),
-                "could not look for endpoints that are gone; the next audit tries again"
+                "could not check for stale endpoints; will retry at the next audit"
             );
         }
     }
 
     pub(super) fn refresh(&mut self) {
-        match self.settle_pools().and_then(|()| self.reconciler.refresh()) {
+        match self
+            .relocate_pools()
+            .and_then(|()| self.reconciler.refresh())
+        {
             Ok(0) => {}
-            Ok(changes) => info!(changes, "followed a change of the underlay"),
+            Ok(changes) => info!(changes, "applied an underlay change"),
             Err(error) => {
                 error!(
                     error = chain(&error),
-                    "could not follow a change of the underlay; the next audit tries again"
+                    "could not apply an underlay change; will retry at the next audit"
                 );
             }
         }

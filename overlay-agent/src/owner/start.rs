@@ -14,26 +14,26 @@ use overlay_model::{
 use tracing::{info, warn};
 
 use super::{
-    DataPlaneError, KernelReconciler, OnChange, Owner, Store, addresses::Resting, remove_datapath,
+    DataPlaneError, KernelReconciler, OnChange, Owner, Store, addresses::Cooldown, remove_datapath,
 };
 use crate::{
     plumbing::{
-        DNS_ADDRESSES, DNS_PORT, KernelPlumbing, KernelTraffic, KernelUnderlay, local_ports,
-        make_dns_namespace, neighbour_limit,
+        DNS_ADDRESSES, DNS_PORT, KernelPlumbing, KernelTraffic, KernelUnderlay,
+        create_dns_namespace, local_ports, neighbour_limit,
     },
     shared::{Directory, Shared},
 };
 
 const UPTIME: &str = "/proc/uptime";
 
-/// Who hears of the owner's changes.
+/// Callbacks for the owner's changes.
 pub(crate) struct Listeners {
     pub(crate) on_change: OnChange,
     pub(crate) backend_cleanup: Box<dyn BackendCleanup>,
 }
 
-/// Takes over what an earlier agent left, or starts from nothing. Running traffic goes on: tables are compared, not
-/// emptied, and programs are replaced in place. A first start that fails removes what it created.
+/// Takes over the state of a previous agent, or starts from scratch. Traffic is not interrupted: maps are synced rather
+/// than emptied, and programs are replaced in place. A first start that fails removes what it created.
 pub(crate) fn start(
     settings: Settings,
     plan: Plan,
@@ -61,13 +61,13 @@ pub(crate) fn start(
         if is_first && let Err(error) = remove_datapath(&run_dir) {
             warn!(
                 error = chain(&error),
-                "a part of what was made is left; `overlay-agent uninstall` removes it"
+                "could not clean up after the failed start; run `overlay-agent uninstall` to remove what is left"
             );
         }
     })
 }
 
-/// The namespace for the DNS server, if it listens where containers ask by default.
+/// Creates the DNS server's namespace, if the server listens on the default address and port.
 fn dns_namespace_for(settings: &DnsSettings) -> Option<Arc<Namespace>> {
     let is_usual = settings.enabled
         && settings.port == DNS_PORT
@@ -77,11 +77,11 @@ fn dns_namespace_for(settings: &DnsSettings) -> Option<Arc<Namespace>> {
     if !is_usual {
         return None;
     }
-    make_dns_namespace()
+    create_dns_namespace()
         .inspect_err(|error| {
             warn!(
                 error = chain(error),
-                "the host's firewall sees containers' DNS queries"
+                "could not create the DNS namespace; DNS queries from containers will go through the host's firewall"
             );
         })
         .ok()
@@ -100,8 +100,8 @@ fn take_over(
     for missing in &features.missing {
         warn!(
             feature = missing.feature,
-            costs = missing.costs,
-            "missing in this kernel"
+            impact = missing.costs,
+            "kernel feature not available"
         );
     }
     let store = Store::open(&settings.data_dir)?;
@@ -120,8 +120,8 @@ fn take_over(
     if sockets.are_balanced && sockets.host.is_some() {
         plumbing.rely_on_checked_binds();
     }
-    let mut resting = store.resting();
-    let directory = restore(&store, &mut resting, &mut plumbing, &desired, pools)?;
+    let mut cooldown = store.cooldown();
+    let directory = restore(&store, &mut cooldown, &mut plumbing, &desired, pools)?;
 
     let underlay = KernelUnderlay::open(&settings)?;
     let ports = Ports {
@@ -139,14 +139,14 @@ fn take_over(
     let started = Instant::now();
     let written = reconciler.follow(Arc::clone(&desired), plan.exact, directory.iter())?;
     let programmed = started.elapsed();
-    info!(changes = written, took = ?programmed, endpoints = directory.len(), "the data plane is in line");
+    info!(changes = written, took = ?programmed, endpoints = directory.len(), "the data plane is in sync");
 
     reconciler.plumbing().release_local_ports();
     remove_unfinished(&mut reconciler, &directory)?;
     if let Err(error) = complete_takeover(&mut reconciler) {
         warn!(
             error = chain(&error),
-            "something of an earlier agent is left"
+            "could not fully clean up after the previous agent"
         );
     }
 
@@ -157,7 +157,7 @@ fn take_over(
     shared.summary_mut().programmed = programmed;
     let mut owner = Owner {
         reconciler,
-        resting,
+        cooldown,
         store,
         shared,
         backend_cleanup: listeners.backend_cleanup,
@@ -168,7 +168,7 @@ fn take_over(
     Ok(owner)
 }
 
-/// Removes what only an earlier agent's programs needed. All hooks have the new ones.
+/// Removes what only the previous agent's programs needed. All hooks must already run the new programs.
 fn complete_takeover(reconciler: &mut KernelReconciler) -> Result<(), DataPlaneError> {
     let datapath = reconciler.datapath();
     datapath.detach_other_mode()?;
@@ -178,8 +178,8 @@ fn complete_takeover(reconciler: &mut KernelReconciler) -> Result<(), DataPlaneE
     Ok(())
 }
 
-/// The first number for backends: the time since boot in 64ths of a second. So no number of an earlier agent, which
-/// flows may still hold, is used again: nobody starts 64 tasks a second for long. The numbers last for a year.
+/// The first backend ID: the time since boot in 64ths of a second. This avoids reusing a previous agent's IDs, which
+/// flows may still refer to, unless it started more than 64 tasks per second on average. The IDs wrap after a year.
 fn first_backend() -> u32 {
     let uptime = fs::read_to_string(UPTIME).unwrap_or_default();
     let whole = uptime
@@ -221,11 +221,11 @@ fn xdp(settings: &Settings, features: &Features) -> Xdp {
     }
 }
 
-/// Loads the endpoints of an earlier agent that still have their interfaces. One without a transit address gets one.
-/// The addresses of the others rest from now on: nobody knows when they became free.
+/// Loads the previous agent's endpoints whose interfaces still exist, and assigns missing transit addresses. The
+/// addresses of the other endpoints start their cooldown now, because it is unknown when they were freed.
 fn restore(
     store: &Store,
-    resting: &mut Resting,
+    cooldown: &mut Cooldown,
     plumbing: &mut KernelPlumbing,
     desired: &Desired,
     pools: TransitPools,
@@ -244,10 +244,10 @@ fn restore(
             info!(
                 endpoint = attachment.name,
                 network = attachment.network,
-                "gone meanwhile"
+                "removing an endpoint whose interface disappeared while the agent was stopped"
             );
             let vni = attachment.vni;
-            resting.begin(attachment.addresses().map(|address| Place { vni, address }));
+            cooldown.begin(attachment.addresses().map(|address| Place { vni, address }));
             store.remove(&attachment.id)?;
         }
     }
@@ -289,7 +289,7 @@ fn own_cookie() -> Option<u64> {
     Namespace::current().ok()?.cookie().ok()
 }
 
-/// Removes host ends of endpoints that an earlier agent did not finish.
+/// Removes the host ends of endpoints that a previous agent only partially created.
 fn remove_unfinished(
     reconciler: &mut KernelReconciler,
     directory: &Directory,
@@ -299,7 +299,7 @@ fn remove_unfinished(
         if directory.behind(end.ifindex).is_none() && plumbing.host_end(end.ifindex)?.is_some() {
             warn!(
                 interface = end.name,
-                "removing the interface of an unfinished endpoint"
+                "removing the interface of a partially created endpoint"
             );
             plumbing.remove(&end.name, end.ifindex)?;
         }

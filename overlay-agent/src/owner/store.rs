@@ -1,12 +1,12 @@
-//! Endpoints on disk, for the next agent: one JSON file for each, in `<data-dir>/endpoints/<identifier>.json`.
+//! Saves endpoints for the next agent, one JSON file each, in `<data-dir>/endpoints/<id>.json`.
 //!
-//! A file is complete or not there, whenever the agent is killed. A crash of the whole machine may damage it: no
-//! namespace and no endpoint survives that, so writes are not synced.
+//! Files are replaced atomically, so killing the agent never leaves a partial one. A machine crash may damage a file,
+//! but no namespace or endpoint survives a crash, so writes are not synced.
 //!
-//! `<data-dir>/endpoints/resting` has the addresses that endpoints had until recently.
+//! `<data-dir>/endpoints/resting` lists the addresses that are in cooldown.
 //!
-//! An endpoint whose file cannot be read is not forgotten while its interface is there: the agent does not
-//! start then, and packets go on as they did.
+//! If an endpoint's file cannot be read and its interface still exists, the agent refuses to start rather than drop the
+//! endpoint. Traffic continues in the meantime.
 
 use std::{
     fs, io,
@@ -18,63 +18,51 @@ use overlay_files::{
     FileError,
     format::{self, FormatError, Formatted},
 };
-use overlay_model::Attachment;
+use overlay_model::{Attachment, chain};
 use serde::Deserialize;
 use tracing::{info, warn};
 
-use super::addresses::Resting;
+use super::addresses::Cooldown;
 use crate::plumbing::host_interface;
 
 const DIRECTORY: &str = "endpoints";
 const EXTENSION: &str = "json";
 const DAMAGED_EXTENSION: &str = "damaged";
-const RESTING: &str = "resting";
+const COOLDOWN_FILE: &str = "resting";
 
 /// The newest format of these files, and the one that is written.
 const FORMAT: u64 = 1;
 
-/// The files of one agent.
 #[derive(Clone, Debug)]
 pub(crate) struct Store {
     directory: PathBuf,
 }
 
-/// Why endpoints could not be saved or loaded.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum StoreError {
-    /// The file system refused.
     #[error(transparent)]
     File(#[from] FileError),
-    /// An endpoint has no JSON form.
-    #[error("BUG: endpoint {name} could not be written as JSON")]
+    #[error("BUG: could not encode endpoint {name} as JSON")]
     Encode {
-        /// Its name.
         name: String,
-        /// What serde says.
         source: serde_json::Error,
     },
-    /// The file of a connected endpoint is damaged.
     #[error(
-        "{} is damaged, and its container is still connected: bring the file back from a copy, or give the endpoint up \
-         by `ip link delete {interface}`, and attach the container again when the agent runs", .path.display()
+        "{} is damaged, and its container is still connected; restore the file from a backup, or remove the endpoint \
+         with `ip link delete {interface}` and attach the container again once the agent is running", .path.display()
     )]
     Damaged {
-        /// The file.
         path: PathBuf,
         /// The endpoint's interface on this host.
         interface: String,
-        /// Where.
         source: serde_json::Error,
     },
-    /// A newer release wrote the file of a connected endpoint.
     #[error(
-        "{} has format {found}, and this version reads {readable}: use the version that wrote it, or a newer one; its \
-         container stays connected meanwhile", .path.display()
+        "{} has format {found}, but this version only supports up to format {readable}; use the version that wrote \
+         it or a newer one (its container stays connected in the meantime)", .path.display()
     )]
     Newer {
-        /// The file.
         path: PathBuf,
-        /// Its format.
         found: u64,
         /// The newest that this release reads.
         readable: u64,
@@ -82,25 +70,24 @@ pub(crate) enum StoreError {
 }
 
 impl Store {
-    /// Opens the directory, which is made if it is missing.
+    /// Opens the directory, creating it if necessary.
     pub(crate) fn open(data_dir: &Path) -> Result<Self, StoreError> {
         let directory = data_dir.join(DIRECTORY);
-        fs::create_dir_all(&directory).map_err(FileError::of("make", &directory))?;
+        fs::create_dir_all(&directory).map_err(FileError::of("create", &directory))?;
         Ok(Self { directory })
     }
 
-    /// The addresses that endpoints had until recently.
-    pub(crate) fn resting(&self) -> Resting {
-        Resting::open(&self.directory.join(RESTING))
+    pub(super) fn cooldown(&self) -> Cooldown {
+        Cooldown::open(&self.directory.join(COOLDOWN_FILE))
     }
 
     /// Loads every saved endpoint. A file that cannot be read is no error if its endpoint is gone.
     pub(crate) fn load(&self) -> Result<Vec<Attachment>, StoreError> {
-        self.load_beside(|interface| if_nametoindex(interface).is_ok())
+        self.load_with(|interface| if_nametoindex(interface).is_ok())
     }
 
-    /// [`Store::load`] where `is_there` knows the interfaces of this host.
-    fn load_beside(&self, is_there: impl Fn(&str) -> bool) -> Result<Vec<Attachment>, StoreError> {
+    /// [`Store::load`], with `exists` to check for an interface on this host.
+    fn load_with(&self, exists: impl Fn(&str) -> bool) -> Result<Vec<Attachment>, StoreError> {
         let mut attachments = Vec::new();
         for path in self.files()? {
             let text = fs::read(&path).map_err(FileError::of("read", &path))?;
@@ -112,7 +99,7 @@ impl Store {
                 Err(error) => error,
             };
             let interface = interface_of(&path, &text);
-            match (error, is_there(&interface)) {
+            match (error, exists(&interface)) {
                 (FormatError::Newer { found, readable }, true) => {
                     return Err(StoreError::Newer {
                         path,
@@ -128,19 +115,25 @@ impl Store {
                     });
                 }
                 (FormatError::Newer { .. }, false) => {
-                    info!(file = %path.display(), "an endpoint of a newer version is gone; its file stays");
+                    info!(
+                        file = %path.display(),
+                        "ignoring a file written by a newer version: its endpoint no longer exists"
+                    );
                 }
                 (FormatError::Damaged(error), false) => {
                     let aside = path.with_extension(DAMAGED_EXTENSION);
-                    warn!(%error, file = %aside.display(), "the file of an endpoint that is gone is damaged; put aside");
-                    fs::rename(&path, &aside).map_err(FileError::of("put aside", &path))?;
+                    warn!(
+                        error = chain(&error),
+                        file = %aside.display(),
+                        "the file of an endpoint that no longer exists is damaged; moving it aside"
+                    );
+                    fs::rename(&path, &aside).map_err(FileError::of("move aside", &path))?;
                 }
             }
         }
         Ok(attachments)
     }
 
-    /// The files of all endpoints.
     fn files(&self) -> Result<Vec<PathBuf>, StoreError> {
         let list = || {
             let paths = fs::read_dir(&self.directory)?.map(|entry| Ok(entry?.path()));
@@ -152,8 +145,7 @@ impl Store {
         Ok(paths)
     }
 
-    /// Saves an endpoint.
-    pub(crate) fn save(&self, attachment: &Attachment) -> Result<(), StoreError> {
+    pub(super) fn save(&self, attachment: &Attachment) -> Result<(), StoreError> {
         let file = Formatted {
             format: FORMAT,
             content: attachment,
@@ -172,12 +164,12 @@ impl Store {
     }
 
     /// Deletes an endpoint; a missing file is no error.
-    pub(crate) fn remove(&self, id: &str) -> Result<(), StoreError> {
+    pub(super) fn remove(&self, id: &str) -> Result<(), StoreError> {
         Ok(overlay_files::remove(&self.path(id))?)
     }
 
-    /// Removes the directory and every file in it; returns the endpoints that it had, as far as they can be read.
-    pub(crate) fn destroy(data_dir: &Path) -> Result<Vec<Attachment>, StoreError> {
+    /// Removes the directory and every file in it; returns the endpoints whose files could be read.
+    pub(super) fn destroy(data_dir: &Path) -> Result<Vec<Attachment>, StoreError> {
         let directory = data_dir.join(DIRECTORY);
         if !directory.exists() {
             return Ok(Vec::new());
@@ -188,7 +180,9 @@ impl Store {
             let text = fs::read(&path).map_err(FileError::of("read", &path))?;
             match format::read(&text, FORMAT) {
                 Ok(endpoint) => endpoints.push(endpoint),
-                Err(error) => warn!(%error, file = %path.display(), "removed unread"),
+                Err(error) => {
+                    warn!(error = chain(&error), file = %path.display(), "removing an unreadable endpoint file")
+                }
             }
         }
         let directory = &store.directory;
@@ -286,17 +280,17 @@ mod tests {
             (
                 newer,
                 "ovnew",
-                "has format 2, and this version reads 1: use the version that wrote it",
+                "has format 2, but this version only supports up to format 1; use the version that wrote it",
             ),
             (
                 r#"{"format":2}"#,
                 "ov010101010101",
-                "has format 2, and this version reads 1",
+                "has format 2, but this version only supports up to format 1",
             ),
         ] {
             fs::write(&path, text).unwrap();
 
-            let refused = store.load_beside(|there| there == interface).unwrap_err();
+            let refused = store.load_with(|there| there == interface).unwrap_err();
 
             assert!(refused.to_string().contains(message), "{refused}");
             assert_eq!(fs::read_to_string(&path).unwrap(), text);
@@ -311,7 +305,7 @@ mod tests {
         let newer = store.path("ab");
         fs::write(&newer, r#"{"format":2}"#).unwrap();
 
-        assert_eq!(store.load_beside(|_| false).unwrap(), [attachment(1)]);
+        assert_eq!(store.load_with(|_| false).unwrap(), [attachment(1)]);
 
         assert!(newer.exists());
         assert_eq!(Store::destroy(directory.path()).unwrap(), [attachment(1)]);

@@ -1,4 +1,4 @@
-//! Tests of the compiled BPF object in the running kernel; needs root. Each test has a namespace without a name and a
+//! Tests the compiled eBPF object in the running kernel; needs root. Each test has an anonymous namespace and a
 //! temporary run directory.
 
 use std::{fs, path::Path};
@@ -30,7 +30,7 @@ const LIMITS: Limits = Limits {
     new_flows: 16,
 };
 
-/// A namespace with a device in it, and a run directory whose bpffs goes with it.
+/// A namespace with one device, and a run directory whose bpffs is removed on drop.
 struct Host {
     namespace: Namespace,
     _peer: Namespace,
@@ -40,7 +40,7 @@ struct Host {
 
 impl Host {
     fn new() -> Self {
-        let namespace = Namespace::create().expect("making a network namespace takes root");
+        let namespace = Namespace::create().expect("creating a network namespace requires root");
         let peer = Namespace::create().unwrap();
         let mut socket = Socket::open_in(&namespace).unwrap();
         let pair = VethPair {
@@ -205,7 +205,7 @@ fn other_sizes_make_other_maps_with_the_same_entries_under_the_same_links() {
             ..LIMITS
         };
 
-        // The first agent ends before it attaches its programs.
+        // The first agent exits before it attaches its programs.
         drop(host.load(Attach::Auto, limits));
         let mut datapath = host.load(Attach::Auto, limits);
         assert_eq!(datapath.get(&row.key()).unwrap(), Some(row));
@@ -321,7 +321,7 @@ fn another_attach_mode_replaces_the_first_one() {
 }
 
 #[test]
-fn a_discipline_that_others_use_stays() {
+fn a_qdisc_that_others_use_stays() {
     Host::new().run(|host| {
         let mut socket = Socket::open().unwrap();
         socket.add_clsact(host.ifindex).unwrap();

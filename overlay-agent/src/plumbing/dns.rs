@@ -1,9 +1,9 @@
-//! The DNS server's own network namespace, and the veth pair to it.
+//! The DNS server's network namespace, and the veth pair that leads to it.
 //!
-//! On the host, queries of containers would pass the input hook, and most firewalls drop there what they do not know: the
-//! kernel runs every base chain of a hook, so accepting in a chain of ours does not help. The namespace has no rules. The
-//! programs send queries into the pair's host end, and receive the answers there. The agent keeps the namespace, which ends
-//! with it.
+//! On the host, queries from containers would pass the input hook, where most firewalls drop unknown traffic. The
+//! kernel runs every base chain of a hook, so accepting them in our own chain does not help. This namespace has no
+//! rules. The eBPF programs send queries into the pair's host end and receive the responses there. The namespace is
+//! destroyed when the agent exits.
 
 use std::{
     net::{IpAddr, Ipv4Addr, Ipv6Addr},
@@ -27,16 +27,15 @@ pub(super) const NAME: &str = "ovdns";
 /// The other end, in the namespace.
 const INSIDE: &str = "eth0";
 
-/// The pair, as last made.
 #[derive(Clone, Debug)]
 pub(super) struct DnsPair {
     namespace: Arc<Namespace>,
-    /// Index of the host end; `None` before it is made.
+    /// Index of the host end; `None` until it is created.
     ifindex: Option<u32>,
 }
 
-/// Makes the namespace, in which the server can open its sockets at once.
-pub(crate) fn make_namespace() -> Result<Arc<Namespace>, Error> {
+/// Creates the namespace with the DNS addresses assigned, so that the server can bind to them immediately.
+pub(crate) fn create_namespace() -> Result<Arc<Namespace>, Error> {
     let namespace = Namespace::create()?;
     namespace.run(|| {
         let mut socket = Socket::open()?;
@@ -60,8 +59,8 @@ impl DnsPair {
         }
     }
 
-    /// Creates or repairs the pair; returns the index of its host end, and whether anything was different. `mtu` is that
-    /// of the route to containers.
+    /// Creates or repairs the pair. Returns the index of its host end and whether anything changed. `mtu` applies to
+    /// the route to containers.
     pub(super) fn ensure(
         &mut self,
         socket: &mut Socket,
@@ -73,7 +72,7 @@ impl DnsPair {
         let link = match present {
             Some(link) if Some(link.ifindex) == self.ifindex => link,
             present => {
-                // An earlier agent's, whose namespace is about to end.
+                // Left by a previous agent, whose namespace is about to be destroyed.
                 if let Some(link) = present {
                     delete(socket, link.ifindex)?;
                 }

@@ -1,5 +1,5 @@
-//! The gateway: a veth pair between the programs and the host's own stack. The near end has addresses and the routes
-//! to the transit pools; the programs send packets from containers into the far end.
+//! The gateway: a veth pair between the eBPF programs and the host's network stack. The near end has the addresses and
+//! the routes to the transit pools; the programs send packets from containers into the far end.
 
 use std::{
     net::{IpAddr, Ipv4Addr, Ipv6Addr},
@@ -29,54 +29,41 @@ pub(super) const FAR: &str = "ovgw-far";
 /// The largest MTU of a veth. The route's MTU limits packets to containers: larger ones are fragmented or refused.
 pub(super) const MTU: u32 = 65_535;
 
-/// Also of the DNS server's end of its pair, so that the programs write the same header for both.
+/// Also used by the DNS server's end of its pair, so that the programs write the same header for both.
 pub(super) const NEAR_MAC: MacAddress = MacAddress([0x02, 0x42, 0x00, 0x00, 0x00, 0x02]);
 pub(super) const FAR_MAC: MacAddress = MacAddress([0x02, 0x42, 0x00, 0x00, 0x00, 0x03]);
 
-/// Where the agent answers DNS; also the source of the host's own packets to containers.
+/// The DNS server's address; also the source address of packets from the host to containers.
 pub(crate) const DNS_V4: Ipv4Addr = Ipv4Addr::new(169, 254, 53, 53);
 pub(crate) const DNS_V6: Ipv6Addr = Ipv6Addr::new(0xfd6f, 0x7665, 0x726c, 0x53, 0, 0, 0, 0x53);
-/// Both.
 pub(crate) const DNS_ADDRESSES: [IpAddr; 2] = [IpAddr::V4(DNS_V4), IpAddr::V6(DNS_V6)];
-/// The port at which resolvers ask.
 pub(crate) const DNS_PORT: u16 = 53;
 
 /// Prefix of the alias; the run directory follows.
 const ALIAS: &str = "overlay ";
 
-/// Why there is no gateway.
 #[derive(Debug, thiserror::Error)]
-pub enum GatewayError {
-    /// Another device has the name.
-    #[error("interface {name} is there and was not made by this agent; rename or delete it")]
-    Foreign {
-        /// The name.
-        name: &'static str,
-    },
-    /// A pool is in use elsewhere.
+pub(crate) enum GatewayError {
     #[error(
-        "the transit pool {pool} overlaps the host's route to {route} by {device}; choose another under \
+        "interface {name} already exists and was not created by this agent; rename or delete it"
+    )]
+    Foreign { name: &'static str },
+    #[error(
+        "transit pool {pool} overlaps the host's route to {route} ({device}); choose another pool in \
          outside.transit_pools"
     )]
     Overlap {
-        /// The pool.
         pool: IpNet,
-        /// The route's destination.
         route: IpNet,
-        /// Its device.
         device: String,
     },
-    /// The rules could not be written.
-    #[error("could not write the rules of the way out")]
+    #[error("could not install the nftables rules for outside access")]
     Rules {
-        /// Why.
         #[from]
         source: RulesError,
     },
-    /// The kernel refused.
     #[error("could not set up the gateway {NEAR}")]
     Netlink {
-        /// What netlink says.
         #[from]
         source: Error,
     },
@@ -84,26 +71,25 @@ pub enum GatewayError {
 
 impl From<GatewayError> for PortError {
     fn from(error: GatewayError) -> Self {
-        Self::new("make", "the way out", PortErrorKind::Other, error)
+        Self::new("set up", "outside access", PortErrorKind::Other, error)
     }
 }
 
-/// What the gateway should be.
+/// The desired state of the gateway.
 #[derive(Clone, Debug)]
 pub(super) struct HostGateway {
     /// The transit pools; `None` if the gateway is disabled.
     pub(super) pools: Option<Pools>,
-    /// Whether no routes to other pools can be left.
+    /// Whether stale routes to previous pools have been removed.
     pub(super) is_clean: bool,
-    /// The way to the DNS server's namespace, if it has one.
+    /// The pair that leads to the DNS server's namespace, if it has one.
     pub(super) dns: Option<DnsPair>,
-    /// Why that is missing, as last reported.
+    /// The last logged error from setting up that pair.
     pub(super) dns_error: Option<String>,
     /// UDP port of VXLAN.
     pub(super) port: u16,
     /// Run directory of the agent that owns it.
     pub(super) run_dir: PathBuf,
-    /// The state of the rules.
     pub(super) rules: Rules,
 }
 
@@ -115,12 +101,12 @@ impl HostGateway {
         mtu: u32,
     ) -> Result<(Option<Gateway>, Vec<Repair>), GatewayError> {
         let Some(Pools {
-            now: mut pools,
+            current: mut pools,
             are_fixed,
         }) = self.pools
         else {
-            let gone = self.remove(socket)?;
-            let removed = gone.into_iter().map(|object| Repair {
+            let removed_names = self.remove(socket)?;
+            let removed = removed_names.into_iter().map(|object| Repair {
                 kind: DriftKind::Gateway,
                 object,
                 action: Action::Removed,
@@ -143,7 +129,7 @@ impl HostGateway {
             object: "table overlay".to_owned(),
             action,
         }));
-        let was_made = present.is_none();
+        let was_created = present.is_none();
         let link = match present {
             Some(link) => link,
             None => create(socket)?,
@@ -152,13 +138,16 @@ impl HostGateway {
         let (far, was_changed) = match configured {
             Ok(configured) => configured,
             Err(error) => {
-                if was_made && let Err(leftover) = socket.delete_link(link.ifindex) {
-                    tracing::warn!(error = chain(&leftover), "a half-made {NEAR} is left");
+                if was_created && let Err(leftover) = socket.delete_link(link.ifindex) {
+                    tracing::warn!(
+                        error = chain(&leftover),
+                        "could not remove partially created interface {NEAR}"
+                    );
                 }
                 return Err(error.into());
             }
         };
-        let action = match (was_made, was_changed) {
+        let action = match (was_created, was_changed) {
             (true, _) => Some(Action::Added),
             (false, true) => Some(Action::Changed),
             (false, false) => None,
@@ -177,8 +166,8 @@ impl HostGateway {
         Ok((Some(gateway), repairs))
     }
 
-    /// Makes sure that the DNS server's namespace can be reached. Otherwise queries go to the host's stack, where the server
-    /// listens as well.
+    /// Ensures that the DNS server's namespace is reachable. If it is not, queries go to the host's stack, where the
+    /// server also listens.
     fn ensure_dns(
         &mut self,
         socket: &mut Socket,
@@ -196,37 +185,41 @@ impl HostGateway {
                 Some(ifindex)
             }
             Err(error) => {
-                let trouble = chain(&error);
-                if self.dns_error.as_ref() != Some(&trouble) {
-                    tracing::warn!(trouble, "the host's firewall sees containers' DNS queries");
+                let message = chain(&error);
+                if self.dns_error.as_ref() != Some(&message) {
+                    tracing::warn!(
+                        error = message,
+                        "could not connect the DNS namespace; DNS queries from containers will go through the host's \
+                         firewall"
+                    );
                 }
-                self.dns_error = Some(trouble);
+                self.dns_error = Some(message);
                 None
             }
         }
     }
 
-    /// Removes all of it; returns the names of what there was.
+    /// Removes the interfaces and rules; returns the names of what was removed.
     pub(super) fn remove(&self, socket: &mut Socket) -> Result<Vec<String>, GatewayError> {
-        let mut gone = Vec::new();
+        let mut removed = Vec::new();
         for (name, mac) in [(NEAR, NEAR_MAC), (dns::NAME, FAR_MAC)] {
             match find_own(socket, name, mac, &self.run_dir) {
                 Ok(Some(link)) => {
                     delete(socket, link.ifindex)?;
-                    gone.push(format!("interface {name}"));
+                    removed.push(format!("interface {name}"));
                 }
                 Ok(None) => {}
                 // Then the rules are not ours either.
-                Err(GatewayError::Foreign { .. }) => return Ok(gone),
+                Err(GatewayError::Foreign { .. }) => return Ok(removed),
                 Err(error) => return Err(error),
             }
         }
         remove_policy_rules(socket)?;
-        gone.extend(rules::remove()?);
-        Ok(gone)
+        removed.extend(rules::remove()?);
+        Ok(removed)
     }
 
-    /// Returns the far end, and whether anything was different.
+    /// Returns the index of the far end and whether anything changed.
     fn configure(
         &mut self,
         socket: &mut Socket,
@@ -265,7 +258,7 @@ impl HostGateway {
     }
 }
 
-/// The interface with this name, if it is ours or half made.
+/// The interface with this name, if it is ours or was only partially created.
 pub(super) fn find_own(
     socket: &mut Socket,
     name: &'static str,
@@ -306,7 +299,8 @@ fn create(socket: &mut Socket) -> Result<Link, GatewayError> {
     Ok(socket.create_veth(&pair)?)
 }
 
-/// Configures one end of a pair; `has_addresses`: that of a network stack, not that of the programs.
+/// Configures one end of a pair. `has_addresses` is true for the end used by a network stack, false for the end used by
+/// the eBPF programs.
 pub(super) fn configure_end(
     socket: &mut Socket,
     link: &Link,

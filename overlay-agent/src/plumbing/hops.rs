@@ -1,5 +1,5 @@
-//! Routes into the pairs whose other end takes every packet: those to the transit pools, and those of the DNS server's
-//! namespace.
+//! Routes into veth pairs whose other end accepts every packet: the routes to the transit pools, and the default routes
+//! of the DNS server's namespace.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
@@ -20,7 +20,7 @@ const NEXT_HOP_V6: Ipv6Addr = Ipv6Addr::new(0xfe80, 0, 0, 0, 0, 0, 0, 0x54);
 /// Smallest MTU that IPv6 allows (RFC 8200, 5).
 const MIN_IPV6_MTU: u32 = 1280;
 
-/// Addresses without a meaning (RFC 5737, RFC 3849), to ask for a default route.
+/// Documentation addresses (RFC 5737, RFC 3849), used to look up the default route.
 const ANYWHERE_V4: Ipv4Addr = Ipv4Addr::new(203, 0, 113, 1);
 const ANYWHERE_V6: Ipv6Addr = Ipv6Addr::new(0x2001, 0xdb8, 0xffff, 0, 0, 0, 0, 1);
 
@@ -35,7 +35,7 @@ pub(super) struct NextHop {
 }
 
 impl NextHop {
-    /// `mtu` is that of containers, bytes.
+    /// `mtu` is the containers' MTU in bytes.
     pub(super) fn new(is_ipv4: bool, mtu: u32) -> Self {
         if is_ipv4 {
             Self {
@@ -69,14 +69,13 @@ pub(super) fn ensure_pool(
         return Ok(false);
     }
     if !has_route(socket, ifindex, destination, hop) {
-        // A VPN's rule leads all packets to another table.
+        // A VPN's policy rule sends all packets to another table.
         socket.add_destination_rule(destination.0, destination.1, RULE_PRIORITY)?;
     }
     Ok(true)
 }
 
-/// Routes a prefix, given by its first address and its length, to the other end of a pair; returns whether anything was
-/// different.
+/// Routes a prefix (first address and length) to the other end of a pair. Returns whether anything changed.
 pub(super) fn ensure_route(
     socket: &mut Socket,
     ifindex: u32,
@@ -101,7 +100,7 @@ pub(super) fn ensure_route(
     Ok(true)
 }
 
-/// Whether the kernel sends packets for a prefix there.
+/// Whether the kernel routes the prefix through this next hop.
 fn has_route(
     socket: &mut Socket,
     ifindex: u32,

@@ -1,7 +1,8 @@
-//! The kernel gives ports to connections of the host by itself, by default from 32768 to 60999. It must not give away
-//! those of published ranges: answers to such a connection would be taken for clients. Single ports are reserved by
-//! sockets, ranges by the setting `ip_local_reserved_ports`. A file in the run directory says which part of it is the
-//! agent's, so that the host keeps its own.
+//! Keeps published port ranges out of the kernel's ephemeral ports (32768 to 60999 by default).
+//!
+//! If an outgoing connection of the host used such a port, its replies would be mistaken for client traffic. Single
+//! ports are reserved with sockets, ranges with the sysctl `ip_local_reserved_ports`. A file in the run directory
+//! records which entries the agent added, so that the host's own entries are preserved.
 
 use std::{
     collections::BTreeSet,
@@ -14,17 +15,16 @@ use overlay_files::if_exists;
 use overlay_model::chain;
 use tracing::warn;
 
-/// Ports that are not given away, in the calling thread's namespace.
+/// Ports that are never assigned automatically, in the calling thread's namespace.
 const RESERVED: &str = "/proc/sys/net/ipv4/ip_local_reserved_ports";
 
-/// In the run directory: the agent's part of them.
+/// The file in the run directory that lists the agent's entries.
 const FILE: &str = "reserved-ports";
 
-/// See the module.
 #[derive(Debug)]
 pub(super) struct LocalPorts {
     file: PathBuf,
-    /// What the setting has of the agent's, if that is known.
+    /// The ports last reserved by this agent.
     own: Option<BTreeSet<u16>>,
 }
 
@@ -36,7 +36,7 @@ impl LocalPorts {
         }
     }
 
-    /// Reserves exactly these ports, as far as the kernel would give them away.
+    /// Reserves the ephemeral ports in these ranges, and releases all others that the agent reserved.
     pub(super) fn reserve(&mut self, ranges: impl Iterator<Item = RangeInclusive<u16>>) {
         let (first, last) = local_ports();
         let wanted: BTreeSet<u16> = ranges
@@ -50,8 +50,8 @@ impl LocalPorts {
             Err(error) => {
                 warn!(
                     error = chain(&error),
-                    "the host may use ports of published ranges for its own connections; reserve them with \
-                     `sysctl net.ipv4.ip_local_reserved_ports`"
+                    "could not reserve published port ranges, so the host may use them for outgoing connections; \
+                     reserve them with `sysctl net.ipv4.ip_local_reserved_ports`"
                 );
             }
         }
@@ -66,7 +66,7 @@ impl LocalPorts {
         let own = parse(&own.unwrap_or_default());
         let hosts: BTreeSet<u16> = present.difference(&own).copied().collect();
         let new: BTreeSet<u16> = wanted.difference(&hosts).copied().collect();
-        // If the agent ends in between, the next one takes too much for its own, and gives it back.
+        // Record the superset first: if the agent exits in between, the next one releases the excess.
         fs::write(&self.file, text(&own.union(&new).copied().collect()))?;
         fs::write(RESERVED, text(&hosts.union(&new).copied().collect()))?;
         if new.is_empty() {
@@ -107,8 +107,7 @@ const LOCAL_PORTS: &str = "/proc/sys/net/ipv4/ip_local_port_range";
 /// The kernel's default.
 const DEFAULT_LOCAL_PORTS: (u16, u16) = (32_768, 60_999);
 
-/// The range of ports for outgoing connections in this namespace. The kernel takes VXLAN's source ports from it as
-/// well.
+/// The ephemeral port range of this namespace. The kernel also picks VXLAN source ports from it.
 pub(crate) fn local_ports() -> (u16, u16) {
     let text = fs::read_to_string(LOCAL_PORTS).unwrap_or_default();
     let mut numbers = text.split_whitespace().map(str::parse);
@@ -135,7 +134,7 @@ mod tests {
     #[test]
     fn the_host_keeps_the_ports_that_it_reserved_itself() {
         let run_dir = tempfile::tempdir().unwrap();
-        let namespace = Namespace::create().expect("making a network namespace takes root");
+        let namespace = Namespace::create().expect("creating a network namespace requires root");
         let reserved = || fs::read_to_string(RESERVED).unwrap();
 
         let inside = || {

@@ -9,7 +9,7 @@ mod local_ports;
 pub(crate) mod neighbour_limit;
 mod pair;
 mod pools;
-mod port;
+mod port_users;
 mod reserve;
 mod routes;
 mod rules;
@@ -23,7 +23,7 @@ mod underlay;
 
 use std::{collections::BTreeSet, path::Path, sync::Arc};
 
-pub(crate) use dns::make_namespace as make_dns_namespace;
+pub(crate) use dns::create_namespace as create_dns_namespace;
 use gateway::HostGateway;
 pub(crate) use gateway::{
     DNS_ADDRESSES, DNS_PORT, DNS_V4, DNS_V6, GatewayError, NEAR as GATEWAY_NAME,
@@ -48,9 +48,9 @@ use tunnel::Tunnel;
 pub(crate) use tunnel::{NAME as TUNNEL_NAME, TunnelError, holder_of};
 pub(crate) use underlay::{KernelUnderlay, host_policies};
 
-/// Prefix of the names of host ends; twelve digits of the endpoint's identifier follow.
+/// Name prefix of host ends; twelve digits of the endpoint ID follow.
 const HOST_PREFIX: &str = "ov";
-/// The same of container ends that Docker has not yet moved.
+/// Name prefix of container ends that Docker has not moved yet.
 const WAITING_PREFIX: &str = "oc";
 const HOST_DIGITS: usize = 12;
 
@@ -99,64 +99,62 @@ impl KernelPlumbing {
         };
     }
 
-    /// Reserves this port for DNS.
     pub(crate) fn reserve_dns_port(&mut self, port: u16) {
         self.reserved.dns_port = Some(port);
     }
 
-    /// Relies on programs that keep the host's processes off the ports of published ranges.
+    /// Relies on the eBPF programs to stop host processes from binding to ports in published ranges.
     pub(crate) fn rely_on_checked_binds(&mut self) {
         self.reserved.are_binds_checked = true;
     }
 
-    /// Gives the host back the ports of ranges that an earlier agent published.
+    /// Releases the ports of ranges that a previous agent published.
     pub(crate) fn release_local_ports(&mut self) {
         self.reserved.reserve_local_ports();
     }
 
-    /// Counts these ports as reserved though Docker's swarm listens there.
-    pub(crate) fn lend(&mut self, ports: BTreeSet<(Protocol, u16)>) {
-        self.reserved.lent = ports;
+    /// Treats these ports as reserved even though Docker's swarm listens on them.
+    pub(crate) fn share_ports_with_docker(&mut self, ports: BTreeSet<(Protocol, u16)>) {
+        self.reserved.shared_with_docker = ports;
     }
 
-    /// Enables the gateway to the outside. Returns the pools of its transit addresses: the configured ones, or else free
-    /// ones.
+    /// Enables the gateway for outside access. Returns the transit pools: the configured ones, or else unused ones.
     pub(crate) fn enable_gateway(
         &mut self,
         configured: Option<TransitPools>,
     ) -> Result<TransitPools, netlink::Error> {
         self.gateway.pools = Some(Pools::find(&mut self.socket, configured));
-        Ok(self.settle_pools()?.unwrap_or_default())
+        Ok(self.relocate_pools()?.unwrap_or_default())
     }
 
-    /// Moves pools that the user has not chosen out of the way of other routes of the host. Returns the pools; `None`
-    /// without a gateway.
-    pub(crate) fn settle_pools(&mut self) -> Result<Option<TransitPools>, netlink::Error> {
+    /// Moves automatically chosen pools that conflict with other routes on the host. Returns the pools, or `None` if
+    /// the gateway is disabled.
+    pub(crate) fn relocate_pools(&mut self) -> Result<Option<TransitPools>, netlink::Error> {
         let Some(pools) = &mut self.gateway.pools else {
             return Ok(None);
         };
-        let before = pools.now;
-        pools.settle(&mut self.socket)?;
-        self.gateway.is_clean &= pools.now == before;
-        Ok(Some(pools.now))
+        let before = pools.current;
+        pools.relocate(&mut self.socket)?;
+        self.gateway.is_clean &= pools.current == before;
+        Ok(Some(pools.current))
     }
 
-    /// Has the DNS server listen in a namespace of its own.
+    /// Connects the gateway to the DNS server's namespace.
     pub(crate) fn use_dns_namespace(&mut self, namespace: Arc<netlink::Namespace>) {
         self.gateway.dns = Some(dns::DnsPair::new(namespace));
     }
 
-    /// Removes the gateway and its rules; returns the names of what there was.
+    /// Removes the gateway and its rules; returns the names of what was removed.
     pub(crate) fn remove_gateway(&mut self) -> Result<Vec<String>, GatewayError> {
         self.gateway.remove(&mut self.socket)
     }
 
-    /// Makes sure that the vxlan device is there and up; returns its index and what had to be done.
+    /// Ensures that the vxlan device exists and is up; returns its index and what had to be done.
     pub(crate) fn tunnel(&mut self) -> Result<(u32, Option<Action>), TunnelError> {
         self.tunnel.ensure(&mut self.socket)
     }
 
-    /// Whether the vxlan device is there. Fails if the namespace belongs to another agent.
+    /// Whether the vxlan device exists. Fails if the namespace belongs to another agent.
     pub(crate) fn has_tunnel(&mut self) -> Result<bool, TunnelError> {
         Ok(self.tunnel.find(&mut self.socket)?.is_some())
     }
@@ -167,54 +165,51 @@ impl KernelPlumbing {
     }
 }
 
-/// Containers' interfaces.
 impl KernelPlumbing {
-    /// Makes an interface pair whose container end is in `namespace`, not yet configured. Nothing is left behind when
-    /// it fails.
-    pub(crate) fn make(
+    /// Creates an interface pair with an unconfigured container end in `namespace`. Leaves nothing behind on failure.
+    pub(crate) fn create_pair(
         &mut self,
         spec: &PairSpec,
         namespace: &Namespace,
     ) -> Result<Pair, PortError> {
-        pair::make(&mut self.socket, self.uses_netkit, spec, namespace)
-            .map_err(|error| failed("make interface", &spec.host_interface, error))
+        pair::create(&mut self.socket, self.uses_netkit, spec, namespace)
+            .map_err(|error| failed("create interface", &spec.host_interface, error))
     }
 
     /// Configures the container end of a pair in `namespace`, and moves it there first if it is still on the host.
-    pub(crate) fn enter(
+    pub(crate) fn configure_pair(
         &mut self,
         pair: &mut Pair,
         namespace: &Namespace,
         config: &InterfaceConfig,
     ) -> Result<(), PortError> {
         pair::enter(&mut self.socket, pair, namespace, config)
-            .map_err(|error| failed("make interface", &pair.host_interface, error))
+            .map_err(|error| failed("configure interface", &pair.host_interface, error))
     }
 
-    /// Configures a container end that Docker has moved into `namespace`; returns its name there. The pair is given by name
-    /// and index of its host end. [`PortErrorKind::Gone`]: it has not arrived.
-    pub(crate) fn settle(
+    /// Configures a container end that Docker has moved into `namespace`, and returns its name there. `pair` is the
+    /// name and index of the host end. Fails with [`PortErrorKind::Gone`] if it has not been moved yet.
+    pub(crate) fn configure_moved(
         pair: (&str, u32),
         mac: MacAddress,
         namespace: &Namespace,
         config: &InterfaceConfig,
     ) -> Result<String, PortError> {
         let (host_interface, host_ifindex) = pair;
-        let settled = pair::settle(host_ifindex, mac, namespace, config);
-        let settled =
-            settled.map_err(|error| failed("configure interface", host_interface, error))?;
-        settled.ok_or_else(|| {
-            let reason = "Docker has not moved the container's end yet";
-            PortError::new(
-                "configure interface",
-                host_interface,
-                PortErrorKind::Gone,
-                reason,
-            )
-        })
+        pair::configure_moved(host_ifindex, mac, namespace, config)
+            .map_err(|error| failed("configure interface", host_interface, error))?
+            .ok_or_else(|| {
+                let reason = "Docker has not moved the interface into the container yet";
+                PortError::new(
+                    "configure interface",
+                    host_interface,
+                    PortErrorKind::Gone,
+                    reason,
+                )
+            })
     }
 
-    /// Removes an interface pair by its host end; it is no error if it is gone.
+    /// Removes an interface pair by its host end. Succeeds if it is already gone.
     pub(crate) fn remove(
         &mut self,
         host_interface: &str,
@@ -235,17 +230,18 @@ impl KernelPlumbing {
 
     /// Every interface with the name of a host end. [`Self::host_end`] also checks the kind of one.
     pub(crate) fn host_ends(&mut self) -> Result<Vec<Interface>, PortError> {
-        let listed = self.socket.interfaces();
-        let mut ends = listed.map_err(|error| failed("list", "the interfaces", error))?;
+        let mut ends = self
+            .socket
+            .interfaces()
+            .map_err(|error| failed("list", "network interfaces", error))?;
         ends.retain(|end| is_end(&end.name, HOST_PREFIX));
         Ok(ends)
     }
 
-    /// Switches a host end on.
-    pub(crate) fn raise(&mut self, end: &Interface) -> Result<(), PortError> {
+    pub(crate) fn set_up(&mut self, end: &Interface) -> Result<(), PortError> {
         self.socket
             .set_up(end.ifindex)
-            .map_err(|error| failed("switch on", &end.name, error))
+            .map_err(|error| failed("bring up interface", &end.name, error))
     }
 }
 
@@ -265,8 +261,8 @@ impl Plumbing for KernelPlumbing {
     }
 
     fn ensure_tunnel(&mut self) -> Result<(u32, Option<Action>), PortError> {
-        let outcome = self.tunnel();
-        outcome.map_err(|error| PortError::new("restore", TUNNEL_NAME, PortErrorKind::Other, error))
+        self.tunnel()
+            .map_err(|error| PortError::new("restore", TUNNEL_NAME, PortErrorKind::Other, error))
     }
 
     fn ensure_gateway(&mut self, mtu: u32) -> Result<(Option<Gateway>, Vec<Repair>), PortError> {
@@ -274,14 +270,14 @@ impl Plumbing for KernelPlumbing {
     }
 }
 
-/// Whether the kernel has interfaces of this kind.
+/// Whether the kernel supports interfaces of this kind.
 pub(crate) fn supports(interfaces: Interfaces) -> Result<bool, netlink::Error> {
     Ok(interfaces != Interfaces::Netkit || Socket::open()?.has_netkit())
 }
 
 pub(crate) fn no_netkit(kernel: &str) -> bpf::Error {
     bpf::Error::Unsupported {
-        feature: "netkit interfaces with Ethernet addresses of one's choice",
+        feature: "support for netkit interfaces with custom MAC addresses",
         kernel: kernel.to_owned(),
         since: "6.12",
     }
@@ -323,7 +319,7 @@ fn is_host_end(link: &Link) -> bool {
     matches!(link.kind.as_deref(), Some("veth" | "netkit")) && is_end(&link.name, HOST_PREFIX)
 }
 
-/// Whether agents make interfaces with this name.
+/// Whether this is the name of an interface that an agent creates.
 pub(crate) fn is_our_name(name: &str) -> bool {
     [GATEWAY_NAME, gateway::FAR, TUNNEL_NAME, dns::NAME].contains(&name)
         || is_end(name, HOST_PREFIX)

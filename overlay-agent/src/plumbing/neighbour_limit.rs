@@ -1,7 +1,7 @@
 //! The kernel's limit on neighbour entries, which all network namespaces of a host share.
 //!
-//! At 1024 entries, the usual limit, a thousand containers that talk to one another fill the table, and
-//! new connections fail at random. The limit only bounds memory that is really used.
+//! With the default limit of 1024 entries, a thousand containers that talk to one another fill the table, and new
+//! connections fail at random. Raising the limit costs no memory until the entries are used.
 
 use std::{fs, io, path::Path};
 
@@ -9,26 +9,26 @@ use overlay_files::if_exists;
 use overlay_model::chain;
 use tracing::{info, warn};
 
-/// Where the limits of a family are. Only a host's first network namespace has them.
+/// The sysctl directory of each address family. Only the host's initial network namespace has them.
 const FAMILIES: [&str; 2] = [
     "/proc/sys/net/ipv4/neigh/default",
     "/proc/sys/net/ipv6/neigh/default",
 ];
 
-/// Least values, the hard limit first: each must stay below the one before it.
+/// Minimum values, hard limit first: each must stay below the one before it.
 const MIN_LIMITS: [(&str, u64); 3] = [
     ("gc_thresh3", 1 << 20),
     ("gc_thresh2", 1 << 19),
     ("gc_thresh1", 1 << 16),
 ];
 
-/// Raises the limits that are lower; never lowers one. Only the first namespace has limits to raise.
+/// Raises the limits that are too low; never lowers one. Does nothing outside the initial namespace.
 pub(crate) fn raise() {
     for family in FAMILIES {
         if let Err(error) = raise_family(Path::new(family)) {
             warn!(
                 error = chain(&error),
-                family, "the neighbour table stays as small as it is"
+                family, "could not raise the neighbour table limits"
             );
         }
     }
@@ -42,7 +42,7 @@ fn raise_family(directory: &Path) -> io::Result<()> {
         };
         if now < least {
             fs::write(&path, least.to_string())?;
-            info!(limit = %path.display(), from = now, to = least, "raised");
+            info!(limit = %path.display(), from = now, to = least, "raised a neighbour table limit");
         }
     }
     Ok(())
@@ -93,5 +93,7 @@ mod tests {
         let nothing = tempfile::tempdir().unwrap();
 
         raise_family(nothing.path()).unwrap();
+
+        assert_eq!(fs::read_dir(nothing.path()).unwrap().count(), 0);
     }
 }

@@ -15,14 +15,13 @@ use super::{routes, sysctl::set_ipv6};
 /// longer during other changes of the network.
 const ADDRESS_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// How many names are tried, if others take the free one first.
+/// How many names to try when another process takes the free name first.
 const NAME_ATTEMPTS: u32 = 16;
 
 /// MTU of a host end, bytes: the largest possible. The host end drops longer packets silently, while the program can
 /// report the right MTU to a container that raised its own.
 const HOST_MTU: u32 = 65_535;
 
-/// A pair before it is made.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub(crate) struct PairSpec {
     /// Name of the host end.
@@ -35,7 +34,6 @@ pub(crate) struct PairSpec {
     pub(crate) interface: Option<String>,
 }
 
-/// A pair.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub(crate) struct Pair {
     /// Name of the host end.
@@ -59,8 +57,8 @@ pub(crate) struct InterfaceConfig {
     pub(crate) on_link: Vec<IpNet>,
     /// Routes through a gateway, to destinations that the namespace has no route to yet.
     pub(crate) via: Vec<(IpNet, IpAddr)>,
-    /// The same, but only for packets with the interface's own source address, such as answers.
-    pub(crate) answers: Vec<(IpNet, IpAddr)>,
+    /// Like `via`, but only for packets with the interface's own source address, such as replies.
+    pub(crate) reply_routes: Vec<(IpNet, IpAddr)>,
 }
 
 impl InterfaceConfig {
@@ -72,15 +70,15 @@ impl InterfaceConfig {
     }
 }
 
-/// Makes a pair. The container end is created in `namespace`, switched off and without addresses. A failure leaves
-/// nothing behind.
-pub(super) fn make(
+/// Creates a pair. The container end is created in `namespace`, down and without addresses. Leaves nothing behind on
+/// failure.
+pub(super) fn create(
     socket: &mut Socket,
     is_netkit: bool,
     spec: &PairSpec,
     namespace: &Namespace,
 ) -> Result<Pair, Error> {
-    let mut make_as = |interface: &str| {
+    let mut create_as = |interface: &str| {
         let pair = VethPair {
             name: &spec.host_interface,
             mac: None,
@@ -96,15 +94,15 @@ pub(super) fn make(
         }
     };
     let (link, interface) = match &spec.interface {
-        Some(name) => (make_as(name)?, name.clone()),
-        None => with_free_name(namespace, make_as)?,
+        Some(name) => (create_as(name)?, name.clone()),
+        None => with_free_name(namespace, create_as)?,
     };
     if let Err(error) = set_host_end_up(socket, &link) {
         if let Err(leftover) = remove(socket, &link.name, link.ifindex) {
             tracing::warn!(
                 error = chain(&leftover),
                 interface = link.name,
-                "a half-made interface is left"
+                "could not remove a partially created interface"
             );
         }
         return Err(error);
@@ -117,7 +115,7 @@ pub(super) fn make(
     })
 }
 
-/// Moves the container end from the host into a namespace, unless it was made there, and configures it.
+/// Moves the container end from the host into a namespace, unless it was created there, and configures it.
 pub(super) fn enter(
     socket: &mut Socket,
     pair: &mut Pair,
@@ -133,9 +131,10 @@ pub(super) fn enter(
     namespace.run(|| configure(config, &pair.interface))?
 }
 
-/// Completes a container end that Docker moves into `namespace`; returns its name there, or `None` while Docker is at work.
-/// Docker switches it on when it has its name and its addresses, and refuses addresses that it finds there.
-pub(super) fn settle(
+/// Finishes configuring a container end that Docker moves into `namespace`. Returns its name there, or `None` if Docker
+/// is not done yet. Docker brings it up after setting its name and addresses, and fails if the addresses are already
+/// assigned.
+pub(super) fn configure_moved(
     host_ifindex: u32,
     mac: MacAddress,
     namespace: &Namespace,
@@ -166,20 +165,20 @@ pub(super) fn remove(socket: &mut Socket, name: &str, ifindex: u32) -> Result<()
     }
 }
 
-/// Has an interface get the first of the names `eth0`, `eth1`, … that is free in a namespace.
+/// Calls `assign` with the first of the names `eth0`, `eth1`, … that is free in a namespace.
 fn with_free_name<T>(
     namespace: &Namespace,
-    mut get: impl FnMut(&str) -> Result<T, Error>,
+    mut assign: impl FnMut(&str) -> Result<T, Error>,
 ) -> Result<(T, String), Error> {
     let mut inside = Socket::open_in(namespace)?;
     let mut attempts = 0;
     loop {
         let name = free_name(&mut inside)?;
         attempts += 1;
-        match get(&name) {
-            // Another one took it first.
+        match assign(&name) {
+            // Another process took the name first.
             Err(error) if error.is_exists() && attempts < NAME_ATTEMPTS => {}
-            got => return Ok((got?, name)),
+            result => return Ok((result?, name)),
         }
     }
 }
@@ -220,13 +219,13 @@ fn configure(config: &InterfaceConfig, interface: &str) -> Result<(), Error> {
     }
     socket.set_up(ifindex)?;
     for (address, length) in config.addresses() {
-        unless_there(socket.add_address(ifindex, address, length))?;
+        ignore_existing(socket.add_address(ifindex, address, length))?;
     }
     for subnet in &config.on_link {
         let (subnet, length) = (subnet.network(), subnet.prefix_len());
         let mut own = config.addresses();
         if own.any(|(address, _)| address.is_ipv4() == subnet.is_ipv4()) {
-            unless_there(socket.add_route(&Route::on_link(subnet, length, ifindex)))?;
+            ignore_existing(socket.add_route(&Route::on_link(subnet, length, ifindex)))?;
         }
     }
     routes::add(&mut socket, config, interface, ifindex)?;
@@ -236,14 +235,14 @@ fn configure(config: &InterfaceConfig, interface: &str) -> Result<(), Error> {
         tracing::warn!(
             error = chain(&error),
             interface,
-            "the container cannot be reached by it yet"
+            "the container's IPv6 address is not ready yet"
         );
     }
     Ok(())
 }
 
-/// Docker may have added the same already.
-fn unless_there(added: Result<(), Error>) -> Result<(), Error> {
+// Docker may already have added the same address or route.
+fn ignore_existing(added: Result<(), Error>) -> Result<(), Error> {
     match added {
         Err(error) if error.is_exists() => Ok(()),
         added => added,

@@ -1,4 +1,4 @@
-//! The pools of transit addresses: those of the configuration, or ranges that nobody else on this host uses.
+//! The transit address pools: the configured ones, or ranges that nothing else on this host uses.
 
 use ipnet::IpNet;
 use overlay_kernel::netlink::{Error, Link, ListedRoute, Socket};
@@ -15,13 +15,12 @@ const MAIN_TABLE: u32 = 254;
 /// The pools, and whether the agent may choose others.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Pools {
-    /// The pools in use.
-    pub(super) now: TransitPools,
-    /// Whether the user has chosen them.
+    pub(super) current: TransitPools,
+    /// Whether the user configured them.
     pub(super) are_fixed: bool,
 }
 
-/// A pool, and a route of the host to addresses that it has or that are used together with it.
+/// A pool and a host route that conflicts with it.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub(crate) struct Overlap {
     pub(crate) pool: IpNet,
@@ -31,11 +30,11 @@ pub(crate) struct Overlap {
 }
 
 impl Pools {
-    /// The configured pools, else those that an earlier agent left, else the best ones.
+    /// The configured pools, else those that a previous agent left, else the defaults.
     pub(super) fn find(socket: &mut Socket, configured: Option<TransitPools>) -> Self {
-        if let Some(now) = configured {
+        if let Some(current) = configured {
             return Self {
-                now,
+                current,
                 are_fixed: true,
             };
         }
@@ -45,7 +44,7 @@ impl Pools {
             present.unwrap_or_default().first().copied().or(usual)
         };
         Self {
-            now: TransitPools {
+            current: TransitPools {
                 ipv4: of_family(usual.ipv4),
                 ipv6: of_family(usual.ipv6),
             },
@@ -53,12 +52,12 @@ impl Pools {
         }
     }
 
-    /// Moves pools out of the way of the host's other routes, unless the user has chosen them.
-    pub(super) fn settle(&mut self, socket: &mut Socket) -> Result<(), Error> {
+    /// Moves pools that conflict with other routes on the host, unless the user configured them.
+    pub(super) fn relocate(&mut self, socket: &mut Socket) -> Result<(), Error> {
         if self.are_fixed {
             return Ok(());
         }
-        let TransitPools { ipv4, ipv6 } = &mut self.now;
+        let TransitPools { ipv4, ipv6 } = &mut self.current;
         for pool in [ipv4, ipv6].into_iter().flatten() {
             let (others, routes) = others(socket, *pool)?;
             let Some(conflict) = transit_conflict(*pool, &others) else {
@@ -73,7 +72,7 @@ impl Pools {
                 to = %free,
                 route = %conflict,
                 device,
-                "transit addresses have moved, because another program uses their range"
+                "moved the transit pool because it conflicts with another route on the host"
             );
             *pool = free;
         }
@@ -81,13 +80,13 @@ impl Pools {
     }
 }
 
-/// A route of the host that conflicts with a pool, in whatever table.
+/// A host route, in any table, that conflicts with a pool.
 pub(crate) fn overlap(pools: TransitPools) -> Result<Option<Overlap>, Error> {
     let mut socket = Socket::open()?;
     find(&mut socket, pools, |_| true, transit_conflict)
 }
 
-/// For each of these ranges, a route of the host to addresses of it, in whatever table.
+/// For each of these ranges, a host route, in any table, that overlaps it.
 pub(crate) fn routes_into(ranges: &[IpNet]) -> Result<Vec<Overlap>, Error> {
     let mut socket = Socket::open()?;
     let mut routes = socket.routes(true)?;
@@ -104,7 +103,7 @@ pub(crate) fn routes_into(ranges: &[IpNet]) -> Result<Vec<Overlap>, Error> {
     Ok(overlaps.collect())
 }
 
-/// A route of the main table to addresses of a pool.
+/// A route in the main table that overlaps a pool.
 pub(super) fn overlap_in_main_table(
     socket: &mut Socket,
     pools: TransitPools,
@@ -113,7 +112,7 @@ pub(super) fn overlap_in_main_table(
     find(socket, pools, is_main, overlapping)
 }
 
-/// The first destination that has addresses of a range. Default routes do not count.
+/// The first destination that overlaps a range. Default routes are ignored.
 fn overlapping(range: IpNet, destinations: &[IpNet]) -> Option<IpNet> {
     let mut others = destinations.iter().copied();
     others.find(|other| {

@@ -1,8 +1,8 @@
-//! Reserves the published ports: a bound socket, which does nothing else, keeps every other process off the port. The
-//! sockets close with the agent, and the next one binds them again.
+//! Reserves published ports. An idle bound socket stops other processes from using the port. The sockets close when the
+//! agent exits, and the next agent binds them again.
 //!
-//! The ports of a range need no sockets: programs at `bind` look them up in the tables. Where there are no such programs, a
-//! range has a socket for each port, too, and can only be short.
+//! Port ranges need no sockets, because eBPF programs at `bind` look them up in the maps. Without those programs a
+//! range needs one socket per port, which limits its length.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -23,58 +23,38 @@ use overlay_model::{PortKey, Protocol};
 
 use super::{
     local_ports::LocalPorts,
-    port::{PortHolder, PortUsers},
+    port_users::{PortHolder, PortUsers},
 };
 
-/// The most ports of a range that is reserved by sockets.
+/// The maximum length of a range that is reserved with sockets.
 pub(crate) const MAX_SOCKETS: u16 = 1024;
 
-/// How many ports of a range are reported with the process that has them: to find it takes long.
+/// How many ports of a range are reported with the process that uses them; finding it is slow.
 const MAX_HOLDERS: usize = 16;
 
 /// Why a port cannot be published here.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum ReserveError {
-    /// It is in use.
-    #[error("{key} is taken by {holder}")]
-    Taken {
-        /// The port.
-        key: PortKey,
-        /// Who has it.
-        holder: PortHolder,
-    },
-    /// The host does not have the address.
-    #[error("{} is no address of this host", .key.address)]
-    NoAddress {
-        /// The port.
-        key: PortKey,
-    },
-    /// A range that would need too many sockets.
+pub(super) enum ReserveError {
+    #[error("{key} is in use by {holder}")]
+    Taken { key: PortKey, holder: PortHolder },
+    #[error("{} is not an address of this host", .key.address)]
+    NoAddress { key: PortKey },
     #[error(
-        "{key} are too many: without socket load balancing (services.socket_lb, and a kernel that can), a range has at \
-         most {MAX_SOCKETS} ports"
+        "{key} exceed the limit of {MAX_SOCKETS} ports per range; longer TCP and UDP ranges require socket load \
+         balancing (services.socket_lb and kernel support)"
     )]
-    TooMany {
-        /// The range.
-        key: PortKey,
-    },
-    /// The system refused for another reason.
-    #[error("the system does not give {key} away")]
-    Refused {
-        /// The port.
-        key: PortKey,
-        /// What it says.
-        source: Errno,
-    },
+    TooMany { key: PortKey },
+    #[error("could not bind {key}")]
+    Refused { key: PortKey, source: Errno },
 }
 
-/// The reserved ports. A protocol or family that the kernel lacks needs no socket: nobody else can use it either.
+/// The reserved ports. A protocol or family that the kernel lacks needs no socket, as nothing else can use it either.
 #[derive(Debug)]
 pub(super) struct Reserved {
-    /// The port of this agent's DNS server, which listens at an address of its own.
+    /// The port of this agent's DNS server, which listens on its own address.
     pub(super) dns_port: Option<u16>,
-    /// Ports at which Docker's swarm may listen for the same tasks.
-    pub(super) lent: BTreeSet<(Protocol, u16)>,
+    /// Ports on which Docker's swarm may listen for the same tasks.
+    pub(super) shared_with_docker: BTreeSet<(Protocol, u16)>,
     /// Whether programs check each `bind` of the host's processes.
     pub(super) are_binds_checked: bool,
     sockets: BTreeMap<PortKey, Option<OwnedFd>>,
@@ -86,7 +66,7 @@ impl Reserved {
     pub(super) fn new(run_dir: &Path) -> Self {
         Self {
             dns_port: None,
-            lent: BTreeSet::new(),
+            shared_with_docker: BTreeSet::new(),
             are_binds_checked: false,
             sockets: BTreeMap::new(),
             ranges: BTreeMap::new(),
@@ -94,7 +74,8 @@ impl Reserved {
         }
     }
 
-    /// Reserves a port or a range; no error if it is reserved already. Returns the ports of a range that others have.
+    /// Reserves a port or a range; succeeds if it is already reserved. Returns the ports of a range that other
+    /// processes use.
     pub(super) fn hold(&mut self, key: &PortKey) -> Result<Vec<TakenPort>, ReserveError> {
         if key.is_range() {
             self.hold_range(key)
@@ -157,26 +138,24 @@ impl Reserved {
         users: &PortUsers,
         names_holder: bool,
     ) -> Result<Option<OwnedFd>, ReserveError> {
-        // Also before the DNS server has opened its socket.
+        // This also applies before the DNS server has opened its socket.
         if self.dns_port == Some(key.port) && key.address.is_unspecified() {
-            let this = (
-                std::process::id(),
-                "overlay-agent, telling names".to_owned(),
-            );
+            let this = (std::process::id(), "overlay-agent's DNS server".to_owned());
             let holder = PortHolder::Process {
                 process: Some(this),
             };
             return Err(ReserveError::Taken { key: *key, holder });
         }
         match reserve(key, users, names_holder) {
-            Err(ReserveError::Taken { .. }) if self.lent.contains(&(key.protocol, key.port)) => {
+            Err(ReserveError::Taken { .. })
+                if self.shared_with_docker.contains(&(key.protocol, key.port)) =>
+            {
                 Ok(None)
             }
             reserved => reserved,
         }
     }
 
-    /// Releases a port or a range.
     pub(super) fn release(&mut self, key: &PortKey) {
         self.sockets.remove(key);
         if self.ranges.remove(key).is_some() {
@@ -184,7 +163,7 @@ impl Reserved {
         }
     }
 
-    /// Has the kernel's setting name the ports of all ranges, and none of an earlier agent's.
+    /// Syncs the sysctl with the current ranges, dropping those of a previous agent.
     pub(super) fn reserve_local_ports(&mut self) {
         self.local_ports
             .reserve(self.ranges.keys().map(PortKey::ports));
@@ -215,10 +194,10 @@ fn reserve(
         Ok(socket) => Ok(Some(socket)),
         Err(Errno::EADDRINUSE) => match users.holder(key.protocol, key.port, names_holder) {
             Some(holder) => Err(ReserveError::Taken { key, holder }),
-            // Only what is left of ended connections.
-            None => bind_over_remains(&key).map(Some).map_err(refused),
+            // Only connections in `TIME_WAIT` are left.
+            None => bind_over_time_wait(&key).map(Some).map_err(refused),
         },
-        // The family is switched off, so that nobody has an address of it.
+        // The address family is disabled, so nothing else can bind to the port.
         Err(Errno::EADDRNOTAVAIL) if key.address.is_unspecified() => Ok(None),
         Err(error) => Err(refused(error)),
     }
@@ -250,8 +229,8 @@ fn try_bind(socket: &OwnedFd, key: &PortKey) -> nix::Result<()> {
     bind(socket.as_raw_fd(), &address)
 }
 
-/// After the bind, the option is cleared: the port must not be shared with others that set it, too.
-fn bind_over_remains(key: &PortKey) -> nix::Result<OwnedFd> {
+/// Clears `SO_REUSEADDR` after binding, so that other sockets that set it cannot share the port.
+fn bind_over_time_wait(key: &PortKey) -> nix::Result<OwnedFd> {
     let socket = open(key)?;
     setsockopt(&socket, sockopt::ReuseAddr, &true)?;
     try_bind(&socket, key)?;
@@ -282,7 +261,7 @@ mod tests {
 
     /// Runs a test in a network namespace of its own, whose ports nobody else uses.
     fn in_own_namespace(test: impl FnOnce() + Send) {
-        let namespace = Namespace::create().expect("making a network namespace takes root");
+        let namespace = Namespace::create().expect("creating a network namespace requires root");
         let mut socket = Socket::open_in(&namespace).unwrap();
         let loopback = socket.link_by_name("lo").unwrap();
         socket.set_up(loopback.ifindex).unwrap();
@@ -314,18 +293,18 @@ mod tests {
     }
 
     #[test]
-    fn a_port_at_which_docker_listens_for_the_same_tasks_is_no_trouble() {
+    fn a_port_shared_with_docker_is_not_a_conflict() {
         in_own_namespace(|| {
             let _docker = TcpListener::bind("0.0.0.0:8080").unwrap();
             let mut reserved = Reserved {
-                lent: [(Protocol::Tcp, 8080)].into(),
+                shared_with_docker: [(Protocol::Tcp, 8080)].into(),
                 ..reserved()
             };
 
             reserved.hold(&key("0.0.0.0", Protocol::Tcp, 8080)).unwrap();
 
             reserved.release(&key("0.0.0.0", Protocol::Tcp, 8080));
-            reserved.lent.clear();
+            reserved.shared_with_docker.clear();
             let refused = reserved.hold(&key("0.0.0.0", Protocol::Tcp, 8080));
             assert!(refused.is_err());
         });
@@ -341,7 +320,7 @@ mod tests {
             let error = reserved.hold(&key("::", Protocol::Tcp, 8080)).unwrap_err();
 
             let holder = format!("process {} ({})", std::process::id(), own.trim());
-            let expected = format!("port 8080/tcp at :: is taken by {holder}");
+            let expected = format!("port 8080/tcp at :: is in use by {holder}");
             assert_eq!(error.to_string(), expected);
             reserved.hold(&key("0.0.0.0", Protocol::Tcp, 8080)).unwrap();
             reserved.hold(&key("::", Protocol::Udp, 8080)).unwrap();
@@ -356,7 +335,7 @@ mod tests {
             let error = reserved.hold(&key("192.0.2.9", Protocol::Tcp, 80));
 
             let error = error.unwrap_err().to_string();
-            assert_eq!(error, "192.0.2.9 is no address of this host");
+            assert_eq!(error, "192.0.2.9 is not an address of this host");
         });
     }
 
@@ -399,7 +378,7 @@ mod tests {
                 assert!(
                     taken[0]
                         .reason
-                        .starts_with("port 10005/udp at 0.0.0.0 is taken by process")
+                        .starts_with("port 10005/udp at 0.0.0.0 is in use by process")
                 );
                 assert_eq!(UdpSocket::bind("0.0.0.0:10010").is_ok(), are_binds_checked);
                 reserved.release(&range);
@@ -409,7 +388,7 @@ mod tests {
     }
 
     #[test]
-    fn a_long_range_takes_programs() {
+    fn a_long_range_requires_the_bind_programs() {
         let range = PortKey {
             following: 10_000,
             ..key("0.0.0.0", Protocol::Udp, 10_000)
@@ -417,8 +396,8 @@ mod tests {
 
         let refused = reserved().hold(&range).unwrap_err();
 
-        let expected = "ports 10000-20000/udp at 0.0.0.0 are too many: without socket load balancing \
-                        (services.socket_lb, and a kernel that can), a range has at most 1024 ports";
+        let expected = "ports 10000-20000/udp at 0.0.0.0 exceed the limit of 1024 ports per range; longer TCP and UDP \
+                        ranges require socket load balancing (services.socket_lb and kernel support)";
         assert_eq!(refused.to_string(), expected);
     }
 }

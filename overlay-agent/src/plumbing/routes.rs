@@ -1,5 +1,5 @@
-//! A container's routes out of its networks. New connections leave by its first network. Replies leave by the network
-//! of their source address: another network would drop them as spoofed.
+//! A container's routes out of its networks. New connections leave through its first network. Replies leave through the
+//! network of their source address, because any other network would drop them as spoofed.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
@@ -9,7 +9,7 @@ use overlay_model::chain;
 
 use super::InterfaceConfig;
 
-/// Metric of these routes: behind all routes that the user has added, the first network's before the others'.
+/// Base metric: lower priority than routes that the user adds. Adding the interface index puts the first network first.
 const METRIC: u32 = 8192;
 
 /// Number of the first routing table for a single network; the interface's number is added.
@@ -27,8 +27,8 @@ pub(super) fn add(
         let length = destination.prefix_len();
         Route::via(destination.addr(), length, ifindex, *gateway)
     };
-    let mut is_default = config.answers.is_empty();
-    for reply_route in &config.answers {
+    let mut is_default = config.reply_routes.is_empty();
+    for reply_route in &config.reply_routes {
         let table = Some(table);
         add_route(
             socket,
@@ -53,7 +53,7 @@ pub(super) fn add(
         return Ok(());
     }
     for (source, _) in config.addresses() {
-        // Rules of an earlier interface with this name.
+        // Delete the rules of a previous interface with this name.
         let added = socket
             .delete_rules(source, table)
             .and_then(|()| socket.add_source_rule(source, table));
@@ -61,7 +61,7 @@ pub(super) fn add(
             tracing::warn!(
                 error = chain(&error),
                 interface,
-                "what answers from this network leaves by another one"
+                "could not add a source routing rule; replies from this network will leave through another network"
             );
         }
     }
@@ -78,7 +78,7 @@ fn add_route(socket: &mut Socket, route: &Route) -> Result<(), Error> {
 /// An address that the route would match.
 fn probe(destination: IpNet) -> IpAddr {
     match (destination.prefix_len(), destination) {
-        // Addresses that nobody has (RFC 5737, RFC 3849).
+        // Documentation addresses (RFC 5737, RFC 3849).
         (0, IpNet::V4(_)) => Ipv4Addr::new(203, 0, 113, 1).into(),
         (0, IpNet::V6(_)) => Ipv6Addr::new(0x2001, 0xdb8, 0xffff, 0, 0, 0, 0, 1).into(),
         (_, net) => net.addr(),

@@ -20,15 +20,16 @@ use std::{
     collections::{BTreeMap, hash_map::DefaultHasher},
     hash::{Hash as _, Hasher as _},
     io::{self, Write as _},
+    net::IpAddr,
     process::{Command, Output, Stdio},
 };
 
 use ipnet::IpNet;
 use overlay_datapath::{bpf::REASSEMBLE_MARK, control::Action};
-use overlay_model::TransitPools;
+use overlay_model::{MASQUERADE_PORTS, TransitPools, chain};
 use serde_json::Value;
 
-use super::gateway::NEAR;
+use super::gateway::{DNS_V4, DNS_V6, NEAR};
 
 pub(crate) const NFT: &str = "nft";
 
@@ -41,45 +42,30 @@ const COMMENT: &str = "overlay:";
 /// Mark of a copy until it is routed: the packet may be fragmented.
 const FRAGMENTABLE: &str = "0x6f76";
 
-/// Source ports for masquerading; none of them can be published.
-const MASQUERADE_PORTS: &str = "61000-65535";
-
-/// Why the rules could not be written.
 #[derive(Debug, thiserror::Error)]
-pub enum RulesError {
-    /// `nft` is not installed.
-    #[error("nft is not installed; install the package nftables")]
+pub(crate) enum RulesError {
+    #[error("nft not found; install the nftables package")]
     NoNft,
-    /// It could not be run.
     #[error("could not run nft")]
     Run {
-        /// Why.
         #[source]
         source: io::Error,
     },
-    /// It refused.
-    #[error("nft could not {operation}: {said}")]
+    #[error("nft could not {operation}: {stderr}")]
     Refused {
         /// What was attempted, as a verb phrase.
         operation: &'static str,
-        /// What it said.
-        said: String,
+        stderr: String,
     },
-    /// Its output could not be parsed.
-    #[error("could not read what nft lists")]
+    #[error("could not parse the output of nft")]
     Unreadable {
-        /// Why.
         #[source]
         source: serde_json::Error,
     },
-    /// Another program has a table with our name.
     #[error(
-        "the nftables table `{family} {TABLE}` is there and was not made by overlay; rename or delete it"
+        "nftables table `{family} {TABLE}` already exists and was not created by overlay; rename or delete it"
     )]
-    Foreign {
-        /// Its family.
-        family: &'static str,
-    },
+    Foreign { family: &'static str },
 }
 
 /// The differences between the rules of the two families.
@@ -87,21 +73,21 @@ struct Family {
     name: &'static str,
     /// The keyword of its header.
     header: &'static str,
-    dns: &'static str,
+    dns: IpAddr,
     unreachable: &'static str,
 }
 
 const IPV4: Family = Family {
     name: "ip",
     header: "ip",
-    dns: "169.254.53.53",
+    dns: IpAddr::V4(DNS_V4),
     unreachable: "icmp net-unreachable",
 };
 
 const IPV6: Family = Family {
     name: "ip6",
     header: "ip6",
-    dns: "fd6f:7665:726c:53::53",
+    dns: IpAddr::V6(DNS_V6),
     unreachable: "icmpv6 no-route",
 };
 
@@ -152,8 +138,7 @@ impl Rules {
         if let Some(listed) = &listed {
             listed.check_owner(family)?;
         }
-        run(&["-f", "-"], Some(&script(family, &wanted, &comment)))?
-            .into_text("write its rules")?;
+        run(&["-f", "-"], Some(&script(family, &wanted, &comment)))?.into_text("load the rules")?;
         if let Some(written) = list(family)? {
             self.seen.insert(family.name, written.hash);
         }
@@ -166,10 +151,10 @@ impl Rules {
 
 /// Removes both tables if they are ours; returns their names. Without `nft` there are none.
 pub(super) fn remove() -> Result<Vec<String>, RulesError> {
-    let mut gone = Vec::new();
+    let mut removed = Vec::new();
     for family in [&IPV4, &IPV6] {
         let listed = match list(family) {
-            Err(RulesError::NoNft) => return Ok(gone),
+            Err(RulesError::NoNft) => return Ok(removed),
             listed => listed?,
         };
         let Some(listed) = listed else { continue };
@@ -177,18 +162,21 @@ pub(super) fn remove() -> Result<Vec<String>, RulesError> {
             continue;
         }
         let table = format!("{} {TABLE}", family.name);
-        run(&["delete", "table", family.name, TABLE], None)?.into_text("delete its table")?;
-        gone.push(format!("nftables table {table}"));
+        run(&["delete", "table", family.name, TABLE], None)?.into_text("delete the table")?;
+        removed.push(format!("nftables table {table}"));
     }
-    Ok(gone)
+    Ok(removed)
 }
 
 /// A chain: its name, its hook if it is a base chain, and its rules.
 type Chain = (&'static str, Option<String>, Vec<String>);
 
 /// All chains of one family. Packets from containers and replies to them are copied past the forward hook: the kernel
-/// sends the copy as its own packet, and the original is dropped here. In the same way, datagrams for published ports go
-/// back to the programs (`again`) if these left them to the kernel, because their fragments came in another order.
+/// sends the copy as its own packet, and the original is dropped here. In the same way, the chain `again` returns
+/// datagrams for published ports to the eBPF programs, which left them to the kernel because their fragments arrived
+/// out of order.
+///
+/// Running hosts are compared with a hash of this text, so any change to it rewrites their tables.
 fn chains(family: &Family, pool: IpNet, port: u16) -> Vec<Chain> {
     let Family {
         name,
@@ -196,10 +184,11 @@ fn chains(family: &Family, pool: IpNet, port: u16) -> Vec<Chain> {
         dns,
         unreachable,
     } = family;
-    let away = format!("oifname != {{ \"{NEAR}\", \"lo\" }}");
+    let outbound = format!("oifname != {{ \"{NEAR}\", \"lo\" }}");
     // A copy may not be fragmented unless the mark allows it. IPv6 has no such bit.
     let is_v4 = *name == IPV4.name;
-    let note = is_v4.then(|| format!("ip frag-off & 0x4000 == 0x0 meta mark set {FRAGMENTABLE}"));
+    let mark_fragmentable =
+        is_v4.then(|| format!("ip frag-off & 0x4000 == 0x0 meta mark set {FRAGMENTABLE}"));
     let restore = |address: &str| {
         is_v4.then(|| {
             format!(
@@ -213,7 +202,7 @@ fn chains(family: &Family, pool: IpNet, port: u16) -> Vec<Chain> {
         ))
     };
 
-    // Behind reassembly, before connections are tracked.
+    // After reassembly, before connection tracking.
     let mut from_containers = vec![
         format!("meta mark {REASSEMBLE_MARK:#x} goto again"),
         format!("iifname \"{NEAR}\" goto leave"),
@@ -228,11 +217,11 @@ fn chains(family: &Family, pool: IpNet, port: u16) -> Vec<Chain> {
         format!("fib daddr oif missing reject with {unreachable}"),
         format!("fib daddr oifname \"{NEAR}\" drop"),
     ];
-    leave.extend(note.clone());
+    leave.extend(mark_fragmentable.clone());
     leave.extend([format!("dup to {header} daddr"), "drop".to_owned()]);
 
     let again = vec![
-        // The route to the pool leads to the programs; nobody has this address of it.
+        // The route to the pool leads to the programs; its network address is never assigned.
         format!("dup to {}", pool.network()),
         "drop".to_owned(),
     ];
@@ -246,7 +235,7 @@ fn chains(family: &Family, pool: IpNet, port: u16) -> Vec<Chain> {
         "ct state established,related accept".to_owned(),
         "drop".to_owned(),
     ];
-    let mut deliver: Vec<String> = note.into_iter().collect();
+    let mut deliver: Vec<String> = mark_fragmentable.into_iter().collect();
     deliver.extend([format!("dup to {header} daddr"), "drop".to_owned()]);
 
     // The kernel does not track its copies unless they get a zone, even the default one.
@@ -261,10 +250,11 @@ fn chains(family: &Family, pool: IpNet, port: u16) -> Vec<Chain> {
     copies.extend(restore("saddr"));
     copies.extend(restore("daddr"));
     // If the route is missing, packets for containers must not leave elsewhere.
-    copies.push(format!("{header} daddr {pool} {away} drop"));
+    copies.push(format!("{header} daddr {pool} {outbound} drop"));
 
+    let (first_port, last_port) = MASQUERADE_PORTS.into_inner();
     let hide = vec![
-        format!("meta l4proto {{ tcp, udp, sctp }} masquerade to :{MASQUERADE_PORTS}"),
+        format!("meta l4proto {{ tcp, udp, sctp }} masquerade to :{first_port}-{last_port}"),
         "masquerade".to_owned(),
     ];
     vec![
@@ -287,13 +277,13 @@ fn chains(family: &Family, pool: IpNet, port: u16) -> Vec<Chain> {
         (
             "outside",
             hook("nat", "postrouting", 99),
-            vec![format!("{header} saddr {pool} {away} goto hide")],
+            vec![format!("{header} saddr {pool} {outbound} goto hide")],
         ),
         // Drops what could not be masqueraded.
         (
             "guard",
             hook("filter", "postrouting", 110),
-            vec![format!("{header} saddr {pool} {away} drop")],
+            vec![format!("{header} saddr {pool} {outbound} drop")],
         ),
     ]
 }
@@ -313,7 +303,7 @@ fn script(family: &Family, chains: &[Chain], comment: &str) -> String {
     format!("table {table}\ndelete table {table}\ntable {table} {{\n{chains}}}\n")
 }
 
-/// The comment of a rule set: the same from every agent.
+/// The comment that identifies a rule set; every agent computes the same one.
 fn comment(chains: &[Chain]) -> String {
     let mut hasher = DefaultHasher::new();
     chains.hash(&mut hasher);
@@ -349,13 +339,13 @@ impl Listed {
     }
 }
 
-/// Reads a table; nothing if there is none.
+/// Reads a table; `None` if it does not exist.
 fn list(family: &Family) -> Result<Option<Listed>, RulesError> {
     let output = run(&["-j", "list", "table", family.name, TABLE], None)?;
     if !output.status.success() && output.stderr_contains("No such file") {
         return Ok(None);
     }
-    let text = output.into_text("list its table")?;
+    let text = output.into_text("list the table")?;
     let listing: Value =
         serde_json::from_str(&text).map_err(|source| RulesError::Unreadable { source })?;
     Ok(Some(read(&listing)))
@@ -405,8 +395,8 @@ impl NftOutput {
         if self.status.success() {
             return Ok(String::from_utf8_lossy(&self.stdout).into_owned());
         }
-        let said = String::from_utf8_lossy(&self.stderr).trim().to_owned();
-        Err(RulesError::Refused { operation, said })
+        let stderr = String::from_utf8_lossy(&self.stderr).trim().to_owned();
+        Err(RulesError::Refused { operation, stderr })
     }
 }
 
@@ -430,11 +420,11 @@ fn run(arguments: &[&str], input: Option<&str>) -> Result<NftOutput, RulesError>
     if let (Some(input), Some(mut pipe)) = (input, child.stdin.take()) {
         // If nft does not read all of its input, its own error says why.
         if let Err(error) = pipe.write_all(input.as_bytes()) {
-            tracing::debug!(%error, "nft did not read its rules");
+            tracing::debug!(error = chain(&error), "could not send the rules to nft");
         }
     }
-    let output = child.wait_with_output();
-    output
+    child
+        .wait_with_output()
         .map(NftOutput)
         .map_err(|source| RulesError::Run { source })
 }
@@ -454,6 +444,19 @@ mod tests {
         assert_eq!(of("100.127.0.0/16", 4789), of("100.127.0.0/16", 4789));
         assert_ne!(of("100.127.0.0/16", 4789), of("100.127.0.0/16", 4790));
         assert_ne!(of("100.127.0.0/16", 4789), of("100.126.0.0/16", 4789));
+    }
+
+    #[test]
+    fn dns_addresses_and_masquerade_ports_keep_their_text() {
+        for (family, net, dns) in [
+            (&IPV4, "100.127.0.0/16", "169.254.53.53"),
+            (&IPV6, "fd6f:7665:726c::/64", "fd6f:7665:726c:53::53"),
+        ] {
+            let text = script(family, &chains(family, pool(net), 4789), "c");
+
+            assert!(text.contains(&format!(" daddr {dns} drop ")), "{text}");
+            assert!(text.contains(" masquerade to :61000-65535 "), "{text}");
+        }
     }
 
     #[test]

@@ -13,14 +13,12 @@ pub(crate) fn read(name: &str) -> String {
     fs::read_to_string(format!("{LISTS}/{name}")).unwrap_or_default()
 }
 
-/// A socket in a list.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ListedSocket<'a> {
-    /// Its own address.
     pub(crate) local: SocketAddr,
-    /// Its own and the other end's address, as the kernel writes them.
+    /// The local and remote address, as the kernel formats them.
     pub(crate) ends: [&'a str; 2],
-    /// Its state, two hexadecimal digits.
+    /// Two hexadecimal digits.
     pub(crate) state: &'a str,
 }
 

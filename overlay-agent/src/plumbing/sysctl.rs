@@ -1,4 +1,4 @@
-//! Settings of one interface.
+//! Per-interface sysctls.
 
 use std::{fs, path::Path};
 
@@ -7,12 +7,13 @@ use nix::{
     sys::statvfs::{FsFlags, Statvfs, statvfs},
 };
 use overlay_kernel::netlink::Error;
+use overlay_model::chain;
 
 const ALL: &str = "/proc/sys";
 const IPV4: &str = "/proc/sys/net/ipv4/conf";
 const IPV6: &str = "/proc/sys/net/ipv6/conf";
 
-/// Has the agent write settings where it sees them read-only, as in a managed plugin of Docker. Only the agent's own mount
+/// Remounts `/proc/sys` read-write if it is read-only, as in a managed Docker plugin. Only the agent's own mount
 /// namespace changes.
 pub(crate) fn make_writable() {
     let is_read_only = |found: Statvfs| found.flags().contains(FsFlags::ST_RDONLY);
@@ -21,13 +22,16 @@ pub(crate) fn make_writable() {
     }
     let (nothing, flags): (Option<&str>, _) = (None, MsFlags::MS_REMOUNT | MsFlags::MS_BIND);
     if let Err(error) = mount(nothing, ALL, nothing, flags, nothing) {
-        tracing::warn!(%error, "{ALL} is read-only, and no container can be connected");
+        tracing::warn!(
+            error = chain(&error),
+            "could not remount {ALL} read-write; containers cannot be attached"
+        );
     }
 }
 
-/// Writes a setting in the calling thread's namespace. A kernel without IPv6 has none to write.
+/// Writes a sysctl in the calling thread's namespace. Does nothing on a kernel without IPv6.
 pub(super) fn set_ipv6(interface: &str, key: &str, value: &str) -> Result<(), Error> {
-    // No test first: to find this path, the kernel passes the same one of every other namespace.
+    // Do not check for the path first: each lookup scans the same entry of every other namespace.
     match write(&Path::new(IPV6).join(interface).join(key), value) {
         Err(error) if error.is_not_found() => Ok(()),
         written => written,
@@ -50,7 +54,6 @@ pub(super) fn forward(interface: &str) -> Result<bool, Error> {
     Ok(has_changed)
 }
 
-/// Whether this kernel has IPv6.
 pub(super) fn has_ipv6() -> bool {
     Path::new(IPV6).exists()
 }

@@ -15,15 +15,18 @@ pub(crate) struct KernelTraffic {
 impl KernelTraffic {
     /// Works in the calling thread's network namespace.
     pub(crate) fn open() -> Result<Box<Self>, PortError> {
-        let socket = Socket::open().map_err(|error| failed("open", "traffic control", error))?;
+        let socket = Socket::open()
+            .map_err(|error| failed("open", "a netlink socket for traffic control", error))?;
         Ok(Box::new(Self { socket }))
     }
 }
 
 impl TrafficControl for KernelTraffic {
     fn devices(&mut self) -> Result<Vec<u32>, PortError> {
-        let links = self.socket.interfaces();
-        let links = links.map_err(|error| failed("list", "the interfaces", error))?;
+        let links = self
+            .socket
+            .interfaces()
+            .map_err(|error| failed("list", "network interfaces", error))?;
         Ok(links.iter().map(|link| link.ifindex).collect())
     }
 
@@ -32,8 +35,10 @@ impl TrafficControl for KernelTraffic {
         ifindex: u32,
         direction: control::Direction,
     ) -> Result<Vec<Filter>, PortError> {
-        let filters = self.socket.bpf_filters(ifindex, kernels(direction));
-        let filters = filters.map_err(|error| failed("list", filters_of(ifindex), error))?;
+        let filters = self
+            .socket
+            .bpf_filters(ifindex, netlink_direction(direction))
+            .map_err(|error| failed("list", filters_of(ifindex), error))?;
         let filter = |filter: BpfFilter| Filter {
             ifindex,
             direction,
@@ -48,7 +53,7 @@ impl TrafficControl for KernelTraffic {
     fn delete_filter(&mut self, filter: &Filter) -> Result<(), PortError> {
         let wanted = BpfFilter {
             ifindex: filter.ifindex,
-            direction: kernels(filter.direction),
+            direction: netlink_direction(filter.direction),
             priority: filter.priority,
             handle: filter.handle,
             protocol: ALL_PROTOCOLS,
@@ -67,28 +72,28 @@ impl TrafficControl for KernelTraffic {
         match self.socket.add_clsact(ifindex) {
             Ok(()) => Ok(true),
             Err(error) if error.is_exists() => Ok(false),
-            Err(error) => Err(failed("add", discipline_of(ifindex), error)),
+            Err(error) => Err(failed("add", qdisc_of(ifindex), error)),
         }
     }
 
     fn remove_unused_qdisc(&mut self, ifindex: u32) -> Result<(), PortError> {
         for direction in [Direction::Ingress, Direction::Egress] {
-            let filters = self.socket.bpf_filters(ifindex, direction);
-            let filters = filters.map_err(|error| failed("list", filters_of(ifindex), error))?;
+            let filters = self
+                .socket
+                .bpf_filters(ifindex, direction)
+                .map_err(|error| failed("list", filters_of(ifindex), error))?;
             if !filters.is_empty() {
                 return Ok(());
             }
         }
         match self.socket.delete_clsact(ifindex) {
-            Err(error) if !error.is_not_found() => {
-                Err(failed("remove", discipline_of(ifindex), error))
-            }
+            Err(error) if !error.is_not_found() => Err(failed("remove", qdisc_of(ifindex), error)),
             Ok(()) | Err(_) => Ok(()),
         }
     }
 }
 
-fn kernels(direction: control::Direction) -> Direction {
+fn netlink_direction(direction: control::Direction) -> Direction {
     match direction {
         control::Direction::Ingress => Direction::Ingress,
         control::Direction::Egress => Direction::Egress,
@@ -96,11 +101,11 @@ fn kernels(direction: control::Direction) -> Direction {
 }
 
 fn filters_of(ifindex: u32) -> String {
-    format!("filters of interface {ifindex}")
+    format!("tc filters on interface {ifindex}")
 }
 
-fn discipline_of(ifindex: u32) -> String {
-    format!("the clsact discipline of interface {ifindex}")
+fn qdisc_of(ifindex: u32) -> String {
+    format!("the clsact qdisc on interface {ifindex}")
 }
 
 fn failed(operation: &'static str, object: impl std::fmt::Display, error: Error) -> PortError {

@@ -1,5 +1,4 @@
-//! Devices in namespaces of their own; needs root. The namespaces have no names, so that a failed test leaves nothing
-//! behind.
+//! Tests with real devices; needs root. The namespaces are anonymous, so that a failed test leaves nothing behind.
 
 use std::net::{IpAddr, UdpSocket};
 
@@ -10,7 +9,7 @@ use super::*;
 const RUN_DIR: &str = "/run/overlay-test";
 
 fn namespace() -> Namespace {
-    Namespace::create().expect("making a network namespace takes root")
+    Namespace::create().expect("creating a network namespace requires root")
 }
 
 fn plumbing_in(host: &Namespace, port: u16) -> KernelPlumbing {
@@ -33,23 +32,25 @@ fn config() -> InterfaceConfig {
         ipv6: Some(("fd00:1::5".parse().unwrap(), 64)),
         on_link: vec!["10.9.0.0/24".parse().unwrap()],
         via: vec![("0.0.0.0/0".parse().unwrap(), [10, 1, 0, 1].into())],
-        answers: Vec::new(),
+        reply_routes: Vec::new(),
     }
 }
 
-/// Makes a pair whose container end is in `container` from the start, and configures it.
-fn make(
+/// Creates a pair with its container end in `container`, and configures it.
+fn create(
     plumbing: &mut KernelPlumbing,
     host: &Namespace,
     container: &Namespace,
     spec: &PairSpec,
     config: &InterfaceConfig,
 ) -> Pair {
-    let made = host.run(|| {
-        let mut pair = plumbing.make(spec, container)?;
-        plumbing.enter(&mut pair, container, config).map(|()| pair)
+    let created = host.run(|| {
+        let mut pair = plumbing.create_pair(spec, container)?;
+        plumbing
+            .configure_pair(&mut pair, container, config)
+            .map(|()| pair)
     });
-    made.unwrap().unwrap()
+    created.unwrap().unwrap()
 }
 
 #[test]
@@ -59,14 +60,16 @@ fn an_interface_is_ready_for_use_wherever_it_was_made() {
         let mut plumbing = plumbing_in(&host, 4789);
         let first = if is_moved { &host } else { &container };
 
-        let made = host.run(|| {
-            let mut pair = plumbing.make(&spec(), first).unwrap();
+        let created = host.run(|| {
+            let mut pair = plumbing.create_pair(&spec(), first).unwrap();
             assert_eq!(pair.namespace, first.id());
-            plumbing.enter(&mut pair, &container, &config()).unwrap();
+            plumbing
+                .configure_pair(&mut pair, &container, &config())
+                .unwrap();
             pair
         });
 
-        assert_ready(&mut plumbing, &container, &made.unwrap());
+        assert_ready(&mut plumbing, &container, &created.unwrap());
     }
 }
 
@@ -121,10 +124,10 @@ fn the_next_free_name_is_taken() {
         ..InterfaceConfig::default()
     };
 
-    make(&mut plumbing, &host, &container, &spec(), &config());
-    let made = make(&mut plumbing, &host, &container, &second, &elsewhere);
+    create(&mut plumbing, &host, &container, &spec(), &config());
+    let created = create(&mut plumbing, &host, &container, &second, &elsewhere);
 
-    assert_eq!(made.interface, "eth1");
+    assert_eq!(created.interface, "eth1");
 }
 
 #[test]
@@ -133,11 +136,11 @@ fn a_route_for_replies_is_none_for_new_connections() {
     let mut plumbing = plumbing_in(&host, 4789);
     let internal = InterfaceConfig {
         via: Vec::new(),
-        answers: config().via,
+        reply_routes: config().via,
         ..config()
     };
 
-    make(&mut plumbing, &host, &container, &spec(), &internal);
+    create(&mut plumbing, &host, &container, &spec(), &internal);
 
     let mut inside = Socket::open_in(&container).unwrap();
     let outside = [203, 0, 113, 7].into();
@@ -153,10 +156,10 @@ fn a_route_for_replies_is_none_for_new_connections() {
 fn an_interface_is_removed_once_and_never_another_one() {
     let (host, container) = (namespace(), namespace());
     let mut plumbing = plumbing_in(&host, 4789);
-    let made = make(&mut plumbing, &host, &container, &spec(), &config());
-    let mut remove = |ifindex| plumbing.remove(&made.host_interface, ifindex).unwrap();
+    let created = create(&mut plumbing, &host, &container, &spec(), &config());
+    let mut remove = |ifindex| plumbing.remove(&created.host_interface, ifindex).unwrap();
 
-    remove(made.host_ifindex + 1);
+    remove(created.host_ifindex + 1);
     assert!(
         Socket::open_in(&container)
             .unwrap()
@@ -165,30 +168,30 @@ fn an_interface_is_removed_once_and_never_another_one() {
             .is_some()
     );
 
-    remove(made.host_ifindex);
-    remove(made.host_ifindex);
+    remove(created.host_ifindex);
+    remove(created.host_ifindex);
     assert!(plumbing.host_ends().unwrap().is_empty());
 }
 
 #[test]
-fn the_tunnel_is_made_once_and_comes_back_with_its_index() {
+fn the_tunnel_is_created_once_and_restored_with_its_index() {
     let host = namespace();
     let mut plumbing = plumbing_in(&host, 4789);
 
     let outcomes = host.run(|| {
-        let made = plumbing.tunnel().unwrap();
+        let created = plumbing.tunnel().unwrap();
         let kept = plumbing.tunnel().unwrap();
-        plumbing.socket.delete_link(made.0).unwrap();
+        plumbing.socket.delete_link(created.0).unwrap();
         let restored = plumbing.tunnel().unwrap();
-        plumbing.socket.set_down(made.0).unwrap();
-        (made, kept, restored, plumbing.tunnel().unwrap())
+        plumbing.socket.set_down(created.0).unwrap();
+        (created, kept, restored, plumbing.tunnel().unwrap())
     });
 
-    let (made, kept, restored, raised) = outcomes.unwrap();
-    assert_eq!(made.1, Some(Action::Added));
-    assert_eq!(kept, (made.0, None));
-    assert_eq!(restored, made);
-    assert_eq!(raised, (made.0, Some(Action::Changed)));
+    let (created, kept, restored, raised) = outcomes.unwrap();
+    assert_eq!(created.1, Some(Action::Added));
+    assert_eq!(kept, (created.0, None));
+    assert_eq!(restored, created);
+    assert_eq!(raised, (created.0, Some(Action::Changed)));
     assert!(plumbing.remove_tunnel().unwrap());
     assert!(!plumbing.remove_tunnel().unwrap());
 }

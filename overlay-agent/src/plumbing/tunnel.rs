@@ -10,11 +10,11 @@ use overlay_kernel::netlink::{Error, Link, Socket, VxlanDevice, VxlanSettings};
 use overlay_model::chain;
 
 use super::{
-    port::{PortHolder, holder},
+    port_users::{PortHolder, holder},
     sysctl::{forward, set_ipv6},
 };
 
-/// Its name. One agent has a namespace for itself.
+/// The name is fixed, because a network namespace has only one agent.
 pub(crate) const NAME: &str = "ovl-vxlan";
 
 /// The kernel's maximum: a packet too big for the underlay is then fragmented on the outside instead of being
@@ -24,38 +24,24 @@ const MTU: u32 = 65_485;
 /// Prefix of the alias; the run directory follows.
 const ALIAS: &str = "overlay ";
 
-/// Why there is no vxlan device.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum TunnelError {
-    /// Another device has the name.
     #[error(
-        "interface {NAME} is there and was not made by overlay; rename it or delete it with `ip link \
+        "interface {NAME} already exists and was not created by overlay; rename it, or delete it with `ip link \
          delete {NAME}`"
     )]
     Foreign,
-    /// The namespace belongs to an agent with another run directory.
     #[error(
-        "this network namespace belongs to the agent of {}; start it with that --run-dir, or take it \
-         away with `overlay-agent uninstall --run-dir {} --data-dir …`", .run_dir.display(), .run_dir.display()
+        "this network namespace belongs to the agent with run directory {}; start the agent with that --run-dir, or \
+         remove it with `overlay-agent uninstall --run-dir {} --data-dir …`", .run_dir.display(), .run_dir.display()
     )]
-    OtherAgent {
-        /// The other agent's run directory.
-        run_dir: PathBuf,
-    },
-    /// Another program or device has the UDP port.
+    OtherAgent { run_dir: PathBuf },
     #[error(
-        "UDP port {port} is in use by {holder}; stop that, or choose another datapath.port on every node"
+        "UDP port {port} is in use by {holder}; free the port, or set a different datapath.port on every node"
     )]
-    PortInUse {
-        /// The port.
-        port: u16,
-        /// Who has it.
-        holder: PortHolder,
-    },
-    /// The kernel refused.
-    #[error("could not set up the vxlan device {NAME}")]
+    PortInUse { port: u16, holder: PortHolder },
+    #[error("could not set up vxlan device {NAME}")]
     Netlink {
-        /// What netlink says.
         #[source]
         source: Error,
     },
@@ -67,26 +53,26 @@ impl From<Error> for TunnelError {
     }
 }
 
-/// What the device should be.
+/// The desired state of the device.
 #[derive(Clone, Debug)]
 pub(super) struct Tunnel {
     /// UDP port.
     pub(super) port: u16,
     /// Run directory of the agent that owns it.
     pub(super) run_dir: PathBuf,
-    /// The index that the programs know it by, once there is one.
+    /// The index by which the eBPF programs know it, once it exists.
     pub(super) ifindex: Option<u32>,
 }
 
 impl Tunnel {
-    /// Makes the device, or repairs what differs; returns its index and what it did. A device that has
-    /// to be made again gets the index that it had, if that is still free.
+    /// Creates or repairs the device; returns its index and what was done. A recreated device gets its previous index,
+    /// if that is still free.
     pub(super) fn ensure(
         &mut self,
         socket: &mut Socket,
     ) -> Result<(u32, Option<Action>), TunnelError> {
         let wanted = VxlanSettings::external(self.port);
-        let (link, was_made) = match self.find(socket)? {
+        let (link, was_created) = match self.find(socket)? {
             Some(link) if link.vxlan == Some(wanted) => (link, false),
             Some(link) => {
                 delete(socket, &link)?;
@@ -95,12 +81,15 @@ impl Tunnel {
             None => (self.create(socket, wanted)?, true),
         };
         let was_repaired = self.configure(socket, &link).inspect_err(|_| {
-            if was_made && let Err(leftover) = delete(socket, &link) {
-                tracing::warn!(error = chain(&leftover), "a half-made {NAME} is left");
+            if was_created && let Err(leftover) = delete(socket, &link) {
+                tracing::warn!(
+                    error = chain(&leftover),
+                    "could not remove partially created interface {NAME}"
+                );
             }
         })?;
         self.ifindex = Some(link.ifindex);
-        let action = match (was_made, was_repaired) {
+        let action = match (was_created, was_repaired) {
             (true, _) => Some(Action::Added),
             (false, true) => Some(Action::Changed),
             (false, false) => None,
@@ -117,7 +106,7 @@ impl Tunnel {
         Ok(true)
     }
 
-    /// The device, if it is ours or nobody's.
+    /// The device, unless another program or agent owns it.
     pub(super) fn find(&self, socket: &mut Socket) -> Result<Option<Link>, TunnelError> {
         let Some(link) = socket.find_link(NAME)? else {
             return Ok(None);
@@ -144,19 +133,19 @@ impl Tunnel {
             mtu: Some(MTU),
             settings,
         };
-        let made = match self.ifindex {
+        let created = match self.ifindex {
             Some(ifindex) => match socket.create_vxlan_at(&device, ifindex) {
                 Err(error) if error.errno() == Some(libc::EBUSY) || error.is_exists() => {
                     socket.create_vxlan(&device)
                 }
-                made => made,
+                created => created,
             },
             None => socket.create_vxlan(&device),
         };
-        made.map_err(|error| self.explain(socket, error))
+        created.map_err(|error| self.explain(socket, error))
     }
 
-    /// Returns whether anything was different.
+    /// Returns whether anything changed.
     fn configure(&self, socket: &mut Socket, link: &Link) -> Result<bool, TunnelError> {
         let alias = format!("{ALIAS}{}", self.run_dir.display());
         let has_alias = link.alias.as_ref() == Some(&alias);
@@ -180,7 +169,7 @@ impl Tunnel {
         Ok(!has_alias || !has_mtu || !link.is_up() || has_changed)
     }
 
-    /// The kernel only says that something is in use, or exists.
+    /// Adds the port's user to the kernel's bare `EADDRINUSE` or `EEXIST`.
     fn explain(&self, socket: &mut Socket, error: Error) -> TunnelError {
         if !matches!(error.errno(), Some(libc::EADDRINUSE | libc::EEXIST)) {
             return error.into();

@@ -42,7 +42,7 @@ impl KernelUnderlay {
         })
     }
 
-    fn way(
+    fn route(
         &mut self,
         source: IpAddr,
         destination: IpAddr,
@@ -64,7 +64,7 @@ impl KernelUnderlay {
                 link => devices.entry(ifindex).or_insert(link?),
             },
         };
-        // The route may be gone by now; its removal causes another look.
+        // The route may be gone by now; its removal triggers another refresh.
         let paths = self.socket.paths(destination, source).unwrap_or_default();
         let others: BTreeSet<u32> = paths.into_iter().filter(|it| *it != ifindex).collect();
         let mut others = others.into_iter();
@@ -99,16 +99,16 @@ impl Underlay for KernelUnderlay {
         })?;
         for destination in destinations {
             let treatment = policies.treatment(source, destination, self.port);
-            let way = self.way(source, destination, treatment, &mut devices);
-            let way = way.map_err(|error| failed("find the way to", destination, error))?;
-            underlay_routes.extend(way.map(|way| (destination, way)));
+            let route = self
+                .route(source, destination, treatment, &mut devices)
+                .map_err(|error| failed("look up the route to", destination, error))?;
+            underlay_routes.extend(route.map(|route| (destination, route)));
         }
         Ok(underlay_routes)
     }
 
     fn own_addresses(&mut self) -> Result<BTreeMap<IpAddr, u32>, PortError> {
-        let listed = self.socket.all_addresses();
-        let listed = listed.map_err(failed_to_list)?;
+        let listed = self.socket.all_addresses().map_err(failed_to_list)?;
         let mut devices: BTreeMap<u32, bool> = BTreeMap::new();
         let mut own = BTreeMap::new();
         for entry in listed {
@@ -124,7 +124,7 @@ impl Underlay for KernelUnderlay {
                 },
             };
             devices.insert(ifindex, is_ethernet);
-            // If several devices have an address, the Ethernet device counts.
+            // If several devices have the same address, prefer the Ethernet device.
             let device = own.entry(entry.address).or_insert(0);
             if is_ethernet {
                 *device = ifindex;
@@ -153,18 +153,20 @@ impl Underlay for KernelUnderlay {
     }
 
     fn client_devices(&mut self) -> Result<BTreeMap<u32, bool>, PortError> {
-        let links = self.socket.links_named(|name| !is_our_name(name));
-        let links = links.map_err(|error| {
-            PortError::new("list", "the host's devices", PortErrorKind::Other, error)
-        })?;
-        let asked = links.iter().filter(|link| may_bring_clients(link));
+        let links = self
+            .socket
+            .links_named(|name| !is_our_name(name))
+            .map_err(|error| {
+                PortError::new("list", "network interfaces", PortErrorKind::Other, error)
+            })?;
+        let asked = links.iter().filter(|link| receives_client_traffic(link));
         Ok(asked
             .map(|link| (link.ifindex, is_ethernet(link)))
             .collect())
     }
 
     fn device_of(&mut self, address: IpAddr) -> Result<Option<UnderlayDevice>, PortError> {
-        let find = || {
+        let mut find = || {
             let addresses = self.socket.all_addresses()?;
             let Some(found) = addresses.iter().find(|found| found.address == address) else {
                 return Ok(None);
@@ -174,8 +176,8 @@ impl Underlay for KernelUnderlay {
                 link => link.map(Some),
             }
         };
-        let mut find = find;
-        let link = find().map_err(|error| failed("find the device of", address, error))?;
+        let link =
+            find().map_err(|error| failed("find the interface with address", address, error))?;
         Ok(link.map(|link| UnderlayDevice {
             ifindex: link.ifindex,
             mtu: link.mtu,
@@ -193,24 +195,24 @@ pub(crate) fn host_policies(ours: EncryptionMark) -> Result<HostPolicies, xfrm::
     }
 }
 
-/// The MTU that is left of a path if the host's `IPsec` adds at most `added` bytes. Since it mostly adds less, the
-/// containers' IPv6 keeps the 1280 bytes that it needs.
+/// The path MTU that remains if the host's `IPsec` adds at most `added` bytes. It usually adds less, so the result
+/// never drops below what containers need for IPv6 (1280 bytes).
 fn within_ipsec(mtu: u32, added: u32, destination: IpAddr) -> u32 {
     let least = mtu.min(1280 + planner::overhead(destination));
     mtu.saturating_sub(added).max(least)
 }
 
-/// Whether the host's own stack receives packets from others by this device. The ports of a bridge or a bond hand
-/// everything to that.
-fn may_bring_clients(link: &Link) -> bool {
+/// Whether the host's stack receives packets from other hosts on this device. Members of a bridge or bond pass
+/// everything to their master.
+fn receives_client_traffic(link: &Link) -> bool {
     link.is_up()
         && !link.flags.contains(LinkFlags::Loopback)
         && link.port_of.as_deref().is_none_or(|kind| kind == "vrf")
 }
 
-/// The largest packet to a node, bytes. Anybody can forge the ICMP errors from which the kernel learns the MTU of a
-/// path. So on IPv4, where routers fragment what is too large, an MTU that would stop the containers' IPv6 is not
-/// believed. On IPv6 the programs learn the MTU themselves.
+/// The path MTU to a node, in bytes. Anyone can forge the ICMP errors from which the kernel learns it. On IPv4, where
+/// routers fragment large packets, a learned MTU is therefore raised to what containers need for IPv6. On IPv6 the eBPF
+/// programs learn the MTU themselves.
 fn path_mtu(resolved: &Resolved, destination: IpAddr, link: u32) -> u32 {
     let learned = resolved.path_mtu.filter(|_| destination.is_ipv4());
     let learned = learned.map(|mtu| mtu.max(MIN_LEARNED_MTU));
@@ -218,14 +220,13 @@ fn path_mtu(resolved: &Resolved, destination: IpAddr, link: u32) -> u32 {
     known.min().map_or(link, |mtu| mtu.min(link))
 }
 
-/// Tunnels have other addresses than Ethernet's; the loopback device has one, but frames there never
-/// leave.
-pub(crate) fn is_ethernet(link: &Link) -> bool {
+/// Tunnels have no MAC address. The loopback device has one, but its frames never leave the host.
+fn is_ethernet(link: &Link) -> bool {
     link.mac.is_some() && !link.flags.contains(LinkFlags::Loopback)
 }
 
 fn failed_to_list(error: netlink::Error) -> PortError {
-    let object = "the host's own addresses";
+    let object = "the host's addresses";
     PortError::new("list", object, PortErrorKind::Other, error)
 }
 
@@ -238,7 +239,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_hosts_ipsec_leaves_room_for_ipv6() {
+    fn host_ipsec_overhead_keeps_the_minimum_ipv6_mtu() {
         let (v4, v6) = (IpAddr::from([192, 0, 2, 2]), IpAddr::from([1; 16]));
 
         assert_eq!(within_ipsec(1500, 84, v4), 1416);
@@ -248,7 +249,7 @@ mod tests {
     }
 
     #[test]
-    fn only_ipv4_believes_what_the_kernel_learned_and_within_limits() {
+    fn a_learned_path_mtu_is_used_only_for_ipv4_and_has_a_minimum() {
         let largest = |destination: &str, mtu, path_mtu| {
             let resolved = Resolved {
                 ifindex: 2,

@@ -8,8 +8,8 @@ use std::{
 
 use overlay_model::{Attachment, Lease, NamespaceId, Place, TransitPools, Vni};
 
-/// Endpoints by identifier, and identifiers by everything else. The indexes always agree. A reserved address has an empty
-/// identifier until its endpoint comes.
+/// Endpoints by ID, with indexes that map everything else to the ID. The indexes are always consistent. A reserved
+/// address maps to an empty ID until its endpoint is created.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Directory {
     endpoints: BTreeMap<String, Arc<Attachment>>,
@@ -45,7 +45,6 @@ impl Directory {
         self.endpoints.insert(id, attachment);
     }
 
-    /// Removes an endpoint.
     pub(crate) fn remove(&mut self, id: &str) -> Option<Arc<Attachment>> {
         let attachment = self.endpoints.remove(id)?;
         self.names
@@ -63,7 +62,7 @@ impl Directory {
         Some(attachment)
     }
 
-    /// Reserves an address for an endpoint that is still to come.
+    /// Reserves an address for an endpoint that will be created later.
     pub(crate) fn reserve(&mut self, place: Place) {
         self.places.entry(place).or_default();
     }
@@ -75,12 +74,11 @@ impl Directory {
         }
     }
 
-    /// All endpoints.
     pub(crate) fn iter(&self) -> impl Iterator<Item = &Attachment> + Clone {
         self.endpoints.values().map(|attachment| &**attachment)
     }
 
-    /// All endpoints, to keep.
+    /// All endpoints, for use after the lock is released.
     pub(crate) fn list(&self) -> Vec<Arc<Attachment>> {
         self.endpoints.values().map(Arc::clone).collect()
     }
@@ -90,12 +88,10 @@ impl Directory {
         self.endpoints.clone()
     }
 
-    /// The endpoint with this identifier.
     pub(crate) fn get(&self, id: &str) -> Option<&Arc<Attachment>> {
         self.endpoints.get(id)
     }
 
-    /// Number of endpoints.
     pub(crate) fn len(&self) -> usize {
         self.endpoints.len()
     }
@@ -106,7 +102,7 @@ impl Directory {
         (1..=pools.last()).find(|position| taken.next() != Some(position))
     }
 
-    /// Number of their addresses.
+    /// The number of assigned and reserved addresses.
     pub(crate) fn addresses(&self) -> usize {
         self.places.len()
     }

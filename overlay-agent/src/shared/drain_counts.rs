@@ -1,11 +1,9 @@
-//! Counts what became of the connections of draining tasks.
+//! Counts how the connections of draining tasks ended.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::{Mutex, PoisonError},
-};
+use std::collections::{BTreeMap, BTreeSet};
 
 use overlay_model::{ClusterView, ServiceId};
+use parking_lot::Mutex;
 
 /// The local and the remote end of a connection, as the kernel lists them.
 pub(crate) type Connection = [String; 2];
@@ -13,21 +11,20 @@ pub(crate) type Connection = [String; 2];
 /// Connections of tasks that were draining.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub(crate) struct Drained {
-    /// Ended in time.
+    /// Closed within the drain time.
     pub(crate) ended: u64,
     /// Still open when the drain time was over.
     pub(crate) cut: u64,
 }
 
-/// The sums of all services since the agent's start.
+/// Totals per service since the agent started.
 #[derive(Debug, Default)]
 pub(crate) struct DrainCounts(Mutex<BTreeMap<ServiceId, Drained>>);
 
 impl DrainCounts {
-    /// The sums of the services that had a draining task.
+    /// The totals of the services that had a draining task.
     pub(crate) fn counts(&self) -> BTreeMap<ServiceId, Drained> {
-        let counts = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        counts.clone()
+        self.0.lock().clone()
     }
 
     /// Adds tasks that have been drained, and forgets services that are gone.
@@ -36,7 +33,7 @@ impl DrainCounts {
         tasks: impl Iterator<Item = (ServiceId, &'a Watch)>,
         view: &ClusterView,
     ) {
-        let mut counts = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut counts = self.0.lock();
         for (service, watch) in tasks {
             let sum = counts.entry(service).or_default();
             sum.ended += (watch.seen.len() - watch.open) as u64;
@@ -50,12 +47,12 @@ impl DrainCounts {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Watch {
     seen: BTreeSet<Connection>,
-    /// How many of them were open at last.
+    /// How many of them were open at the last check.
     open: usize,
 }
 
 impl Watch {
-    /// Takes over the connections that are open now.
+    /// Records the connections that are open now.
     pub(crate) fn note(&mut self, open: BTreeSet<Connection>) {
         self.open = open.len();
         self.seen.extend(open);

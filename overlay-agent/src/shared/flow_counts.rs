@@ -13,7 +13,7 @@ pub(crate) struct FlowCounts {
 }
 
 impl FlowCounts {
-    /// Entries of the table with this name, if it is one of flows.
+    /// The number of entries in the map with this name, if it is a flow map.
     pub(crate) fn entries(&self, map: &str) -> Option<u64> {
         let count = match map {
             "FLOW" => &self.answered,

@@ -34,19 +34,16 @@ pub(crate) use self::{
 };
 use crate::plumbing::KernelTraffic;
 
-/// How long this node does without spare addresses after the managers had none.
+/// How long this node stops asking for spare addresses after the managers had none.
 const SCARCE: Duration = Duration::from_secs(15);
 
-/// State for every part of the agent.
 #[derive(Debug)]
 pub(crate) struct Shared {
-    /// The configuration.
     pub(crate) settings: Settings,
     /// What the kernel can do.
     pub(crate) features: Features,
     /// Where maps and programs are pinned.
     pub(crate) pins: Pins,
-    /// When the agent started.
     pub(crate) started: Instant,
     /// DNS names of containers.
     pub(crate) names: Arc<Names>,
@@ -56,7 +53,7 @@ pub(crate) struct Shared {
     pub(crate) task_states: Arc<TaskStates>,
     /// Number of flows. Written by the task that sweeps them.
     pub(crate) flows: FlowCounts,
-    /// What became of the connections of draining tasks.
+    /// How the connections of draining tasks ended.
     pub(crate) drained: DrainCounts,
     /// Networks for which the managers had no addresses to spare, and when.
     scarce_leases: Mutex<BTreeMap<Vni, Instant>>,
@@ -69,11 +66,11 @@ pub(crate) struct Shared {
 /// The state of the tables, in numbers.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Summary {
-    /// The vxlan device.
+    /// Index of the vxlan device.
     pub(crate) tunnel: u32,
     /// Entries of each table.
     pub(crate) entries: BTreeMap<Table, usize>,
-    /// Number of entries that found no room, for each table.
+    /// The number of entries that did not fit, per table.
     pub(crate) entries_without_room: BTreeMap<Table, usize>,
     /// Largest layer-3 packet inside each network, bytes.
     pub(crate) mtus: BTreeMap<Vni, u32>,
@@ -93,11 +90,10 @@ pub(crate) struct Summary {
     pub(crate) programmed: Duration,
     /// Why the gateway is missing although it is enabled.
     pub(crate) gateway_error: Option<String>,
-    /// Published ports that are not answered here, each with the reason.
+    /// Why each published port that this node does not serve was rejected.
     pub(crate) refused_ports: Vec<String>,
     /// Where packets for published ports are balanced first: driver (XDP) or kernel.
     pub(crate) early: XdpStatus,
-    /// What audits found.
     pub(crate) audit: AuditSummary,
 }
 
@@ -108,7 +104,6 @@ impl Shared {
         own.unwrap_or_else(|| self.settings.node.clone())
     }
 
-    /// The state at the start of the agent.
     pub(crate) fn new(
         settings: Settings,
         desired: Arc<Desired>,
@@ -133,7 +128,7 @@ impl Shared {
         }
     }
 
-    /// Opens the programs and maps for reading, beside the owner.
+    /// Opens the programs and maps for reading, independently of the owner.
     pub(crate) fn inspect(&self) -> Result<KernelInspector, bpf::Error> {
         KernelInspector::open(&self.pins, self.features.attach, KernelTraffic::open()?)
     }
@@ -200,7 +195,7 @@ impl Shared {
 }
 
 impl Summary {
-    /// Takes over what the tables hold now.
+    /// Copies the current state of the tables.
     pub(crate) fn update(
         &mut self,
         tables: &Tables,
@@ -211,7 +206,7 @@ impl Summary {
             .into_iter()
             .map(|table| (table, tables.len(table)))
             .collect();
-        // The table also has subnets, for addresses that nobody has.
+        // The table also contains subnets, which match unassigned addresses.
         let blocks = tables.blocks.values();
         let of_nodes = blocks.filter(|route| route.peer != PeerId::NOBODY).count();
         self.entries.insert(Table::Block, of_nodes);

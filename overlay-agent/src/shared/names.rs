@@ -9,24 +9,21 @@ use overlay_dns::{Counters, Endpoint, ListenerErrors, Origin, Servers, Zone};
 use overlay_model::{Claim, ClusterView, DnsCounts, NodeId, Place, ServiceId, Vni};
 use tokio::sync::watch;
 
-/// The zone, and the state of the server.
 #[derive(Debug)]
 pub(crate) struct Names {
     pub(crate) zone: watch::Sender<Arc<Zone>>,
     pub(crate) listeners: watch::Sender<ListenerErrors>,
-    /// The same of the sockets for containers, in the DNS server's own namespace.
+    /// Like `listeners`, for the sockets in the DNS server's own namespace.
     pub(crate) inside: watch::Sender<ListenerErrors>,
     pub(crate) counters: Arc<Counters>,
     /// The upstream servers, once the server runs.
     pub(crate) servers: OnceLock<Servers>,
 }
 
-/// The state of the DNS server.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct State {
     /// Addresses where it listens, or why it does not.
     pub(crate) listeners: ListenerErrors,
-    /// The upstream servers.
     pub(crate) servers: Arc<[SocketAddr]>,
     /// Addresses that have a name.
     pub(crate) addresses: usize,
@@ -70,7 +67,7 @@ impl Names {
         self.own(place, Some(Endpoint::from(claim)));
     }
 
-    /// An address of this node is free.
+    /// Removes the names of a freed local address.
     pub(crate) fn withdraw(&self, vni: Vni, address: IpAddr) {
         self.own(Place { vni, address }, None);
     }
@@ -99,9 +96,8 @@ impl Names {
         name.map(str::to_owned)
     }
 
-    /// The state of the DNS server.
     pub(crate) fn state(&self) -> State {
-        // What counts are the sockets that containers reach.
+        // The sockets that containers reach take precedence.
         let mut listeners = self.listeners.borrow().clone();
         listeners.extend(self.inside.borrow().clone());
         State {

@@ -1,15 +1,13 @@
-//! The states that this node has announced for its own tasks, and why some take no flows. Written by the announcer and
-//! the health checks, read by lists of tasks.
+//! The states that this node has announced for its own tasks, and why their health checks fail. Written by the
+//! announcer and the health checks; read when tasks are listed.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::{PoisonError, RwLock},
-};
+use std::collections::{BTreeMap, BTreeSet};
 
 use overlay_model::{Attachment, Claim, NodeId, Place, TaskClaim, TaskState};
+use parking_lot::RwLock;
 use tokio::sync::watch;
 
-/// Why health checks fail at other nodes, as they have answered the last question.
+/// The health check failures that other nodes reported in response to the last query.
 #[derive(Debug, Default)]
 pub(crate) struct Answers(BTreeMap<NodeId, Answer>);
 
@@ -21,12 +19,12 @@ struct Answer {
 }
 
 impl Answers {
-    /// Whether a node has said everything.
+    /// Whether a node has sent its last message.
     pub(crate) fn is_complete(&self, node: NodeId) -> bool {
         self.0.get(&node).is_some_and(|answer| answer.is_complete)
     }
 
-    /// What these nodes have said, by endpoint. A node is only believed about the endpoints that it claims.
+    /// The failures that these nodes reported, by endpoint. A node is only trusted for the endpoints that it claims.
     pub(crate) fn of(
         &self,
         nodes: &BTreeSet<NodeId>,
@@ -47,12 +45,12 @@ pub(crate) struct TaskStates {
     announced: RwLock<BTreeMap<Place, TaskState>>,
     /// Why the last health check has failed, by endpoint.
     failures: RwLock<BTreeMap<String, String>>,
-    /// The same of other nodes.
+    /// The failures reported by other nodes.
     answers: watch::Sender<Answers>,
 }
 
 impl TaskStates {
-    /// A claim for an address was announced.
+    /// Records an announced claim.
     pub(crate) fn claim(&self, claim: &Claim) {
         let place = Place {
             vni: claim.vni,
@@ -61,17 +59,14 @@ impl TaskStates {
         self.set(place, claim.task.map(|task| task.state));
     }
 
-    /// An address is free.
+    /// Records that an address was freed.
     pub(crate) fn withdraw(&self, place: Place) {
         self.set(place, None);
     }
 
-    /// The last health check of an endpoint has failed for this reason, or not at all.
+    /// Records why an endpoint's last health check failed, or `None` if it passed.
     pub(crate) fn explain(&self, endpoint: &str, failure: Option<String>) {
-        let mut failures = self
-            .failures
-            .write()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut failures = self.failures.write();
         match failure {
             Some(failure) => failures.insert(endpoint.to_owned(), failure),
             None => failures.remove(endpoint),
@@ -80,11 +75,10 @@ impl TaskStates {
 
     /// Why the last health checks have failed, by endpoint.
     pub(crate) fn failures(&self) -> BTreeMap<String, String> {
-        let failures = self.failures.read();
-        failures.unwrap_or_else(PoisonError::into_inner).clone()
+        self.failures.read().clone()
     }
 
-    /// These nodes are about to be asked why their health checks fail; returns their answers as they come.
+    /// Call before querying these nodes for health check failures; returns a receiver for their responses.
     pub(crate) fn expect(&self, nodes: &BTreeSet<NodeId>) -> watch::Receiver<Answers> {
         self.answers.send_modify(|answers| {
             let pending = nodes.iter().map(|node| (*node, Answer::default()));
@@ -93,7 +87,7 @@ impl TaskStates {
         self.answers.subscribe()
     }
 
-    /// A node has answered, completely if this is the last message.
+    /// Records one message of a node's response.
     pub(crate) fn record(&self, node: NodeId, failures: Vec<(String, String)>, is_last: bool) {
         self.answers.send_modify(|answers| {
             if let Some(answer) = answers.0.get_mut(&node) {
@@ -104,24 +98,18 @@ impl TaskStates {
     }
 
     fn set(&self, place: Place, state: Option<TaskState>) {
-        let mut announced = self
-            .announced
-            .write()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut announced = self.announced.write();
         match state {
             Some(state) => announced.insert(place, state),
             None => announced.remove(&place),
         };
     }
 
-    /// An endpoint's state in its service, by one of its addresses; `None` if it is no task. A new task that is not
-    /// announced yet counts as starting. One that has lost its address counts as unhealthy: nobody sends to it.
+    /// An endpoint's state in its service, by one of its addresses; `None` if it is not a task. A task that has not
+    /// been announced yet is starting. A task that has lost its address is unhealthy, as it receives no traffic.
     pub(crate) fn of(&self, endpoint: &Attachment, place: Place) -> Option<TaskClaim> {
         let service = endpoint.service?;
-        let announced = self
-            .announced
-            .read()
-            .unwrap_or_else(PoisonError::into_inner);
+        let announced = self.announced.read();
         let state = if endpoint.conflict.is_some() {
             TaskState::Unhealthy
         } else {

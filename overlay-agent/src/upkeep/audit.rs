@@ -1,5 +1,5 @@
-//! Compares the kernel with what it should hold, at an interval and on request. The comparison runs beside the owner,
-//! which goes on attaching; the owner only gets what looks wrong.
+//! Compares the kernel state with the expected state, periodically and on request. The comparison runs on another
+//! thread, so the owner can keep attaching endpoints; the owner only receives the differences.
 
 use std::{
     sync::Arc,
@@ -23,30 +23,24 @@ use crate::{
     shared::Shared,
 };
 
-/// Why an audit failed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum AuditError {
-    /// The maps could not be opened.
     #[error("could not open the data plane")]
     Open {
-        /// Why.
         #[from]
         source: bpf::Error,
     },
-    /// Something could not be read or repaired.
-    #[error("could not compare or repair")]
+    #[error("could not check or repair the data plane")]
     Port {
-        /// Why.
         #[from]
         source: PortError,
     },
-    /// The agent is about to end.
     #[error(transparent)]
     Stopping(#[from] Stopping),
 }
 
 /// Audits at this interval. Ends when the owner does.
-pub(crate) async fn audit_regularly(
+pub(super) async fn audit_periodically(
     interval: Duration,
     commands: mpsc::Sender<Command>,
     shared: Arc<Shared>,
@@ -57,7 +51,7 @@ pub(crate) async fn audit_regularly(
             Ok(_) => {}
             Err(AuditError::Stopping(_)) => return,
             Err(error) => {
-                error!(error = chain(&error), "the audit came to no end");
+                error!(error = chain(&error), "audit failed");
             }
         }
     }
@@ -70,12 +64,12 @@ pub(crate) async fn audit(
 ) -> Result<AuditReport, AuditError> {
     let started = Instant::now();
     let expected = owner::call(commands, Owner::expected).await?;
-    let survey = match expected {
+    let drift = match expected {
         Some(expected) => compare(Arc::clone(shared), expected).await?,
         None => DriftReport::default(),
     };
-    let checked = survey.checked;
-    let repairs = owner::call(commands, move |owner| owner.repair(&survey)).await??;
+    let checked = drift.checked;
+    let repairs = owner::call(commands, move |owner| owner.repair(&drift)).await??;
     Ok(AuditReport {
         checked,
         repaired: repairs.into_iter().map(api_repair).collect(),

@@ -1,5 +1,5 @@
-//! Notices that the data directory is full, or was removed while the agent runs. Traffic goes on, but the next agent would know
-//! neither its swarm nor its endpoints.
+//! Detects that the data directory is full or was removed while the agent is running. Traffic continues, but the next
+//! agent would have neither its swarm state nor its endpoints.
 
 use std::{
     future::pending,
@@ -11,7 +11,7 @@ use overlay_model::chain;
 use tokio::time::sleep;
 use tracing::error;
 
-/// The lock file of the data directory. That of the run directory has another name, because both may be one directory.
+/// The data directory's lock file. Its name differs from the run directory's, because both may be the same directory.
 pub(crate) const DATA_LOCK: &str = "data.lock";
 
 /// Whether the directory still has the running agent's lock.
@@ -19,22 +19,22 @@ pub(crate) fn is_there(data_dir: &Path) -> bool {
     data_dir.join(DATA_LOCK).exists()
 }
 
-/// Why the directory takes no write at this moment.
+/// Why the directory is not writable, if it is not.
 pub(crate) fn fault(data_dir: &Path) -> Option<String> {
     overlay_files::probe(data_dir)
         .err()
         .map(|error| chain(&error))
 }
 
-/// Logs an error when the directory is gone. Looks once in each interval; never ends.
+/// Checks once per interval, and logs an error when the directory is gone. Never returns.
 pub(crate) async fn watch(data_dir: PathBuf, interval: Duration) {
     while is_there(&data_dir) {
         sleep(interval).await;
     }
     error!(
         directory = %data_dir.display(),
-        "the data directory was removed: after a restart this host would have lost its swarm and its endpoints; \
-         `overlay doctor` says what to do"
+        "the data directory was removed; this node will lose its endpoints and any swarm membership when the agent \
+         restarts; run `overlay doctor` for recovery steps"
     );
     pending::<()>().await;
 }

@@ -1,7 +1,6 @@
-//! Sampled drops, from the ring buffer to clients that monitor.
+//! Forwards sampled drops from the ring buffer to `overlay monitor` clients.
 //!
-//! Input: the ring buffer. Output: a broadcast channel, which drops what a slow listener does not
-//! take. Ends when the ring buffer fails.
+//! The broadcast channel discards events that a slow subscriber does not read. The task ends if the ring buffer fails.
 
 use std::{io, sync::Arc};
 
@@ -14,11 +13,11 @@ use tracing::debug;
 
 use crate::shared::Shared;
 
-/// Events that may wait for a slow listener.
+/// The number of events buffered for a slow subscriber.
 pub(crate) const BACKLOG: usize = 4096;
 
-/// Forwards drops. Reads them also without listeners: a full ring buffer would count them as lost.
-pub(crate) async fn report(
+/// Reads drops even without subscribers, because a full ring buffer would count them as lost.
+pub(super) async fn report(
     mut drops: DropEvents,
     events: broadcast::Sender<Event>,
     shared: Arc<Shared>,
@@ -26,7 +25,7 @@ pub(crate) async fn report(
     loop {
         let drop = drops.next().await?;
         if events.receiver_count() > 0 && events.send(api_event(&drop, &shared)).is_err() {
-            debug!("the last listener went just now");
+            debug!("the last event subscriber disconnected");
         }
     }
 }
@@ -66,7 +65,7 @@ fn services(drop: &DropEvent, shared: &Shared) -> Vec<String> {
     let ends = [drop.source, drop.destination].into_iter().flatten();
     let services = ends.filter_map(|address| {
         let place = Place { vni: vni?, address };
-        // Also a task that takes no connections now.
+        // This also finds a task that is not accepting connections.
         let task = shared.directory().at(place).and_then(|found| found.service);
         shared.names.service(place, task)
     });

@@ -6,25 +6,32 @@ use std::{future::pending, time::Duration};
 
 use overlay_datapath::control::DriftReport;
 use overlay_kernel::netlink::TableWatcher;
+use overlay_model::chain;
 use tokio::{sync::mpsc, time::sleep};
 use tracing::debug;
 
 use crate::{owner, owner::Command, plumbing::RULES_TABLE};
 
-/// Programs that replace all rules delete the old ones first. They may take this long.
+/// How long to wait for a program that replaces all rules, which deletes the old ones first.
 const DEBOUNCE: Duration = Duration::from_millis(300);
 
-/// Has the owner repair what is missing.
-pub(crate) async fn watch(commands: mpsc::Sender<Command>) {
+/// Asks the owner to repair the rules whenever they are deleted.
+pub(super) async fn watch(commands: mpsc::Sender<Command>) {
     let watcher = TableWatcher::open(RULES_TABLE).inspect_err(|error| {
-        debug!(%error, "deleted nftables rules are only seen by audits");
+        debug!(
+            error = chain(error),
+            "could not watch nftables; deleted rules will only be restored by audits"
+        );
     });
     let Ok(mut watcher) = watcher else {
         return pending().await;
     };
     loop {
         if let Err(error) = watcher.deleted().await {
-            debug!(%error, "deleted nftables rules are only seen by audits from now on");
+            debug!(
+                error = chain(&error),
+                "stopped watching nftables; deleted rules will only be restored by audits"
+            );
             return pending().await;
         }
         sleep(DEBOUNCE).await;

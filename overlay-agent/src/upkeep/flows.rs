@@ -15,7 +15,7 @@ const MAX_INTERVAL: Duration = Duration::from_secs(10);
 const MIN_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Sweeps until it is cancelled.
-pub(crate) async fn sweep_regularly(shared: Arc<Shared>) -> Result<(), DataPlaneError> {
+pub(super) async fn sweep_periodically(shared: Arc<Shared>) -> Result<(), DataPlaneError> {
     let timeouts = shared.settings.services.timeouts;
     let interval = (timeouts.shortest() / 2).clamp(MIN_INTERVAL, MAX_INTERVAL);
     let mut flows = Flows::open(&shared.pins, shared.settings.limits.flows)?;
@@ -37,13 +37,13 @@ fn record(shared: &Shared, sweep: Result<Sweep, bpf::Error>) {
             if sweep.evicted > 0 {
                 warn!(
                     entries = sweep.evicted,
-                    "the table of flows was full; the oldest made room"
+                    "the flow table was full; evicted the oldest flows"
                 );
             }
             shared.flows.note(&sweep);
         }
         Err(error) => {
-            error!(error = chain(&error), "old flows could not be taken away");
+            error!(error = chain(&error), "could not remove expired flows");
         }
     }
 }

@@ -1,6 +1,6 @@
 //! Starts the owner, and the tasks that keep the data plane in order while it runs.
 //!
-//! | task | takes | gives |
+//! | task | input | output |
 //! |---|---|---|
 //! | `netlink` | notifications about links, addresses, routes and xfrm policies | commands to the owner |
 //! | `firewall` | notifications about nftables | repairs |
@@ -38,10 +38,10 @@ use crate::{
     supervisor::{Supervisor, TaskError},
 };
 
-/// Commands that may wait for the owner; beyond that, senders wait.
+/// Capacity of the owner's command queue; senders wait when it is full.
 const QUEUED_COMMANDS: usize = 256;
 
-/// Starts the data plane. When its tasks end, everything in the kernel stays.
+/// Starts the data plane. The kernel state is left in place when its tasks end.
 pub(crate) async fn start(
     settings: Settings,
     plan: Plan,
@@ -49,7 +49,7 @@ pub(crate) async fn start(
     events: broadcast::Sender<Event>,
     tasks: &mut Supervisor,
 ) -> Result<(Arc<Shared>, mpsc::Sender<Command>), DataPlaneError> {
-    // Before the present state is read, so that no later change is missed.
+    // Subscribe before reading the current state, so that no change is missed.
     let watcher = Watcher::open()?;
     let policies = netlink::policies();
     let interval = settings.audit_interval;
@@ -74,14 +74,14 @@ pub(crate) async fn start(
     tasks.spawn("firewall", firewall::watch(commands()));
     tasks.spawn(
         "audit",
-        audit::audit_regularly(interval, commands(), shared()),
+        audit::audit_periodically(interval, commands(), shared()),
     );
-    tasks.spawn("flows", flows::sweep_regularly(shared()));
+    tasks.spawn("flows", flows::sweep_periodically(shared()));
     tasks.spawn(
         "sockets",
         sockets::terminate_sockets(gone_backends, shared()),
     );
     tasks.spawn("drops", drops::report(ring, events, shared()));
-    tasks.spawn("DNS", dns::answer(shared()));
+    tasks.spawn("DNS", dns::run(shared()));
     Ok((state, sender))
 }

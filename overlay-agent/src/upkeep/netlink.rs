@@ -1,4 +1,4 @@
-//! Follows changes of the host's network by others.
+//! Watches for changes that other programs make to the host's network.
 //!
 //! Input: netlink notifications. Output: commands to the owner. Ends when the owner does.
 
@@ -9,6 +9,7 @@ use overlay_kernel::{
     netlink::{Change, Error, Watcher},
     xfrm::Monitor,
 };
+use overlay_model::chain;
 use tokio::{sync::mpsc, time::Instant};
 use tracing::warn;
 
@@ -18,7 +19,7 @@ use crate::{owner::Command, plumbing::is_our_name, shared::Shared};
 const DEBOUNCE: Duration = Duration::from_millis(200);
 
 /// Reports to the owner which devices are gone, and when the underlay may have changed.
-pub(crate) async fn watch(
+pub(super) async fn watch(
     mut watcher: Watcher,
     mut policies: Option<Monitor>,
     commands: mpsc::Sender<Command>,
@@ -56,12 +57,12 @@ pub(crate) async fn watch(
 }
 
 /// Subscribes to changes of the xfrm policies, if the kernel can report them.
-pub(crate) fn policies() -> Option<Monitor> {
+pub(super) fn policies() -> Option<Monitor> {
     match Monitor::of_policies() {
         Ok(monitor) => Some(monitor),
         Err(error) if error.is_unsupported() => None,
         Err(error) => {
-            warn_of_silence(&error);
+            warn_unwatched(&error);
             None
         }
     }
@@ -72,15 +73,15 @@ async fn changed(policies: &mut Option<Monitor>) {
         return std::future::pending().await;
     };
     if let Err(error) = monitor.changed().await {
-        warn_of_silence(&error);
+        warn_unwatched(&error);
         *policies = None;
     }
 }
 
-fn warn_of_silence(error: &(dyn std::error::Error + 'static)) {
+fn warn_unwatched(error: &(dyn std::error::Error + 'static)) {
     warn!(
-        error,
-        "changes of the host's IPsec policies take effect at the next audit only"
+        error = chain(error),
+        "could not watch the host's IPsec policies; changes will only take effect at the next audit"
     );
 }
 
@@ -110,7 +111,7 @@ fn read(change: Change, shared: &Shared) -> Reaction {
         },
         Change::NeighbourChanged { .. } => Reaction::default(),
         Change::Overrun => {
-            warn!("the kernel's news came too fast; looking at everything");
+            warn!("netlink notifications were lost; rescanning interfaces and routes");
             Reaction {
                 command: Some(Command::Sweep),
                 may_concern_the_underlay: true,
@@ -119,7 +120,7 @@ fn read(change: Change, shared: &Shared) -> Reaction {
     }
 }
 
-/// Whether an agent made this interface, or it is gone again. There may be thousands of them.
+/// Whether an agent created this interface, or it no longer exists. There may be thousands of them.
 fn is_ours(ifindex: u32) -> bool {
     if_indextoname(ifindex).map_or(true, |name| name.to_str().is_ok_and(is_our_name))
 }
@@ -129,7 +130,7 @@ fn underlay_devices(shared: &Shared) -> BTreeSet<u32> {
         .summary()
         .underlay_routes
         .values()
-        .map(|way| way.ifindex)
+        .map(|route| route.ifindex)
         .collect()
 }
 

@@ -1,6 +1,6 @@
-//! Terminates sockets whose backend task is gone. A socket that was redirected to a task at `connect` has no flow
-//! that could be cut, and a connection whose packets are balanced notices the end only when it sends: both would
-//! hang. Other sockets stay: a client that uses a task's own address has not asked for a service.
+//! Terminates sockets whose backend task is gone. A socket that was redirected to a task at `connect` has no flow to
+//! remove, and a connection that is balanced per packet only notices when it next sends, so both would hang. Other
+//! sockets are left alone: a client that uses a task's own address did not connect to a service.
 //!
 //! Input: [`GoneBackends`], until the data plane ends. Output: none; failures are logged.
 
@@ -25,12 +25,12 @@ use tracing::{debug, trace, warn};
 use crate::shared::Shared;
 
 /// Backends whose task is gone: their numbers and networks.
-pub(crate) type GoneBackends = BTreeMap<u32, Vni>;
+pub(super) type GoneBackends = BTreeMap<u32, Vni>;
 
 /// Protocol number of TCP (IANA).
 const TCP: u8 = 6;
 
-/// Time to a second search: a socket may connect to a backend while the tables change.
+/// Delay before a second search: a socket may connect to a backend while the maps are being updated.
 const RECHECK_DELAY: Duration = Duration::from_millis(500);
 
 /// Messages that are handled together, so that each namespace is entered once for a service with many tasks.
@@ -39,16 +39,16 @@ const BATCH_SIZE: usize = 1024;
 /// Namespaces of containers to search, with the paths by which they were attached.
 type Namespaces = BTreeMap<NamespaceId, PathBuf>;
 
-/// Forwards which backends have ended. Flows stay in the tables: the programs see at the next packet that the backend
-/// is gone.
+/// Forwards removed backends to [`terminate_sockets`]. Their flows stay in the maps: the programs see at the next
+/// packet that the backend is gone.
 #[derive(Debug)]
-pub(crate) struct SocketTerminator {
+pub(super) struct SocketTerminator {
     gone_backends: mpsc::UnboundedSender<GoneBackends>,
 }
 
 impl SocketTerminator {
     /// Sends to [`terminate_sockets`].
-    pub(crate) fn new(gone_backends: mpsc::UnboundedSender<GoneBackends>) -> Self {
+    pub(super) fn new(gone_backends: mpsc::UnboundedSender<GoneBackends>) -> Self {
         Self { gone_backends }
     }
 }
@@ -56,17 +56,17 @@ impl SocketTerminator {
 impl BackendCleanup for SocketTerminator {
     fn ended(&mut self, backends: &[Ended]) {
         let gone = backends.iter().map(|Ended { id, was }| {
-            debug!(backend = id.0, service = was.service, "ended");
+            debug!(backend = id.0, service = was.service, "backend removed");
             (id.0, was.place.vni)
         });
         if self.gone_backends.send(gone.collect()).is_err() {
-            trace!("nobody ends sockets any more");
+            trace!("the socket cleanup task has stopped");
         }
     }
 }
 
 /// Terminates the sockets of these backends. Ends when all senders are gone.
-pub(crate) async fn terminate_sockets(
+pub(super) async fn terminate_sockets(
     mut gone_backends: mpsc::UnboundedReceiver<GoneBackends>,
     shared: Arc<Shared>,
 ) {
@@ -109,18 +109,21 @@ async fn terminate(gone: GoneBackends, shared: &Arc<Shared>) {
                             + terminate_in_host(filter)
                     })
                     .sum();
-                debug!(count, took = ?started.elapsed(), "ended sockets whose task is gone");
+                debug!(count, took = ?started.elapsed(), "closed sockets connected to removed tasks");
             }
             Err(error) => {
                 warn!(
                     error = chain(&error),
-                    "sockets of clients of a task that is gone may hang"
+                    "could not find the sockets connected to a removed task; its clients may hang"
                 );
             }
         }
     });
     if let Err(error) = ended.await {
-        warn!(%error, "sockets of clients of a task that is gone may hang");
+        warn!(
+            error = chain(&error),
+            "could not close the sockets connected to a removed task; its clients may hang"
+        );
     }
 }
 
@@ -128,14 +131,14 @@ async fn terminate(gone: GoneBackends, shared: &Arc<Shared>) {
 #[derive(Debug, Default)]
 struct SocketFilter {
     /// Sockets that were redirected to a task: cookie and peer address.
-    led: BTreeSet<(u64, SocketAddr)>,
+    redirected: BTreeSet<(u64, SocketAddr)>,
     /// Connections whose packets were redirected: addresses of client and service.
     clients: BTreeSet<(SocketAddr, SocketAddr)>,
 }
 
 impl SocketFilter {
-    fn add_led(&mut self, socket: &RedirectedSocket) {
-        self.led.insert((socket.cookie, socket.peer));
+    fn add_redirected(&mut self, socket: &RedirectedSocket) {
+        self.redirected.insert((socket.cookie, socket.peer));
     }
 
     /// The next UDP datagram gets another task anyway.
@@ -146,7 +149,7 @@ impl SocketFilter {
     }
 
     fn matches(&self, socket: &Conversation) -> bool {
-        self.led.contains(&(socket.cookie, socket.peer))
+        self.redirected.contains(&(socket.cookie, socket.peer))
             || (socket.transport == Transport::Tcp
                 && self.clients.contains(&(socket.local, socket.peer)))
     }
@@ -157,7 +160,7 @@ fn find(shared: &Shared, gone: &GoneBackends) -> Result<BTreeMap<Vni, SocketFilt
     let mut found: BTreeMap<Vni, SocketFilter> = BTreeMap::new();
     for socket in RedirectedSockets::open(&shared.pins)?.redirected_to(&numbers)? {
         if let Some(vni) = gone.get(&socket.backend) {
-            found.entry(*vni).or_default().add_led(&socket);
+            found.entry(*vni).or_default().add_redirected(&socket);
         }
     }
     let flows = Flows::open(&shared.pins, shared.settings.limits.flows)?;
@@ -178,7 +181,8 @@ fn namespaces(shared: &Shared, vni: Vni, filter: &SocketFilter) -> Namespaces {
     let attachments = directory.iter().filter(|attachment| attachment.vni == vni);
     attachments
         .filter(|attachment| {
-            !filter.led.is_empty() || attachment.addresses().any(|own| clients.contains(&own))
+            !filter.redirected.is_empty()
+                || attachment.addresses().any(|own| clients.contains(&own))
         })
         .map(|attachment| (attachment.namespace, attachment.netns.clone()))
         .collect()
@@ -197,7 +201,7 @@ fn terminate_in(namespaces: &Namespaces, filter: &SocketFilter) -> usize {
 
 /// The same in the host's namespace, where only sockets are redirected, not packets.
 fn terminate_in_host(filter: &SocketFilter) -> usize {
-    if filter.led.is_empty() {
+    if filter.redirected.is_empty() {
         return 0;
     }
     let ended = SocketDiagnosis::open()
@@ -219,7 +223,7 @@ fn count_or_log(ended: Result<usize, Error>) -> usize {
         if !error.is_unsupported() {
             warn!(
                 error = chain(&error),
-                "sockets of a task that is gone may hang"
+                "could not close the sockets connected to a removed task; its clients may hang"
             );
         }
         0
@@ -253,9 +257,9 @@ mod tests {
     }
 
     #[test]
-    fn a_led_socket_ends_and_others_that_talk_to_the_same_task_do_not() {
+    fn only_the_redirected_socket_of_a_task_is_terminated() {
         let mut filter = SocketFilter::default();
-        filter.add_led(&RedirectedSocket {
+        filter.add_redirected(&RedirectedSocket {
             cookie: COOKIE,
             peer: at("10.1.0.7:80"),
             backend: 1,

@@ -1,6 +1,6 @@
-//! Chooses the addresses of a new endpoint. Pure: reads its inputs only.
+//! Chooses the addresses of a new endpoint, without side effects.
 
-mod resting;
+mod cooldown;
 #[cfg(test)]
 mod tests;
 
@@ -10,32 +10,31 @@ use ipnet::IpNet;
 use overlay_api::ApiError;
 use overlay_model::{Desired, Network, Node, Place};
 
-pub(crate) use self::resting::{Resting, now};
+pub(super) use self::cooldown::{Cooldown, now};
 use crate::shared::Directory;
 
-/// Everything that decides about a network's addresses.
+/// The inputs for choosing an address in a network.
 #[derive(Clone, Copy)]
-pub(crate) struct Addresses<'a> {
+pub(super) struct Addresses<'a> {
     /// Nodes with their blocks and single addresses.
-    pub(crate) desired: &'a Desired,
-    /// The network.
-    pub(crate) network: &'a Network,
+    pub(super) desired: &'a Desired,
+    pub(super) network: &'a Network,
     /// The endpoints of this node.
-    pub(crate) directory: &'a Directory,
+    pub(super) directory: &'a Directory,
     /// Finds the node that has a single address, outside its blocks.
-    pub(crate) listed_at: &'a dyn Fn(Place) -> Option<&'a Node>,
+    pub(super) listed_at: &'a dyn Fn(Place) -> Option<&'a Node>,
     /// The source of its blocks.
-    pub(crate) origin: Origin,
-    /// Addresses that endpoints here had until recently.
-    pub(crate) resting: &'a Resting,
-    /// The time, seconds since 1970.
-    pub(crate) now: u64,
+    pub(super) origin: Origin,
+    /// Recently freed addresses.
+    pub(super) cooldown: &'a Cooldown,
+    /// Unix time in seconds.
+    pub(super) now: u64,
 }
 
 /// The source of a node's blocks.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(crate) enum Origin {
-    /// The configuration: there are no more blocks.
+pub(super) enum Origin {
+    /// The configuration file; no more blocks can be added at run time.
     File,
     /// The managers, which may lease more.
     Managers,
@@ -54,21 +53,15 @@ const MANY_SPARE: u128 = 512;
 pub(crate) enum NoAddress {
     /// This node needs another lease first.
     NeedsLease(LeaseRequest),
-    /// Every free address was in use until recently: another lease would be better.
+    /// Every free address is in cooldown, so another lease is preferable.
     WantsLease(LeaseRequest),
-    /// The request is refused.
     Refused(ApiError),
 }
 
 /// A request for a lease from the managers.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum LeaseRequest {
-    /// Any address of a family.
-    Any {
-        /// IPv4 or IPv6.
-        is_ipv4: bool,
-    },
-    /// This one.
+    Any { is_ipv4: bool },
     Exact(IpAddr),
 }
 
@@ -81,13 +74,8 @@ impl From<ApiError> for NoAddress {
 /// One address that is to be reserved.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum AddressRequest {
-    /// This one.
     Exact(IpAddr),
-    /// Any free one of a family.
-    Any {
-        /// IPv4 or IPv6.
-        is_ipv4: bool,
-    },
+    Any { is_ipv4: bool },
 }
 
 /// The addresses of an endpoint, with the prefix lengths of their subnets.
@@ -114,9 +102,9 @@ impl Chosen {
 }
 
 impl<'a> Addresses<'a> {
-    /// Takes the requested addresses, and for every other family a free one of this node's blocks. A family
-    /// in which this node has no block and gets none is left out.
-    pub(crate) fn choose(&self, requested: &[IpAddr]) -> Result<Chosen, NoAddress> {
+    /// Uses the requested addresses, and picks a free address from this node's blocks for each other family. Skips a
+    /// family in which this node has no block and cannot lease one.
+    pub(super) fn choose(&self, requested: &[IpAddr]) -> Result<Chosen, NoAddress> {
         let mut chosen = Chosen::default();
         for address in requested {
             let has_family = requested
@@ -124,10 +112,10 @@ impl<'a> Addresses<'a> {
                 .filter(|other| other.is_ipv4() == address.is_ipv4());
             if has_family.count() > 1 {
                 return Err(ApiError::bad_request(format!(
-                    "more than one address of a family was asked for: {}",
+                    "more than one address requested in the same IP family: {}",
                     list(requested)
                 ))
-                .with_help("an endpoint has at most one IPv4 and one IPv6 address in a network")
+                .with_help("an endpoint can have at most one IPv4 and one IPv6 address per network")
                 .into());
             }
             let subnet = self.check(*address)?;
@@ -149,7 +137,7 @@ impl<'a> Addresses<'a> {
     }
 
     /// One address with the prefix length of its subnet.
-    pub(crate) fn choose_one(&self, requested: AddressRequest) -> Result<IpNet, NoAddress> {
+    pub(super) fn choose_one(&self, requested: AddressRequest) -> Result<IpNet, NoAddress> {
         let address = match requested {
             AddressRequest::Exact(address) => address,
             AddressRequest::Any { is_ipv4 } => {
@@ -161,14 +149,17 @@ impl<'a> Addresses<'a> {
         chosen.map_err(|error| ApiError::internal(&error).into())
     }
 
-    /// The subnet of an address that an endpoint of this node may have.
+    /// Checks that an endpoint of this node may use an address, and returns its subnet.
     fn check(&self, address: IpAddr) -> Result<IpNet, NoAddress> {
         let Network { name, vni, .. } = self.network;
         let Some(subnet) = self.network.subnet_of(address) else {
             return Err(ApiError::bad_request(format!(
-                "{address} is in no subnet of network {name}"
+                "{address} is not in any subnet of network {name}"
             ))
-            .with_help(format!("its subnets are {}", list(&self.network.subnets)))
+            .with_help(format!(
+                "choose an address in {}",
+                list(&self.network.subnets)
+            ))
             .into());
         };
         if let Some(what) = self.reserved(address, subnet) {
@@ -181,7 +172,7 @@ impl<'a> Addresses<'a> {
         let place = Place { vni: *vni, address };
         if let Some(other) = self.directory.at(place) {
             return Err(ApiError::conflict(format!(
-                "{address} is taken by endpoint {} in network {name}",
+                "{address} is in use by endpoint {} in network {name}",
                 other.name
             ))
             .with_help("choose another address, or detach that endpoint first")
@@ -197,35 +188,35 @@ impl<'a> Addresses<'a> {
                 "{address} belongs to node {} in network {name}",
                 node.name
             ))
-            .with_help("attach there, or choose an address of this node's own blocks")
+            .with_help("attach on that node, or choose an address from this node's blocks")
             .into()),
             None => Err(ApiError::conflict(format!(
-                "{address} is in no node's block of network {name}, so no other node would find it"
+                "{address} is not in any node's address block in network {name}, so other nodes could not reach it"
             ))
             .with_help(
-                "choose an address of this node's own blocks, or give it a block around this one",
+                "choose an address from this node's blocks, or assign this node a block that contains the address",
             )
             .into()),
         }
     }
 
-    /// The lowest free address that nobody had until recently, otherwise the one that has been free for longest.
+    /// The lowest free address that is not in cooldown, or else the one that has been free the longest.
     fn free(&self, is_ipv4: bool) -> Result<Option<IpAddr>, NoAddress> {
         let blocks: Vec<IpNet> = self.own_blocks(is_ipv4).collect();
-        let mut resting: Vec<(u64, IpAddr)> = Vec::new();
+        let mut cooldown: Vec<(u64, IpAddr)> = Vec::new();
         for block in &blocks {
             for address in self.untaken(*block) {
                 let place = self.place(address);
-                if let Some(since) = self.resting.since(place, self.now) {
-                    resting.push((since, address));
+                if let Some(since) = self.cooldown.since(place, self.now) {
+                    cooldown.push((since, address));
                 } else if self.is_usable(address) {
                     return Ok(Some(address));
                 }
             }
         }
-        resting.sort_unstable();
-        let mut resting = resting.into_iter().map(|(_, address)| address);
-        let longest = resting.find(|address| self.is_usable(*address));
+        cooldown.sort_unstable();
+        let mut cooldown = cooldown.into_iter().map(|(_, address)| address);
+        let longest = cooldown.find(|address| self.is_usable(*address));
         let request = LeaseRequest::Any { is_ipv4 };
         match longest {
             Some(_) if self.origin == Origin::Managers && self.may_spare(&blocks, is_ipv4) => {
@@ -247,22 +238,22 @@ impl<'a> Addresses<'a> {
         }
         let name = &self.network.name;
         Err(ApiError::conflict(format!(
-            "every address of this node's blocks in network {name} is taken: {}",
+            "no free addresses left in this node's blocks in network {name}: {}",
             list(&blocks)
         ))
-        .with_help("detach endpoints, or give this node another block")
+        .with_help("detach unused endpoints, or assign this node another block")
         .into())
     }
 
-    /// Whether this node may lease more addresses of a family than it needs, so that those in `blocks` can rest. Half of
-    /// the network stays for nodes that need more.
+    /// Whether this node may lease more addresses than it needs, so that those in `blocks` can finish their cooldown.
+    /// Half of the network is left for nodes that need more.
     fn may_spare(&self, blocks: &[IpNet], is_ipv4: bool) -> bool {
         let vni = self.network.vni;
         let sum = |nets: &mut dyn Iterator<Item = &IpNet>| {
             let nets = nets.filter(|net| net.addr().is_ipv4() == is_ipv4);
             nets.map(|net| size(*net)).fold(0, u128::saturating_add)
         };
-        let room = sum(&mut self.network.subnets.iter());
+        let capacity = sum(&mut self.network.subnets.iter());
         let nodes = self.desired.nodes.iter();
         let leased = sum(&mut nodes.filter_map(|node| node.blocks.get(&vni)).flatten());
         let taken = |block: &IpNet| {
@@ -273,11 +264,12 @@ impl<'a> Addresses<'a> {
         };
         let used: u128 = blocks.iter().map(taken).sum();
         let spare = sum(&mut blocks.iter()).saturating_sub(used);
-        (spare < FEW_SPARE && leased < room - room / 8) || (spare < MANY_SPARE && leased < room / 2)
+        (spare < FEW_SPARE && leased < capacity - capacity / 8)
+            || (spare < MANY_SPARE && leased < capacity / 2)
     }
 
-    /// Addresses of a block that no endpoint here has. Walks along the taken ones: the cost grows with endpoints, not with
-    /// the size of the block.
+    /// The addresses of a block that no local endpoint uses. The cost grows with the number of endpoints, not with the
+    /// size of the block.
     fn untaken(&self, block: IpNet) -> impl Iterator<Item = IpAddr> + '_ {
         let vni = self.network.vni;
         let mut taken = self
@@ -325,7 +317,7 @@ impl<'a> Addresses<'a> {
         Some(owners.max_by_key(|(length, _)| *length)?.1)
     }
 
-    /// Why no endpoint may have an address, if so.
+    /// Describes the address if it is reserved for the network itself.
     fn reserved(&self, address: IpAddr, subnet: IpNet) -> Option<&'static str> {
         if self.network.gateways.contains(&address) {
             return Some("the gateway");
@@ -346,8 +338,8 @@ impl<'a> Addresses<'a> {
         let name = &self.network.name;
         ApiError::conflict(format!("this node has no address block in network {name}")).with_help(
             format!(
-                "add one under cluster.nodes, node {}, blocks, {name}; or ask for an address with --ip",
-                self.desired.this_node().map_or("this one", |node| node.name.as_str())
+                "add a block for {name} to the entry for {} under cluster.nodes, or request an address with --ip",
+                self.desired.this_node().map_or("this node", |node| node.name.as_str())
             ),
         )
     }

@@ -14,11 +14,11 @@ fn choose(
     directory: &Directory,
     requested: &[&str],
 ) -> Result<Chosen, ApiError> {
-    choose_beside(&BTreeMap::new(), desired, directory, requested)
+    choose_with_listed(&BTreeMap::new(), desired, directory, requested)
 }
 
 /// `listed` are single addresses, each with the position of its node.
-fn choose_beside(
+fn choose_with_listed(
     listed: &BTreeMap<IpAddr, usize>,
     desired: &Desired,
     directory: &Directory,
@@ -40,15 +40,15 @@ fn choose_from(
     directory: &Directory,
     requested: &[&str],
 ) -> Result<Chosen, NoAddress> {
-    let resting = Resting::default();
-    choose_rested(origin, listed, desired, (directory, &resting), requested)
+    let cooldown = Cooldown::default();
+    choose_with_cooldown(origin, listed, desired, (directory, &cooldown), requested)
 }
 
-fn choose_rested(
+fn choose_with_cooldown(
     origin: Origin,
     listed: &BTreeMap<IpAddr, usize>,
     desired: &Desired,
-    (directory, resting): (&Directory, &Resting),
+    (directory, cooldown): (&Directory, &Cooldown),
     requested: &[&str],
 ) -> Result<Chosen, NoAddress> {
     let listed_at = |place: Place| Some(&desired.nodes[*listed.get(&place.address)?]);
@@ -58,7 +58,7 @@ fn choose_rested(
         directory,
         listed_at: &listed_at,
         origin,
-        resting,
+        cooldown,
         now: now(),
     };
     let requested: Vec<IpAddr> = requested.iter().map(|address| ip(address)).collect();
@@ -117,16 +117,20 @@ fn impossible_requests_are_refused_by_name() {
     let listed = BTreeMap::from([(ip("10.1.0.4"), 1)]);
 
     for (address, kind, message) in [
-        ("10.2.0.5", ErrorKind::BadRequest, "in no subnet"),
+        ("10.2.0.5", ErrorKind::BadRequest, "not in any subnet"),
         ("10.1.0.1", ErrorKind::Conflict, "the gateway"),
         ("10.1.0.0", ErrorKind::Conflict, "the network address"),
         ("10.1.0.255", ErrorKind::Conflict, "the broadcast address"),
-        ("10.1.0.2", ErrorKind::Conflict, "taken by endpoint c1"),
+        ("10.1.0.2", ErrorKind::Conflict, "in use by endpoint c1"),
         ("10.1.0.70", ErrorKind::Conflict, "belongs to node b"),
         ("10.1.0.4", ErrorKind::Conflict, "belongs to node b"),
-        ("10.1.0.200", ErrorKind::Conflict, "in no node's block"),
+        (
+            "10.1.0.200",
+            ErrorKind::Conflict,
+            "not in any node's address block",
+        ),
     ] {
-        let error = choose_beside(&listed, &desired, &directory, &[address]).unwrap_err();
+        let error = choose_with_listed(&listed, &desired, &directory, &[address]).unwrap_err();
         assert_eq!(error.kind, kind, "{address}: {error}");
         assert!(error.error.contains(message), "{address}: {error}");
         assert!(error.help.is_some(), "{address}");
@@ -138,8 +142,9 @@ fn impossible_requests_are_refused_by_name() {
 #[test]
 fn an_address_listed_at_another_node_is_never_chosen_and_an_own_one_may_be_asked_for() {
     let listed = BTreeMap::from([(ip("10.1.0.2"), 1), (ip("10.1.0.201"), 0)]);
-    let choose =
-        |requested: &[&str]| choose_beside(&listed, &desired(), &Directory::default(), requested);
+    let choose = |requested: &[&str]| {
+        choose_with_listed(&listed, &desired(), &Directory::default(), requested)
+    };
 
     assert_eq!(v4(choose(&[])), "10.1.0.3");
     assert_eq!(v4(choose(&["10.1.0.201"])), "10.1.0.201");
@@ -206,14 +211,15 @@ fn a_single_address_that_another_node_has_inside_our_block_is_not_given_away() {
 #[test]
 fn an_address_that_an_endpoint_had_is_given_again_when_all_others_had_one_later() {
     let (desired, directory) = (desired(), Directory::default());
-    let mut resting = Resting::default();
+    let mut cooldown = Cooldown::default();
     let mut given = Vec::new();
     for _ in 0..7 {
-        let at = (&directory, &resting);
-        let chosen = choose_rested(Origin::File, &BTreeMap::new(), &desired, at, &[]).unwrap();
+        let at = (&directory, &cooldown);
+        let chosen =
+            choose_with_cooldown(Origin::File, &BTreeMap::new(), &desired, at, &[]).unwrap();
         let address = chosen.ipv4.unwrap().0;
         given.push(address.octets()[3]);
-        resting.begin([Place {
+        cooldown.begin([Place {
             vni: blue(),
             address: address.into(),
         }]);
@@ -221,22 +227,23 @@ fn an_address_that_an_endpoint_had_is_given_again_when_all_others_had_one_later(
 
     // With equal times, the lowest comes first.
     assert_eq!(given, [2, 3, 4, 5, 6, 7, 2]);
-    let at = (&directory, &resting);
-    let requested = choose_rested(Origin::File, &BTreeMap::new(), &desired, at, &["10.1.0.7"]);
+    let at = (&directory, &cooldown);
+    let requested =
+        choose_with_cooldown(Origin::File, &BTreeMap::new(), &desired, at, &["10.1.0.7"]);
     assert_eq!(requested.unwrap().ipv4.unwrap().0.octets()[3], 7);
 }
 
 #[test]
-fn more_is_leased_for_the_sake_of_rest_as_long_as_others_have_enough() {
+fn more_is_leased_during_cooldown_as_long_as_others_have_enough() {
     let directory = Directory::default();
-    let mut resting = Resting::default();
-    resting.begin((0..8).map(|last| Place {
+    let mut cooldown = Cooldown::default();
+    cooldown.begin((0..8).map(|last| Place {
         vni: blue(),
         address: [10, 1, 0, last].into(),
     }));
     let choose = |desired: &Desired, origin| {
-        let at = (&directory, &resting);
-        choose_rested(origin, &BTreeMap::new(), desired, at, &["fd00:1::9"])
+        let at = (&directory, &cooldown);
+        choose_with_cooldown(origin, &BTreeMap::new(), desired, at, &["fd00:1::9"])
     };
     let wants = LeaseRequest::Any { is_ipv4: true };
 

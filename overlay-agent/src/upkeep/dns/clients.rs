@@ -18,8 +18,8 @@ impl DnsClients for Containers {
     }
 }
 
-/// The container behind a transit address. It is on all networks of its namespace, in the order in which its
-/// interfaces were created, except those where it was cut off.
+/// The container behind a transit address. It is on all networks of its namespace, in the order in which its interfaces
+/// were created, except those from which it is isolated.
 pub(super) fn behind(
     directory: &Directory,
     pools: TransitPools,

@@ -1,7 +1,7 @@
 //! Reaches the resolver that a container engine such as Docker runs in a container's own namespace.
 //!
-//! It listens at 127.0.0.11, whatever attached the container to our networks. The engine leads port 53 to its real port
-//! by firewall rules, but the socket programs lead port 53 to this node's server before.
+//! It listens on 127.0.0.11, however the container was attached to our networks. The engine redirects port 53 to the
+//! resolver's real port with firewall rules, but the socket programs redirect port 53 to this node's server first.
 
 use std::{
     io,
@@ -11,13 +11,13 @@ use std::{
 
 use overlay_dns::EngineSockets;
 use overlay_kernel::netlink::Namespace;
-use overlay_model::NamespaceId;
+use overlay_model::{NamespaceId, chain};
 use tracing::debug;
 
 use super::clients::Containers;
 use crate::plumbing::socket_lists::{read, sockets};
 
-/// The address of Docker's resolver, which other engines took over.
+/// The address of Docker's resolver, which other engines have adopted.
 const ADDRESS: IpAddr = IpAddr::V4(Ipv4Addr::new(127, 0, 0, 11));
 
 const DNS_PORT: u16 = 53;
@@ -26,11 +26,11 @@ const DNS_PORT: u16 = 53;
 const LISTENING: &str = "0A";
 const UNCONNECTED: &str = "07";
 
-/// A connection within a namespace takes far less.
+/// Generous for a connection within one namespace.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl Containers {
-    /// Runs a task in a namespace, which lives on only meanwhile and as long as the sockets that the task makes.
+    /// Runs a task in a namespace. The namespace is kept alive only by the task and the sockets that it creates.
     fn run<T: Send>(
         &self,
         id: NamespaceId,
@@ -46,7 +46,9 @@ impl Containers {
             Some(path) => Namespace::find(&path, id).map_err(io::Error::other)?,
             None => None,
         };
-        let namespace = namespace.ok_or_else(|| io::Error::other("its namespace is gone"))?;
+        let namespace = namespace.ok_or_else(|| {
+            io::Error::other("the container's network namespace no longer exists")
+        })?;
         namespace.run(task).map_err(io::Error::other)?
     }
 }
@@ -55,7 +57,10 @@ impl EngineSockets for Containers {
     fn find(&self, namespace: NamespaceId) -> Option<u16> {
         let found = self.run(namespace, || Ok(port(&read("udp"), UNCONNECTED)));
         found.unwrap_or_else(|error| {
-            debug!(%error, "cannot look for a container engine's resolver");
+            debug!(
+                error = chain(&error),
+                "could not check for a container engine's resolver"
+            );
             None
         })
     }

@@ -1,14 +1,15 @@
-//! Removes files of named namespaces that outlived their endpoints, as after a restart of the machine.
+//! Removes the `resolv.conf` files of named namespaces that outlived their endpoints, for example after a reboot.
 
 use std::{collections::BTreeSet, sync::Arc};
 
 use overlay_dns::NetnsFile;
+use overlay_model::chain;
 use tracing::{info, warn};
 
 use crate::shared::Shared;
 
-/// Looks at once and then at the interval of the audits, until it is dropped.
-pub(crate) async fn remove_leftovers(shared: Arc<Shared>) {
+/// Runs immediately and then at the audit interval, until the future is dropped.
+pub(super) async fn remove_leftovers(shared: Arc<Shared>) {
     loop {
         remove(&shared);
         tokio::time::sleep(shared.settings.audit_interval).await;
@@ -16,7 +17,7 @@ pub(crate) async fn remove_leftovers(shared: Arc<Shared>) {
 }
 
 fn remove(shared: &Shared) {
-    // The files first: each is written after its endpoint was made.
+    // List the files first: each is written after its endpoint is created.
     let written = NetnsFile::all_of(&shared.settings.run_dir);
     if written.is_empty() {
         return;
@@ -29,8 +30,16 @@ fn remove(shared: &Shared) {
     for file in written.iter().filter(|file| !needed.contains(file)) {
         let path = file.path().display();
         match file.take() {
-            Ok(()) => info!(file = %path, "removed: its namespace has no endpoint"),
-            Err(error) => warn!(%error, file = %path, "could not be removed; nobody answers there"),
+            Ok(()) => {
+                info!(file = %path, "removed the resolv.conf of a namespace that has no endpoints")
+            }
+            Err(error) => {
+                warn!(
+                    error = chain(&error),
+                    file = %path,
+                    "could not remove a stale resolv.conf; DNS lookups in its namespace will fail"
+                );
+            }
         }
     }
 }

@@ -1,5 +1,5 @@
-//! The DNS server for this node's containers. In a swarm, `swarm::relay` and `swarm::watcher` fill its zone; in a static
-//! cluster, [`sync_static_zone`] does.
+//! The DNS server for this node's containers. In a swarm, `swarm::relay` and `swarm::watcher` fill its zone; in a
+//! static cluster, [`sync_static_zone`] does.
 
 mod clients;
 mod engine;
@@ -23,9 +23,8 @@ use crate::{
 
 const RESOLV_CONF: &str = "/etc/resolv.conf";
 
-/// Runs the DNS server for this node's containers, and removes files that it does not need any more, until the future is
-/// dropped.
-pub(crate) async fn answer(shared: Arc<Shared>) {
+/// Runs the DNS server and removes stale `resolv.conf` files, until the future is dropped.
+pub(super) async fn run(shared: Arc<Shared>) {
     tokio::join!(
         remove_leftovers(Arc::clone(&shared)),
         answer_queries(shared)
@@ -39,10 +38,10 @@ async fn answer_queries(shared: Arc<Shared>) {
     }
     let names = &shared.names;
     let file = Path::new(RESOLV_CONF);
-    let (servers, follower) = Servers::of_file(file, &settings.addresses, &settings.upstream);
+    let (servers, watcher) = Servers::of_file(file, &settings.addresses, &settings.upstream);
     let servers = names.servers.get_or_init(|| servers).clone();
     let containers = Arc::new(Containers(Arc::clone(&shared)));
-    let desk = Arc::new(Responder::new(
+    let responder = Arc::new(Responder::new(
         names.zone.subscribe(),
         Arc::clone(&containers) as _,
         containers,
@@ -50,31 +49,32 @@ async fn answer_queries(shared: Arc<Shared>) {
         settings.ttl_s,
         Arc::clone(&names.counters),
     ));
-    let for_containers = answer_inside(&shared, Arc::clone(&desk));
+    let for_containers = answer_inside(&shared, Arc::clone(&responder));
     let for_host = serve(
-        desk,
+        responder,
         settings.addresses.clone(),
         settings.port,
         names.listeners.clone(),
     );
-    tokio::join!(for_containers, for_host, follower.run());
+    tokio::join!(for_containers, for_host, watcher.run());
 }
 
 /// Answers containers in the DNS server's own namespace, if it has one.
-async fn answer_inside(shared: &Shared, desk: Arc<Responder>) {
+async fn answer_inside(shared: &Shared, responder: Arc<Responder>) {
     let Some(namespace) = &shared.dns_namespace else {
         return;
     };
     let namespace = Arc::clone(namespace);
     let bind_there = move |place| {
-        let bound = namespace.run(|| overlay_dns::bind(place));
-        bound.map_err(io::Error::other)?
+        namespace
+            .run(|| overlay_dns::bind(place))
+            .map_err(io::Error::other)?
     };
     let configured = shared.settings.dns.addresses.iter().copied();
     let addresses = configured.filter(|address| DNS_ADDRESSES.contains(address));
     let listeners = shared.names.inside.clone();
     serve_with(
-        desk,
+        responder,
         addresses.collect(),
         DNS_PORT,
         listeners,

@@ -94,7 +94,7 @@ async fn getent(directory: &Path, host: &str, arguments: &[&str]) -> String {
 async fn ask() {
     let (_sender, zone) = watch::channel(Arc::new(zone()));
     let counters = Arc::new(Counters::default());
-    let desk = Responder::new(
+    let responder = Responder::new(
         zone,
         Arc::new(AnyClient),
         Arc::new(NoEngine),
@@ -105,7 +105,7 @@ async fn ask() {
     let (listeners, mut open) = watch::channel(ListenerErrors::new());
     let mut tasks = JoinSet::new();
     tasks.spawn(serve(
-        Arc::new(desk),
+        Arc::new(responder),
         vec![ip("169.254.53.53")],
         53,
         listeners,
@@ -139,7 +139,7 @@ async fn ask() {
 
 #[test]
 fn glibc_finds_names_through_the_file_that_containers_get() {
-    let namespace = Namespace::create().expect("making a network namespace takes root");
+    let namespace = Namespace::create().expect("creating a network namespace requires root");
     let mut socket = Socket::open_in(&namespace).unwrap();
     socket.set_up(LOOPBACK).unwrap();
     socket

@@ -5,20 +5,17 @@ use std::{collections::BTreeMap, fmt, fs, ops::RangeInclusive, path::PathBuf};
 use overlay_kernel::netlink::{Error, Socket};
 use overlay_model::Protocol;
 
-/// TCP state `TIME_WAIT`: only the remains of an ended connection, no socket.
+/// TCP state `TIME_WAIT`: the remains of a closed connection, without a socket.
 const TIME_WAIT: &str = "06";
 
 /// The user of a port of this namespace.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub(crate) enum PortHolder {
-    /// A vxlan device.
     Device {
-        /// Its name.
         name: String,
     },
-    /// A socket.
     Process {
-        /// The process, where it can be seen.
+        /// The PID and name of the socket's process, if it is visible.
         process: Option<(u32, String)>,
     },
 }
@@ -26,18 +23,18 @@ pub(crate) enum PortHolder {
 impl fmt::Display for PortHolder {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Device { name } => write!(f, "the vxlan device {name}"),
+            Self::Device { name } => write!(f, "vxlan device {name}"),
             Self::Process {
                 process: Some((pid, name)),
             } => write!(f, "process {pid} ({name})"),
             Self::Process { process: None } => {
-                f.write_str("a socket of the kernel or of a process that cannot be seen from here")
+                f.write_str("a kernel socket or a process that is not visible to the agent")
             }
         }
     }
 }
 
-/// Finds the vxlan device, except one, or else the process with the port.
+/// Finds the vxlan device (other than `except`) or else the process that uses a UDP port.
 pub(super) fn holder(
     socket: &mut Socket,
     port: u16,
@@ -59,13 +56,12 @@ pub(super) fn holder(
     }))
 }
 
-/// The sockets of one protocol in the calling thread's namespace: their inodes by port, at any address. To read them
-/// takes long on a busy host.
+/// The socket inodes of one protocol in the calling thread's namespace, by port, for any address. Reading them is slow
+/// on a busy host.
 #[derive(Debug, Default)]
 pub(super) struct PortUsers(BTreeMap<u16, Vec<u64>>);
 
 impl PortUsers {
-    /// Reads the kernel's tables.
     pub(super) fn read(protocol: Protocol) -> Self {
         let mut users: BTreeMap<u16, Vec<u64>> = BTreeMap::new();
         for file in files(protocol) {
@@ -82,8 +78,8 @@ impl PortUsers {
         self.0.range(range).map(|(port, _)| *port)
     }
 
-    /// The user of a port that is in use, with its process if that is wanted. `None` if only ended connections are left.
-    /// Reads the tables again if they did not have the port.
+    /// The user of a port that is in use, with its process if `names_process` is set. `None` if only closed connections
+    /// are left. Rereads the tables if they did not list the port.
     pub(super) fn holder(
         &self,
         protocol: Protocol,
@@ -108,7 +104,7 @@ impl PortUsers {
     }
 }
 
-/// The kernel's tables of a protocol's sockets. That of SCTP has another format.
+/// The kernel's socket tables for a protocol. SCTP's table has a different format.
 fn files(protocol: Protocol) -> &'static [&'static str] {
     match protocol {
         Protocol::Tcp => &["tcp", "tcp6"],
@@ -117,7 +113,8 @@ fn files(protocol: Protocol) -> &'static [&'static str] {
     }
 }
 
-/// Port and inode of a socket. A line reads `sl local_address rem_address st queues timer retransmits uid timeout inode …`.
+/// Port and inode of a socket. A line reads
+/// `sl local_address rem_address st queues timer retransmits uid timeout inode …`.
 fn socket(line: &str) -> Option<(u16, u64)> {
     let fields: Vec<&str> = line.split_whitespace().collect();
     let (_, local_port) = fields.get(1)?.rsplit_once(':')?;

@@ -1,7 +1,7 @@
-//! Addresses that endpoints of this node had until recently. Clients may still use them, so others get them last.
+//! Recently freed addresses. Clients may still send to them, so they are reassigned last.
 //!
-//! A file keeps them for the next agent: one line for each endpoint's address that has become free, `VNI ADDRESS SECONDS`
-//! since 1970. A line that is damaged or lost only shortens a rest.
+//! They are saved for the next agent in a file with one line per freed address: `VNI ADDRESS UNIX_SECONDS`. A damaged
+//! or lost line only shortens a cooldown.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -11,20 +11,20 @@ use std::{
 };
 
 use overlay_cluster::state::policy;
-use overlay_model::Place;
+use overlay_model::{Place, chain};
 use tracing::warn;
 
 use crate::clock::unix_time;
 
-/// The most addresses that are remembered; the oldest are forgotten first.
-const MOST: usize = 1 << 16;
+/// The maximum number of addresses; the oldest are dropped first.
+const MAX_ADDRESSES: usize = 1 << 16;
 
-/// The file has at most this many lines for each address.
+/// The file is compacted when it exceeds this many lines per address.
 const LINES_PER_ADDRESS: usize = 4;
 
-/// The addresses, with the time at which they became free, seconds since 1970.
+/// The addresses, each with the Unix time in seconds at which it was freed.
 #[derive(Debug, Default)]
-pub(crate) struct Resting {
+pub(crate) struct Cooldown {
     since: BTreeMap<Place, u64>,
     by_age: BTreeSet<(u64, Place)>,
     log: Option<Log>,
@@ -38,27 +38,30 @@ struct Log {
     lines: usize,
 }
 
-impl Resting {
-    /// Takes over the addresses of an earlier agent.
+impl Cooldown {
+    /// Loads the addresses saved by a previous agent.
     pub(crate) fn open(path: &Path) -> Self {
-        let mut resting = Self::default();
+        let mut cooldown = Self::default();
         match overlay_files::read(path) {
             Ok(text) => {
                 let text = text.unwrap_or_default();
                 let lines = text.split(|byte| *byte == b'\n');
                 for (place, since) in lines.filter_map(read) {
-                    resting.insert(place, since);
+                    cooldown.insert(place, since);
                 }
             }
             Err(error) => {
-                warn!(%error, "addresses that were in use until recently may be given again");
+                warn!(
+                    error = chain(&error),
+                    "could not load the list of recently freed addresses; they may be reassigned early"
+                );
             }
         }
-        resting.rewrite(path);
-        resting
+        cooldown.rewrite(path);
+        cooldown
     }
 
-    /// Endpoints no longer have these addresses.
+    /// Starts the cooldown of these addresses.
     pub(crate) fn begin(&mut self, places: impl IntoIterator<Item = Place>) {
         let now = now();
         let mut lines = String::new();
@@ -73,15 +76,21 @@ impl Resting {
         };
         log.lines += count;
         if let Err(error) = log.file.write_all(lines.as_bytes()) {
-            warn!(%error, file = %log.path.display(), "a restart forgets which addresses were in use until recently");
+            warn!(
+                error = chain(&error),
+                file = %log.path.display(),
+                "could not save the list of recently freed addresses; they may be reassigned early after a restart"
+            );
             self.log = None;
-        } else if log.lines > LINES_PER_ADDRESS * self.since.len().max(MOST / LINES_PER_ADDRESS) {
+        } else if log.lines
+            > LINES_PER_ADDRESS * self.since.len().max(MAX_ADDRESSES / LINES_PER_ADDRESS)
+        {
             let path = log.path.clone();
             self.rewrite(&path);
         }
     }
 
-    /// When an address became free, if that is not long ago at the time `now`.
+    /// When an address was freed, if it is still in cooldown at `now`.
     pub(crate) fn since(&self, place: Place, now: u64) -> Option<u64> {
         let since = self.since.get(&place).copied();
         since.filter(|since| now < since.saturating_add(policy::REST))
@@ -93,14 +102,14 @@ impl Resting {
         }
         self.by_age.insert((since, place));
         while let Some((oldest, place)) = self.by_age.first().copied()
-            && (self.since.len() > MOST || oldest.saturating_add(policy::REST) <= since)
+            && (self.since.len() > MAX_ADDRESSES || oldest.saturating_add(policy::REST) <= since)
         {
             self.by_age.pop_first();
             self.since.remove(&place);
         }
     }
 
-    /// Replaces the file by one without old lines, and goes on writing there.
+    /// Compacts the file and reopens it for appending.
     fn rewrite(&mut self, path: &Path) {
         let mut lines = String::new();
         for (place, since) in &self.since {
@@ -119,14 +128,18 @@ impl Resting {
                 lines,
             }),
             Err(error) => {
-                warn!(%error, "a restart forgets which addresses were in use until recently");
+                warn!(
+                    error = chain(&error),
+                    "could not save the list of recently freed addresses; they may be reassigned early after a \
+                     restart"
+                );
                 None
             }
         };
     }
 }
 
-/// Seconds since 1970.
+/// Unix time in seconds.
 pub(crate) fn now() -> u64 {
     unix_time().as_secs()
 }
@@ -144,7 +157,7 @@ fn read(line: &[u8]) -> Option<(Place, u64)> {
         vni: vni.try_into().ok()?,
         address: fields.next()?.parse().ok()?,
     };
-    // If the clock was set back meanwhile, the rest begins again.
+    // If the clock was set back, the cooldown starts again.
     let since: u64 = fields.next()?.parse().ok()?;
     fields.next().is_none().then(|| (place, since.min(now())))
 }
@@ -164,13 +177,13 @@ mod tests {
     }
 
     #[test]
-    fn the_next_agent_lets_the_same_addresses_rest() {
+    fn the_cooldown_survives_a_restart() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("resting");
-        let mut resting = Resting::open(&path);
-        resting.begin([place(1), place(2)]);
-        resting.begin([place(1)]);
-        drop(resting);
+        let mut cooldown = Cooldown::open(&path);
+        cooldown.begin([place(1), place(2)]);
+        cooldown.begin([place(1)]);
+        drop(cooldown);
         let mut text = fs::read_to_string(&path).unwrap();
         assert_eq!(text.lines().count(), 3);
         text.push_str(
@@ -178,22 +191,26 @@ mod tests {
         );
         fs::write(&path, text).unwrap();
 
-        let resting = Resting::open(&path);
+        let cooldown = Cooldown::open(&path);
 
         let later = now() + policy::REST - 5;
-        for (last, rests) in [(1, true), (2, true), (3, false), (4, true), (9, false)] {
-            assert_eq!(resting.since(place(last), later).is_some(), rests, "{last}");
+        for (last, in_cooldown) in [(1, true), (2, true), (3, false), (4, true), (9, false)] {
+            assert_eq!(
+                cooldown.since(place(last), later).is_some(),
+                in_cooldown,
+                "{last}"
+            );
         }
-        assert_eq!(resting.since(place(1), later + 10), None);
+        assert_eq!(cooldown.since(place(1), later + 10), None);
         assert_eq!(fs::read_to_string(&path).unwrap().lines().count(), 3);
     }
 
     #[test]
-    fn without_a_file_addresses_rest_all_the_same() {
-        let mut resting = Resting::open(Path::new("/proc/none/resting"));
+    fn the_cooldown_works_without_a_file() {
+        let mut cooldown = Cooldown::open(Path::new("/proc/none/resting"));
 
-        resting.begin([place(1)]);
+        cooldown.begin([place(1)]);
 
-        assert!(resting.since(place(1), now()).is_some());
+        assert!(cooldown.since(place(1), now()).is_some());
     }
 }
