@@ -19,7 +19,6 @@ use crate::plumbing::TUNNEL_NAME;
 /// A port for looking up routes; nothing is sent.
 const DISCARD: u16 = 9;
 
-/// The addresses of a node.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(super) struct NodeAddresses {
     pub(super) listen: SocketAddr,
@@ -99,9 +98,9 @@ fn select_from(
     };
     if advertise.is_unspecified() {
         return Err(ApiError::bad_request(format!(
-            "{advertise} is no address at which other nodes could reach this one"
+            "invalid advertise address {advertise}: other nodes cannot reach this node at an unspecified address"
         ))
-        .with_help("give one of this host with --advertise-addr"));
+        .with_help("specify one of this host's addresses with --advertise-addr"));
     }
     let data_path = match (&requested.data_path, settings.data_path) {
         (Some(host), _) => resolve(host, local)?,
@@ -139,7 +138,7 @@ fn translated(
     local: &[LocalAddress],
 ) -> Result<IpAddr, ApiError> {
     let refused = |why: String, help: &str| {
-        let error = format!("this host does not have the data-path address {outside}, {why}");
+        let error = format!("data path address {outside} is not assigned to this host, {why}");
         Err(ApiError::bad_request(error).with_help(help))
     };
     let is_beside = |local: &&LocalAddress| {
@@ -148,12 +147,12 @@ fn translated(
     };
     if let Some(neighbour) = local.iter().find(is_beside) {
         let why = format!(
-            "which is in the subnet of its own {}: it is another host's",
+            "and is in the same subnet as the local address {}, so it must belong to another host",
             neighbour.address
         );
         return refused(
             why,
-            "give one of this host's addresses or interfaces with --advertise-addr or --data-path-addr",
+            "specify one of this host's addresses or interfaces with --advertise-addr or --data-path-addr",
         );
     }
     let mut usable = local
@@ -167,12 +166,12 @@ fn translated(
     match (usable.next(), usable.next()) {
         (Some(only), None) => Ok(only),
         (None, _) => refused(
-            "and no address of its own that could be translated to it".to_owned(),
-            "give an interface an address first",
+            "and the host has no address that NAT could translate to it".to_owned(),
+            "assign an IP address to an interface first",
         ),
         (Some(_), Some(_)) => refused(
-            "and several addresses of its own that could be translated to it".to_owned(),
-            "name the right one with --listen-addr",
+            "and the host has several addresses that NAT could translate to it".to_owned(),
+            "specify the local address with --listen-addr",
         ),
     }
 }
@@ -188,9 +187,9 @@ fn resolve(host: &HostAddress, local: &[LocalAddress]) -> Result<IpAddr, ApiErro
     let address = address.or_else(|| of_interface.next());
     address.map(|local| local.address).ok_or_else(|| {
         ApiError::bad_request(format!(
-            "interface {name} is not there, or has no address that other hosts can reach"
+            "interface {name} does not exist or has no address that other hosts can reach"
         ))
-        .with_help("give an address of this host")
+        .with_help("specify one of this host's addresses")
     })
 }
 
@@ -203,9 +202,9 @@ fn only_address(local: &[LocalAddress]) -> Result<IpAddr, ApiError> {
     match usable.as_slice() {
         [one] => Ok(one.address),
         [] => Err(ApiError::bad_request(
-            "could not choose an IP address to advertise: this host has none",
+            "could not choose an IP address to advertise: this host has no usable address",
         )
-        .with_help("give an interface an address first")),
+        .with_help("assign an IP address to an interface first")),
         several => {
             let list: Vec<String> = several
                 .iter()
@@ -371,7 +370,9 @@ mod tests {
         let foreign = requested(None, None, Some("192.0.2.9"));
         let error = select_from(&foreign, &settings(), None, None, &local).unwrap_err();
         assert!(
-            error.error.contains("192.0.2.9, which is in the subnet"),
+            error
+                .error
+                .contains("192.0.2.9 is not assigned to this host, and is in the same subnet"),
             "{error}"
         );
     }

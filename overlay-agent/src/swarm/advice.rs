@@ -4,19 +4,20 @@ use std::path::PathBuf;
 
 use overlay_model::{ClusterView, NodeId, Role};
 
-const RESTORE: &str = "run `overlay swarm init --restore FILE` here with a backup; without one, run `overlay swarm leave \
-                       --force` on every node, and create a new swarm";
+const RESTORE: &str = "run `overlay swarm init --restore FILE` on this node with a backup; if you have no backup, run `overlay swarm \
+     leave --force` on every node and create a new swarm";
 
 /// For a manager whose log is damaged or missing.
 pub(crate) fn lost_log(view: &ClusterView, this: NodeId) -> String {
     let members = view.members.values();
     let others = members.filter(|member| member.role == Role::Manager && member.id != this);
     if others.count() == 0 {
-        return format!("it is the only manager, so {RESTORE}");
+        return format!("this node is the only manager, so {RESTORE}");
     }
     format!(
-        "it gets a new copy by itself when enough other managers run. If they are lost or damaged too, run \
-         `overlay swarm init --force-new-cluster` on one whose log is intact. If there is none, {RESTORE}"
+        "the Raft log is restored automatically once enough other managers are running. If they are also lost or \
+         damaged, run `overlay swarm init --force-new-cluster` on a manager whose log is intact. If there is none, \
+         {RESTORE}"
     )
 }
 
@@ -24,14 +25,14 @@ pub(crate) fn lost_log(view: &ClusterView, this: NodeId) -> String {
 pub(super) fn lost_identity(name: &str, is_manager: bool) -> String {
     let join = |role| {
         format!(
-            "`overlay node rm --force {name}`; then run `overlay swarm leave --force` here, and join with the command \
-             from `overlay swarm join-token {role}`"
+            "`overlay node rm --force {name}`; then run `overlay swarm leave --force` on this node and rejoin with \
+             the command printed by `overlay swarm join-token {role}`"
         )
     };
     if is_manager {
         let join = join(Role::Manager);
         format!(
-            "on another manager, run `overlay node demote {name}` and {join}. If there is none, {RESTORE}"
+            "on another manager, run `overlay node demote {name}` and {join}. If there is no other manager, {RESTORE}"
         )
     } else {
         format!("on a manager, run {}", join(Role::Worker))
@@ -42,7 +43,7 @@ pub(super) fn lost_identity(name: &str, is_manager: bool) -> String {
 pub(super) fn kept(path: Option<PathBuf>) -> Vec<String> {
     let warn = |path: PathBuf| {
         format!(
-            "this host's earlier state as a manager was moved to {}; it holds the keys of its swarm, so delete it when \
+            "this host's previous manager state was moved to {}; it contains that swarm's keys, so delete it when \
              you no longer need it",
             path.display()
         )

@@ -21,14 +21,13 @@ impl Access {
             manager.known_backup().ok_or_else(refusals::no_leader)
         } else {
             Err(refused.with_help(
-                "without a leader nobody knows what the newest state is; `overlay swarm backup --force` takes what this \
-                 manager knows",
+                "the latest state cannot be determined without a leader; run `overlay swarm backup --force` to back \
+                 up this manager's local state",
             ))
         }
     }
 }
 
-/// The content of a backup, in numbers.
 pub(crate) fn content(backup: &Backup) -> BackupContent {
     let [nodes, networks, services] = backup.counts().map(|count| count as u64);
     BackupContent {

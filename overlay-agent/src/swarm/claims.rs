@@ -51,7 +51,8 @@ pub(crate) fn unannounced_aliases(endpoint: &Attachment) -> Option<String> {
     let left_out = &endpoint.aliases[announced_aliases(endpoint)..];
     (!left_out.is_empty()).then(|| {
         format!(
-            "the names of {} are too long together, so other nodes do not know these: {}; use fewer or shorter aliases",
+            "the name and aliases of {} exceed the total length limit, so other nodes cannot resolve these aliases: \
+             {}; use fewer or shorter aliases",
             endpoint.name,
             left_out.join(", ")
         )
@@ -67,7 +68,7 @@ fn index(cluster: &Cluster, endpoint: &Attachment, place: Place, before: Option<
         (None, None) => {
             warn!(
                 endpoint = endpoint.name,
-                "its address is in no lease of this node any more"
+                "the endpoint's address is no longer leased to this node"
             );
             0
         }

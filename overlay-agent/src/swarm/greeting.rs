@@ -45,7 +45,7 @@ pub(crate) async fn older_nodes(access: &Access, generation: u32) -> Vec<Member>
 pub(crate) fn credentials(disk: &Disk) -> Option<Credentials> {
     let loaded = disk.certificates().load();
     let report = |error: &overlay_cluster::pki::FileError| {
-        debug!(error = chain(error), "the doctor finds no certificate");
+        debug!(error = chain(error), "could not load the node certificate");
     };
     loaded.inspect_err(report).ok().flatten()
 }

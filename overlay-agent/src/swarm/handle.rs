@@ -35,7 +35,6 @@ pub(crate) struct AttachPermit {
 }
 
 impl Handle {
-    /// Sends to the receiver of these events.
     pub(crate) fn new(swarm_events: mpsc::UnboundedSender<SwarmEvent>) -> Self {
         Self {
             swarm_events,
@@ -65,7 +64,6 @@ impl Handle {
         }
     }
 
-    /// The encryption task.
     pub(crate) fn encryption(&self) -> Option<&Encryption> {
         self.encryption.as_ref()
     }
@@ -104,7 +102,7 @@ impl Handle {
     pub(crate) fn report(&self, endpoint: String, state: TaskState) {
         let event = SwarmEvent::Reported(endpoint, state);
         if self.swarm_events.send(event).is_err() {
-            tracing::trace!("the swarm was left meanwhile");
+            tracing::trace!("health report dropped: the swarm controller has stopped");
         }
     }
 
@@ -132,7 +130,6 @@ impl Handle {
 }
 
 impl AttachPermit {
-    /// The network.
     pub(crate) fn vni(&self) -> Vni {
         self.vni
     }
@@ -141,7 +138,7 @@ impl AttachPermit {
 impl Drop for AttachPermit {
     fn drop(&mut self) {
         if self.swarm_events.send(SwarmEvent::Done(self.vni)).is_err() {
-            tracing::trace!("the swarm was left meanwhile");
+            tracing::trace!("attach permit not returned: the swarm controller has stopped");
         }
     }
 }

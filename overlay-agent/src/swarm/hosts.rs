@@ -53,7 +53,7 @@ pub(super) async fn probe(
         let probed = match Pinger::open(own) {
             Ok(pinger) => pinger.run(node, &mut suspects, address, &gossip).await,
             Err(error) => {
-                warn!(%error, "a silent agent will count as a dead host: no ICMP socket");
+                warn!(%error, "could not open an ICMP socket; a host whose agent does not respond will be treated as down");
                 Ok(())
             }
         };
@@ -131,7 +131,7 @@ impl Pinger {
                         }
                     }
                     Err(error) => {
-                        debug!(%error, "asks hosts by another socket");
+                        debug!(%error, "could not receive on the ICMP socket; closing it");
                         return Ok(());
                     }
                 },
@@ -148,7 +148,7 @@ impl Pinger {
         let packet = echo_request(&asked.1, self.is_v6);
         let to = SocketAddr::new(address, 0);
         if let Err(error) = self.socket.send_to(&packet, to).await {
-            debug!(%error, %address, "could not ask a host");
+            debug!(%error, %address, "could not ping the host");
         }
     }
 
@@ -160,7 +160,6 @@ impl Pinger {
     }
 }
 
-/// An echo request.
 fn echo_request(secret: &Secret, is_v6: bool) -> [u8; LENGTH] {
     let mut message = [0; LENGTH];
     message[0] = if is_v6 { 128 } else { 8 };

@@ -53,7 +53,7 @@ impl ManagersClient {
         let mut view = self.view.clone();
         let seen = view.wait_for(|view| view.index >= answer.index);
         let waited = tokio::time::timeout(std::time::Duration::from_secs(1), seen).await;
-        tracing::trace!(is_seen = waited.is_ok(), "the change was made");
+        tracing::trace!(is_seen = waited.is_ok(), "change committed");
         Ok(answer.reply)
     }
 
@@ -70,7 +70,7 @@ impl ManagersClient {
             Reply::Leases(leases) => leases.first().copied(),
             Reply::Done | Reply::Network { .. } | Reply::Reaped(_) | Reply::Service { .. } => None,
         }
-        .ok_or_else(|| ApiError::unavailable("the managers answered without a lease"))
+        .ok_or_else(|| ApiError::unavailable("the manager's response contains no lease"))
     }
 }
 
@@ -145,8 +145,8 @@ pub(crate) fn api_error(error: &ClientError) -> ApiError {
     let Some(refusal) = error.refusal() else {
         let causes = ApiError::internal(error);
         return with_outcome(ApiError::unavailable(causes.error), error).with_help(
-            "check that a manager answers; traffic goes on meanwhile, and so do attachments within \
-             this node's leases",
+            "check that a manager is reachable; traffic is unaffected, and endpoints can still be attached with \
+             addresses already leased to this node",
         );
     };
     let refused = match refusal.kind {
@@ -170,7 +170,7 @@ pub(crate) fn api_error(error: &ClientError) -> ApiError {
 /// Says so if the managers may have executed the request.
 fn with_outcome(mut error: ApiError, cause: &ClientError) -> ApiError {
     if cause.may_be_done() {
-        error.error.push_str(". The managers may have made the change, or may still make it; check before you repeat it");
+        error.error.push_str(". The managers may have applied the change, or may still apply it; check before retrying");
     }
     error
 }
@@ -182,7 +182,11 @@ mod tests {
     #[test]
     fn only_a_request_that_was_sent_may_have_made_a_change() {
         let manager = ([192, 0, 2, 1], 2377).into();
-        let warns = |error| api_error(&error).error.contains("may have made the change");
+        let warns = |error| {
+            api_error(&error)
+                .error
+                .contains("may have applied the change")
+        };
 
         assert!(warns(ClientError::Unanswered { manager }));
         assert!(!warns(ClientError::TimedOut { manager }));

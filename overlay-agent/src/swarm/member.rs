@@ -28,22 +28,17 @@ use crate::{
 /// How long a manager that replaces the root CA waits for its own new certificate.
 const CERTIFICATE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Why a node could not start as a member.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum MemberError {
     #[error(transparent)]
     DataPlane(#[from] DataPlaneError),
-    /// The node could not start.
     #[error(transparent)]
     Node(Box<NodeError>),
-    /// The saved state.
     #[error(transparent)]
     Disk(#[from] DiskError),
-    /// The gossip's port.
-    #[error("could not start the gossip")]
+    #[error("could not start gossip")]
     Gossip(#[from] overlay_gossip::ListenError),
-    /// The managers do not know this node.
-    #[error("the managers do not know this node")]
+    #[error("this node is not known to the managers")]
     Unknown,
 }
 
@@ -69,7 +64,6 @@ impl From<NodeError> for MemberError {
 pub(crate) struct Access {
     /// Who this node is, and where. Its role changes: see [`Self::manager`].
     pub(crate) local: LocalNode,
-    /// The node in the cluster.
     pub(crate) node: Node,
     pub(crate) managers: ManagersClient,
     pub(crate) view: watch::Receiver<Arc<ClusterView>>,
@@ -111,7 +105,10 @@ impl Member {
             Err(error) => {
                 context.planes.send_replace(None);
                 if let Err(error) = tasks.stop().await {
-                    warn!(error = chain(&error), "after a failed start");
+                    warn!(
+                        error = chain(&error),
+                        "could not stop background tasks after a failed start"
+                    );
                 }
                 Err(error)
             }
@@ -131,7 +128,7 @@ impl Access {
         let help = if is_log_lost {
             advice::lost_log(&self.view.borrow(), self.local.node)
         } else {
-            "remove the cause; the agent retries every few seconds".to_owned()
+            "fix the cause; the agent retries every few seconds".to_owned()
         };
         let is_starting = self.manager().is_none();
         is_starting.then(|| ApiError::unavailable(cause).with_help(help))
@@ -167,7 +164,7 @@ impl Access {
             tls.wait_for(has).await.is_ok()
         };
         if timeout(CERTIFICATE_TIMEOUT, renewed).await != Ok(true) {
-            info!("this node has no certificate of the new root CA yet");
+            info!("this node has not received a certificate from the new root CA yet");
         }
     }
 }
@@ -177,13 +174,13 @@ pub(super) fn remove_plane(settings: &Settings) {
     if let Err(error) = owner::remove_datapath(&settings.run_dir) {
         warn!(
             error = chain(&error),
-            "a part of the data plane is left; `overlay-agent uninstall` removes it"
+            "could not fully remove the data plane; run `overlay-agent uninstall` to remove the rest"
         );
     }
     if let Err(error) = owner::remove_xfrm() {
         warn!(
             error = chain(&error),
-            "xfrm states are left; `overlay-agent uninstall` removes them"
+            "could not remove the xfrm states; run `overlay-agent uninstall` to remove them"
         );
     }
 }

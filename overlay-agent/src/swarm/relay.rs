@@ -19,7 +19,6 @@ pub(super) struct Announcer {
     attended: watch::Sender<BTreeSet<Vni>>,
 }
 
-/// A message to the gossip.
 #[derive(Debug)]
 pub(super) enum Announcement {
     Attend(Vni),
@@ -53,7 +52,7 @@ impl Announcer {
 
     fn send(&self, announcement: Announcement) {
         if self.announcements.send(announcement).is_err() {
-            debug!("the swarm was left meanwhile");
+            debug!("announcement dropped: the gossip relay has stopped");
         }
     }
 }
@@ -118,7 +117,7 @@ pub(super) async fn send(
                     Err(ClaimRefused::Refused(refused)) => {
                         error!(
                             error = chain(&refused),
-                            "an address could not be announced to the other nodes"
+                            "could not announce an address to the other nodes"
                         );
                         Ok(())
                     }
@@ -174,7 +173,10 @@ pub(super) async fn receive(
                 sent.and_then(|()| swarm_events.send(SwarmEvent::Claims(claims)))
             }
             Update::Lost { claim, winner, .. } => {
-                warn!(endpoint = claim.name, "lost its address");
+                warn!(
+                    endpoint = claim.name,
+                    "the endpoint's address was claimed by another node"
+                );
                 let place = Place {
                     vni: claim.vni,
                     address: claim.address,

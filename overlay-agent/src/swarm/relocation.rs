@@ -71,7 +71,7 @@ impl Lifecycle {
         let Ok(access) = self.access() else { return };
         let name = self.context.settings.current_name();
         if let Some(name) = name.filter(|name| *name != access.node.local().hostname) {
-            info!(name, "this node has a new name");
+            info!(name, "node name changed");
             access.node.rename(name);
         }
         let before = access.node.local();
@@ -85,7 +85,7 @@ impl Lifecycle {
         if let Err(error) = self.restart(&mut member, now).await {
             error!(
                 error = chain(&error),
-                "could not take part from the new address; tries again"
+                "could not rejoin the swarm from the new address; retrying"
             );
         }
     }
@@ -114,11 +114,11 @@ impl Lifecycle {
                 with_addresses(local, node_addresses)
             }
             Ok(None) => {
-                warn!(address = %local.data_path, "this host has lost its address, and has no way to a manager yet");
+                warn!(address = %local.data_path, "the node's address is no longer assigned to this host, and there is no route to a manager yet");
                 local
             }
             Err(error) => {
-                warn!(%error, address = %local.data_path, "this node stays where it was");
+                warn!(%error, address = %local.data_path, "could not select a new node address; keeping the previous one");
                 local
             }
         }
@@ -168,10 +168,9 @@ fn moved_behind(before: &LocalNode) -> Option<LocalNode> {
 
 fn log_move(before: &LocalNode, now: NodeAddresses) {
     let (before, now) = (before.data_path, now.data_path);
-    info!(%before, %now, "this node is at another address than before");
+    info!(%before, %now, "node address changed");
 }
 
-/// The configured addresses of this node.
 pub(super) fn configured(settings: &SwarmSettings) -> Configured {
     Configured {
         listen: settings.listen,
@@ -181,7 +180,6 @@ pub(super) fn configured(settings: &SwarmSettings) -> Configured {
     }
 }
 
-/// The same node with other addresses.
 pub(super) fn with_addresses(local: LocalNode, node_addresses: NodeAddresses) -> LocalNode {
     LocalNode {
         listen: node_addresses.listen,

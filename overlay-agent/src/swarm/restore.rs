@@ -44,7 +44,8 @@ impl Lifecycle {
         let backup = match kept(&self.context.disk) {
             // This node's own copy of the managers' backup may be newer.
             Some(own) if before.is_some() => backup.or_kept(&own).map_err(|_other_root| {
-                old_root("the swarm's root certificate was replaced after this backup, so its nodes would reject the restored manager".to_owned())
+                old_root("the swarm's root certificate was rotated after this backup was created, so its nodes would \
+                     reject the restored manager".to_owned())
             })?,
             Some(_) | None => backup,
         };
@@ -99,8 +100,9 @@ impl Lifecycle {
         }
         if access.is_some_and(|access| access.manager().is_some()) {
             return Err(
-                ApiError::conflict("this node is a manager of the swarm, and has all that it knew").with_help(
-                    "if the other managers are lost, `overlay swarm init --force-new-cluster` makes it the only one",
+                ApiError::conflict("this node is already a manager of the swarm, and its state is intact").with_help(
+                    "if the other managers are permanently lost, run `overlay swarm init --force-new-cluster` to \
+                     make this node the only manager",
                 ),
             );
         }
@@ -126,8 +128,8 @@ impl Lifecycle {
         let heard = Survivors::newest(backup, listener, tls.clone(), clock, WORKER_TIMEOUT).await;
         if let Some(node) = heard.rejecting {
             return Err(old_root(format!(
-                "node {} rejects the certificate from this backup: the swarm's root certificate was replaced after it, or \
-                 a clock is wrong",
+                "node {} rejected the certificate from this backup: either the swarm's root certificate was rotated \
+                 after the backup was created, or a clock is wrong",
                 heard.newest.name_of(node)
             )));
         }
@@ -208,17 +210,17 @@ async fn refuse_live_swarm(
     let Some(alive) = find_live_manager(backup, own, tls, options).await else {
         return Ok(());
     };
-    let problem = format!("the swarm is not lost: its manager at {alive} answers");
+    let problem = format!("the swarm is still running: its manager at {alive} is responding");
     Err(ApiError::conflict(problem).with_help(
-        "if the other managers are lost, `overlay swarm init --force-new-cluster` there makes it the only one; \
-         if it is to be given up, stop its agent first",
+        "if the other managers are permanently lost, run `overlay swarm init --force-new-cluster` on that manager to \
+         make it the only one; to abandon it instead, stop its agent first",
     ))
 }
 
 fn old_root(problem: String) -> ApiError {
     ApiError::conflict(problem).with_help(
-        "use a backup from after the last `overlay swarm ca --rotate`; if there is none, run `overlay swarm leave --force` \
-         on every node, restore this backup, and join the nodes again",
+        "use a backup created after the last `overlay swarm ca --rotate`; if there is none, run `overlay swarm leave \
+         --force` on every node, restore this backup, and rejoin the nodes",
     )
 }
 

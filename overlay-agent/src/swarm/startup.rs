@@ -179,7 +179,7 @@ pub(super) async fn start(
     let watcher = watcher::forward(views, view, gossip.clone(), swarm_events, names);
     tasks.spawn("watcher", watcher);
     serve_node(tasks, &node, &gossip, &plane, addresses);
-    info!(node = %local.node, manager = local.is_manager, "takes part in the swarm");
+    info!(node = %local.node, manager = local.is_manager, "running as a swarm member");
     Ok(Access {
         local: local.clone(),
         node,

@@ -97,7 +97,7 @@ pub(super) async fn exchange(
             Some(Message::Answer { left, failures }) => {
                 states.record(from, failures, left == 0);
             }
-            None => debug!(%from, "what a node said was not understood"),
+            None => debug!(%from, "could not decode a message from another node"),
         }
     }
 }
@@ -121,7 +121,7 @@ pub(crate) async fn ask(
     }
     let all = answers.wait_for(|answers| nodes.iter().all(|node| answers.is_complete(*node)));
     if timeout(PATIENCE, all).await.is_err() {
-        debug!("not every node says why its tasks are not ready");
+        debug!("timed out waiting for nodes to report why their tasks are not ready");
     }
     let answers = answers.borrow();
     answers.of(nodes, claims)

@@ -47,22 +47,18 @@ impl Tasks {
         self.resumed.clear();
     }
 
-    /// A health check has a new result.
     pub(super) fn checked(&mut self, endpoint: String, state: TaskState) {
         self.checked.insert(endpoint, state);
     }
 
-    /// Docker's health check has a new result.
     pub(super) fn report(&mut self, endpoint: String, state: TaskState) {
         self.reported.insert(endpoint, state);
     }
 
-    /// Endpoints are about to go.
     pub(super) fn drain(&mut self, endpoints: impl IntoIterator<Item = String>) {
         self.draining.extend(endpoints);
     }
 
-    /// An endpoint is gone.
     pub(super) fn forget(&mut self, endpoint: &str) {
         self.checked.remove(endpoint);
         self.reported.remove(endpoint);

@@ -22,7 +22,6 @@ pub(crate) struct Encryption {
     pub(super) view: watch::Receiver<Arc<ClusterView>>,
 }
 
-/// A request to the encryption task.
 #[derive(Debug)]
 pub(super) enum Request {
     /// Whether packets of encrypted networks can be encrypted, and are stopped where they are not.
@@ -45,9 +44,9 @@ impl Encryption {
         }
         if self.is_translated {
             let error =
-                "encrypted networks do not work here: this node is behind address translation";
+                "encrypted networks are not supported on this node because it is behind NAT";
             return Err(ApiError::conflict(error).with_help(
-                "use a network without encryption, or a host whose own address the others reach",
+                "use an unencrypted network, or a host that the other nodes can reach without NAT",
             ));
         }
         let (answer, answered) = oneshot::channel();

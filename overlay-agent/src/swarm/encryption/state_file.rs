@@ -16,7 +16,7 @@ pub(super) fn load(disk: &Disk) -> BTreeMap<NodeId, SavedExchange> {
     let kept = disk.load(FILE).unwrap_or_else(|error| {
         warn!(
             error = chain(&error),
-            "agreeing on new keys with all others"
+            "could not load the encryption state; negotiating new keys with all peers"
         );
         None
     });
@@ -24,7 +24,6 @@ pub(super) fn load(disk: &Disk) -> BTreeMap<NodeId, SavedExchange> {
     kept.into_iter().collect()
 }
 
-/// Saves the state.
 pub(super) fn save(disk: &Disk, kept: &BTreeMap<NodeId, SavedExchange>) -> io::Result<()> {
     let rows: Vec<_> = kept.iter().collect();
     disk.save(FILE, &rows).map_err(io::Error::other)

@@ -40,9 +40,7 @@ const PEER_CHECK_INTERVAL: Duration = Duration::from_millis(200);
 /// Messages of other nodes that may wait; those beyond are sent again.
 const QUEUED_MESSAGES: usize = 1024;
 
-/// What the task works with.
 pub(in crate::swarm) struct Inputs {
-    /// This node.
     pub(in crate::swarm) this: NodeId,
     /// The cluster's name.
     pub(in crate::swarm) cluster: String,
@@ -51,7 +49,6 @@ pub(in crate::swarm) struct Inputs {
     pub(in crate::swarm) disk: Disk,
     pub(in crate::swarm) plane: Arc<Plane>,
     pub(in crate::swarm) gossip: GossipHandle,
-    /// The managers' view.
     pub(in crate::swarm) view: watch::Receiver<Arc<ClusterView>>,
     /// The networks that this node attends.
     pub(in crate::swarm) attended: watch::Receiver<BTreeSet<Vni>>,
@@ -75,7 +72,6 @@ struct Task {
     is_stopped: bool,
 }
 
-/// An input of the task.
 enum Input {
     View,
     Attended,
@@ -127,12 +123,12 @@ impl Task {
         let opened = probed.and_then(|()| self.keeper());
         match opened {
             Ok(keeper) => {
-                info!("this kernel can encrypt");
+                info!("the kernel supports encryption");
                 self.keeper = Some(keeper);
                 self.trouble = None;
             }
             Err(trouble) => {
-                debug!(trouble, "this kernel cannot encrypt");
+                debug!(trouble, "encryption is unavailable");
                 self.trouble = Some(trouble);
             }
         }
@@ -214,7 +210,7 @@ impl Task {
                 self.turn().await;
                 let ready = self.ready();
                 if answer.send(ready).is_err() {
-                    debug!("nobody waited for the answer");
+                    debug!("response dropped: the request was cancelled");
                 }
                 return;
             }
@@ -222,7 +218,7 @@ impl Task {
                 let repairs = self.audit();
                 self.turn().await;
                 if answer.send(repairs).is_err() {
-                    debug!("nobody waited for the answer");
+                    debug!("response dropped: the request was cancelled");
                 }
                 return;
             }
@@ -244,7 +240,7 @@ impl Task {
     fn receive(&mut self, (from, message): UserMessage) {
         let Some(word) = KeyMessage::decoded(&message) else {
             if self.inputs.others.try_send((from, message)).is_err() {
-                debug!(%from, "nobody had time for what a node said");
+                debug!(%from, "could not queue a message from another node; dropping it");
             }
             return;
         };
@@ -300,7 +296,10 @@ impl Task {
     fn log_failure(&mut self, error: &XfrmControllerError) {
         let trouble = chain(error);
         if self.trouble.as_ref() != Some(&trouble) {
-            error!(trouble, "could not change what is encrypted; tries again");
+            error!(
+                trouble,
+                "could not update the encryption configuration; retrying"
+            );
             self.trouble = Some(trouble);
         }
     }
@@ -319,7 +318,7 @@ impl Task {
             Err(error) => {
                 error!(
                     error = chain(&error),
-                    "could not compare the kernel's xfrm; tries again"
+                    "could not audit the xfrm states and policies; will retry at the next audit"
                 );
                 Vec::new()
             }
@@ -328,20 +327,25 @@ impl Task {
 
     fn ready(&self) -> Result<(), ApiError> {
         let refuse = |trouble: &str, help: &str| {
-            let message =
-                format!("this node cannot encrypt, and the network is encrypted: {trouble}");
+            let message = format!(
+                "the network is encrypted, but encryption is unavailable on this node: {trouble}"
+            );
             Err(ApiError::conflict(message).with_help(help.to_owned()))
         };
         match (&self.keeper, &self.trouble) {
             (None, trouble) => refuse(
-                trouble.as_deref().unwrap_or("its kernel has no xfrm"),
-                "its kernel needs ESP and AES-GCM: `modprobe -a xfrm_user esp4 esp6 gcm`, or another \
-                 kernel; or use another node",
+                trouble
+                    .as_deref()
+                    .unwrap_or("the kernel does not support xfrm"),
+                "the kernel must support ESP and AES-GCM; run `modprobe -a xfrm_user esp4 esp6 gcm`, or use another \
+                 kernel or another node",
             ),
-            (Some(_), Some(trouble)) => refuse(trouble, "`overlay doctor` shows more; try again"),
+            (Some(_), Some(trouble)) => {
+                refuse(trouble, "run `overlay doctor` for details, then try again")
+            }
             (Some(keeper), None) if !keeper.has_key() => refuse(
-                "no manager has sent it a key yet",
-                "look at `overlay status`, and try again when a manager answers",
+                "no key has been received from a manager yet",
+                "check `overlay status`, and try again when a manager is reachable",
             ),
             (Some(_), None) => Ok(()),
         }
@@ -374,7 +378,7 @@ async fn xfrm_changed(monitor: Option<&mut Monitor>) {
         let trouble = chain(&error);
         warn!(
             trouble,
-            "changes of the kernel's xfrm are found by audits only"
+            "could not monitor xfrm changes; only audits will detect them"
         );
         sleep(RETRY_INTERVAL).await;
     }

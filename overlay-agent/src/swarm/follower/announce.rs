@@ -54,11 +54,11 @@ impl<L: Leases> Follower<L> {
     /// Takes part in the gossip of these networks, and of no others.
     pub(super) fn attend(&mut self, networks: BTreeSet<Vni>) {
         for vni in self.attended.difference(&networks) {
-            info!(network = %vni, "its last endpoint here is gone");
+            info!(network = %vni, "unsubscribing from the network: no longer used on this node");
             self.announce.leave(*vni);
         }
         for vni in networks.difference(&self.attended) {
-            info!(network = %vni, "exists here from now on");
+            info!(network = %vni, "subscribing to the network");
             self.announce.attend(*vni);
         }
         self.attended = networks;

@@ -46,7 +46,7 @@ impl<L: Leases> Follower<L> {
         let Some(member) = self.cluster.member() else {
             return Err(
                 ApiError::conflict("this node was removed from the swarm by a manager")
-                    .with_help("`overlay swarm leave`, then join again"),
+                    .with_help("run `overlay swarm leave`, then join the swarm again"),
             );
         };
         match member.availability {
@@ -109,7 +109,7 @@ impl<L: Leases> Follower<L> {
             return Ok(());
         };
         Err(ApiError::conflict(format!(
-            "{} is taken by endpoint {} of node {}",
+            "{} is in use by endpoint {} on node {}",
             place.address,
             claim.name,
             self.cluster.name_of(node)
@@ -136,10 +136,10 @@ impl<L: Leases> Follower<L> {
                 }
             }
             Response::GivenBack(lease, Ok(())) => {
-                debug!(network = %lease.vni, block = %lease.block, "gave a lease back");
+                debug!(network = %lease.vni, block = %lease.block, "lease released");
             }
             Response::GivenBack(lease, Err(error)) => {
-                debug!(%error, block = %lease.block, "could not give a lease back; later again");
+                debug!(%error, block = %lease.block, "could not release a lease; will retry later");
                 self.cluster.restore(&lease);
                 self.step.is_new_plan = true;
             }
@@ -149,7 +149,7 @@ impl<L: Leases> Follower<L> {
     pub(super) fn answer<T: Send + 'static>(&mut self, answer: oneshot::Sender<T>, result: T) {
         self.step.answers.push(Box::new(move || {
             if answer.send(result).is_err() {
-                trace!("nobody waited for the answer");
+                trace!("response dropped: the request was cancelled");
             }
         }));
     }
@@ -195,7 +195,7 @@ impl<L: Leases> Follower<L> {
             self.pending_requests.spawn(async move {
                 let is_followed = followed.await.is_ok();
                 if !is_followed || in_use(&lease) {
-                    let error = ApiError::conflict("an endpoint came meanwhile");
+                    let error = ApiError::conflict("the lease is in use again");
                     return Response::GivenBack(lease, Err(error));
                 }
                 let given_back = leases.give_back(lease).await;

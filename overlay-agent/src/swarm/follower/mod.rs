@@ -66,9 +66,7 @@ pub(crate) enum SwarmEvent {
     Reported(String, TaskState),
     /// These endpoints will be detached soon; answered once that is announced.
     Drain(Vec<String>, oneshot::Sender<Result<(), ApiError>>),
-    /// An endpoint is connected.
     Attached(Arc<Attachment>),
-    /// An endpoint is gone.
     Detached(Arc<Attachment>),
     /// An endpoint is to be attached to the network of this name, by itself or as a task of a service.
     Admit(
@@ -82,16 +80,13 @@ pub(crate) enum SwarmEvent {
     Lease(Vni, LeaseRequest, Answer),
 }
 
-/// Receives the result of a request.
 type Answer = oneshot::Sender<Result<(), ApiError>>;
 
-/// The response of the managers to a request.
 enum Response {
     Leased(Vni, LeaseRequest, Result<Lease, ApiError>),
     GivenBack(Lease, Result<(), ApiError>),
 }
 
-/// Follows the swarm.
 pub(crate) struct Follower<L> {
     cluster: Cluster,
     in_use: InUse,
@@ -99,7 +94,6 @@ pub(crate) struct Follower<L> {
     events: broadcast::Sender<Event>,
     leases: Arc<L>,
     announce: Box<dyn Announce>,
-    /// The endpoints of this node.
     endpoints: Endpoints,
     /// How many endpoints are being attached to each network.
     arriving: BTreeMap<Vni, usize>,
@@ -218,7 +212,7 @@ impl<L: Leases> Follower<L> {
                 },
                 Some(done) = self.pending_requests.join_next() => match done {
                     Ok(response) => self.handle_response(response),
-                    Err(error) => error!(%error, "BUG: asking the managers ended early"),
+                    Err(error) => error!(%error, "BUG: a lease request task exited unexpectedly"),
                 },
                 now = cleanup.tick() => {
                     self.regain();
@@ -289,7 +283,7 @@ impl<L: Leases> Follower<L> {
             }
             SwarmEvent::Lost(place, winner) => {
                 let name = self.cluster.name_of(winner);
-                let reason = format!("node {name} has won the address {}", place.address);
+                let reason = format!("address {} was claimed by node {name}", place.address);
                 self.step.lost.push((place, reason));
             }
             SwarmEvent::Attached(attachment) => {
@@ -436,11 +430,11 @@ impl<L: Leases> Follower<L> {
             endpoint = attachment.name,
             network = attachment.network,
             reason,
-            "cut off; detach it, and attach it again"
+            "endpoint disconnected; detach it and attach it again"
         );
         let event = conflict_event(&attachment, place.address);
         if self.events.send(event).is_err() {
-            trace!("nobody monitors");
+            trace!("event dropped: no monitor is connected");
         }
         self.endpoints.insert(attachment);
         Ok(())

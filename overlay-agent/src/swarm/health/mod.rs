@@ -29,11 +29,9 @@ pub(crate) struct Check {
     pub(crate) name: String,
     /// Where its network namespace was found.
     pub(crate) netns: PathBuf,
-    /// The namespace itself.
     pub(crate) namespace: NamespaceId,
     /// The address that is tried.
     pub(crate) address: IpAddr,
-    /// The health check of the service.
     pub(crate) health: HealthCheck,
     /// The state before the first result.
     pub(crate) initial: TaskState,
@@ -121,7 +119,7 @@ async fn check_one(
         let failure = outcome.err();
         if let Some(reason) = complaints.due(failure.as_deref()) {
             let (task, probe) = (&check.name, &check.health.probe);
-            warn!(task, check = %probe, reason, "its health check fails, so it gets no new connections");
+            warn!(task, check = %probe, reason, "health check failed; the task receives no new connections");
         }
         let is_success = failure.is_none();
         let probe = &check.health.probe;
@@ -130,7 +128,7 @@ async fn check_one(
         let Some(state) = verdict.observe(is_success) else {
             continue;
         };
-        info!(task = check.name, %state, "what its health check says has changed");
+        info!(task = check.name, %state, "task health changed");
         if swarm_events
             .send(SwarmEvent::Checked(endpoint.clone(), state))
             .is_err()

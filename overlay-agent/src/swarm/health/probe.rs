@@ -52,7 +52,7 @@ async fn attempt(check: Arc<Check>, limit: Duration) -> Result<(), String> {
 fn connect(check: &Check, address: SocketAddr, limit: Duration) -> Result<TcpStream, String> {
     let found = Namespace::find(&check.netns, check.namespace);
     let namespace = found.map_err(|error| error.to_string())?;
-    let namespace = namespace.ok_or("its namespace is gone")?;
+    let namespace = namespace.ok_or("network namespace not found")?;
     let connected = namespace.run(|| TcpStream::connect_timeout(&address, limit));
     let connected = connected.map_err(|error| error.to_string())?;
     connected.map_err(|error| {
@@ -67,7 +67,7 @@ fn connect(check: &Check, address: SocketAddr, limit: Duration) -> Result<TcpStr
 }
 
 fn late(limit: Duration) -> String {
-    format!("no answer within {} ms", limit.as_millis())
+    format!("no response within {} ms", limit.as_millis())
 }
 
 async fn get(
@@ -197,6 +197,9 @@ mod tests {
             ..(*there).clone()
         });
 
-        assert_eq!(probe(&gone).await, Err("its namespace is gone".to_owned()));
+        assert_eq!(
+            probe(&gone).await,
+            Err("network namespace not found".to_owned())
+        );
     }
 }

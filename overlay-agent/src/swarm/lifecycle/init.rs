@@ -26,7 +26,6 @@ const DEFAULT_DATA_PATH_PORT: u16 = 4789;
 const DEFAULT_MASK_LENGTHS: (u8, u8) = (24, 64);
 
 impl Lifecycle {
-    /// Creates a swarm.
     pub(crate) async fn init(&self, request: SwarmInit) -> Result<SwarmInitialized, ApiError> {
         let mut member = self.member.lock().await;
         if request.force_new_cluster {
@@ -85,7 +84,7 @@ impl Lifecycle {
     ) -> Result<SwarmInitialized, ApiError> {
         if request.autolock {
             return Err(ApiError::bad_request(
-                "a forced new cluster keeps its setting of autolock",
+                "--autolock cannot be used with --force-new-cluster, which keeps the current autolock setting",
             )
             .with_help("change it afterwards with `overlay swarm update --autolock`"));
         }

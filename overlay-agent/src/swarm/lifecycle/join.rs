@@ -21,7 +21,6 @@ use crate::swarm::{addresses, addresses::NodeAddresses, managers::api_error, mem
 const VOTE_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl Lifecycle {
-    /// Joins a swarm.
     pub(crate) async fn join(&self, request: SwarmJoin) -> Result<SwarmJoined, ApiError> {
         let mut member = self.member.lock().await;
         self.refuse_member(member.as_ref())?;
@@ -68,10 +67,10 @@ impl Lifecycle {
         if let Some(manager) = manager
             && timeout(VOTE_TIMEOUT, gets_vote(&manager)).await.is_err()
         {
-            warnings.push(
-                "this manager does not vote yet; check that the others reach its TCP port 2377"
-                    .to_owned(),
-            );
+            let port = node_addresses.control.port();
+            warnings.push(format!(
+                "this manager is not a voting member yet; check that the other managers can reach its TCP port {port}"
+            ));
         }
         Ok(SwarmJoined {
             node_id: identity.node,
@@ -91,9 +90,9 @@ fn seen_elsewhere(node_addresses: NodeAddresses, seen: IpAddr) -> Option<String>
     let data_path = node_addresses.data_path;
     (seen.to_canonical() != data_path).then(|| {
         format!(
-            "the other nodes send containers' packets to {data_path}, but a manager sees this host at {seen}: if there \
-             is address translation between them, containers here reach nobody; then leave, and join with \
-             --advertise-addr {seen}"
+            "other nodes will send container traffic to {data_path}, but a manager sees this host as {seen}; if \
+             there is NAT between them, containers on this node cannot reach other nodes: leave the swarm and rejoin \
+             with --advertise-addr {seen}"
         )
     })
 }

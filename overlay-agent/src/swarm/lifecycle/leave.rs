@@ -36,10 +36,10 @@ impl Lifecycle {
         {
             return Err(if error.kind == ErrorKind::Unavailable {
                 error.with_help(if access.manager().is_some() {
-                    "bring a majority of the managers back; `overlay swarm leave --force` leaves all the same, and \
-                     deletes what this one knows of the swarm"
+                    "bring a majority of the managers back online, or run `overlay swarm leave --force` to leave \
+                     anyway and delete this manager's copy of the swarm state"
                 } else {
-                    "`overlay swarm leave --force` leaves all the same"
+                    "run `overlay swarm leave --force` to leave anyway"
                 })
             } else {
                 error
@@ -48,18 +48,18 @@ impl Lifecycle {
         let has_others = view_has_other_managers(&access);
         if has_others && !access.node.is_released(RELEASE_TIMEOUT).await && !force {
             return Err(ApiError::unavailable(
-                "the other managers still count on this one's vote, and could not go on without it yet",
+                "the other managers still need this manager's vote and cannot continue without it yet",
             )
             .with_help(
-                "run `overlay swarm leave` again when they answer; with --force this node goes at once, and the \
-                 others may be without a majority",
+                "run `overlay swarm leave` again when they are reachable, or use --force to leave immediately, which \
+                 may leave them without a majority",
             ));
         }
         if let Some(running) = &*member {
             running.may_end.cancel();
         }
         if access.gossip.leave().await.is_err() {
-            info!("the gossip had ended before");
+            info!("could not announce the departure: gossip has already stopped");
         }
         self.detach_all().await?;
         let is_log_in_use = access.manager().is_some();
@@ -84,8 +84,9 @@ impl Lifecycle {
             return Err(refusals::not_in_swarm());
         }
         if !request.force {
-            return Err(ApiError::conflict(self.absence().error)
-                .with_help("use --force to leave all the same"));
+            return Err(
+                ApiError::conflict(self.absence().error).with_help("use --force to leave anyway")
+            );
         }
         self.clear()
     }

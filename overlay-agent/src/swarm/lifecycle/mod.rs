@@ -87,7 +87,6 @@ impl Lifecycle {
         (life, receiver)
     }
 
-    /// Access to the swarm.
     pub(crate) fn access(&self) -> Result<Arc<Access>, ApiError> {
         let access = self.access.borrow().clone();
         access.ok_or_else(|| self.absence())
@@ -98,7 +97,6 @@ impl Lifecycle {
         self.access.subscribe()
     }
 
-    /// This node's files.
     pub(crate) fn disk(&self) -> &Disk {
         &self.context.disk
     }
@@ -152,7 +150,7 @@ impl Lifecycle {
             let name = id.as_ref().unwrap_or(&self.context.settings.node);
             advice::lost_identity(name, disk.has_log())
         } else {
-            "remove the cause; the agent retries every few seconds, and traffic goes on meanwhile"
+            "fix the cause; the agent retries every few seconds, and traffic is unaffected"
                 .to_owned()
         };
         let why = chain(error);
@@ -186,7 +184,7 @@ impl Lifecycle {
             return Ok(());
         }
         let Some(prepared) = self.setup().resume().await? else {
-            info!("waits for `overlay swarm init` or `overlay swarm join`");
+            info!("waiting for `overlay swarm init` or `overlay swarm join`");
             return Ok(());
         };
         let local = self.with_current_settings(prepared.local);
@@ -268,7 +266,7 @@ impl Lifecycle {
         running.may_end.cancel();
         running.cancel.cancel();
         if let Err(error) = running.done.await {
-            error!(%error, "BUG: the node's tasks were not waited for");
+            error!(%error, "BUG: could not wait for the background tasks to stop");
         }
     }
 
@@ -288,7 +286,10 @@ impl Lifecycle {
             if let Err(error) = finished.await
                 && let Err(unsent) = failures.send(error)
             {
-                error!(error = chain(&unsent.0), "while the agent ended");
+                error!(
+                    error = chain(&unsent.0),
+                    "a background task failed during shutdown"
+                );
             }
         });
         Running {
@@ -341,13 +342,15 @@ impl Lifecycle {
 /// The addresses of a manager.
 pub(super) async fn resolve(remote: &str) -> Result<Vec<SocketAddr>, ApiError> {
     let unknown = |reason: String| {
-        ApiError::bad_request(format!("could not find the manager {remote}: {reason}"))
-            .with_help("give its address and port, like 192.0.2.1:2377")
+        ApiError::bad_request(format!(
+            "could not resolve the manager address {remote}: {reason}"
+        ))
+        .with_help("specify an address and port, such as 192.0.2.1:2377")
     };
     let found = lookup_host(remote).await;
     let found: Vec<SocketAddr> = found.map_err(|error| unknown(error.to_string()))?.collect();
     if found.is_empty() {
-        return Err(unknown("the name has no address".to_owned()));
+        return Err(unknown("no addresses found".to_owned()));
     }
     Ok(found)
 }

@@ -8,8 +8,8 @@ use super::Lifecycle;
 impl Lifecycle {
     /// Unlocks this manager, and resumes its membership.
     pub(crate) async fn unlock(&self, request: &SwarmUnlock) -> Result<(), ApiError> {
-        const HELP: &str = "`overlay swarm unlock-key` shows the key on a manager that is not locked; if the key was \
-                            rotated while this one was down, enter the previous key";
+        const HELP: &str = "run `overlay swarm unlock-key` on an unlocked manager to show the key; if the key was rotated while \
+             this manager was down, enter the previous key";
         if !self.disk().is_locked() {
             self.access()?;
             return Err(ApiError::conflict("swarm is not locked"));

@@ -382,7 +382,7 @@ async fn a_taken_address_is_refused_with_its_holder() {
 
     assert_eq!(
         refused.error,
-        "10.1.0.9 is taken by endpoint web of node n2"
+        "10.1.0.9 is in use by endpoint web on node n2"
     );
     assert_eq!(world.leases.state().asked, 0);
 }
@@ -446,7 +446,7 @@ async fn an_endpoint_that_lost_its_address_is_cut_off_and_reported() {
     world.send(SwarmEvent::Lost(place("10.1.0.2"), id(2)));
     world.settle().await;
 
-    let reason = "node n2 has won the address 10.1.0.2";
+    let reason = "address 10.1.0.2 was claimed by node n2";
     assert_eq!(lock(&world.owner).isolated, [reason]);
     assert_eq!(world.announce.take(), ["withdraw 4096 10.1.0.2"]);
     let event = world.events.try_recv().unwrap();
