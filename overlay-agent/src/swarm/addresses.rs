@@ -25,7 +25,7 @@ pub(super) struct NodeAddresses {
     pub(super) control: SocketAddr,
     pub(super) gossip: SocketAddr,
     pub(super) data_path: IpAddr,
-    /// The host's own address, if it does not have `data_path`: address translation puts that in its place.
+    /// The host's own address, if `data_path` is a NAT address.
     pub(super) behind: Option<IpAddr>,
 }
 
@@ -37,8 +37,8 @@ struct LocalAddress {
     interface: String,
 }
 
-/// Selects the addresses for a request. Without a requested or configured address, this host's source address towards
-/// `manager` counts.
+/// Selects the addresses for a request. If none is requested or configured, uses this host's source address towards
+/// `manager`.
 pub(super) fn select(
     requested: &Addresses,
     settings: &SwarmSettings,
@@ -46,7 +46,7 @@ pub(super) fn select(
     manager: Option<SocketAddr>,
 ) -> Result<NodeAddresses, ApiError> {
     let local = local_addresses().map_err(|error| ApiError::internal(&error))?;
-    // The first manager has none to ask for the way.
+    // The first manager has no other manager to look up a route to.
     let outside = manager.or_else(|| match &requested.advertise.as_ref()?.host {
         HostAddress::Address(address) => Some(SocketAddr::new(*address, DISCARD)),
         HostAddress::Interface(_) => None,
@@ -114,7 +114,7 @@ fn select_from(
         Some(translated(data_path, preferred, local)?)
     };
     let control = requested_advertise.and_then(|advertise| advertise.port);
-    // `0.0.0.0` takes no IPv6, while `::` takes both.
+    // `0.0.0.0` does not accept IPv6, while `::` accepts both families.
     let needs_ipv6 = listen.ip().is_unspecified() && advertise.is_ipv6();
     let listen = if needs_ipv6 {
         SocketAddr::new(Ipv6Addr::UNSPECIFIED.into(), listen.port())
@@ -130,8 +130,7 @@ fn select_from(
     })
 }
 
-/// The address of this host in whose place address translation puts `outside`, which the host does not have. One of the
-/// `preferred` addresses, or the only one.
+/// The local address that NAT translates to `outside`: one of the `preferred` addresses, or the only one.
 fn translated(
     outside: IpAddr,
     preferred: [Option<IpAddr>; 2],

@@ -1,14 +1,14 @@
-//! What to do about a node whose files are lost. `doctor` and the refusals say the same.
+//! Remedies for a node whose files are lost, shared by `doctor` and API errors.
 
 use std::path::PathBuf;
 
 use overlay_model::{ClusterView, NodeId, Role};
 
-const RESTORE: &str = "run `overlay swarm init --restore FILE` on this node with a backup; if you have no backup, run `overlay swarm \
-     leave --force` on every node and create a new swarm";
+const RESTORE: &str = "run `overlay swarm init --restore FILE` on this node with a backup; if you have no backup, \
+                       run `overlay swarm leave --force` on every node and create a new swarm";
 
 /// For a manager whose log is damaged or missing.
-pub(crate) fn lost_log(view: &ClusterView, this: NodeId) -> String {
+pub(super) fn lost_log(view: &ClusterView, this: NodeId) -> String {
     let members = view.members.values();
     let others = members.filter(|member| member.role == Role::Manager && member.id != this);
     if others.count() == 0 {
@@ -21,7 +21,7 @@ pub(crate) fn lost_log(view: &ClusterView, this: NodeId) -> String {
     )
 }
 
-/// For a host that cannot be the node `name` again.
+/// For a host that has permanently lost its identity as node `name`.
 pub(super) fn lost_identity(name: &str, is_manager: bool) -> String {
     let join = |role| {
         format!(
@@ -39,8 +39,8 @@ pub(super) fn lost_identity(name: &str, is_manager: bool) -> String {
     }
 }
 
-/// The warning about a manager's files that were set aside.
-pub(super) fn kept(path: Option<PathBuf>) -> Vec<String> {
+/// The warning that a manager's files were moved aside.
+pub(super) fn moved_state(path: Option<PathBuf>) -> Vec<String> {
     let warn = |path: PathBuf| {
         format!(
             "this host's previous manager state was moved to {}; it contains that swarm's keys, so delete it when \

@@ -1,4 +1,4 @@
-//! Backups of the swarm, for the case that all managers are lost.
+//! Creates swarm backups, for recovery after all managers are lost.
 
 use overlay_api::{ApiError, refusals, types::BackupContent};
 use overlay_cluster::node::backup::Backup;
@@ -11,8 +11,9 @@ impl Access {
         let manager = self.manager().ok_or_else(refusals::not_a_manager)?;
         let refused = match self.node.client().sealed_backup(0).await {
             Ok(Some(sealed)) => {
-                let opened = manager.open_backup(&sealed);
-                return opened.map_err(|error| ApiError::internal(&error));
+                return manager
+                    .open_backup(&sealed)
+                    .map_err(|error| ApiError::internal(&error));
             }
             Ok(None) => refusals::no_leader(),
             Err(error) => api_error(&error),

@@ -1,6 +1,6 @@
-//! Claims: what this node announces of its endpoints.
+//! Claims: what this node announces about its endpoints.
 //!
-//! The gossip starts each run with all claims. An endpoint without one counts as gone, and so do its connections.
+//! The gossip must start with all claims: other nodes treat an unclaimed endpoint and its connections as gone.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -11,7 +11,7 @@ use tracing::warn;
 
 use super::tasks::Tasks;
 
-/// The addresses of an endpoint; none if it is cut off.
+/// The addresses of an endpoint; none if it is isolated.
 pub(super) fn claimed_places(endpoint: &Attachment) -> impl Iterator<Item = Place> {
     let vni = endpoint.vni;
     let addresses = endpoint.addresses().filter(|_| endpoint.conflict.is_none());
@@ -46,7 +46,7 @@ pub(super) fn claims<'a>(
         .collect()
 }
 
-/// A warning if an endpoint has more aliases than its claims have room for.
+/// A warning if an endpoint has more aliases than fit in a claim.
 pub(crate) fn unannounced_aliases(endpoint: &Attachment) -> Option<String> {
     let left_out = &endpoint.aliases[announced_aliases(endpoint)..];
     (!left_out.is_empty()).then(|| {
@@ -63,7 +63,8 @@ pub(crate) fn unannounced_aliases(endpoint: &Attachment) -> Option<String> {
 fn index(cluster: &Cluster, endpoint: &Attachment, place: Place, before: Option<&Claim>) -> u64 {
     match (cluster.own_lease(place), before) {
         (Some(lease), _) => lease.index,
-        // The managers leased it to another node while this one was away, or lost the lease: the holder's claim wins.
+        // The managers leased it to another node while this one was down, or lost the lease. The lease holder's claim
+        // wins.
         (None, Some(before)) => before.index,
         (None, None) => {
             warn!(

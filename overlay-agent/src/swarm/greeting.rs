@@ -1,4 +1,4 @@
-//! Asks other nodes directly which release they run.
+//! Queries other nodes directly for the release they run.
 
 use std::{sync::Arc, time::Duration};
 
@@ -59,9 +59,9 @@ pub(crate) fn client(credentials: Credentials) -> Option<Client> {
         answer: TIMEOUT,
         ..Timing::default()
     };
-    let way = ClientOptions {
+    let options = ClientOptions {
         timing,
         ..ClientOptions::tcp(jitter())
     };
-    Some(Client::new(tls, Vec::new(), way))
+    Some(Client::new(tls, Vec::new(), options))
 }

@@ -1,4 +1,4 @@
-//! Sends requests to the follower.
+//! Sends requests to the controller.
 
 use std::time::Duration;
 
@@ -16,10 +16,8 @@ use crate::owner::addresses::LeaseRequest;
 /// How long a new network may take to reach this node.
 const VIEW_DELAY: Duration = Duration::from_millis(500);
 
-/// Time between two checks whether it has arrived.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Handle of the follower.
 #[derive(Clone, Debug)]
 pub(crate) struct Handle {
     swarm_events: mpsc::UnboundedSender<SwarmEvent>,
@@ -43,20 +41,20 @@ impl Handle {
         }
     }
 
-    /// With the node that keeps the leases on disk.
+    /// Adds the node, which saves the leases to disk.
     pub(super) fn with_node(mut self, node: Node) -> Self {
         self.node = Some(node);
         self
     }
 
-    /// Returns when the present leases are on disk.
+    /// Returns once the current leases are saved.
     pub(crate) async fn save_leases(&self) {
         if let Some(node) = &self.node {
             node.save_leases().await;
         }
     }
 
-    /// With the task that decides whether endpoints may be attached to encrypted networks.
+    /// Adds the task that decides whether endpoints may be attached to encrypted networks.
     pub(super) fn with_encryption(self, encryption: Encryption) -> Self {
         Self {
             encryption: Some(encryption),
@@ -68,8 +66,8 @@ impl Handle {
         self.encryption.as_ref()
     }
 
-    /// Whether an endpoint may be attached to a network now, by itself or as a task of a service. If so, the network
-    /// exists here when this returns.
+    /// Checks that an endpoint may be attached to a network, standalone or as a task of a service. On success, the
+    /// network exists on this node.
     pub(crate) async fn admit(
         &self,
         network: &str,
@@ -98,7 +96,7 @@ impl Handle {
         }
     }
 
-    /// Tells how Docker's health check finds an endpoint.
+    /// Reports the result of Docker's health check for an endpoint.
     pub(crate) fn report(&self, endpoint: String, state: TaskState) {
         let event = SwarmEvent::Reported(endpoint, state);
         if self.swarm_events.send(event).is_err() {
@@ -112,7 +110,7 @@ impl Handle {
             .await
     }
 
-    /// Gets a lease from the managers. When this returns, the owner has it.
+    /// Requests a lease from the managers. On success, the owner has it.
     pub(crate) async fn lease(&self, vni: Vni, request: LeaseRequest) -> Result<(), ApiError> {
         self.ask(|answer| SwarmEvent::Lease(vni, request, answer))
             .await
@@ -123,8 +121,9 @@ impl Handle {
         event: impl FnOnce(oneshot::Sender<Result<T, ApiError>>) -> SwarmEvent,
     ) -> Result<T, ApiError> {
         let (answer, answered) = oneshot::channel();
-        let sent = self.swarm_events.send(event(answer));
-        sent.map_err(|_closed| not_in_swarm())?;
+        self.swarm_events
+            .send(event(answer))
+            .map_err(|_closed| not_in_swarm())?;
         answered.await.map_err(|_closed| not_in_swarm())?
     }
 }

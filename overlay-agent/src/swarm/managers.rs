@@ -12,18 +12,18 @@ use overlay_cluster::{
 use overlay_model::{ClusterView, Lease, NetworkId, RequestId, Vni};
 use tokio::{sync::watch, time::sleep};
 
-use super::Leases;
+use super::controller::Leases;
 use crate::clock::unix_time;
 
-/// How often an address that another node has is requested again, and how long that node may take to give it back.
-const RETURN_RETRIES: u32 = 2;
-const RETURN_WAIT: Duration = Duration::from_millis(250);
+/// Retries for an address that is leased to another node, which may be about to release it.
+const CONFLICT_RETRIES: u32 = 2;
+const CONFLICT_RETRY_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Pause before a lease is given back again whose fate is not known.
-const GIVE_BACK_PAUSE: Duration = Duration::from_secs(5);
+/// The pause before retrying a release whose outcome is unknown.
+const RELEASE_RETRY_INTERVAL: Duration = Duration::from_secs(5);
 
-/// A manager sends a line within this many seconds, also when nothing changes.
-const HEARD_S: u64 = 7;
+/// A manager sends an update within this many seconds, even if nothing changes.
+const MAX_SILENCE_S: u64 = 7;
 
 /// Sends requests to any manager that answers.
 #[derive(Clone, Debug)]
@@ -39,10 +39,12 @@ impl ManagersClient {
     }
 
     /// Sends a request that every node may send.
-    pub(crate) async fn ask(&self, ask: ManagerRequest) -> Result<ManagerReply, ApiError> {
+    pub(crate) async fn ask(&self, request: ManagerRequest) -> Result<ManagerReply, ApiError> {
         let id = RequestId::from_random(rand::random());
-        let asked = self.client.request(id, &ask).await;
-        asked.map_err(|error| api_error(&error))
+        self.client
+            .request(id, &request)
+            .await
+            .map_err(|error| api_error(&error))
     }
 
     /// Changes the cluster; only a manager may do so.
@@ -52,7 +54,7 @@ impl ManagersClient {
         self.client.expect_change(answer.index);
         let mut view = self.view.clone();
         let seen = view.wait_for(|view| view.index >= answer.index);
-        let waited = tokio::time::timeout(std::time::Duration::from_secs(1), seen).await;
+        let waited = tokio::time::timeout(Duration::from_secs(1), seen).await;
         tracing::trace!(is_seen = waited.is_ok(), "change committed");
         Ok(answer.reply)
     }
@@ -65,8 +67,8 @@ impl ManagersClient {
             .ok_or_else(|| refusals::no_network(&vni.to_string()))
     }
 
-    async fn leased(&self, ask: ManagerRequest) -> Result<Lease, ApiError> {
-        match self.ask(ask).await?.reply {
+    async fn leased(&self, request: ManagerRequest) -> Result<Lease, ApiError> {
+        match self.ask(request).await?.reply {
             Reply::Leases(leases) => leases.first().copied(),
             Reply::Done | Reply::Network { .. } | Reply::Reaped(_) | Reply::Service { .. } => None,
         }
@@ -85,13 +87,15 @@ impl Leases for ManagersClient {
 
     async fn lease_exact(&self, vni: Vni, address: IpAddr) -> Result<Lease, ApiError> {
         let network = self.id_of(vni)?;
-        // If an endpoint has just released it, its node gives it back in a moment.
-        for _ in 0..RETURN_RETRIES {
+        // If its endpoint was just detached, the other node is about to release it.
+        for _ in 0..CONFLICT_RETRIES {
             match self
                 .leased(ManagerRequest::LeaseAddress { network, address })
                 .await
             {
-                Err(error) if error.kind == ErrorKind::Conflict => sleep(RETURN_WAIT).await,
+                Err(error) if error.kind == ErrorKind::Conflict => {
+                    sleep(CONFLICT_RETRY_INTERVAL).await;
+                }
                 asked => return asked,
             }
         }
@@ -99,7 +103,7 @@ impl Leases for ManagersClient {
             .await
     }
 
-    async fn give_back(&self, lease: Lease) -> Result<(), ApiError> {
+    async fn release(&self, lease: Lease) -> Result<(), ApiError> {
         let network = self.id_of(lease.vni)?;
         let blocks = BTreeSet::from([lease.block]);
         let request = ManagerRequest::GiveBack { network, blocks };
@@ -109,23 +113,24 @@ impl Leases for ManagersClient {
             let Err(error) = self.client.request::<_, ManagerReply>(id, &request).await else {
                 return Ok(());
             };
-            // Then another node may have the addresses already, so only an answer helps.
+            // If the release went through, another node may already have the addresses, so retry until a manager
+            // responds.
             may_be_done |= error.may_be_done();
             let error = api_error(&error);
             if !may_be_done || error.kind != ErrorKind::Unavailable {
                 return Err(error);
             }
-            sleep(GIVE_BACK_PAUSE).await;
+            sleep(RELEASE_RETRY_INTERVAL).await;
         }
     }
 
     fn is_reachable(&self) -> bool {
         let heard = self.client.heard();
-        heard.is_some_and(|heard| unix_time().as_secs().saturating_sub(heard) <= HEARD_S)
+        heard.is_some_and(|heard| unix_time().as_secs().saturating_sub(heard) <= MAX_SILENCE_S)
     }
 }
 
-/// A refusal by the managers' state machine, as an error of the API.
+/// Converts a rejection by the managers' state machine to an API error.
 pub(crate) fn refused(refusal: &Refusal) -> ApiError {
     let kind = match refusal.kind() {
         RefusalKind::BadRequest => ErrorKind::BadRequest,
@@ -140,7 +145,6 @@ pub(crate) fn refused(refusal: &Refusal) -> ApiError {
     }
 }
 
-/// A failure of the client, as an error of the API.
 pub(crate) fn api_error(error: &ClientError) -> ApiError {
     let Some(refusal) = error.refusal() else {
         let causes = ApiError::internal(error);
@@ -167,10 +171,12 @@ pub(crate) fn api_error(error: &ClientError) -> ApiError {
     with_outcome(refused, error)
 }
 
-/// Says so if the managers may have executed the request.
+/// Adds a warning if the managers may have executed the request.
 fn with_outcome(mut error: ApiError, cause: &ClientError) -> ApiError {
     if cause.may_be_done() {
-        error.error.push_str(". The managers may have applied the change, or may still apply it; check before retrying");
+        error.error.push_str(
+            ". The managers may have applied the change, or may still apply it; check before retrying",
+        );
     }
     error
 }

@@ -43,7 +43,7 @@ pub(crate) enum MemberError {
 }
 
 impl MemberError {
-    /// Whether this host cannot be the same node again.
+    /// Whether the node's identity is permanently lost.
     pub(super) fn is_final(&self) -> bool {
         match self {
             Self::Node(error) => error.is_final(),
@@ -62,7 +62,7 @@ impl From<NodeError> for MemberError {
 /// Access to a running member and its swarm.
 #[derive(Debug)]
 pub(crate) struct Access {
-    /// Who this node is, and where. Its role changes: see [`Self::manager`].
+    /// This node's identity and addresses. Its role may have changed since: see [`Self::manager`].
     pub(crate) local: LocalNode,
     pub(crate) node: Node,
     pub(crate) managers: ManagersClient,
@@ -77,7 +77,7 @@ pub(super) struct Member {
     pub(super) tasks: Supervisor,
 }
 
-/// What a member needs of its agent.
+/// What the agent provides to a member.
 #[derive(Clone, Debug)]
 pub(super) struct Context {
     pub(super) settings: Settings,
@@ -122,7 +122,7 @@ impl Access {
         self.node.managing().map(|managing| managing.manager)
     }
 
-    /// Why this node does not run as the manager that it should be.
+    /// Why this node is not running as a manager although that is its role.
     pub(crate) fn manager_fault(&self) -> Option<ApiError> {
         let RoleFault { cause, is_log_lost } = self.node.role_fault()?;
         let help = if is_log_lost {
@@ -139,12 +139,12 @@ impl Access {
         self.node.managing().map(|managing| managing.counters)
     }
 
-    /// When a manager last answered, seconds since 1970.
+    /// When a manager last responded, in seconds since the Unix epoch.
     pub(crate) fn heard(&self) -> Option<u64> {
         self.node.client().heard()
     }
 
-    /// This node's role, as the managers say.
+    /// This node's role according to the managers.
     pub(crate) fn role(&self) -> Role {
         let view = self.view.borrow();
         let member = view.members.get(&self.local.node);

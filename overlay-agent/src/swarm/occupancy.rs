@@ -1,4 +1,4 @@
-//! Tells this node's manager which node has an endpoint at an address.
+//! Looks up, for the local manager, which node has an endpoint at an address.
 
 use std::sync::Arc;
 
@@ -10,13 +10,13 @@ use tokio::sync::{mpsc, oneshot};
 use super::remote_claims::visit;
 use crate::shared::Shared;
 
-/// Questions that may wait, and that are answered at the same time.
+/// The queue length, and the number of queries handled concurrently.
 pub(super) const QUESTIONS: usize = 64;
 
 /// Addresses, each with the channel for its answer.
 pub(super) type Questions = mpsc::Receiver<(Place, oneshot::Sender<Option<NodeId>>)>;
 
-/// Answers until nobody can ask any more.
+/// Runs until all senders are dropped.
 pub(super) async fn answer(
     mut questions: Questions,
     gossip: GossipHandle,
@@ -32,7 +32,7 @@ pub(super) async fn answer(
             elsewhere(gossip, place).await
         };
         // The request may have expired.
-        let _unheard = answer.send(occupant);
+        let _ignored = answer.send(occupant);
     };
     questions.for_each_concurrent(QUESTIONS, answer).await;
 }

@@ -1,13 +1,17 @@
-//! Between the follower and the gossip: sends announcements in order without blocking, and receives updates.
+//! Connects the controller to the gossip: sends announcements in order without blocking, and receives updates.
 
-use std::{collections::BTreeSet, net::IpAddr, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::IpAddr,
+    sync::Arc,
+};
 
 use overlay_gossip::{Changes, ClaimError, ClaimRefused, GossipHandle, Update};
 use overlay_model::{Claim, NodeId, Place, Vni, chain};
 use tokio::sync::{mpsc, watch};
 use tracing::{debug, error, warn};
 
-use super::{Announce, SwarmEvent};
+use super::{SwarmEvent, controller::Announce};
 use crate::shared::{Names, TaskStates};
 
 /// Queues announcements for the gossip; never blocks.
@@ -16,13 +20,13 @@ pub(super) struct Announcer {
     announcements: mpsc::UnboundedSender<Announcement>,
     names: Arc<Names>,
     states: Arc<TaskStates>,
-    attended: watch::Sender<BTreeSet<Vni>>,
+    subscribed: watch::Sender<BTreeSet<Vni>>,
 }
 
 #[derive(Debug)]
 pub(super) enum Announcement {
-    Attend(Vni),
-    Leave(Vni),
+    Subscribe(Vni),
+    Unsubscribe(Vni),
     Claim(Claim),
     Withdraw(Vni, IpAddr),
     Watch(BTreeSet<NodeId>),
@@ -35,19 +39,19 @@ impl Announcer {
         states: Arc<TaskStates>,
     ) -> (Self, mpsc::UnboundedReceiver<Announcement>) {
         let (announcements, queue) = mpsc::unbounded_channel();
-        let attended = watch::Sender::default();
+        let subscribed = watch::Sender::default();
         let announcer = Self {
             announcements,
             names,
             states,
-            attended,
+            subscribed,
         };
         (announcer, queue)
     }
 
-    /// The networks that this node attends, as they change.
-    pub(super) fn attended(&self) -> watch::Receiver<BTreeSet<Vni>> {
-        self.attended.subscribe()
+    /// The networks that this node subscribes to.
+    pub(super) fn subscribed(&self) -> watch::Receiver<BTreeSet<Vni>> {
+        self.subscribed.subscribe()
     }
 
     fn send(&self, announcement: Announcement) {
@@ -58,18 +62,18 @@ impl Announcer {
 }
 
 impl Announce for Announcer {
-    fn attend(&self, vni: Vni) {
-        self.attended.send_modify(|attended| {
-            attended.insert(vni);
+    fn subscribe(&self, vni: Vni) {
+        self.subscribed.send_modify(|subscribed| {
+            subscribed.insert(vni);
         });
-        self.send(Announcement::Attend(vni));
+        self.send(Announcement::Subscribe(vni));
     }
 
-    fn leave(&self, vni: Vni) {
-        self.attended.send_modify(|attended| {
-            attended.remove(&vni);
+    fn unsubscribe(&self, vni: Vni) {
+        self.subscribed.send_modify(|subscribed| {
+            subscribed.remove(&vni);
         });
-        self.send(Announcement::Leave(vni));
+        self.send(Announcement::Unsubscribe(vni));
     }
 
     fn claim(&self, claim: Claim) {
@@ -97,9 +101,9 @@ pub(super) async fn send(
 ) {
     while let Some(announcement) = announcements.recv().await {
         let sent = match announcement {
-            Announcement::Attend(vni) => gossip.attend(vni).await,
+            Announcement::Subscribe(vni) => gossip.attend(vni).await,
             Announcement::Watch(nodes) => gossip.watch(nodes).await,
-            Announcement::Leave(vni) => gossip.leave_network(vni).await,
+            Announcement::Unsubscribe(vni) => gossip.leave_network(vni).await,
             Announcement::Withdraw(vni, address) => gossip.withdraw(vni, address).await.map(|_| ()),
             Announcement::Claim(claim) => {
                 let place = Place {
@@ -151,7 +155,7 @@ pub(super) async fn receive(
                 if has_failed_changed || has_silent_changed {
                     down.send_replace(&failed | &silent);
                 }
-                // Flows go on to a host whose agent is silent, but new ones go elsewhere.
+                // Existing flows continue to a host whose agent is silent, but new ones go elsewhere.
                 let now_avoided = &suspected | &silent;
                 let has_avoided_changed = now_avoided != avoided;
                 avoided = now_avoided;
@@ -191,7 +195,7 @@ pub(super) async fn receive(
 }
 
 /// Applies which nodes failed and which answer again; returns whether that changed the set.
-fn apply(down: &mut BTreeSet<NodeId>, failed: std::collections::BTreeMap<NodeId, bool>) -> bool {
+fn apply(down: &mut BTreeSet<NodeId>, failed: BTreeMap<NodeId, bool>) -> bool {
     let mut is_changed = false;
     for (node, has_failed) in failed {
         is_changed |= if has_failed {

@@ -12,14 +12,14 @@ use crate::shared::Shared;
 /// How long the other nodes take to send their claims in a network to a new subscriber.
 const CLAIMS_DELAY: Duration = Duration::from_millis(500);
 
-/// What all nodes claim in all networks.
+/// The claims of all nodes in all networks.
 pub(crate) async fn all_claims(access: &Access, shared: &Shared) -> Vec<(NodeId, Claim)> {
     let networks = access.view.borrow().networks.keys().copied().collect();
     claims_in(access, shared, &networks).await
 }
 
-/// What all nodes claim in networks. Those that this node takes no part in are visited for a moment, because
-/// only those who attend hear of claims.
+/// The claims of all nodes in these networks. Subscribes briefly where necessary, because only subscribers receive
+/// claims.
 pub(crate) async fn claims_in(
     access: &Access,
     shared: &Shared,
@@ -34,7 +34,7 @@ pub(crate) async fn claims_in(
         .collect()
 }
 
-/// What all nodes claim, this one included.
+/// The claims that this node already knows, including its own.
 pub(crate) async fn known_claims(access: &Access, shared: &Shared) -> Vec<(NodeId, Claim)> {
     let observed = access.gossip.observed().await.unwrap_or_default();
     let mut claims: Vec<(NodeId, Claim)> = observed.claims.into_values().collect();

@@ -1,19 +1,22 @@
-//! The tasks that run as long as this node is a member of a swarm.
+//! Starts the background tasks that run while this node is a swarm member.
 //!
-//! | task | takes | gives |
+//! | task | input | output |
 //! |---|---|---|
-//! | `cluster::node` | managers, 2377/tcp, time | the view; certificates; on a manager answers and log entries |
-//! | `watcher` | the view | the view, to the gossip, the follower and all other tasks |
+//! | `node` (`cluster::node`) | managers, 2377/tcp, time | the view; certificates; on a manager, responses and Raft log entries |
+//! | `watcher` | the view | the view, to the gossip, the controller and all other tasks |
 //! | `gossip` | port 7946 | updates |
-//! | `relay` (two) | updates; the follower's announcements | [`SwarmEvent`]s; claims |
-//! | `observed_addresses` | nodes whose gossip address is not the managers' one | addresses where the client tries managers |
-//! | `hosts` | suspicions of the gossip, ICMP echo replies | hosts that run though their agents are silent |
-//! | `health` | the wanted checks, time | [`SwarmEvent`]s, why checks fail |
-//! | `task_failures` | questions of other nodes, why checks fail | answers |
-//! | `occupancy` | questions of the manager here | which node has an endpoint at an address |
-//! | `encryption` | the view, networks here, messages of nodes, xfrm changes | xfrm states and policies, messages |
-//! | `cluster::node::backup::keep` (some workers) | the view, time | the managers' state, sealed, on disk |
-//! | `follower` and the data plane | see `upkeep` | |
+//! | `relay::receive` | updates | [`SwarmEvent`]s |
+//! | `relay::send` | the controller's announcements | claims and subscriptions, to the gossip |
+//! | `controller` | [`SwarmEvent`]s, time | commands to the owner, announcements, lease requests |
+//! | `observed_addresses` | nodes that gossip from an unexpected address | more addresses at which to try managers |
+//! | `ping` | nodes that the gossip suspects, ICMP echo replies | hosts that are up although their agents do not respond |
+//! | `health` | the desired checks, time | [`SwarmEvent`]s, failure reasons |
+//! | `task_failures` | queries from other nodes, failure reasons | responses |
+//! | `occupancy` | queries from the local manager | the node that has an endpoint at an address |
+//! | `encryption` | the view, local networks, messages from peers, xfrm changes | xfrm states and policies, messages |
+//! | `backup` (`cluster::node::backup`, some workers) | the view, time | the managers' state, sealed, on disk |
+//!
+//! `upkeep` starts the tasks of the data plane.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -39,16 +42,15 @@ use tokio::sync::{mpsc, watch};
 use tracing::{info, trace};
 
 use super::{
-    Follower, Handle, Plane, SwarmEvent,
+    Handle, Plane, SwarmEvent,
     claims::claims,
-    encryption,
-    encryption::Encryption,
-    follower::Environment,
-    health, hosts,
+    controller::{Controller, Environment},
+    encryption::{self, Encryption},
+    health,
     managers::ManagersClient,
     member::{Access, Context, MemberError},
-    occupancy, relay,
-    relay::Announcer,
+    occupancy, ping,
+    relay::{self, Announcer},
     task_failures, tasks, watcher,
 };
 use crate::{
@@ -58,13 +60,12 @@ use crate::{
     upkeep,
 };
 
-/// Requests to the encryption task that may wait.
 const QUEUED_REQUESTS: usize = 16;
 
-/// Messages of other nodes about their tasks that may wait.
+/// Queue length for `task_failures` messages from other nodes.
 const QUEUED_MESSAGES: usize = 64;
 
-/// What the node's part of the swarm works with. `down` has the nodes that do not answer.
+/// `down` holds the nodes that do not respond.
 fn environment(
     context: &Context,
     local: &LocalNode,
@@ -86,7 +87,7 @@ fn environment(
     }
 }
 
-/// Starts all tasks. If one fails to start, the caller ends those that run already.
+/// Starts all tasks. If one fails to start, the caller stops those already running.
 pub(super) async fn start(
     context: &Context,
     mut local: LocalNode,
@@ -108,7 +109,7 @@ pub(super) async fn start(
     let (mut cluster, own_claims) = initial_cluster(context, local, view)?;
     let claims = own_claims.values().cloned().collect();
     let bound = bind_gossip(local, cluster_id, cluster.view(), claims).await?;
-    let (service, gossip, updates) = bound;
+    let (gossip_runner, gossip, updates) = bound;
     let (swarm_events, event_queue) = mpsc::unbounded_channel();
     let (shared, commands) = start_plane(context, &mut cluster, &swarm_events, tasks).await?;
 
@@ -116,7 +117,7 @@ pub(super) async fn start(
     let managers = ManagersClient::new(node.client().clone(), view_now.clone());
     let (announcer, announcements) =
         Announcer::new(Arc::clone(&shared.names), Arc::clone(&shared.task_states));
-    let attended = announcer.attended();
+    let subscribed = announcer.subscribed();
     let (requests, queue) = mpsc::channel(QUEUED_REQUESTS);
     let encryption = Encryption {
         is_translated: local.behind.is_some(),
@@ -127,7 +128,7 @@ pub(super) async fn start(
     names.view(cluster.view());
     let directory = Arc::clone(&shared);
     let (checks, wanted) = watch::channel(health::Checks::new());
-    let follower = Follower::new(
+    let controller = Controller::new(
         cluster,
         Environment {
             endpoints: shared.directory().all(),
@@ -151,7 +152,7 @@ pub(super) async fn start(
     let (questions, asked) = mpsc::channel(QUEUED_MESSAGES);
     let states = Arc::clone(&plane.shared.task_states);
     let answers = task_failures::exchange(asked, gossip.clone(), states);
-    tasks.spawn("task failures", answers);
+    tasks.spawn("task_failures", answers);
     let inputs = encryption::Inputs {
         this: local.node,
         cluster: cluster_id.to_string(),
@@ -160,22 +161,22 @@ pub(super) async fn start(
         plane: Arc::clone(&plane),
         gossip: gossip.clone(),
         view: view_now.clone(),
-        attended,
+        subscribed,
         requests: queue,
         others: questions,
     };
     tasks.spawn("encryption", encryption::run(inputs));
-    tasks.spawn_graceful("gossip", Box::pin(service.run(tasks.token())));
-    tasks.spawn("follower", follower.run(event_queue));
+    tasks.spawn_graceful("gossip", Box::pin(gossip_runner.run(tasks.token())));
+    tasks.spawn("controller", controller.run(event_queue));
     let task_states = Arc::clone(&plane.shared.task_states);
-    let health_checks = health::check(wanted, swarm_events.clone(), task_states);
-    tasks.spawn("checks", health_checks);
-    let probes = hosts::probe(gossip.clone(), view_now.clone(), local.node);
-    tasks.spawn("hosts", probes);
+    let health_checks = health::run(wanted, swarm_events.clone(), task_states);
+    tasks.spawn("health", health_checks);
+    let probes = ping::run(gossip.clone(), view_now.clone(), local.node);
+    tasks.spawn("ping", probes);
     let outgoing = relay::send(announcements, gossip.clone(), swarm_events.clone());
-    tasks.spawn("words", outgoing);
+    tasks.spawn("relay::send", outgoing);
     let incoming = relay::receive(updates, swarm_events.clone(), down, Arc::clone(&names));
-    tasks.spawn("updates", incoming);
+    tasks.spawn("relay::receive", incoming);
     let watcher = watcher::forward(views, view, gossip.clone(), swarm_events, names);
     tasks.spawn("watcher", watcher);
     serve_node(tasks, &node, &gossip, &plane, addresses);
@@ -197,22 +198,22 @@ fn serve_node(
     plane: &Plane,
     addresses: occupancy::Questions,
 ) {
-    let observed_addresses = forward_sightings(gossip.clone(), node.clone());
-    tasks.spawn("sightings", observed_addresses);
+    let observed_addresses = forward_observed_addresses(gossip.clone(), node.clone());
+    tasks.spawn("observed_addresses", observed_addresses);
     let backup = backup::keep(
         node.client().clone(),
         node.disk().clone(),
         node.id(),
         node.view(),
     );
-    tasks.spawn("managers' backup", backup);
+    tasks.spawn("backup", backup);
     let here = (node.id(), Arc::clone(&plane.shared));
     let answers = occupancy::answer(addresses, gossip.clone(), here);
     tasks.spawn("occupancy", answers);
 }
 
-/// A node that gossips at another address than the managers say may be a manager that has moved.
-async fn forward_sightings(gossip: GossipHandle, node: Node) {
+/// A node that gossips from an address other than the one in the view may be a manager that has moved.
+async fn forward_observed_addresses(gossip: GossipHandle, node: Node) {
     let mut observed_addresses = gossip.observed_addresses();
     while observed_addresses.changed().await.is_ok() {
         for (id, address) in &*observed_addresses.borrow_and_update() {
@@ -245,7 +246,7 @@ async fn bind_gossip(
     Ok(GossipService::bind(settings, known).await?)
 }
 
-/// The cluster with the endpoints that an earlier agent left here, and the claims for them.
+/// The cluster with the endpoints saved by the previous agent, and their claims.
 fn initial_cluster(
     context: &Context,
     local: &LocalNode,

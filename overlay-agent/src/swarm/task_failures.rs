@@ -1,6 +1,6 @@
-//! Asks other nodes why the health checks of their tasks fail, and answers them. Nodes of earlier releases do not answer.
+//! Exchanges the reasons for failing health checks with other nodes. Older releases do not respond.
 //!
-//! The messages are carried by the gossip and may be lost: then a reason is missing in a list.
+//! The messages travel over the gossip and may be lost, in which case a listing lacks a reason.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -19,17 +19,17 @@ use crate::shared::TaskStates;
 /// The first byte of these messages; those of the encryption begin with 1.
 const KIND: u8 = 16;
 
-/// How long a list waits for other nodes.
-const PATIENCE: Duration = Duration::from_millis(500);
+/// How long a listing waits for other nodes.
+const RESPONSE_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Reasons in one message, so that it fits a datagram.
-const PER_MESSAGE: usize = 3;
+const REASONS_PER_MESSAGE: usize = 3;
 
-/// The most reasons that a node sends.
-const MOST: usize = 100;
+/// The maximum number of reasons in a response.
+const MAX_REASONS: usize = 100;
 
-/// Bytes of a reason.
-const LONGEST: usize = 160;
+/// In bytes.
+const MAX_REASON_LENGTH: usize = 160;
 
 #[derive(Debug, Eq, PartialEq, Serialize, Deserialize)]
 enum Message {
@@ -61,14 +61,17 @@ impl Message {
 
 /// The answer to a question, in as many messages as it takes.
 fn answers(failures: BTreeMap<String, String>) -> Vec<Message> {
-    let failures = failures.into_iter().take(MOST);
+    let failures = failures.into_iter().take(MAX_REASONS);
     let failures: Vec<(String, String)> = failures
         .map(|(endpoint, mut reason)| {
-            reason.truncate(reason.floor_char_boundary(LONGEST));
+            reason.truncate(reason.floor_char_boundary(MAX_REASON_LENGTH));
             (endpoint, reason)
         })
         .collect();
-    let mut parts: Vec<_> = failures.chunks(PER_MESSAGE).map(<[_]>::to_vec).collect();
+    let mut parts: Vec<_> = failures
+        .chunks(REASONS_PER_MESSAGE)
+        .map(<[_]>::to_vec)
+        .collect();
     if parts.is_empty() {
         parts.push(Vec::new());
     }
@@ -79,7 +82,7 @@ fn answers(failures: BTreeMap<String, String>) -> Vec<Message> {
         .collect()
 }
 
-/// Answers other nodes, and passes on what they answer. Ends with the sender of messages.
+/// Responds to queries from other nodes and records their responses. Exits when the sender is dropped.
 pub(super) async fn exchange(
     mut messages: mpsc::Receiver<UserMessage>,
     gossip: GossipHandle,
@@ -102,7 +105,7 @@ pub(super) async fn exchange(
     }
 }
 
-/// Why health checks fail at these nodes, for the endpoints that they claim, as far as they answer soon.
+/// The failure reasons for the endpoints that these nodes claim. Omits nodes that do not respond in time.
 pub(crate) async fn ask(
     gossip: &GossipHandle,
     states: &TaskStates,
@@ -120,7 +123,7 @@ pub(crate) async fn ask(
         }
     }
     let all = answers.wait_for(|answers| nodes.iter().all(|node| answers.is_complete(*node)));
-    if timeout(PATIENCE, all).await.is_err() {
+    if timeout(RESPONSE_TIMEOUT, all).await.is_err() {
         debug!("timed out waiting for nodes to report why their tasks are not ready");
     }
     let answers = answers.borrow();

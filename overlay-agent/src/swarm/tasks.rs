@@ -1,4 +1,4 @@
-//! The tasks among this node's endpoints, and the states that are announced for them.
+//! The service tasks among this node's endpoints, and the states announced for them.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -10,7 +10,6 @@ use overlay_model::{Attachment, Availability, ClusterView, NodeId, TaskClaim, Ta
 
 use super::{claims::claimed_places, health::Check};
 
-/// The states of the tasks here.
 #[derive(Debug, Default)]
 pub(super) struct Tasks {
     /// Results of their health checks, by endpoint.
@@ -19,13 +18,13 @@ pub(super) struct Tasks {
     reported: BTreeMap<String, TaskState>,
     /// Endpoints of an earlier agent, until their health checks have started.
     resumed: BTreeSet<String>,
-    /// Endpoints that are about to go.
+    /// Endpoints that are about to be detached.
     draining: BTreeSet<String>,
     is_node_draining: bool,
 }
 
 impl Tasks {
-    /// Endpoints of an earlier agent: they count as running until a health check fails once.
+    /// Endpoints from the previous agent are assumed to be running until a health check fails once.
     pub(super) fn resumed<'a>(
         endpoints: impl Iterator<Item = &'a String>,
         this: NodeId,
@@ -81,14 +80,13 @@ impl Tasks {
         }
     }
 
-    /// Takes over this node's availability from the managers' view.
     pub(super) fn update_availability(&mut self, this: NodeId, view: &ClusterView) {
         let member = view.members.get(&this);
         self.is_node_draining =
             member.is_some_and(|member| member.availability == Availability::Drain);
     }
 
-    /// What is announced of an endpoint as a task; `None` if it is no task.
+    /// The task state to announce for an endpoint; `None` if it is not a task.
     pub(super) fn claim(&self, endpoint: &Attachment, view: &ClusterView) -> Option<TaskClaim> {
         let service = endpoint.service?;
         let known = view.services.get(&service);

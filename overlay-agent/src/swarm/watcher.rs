@@ -1,4 +1,4 @@
-//! Forwards the managers' view to every part of this node that follows it.
+//! Forwards the managers' view to the other tasks of this node.
 
 use std::{collections::BTreeMap, net::SocketAddr, sync::Arc};
 

@@ -16,7 +16,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 /// Sends requests to the encryption task.
 #[derive(Clone, Debug)]
 pub(crate) struct Encryption {
-    /// Whether address translation lies between this node and the others.
+    /// Whether this node is behind NAT.
     pub(super) is_translated: bool,
     pub(super) requests: mpsc::Sender<Request>,
     pub(super) view: watch::Receiver<Arc<ClusterView>>,
@@ -24,7 +24,7 @@ pub(crate) struct Encryption {
 
 #[derive(Debug)]
 pub(super) enum Request {
-    /// Whether packets of encrypted networks can be encrypted, and are stopped where they are not.
+    /// Checks that packets of encrypted networks can be encrypted, and are dropped otherwise.
     Ready(oneshot::Sender<Result<(), ApiError>>),
     /// Compare and repair.
     Audit(oneshot::Sender<Vec<Repair>>),
@@ -50,10 +50,13 @@ impl Encryption {
             ));
         }
         let (answer, answered) = oneshot::channel();
-        let sent = self.requests.send(Request::Ready(answer)).await;
-        sent.map_err(|_closed| overlay_api::refusals::not_in_swarm())?;
-        let answered = answered.await;
-        answered.map_err(|_closed| overlay_api::refusals::not_in_swarm())?
+        self.requests
+            .send(Request::Ready(answer))
+            .await
+            .map_err(|_closed| overlay_api::refusals::not_in_swarm())?;
+        answered
+            .await
+            .map_err(|_closed| overlay_api::refusals::not_in_swarm())?
     }
 
     /// Compares the kernel's states and policies with what they should be, and repairs them.
@@ -69,6 +72,8 @@ impl Encryption {
 /// Whether this kernel can encrypt, tested in a namespace of its own.
 fn probe() -> Result<(), String> {
     let namespace = Namespace::create().map_err(|error| chain(&error))?;
-    let tested = namespace.run(xfrm::probe).map_err(|error| chain(&error))?;
-    tested.map_err(|error| chain(&error))
+    namespace
+        .run(xfrm::probe)
+        .map_err(|error| chain(&error))?
+        .map_err(|error| chain(&error))
 }

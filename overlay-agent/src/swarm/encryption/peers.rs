@@ -8,14 +8,14 @@ use std::{
 use overlay_kernel::xfrm::{EncryptionPeers, Peer};
 use overlay_model::{ClusterView, NodeId, PeerId, Vni};
 
-/// Derived from the managers' view, the networks that this node attends, and the numbers of its peers.
+/// Derived from the managers' view, the networks that this node subscribes to, and the numbers of its peers.
 ///
 /// A node with addresses in an encrypted network may have endpoints there. A node that only forwards outside clients
 /// into the network has none: it contacts the nodes that do, and they answer.
 pub(super) fn encryption_peers(
     view: &ClusterView,
     this: NodeId,
-    attended: &BTreeSet<Vni>,
+    subscribed: &BTreeSet<Vni>,
     numbers: &BTreeMap<IpAddr, PeerId>,
 ) -> EncryptionPeers {
     let others = view.members.values().filter(|member| member.id != this);
@@ -27,7 +27,7 @@ pub(super) fn encryption_peers(
     let here = encrypted
         .clone()
         .map(|network| network.network.vni)
-        .filter(|vni| attended.contains(vni));
+        .filter(|vni| subscribed.contains(vni));
     let wanted = here
         .flat_map(|vni| view.leases_of(vni))
         .map(|lease| lease.node)
@@ -44,11 +44,23 @@ pub(super) fn encryption_peers(
 
 #[cfg(test)]
 mod tests {
-    use overlay_datapath::control::planner::testing::member;
-    use overlay_model::Lease;
+    use overlay_datapath::control::planner::testing::{member, network};
+    use overlay_model::{ClusterNetwork, Lease};
 
     use super::*;
-    use crate::swarm::tests::encrypted_view;
+
+    /// A view with no nodes and one encrypted network.
+    fn encrypted_view(vni: u32) -> ClusterView {
+        let vni = Vni::try_from(vni).unwrap();
+        let encrypted = ClusterNetwork {
+            encrypted: true,
+            ..network("secret", vni, "10.1.0.0/24")
+        };
+        ClusterView {
+            networks: BTreeMap::from([(vni, encrypted)]),
+            ..ClusterView::default()
+        }
+    }
 
     #[test]
     fn those_with_addresses_in_an_encrypted_network_of_this_node_are_partners() {

@@ -1,6 +1,6 @@
-//! The state of encryption with the other nodes, without the keys: `<data-dir>/swarm/encryption.json`.
+//! The key exchange state of each peer, without the keys: `<data-dir>/swarm/encryption.json`.
 //!
-//! The first format is an array. Later ones are objects that name their format, so that this release refuses them.
+//! The first format is an array. Later ones are objects that name their format, so that this release rejects them.
 
 use std::{collections::BTreeMap, io};
 
@@ -13,19 +13,19 @@ const FILE: &str = "encryption.json";
 
 /// Loads the state. If it is missing, or a newer release wrote it, the nodes agree on new keys.
 pub(super) fn load(disk: &Disk) -> BTreeMap<NodeId, SavedExchange> {
-    let kept = disk.load(FILE).unwrap_or_else(|error| {
+    let exchanges = disk.load(FILE).unwrap_or_else(|error| {
         warn!(
             error = chain(&error),
             "could not load the encryption state; negotiating new keys with all peers"
         );
         None
     });
-    let kept: Vec<(NodeId, SavedExchange)> = kept.unwrap_or_default();
-    kept.into_iter().collect()
+    let exchanges: Vec<(NodeId, SavedExchange)> = exchanges.unwrap_or_default();
+    exchanges.into_iter().collect()
 }
 
-pub(super) fn save(disk: &Disk, kept: &BTreeMap<NodeId, SavedExchange>) -> io::Result<()> {
-    let rows: Vec<_> = kept.iter().collect();
+pub(super) fn save(disk: &Disk, exchanges: &BTreeMap<NodeId, SavedExchange>) -> io::Result<()> {
+    let rows: Vec<_> = exchanges.iter().collect();
     disk.save(FILE, &rows).map_err(io::Error::other)
 }
 

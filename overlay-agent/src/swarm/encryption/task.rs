@@ -1,7 +1,7 @@
 //! The encryption task.
 //!
-//! Input: the managers' view, the networks here, messages of other nodes, requests, xfrm notifications, time. Output:
-//! xfrm states and policies, messages to other nodes, answers, the status. Never ends by itself.
+//! Input: the managers' view, local networks, messages from other nodes, requests, xfrm notifications, time. Output:
+//! xfrm states and policies, messages to other nodes, responses, the status. Runs until it is cancelled.
 
 use std::{
     collections::BTreeSet,
@@ -33,25 +33,27 @@ use crate::swarm::Plane;
 /// Time from an xfrm notification to the audit: notifications come in bursts.
 const DEBOUNCE: Duration = Duration::from_millis(50);
 
-/// Time between two attempts after a failure, and between two checks for unknown peer numbers.
+/// The pause before retrying after a failure.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+
+/// How often to check whether unknown peer numbers have been assigned.
 const PEER_CHECK_INTERVAL: Duration = Duration::from_millis(200);
 
-/// Messages of other nodes that may wait; those beyond are sent again.
+/// Queue length. Messages beyond it are dropped, and their senders retry.
 const QUEUED_MESSAGES: usize = 1024;
 
 pub(in crate::swarm) struct Inputs {
     pub(in crate::swarm) this: NodeId,
     /// The cluster's name.
     pub(in crate::swarm) cluster: String,
-    /// The number of the agent's run.
+    /// Increases with each start of the agent.
     pub(in crate::swarm) run: u64,
     pub(in crate::swarm) disk: Disk,
     pub(in crate::swarm) plane: Arc<Plane>,
     pub(in crate::swarm) gossip: GossipHandle,
     pub(in crate::swarm) view: watch::Receiver<Arc<ClusterView>>,
-    /// The networks that this node attends.
-    pub(in crate::swarm) attended: watch::Receiver<BTreeSet<Vni>>,
+    /// The networks that this node subscribes to.
+    pub(in crate::swarm) subscribed: watch::Receiver<BTreeSet<Vni>>,
     pub(in crate::swarm) requests: mpsc::Receiver<Request>,
     /// Receives the messages of other nodes that are not about encryption.
     pub(in crate::swarm) others: mpsc::Sender<UserMessage>,
@@ -61,10 +63,10 @@ struct Task {
     inputs: Inputs,
     messages: mpsc::Receiver<UserMessage>,
     started: Instant,
-    keeper: Option<XfrmController<XfrmSocket>>,
+    xfrm: Option<XfrmController<XfrmSocket>>,
     monitor: Option<Monitor>,
     /// Why encryption does not work.
-    trouble: Option<String>,
+    failure: Option<String>,
     repaired: u64,
     audit_at: Instant,
     /// When to retry after a failure or an unknown peer number.
@@ -74,7 +76,7 @@ struct Task {
 
 enum Input {
     View,
-    Attended,
+    Subscriptions,
     UserMessage(UserMessage),
     Request(Request),
     Kernel,
@@ -93,16 +95,16 @@ pub(in crate::swarm) async fn run(inputs: Inputs) {
         inputs,
         messages,
         started: Instant::now(),
-        keeper: None,
+        xfrm: None,
         monitor: None,
-        trouble: None,
+        failure: None,
         repaired: 0,
         audit_at: Instant::now() + interval,
         retry_at: None,
         is_stopped: false,
     };
     task.open().await;
-    task.turn().await;
+    task.reconcile().await;
     while !task.is_stopped {
         let input = task.next().await;
         task.handle(input).await;
@@ -112,29 +114,29 @@ pub(in crate::swarm) async fn run(inputs: Inputs) {
 }
 
 impl Task {
-    /// Starts the keeper, if the kernel can encrypt at all.
+    /// Creates the xfrm controller, if the kernel supports encryption.
     async fn open(&mut self) {
-        if self.keeper.is_some() {
+        if self.xfrm.is_some() {
             return;
         }
         // The kernel may have to load modules first.
         let probed = spawn_blocking(probe).await;
         let probed = probed.unwrap_or_else(|error| Err(error.to_string()));
-        let opened = probed.and_then(|()| self.keeper());
+        let opened = probed.and_then(|()| self.open_xfrm());
         match opened {
-            Ok(keeper) => {
+            Ok(xfrm) => {
                 info!("the kernel supports encryption");
-                self.keeper = Some(keeper);
-                self.trouble = None;
+                self.xfrm = Some(xfrm);
+                self.failure = None;
             }
-            Err(trouble) => {
-                debug!(trouble, "encryption is unavailable");
-                self.trouble = Some(trouble);
+            Err(failure) => {
+                debug!(error = failure, "encryption is unavailable");
+                self.failure = Some(failure);
             }
         }
     }
 
-    fn keeper(&mut self) -> Result<XfrmController<XfrmSocket>, String> {
+    fn open_xfrm(&mut self) -> Result<XfrmController<XfrmSocket>, String> {
         // Subscribe first, then read the present state.
         self.monitor = Some(Monitor::open().map_err(|error| chain(&error))?);
         let Inputs {
@@ -174,11 +176,11 @@ impl Task {
                 Ok(()) => Input::View,
                 Err(_ended) => Input::Stopped,
             },
-            changed = inputs.attended.changed() => match changed {
-                Ok(()) => Input::Attended,
+            changed = inputs.subscribed.changed() => match changed {
+                Ok(()) => Input::Subscriptions,
                 Err(_ended) => Input::Stopped,
             },
-            Some(aside) = self.messages.recv() => Input::UserMessage(aside),
+            Some(message) = self.messages.recv() => Input::UserMessage(message),
             Some(request) = inputs.requests.recv() => Input::Request(request),
             () = xfrm_changed(monitor.as_mut()) => Input::Kernel,
             () = sleep(next_deadline) => Input::Due,
@@ -186,7 +188,7 @@ impl Task {
     }
 
     fn next_deadline(&self) -> Duration {
-        let next = self.keeper.as_ref().and_then(XfrmController::next);
+        let next = self.xfrm.as_ref().and_then(XfrmController::next);
         let next = next.map(|next| self.started + next);
         let first = [next, self.retry_at].into_iter().flatten().min();
         let first = first.map_or(self.audit_at, |first| first.min(self.audit_at));
@@ -198,16 +200,16 @@ impl Task {
 
     async fn handle(&mut self, input: Input) {
         match input {
-            Input::View | Input::Attended | Input::Due => {}
-            Input::UserMessage(aside) => {
-                self.receive(aside);
+            Input::View | Input::Subscriptions | Input::Due => {}
+            Input::UserMessage(message) => {
+                self.receive(message);
                 while let Ok(more) = self.messages.try_recv() {
                     self.receive(more);
                 }
             }
             Input::Request(Request::Ready(answer)) => {
                 self.open().await;
-                self.turn().await;
+                self.reconcile().await;
                 let ready = self.ready();
                 if answer.send(ready).is_err() {
                     debug!("response dropped: the request was cancelled");
@@ -216,7 +218,7 @@ impl Task {
             }
             Input::Request(Request::Audit(answer)) => {
                 let repairs = self.audit();
-                self.turn().await;
+                self.reconcile().await;
                 if answer.send(repairs).is_err() {
                     debug!("response dropped: the request was cancelled");
                 }
@@ -234,55 +236,61 @@ impl Task {
         if self.audit_at <= Instant::now() {
             self.audit();
         }
-        self.turn().await;
+        self.reconcile().await;
     }
 
     fn receive(&mut self, (from, message): UserMessage) {
-        let Some(word) = KeyMessage::decoded(&message) else {
+        let Some(key_message) = KeyMessage::decoded(&message) else {
             if self.inputs.others.try_send((from, message)).is_err() {
                 debug!(%from, "could not queue a message from another node; dropping it");
             }
             return;
         };
-        self.update_keeper();
+        self.update_xfrm();
         let now = self.started.elapsed();
-        if let Some(keeper) = &mut self.keeper {
-            keeper.hear(from, &word, now);
+        if let Some(xfrm) = &mut self.xfrm {
+            xfrm.hear(from, &key_message, now);
         }
     }
 
-    /// Passes the present cluster to the keeper.
-    fn update_keeper(&mut self) {
+    /// Passes the current keys and peers to the xfrm controller.
+    fn update_xfrm(&mut self) {
         let inputs = &mut self.inputs;
         let view = Arc::clone(&inputs.view.borrow_and_update());
-        let attended = inputs.attended.borrow_and_update().clone();
+        let subscribed = inputs.subscribed.borrow_and_update().clone();
         let numbers = inputs.plane.shared.summary().numbers.clone();
-        let peers = encryption_peers(&view, inputs.this, &attended, &numbers);
+        let peers = encryption_peers(&view, inputs.this, &subscribed, &numbers);
         let is_unknown = |node: &NodeId| peers.peers[node].number.is_none();
-        let waits = peers.wanted.iter().any(is_unknown);
-        self.retry_at = waits.then(|| Instant::now() + PEER_CHECK_INTERVAL);
-        if let Some(keeper) = &mut self.keeper {
-            keeper.set_ring(view.keys.clone());
-            keeper.set_peers(peers);
+        let is_waiting = peers.wanted.iter().any(is_unknown);
+        self.retry_at = is_waiting.then(|| Instant::now() + PEER_CHECK_INTERVAL);
+        if let Some(xfrm) = &mut self.xfrm {
+            xfrm.set_ring(view.keys.clone());
+            xfrm.set_peers(peers);
         }
     }
 
-    async fn turn(&mut self) {
-        self.update_keeper();
+    async fn reconcile(&mut self) {
+        self.update_xfrm();
         let now = self.started.elapsed();
         let disk = &self.inputs.disk;
-        let Some(keeper) = &mut self.keeper else {
+        let Some(xfrm) = &mut self.xfrm else {
             self.publish_status();
             return;
         };
-        match keeper.turn(now, |rows| state_file::save(disk, rows)) {
+        match xfrm.turn(now, |rows| state_file::save(disk, rows)) {
             Ok(messages) => {
-                for (to, word) in messages {
-                    if self.inputs.gossip.say(to, word.encoded()).await.is_err() {
+                for (to, key_message) in messages {
+                    if self
+                        .inputs
+                        .gossip
+                        .say(to, key_message.encoded())
+                        .await
+                        .is_err()
+                    {
                         self.is_stopped = true;
                     }
                 }
-                self.trouble = None;
+                self.failure = None;
             }
             Err(error) => {
                 self.log_failure(&error);
@@ -294,23 +302,23 @@ impl Task {
     }
 
     fn log_failure(&mut self, error: &XfrmControllerError) {
-        let trouble = chain(error);
-        if self.trouble.as_ref() != Some(&trouble) {
+        let failure = chain(error);
+        if self.failure.as_ref() != Some(&failure) {
             error!(
-                trouble,
+                error = failure,
                 "could not update the encryption configuration; retrying"
             );
-            self.trouble = Some(trouble);
+            self.failure = Some(failure);
         }
     }
 
     fn audit(&mut self) -> Vec<Repair> {
         let interval = self.inputs.plane.shared.settings.audit_interval;
         self.audit_at = Instant::now() + interval;
-        let Some(keeper) = &mut self.keeper else {
+        let Some(xfrm) = &mut self.xfrm else {
             return Vec::new();
         };
-        match keeper.audit() {
+        match xfrm.audit() {
             Ok(drift) => {
                 self.repaired += drift.len() as u64;
                 drift.into_iter().map(api_repair).collect()
@@ -326,24 +334,24 @@ impl Task {
     }
 
     fn ready(&self) -> Result<(), ApiError> {
-        let refuse = |trouble: &str, help: &str| {
+        let reject = |failure: &str, help: &str| {
             let message = format!(
-                "the network is encrypted, but encryption is unavailable on this node: {trouble}"
+                "the network is encrypted, but encryption is unavailable on this node: {failure}"
             );
             Err(ApiError::conflict(message).with_help(help.to_owned()))
         };
-        match (&self.keeper, &self.trouble) {
-            (None, trouble) => refuse(
-                trouble
+        match (&self.xfrm, &self.failure) {
+            (None, failure) => reject(
+                failure
                     .as_deref()
                     .unwrap_or("the kernel does not support xfrm"),
                 "the kernel must support ESP and AES-GCM; run `modprobe -a xfrm_user esp4 esp6 gcm`, or use another \
                  kernel or another node",
             ),
-            (Some(_), Some(trouble)) => {
-                refuse(trouble, "run `overlay doctor` for details, then try again")
+            (Some(_), Some(failure)) => {
+                reject(failure, "run `overlay doctor` for details, then try again")
             }
-            (Some(keeper), None) if !keeper.has_key() => refuse(
+            (Some(xfrm), None) if !xfrm.has_key() => reject(
                 "no key has been received from a manager yet",
                 "check `overlay status`, and try again when a manager is reachable",
             ),
@@ -352,13 +360,16 @@ impl Task {
     }
 
     fn publish_status(&self) {
-        let standing = self.keeper.as_ref().map(XfrmController::standing);
-        let standing = standing.unwrap_or_default();
+        let standing = self
+            .xfrm
+            .as_ref()
+            .map(XfrmController::standing)
+            .unwrap_or_default();
         let view = self.inputs.view.borrow();
         let encrypted = view.networks.values().filter(|network| network.encrypted);
         self.inputs.plane.shared.set_encryption(EncryptionStatus {
-            available: self.keeper.is_some(),
-            trouble: self.trouble.clone(),
+            available: self.xfrm.is_some(),
+            trouble: self.failure.clone(),
             networks: encrypted.count() as u64,
             generation: standing.generation,
             partners: standing.wanted as u64,
@@ -375,9 +386,8 @@ async fn xfrm_changed(monitor: Option<&mut Monitor>) {
         return std::future::pending().await;
     };
     if let Err(error) = monitor.changed().await {
-        let trouble = chain(&error);
         warn!(
-            trouble,
+            error = chain(&error),
             "could not monitor xfrm changes; only audits will detect them"
         );
         sleep(RETRY_INTERVAL).await;

@@ -1,15 +1,15 @@
 //! Runs the health checks that services define for their tasks on this node.
 //!
-//! Input: the wanted checks, which change with endpoints and services; time. Output: changed states of endpoints, and
-//! why checks fail. Ends when the sender of checks is gone. Each check runs in a task of its own.
+//! Input: the desired checks, which change with endpoints and services; time. Output: endpoint state changes and
+//! failure reasons. Exits when the sender of the checks is dropped. Each check runs in its own Tokio task.
 
-mod complaints;
+mod failure_log;
 mod probe;
-mod verdict;
+mod tracker;
 
 use std::{collections::BTreeMap, net::IpAddr, path::PathBuf, sync::Arc, time::Duration};
 
-use complaints::Complaints;
+use failure_log::FailureLog;
 use overlay_model::{HealthCheck, NamespaceId, TaskState};
 use tokio::{
     sync::{mpsc, watch},
@@ -17,7 +17,7 @@ use tokio::{
     time::{MissedTickBehavior, interval},
 };
 use tracing::{info, warn};
-use verdict::Verdict;
+use tracker::Tracker;
 
 use super::SwarmEvent;
 use crate::shared::TaskStates;
@@ -30,7 +30,7 @@ pub(crate) struct Check {
     /// Where its network namespace was found.
     pub(crate) netns: PathBuf,
     pub(crate) namespace: NamespaceId,
-    /// The address that is tried.
+    /// The address to probe.
     pub(crate) address: IpAddr,
     pub(crate) health: HealthCheck,
     /// The state before the first result.
@@ -40,8 +40,8 @@ pub(crate) struct Check {
 }
 
 impl Check {
-    /// Whether another check is the same: then this one goes on.
-    pub(crate) fn is_like(&self, other: &Self) -> bool {
+    /// Whether a running check can continue in place of `other`.
+    pub(crate) fn is_same_as(&self, other: &Self) -> bool {
         let key = |check: &Self| (check.namespace, check.address);
         key(self) == key(other) && self.health == other.health
     }
@@ -51,7 +51,7 @@ impl Check {
 pub(crate) type Checks = BTreeMap<String, Check>;
 
 /// Runs the wanted checks until their sender is gone.
-pub(crate) async fn check(
+pub(crate) async fn run(
     mut wanted: watch::Receiver<Checks>,
     swarm_events: mpsc::UnboundedSender<SwarmEvent>,
     states: Arc<TaskStates>,
@@ -85,7 +85,9 @@ fn stop_unwanted(
     states: &TaskStates,
 ) -> Checks {
     running.retain(|id, (check, task)| {
-        let is_kept = wanted.get(id).is_some_and(|wanted| wanted.is_like(check));
+        let is_kept = wanted
+            .get(id)
+            .is_some_and(|wanted| wanted.is_same_as(check));
         if !is_kept {
             task.abort();
             states.explain(id, None);
@@ -106,18 +108,18 @@ async fn check_one(
 ) {
     let check = Arc::new(check);
     let every = Duration::from_millis(check.health.interval_ms.max(1).into());
-    let mut verdict = Verdict::new(check.initial, check.health.retries);
+    let mut tracker = Tracker::new(check.initial, check.health.retries);
     if check.is_resumed {
-        verdict.doubt();
+        tracker.assume_failing();
     }
-    let mut complaints = Complaints::new(check.health.retries);
+    let mut failure_log = FailureLog::new(check.health.retries);
     let mut ticks = interval(every);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         ticks.tick().await;
         let outcome = probe::probe(&check).await;
         let failure = outcome.err();
-        if let Some(reason) = complaints.due(failure.as_deref()) {
+        if let Some(reason) = failure_log.due(failure.as_deref()) {
             let (task, probe) = (&check.name, &check.health.probe);
             warn!(task, check = %probe, reason, "health check failed; the task receives no new connections");
         }
@@ -125,7 +127,7 @@ async fn check_one(
         let probe = &check.health.probe;
         let explanation = failure.map(|reason| format!("health check {probe}: {reason}"));
         states.explain(&endpoint, explanation);
-        let Some(state) = verdict.observe(is_success) else {
+        let Some(state) = tracker.observe(is_success) else {
             continue;
         };
         info!(task = check.name, %state, "task health changed");

@@ -21,8 +21,9 @@ use super::Check;
 /// Probes once; the error says why it failed.
 pub(super) async fn probe(check: &Arc<Check>) -> Result<(), String> {
     let limit = Duration::from_millis(check.health.timeout_ms.max(1).into());
-    let tried = time::timeout(limit, attempt(Arc::clone(check), limit)).await;
-    tried.unwrap_or_else(|_elapsed| Err(late(limit)))
+    time::timeout(limit, attempt(Arc::clone(check), limit))
+        .await
+        .unwrap_or_else(|_elapsed| Err(timeout_message(limit)))
 }
 
 async fn attempt(check: Arc<Check>, limit: Duration) -> Result<(), String> {
@@ -38,8 +39,9 @@ async fn attempt(check: Arc<Check>, limit: Duration) -> Result<(), String> {
     match probe {
         HealthProbe::Tcp { .. } => Ok(()),
         HealthProbe::Http { path, .. } => {
-            let got = get(stream, address, &path).await;
-            let status = got.map_err(|error| error.to_string())?;
+            let status = get(stream, address, &path)
+                .await
+                .map_err(|error| error.to_string())?;
             if (200..400).contains(&status) {
                 Ok(())
             } else {
@@ -50,23 +52,24 @@ async fn attempt(check: Arc<Check>, limit: Duration) -> Result<(), String> {
 }
 
 fn connect(check: &Check, address: SocketAddr, limit: Duration) -> Result<TcpStream, String> {
-    let found = Namespace::find(&check.netns, check.namespace);
-    let namespace = found.map_err(|error| error.to_string())?;
+    let namespace =
+        Namespace::find(&check.netns, check.namespace).map_err(|error| error.to_string())?;
     let namespace = namespace.ok_or("network namespace not found")?;
-    let connected = namespace.run(|| TcpStream::connect_timeout(&address, limit));
-    let connected = connected.map_err(|error| error.to_string())?;
+    let connected = namespace
+        .run(|| TcpStream::connect_timeout(&address, limit))
+        .map_err(|error| error.to_string())?;
     connected.map_err(|error| {
         if error.kind() == io::ErrorKind::ConnectionRefused {
             "connection refused".to_owned()
         } else if error.kind() == io::ErrorKind::TimedOut {
-            late(limit)
+            timeout_message(limit)
         } else {
             error.to_string()
         }
     })
 }
 
-fn late(limit: Duration) -> String {
+fn timeout_message(limit: Duration) -> String {
     format!("no response within {} ms", limit.as_millis())
 }
 

@@ -1,4 +1,4 @@
-//! `swarm init`: creates a swarm, or goes on with one as its only manager.
+//! `swarm init`: creates a swarm, or makes this node the only manager of its existing one.
 
 use overlay_api::{
     ApiError, refusals,
@@ -12,11 +12,10 @@ use overlay_cluster::{
 };
 use overlay_model::Role;
 
-use super::{Lifecycle, Running};
+use super::{Lifecycle, Running, docker_defaults, relocate::with_addresses};
 use crate::swarm::{
-    addresses, beside_docker,
+    addresses,
     member::{Access, Member, MemberError},
-    relocation::with_addresses,
 };
 
 /// Default UDP port of VXLAN.
@@ -31,19 +30,19 @@ impl Lifecycle {
         if request.force_new_cluster {
             return self.force_new(&mut member, &request).await;
         }
-        self.refuse_member(member.as_ref())?;
-        let settings = self.clear_settings();
+        self.ensure_not_member(member.as_ref())?;
+        let settings = self.effective_settings();
         let node_addresses =
             addresses::select(&request.addresses, &settings, request.gossip_port, None)?;
-        let is_beside_docker = self.context.settings.docker.is_there();
-        let data_path_port = if is_beside_docker {
-            beside_docker::DATA_PATH_PORT
+        let has_docker = self.context.settings.docker.is_there();
+        let data_path_port = if has_docker {
+            docker_defaults::DATA_PATH_PORT
         } else {
             DEFAULT_DATA_PATH_PORT
         };
         let mut pools = pools(&request);
-        if is_beside_docker && !pools.iter().any(|pool| pool.net.addr().is_ipv4()) {
-            pools.push(beside_docker::pool());
+        if has_docker && !pools.iter().any(|pool| pool.net.addr().is_ipv4()) {
+            pools.push(docker_defaults::pool());
         }
         let spec = NewCluster {
             host: self.host(node_addresses, request.availability),
@@ -52,8 +51,8 @@ impl Lifecycle {
             host_routes: addresses::host_routes()?,
             autolock: request.autolock,
         };
-        let beginning = begin(spec, self.context.clock.now());
-        let beginning = beginning.map_err(|error| ApiError::internal(&error))?;
+        let beginning =
+            begin(spec, self.context.clock.now()).map_err(|error| ApiError::internal(&error))?;
         let credentials = beginning.credentials.clone();
         let identity = (credentials.identity().node, Role::Manager);
         let local = self.local(identity, node_addresses, vec![node_addresses.control]);
@@ -118,23 +117,27 @@ impl Lifecycle {
         if let Some(running) = member.take() {
             self.stop(running).await;
         }
-        let credentials = self.credentials(&local);
-        let credentials = credentials.map_err(|error| ApiError::internal(&error))?;
+        let credentials = self
+            .credentials(&local)
+            .map_err(|error| ApiError::internal(&error))?;
         let local = LocalNode {
             managers: vec![local.control],
             ..local
         };
         // If that fails, the node resumes its membership as it was.
-        let started = Member::start(&self.context, local, credentials, Begin::Forced).await;
-        let started = started.map_err(|error| ApiError::internal(&error))?;
+        let started = Member::start(&self.context, local, credentials, Begin::Forced)
+            .await
+            .map_err(|error| ApiError::internal(&error))?;
         *member = Some(self.start(started));
         self.initialized()
     }
 
     fn initialized(&self) -> Result<SwarmInitialized, ApiError> {
         let access = self.access()?;
-        let tokens = access.manager().and_then(|manager| manager.join_tokens());
-        let tokens = tokens.ok_or_else(refusals::no_leader)?;
+        let tokens = access
+            .manager()
+            .and_then(|manager| manager.join_tokens())
+            .ok_or_else(refusals::no_leader)?;
         Ok(SwarmInitialized {
             node_id: access.local.node,
             worker_token: JoinToken::new(tokens.worker.reveal().to_string()),

@@ -1,4 +1,4 @@
-//! `swarm join`: makes this host a node of a swarm.
+//! `swarm join`: adds this host to a swarm.
 
 use std::{net::IpAddr, time::Duration};
 
@@ -17,13 +17,13 @@ use tokio::time::timeout;
 use super::{Lifecycle, resolve};
 use crate::swarm::{addresses, addresses::NodeAddresses, managers::api_error, member::Member};
 
-/// How long `swarm join` waits until a new manager votes. It gets its vote later, too.
+/// How long `swarm join` waits for a new manager to become a voter. It can still become one later.
 const VOTE_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl Lifecycle {
     pub(crate) async fn join(&self, request: SwarmJoin) -> Result<SwarmJoined, ApiError> {
         let mut member = self.member.lock().await;
-        self.refuse_member(member.as_ref())?;
+        self.ensure_not_member(member.as_ref())?;
         let token: pki::JoinToken = request
             .token
             .reveal()
@@ -32,13 +32,13 @@ impl Lifecycle {
         let remotes = resolve(&request.remote).await?;
         let node_addresses = addresses::select(
             &request.addresses,
-            &self.clear_settings(),
+            &self.effective_settings(),
             request.gossip_port,
             remotes.first().copied(),
         )?;
         let (mut warnings, setup) = (self.clear_leftovers()?, self.setup());
-        let nobody_yet = (NodeId::from_random(0), Role::Worker);
-        let local = self.local(nobody_yet, node_addresses, remotes);
+        let placeholder = (NodeId::from_random(0), Role::Worker);
+        let local = self.local(placeholder, node_addresses, remotes);
         let joined = setup.join(&token, local, request.availability).await;
         let Prepared {
             local,
@@ -51,7 +51,7 @@ impl Lifecycle {
                 ApiError::internal(&error)
             }
         })?;
-        warnings.extend(seen.and_then(|seen| seen_elsewhere(node_addresses, seen)));
+        warnings.extend(seen.and_then(|seen| nat_warning(node_addresses, seen)));
         let (identity, managers) = (credentials.identity(), local.managers.clone());
         let started =
             match Member::start(&self.context, local, credentials.clone(), Begin::Joined).await {
@@ -65,7 +65,9 @@ impl Lifecycle {
         *member = Some(self.start(started));
         drop(member);
         if let Some(manager) = manager
-            && timeout(VOTE_TIMEOUT, gets_vote(&manager)).await.is_err()
+            && timeout(VOTE_TIMEOUT, wait_for_vote(&manager))
+                .await
+                .is_err()
         {
             let port = node_addresses.control.port();
             warnings.push(format!(
@@ -80,13 +82,13 @@ impl Lifecycle {
     }
 }
 
-async fn gets_vote(manager: &Manager) {
+async fn wait_for_vote(manager: &Manager) {
     let mut applied = manager.consensus().applied();
     while !manager.has_vote() && applied.changed().await.is_ok() {}
 }
 
-/// A warning for a host that a manager sees at an address where the others do not look for it.
-fn seen_elsewhere(node_addresses: NodeAddresses, seen: IpAddr) -> Option<String> {
+/// A warning if a manager sees this host at an address other than its data path address.
+fn nat_warning(node_addresses: NodeAddresses, seen: IpAddr) -> Option<String> {
     let data_path = node_addresses.data_path;
     (seen.to_canonical() != data_path).then(|| {
         format!(

@@ -1,4 +1,4 @@
-//! `swarm leave`: ends the membership, and deletes what belongs to it.
+//! `swarm leave`: leaves the swarm and deletes its local state.
 
 use std::time::Duration;
 
@@ -20,8 +20,8 @@ use crate::{
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(20);
 
 impl Lifecycle {
-    /// Leaves the swarm. A manager's log is deleted only when the others can go on without it, or by force. One
-    /// that is not in use is kept, and the returned warning says where.
+    /// Leaves the swarm. A manager's Raft log is deleted only if the other managers can continue without it, or by
+    /// force. A log that is not in use is moved aside, and the returned warning says where.
     pub(crate) async fn leave(&self, request: SwarmLeave) -> Result<Vec<String>, ApiError> {
         let mut member = self.member.lock().await;
         let access = self.access.borrow().clone();
@@ -75,10 +75,10 @@ impl Lifecycle {
         };
         let kept = kept.map_err(|error| ApiError::internal(&error))?;
         info!("left the swarm");
-        Ok(advice::kept(kept))
+        Ok(advice::moved_state(kept))
     }
 
-    /// Gives up a membership that could not be resumed; only by force.
+    /// Discards a membership that could not be resumed. Requires `--force`.
     fn discard_leftovers(&self, request: SwarmLeave) -> Result<Vec<String>, ApiError> {
         if !self.context.disk.has_node() {
             return Err(refusals::not_in_swarm());

@@ -1,8 +1,11 @@
-//! The lifecycle of a node: it joins a swarm, is a member, and leaves it. One change at a time.
+//! Swarm membership: init, join, resume, relocate, restore and leave. One change runs at a time.
 
+mod docker_defaults;
 mod init;
 mod join;
 mod leave;
+mod relocate;
+mod restore;
 mod unlock;
 
 use std::{net::SocketAddr, sync::Arc, time::Duration};
@@ -25,44 +28,43 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 use tracing::{error, info};
 
+use self::relocate::configured;
 use super::{
     Planes,
     addresses::NodeAddresses,
-    advice, beside_docker,
+    advice,
     member::{Access, Context, Member, MemberError, remove_plane},
-    relocation::configured,
 };
 use crate::{owner::remove_endpoints, supervisor::TaskError};
 
-/// Time between two attempts to start.
 const RETRY_INTERVAL: Duration = Duration::from_secs(3);
 
-/// Time between two checks of the host's name and addresses.
+/// How often to check the host's name and addresses.
 const ADDRESS_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Starts and ends this node's membership in a swarm.
 #[derive(Debug)]
 pub(crate) struct Lifecycle {
-    pub(super) context: Context,
-    pub(super) swarm: SwarmSettings,
-    pub(super) member: Mutex<Option<Running>>,
+    context: Context,
+    swarm: SwarmSettings,
+    member: Mutex<Option<Running>>,
     access: watch::Sender<Option<Arc<Access>>>,
-    /// Why the last attempt to resume the membership has failed.
-    obstacle: watch::Sender<Option<ApiError>>,
+    /// Why the last attempt to resume the membership failed.
+    resume_error: watch::Sender<Option<ApiError>>,
     /// Errors that end the membership.
     failures: mpsc::UnboundedSender<TaskError>,
 }
 
 #[derive(Debug)]
-pub(super) struct Running {
-    /// Cancelled first: from then on tasks may end.
+struct Running {
+    /// Cancelled first, so that a task exiting is no longer an error.
     may_end: CancellationToken,
     cancel: CancellationToken,
     done: tokio::task::JoinHandle<()>,
 }
 
 impl Lifecycle {
-    /// A node that has not started as a member yet. Errors that end a later membership come out of the receiver.
+    /// The member is not started yet. The receiver yields the errors that terminate a running member.
     pub(crate) fn new(
         settings: Settings,
         swarm: SwarmSettings,
@@ -70,7 +72,7 @@ impl Lifecycle {
         events: broadcast::Sender<Event>,
     ) -> (Self, mpsc::UnboundedReceiver<TaskError>) {
         let (failures, receiver) = mpsc::unbounded_channel();
-        let life = Self {
+        let lifecycle = Self {
             context: Context {
                 disk: Disk::new(&settings.data_dir),
                 settings,
@@ -81,10 +83,10 @@ impl Lifecycle {
             swarm,
             member: Mutex::default(),
             access: watch::Sender::new(None),
-            obstacle: watch::Sender::new(None),
+            resume_error: watch::Sender::new(None),
             failures,
         };
-        (life, receiver)
+        (lifecycle, receiver)
     }
 
     pub(crate) fn access(&self) -> Result<Arc<Access>, ApiError> {
@@ -101,11 +103,11 @@ impl Lifecycle {
         &self.context.disk
     }
 
-    /// Why there is no access to a swarm.
+    /// The error to return while no member is running.
     pub(crate) fn absence(&self) -> ApiError {
         if self.disk().has_node() {
-            let obstacle = self.obstacle.borrow().clone();
-            obstacle.unwrap_or_else(refusals::not_taken_up)
+            let resume_error = self.resume_error.borrow().clone();
+            resume_error.unwrap_or_else(refusals::not_taken_up)
         } else {
             refusals::not_in_swarm()
         }
@@ -123,19 +125,23 @@ impl Lifecycle {
         }
     }
 
-    /// Resumes the membership of an earlier agent, if that is possible at once.
+    /// Tries once to resume a saved membership.
     pub(crate) async fn begin(&self) {
-        let obstacle = self.resume().await.err().map(|error| self.explain(&error));
-        let before = self.obstacle.send_replace(obstacle.clone());
+        let resume_error = self
+            .resume()
+            .await
+            .err()
+            .map(|error| self.describe_failure(&error));
+        let before = self.resume_error.send_replace(resume_error.clone());
         if let Some(ApiError { error, help, .. }) =
-            obstacle.filter(|now| before.as_ref() != Some(now))
+            resume_error.filter(|now| before.as_ref() != Some(now))
         {
             error!(help, "{error}");
         }
     }
 
-    /// What keeps this node from starting, and what to do.
-    fn explain(&self, error: &MemberError) -> ApiError {
+    /// The API error for a failed start, with a remedy.
+    fn describe_failure(&self, error: &MemberError) -> ApiError {
         let disk = self.disk();
         let is_final = error.is_final();
         if !is_final && disk.is_locked() {
@@ -158,7 +164,7 @@ impl Lifecycle {
         ApiError::unavailable(format!("{what}: {why}")).with_help(help)
     }
 
-    /// Resumes the membership whenever the node has one and it does not run. Never ends.
+    /// Resumes a saved membership whenever it is not running, and watches the host's name and addresses. Never returns.
     pub(crate) async fn run(&self) {
         let mut access = self.access.subscribe();
         loop {
@@ -166,7 +172,7 @@ impl Lifecycle {
                 match timeout(ADDRESS_CHECK_INTERVAL, access.changed()).await {
                     Ok(Ok(())) => {}
                     Ok(Err(_ended)) => return,
-                    Err(_elapsed) => self.follow_host().await,
+                    Err(_elapsed) => self.sync_with_host().await,
                 }
                 continue;
             }
@@ -177,7 +183,7 @@ impl Lifecycle {
         }
     }
 
-    /// Resumes the membership of an earlier agent. Managers need not answer.
+    /// Resumes a saved membership. The managers need not be reachable.
     async fn resume(&self) -> Result<(), MemberError> {
         let mut member = self.member.lock().await;
         if member.is_some() {
@@ -193,7 +199,7 @@ impl Lifecycle {
         Ok(())
     }
 
-    pub(super) fn setup(&self) -> Setup {
+    fn setup(&self) -> Setup {
         Setup {
             disk: self.disk().clone(),
             clock: self.context.clock.clone(),
@@ -202,34 +208,34 @@ impl Lifecycle {
     }
 
     /// This node's certificate. A manager that has lost it issues itself a new one.
-    pub(super) fn credentials(&self, local: &LocalNode) -> Result<Credentials, MemberError> {
+    fn credentials(&self, local: &LocalNode) -> Result<Credentials, MemberError> {
         Ok(self.setup().credentials(local)?)
     }
 
-    /// Refuses a node that is part of a swarm, and says what to do if it cannot take part.
-    fn refuse_member(&self, running: Option<&Running>) -> Result<(), ApiError> {
-        let mut refusal = refusals::already_in_swarm();
+    /// Fails if this node is part of a swarm, with a remedy if its membership could not be resumed.
+    fn ensure_not_member(&self, running: Option<&Running>) -> Result<(), ApiError> {
+        let mut error = refusals::already_in_swarm();
         if running.is_some() {
-            return Err(refusal);
+            return Err(error);
         }
         if self.disk().has_node() {
-            let obstacle = self.absence();
-            refusal.error = format!("{}; {}", refusal.error, obstacle.error);
-            refusal.help = obstacle.help;
-            return Err(refusal);
+            let resume_error = self.absence();
+            error.error = format!("{}; {}", error.error, resume_error.error);
+            error.help = resume_error.help;
+            return Err(error);
         }
         Ok(())
     }
 
     /// Removes what is left of an earlier membership. Returns a warning if a manager's files were kept.
     fn clear(&self) -> Result<Vec<String>, ApiError> {
-        // Otherwise the next swarm would take them for endpoints of its own network with the same VNI.
+        // Otherwise the next swarm would mistake them for endpoints of its own network with the same VNI.
         let settings = &self.context.settings;
-        let removed = remove_endpoints(&settings.data_dir, &settings.run_dir);
-        removed.map_err(|error| ApiError::internal(&error))?;
+        remove_endpoints(&settings.data_dir, &settings.run_dir)
+            .map_err(|error| ApiError::internal(&error))?;
         remove_plane(settings);
         let kept = self.disk().clear(self.context.clock.now());
-        Ok(advice::kept(
+        Ok(advice::moved_state(
             kept.map_err(|error| ApiError::internal(&error))?,
         ))
     }
@@ -243,10 +249,10 @@ impl Lifecycle {
         }
     }
 
-    /// The configured addresses and ports, clear of those that Docker's swarm needs.
-    fn clear_settings(&self) -> SwarmSettings {
+    /// The configured addresses and ports, adjusted to avoid those of Docker's swarm.
+    fn effective_settings(&self) -> SwarmSettings {
         if self.context.settings.docker.is_there() {
-            beside_docker::clear(self.swarm.clone())
+            docker_defaults::avoid_docker_ports(self.swarm.clone())
         } else {
             self.swarm.clone()
         }
@@ -260,7 +266,7 @@ impl Lifecycle {
         }
     }
 
-    pub(super) async fn stop(&self, running: Running) {
+    async fn stop(&self, running: Running) {
         self.access.send_replace(None);
         self.context.planes.send_replace(None);
         running.may_end.cancel();
@@ -270,11 +276,11 @@ impl Lifecycle {
         }
     }
 
-    pub(super) fn start(&self, started: Member) -> Running {
+    fn start(&self, started: Member) -> Running {
         let Member { access, tasks } = started;
         let cancel = tasks.token();
         self.access.send_replace(Some(access));
-        self.obstacle.send_replace(None);
+        self.resume_error.send_replace(None);
         let failures = self.failures.clone();
         let may_end = CancellationToken::new();
         let finished = tasks.wait(may_end.clone());
@@ -299,14 +305,14 @@ impl Lifecycle {
         }
     }
 
-    pub(super) fn hostname(&self) -> String {
+    fn hostname(&self) -> String {
         let settings = &self.context.settings;
         settings
             .current_name()
             .unwrap_or_else(|| settings.node.clone())
     }
 
-    pub(super) fn host(&self, node_addresses: NodeAddresses, availability: Availability) -> Host {
+    fn host(&self, node_addresses: NodeAddresses, availability: Availability) -> Host {
         Host {
             hostname: self.hostname(),
             data_path: node_addresses.data_path,
@@ -339,16 +345,18 @@ impl Lifecycle {
     }
 }
 
-/// The addresses of a manager.
-pub(super) async fn resolve(remote: &str) -> Result<Vec<SocketAddr>, ApiError> {
+/// Resolves a manager's `host:port`.
+async fn resolve(remote: &str) -> Result<Vec<SocketAddr>, ApiError> {
     let unknown = |reason: String| {
         ApiError::bad_request(format!(
             "could not resolve the manager address {remote}: {reason}"
         ))
         .with_help("specify an address and port, such as 192.0.2.1:2377")
     };
-    let found = lookup_host(remote).await;
-    let found: Vec<SocketAddr> = found.map_err(|error| unknown(error.to_string()))?.collect();
+    let found: Vec<SocketAddr> = lookup_host(remote)
+        .await
+        .map_err(|error| unknown(error.to_string()))?
+        .collect();
     if found.is_empty() {
         return Err(unknown("no addresses found".to_owned()));
     }

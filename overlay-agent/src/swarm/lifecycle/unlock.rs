@@ -8,17 +8,17 @@ use super::Lifecycle;
 impl Lifecycle {
     /// Unlocks this manager, and resumes its membership.
     pub(crate) async fn unlock(&self, request: &SwarmUnlock) -> Result<(), ApiError> {
-        const HELP: &str = "run `overlay swarm unlock-key` on an unlocked manager to show the key; if the key was rotated while \
-             this manager was down, enter the previous key";
+        const HELP: &str = "run `overlay swarm unlock-key` on an unlocked manager to show the key; if the key was \
+                            rotated while this manager was down, enter the previous key";
         if !self.disk().is_locked() {
             self.access()?;
             return Err(ApiError::conflict("swarm is not locked"));
         }
-        let key = parse_key(request.unlock_key.reveal());
-        let key = key.map_err(|error| ApiError::bad_request(error.to_string()).with_help(HELP))?;
+        let key = parse_key(request.unlock_key.reveal())
+            .map_err(|error| ApiError::bad_request(error.to_string()).with_help(HELP))?;
         match self.disk().unlock(&key) {
             Ok(false) => return Err(ApiError::forbidden("invalid unlock key").with_help(HELP)),
-            // Resuming finds the same error, and says what to do.
+            // Resuming hits the same error and reports it with a remedy.
             Ok(true) | Err(_) => self.begin().await,
         }
         self.access().map(drop)

@@ -1,4 +1,4 @@
-//! Restores a swarm whose managers are lost: this node becomes its only manager.
+//! `swarm init --restore`: restores a swarm whose managers are lost, with this node as its only manager.
 
 use std::{net::SocketAddr, path::PathBuf, sync::Arc, time::Duration};
 
@@ -22,12 +22,11 @@ use overlay_cluster::{
 use overlay_model::{NodeId, chain};
 use tokio::sync::watch;
 
-use super::{
-    addresses,
-    addresses::NodeAddresses,
+use super::{Lifecycle, Running};
+use crate::swarm::{
+    addresses::{self, NodeAddresses},
     advice,
     backup::content,
-    lifecycle::{Lifecycle, Running},
     member::Member,
 };
 
@@ -40,12 +39,13 @@ impl Lifecycle {
         let mut member = self.member.lock().await;
         let files: Vec<&[u8]> = request.files.iter().map(BackupFile::reveal).collect();
         let backup = Backup::newest(&files).map_err(|error| ApiError::conflict(chain(&error)))?;
-        let before = self.former_node(&backup)?;
+        let before = self.existing_node(&backup)?;
         let backup = match kept(&self.context.disk) {
             // This node's own copy of the managers' backup may be newer.
             Some(own) if before.is_some() => backup.or_kept(&own).map_err(|_other_root| {
-                old_root("the swarm's root certificate was rotated after this backup was created, so its nodes would \
-                     reject the restored manager".to_owned())
+                let problem = "the swarm's root certificate was rotated after this backup was created, so its nodes \
+                               would reject the restored manager";
+                outdated_root_error(problem.to_owned())
             })?,
             Some(_) | None => backup,
         };
@@ -67,20 +67,20 @@ impl Lifecycle {
             listen: node_addresses.listen,
             epoch: before.as_ref().and_then(|saved| saved.epoch),
         };
-        let heard = self.newest(backup, &successor).await?;
+        let heard = self.newest_backup(backup, &successor).await?;
         let takeover = heard.newest.take_over(successor, self.context.clock.now());
         let mut takeover = takeover.map_err(|error| ApiError::conflict(chain(&error)))?;
         takeover.local.behind = node_addresses.behind;
         if let Some(running) = member.take() {
             self.stop(running).await;
         }
-        let (running, kept) = self.enter_restored(&takeover, before.is_none()).await?;
+        let (running, kept) = self.start_restored(&takeover, before.is_none()).await?;
         *member = Some(running);
         self.restored(&heard, takeover, kept)
     }
 
     /// This node, if it is a member of the restored swarm: it keeps its identity and its endpoints.
-    fn former_node(&self, backup: &Backup) -> Result<Option<LocalNode>, ApiError> {
+    fn existing_node(&self, backup: &Backup) -> Result<Option<LocalNode>, ApiError> {
         let access = self.access().ok();
         let saved = match (&access, self.disk().node()) {
             (Some(access), _) => Some(access.node.local()),
@@ -110,24 +110,29 @@ impl Lifecycle {
     }
 
     /// The newest backup: the given one, or a worker's newer one.
-    async fn newest(&self, backup: Backup, successor: &Successor) -> Result<Heard, ApiError> {
+    async fn newest_backup(
+        &self,
+        backup: Backup,
+        successor: &Successor,
+    ) -> Result<Heard, ApiError> {
         let clock = self.context.clock.clone();
-        let credentials = backup.credentials(successor.node, clock.now());
-        let credentials = credentials.map_err(|error| ApiError::internal(&error))?;
+        let credentials = backup
+            .credentials(successor.node, clock.now())
+            .map_err(|error| ApiError::internal(&error))?;
         let tls =
             Tls::new(credentials, clock.clone()).map_err(|error| ApiError::internal(&error))?;
         let (_unchanging, tls) = watch::channel(Arc::new(tls));
         let own = successor.host.control;
-        // First: it only works as long as this host has not asked for the nodes' Ethernet addresses.
+        // Must come first: it only works before this host has resolved the nodes' MAC addresses.
         announce_address(&backup, own.ip());
-        refuse_live_swarm(&backup, own, tls.clone()).await?;
+        ensure_no_live_manager(&backup, own, tls.clone()).await?;
         let address = successor.listen;
         let listener = Tcp.listen(address).await;
         let listener = listener
             .map_err(|source| ApiError::internal(&NodeError::Listen { address, source }))?;
         let heard = Survivors::newest(backup, listener, tls.clone(), clock, WORKER_TIMEOUT).await;
         if let Some(node) = heard.rejecting {
-            return Err(old_root(format!(
+            return Err(outdated_root_error(format!(
                 "node {} rejected the certificate from this backup: either the swarm's root certificate was rotated \
                  after the backup was created, or a clock is wrong",
                 heard.newest.name_of(node)
@@ -135,14 +140,14 @@ impl Lifecycle {
         }
         if heard.keeper.is_some() {
             // The newer state may have more nodes.
-            refuse_live_swarm(&heard.newest, own, tls).await?;
+            ensure_no_live_manager(&heard.newest, own, tls).await?;
         }
         Ok(heard)
     }
 
-    /// Starts the restored node, and tells where an earlier log was moved. If that fails, a new node is deleted, and an
-    /// existing one tries again with its agent.
-    async fn enter_restored(
+    /// Starts the restored node, and returns where a previous Raft log was moved. On failure, a new node is deleted,
+    /// and an existing one is retried by its agent.
+    async fn start_restored(
         &self,
         takeover: &Takeover,
         is_new: bool,
@@ -156,11 +161,13 @@ impl Lifecycle {
         };
         let earlier = earlier.map_err(|error| ApiError::internal(&error))?;
         let starting = async {
-            let written = takeover.write(self.disk(), now);
-            let kept = written.map_err(|error| ApiError::internal(&error))?;
+            let kept = takeover
+                .write(self.disk(), now)
+                .map_err(|error| ApiError::internal(&error))?;
             let (local, credentials) = (takeover.local.clone(), takeover.credentials.clone());
-            let started = Member::start(&self.context, local, credentials, Begin::Restart).await;
-            let started = started.map_err(|error| ApiError::internal(&error))?;
+            let started = Member::start(&self.context, local, credentials, Begin::Restart)
+                .await
+                .map_err(|error| ApiError::internal(&error))?;
             Ok((self.start(started), earlier.or(kept)))
         };
         starting.await.inspect_err(|_| {
@@ -177,8 +184,10 @@ impl Lifecycle {
         kept: Option<PathBuf>,
     ) -> Result<SwarmRestored, ApiError> {
         let access = self.access()?;
-        let tokens = access.manager().and_then(|manager| manager.join_tokens());
-        let tokens = tokens.ok_or_else(refusals::no_leader)?;
+        let tokens = access
+            .manager()
+            .and_then(|manager| manager.join_tokens())
+            .ok_or_else(refusals::no_leader)?;
         let managers = takeover.summary.managers.into_iter();
         Ok(SwarmRestored {
             node_id: access.local.node,
@@ -187,7 +196,7 @@ impl Lifecycle {
             content: content(&heard.newest),
             keeper: heard.keeper.map(|node| heard.newest.name_of(node)),
             workers_heard: heard.nodes.len() as u64,
-            warnings: advice::kept(kept),
+            warnings: advice::moved_state(kept),
             former_managers: managers
                 .map(|member| FormerManager {
                     id: member.id,
@@ -200,8 +209,8 @@ impl Lifecycle {
     }
 }
 
-/// Fails if a node of the backup answers as a manager. `own` is this host's address.
-async fn refuse_live_swarm(
+/// Fails if a node in the backup responds as a manager. `own` is this host's address.
+async fn ensure_no_live_manager(
     backup: &Backup,
     own: SocketAddr,
     tls: watch::Receiver<Arc<Tls>>,
@@ -217,7 +226,7 @@ async fn refuse_live_swarm(
     ))
 }
 
-fn old_root(problem: String) -> ApiError {
+fn outdated_root_error(problem: String) -> ApiError {
     ApiError::conflict(problem).with_help(
         "use a backup created after the last `overlay swarm ca --rotate`; if there is none, run `overlay swarm leave \
          --force` on every node, restore this backup, and rejoin the nodes",

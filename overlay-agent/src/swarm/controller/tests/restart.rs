@@ -1,4 +1,4 @@
-//! An agent starts on a node that had endpoints.
+//! The agent restarts on a node that has endpoints.
 
 use super::*;
 
@@ -8,12 +8,12 @@ async fn a_restarted_agent_claims_what_it_finds() {
     view.leases = BTreeSet::from([lease("10.1.0.0/26", 1, 1), lease("10.1.0.3/32", 1, 4)]);
 
     let world = World::new(view, &[attachment(1), attachment(2)]);
-    world.settle().await;
+    world.run_until_idle().await;
 
     assert_eq!(
         world.announce.take(),
         [
-            "attend 4096",
+            "subscribe 4096",
             "claim 4096 10.1.0.2 for c1 by 1",
             "claim 4096 10.1.0.3 for c2 by 4"
         ]
@@ -35,12 +35,12 @@ async fn a_run_of_the_gossip_begins_with_what_was_here_before() {
 
     // Meanwhile the namespace of the second has gone.
     let world = World::resumed(cluster, &[attachment(1)], begun);
-    world.settle().await;
+    world.run_until_idle().await;
 
     assert_eq!(
         world.announce.take(),
         [
-            "attend 4096",
+            "subscribe 4096",
             "claim 4096 10.1.0.2 for c1 by 1",
             "claim 4096 10.1.0.3 for c2 by 1",
             "withdraw 4096 10.1.0.3",
@@ -49,7 +49,7 @@ async fn a_run_of_the_gossip_begins_with_what_was_here_before() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_network_whose_endpoints_ended_with_the_host_goes_and_its_lease_is_given_back() {
+async fn a_network_whose_endpoints_ended_with_the_host_goes_and_its_lease_is_released() {
     let mut view = view(5);
     let block = lease("10.1.0.0/26", 1, 1);
     view.leases = BTreeSet::from([block]);

@@ -7,14 +7,14 @@ async fn an_address_that_the_managers_have_lost_is_requested_again() {
     let mut before = view(5);
     before.leases = BTreeSet::from([lease("10.1.0.0/26", 1, 1)]);
     let world = World::new(before, &[attachment(1)]);
-    world.settle().await;
+    world.run_until_idle().await;
     world.announce.take();
     assert_eq!(world.leases.state().asked, 0);
 
     world.leases.state().index = 1 << 32;
     world.send(SwarmEvent::View(Arc::new(view(1 << 32))));
-    world.settle().await;
-    assert!(lock(&world.owner).isolated.is_empty(), "it goes on");
+    world.run_until_idle().await;
+    assert!(world.owner.lock().isolated.is_empty(), "it goes on");
     assert_eq!(world.leases.state().asked, 1, "at once");
     time::sleep(Duration::from_secs(35)).await;
 
@@ -42,7 +42,7 @@ async fn an_address_that_another_node_has_is_left_to_the_gossip() {
         place("10.1.0.2"),
         Some((id(2), claim)),
     )]));
-    world.settle().await;
+    world.run_until_idle().await;
     let asked = world.leases.state().asked;
 
     time::sleep(Duration::from_mins(1)).await;
@@ -55,7 +55,7 @@ async fn endpoints_do_not_join_another_network_with_the_same_vni() {
     let mut before = view(5);
     before.leases = BTreeSet::from([lease("10.1.0.0/26", 1, 1)]);
     let world = World::new(before.clone(), &[attachment(1)]);
-    world.settle().await;
+    world.run_until_idle().await;
 
     let mut after = ClusterView { index: 6, ..before };
     let other = network("green", blue(), true);
@@ -65,7 +65,7 @@ async fn endpoints_do_not_join_another_network_with_the_same_vni() {
     };
     after.networks.insert(blue(), other);
     world.send(SwarmEvent::View(Arc::new(after)));
-    world.settle().await;
+    world.run_until_idle().await;
 
-    assert_eq!(lock(&world.owner).isolated, ["network blue was removed"]);
+    assert_eq!(world.owner.lock().isolated, ["network blue was removed"]);
 }

@@ -1,7 +1,7 @@
-//! Pings hosts whose agents do not answer: the host may go on without its agent.
+//! Pings hosts whose agents do not respond, because a host keeps forwarding traffic without its agent.
 //!
-//! Input: [`GossipHandle::report_suspect_hosts`], echo replies. Output: [`GossipHandle::host_answered`]. Ends with the
-//! gossip. If ICMP echo is filtered, a silent agent counts as a dead host.
+//! Input: [`GossipHandle::report_suspect_hosts`], echo replies. Output: [`GossipHandle::host_answered`]. Exits with the
+//! gossip. If ICMP echo is filtered, a host with an unresponsive agent is treated as down.
 
 use std::{
     collections::BTreeMap,
@@ -24,21 +24,21 @@ use tokio::{
 };
 use tracing::{debug, warn};
 
-/// Nodes that may wait to be pinged: all nodes of a large cluster, if all agents are replaced at once.
+/// Queue length. Fits all nodes of a large swarm, in case all agents restart at once.
 const QUEUED_NODES: usize = 1 << 16;
 
 /// An unused socket is closed after this time: it gets a copy of every ICMP packet.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Random payload of an echo request: only a host that received it can repeat it.
-type Secret = [u8; 16];
+type Nonce = [u8; 16];
 
 /// Type, code, checksum, identifier, sequence number.
 const HEADER: usize = 8;
-const LENGTH: usize = HEADER + size_of::<Secret>();
+const LENGTH: usize = HEADER + size_of::<Nonce>();
 
 /// Pings suspected hosts until the gossip ends.
-pub(super) async fn probe(
+pub(super) async fn run(
     gossip: GossipHandle,
     view: watch::Receiver<Arc<ClusterView>>,
     this: NodeId,
@@ -53,7 +53,10 @@ pub(super) async fn probe(
         let probed = match Pinger::open(own) {
             Ok(pinger) => pinger.run(node, &mut suspects, address, &gossip).await,
             Err(error) => {
-                warn!(%error, "could not open an ICMP socket; a host whose agent does not respond will be treated as down");
+                warn!(
+                    %error,
+                    "could not open an ICMP socket; a host whose agent does not respond will be treated as down"
+                );
                 Ok(())
             }
         };
@@ -66,19 +69,20 @@ pub(super) async fn probe(
 /// The address of a node's host. A host that has joined more than once answers for its newest node only: the others
 /// are gone.
 fn address(view: &ClusterView, node: NodeId) -> Option<IpAddr> {
-    let asked = view.members.get(&node)?;
+    let member = view.members.get(&node)?;
     let mut same_host = view.members.values();
     let is_newest = same_host.all(|other| {
-        other.data_path != asked.data_path || (other.joined, other.id) <= (asked.joined, asked.id)
+        other.data_path != member.data_path
+            || (other.joined, other.id) <= (member.joined, member.id)
     });
-    is_newest.then_some(asked.data_path)
+    is_newest.then_some(member.data_path)
 }
 
 /// Sends echo requests and matches the replies.
 struct Pinger {
     socket: UdpSocket,
     is_v6: bool,
-    asked: BTreeMap<NodeId, (IpAddr, Secret)>,
+    pending: BTreeMap<NodeId, (IpAddr, Nonce)>,
 }
 
 impl Pinger {
@@ -96,7 +100,7 @@ impl Pinger {
             // Sending and receiving work alike on every kind of IP socket.
             socket: UdpSocket::from_std(raw.into())?,
             is_v6: own.is_ipv6(),
-            asked: BTreeMap::new(),
+            pending: BTreeMap::new(),
         })
     }
 
@@ -124,7 +128,7 @@ impl Pinger {
                     Ok(None) => return Err(Stopped),
                     Err(_idle) => return Ok(()),
                 },
-                heard = self.socket.recv_from(&mut packet) => match heard {
+                received = self.socket.recv_from(&mut packet) => match received {
                     Ok((length, from)) => {
                         if let Some(node) = self.responder(&packet[..length], from.ip()) {
                             gossip.host_answered(node).await?;
@@ -141,11 +145,11 @@ impl Pinger {
 
     async fn send(&mut self, node: NodeId, address: IpAddr) {
         let fresh = || (address, rand::random());
-        let asked = self.asked.entry(node).or_insert_with(fresh);
-        if asked.0 != address {
-            *asked = fresh();
+        let pending = self.pending.entry(node).or_insert_with(fresh);
+        if pending.0 != address {
+            *pending = fresh();
         }
-        let packet = echo_request(&asked.1, self.is_v6);
+        let packet = echo_request(&pending.1, self.is_v6);
         let to = SocketAddr::new(address, 0);
         if let Err(error) = self.socket.send_to(&packet, to).await {
             debug!(%error, %address, "could not ping the host");
@@ -153,18 +157,18 @@ impl Pinger {
     }
 
     fn responder(&self, packet: &[u8], from: IpAddr) -> Option<NodeId> {
-        let secret = echo_reply(packet, self.is_v6)?;
-        let mut asked = self.asked.iter();
-        let responder = asked.find(|(_, known)| **known == (from, secret));
+        let nonce = echo_reply(packet, self.is_v6)?;
+        let mut pending = self.pending.iter();
+        let responder = pending.find(|(_, known)| **known == (from, nonce));
         responder.map(|(node, _)| *node)
     }
 }
 
-fn echo_request(secret: &Secret, is_v6: bool) -> [u8; LENGTH] {
+fn echo_request(nonce: &Nonce, is_v6: bool) -> [u8; LENGTH] {
     let mut message = [0; LENGTH];
     message[0] = if is_v6 { 128 } else { 8 };
-    message[HEADER..].copy_from_slice(secret);
-    // The kernel sums up ICMPv6 itself.
+    message[HEADER..].copy_from_slice(nonce);
+    // The kernel computes the ICMPv6 checksum.
     if !is_v6 {
         let sum = checksum(&message);
         message[2..4].copy_from_slice(&sum.to_be_bytes());
@@ -173,15 +177,15 @@ fn echo_request(secret: &Secret, is_v6: bool) -> [u8; LENGTH] {
 }
 
 /// The payload of an echo reply. IPv4's raw sockets deliver the IP header, too.
-fn echo_reply(packet: &[u8], is_v6: bool) -> Option<Secret> {
+fn echo_reply(packet: &[u8], is_v6: bool) -> Option<Nonce> {
     let (at, reply) = if is_v6 {
         (0, 129)
     } else {
         (usize::from(packet.first()? & 0x0f) * 4, 0)
     };
     let message: &[u8; LENGTH] = packet.get(at..)?.try_into().ok()?;
-    let secret = message[HEADER..].try_into().ok()?;
-    (message[0] == reply).then_some(secret)
+    let nonce = message[HEADER..].try_into().ok()?;
+    (message[0] == reply).then_some(nonce)
 }
 
 /// RFC 1071, of an even number of bytes.
@@ -198,22 +202,22 @@ fn checksum(message: &[u8; LENGTH]) -> u16 {
 mod tests {
     use super::*;
 
-    const SECRET: Secret = [0xf7; 16];
+    const NONCE: Nonce = [0xf7; 16];
 
     #[test]
-    fn a_reply_repeats_the_secret_and_nothing_else_is_one() {
-        let mut reply = echo_request(&SECRET, true).to_vec();
+    fn a_reply_repeats_the_nonce_and_nothing_else_is_one() {
+        let mut reply = echo_request(&NONCE, true).to_vec();
         assert_eq!(echo_reply(&reply, true), None, "a request");
         reply[0] = 129;
-        assert_eq!(echo_reply(&reply, true), Some(SECRET));
+        assert_eq!(echo_reply(&reply, true), Some(NONCE));
         assert_eq!(echo_reply(&reply[1..], true), None);
         assert_eq!(echo_reply(&[], true), None);
 
         let mut packet = vec![0x46; 24];
-        packet.extend(echo_request(&SECRET, false));
+        packet.extend(echo_request(&NONCE, false));
         assert_eq!(echo_reply(&packet, false), None, "a request");
         packet[24] = 0;
-        assert_eq!(echo_reply(&packet, false), Some(SECRET));
+        assert_eq!(echo_reply(&packet, false), Some(NONCE));
         assert_eq!(echo_reply(&packet[..20], false), None);
     }
 

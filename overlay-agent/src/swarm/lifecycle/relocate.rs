@@ -1,6 +1,5 @@
-//! Changes this node's addresses: by request, by its configuration, or because the host's addresses have changed. The
-//! node then restarts as a member with the new addresses and keeps its endpoints. It reports the change to the
-//! managers.
+//! Changes this node's addresses, on request or because its configuration or the host's addresses have changed. The
+//! member restarts with the new addresses, keeps its endpoints, and reports the change to the managers.
 
 use overlay_api::{
     ApiError,
@@ -12,11 +11,10 @@ use overlay_model::chain;
 use tokio::sync::MutexGuard;
 use tracing::{error, info, warn};
 
-use super::{
-    MemberError, addresses,
-    addresses::NodeAddresses,
-    lifecycle::{Lifecycle, Running, resolve},
-    member::Member,
+use super::{Lifecycle, Running, resolve};
+use crate::swarm::{
+    addresses::{self, NodeAddresses},
+    member::{Member, MemberError},
 };
 
 impl Lifecycle {
@@ -65,8 +63,8 @@ impl Lifecycle {
         })
     }
 
-    /// Takes a new name. Restarts with the new address, if the host has lost the one that the others know.
-    pub(super) async fn follow_host(&self) {
+    /// Picks up a new host name, and restarts the member if the host no longer has the advertised address.
+    pub(super) async fn sync_with_host(&self) {
         let mut member = self.member.lock().await;
         let Ok(access) = self.access() else { return };
         let name = self.context.settings.current_name();
@@ -90,8 +88,8 @@ impl Lifecycle {
         }
     }
 
-    /// This node with its present configured name and addresses. If the configuration has not changed, with the
-    /// host's present address.
+    /// Applies the current host name and configured addresses. If the configuration is unchanged, uses the host's
+    /// current address.
     pub(super) fn with_current_settings(&self, saved: LocalNode) -> LocalNode {
         let configured = configured(&self.swarm);
         let before = saved.configured.clone();
@@ -105,7 +103,7 @@ impl Lifecycle {
             return local;
         }
         if !is_reconfigured && local.behind.is_some() {
-            return moved_behind(&local).unwrap_or(local);
+            return moved_behind_nat(&local).unwrap_or(local);
         }
         let port = (!is_reconfigured).then(|| local.gossip.port());
         match addresses::select_again(&self.swarm, port, &local.managers) {
@@ -114,11 +112,18 @@ impl Lifecycle {
                 with_addresses(local, node_addresses)
             }
             Ok(None) => {
-                warn!(address = %local.data_path, "the node's address is no longer assigned to this host, and there is no route to a manager yet");
+                warn!(
+                    address = %local.data_path,
+                    "the node's address is no longer assigned to this host, and there is no route to a manager yet"
+                );
                 local
             }
             Err(error) => {
-                warn!(%error, address = %local.data_path, "could not select a new node address; keeping the previous one");
+                warn!(
+                    %error,
+                    address = %local.data_path,
+                    "could not select a new node address; keeping the previous one"
+                );
                 local
             }
         }
@@ -127,7 +132,7 @@ impl Lifecycle {
     /// The same node with the host's present address, if that is known.
     fn with_moved_address(&self, before: &LocalNode) -> Option<LocalNode> {
         if before.behind.is_some() {
-            return moved_behind(before);
+            return moved_behind_nat(before);
         }
         let port = Some(before.gossip.port());
         let node_addresses =
@@ -155,9 +160,9 @@ impl Lifecycle {
     }
 }
 
-/// The same node behind address translation, with the host's present address; the others still see the outer one. `None`
-/// if it is the same, or not known.
-fn moved_behind(before: &LocalNode) -> Option<LocalNode> {
+/// The node behind NAT with the host's current address; other nodes still see the external one. `None` if it is
+/// unchanged or unknown.
+fn moved_behind_nat(before: &LocalNode) -> Option<LocalNode> {
     let behind = addresses::source_to_managers(&before.managers);
     let has_moved = behind.is_some() && behind != before.behind;
     has_moved.then(|| LocalNode {

@@ -1,16 +1,15 @@
-//! From single results of a health check to the state of a task.
+//! Derives a task's state from successive health check results.
 
 use overlay_model::TaskState;
 
-/// The state after the results so far.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(super) struct Verdict {
+pub(super) struct Tracker {
     state: TaskState,
     failures: u32,
     retries: u32,
 }
 
-impl Verdict {
+impl Tracker {
     /// `retries` failures in a row make a task unhealthy.
     pub(super) fn new(initial: TaskState, retries: u32) -> Self {
         Self {
@@ -21,7 +20,7 @@ impl Verdict {
     }
 
     /// The task may have failed before: unless the next result is a success, it is unhealthy.
-    pub(super) fn doubt(&mut self) {
+    pub(super) fn assume_failing(&mut self) {
         self.failures = self.retries;
     }
 
@@ -49,10 +48,10 @@ mod tests {
     use super::*;
 
     fn states(initial: TaskState, retries: u32, tries: &[bool]) -> Vec<Option<TaskState>> {
-        let mut verdict = Verdict::new(initial, retries);
+        let mut tracker = Tracker::new(initial, retries);
         tries
             .iter()
-            .map(|is_success| verdict.observe(*is_success))
+            .map(|is_success| tracker.observe(*is_success))
             .collect()
     }
 
@@ -79,8 +78,8 @@ mod tests {
 
     #[test]
     fn a_task_of_an_earlier_agent_has_no_retries_until_its_first_success() {
-        let mut sick = Verdict::new(TaskState::Running, 3);
-        sick.doubt();
+        let mut sick = Tracker::new(TaskState::Running, 3);
+        sick.assume_failing();
         let mut well = sick;
 
         assert_eq!(sick.observe(false), Some(TaskState::Unhealthy));

@@ -1,4 +1,7 @@
-//! Leases of addresses: admits endpoints, asks the managers for leases, and gives them back.
+//! Address leases: admits endpoints, requests leases from the managers, and releases unused ones.
+//!
+//! Also recovers lost leases: managers that were restored from a backup, or forced to form a new cluster, may not know
+//! the addresses of existing endpoints.
 
 use std::{
     cell::LazyCell,
@@ -15,20 +18,17 @@ use overlay_cluster::state::{
     Family,
     policy::{self, Supply},
 };
-use overlay_model::{Availability, Lease, Place, ServiceId, Vni};
+use overlay_model::{Availability, ClusterView, Lease, Place, ServiceId, Vni};
 use tokio::sync::oneshot;
 use tracing::{debug, trace};
 
-use super::{Answer, Follower, Response};
-use crate::{
-    owner::addresses::{LeaseRequest, size},
-    swarm::{Leases, idle::Use},
-};
+use super::{Answer, Controller, Leases, Response, idle::LeaseUsage};
+use crate::owner::addresses::{LeaseRequest, size};
 
-/// The most parts of leases that one cleanup gives back. Each is a request, and the first ones may be enough.
-const MOST_PARTS: usize = 32;
+/// The maximum number of partial leases released per cleanup. Each takes a request, and the first few may suffice.
+const MAX_RELEASED_PARTS: usize = 32;
 
-impl<L: Leases> Follower<L> {
+impl<L: Leases> Controller<L> {
     pub(super) fn admit(
         &mut self,
         name: &str,
@@ -37,7 +37,7 @@ impl<L: Leases> Follower<L> {
     ) {
         let admitted = self.check(name, service);
         if let Ok(vni) = admitted {
-            *self.arriving.entry(vni).or_default() += 1;
+            *self.attaching.entry(vni).or_default() += 1;
         }
         self.answer(answer, admitted);
     }
@@ -123,7 +123,7 @@ impl<L: Leases> Follower<L> {
                 if let Ok(lease) = &granted {
                     debug!(network = %vni, block = %lease.block, "leased");
                     self.cluster.learn(*lease);
-                    self.step.is_new_plan = true;
+                    self.batch.is_new_plan = true;
                 }
                 let result = granted.map(|_| ());
                 let all = mem::take(&mut self.waiting);
@@ -135,49 +135,49 @@ impl<L: Leases> Follower<L> {
                     }
                 }
             }
-            Response::GivenBack(lease, Ok(())) => {
+            Response::Released(lease, Ok(())) => {
                 debug!(network = %lease.vni, block = %lease.block, "lease released");
             }
-            Response::GivenBack(lease, Err(error)) => {
+            Response::Released(lease, Err(error)) => {
                 debug!(%error, block = %lease.block, "could not release a lease; will retry later");
                 self.cluster.restore(&lease);
-                self.step.is_new_plan = true;
+                self.batch.is_new_plan = true;
             }
         }
     }
 
     pub(super) fn answer<T: Send + 'static>(&mut self, answer: oneshot::Sender<T>, result: T) {
-        self.step.answers.push(Box::new(move || {
+        self.batch.answers.push(Box::new(move || {
             if answer.send(result).is_err() {
                 trace!("response dropped: the request was cancelled");
             }
         }));
     }
 
-    /// Gives back leases that have been unused for long. With `may_share`, also every unused address of a network in which
-    /// other nodes need it. The owner stops using them first.
+    /// Releases leases that have long been unused. With `may_share`, also releases every unused address in networks
+    /// where addresses are scarce. The owner stops using them first.
     pub(super) fn clean_up(&mut self, now: Instant, may_share: bool) {
         let supplies = LazyCell::new(|| policy::supplies(self.cluster.view()));
-        // While no manager answers, the node could not get them back.
-        let most = if may_share && self.leases.is_reachable() {
+        // While no manager is reachable, the node could not lease them again.
+        let worst = if may_share && self.leases.is_reachable() {
             Supply::Scarce
         } else {
             Supply::Tight
         };
-        let uses: Vec<Use> = self
+        let uses: Vec<LeaseUsage> = self
             .cluster
             .own_leases()
             .map(|lease| {
                 let is_used = self.is_used(&lease);
                 // Most detachments leave every lease in use, and need not read the whole view.
-                let matters = !is_used || most == Supply::Scarce;
+                let matters = !is_used || worst == Supply::Scarce;
                 let key = (lease.vni, Family::of(lease.block));
                 let supply = matters.then(|| supplies.get(&key)).flatten();
-                Use {
+                LeaseUsage {
                     lease,
                     is_used,
                     is_present: self.cluster.has(lease.vni),
-                    supply: supply.map_or(Supply::Ample, |supply| most.min(*supply)),
+                    supply: supply.map_or(Supply::Ample, |supply| worst.min(*supply)),
                 }
             })
             .collect();
@@ -187,27 +187,27 @@ impl<L: Leases> Follower<L> {
             return;
         }
         self.cluster.retire(&due);
-        self.step.is_new_plan = true;
+        self.batch.is_new_plan = true;
         for lease in due {
             let (in_use, leases) = (Arc::clone(&self.in_use), Arc::clone(&self.leases));
-            let (proceed, followed) = oneshot::channel::<()>();
+            let (proceed, applied) = oneshot::channel::<()>();
             self.answer(proceed, ());
             self.pending_requests.spawn(async move {
-                let is_followed = followed.await.is_ok();
-                if !is_followed || in_use(&lease) {
+                let is_applied = applied.await.is_ok();
+                if !is_applied || in_use(&lease) {
                     let error = ApiError::conflict("the lease is in use again");
-                    return Response::GivenBack(lease, Err(error));
+                    return Response::Released(lease, Err(error));
                 }
-                let given_back = leases.give_back(lease).await;
-                Response::GivenBack(lease, given_back)
+                let released = leases.release(lease).await;
+                Response::Released(lease, released)
             });
         }
     }
 
     /// The largest unused parts of leases that are in use, in networks whose addresses are scarce.
-    fn needed_parts(&self, uses: &[Use]) -> Vec<Lease> {
-        let is_needed = |one: &&Use| one.is_used && one.supply == Supply::Scarce;
-        if !uses.iter().any(|one| is_needed(&one)) {
+    fn needed_parts(&self, uses: &[LeaseUsage]) -> Vec<Lease> {
+        let is_needed = |usage: &&LeaseUsage| usage.is_used && usage.supply == Supply::Scarce;
+        if !uses.iter().any(|usage| is_needed(&usage)) {
             return Vec::new();
         }
         let mut taken: BTreeMap<Vni, BTreeSet<IpAddr>> = BTreeMap::new();
@@ -216,20 +216,76 @@ impl<L: Leases> Follower<L> {
             addresses.extend(endpoint.addresses());
         }
         let mut parts = Vec::new();
-        for &Use { lease, .. } in uses.iter().filter(is_needed) {
+        for &LeaseUsage { lease, .. } in uses.iter().filter(is_needed) {
             let blocks = policy::unused_parts(lease.block, taken.entry(lease.vni).or_default());
             parts.extend(blocks.into_iter().map(|block| Lease { block, ..lease }));
         }
         parts.retain(|part| !self.is_used(part));
         parts.sort_by_key(|part| Reverse(size(part.block)));
-        parts.truncate(MOST_PARTS);
+        parts.truncate(MAX_RELEASED_PARTS);
         parts
     }
 
     pub(super) fn is_used(&self, lease: &Lease) -> bool {
-        self.arriving
+        self.attaching
             .get(&lease.vni)
             .is_some_and(|count| *count > 0)
             || (self.in_use)(lease)
     }
+
+    /// Requests the addresses of local endpoints that no lease covers. Waits for two cleanups in a row, because the
+    /// managers' latest view may not have arrived yet.
+    pub(super) fn recover_leases(&mut self) {
+        let unleased = self.find_unleased();
+        self.request_addresses(&self.unleased & &unleased);
+        self.unleased = unleased;
+    }
+
+    /// Requests the addresses that a new manager does not know, except in `replaced` networks. Until then, nodes that
+    /// never saw their leases cannot reach these endpoints.
+    pub(super) fn recover_leases_now(&mut self, replaced: &BTreeSet<Vni>) {
+        let mut unleased = self.find_unleased();
+        unleased.retain(|place| !replaced.contains(&place.vni));
+        self.request_addresses(unleased);
+        self.unleased.clear();
+    }
+
+    fn find_unleased(&self) -> BTreeSet<Place> {
+        let present = self.endpoints.iter().filter(|endpoint| {
+            endpoint.conflict.is_none()
+                && self.cluster.member().is_some()
+                && self.cluster.has(endpoint.vni)
+        });
+        let places = present.flat_map(|endpoint| {
+            let vni = endpoint.vni;
+            let addresses = endpoint.addresses();
+            addresses.map(move |address| Place { vni, address })
+        });
+        // If another node claims the address, the gossip reports the conflict and the endpoint is isolated.
+        let unleased = places.filter(|place| {
+            self.cluster.own_lease(*place).is_none() && self.cluster.claimant(*place).is_none()
+        });
+        unleased.collect()
+    }
+
+    fn request_addresses(&mut self, places: BTreeSet<Place>) {
+        for Place { vni, address } in places {
+            let leases = Arc::clone(&self.leases);
+            self.pending_requests.spawn(async move {
+                let granted = leases.lease_exact(vni, address).await;
+                Response::Leased(vni, LeaseRequest::Exact(address), granted)
+            });
+        }
+    }
+}
+
+/// Networks whose VNI belongs to another network now: managers that have lost a network assign its VNI again.
+pub(super) fn replaced_networks(before: &ClusterView, now: &ClusterView) -> BTreeSet<Vni> {
+    let both = before
+        .networks
+        .iter()
+        .filter_map(|(vni, network)| Some((vni, network, now.networks.get(vni)?)));
+    both.filter(|(_, before, now)| before.id != now.id)
+        .map(|(vni, _, _)| *vni)
+        .collect()
 }

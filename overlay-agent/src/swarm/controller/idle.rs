@@ -1,4 +1,4 @@
-//! Finds leases that have been unused for long enough to be given back. Pure: time is an argument.
+//! Finds leases that have been unused long enough to be released. Pure: time is an argument.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -8,24 +8,23 @@ use std::{
 use overlay_cluster::state::policy::{self, Supply};
 use overlay_model::{Lease, Vni};
 
-/// How long an unused block is kept: until nobody knows any more which endpoints had its addresses. A single address is
-/// not kept at all: it was requested explicitly and may be wanted on another node next, or addresses are scarce. The
-/// managers let it rest.
+/// How long an unused block is kept: until no node remembers which endpoints had its addresses. A single address is
+/// released immediately: either it was requested explicitly and may be needed on another node next, or addresses are
+/// scarce. The managers delay its reuse.
 pub(super) const KEEP_UNUSED: Duration = Duration::from_secs(policy::REST);
 
-/// The same if most of a network's addresses are leased: containers that are replaced find their network as it was, also
-/// while no manager answers.
+/// The same when most of a network's addresses are leased. Long enough that replaced containers still get addresses
+/// while no manager is reachable.
 pub(super) const KEEP_TIGHT: Duration = Duration::from_mins(5);
 
-/// Since when leases have been unused.
+/// When each unused lease became unused.
 #[derive(Debug, Default)]
 pub(super) struct Idle {
     since: BTreeMap<Lease, Instant>,
 }
 
-/// A lease and whether an endpoint has an address of it.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Use {
+pub(super) struct LeaseUsage {
     pub(super) lease: Lease,
     pub(super) is_used: bool,
     /// Whether its network exists here.
@@ -35,33 +34,33 @@ pub(super) struct Use {
 }
 
 impl Idle {
-    /// Checks all leases of this node; returns those to give back. A network that exists keeps one unused lease of
-    /// each family in reserve, unless addresses are scarce.
-    pub(super) fn due(&mut self, now: Instant, uses: &[Use]) -> Vec<Lease> {
-        let unused: Vec<&Use> = uses.iter().filter(|one| !one.is_used).collect();
+    /// Takes all leases of this node and returns those to release. A local network keeps one unused lease of each
+    /// family in reserve, unless addresses are scarce.
+    pub(super) fn due(&mut self, now: Instant, uses: &[LeaseUsage]) -> Vec<Lease> {
+        let unused: Vec<&LeaseUsage> = uses.iter().filter(|usage| !usage.is_used).collect();
         let mut reserved: BTreeSet<(Vni, bool)> = BTreeSet::new();
         let mut since = BTreeMap::new();
         let mut due = Vec::new();
-        for one in unused {
-            if is_single(&one.lease) || one.supply == Supply::Scarce {
-                due.push(one.lease);
+        for usage in unused {
+            if is_single(&usage.lease) || usage.supply == Supply::Scarce {
+                due.push(usage.lease);
                 continue;
             }
-            let family = one.lease.block.addr().is_ipv4();
-            let is_reserve = one.is_present && reserved.insert((one.lease.vni, family));
+            let family = usage.lease.block.addr().is_ipv4();
+            let is_reserve = usage.is_present && reserved.insert((usage.lease.vni, family));
             if is_reserve {
                 continue;
             }
-            let start = self.since.get(&one.lease).copied().unwrap_or(now);
-            let keep = if one.supply == Supply::Tight {
+            let start = self.since.get(&usage.lease).copied().unwrap_or(now);
+            let keep = if usage.supply == Supply::Tight {
                 KEEP_TIGHT
             } else {
                 KEEP_UNUSED
             };
             if now.saturating_duration_since(start) >= keep {
-                due.push(one.lease);
+                due.push(usage.lease);
             } else {
-                since.insert(one.lease, start);
+                since.insert(usage.lease, start);
             }
         }
         self.since = since;
@@ -88,8 +87,8 @@ mod tests {
         }
     }
 
-    fn unused(block: &str, is_present: bool) -> Use {
-        Use {
+    fn unused(block: &str, is_present: bool) -> LeaseUsage {
+        LeaseUsage {
             lease: lease(block),
             is_used: false,
             is_present,
@@ -98,7 +97,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lease_is_given_back_after_a_while_without_use() {
+    fn a_lease_is_released_after_a_while_without_use() {
         let mut idle = Idle::default();
         let start = Instant::now();
         let uses = [unused("10.0.0.0/26", false)];
@@ -109,10 +108,10 @@ mod tests {
     }
 
     #[test]
-    fn addresses_in_tight_supply_are_given_back_sooner() {
+    fn addresses_in_tight_supply_are_released_sooner() {
         let mut idle = Idle::default();
         let start = Instant::now();
-        let uses = [Use {
+        let uses = [LeaseUsage {
             supply: Supply::Tight,
             ..unused("10.0.0.0/26", false)
         }];
@@ -122,11 +121,11 @@ mod tests {
     }
 
     #[test]
-    fn use_starts_the_while_again() {
+    fn use_resets_the_timer() {
         let mut idle = Idle::default();
         let start = Instant::now();
         let uses = [unused("10.0.0.0/26", false)];
-        let busy = [Use {
+        let busy = [LeaseUsage {
             is_used: true,
             ..uses[0]
         }];
@@ -152,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn a_single_address_is_given_back_at_once() {
+    fn a_single_address_is_released_at_once() {
         let uses = [unused("10.0.0.4/32", true), unused("fd00::1/128", true)];
 
         assert_eq!(Idle::default().due(Instant::now(), &uses).len(), 2);

@@ -1,5 +1,4 @@
-//! The endpoints of this node, and which of them have changed. So one event costs the same among ten endpoints and
-//! among ten thousand.
+//! This node's endpoints, with change tracking so that the cost of an event does not grow with their number.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -21,7 +20,6 @@ pub(super) struct Endpoints {
     vacated: BTreeSet<Place>,
 }
 
-/// What has happened to the endpoints.
 #[derive(Debug, Default)]
 pub(super) struct Changes {
     /// Those that are new, or whose claims may differ.
@@ -33,7 +31,8 @@ pub(super) struct Changes {
 }
 
 impl Endpoints {
-    /// All of them count as new. `announced` may have addresses of endpoints that went while no agent ran.
+    /// All endpoints start as changed. `announced` may include addresses of endpoints that disappeared while the agent
+    /// was down.
     pub(super) fn new(
         all: impl Iterator<Item = Arc<Attachment>>,
         announced: BTreeSet<Place>,
@@ -87,7 +86,7 @@ impl Endpoints {
         self.counts.keys().copied()
     }
 
-    /// What has happened since the last call.
+    /// The changes since the last call.
     pub(super) fn take_changes(&mut self) -> Changes {
         let mut changes = Changes {
             vacated: mem::take(&mut self.vacated),
@@ -115,7 +114,7 @@ mod tests {
     use super::*;
     use crate::testing::{attachment, blue};
 
-    fn settled(count: u8) -> Endpoints {
+    fn unchanged(count: u8) -> Endpoints {
         let all = (1..=count).map(|number| Arc::new(attachment(number)));
         let mut endpoints = Endpoints::new(all, BTreeSet::new());
         assert_eq!(endpoints.take_changes().touched.len(), usize::from(count));
@@ -124,7 +123,7 @@ mod tests {
 
     #[test]
     fn an_endpoint_that_comes_or_goes_touches_no_other() {
-        let mut endpoints = settled(100);
+        let mut endpoints = unchanged(100);
 
         endpoints.insert(Arc::new(attachment(101)));
         endpoints.remove(&attachment(7).id);
@@ -137,7 +136,7 @@ mod tests {
 
     #[test]
     fn an_address_that_passes_to_another_endpoint_is_not_vacated() {
-        let mut endpoints = settled(1);
+        let mut endpoints = unchanged(1);
         let id = attachment(2).id;
 
         endpoints.remove(&attachment(1).id);
@@ -151,8 +150,8 @@ mod tests {
     }
 
     #[test]
-    fn an_endpoint_that_is_cut_off_vacates_its_addresses_and_keeps_its_network() {
-        let mut endpoints = settled(1);
+    fn an_endpoint_that_is_isolated_vacates_its_addresses_and_keeps_its_network() {
+        let mut endpoints = unchanged(1);
         let conflict = Some("lost".to_owned());
 
         endpoints.insert(Arc::new(Attachment {

@@ -1,11 +1,11 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     net::IpAddr,
-    sync::{Arc, Mutex, PoisonError},
+    sync::Arc,
     time::Duration,
 };
 
-mod regain;
+mod recovery;
 mod restart;
 mod tasks;
 
@@ -18,6 +18,7 @@ use overlay_model::{
     Attachment, Availability, Claim, ClusterNetwork, ClusterService, ClusterView, Exact, Lease,
     NetworkId, NodeId, Place, PublishMode, ServiceChange, TaskState, Vni,
 };
+use parking_lot::Mutex;
 use tokio::{
     sync::{broadcast, mpsc, watch},
     task::JoinSet,
@@ -25,16 +26,14 @@ use tokio::{
 };
 
 use super::{
-    Follower, Handle, SwarmEvent,
-    claims::claims,
+    Controller, Environment, SwarmEvent,
     fake::{FakeAnnounce, FakeLeases},
-    follower::Environment,
     idle,
-    tasks::Tasks,
 };
 use crate::{
     owner::{Command, addresses::LeaseRequest},
     shared::Directory,
+    swarm::{Handle, claims::claims, tasks::Tasks},
     testing::{attachment, blue},
 };
 
@@ -77,19 +76,6 @@ fn lease(block: &str, node: u8, index: u64) -> Lease {
     }
 }
 
-/// A cluster of no node yet, with one network, which is encrypted.
-pub(in crate::swarm) fn encrypted_view(vni: u32) -> ClusterView {
-    let vni = Vni::try_from(vni).unwrap();
-    let encrypted = ClusterNetwork {
-        encrypted: true,
-        ..network("secret", vni, true)
-    };
-    ClusterView {
-        networks: BTreeMap::from([(vni, encrypted)]),
-        ..ClusterView::default()
-    }
-}
-
 fn place(address: &str) -> Place {
     Place {
         vni: blue(),
@@ -120,14 +106,14 @@ impl FakeOwner {
             Command::ForgetInherited => self.has_forgotten_inherited = true,
             Command::Isolate(place, reason, answer) => {
                 let found = self.directory.at(place).cloned();
-                let cut_off = found.map(|found| {
+                let isolate = found.map(|found| {
                     Arc::new(Attachment {
                         conflict: Some(reason.clone()),
                         ..(*found).clone()
                     })
                 });
                 self.isolated.push(reason);
-                answer.send(cut_off).unwrap();
+                answer.send(isolate).unwrap();
             }
             Command::Call(_)
             | Command::Lend(_)
@@ -149,7 +135,7 @@ struct World {
 }
 
 impl World {
-    /// A follower of this view, with these endpoints.
+    /// A controller with this view and these endpoints.
     fn new(view: ClusterView, endpoints: &[Attachment]) -> Self {
         let cluster = Cluster::new(id(1), Arc::new(view));
         Self::resumed(cluster, endpoints, BTreeMap::new())
@@ -182,7 +168,7 @@ impl World {
             announced,
             in_use: Arc::new({
                 let owner = Arc::clone(&owner);
-                move |lease: &Lease| lock(&owner).directory.uses(lease)
+                move |lease: &Lease| owner.lock().directory.uses(lease)
             }),
             commands,
             events: sender,
@@ -190,13 +176,13 @@ impl World {
             announce: Box::new(announce.clone()),
             checks: watch::channel(BTreeMap::new()).0,
         };
-        let follower = Follower::new(cluster, environment);
+        let controller = Controller::new(cluster, environment);
         let mut tasks = JoinSet::new();
-        tasks.spawn(follower.run(event_queue));
+        tasks.spawn(controller.run(event_queue));
         let executor = Arc::clone(&owner);
         tasks.spawn(async move {
             while let Some(command) = queue.recv().await {
-                lock(&executor).execute(command);
+                executor.lock().execute(command);
             }
         });
         Self {
@@ -215,36 +201,32 @@ impl World {
     }
 
     /// Lets everything that is ready run; takes no time.
-    async fn settle(&self) {
+    async fn run_until_idle(&self) {
         for _ in 0..64 {
             tokio::task::yield_now().await;
         }
     }
 
     fn plan(&self) -> Plan {
-        lock(&self.owner).plans.last().unwrap().clone()
+        self.owner.lock().plans.last().unwrap().clone()
     }
 
     fn attach(&self, number: u8) {
         let attachment = Arc::new(attachment(number));
-        lock(&self.owner).directory.insert(Arc::clone(&attachment));
+        self.owner.lock().directory.insert(Arc::clone(&attachment));
         self.send(SwarmEvent::Attached(attachment));
     }
 
     fn detach(&self, number: u8) {
-        let attachment = lock(&self.owner).directory.remove(&attachment(number).id);
+        let attachment = self.owner.lock().directory.remove(&attachment(number).id);
         self.send(SwarmEvent::Detached(attachment.unwrap()));
     }
-}
-
-fn lock(owner: &Mutex<FakeOwner>) -> std::sync::MutexGuard<'_, FakeOwner> {
-    owner.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_network_exists_from_its_first_endpoint_to_its_last() {
     let world = World::new(view(5), &[]);
-    world.settle().await;
+    world.run_until_idle().await;
     assert!(world.plan().desired.networks.is_empty());
 
     world.leases.state().free = vec!["10.1.0.0/26".parse().unwrap()];
@@ -257,15 +239,15 @@ async fn a_network_exists_from_its_first_endpoint_to_its_last() {
     assert_eq!(plan.desired.this_node().unwrap().blocks[&blue()], [block]);
     world.attach(1);
     drop(permit);
-    world.settle().await;
+    world.run_until_idle().await;
     assert_eq!(
         world.announce.take(),
-        ["attend 4096", "claim 4096 10.1.0.2 for c1 by 6"]
+        ["subscribe 4096", "claim 4096 10.1.0.2 for c1 by 6"]
     );
 
     world.attach(2);
     world.detach(1);
-    world.settle().await;
+    world.run_until_idle().await;
     assert_eq!(
         world.announce.take(),
         ["withdraw 4096 10.1.0.2", "claim 4096 10.1.0.3 for c2 by 6"]
@@ -273,10 +255,10 @@ async fn a_network_exists_from_its_first_endpoint_to_its_last() {
     assert_eq!(world.plan().desired.networks.len(), 1);
 
     world.detach(2);
-    world.settle().await;
+    world.run_until_idle().await;
     assert_eq!(
         world.announce.take(),
-        ["withdraw 4096 10.1.0.3", "leave 4096"]
+        ["withdraw 4096 10.1.0.3", "unsubscribe 4096"]
     );
     let plan = world.plan();
     assert!(plan.desired.networks.is_empty());
@@ -288,10 +270,13 @@ async fn a_failed_attempt_leaves_no_network_behind() {
     let world = World::new(view(5), &[]);
 
     drop(world.handle.admit("blue", None).await.unwrap());
-    world.settle().await;
+    world.run_until_idle().await;
 
     assert!(world.plan().desired.networks.is_empty());
-    assert_eq!(world.announce.take(), ["attend 4096", "leave 4096"]);
+    assert_eq!(
+        world.announce.take(),
+        ["subscribe 4096", "unsubscribe 4096"]
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -344,7 +329,7 @@ async fn endpoints_that_are_attached_together_share_a_lease() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_refusal_of_the_managers_reaches_the_user() {
+async fn an_error_from_the_managers_reaches_the_user() {
     let world = World::new(view(5), &[]);
     let _permit = world.handle.admit("blue", None).await.unwrap();
     let any = LeaseRequest::Any { is_ipv4: true };
@@ -352,14 +337,14 @@ async fn a_refusal_of_the_managers_reaches_the_user() {
     let full = world.handle.lease(blue(), any).await.unwrap_err();
     assert_eq!(full.error, "the network is full");
 
-    world.leases.state().is_away = true;
+    world.leases.state().is_unreachable = true;
     let exact = LeaseRequest::Exact(ip("10.1.0.9"));
     let away = world.handle.lease(blue(), exact).await.unwrap_err();
     assert_eq!(away.error, "no manager answers");
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_taken_address_is_refused_with_its_holder() {
+async fn an_address_in_use_is_rejected_and_its_endpoint_named() {
     let world = World::new(view(5), &[]);
     let _permit = world.handle.admit("blue", None).await.unwrap();
     let web = Claim {
@@ -392,8 +377,8 @@ async fn one_claim_is_one_change() {
     let mut view = view(5);
     view.leases = BTreeSet::from([lease("10.1.0.0/26", 1, 1), lease("10.1.0.64/26", 2, 2)]);
     let world = World::new(view, &[attachment(1)]);
-    world.settle().await;
-    let plans = lock(&world.owner).plans.len();
+    world.run_until_idle().await;
+    let plans = world.owner.lock().plans.len();
     let claim = |address: &str| Claim {
         aliases: Vec::new(),
         task: None,
@@ -408,9 +393,9 @@ async fn one_claim_is_one_change() {
     let in_block = (place("10.1.0.70"), Some((id(2), claim("10.1.0.70"))));
     let outside = (place("10.1.0.200"), Some((id(2), claim("10.1.0.200"))));
     world.send(SwarmEvent::Claims(vec![in_block, outside]));
-    world.settle().await;
+    world.run_until_idle().await;
 
-    let owner = lock(&world.owner);
+    let owner = world.owner.lock();
     let exact = Exact {
         node: ip("192.0.2.2"),
         mac: None,
@@ -427,27 +412,27 @@ async fn the_routes_of_a_failed_node_go_and_come_back() {
     let blocks = |plan: Plan| plan.desired.node_at(ip("192.0.2.2")).unwrap().blocks.len();
 
     world.send(SwarmEvent::Failed([id(2)].into()));
-    world.settle().await;
+    world.run_until_idle().await;
     assert_eq!(blocks(world.plan()), 0);
 
     world.send(SwarmEvent::Failed(BTreeSet::new()));
-    world.settle().await;
+    world.run_until_idle().await;
     assert_eq!(blocks(world.plan()), 1);
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_endpoint_that_lost_its_address_is_cut_off_and_reported() {
+async fn an_endpoint_that_lost_its_address_is_isolated_and_reported() {
     let mut view = view(5);
     view.leases = BTreeSet::from([lease("10.1.0.0/26", 1, 1)]);
     let mut world = World::new(view, &[attachment(1), attachment(2)]);
-    world.settle().await;
+    world.run_until_idle().await;
     world.announce.take();
 
     world.send(SwarmEvent::Lost(place("10.1.0.2"), id(2)));
-    world.settle().await;
+    world.run_until_idle().await;
 
     let reason = "address 10.1.0.2 was claimed by node n2";
-    assert_eq!(lock(&world.owner).isolated, [reason]);
+    assert_eq!(world.owner.lock().isolated, [reason]);
     assert_eq!(world.announce.take(), ["withdraw 4096 10.1.0.2"]);
     let event = world.events.try_recv().unwrap();
     assert_eq!(event.reason, "address-conflict");
@@ -455,48 +440,48 @@ async fn an_endpoint_that_lost_its_address_is_cut_off_and_reported() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn endpoints_of_a_removed_network_are_cut_off() {
+async fn endpoints_of_a_removed_network_are_isolated() {
     let mut before = view(5);
     before.leases = BTreeSet::from([lease("10.1.0.0/26", 1, 1)]);
     let world = World::new(before, &[attachment(1)]);
-    world.settle().await;
+    world.run_until_idle().await;
     world.announce.take();
 
     let mut after = view(6);
     after.networks.remove(&blue());
     world.send(SwarmEvent::View(Arc::new(after)));
-    world.settle().await;
+    world.run_until_idle().await;
 
-    assert_eq!(lock(&world.owner).isolated, ["network blue was removed"]);
+    assert_eq!(world.owner.lock().isolated, ["network blue was removed"]);
     assert_eq!(
         world.announce.take(),
-        ["withdraw 4096 10.1.0.2", "leave 4096"]
+        ["withdraw 4096 10.1.0.2", "unsubscribe 4096"]
     );
 }
 
 #[tokio::test(start_paused = true)]
-async fn unused_leases_are_given_back_after_a_while_and_not_at_once() {
+async fn unused_leases_are_released_after_a_while_and_not_at_once() {
     let mut view = view(5);
     let block = lease("10.1.0.0/26", 1, 1);
     view.leases = BTreeSet::from([block]);
     let world = World::new(view, &[attachment(1)]);
     world.detach(1);
-    world.settle().await;
+    world.run_until_idle().await;
 
     time::sleep(idle::KEEP_UNUSED / 2).await;
     assert!(world.leases.state().returned.is_empty());
 
-    world.leases.state().is_away = true;
+    world.leases.state().is_unreachable = true;
     time::sleep(idle::KEEP_UNUSED).await;
     assert!(world.leases.state().returned.is_empty());
 
-    world.leases.state().is_away = false;
+    world.leases.state().is_unreachable = false;
     time::sleep(idle::KEEP_UNUSED + Duration::from_mins(1)).await;
     assert_eq!(world.leases.state().returned, [block]);
 }
 
 #[tokio::test(start_paused = true)]
-async fn unused_addresses_are_given_back_as_soon_as_the_network_has_hardly_any_left() {
+async fn unused_addresses_are_released_as_soon_as_the_network_has_hardly_any_left() {
     let mut tight = view(5);
     tight.leases = BTreeSet::from([
         lease("10.1.0.0/29", 1, 1),
@@ -511,11 +496,11 @@ async fn unused_addresses_are_given_back_as_soon_as_the_network_has_hardly_any_l
     let rest = [lease("10.1.0.16/28", 2, 6), lease("10.1.0.32/27", 2, 7)];
     scarce.leases.extend(rest);
     let world = World::new(tight, &[attachment(1)]);
-    world.settle().await;
+    world.run_until_idle().await;
     assert!(world.leases.state().returned.is_empty());
 
     world.send(SwarmEvent::View(Arc::new(scarce)));
-    world.settle().await;
+    world.run_until_idle().await;
 
     let returned = world.leases.state().returned.clone();
     let returned: BTreeSet<_> = returned.iter().map(|it| it.block.to_string()).collect();
@@ -531,13 +516,13 @@ async fn a_node_keeps_its_scarce_addresses_while_no_manager_answers() {
     let mut scarce = view(5);
     scarce.leases = BTreeSet::from([lease("10.1.0.0/24", 1, 1)]);
     let world = World::new(scarce, &[attachment(1), attachment(2)]);
-    world.leases.state().is_away = true;
+    world.leases.state().is_unreachable = true;
 
     world.detach(2);
     time::sleep(Duration::from_mins(1)).await;
 
     let whole = "10.1.0.0/24".parse().unwrap();
-    for plan in &lock(&world.owner).plans {
+    for plan in &world.owner.lock().plans {
         assert_eq!(plan.desired.this_node().unwrap().blocks[&blue()], [whole]);
     }
 }

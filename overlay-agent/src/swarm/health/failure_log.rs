@@ -1,19 +1,18 @@
-//! Which failures of a health check are logged: each reason once, until a check succeeds again.
+//! Limits the logging of health check failures: each reason once, until the check succeeds again.
 
 use std::collections::BTreeSet;
 
-/// More reasons than a task usually has.
-const MOST: usize = 8;
+/// More distinct reasons than a task usually has.
+const MAX_REASONS: usize = 8;
 
-/// What was logged of one check.
 #[derive(Debug)]
-pub(super) struct Complaints {
+pub(super) struct FailureLog {
     retries: u32,
     failures: u32,
     logged: BTreeSet<String>,
 }
 
-impl Complaints {
+impl FailureLog {
     /// A task that starts may fail `retries` times before anything is logged.
     pub(super) fn new(retries: u32) -> Self {
         Self {
@@ -31,7 +30,7 @@ impl Complaints {
             return None;
         };
         self.failures = self.failures.saturating_add(1);
-        let is_due = self.failures >= self.retries && self.logged.len() < MOST;
+        let is_due = self.failures >= self.retries && self.logged.len() < MAX_REASONS;
         (is_due && self.logged.insert(reason.to_owned())).then_some(reason)
     }
 }
@@ -42,7 +41,7 @@ mod tests {
 
     #[test]
     fn each_reason_is_logged_once_until_a_check_succeeds() {
-        let mut complaints = Complaints::new(2);
+        let mut failure_log = FailureLog::new(2);
         let results = [
             Some("refused"),
             Some("refused"),
@@ -56,7 +55,7 @@ mod tests {
 
         let logged: Vec<_> = results
             .iter()
-            .map(|result| complaints.due(*result).is_some())
+            .map(|result| failure_log.due(*result).is_some())
             .collect();
 
         assert_eq!(

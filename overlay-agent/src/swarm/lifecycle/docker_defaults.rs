@@ -1,5 +1,5 @@
-//! Defaults that leave Docker's swarm its own: it cannot use other ports for its managers and its gossip, and takes its
-//! subnets from 10.0.0.0 on.
+//! Defaults that avoid conflicts with Docker's swarm on the same host. Docker cannot change its manager and gossip
+//! ports, and allocates subnets from 10.0.0.0 upwards.
 
 use std::net::Ipv4Addr;
 
@@ -14,8 +14,8 @@ const GOSSIP_PORT: u16 = 7946;
 /// UDP port of VXLAN; Docker's is 4789.
 pub(super) const DATA_PATH_PORT: u16 = 4788;
 
-/// The same settings with the next port in place of each of Docker's.
-pub(super) fn clear(mut settings: SwarmSettings) -> SwarmSettings {
+/// Replaces each of Docker's ports with the next higher one.
+pub(super) fn avoid_docker_ports(mut settings: SwarmSettings) -> SwarmSettings {
     if settings.listen.port() == CONTROL_PORT {
         settings.listen.set_port(CONTROL_PORT + 1);
         settings.control_port = CONTROL_PORT + 1;

@@ -1,14 +1,18 @@
-//! The task that follows the swarm.
+//! The task that keeps this node's data plane and announcements in sync with the swarm.
 //!
-//! Input: [`SwarmEvent`]s of managers, gossip, endpoints and requests; time. Output: commands to the owner, claims to
-//! the gossip, requests for leases to the managers. Ends when all senders of events are gone.
+//! Input: [`SwarmEvent`]s from the managers, the gossip, endpoints and requests; time. Output: commands to the owner,
+//! claims to the gossip, lease requests to the managers. Exits when all event senders are dropped.
 //!
-//! Events that arrive together are handled together: one plan, one command.
+//! Events that arrive together form a batch, which results in at most one new plan.
 
-mod announce;
 mod endpoints;
+#[cfg(test)]
+mod fake;
+mod idle;
 mod leases;
-mod regain;
+#[cfg(test)]
+mod tests;
+mod traits;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -29,34 +33,39 @@ use tokio::{
     task::JoinSet,
     time::{MissedTickBehavior, sleep},
 };
-use tracing::{error, trace, warn};
+use tracing::{error, info, trace, warn};
 
-use self::endpoints::Endpoints;
+pub(super) use self::traits::{Announce, Leases};
+use self::{
+    endpoints::{Changes, Endpoints},
+    idle::Idle,
+};
 use super::{
-    Announce, Leases, claims::unannounced_aliases, health::Checks, idle::Idle, tasks::Tasks,
+    claims::{claims, unannounced_aliases},
+    health::Checks,
+    tasks::Tasks,
 };
 use crate::{
     clock::unix_time,
     owner::{Command, Stopping, addresses::LeaseRequest, ask},
 };
 
-/// Time between two searches for unused leases.
+/// How often to look for unused and lost leases.
 const CLEANUP_INTERVAL: Duration = Duration::from_secs(15);
 
-/// How long after its start a node uses what an earlier agent knew of other nodes' tasks. By then these nodes have
-/// announced their tasks.
+/// How long after startup the node relies on the previous agent's record of other nodes' tasks. By then those nodes
+/// have announced their tasks again.
 const INHERITED_STATE_LIFETIME: Duration = Duration::from_secs(10);
 
-/// An input of the follower.
 #[derive(Debug)]
 pub(crate) enum SwarmEvent {
     /// The managers' current view.
     View(Arc<ClusterView>),
-    /// The nodes that do not answer.
+    /// Nodes that have failed.
     Failed(BTreeSet<NodeId>),
     /// Winning claims of other nodes that changed; `None`: no node claims the address any more.
     Claims(Vec<(Place, Option<(NodeId, Claim)>)>),
-    /// A node has won an address that an endpoint here has.
+    /// Another node's claim has won the address of a local endpoint.
     Lost(Place, NodeId),
     /// Nodes that may have failed.
     Suspects(BTreeSet<NodeId>),
@@ -74,9 +83,9 @@ pub(crate) enum SwarmEvent {
         Option<ServiceId>,
         oneshot::Sender<Result<Vni, ApiError>>,
     ),
-    /// An attempt to attach to this network is over, whether it succeeded or not.
+    /// An attempt to attach to this network has finished, successfully or not.
     Done(Vni),
-    /// An endpoint needs an address that no lease has.
+    /// An endpoint needs an address that no current lease covers.
     Lease(Vni, LeaseRequest, Answer),
 }
 
@@ -84,10 +93,10 @@ type Answer = oneshot::Sender<Result<(), ApiError>>;
 
 enum Response {
     Leased(Vni, LeaseRequest, Result<Lease, ApiError>),
-    GivenBack(Lease, Result<(), ApiError>),
+    Released(Lease, Result<(), ApiError>),
 }
 
-pub(crate) struct Follower<L> {
+pub(crate) struct Controller<L> {
     cluster: Cluster,
     in_use: InUse,
     commands: mpsc::Sender<Command>,
@@ -96,13 +105,13 @@ pub(crate) struct Follower<L> {
     announce: Box<dyn Announce>,
     endpoints: Endpoints,
     /// How many endpoints are being attached to each network.
-    arriving: BTreeMap<Vni, usize>,
-    /// Networks whose claims this node receives: those here, and those of published ports.
-    attended: BTreeSet<Vni>,
+    attaching: BTreeMap<Vni, usize>,
+    /// Networks whose claims this node receives: local ones, and those behind published ports.
+    subscribed: BTreeSet<Vni>,
     /// Nodes that the gossip probes at short intervals.
     watched: BTreeSet<NodeId>,
-    /// Ports at which Docker's swarm listens, too, by this index of the managers' view.
-    lent: (u64, BTreeSet<(Protocol, u16)>),
+    /// Published ports on which Docker's swarm also listens, and the index of the view they were read from.
+    docker_ports: (u64, BTreeSet<(Protocol, u16)>),
     tasks: Tasks,
     checks: watch::Sender<Checks>,
     /// The claims that this node has announced.
@@ -111,14 +120,14 @@ pub(crate) struct Follower<L> {
     /// Requests that wait for a lease.
     waiting: Vec<(Vni, LeaseRequest, Answer)>,
     idle: Idle,
-    /// Addresses of endpoints here that were in no lease at the last cleanup.
+    /// Addresses of local endpoints that no lease covered at the last cleanup.
     unleased: BTreeSet<Place>,
-    step: Step,
+    batch: Batch,
 }
 
 /// Changes that wait to be applied.
 #[derive(Default)]
-struct Step {
+struct Batch {
     /// Whether more than single claims changed.
     is_new_plan: bool,
     /// Whether the view, and so the set of nodes, is new.
@@ -126,7 +135,7 @@ struct Step {
     /// Whether an endpoint is gone, so that a lease may be unused.
     has_detached: bool,
     moved: Vec<(Place, Option<Exact>)>,
-    /// Endpoints to cut off, and why.
+    /// Endpoints to isolate, with the reason.
     lost: Vec<(Place, String)>,
     /// Answers to send afterwards.
     answers: Vec<Box<dyn FnOnce() + Send>>,
@@ -135,9 +144,8 @@ struct Step {
 /// Whether an endpoint has an address of a lease.
 pub(crate) type InUse = Arc<dyn Fn(&Lease) -> bool + Send + Sync>;
 
-/// The inputs and outputs of a follower.
 pub(crate) struct Environment<L> {
-    /// The endpoints that are there already.
+    /// The endpoints that already exist.
     pub(crate) endpoints: BTreeMap<String, Arc<Attachment>>,
     /// The claims with which the gossip has started.
     pub(crate) announced: BTreeMap<Place, Claim>,
@@ -150,7 +158,7 @@ pub(crate) struct Environment<L> {
     pub(crate) checks: watch::Sender<Checks>,
 }
 
-impl<L: Leases> Follower<L> {
+impl<L: Leases> Controller<L> {
     /// Continues from the plan that the owner was started with.
     pub(crate) fn new(cluster: Cluster, environment: Environment<L>) -> Self {
         let Environment {
@@ -164,9 +172,9 @@ impl<L: Leases> Follower<L> {
             checks,
         } = environment;
         let tasks = Tasks::resumed(endpoints.keys(), cluster.this(), cluster.view());
-        let attended: BTreeSet<Vni> = announced.keys().map(|place| place.vni).collect();
-        for vni in &attended {
-            announce.attend(*vni);
+        let subscribed: BTreeSet<Vni> = announced.keys().map(|place| place.vni).collect();
+        for vni in &subscribed {
+            announce.subscribe(*vni);
         }
         for claim in announced.values() {
             announce.claim(claim.clone());
@@ -178,10 +186,10 @@ impl<L: Leases> Follower<L> {
             leases,
             announce,
             endpoints: Endpoints::new(endpoints.into_values(), announced.keys().copied().collect()),
-            arriving: BTreeMap::new(),
-            attended,
+            attaching: BTreeMap::new(),
+            subscribed,
             watched: BTreeSet::new(),
-            lent: (0, BTreeSet::new()),
+            docker_ports: (0, BTreeSet::new()),
             tasks,
             checks,
             announced,
@@ -189,22 +197,22 @@ impl<L: Leases> Follower<L> {
             waiting: Vec::new(),
             idle: Idle::default(),
             unleased: BTreeSet::new(),
-            step: Step {
+            batch: Batch {
                 is_new_plan: true,
-                ..Step::default()
+                ..Batch::default()
             },
             in_use,
         }
     }
 
-    /// Runs until all senders of events are gone, or the owner has ended.
+    /// Runs until all event senders are dropped or the owner has stopped.
     pub(crate) async fn run(mut self, mut swarm_events: mpsc::UnboundedReceiver<SwarmEvent>) {
         let mut cleanup = tokio::time::interval(CLEANUP_INTERVAL);
         cleanup.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut inherited_lifetime = std::pin::pin!(sleep(INHERITED_STATE_LIFETIME));
         let mut has_inherited_state = true;
-        let mut settled = self.settle().await;
-        while settled.is_ok() {
+        let mut flushed = self.flush().await;
+        while flushed.is_ok() {
             tokio::select! {
                 first = swarm_events.recv() => match first {
                     Some(first) => self.handle(first),
@@ -215,7 +223,7 @@ impl<L: Leases> Follower<L> {
                     Err(error) => error!(%error, "BUG: a lease request task exited unexpectedly"),
                 },
                 now = cleanup.tick() => {
-                    self.regain();
+                    self.recover_leases();
                     self.clean_up(now.into_std(), true);
                 }
                 () = &mut inherited_lifetime, if has_inherited_state => {
@@ -229,7 +237,7 @@ impl<L: Leases> Follower<L> {
             while let Ok(more) = swarm_events.try_recv() {
                 self.handle(more);
             }
-            settled = self.settle().await;
+            flushed = self.flush().await;
         }
     }
 
@@ -238,22 +246,22 @@ impl<L: Leases> Follower<L> {
             SwarmEvent::View(view) => {
                 let before = self.cluster.view();
                 self.tasks.assume_running(self.endpoints.iter(), before);
-                let replaced = regain::replaced(before, &view);
+                let replaced = leases::replaced_networks(before, &view);
                 let is_takeover = before.is_taken_over_by(view.index);
                 let is_new = self.cluster.set_view(view);
                 self.tasks
                     .update_availability(self.cluster.this(), self.cluster.view());
-                self.step.is_new_plan |= is_new;
-                self.step.is_new_view |= is_new;
+                self.batch.is_new_plan |= is_new;
+                self.batch.is_new_view |= is_new;
                 self.find_removed_networks(&replaced);
                 self.endpoints.touch_all();
                 if is_takeover {
-                    self.regain_at_once(&replaced);
+                    self.recover_leases_now(&replaced);
                 }
             }
             SwarmEvent::Failed(failed) => {
                 self.cluster.set_failed(failed);
-                self.step.is_new_plan = true;
+                self.batch.is_new_plan = true;
             }
             SwarmEvent::Suspects(suspects) => self.cluster.set_suspects(suspects),
             SwarmEvent::Checked(endpoint, state) => {
@@ -279,12 +287,12 @@ impl<L: Leases> Follower<L> {
                 let moved = claims
                     .into_iter()
                     .filter_map(|(place, winner)| self.cluster.claim(place, winner));
-                self.step.moved.extend(moved);
+                self.batch.moved.extend(moved);
             }
             SwarmEvent::Lost(place, winner) => {
                 let name = self.cluster.name_of(winner);
                 let reason = format!("address {} was claimed by node {name}", place.address);
-                self.step.lost.push((place, reason));
+                self.batch.lost.push((place, reason));
             }
             SwarmEvent::Attached(attachment) => {
                 if let Some(warning) = unannounced_aliases(&attachment) {
@@ -295,12 +303,12 @@ impl<L: Leases> Follower<L> {
             SwarmEvent::Detached(attachment) => {
                 self.endpoints.remove(&attachment.id);
                 self.tasks.forget(&attachment.id);
-                self.step.has_detached = true;
+                self.batch.has_detached = true;
             }
             SwarmEvent::Admit(network, service, answer) => self.admit(&network, service, answer),
             SwarmEvent::Done(vni) => {
-                if let Some(arriving) = self.arriving.get_mut(&vni) {
-                    *arriving = arriving.saturating_sub(1);
+                if let Some(attaching) = self.attaching.get_mut(&vni) {
+                    *attaching = attaching.saturating_sub(1);
                 }
             }
             SwarmEvent::Lease(vni, request, answer) => self.lease(vni, request, answer),
@@ -318,88 +326,154 @@ impl<L: Leases> Follower<L> {
             let reason = format!("network {} was removed", endpoint.network);
             let vni = endpoint.vni;
             let address = endpoint.addresses().next();
-            self.step
+            self.batch
                 .lost
                 .extend(address.map(|address| (Place { vni, address }, reason)));
         }
     }
 
-    /// Sends what has changed to the owner and the gossip, then the answers. Fails when the owner has ended.
-    async fn settle(&mut self) -> Result<(), Stopping> {
-        if self.step.has_detached || self.step.is_new_view {
-            // A container that restarts finds its address still here.
-            self.clean_up(Instant::now(), self.step.is_new_view);
+    /// Sends the batch to the owner and the gossip, then responds to requests. Fails if the owner has stopped.
+    async fn flush(&mut self) -> Result<(), Stopping> {
+        if self.batch.has_detached || self.batch.is_new_view {
+            // Keep leases for a while, so that a restarting container can reuse its address.
+            self.clean_up(Instant::now(), self.batch.is_new_view);
         }
         let present = self.present();
-        self.step.is_new_plan |= self.cluster.set_present(present.clone());
-        let step = mem::take(&mut self.step);
-        if step.is_new_plan {
+        self.batch.is_new_plan |= self.cluster.set_present(present.clone());
+        let batch = mem::take(&mut self.batch);
+        if batch.is_new_plan {
             self.endpoints.touch_all();
         }
         // Withdrawals first: flows to these endpoints lead nowhere.
         let mut touched = self.apply_endpoint_changes();
-        self.lend().await?;
+        self.share_docker_ports().await?;
         let services = self.cluster.take_services();
         // Tasks on a new node come after the plan with that node; otherwise services do not wait for the plan.
-        let (soon, later) = if step.is_new_view {
+        let (soon, later) = if batch.is_new_view {
             (Vec::new(), services)
         } else {
             (services, Vec::new())
         };
         self.balance(soon).await?;
-        if step.is_new_plan {
-            self.follow().await?;
-        } else if !step.moved.is_empty() {
-            let sent = self.commands.send(Command::Reroute(step.moved)).await;
-            sent.map_err(|_closed| Stopping)?;
+        if batch.is_new_plan {
+            self.apply_plan().await?;
+        } else if !batch.moved.is_empty() {
+            self.commands
+                .send(Command::Reroute(batch.moved))
+                .await
+                .map_err(|_closed| Stopping)?;
         }
         self.balance(later).await?;
-        for (place, reason) in step.lost {
-            self.cut_off(place, reason).await?;
+        for (place, reason) in batch.lost {
+            self.isolate(place, reason).await?;
         }
-        // Endpoints that were just cut off claim nothing, and take no new flows.
+        // Endpoints that were just isolated withdraw their claims and receive no new flows.
         touched.extend(self.apply_endpoint_changes());
         let services = self.cluster.take_services();
         self.balance(services).await?;
-        self.attend(&present | &self.cluster.published());
+        self.update_subscriptions(&present | &self.cluster.published());
         self.claim(touched.values());
-        step.answers.into_iter().for_each(|answer| answer());
+        batch.answers.into_iter().for_each(|answer| answer());
         Ok(())
     }
 
-    /// Tells the owner at which ports Docker's swarm listens for the tasks of our services.
-    async fn lend(&mut self) -> Result<(), Stopping> {
+    /// Withdraws claims, and updates tasks and health checks. Returns the endpoints for [`Self::claim`], by identifier.
+    fn apply_endpoint_changes(&mut self) -> BTreeMap<String, Arc<Attachment>> {
+        let changes = self.endpoints.take_changes();
+        for place in &changes.vacated {
+            self.cluster.set_own_task(*place, None);
+            if self.announced.remove(place).is_some() {
+                self.announce.withdraw(place.vni, place.address);
+            }
+        }
+        self.tasks.plan(changes.touched.iter(), &mut self.cluster);
+        self.update_checks(&changes);
+        let touched = changes.touched.into_iter();
+        touched
+            .map(|endpoint| (endpoint.id.clone(), endpoint))
+            .collect()
+    }
+
+    fn update_checks(&self, changes: &Changes) {
+        if changes.gone.is_empty() && changes.touched.is_empty() {
+            return;
+        }
+        self.checks.send_if_modified(|checks| {
+            let mut is_modified = false;
+            for id in &changes.gone {
+                is_modified |= checks.remove(id).is_some();
+            }
+            for endpoint in &changes.touched {
+                let before = checks.remove(&endpoint.id);
+                let Some(check) = self.tasks.check(endpoint, self.cluster.view()) else {
+                    is_modified |= before.is_some();
+                    continue;
+                };
+                is_modified |= before.is_none_or(|before| !before.is_same_as(&check));
+                checks.insert(endpoint.id.clone(), check);
+            }
+            is_modified
+        });
+    }
+
+    /// Subscribes to exactly these networks.
+    fn update_subscriptions(&mut self, networks: BTreeSet<Vni>) {
+        for vni in self.subscribed.difference(&networks) {
+            info!(network = %vni, "unsubscribing from the network: no longer used on this node");
+            self.announce.unsubscribe(*vni);
+        }
+        for vni in networks.difference(&self.subscribed) {
+            info!(network = %vni, "subscribing to the network");
+            self.announce.subscribe(*vni);
+        }
+        self.subscribed = networks;
+    }
+
+    /// Announces those claims of these endpoints that are new or different.
+    fn claim<'a>(&mut self, endpoints: impl Iterator<Item = &'a Arc<Attachment>>) {
+        for (place, claim) in claims(&self.cluster, &self.tasks, endpoints, &self.announced) {
+            if self.announced.get(&place) != Some(&claim) {
+                self.announce.claim(claim.clone());
+                self.announced.insert(place, claim);
+            }
+        }
+    }
+
+    /// Sends the owner the published ports on which Docker's swarm listens for our services.
+    async fn share_docker_ports(&mut self) -> Result<(), Stopping> {
         let index = self.cluster.view().index;
-        if self.lent.0 == index {
+        if self.docker_ports.0 == index {
             return Ok(());
         }
         let services = self.cluster.view().services.values();
-        let of_docker = services.filter(|service| service.is_of_docker());
-        let ports = of_docker.flat_map(|service| &service.ports);
+        let docker_services = services.filter(|service| service.is_of_docker());
+        let ports = docker_services.flat_map(|service| &service.ports);
         let ports: BTreeSet<_> = ports
             .flat_map(|port| port.ports().map(|published| (port.protocol, published)))
             .collect();
-        if ports != self.lent.1 {
-            let sent = self.commands.send(Command::Lend(ports.clone())).await;
-            sent.map_err(|_closed| Stopping)?;
+        if ports != self.docker_ports.1 {
+            self.commands
+                .send(Command::Lend(ports.clone()))
+                .await
+                .map_err(|_closed| Stopping)?;
         }
-        self.lent = (index, ports);
+        self.docker_ports = (index, ports);
         Ok(())
     }
 
-    /// Networks with an endpoint here, or with one that is being attached.
+    /// Networks with a local endpoint, including those still being attached.
     fn present(&mut self) -> BTreeSet<Vni> {
-        self.arriving.retain(|_, count| *count > 0);
+        self.attaching.retain(|_, count| *count > 0);
         let here = self.endpoints.networks();
         let known = &self.cluster.view().networks;
-        here.chain(self.arriving.keys().copied())
+        here.chain(self.attaching.keys().copied())
             .filter(|vni| known.contains_key(vni))
             .collect()
     }
 
-    async fn follow(&mut self) -> Result<(), Stopping> {
+    async fn apply_plan(&mut self) -> Result<(), Stopping> {
         let Some(plan) = self.cluster.plan() else {
-            // Existing endpoints go on. The managers have removed this node; it reports that elsewhere.
+            // The managers have removed this node, which is reported elsewhere. Existing endpoints keep working.
             return Ok(());
         };
         ask(&self.commands, |answer| Command::Apply(plan, answer)).await
@@ -410,8 +484,10 @@ impl<L: Leases> Follower<L> {
         if changes.is_empty() {
             return Ok(());
         }
-        let sent = self.commands.send(Command::Balance(changes)).await;
-        sent.map_err(|_closed| Stopping)?;
+        self.commands
+            .send(Command::Balance(changes))
+            .await
+            .map_err(|_closed| Stopping)?;
         let servers = self.cluster.servers();
         if servers != self.watched {
             self.announce.watch(servers.clone());
@@ -420,7 +496,7 @@ impl<L: Leases> Follower<L> {
         Ok(())
     }
 
-    async fn cut_off(&mut self, place: Place, reason: String) -> Result<(), Stopping> {
+    async fn isolate(&mut self, place: Place, reason: String) -> Result<(), Stopping> {
         let text = reason.clone();
         let command = |answer| Command::Isolate(place, text, answer);
         let Some(attachment) = ask(&self.commands, command).await? else {

@@ -24,10 +24,10 @@ fn remote(address: &str, node: u8, state: TaskState) -> (Place, Option<(NodeId, 
 async fn tasks_are_announced_and_balanced_and_their_nodes_watched() {
     let view = with_service(view(5), services::service(1, blue(), "10.1.0.250"));
     let world = World::new(view, &[own_task(1)]);
-    world.settle().await;
+    world.run_until_idle().await;
     assert_eq!(
         world.announce.take(),
-        ["attend 4096", "claim 4096 10.1.0.2 for c1 by 0, Running"]
+        ["subscribe 4096", "claim 4096 10.1.0.2 for c1 by 0, Running"]
     );
 
     world.send(SwarmEvent::Claims(vec![remote(
@@ -35,9 +35,9 @@ async fn tasks_are_announced_and_balanced_and_their_nodes_watched() {
         2,
         TaskState::Running,
     )]));
-    world.settle().await;
+    world.run_until_idle().await;
 
-    let (_, balanced) = lock(&world.owner).balanced.pop().unwrap();
+    let (_, balanced) = world.owner.lock().balanced.pop().unwrap();
     let balanced = balanced.unwrap();
     assert_eq!(balanced.vips, BTreeSet::from([place("10.1.0.250")]));
     let nodes: Vec<_> = balanced.tasks.values().map(|task| task.node).collect();
@@ -45,13 +45,13 @@ async fn tasks_are_announced_and_balanced_and_their_nodes_watched() {
     assert_eq!(world.announce.take(), ["watch 1"]);
 
     world.send(SwarmEvent::Suspects(BTreeSet::from([id(2)])));
-    world.settle().await;
-    let (_, balanced) = lock(&world.owner).balanced.pop().unwrap();
+    world.run_until_idle().await;
+    let (_, balanced) = world.owner.lock().balanced.pop().unwrap();
     assert!(!balanced.unwrap().tasks[&place("10.1.0.9")].is_open);
 
     world.send(SwarmEvent::Failed(BTreeSet::from([id(2)])));
-    world.settle().await;
-    let (_, balanced) = lock(&world.owner).balanced.pop().unwrap();
+    world.run_until_idle().await;
+    let (_, balanced) = world.owner.lock().balanced.pop().unwrap();
     assert_eq!(balanced.unwrap().tasks.len(), 1);
 }
 
@@ -60,20 +60,20 @@ async fn a_task_is_announced_as_its_check_says_and_as_draining_before_it_goes() 
     let mut service = services::service(1, blue(), "10.1.0.250");
     service.health = Some(services::tcp_check());
     let world = World::new(with_service(view(5), service), &[]);
-    world.settle().await;
+    world.run_until_idle().await;
     let endpoint = Arc::new(own_task(1));
     world.send(SwarmEvent::Attached(Arc::clone(&endpoint)));
-    world.settle().await;
+    world.run_until_idle().await;
     let announced = world.announce.take();
     assert_eq!(announced[1], "claim 4096 10.1.0.2 for c1 by 0, Starting");
 
     world.send(SwarmEvent::Checked(endpoint.id.clone(), TaskState::Running));
-    world.settle().await;
+    world.run_until_idle().await;
     world.send(SwarmEvent::Checked(
         endpoint.id.clone(),
         TaskState::Unhealthy,
     ));
-    world.settle().await;
+    world.run_until_idle().await;
     world.handle.drain(vec![endpoint.id.clone()]).await.unwrap();
 
     assert_eq!(
@@ -85,10 +85,10 @@ async fn a_task_is_announced_as_its_check_says_and_as_draining_before_it_goes() 
         ]
     );
     world.send(SwarmEvent::Detached(endpoint));
-    world.settle().await;
+    world.run_until_idle().await;
     assert_eq!(
         world.announce.take(),
-        ["withdraw 4096 10.1.0.2", "leave 4096"]
+        ["withdraw 4096 10.1.0.2", "unsubscribe 4096"]
     );
 }
 
@@ -96,14 +96,14 @@ async fn a_task_is_announced_as_its_check_says_and_as_draining_before_it_goes() 
 async fn a_task_that_serves_goes_on_when_its_service_gets_a_check() {
     let unchecked = services::service(1, blue(), "10.1.0.250");
     let world = World::new(with_service(view(5), unchecked.clone()), &[own_task(1)]);
-    world.settle().await;
+    world.run_until_idle().await;
     world.announce.take();
 
     let mut checked = unchecked;
     checked.health = Some(services::tcp_check());
     world.send(SwarmEvent::View(Arc::new(with_service(view(6), checked))));
     world.send(SwarmEvent::Attached(Arc::new(own_task(2))));
-    world.settle().await;
+    world.run_until_idle().await;
 
     assert_eq!(
         world.announce.take(),
@@ -117,38 +117,38 @@ async fn claims_behind_published_ports_are_wanted_where_the_network_is_not() {
     let mut service = services::service(1, blue(), "10.1.0.250");
     service.ports = BTreeSet::from([services::port(PublishMode::Ingress)]);
     let world = World::new(with_service(view(5), service), &[]);
-    world.settle().await;
+    world.run_until_idle().await;
 
-    assert_eq!(world.announce.take(), ["attend 4096"]);
+    assert_eq!(world.announce.take(), ["subscribe 4096"]);
     assert!(
         world.plan().desired.networks.is_empty(),
         "its packets are not for this node"
     );
 
     world.send(SwarmEvent::View(Arc::new(view(6))));
-    world.settle().await;
-    assert_eq!(world.announce.take(), ["leave 4096"]);
+    world.run_until_idle().await;
+    assert_eq!(world.announce.take(), ["unsubscribe 4096"]);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_drained_node_has_no_tasks_for_new_flows() {
     let view = with_service(view(5), services::service(1, blue(), "10.1.0.250"));
     let world = World::new(view.clone(), &[own_task(1)]);
-    world.settle().await;
+    world.run_until_idle().await;
     world.announce.take();
 
     let mut drained = ClusterView { index: 6, ..view };
     drained.members.get_mut(&id(1)).unwrap().availability = Availability::Drain;
     world.send(SwarmEvent::View(Arc::new(drained)));
-    world.settle().await;
+    world.run_until_idle().await;
 
     assert_eq!(
         world.announce.take(),
         ["claim 4096 10.1.0.2 for c1 by 0, Draining"]
     );
     time::sleep(Duration::from_secs(11)).await;
-    world.settle().await;
-    assert!(lock(&world.owner).has_forgotten_inherited);
+    world.run_until_idle().await;
+    assert!(world.owner.lock().has_forgotten_inherited);
 }
 
 #[tokio::test(start_paused = true)]

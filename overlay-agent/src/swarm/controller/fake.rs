@@ -1,14 +1,11 @@
-//! Managers and gossip in memory.
+//! In-memory managers and gossip for tests.
 
-use std::{
-    collections::BTreeSet,
-    net::IpAddr,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-};
+use std::{collections::BTreeSet, net::IpAddr, sync::Arc};
 
 use ipnet::IpNet;
 use overlay_api::ApiError;
 use overlay_model::{Claim, Lease, NodeId, Vni};
+use parking_lot::{Mutex, MutexGuard};
 
 use super::{Announce, Leases};
 
@@ -24,21 +21,20 @@ pub(super) struct LeaseState {
     pub(super) free: Vec<IpNet>,
     pub(super) asked: usize,
     pub(super) returned: Vec<Lease>,
-    /// Whether no manager answers.
-    pub(super) is_away: bool,
+    pub(super) is_unreachable: bool,
     pub(super) index: u64,
 }
 
 impl FakeLeases {
     pub(super) fn state(&self) -> MutexGuard<'_, LeaseState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }
 
 impl LeaseState {
-    fn give(&mut self, vni: Vni, block: Option<IpNet>) -> Result<Lease, ApiError> {
+    fn grant(&mut self, vni: Vni, block: Option<IpNet>) -> Result<Lease, ApiError> {
         self.asked += 1;
-        if self.is_away {
+        if self.is_unreachable {
             return Err(ApiError::conflict("no manager answers"));
         }
         let block = block.ok_or_else(|| ApiError::conflict("the network is full"))?;
@@ -60,16 +56,16 @@ impl Leases for FakeLeases {
             .iter()
             .position(|block| block.addr().is_ipv4() == is_ipv4);
         let block = at.map(|at| state.free.remove(at));
-        state.give(vni, block)
+        state.grant(vni, block)
     }
 
     async fn lease_exact(&self, vni: Vni, address: IpAddr) -> Result<Lease, ApiError> {
-        self.state().give(vni, Some(address.into()))
+        self.state().grant(vni, Some(address.into()))
     }
 
-    async fn give_back(&self, lease: Lease) -> Result<(), ApiError> {
+    async fn release(&self, lease: Lease) -> Result<(), ApiError> {
         let mut state = self.state();
-        if state.is_away {
+        if state.is_unreachable {
             return Err(ApiError::conflict("no manager answers"));
         }
         state.returned.push(lease);
@@ -77,7 +73,7 @@ impl Leases for FakeLeases {
     }
 
     fn is_reachable(&self) -> bool {
-        !self.state().is_away
+        !self.state().is_unreachable
     }
 }
 
@@ -90,22 +86,21 @@ pub(super) struct FakeAnnounce {
 impl FakeAnnounce {
     /// Announcements since the last call.
     pub(super) fn take(&self) -> Vec<String> {
-        std::mem::take(&mut self.messages.lock().unwrap_or_else(PoisonError::into_inner))
+        std::mem::take(&mut self.messages.lock())
     }
 
     fn record(&self, message: String) {
-        let mut messages = self.messages.lock().unwrap_or_else(PoisonError::into_inner);
-        messages.push(message);
+        self.messages.lock().push(message);
     }
 }
 
 impl Announce for FakeAnnounce {
-    fn attend(&self, vni: Vni) {
-        self.record(format!("attend {vni}"));
+    fn subscribe(&self, vni: Vni) {
+        self.record(format!("subscribe {vni}"));
     }
 
-    fn leave(&self, vni: Vni) {
-        self.record(format!("leave {vni}"));
+    fn unsubscribe(&self, vni: Vni) {
+        self.record(format!("unsubscribe {vni}"));
     }
 
     fn claim(&self, claim: Claim) {
