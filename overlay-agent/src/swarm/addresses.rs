@@ -19,14 +19,13 @@ use crate::plumbing::TUNNEL_NAME;
 /// A port for looking up routes; nothing is sent.
 const DISCARD: u16 = 9;
 
-/// The addresses of a node.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(super) struct NodeAddresses {
     pub(super) listen: SocketAddr,
     pub(super) control: SocketAddr,
     pub(super) gossip: SocketAddr,
     pub(super) data_path: IpAddr,
-    /// The host's own address, if it does not have `data_path`: address translation puts that in its place.
+    /// The host's own address, if `data_path` is a NAT address.
     pub(super) behind: Option<IpAddr>,
 }
 
@@ -38,8 +37,8 @@ struct LocalAddress {
     interface: String,
 }
 
-/// Selects the addresses for a request. Without a requested or configured address, this host's source address towards
-/// `manager` counts.
+/// Selects the addresses for a request. If none is requested or configured, uses this host's source address towards
+/// `manager`.
 pub(super) fn select(
     requested: &Addresses,
     settings: &SwarmSettings,
@@ -47,7 +46,7 @@ pub(super) fn select(
     manager: Option<SocketAddr>,
 ) -> Result<NodeAddresses, ApiError> {
     let local = local_addresses().map_err(|error| ApiError::internal(&error))?;
-    // The first manager has none to ask for the way.
+    // The first manager has no other manager to look up a route to.
     let outside = manager.or_else(|| match &requested.advertise.as_ref()?.host {
         HostAddress::Address(address) => Some(SocketAddr::new(*address, DISCARD)),
         HostAddress::Interface(_) => None,
@@ -99,9 +98,9 @@ fn select_from(
     };
     if advertise.is_unspecified() {
         return Err(ApiError::bad_request(format!(
-            "{advertise} is no address at which other nodes could reach this one"
+            "invalid advertise address {advertise}: other nodes cannot reach this node at an unspecified address"
         ))
-        .with_help("give one of this host with --advertise-addr"));
+        .with_help("specify one of this host's addresses with --advertise-addr"));
     }
     let data_path = match (&requested.data_path, settings.data_path) {
         (Some(host), _) => resolve(host, local)?,
@@ -115,7 +114,7 @@ fn select_from(
         Some(translated(data_path, preferred, local)?)
     };
     let control = requested_advertise.and_then(|advertise| advertise.port);
-    // `0.0.0.0` takes no IPv6, while `::` takes both.
+    // `0.0.0.0` does not accept IPv6, while `::` accepts both families.
     let needs_ipv6 = listen.ip().is_unspecified() && advertise.is_ipv6();
     let listen = if needs_ipv6 {
         SocketAddr::new(Ipv6Addr::UNSPECIFIED.into(), listen.port())
@@ -131,15 +130,14 @@ fn select_from(
     })
 }
 
-/// The address of this host in whose place address translation puts `outside`, which the host does not have. One of the
-/// `preferred` addresses, or the only one.
+/// The local address that NAT translates to `outside`: one of the `preferred` addresses, or the only one.
 fn translated(
     outside: IpAddr,
     preferred: [Option<IpAddr>; 2],
     local: &[LocalAddress],
 ) -> Result<IpAddr, ApiError> {
     let refused = |why: String, help: &str| {
-        let error = format!("this host does not have the data-path address {outside}, {why}");
+        let error = format!("data path address {outside} is not assigned to this host, {why}");
         Err(ApiError::bad_request(error).with_help(help))
     };
     let is_beside = |local: &&LocalAddress| {
@@ -148,12 +146,12 @@ fn translated(
     };
     if let Some(neighbour) = local.iter().find(is_beside) {
         let why = format!(
-            "which is in the subnet of its own {}: it is another host's",
+            "and is in the same subnet as the local address {}, so it must belong to another host",
             neighbour.address
         );
         return refused(
             why,
-            "give one of this host's addresses or interfaces with --advertise-addr or --data-path-addr",
+            "specify one of this host's addresses or interfaces with --advertise-addr or --data-path-addr",
         );
     }
     let mut usable = local
@@ -167,12 +165,12 @@ fn translated(
     match (usable.next(), usable.next()) {
         (Some(only), None) => Ok(only),
         (None, _) => refused(
-            "and no address of its own that could be translated to it".to_owned(),
-            "give an interface an address first",
+            "and the host has no address that NAT could translate to it".to_owned(),
+            "assign an IP address to an interface first",
         ),
         (Some(_), Some(_)) => refused(
-            "and several addresses of its own that could be translated to it".to_owned(),
-            "name the right one with --listen-addr",
+            "and the host has several addresses that NAT could translate to it".to_owned(),
+            "specify the local address with --listen-addr",
         ),
     }
 }
@@ -188,9 +186,9 @@ fn resolve(host: &HostAddress, local: &[LocalAddress]) -> Result<IpAddr, ApiErro
     let address = address.or_else(|| of_interface.next());
     address.map(|local| local.address).ok_or_else(|| {
         ApiError::bad_request(format!(
-            "interface {name} is not there, or has no address that other hosts can reach"
+            "interface {name} does not exist or has no address that other hosts can reach"
         ))
-        .with_help("give an address of this host")
+        .with_help("specify one of this host's addresses")
     })
 }
 
@@ -203,9 +201,9 @@ fn only_address(local: &[LocalAddress]) -> Result<IpAddr, ApiError> {
     match usable.as_slice() {
         [one] => Ok(one.address),
         [] => Err(ApiError::bad_request(
-            "could not choose an IP address to advertise: this host has none",
+            "could not choose an IP address to advertise: this host has no usable address",
         )
-        .with_help("give an interface an address first")),
+        .with_help("assign an IP address to an interface first")),
         several => {
             let list: Vec<String> = several
                 .iter()
@@ -371,7 +369,9 @@ mod tests {
         let foreign = requested(None, None, Some("192.0.2.9"));
         let error = select_from(&foreign, &settings(), None, None, &local).unwrap_err();
         assert!(
-            error.error.contains("192.0.2.9, which is in the subnet"),
+            error
+                .error
+                .contains("192.0.2.9 is not assigned to this host, and is in the same subnet"),
             "{error}"
         );
     }

@@ -1,4 +1,4 @@
-//! Backups of the swarm, for the case that all managers are lost.
+//! Creates swarm backups, for recovery after all managers are lost.
 
 use overlay_api::{ApiError, refusals, types::BackupContent};
 use overlay_cluster::node::backup::Backup;
@@ -11,8 +11,9 @@ impl Access {
         let manager = self.manager().ok_or_else(refusals::not_a_manager)?;
         let refused = match self.node.client().sealed_backup(0).await {
             Ok(Some(sealed)) => {
-                let opened = manager.open_backup(&sealed);
-                return opened.map_err(|error| ApiError::internal(&error));
+                return manager
+                    .open_backup(&sealed)
+                    .map_err(|error| ApiError::internal(&error));
             }
             Ok(None) => refusals::no_leader(),
             Err(error) => api_error(&error),
@@ -21,14 +22,13 @@ impl Access {
             manager.known_backup().ok_or_else(refusals::no_leader)
         } else {
             Err(refused.with_help(
-                "without a leader nobody knows what the newest state is; `overlay swarm backup --force` takes what this \
-                 manager knows",
+                "the latest state cannot be determined without a leader; run `overlay swarm backup --force` to back \
+                 up this manager's local state",
             ))
         }
     }
 }
 
-/// The content of a backup, in numbers.
 pub(crate) fn content(backup: &Backup) -> BackupContent {
     let [nodes, networks, services] = backup.counts().map(|count| count as u64);
     BackupContent {

@@ -1,4 +1,4 @@
-//! Asks other nodes directly which release they run.
+//! Queries other nodes directly for the release they run.
 
 use std::{sync::Arc, time::Duration};
 
@@ -45,7 +45,7 @@ pub(crate) async fn older_nodes(access: &Access, generation: u32) -> Vec<Member>
 pub(crate) fn credentials(disk: &Disk) -> Option<Credentials> {
     let loaded = disk.certificates().load();
     let report = |error: &overlay_cluster::pki::FileError| {
-        debug!(error = chain(error), "the doctor finds no certificate");
+        debug!(error = chain(error), "could not load the node certificate");
     };
     loaded.inspect_err(report).ok().flatten()
 }
@@ -59,9 +59,9 @@ pub(crate) fn client(credentials: Credentials) -> Option<Client> {
         answer: TIMEOUT,
         ..Timing::default()
     };
-    let way = ClientOptions {
+    let options = ClientOptions {
         timing,
         ..ClientOptions::tcp(jitter())
     };
-    Some(Client::new(tls, Vec::new(), way))
+    Some(Client::new(tls, Vec::new(), options))
 }

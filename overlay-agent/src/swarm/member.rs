@@ -28,27 +28,22 @@ use crate::{
 /// How long a manager that replaces the root CA waits for its own new certificate.
 const CERTIFICATE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Why a node could not start as a member.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum MemberError {
     #[error(transparent)]
     DataPlane(#[from] DataPlaneError),
-    /// The node could not start.
     #[error(transparent)]
     Node(Box<NodeError>),
-    /// The saved state.
     #[error(transparent)]
     Disk(#[from] DiskError),
-    /// The gossip's port.
-    #[error("could not start the gossip")]
+    #[error("could not start gossip")]
     Gossip(#[from] overlay_gossip::ListenError),
-    /// The managers do not know this node.
-    #[error("the managers do not know this node")]
+    #[error("this node is not known to the managers")]
     Unknown,
 }
 
 impl MemberError {
-    /// Whether this host cannot be the same node again.
+    /// Whether the node's identity is permanently lost.
     pub(super) fn is_final(&self) -> bool {
         match self {
             Self::Node(error) => error.is_final(),
@@ -67,9 +62,8 @@ impl From<NodeError> for MemberError {
 /// Access to a running member and its swarm.
 #[derive(Debug)]
 pub(crate) struct Access {
-    /// Who this node is, and where. Its role changes: see [`Self::manager`].
+    /// This node's identity and addresses. Its role may have changed since: see [`Self::manager`].
     pub(crate) local: LocalNode,
-    /// The node in the cluster.
     pub(crate) node: Node,
     pub(crate) managers: ManagersClient,
     pub(crate) view: watch::Receiver<Arc<ClusterView>>,
@@ -83,7 +77,7 @@ pub(super) struct Member {
     pub(super) tasks: Supervisor,
 }
 
-/// What a member needs of its agent.
+/// What the agent provides to a member.
 #[derive(Clone, Debug)]
 pub(super) struct Context {
     pub(super) settings: Settings,
@@ -111,7 +105,10 @@ impl Member {
             Err(error) => {
                 context.planes.send_replace(None);
                 if let Err(error) = tasks.stop().await {
-                    warn!(error = chain(&error), "after a failed start");
+                    warn!(
+                        error = chain(&error),
+                        "could not stop background tasks after a failed start"
+                    );
                 }
                 Err(error)
             }
@@ -125,13 +122,13 @@ impl Access {
         self.node.managing().map(|managing| managing.manager)
     }
 
-    /// Why this node does not run as the manager that it should be.
+    /// Why this node is not running as a manager although that is its role.
     pub(crate) fn manager_fault(&self) -> Option<ApiError> {
         let RoleFault { cause, is_log_lost } = self.node.role_fault()?;
         let help = if is_log_lost {
             advice::lost_log(&self.view.borrow(), self.local.node)
         } else {
-            "remove the cause; the agent retries every few seconds".to_owned()
+            "fix the cause; the agent retries every few seconds".to_owned()
         };
         let is_starting = self.manager().is_none();
         is_starting.then(|| ApiError::unavailable(cause).with_help(help))
@@ -142,12 +139,12 @@ impl Access {
         self.node.managing().map(|managing| managing.counters)
     }
 
-    /// When a manager last answered, seconds since 1970.
+    /// When a manager last responded, in seconds since the Unix epoch.
     pub(crate) fn heard(&self) -> Option<u64> {
         self.node.client().heard()
     }
 
-    /// This node's role, as the managers say.
+    /// This node's role according to the managers.
     pub(crate) fn role(&self) -> Role {
         let view = self.view.borrow();
         let member = view.members.get(&self.local.node);
@@ -167,7 +164,7 @@ impl Access {
             tls.wait_for(has).await.is_ok()
         };
         if timeout(CERTIFICATE_TIMEOUT, renewed).await != Ok(true) {
-            info!("this node has no certificate of the new root CA yet");
+            info!("this node has not received a certificate from the new root CA yet");
         }
     }
 }
@@ -177,13 +174,13 @@ pub(super) fn remove_plane(settings: &Settings) {
     if let Err(error) = owner::remove_datapath(&settings.run_dir) {
         warn!(
             error = chain(&error),
-            "a part of the data plane is left; `overlay-agent uninstall` removes it"
+            "could not fully remove the data plane; run `overlay-agent uninstall` to remove the rest"
         );
     }
     if let Err(error) = owner::remove_xfrm() {
         warn!(
             error = chain(&error),
-            "xfrm states are left; `overlay-agent uninstall` removes them"
+            "could not remove the xfrm states; run `overlay-agent uninstall` to remove them"
         );
     }
 }

@@ -1,4 +1,4 @@
-//! `swarm leave`: ends the membership, and deletes what belongs to it.
+//! `swarm leave`: leaves the swarm and deletes its local state.
 
 use std::time::Duration;
 
@@ -20,8 +20,8 @@ use crate::{
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(20);
 
 impl Lifecycle {
-    /// Leaves the swarm. A manager's log is deleted only when the others can go on without it, or by force. One
-    /// that is not in use is kept, and the returned warning says where.
+    /// Leaves the swarm. A manager's Raft log is deleted only if the other managers can continue without it, or by
+    /// force. A log that is not in use is moved aside, and the returned warning says where.
     pub(crate) async fn leave(&self, request: SwarmLeave) -> Result<Vec<String>, ApiError> {
         let mut member = self.member.lock().await;
         let access = self.access.borrow().clone();
@@ -36,10 +36,10 @@ impl Lifecycle {
         {
             return Err(if error.kind == ErrorKind::Unavailable {
                 error.with_help(if access.manager().is_some() {
-                    "bring a majority of the managers back; `overlay swarm leave --force` leaves all the same, and \
-                     deletes what this one knows of the swarm"
+                    "bring a majority of the managers back online, or run `overlay swarm leave --force` to leave \
+                     anyway and delete this manager's copy of the swarm state"
                 } else {
-                    "`overlay swarm leave --force` leaves all the same"
+                    "run `overlay swarm leave --force` to leave anyway"
                 })
             } else {
                 error
@@ -48,18 +48,18 @@ impl Lifecycle {
         let has_others = view_has_other_managers(&access);
         if has_others && !access.node.is_released(RELEASE_TIMEOUT).await && !force {
             return Err(ApiError::unavailable(
-                "the other managers still count on this one's vote, and could not go on without it yet",
+                "the other managers still need this manager's vote and cannot continue without it yet",
             )
             .with_help(
-                "run `overlay swarm leave` again when they answer; with --force this node goes at once, and the \
-                 others may be without a majority",
+                "run `overlay swarm leave` again when they are reachable, or use --force to leave immediately, which \
+                 may leave them without a majority",
             ));
         }
         if let Some(running) = &*member {
             running.may_end.cancel();
         }
         if access.gossip.leave().await.is_err() {
-            info!("the gossip had ended before");
+            info!("could not announce the departure: gossip has already stopped");
         }
         self.detach_all().await?;
         let is_log_in_use = access.manager().is_some();
@@ -75,17 +75,18 @@ impl Lifecycle {
         };
         let kept = kept.map_err(|error| ApiError::internal(&error))?;
         info!("left the swarm");
-        Ok(advice::kept(kept))
+        Ok(advice::moved_state(kept))
     }
 
-    /// Gives up a membership that could not be resumed; only by force.
+    /// Discards a membership that could not be resumed. Requires `--force`.
     fn discard_leftovers(&self, request: SwarmLeave) -> Result<Vec<String>, ApiError> {
         if !self.context.disk.has_node() {
             return Err(refusals::not_in_swarm());
         }
         if !request.force {
-            return Err(ApiError::conflict(self.absence().error)
-                .with_help("use --force to leave all the same"));
+            return Err(
+                ApiError::conflict(self.absence().error).with_help("use --force to leave anyway")
+            );
         }
         self.clear()
     }
