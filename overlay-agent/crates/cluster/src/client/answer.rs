@@ -53,7 +53,9 @@ pub(super) fn refusal(manager: SocketAddr, status: StatusCode, body: &[u8]) -> C
             help,
             leader,
         },
-        Err(_not_ours) => ServiceError::new(kind, format!("the manager answered {status}")),
+        Err(_not_ours) => {
+            ServiceError::new(kind, format!("the manager responded with status {status}"))
+        }
     };
     ClientError::Refused { manager, source }
 }

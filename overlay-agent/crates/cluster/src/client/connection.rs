@@ -72,7 +72,7 @@ pub(super) async fn connect(
     running.spawn(async move {
         if let Err(error) = connection.await {
             // A request that waits for a response gets the error as well.
-            tracing::debug!(%error, "a connection to a manager broke");
+            tracing::debug!(%error, "lost a connection to a manager");
         }
     });
     Ok(Connection {

@@ -17,10 +17,10 @@ use crate::{
 #[derive(Debug, thiserror::Error)]
 pub enum ClientError {
     /// No manager is known.
-    #[error("no manager is known")]
+    #[error("no manager address is known")]
     NoManager,
     /// The connection to the manager failed.
-    #[error("could not connect to the manager {manager}")]
+    #[error("could not connect to manager {manager}")]
     Connect {
         /// Its address.
         manager: SocketAddr,
@@ -29,7 +29,7 @@ pub enum ClientError {
         source: io::Error,
     },
     /// The server is not trusted. Nothing was sent to it.
-    #[error("the manager {manager} is not trusted")]
+    #[error("manager {manager} is not trusted")]
     Untrusted {
         /// Its address.
         manager: SocketAddr,
@@ -38,9 +38,7 @@ pub enum ClientError {
         source: PeerError,
     },
     /// Another manager has this address. Nothing was sent to it.
-    #[error(
-        "{manager} is the address of manager {found} and not of {wanted}; nothing was sent to it"
-    )]
+    #[error("expected manager {wanted} at {manager}, found manager {found}; no request was sent")]
     OtherManager {
         /// The address.
         manager: SocketAddr,
@@ -51,9 +49,8 @@ pub enum ClientError {
     },
     /// It does not accept our certificate.
     #[error(
-        "the manager {manager} does not accept this node's certificate: it is of another cluster, or \
-         the CA was rotated while this node was away; a worker leaves with `overlay swarm leave --force` and \
-         joins again"
+        "manager {manager} rejected this node's certificate (it belongs to a different swarm, or the CA was rotated \
+         while this node was offline; on a worker, run `overlay swarm leave --force` and join again)"
     )]
     TurnedAway {
         /// Its address.
@@ -63,19 +60,19 @@ pub enum ClientError {
         source: rustls::Error,
     },
     /// No response arrived in time.
-    #[error("the manager {manager} did not answer in time")]
+    #[error("timed out waiting for manager {manager}")]
     TimedOut {
         /// Its address.
         manager: SocketAddr,
     },
     /// It received the request, but did not respond in time.
-    #[error("the manager {manager} was asked and did not answer in time")]
+    #[error("manager {manager} did not respond to the request in time")]
     Unanswered {
         /// Its address.
         manager: SocketAddr,
     },
     /// The connection broke.
-    #[error("the connection to the manager {manager} broke")]
+    #[error("lost the connection to manager {manager}")]
     Broken {
         /// Its address.
         manager: SocketAddr,
@@ -92,7 +89,7 @@ pub enum ClientError {
         source: ServiceError,
     },
     /// Its response is invalid.
-    #[error("the answer of the manager {manager} is not understood")]
+    #[error("invalid response from manager {manager}")]
     NotUnderstood {
         /// Its address.
         manager: SocketAddr,
@@ -101,13 +98,13 @@ pub enum ClientError {
         source: serde_json::Error,
     },
     /// Its response is too long.
-    #[error("the answer of the manager {manager} is too long")]
+    #[error("the response from manager {manager} is too large")]
     TooLong {
         /// Its address.
         manager: SocketAddr,
     },
     /// The credentials that it issued to a new node are unusable.
-    #[error("what the manager {manager} gave to this node cannot be used")]
+    #[error("manager {manager} returned invalid credentials")]
     Unusable {
         /// Its address.
         manager: SocketAddr,
@@ -116,7 +113,7 @@ pub enum ClientError {
         source: CredentialsError,
     },
     /// What it issued to a new node does not match the token.
-    #[error("the manager {manager} gave this node {what}")]
+    #[error("manager {manager} returned {what}")]
     Cheated {
         /// Its address.
         manager: SocketAddr,
@@ -124,34 +121,34 @@ pub enum ClientError {
         what: &'static str,
     },
     /// It no longer sends anything.
-    #[error("the manager {manager} gave no sign of life")]
+    #[error("manager {manager} stopped sending updates")]
     Silent {
         /// Its address.
         manager: SocketAddr,
     },
     /// It ended the watch stream.
-    #[error("the manager {manager} ended the stream of changes")]
+    #[error("manager {manager} closed the update stream")]
     Ended {
         /// Its address.
         manager: SocketAddr,
     },
     /// All managers failed.
-    #[error("no manager could answer: {}", list(.failures))]
+    #[error("no manager could handle the request: {}", list(.failures))]
     All {
         /// The error of each.
         failures: Vec<ClientError>,
     },
     /// The key of a new node could not be made.
-    #[error("could not ask for a certificate")]
+    #[error("could not create a certificate request")]
     Key(#[from] KeyError),
     /// TLS for a new node could not be set up.
     #[error("could not set up TLS")]
     Tls(#[from] TlsError),
     /// The request cannot be encoded as JSON.
-    #[error("BUG: a request could not be written as JSON")]
+    #[error("BUG: could not encode a request as JSON")]
     Encode(#[source] serde_json::Error),
     /// The HTTP request cannot be built.
-    #[error("BUG: a request could not be written as HTTP")]
+    #[error("BUG: could not build an HTTP request")]
     Build(#[source] hyper::http::Error),
 }
 

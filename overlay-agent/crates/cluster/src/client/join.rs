@@ -78,13 +78,13 @@ pub async fn join(
         autolock,
     } = answer::parse(manager, &answer)?;
     if !bundle.has(token.digest()) {
-        let what = "roots without that of the token";
+        let what = "a trust bundle without the join token's root CA";
         return Err(ClientError::Cheated { manager, what });
     }
     let credentials = Credentials::new(key, &certificate, bundle)
         .map_err(|source| ClientError::Unusable { manager, source })?;
     if credentials.identity().node != node {
-        let what = "the certificate of another node";
+        let what = "a certificate for a different node";
         return Err(ClientError::Cheated { manager, what });
     }
     Ok(NewNode {

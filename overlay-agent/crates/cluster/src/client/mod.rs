@@ -446,7 +446,7 @@ impl Client {
 impl fmt::Debug for Shared {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Shared")
-            .field("way", &self.options)
+            .field("options", &self.options)
             .finish_non_exhaustive()
     }
 }

@@ -14,19 +14,19 @@ pub enum StoreError {
         path: PathBuf,
     },
     /// The file exists already.
-    #[error("{} exists: this node is a manager already; leave the swarm first", .path.display())]
+    #[error("{} already exists: this node is already a manager; leave the swarm first", .path.display())]
     Exists {
         /// The file.
         path: PathBuf,
     },
     /// Another process has it open.
-    #[error("{} is open in another process; stop the other agent or give this one its own --data-dir", .path.display())]
+    #[error("{} is in use by another process; stop the other agent or use a different --data-dir", .path.display())]
     InUse {
         /// The file.
         path: PathBuf,
     },
     /// The file system is full. Nothing of the write was stored.
-    #[error("no space left for {}: free some on its file system; the manager goes on by itself then", .path.display())]
+    #[error("no space left for {}; free up space on its file system and the manager will resume automatically", .path.display())]
     Full {
         /// The file.
         path: PathBuf,
@@ -40,7 +40,8 @@ pub enum StoreError {
         reason: String,
     },
     /// Another version of the program wrote it.
-    #[error("{} has format {found}, and this version reads {readable}: use the version that wrote it, or a newer one", .path.display())]
+    #[error("{} has format {found}, but this version supports format {readable}; use the version that wrote it, or a \
+         newer one", .path.display())]
     Format {
         /// The file.
         path: PathBuf,
@@ -50,7 +51,7 @@ pub enum StoreError {
         readable: u32,
     },
     /// The file belongs to another node.
-    #[error("{} belongs to node {owner}: a manager's file must not be copied to another node", .path.display())]
+    #[error("{} belongs to node {owner}; a manager's Raft log must not be copied to another node", .path.display())]
     Foreign {
         /// The file.
         path: PathBuf,
@@ -79,7 +80,7 @@ pub enum StoreError {
     },
     /// This manager cannot continue as the only one.
     #[error(
-        "this manager cannot go on alone, because of what it knows of the swarm: {reason}; take another one, or a backup"
+        "could not force a new swarm from this manager's state: {reason}; use another manager, or restore a backup"
     )]
     Alone {
         /// The reason.
@@ -87,7 +88,7 @@ pub enum StoreError {
     },
     /// A command in the log cannot be decoded.
     #[error(
-        "entry {index} of the managers' log is not understood ({reason}): a newer version wrote it; upgrade this manager"
+        "could not decode Raft log entry {index} ({reason}): it was written by a newer version; upgrade this manager"
     )]
     Command {
         /// Its position in the log.
@@ -105,20 +106,20 @@ pub enum OpenError {
     Store(#[from] StoreError),
     /// The timing options are invalid.
     #[error(
-        "the managers' timing makes no sense: the heartbeat must be shorter than the election timeout"
+        "invalid Raft timing: the heartbeat interval must be shorter than the election timeout"
     )]
     Timing {
         /// The invalid option.
         source: Box<openraft::ConfigError>,
     },
     /// The store already contains a cluster.
-    #[error("this node is part of a swarm already; use \"swarm leave\" to leave it and try again")]
+    #[error("this node is already part of a swarm; run `overlay swarm leave` and try again")]
     Initialised,
     /// It did not start in time.
-    #[error("the manager did not become the leader of its own swarm in time")]
+    #[error("timed out waiting for this manager to become the leader of the new swarm")]
     NoLeader,
     /// It stopped during the start.
-    #[error("the manager stopped while it was starting")]
+    #[error("the manager stopped during startup")]
     Stopped,
 }
 
@@ -144,10 +145,10 @@ pub enum ProposeError {
     #[error("this manager is shutting down")]
     Stopped,
     /// This manager's store failed. A write may have been made unless the error says otherwise.
-    #[error("this manager cannot store anything")]
+    #[error("this manager cannot write to its Raft log")]
     Storage(#[source] StoreError),
     /// The command, or the reply to an executed command, cannot be encoded as JSON.
-    #[error("BUG: {what} has no JSON form: {reason}")]
+    #[error("BUG: could not convert {what} to or from JSON: {reason}")]
     Unwritable {
         /// The command or the reply.
         what: &'static str,
@@ -158,11 +159,12 @@ pub enum ProposeError {
 
 fn at(leader: Option<&(NodeId, SocketAddr)>) -> String {
     leader.map_or_else(String::new, |(id, address)| {
-        format!("; {id} at {address} is")
+        format!("; the leader is {id} at {address}")
     })
 }
 
-/// Appended for a write that was sent to other managers and may reach a majority later.
+/// Appended for a write that was sent to other managers and may reach a majority later. Clients, including those of
+/// earlier releases, match this text: it must not change.
 pub(crate) const MAYBE: &str = " The change may still be made when they are.";
 
 fn maybe(unknown: bool) -> &'static str {
@@ -182,7 +184,7 @@ pub enum MembershipError {
         id: NodeId,
     },
     /// Another change is under way.
-    #[error("another change of the managers is under way; try again")]
+    #[error("another manager membership change is in progress; try again")]
     Busy,
 }
 
@@ -190,13 +192,15 @@ pub enum MembershipError {
 #[derive(Debug, thiserror::Error)]
 pub enum ReceiveError {
     /// The bytes are no message, or of an unsupported version.
-    #[error("the message is malformed or of another version")]
+    #[error("the Raft message is malformed or has an unsupported version")]
     Malformed,
     /// The message names another sender than the authenticated one.
-    #[error("the message claims to come from another manager")]
+    #[error("the sender of the Raft message does not match its certificate")]
     Impostor,
     /// The message is from another swarm, or from before `--force-new-cluster`.
-    #[error("the message is of another swarm, or from before the swarm was made anew")]
+    #[error(
+        "the Raft message is from a different swarm, or from before the swarm was restored or recreated"
+    )]
     OtherCluster,
     /// This manager cannot answer now.
     #[error("this manager is not running")]

@@ -230,7 +230,7 @@ impl<S: StateMachine> Consensus<S> {
         if let Engine::Running(raft) = engine
             && let Err(error) = raft.trigger().snapshot().await
         {
-            debug!(%error, "no snapshot now");
+            debug!(%error, "could not trigger a Raft snapshot");
         }
     }
 

@@ -179,7 +179,7 @@ impl<S: StateMachine> Consensus<S> {
             .await
             .is_err()
         {
-            info!("nobody else leads yet, so this manager goes on");
+            info!("no other manager has taken over yet; remaining the leader");
         }
     }
 

@@ -173,7 +173,7 @@ impl<S: StateMachine> Consensus<S> {
             Outcome::Reply(bytes) => {
                 serde_json::from_slice(&bytes).map_err(|error| unwritable("the reply", &error))?
             }
-            Outcome::Nothing => return Err(unwritable("the reply", &"there is none")),
+            Outcome::Nothing => return Err(unwritable("the reply", &"it is missing")),
             Outcome::Unwritable(reason) => return Err(unwritable("the reply", &reason)),
         };
         Ok((index, reply))

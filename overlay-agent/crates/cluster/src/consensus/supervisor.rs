@@ -29,17 +29,17 @@ pub(super) async fn supervise<S: StateMachine, T: Transport>(
     loop {
         let end = watch_over(&inner, &raft).await;
         if raft.shutdown().await.is_err() {
-            error!("openraft ended with a panic");
+            error!("openraft panicked");
         }
         inner.leader.send_replace(None);
         let End::Failed(fault) = end else { break };
-        error!(%fault, "the managers' store failed; trying again until it works");
+        error!(error = %fault, "the Raft store failed; retrying");
         inner.engine.send_replace(Engine::Failed(fault));
         match recover(&inner, &transport).await {
             Some(successor) => raft = successor,
             None => break,
         }
-        info!("the managers' store works again");
+        info!("the Raft store has recovered");
         inner.engine.send_replace(Engine::Running(raft.clone()));
     }
     inner.engine.send_replace(Engine::Stopped);
@@ -48,7 +48,7 @@ pub(super) async fn supervise<S: StateMachine, T: Transport>(
         .await
         .is_err()
     {
-        error!("the managers' store could not be closed in order");
+        error!("could not close the Raft store cleanly");
     }
 }
 
@@ -68,7 +68,7 @@ async fn watch_over<S: StateMachine>(inner: &Inner<S>, raft: &Raft) -> End {
         tokio::select! {
             () = inner.stop.cancelled() => return End::Stopped,
             changed = metrics.changed() => if changed.is_err() {
-                return End::Failed(inner.fault_behind(&"openraft ended"));
+                return End::Failed(inner.fault_behind(&"openraft stopped"));
             },
         }
     }

@@ -111,7 +111,7 @@ impl fmt::Debug for Outcome {
         match self {
             Self::Nothing => f.write_str("nothing"),
             Self::Reply(bytes) => write!(f, "reply of {} bytes", bytes.len()),
-            Self::Unwritable(why) => write!(f, "unwritable reply: {why}"),
+            Self::Unwritable(why) => write!(f, "unencodable reply: {why}"),
         }
     }
 }

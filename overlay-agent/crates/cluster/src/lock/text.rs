@@ -9,7 +9,7 @@ const PREFIX: &str = "SWMKEY-1-";
 
 /// The text is not an unlock key.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
-#[error("invalid unlock key: expected {PREFIX} and 43 more characters")]
+#[error("invalid unlock key: expected {PREFIX} followed by 43 characters")]
 pub struct KeyTextError;
 
 /// The text of a key.

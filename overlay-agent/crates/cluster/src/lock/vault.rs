@@ -31,13 +31,13 @@ struct Keys {
 #[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
 pub enum VaultError {
     /// There is no data key.
-    #[error("it is encrypted, and lock.json with its key is missing")]
+    #[error("the data is encrypted, but the key file lock.json is missing")]
     NoKey,
     /// The data was changed, or has another key.
-    #[error("it cannot be decrypted")]
+    #[error("decryption failed")]
     Damaged,
     /// AES-GCM refused.
-    #[error("it is too long to be encrypted")]
+    #[error("the data is too large to encrypt")]
     TooLong,
 }
 
@@ -61,7 +61,7 @@ impl Vault {
         let known = self.keys().data.clone();
         let data = known.unwrap_or_else(|| Key::new(rand::random()));
         let wrapped = cipher::encrypt(unlock, data.expose());
-        save(wrapped.expect("AES-GCM takes 32 bytes"))?;
+        save(wrapped.expect("a 32-byte key is within the size limit of AES-GCM"))?;
         self.set(Some(data));
         Ok(())
     }

@@ -41,10 +41,10 @@ pub struct Beginning {
 #[derive(Debug, thiserror::Error)]
 pub enum BeginError {
     /// The authority could not be made.
-    #[error("could not make the cluster's certificate authority")]
+    #[error("could not create the swarm's certificate authority")]
     Trust(#[from] TrustError),
     /// The first node's key could not be made.
-    #[error("could not make the node's key")]
+    #[error("could not generate the node's key")]
     Key(#[from] KeyError),
     /// The first node's certificate is unusable.
     #[error("could not use the node's certificate")]

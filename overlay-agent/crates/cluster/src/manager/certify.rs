@@ -18,22 +18,22 @@ use crate::{
 #[derive(Debug, thiserror::Error)]
 pub enum CertifyError {
     /// The log has no first entry yet.
-    #[error("this manager's log does not say yet which swarm it is of")]
+    #[error("this manager has not received the swarm's state yet")]
     NoSwarm,
     /// According to its log, the node was demoted or removed.
-    #[error("this node is no manager of the swarm any more, as its own log says")]
+    #[error("this node is no longer a manager according to its Raft log")]
     NoManager,
     /// The root CA was replaced, but the log does not contain that yet.
-    #[error("this node trusts a newer root CA than its log knows")]
+    #[error("this node trusts a newer root CA than the one in its Raft log")]
     Behind,
     /// The authority in its log is unusable.
     #[error(transparent)]
     Trust(#[from] TrustError),
     /// Its key is unusable.
-    #[error("could not ask for a certificate")]
+    #[error("could not create a certificate request")]
     Key(#[from] KeyError),
     /// The new certificate is unusable.
-    #[error("the new certificate cannot be used")]
+    #[error("could not use the new certificate")]
     Credentials(#[from] CredentialsError),
 }
 

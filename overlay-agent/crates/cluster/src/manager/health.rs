@@ -18,7 +18,7 @@ impl Manager {
                     .map(|error| chain(&error))
             } else {
                 Some(format!(
-                    "{} was removed while the agent runs",
+                    "{} was removed while the agent was running",
                     log.display()
                 ))
             }

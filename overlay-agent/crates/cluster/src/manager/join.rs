@@ -35,11 +35,11 @@ pub(super) fn refuse_untranslated(host: &Host, seen: IpAddr) -> Result<(), Servi
         return Ok(());
     }
     let error = format!(
-        "this host does not have the address {data_path}, and the manager sees it at {seen}"
+        "this host does not have the address {data_path}, and the manager sees it as {seen}"
     );
     let help = format!(
-        "if address translation leads from {seen} to this host, join with --advertise-addr {seen}; otherwise give one \
-         of its own addresses"
+        "if NAT forwards {seen} to this host, join with --advertise-addr {seen}; otherwise use one of the host's own \
+         addresses"
     );
     Err(ServiceError::new(ErrorKind::Conflict, error).with_help(help))
 }
@@ -192,7 +192,7 @@ mod tests {
 
         assert!(refuse_untranslated(&host, outer.ip()).is_ok());
         let refused = refuse_untranslated(&host, other).unwrap_err();
-        assert!(refused.to_string().contains("sees it at 192.0.2.3"));
+        assert!(refused.to_string().contains("sees it as 192.0.2.3"));
         host.is_translated = false;
         assert!(refuse_untranslated(&host, other).is_ok());
     }

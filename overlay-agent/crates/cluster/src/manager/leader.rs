@@ -75,7 +75,7 @@ impl Manager {
         }
         let settled = self.consensus.settle(&managers).await;
         settled.unwrap_or_else(|error| {
-            debug!(%error, "the voters could not be changed yet");
+            debug!(%error, "could not update the Raft voters; retrying");
             Settled::Waiting
         })
     }
@@ -89,7 +89,7 @@ impl Manager {
         for one in self.consensus.progress() {
             if !one.votes && one.heard.is_none_or(|heard| heard > TIMEOUT) {
                 let (node, address) = (one.id, one.address);
-                warn!(%node, %address, "a new manager does not answer; it does not vote until it does");
+                warn!(%node, %address, "a new manager is unreachable and cannot vote until it responds");
             }
         }
     }
@@ -117,10 +117,10 @@ impl Manager {
             };
             match self.propose(random_bits(), change).await {
                 Ok(_) if job == Maintenance::FinishAuthorityRotation => {
-                    info!("only the new root CA is trusted from now on");
+                    info!("root CA rotation complete; only the new root CA is trusted");
                 }
-                Ok(_) => debug!(chore = ?job, "done"),
-                Err(error) => debug!(%error, chore = ?job, "could not be done; later again"),
+                Ok(_) => debug!(task = ?job, "maintenance task completed"),
+                Err(error) => debug!(%error, task = ?job, "maintenance task failed; retrying"),
             }
         }
     }

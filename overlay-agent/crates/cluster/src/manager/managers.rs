@@ -140,7 +140,7 @@ impl Manager {
             Some(Ok(found)) => Ok(found),
             Some(Err(error)) => Err(unusable(&error)),
             None => Err(ServiceError::unavailable(
-                "this manager has not heard of its cluster yet",
+                "this manager has not received the swarm's state yet",
             )),
         }
     }
@@ -291,8 +291,9 @@ impl Managers for Manager {
         refuse_untranslated(&host, from.ip())?;
         let is_locked = self.consensus.with_state(State::autolock).key.is_some();
         if is_locked && role == Role::Manager && commands < AUTOLOCK {
-            let error = "this swarm has autolock on, and this host's version of overlay cannot lock a manager";
-            return Err(ServiceError::new(ErrorKind::Conflict, error).with_help("upgrade it first"));
+            let error = "autolock is enabled in this swarm, but this host's version of overlay does not support it";
+            return Err(ServiceError::new(ErrorKind::Conflict, error)
+                .with_help("upgrade overlay on this host first"));
         }
         let key = requested_key(&csr).map_err(|error| unusable(&error.into()))?;
         let node = identifiers::of_node(id, &key, role);
@@ -369,11 +370,11 @@ impl Managers for Manager {
     ) -> Result<Changes<ViewUpdate>, ServiceError> {
         let after = after.unwrap_or(0);
         if !self.is_current() {
-            let message = "this manager follows no leader at present; another one may";
+            let message = "this manager currently has no leader; try another manager";
             return Err(ServiceError::unavailable(message));
         }
         if !self.has_caught_up(after).await {
-            let message = "this manager has not heard yet what the node knows; another one has";
+            let message = "this manager's state is older than the node's; try another manager";
             return Err(ServiceError::unavailable(message));
         }
         let applied = self.consensus.applied();

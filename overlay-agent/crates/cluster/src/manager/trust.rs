@@ -19,10 +19,10 @@ pub enum TrustError {
     #[error("could not issue a certificate")]
     Issue(#[from] IssueError),
     /// The trusted roots.
-    #[error("BUG: the managers' trusted roots are damaged")]
+    #[error("BUG: the stored trust bundle is damaged")]
     Bundle(#[from] BundleError),
     /// A token.
-    #[error("BUG: the managers' join token is damaged")]
+    #[error("BUG: the stored join token is damaged")]
     Token(#[from] TokenError),
 }
 
@@ -77,10 +77,10 @@ pub(super) fn issue(
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Denial {
     /// The log has no first entry yet.
-    #[error("this manager has not heard of its swarm yet")]
+    #[error("this manager has not received the swarm's state yet")]
     NoSwarm,
     /// The node was removed, has left, or never existed.
-    #[error("the node is no member of the swarm")]
+    #[error("the node is not a member of the swarm")]
     NoMember,
     /// The certificate data in the state, or the request, is invalid.
     #[error(transparent)]

@@ -40,9 +40,7 @@ pub(super) fn check(
     }
     let error = match limit {
         0 => "workers cannot create networks in this swarm".to_owned(),
-        _ => format!(
-            "this worker has reached the limit for networks that a worker may create ({limit})"
-        ),
+        _ => format!("this worker has reached the limit on networks per worker ({limit})"),
     };
     let help = format!(
         "{ON_A_MANAGER}, or raise the limit there with `overlay swarm update --worker-networks`"

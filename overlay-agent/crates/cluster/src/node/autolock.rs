@@ -29,7 +29,7 @@ pub(super) async fn follow(shared: &Shared) {
                 .map_err(|error| chain(&error));
             drop(shared.autolock.send_replace(outcome.clone()));
             if let Err(error) = outcome {
-                warn!(error, "could not apply the setting of autolock; retrying");
+                warn!(error, "could not apply the autolock setting; retrying");
                 done = None;
                 sleep(RETRY_INTERVAL).await;
                 continue;

@@ -159,7 +159,8 @@ pub enum DiskError {
     },
     /// A newer release wrote a file.
     #[error(
-        "{} has format {found}, and this version reads {readable}: use the version that wrote it, or a newer one",
+        "{} has format {found}, but this version supports format {readable}; use the version that wrote it, or a \
+         newer one",
         .path.display()
     )]
     Newer {
@@ -203,7 +204,10 @@ impl Disk {
     /// The last view from the managers. An unreadable copy is ignored, because the managers have the view.
     pub fn view(&self) -> Option<ClusterView> {
         self.load(VIEW).unwrap_or_else(|error| {
-            warn!(error = chain(&error), "asking the managers for everything");
+            warn!(
+                error = chain(&error),
+                "could not load the saved swarm state; requesting it from the managers"
+            );
             None
         })
     }
@@ -489,7 +493,7 @@ mod tests {
         let refused = disk.node().unwrap_err().to_string();
 
         assert!(refused.contains(
-            "node.json has format 2, and this version reads 1: use the version that wrote it"
+            "node.json has format 2, but this version supports format 1; use the version that wrote it"
         ));
         assert!(disk.view().is_none());
         for name in [NODE, VIEW] {

@@ -29,7 +29,7 @@ pub enum NodeError {
     #[error("node.json is missing from this node's data directory")]
     NoIdentity,
     /// A manager that lost its certificate could not issue another.
-    #[error("this manager has lost its certificate, and could not issue a new one")]
+    #[error("could not reissue this manager's lost certificate")]
     Remake(#[source] Box<TakeoverError>),
     /// The managers did not let this host join.
     #[error("could not join the swarm")]
@@ -53,11 +53,12 @@ pub enum NodeError {
     #[error(transparent)]
     Store(#[from] StoreError),
     /// The first entries of the log could not be written.
-    #[error("could not begin the swarm")]
+    #[error("could not initialise the swarm")]
     Found(#[from] ServiceError),
     /// The port could not be opened.
     #[error(
-        "could not listen on {address}; choose another with --listen-addr, or stop who uses it"
+        "could not listen on {address} (choose another address with --listen-addr, or stop the process that is using \
+         it)"
     )]
     Listen {
         /// The address.
@@ -66,19 +67,19 @@ pub enum NodeError {
         source: io::Error,
     },
     /// No manager sent the state of the swarm.
-    #[error("no manager told this node about its swarm")]
+    #[error("could not fetch the swarm's state from a manager")]
     NoView(#[source] Box<ClientError>),
     /// No manager responded.
-    #[error("no manager answered within {} s", FIRST_VIEW_TIMEOUT.as_secs())]
+    #[error("no manager responded within {} s", FIRST_VIEW_TIMEOUT.as_secs())]
     Silence,
     /// The managers did not say whether they still need this one.
-    #[error("could not ask the managers whether they still count on this node's log")]
+    #[error("could not ask the managers whether they still need this node's Raft log")]
     Release(#[source] Box<ClientError>),
     /// The managers still need this one.
-    #[error("the other managers still count on this node's vote")]
+    #[error("the other managers still need this node's vote")]
     StillVotes,
     /// This node has no manager's certificate yet.
-    #[error("this node has no manager's certificate yet")]
+    #[error("this node does not have a manager certificate yet")]
     Uncertified,
 }
 
@@ -103,30 +104,31 @@ impl NodeError {
 #[derive(Debug, thiserror::Error)]
 pub enum RenewError {
     /// The managers did not issue one.
-    #[error("no manager renewed this node's certificate")]
+    #[error("could not renew this node's certificate")]
     Client(#[source] Box<ClientError>),
     /// The managers could not be informed about the new certificate.
-    #[error("no manager heard that this node has a new certificate")]
+    #[error("could not report this node's new certificate to a manager")]
     Unheard(#[source] Box<ClientError>),
     /// The key is unusable.
-    #[error("could not ask for a certificate")]
+    #[error("could not create a certificate request")]
     Key(#[from] KeyError),
     /// The new certificate is unusable.
-    #[error("the new certificate cannot be used")]
+    #[error("could not use the new certificate")]
     Credentials(#[from] CredentialsError),
     /// The managers' authorities are unusable.
-    #[error("the managers' trusted roots cannot be used")]
+    #[error("invalid trust bundle from the managers")]
     Bundle(#[from] BundleError),
     /// By the local clock the new certificate is invalid, and the old one is valid.
     #[error(
-        "the new certificate does not count by the clock here, so the old one stays: the clock of a manager is wrong, or this one"
+        "the new certificate is not valid at this host's current time, so the old one stays in use; check the clocks \
+         of this host and the managers"
     )]
     Clock,
     /// The certificate could not be saved.
-    #[error("the new certificate could not be kept")]
+    #[error("could not save the new certificate")]
     Files(#[from] FileError),
     /// The key for the new certificate's file could not be saved.
-    #[error("the new certificate could not be kept")]
+    #[error("could not save the new certificate")]
     Lock(#[from] DiskError),
     /// TLS could not be set up.
     #[error("could not set up TLS")]

@@ -292,7 +292,7 @@ impl Node {
                 match self.shared.release(true).await {
                     Ok(Released::Free) => return,
                     Ok(Released::Wanted) => {}
-                    Err(error) => info!(%error, "the other managers still count on this one"),
+                    Err(error) => info!(%error, "could not leave the Raft cluster yet; retrying"),
                 }
                 sleep(Duration::from_millis(200)).await;
             }
@@ -346,7 +346,7 @@ impl Shared {
         local.mark_changed();
         while local.changed().await.is_ok() {
             if let Err(error) = self.save_local() {
-                warn!(error = chain(&error), "could not save this node; retrying");
+                warn!(error = chain(&error), "could not save node.json; retrying");
                 while self.save_local().is_err() {
                     sleep(RETRY_INTERVAL).await;
                 }

@@ -47,14 +47,16 @@ pub(super) async fn report(shared: &Shared) {
         match shared.relocate(&host).await {
             Ok(()) => {
                 let (hostname, address) = (host.hostname, host.data_path);
-                info!(hostname, %address, "the managers know where this node is now");
+                info!(hostname, %address, "reported this node's hostname and addresses to the managers");
                 is_reported = false;
             }
-            Err(error) if is_reported => debug!(%error, "still cannot tell the managers"),
+            Err(error) if is_reported => {
+                debug!(%error, "still unable to report this node's hostname and addresses")
+            }
             Err(error) => {
                 warn!(
                     error = chain(&error),
-                    "the managers do not know yet where this node is; tries again"
+                    "could not report this node's hostname and addresses to the managers; retrying"
                 );
                 is_reported = true;
             }

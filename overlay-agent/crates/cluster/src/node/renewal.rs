@@ -41,7 +41,7 @@ enum Due {
 }
 
 fn report(error: &RenewError) {
-    warn!(error = chain(error), "tries again");
+    warn!(error = chain(error), "certificate update failed; retrying");
 }
 
 /// Keeps the node's certificate valid. Never ends.
@@ -59,7 +59,7 @@ pub(super) async fn renew(shared: &Shared) {
         let reason = reason.filter(|why| !is_needed || matches!(why, RenewalReason::Clock(_)));
         let done = if let Some(reason) = reason {
             random = rand::random();
-            info!(%reason, "gets a new certificate");
+            info!(%reason, "renewing this node's certificate");
             shared.renew_certificate(reason).await
         } else if settled == roots {
             // Until the managers send something or the clock must be checked.
@@ -121,7 +121,7 @@ impl Shared {
         };
         self.environment.disk.certificates().save(&credentials)?;
         self.use_from_now_on(credentials)?;
-        info!("has a new certificate");
+        info!("renewed this node's certificate");
         Ok(())
     }
 
@@ -141,7 +141,7 @@ impl Shared {
         match manager.certify(own) {
             Ok(credentials) => Ok(credentials),
             Err(error) => {
-                info!(%error, "cannot renew its own certificate; asks the others");
+                info!(%error, "could not issue a certificate locally; requesting one from the other managers");
                 self.ask_for_certificate(own).await
             }
         }
@@ -167,7 +167,7 @@ impl Shared {
         let credentials = self.tls.borrow().credentials().with_bundle(bundle)?;
         self.environment.disk.certificates().save(&credentials)?;
         self.use_from_now_on(credentials)?;
-        info!("trusts other root CAs than before");
+        info!("updated the trusted root CAs");
         Ok(())
     }
 

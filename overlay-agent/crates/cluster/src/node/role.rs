@@ -130,10 +130,7 @@ impl ManagerRole {
     /// Logs an error, and keeps it for `doctor`. A lost log is the cause of whatever fails afterwards.
     fn report(&self, error: &NodeError) {
         let (cause, is_log_lost) = (chain(error), is_loss(error));
-        warn!(
-            error = cause,
-            "this node does not have its role yet; retrying"
-        );
+        warn!(error = cause, "could not assume this node's role; retrying");
         self.shared.role_fault.send_modify(|known| {
             if is_log_lost || known.as_ref().is_none_or(|known| !known.is_log_lost) {
                 *known = Some(RoleFault { cause, is_log_lost });
@@ -170,7 +167,7 @@ impl ManagerRole {
         let listener = self.listen().await?;
         let Environment { disk, clock, .. } = &self.shared.environment;
         if let Some(kept) = disk.set_log_aside(clock.now())? {
-            warn!(kept = %kept.display(), "replacing the damaged log with a copy from the other managers");
+            warn!(moved_to = %kept.display(), "replacing the damaged Raft log with a copy from the other managers");
         }
         self.shared.role_fault.send_replace(None);
         self.start(start, listener).await.map(drop)
@@ -225,7 +222,7 @@ impl ManagerRole {
             Ok(true) => {
                 shared.environment.disk.remove_log()?;
                 shared.change_local(|local| local.is_manager = false);
-                info!("is a worker");
+                info!("this node is now a worker");
                 Ok(())
             }
             // It was promoted again, or no manager could confirm the demotion: the others may need it.
@@ -287,7 +284,7 @@ impl ManagerRole {
             tasks,
         });
         self.shared.change_local(|local| local.is_manager = true);
-        info!("is a manager");
+        info!("this node is now a manager");
         self.shared.managing.send_replace(Some(Managing {
             manager: manager.clone(),
             counters,
@@ -304,7 +301,7 @@ impl ManagerRole {
         running.cancel.cancel();
         while let Some(ended) = running.tasks.join_next().await {
             if let Err(error) = ended {
-                error!(%error, "BUG: a task of this manager panicked");
+                error!(%error, "BUG: a manager task panicked");
             }
         }
         running.consensus.shutdown().await;

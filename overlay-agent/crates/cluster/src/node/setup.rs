@@ -101,7 +101,7 @@ impl Setup {
         if let Err(error) = self.disk.destroy() {
             warn!(
                 error = chain(&error),
-                "could not remove the files of the failed attempt"
+                "could not clean up after the failed init or join"
             );
         }
     }
@@ -137,7 +137,7 @@ impl Setup {
             if let Err(error) = self.disk.sweep() {
                 warn!(
                     error = chain(&error),
-                    "files of a former membership are left"
+                    "could not remove the files of a previous swarm membership"
                 );
             }
             if !self.disk.has_node() {
@@ -182,14 +182,16 @@ impl Setup {
         if !self.disk.has_log() {
             return Err(lost);
         }
-        let why = chain(&lost);
         let made = remake_credentials(&self.disk, local.node, self.clock.now());
         let made = made.map_err(|error| NodeError::Remake(error.into()))?;
-        warn!(%why, "this manager has issued itself a new certificate");
+        warn!(
+            error = chain(&lost),
+            "this manager reissued its own certificate"
+        );
         if let Err(error) = self.disk.certificates().save(&made) {
             warn!(
                 error = chain(&error),
-                "it will do so again at the next start"
+                "could not save the reissued certificate; it will be issued again at the next start"
             );
         }
         Ok(made)
@@ -228,14 +230,14 @@ impl Setup {
     }
 
     async fn join_again(&self, joining: Joining) -> Result<Option<Prepared>, NodeError> {
-        info!("continuing an interrupted `overlay swarm join`");
+        info!("resuming an interrupted `overlay swarm join`");
         match self.ask(&joining).await {
             Ok(new) => self.save(joining.local, &new).map(Some),
             Err(NodeError::Join(error)) if !error.is_final() => Err(NodeError::Join(error)),
             Err(error) => {
                 warn!(
                     error = chain(&error),
-                    "the interrupted join has failed; run it again"
+                    "could not complete the interrupted join; run `overlay swarm join` again"
                 );
                 self.disk.destroy()?;
                 Ok(None)
@@ -247,7 +249,7 @@ impl Setup {
         if let Err(error) = self.disk.remove(JOINING) {
             warn!(
                 error = chain(&error),
-                "the join token stays on disk until the next start"
+                "could not remove the join token from disk; will retry at the next start"
             );
         }
     }
@@ -262,7 +264,9 @@ impl Setup {
         let view = self.disk.view().ok_or(NodeError::NoIdentity)?;
         let own = view.members.get(&credentials.identity().node);
         let own = own.ok_or(NodeError::NoIdentity)?;
-        warn!("node.json is missing or damaged; restored it from the certificate and the view");
+        warn!(
+            "node.json is missing or damaged; rebuilt it from the certificate and the saved swarm state"
+        );
         Ok(LocalNode {
             node: own.id,
             hostname: own.hostname.clone(),

@@ -96,7 +96,7 @@ impl ViewFile {
         if let Err(error) = self.disk.save_view(&newest) {
             warn!(
                 error = chain(&error),
-                "a restart would begin with an older view; retrying"
+                "could not save the swarm state, so a restart would use an older copy; retrying"
             );
             return false;
         }

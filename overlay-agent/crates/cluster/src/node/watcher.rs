@@ -35,7 +35,7 @@ pub(super) async fn first(client: &Client) -> Result<ClusterView, ClientError> {
                 if is_final(&error) {
                     return Err(error);
                 }
-                debug!(%error, "no manager yet");
+                debug!(%error, "waiting for a manager");
             }
         }
     }
@@ -74,7 +74,7 @@ fn apply(view: &mut ClusterView, update: ViewUpdate) -> Applied {
     match update.apply_to(view) {
         Ok(()) => Applied::New,
         Err(gap) => {
-            debug!(%gap, "asks for everything");
+            debug!(error = %gap, "missed an update; requesting the full swarm state");
             Applied::Gap
         }
     }
@@ -94,7 +94,7 @@ pub(super) async fn follow(shared: &Shared) {
         while let Some(watched) = next {
             match watched {
                 Watched::Connected { manager } => {
-                    debug!(%manager, "follows a manager");
+                    debug!(%manager, "receiving updates from a manager");
                     is_lost = false;
                 }
                 Watched::Lost { error, .. } => {
@@ -108,7 +108,9 @@ pub(super) async fn follow(shared: &Shared) {
                     Applied::New => (is_new, has_all) = (true, true),
                     Applied::Gap => watch = client.watch(None),
                     Applied::Old => {
-                        info!("a manager knows less than this node; goes on with another one");
+                        info!(
+                            "the manager's state is older than this node's; switching to another manager"
+                        );
                         watch.leave(has_all.then_some(copy.index));
                     }
                 },
@@ -141,11 +143,11 @@ fn some_members(view: &ClusterView) -> Vec<SocketAddr> {
 fn report(error: &ClientError, is_known: bool) {
     let error = chain(error);
     if is_known {
-        debug!(error, "still no manager sends changes");
+        debug!(error, "still not receiving updates from any manager");
     } else {
         info!(
             error,
-            "no manager sends changes; continues with the last known state"
+            "no manager is sending updates to this node; using the last known state"
         );
     }
 }

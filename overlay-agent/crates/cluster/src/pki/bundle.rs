@@ -23,7 +23,7 @@ pub struct TrustBundle {
 #[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
 pub enum BundleError {
     /// A section or certificate cannot be read.
-    #[error("a certificate of the trust bundle is damaged")]
+    #[error("a certificate in the trust bundle is damaged")]
     Damaged,
     /// There is no root.
     #[error("the trust bundle has no root certificate")]

@@ -22,19 +22,19 @@ pub struct Credentials {
 #[derive(Debug, thiserror::Error)]
 pub enum CredentialsError {
     /// The key is invalid.
-    #[error("the node's key cannot be used")]
+    #[error("invalid node key")]
     Key(#[from] KeyError),
     /// The certificate is invalid.
-    #[error("the node's certificate cannot be used")]
+    #[error("invalid node certificate")]
     Identity(#[from] IdentityError),
     /// The roots are invalid.
-    #[error("the trusted roots cannot be used")]
+    #[error("invalid trust bundle")]
     Bundle(#[from] BundleError),
     /// The certificate is for another key.
-    #[error("the node's certificate is for another key")]
+    #[error("the node's certificate does not match its key")]
     OtherKey,
     /// The certificate is from another authority.
-    #[error("none of the trusted roots signed the node's certificate")]
+    #[error("the node's certificate is not signed by a trusted root CA")]
     OtherAuthority,
 }
 

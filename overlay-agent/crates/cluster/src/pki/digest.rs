@@ -18,7 +18,7 @@ pub struct RootDigest([u8; 32]);
 
 /// The text is not a digest.
 #[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
-#[error("`{text}` is no digest of a root certificate: one has 50 digits and small letters")]
+#[error("invalid root CA digest `{text}`: expected 50 digits and lower-case letters")]
 pub struct DigestError {
     /// The given text.
     pub text: String,

@@ -39,8 +39,9 @@ pub enum FileError {
     File(#[from] overlay_files::FileError),
     /// Others could read the key.
     #[error(
-        "{} holds a private key and others may read it (mode {:o}); if nobody has, `chmod 600` it; \
-         otherwise remove it: a manager makes itself another one, a worker leaves and joins again", .path.display(), .mode & 0o7777
+        "{} contains a private key but is accessible to other users (mode {:o}); run `chmod 600` on it, or remove it \
+         if the key may have been exposed (a manager then reissues its certificate; a worker must leave and join \
+         again)", .path.display(), .mode & 0o7777
     )]
     Open {
         /// The file.
@@ -58,7 +59,7 @@ pub enum FileError {
         source: CredentialsError,
     },
     /// The file is encrypted, and cannot be decrypted.
-    #[error("the credentials in {} cannot be read", .path.display())]
+    #[error("could not read the credentials in {}", .path.display())]
     Encrypted {
         /// The file.
         path: PathBuf,
@@ -67,7 +68,8 @@ pub enum FileError {
     },
     /// A newer release wrote it.
     #[error(
-        "{} has format {found}, and this version reads {FORMAT}: use the version that wrote it, or a newer one",
+        "{} has format {found}, but this version supports format {FORMAT}; use the version that wrote it, or a newer \
+         one",
         .path.display()
     )]
     Newer {
@@ -103,7 +105,7 @@ impl Files {
         let Some(file) = if_exists(File::open(&path)).map_err(failed("open"))? else {
             return Ok(None);
         };
-        let mode = file.metadata().map_err(failed("look at"))?.mode();
+        let mode = file.metadata().map_err(failed("inspect"))?.mode();
         if mode & 0o077 != 0 {
             return Err(FileError::Open { path, mode });
         }
@@ -217,7 +219,7 @@ mod tests {
         fs::write(&path, text.replace("format: 1", "format: 2")).unwrap();
         let refused = files.load().unwrap_err().to_string();
         assert!(
-            refused.contains("node.pem has format 2, and this version reads 1"),
+            refused.contains("node.pem has format 2, but this version supports format 1"),
             "{refused}"
         );
     }

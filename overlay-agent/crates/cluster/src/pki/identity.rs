@@ -23,13 +23,13 @@ pub struct Identity {
 #[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
 pub enum IdentityError {
     /// There is no certificate.
-    #[error("there is no certificate")]
+    #[error("no certificate was presented")]
     None,
     /// It is damaged.
     #[error("the certificate is damaged")]
     Damaged,
     /// It is not a node's certificate.
-    #[error("the certificate names no node of a cluster: its {part} is missing or of another kind")]
+    #[error("not a swarm node certificate: the subject's {part} is missing or invalid")]
     NotANode {
         /// The invalid part of the subject.
         part: &'static str,

@@ -23,10 +23,10 @@ pub struct SecretKey {
 #[derive(Debug, thiserror::Error)]
 pub enum KeyError {
     /// The system has no random numbers, or the library failed.
-    #[error("could not make a private key")]
+    #[error("could not generate a private key")]
     Generate(#[source] rcgen::Error),
     /// The input is not a valid key.
-    #[error("this is no private key of P-256 in PKCS #8 and PEM")]
+    #[error("invalid private key: expected a PEM-encoded PKCS #8 P-256 key")]
     NotAKey,
     /// The certificate request could not be made.
     #[error("could not sign a certificate request")]

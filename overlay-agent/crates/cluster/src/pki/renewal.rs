@@ -50,8 +50,8 @@ impl fmt::Display for RenewalReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Clock(error) => error.fmt(f),
-            Self::Role(role) => write!(f, "the managers want this node as a {role}"),
-            Self::Age => f.write_str("most of the certificate's time is over"),
+            Self::Role(role) => write!(f, "this node's role has changed to {role}"),
+            Self::Age => f.write_str("the certificate has passed half of its lifetime"),
         }
     }
 }
@@ -104,7 +104,7 @@ mod tests {
         let wanted = RenewalReason::Role(Role::Manager);
 
         assert_eq!(reason(Some(Role::Manager), 0), Some(wanted));
-        assert!(wanted.to_string().contains("as a manager"));
+        assert!(wanted.to_string().contains("changed to manager"));
     }
 
     #[test]

@@ -41,14 +41,13 @@ pub struct JoinTokens {
 pub enum TokenError {
     /// It does not look like a token.
     #[error(
-        "this is no join token: one begins with SWMTKN-1-; `overlay swarm join-token worker` on a \
-         manager prints it"
+        "invalid join token: expected the prefix SWMTKN-1-; run `overlay swarm join-token worker` on a manager to \
+         get one"
     )]
     NotAToken,
     /// It has an unsupported version.
     #[error(
-        "the join token is of version `{version}`, this overlay knows version 1; use one version of \
-         overlay on all nodes"
+        "unsupported join token version `{version}`: expected 1; use the same version of overlay on all nodes"
     )]
     WrongVersion {
         /// The given version.
@@ -56,8 +55,8 @@ pub enum TokenError {
     },
     /// Its end is missing.
     #[error(
-        "the join token is truncated: {part} has {digits} of {wanted} digits; copy all of the line \
-         that `overlay swarm join-token` prints"
+        "the join token is truncated: {part} has {digits} of {wanted} characters; copy the whole line printed by \
+         `overlay swarm join-token`"
     )]
     Truncated {
         /// The part that is too short.
@@ -68,9 +67,7 @@ pub enum TokenError {
         wanted: usize,
     },
     /// It is too long.
-    #[error(
-        "the join token is too long: {part} has {digits} characters instead of {wanted} digits"
-    )]
+    #[error("the join token is too long: {part} has {digits} characters instead of {wanted}")]
     TooLong {
         /// The part that is too long.
         part: &'static str,
@@ -81,8 +78,7 @@ pub enum TokenError {
     },
     /// It contains an invalid character.
     #[error(
-        "the join token is mistyped: character {position} of {part} is `{found}`; only digits and \
-         small letters are used"
+        "invalid join token: character {position} of {part} is `{found}`; expected a digit or lower-case letter"
     )]
     WrongDigit {
         /// The part with the character.
@@ -93,7 +89,7 @@ pub enum TokenError {
         found: char,
     },
     /// The number in one part is too large.
-    #[error("the join token is mistyped: {part} is greater than any that is given")]
+    #[error("invalid join token: {part} is out of range")]
     TooGreat {
         /// The part.
         part: &'static str,
@@ -105,14 +101,14 @@ pub enum TokenError {
 pub enum TokenRefusal {
     /// It is for another root.
     #[error(
-        "the join token is for another certificate authority: it is another cluster's, or the CA was \
-         rotated since; `overlay swarm join-token` on a manager prints the valid one"
+        "the join token is for a different certificate authority: it belongs to a different swarm, or the CA has \
+         been rotated; run `overlay swarm join-token` on a manager to get the current token"
     )]
     OtherAuthority,
     /// The secret is not valid.
     #[error(
-        "the join token is not valid: it was rotated, or it is mistyped; `overlay swarm join-token` \
-         on a manager prints the valid one"
+        "the join token is not valid: it has been rotated or is mistyped; run `overlay swarm join-token` on a \
+         manager to get the current token"
     )]
     WrongSecret,
 }
@@ -309,11 +305,11 @@ mod tests {
 
         assert!(error(&text.replace("-1-", "-2-")).contains("version `2`"));
         assert!(error(&format!("{}0", *text)).contains("too long"));
-        assert!(error(&text.to_lowercase()).contains("no join token"));
+        assert!(error(&text.to_lowercase()).contains("expected the prefix SWMTKN-1-"));
         let mistyped = format!("{}A", &text[..text.len() - 1]);
         assert!(error(&mistyped).contains("character 25 of the secret is `A`"));
         let great = format!("SWMTKN-1-{}-{}", "z".repeat(50), "0".repeat(25));
-        assert!(error(&great).contains("the digest is greater"));
+        assert!(error(&great).contains("the digest is out of range"));
     }
 
     #[test]

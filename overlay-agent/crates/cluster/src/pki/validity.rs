@@ -18,8 +18,8 @@ pub struct Validity {
 pub enum ClockError {
     /// It is not valid yet.
     #[error(
-        "the certificate is valid from {} on, and here it is {}: one of the two clocks is wrong; set \
-         it (an NTP client keeps it right)", Moment(*.not_before), Moment(*.now)
+        "the certificate is not valid until {}, but the current time is {}; correct the clock of this host or of the \
+         issuing manager, for example with NTP", Moment(*.not_before), Moment(*.now)
     )]
     NotYetValid {
         /// Start of its validity: the clock of the manager that signed it, minus a tolerance for differing clocks.
@@ -29,9 +29,9 @@ pub enum ClockError {
     },
     /// It has expired.
     #[error(
-        "the certificate was valid until {}, and here it is {}: nodes renew theirs by themselves as soon \
-         as most managers run again; if this lasts, one of the two clocks is wrong: set it (an NTP client \
-         keeps it right)", Moment(*.not_after), Moment(*.now)
+        "the certificate expired on {}, and the current time is {}; nodes renew their certificates automatically \
+         once a majority of managers is running; if this persists, correct the clock of this host or of the issuing \
+         manager, for example with NTP", Moment(*.not_after), Moment(*.now)
     )]
     Expired {
         /// End of its validity, by the clock of the manager that signed it.

@@ -37,7 +37,7 @@ impl<M: Managers> Service<M> {
             let (stream, address) = match accepted {
                 Ok(accepted) => accepted,
                 Err(error) => {
-                    warn!(%error, "a connection to the manager's port could not be taken");
+                    warn!(%error, "could not accept a connection on the manager port");
                     tokio::time::sleep(PAUSE).await;
                     continue;
                 }
@@ -48,7 +48,7 @@ impl<M: Managers> Service<M> {
                 continue;
             };
             if let Err(error) = stream.limit_silence(service.limits.unacknowledged) {
-                debug!(%error, "a connection ended before it began");
+                debug!(%error, "could not configure an accepted connection");
                 service.counters.count(Counter::Broken);
                 continue;
             }
@@ -70,14 +70,14 @@ impl<M: Managers> Service<M> {
             .await
             .is_err()
         {
-            debug!("requests to the manager were cut off at its end");
+            debug!("aborted unfinished requests while shutting down the manager");
         }
     }
 }
 
 fn report(ended: Result<(), tokio::task::JoinError>) {
     if let Err(error) = ended {
-        error!(%error, "BUG: the service of a connection panicked");
+        error!(%error, "BUG: a connection handler panicked");
     }
 }
 

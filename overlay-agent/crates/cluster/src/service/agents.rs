@@ -112,9 +112,9 @@ impl AgentConnection {
 /// The refusal for a copy. It must not get addresses that the original may return, must not vote, and must not make the
 /// original leave.
 pub(super) fn refuse_copy(original: IpAddr) -> ServiceError {
-    let error = format!("this machine is a copy of a node, which is at {original}");
+    let error = format!("this machine is a clone of the node at {original}");
     ServiceError::new(ErrorKind::Conflict, error)
-        .with_help("run `overlay swarm leave --force` here, then join")
+        .with_help("run `overlay swarm leave --force` on this machine, then join again")
 }
 
 impl Drop for AgentConnection {

@@ -59,7 +59,7 @@ pub fn authorise(route: Route, role: Option<Role>) -> Result<(), ServiceError> {
             ErrorKind::Conflict,
             "This node is already part of a swarm.",
         )
-        .with_help("leave with `overlay swarm leave` and join again")),
+        .with_help("run `overlay swarm leave`, then join again")),
         (Route::Request(Privilege::Manager), Some(Role::Worker)) => Err(ServiceError::new(
             ErrorKind::Forbidden,
             "This node is not a swarm manager. Worker nodes can't be used to view or modify cluster \
@@ -80,9 +80,9 @@ pub fn authorise(route: Route, role: Option<Role>) -> Result<(), ServiceError> {
             None,
         ) => Err(ServiceError::new(
             ErrorKind::Unauthenticated,
-            "this call needs a certificate of the cluster, and none was presented",
+            "this request requires a swarm node certificate, but none was presented",
         )
-        .with_help("join with `overlay swarm join`")),
+        .with_help("run `overlay swarm join` first")),
     }
 }
 
@@ -114,7 +114,7 @@ pub fn effective_role(certified: Role, status: MemberStatus) -> Result<Role, Ser
         MemberStatus::Member(role) => Ok(role.min(certified)),
         MemberStatus::Unknown => Ok(certified),
         MemberStatus::Unheard => Err(ServiceError::unavailable(
-            "this manager has no leader, and has not heard of this node",
+            "this manager has no leader and does not know this node",
         )),
         MemberStatus::Removed => Err(removed()),
     }
@@ -123,7 +123,7 @@ pub fn effective_role(certified: Role, status: MemberStatus) -> Result<Role, Ser
 /// The refusal for a removed node.
 pub(crate) fn removed() -> ServiceError {
     ServiceError::new(ErrorKind::Forbidden, "this node was removed from the swarm")
-        .with_help("leave with `overlay swarm leave --force`, and join again if it is wanted")
+        .with_help("run `overlay swarm leave --force`, then join again if needed")
 }
 
 #[cfg(test)]

@@ -133,7 +133,7 @@ pub(super) async fn serve<M: Managers>(
         if error.is_timeout() && has_asked.load(Ordering::Relaxed) {
             return;
         }
-        debug!(%error, %address, "a connection to the manager broke");
+        debug!(%error, %address, "lost a connection on the manager port");
         counters.count(counter_of(&error));
     }
 }
@@ -156,7 +156,7 @@ async fn handshake<M: Managers>(
     match accepted {
         Ok(Ok(stream)) => Some(stream),
         Ok(Err(error)) => {
-            debug!(%error, "a handshake with the manager failed");
+            debug!(%error, "TLS handshake failed on the manager port");
             service.counters.count(Counter::HandshakeFailed);
             if alert(&error).is_some() {
                 service.managers.rejected_by(address.ip().to_canonical());

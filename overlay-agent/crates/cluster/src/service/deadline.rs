@@ -17,7 +17,10 @@ use tokio::time::{Instant, sleep_until};
 use super::{ServiceError, headers};
 use crate::consensus::MAYBE;
 
-const EXPIRED: &str = "the request has expired.";
+const EXPIRED: &str = "the request timed out";
+
+/// Leads up to [`MAYBE`], whose wording is fixed.
+const LIKELY_CAUSE: &str = ", possibly because too few managers are online.";
 
 /// The time of the last event on a connection.
 pub(super) struct LastEvent(Mutex<Instant>);
@@ -53,7 +56,8 @@ pub(super) async fn until<T>(
     let (mut work, mut timer) = (pin!(work), pin!(sleep_until(deadline)));
     poll_fn(|context| {
         if Instant::now() >= deadline || timer.as_mut().poll(context).is_ready() {
-            return Poll::Ready(Err(ServiceError::unavailable(format!("{EXPIRED}{MAYBE}"))));
+            let message = format!("{EXPIRED}{LIKELY_CAUSE}{MAYBE}");
+            return Poll::Ready(Err(ServiceError::unavailable(message)));
         }
         work.as_mut().poll(context).map(Ok)
     })

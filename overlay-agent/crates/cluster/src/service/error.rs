@@ -64,7 +64,8 @@ impl ErrorKind {
     }
 }
 
-/// The beginning of the refusal of an unknown call; its path follows.
+/// The start of the error for an unknown path. Clients, including those of earlier releases, match this text: it must
+/// not change.
 pub(super) const UNKNOWN_PATH: &str = "this manager has no /";
 
 /// A refusal: what is wrong, and how to solve it.

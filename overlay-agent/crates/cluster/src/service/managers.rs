@@ -164,7 +164,9 @@ pub trait Managers: Send + Sync + 'static {
 
     /// What this manager observes about itself; no other manager is asked.
     fn health(&self) -> impl Future<Output = Result<Health, ServiceError>> + Send {
-        ready(Err(ServiceError::unavailable("this manager has no log")))
+        ready(Err(ServiceError::unavailable(
+            "this manager has no Raft log",
+        )))
     }
 
     /// Reports that the client at this address has rejected this manager's certificate.

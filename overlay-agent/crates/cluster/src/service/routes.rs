@@ -80,7 +80,7 @@ async fn join<M: Managers>(
     };
     let joined = service.managers.join(joining).await?;
     service.counters.count(Counter::Joined);
-    info!(node = %joined.node, %role, "a host has joined");
+    info!(node = %joined.node, %role, "node joined the swarm");
     Ok(Json(joined))
 }
 
@@ -192,7 +192,7 @@ async fn no_such_path(uri: Uri) -> ServiceError {
 async fn no_such_method(method: Method, uri: Uri) -> ServiceError {
     ServiceError::new(
         ErrorKind::Malformed,
-        format!("this manager does not take {method} for {}", uri.path()),
+        format!("this manager does not support {method} for {}", uri.path()),
     )
     .with_help("use the same version of overlay on all nodes")
 }
@@ -205,7 +205,8 @@ impl<M: Managers> Service<M> {
             node: identity.node,
             role,
         });
-        caller.ok_or_else(|| ServiceError::new(ErrorKind::Unauthenticated, "who is it?"))
+        caller
+            .ok_or_else(|| ServiceError::new(ErrorKind::Unauthenticated, "authentication required"))
     }
 
     /// The role of the client, if it may call the route.
@@ -272,21 +273,21 @@ impl<M: Managers> Service<M> {
                 self.counters.count(Counter::TooLarge);
                 Err(ServiceError::new(
                     ErrorKind::TooLarge,
-                    format!("the request is longer than {longest} bytes"),
+                    format!("the request exceeds the limit of {longest} bytes"),
                 ))
             }
             Ok(Err(error)) => {
-                debug!(error = chain(&*error), "a request broke off");
+                debug!(error = chain(&*error), "request aborted");
                 Err(ServiceError::new(
                     ErrorKind::Malformed,
-                    "the request broke off",
+                    "the request was aborted",
                 ))
             }
             Err(_elapsed) => {
                 self.counters.count(Counter::TooSlow);
                 Err(ServiceError::new(
                     ErrorKind::TooSlow,
-                    "the request took too long to arrive",
+                    "timed out receiving the request",
                 ))
             }
         }
@@ -295,11 +296,8 @@ impl<M: Managers> Service<M> {
     pub(super) fn parse<T: DeserializeOwned>(&self, body: &[u8]) -> Result<T, ServiceError> {
         serde_json::from_slice(body).map_err(|error| {
             self.counters.count(Counter::Malformed);
-            ServiceError::new(
-                ErrorKind::Malformed,
-                format!("the request is not understood: {error}"),
-            )
-            .with_help("use the same version of overlay on all nodes")
+            ServiceError::new(ErrorKind::Malformed, format!("invalid request: {error}"))
+                .with_help("use the same version of overlay on all nodes")
         })
     }
 }

@@ -305,7 +305,7 @@ fn check_addresses(join: &Join) -> Result<(), Refusal> {
     for (purpose, address, is_loopback) in addresses {
         let what = match address {
             _ if is_loopback => "a loopback address",
-            _ if address.is_unspecified() => "no address of one host",
+            _ if address.is_unspecified() => "the unspecified address",
             _ if address.is_multicast() => "a multicast address",
             IpAddr::V4(address) if address.is_broadcast() => "the broadcast address",
             IpAddr::V4(_) | IpAddr::V6(_) => continue,

@@ -28,7 +28,7 @@ pub fn without_effect(options: &BTreeMap<String, String>) -> Option<String> {
     let unknown: Vec<&str> = unknown.map(String::as_str).collect();
     (!unknown.is_empty()).then(|| {
         format!(
-            "options without an effect in this release: {}; options with one: {}",
+            "unsupported options have no effect: {} (supported options: {})",
             unknown.join(", "),
             known.join(", ")
         )
@@ -75,7 +75,7 @@ fn parse_vni(text: &str) -> Result<Vni, String> {
     let number: u32 = text
         .trim()
         .parse()
-        .map_err(|_no_number| "name one VNI, a number from 1 to 16777215".to_owned())?;
+        .map_err(|_no_number| "expected a single VNI from 1 to 16777215".to_owned())?;
     Vni::try_from(number).map_err(|error| error.to_string())
 }
 
@@ -83,7 +83,7 @@ fn is_on(text: &str) -> Result<bool, String> {
     match text {
         "" | "true" | "1" => Ok(true),
         "false" | "0" => Ok(false),
-        _ => Err("it is on without a value, or `true` or `false`".to_owned()),
+        _ => Err("expected `true`, `false` or no value".to_owned()),
     }
 }
 
@@ -93,12 +93,12 @@ fn parse_mtu(text: &str, subnets: &[IpNet], overhead: u32) -> Result<u32, String
     let number: u32 = text
         .trim()
         .parse()
-        .map_err(|_no_number| format!("it is no number from {least} to {most}"))?;
+        .map_err(|_no_number| format!("expected a number from {least} to {most}"))?;
     if number < least {
-        Err(format!("it is too small: {family} needs {least}"))
+        Err(format!("must be at least {least} for {family}"))
     } else if number > most {
         Err(format!(
-            "it is too big: {overhead} bytes of outer headers leave {most}"
+            "must be at most {most} to allow for {overhead} bytes of outer headers"
         ))
     } else {
         Ok(number)
@@ -115,8 +115,8 @@ mod tests {
             let options = names.iter().map(|name| ((*name).to_owned(), String::new()));
             without_effect(&options.collect())
         };
-        let message = "options without an effect in this release: bogus, mtu; options with one: encrypted, \
-                       com.docker.network.driver.mtu, com.docker.network.driver.overlay.vxlanid_list";
+        let message = "unsupported options have no effect: bogus, mtu (supported options: encrypted, \
+             com.docker.network.driver.mtu, com.docker.network.driver.overlay.vxlanid_list)";
 
         assert_eq!(warning(&[]), None);
         assert_eq!(warning(&[ENCRYPTED, MTU, VNI]), None);

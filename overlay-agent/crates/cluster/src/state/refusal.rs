@@ -12,7 +12,7 @@ use super::services::ServiceRefusal;
 #[derive(Clone, Debug, Eq, PartialEq, thiserror::Error, Serialize, Deserialize)]
 pub enum Refusal {
     /// There is no cluster yet.
-    #[error("this node is not a swarm manager: no cluster was begun here")]
+    #[error("this node is not a swarm manager: no swarm has been initialised")]
     NoCluster,
     /// There is a cluster already.
     #[error("this node is already part of a swarm")]
@@ -24,7 +24,7 @@ pub enum Refusal {
         port: u16,
     },
     /// A pool with an invalid mask length.
-    #[error("default address pool {net} cannot be cut into subnets of /{mask_length}")]
+    #[error("default address pool {net} cannot be divided into /{mask_length} subnets")]
     MaskLength {
         /// The pool.
         net: IpNet,
@@ -34,7 +34,7 @@ pub enum Refusal {
         longest: u8,
     },
     /// Two pools overlap.
-    #[error("default address pool {net} overlaps pool {other}")]
+    #[error("default address pool {net} overlaps with pool {other}")]
     PoolsOverlap {
         /// The given pool.
         net: IpNet,
@@ -57,7 +57,7 @@ pub enum Refusal {
         count: usize,
     },
     /// An invalid host name.
-    #[error("`{hostname}` is no host name")]
+    #[error("invalid hostname `{hostname}`")]
     Hostname {
         /// The given name.
         hostname: String,
@@ -79,7 +79,7 @@ pub enum Refusal {
         what: String,
     },
     /// Another node has this data-path address.
-    #[error("data path address {address} is in use by node {hostname} ({node}), which answers")]
+    #[error("data path address {address} is in use by active node {hostname} ({node})")]
     AddressTaken {
         /// The address.
         address: IpAddr,
@@ -89,7 +89,9 @@ pub enum Refusal {
         hostname: String,
     },
     /// The nodes' data-path addresses would be of both families.
-    #[error("data path address {address} is not of the family of the other nodes' ({other})")]
+    #[error(
+        "data path address {address} is in a different address family than the other nodes ({other})"
+    )]
     MixedFamilies {
         /// The address.
         address: IpAddr,
@@ -97,15 +99,17 @@ pub enum Refusal {
         other: IpAddr,
     },
     /// No manager would be left.
-    #[error("node {node} is the last manager of the swarm: all of its state would be lost")]
+    #[error(
+        "node {node} is the last manager of the swarm; without it, all swarm state would be lost"
+    )]
     LastManager {
         /// The node.
         node: NodeId,
     },
     /// The managers would lose their majority.
     #[error(
-        "without node {node} only {up} of {left} managers would answer: a loss of quorum, after which \
-         nothing can be changed"
+        "without node {node} the swarm would lose quorum and accept no further changes (reachable managers: {up} of \
+         {left})"
     )]
     QuorumLoss {
         /// The node.
@@ -128,7 +132,7 @@ pub enum Refusal {
         node: NodeId,
     },
     /// The label does not exist.
-    #[error("label `{label}` does not exist in the labels of node {node}")]
+    #[error("label `{label}` not found on node {node}")]
     NoLabel {
         /// The node.
         node: NodeId,
@@ -136,25 +140,25 @@ pub enum Refusal {
         label: String,
     },
     /// A label or option has no name.
-    #[error("{what} without a name before its `=`")]
+    #[error("invalid {what}: the name before `=` is empty")]
     NoKey {
         /// `label` or `option`.
         what: String,
     },
     /// A token secret that is too easy to guess.
-    #[error("the secret of the {role} token is empty or the other token's")]
+    #[error("the {role} token's secret must not be empty or equal to the other token's")]
     WeakToken {
         /// The role that the token grants.
         role: String,
     },
     /// The new authority is the current one, or has no name.
-    #[error("the new root CA is the current one or has no name")]
+    #[error("the new root CA must have a name and differ from the current one")]
     SameAuthority,
     /// The bundle lacks an authority that nodes trust now.
-    #[error("another rotation of the root CA came first")]
+    #[error("another root CA rotation was started in the meantime")]
     AuthorityOvertaken,
     /// An interval or lifetime that is too short for the cluster to work.
-    #[error("{what} of {seconds} s is too short: {least} s at least")]
+    #[error("{what} of {seconds} s is too short: must be at least {least} s")]
     TooShort {
         /// Its name.
         what: String,
@@ -164,10 +168,10 @@ pub enum Refusal {
         least: u64,
     },
     /// There is no rotation under way.
-    #[error("no root CA rotation is under way")]
+    #[error("no root CA rotation is in progress")]
     NoAuthorityRotation,
     /// Some nodes have no certificate of the new authority yet.
-    #[error("{count} nodes still have certificates of the old root CA, among them {node}")]
+    #[error("{} from the old root CA", still_certified(*.count, *.node))]
     AuthorityRotationUnfinished {
         /// Their number.
         count: usize,
@@ -175,7 +179,7 @@ pub enum Refusal {
         node: NodeId,
     },
     /// The generation is still used for sending, or never existed.
-    #[error("key {oldest} is not the primary one or an older one")]
+    #[error("key {oldest} is newer than the primary key")]
     KeyInUse {
         /// The given generation.
         oldest: u32,
@@ -216,7 +220,7 @@ pub enum Refusal {
         name: String,
     },
     /// Another network has this identifier.
-    #[error("network identifier {id} is in use by network {other}")]
+    #[error("network ID {id} is in use by network {other}")]
     NetworkIdTaken {
         /// The given identifier.
         id: String,
@@ -224,7 +228,7 @@ pub enum Refusal {
         other: String,
     },
     /// An option has an invalid value.
-    #[error("option {option}={value}: {problem}")]
+    #[error("invalid option {option}={value}: {problem}")]
     NetworkOption {
         /// Its name.
         option: String,
@@ -248,7 +252,7 @@ pub enum Refusal {
     #[error("IPv4 or IPv6 must be enabled")]
     NoFamily,
     /// The subnet or range has host bits set.
-    #[error("{net} has bits set behind its prefix")]
+    #[error("{net} has host bits set")]
     HostBits {
         /// The given subnet or range.
         net: IpNet,
@@ -262,7 +266,7 @@ pub enum Refusal {
         longest: u8,
     },
     /// Containers cannot get addresses from this subnet.
-    #[error("{net} holds {what}")]
+    #[error("{net} contains {what}")]
     NotForContainers {
         /// The given subnet.
         net: IpNet,
@@ -270,7 +274,7 @@ pub enum Refusal {
         what: String,
     },
     /// Two subnets of the network overlap.
-    #[error("subnet {net} overlaps subnet {other} of the same network")]
+    #[error("subnet {net} overlaps with subnet {other} of the same network")]
     SubnetsOverlap {
         /// The given subnet.
         net: IpNet,
@@ -278,7 +282,7 @@ pub enum Refusal {
         other: IpNet,
     },
     /// The subnet overlaps one of another network.
-    #[error("subnet {net} overlaps {other} of network {network}")]
+    #[error("subnet {net} overlaps with {other} of network {network}")]
     SubnetTaken {
         /// The given subnet.
         net: IpNet,
@@ -288,7 +292,7 @@ pub enum Refusal {
         network: String,
     },
     /// The subnet overlaps a route of the host.
-    #[error("subnet {net} overlaps the host's route to {route}")]
+    #[error("subnet {net} overlaps with the host's route to {route}")]
     HostRoute {
         /// The given subnet.
         net: IpNet,
@@ -330,7 +334,7 @@ pub enum Refusal {
         net: IpNet,
     },
     /// The address is the subnet's network or broadcast address.
-    #[error("{address} is the {what} address of subnet {net}: no host can have it")]
+    #[error("{address} is the {what} address of subnet {net} and cannot be assigned")]
     NotAHost {
         /// The given address.
         address: IpAddr,
@@ -377,7 +381,7 @@ pub enum Refusal {
     Service(#[from] ServiceRefusal),
 
     /// The request is empty.
-    #[error("the request names no {what}")]
+    #[error("no {what} specified")]
     NothingAsked {
         /// What is missing.
         what: String,
@@ -399,7 +403,7 @@ pub enum Refusal {
         family: String,
     },
     /// The address is in none of the network's subnets.
-    #[error("{address} is in no subnet of network {network}")]
+    #[error("{address} is not in any subnet of network {network}")]
     OutsideSubnets {
         /// The given address.
         address: IpAddr,
@@ -429,7 +433,7 @@ pub enum Refusal {
         node: NodeId,
     },
     /// The node has no lease of these addresses.
-    #[error("node {node} has no lease of {block} in network {network}")]
+    #[error("{block} in network {network} is not leased to node {node}")]
     NotLeased {
         /// The node that returns them.
         node: NodeId,
@@ -439,11 +443,18 @@ pub enum Refusal {
         network: String,
     },
     /// The same addresses are returned twice in one request.
-    #[error("{block} is given back together with {other}, which shares addresses with it")]
+    #[error("released blocks {block} and {other} overlap")]
     GivenBackTwice {
         /// The given block.
         block: IpNet,
         /// The earlier block.
         other: IpNet,
     },
+}
+
+fn still_certified(count: usize, node: NodeId) -> String {
+    match count {
+        1 => format!("node {node} still has a certificate"),
+        _ => format!("{count} nodes, including {node}, still have certificates"),
+    }
 }

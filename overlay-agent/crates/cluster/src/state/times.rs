@@ -24,11 +24,11 @@ impl Times {
     pub(super) fn change(&mut self, requested: Self) -> Result<(), Refusal> {
         let chosen = [
             (
-                "a certificate's life",
+                "certificate lifetime",
                 requested.certificates,
                 MIN_CERTIFICATE_LIFETIME,
             ),
-            ("the time between keys", requested.keys, MIN_KEY_INTERVAL),
+            ("key rotation interval", requested.keys, MIN_KEY_INTERVAL),
         ];
         for (what, seconds, least) in chosen {
             if let Some(seconds) = seconds.filter(|seconds| *seconds < least) {

@@ -61,7 +61,7 @@ pub enum ViewUpdate {
 /// The changes do not fit this view: request the whole one.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
 #[error(
-    "changes from index {from} do not apply to the view of index {have}; ask for the whole view"
+    "changes from index {from} do not apply to the view at index {have}; request the full view"
 )]
 pub struct ViewGap {
     /// The index at which the changes begin.

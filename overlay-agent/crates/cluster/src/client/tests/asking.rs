@@ -144,7 +144,10 @@ async fn refusals_come_with_their_messages() {
         .request::<_, String>(id(1), &lease())
         .await
         .unwrap_err();
-    assert!(error.to_string().contains("here it is Nov 22"), "{error}");
+    assert!(
+        error.to_string().contains("the current time is Nov 22"),
+        "{error}"
+    );
 }
 
 #[tokio::test]
@@ -176,7 +179,7 @@ async fn managers_of_other_clusters_and_with_wrong_clocks_are_named() {
     let ClientError::Untrusted { source, .. } = error else {
         panic!("{error}");
     };
-    assert!(source.to_string().contains("until Nov 12"), "{source}");
+    assert!(source.to_string().contains("expired on Nov 12"), "{source}");
 
     let mut forged = World::new();
     let both = forged.bundle.to_pem() + &cluster.state().world.bundle.to_pem();

@@ -222,7 +222,7 @@ impl Store {
         let path = self.path().to_owned();
         let format = format
             .and_then(|bytes| Some(u32::from_le_bytes(bytes.try_into().ok()?)))
-            .ok_or_else(|| damaged(&path, &"it names no format"))?;
+            .ok_or_else(|| damaged(&path, &"the format version is missing"))?;
         if format != FORMAT {
             return Err(StoreError::Format {
                 path,
@@ -232,10 +232,10 @@ impl Store {
         }
         let owner = owner
             .as_deref()
-            .map(|bytes| decode::<u128>("the node", bytes))
+            .map(|bytes| decode::<u128>("the node ID", bytes))
             .transpose()
             .map_err(|error| fault("read", &path, error))?
-            .ok_or_else(|| damaged(&path, &"it names no node"))?;
+            .ok_or_else(|| damaged(&path, &"the node ID is missing"))?;
         if owner == id.bits() {
             Ok(())
         } else {
@@ -329,7 +329,7 @@ fn guarded<R>(work: impl FnOnce() -> Result<R, redb::Error>) -> Result<R, redb::
             .downcast_ref::<String>()
             .map(String::as_str)
             .or_else(|| panic.downcast_ref::<&str>().copied())
-            .unwrap_or("no reason given");
+            .unwrap_or("unknown cause");
         let reason = reason.to_owned();
         // A payload may panic again when it is dropped.
         mem::forget(panic);

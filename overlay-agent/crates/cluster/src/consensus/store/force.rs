@@ -95,7 +95,7 @@ impl Store {
             epoch,
             term: voted.max(last.map_or(0, |last| last.leader_id.term)) + 1,
             index,
-            state: state.snapshot().map_err(self.unusable("take"))?,
+            state: state.snapshot().map_err(self.unusable("create"))?,
         };
         beginning.check(self.path())?;
         self.write(|transaction| beginning.write(&self.vault(), transaction))
@@ -176,7 +176,7 @@ pub fn begin_alone<S: StateMachine>(
     let medium = FileMedium::new(data_dir, vault);
     let path = medium.path().to_owned();
     let state = state.snapshot().map_err(|error| StoreError::Snapshot {
-        operation: "take",
+        operation: "create",
         path: path.clone(),
         reason: error.to_string(),
     })?;
@@ -203,9 +203,12 @@ impl Beginning {
             return Ok(());
         }
         Err(StoreError::Snapshot {
-            operation: "keep",
+            operation: "save",
             path: path.to_owned(),
-            reason: format!("{} bytes are more than {LIMIT}", self.state.len()),
+            reason: format!(
+                "its size of {} bytes exceeds the limit of {LIMIT}",
+                self.state.len()
+            ),
         })
     }
 

@@ -88,7 +88,7 @@ pub(super) fn entry(vault: &Vault, index: u64, stored: &[u8]) -> Result<Entry, r
         Ok(entry)
     } else {
         Err(redb::Error::Corrupted(format!(
-            "entry {index} says it is {}",
+            "entry {index} contains index {}",
             entry.log_id.index
         )))
     }

@@ -167,7 +167,7 @@ pub(super) fn stored(store: &Store) -> Result<Option<(SnapshotMeta, Vec<u8>)>, S
         else {
             return Ok(None);
         };
-        let meta = decode("the snapshot's description", meta.value())?;
+        let meta = decode("the snapshot metadata", meta.value())?;
         let mut data = clear_form(&store.vault(), data.value())?;
         Ok(Some((meta, mem::take(&mut *data))))
     })
@@ -176,14 +176,17 @@ pub(super) fn stored(store: &Store) -> Result<Option<(SnapshotMeta, Vec<u8>)>, S
 /// Stores a snapshot, unless a newer one was stored meanwhile.
 fn keep(store: &Store, meta: &SnapshotMeta, bytes: &[u8]) -> Result<(), StoreError> {
     if bytes.len() > LIMIT {
-        let reason = format!("{} bytes are more than {LIMIT}", bytes.len());
-        return Err(unusable(store, "keep", &reason.into()));
+        let reason = format!(
+            "its size of {} bytes exceeds the limit of {LIMIT}",
+            bytes.len()
+        );
+        return Err(unusable(store, "save", &reason.into()));
     }
     store.write(|transaction| {
         let mut table = transaction.open_table(SNAPSHOT)?;
         let present: Option<SnapshotMeta> = table
             .get(snapshot::META)?
-            .map(|bytes| decode("the snapshot's description", bytes.value()))
+            .map(|bytes| decode("the snapshot metadata", bytes.value()))
             .transpose()?;
         if present.is_some_and(|present| present.last_log_id > meta.last_log_id) {
             return Ok(());
@@ -307,7 +310,7 @@ impl<S: StateMachine> RaftStateMachine<TypeConfig> for MachineStore<S> {
         let bytes = inner
             .state
             .snapshot()
-            .map_err(|error| unusable(&self.store, "take", &error));
+            .map_err(|error| unusable(&self.store, "create", &error));
         Taken {
             store: Arc::clone(&self.store),
             meta,

@@ -70,7 +70,7 @@ pub(super) fn replace(
     make().map_err(|error| {
         // It would keep a full disk full.
         drop(overlay_files::remove(&unfinished));
-        fault("make", path, error)
+        fault("create", path, error)
     })
 }
 

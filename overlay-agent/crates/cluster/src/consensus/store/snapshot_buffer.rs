@@ -50,7 +50,7 @@ impl AsyncWrite for SnapshotBuffer {
         if end > LIMIT as u64 {
             return Poll::Ready(Err(io::Error::new(
                 io::ErrorKind::FileTooLarge,
-                "the snapshot is longer than a manager takes",
+                "the snapshot exceeds the size limit",
             )));
         }
         Pin::new(&mut self.cursor).poll_write(context, bytes)

@@ -35,15 +35,15 @@ pub(super) mod snapshot {
 
 pub(super) fn encode<T: Written>(value: &T) -> Result<Vec<u8>, redb::Error> {
     postcard::to_stdvec(&value.form())
-        .map_err(|error| redb::Error::Corrupted(format!("a value has no byte form: {error}")))
+        .map_err(|error| redb::Error::Corrupted(format!("could not encode a value: {error}")))
 }
 
 pub(super) fn decode<T: Written>(what: &str, bytes: &[u8]) -> Result<T, redb::Error> {
     match postcard::take_from_bytes(bytes) {
         Ok((form, [])) => Ok(T::from_form(form)),
-        Ok(_) => Err(redb::Error::Corrupted(format!("{what} is too long"))),
+        Ok(_) => Err(redb::Error::Corrupted(format!("{what} has trailing bytes"))),
         Err(error) => Err(redb::Error::Corrupted(format!(
-            "{what} is not readable: {error}"
+            "could not decode {what}: {error}"
         ))),
     }
 }

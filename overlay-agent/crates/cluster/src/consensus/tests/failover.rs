@@ -66,7 +66,7 @@ async fn a_manager_that_is_initialised_is_not_initialised_again() {
     let refused = Consensus::<Table>::start_in(disk, start, cluster.options(1), plug).await;
 
     let refused = refused.unwrap_err().to_string();
-    assert!(refused.contains("part of a swarm already"), "{refused}");
+    assert!(refused.contains("already part of a swarm"), "{refused}");
 }
 
 #[tokio::test(start_paused = true)]

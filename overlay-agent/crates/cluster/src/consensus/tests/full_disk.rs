@@ -33,7 +33,7 @@ async fn a_full_disk_refuses_writes_until_there_is_room() {
     assert!(
         fault
             .to_string()
-            .starts_with("no space left for managers.redb: free some")
+            .starts_with("no space left for managers.redb; free up space")
     );
     assert!(manager.with_state(|table| table.rows.len()) >= count);
     sleep(Duration::from_secs(20)).await;

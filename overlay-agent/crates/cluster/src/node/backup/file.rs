@@ -29,12 +29,12 @@ const CHECKSUM: usize = 2 * 32 + 1;
 #[derive(Debug, thiserror::Error)]
 pub enum BackupError {
     /// It is not a backup.
-    #[error("this is no backup of a swarm; give a file that `overlay swarm backup` wrote")]
+    #[error("not a swarm backup; specify a file created by `overlay swarm backup`")]
     Foreign,
     /// A later release wrote it.
     #[error(
-        "the backup has format {found}, and this release reads formats up to {FORMAT}: use the release that wrote \
-         it{}, or a later one", by(.version)
+        "the backup has format {found}, but this version supports formats up to {FORMAT}; use the version that wrote \
+         it{}, or a newer one", by(.version)
     )]
     Newer {
         /// Its format.
@@ -43,31 +43,33 @@ pub enum BackupError {
         version: String,
     },
     /// Its end is missing.
-    #[error("the backup is cut short after {bytes} bytes; copy it again, or use another one")]
+    #[error("the backup is truncated at byte {bytes}; copy it again, or use another backup")]
     CutShort {
         /// Its length.
         bytes: usize,
     },
     /// Its contents have changed.
-    #[error("the backup is damaged: {what}; copy it again, or use another one")]
+    #[error("the backup is damaged: {what}; copy it again, or use another backup")]
     Damaged {
         /// What is wrong.
         what: String,
     },
     /// Only sealed backups were given, and they need one that is not sealed.
     #[error(
-        "this is a sealed backup, as workers keep it; it needs one that a manager made with `overlay swarm backup`: \
-         give both"
+        "a worker's sealed backup cannot be restored on its own; also specify a backup created on a manager with \
+         `overlay swarm backup`"
     )]
     SealedAlone,
     /// The key for the sealed backup is missing.
     #[error(
-        "this backup does not open the sealed one: the swarm's root certificate was replaced between them, or they are \
-         of different swarms; use a later backup"
+        "this backup cannot decrypt the sealed backup: the root CA was rotated in between, or they are from \
+         different swarms; use a more recent backup"
     )]
     OtherKey,
     /// The files are from different swarms.
-    #[error("the backups are of different swarms, {one} and {other}; give those of one")]
+    #[error(
+        "the backups are from different swarms ({one} and {other}); specify backups of one swarm only"
+    )]
     TwoSwarms {
         /// One of them.
         one: ClusterId,
@@ -75,10 +77,10 @@ pub enum BackupError {
         other: ClusterId,
     },
     /// The backup could not be encoded.
-    #[error("BUG: the swarm's state could not be written")]
+    #[error("BUG: could not serialise the swarm's state")]
     Unwritable(#[source] serde_json::Error),
     /// The backup could not be sealed.
-    #[error("BUG: the backup could not be sealed")]
+    #[error("BUG: could not seal the backup")]
     Unsealable,
 }
 
@@ -146,7 +148,7 @@ impl Backup {
         let format = str::from_utf8(format).ok();
         let format: u32 = format
             .and_then(|text| text.parse().ok())
-            .ok_or_else(|| damaged("its format is no number"))?;
+            .ok_or_else(|| damaged("invalid format version"))?;
         let (head, body) = line(rest).ok_or_else(cut)?;
         if format > FORMAT {
             let origin: Origin = serde_json::from_slice(head).unwrap_or_default();
@@ -156,23 +158,23 @@ impl Backup {
             });
         }
         let head: Head<About> = serde_json::from_slice(head)
-            .map_err(|error| damaged(&format!("its second line is not understood: {error}")))?;
+            .map_err(|error| damaged(&format!("invalid header: {error}")))?;
         let (state, sum) = body.split_at_checked(head.length).ok_or_else(cut)?;
         if sum.len() < CHECKSUM {
             return Err(cut());
         }
         if sum != checksum(&file[..file.len() - sum.len()]) {
-            return Err(damaged("it has another checksum"));
+            return Err(damaged("checksum mismatch"));
         }
         let state: State = serde_json::from_slice(state)
-            .map_err(|error| damaged(&format!("its state is not understood: {error}")))?;
+            .map_err(|error| damaged(&format!("invalid swarm state: {error}")))?;
         let is_whole = state.cluster_id() == Some(head.about.swarm);
         is_whole
             .then_some(Self {
                 about: head.about,
                 state,
             })
-            .ok_or_else(|| damaged("its state is of another swarm"))
+            .ok_or_else(|| damaged("the header and the state are from different swarms"))
     }
 }
 

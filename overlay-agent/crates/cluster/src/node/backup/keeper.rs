@@ -78,7 +78,7 @@ pub async fn keep(
                     REST
                 }
                 Err(error) => {
-                    debug!(%error, "no newer backup to keep");
+                    debug!(%error, "could not fetch a newer sealed backup");
                     if error.is_unknown_call() { OLDER } else { REST }
                 }
             };
@@ -102,8 +102,8 @@ async fn give(client: &Client, file: &Path) {
         return;
     };
     match client.give_backup(Bytes::from(bytes)).await {
-        Ok(()) => info!("gave a manager that is being restored what this node kept"),
-        Err(error) => debug!(%error, "the backup that this node keeps was not taken"),
+        Ok(()) => info!("sent this node's sealed backup to a manager that is being restored"),
+        Err(error) => debug!(%error, "could not send this node's sealed backup"),
     }
 }
 
@@ -124,10 +124,7 @@ fn save(file: &Path, bytes: &[u8], before: u64) -> Option<u64> {
     match write() {
         Ok(()) => Some(index),
         Err(error) => {
-            warn!(
-                error = chain(&error),
-                "could not keep a newer backup for the managers"
-            );
+            warn!(error = chain(&error), "could not save the sealed backup");
             None
         }
     }

@@ -86,11 +86,11 @@ impl Sealed {
         let key = authority.and_then(key).ok_or(BackupError::OtherKey)?;
         let nonce = BASE64.decode(&self.head.nonce).ok();
         let nonce = nonce.and_then(|nonce| Nonce::try_assume_unique_for_key(&nonce).ok());
-        let nonce = nonce.ok_or_else(|| file::damaged("its nonce is none"))?;
+        let nonce = nonce.ok_or_else(|| file::damaged("invalid nonce"))?;
         let mut secret = Zeroizing::new(self.secret.clone());
         let opened = key
             .open_in_place(nonce, Aad::from(&self.before), &mut secret)
-            .map_err(|_forged| file::damaged("it was not sealed like this"))?;
+            .map_err(|_forged| file::damaged("decryption failed"))?;
         Backup::from_bytes(opened)
     }
 
@@ -115,14 +115,14 @@ impl Sealed {
                     found: str::from_utf8(format)
                         .ok()
                         .and_then(|text| text.parse().ok())
-                        .ok_or_else(|| file::damaged("its format is no number"))?,
+                        .ok_or_else(|| file::damaged("invalid format version"))?,
                     version: String::new(),
                 },
             });
         };
         let (head, secret) = file::line(rest).ok_or_else(cut)?;
         let parsed = serde_json::from_slice(head)
-            .map_err(|error| file::damaged(&format!("its second line is not understood: {error}")));
+            .map_err(|error| file::damaged(&format!("invalid header: {error}")));
         Ok(Self {
             head: parsed?,
             before: file[..file.len() - secret.len()].to_vec(),

@@ -85,7 +85,7 @@ pub fn announce_address(backup: &Backup, from: IpAddr) {
         Ok(())
     };
     if let Err(error) = sent() {
-        debug!(%error, "could not show the nodes who has the manager's address");
+        debug!(%error, "could not announce the manager's address to the nodes");
     }
 }
 
@@ -146,8 +146,8 @@ impl Survivors {
         let waiting = async {
             let all = timeout(patience, is_complete.wait_for(|is_complete| *is_complete)).await;
             info!(
-                all = all.is_ok(),
-                "heard from the workers what they kept for the managers"
+                complete = all.is_ok(),
+                "finished collecting sealed backups from the workers"
             );
             cancel.cancel();
         };
@@ -227,7 +227,7 @@ impl Managers for Survivors {
     }
 
     async fn sealed_backup(&self, _after: u64) -> Result<Bytes, ServiceError> {
-        let message = "this manager is being restored, and wants what nodes keep for it";
+        let message = "this manager is being restored and is collecting sealed backups";
         Err(ServiceError::new(ErrorKind::Conflict, message))
     }
 
@@ -255,14 +255,14 @@ impl Managers for Survivors {
         let opened = Sealed::from_bytes(sealed).and_then(|sealed| sealed.open(&heard.newest.state));
         match opened {
             Ok(opened) if opened.about.swarm != known.swarm => {
-                warn!(node = %from, "its backup is of another swarm");
+                warn!(node = %from, "ignoring a sealed backup from a different swarm");
             }
             Ok(opened) if opened.about.index > known.index => {
-                info!(node = %from, index = opened.about.index, "knows more than the backup");
+                info!(node = %from, index = opened.about.index, "received a newer backup from a node");
                 (heard.newest, heard.keeper) = (opened, Some(from));
             }
             Ok(_older) => {}
-            Err(error) => warn!(%error, node = %from, "its backup cannot be used"),
+            Err(error) => warn!(%error, node = %from, "ignoring an unusable sealed backup"),
         }
         heard.nodes.insert(from);
         self.is_complete

@@ -34,10 +34,10 @@ pub enum TakeoverError {
     #[error(transparent)]
     Refused(#[from] Refusal),
     /// A key could not be made.
-    #[error("could not make the node's key")]
+    #[error("could not generate the node's key")]
     Key(#[from] KeyError),
     /// The authority in the backup is unusable.
-    #[error("the certificate authority in the backup cannot be used")]
+    #[error("could not use the swarm's certificate authority")]
     Trust(#[from] TrustError),
     /// The new certificate is unusable.
     #[error("could not use the node's certificate")]
@@ -46,13 +46,13 @@ pub enum TakeoverError {
     #[error(transparent)]
     Files(#[from] FileError),
     /// The managers' log could not be written.
-    #[error("could not write the managers' log")]
+    #[error("could not access the Raft log")]
     Store(#[from] StoreError),
     /// Another file could not be written.
     #[error(transparent)]
     Disk(#[from] DiskError),
     /// The backup contains no swarm.
-    #[error("there is no swarm in it")]
+    #[error("the saved state contains no swarm")]
     Empty,
 }
 

@@ -57,24 +57,26 @@ pub struct Rotation {
 #[derive(Debug, thiserror::Error)]
 pub enum IssueError {
     /// A key is missing or unusable.
-    #[error("a key cannot be used")]
+    #[error("could not use the CA key")]
     Key(#[from] KeyError),
     /// The certificate request is invalid.
     #[error(
-        "the certificate request cannot be read: it must be PKCS #10 in PEM, {LONGEST_REQUEST} bytes at most"
+        "invalid certificate request: expected PEM-encoded PKCS #10 of at most {LONGEST_REQUEST} bytes"
     )]
     NotARequest,
     /// The request is not signed with its own key.
-    #[error("the certificate request is refused")]
+    #[error("could not verify the certificate request")]
     Request(#[source] rcgen::Error),
     /// The request is for another kind of key.
-    #[error("the certificate request is for another kind of key than EC P-256")]
+    #[error("unsupported key type in the certificate request: expected EC P-256")]
     OtherKey,
     /// The library could not sign.
     #[error("could not sign a certificate")]
     Sign(#[source] rcgen::Error),
     /// A stored authority is invalid.
-    #[error("this is no authority: a root certificate of a cluster and its key, in PEM")]
+    #[error(
+        "invalid certificate authority: expected a swarm's PEM-encoded root certificate and its key"
+    )]
     NotAnAuthority,
 }
 

@@ -11,16 +11,16 @@ use crate::pki::{BundleError, ClockError, IdentityError, KeyError, RootDigest};
 #[derive(Debug, thiserror::Error)]
 pub enum TlsError {
     /// Our key is invalid.
-    #[error("the node's key cannot be used for TLS")]
+    #[error("invalid node key")]
     Key(#[from] KeyError),
     /// Our roots are invalid.
-    #[error("the trusted roots cannot be used for TLS")]
+    #[error("invalid trust bundle")]
     Bundle(#[from] BundleError),
     /// The library returned an error.
-    #[error("TLS cannot be set up")]
+    #[error("invalid TLS configuration")]
     Library(#[from] rustls::Error),
     /// The library refused the roots.
-    #[error("the trusted roots cannot be used for verifying nodes")]
+    #[error("could not use the trust bundle to verify nodes")]
     Roots(#[from] rustls::server::VerifierBuilderError),
 }
 
@@ -29,9 +29,8 @@ pub enum TlsError {
 pub enum PeerError {
     /// Its root does not match the token.
     #[error(
-        "it is not of the cluster that the join token is for: the token wants the root {wanted}, and \
-         {}; the address is another cluster's, or the CA was rotated and \
-         `overlay swarm join-token` on a manager prints the new token", presented(.last.as_ref())
+        "the join token belongs to a different swarm, or the CA has been rotated: the token expects root CA \
+         {wanted}, but {}; check the address, or run `overlay swarm join-token` on a manager to get the current token", presented(.last.as_ref())
     )]
     OtherRoot {
         /// The root in the token.
@@ -41,8 +40,8 @@ pub enum PeerError {
     },
     /// Its certificate is from an unknown authority.
     #[error(
-        "its certificate is from an authority that this node does not trust: it is another cluster's, \
-         or the CA was replaced without waiting for one of the two nodes, which has to join again"
+        "its certificate is signed by an unknown authority: it belongs to a different swarm, or one of the two nodes \
+         missed a CA rotation and must join again"
     )]
     Untrusted,
     /// Its certificate is not valid now.
@@ -52,13 +51,13 @@ pub enum PeerError {
     #[error(transparent)]
     Identity(#[from] IdentityError),
     /// It is a worker.
-    #[error("it is the worker {node}, not a manager")]
+    #[error("node {node} is a worker, not a manager")]
     NotAManager {
         /// Its identifier.
         node: NodeId,
     },
     /// It belongs to another cluster.
-    #[error("it is of the cluster {found}, and this node is of {own}")]
+    #[error("it belongs to swarm {found}, but this node belongs to swarm {own}")]
     OtherCluster {
         /// Its cluster.
         found: ClusterId,

@@ -150,7 +150,7 @@ async fn a_copy_of_a_machine_hears_that_it_is_one_and_gets_nothing() {
 
     let refused = asked.unwrap_err().to_string();
     assert!(
-        refused.contains("is a copy of a node, which is at 127.0.0.2"),
+        refused.contains("is a clone of the node at 127.0.0.2"),
         "{refused}"
     );
     assert_eq!(client.original(), Some(HOME.into()));

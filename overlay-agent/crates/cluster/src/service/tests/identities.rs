@@ -86,7 +86,10 @@ async fn without_a_certificate_one_can_only_join() {
     for call in calls {
         let (status, refusal) = server.ask(&stranger, call, LEASE).await;
         assert_eq!(status, 401, "{call}");
-        assert!(refusal.contains("needs a certificate"), "{refusal}");
+        assert!(
+            refusal.contains("requires a swarm node certificate"),
+            "{refusal}"
+        );
     }
 
     assert_eq!(
@@ -142,12 +145,12 @@ async fn a_certificate_that_does_not_count_now_is_refused_with_both_clocks() {
     ] {
         let (status, refusal) = server.ask(&expired, call, LEASE).await;
         assert_eq!(status, 401, "{call}");
-        assert!(refusal.contains("was valid until Nov 12"), "{refusal}");
-        assert!(refusal.contains("here it is Nov 22"), "{refusal}");
+        assert!(refusal.contains("expired on Nov 12"), "{refusal}");
+        assert!(refusal.contains("the current time is Nov 22"), "{refusal}");
     }
     let (status, refusal) = server.ask(&early, "POST /v1/request", LEASE).await;
     assert_eq!(status, 401);
-    assert!(refusal.contains("valid from Dec 13"), "{refusal}");
+    assert!(refusal.contains("not valid until Dec 13"), "{refusal}");
 
     assert_eq!(server.counters.get(Counter::IdentityRefused), 7);
     assert!(cluster.state().done.is_empty());

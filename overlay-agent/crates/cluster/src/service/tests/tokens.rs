@@ -60,9 +60,9 @@ async fn the_token_is_looked_at_before_anything_else() {
     let truncated = &right[..right.len() - 3];
 
     for (token, words) in [
-        (wrong.as_str(), "it was rotated, or it is mistyped"),
-        (truncated, "the secret has 22 of 25 digits"),
-        ("", "no join token"),
+        (wrong.as_str(), "it has been rotated or is mistyped"),
+        (truncated, "the secret has 22 of 25 characters"),
+        ("", "expected the prefix SWMTKN-1-"),
         ("SWMTKN-3-x-y", "version `3`"),
     ] {
         let (status, refusal) = server
@@ -119,7 +119,7 @@ async fn a_rotated_token_opens_nothing_any_more() {
     let old = body(&rotated.with_digest(digest).reveal(), &csr);
     let (status, refusal) = server.ask(&stranger, "POST /v1/join", &old).await;
     assert_eq!(status, 401);
-    assert!(refusal.contains("the CA was rotated since"), "{refusal}");
+    assert!(refusal.contains("the CA has been rotated"), "{refusal}");
     let new = body(&rotated.reveal(), &csr);
     assert_eq!(server.ask(&stranger, "POST /v1/join", &new).await.0, 200);
     assert_eq!(server.counters.get(Counter::TokenRefused), 2);

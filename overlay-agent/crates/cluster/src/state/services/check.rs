@@ -61,13 +61,13 @@ pub(super) fn direct_return(options: &BTreeMap<String, String>) -> Result<bool, 
     let mut is_direct = false;
     for (option, value) in options {
         if option != DSR {
-            return Err(refuse(option, value, "services have no such option"));
+            return Err(refuse(option, value, "not supported for services"));
         }
         is_direct = match value.as_str() {
             "" | "true" | "1" => true,
             "false" | "0" => false,
             _ => {
-                let problem = "it is on without a value, or `true` or `false`";
+                let problem = "expected `true`, `false` or no value";
                 return Err(refuse(option, value, problem));
             }
         };
@@ -83,7 +83,9 @@ pub(super) fn health(check: &HealthCheck) -> Result<(), ServiceRefusal> {
             let is_plain = path.bytes().all(|byte| byte.is_ascii_graphic());
             if !path.starts_with('/') || !is_plain || path.len() > MAX_PATH {
                 let shown: String = path.chars().take(64).collect();
-                return Err(refuse(format!("`{shown}` is no path like /healthz")));
+                return Err(refuse(format!(
+                    "invalid path `{shown}`: expected a path such as /healthz"
+                )));
             }
             *port
         }

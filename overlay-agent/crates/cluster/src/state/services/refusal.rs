@@ -23,7 +23,7 @@ pub enum ServiceRefusal {
         count: usize,
     },
     /// An invalid service name.
-    #[error("service `{name}`: {problem}")]
+    #[error("invalid service name `{name}`: {problem}")]
     Name {
         /// The given name.
         name: String,
@@ -37,7 +37,7 @@ pub enum ServiceRefusal {
         name: String,
     },
     /// Another service has this identifier.
-    #[error("service identifier {id} is in use by service {other}")]
+    #[error("service ID {id} is in use by service {other}")]
     IdTaken {
         /// The given identifier.
         id: ServiceId,
@@ -45,7 +45,7 @@ pub enum ServiceRefusal {
         other: String,
     },
     /// The label does not exist.
-    #[error("label `{label}` does not exist in the labels of service {service}")]
+    #[error("label `{label}` not found on service {service}")]
     NoLabel {
         /// The service.
         service: String,
@@ -53,7 +53,7 @@ pub enum ServiceRefusal {
         label: String,
     },
     /// An option has an invalid value.
-    #[error("option {option}={value}: {problem}")]
+    #[error("invalid option {option}={value}: {problem}")]
     Option {
         /// Its name.
         option: String,
@@ -98,12 +98,11 @@ pub enum ServiceRefusal {
     #[error("invalid port: 0")]
     PortZero,
     /// A range has ports above 65535.
-    #[error("invalid range of ports: it ends after 65535")]
+    #[error("invalid port range: must not extend beyond 65535")]
     PortRange,
     /// Nodes need this port themselves.
     #[error(
-        "port {port} cannot be published: nodes use 61000 to 65535 for connections of containers to the \
-         outside"
+        "port {port} cannot be published: ports 61000 to 65535 are reserved for outside access"
     )]
     PortMasqueraded {
         /// The given port.
@@ -152,7 +151,7 @@ pub enum ServiceRefusal {
         protocol: Protocol,
     },
     /// The port is not published.
-    #[error("service {service} does not publish port {port}/{protocol} of its tasks in that mode")]
+    #[error("service {service} does not publish target port {port}/{protocol} in that mode")]
     NotPublished {
         /// The service.
         service: String,
@@ -194,40 +193,44 @@ impl ServiceRefusal {
     /// How to solve the problem.
     pub(in super::super) fn help(&self) -> &'static str {
         match self {
-            Self::NotFound { .. } => "see `overlay service ls` for the services there are",
+            Self::NotFound { .. } => "run `overlay service ls` to list the services",
             Self::Ambiguous { .. } => {
-                "use the name or the whole ID, which `overlay service ls --no-trunc` shows"
+                "use the name, or the full ID shown by `overlay service ls --no-trunc`"
             }
             Self::Name { .. } => {
-                "use 1 to 63 letters, digits and `-` inside, first and last a letter or digit"
+                "use 1 to 63 letters, digits and `-`, starting and ending with a letter or digit"
             }
-            Self::Exists { .. } => "choose another name, or remove that service first",
-            Self::IdTaken { .. } => "try again with a new one",
-            Self::NoLabel { .. } => "see `overlay service inspect` for its labels",
-            Self::Option { .. } => "there is `dsr`: nodes of tasks answer clients themselves",
+            Self::Exists { .. } => "choose another name, or remove the existing service first",
+            Self::IdTaken { .. } => "try again with a new ID",
+            Self::NoLabel { .. } => "run `overlay service inspect` to see its labels",
+            Self::Option { .. } => {
+                "use `dsr`, the only supported option: the node that runs a task replies to clients directly"
+            }
             Self::HealthCheck { .. } => {
                 "use --health-tcp PORT or --health-http PORT/PATH, with --health-interval, \
                  --health-timeout and --health-retries"
             }
             Self::IngressByHand { .. } => {
-                "leave --network out to put a service on it, or name another network"
+                "omit --network to use the ingress network, or specify another network"
             }
             Self::NoIngress => {
-                "make one with `overlay network create --ingress ingress`, or give the service a \
-                 --network and publish in mode=host"
+                "create one with `overlay network create --ingress ingress`, or specify --network and publish ports \
+                 with mode=host"
             }
-            Self::NetworkTwice { .. } => "name each network once",
+            Self::NetworkTwice { .. } => "specify each network only once",
             Self::NotOnNetwork { .. } | Self::NotPublished { .. } => {
-                "see `overlay service inspect` for what it has"
+                "run `overlay service inspect` to see its networks and ports"
             }
-            Self::PortZero | Self::PortRange => "choose one from 1 to 60999",
-            Self::PortMasqueraded { .. } => "choose one below",
-            Self::PortTwice { .. } => "publish each port once for each protocol",
+            Self::PortZero | Self::PortRange => "choose a port from 1 to 60999",
+            Self::PortMasqueraded { .. } => "choose a port below 61000",
+            Self::PortTwice { .. } => "publish each port only once per protocol",
             Self::PortWithDnsrr { .. } => {
                 "use --endpoint-mode vip, or publish the port with mode=host"
             }
-            Self::PortInUse { .. } => "choose another port, or leave it out to get a free one",
-            Self::NoPortLeft { .. } => "choose one yourself, like 8080:80",
+            Self::PortInUse { .. } => {
+                "choose another port, or omit the published port to have one assigned"
+            }
+            Self::NoPortLeft { .. } => "specify the published port, for example 8080:80",
         }
     }
 }

@@ -112,7 +112,7 @@ fn another_format_is_refused_with_the_way_out() {
     assert!(
         refused
             .to_string()
-            .contains("has format 2, and this version reads 1"),
+            .contains("has format 2, but this version supports format 1"),
         "{refused}"
     );
 }

@@ -33,20 +33,20 @@ async fn a_backup_is_read_as_it_was_written_and_kinds_of_damage_are_distinguishe
 
     for length in (0..file.len()).step_by(97).chain([file.len() - 1]) {
         let message = refused(&file[..length]);
-        assert!(message.contains("cut short"), "{length}: {message}");
+        assert!(message.contains("truncated"), "{length}: {message}");
     }
     for at in [30, 400, file.len() / 2, file.len() - 10] {
         let mut damaged = file.to_vec();
         damaged[at] ^= 1;
         let message = refused(&damaged);
         assert!(
-            message.contains("damaged") || message.contains("cut short"),
+            message.contains("damaged") || message.contains("truncated"),
             "{at}: {message}"
         );
     }
     let longer = [&file[..], b"\n"].concat();
     assert!(refused(&longer).contains("damaged"));
-    assert!(refused(b"PK\x03\x04").contains("no backup"));
+    assert!(refused(b"PK\x03\x04").contains("not a swarm backup"));
     assert!(refused(b"overlay swarm backup x\n{}\n").contains("damaged"));
 }
 

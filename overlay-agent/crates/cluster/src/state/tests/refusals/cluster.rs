@@ -38,7 +38,7 @@ fn a_cluster_that_cannot_begin() {
             (
                 Change::Reap { after: 0 },
                 Conflict,
-                "this node is not a swarm manager: no cluster was begun here",
+                "this node is not a swarm manager: no swarm has been initialised",
             ),
             (
                 with(|init| init.data_path_port = 1023),
@@ -48,32 +48,32 @@ fn a_cluster_that_cannot_begin() {
             (
                 with_pools(&[("10.1.0.0/8", 24)]),
                 BadRequest,
-                "10.1.0.0/8 has bits set behind its prefix",
+                "10.1.0.0/8 has host bits set",
             ),
             (
                 with_pools(&[("224.0.0.0/8", 24)]),
                 BadRequest,
-                "224.0.0.0/8 holds multicast addresses (224.0.0.0/4)",
+                "224.0.0.0/8 contains multicast addresses (224.0.0.0/4)",
             ),
             (
                 with_pools(&[("10.0.0.0/8", 7)]),
                 BadRequest,
-                "default address pool 10.0.0.0/8 cannot be cut into subnets of /7",
+                "default address pool 10.0.0.0/8 cannot be divided into /7 subnets",
             ),
             (
                 with_pools(&[("10.0.0.0/8", 31)]),
                 BadRequest,
-                "default address pool 10.0.0.0/8 cannot be cut into subnets of /31",
+                "default address pool 10.0.0.0/8 cannot be divided into /31 subnets",
             ),
             (
                 with_pools(&[("10.0.0.0/8", 24), ("10.7.0.0/16", 24)]),
                 BadRequest,
-                "default address pool 10.7.0.0/16 overlaps pool 10.0.0.0/8",
+                "default address pool 10.7.0.0/16 overlaps with pool 10.0.0.0/8",
             ),
             (
                 with(|init| init.manager_token = init.worker_token.clone()),
                 BadRequest,
-                "the secret of the worker token is empty or the other token's",
+                "the worker token's secret must not be empty or equal to the other token's",
             ),
         ],
     );
@@ -91,7 +91,7 @@ fn a_cluster_that_is_there() {
         next: authority(name),
         bundle: "certificate of first".to_owned(),
     };
-    let same = "the new root CA is the current one or has no name";
+    let same = "the new root CA must have a name and differ from the current one";
     check(
         &mut world,
         [
@@ -103,19 +103,19 @@ fn a_cluster_that_is_there() {
             (
                 rotate(Role::Manager, "for workers"),
                 BadRequest,
-                "the secret of the manager token is empty or the other token's",
+                "the manager token's secret must not be empty or equal to the other token's",
             ),
             (
                 rotate(Role::Worker, ""),
                 BadRequest,
-                "the secret of the worker token is empty or the other token's",
+                "the worker token's secret must not be empty or equal to the other token's",
             ),
             (start("first"), BadRequest, same),
             (start(""), BadRequest, same),
             (
                 Change::FinishAuthorityRotation { force: true },
                 Conflict,
-                "no root CA rotation is under way",
+                "no root CA rotation is in progress",
             ),
             (
                 Change::ReportCertificate {
@@ -128,7 +128,7 @@ fn a_cluster_that_is_there() {
             (
                 Change::RetireKeys { oldest: 2 },
                 Conflict,
-                "key 2 is not the primary one or an older one",
+                "key 2 is newer than the primary key",
             ),
         ],
     );
@@ -150,7 +150,7 @@ fn an_authority_that_not_all_nodes_have() {
         [(
             Change::FinishAuthorityRotation { force: false },
             Conflict,
-            "1 nodes still have certificates of the old root CA, among them 0000000000000000000000002",
+            "node 0000000000000000000000002 still has a certificate from the old root CA",
         )],
     );
 }

@@ -41,11 +41,7 @@ fn addresses_that_cannot_be_had() {
         [
             (lease(9, 1, &[Family::Ipv4]), NotFound, no_node),
             (lease(1, 9, &[Family::Ipv4]), NotFound, no_network),
-            (
-                lease(1, 1, &[]),
-                BadRequest,
-                "the request names no address family",
-            ),
+            (lease(1, 1, &[]), BadRequest, "no address family specified"),
             (
                 lease(1, 1, &[Family::Ipv4, Family::Ipv6]),
                 BadRequest,
@@ -61,7 +57,7 @@ fn addresses_that_cannot_be_had() {
             (
                 lease_address(1, 1, "10.1.0.9"),
                 BadRequest,
-                "10.1.0.9 is in no subnet of network small",
+                "10.1.0.9 is not in any subnet of network small",
             ),
             (
                 lease_address(1, 1, "10.1.0.0"),
@@ -98,26 +94,26 @@ fn addresses_that_cannot_be_given_back() {
     check(
         &mut world(),
         [
-            (give_back(1, &[]), BadRequest, "the request names no block"),
+            (give_back(1, &[]), BadRequest, "no block specified"),
             (
                 give_back(1, &["10.1.0.5/31"]),
                 BadRequest,
-                "10.1.0.5/31 has bits set behind its prefix",
+                "10.1.0.5/31 has host bits set",
             ),
             (
                 give_back(1, &["10.1.0.5/32", "10.1.0.2/32"]),
                 NotFound,
-                "node 0000000000000000000000001 has no lease of 10.1.0.2/32 in network small",
+                "10.1.0.2/32 in network small is not leased to node 0000000000000000000000001",
             ),
             (
                 give_back(1, &["10.1.0.0/29"]),
                 NotFound,
-                "node 0000000000000000000000001 has no lease of 10.1.0.0/29 in network small",
+                "10.1.0.0/29 in network small is not leased to node 0000000000000000000000001",
             ),
             (
                 give_back(1, &["10.1.0.4/31", "10.1.0.5/32"]),
                 BadRequest,
-                "10.1.0.5/32 is given back together with 10.1.0.4/31, which shares addresses with it",
+                "released blocks 10.1.0.5/32 and 10.1.0.4/31 overlap",
             ),
         ],
     );

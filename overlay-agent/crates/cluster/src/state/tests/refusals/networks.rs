@@ -58,14 +58,14 @@ fn names() {
             (
                 creating(|spec| spec.id = id(1)),
                 Conflict,
-                "network identifier 0000000000000000000000001 is in use by network front",
+                "network ID 0000000000000000000000001 is in use by network front",
             ),
             (
                 creating(|spec| {
                     spec.labels.insert(String::new(), String::new());
                 }),
                 BadRequest,
-                "label without a name before its `=`",
+                "invalid label: the name before `=` is empty",
             ),
         ],
     );
@@ -83,7 +83,7 @@ fn subnets() {
             (
                 with(&["10.2.0.1/24"]),
                 BadRequest,
-                "10.2.0.1/24 has bits set behind its prefix",
+                "10.2.0.1/24 has host bits set",
             ),
             (
                 with(&["10.2.0.0/31"]),
@@ -98,17 +98,17 @@ fn subnets() {
             (
                 with(&["127.1.0.0/24"]),
                 BadRequest,
-                "127.1.0.0/24 holds loopback addresses (127.0.0.0/8)",
+                "127.1.0.0/24 contains loopback addresses (127.0.0.0/8)",
             ),
             (
                 with(&["10.2.0.0/24", "10.2.0.0/25"]),
                 BadRequest,
-                "subnet 10.2.0.0/25 overlaps subnet 10.2.0.0/24 of the same network",
+                "subnet 10.2.0.0/25 overlaps with subnet 10.2.0.0/24 of the same network",
             ),
             (
                 with(&["10.0.0.0/8"]),
                 Conflict,
-                "subnet 10.0.0.0/8 overlaps 10.1.0.0/24 of network front",
+                "subnet 10.0.0.0/8 overlaps with 10.1.0.0/24 of network front",
             ),
             (
                 creating(|spec| {
@@ -116,7 +116,7 @@ fn subnets() {
                     spec.host_routes = nets(&["0.0.0.0/0", "192.168.0.0/16"]);
                 }),
                 Conflict,
-                "subnet 192.168.7.0/24 overlaps the host's route to 192.168.0.0/16",
+                "subnet 192.168.7.0/24 overlaps with the host's route to 192.168.0.0/16",
             ),
             (
                 creating(|spec| spec.families.clear()),
@@ -150,7 +150,7 @@ fn ranges_gateways_and_kept_addresses() {
         (
             |spec| spec.ranges = nets(&["10.2.0.9/25"]),
             BadRequest,
-            "10.2.0.9/25 has bits set behind its prefix",
+            "10.2.0.9/25 has host bits set",
         ),
         (
             |spec| spec.ranges = nets(&["10.2.0.0/26", "10.2.0.64/26"]),
@@ -166,12 +166,12 @@ fn ranges_gateways_and_kept_addresses() {
         (
             |spec| spec.gateways = vec![address("10.2.0.0")],
             BadRequest,
-            "10.2.0.0 is the network address of subnet 10.2.0.0/24: no host can have it",
+            "10.2.0.0 is the network address of subnet 10.2.0.0/24 and cannot be assigned",
         ),
         (
             |spec| spec.gateways = vec![address("10.2.0.255")],
             BadRequest,
-            "10.2.0.255 is the broadcast address of subnet 10.2.0.0/24: no host can have it",
+            "10.2.0.255 is the broadcast address of subnet 10.2.0.0/24 and cannot be assigned",
         ),
         (
             |spec| spec.gateways = vec![address("10.2.0.1"), address("10.2.0.2")],
@@ -208,40 +208,40 @@ fn options() {
             (
                 with(VXLANID_LIST, "5000,5001"),
                 BadRequest,
-                "option com.docker.network.driver.overlay.vxlanid_list=5000,5001: name one VNI, a \
-                 number from 1 to 16777215",
+                "invalid option com.docker.network.driver.overlay.vxlanid_list=5000,5001: expected a single VNI from 1 to \
+                 16777215",
             ),
             (
                 with(VXLANID_LIST, "16777216"),
                 BadRequest,
-                "option com.docker.network.driver.overlay.vxlanid_list=16777216: 16777216 is no VNI; \
+                "invalid option com.docker.network.driver.overlay.vxlanid_list=16777216: 16777216 is no VNI; \
                  choose one from 1 to 16777215",
             ),
             (
                 with("encrypted", "perhaps"),
                 BadRequest,
-                "option encrypted=perhaps: it is on without a value, or `true` or `false`",
+                "invalid option encrypted=perhaps: expected `true`, `false` or no value",
             ),
             (
                 with(MTU, "575"),
                 BadRequest,
-                "option com.docker.network.driver.mtu=575: it is too small: IPv4 needs 576",
+                "invalid option com.docker.network.driver.mtu=575: must be at least 576 for IPv4",
             ),
             (
                 with(MTU, "65486"),
                 BadRequest,
-                "option com.docker.network.driver.mtu=65486: it is too big: 50 bytes of outer \
-                 headers leave 65485",
+                "invalid option com.docker.network.driver.mtu=65486: must be at most 65485 to allow for 50 bytes of outer \
+                 headers",
             ),
             (
                 with(MTU, "-1"),
                 BadRequest,
-                "option com.docker.network.driver.mtu=-1: it is no number from 576 to 65485",
+                "invalid option com.docker.network.driver.mtu=-1: expected a number from 576 to 65485",
             ),
             (
                 with("", "x"),
                 BadRequest,
-                "option without a name before its `=`",
+                "invalid option: the name before `=` is empty",
             ),
         ],
     );

@@ -42,12 +42,12 @@ fn a_node_that_cannot_join() {
             (
                 joining(4, |join| join.hostname = "a host".to_owned()),
                 BadRequest,
-                "`a host` is no host name",
+                "invalid hostname `a host`",
             ),
             (
                 joining(4, |join| join.hostname = String::new()),
                 BadRequest,
-                "`` is no host name",
+                "invalid hostname ``",
             ),
             (
                 joining(4, |join| join.data_path = address("127.0.0.1")),
@@ -62,7 +62,7 @@ fn a_node_that_cannot_join() {
             (
                 joining(4, |join| join.gossip.set_ip(address("0.0.0.0"))),
                 BadRequest,
-                "gossip address 0.0.0.0 is no address of one host",
+                "gossip address 0.0.0.0 is the unspecified address",
             ),
             (
                 joining(4, |join| join.control.set_ip(address("ff02::1"))),
@@ -72,19 +72,18 @@ fn a_node_that_cannot_join() {
             (
                 joining(4, |join| join.data_path = address("2001:db8::4")),
                 BadRequest,
-                "data path address 2001:db8::4 is not of the family of the other nodes' (192.0.2.1)",
+                "data path address 2001:db8::4 is in a different address family than the other nodes (192.0.2.1)",
             ),
             (
                 joining(4, |join| join.data_path = address("192.0.2.2")),
                 Conflict,
-                "data path address 192.0.2.2 is in use by node host-2 (0000000000000000000000002), \
-                 which answers",
+                "data path address 192.0.2.2 is in use by active node host-2 (0000000000000000000000002)",
             ),
             (
                 joining(1, |_| ()),
                 Conflict,
-                "node 0000000000000000000000001 is the last manager of the swarm: all of its state \
-                 would be lost",
+                "node 0000000000000000000000001 is the last manager of the swarm; without it, all swarm state would \
+                 be lost",
             ),
         ],
     );
@@ -93,8 +92,7 @@ fn a_node_that_cannot_join() {
 #[test]
 fn a_node_that_cannot_change_or_go() {
     let mut world = World::with_nodes(2);
-    let last = "node 0000000000000000000000001 is the last manager of the swarm: all of its state \
-                would be lost";
+    let last = "node 0000000000000000000000001 is the last manager of the swarm; without it, all swarm state would be lost";
     check(
         &mut world,
         [
@@ -121,7 +119,7 @@ fn a_node_that_cannot_change_or_go() {
                     remove: ["zone".to_owned()].into(),
                 },
                 NotFound,
-                "label `zone` does not exist in the labels of node 0000000000000000000000002",
+                "label `zone` not found on node 0000000000000000000000002",
             ),
             (
                 Change::SetLabels {
@@ -130,7 +128,7 @@ fn a_node_that_cannot_change_or_go() {
                     remove: BTreeSet::new(),
                 },
                 BadRequest,
-                "label without a name before its `=`",
+                "invalid label: the name before `=` is empty",
             ),
             (demote(1, &[]), Conflict, last),
             (leave(1, &[]), Conflict, last),
@@ -154,8 +152,8 @@ fn a_manager_without_whom_nothing_can_be_decided() {
     let mut world = World::with_nodes(3);
     world.promote(2);
     world.promote(3);
-    let words = "without node 0000000000000000000000002 only 1 of 2 managers would answer: a loss of \
-                 quorum, after which nothing can be changed";
+    let words = "without node 0000000000000000000000002 the swarm would lose quorum and accept no further changes (reachable \
+         managers: 1 of 2)";
     check(
         &mut world,
         [

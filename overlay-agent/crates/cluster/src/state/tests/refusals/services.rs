@@ -59,7 +59,7 @@ fn names() {
         ("\u{e4}", component),
         (&long, "name must be 63 characters or fewer"),
     ] {
-        let words: &'static str = format!("service `{name}`: {problem}").leak();
+        let words: &'static str = format!("invalid service name `{name}`: {problem}").leak();
         check(&mut world, [(named(name), BadRequest, words)]);
     }
     assert!(world.apply(named(&long[..63])).is_ok());
@@ -74,7 +74,7 @@ fn names() {
             (
                 creating(|spec| spec.id = service(1)),
                 Conflict,
-                "service identifier 0000000000000000000000001 is in use by service web",
+                "service ID 0000000000000000000000001 is in use by service web",
             ),
             (
                 creating(|spec| {
@@ -83,7 +83,7 @@ fn names() {
                     spec.id = service(3);
                 }),
                 BadRequest,
-                "label without a name before its `=`",
+                "invalid label: the name before `=` is empty",
             ),
         ],
     );
@@ -215,13 +215,12 @@ fn ports() {
             (
                 with(&[too_long]),
                 BadRequest,
-                "invalid range of ports: it ends after 65535",
+                "invalid port range: must not extend beyond 65535",
             ),
             (
                 with(&[too_high]),
                 BadRequest,
-                "port 61000 cannot be published: nodes use 61000 to 65535 for connections of \
-                 containers to the outside",
+                "port 61000 cannot be published: ports 61000 to 65535 are reserved for outside access",
             ),
             (with(&[here]), Conflict, in_use),
             (
@@ -251,7 +250,7 @@ fn ports() {
                     }];
                 }),
                 NotFound,
-                "service web does not publish port 80/udp of its tasks in that mode",
+                "service web does not publish target port 80/udp in that mode",
             ),
         ],
     );
@@ -302,7 +301,7 @@ fn health_checks_and_options() {
                     health.probe = HealthProbe::Http { port: 80, path };
                 }),
                 BadRequest,
-                "health check: `x` is no path like /healthz",
+                "health check: invalid path `x`: expected a path such as /healthz",
             ),
             (
                 with(|health| health.interval_ms = 99),
@@ -322,17 +321,17 @@ fn health_checks_and_options() {
             (
                 option("drs", ""),
                 BadRequest,
-                "option drs=: services have no such option",
+                "invalid option drs=: not supported for services",
             ),
             (
                 option("dsr", "maybe"),
                 BadRequest,
-                "option dsr=maybe: it is on without a value, or `true` or `false`",
+                "invalid option dsr=maybe: expected `true`, `false` or no value",
             ),
             (
                 editing(|edit| edit.remove_labels = ["x".to_owned()].into()),
                 NotFound,
-                "label `x` does not exist in the labels of service web",
+                "label `x` not found on service web",
             ),
             (
                 Change::RemoveService {
