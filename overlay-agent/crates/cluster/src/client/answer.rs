@@ -31,7 +31,6 @@ pub(super) async fn receive(
     Ok((body.to_bytes(), is_usable.then_some(connection)))
 }
 
-/// Parses the JSON of a response.
 pub(super) fn parse<T: DeserializeOwned>(
     manager: SocketAddr,
     body: &[u8],

@@ -31,7 +31,6 @@ impl Backoff {
     }
 }
 
-/// A source of random numbers.
 #[derive(Clone)]
 pub struct Jitter(Arc<dyn Fn() -> u32 + Send + Sync>);
 

@@ -13,141 +13,87 @@ use crate::{
     service::{ErrorKind, ServiceError},
 };
 
-/// A request failed or was refused.
 #[derive(Debug, thiserror::Error)]
 pub enum ClientError {
-    /// No manager is known.
     #[error("no manager address is known")]
     NoManager,
-    /// The connection to the manager failed.
     #[error("could not connect to manager {manager}")]
     Connect {
-        /// Its address.
         manager: SocketAddr,
-        /// The error of the system.
         #[source]
         source: io::Error,
     },
     /// The server is not trusted. Nothing was sent to it.
     #[error("manager {manager} is not trusted")]
     Untrusted {
-        /// Its address.
         manager: SocketAddr,
-        /// The reason.
         #[source]
         source: PeerError,
     },
     /// Another manager has this address. Nothing was sent to it.
     #[error("expected manager {wanted} at {manager}, found manager {found}; no request was sent")]
     OtherManager {
-        /// The address.
         manager: SocketAddr,
-        /// The manager that answers there.
         found: NodeId,
-        /// The manager that was expected.
         wanted: NodeId,
     },
-    /// It does not accept our certificate.
     #[error(
         "manager {manager} rejected this node's certificate (it belongs to a different swarm, or the CA was rotated \
          while this node was offline; on a worker, run `overlay swarm leave --force` and join again)"
     )]
     TurnedAway {
-        /// Its address.
         manager: SocketAddr,
         /// Its TLS alert.
         #[source]
         source: rustls::Error,
     },
-    /// No response arrived in time.
     #[error("timed out waiting for manager {manager}")]
-    TimedOut {
-        /// Its address.
-        manager: SocketAddr,
-    },
+    TimedOut { manager: SocketAddr },
     /// It received the request, but did not respond in time.
     #[error("manager {manager} did not respond to the request in time")]
-    Unanswered {
-        /// Its address.
-        manager: SocketAddr,
-    },
-    /// The connection broke.
+    Unanswered { manager: SocketAddr },
     #[error("lost the connection to manager {manager}")]
     Broken {
-        /// Its address.
         manager: SocketAddr,
-        /// The reason.
         #[source]
         source: hyper::Error,
     },
-    /// It refused the request.
     #[error("{}", refused(.source))]
     Refused {
-        /// Its address.
         manager: SocketAddr,
-        /// Its message.
         source: ServiceError,
     },
-    /// Its response is invalid.
     #[error("invalid response from manager {manager}")]
     NotUnderstood {
-        /// Its address.
         manager: SocketAddr,
-        /// The JSON error.
         #[source]
         source: serde_json::Error,
     },
-    /// Its response is too long.
     #[error("the response from manager {manager} is too large")]
-    TooLong {
-        /// Its address.
-        manager: SocketAddr,
-    },
-    /// The credentials that it issued to a new node are unusable.
+    TooLong { manager: SocketAddr },
     #[error("manager {manager} returned invalid credentials")]
     Unusable {
-        /// Its address.
         manager: SocketAddr,
-        /// The reason.
         #[source]
         source: CredentialsError,
     },
-    /// What it issued to a new node does not match the token.
     #[error("manager {manager} returned {what}")]
     Cheated {
-        /// Its address.
         manager: SocketAddr,
-        /// What does not match.
         what: &'static str,
     },
-    /// It no longer sends anything.
     #[error("manager {manager} stopped sending updates")]
-    Silent {
-        /// Its address.
-        manager: SocketAddr,
-    },
-    /// It ended the watch stream.
+    Silent { manager: SocketAddr },
     #[error("manager {manager} closed the update stream")]
-    Ended {
-        /// Its address.
-        manager: SocketAddr,
-    },
-    /// All managers failed.
+    Ended { manager: SocketAddr },
     #[error("no manager could handle the request: {}", list(.failures))]
-    All {
-        /// The error of each.
-        failures: Vec<ClientError>,
-    },
-    /// The key of a new node could not be made.
+    All { failures: Vec<ClientError> },
     #[error("could not create a certificate request")]
     Key(#[from] KeyError),
-    /// TLS for a new node could not be set up.
     #[error("could not set up TLS")]
     Tls(#[from] TlsError),
-    /// The request cannot be encoded as JSON.
     #[error("BUG: could not encode a request as JSON")]
     Encode(#[source] serde_json::Error),
-    /// The HTTP request cannot be built.
     #[error("BUG: could not build an HTTP request")]
     Build(#[source] hyper::http::Error),
 }
@@ -155,7 +101,6 @@ pub enum ClientError {
 /// What the client does after an error.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(super) enum Retry {
-    /// Ask the leader at this address.
     Leader(SocketAddr),
     /// Ask another manager, now or later.
     Another,

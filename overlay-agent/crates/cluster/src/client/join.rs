@@ -20,18 +20,13 @@ pub struct Join {
     pub id: RequestId,
     /// Authorises the join, and identifies the root to trust.
     pub token: JoinToken,
-    /// The key of the new node.
     pub key: SecretKey,
-    /// The properties of the host.
     pub host: Host,
 }
 
-/// The result of a join.
 #[derive(Debug)]
 pub struct NewNode {
-    /// The node's identity, and the roots that it trusts.
     pub credentials: Credentials,
-    /// The managers' addresses.
     pub managers: Vec<SocketAddr>,
     /// The address at which the manager sees this host; `None`: an older manager, which does not tell.
     pub seen: Option<IpAddr>,

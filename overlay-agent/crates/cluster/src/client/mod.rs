@@ -81,7 +81,6 @@ struct Shared {
     know_vips: Mutex<BTreeSet<NodeId>>,
 }
 
-/// The target of a request.
 #[derive(Clone, Copy)]
 struct Target {
     manager: SocketAddr,

@@ -8,15 +8,11 @@ use crate::underlay::{Tcp, Underlay};
 /// How a client connects to managers.
 #[derive(Clone, Debug)]
 pub struct ClientOptions {
-    /// The network that it uses.
     pub underlay: Arc<dyn Underlay>,
-    /// Its timeouts.
     pub timing: Timing,
-    /// Random numbers for its pauses.
     pub jitter: Jitter,
 }
 
-/// Timeouts of a client.
 #[derive(Clone, Copy, Debug)]
 pub struct Timing {
     /// For a connection to one manager, including the handshake.

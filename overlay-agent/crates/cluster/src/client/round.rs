@@ -36,7 +36,6 @@ impl Round {
         round
     }
 
-    /// The next manager to try.
     pub(super) fn next(&mut self) -> Option<SocketAddr> {
         let next = self.waiting.pop_front()?;
         self.asked.insert(next);
@@ -60,7 +59,6 @@ impl Round {
         }
     }
 
-    /// Whether there are managers left to try.
     pub(super) fn has_next(&self) -> bool {
         !self.waiting.is_empty()
     }

@@ -73,15 +73,12 @@ enum Stage {
 pub enum Watched<C> {
     /// A manager serves the watch from now on.
     Connected {
-        /// Its address.
         manager: SocketAddr,
     },
-    /// The state changed.
     Change(Indexed<C>),
     /// A manager does not serve the watch, or no longer; the next call tries another one. That rarely helps after a
     /// refusal, such as a removal from the cluster.
     Lost {
-        /// The reason.
         error: ClientError,
         /// The next call waits this long before it connects.
         pause: Duration,

@@ -7,118 +7,63 @@ use overlay_model::NodeId;
 /// A failure of a manager's file. None of them harms what was acknowledged before.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum StoreError {
-    /// The file does not exist.
     #[error("{} is missing", .path.display())]
-    Missing {
-        /// The file.
-        path: PathBuf,
-    },
-    /// The file exists already.
+    Missing { path: PathBuf },
     #[error("{} already exists: this node is already a manager; leave the swarm first", .path.display())]
-    Exists {
-        /// The file.
-        path: PathBuf,
-    },
-    /// Another process has it open.
+    Exists { path: PathBuf },
     #[error("{} is in use by another process; stop the other agent or use a different --data-dir", .path.display())]
-    InUse {
-        /// The file.
-        path: PathBuf,
-    },
+    InUse { path: PathBuf },
     /// The file system is full. Nothing of the write was stored.
     #[error("no space left for {}; free up space on its file system and the manager will resume automatically", .path.display())]
-    Full {
-        /// The file.
-        path: PathBuf,
-    },
-    /// The file is damaged.
+    Full { path: PathBuf },
     #[error("{} is damaged ({reason})", .path.display())]
-    Damaged {
-        /// The file.
-        path: PathBuf,
-        /// What was found.
-        reason: String,
-    },
-    /// Another version of the program wrote it.
+    Damaged { path: PathBuf, reason: String },
     #[error("{} has format {found}, but this version supports format {readable}; use the version that wrote it, or a \
          newer one", .path.display())]
     Format {
-        /// The file.
         path: PathBuf,
-        /// The format found.
         found: String,
-        /// The only supported format.
         readable: u32,
     },
-    /// The file belongs to another node.
     #[error("{} belongs to node {owner}; a manager's Raft log must not be copied to another node", .path.display())]
-    Foreign {
-        /// The file.
-        path: PathBuf,
-        /// The node that wrote it.
-        owner: NodeId,
-    },
-    /// The system returned an error.
+    Foreign { path: PathBuf, owner: NodeId },
     #[error("could not {operation} {}: {reason}", .path.display())]
     Io {
         /// What was attempted, as a verb phrase.
         operation: &'static str,
-        /// The file.
         path: PathBuf,
-        /// The error of the system.
         reason: String,
     },
     /// A snapshot is too large, or the state cannot be serialized.
     #[error("could not {operation} the snapshot in {}: {reason}", .path.display())]
     Snapshot {
-        /// What was attempted.
         operation: &'static str,
-        /// The file.
         path: PathBuf,
-        /// The reason.
         reason: String,
     },
-    /// This manager cannot continue as the only one.
     #[error(
         "could not force a new swarm from this manager's state: {reason}; use another manager, or restore a backup"
     )]
-    Alone {
-        /// The reason.
-        reason: String,
-    },
-    /// A command in the log cannot be decoded.
+    Alone { reason: String },
     #[error(
         "could not decode Raft log entry {index} ({reason}): it was written by a newer version; upgrade this manager"
     )]
-    Command {
-        /// Its position in the log.
-        index: u64,
-        /// The error of the decoder.
-        reason: String,
-    },
+    Command { index: u64, reason: String },
 }
 
 /// Why a manager could not start.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
-    /// Its store failed.
     #[error(transparent)]
     Store(#[from] StoreError),
-    /// The timing options are invalid.
     #[error(
         "invalid Raft timing: the heartbeat interval must be shorter than the election timeout"
     )]
-    Timing {
-        /// The invalid option.
-        source: Box<openraft::ConfigError>,
-    },
-    /// The store already contains a cluster.
+    Timing { source: Box<openraft::ConfigError> },
     #[error("this node is already part of a swarm; run `overlay swarm leave` and try again")]
     Initialised,
-    /// It did not start in time.
     #[error("timed out waiting for this manager to become the leader of the new swarm")]
     NoLeader,
-    /// It stopped during the start.
     #[error("the manager stopped during startup")]
     Stopped,
 }
@@ -129,10 +74,8 @@ pub enum ProposeError {
     /// Another manager leads; nothing was written. Ask it instead.
     #[error("this node is not the leader of the swarm{}", at(.leader.as_ref()))]
     NotLeader {
-        /// The leader, if it is known.
         leader: Option<(NodeId, SocketAddr)>,
     },
-    /// Too few managers answered in time.
     #[error(
         "The swarm does not have a leader. It's possible that too few managers are online. \
          Make sure more than half of the managers are online.{}", maybe(*.unknown)
@@ -147,14 +90,8 @@ pub enum ProposeError {
     /// This manager's store failed. A write may have been made unless the error says otherwise.
     #[error("this manager cannot write to its Raft log")]
     Storage(#[source] StoreError),
-    /// The command, or the reply to an executed command, cannot be encoded as JSON.
     #[error("BUG: could not convert {what} to or from JSON: {reason}")]
-    Unwritable {
-        /// The command or the reply.
-        what: &'static str,
-        /// The error of the encoder.
-        reason: String,
-    },
+    Unwritable { what: &'static str, reason: String },
 }
 
 fn at(leader: Option<&(NodeId, SocketAddr)>) -> String {
@@ -174,16 +111,10 @@ fn maybe(unknown: bool) -> &'static str {
 /// Why the set of managers could not be changed.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum MembershipError {
-    /// The write failed.
     #[error(transparent)]
     Propose(#[from] ProposeError),
-    /// It is the last voter: the swarm would have no manager.
     #[error("{id} is the last manager of the swarm")]
-    LastVoter {
-        /// The manager.
-        id: NodeId,
-    },
-    /// Another change is under way.
+    LastVoter { id: NodeId },
     #[error("another manager membership change is in progress; try again")]
     Busy,
 }
@@ -191,10 +122,8 @@ pub enum MembershipError {
 /// Why a message of another manager was refused.
 #[derive(Debug, thiserror::Error)]
 pub enum ReceiveError {
-    /// The bytes are no message, or of an unsupported version.
     #[error("the Raft message is malformed or has an unsupported version")]
     Malformed,
-    /// The message names another sender than the authenticated one.
     #[error("the sender of the Raft message does not match its certificate")]
     Impostor,
     /// The message is from another swarm, or from before `--force-new-cluster`.
@@ -202,7 +131,6 @@ pub enum ReceiveError {
         "the Raft message is from a different swarm, or from before the swarm was restored or recreated"
     )]
     OtherCluster,
-    /// This manager cannot answer now.
     #[error("this manager is not running")]
     Stopped,
 }
@@ -211,11 +139,8 @@ pub enum ReceiveError {
 #[derive(Debug, thiserror::Error)]
 #[error("could not reach {to} at {address}")]
 pub struct TransportError {
-    /// The manager.
     pub to: NodeId,
-    /// Its address.
     pub address: SocketAddr,
-    /// The error of the transport.
     pub source: Box<dyn std::error::Error + Send + Sync>,
 }
 

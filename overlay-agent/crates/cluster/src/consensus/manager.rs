@@ -247,12 +247,10 @@ impl<S: StateMachine> Consensus<S> {
         drop(engine.wait_for(is_lost).await);
     }
 
-    /// The file of the store.
     pub fn path(&self) -> &Path {
         self.inner.store.path()
     }
 
-    /// This manager.
     pub fn id(&self) -> NodeId {
         self.inner.options.id
     }

@@ -45,9 +45,7 @@ pub enum Settled {
 /// A manager as seen by another one.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Participant {
-    /// Its identifier.
     pub id: NodeId,
-    /// The address that is used for it.
     pub address: SocketAddr,
     /// Whether it votes; otherwise it only copies the log.
     pub votes: bool,

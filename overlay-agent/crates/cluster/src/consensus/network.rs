@@ -51,7 +51,6 @@ impl Contacts {
     }
 }
 
-/// A connection to another manager.
 pub(super) struct Connection<T> {
     transport: Arc<T>,
     epoch: Arc<Epoch>,

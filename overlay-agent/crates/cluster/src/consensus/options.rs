@@ -14,18 +14,14 @@ const SNAPSHOT_CHUNK: u64 = 1024 * 1024;
 /// Maximum number of entries in one message.
 const ENTRIES_PER_MESSAGE: u64 = 256;
 
-/// Options of a manager.
 #[derive(Clone, Debug)]
 pub struct Options {
     /// The directory of the store, `managers.redb`.
     pub data_dir: PathBuf,
-    /// This manager.
     pub id: NodeId,
     /// The address where the other managers reach it.
     pub address: SocketAddr,
-    /// Its timeouts.
     pub timing: Timing,
-    /// When the log is compacted.
     pub compaction: Compaction,
     /// Encrypts the store.
     pub vault: Vault,

@@ -16,12 +16,9 @@ use super::{
     types::{CommandBytes, Outcome, Peer, Raft, RaftId},
 };
 
-/// The leading manager.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Leader {
-    /// The manager.
     pub id: NodeId,
-    /// Its address.
     pub address: SocketAddr,
 }
 

@@ -18,7 +18,6 @@ pub enum RaftCall {
 }
 
 impl RaftCall {
-    /// Every call.
     pub const ALL: [Self; 3] = [Self::Append, Self::Vote, Self::Snapshot];
 
     /// Its path on the managers' port.

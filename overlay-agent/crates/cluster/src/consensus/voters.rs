@@ -32,7 +32,6 @@ pub(super) enum Step {
     Vote(BTreeSet<RaftId>),
 }
 
-/// What to do next.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub(super) enum Next {
     Do(Step),

@@ -7,19 +7,16 @@ use super::Key;
 
 const PREFIX: &str = "SWMKEY-1-";
 
-/// The text is not an unlock key.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
 #[error("invalid unlock key: expected {PREFIX} followed by 43 characters")]
 pub struct KeyTextError;
 
-/// The text of a key.
 pub fn format_key(key: &Key) -> String {
     let mut text = PREFIX.to_owned();
     BASE64.encode_string(key.expose(), &mut text);
     text
 }
 
-/// The key in a text.
 pub fn parse_key(text: &str) -> Result<Key, KeyTextError> {
     let digits = text.strip_prefix(PREFIX);
     let bytes = digits.and_then(|digits| BASE64.decode(digits).ok().map(Zeroizing::new));

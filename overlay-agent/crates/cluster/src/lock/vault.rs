@@ -27,16 +27,13 @@ struct Keys {
     encrypts: bool,
 }
 
-/// Data could not be encrypted or decrypted.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
 pub enum VaultError {
-    /// There is no data key.
     #[error("the data is encrypted, but the key file lock.json is missing")]
     NoKey,
     /// The data was changed, or has another key.
     #[error("decryption failed")]
     Damaged,
-    /// AES-GCM refused.
     #[error("the data is too large to encrypt")]
     TooLong,
 }

@@ -14,7 +14,6 @@ use crate::{
 /// Settings of a new cluster.
 #[derive(Clone, Debug)]
 pub struct NewCluster {
-    /// Its first node.
     pub host: Host,
     /// Pools for networks without a subnet; a family without a pool gets its default.
     pub pools: Vec<Pool>,
@@ -29,7 +28,6 @@ pub struct NewCluster {
 /// A new cluster before its first log entry.
 #[derive(Debug)]
 pub struct Beginning {
-    /// The credentials of the first node.
     pub credentials: Credentials,
     /// The unlock key, if autolock is on.
     pub unlock_key: Option<Key>,
@@ -40,13 +38,10 @@ pub struct Beginning {
 /// The cluster could not be created; nothing is left of it.
 #[derive(Debug, thiserror::Error)]
 pub enum BeginError {
-    /// The authority could not be made.
     #[error("could not create the swarm's certificate authority")]
     Trust(#[from] TrustError),
-    /// The first node's key could not be made.
     #[error("could not generate the node's key")]
     Key(#[from] KeyError),
-    /// The first node's certificate is unusable.
     #[error("could not use the node's certificate")]
     Credentials(#[from] CredentialsError),
 }

@@ -17,22 +17,17 @@ use crate::{
 /// Why a manager issues no certificate for itself. Another manager may still renew the current one.
 #[derive(Debug, thiserror::Error)]
 pub enum CertifyError {
-    /// The log has no first entry yet.
     #[error("this manager has not received the swarm's state yet")]
     NoSwarm,
-    /// According to its log, the node was demoted or removed.
     #[error("this node is no longer a manager according to its Raft log")]
     NoManager,
     /// The root CA was replaced, but the log does not contain that yet.
     #[error("this node trusts a newer root CA than the one in its Raft log")]
     Behind,
-    /// The authority in its log is unusable.
     #[error(transparent)]
     Trust(#[from] TrustError),
-    /// Its key is unusable.
     #[error("could not create a certificate request")]
     Key(#[from] KeyError),
-    /// The new certificate is unusable.
     #[error("could not use the new certificate")]
     Credentials(#[from] CredentialsError),
 }

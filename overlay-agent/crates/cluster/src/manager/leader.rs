@@ -126,7 +126,6 @@ impl Manager {
     }
 }
 
-/// The addresses of all nodes.
 fn hosts(state: &State) -> Vec<IpNet> {
     let nodes = state.nodes();
     nodes.map(|node| node.member.data_path.into()).collect()

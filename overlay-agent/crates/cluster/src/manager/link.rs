@@ -20,7 +20,6 @@ pub struct Link {
 }
 
 impl Link {
-    /// Uses the connections of this client.
     pub fn new(client: Client) -> Self {
         Self { client }
     }

@@ -226,7 +226,6 @@ impl Manager {
         votes && self.consensus.leader().borrow().is_some()
     }
 
-    /// The managers' addresses.
     fn addresses(state: &State) -> Vec<SocketAddr> {
         let nodes = state.nodes().filter(|node| node.is_present());
         let managers = nodes.filter(|node| node.member.role == Role::Manager);

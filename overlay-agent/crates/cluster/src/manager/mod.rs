@@ -62,7 +62,6 @@ pub struct Manager {
 }
 
 impl Manager {
-    /// A manager that uses this consensus instance.
     pub fn new(consensus: Consensus<State>, clock: Clock, down: Down) -> Self {
         Self {
             consensus,
@@ -89,7 +88,6 @@ impl Manager {
         Self { occupancy, ..self }
     }
 
-    /// Its consensus instance.
     pub fn consensus(&self) -> &Consensus<State> {
         &self.consensus
     }

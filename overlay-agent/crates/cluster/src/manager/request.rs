@@ -16,21 +16,13 @@ use crate::{
 pub enum ManagerRequest {
     /// A block of addresses in a network, for each of these families.
     LeaseBlocks {
-        /// The network.
         network: NetworkId,
-        /// The address families.
         families: BTreeSet<Family>,
     },
     /// One address of a network.
-    LeaseAddress {
-        /// The network.
-        network: NetworkId,
-        /// The address.
-        address: IpAddr,
-    },
+    LeaseAddress { network: NetworkId, address: IpAddr },
     /// Returns unused addresses.
     GiveBack {
-        /// The network.
         network: NetworkId,
         /// Leases, or parts of them.
         blocks: BTreeSet<IpNet>,
@@ -40,7 +32,6 @@ pub enum ManagerRequest {
         /// The authority's name.
         authority: String,
     },
-    /// Leaves the swarm.
     Leave {
         /// Leave even if the managers lose their majority.
         force: bool,
@@ -49,12 +40,10 @@ pub enum ManagerRequest {
     Change(Box<Change>),
 }
 
-/// The result of a request.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct ManagerReply {
     /// Position in the managers' log.
     pub index: u64,
-    /// The reply of the state machine.
     pub reply: Reply,
 }
 

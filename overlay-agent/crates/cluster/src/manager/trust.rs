@@ -15,13 +15,10 @@ use crate::{
 /// The certificate data in the state is unusable.
 #[derive(Debug, thiserror::Error)]
 pub enum TrustError {
-    /// The authority, or the certificate request.
     #[error("could not issue a certificate")]
     Issue(#[from] IssueError),
-    /// The trusted roots.
     #[error("BUG: the stored trust bundle is damaged")]
     Bundle(#[from] BundleError),
-    /// A token.
     #[error("BUG: the stored join token is damaged")]
     Token(#[from] TokenError),
 }
@@ -76,13 +73,11 @@ pub(super) fn issue(
 /// Why a node gets no certificate.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Denial {
-    /// The log has no first entry yet.
     #[error("this manager has not received the swarm's state yet")]
     NoSwarm,
     /// The node was removed, has left, or never existed.
     #[error("the node is not a member of the swarm")]
     NoMember,
-    /// The certificate data in the state, or the request, is invalid.
     #[error(transparent)]
     Trust(#[from] TrustError),
 }

@@ -54,9 +54,7 @@ const FORMAT: u64 = 1;
 /// The identity and addresses of this node.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
 pub struct LocalNode {
-    /// This node.
     pub node: NodeId,
-    /// Its host name.
     pub hostname: String,
     /// The address where it listens as a manager.
     pub listen: SocketAddr,
@@ -146,29 +144,21 @@ pub struct Disk {
 /// The data about the swarm could not be saved or loaded.
 #[derive(Debug, thiserror::Error)]
 pub enum DiskError {
-    /// The file system returned an error.
     #[error(transparent)]
     File(#[from] FileError),
-    /// A file is damaged.
     #[error("{} is damaged", .path.display())]
     Damaged {
-        /// The file.
         path: PathBuf,
-        /// What is wrong with it.
         source: Box<dyn std::error::Error + Send + Sync>,
     },
-    /// A newer release wrote a file.
     #[error(
         "{} has format {found}, but this version supports format {readable}; use the version that wrote it, or a \
          newer one",
         .path.display()
     )]
     Newer {
-        /// The file.
         path: PathBuf,
-        /// Its format.
         found: u64,
-        /// The newest that this release reads.
         readable: u64,
     },
 }
@@ -181,12 +171,10 @@ impl Disk {
         Self { directory, vault }
     }
 
-    /// The directory of the files.
     pub fn directory(&self) -> &Path {
         &self.directory
     }
 
-    /// The files of the certificate.
     pub fn certificates(&self) -> Files {
         Files::new(&self.directory.join(CERTIFICATES)).with_vault(self.vault.clone())
     }
@@ -196,7 +184,6 @@ impl Disk {
         self.load(NODE)
     }
 
-    /// Saves the identity of this node.
     pub fn save_node(&self, kept: &LocalNode) -> Result<(), DiskError> {
         self.save_formatted(NODE, kept)
     }
@@ -212,7 +199,6 @@ impl Disk {
         })
     }
 
-    /// Saves the view from the managers.
     pub fn save_view(&self, view: &ClusterView) -> Result<(), DiskError> {
         let path = self.directory.join(VIEW);
         Ok(self.vault.write(&path, &json(&path, &formatted(view))?)?)
@@ -225,12 +211,10 @@ impl Disk {
         has(NODE) || has(JOINING) || (has(VIEW) && self.certificates().path().exists())
     }
 
-    /// Whether there is a consensus log.
     pub fn has_log(&self) -> bool {
         self.log().exists()
     }
 
-    /// The path of the consensus log.
     pub(super) fn log(&self) -> PathBuf {
         self.directory.join(LOG)
     }

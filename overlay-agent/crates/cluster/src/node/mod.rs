@@ -57,17 +57,13 @@ use crate::{
 /// How long a node without a view waits for the first one.
 const FIRST_VIEW_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Interval between attempts.
 const RETRY_INTERVAL: Duration = Duration::from_secs(3);
 
 /// What a node needs from its host.
 #[derive(Clone, Debug)]
 pub struct Environment {
-    /// Its files.
     pub disk: Disk,
-    /// Its clock.
     pub clock: Clock,
-    /// How it connects to managers.
     pub way: ClientOptions,
     /// Nodes that do not answer.
     pub down: Down,
@@ -75,7 +71,6 @@ pub struct Environment {
     pub occupancy: Option<Occupancy>,
     /// Timeouts of its consensus.
     pub timing: Timing,
-    /// When the managers' log is compacted.
     pub compaction: Compaction,
     /// Limits of its API as a manager.
     pub limits: Limits,
@@ -123,13 +118,11 @@ struct Shared {
 /// The manager on this node.
 #[derive(Clone, Debug)]
 pub struct Managing {
-    /// The manager.
     pub manager: Manager,
     /// The counters of its port.
     pub counters: Arc<Counters>,
 }
 
-/// The tasks of a running node.
 #[derive(Debug)]
 pub struct Tasks {
     shared: Arc<Shared>,
@@ -205,7 +198,6 @@ impl Node {
         Ok((node, Tasks { shared, role }))
     }
 
-    /// Its identifier.
     pub fn id(&self) -> NodeId {
         self.shared.id
     }
@@ -240,7 +232,6 @@ impl Node {
         }
     }
 
-    /// The client for the managers.
     pub fn client(&self) -> &Client {
         &self.shared.client
     }
@@ -256,7 +247,6 @@ impl Node {
         drop(tokio::task::spawn_blocking(move || shared.view_file.save_leases()).await);
     }
 
-    /// The current TLS configuration.
     pub fn tls(&self) -> watch::Receiver<Arc<Tls>> {
         self.shared.tls.subscribe()
     }
@@ -276,7 +266,6 @@ impl Node {
         self.shared.autolock.subscribe()
     }
 
-    /// Its files.
     pub fn disk(&self) -> &Disk {
         &self.shared.environment.disk
     }
@@ -417,7 +406,6 @@ impl Shared {
     }
 }
 
-/// The addresses of the managers in a view.
 pub fn managers(view: &ClusterView) -> Vec<SocketAddr> {
     let members = view.members.values();
     let managers = members.filter(|member| member.role == Role::Manager);

@@ -19,7 +19,6 @@ use crate::{
 /// How often the clock is checked: it may be set.
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Interval between attempts.
 const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 
 /// How long a manager with an invalid certificate waits for the others to renew it.
@@ -33,7 +32,6 @@ const SPREAD: Duration = Duration::from_millis(5);
 enum Due {
     /// Get a certificate of the authority that signs now.
     Certificate,
-    /// Trust these roots.
     Trust(Box<TrustBundle>),
     /// Report that its certificate is from this authority.
     Report(String),

@@ -31,20 +31,15 @@ use crate::{
 /// Writes and reads the files with which a node starts.
 #[derive(Clone, Debug)]
 pub struct Setup {
-    /// The node's files.
     pub disk: Disk,
-    /// Its clock.
     pub clock: Clock,
-    /// How it connects to managers.
     pub options: ClientOptions,
 }
 
 /// A node that is ready to start.
 #[derive(Clone, Debug)]
 pub struct Prepared {
-    /// Its identity and addresses.
     pub local: LocalNode,
-    /// Its certificate.
     pub credentials: Credentials,
     /// The address at which a manager has just seen it join.
     pub seen: Option<IpAddr>,

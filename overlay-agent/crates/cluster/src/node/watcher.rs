@@ -48,10 +48,8 @@ fn is_final(error: &ClientError) -> bool {
         .is_some_and(|refusal| refusal.kind == ErrorKind::Forbidden)
 }
 
-/// The result of applying an update.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 enum Applied {
-    /// It was applied.
     New,
     /// Something before it is missing.
     Gap,

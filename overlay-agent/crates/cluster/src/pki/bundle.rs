@@ -19,13 +19,10 @@ pub struct TrustBundle {
     crosses: Vec<CertificateDer<'static>>,
 }
 
-/// Why a text is not a valid bundle.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
 pub enum BundleError {
-    /// A section or certificate cannot be read.
     #[error("a certificate in the trust bundle is damaged")]
     Damaged,
-    /// There is no root.
     #[error("the trust bundle has no root certificate")]
     NoRoot,
 }
@@ -57,7 +54,6 @@ impl TrustBundle {
         Ok(Self { roots, crosses })
     }
 
-    /// The bundle as PEM.
     pub fn to_pem(&self) -> String {
         self.certificates().map(pem::certificate).collect()
     }

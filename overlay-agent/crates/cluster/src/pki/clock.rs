@@ -12,7 +12,6 @@ use rustls::{
 pub struct Clock(Arc<dyn Fn() -> u64 + Send + Sync>);
 
 impl Clock {
-    /// The host's clock.
     pub fn system() -> Self {
         let now = || DefaultTimeProvider.current_time();
         Self::new(move || now().map_or(0, |time| time.as_secs()))

@@ -21,19 +21,14 @@ pub struct Credentials {
 /// The parts do not match, or are damaged.
 #[derive(Debug, thiserror::Error)]
 pub enum CredentialsError {
-    /// The key is invalid.
     #[error("invalid node key")]
     Key(#[from] KeyError),
-    /// The certificate is invalid.
     #[error("invalid node certificate")]
     Identity(#[from] IdentityError),
-    /// The roots are invalid.
     #[error("invalid trust bundle")]
     Bundle(#[from] BundleError),
-    /// The certificate is for another key.
     #[error("the node's certificate does not match its key")]
     OtherKey,
-    /// The certificate is from another authority.
     #[error("the node's certificate is not signed by a trusted root CA")]
     OtherAuthority,
 }
@@ -73,12 +68,10 @@ impl Credentials {
         Self::new(self.key.clone(), &self.certificate(), bundle)
     }
 
-    /// The identity in the certificate.
     pub fn identity(&self) -> Identity {
         self.identity
     }
 
-    /// The roots.
     pub fn bundle(&self) -> &TrustBundle {
         &self.bundle
     }
@@ -88,7 +81,6 @@ impl Credentials {
         pem::certificate(&self.certificate)
     }
 
-    /// The key.
     pub fn key(&self) -> &SecretKey {
         &self.key
     }

@@ -16,16 +16,13 @@ pub(super) const DIGITS: usize = 50;
 #[serde(try_from = "String", into = "String")]
 pub struct RootDigest([u8; 32]);
 
-/// The text is not a digest.
 #[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
 #[error("invalid root CA digest `{text}`: expected 50 digits and lower-case letters")]
 pub struct DigestError {
-    /// The given text.
     pub text: String,
 }
 
 impl RootDigest {
-    /// The digest of a certificate.
     pub fn of(certificate: &CertificateDer<'_>) -> Self {
         let mut bytes = [0; 32];
         bytes.copy_from_slice(digest(&SHA256, certificate).as_ref());

@@ -31,53 +31,31 @@ pub struct Files {
     vault: Vault,
 }
 
-/// The credentials could not be saved or loaded.
 #[derive(Debug, thiserror::Error)]
 pub enum FileError {
     /// The file system returned an error. The previous contents are still there.
     #[error(transparent)]
     File(#[from] overlay_files::FileError),
-    /// Others could read the key.
     #[error(
         "{} contains a private key but is accessible to other users (mode {:o}); run `chmod 600` on it, or remove it \
          if the key may have been exposed (a manager then reissues its certificate; a worker must leave and join \
          again)", .path.display(), .mode & 0o7777
     )]
-    Open {
-        /// The file.
-        path: PathBuf,
-        /// Its mode.
-        mode: u32,
-    },
-    /// The contents are invalid.
+    Open { path: PathBuf, mode: u32 },
     #[error("the credentials in {} are damaged", .path.display())]
     Contents {
-        /// The file.
         path: PathBuf,
-        /// What is wrong.
         #[source]
         source: CredentialsError,
     },
-    /// The file is encrypted, and cannot be decrypted.
     #[error("could not read the credentials in {}", .path.display())]
-    Encrypted {
-        /// The file.
-        path: PathBuf,
-        /// The reason.
-        source: VaultError,
-    },
-    /// A newer release wrote it.
+    Encrypted { path: PathBuf, source: VaultError },
     #[error(
         "{} has format {found}, but this version supports format {FORMAT}; use the version that wrote it, or a newer \
          one",
         .path.display()
     )]
-    Newer {
-        /// The file.
-        path: PathBuf,
-        /// Its format.
-        found: u64,
-    },
+    Newer { path: PathBuf, found: u64 },
 }
 
 impl Files {

@@ -15,25 +15,18 @@ pub struct Identity {
     pub role: Role,
     /// O.
     pub cluster: ClusterId,
-    /// When it is valid.
     pub validity: Validity,
 }
 
 /// A certificate does not identify a node.
 #[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
 pub enum IdentityError {
-    /// There is no certificate.
     #[error("no certificate was presented")]
     None,
-    /// It is damaged.
     #[error("the certificate is damaged")]
     Damaged,
-    /// It is not a node's certificate.
     #[error("not a swarm node certificate: the subject's {part} is missing or invalid")]
-    NotANode {
-        /// The invalid part of the subject.
-        part: &'static str,
-    },
+    NotANode { part: &'static str },
 }
 
 /// The node that presents this chain. The handshake must have verified the chain before.

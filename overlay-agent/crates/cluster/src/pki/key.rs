@@ -19,16 +19,13 @@ pub struct SecretKey {
     pkcs8: Zeroizing<Vec<u8>>,
 }
 
-/// A key could not be made or used.
 #[derive(Debug, thiserror::Error)]
 pub enum KeyError {
     /// The system has no random numbers, or the library failed.
     #[error("could not generate a private key")]
     Generate(#[source] rcgen::Error),
-    /// The input is not a valid key.
     #[error("invalid private key: expected a PEM-encoded PKCS #8 P-256 key")]
     NotAKey,
-    /// The certificate request could not be made.
     #[error("could not sign a certificate request")]
     Request(#[source] rcgen::Error),
 }

@@ -7,7 +7,6 @@ use zeroize::Zeroizing;
 /// Characters on a line.
 const LINE: usize = 64;
 
-/// Encodes one section.
 pub(super) fn section(label: &str, der: &[u8]) -> Zeroizing<String> {
     let digits = Zeroizing::new(STANDARD.encode(der));
     // The buffer never grows, so that no copy of a key stays behind.
@@ -29,12 +28,10 @@ pub(super) fn section(label: &str, der: &[u8]) -> Zeroizing<String> {
     text
 }
 
-/// Encodes a certificate.
 pub(super) fn certificate(der: &CertificateDer<'_>) -> String {
     String::clone(&section("CERTIFICATE", der))
 }
 
-/// Encodes a certificate request.
 pub(super) fn request(der: &CertificateSigningRequestDer<'_>) -> String {
     String::clone(&section("CERTIFICATE REQUEST", der))
 }

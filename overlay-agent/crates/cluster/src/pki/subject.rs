@@ -19,7 +19,6 @@ pub(super) fn role(unit: &str) -> Option<Role> {
         .find(|role| self::unit(*role) == unit)
 }
 
-/// The subject of a node.
 pub(super) fn node(node: NodeId, role: Role, cluster: ClusterId) -> DistinguishedName {
     let mut name = DistinguishedName::new();
     name.push(DnType::OrganizationName, cluster.to_string());
@@ -43,7 +42,6 @@ pub(super) struct Parts<'a> {
     pub(super) common_name: Option<&'a str>,
 }
 
-/// The parts of a name.
 pub(super) fn parts<'a>(name: &'a X509Name<'_>) -> Parts<'a> {
     Parts {
         organization: only(name.iter_organization()),

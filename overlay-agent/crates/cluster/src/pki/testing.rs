@@ -32,7 +32,6 @@ impl World {
         }
     }
 
-    /// A new node.
     pub(crate) fn node(&mut self, role: Role) -> Credentials {
         self.node_since(role, NOW, LIFETIME)
     }

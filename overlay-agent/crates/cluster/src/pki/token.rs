@@ -30,82 +30,57 @@ pub struct JoinToken {
 /// The tokens that a cluster accepts.
 #[derive(Clone, Debug)]
 pub struct JoinTokens {
-    /// The token for workers.
     pub worker: JoinToken,
-    /// The token for managers.
     pub manager: JoinToken,
 }
 
-/// The text is not a token.
 #[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
 pub enum TokenError {
-    /// It does not look like a token.
     #[error(
         "invalid join token: expected the prefix SWMTKN-1-; run `overlay swarm join-token worker` on a manager to \
          get one"
     )]
     NotAToken,
-    /// It has an unsupported version.
     #[error(
         "unsupported join token version `{version}`: expected 1; use the same version of overlay on all nodes"
     )]
-    WrongVersion {
-        /// The given version.
-        version: String,
-    },
-    /// Its end is missing.
+    WrongVersion { version: String },
     #[error(
         "the join token is truncated: {part} has {digits} of {wanted} characters; copy the whole line printed by \
          `overlay swarm join-token`"
     )]
     Truncated {
-        /// The part that is too short.
         part: &'static str,
-        /// Its number of digits.
         digits: usize,
-        /// The expected number.
         wanted: usize,
     },
-    /// It is too long.
     #[error("the join token is too long: {part} has {digits} characters instead of {wanted}")]
     TooLong {
-        /// The part that is too long.
         part: &'static str,
-        /// Its number of characters.
         digits: usize,
-        /// The expected number.
         wanted: usize,
     },
-    /// It contains an invalid character.
     #[error(
         "invalid join token: character {position} of {part} is `{found}`; expected a digit or lower-case letter"
     )]
     WrongDigit {
-        /// The part with the character.
         part: &'static str,
         /// Its position in that part, from 1.
         position: usize,
-        /// The character.
         found: char,
     },
-    /// The number in one part is too large.
     #[error("invalid join token: {part} is out of range")]
-    TooGreat {
-        /// The part.
-        part: &'static str,
-    },
+    TooGreat { part: &'static str },
 }
 
 /// Why a well-formed token is refused.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
 pub enum TokenRefusal {
-    /// It is for another root.
     #[error(
         "the join token is for a different certificate authority: it belongs to a different swarm, or the CA has \
          been rotated; run `overlay swarm join-token` on a manager to get the current token"
     )]
     OtherAuthority,
-    /// The secret is not valid.
     #[error(
         "the join token is not valid: it has been rotated or is mistyped; run `overlay swarm join-token` on a \
          manager to get the current token"

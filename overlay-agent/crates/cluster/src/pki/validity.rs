@@ -7,16 +7,13 @@ use x509_parser::time::ASN1Time;
 /// Both ends are inclusive; seconds since 1970.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Validity {
-    /// The first second.
     pub not_before: u64,
-    /// The last second.
     pub not_after: u64,
 }
 
 /// A certificate is not valid now.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
 pub enum ClockError {
-    /// It is not valid yet.
     #[error(
         "the certificate is not valid until {}, but the current time is {}; correct the clock of this host or of the \
          issuing manager, for example with NTP", Moment(*.not_before), Moment(*.now)
@@ -27,7 +24,6 @@ pub enum ClockError {
         /// The local clock.
         now: u64,
     },
-    /// It has expired.
     #[error(
         "the certificate expired on {}, and the current time is {}; nodes renew their certificates automatically \
          once a majority of managers is running; if this persists, correct the clock of this host or of the issuing \

@@ -41,7 +41,6 @@ pub struct KnownAgent {
 /// Several machines with the identity of one node: a disk was copied.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct DuplicateNode {
-    /// The node.
     pub node: NodeId,
     /// The machine at the address that the managers have for the node.
     pub original: Option<IpAddr>,

@@ -4,10 +4,8 @@ use overlay_model::Role;
 
 use super::{ErrorKind, MemberStatus, Privilege, ServiceError};
 
-/// The routes of the API.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Route {
-    /// Join the swarm.
     Join,
     /// Get a new certificate.
     Renew,
@@ -15,7 +13,6 @@ pub enum Route {
     Release,
     /// Report a new host name or new addresses.
     Relocate,
-    /// Watch the cluster's state.
     Watch,
     /// Send a request to the state machine.
     Request(Privilege),

@@ -14,7 +14,6 @@ macro_rules! counters {
         }
 
         impl Counter {
-            /// All of them.
             pub const ALL: &[Self] = &[$(Self::$name,)*];
 
             /// Its name for statistics.
@@ -28,7 +27,6 @@ macro_rules! counters {
 }
 
 counters! {
-    /// A connection was accepted.
     Accepted = "accepted",
     /// A connection was closed at once because there are too many.
     OverLimit = "over_limit",
@@ -40,7 +38,6 @@ counters! {
     Broken = "broken",
     /// The request is not HTTP, or its contents are invalid.
     Malformed = "malformed",
-    /// A body was too long.
     TooLarge = "too_large",
     /// A token was wrong, rotated or mistyped.
     TokenRefused = "token_refused",
@@ -52,7 +49,6 @@ counters! {
     RoleRefused = "role_refused",
     /// A host became a node.
     Joined = "joined",
-    /// A certificate was renewed.
     Renewed = "renewed",
 }
 
@@ -67,7 +63,6 @@ impl Default for Counters {
 }
 
 impl Counters {
-    /// The value of a counter.
     pub fn get(&self, counter: Counter) -> u64 {
         self.0[counter as usize].load(Ordering::Relaxed)
     }

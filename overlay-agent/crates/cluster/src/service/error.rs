@@ -8,17 +8,12 @@ use serde::{Deserialize, Serialize};
 /// The kind of a refusal; decides the HTTP status and what the client does next.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum ErrorKind {
-    /// The request is invalid: 400.
     Malformed,
-    /// The client is not authenticated: 401.
     Unauthenticated,
-    /// The client is not allowed to do this: 403.
     Forbidden,
-    /// It names something that does not exist: 404.
     NotFound,
     /// It took too long to arrive: 408.
     TooSlow,
-    /// It conflicts with the current state: 409.
     Conflict,
     /// It is too long: 413.
     TooLarge,
@@ -31,7 +26,6 @@ pub enum ErrorKind {
 }
 
 impl ErrorKind {
-    /// The HTTP status.
     pub const fn status(self) -> u16 {
         match self {
             Self::Malformed => 400,
@@ -47,7 +41,6 @@ impl ErrorKind {
         }
     }
 
-    /// The kind for a manager's HTTP status.
     pub const fn from_status(status: u16) -> Self {
         match status {
             401 => Self::Unauthenticated,
@@ -72,9 +65,7 @@ pub(super) const UNKNOWN_PATH: &str = "this manager has no /";
 #[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
 #[error("{error}")]
 pub struct ServiceError {
-    /// The kind.
     pub kind: ErrorKind,
-    /// What is wrong.
     pub error: String,
     /// How to solve it, if there is a way.
     pub help: Option<String>,
@@ -83,7 +74,6 @@ pub struct ServiceError {
 }
 
 impl ServiceError {
-    /// A refusal of this kind.
     pub fn new(kind: ErrorKind, error: impl Into<String>) -> Self {
         Self {
             kind,
@@ -116,7 +106,6 @@ impl ServiceError {
         Self::new(ErrorKind::Internal, chain(failure))
     }
 
-    /// The same refusal with a help text.
     #[must_use]
     pub fn with_help(mut self, help: impl Into<String>) -> Self {
         self.help = Some(help.into());

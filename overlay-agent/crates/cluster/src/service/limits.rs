@@ -13,13 +13,11 @@ pub struct Limits {
     pub strangers: usize,
     /// The same for one IPv4 address or one /64.
     pub strangers_per_source: usize,
-    /// Timeout for a handshake.
     pub handshake: Duration,
     /// Timeout for a whole unauthenticated connection.
     pub stranger: Duration,
     /// Timeout for a request header, and between requests.
     pub head: Duration,
-    /// Timeout for a request body.
     pub body: Duration,
     /// Timeout for the client to acknowledge sent data (Linux: `TCP_USER_TIMEOUT`). Disconnects hosts that are gone and
     /// watchers that do not read.

@@ -23,7 +23,6 @@ pub type Changes<C> = BoxStream<'static, Indexed<C>>;
 /// The status of a node, as far as this manager knows.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum MemberStatus {
-    /// It is a member with this role.
     Member(Role),
     /// It was removed. Its certificate is no longer accepted.
     Removed,
@@ -39,14 +38,12 @@ pub enum MemberStatus {
 pub enum Privilege {
     /// Any node, about itself.
     Node,
-    /// Managers.
     Manager,
 }
 
 /// An authenticated client.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Caller {
-    /// The node.
     pub node: NodeId,
     /// Its role: the lower of the one in its certificate and the one that the managers have for it.
     pub role: Role,
@@ -61,7 +58,6 @@ pub struct Joining {
     pub role: Role,
     /// PKCS #10 in PEM, not validated yet.
     pub csr: String,
-    /// The properties of the host.
     pub host: Host,
     /// Its source address.
     pub from: SocketAddr,
@@ -74,12 +70,10 @@ pub struct Joining {
 pub trait Managers: Send + Sync + 'static {
     /// A request to the state machine.
     type Request: DeserializeOwned + Send + 'static;
-    /// The reply to a request.
     type Reply: Serialize + Send + 'static;
     /// A change sent to watchers.
     type Change: Serialize + Send + 'static;
 
-    /// The privilege that a request needs.
     fn privilege(request: &Self::Request) -> Privilege;
 
     /// The status of a node according to this manager; no other manager is asked.

@@ -85,7 +85,6 @@ impl<M: Managers> Service<M> {
         }
     }
 
-    /// The counters of this service.
     pub fn counters(&self) -> Arc<Counters> {
         Arc::clone(&self.counters)
     }

@@ -5,30 +5,21 @@ use super::RaftCall;
 /// A path of the managers' port.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Path {
-    /// Joins the swarm.
     Join,
-    /// Gets a new certificate.
     Renew,
-    /// Asks whether the node's log can be deleted.
     Release,
-    /// Reports a new host name or new addresses.
     Relocate,
     /// Watches the state; the only one with the method `GET`.
     Watch,
-    /// Sends a request to the state machine.
     Request,
-    /// Fetches a sealed backup.
     Backup,
     /// Returns a sealed backup to a manager that is being restored.
     ReturnBackup,
-    /// Asks a manager how it is.
     Health,
-    /// A consensus message.
     Raft(RaftCall),
 }
 
 impl Path {
-    /// Every path.
     pub const ALL: [Self; 12] = [
         Self::Join,
         Self::Renew,

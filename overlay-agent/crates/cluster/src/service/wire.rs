@@ -15,16 +15,13 @@ use crate::{
     state::Autolock,
 };
 
-/// A host requests to join.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct JoinRequest {
     /// The same for every attempt of one join: repeated requests create only one node.
     pub id: RequestId,
-    /// The join token.
     pub token: TypedToken,
     /// The certificate request, PKCS #10 in PEM.
     pub csr: String,
-    /// The properties of the host.
     pub host: Host,
     /// The newest [`COMMANDS`](super::COMMANDS) that it understands. Hosts of 0.1.0 do not say.
     #[serde(default)]
@@ -34,7 +31,6 @@ pub struct JoinRequest {
 /// The properties of a host, as reported by itself.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
 pub struct Host {
-    /// Its name.
     pub hostname: String,
     /// Source address of its encapsulated packets.
     pub data_path: IpAddr,
@@ -42,7 +38,6 @@ pub struct Host {
     pub gossip: SocketAddr,
     /// The address where it answers if it is a manager.
     pub control: SocketAddr,
-    /// Its availability.
     #[serde(default)]
     pub availability: Availability,
     /// Whether the host does not have `data_path` itself, but expects address translation to put it in the place of its
@@ -54,13 +49,11 @@ pub struct Host {
 /// The response to a host that has joined.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Joined {
-    /// Its identifier.
     pub node: NodeId,
     /// Its certificate, PEM.
     pub certificate: String,
     /// The roots to trust.
     pub bundle: TrustBundle,
-    /// The managers' addresses.
     pub managers: Vec<SocketAddr>,
     /// The address from which the host has asked, as the manager sees it. Older managers do not tell.
     #[serde(default)]
@@ -70,7 +63,6 @@ pub struct Joined {
     pub autolock: Option<Autolock>,
 }
 
-/// A node requests a new certificate.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct RenewRequest {
     /// PKCS #10 in PEM.
@@ -131,7 +123,6 @@ pub struct Health {
 pub struct Numbered<R> {
     /// The same for every attempt.
     pub id: RequestId,
-    /// The request itself.
     pub request: R,
 }
 
@@ -140,7 +131,6 @@ pub struct Numbered<R> {
 pub struct Indexed<C> {
     /// Position in the managers' log after this change; a watcher continues from here.
     pub index: u64,
-    /// The change itself.
     pub change: C,
 }
 
@@ -148,7 +138,6 @@ pub struct Indexed<C> {
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Line<C> {
-    /// Something changed.
     Change(Indexed<C>),
     /// There is no change; the manager is still connected.
     Heartbeat,
@@ -160,7 +149,6 @@ pub(crate) enum Line<C> {
 pub struct TypedToken(Zeroizing<String>);
 
 impl TypedToken {
-    /// Parses the token.
     pub fn parse(&self) -> Result<JoinToken, TokenError> {
         self.0.parse()
     }

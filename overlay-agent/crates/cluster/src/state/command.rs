@@ -14,7 +14,6 @@ use super::{CreateService, Family, Pool, Secret, ServiceEdit, Times};
 /// An entry of the log. A new format gets a new variant; old variants stay because they are on disks.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
 pub enum Command {
-    /// The first format.
     V1(Request),
 }
 
@@ -25,7 +24,6 @@ pub struct Request {
     pub id: u128,
     /// When it was requested, seconds since 1970.
     pub at: u64,
-    /// The requested change.
     pub change: Change,
     /// Free addresses that the leader prefers for new virtual addresses, by network: the ones that would be next were in
     /// use until recently. Managers of releases without this field ignore it, so the leader leaves it empty while there
@@ -65,32 +63,23 @@ pub enum Change {
     Join(Box<Join>),
     /// A node leaves by its own request. It stays in the list until it is removed.
     Leave {
-        /// The node that leaves.
         node: NodeId,
         /// Leave even if the managers lose their majority.
         force: bool,
         /// Nodes that do not answer.
         down: BTreeSet<NodeId>,
     },
-    /// A node becomes a manager or a worker.
     SetRole {
-        /// The node.
         node: NodeId,
-        /// Its new role.
         role: Role,
         /// Nodes that do not answer.
         down: BTreeSet<NodeId>,
     },
-    /// Sets the availability of a node.
     SetAvailability {
-        /// The node.
         node: NodeId,
-        /// Its new availability.
         availability: Availability,
     },
-    /// Adds and removes labels of a node.
     SetLabels {
-        /// The node.
         node: NodeId,
         /// New labels, or new values of existing ones.
         add: BTreeMap<String, String>,
@@ -99,7 +88,6 @@ pub enum Change {
     },
     /// Removes a node. The gossip key changes at once.
     RemoveNode {
-        /// The node.
         node: NodeId,
         /// Remove it even if it answers.
         force: bool,
@@ -112,19 +100,16 @@ pub enum Change {
     RotateToken {
         /// The role that it grants.
         role: Role,
-        /// The new token's secret.
         secret: Secret<String>,
     },
     /// Another authority signs certificates from now on; both are trusted.
     StartAuthorityRotation {
-        /// The new authority.
         next: Authority,
         /// Certificates that are trusted during the rotation, PEM.
         bundle: String,
     },
     /// A node has received a certificate.
     ReportCertificate {
-        /// The node.
         node: NodeId,
         /// The authority that signed it, by [`Authority::name`].
         authority: String,
@@ -144,40 +129,29 @@ pub enum Change {
         /// The oldest generation that is still accepted.
         oldest: u32,
     },
-    /// Creates a network.
     CreateNetwork(Box<CreateNetwork>),
-    /// Removes a network.
     RemoveNetwork {
-        /// The network.
         network: NetworkId,
         /// Number of its known endpoints.
         endpoints: u64,
     },
     /// A node needs more addresses in a network.
     LeaseBlocks {
-        /// The node.
         node: NodeId,
-        /// The network.
         network: NetworkId,
         /// One block for each family; all are leased or none.
         families: BTreeSet<Family>,
     },
     /// A node needs a specific address.
     LeaseAddress {
-        /// The node.
         node: NodeId,
-        /// The network.
         network: NetworkId,
-        /// The address.
         address: IpAddr,
     },
     /// A node returns addresses: leases, or parts of them.
     GiveBack {
-        /// The node.
         node: NodeId,
-        /// The network.
         network: NetworkId,
-        /// Leases or parts of leases.
         blocks: BTreeSet<IpNet>,
     },
     /// Frees the addresses of nodes that left or were removed long enough ago.
@@ -187,18 +161,12 @@ pub enum Change {
     },
     /// Sets intervals and lifetimes; those left out stay as they are.
     SetTimes(Times),
-    /// Creates a service.
     CreateService(Box<CreateService>),
-    /// Changes a service.
     UpdateService {
-        /// The service.
         service: ServiceId,
-        /// The changes.
         edit: Box<ServiceEdit>,
     },
-    /// Removes a service.
     RemoveService {
-        /// The service.
         service: ServiceId,
     },
     /// Limits the networks that a worker may create.
@@ -216,7 +184,6 @@ pub enum Change {
 /// The initial settings of a cluster.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
 pub struct Init {
-    /// The cluster's identifier.
     pub cluster: ClusterId,
     /// Pools for networks without `--subnet`; a family without a pool gets its default.
     pub pools: Vec<Pool>,
@@ -250,12 +217,9 @@ pub struct Authority {
     pub material: Secret<String>,
 }
 
-/// A node that joins.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
 pub struct Join {
-    /// Its identifier.
     pub node: NodeId,
-    /// The host's name.
     pub hostname: String,
     /// The role that its token grants.
     pub role: Role,
@@ -281,7 +245,6 @@ pub struct Join {
 pub struct CreateNetwork {
     /// 128 random bits as an identifier.
     pub id: NetworkId,
-    /// Its name.
     pub name: String,
     /// `--subnet`; a requested family without a subnet gets one from the default pools.
     pub subnets: Vec<IpNet>,
@@ -293,14 +256,11 @@ pub struct CreateNetwork {
     pub kept: Vec<IpAddr>,
     /// Address families that it has even without `--subnet`: IPv4, and IPv6 with `--ipv6`.
     pub families: BTreeSet<Family>,
-    /// `--internal`.
     pub internal: bool,
-    /// `--attachable`.
     pub attachable: bool,
     /// `--ingress`: carries traffic from published ports between the nodes.
     #[serde(default)]
     pub ingress: bool,
-    /// `--label`.
     pub labels: BTreeMap<String, String>,
     /// `--opt`; unknown ones are kept.
     pub options: BTreeMap<String, String>,

@@ -46,7 +46,6 @@ pub(super) fn define(
     })
 }
 
-/// Checks the requested subnets.
 fn check_given(spec: &CreateNetwork, cluster: &Cluster) -> Result<(), Refusal> {
     for (position, net) in spec.subnets.iter().copied().enumerate() {
         if net != net.trunc() {

@@ -5,17 +5,13 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 use serde::{Deserialize, Serialize};
 
-/// An address family.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Ord, PartialOrd, Hash, Serialize, Deserialize)]
 pub enum Family {
-    /// 32 bits.
     Ipv4,
-    /// 128 bits.
     Ipv6,
 }
 
 impl Family {
-    /// The family of a subnet.
     pub fn of(net: IpNet) -> Self {
         match net {
             IpNet::V4(_) => Self::Ipv4,
@@ -23,7 +19,6 @@ impl Family {
         }
     }
 
-    /// The family of an address.
     pub fn of_address(address: IpAddr) -> Self {
         match address {
             IpAddr::V4(_) => Self::Ipv4,
@@ -31,7 +26,6 @@ impl Family {
         }
     }
 
-    /// Its name.
     pub fn name(self) -> &'static str {
         match self {
             Self::Ipv4 => "IPv4",
@@ -80,7 +74,6 @@ pub(super) fn single(address: IpAddr) -> IpNet {
     IpNet::from(address)
 }
 
-/// Whether a subnet is a single address.
 pub(super) fn is_single(net: IpNet) -> bool {
     net.prefix_len() == net.max_prefix_len()
 }

@@ -34,7 +34,6 @@ pub(super) struct History {
 }
 
 impl History {
-    /// Position of the latest change.
     pub(super) fn last(&self) -> u64 {
         self.last
     }

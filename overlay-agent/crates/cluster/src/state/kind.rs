@@ -5,18 +5,13 @@ use super::Refusal;
 /// The kind of a refusal; decides the status of the API's response.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum RefusalKind {
-    /// The request is invalid.
     BadRequest,
-    /// The client is not allowed to do this.
     Forbidden,
-    /// The request names something that does not exist.
     NotFound,
-    /// The request conflicts with the current state.
     Conflict,
 }
 
 impl Refusal {
-    /// The kind of this refusal.
     pub fn kind(&self) -> RefusalKind {
         use RefusalKind::{BadRequest, Conflict, Forbidden, NotFound};
         match self {

@@ -16,18 +16,14 @@ pub struct Schedule {
 /// A change to propose.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Maintenance {
-    /// [`Change::RotateKeys`](super::Change::RotateKeys).
     RotateKeys,
-    /// [`Change::RetireKeys`](super::Change::RetireKeys).
     RetireKeys {
         /// The oldest generation that is still accepted.
         oldest: u32,
     },
-    /// [`Change::FinishAuthorityRotation`](super::Change::FinishAuthorityRotation).
     FinishAuthorityRotation,
     /// Create the ingress network, in a cluster that was created before that network existed.
     CreateIngress,
-    /// [`Change::Reap`](super::Change::Reap).
     Reap {
         /// Minimum age, seconds.
         after: u64,

@@ -48,7 +48,6 @@ impl Cluster {
         records.map(|record| &record.member)
     }
 
-    /// The same, mutable.
     pub(super) fn record_mut(&mut self, node: NodeId) -> Result<&mut NodeRecord, Refusal> {
         let record = self.members.get_mut(&node);
         record
@@ -185,7 +184,6 @@ impl Cluster {
         Ok(())
     }
 
-    /// One manager continues alone.
     pub(super) fn force_new(&mut self, entry: &mut Entry, node: NodeId) -> Result<(), Refusal> {
         self.present(node)?;
         for record in self.members.values_mut() {

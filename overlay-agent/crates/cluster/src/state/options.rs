@@ -40,7 +40,6 @@ pub(super) fn vni(options: &Typed) -> Result<Option<Vni>, Refusal> {
     read(options, VNI, parse_vni)
 }
 
-/// Whether the network is encrypted.
 pub fn encrypted(options: &BTreeMap<String, String>) -> Result<bool, Refusal> {
     Ok(read(options, ENCRYPTED, is_on)?.unwrap_or(false))
 }

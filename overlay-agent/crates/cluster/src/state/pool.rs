@@ -17,7 +17,6 @@ use super::{
 /// An address range that is divided into subnets of one size.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize, Deserialize)]
 pub struct Pool {
-    /// The range.
     pub net: IpNet,
     /// Prefix length of each subnet.
     pub mask_length: u8,

@@ -8,20 +8,15 @@ use serde::{Deserialize, Serialize};
 pub enum Reply {
     /// The change was made; there is no further result.
     Done,
-    /// The new network.
     Network {
-        /// Its identifier.
         id: NetworkId,
-        /// Its VNI.
         vni: Vni,
     },
     /// The new leases of the node, one for each requested family or address.
     Leases(Vec<Lease>),
     /// Number of leases that were freed.
     Reaped(u64),
-    /// The new service.
     Service {
-        /// Its identifier.
         id: ServiceId,
     },
 }

@@ -31,7 +31,6 @@ pub struct Autolock {
 }
 
 impl State {
-    /// The setting of autolock.
     pub fn autolock(&self) -> Autolock {
         let cluster = self.cluster.as_ref();
         cluster.map_or_else(Autolock::default, |it| it.settings.autolock.clone())

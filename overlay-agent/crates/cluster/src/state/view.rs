@@ -16,17 +16,13 @@ use super::{Cluster, State, history::Touch};
 pub enum ViewChange {
     /// A node was added or changed.
     Member(Box<Member>),
-    /// A node was removed.
     MemberGone(NodeId),
     /// A network was added or changed.
     Network(Box<ClusterNetwork>),
-    /// A network was removed.
     NetworkGone(Vni),
     /// A block was leased, or moved to another node.
     Lease(Lease),
-    /// A block is no longer leased.
     LeaseGone(Vni, IpNet),
-    /// The gossip keys.
     Keys(KeyRing),
     /// The UDP port of VXLAN.
     DataPathPort(u16),
@@ -34,7 +30,6 @@ pub enum ViewChange {
     Roots(Box<Roots>),
     /// A service was added or changed.
     Service(Box<ClusterService>),
-    /// A service was removed.
     ServiceGone(ServiceId),
 }
 
@@ -54,7 +49,6 @@ pub struct ViewDelta {
 pub enum ViewUpdate {
     /// The whole view, for a watcher that has none or one that is too old.
     Whole(Box<ClusterView>),
-    /// What changed.
     Changes(ViewDelta),
 }
 
@@ -71,7 +65,6 @@ pub struct ViewGap {
 }
 
 impl ViewUpdate {
-    /// Updates a view.
     pub fn apply_to(self, view: &mut ClusterView) -> Result<(), ViewGap> {
         match self {
             Self::Whole(whole) => {

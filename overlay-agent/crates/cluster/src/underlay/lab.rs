@@ -24,7 +24,6 @@ const WINDOW: usize = 4 << 20;
 /// Interval between checks whether a broken path works again.
 const CHECK_INTERVAL: Duration = Duration::from_millis(200);
 
-/// The network.
 #[derive(Clone, Default)]
 pub(crate) struct Lab {
     inner: Arc<Mutex<Inner>>,

@@ -22,7 +22,6 @@ pub trait Stream: AsyncRead + AsyncWrite + Send + Unpin + 'static {
 /// A connection over any kind of network.
 pub type BoxStream = Box<dyn Stream>;
 
-/// A listening port.
 pub trait Listener: Send + 'static {
     /// The next connection and its source address. Nothing is lost if the future is dropped.
     fn accept(&mut self) -> BoxFuture<'_, io::Result<(BoxStream, SocketAddr)>>;
@@ -30,10 +29,8 @@ pub trait Listener: Send + 'static {
 
 /// Opens and accepts connections.
 pub trait Underlay: fmt::Debug + Send + Sync + 'static {
-    /// Connects to a port of another host.
     fn connect(&self, to: SocketAddr) -> BoxFuture<'static, io::Result<BoxStream>>;
 
-    /// Listens on a port of this host.
     fn listen(&self, at: SocketAddr) -> BoxFuture<'static, io::Result<Box<dyn Listener>>>;
 }
 

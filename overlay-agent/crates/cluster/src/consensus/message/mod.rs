@@ -30,7 +30,6 @@ pub(super) type BallotResponse = VoteResponse<RaftId>;
 pub(super) type SnapshotRequest = InstallSnapshotRequest<TypeConfig>;
 pub(super) type SnapshotResponse = Result<InstallSnapshotResponse<RaftId>, InstallSnapshotError>;
 
-/// Encodes a message.
 pub(super) fn encode<T: Written>(epoch: u64, message: &T) -> Result<Vec<u8>, postcard::Error> {
     let mut bytes = vec![VERSION];
     bytes.extend(epoch.to_le_bytes());

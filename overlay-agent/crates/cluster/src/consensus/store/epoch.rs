@@ -18,7 +18,6 @@ pub(crate) struct Epoch {
 }
 
 impl Epoch {
-    /// Loads the epoch from a store.
     pub(crate) fn load(store: Arc<Store>) -> Result<Self, StoreError> {
         let known = store.read(|transaction| {
             let table = transaction.open_table(META)?;
@@ -33,7 +32,6 @@ impl Epoch {
         })
     }
 
-    /// The epoch, if it is known.
     pub(crate) fn get(&self) -> Option<u64> {
         match self.known.load(Ordering::Relaxed) {
             0 => None,

@@ -21,13 +21,10 @@ use super::super::types::{
 
 /// A value that can be encoded.
 pub(in super::super) trait Written: Sized {
-    /// Its encoded form.
     type Form: Serialize + DeserializeOwned;
 
-    /// Converts it to that form.
     fn form(&self) -> Self::Form;
 
-    /// Converts it back.
     fn from_form(form: Self::Form) -> Self;
 }
 
@@ -187,14 +184,12 @@ impl Written for Membership {
     }
 }
 
-/// An entry of the log.
 #[derive(Serialize, Deserialize)]
 pub(in super::super) struct EntryForm {
     id: LogIdForm,
     payload: PayloadForm,
 }
 
-/// The content of an entry.
 #[derive(Serialize, Deserialize)]
 enum PayloadForm {
     Blank,
@@ -232,7 +227,6 @@ impl Written for Entry {
     }
 }
 
-/// The metadata of a snapshot.
 #[derive(Serialize, Deserialize)]
 pub(in super::super) struct SnapshotMetaForm {
     last: Option<LogIdForm>,

@@ -26,7 +26,6 @@ use crate::lock::Vault;
 /// Maximum number of bytes of entries read at once; a single entry may be longer.
 const BATCH: usize = 1 << 20;
 
-/// The log of a store.
 #[derive(Clone)]
 pub(crate) struct LogStore {
     store: Arc<Store>,

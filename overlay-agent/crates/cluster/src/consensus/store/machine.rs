@@ -63,7 +63,6 @@ impl<S: StateMachine> Machine<S> {
         })
     }
 
-    /// Reads the state.
     pub(crate) fn with<R>(&self, look: impl FnOnce(&S) -> R) -> R {
         look(
             &self

@@ -10,7 +10,6 @@ use super::{
 };
 use crate::{lock::Vault, writes};
 
-/// The name of the file.
 pub(crate) const FILE: &str = "managers.redb";
 
 /// A storage for one database.

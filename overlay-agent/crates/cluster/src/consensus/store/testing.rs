@@ -50,14 +50,12 @@ impl Disk {
         disk
     }
 
-    /// A disk with these bytes.
     pub(super) fn with_bytes(bytes: Vec<u8>) -> Self {
         let disk = Self::default();
         disk.lock().bytes = bytes;
         disk
     }
 
-    /// The current contents.
     pub(super) fn bytes(&self) -> Vec<u8> {
         self.lock().bytes.clone()
     }

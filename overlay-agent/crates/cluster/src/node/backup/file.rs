@@ -28,58 +28,38 @@ const CHECKSUM: usize = 2 * 32 + 1;
 /// Why a file cannot be used as a backup.
 #[derive(Debug, thiserror::Error)]
 pub enum BackupError {
-    /// It is not a backup.
     #[error("not a swarm backup; specify a file created by `overlay swarm backup`")]
     Foreign,
-    /// A later release wrote it.
     #[error(
         "the backup has format {found}, but this version supports formats up to {FORMAT}; use the version that wrote \
          it{}, or a newer one", by(.version)
     )]
     Newer {
-        /// Its format.
         found: u32,
         /// The release, if the file contains it.
         version: String,
     },
-    /// Its end is missing.
     #[error("the backup is truncated at byte {bytes}; copy it again, or use another backup")]
-    CutShort {
-        /// Its length.
-        bytes: usize,
-    },
-    /// Its contents have changed.
+    CutShort { bytes: usize },
     #[error("the backup is damaged: {what}; copy it again, or use another backup")]
-    Damaged {
-        /// What is wrong.
-        what: String,
-    },
+    Damaged { what: String },
     /// Only sealed backups were given, and they need one that is not sealed.
     #[error(
         "a worker's sealed backup cannot be restored on its own; also specify a backup created on a manager with \
          `overlay swarm backup`"
     )]
     SealedAlone,
-    /// The key for the sealed backup is missing.
     #[error(
         "this backup cannot decrypt the sealed backup: the root CA was rotated in between, or they are from \
          different swarms; use a more recent backup"
     )]
     OtherKey,
-    /// The files are from different swarms.
     #[error(
         "the backups are from different swarms ({one} and {other}); specify backups of one swarm only"
     )]
-    TwoSwarms {
-        /// One of them.
-        one: ClusterId,
-        /// Another.
-        other: ClusterId,
-    },
-    /// The backup could not be encoded.
+    TwoSwarms { one: ClusterId, other: ClusterId },
     #[error("BUG: could not serialise the swarm's state")]
     Unwritable(#[source] serde_json::Error),
-    /// The backup could not be sealed.
     #[error("BUG: could not seal the backup")]
     Unsealable,
 }
@@ -108,7 +88,6 @@ struct Origin {
 }
 
 impl Backup {
-    /// The bytes of the file.
     pub fn to_bytes(&self) -> Result<Zeroizing<Vec<u8>>, BackupError> {
         let state = serde_json::to_vec(&self.state).map_err(BackupError::Unwritable)?;
         let state = Zeroizing::new(state);
@@ -131,7 +110,6 @@ impl Backup {
         Ok(file)
     }
 
-    /// Reads the backup from a file.
     pub fn from_bytes(file: &[u8]) -> Result<Self, BackupError> {
         if sealed::is_sealed(file) {
             return Err(BackupError::SealedAlone);

@@ -28,7 +28,6 @@ use crate::state::{NodeRecord, State};
 /// The origin of a backup. Later releases may add fields; fields that they omit have a default.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
 pub struct About {
-    /// The swarm.
     pub swarm: ClusterId,
     /// Position of its state in the managers' log.
     pub index: u64,
@@ -53,7 +52,6 @@ pub struct About {
 /// The saved state of a swarm. It contains the key of the certificate authority, and the join tokens.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Backup {
-    /// Its origin.
     pub about: About,
     pub(crate) state: State,
 }

@@ -43,7 +43,6 @@ pub struct Sealed {
     secret: Vec<u8>,
 }
 
-/// Whether a file is a sealed backup.
 pub fn is_sealed(file: &[u8]) -> bool {
     file.starts_with(NAME)
 }
@@ -99,12 +98,10 @@ impl Sealed {
         self.head.index
     }
 
-    /// The bytes of the file.
     pub fn to_bytes(&self) -> Vec<u8> {
         [&self.before[..], &self.secret].concat()
     }
 
-    /// Reads the sealed backup from a file.
     pub fn from_bytes(file: &[u8]) -> Result<Self, BackupError> {
         let cut = || BackupError::CutShort { bytes: file.len() };
         let Some(rest) = file.strip_prefix(FIRST_LINE) else {

@@ -99,7 +99,6 @@ pub struct Survivors {
 /// What the workers have sent.
 #[derive(Clone, Debug)]
 pub struct Heard {
-    /// The newest state.
     pub newest: Backup,
     /// The worker that sent it; `None`: it is the given backup.
     pub keeper: Option<NodeId>,

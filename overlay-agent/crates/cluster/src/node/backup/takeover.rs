@@ -19,7 +19,6 @@ use crate::{
 pub struct Successor {
     /// Its identifier: a new one, or its own if it already is a node of the swarm.
     pub node: NodeId,
-    /// Its properties.
     pub host: Host,
     /// The address where it listens as a manager.
     pub listen: SocketAddr,
@@ -30,28 +29,20 @@ pub struct Successor {
 /// Why a host could not take over.
 #[derive(Debug, thiserror::Error)]
 pub enum TakeoverError {
-    /// The host cannot be a node of this swarm.
     #[error(transparent)]
     Refused(#[from] Refusal),
-    /// A key could not be made.
     #[error("could not generate the node's key")]
     Key(#[from] KeyError),
-    /// The authority in the backup is unusable.
     #[error("could not use the swarm's certificate authority")]
     Trust(#[from] TrustError),
-    /// The new certificate is unusable.
     #[error("could not use the node's certificate")]
     Credentials(#[from] CredentialsError),
-    /// The certificate's file could not be written.
     #[error(transparent)]
     Files(#[from] FileError),
-    /// The managers' log could not be written.
     #[error("could not access the Raft log")]
     Store(#[from] StoreError),
-    /// Another file could not be written.
     #[error(transparent)]
     Disk(#[from] DiskError),
-    /// The backup contains no swarm.
     #[error("the saved state contains no swarm")]
     Empty,
 }
@@ -59,7 +50,6 @@ pub enum TakeoverError {
 /// Information for the user who restores the swarm.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct RestoreSummary {
-    /// The swarm.
     pub swarm: ClusterId,
     /// Time of its state, seconds since 1970. Later changes are lost.
     pub made: u64,
@@ -72,9 +62,7 @@ pub struct RestoreSummary {
 /// The complete data of the new manager, not written yet.
 #[derive(Debug)]
 pub struct Takeover {
-    /// Its identity.
     pub local: LocalNode,
-    /// Its credentials.
     pub credentials: Credentials,
     /// Information that the backup does not contain.
     pub summary: RestoreSummary,

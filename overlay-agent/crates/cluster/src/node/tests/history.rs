@@ -19,7 +19,6 @@ use tokio::time::{sleep, timeout};
 
 use super::world::World;
 
-/// Number of hosts.
 const HOSTS: u64 = 5;
 
 /// Default number of histories: ten seconds of them.
@@ -30,7 +29,6 @@ const FEW: u64 = 60;
 enum Step {
     Promote(u64),
     Demote(u64),
-    /// A host joins the swarm.
     Join(u64, Role),
     /// A host loses its data, and is removed by the others.
     Lose(u64),

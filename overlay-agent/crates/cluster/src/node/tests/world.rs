@@ -50,7 +50,6 @@ pub(super) struct World {
     addresses: u8,
 }
 
-/// One host.
 pub(super) struct Machine {
     pub(super) address: IpAddr,
     directory: tempfile::TempDir,
@@ -83,12 +82,10 @@ impl World {
         Clock::new(move || NOW + started.elapsed().as_secs() + skipped.load(Ordering::Relaxed))
     }
 
-    /// Skips days.
     pub(super) fn skip(&self, days: u64) {
         self.skipped.fetch_add(days * 86_400, Ordering::Relaxed);
     }
 
-    /// Adds a host.
     pub(super) fn host(&mut self, number: u64) {
         let address = self.free_address(number);
         let directory = tempfile::tempdir_in(MEMORY).unwrap();
@@ -190,7 +187,6 @@ impl World {
         Ok(())
     }
 
-    /// Creates a swarm.
     pub(super) async fn init(&mut self, number: u64) {
         self.try_init(number).await.unwrap();
     }
@@ -379,7 +375,6 @@ impl World {
         running.map(|running| running.node.clone())
     }
 
-    /// The running managers.
     pub(super) fn managers(&self) -> Vec<(u64, Node)> {
         let all = self.hosts.keys();
         let nodes = all.filter_map(|number| Some((*number, self.node(*number)?)));
@@ -526,7 +521,6 @@ impl World {
         agreed.ok_or_else(|| "nobody runs".to_owned())
     }
 
-    /// Stops all hosts.
     pub(super) async fn end(mut self) {
         for number in self.hosts.keys().copied().collect::<Vec<_>>() {
             self.stop(number).await;

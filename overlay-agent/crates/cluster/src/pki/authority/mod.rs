@@ -56,10 +56,8 @@ pub struct Rotation {
 /// Why a certificate could not be issued, or an authority not created.
 #[derive(Debug, thiserror::Error)]
 pub enum IssueError {
-    /// A key is missing or unusable.
     #[error("could not use the CA key")]
     Key(#[from] KeyError),
-    /// The certificate request is invalid.
     #[error(
         "invalid certificate request: expected PEM-encoded PKCS #10 of at most {LONGEST_REQUEST} bytes"
     )]
@@ -67,13 +65,10 @@ pub enum IssueError {
     /// The request is not signed with its own key.
     #[error("could not verify the certificate request")]
     Request(#[source] rcgen::Error),
-    /// The request is for another kind of key.
     #[error("unsupported key type in the certificate request: expected EC P-256")]
     OtherKey,
-    /// The library could not sign.
     #[error("could not sign a certificate")]
     Sign(#[source] rcgen::Error),
-    /// A stored authority is invalid.
     #[error(
         "invalid certificate authority: expected a swarm's PEM-encoded root certificate and its key"
     )]
@@ -94,7 +89,6 @@ impl Authority {
         })
     }
 
-    /// The cluster of this authority.
     pub fn cluster(&self) -> ClusterId {
         self.cluster
     }

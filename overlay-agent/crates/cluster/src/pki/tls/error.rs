@@ -7,19 +7,14 @@ use rustls::{CertificateError, OtherError};
 
 use crate::pki::{BundleError, ClockError, IdentityError, KeyError, RootDigest};
 
-/// TLS could not be set up.
 #[derive(Debug, thiserror::Error)]
 pub enum TlsError {
-    /// Our key is invalid.
     #[error("invalid node key")]
     Key(#[from] KeyError),
-    /// Our roots are invalid.
     #[error("invalid trust bundle")]
     Bundle(#[from] BundleError),
-    /// The library returned an error.
     #[error("invalid TLS configuration")]
     Library(#[from] rustls::Error),
-    /// The library refused the roots.
     #[error("could not use the trust bundle to verify nodes")]
     Roots(#[from] rustls::server::VerifierBuilderError),
 }
@@ -27,43 +22,28 @@ pub enum TlsError {
 /// The server is not an accepted manager. Nothing was sent to it.
 #[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
 pub enum PeerError {
-    /// Its root does not match the token.
     #[error(
         "the join token belongs to a different swarm, or the CA has been rotated: the token expects root CA \
          {wanted}, but {}; check the address, or run `overlay swarm join-token` on a manager to get the current token", presented(.last.as_ref())
     )]
     OtherRoot {
-        /// The root in the token.
         wanted: RootDigest,
         /// The last certificate that the server presented.
         last: Option<RootDigest>,
     },
-    /// Its certificate is from an unknown authority.
     #[error(
         "its certificate is signed by an unknown authority: it belongs to a different swarm, or one of the two nodes \
          missed a CA rotation and must join again"
     )]
     Untrusted,
-    /// Its certificate is not valid now.
     #[error(transparent)]
     Clock(#[from] ClockError),
-    /// Its certificate does not identify a node.
     #[error(transparent)]
     Identity(#[from] IdentityError),
-    /// It is a worker.
     #[error("node {node} is a worker, not a manager")]
-    NotAManager {
-        /// Its identifier.
-        node: NodeId,
-    },
-    /// It belongs to another cluster.
+    NotAManager { node: NodeId },
     #[error("it belongs to swarm {found}, but this node belongs to swarm {own}")]
-    OtherCluster {
-        /// Its cluster.
-        found: ClusterId,
-        /// Ours.
-        own: ClusterId,
-    },
+    OtherCluster { found: ClusterId, own: ClusterId },
 }
 
 /// Why the server was rejected, if that is the cause of the error.

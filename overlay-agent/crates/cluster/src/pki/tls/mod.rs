@@ -46,7 +46,6 @@ impl Tls {
         })
     }
 
-    /// The credentials of this node.
     pub fn credentials(&self) -> &Credentials {
         &self.credentials
     }
@@ -56,12 +55,10 @@ impl Tls {
         &self.clock
     }
 
-    /// The configuration for servers.
     pub fn server(&self) -> &Arc<ServerConfig> {
         &self.server
     }
 
-    /// The configuration for clients.
     pub fn client(&self) -> &Arc<ClientConfig> {
         &self.client
     }

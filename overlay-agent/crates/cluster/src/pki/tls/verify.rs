@@ -20,7 +20,6 @@ pub(super) struct Presented<'a> {
     pub(super) leaf: &'a CertificateDer<'a>,
     /// The certificates of its authorities.
     pub(super) rest: &'a [CertificateDer<'a>],
-    /// When it does so.
     pub(super) now: UnixTime,
     /// For the signatures of its certificates.
     pub(super) algorithms: WebPkiSupportedAlgorithms,

@@ -10,12 +10,10 @@ use serde::{Deserialize, Serialize};
 pub(super) struct FreeSpace {
     /// By binary logarithm of the size, then by first address.
     blocks: BTreeSet<(u8, u128)>,
-    /// Total number of addresses.
     count: u128,
 }
 
 impl FreeSpace {
-    /// How many addresses are free.
     pub(super) fn count(&self) -> u128 {
         self.count
     }
@@ -56,7 +54,6 @@ impl FreeSpace {
             .flat_map(|(exponent, start)| (0..1_u128 << exponent).map(move |offset| start + offset))
     }
 
-    /// Whether an address is free.
     pub(super) fn has(&self, address: u128) -> bool {
         let mut exponents = 0..128;
         exponents.any(|exponent| {

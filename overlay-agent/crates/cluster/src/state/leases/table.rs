@@ -51,7 +51,6 @@ struct Space {
     free: FreeSpace,
 }
 
-/// All leases of a network.
 #[derive(Clone, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
 pub(in super::super) struct LeaseTable {
     spaces: BTreeMap<Family, Space>,
@@ -121,12 +120,10 @@ impl LeaseTable {
         here.find(|holding| holding.block == block)
     }
 
-    /// The leases of a node.
     pub(in super::super) fn of(&self, node: NodeId) -> impl Iterator<Item = IpNet> + '_ {
         self.by_node.get(&node).into_iter().flatten().copied()
     }
 
-    /// Number of free addresses of a family.
     #[cfg(test)]
     pub(in super::super) fn free_count(&self, family: Family) -> u128 {
         self.spaces

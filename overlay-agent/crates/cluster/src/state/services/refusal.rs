@@ -8,162 +8,82 @@ use super::super::RefusalKind;
 /// The reason why a request about a service was refused, with Docker's error message if it has one.
 #[derive(Clone, Debug, Eq, PartialEq, thiserror::Error, Serialize, Deserialize)]
 pub enum ServiceRefusal {
-    /// The service does not exist.
     #[error("service {service} not found")]
-    NotFound {
-        /// The given name or identifier.
-        service: String,
-    },
-    /// Several services match the given part of an identifier.
+    NotFound { service: String },
     #[error("service {service} is ambiguous ({count} matches found)")]
-    Ambiguous {
-        /// The given part of an identifier.
-        service: String,
-        /// Number of matches.
-        count: usize,
-    },
-    /// An invalid service name.
+    Ambiguous { service: String, count: usize },
     #[error("invalid service name `{name}`: {problem}")]
-    Name {
-        /// The given name.
-        name: String,
-        /// What is wrong.
-        problem: String,
-    },
-    /// Another service has this name.
+    Name { name: String, problem: String },
     #[error("name conflicts with an existing object: service {name} already exists")]
-    Exists {
-        /// The given name.
-        name: String,
-    },
-    /// Another service has this identifier.
+    Exists { name: String },
     #[error("service ID {id} is in use by service {other}")]
     IdTaken {
-        /// The given identifier.
         id: ServiceId,
         /// The other service's name.
         other: String,
     },
-    /// The label does not exist.
     #[error("label `{label}` not found on service {service}")]
-    NoLabel {
-        /// The service.
-        service: String,
-        /// The given label.
-        label: String,
-    },
-    /// An option has an invalid value.
+    NoLabel { service: String, label: String },
     #[error("invalid option {option}={value}: {problem}")]
     Option {
-        /// Its name.
         option: String,
-        /// The given value.
         value: String,
-        /// What is wrong.
         problem: String,
     },
-    /// An invalid health check.
     #[error("health check: {problem}")]
-    HealthCheck {
-        /// What is wrong.
-        problem: String,
-    },
-    /// The ingress network was requested by name.
+    HealthCheck { problem: String },
     #[error(
         "Service cannot be explicitly attached to the ingress network {network:?} which is a swarm \
          internal network"
     )]
-    IngressByHand {
-        /// Its name.
-        network: String,
-    },
-    /// There is no ingress network.
+    IngressByHand { network: String },
     #[error("service needs ingress network, but no ingress network is present")]
     NoIngress,
     /// The service is already on this network, or it was named twice.
     #[error("service is already attached to network {network}")]
-    NetworkTwice {
-        /// Its name.
-        network: String,
-    },
-    /// The service is not on this network.
+    NetworkTwice { network: String },
     #[error("service {service} is not attached to network {network}")]
-    NotOnNetwork {
-        /// The service.
-        service: String,
-        /// The network's name.
-        network: String,
-    },
-    /// The port is 0.
+    NotOnNetwork { service: String, network: String },
     #[error("invalid port: 0")]
     PortZero,
-    /// A range has ports above 65535.
     #[error("invalid port range: must not extend beyond 65535")]
     PortRange,
-    /// Nodes need this port themselves.
     #[error(
         "port {port} cannot be published: ports 61000 to 65535 are reserved for outside access"
     )]
-    PortMasqueraded {
-        /// The given port.
-        port: u16,
-    },
-    /// Two ports of the service conflict.
+    PortMasqueraded { port: u16 },
     #[error("EndpointSpec: duplicate published ports provided: {port}/{protocol}")]
-    PortTwice {
-        /// The published port.
-        port: u16,
-        /// Its protocol.
-        protocol: Protocol,
-    },
-    /// A service without virtual addresses cannot publish ports in ingress mode.
+    PortTwice { port: u16, protocol: Protocol },
     #[error(
         "EndpointSpec: port published with ingress mode can't be used with dnsrr mode: \
          {port}/{protocol}"
     )]
-    PortWithDnsrr {
-        /// The published port.
-        port: u16,
-        /// Its protocol.
-        protocol: Protocol,
-    },
-    /// Another service publishes this port.
+    PortWithDnsrr { port: u16, protocol: Protocol },
     #[error(
         "port '{port}/{protocol}' is already in use by service '{service}' ({id}) as {}",
         as_published(*mode)
     )]
     PortInUse {
-        /// The given port.
         port: u16,
-        /// Its protocol.
         protocol: Protocol,
         /// The other service's name.
         service: String,
-        /// Its identifier.
         id: ServiceId,
         /// How the other service publishes it.
         mode: PublishMode,
     },
-    /// All ports for automatic choice are in use.
     #[error("all published ports from 30000 to 32767 are in use ({protocol})")]
-    NoPortLeft {
-        /// The protocol.
-        protocol: Protocol,
-    },
-    /// The port is not published.
+    NoPortLeft { protocol: Protocol },
     #[error("service {service} does not publish target port {port}/{protocol} in that mode")]
     NotPublished {
-        /// The service.
         service: String,
         /// The tasks' port.
         port: u16,
-        /// Its protocol.
         protocol: Protocol,
     },
 }
 
 impl ServiceRefusal {
-    /// The kind of this refusal.
     pub(in super::super) fn kind(&self) -> RefusalKind {
         use RefusalKind::{BadRequest, Conflict, NotFound};
         match self {

@@ -15,11 +15,9 @@ use serde::{Deserialize, Serialize};
 pub struct CreateService {
     /// 128 random bits as an identifier.
     pub id: ServiceId,
-    /// Its name.
     pub name: String,
     /// `--network`; none: the ingress network.
     pub networks: Vec<NetworkId>,
-    /// `--endpoint-mode`.
     pub mode: EndpointMode,
     /// `--publish`.
     pub ports: Vec<PortSpec>,
@@ -27,7 +25,6 @@ pub struct CreateService {
     pub drain_s: u32,
     /// `--health-…`.
     pub health: Option<HealthCheck>,
-    /// `--label`.
     pub labels: BTreeMap<String, String>,
     /// `--opt`.
     pub options: BTreeMap<String, String>,
@@ -36,7 +33,6 @@ pub struct CreateService {
 /// `service update`; fields that are left out do not change.
 #[derive(Clone, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
 pub struct ServiceEdit {
-    /// `--network-add`.
     pub add_networks: Vec<NetworkId>,
     /// `--network-rm`; a service without one is on the ingress network.
     pub remove_networks: Vec<NetworkId>,
@@ -44,11 +40,8 @@ pub struct ServiceEdit {
     pub add_ports: Vec<PortSpec>,
     /// `--publish-rm`.
     pub remove_ports: Vec<PortPattern>,
-    /// `--label-add`.
     pub add_labels: BTreeMap<String, String>,
-    /// `--label-rm`.
     pub remove_labels: BTreeSet<String>,
-    /// `--endpoint-mode`.
     pub mode: Option<EndpointMode>,
     /// `--health-…`, `--no-healthcheck`.
     pub health: HealthEdit,
@@ -58,15 +51,11 @@ pub struct ServiceEdit {
     pub options: BTreeMap<String, String>,
 }
 
-/// A change of the health check.
 #[derive(Clone, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
 pub enum HealthEdit {
-    /// Do not change it.
     #[default]
     Keep,
-    /// Remove it.
     Remove,
-    /// Replace it by this one.
     Set(HealthCheck),
 }
 
@@ -78,11 +67,8 @@ pub struct PortPattern {
     /// How many target ports follow it.
     #[serde(default)]
     pub following: u16,
-    /// The protocol.
     pub protocol: Protocol,
-    /// The publish mode.
     pub mode: PublishMode,
-    /// The published port, if given.
     pub published: Option<u16>,
     /// The host's address, if given.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -7,7 +7,6 @@ use serde::{Deserialize, Serialize};
 
 use super::ServiceRefusal;
 
-/// All services.
 #[derive(Clone, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
 pub(in super::super) struct Services {
     records: BTreeMap<ServiceId, ClusterService>,
