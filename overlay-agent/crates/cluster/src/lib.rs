@@ -8,7 +8,7 @@ pub mod lock;
 pub mod manager;
 pub mod node;
 pub mod pki;
-pub mod service;
+pub mod server;
 pub mod state;
 pub mod underlay;
 mod writes;

@@ -11,7 +11,7 @@ use super::{
     ClientError,
     connection::{Connection, Exchange, broken},
 };
-use crate::service::{ErrorBody, ErrorKind, ServiceError};
+use crate::server::{ErrorBody, ErrorKind, ServerError};
 
 /// Maximum size of a response. Responses are short, except sealed backups of very large swarms.
 const MAX_SIZE: usize = 256 << 20;
@@ -46,14 +46,14 @@ pub(super) fn refusal(manager: SocketAddr, status: StatusCode, body: &[u8]) -> C
             error,
             help,
             leader,
-        }) => ServiceError {
+        }) => ServerError {
             kind,
             error,
             help,
             leader,
         },
         Err(_not_ours) => {
-            ServiceError::new(kind, format!("the manager responded with status {status}"))
+            ServerError::new(kind, format!("the manager responded with status {status}"))
         }
     };
     ClientError::Refused { manager, source }

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 
 use super::{Client, ClientError};
-use crate::service::{BackupRequest, Path};
+use crate::server::{BackupRequest, Path};
 
 impl Client {
     /// The swarm's state as a sealed backup, if it is newer than index `after` of the managers' log.

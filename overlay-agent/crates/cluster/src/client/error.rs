@@ -10,7 +10,7 @@ use crate::{
         CredentialsError, KeyError,
         tls::{PeerError, TlsError},
     },
-    service::{ErrorKind, ServiceError},
+    server::{ErrorKind, ServerError},
 };
 
 #[derive(Debug, thiserror::Error)]
@@ -61,7 +61,7 @@ pub enum ClientError {
     #[error("{}", refused(.source))]
     Refused {
         manager: SocketAddr,
-        source: ServiceError,
+        source: ServerError,
     },
     #[error("invalid response from manager {manager}")]
     NotUnderstood {
@@ -110,7 +110,7 @@ pub(super) enum Retry {
 
 impl ClientError {
     /// The manager's refusal, if this is one.
-    pub fn refusal(&self) -> Option<&ServiceError> {
+    pub fn refusal(&self) -> Option<&ServerError> {
         if let Self::Refused { source, .. } = self {
             Some(source)
         } else if let Self::All { failures } = self {
@@ -164,7 +164,7 @@ impl ClientError {
         if let Self::All { failures } = self {
             return failures.iter().any(Self::may_be_done);
         }
-        let unsure = |refusal: &ServiceError| refusal.error.contains(MAYBE.trim());
+        let unsure = |refusal: &ServerError| refusal.error.contains(MAYBE.trim());
         self.is_unanswered() || self.refusal().is_some_and(unsure)
     }
 
@@ -173,7 +173,7 @@ impl ClientError {
         if let Self::All { failures } = self {
             return failures.iter().all(Self::is_unknown_call);
         }
-        self.refusal().is_some_and(ServiceError::is_unknown_path)
+        self.refusal().is_some_and(ServerError::is_unknown_path)
     }
 
     /// Whether the request was sent, or may have been.
@@ -203,7 +203,7 @@ impl ClientError {
     }
 }
 
-fn refused(refusal: &ServiceError) -> String {
+fn refused(refusal: &ServerError) -> String {
     match &refusal.help {
         Some(help) => format!("{}; {help}", refusal.error),
         None => refusal.error.clone(),

@@ -11,7 +11,7 @@ use futures_util::{StreamExt as _, stream::FuturesUnordered};
 use tokio::time::{Instant, sleep_until};
 
 use super::{Client, ClientError, Target, error::Retry, round::Round};
-use crate::service::Path;
+use crate::server::Path;
 
 /// After this silence of a manager the next one is asked too. The first one may still respond.
 const HEAD_START: Duration = Duration::from_secs(1);

@@ -9,7 +9,7 @@ use zeroize::Zeroizing;
 use super::{Client, ClientError, ClientOptions, Source, answer};
 use crate::{
     pki::{Clock, Credentials, JoinToken, SecretKey, tls::first_contact},
-    service::{COMMANDS, Host, JoinRequest, Joined, Path, TypedToken},
+    server::{COMMANDS, Host, JoinRequest, Joined, Path, TypedToken},
     state::Autolock,
 };
 

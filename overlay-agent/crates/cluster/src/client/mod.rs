@@ -52,7 +52,7 @@ use self::{
 use super::{
     consensus::RaftCall,
     pki::tls::Tls,
-    service::{
+    server::{
         Host, Numbered, Path, ReleaseRequest, Released, Relocated, RenewRequest, Renewed, headers,
     },
 };

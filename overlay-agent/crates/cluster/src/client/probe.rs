@@ -8,7 +8,7 @@ use overlay_model::NodeId;
 use tokio::time::{Instant, timeout};
 
 use super::{Client, ClientError, Target, answer, request};
-use crate::service::{AgentInfo, Health, Path};
+use crate::server::{AgentInfo, Health, Path};
 
 /// A manager's response to this node.
 #[derive(Debug)]

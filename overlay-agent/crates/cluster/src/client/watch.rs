@@ -9,7 +9,7 @@ use serde::de::DeserializeOwned;
 use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 
 use super::{Client, ClientError, answer, lines::Lines, request, round::Round};
-use crate::service::{Indexed, wire::Line};
+use crate::server::{Indexed, wire::Line};
 
 /// How long a watched manager may be silent after another one has confirmed a change of this node.
 const LAG: Duration = Duration::from_millis(400);

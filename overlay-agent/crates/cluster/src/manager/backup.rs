@@ -6,7 +6,7 @@ use overlay_model::ClusterId;
 use super::{Manager, undecided};
 use crate::{
     node::backup::{About, Backup, BackupError, Sealed},
-    service::ServiceError,
+    server::ServerError,
     state::State,
 };
 
@@ -25,7 +25,7 @@ impl Manager {
 
     /// A sealed backup of everything that was acknowledged; empty if it is not newer than `after`. Only the leader can
     /// make it.
-    pub(super) async fn seal_backup(&self, after: u64) -> Result<Bytes, ServiceError> {
+    pub(super) async fn seal_backup(&self, after: u64) -> Result<Bytes, ServerError> {
         // Workers ask every few seconds, and there is rarely anything new.
         if self.is_current() && self.consensus.with_state(State::applied) <= after {
             return Ok(Bytes::new());
@@ -42,7 +42,7 @@ impl Manager {
         let Some(backup) = looked.map_err(|error| undecided(&error))? else {
             return Ok(Bytes::new());
         };
-        let sealed = Sealed::seal(&backup).map_err(|error| ServiceError::internal(&error))?;
+        let sealed = Sealed::seal(&backup).map_err(|error| ServerError::internal(&error))?;
         Ok(sealed.to_bytes().into())
     }
 

@@ -7,7 +7,7 @@ use super::{Manager, TrustError, join::join_of, random_bits, trust};
 use crate::{
     lock::Key,
     pki::{Authority, Credentials, CredentialsError, JoinToken, KeyError, LIFETIME, SecretKey},
-    service::{Host, ServiceError},
+    server::{Host, ServerError},
     state::{Change, Init, Pool, Secret, Trust},
 };
 
@@ -97,7 +97,7 @@ pub fn begin(spec: NewCluster, now: u64) -> Result<Beginning, BeginError> {
 
 impl Manager {
     /// Writes the first entries of a cluster's log.
-    pub async fn found(&self, beginning: &Beginning) -> Result<(), ServiceError> {
+    pub async fn found(&self, beginning: &Beginning) -> Result<(), ServerError> {
         for change in &beginning.changes {
             self.propose(random_bits(), change.clone()).await?;
         }

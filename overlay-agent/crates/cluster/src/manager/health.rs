@@ -3,7 +3,7 @@
 use overlay_model::chain;
 
 use super::Manager;
-use crate::service::Health;
+use crate::server::Health;
 
 impl Manager {
     /// Looks at the log, and tries a write on its disk.

@@ -9,7 +9,7 @@ use overlay_model::{Member, NodeId, RequestId, Role};
 
 use super::{Manager, identifiers, undecided};
 use crate::{
-    service::{ErrorKind, Host, ServiceError, removed},
+    server::{ErrorKind, Host, ServerError, removed},
     state::{Change, Join, NodeRecord, State},
 };
 
@@ -29,7 +29,7 @@ pub(crate) fn join_of(node: NodeId, role: Role, host: Host) -> Join {
 }
 
 /// Refuses a host that expects address translation where there is none, or another one: nobody would take its packets.
-pub(super) fn refuse_untranslated(host: &Host, seen: IpAddr) -> Result<(), ServiceError> {
+pub(super) fn refuse_untranslated(host: &Host, seen: IpAddr) -> Result<(), ServerError> {
     let data_path = host.data_path;
     if !host.is_translated || data_path == seen {
         return Ok(());
@@ -41,7 +41,7 @@ pub(super) fn refuse_untranslated(host: &Host, seen: IpAddr) -> Result<(), Servi
         "if NAT forwards {seen} to this host, join with --advertise-addr {seen}; otherwise use one of the host's own \
          addresses"
     );
-    Err(ServiceError::new(ErrorKind::Conflict, error).with_help(help))
+    Err(ServerError::new(ErrorKind::Conflict, error).with_help(help))
 }
 
 /// `from` replaces the addresses that a host does not know itself.
@@ -66,7 +66,7 @@ impl Manager {
         role: Role,
         host: Host,
         from: SocketAddr,
-    ) -> Result<Role, ServiceError> {
+    ) -> Result<Role, ServerError> {
         let records = self.records().await?;
         if let Some(known) = records.iter().find(|record| record.member.id == node) {
             let role = role.min(known.member.role);
@@ -89,7 +89,7 @@ impl Manager {
         node: NodeId,
         host: Host,
         from: SocketAddr,
-    ) -> Result<(), ServiceError> {
+    ) -> Result<(), ServerError> {
         let members = present(self.records().await?);
         let own = members.iter().find(|member| member.id == node);
         let own = own.ok_or_else(removed)?;
@@ -109,7 +109,7 @@ impl Manager {
         Ok(())
     }
 
-    async fn records(&self) -> Result<Vec<NodeRecord>, ServiceError> {
+    async fn records(&self) -> Result<Vec<NodeRecord>, ServerError> {
         let all = |state: &State| state.nodes().cloned().collect();
         let records = self.consensus.read(all).await;
         records.map_err(|error| undecided(&error))
@@ -122,7 +122,7 @@ impl Manager {
     }
 
     /// Gives a node a placeholder. It keeps its role and its leases, and reports its new address when it is back.
-    async fn displace(&self, member: Option<&Member>, all: &[Member]) -> Result<(), ServiceError> {
+    async fn displace(&self, member: Option<&Member>, all: &[Member]) -> Result<(), ServerError> {
         if let Some(join) = member.and_then(|member| to_placeholder(member, all)) {
             self.decide(Change::Join(Box::new(join))).await?;
         }

@@ -4,12 +4,12 @@ use overlay_model::NodeId;
 
 use crate::{
     consensus::{SnapshotError, StateMachine},
-    state::{Command, Refusal, Reply, State},
+    state::{ChangeRefusal, Command, Reply, State},
 };
 
 impl StateMachine for State {
     type Command = Command;
-    type Reply = Result<Reply, Refusal>;
+    type Reply = Result<Reply, ChangeRefusal>;
 
     fn apply(&mut self, index: u64, command: Command) -> Self::Reply {
         Self::apply(self, index, command)

@@ -1,4 +1,4 @@
-//! Implements the API service for a manager.
+//! Implements [`Managers`], through which the server calls a manager.
 
 use std::{
     collections::BTreeMap,
@@ -22,10 +22,10 @@ use super::{
 use crate::{
     consensus::{MembershipError, RaftCall},
     pki::{JoinTokens, identity_in_pem, requested_key},
-    service::{
+    server::{
         AUTOLOCK, Caller, Changes, DuplicateNode, ErrorKind, Health, Host, Indexed, Joined,
         Joining, KnownAgents, Managers, MemberStatus, Privilege, Released, Relocated, Renewed,
-        ServiceError, removed,
+        ServerError, removed,
     },
     state::{Autolock, Change, Command, CreateNetwork, Reply, State, Times, Trust, ViewUpdate},
 };
@@ -47,7 +47,7 @@ impl Manager {
         &self,
         id: u128,
         change: Change,
-    ) -> Result<(u64, Reply), ServiceError> {
+    ) -> Result<(u64, Reply), ServerError> {
         let now = self.clock.now();
         let vips = self
             .consensus
@@ -67,7 +67,7 @@ impl Manager {
     }
 
     /// Proposes a lease of the next free addresses, or of one that has rested instead.
-    async fn lease_blocks(&self, id: u128, wanted: Change) -> Result<(u64, Reply), ServiceError> {
+    async fn lease_blocks(&self, id: u128, wanted: Change) -> Result<(u64, Reply), ServerError> {
         let rested = || {
             let look = |state: &State| state.rested_lease(&wanted, self.clock.now());
             self.consensus.with_state(look)
@@ -96,7 +96,7 @@ impl Manager {
         id: u128,
         worker: NodeId,
         mut spec: Box<CreateNetwork>,
-    ) -> Result<(u64, Reply), ServiceError> {
+    ) -> Result<(u64, Reply), ServerError> {
         let _one_at_a_time = self.creating.lock().await;
         let check = |state: &State| worker_networks::check(state, worker, &spec);
         self.consensus.with_state(check)?;
@@ -124,7 +124,7 @@ impl Manager {
     }
 
     /// Proposes a change for this node itself. Only the leader can.
-    pub async fn decide(&self, change: Change) -> Result<Reply, ServiceError> {
+    pub async fn decide(&self, change: Change) -> Result<Reply, ServerError> {
         let (_, reply) = self.propose(super::random_bits(), change).await?;
         Ok(reply)
     }
@@ -133,13 +133,13 @@ impl Manager {
     async fn with_trust<R: Send>(
         &self,
         look: impl FnOnce((&Trust, Times)) -> Result<R, TrustError> + Send,
-    ) -> Result<R, ServiceError> {
+    ) -> Result<R, ServerError> {
         let look = |state: &State| Some(look((state.trust()?, state.times())));
         let looked = self.consensus.read(look).await;
         match looked.map_err(|error| undecided(&error))? {
             Some(Ok(found)) => Ok(found),
             Some(Err(error)) => Err(unusable(&error)),
-            None => Err(ServiceError::unavailable(
+            None => Err(ServerError::unavailable(
                 "this manager has not received the swarm's state yet",
             )),
         }
@@ -274,11 +274,11 @@ impl Managers for Manager {
         })
     }
 
-    async fn tokens(&self) -> Result<JoinTokens, ServiceError> {
+    async fn tokens(&self) -> Result<JoinTokens, ServerError> {
         self.with_trust(|(trust, _)| trust::tokens(trust)).await
     }
 
-    async fn join(&self, host: Joining) -> Result<Joined, ServiceError> {
+    async fn join(&self, host: Joining) -> Result<Joined, ServerError> {
         let Joining {
             id,
             role,
@@ -291,7 +291,7 @@ impl Managers for Manager {
         let is_locked = self.consensus.with_state(State::autolock).key.is_some();
         if is_locked && role == Role::Manager && commands < AUTOLOCK {
             let error = "autolock is enabled in this swarm, but this host's version of overlay does not support it";
-            return Err(ServiceError::new(ErrorKind::Conflict, error)
+            return Err(ServerError::new(ErrorKind::Conflict, error)
                 .with_help("upgrade overlay on this host first"));
         }
         let key = requested_key(&csr).map_err(|error| unusable(&error.into()))?;
@@ -316,7 +316,7 @@ impl Managers for Manager {
         })
     }
 
-    async fn renew(&self, node: NodeId, csr: String) -> Result<Renewed, ServiceError> {
+    async fn renew(&self, node: NodeId, csr: String) -> Result<Renewed, ServerError> {
         let now = self.clock.now();
         // Uses the agreed state: this manager may not know yet which nodes joined or were removed.
         let renew = |state: &State| trust::renew(state, (node, self.votes(node)), &csr, now);
@@ -337,7 +337,7 @@ impl Managers for Manager {
         })
     }
 
-    async fn release(&self, node: NodeId, holds_log: bool) -> Result<Released, ServiceError> {
+    async fn release(&self, node: NodeId, holds_log: bool) -> Result<Released, ServerError> {
         let is_manager = |state: &State| leader::managers(state).contains_key(&node);
         let is_manager = self.consensus.read(is_manager).await;
         if holds_log && is_manager.map_err(|error| undecided(&error))? {
@@ -347,7 +347,7 @@ impl Managers for Manager {
             Ok(()) => Ok(Released::Free),
             Err(MembershipError::Propose(error)) => Err(undecided(&error)),
             Err(error @ (MembershipError::LastVoter { .. } | MembershipError::Busy)) => {
-                Err(ServiceError::unavailable(error.to_string()))
+                Err(ServerError::unavailable(error.to_string()))
             }
         }
     }
@@ -357,7 +357,7 @@ impl Managers for Manager {
         node: NodeId,
         host: Host,
         from: SocketAddr,
-    ) -> Result<Relocated, ServiceError> {
+    ) -> Result<Relocated, ServerError> {
         self.move_node(node, host, from).await?;
         Ok(Relocated {})
     }
@@ -366,15 +366,15 @@ impl Managers for Manager {
         &self,
         _node: NodeId,
         after: Option<u64>,
-    ) -> Result<Changes<ViewUpdate>, ServiceError> {
+    ) -> Result<Changes<ViewUpdate>, ServerError> {
         let after = after.unwrap_or(0);
         if !self.is_current() {
             let message = "this manager currently has no leader; try another manager";
-            return Err(ServiceError::unavailable(message));
+            return Err(ServerError::unavailable(message));
         }
         if !self.has_caught_up(after).await {
             let message = "this manager's state is older than the node's; try another manager";
-            return Err(ServiceError::unavailable(message));
+            return Err(ServerError::unavailable(message));
         }
         let applied = self.consensus.applied();
         let changes = stream::unfold(
@@ -402,7 +402,7 @@ impl Managers for Manager {
         caller: Caller,
         id: RequestId,
         request: ManagerRequest,
-    ) -> Result<ManagerReply, ServiceError> {
+    ) -> Result<ManagerReply, ServerError> {
         let id = identifiers::of_command(caller.node, id);
         let wanted = request.into_change(caller.node, self.down());
         // Without a majority, the entry would wait in the log, and take effect long after the request has failed.
@@ -422,50 +422,50 @@ impl Managers for Manager {
         Ok(ManagerReply { index, reply })
     }
 
-    async fn sealed_backup(&self, after: u64) -> Result<Bytes, ServiceError> {
+    async fn sealed_backup(&self, after: u64) -> Result<Bytes, ServerError> {
         self.seal_backup(after).await
     }
 
-    async fn health(&self) -> Result<Health, ServiceError> {
+    async fn health(&self) -> Result<Health, ServerError> {
         Ok(self.observe().await)
     }
 
-    async fn raft(&self, from: NodeId, call: RaftCall, body: Bytes) -> Result<Bytes, ServiceError> {
+    async fn raft(&self, from: NodeId, call: RaftCall, body: Bytes) -> Result<Bytes, ServerError> {
         let answered = self.consensus.receive(from, call, &body).await;
         let answer =
-            answered.map_err(|error| ServiceError::new(ErrorKind::Conflict, error.to_string()))?;
+            answered.map_err(|error| ServerError::new(ErrorKind::Conflict, error.to_string()))?;
         Ok(answer.into())
     }
 }
 
 impl Manager {
     /// Records which authority signed a new node's certificate.
-    async fn report(&self, node: NodeId, authority: String) -> Result<(), ServiceError> {
+    async fn report(&self, node: NodeId, authority: String) -> Result<(), ServerError> {
         let change = Change::ReportCertificate { node, authority };
         self.propose(super::random_bits(), change).await?;
         Ok(())
     }
 }
 
-fn denied(denial: &Denial) -> ServiceError {
+fn denied(denial: &Denial) -> ServerError {
     match denial {
-        Denial::NoSwarm => ServiceError::unavailable(denial.to_string()),
+        Denial::NoSwarm => ServerError::unavailable(denial.to_string()),
         Denial::NoMember => removed(),
         Denial::Trust(error) => unusable(error),
     }
 }
 
 /// An invalid request is not a failure of the manager.
-fn unusable(error: &TrustError) -> ServiceError {
+fn unusable(error: &TrustError) -> ServerError {
     use crate::pki::IssueError;
     match error {
         TrustError::Issue(
             IssueError::NotARequest | IssueError::Request(_) | IssueError::OtherKey,
-        ) => ServiceError::new(ErrorKind::Malformed, chain(error)),
+        ) => ServerError::new(ErrorKind::Malformed, chain(error)),
         TrustError::Issue(
             IssueError::Key(_) | IssueError::Sign(_) | IssueError::NotAnAuthority,
         )
         | TrustError::Bundle(_)
-        | TrustError::Token(_) => ServiceError::internal(error),
+        | TrustError::Token(_) => ServerError::internal(error),
     }
 }

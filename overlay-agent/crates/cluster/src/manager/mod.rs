@@ -1,6 +1,6 @@
 //! One manager: the replicated state, the certificates based on it, and the implementation of the API on port 2377.
 //!
-//! [`Manager`] implements the service, [`Link`] sends consensus messages to the other managers, and
+//! [`Manager`] handles the server's requests, [`Link`] sends consensus messages to the other managers, and
 //! [`run_leader_tasks`] does the leader's periodic work.
 
 mod backup;
@@ -36,8 +36,8 @@ use super::{
     client::Client,
     consensus::{Consensus, ProposeError},
     pki::Clock,
-    service::{ErrorKind, KnownAgents, ServiceError},
-    state::{Refusal, RefusalKind, State},
+    server::{ErrorKind, KnownAgents, ServerError},
+    state::{ChangeRefusal, RefusalKind, State},
 };
 
 /// Nodes that do not answer, according to the gossip.
@@ -110,27 +110,27 @@ impl fmt::Debug for Manager {
     }
 }
 
-/// Converts a refusal of the state machine into an error of the service.
-fn refused(refusal: &Refusal) -> ServiceError {
+/// Converts a refusal of the state machine into an error of the server.
+fn refused(refusal: &ChangeRefusal) -> ServerError {
     let kind = match refusal.kind() {
         RefusalKind::BadRequest => ErrorKind::Malformed,
         RefusalKind::Forbidden => ErrorKind::Forbidden,
         RefusalKind::NotFound => ErrorKind::NotFound,
         RefusalKind::Conflict => ErrorKind::Conflict,
     };
-    ServiceError::new(kind, refusal.to_string()).with_help(refusal.help())
+    ServerError::new(kind, refusal.to_string()).with_help(refusal.help())
 }
 
-/// Converts a failed proposal into an error of the service.
-fn undecided(error: &ProposeError) -> ServiceError {
+/// Converts a failed proposal into an error of the server.
+fn undecided(error: &ProposeError) -> ServerError {
     match error {
         ProposeError::NotLeader { leader } => {
-            ServiceError::not_leader(leader.map(|(_, address)| address))
+            ServerError::not_leader(leader.map(|(_, address)| address))
         }
         ProposeError::NoQuorum { .. } | ProposeError::Stopped => {
-            ServiceError::unavailable(error.to_string())
+            ServerError::unavailable(error.to_string())
         }
-        ProposeError::Storage(_) | ProposeError::Unwritable { .. } => ServiceError::internal(error),
+        ProposeError::Storage(_) | ProposeError::Unwritable { .. } => ServerError::internal(error),
     }
 }
 

@@ -6,7 +6,7 @@ use tokio::sync::{mpsc, oneshot};
 
 use super::{Manager, refused};
 use crate::{
-    service::ServiceError,
+    server::ServerError,
     state::{Change, State},
 };
 
@@ -15,7 +15,7 @@ pub type Occupancy = mpsc::Sender<(Place, oneshot::Sender<Option<NodeId>>)>;
 
 impl Manager {
     /// Refuses a lease that would disconnect another node's endpoint.
-    pub(super) async fn check_unoccupied(&self, change: &Change) -> Result<(), ServiceError> {
+    pub(super) async fn check_unoccupied(&self, change: &Change) -> Result<(), ServerError> {
         let contested = |state: &State| state.contested(change);
         let (Some(agent), Some((place, holder, refusal))) =
             (&self.occupancy, self.consensus.with_state(contested))
@@ -28,7 +28,7 @@ impl Manager {
         match answered.await {
             Ok(occupant) if occupant == Some(holder) => Err(refused(&refusal)),
             Ok(_) => Ok(()),
-            Err(_stopped) => Err(ServiceError::unavailable("this manager is shutting down")),
+            Err(_stopped) => Err(ServerError::unavailable("this manager is shutting down")),
         }
     }
 }

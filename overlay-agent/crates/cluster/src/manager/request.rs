@@ -7,7 +7,7 @@ use overlay_model::{NetworkId, NodeId};
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    service::Privilege,
+    server::Privilege,
     state::{Change, Family, Reply},
 };
 

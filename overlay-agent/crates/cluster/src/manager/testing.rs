@@ -15,7 +15,7 @@ use crate::{
         Compaction, Consensus, Options, RaftCall, Start, Timing, Transport, TransportError,
     },
     pki::{SecretKey, testing::clock},
-    service::{self, Host, Joining},
+    server::{self, Host, Joining},
 };
 
 /// The transport of a single manager, which sends nothing.
@@ -40,7 +40,7 @@ impl Transport for Silence {
 /// Host `number`, with an address in 192.0.2.0/24.
 pub(crate) fn host(number: u8) -> Host {
     let address = Ipv4Addr::new(192, 0, 2, number);
-    service::testing::host(number.into(), address.into())
+    server::testing::host(number.into(), address.into())
 }
 
 /// A new cluster on this host.
@@ -84,7 +84,7 @@ pub(crate) fn joining(number: u8, role: Role) -> (Joining, SecretKey) {
         csr: key.request().unwrap(),
         from: SocketAddr::new(host.data_path, 1),
         host,
-        commands: service::COMMANDS,
+        commands: server::COMMANDS,
     };
     (joining, key)
 }

@@ -4,7 +4,7 @@ use ipnet::IpNet;
 use overlay_model::NodeId;
 
 use crate::{
-    service::{ErrorKind, ServiceError},
+    server::{ErrorKind, ServerError},
     state::{CreateNetwork, State},
 };
 
@@ -23,10 +23,10 @@ pub(super) fn check(
     state: &State,
     worker: NodeId,
     spec: &CreateNetwork,
-) -> Result<(), ServiceError> {
+) -> Result<(), ServerError> {
     const ON_A_MANAGER: &str = "create it on a manager with `overlay network create --attachable`";
     let refuse = |error: String, help: String| {
-        Err(ServiceError::new(ErrorKind::Forbidden, error).with_help(help))
+        Err(ServerError::new(ErrorKind::Forbidden, error).with_help(help))
     };
     if let Some(what) = excess(spec) {
         let error = format!("a worker cannot create a network with {what}");

@@ -35,7 +35,7 @@ use crate::{
     consensus::LOG_FILE as LOG,
     lock::{Key, Vault},
     pki::Files,
-    service::Host,
+    server::Host,
     state::Autolock,
     underlay::{Tcp, TranslatedTcp, Underlay},
     writes,

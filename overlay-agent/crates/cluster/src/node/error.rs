@@ -7,7 +7,7 @@ use crate::{
     client::ClientError,
     consensus::{OpenError, StoreError},
     pki::{BundleError, CredentialsError, FileError, KeyError, TokenError, tls::TlsError},
-    service::ServiceError,
+    server::ServerError,
 };
 
 /// Why a node cannot take part in its swarm, or not yet.
@@ -41,7 +41,7 @@ pub enum NodeError {
     #[error(transparent)]
     Store(#[from] StoreError),
     #[error("could not initialise the swarm")]
-    Found(#[from] ServiceError),
+    Found(#[from] ServerError),
     #[error(
         "could not listen on {address} (choose another address with --listen-addr, or stop the process that is using \
          it)"

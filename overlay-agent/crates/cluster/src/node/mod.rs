@@ -51,7 +51,7 @@ use crate::{
     consensus::{Compaction, Timing},
     manager::{Beginning, Down, Manager, Occupancy},
     pki::{Clock, Credentials, tls::Tls},
-    service::{Counters, Limits, Released},
+    server::{Counters, Limits, Released},
 };
 
 /// How long a node without a view waits for the first one.

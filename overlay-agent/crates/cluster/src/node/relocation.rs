@@ -10,7 +10,7 @@ use tracing::{debug, info, warn};
 use super::{LocalNode, RETRY_INTERVAL, Shared};
 use crate::{
     client::ClientError,
-    service::{Host, Managers as _},
+    server::{Host, Managers as _},
 };
 
 /// Whether this node has another host name or other addresses in a view.

@@ -19,7 +19,7 @@ use super::{Begin, Environment, Managing, NodeError, RETRY_INTERVAL, Shared};
 use crate::{
     consensus::{Consensus, OpenError, Options, Start},
     manager::{self, Link, Manager},
-    service::{Released, Service},
+    server::{Released, Server},
     state::{Change, State},
     underlay::Listener,
 };
@@ -268,11 +268,11 @@ impl ManagerRole {
             .with_peers(self.shared.client.clone())
             .with_occupancy(environment.occupancy.clone());
         let tls = self.shared.tls.subscribe();
-        let service = Service::new(Arc::new(manager.clone()), tls, clock, environment.limits);
-        let counters = service.counters();
+        let server = Server::new(Arc::new(manager.clone()), tls, clock, environment.limits);
+        let counters = server.counters();
         let cancel = CancellationToken::new();
         let mut tasks = JoinSet::new();
-        tasks.spawn(service.serve(listener, cancel.clone()));
+        tasks.spawn(server.serve(listener, cancel.clone()));
         let leader_tasks = manager::run_leader_tasks(manager.clone());
         let leader_tasks = cancel.clone().run_until_cancelled_owned(leader_tasks);
         tasks.spawn(async move {

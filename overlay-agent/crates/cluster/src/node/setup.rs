@@ -24,7 +24,7 @@ use crate::{
     client::{self, Client, ClientOptions, NewNode},
     manager::{Beginning, ManagerReply, ManagerRequest},
     pki::{Clock, Credentials, FileError, JoinToken, SecretKey, tls::Tls},
-    service::TypedToken,
+    server::TypedToken,
     state::{Autolock, Secret},
 };
 

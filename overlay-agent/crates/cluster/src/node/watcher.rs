@@ -9,7 +9,7 @@ use tracing::{debug, info};
 use super::Shared;
 use crate::{
     client::{Client, ClientError, Watch, Watched},
-    service::ErrorKind,
+    server::ErrorKind,
     state::{ViewDelta, ViewUpdate},
 };
 

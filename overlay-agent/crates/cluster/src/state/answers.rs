@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use serde::{Deserialize, Serialize};
 
-use super::{Refusal, Reply};
+use super::{ChangeRefusal, Reply};
 
 /// Number of replies kept: minutes of a busy cluster, far longer than any client repeats a request.
 const CAPACITY: usize = 4096;
@@ -14,15 +14,15 @@ const CAPACITY: usize = 4096;
 pub(super) struct Answers {
     /// Oldest first.
     order: VecDeque<u128>,
-    by_request: BTreeMap<u128, Result<Reply, Refusal>>,
+    by_request: BTreeMap<u128, Result<Reply, ChangeRefusal>>,
 }
 
 impl Answers {
-    pub(super) fn get(&self, request: u128) -> Option<&Result<Reply, Refusal>> {
+    pub(super) fn get(&self, request: u128) -> Option<&Result<Reply, ChangeRefusal>> {
         self.by_request.get(&request)
     }
 
-    pub(super) fn keep(&mut self, request: u128, answer: Result<Reply, Refusal>) {
+    pub(super) fn keep(&mut self, request: u128, answer: Result<Reply, ChangeRefusal>) {
         if self.by_request.insert(request, answer).is_none() {
             self.order.push_back(request);
         }

@@ -8,14 +8,14 @@ use overlay_model::{
     subnet::{first_host, longest_prefix, not_a_host, overlap, unfit_for_containers},
 };
 
-use super::{Cluster, CreateNetwork, Family, Refusal, options, pool};
+use super::{ChangeRefusal, Cluster, CreateNetwork, Family, options, pool};
 
 /// The network that `spec` asks for; `created` is in seconds since 1970.
 pub(super) fn define(
     spec: &CreateNetwork,
     cluster: &Cluster,
     created: u64,
-) -> Result<ClusterNetwork, Refusal> {
+) -> Result<ClusterNetwork, ChangeRefusal> {
     check_given(spec, cluster)?;
     let subnets = with_pools(spec, cluster)?;
     let gateways = gateways(&spec.gateways, &subnets)?;
@@ -46,40 +46,40 @@ pub(super) fn define(
     })
 }
 
-fn check_given(spec: &CreateNetwork, cluster: &Cluster) -> Result<(), Refusal> {
+fn check_given(spec: &CreateNetwork, cluster: &Cluster) -> Result<(), ChangeRefusal> {
     for (position, net) in spec.subnets.iter().copied().enumerate() {
         if net != net.trunc() {
-            return Err(Refusal::HostBits { net });
+            return Err(ChangeRefusal::HostBits { net });
         }
         let longest = longest_prefix(net);
         if net.prefix_len() > longest {
-            return Err(Refusal::SubnetTooSmall { net, longest });
+            return Err(ChangeRefusal::SubnetTooSmall { net, longest });
         }
         if let Some(what) = unfit_for_containers(net) {
             let what = what.to_owned();
-            return Err(Refusal::NotForContainers { net, what });
+            return Err(ChangeRefusal::NotForContainers { net, what });
         }
         let mut before = spec.subnets.iter().take(position).copied();
         if let Some(other) = before.find(|other| overlap(net, *other)) {
-            return Err(Refusal::SubnetsOverlap { net, other });
+            return Err(ChangeRefusal::SubnetsOverlap { net, other });
         }
         let mut taken = cluster.networks.subnets();
         if let Some((other, network)) = taken.find(|(other, _)| overlap(net, *other)) {
-            return Err(Refusal::SubnetTaken {
+            return Err(ChangeRefusal::SubnetTaken {
                 net,
                 other,
                 network: network.to_owned(),
             });
         }
         if let Some(route) = host_routes(spec).find(|route| overlap(net, *route)) {
-            return Err(Refusal::HostRoute { net, route });
+            return Err(ChangeRefusal::HostRoute { net, route });
         }
     }
     Ok(())
 }
 
 /// The requested subnets, plus one from the pools for each requested family without a subnet.
-fn with_pools(spec: &CreateNetwork, cluster: &Cluster) -> Result<Vec<IpNet>, Refusal> {
+fn with_pools(spec: &CreateNetwork, cluster: &Cluster) -> Result<Vec<IpNet>, ChangeRefusal> {
     let mut subnets = spec.subnets.clone();
     for family in spec.families.iter().copied() {
         if subnets.iter().any(|net| Family::of(*net) == family) {
@@ -88,12 +88,12 @@ fn with_pools(spec: &CreateNetwork, cluster: &Cluster) -> Result<Vec<IpNet>, Ref
         let taken = cluster.networks.subnets().map(|(net, _)| net);
         let used: Vec<IpNet> = taken.chain(host_routes(spec)).collect();
         let free = pool::smallest_free(&cluster.pools, family, &used);
-        subnets.push(free.ok_or_else(|| Refusal::PoolsExhausted {
+        subnets.push(free.ok_or_else(|| ChangeRefusal::PoolsExhausted {
             family: family.name().to_owned(),
         })?);
     }
     if subnets.is_empty() {
-        return Err(Refusal::NoFamily);
+        return Err(ChangeRefusal::NoFamily);
     }
     Ok(subnets)
 }
@@ -105,16 +105,16 @@ fn host_routes(spec: &CreateNetwork) -> impl Iterator<Item = IpNet> {
 }
 
 /// One gateway for each subnet, in the order of the subnets.
-fn gateways(given: &[IpAddr], subnets: &[IpNet]) -> Result<Vec<IpAddr>, Refusal> {
+fn gateways(given: &[IpAddr], subnets: &[IpNet]) -> Result<Vec<IpAddr>, ChangeRefusal> {
     let mut of_subnets: Vec<Option<IpAddr>> = vec![None; subnets.len()];
     for address in given.iter().copied() {
         let (position, net) = locate("gateway", address, subnets)?;
         if let Some(what) = not_a_host(address, net) {
             let what = what.to_owned();
-            return Err(Refusal::NotAHost { address, what, net });
+            return Err(ChangeRefusal::NotAHost { address, what, net });
         }
         if let Some(other) = of_subnets[position].replace(address) {
-            return Err(Refusal::GatewaysInOneSubnet {
+            return Err(ChangeRefusal::GatewaysInOneSubnet {
                 address,
                 other,
                 net,
@@ -128,32 +128,32 @@ fn gateways(given: &[IpAddr], subnets: &[IpNet]) -> Result<Vec<IpAddr>, Refusal>
 }
 
 /// The subnet that holds an address, and its position.
-fn locate(what: &str, address: IpAddr, subnets: &[IpNet]) -> Result<(usize, IpNet), Refusal> {
+fn locate(what: &str, address: IpAddr, subnets: &[IpNet]) -> Result<(usize, IpNet), ChangeRefusal> {
     let mut positions = subnets.iter().copied().enumerate();
     positions
         .find(|(_, net)| net.contains(&address))
-        .ok_or_else(|| Refusal::NoMatchingSubnet {
+        .ok_or_else(|| ChangeRefusal::NoMatchingSubnet {
             what: what.to_owned(),
             given: address.to_string(),
         })
 }
 
 /// Checks that every range is in a subnet, and that no subnet has two.
-fn check_ranges(ranges: &[IpNet], subnets: &[IpNet]) -> Result<(), Refusal> {
+fn check_ranges(ranges: &[IpNet], subnets: &[IpNet]) -> Result<(), ChangeRefusal> {
     let mut of_subnets: Vec<Option<IpNet>> = vec![None; subnets.len()];
     for range in ranges.iter().copied() {
         if range != range.trunc() {
-            return Err(Refusal::HostBits { net: range });
+            return Err(ChangeRefusal::HostBits { net: range });
         }
         let position = subnets.iter().position(|net| net.contains(&range));
         let Some(position) = position else {
-            return Err(Refusal::NoMatchingSubnet {
+            return Err(ChangeRefusal::NoMatchingSubnet {
                 what: "range".to_owned(),
                 given: range.to_string(),
             });
         };
         if let Some(other) = of_subnets[position].replace(range) {
-            return Err(Refusal::RangesInOneSubnet {
+            return Err(ChangeRefusal::RangesInOneSubnet {
                 range,
                 other,
                 net: subnets[position],

@@ -8,7 +8,7 @@ use std::{
 use overlay_model::{Availability, Member, NodeId, Role};
 use serde::{Deserialize, Serialize};
 
-use super::{Cluster, Join, Refusal, Secret, entry::Entry, history::Touch};
+use super::{ChangeRefusal, Cluster, Join, Secret, entry::Entry, history::Touch};
 
 /// The longest name that a host can have (RFC 1123, 2.1).
 const MAX_HOSTNAME: usize = 255;
@@ -33,7 +33,7 @@ impl NodeRecord {
 
 impl Cluster {
     /// A node that is still part of the cluster.
-    pub(super) fn present(&self, node: NodeId) -> Result<&Member, Refusal> {
+    pub(super) fn present(&self, node: NodeId) -> Result<&Member, ChangeRefusal> {
         let record = self.members.get(&node).filter(|record| record.is_present());
         let member = record.map(|record| &record.member);
         member.ok_or_else(|| no_node(node))
@@ -48,14 +48,14 @@ impl Cluster {
         records.map(|record| &record.member)
     }
 
-    pub(super) fn record_mut(&mut self, node: NodeId) -> Result<&mut NodeRecord, Refusal> {
+    pub(super) fn record_mut(&mut self, node: NodeId) -> Result<&mut NodeRecord, ChangeRefusal> {
         let record = self.members.get_mut(&node);
         record
             .filter(|record| record.is_present())
             .ok_or_else(|| no_node(node))
     }
 
-    pub(super) fn join(&mut self, entry: &mut Entry, mut join: Join) -> Result<(), Refusal> {
+    pub(super) fn join(&mut self, entry: &mut Entry, mut join: Join) -> Result<(), ChangeRefusal> {
         let node = join.node;
         if join.is_move
             && let Some(record) = self.members.get(&node)
@@ -64,13 +64,13 @@ impl Cluster {
             join.role = record.member.role;
         }
         if self.gone.contains_key(&node) && !self.members.contains_key(&node) {
-            return Err(Refusal::NodeRemoved { node });
+            return Err(ChangeRefusal::NodeRemoved { node });
         }
         check_addresses(&join)?;
         let others = || self.present_members().filter(|other| other.id != node);
         let is_of_family = |other: &&Member| other.data_path.is_ipv4() == join.data_path.is_ipv4();
         if let Some(other) = others().find(|other| !is_of_family(other)) {
-            return Err(Refusal::MixedFamilies {
+            return Err(ChangeRefusal::MixedFamilies {
                 address: join.data_path,
                 other: other.data_path,
             });
@@ -102,7 +102,7 @@ impl Cluster {
         node: NodeId,
         force: bool,
         down: &BTreeSet<NodeId>,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), ChangeRefusal> {
         self.present(node)?;
         if !force && self.is_manager(node) {
             self.check_managers_without(node, down)?;
@@ -117,7 +117,7 @@ impl Cluster {
         node: NodeId,
         role: Role,
         down: &BTreeSet<NodeId>,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), ChangeRefusal> {
         if self.present(node)?.role == role {
             return Ok(());
         }
@@ -134,7 +134,7 @@ impl Cluster {
         entry: &mut Entry,
         node: NodeId,
         availability: Availability,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), ChangeRefusal> {
         self.record_mut(node)?.member.availability = availability;
         entry.touch([Touch::Member(node)]);
         Ok(())
@@ -146,15 +146,15 @@ impl Cluster {
         node: NodeId,
         add: BTreeMap<String, String>,
         remove: &BTreeSet<String>,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), ChangeRefusal> {
         let labels = &mut self.record_mut(node)?.member.labels;
         if add.contains_key("") {
             let what = "label".to_owned();
-            return Err(Refusal::NoKey { what });
+            return Err(ChangeRefusal::NoKey { what });
         }
         if let Some(label) = remove.iter().find(|label| !labels.contains_key(*label)) {
             let label = label.clone();
-            return Err(Refusal::NoLabel { node, label });
+            return Err(ChangeRefusal::NoLabel { node, label });
         }
         labels.retain(|label, _| !remove.contains(label));
         labels.extend(add);
@@ -168,13 +168,13 @@ impl Cluster {
         node: NodeId,
         may_go: bool,
         secret: &Secret<[u8; 32]>,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), ChangeRefusal> {
         let record = self.members.get(&node).ok_or_else(|| no_node(node))?;
         if record.is_present() && record.member.role == Role::Manager {
-            return Err(Refusal::IsManager { node });
+            return Err(ChangeRefusal::IsManager { node });
         }
         if record.is_present() && !may_go {
-            return Err(Refusal::NotDown { node });
+            return Err(ChangeRefusal::NotDown { node });
         }
         self.set_left(entry, node);
         self.members.remove(&node);
@@ -184,7 +184,11 @@ impl Cluster {
         Ok(())
     }
 
-    pub(super) fn force_new(&mut self, entry: &mut Entry, node: NodeId) -> Result<(), Refusal> {
+    pub(super) fn force_new(
+        &mut self,
+        entry: &mut Entry,
+        node: NodeId,
+    ) -> Result<(), ChangeRefusal> {
         self.present(node)?;
         for record in self.members.values_mut() {
             let is_it = record.member.id == node;
@@ -200,25 +204,29 @@ impl Cluster {
     }
 
     /// Refuses to remove a manager if the others would lose their majority.
-    fn check_managers_without(&self, node: NodeId, down: &BTreeSet<NodeId>) -> Result<(), Refusal> {
+    fn check_managers_without(
+        &self,
+        node: NodeId,
+        down: &BTreeSet<NodeId>,
+    ) -> Result<(), ChangeRefusal> {
         let is_other = |member: &&Member| member.role == Role::Manager && member.id != node;
         let others = || self.present_members().filter(is_other);
         let left = others().count();
         let up = others().filter(|other| !down.contains(&other.id)).count();
         if left == 0 {
-            Err(Refusal::LastManager { node })
+            Err(ChangeRefusal::LastManager { node })
         } else if up * 2 <= left {
-            Err(Refusal::QuorumLoss { node, up, left })
+            Err(ChangeRefusal::QuorumLoss { node, up, left })
         } else {
             Ok(())
         }
     }
 
     /// Checks whether a joining node can take over the data-path address of another.
-    fn check_takeover(&self, holder: NodeId, down: &BTreeSet<NodeId>) -> Result<(), Refusal> {
+    fn check_takeover(&self, holder: NodeId, down: &BTreeSet<NodeId>) -> Result<(), ChangeRefusal> {
         let member = self.present(holder)?;
         if !down.contains(&holder) {
-            return Err(Refusal::AddressTaken {
+            return Err(ChangeRefusal::AddressTaken {
                 address: member.data_path,
                 node: holder,
                 hostname: member.hostname.clone(),
@@ -250,8 +258,8 @@ impl Cluster {
     }
 }
 
-fn no_node(node: NodeId) -> Refusal {
-    Refusal::NoNode {
+fn no_node(node: NodeId) -> ChangeRefusal {
+    ChangeRefusal::NoNode {
         node: node.to_string(),
     }
 }
@@ -288,12 +296,12 @@ fn joined(before: Option<NodeRecord>, join: Join, at: u64) -> NodeRecord {
     }
 }
 
-fn check_addresses(join: &Join) -> Result<(), Refusal> {
+fn check_addresses(join: &Join) -> Result<(), ChangeRefusal> {
     let hostname = &join.hostname;
     let is_plain = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.');
     if hostname.is_empty() || hostname.len() > MAX_HOSTNAME || !hostname.chars().all(is_plain) {
         let hostname = hostname.chars().take(MAX_HOSTNAME).collect();
-        return Err(Refusal::Hostname { hostname });
+        return Err(ChangeRefusal::Hostname { hostname });
     }
     let addresses = [
         ("data path", join.data_path, join.data_path.is_loopback()),
@@ -308,7 +316,7 @@ fn check_addresses(join: &Join) -> Result<(), Refusal> {
             IpAddr::V4(address) if address.is_broadcast() => "the broadcast address",
             IpAddr::V4(_) | IpAddr::V6(_) => continue,
         };
-        return Err(Refusal::NotForUnderlay {
+        return Err(ChangeRefusal::NotForUnderlay {
             purpose: purpose.to_owned(),
             address,
             what: what.to_owned(),

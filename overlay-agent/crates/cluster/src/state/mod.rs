@@ -8,9 +8,7 @@ mod command;
 mod definition;
 mod entry;
 mod family;
-mod help;
 mod history;
-mod kind;
 mod leases;
 mod maintenance;
 mod members;
@@ -48,13 +46,12 @@ use self::{
 pub use self::{
     command::{Authority, Change, Command, CreateNetwork, Init, Join, Request},
     family::Family,
-    kind::RefusalKind,
     leases::policy,
     maintenance::{Maintenance, Schedule},
     members::NodeRecord,
     options::{encrypted, without_effect},
     pool::Pool,
-    refusal::Refusal,
+    refusal::{ChangeRefusal, RefusalKind},
     reply::Reply,
     secret::Secret,
     services::{CreateService, HealthEdit, PortPattern, ServiceEdit, ServiceRefusal},
@@ -116,7 +113,7 @@ impl State {
     ///
     /// # Errors
     /// The reason for the refusal. A refused command changes nothing.
-    pub fn apply(&mut self, index: u64, command: Command) -> Result<Reply, Refusal> {
+    pub fn apply(&mut self, index: u64, command: Command) -> Result<Reply, ChangeRefusal> {
         let Command::V1(request) = command;
         self.applied = index;
         if let Some(answer) = self.answers.get(request.id) {
@@ -186,7 +183,7 @@ impl State {
     ///
     /// # Errors
     /// No node matches, or several do.
-    pub fn find_node(&self, text: &str) -> Result<&NodeRecord, Refusal> {
+    pub fn find_node(&self, text: &str) -> Result<&NodeRecord, ChangeRefusal> {
         if let Some(node) = text.parse().ok().and_then(|id| self.node(id)) {
             return Ok(node);
         }
@@ -200,10 +197,10 @@ impl State {
         let node = text.to_owned();
         match candidates.as_slice() {
             [only] => Ok(only),
-            [] => Err(Refusal::NoNode { node }),
+            [] => Err(ChangeRefusal::NoNode { node }),
             several => {
                 let count = several.len();
-                Err(Refusal::AmbiguousNode { node, count })
+                Err(ChangeRefusal::AmbiguousNode { node, count })
             }
         }
     }
@@ -234,8 +231,8 @@ impl State {
     ///
     /// # Errors
     /// No network matches, or several do.
-    pub fn find_network(&self, text: &str) -> Result<&ClusterNetwork, Refusal> {
-        let cluster = self.cluster.as_ref().ok_or(Refusal::NoCluster)?;
+    pub fn find_network(&self, text: &str) -> Result<&ClusterNetwork, ChangeRefusal> {
+        let cluster = self.cluster.as_ref().ok_or(ChangeRefusal::NoCluster)?;
         cluster.networks.find(text)
     }
 
@@ -249,8 +246,8 @@ impl State {
     ///
     /// # Errors
     /// No service matches, or several do.
-    pub fn find_service(&self, text: &str) -> Result<&ClusterService, Refusal> {
-        let cluster = self.cluster.as_ref().ok_or(Refusal::NoCluster)?;
+    pub fn find_service(&self, text: &str) -> Result<&ClusterService, ChangeRefusal> {
+        let cluster = self.cluster.as_ref().ok_or(ChangeRefusal::NoCluster)?;
         Ok(cluster.services.find(text)?)
     }
 
@@ -260,24 +257,24 @@ impl State {
         self.cluster.iter().flat_map(Cluster::uncertified)
     }
 
-    fn change(&mut self, entry: &mut Entry, change: Change) -> Result<Reply, Refusal> {
+    fn change(&mut self, entry: &mut Entry, change: Change) -> Result<Reply, ChangeRefusal> {
         match (change, &mut self.cluster) {
-            (Change::Init(_), Some(_)) => Err(Refusal::ClusterExists),
+            (Change::Init(_), Some(_)) => Err(ChangeRefusal::ClusterExists),
             (Change::Init(init), none) => {
                 *none = Some(Cluster::new(entry, *init)?);
                 Ok(Reply::Done)
             }
-            (_, None) => Err(Refusal::NoCluster),
+            (_, None) => Err(ChangeRefusal::NoCluster),
             (change, Some(cluster)) => cluster.change(entry, change),
         }
     }
 }
 
 impl Cluster {
-    fn new(entry: &mut Entry, init: Init) -> Result<Self, Refusal> {
+    fn new(entry: &mut Entry, init: Init) -> Result<Self, ChangeRefusal> {
         let port = init.data_path_port;
         if !DATA_PATH_PORTS.contains(&port) {
-            return Err(Refusal::DataPathPort { port });
+            return Err(ChangeRefusal::DataPathPort { port });
         }
         entry.touch([Touch::DataPathPort, Touch::Keys, Touch::Roots]);
         let mut cluster = Self {
@@ -300,9 +297,9 @@ impl Cluster {
         Ok(cluster)
     }
 
-    fn change(&mut self, entry: &mut Entry, change: Change) -> Result<Reply, Refusal> {
+    fn change(&mut self, entry: &mut Entry, change: Change) -> Result<Reply, ChangeRefusal> {
         let done = match change {
-            Change::Init(_) => Err(Refusal::ClusterExists),
+            Change::Init(_) => Err(ChangeRefusal::ClusterExists),
             Change::ForceNewCluster { node } => self.force_new(entry, node),
             Change::Join(join) => self.join(entry, *join),
             Change::Leave { node, force, down } => self.leave(entry, node, force, &down),

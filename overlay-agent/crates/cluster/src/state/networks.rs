@@ -7,7 +7,7 @@ use overlay_model::{ClusterNetwork, NetworkId, NodeId, Vni, is_name};
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Cluster, CreateNetwork, Family, Refusal, Reply, definition, entry::Entry, history::Touch,
+    ChangeRefusal, Cluster, CreateNetwork, Family, Reply, definition, entry::Entry, history::Touch,
     leases::LeaseTable,
 };
 
@@ -73,7 +73,7 @@ impl Networks {
     pub(super) fn by_id_mut(
         &mut self,
         id: NetworkId,
-    ) -> Result<(Vni, &mut NetworkRecord), Refusal> {
+    ) -> Result<(Vni, &mut NetworkRecord), ChangeRefusal> {
         let vni = self.by_id.get(&id).copied();
         vni.and_then(|vni| Some((vni, self.records.get_mut(&vni)?)))
             .ok_or_else(|| no_network(id.to_string()))
@@ -89,7 +89,7 @@ impl Networks {
     }
 
     /// Finds a network by identifier, otherwise by name, otherwise by the unique beginning of its identifier.
-    pub(super) fn find(&self, text: &str) -> Result<&ClusterNetwork, Refusal> {
+    pub(super) fn find(&self, text: &str) -> Result<&ClusterNetwork, ChangeRefusal> {
         let by_id = text.parse().ok().and_then(|id| self.by_id(id));
         if let Some(record) = by_id.or_else(|| self.by_name(text)) {
             return Ok(&record.network);
@@ -100,7 +100,7 @@ impl Networks {
             [only] => self.by_id(*only).map(|record| &record.network),
             [] => None,
             several => {
-                return Err(Refusal::AmbiguousNetwork {
+                return Err(ChangeRefusal::AmbiguousNetwork {
                     network: text.to_owned(),
                     count: several.len(),
                 });
@@ -110,11 +110,11 @@ impl Networks {
     }
 
     /// The requested VNI, if no other network has it, or the smallest free one.
-    pub(super) fn choose_vni(&self, wanted: Option<Vni>) -> Result<Vni, Refusal> {
+    pub(super) fn choose_vni(&self, wanted: Option<Vni>) -> Result<Vni, ChangeRefusal> {
         if let Some(vni) = wanted {
             return match self.get(vni) {
                 None => Ok(vni),
-                Some(other) => Err(Refusal::VniTaken {
+                Some(other) => Err(ChangeRefusal::VniTaken {
                     vni,
                     other: other.network.network.name.clone(),
                 }),
@@ -130,7 +130,7 @@ impl Networks {
             let last = self.records.keys().next_back();
             last.map_or(0, |vni| u32::from(*vni) + 1).max(FIRST_VNI)
         };
-        Vni::try_from(free.unwrap_or_else(behind_all)).map_err(|_none_left| Refusal::NoVni)
+        Vni::try_from(free.unwrap_or_else(behind_all)).map_err(|_none_left| ChangeRefusal::NoVni)
     }
 
     fn insert(&mut self, record: NetworkRecord) {
@@ -153,7 +153,7 @@ impl Cluster {
         &mut self,
         entry: &mut Entry,
         spec: &CreateNetwork,
-    ) -> Result<Reply, Refusal> {
+    ) -> Result<Reply, ChangeRefusal> {
         self.check_names(spec)?;
         let network = definition::define(spec, self, entry.at)?;
         let leases = LeaseTable::new(&network, &spec.kept);
@@ -173,23 +173,23 @@ impl Cluster {
         entry: &mut Entry,
         id: NetworkId,
         endpoints: u64,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), ChangeRefusal> {
         let (vni, record) = self.networks.by_id_mut(id)?;
         let network = || record.network.network.name.clone();
         if record.network.ingress {
             if let Some(service) = self.services.depending_on_ingress(vni) {
-                return Err(Refusal::IngressInUse {
+                return Err(ChangeRefusal::IngressInUse {
                     service: service.name.clone(),
                 });
             }
         } else if let Some(service) = self.services.on(vni) {
-            return Err(Refusal::NetworkOfService {
+            return Err(ChangeRefusal::NetworkOfService {
                 network: network(),
                 service: service.name.clone(),
             });
         }
         if endpoints > 0 {
-            return Err(Refusal::NetworkInUse {
+            return Err(ChangeRefusal::NetworkInUse {
                 network: network(),
                 endpoints,
             });
@@ -201,19 +201,19 @@ impl Cluster {
         Ok(())
     }
 
-    fn check_names(&self, spec: &CreateNetwork) -> Result<(), Refusal> {
+    fn check_names(&self, spec: &CreateNetwork) -> Result<(), ChangeRefusal> {
         let name = &spec.name;
         if !is_name(name) {
             let name = name.chars().take(64).collect();
-            return Err(Refusal::NetworkName { name });
+            return Err(ChangeRefusal::NetworkName { name });
         }
         if PREDEFINED.contains(&name.as_str()) {
             let name = name.clone();
-            return Err(Refusal::PredefinedName { name });
+            return Err(ChangeRefusal::PredefinedName { name });
         }
         if self.networks.by_name(name).is_some() {
             let name = name.clone();
-            return Err(Refusal::NetworkExists { name });
+            return Err(ChangeRefusal::NetworkExists { name });
         }
         if spec.ingress {
             if let Some(present) = self
@@ -222,14 +222,14 @@ impl Cluster {
                 .and_then(|vni| self.networks.get(vni))
             {
                 let network = present.network.network.name.clone();
-                return Err(Refusal::IngressPresent { network });
+                return Err(ChangeRefusal::IngressPresent { network });
             }
             if spec.attachable {
-                return Err(Refusal::IngressAttachable);
+                return Err(ChangeRefusal::IngressAttachable);
             }
         }
         if let Some(other) = self.networks.by_id(spec.id) {
-            return Err(Refusal::NetworkIdTaken {
+            return Err(ChangeRefusal::NetworkIdTaken {
                 id: spec.id.to_string(),
                 other: other.network.network.name.clone(),
             });
@@ -237,7 +237,7 @@ impl Cluster {
         for (what, keys) in [("label", &spec.labels), ("option", &spec.options)] {
             if keys.contains_key("") {
                 let what = what.to_owned();
-                return Err(Refusal::NoKey { what });
+                return Err(ChangeRefusal::NoKey { what });
             }
         }
         Ok(())
@@ -276,6 +276,6 @@ impl CreateNetwork {
     }
 }
 
-fn no_network(network: String) -> Refusal {
-    Refusal::NoNetwork { network }
+fn no_network(network: String) -> ChangeRefusal {
+    ChangeRefusal::NoNetwork { network }
 }

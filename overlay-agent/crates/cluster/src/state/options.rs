@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use ipnet::IpNet;
 use overlay_model::{Vni, subnet::least_mtu};
 
-use super::Refusal;
+use super::ChangeRefusal;
 
 /// The network's packets are encrypted on the underlay.
 const ENCRYPTED: &str = "encrypted";
@@ -36,11 +36,11 @@ pub fn without_effect(options: &BTreeMap<String, String>) -> Option<String> {
 }
 
 /// The requested VNI.
-pub(super) fn vni(options: &Typed) -> Result<Option<Vni>, Refusal> {
+pub(super) fn vni(options: &Typed) -> Result<Option<Vni>, ChangeRefusal> {
     read(options, VNI, parse_vni)
 }
 
-pub fn encrypted(options: &BTreeMap<String, String>) -> Result<bool, Refusal> {
+pub fn encrypted(options: &BTreeMap<String, String>) -> Result<bool, ChangeRefusal> {
     Ok(read(options, ENCRYPTED, is_on)?.unwrap_or(false))
 }
 
@@ -49,7 +49,7 @@ pub(super) fn mtu(
     options: &Typed,
     subnets: &[IpNet],
     overhead: u32,
-) -> Result<Option<u32>, Refusal> {
+) -> Result<Option<u32>, ChangeRefusal> {
     read(options, MTU, |text| parse_mtu(text, subnets, overhead))
 }
 
@@ -57,13 +57,13 @@ fn read<T>(
     options: &Typed,
     option: &str,
     parse: impl FnOnce(&str) -> Result<T, String>,
-) -> Result<Option<T>, Refusal> {
+) -> Result<Option<T>, ChangeRefusal> {
     let Some(value) = options.get(option) else {
         return Ok(None);
     };
     parse(value)
         .map(Some)
-        .map_err(|problem| Refusal::NetworkOption {
+        .map_err(|problem| ChangeRefusal::NetworkOption {
             option: option.to_owned(),
             value: value.clone(),
             problem,

@@ -10,7 +10,7 @@ use overlay_model::{
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Family, Refusal,
+    ChangeRefusal, Family,
     family::{bits, size},
 };
 
@@ -46,18 +46,18 @@ impl Pool {
         smallest_free(&[self], Family::of(self.net), used)
     }
 
-    fn check(self) -> Result<(), Refusal> {
+    fn check(self) -> Result<(), ChangeRefusal> {
         let Self { net, mask_length } = self;
         if net != net.trunc() {
-            return Err(Refusal::HostBits { net });
+            return Err(ChangeRefusal::HostBits { net });
         }
         if let Some(what) = unfit_for_containers(net) {
             let what = what.to_owned();
-            return Err(Refusal::NotForContainers { net, what });
+            return Err(ChangeRefusal::NotForContainers { net, what });
         }
         if mask_length < net.prefix_len() || mask_length > longest_prefix(net) {
             let longest = longest_prefix(net);
-            return Err(Refusal::MaskLength {
+            return Err(ChangeRefusal::MaskLength {
                 net,
                 mask_length,
                 longest,
@@ -68,7 +68,10 @@ impl Pool {
 }
 
 /// Checks the pools of a new cluster, and adds the default for each family without one.
-pub(super) fn complete(mut pools: Vec<Pool>, cluster: ClusterId) -> Result<Vec<Pool>, Refusal> {
+pub(super) fn complete(
+    mut pools: Vec<Pool>,
+    cluster: ClusterId,
+) -> Result<Vec<Pool>, ChangeRefusal> {
     for (position, pool) in pools.iter().enumerate() {
         pool.check()?;
         let before = pools.iter().take(position);
@@ -76,7 +79,7 @@ pub(super) fn complete(mut pools: Vec<Pool>, cluster: ClusterId) -> Result<Vec<P
             .map(|other| other.net)
             .find(|o| overlap(*o, pool.net))
         {
-            return Err(Refusal::PoolsOverlap {
+            return Err(ChangeRefusal::PoolsOverlap {
                 net: pool.net,
                 other,
             });

@@ -8,7 +8,7 @@
 use overlay_model::{KeyRing, RingKey};
 use serde::{Deserialize, Serialize};
 
-use super::{Refusal, Secret};
+use super::{ChangeRefusal, Secret};
 
 /// How many generations are accepted.
 const MAX_GENERATIONS: usize = 3;
@@ -69,10 +69,10 @@ impl Ring {
     }
 
     /// Drops the generations before `oldest`.
-    pub(super) fn retire(&mut self, oldest: u32) -> Result<(), Refusal> {
+    pub(super) fn retire(&mut self, oldest: u32) -> Result<(), ChangeRefusal> {
         let primary = self.keys.primary;
         if oldest > primary {
-            return Err(Refusal::KeyInUse { oldest, primary });
+            return Err(ChangeRefusal::KeyInUse { oldest, primary });
         }
         self.keys.keys.retain(|key| key.number >= oldest);
         if self.keys.keys.iter().all(|key| key.number >= primary) {
@@ -162,7 +162,7 @@ mod tests {
 
         assert_eq!(
             ring.retire(2),
-            Err(Refusal::KeyInUse {
+            Err(ChangeRefusal::KeyInUse {
                 oldest: 2,
                 primary: 1
             })

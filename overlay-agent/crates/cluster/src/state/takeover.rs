@@ -7,7 +7,7 @@ use std::net::IpAddr;
 
 use overlay_model::{NodeId, Role};
 
-use super::{Cluster, Join, Refusal, State, entry::Entry, history::History};
+use super::{ChangeRefusal, Cluster, Join, State, entry::Entry, history::History};
 
 /// How much longer these addresses are reserved than those of removed nodes: a node that returns within a day after a
 /// restore finds its own.
@@ -18,8 +18,8 @@ impl State {
     ///
     /// # Errors
     /// The node is unknown here. Nothing has changed.
-    pub fn continue_alone(&mut self, index: u64, node: NodeId) -> Result<(), Refusal> {
-        let cluster = self.cluster.as_mut().ok_or(Refusal::NoCluster)?;
+    pub fn continue_alone(&mut self, index: u64, node: NodeId) -> Result<(), ChangeRefusal> {
+        let cluster = self.cluster.as_mut().ok_or(ChangeRefusal::NoCluster)?;
         let mut entry = Entry::new(index, 0);
         cluster.force_new(&mut entry, node)?;
         cluster.ring.skip();
@@ -48,9 +48,9 @@ impl State {
     ///
     /// # Errors
     /// The host cannot be a node of this cluster.
-    pub fn taken_over(&self, index: u64, at: u64, mut join: Join) -> Result<Self, Refusal> {
+    pub fn taken_over(&self, index: u64, at: u64, mut join: Join) -> Result<Self, ChangeRefusal> {
         let mut state = self.at_rest();
-        let cluster = state.cluster.as_mut().ok_or(Refusal::NoCluster)?;
+        let cluster = state.cluster.as_mut().ok_or(ChangeRefusal::NoCluster)?;
         let node = join.node;
         // None of them is a manager any more: this host can have the address of any of them.
         for record in cluster.members.values_mut() {

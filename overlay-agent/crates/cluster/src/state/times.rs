@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::Refusal;
+use super::ChangeRefusal;
 
 /// Minimum lifetime: nodes renew their certificates in its second half, and clocks differ.
 const MIN_CERTIFICATE_LIFETIME: u64 = 3_600;
@@ -21,7 +21,7 @@ pub struct Times {
 
 impl Times {
     /// Sets the given values; the others stay as they are.
-    pub(super) fn change(&mut self, requested: Self) -> Result<(), Refusal> {
+    pub(super) fn change(&mut self, requested: Self) -> Result<(), ChangeRefusal> {
         let chosen = [
             (
                 "certificate lifetime",
@@ -32,7 +32,7 @@ impl Times {
         ];
         for (what, seconds, least) in chosen {
             if let Some(seconds) = seconds.filter(|seconds| *seconds < least) {
-                return Err(Refusal::TooShort {
+                return Err(ChangeRefusal::TooShort {
                     what: what.to_owned(),
                     seconds,
                     least,

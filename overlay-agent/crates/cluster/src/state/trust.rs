@@ -3,7 +3,7 @@
 use overlay_model::{NodeId, Role, Roots};
 use serde::{Deserialize, Serialize};
 
-use super::{Authority, Cluster, Init, Refusal, Secret};
+use super::{Authority, ChangeRefusal, Cluster, Init, Secret};
 
 /// What the managers know about certificates and tokens.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
@@ -16,7 +16,7 @@ pub struct Trust {
 }
 
 impl Trust {
-    pub(super) fn new(init: &Init) -> Result<Self, Refusal> {
+    pub(super) fn new(init: &Init) -> Result<Self, ChangeRefusal> {
         let trust = Self {
             authority: init.authority.clone(),
             next: None,
@@ -68,7 +68,7 @@ impl Trust {
         &mut self,
         role: Role,
         secret: Secret<String>,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), ChangeRefusal> {
         self.check_token(role, &secret)?;
         match role {
             Role::Worker => self.worker_token = secret,
@@ -81,13 +81,13 @@ impl Trust {
         &mut self,
         next: Authority,
         bundle: String,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), ChangeRefusal> {
         if next.name.is_empty() || next.name == self.authority.name {
-            return Err(Refusal::SameAuthority);
+            return Err(ChangeRefusal::SameAuthority);
         }
         // Without one of them, nodes with certificates of that authority would be disconnected.
         if !sections(&self.bundle).all(|section| bundle.contains(section)) {
-            return Err(Refusal::AuthorityOvertaken);
+            return Err(ChangeRefusal::AuthorityOvertaken);
         }
         self.next = Some(next);
         self.bundle = bundle;
@@ -95,7 +95,7 @@ impl Trust {
     }
 
     /// With equal secrets, a worker's token would also grant the manager role.
-    fn check_token(&self, role: Role, secret: &Secret<String>) -> Result<(), Refusal> {
+    fn check_token(&self, role: Role, secret: &Secret<String>) -> Result<(), ChangeRefusal> {
         let other = match role {
             Role::Worker => &self.manager_token,
             Role::Manager => &self.worker_token,
@@ -103,7 +103,7 @@ impl Trust {
         let is_empty = secret.expose().is_empty() || other.expose().is_empty();
         if is_empty || secret == other {
             let role = role.to_string();
-            return Err(Refusal::WeakToken { role });
+            return Err(ChangeRefusal::WeakToken { role });
         }
         Ok(())
     }
@@ -133,19 +133,19 @@ impl Cluster {
         &mut self,
         node: NodeId,
         authority: String,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), ChangeRefusal> {
         self.record_mut(node)?.certified_by = Some(authority);
         Ok(())
     }
 
-    pub(super) fn finish_authority_rotation(&mut self, force: bool) -> Result<(), Refusal> {
+    pub(super) fn finish_authority_rotation(&mut self, force: bool) -> Result<(), ChangeRefusal> {
         let Some(next) = self.trust.next.clone() else {
-            return Err(Refusal::NoAuthorityRotation);
+            return Err(ChangeRefusal::NoAuthorityRotation);
         };
         let mut waiting = self.uncertified();
         if let Some(node) = waiting.next().filter(|_| !force) {
             let count = 1 + waiting.count();
-            return Err(Refusal::AuthorityRotationUnfinished { count, node });
+            return Err(ChangeRefusal::AuthorityRotationUnfinished { count, node });
         }
         drop(waiting);
         self.trust.bundle.clone_from(&next.certificate);

@@ -15,7 +15,7 @@ use crate::{
         testing::{DAY, NOW, World, tls},
         tls::PeerError,
     },
-    service::{
+    server::{
         Counter, Limits,
         fake::{Cluster, FakeRequest},
         testing::{TestServer, fixed, node, short},

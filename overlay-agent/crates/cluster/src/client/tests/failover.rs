@@ -8,7 +8,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::{id, lease, options_in};
 use crate::{
     client::{Client, ClientError, Timing, Watched},
-    service::{
+    server::{
         Limits,
         fake::Cluster,
         testing::{TestServer, fixed, node},

@@ -6,7 +6,7 @@ use super::{closed_port, id, joins, lease, options};
 use crate::{
     client::{Client, ClientError},
     pki::{JoinToken, testing::World, tls::PeerError},
-    service::{
+    server::{
         Counter, ErrorKind, Limits,
         fake::Cluster,
         testing::{TestServer, fixed},

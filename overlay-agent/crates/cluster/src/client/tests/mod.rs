@@ -12,7 +12,7 @@ use overlay_model::{RequestId, Role};
 use crate::{
     client::{Backoff, Client, ClientError, ClientOptions, Jitter, Join, NewNode, Timing, join},
     pki::{JoinToken, SecretKey, testing::clock},
-    service::{
+    server::{
         fake::{Cluster, FakeRequest},
         testing::{fixed, host, node},
     },

@@ -15,7 +15,7 @@ use super::{client, id, joins, lease, options, options_with};
 use crate::{
     client::{Client, ClientError, Jitter, Watch, Watched},
     pki::{Credentials, SecretKey, testing::tls},
-    service::{
+    server::{
         Counter, Limits,
         fake::Cluster,
         testing::{TestServer, fixed, node, short},

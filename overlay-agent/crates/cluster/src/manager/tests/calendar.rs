@@ -21,7 +21,7 @@ use super::*;
 use crate::{
     client::{self, Client, ClientError, ClientOptions, Join},
     pki::{Credentials, SecretKey, renewal_reason, testing::DAY, tls::Tls},
-    service::{ErrorKind, Host, Limits, Renewed, Service},
+    server::{ErrorKind, Host, Limits, Renewed, Server},
 };
 
 /// Days that a swarm runs with its certificates, then days that it is off. 18 days are enough if the certificates were
@@ -109,11 +109,11 @@ impl Node {
         let (_, down) = watch::channel(BTreeSet::new());
         let manager = Manager::new(consensus, self.clock.clone(), down);
         let (behind, tls) = (Arc::new(manager.clone()), self.tls.subscribe());
-        let service = Service::new(behind, tls, self.clock.clone(), Limits::default());
+        let server = Server::new(behind, tls, self.clock.clone(), Limits::default());
         let listener = tokio::net::TcpListener::from_std(self.port.try_clone().unwrap());
         let cancel = CancellationToken::new();
         let mut tasks = JoinSet::new();
-        tasks.spawn(service.serve(listener.unwrap(), cancel.clone()));
+        tasks.spawn(server.serve(listener.unwrap(), cancel.clone()));
         let (tending, ending) = (run_leader_tasks(manager.clone()), cancel.clone());
         tasks.spawn(async move {
             ending.run_until_cancelled(tending).await;

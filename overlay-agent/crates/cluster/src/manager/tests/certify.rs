@@ -11,7 +11,7 @@ use std::{
 use super::*;
 use crate::{
     pki::{Authority, Credentials, LIFETIME, RenewalReason, renewal_reason, testing::DAY},
-    service::ErrorKind,
+    server::ErrorKind,
 };
 
 /// The same manager with another clock.

@@ -1,7 +1,7 @@
 //! No caller chooses who it is, and none changes another member.
 
 use super::*;
-use crate::{service::Joining, state::NodeRecord};
+use crate::{server::Joining, state::NodeRecord};
 
 fn record(manager: &Manager, node: NodeId) -> NodeRecord {
     let look = |state: &State| state.node(node).cloned();

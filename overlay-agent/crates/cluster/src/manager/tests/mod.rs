@@ -18,7 +18,7 @@ use super::{
 use crate::{
     consensus::{Start, StateMachine as _},
     pki::testing::NOW,
-    service::{Caller, Joined, Managers as _, MemberStatus},
+    server::{Caller, Joined, Managers as _, MemberStatus},
     state::{Change, CreateNetwork, Family, Reply, ViewUpdate},
 };
 
@@ -259,10 +259,10 @@ fn only_a_nodes_own_requests_are_free_to_all() {
     let leave = ManagerRequest::Leave { force: true };
     let change = ManagerRequest::Change(Box::new(Change::RetireKeys { oldest: 1 }));
 
-    assert_eq!(Manager::privilege(&leave), crate::service::Privilege::Node);
+    assert_eq!(Manager::privilege(&leave), crate::server::Privilege::Node);
     assert_eq!(
         Manager::privilege(&change),
-        crate::service::Privilege::Manager
+        crate::server::Privilege::Manager
     );
     let node = NodeId::from_random(9);
     assert!(matches!(

@@ -9,7 +9,7 @@ fn network(number: u128) -> CreateNetwork {
     }
 }
 
-async fn create(manager: &Manager, node: NodeId, spec: CreateNetwork) -> Result<(), ServiceError> {
+async fn create(manager: &Manager, node: NodeId, spec: CreateNetwork) -> Result<(), ServerError> {
     let (role, id) = (Role::Worker, RequestId::from_random(1000 + spec.id.bits()));
     let request = ManagerRequest::Change(Box::new(Change::CreateNetwork(Box::new(spec))));
     manager

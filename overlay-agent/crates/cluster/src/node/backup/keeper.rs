@@ -19,7 +19,7 @@ use crate::{
     client::{Client, ClientError},
     consensus::further,
     node::Disk,
-    service::ErrorKind,
+    server::ErrorKind,
 };
 
 const FILE: &str = "sealed.backup";

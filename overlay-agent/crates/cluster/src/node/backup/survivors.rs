@@ -24,9 +24,9 @@ use crate::{
     client::{Client, ClientOptions, Timing},
     consensus::RaftCall,
     pki::{Clock, JoinTokens, tls::Tls},
-    service::{
+    server::{
         Caller, Changes, ErrorKind, Host, Joined, Joining, KnownAgents, Limits, Managers,
-        MemberStatus, Privilege, Released, Relocated, Renewed, Service, ServiceError,
+        MemberStatus, Privilege, Released, Relocated, Renewed, Server, ServerError,
     },
     underlay::Listener,
 };
@@ -141,7 +141,7 @@ impl Survivors {
         });
         let mut is_complete = this.is_complete.subscribe();
         let cancel = CancellationToken::new();
-        let service = Service::new(Arc::clone(&this), tls, clock, Limits::default());
+        let server = Server::new(Arc::clone(&this), tls, clock, Limits::default());
         let waiting = async {
             let all = timeout(patience, is_complete.wait_for(|is_complete| *is_complete)).await;
             info!(
@@ -150,13 +150,13 @@ impl Survivors {
             );
             cancel.cancel();
         };
-        tokio::join!(service.serve(listener, cancel.clone()), waiting);
+        tokio::join!(server.serve(listener, cancel.clone()), waiting);
         let heard = this.heard.lock().unwrap_or_else(PoisonError::into_inner);
         heard.clone()
     }
 
-    fn refusal() -> ServiceError {
-        ServiceError::unavailable("this manager is being restored from a backup")
+    fn refusal() -> ServerError {
+        ServerError::unavailable("this manager is being restored from a backup")
     }
 }
 
@@ -187,19 +187,19 @@ impl Managers for Survivors {
         None
     }
 
-    async fn tokens(&self) -> Result<JoinTokens, ServiceError> {
+    async fn tokens(&self) -> Result<JoinTokens, ServerError> {
         Err(Self::refusal())
     }
 
-    async fn join(&self, _host: Joining) -> Result<Joined, ServiceError> {
+    async fn join(&self, _host: Joining) -> Result<Joined, ServerError> {
         Err(Self::refusal())
     }
 
-    async fn renew(&self, _node: NodeId, _csr: String) -> Result<Renewed, ServiceError> {
+    async fn renew(&self, _node: NodeId, _csr: String) -> Result<Renewed, ServerError> {
         Err(Self::refusal())
     }
 
-    async fn release(&self, _node: NodeId, _holds_log: bool) -> Result<Released, ServiceError> {
+    async fn release(&self, _node: NodeId, _holds_log: bool) -> Result<Released, ServerError> {
         Err(Self::refusal())
     }
 
@@ -208,11 +208,11 @@ impl Managers for Survivors {
         _node: NodeId,
         _host: Host,
         _from: SocketAddr,
-    ) -> Result<Relocated, ServiceError> {
+    ) -> Result<Relocated, ServerError> {
         Err(Self::refusal())
     }
 
-    async fn watch(&self, _node: NodeId, _after: Option<u64>) -> Result<Changes<()>, ServiceError> {
+    async fn watch(&self, _node: NodeId, _after: Option<u64>) -> Result<Changes<()>, ServerError> {
         Err(Self::refusal())
     }
 
@@ -221,13 +221,13 @@ impl Managers for Survivors {
         _caller: Caller,
         _id: RequestId,
         _request: IgnoredAny,
-    ) -> Result<(), ServiceError> {
+    ) -> Result<(), ServerError> {
         Err(Self::refusal())
     }
 
-    async fn sealed_backup(&self, _after: u64) -> Result<Bytes, ServiceError> {
+    async fn sealed_backup(&self, _after: u64) -> Result<Bytes, ServerError> {
         let message = "this manager is being restored and is collecting sealed backups";
-        Err(ServiceError::new(ErrorKind::Conflict, message))
+        Err(ServerError::new(ErrorKind::Conflict, message))
     }
 
     fn rejected_by(&self, client: IpAddr) {
@@ -244,11 +244,11 @@ impl Managers for Survivors {
         }
     }
 
-    fn expects_backups(&self) -> Result<(), ServiceError> {
+    fn expects_backups(&self) -> Result<(), ServerError> {
         Ok(())
     }
 
-    fn take_backup(&self, from: NodeId, sealed: &[u8]) -> Result<(), ServiceError> {
+    fn take_backup(&self, from: NodeId, sealed: &[u8]) -> Result<(), ServerError> {
         let mut heard = self.heard.lock().unwrap_or_else(PoisonError::into_inner);
         let known = heard.newest.about.clone();
         let opened = Sealed::from_bytes(sealed).and_then(|sealed| sealed.open(&heard.newest.state));
@@ -274,7 +274,7 @@ impl Managers for Survivors {
         _from: NodeId,
         _call: RaftCall,
         _body: Bytes,
-    ) -> Result<Bytes, ServiceError> {
+    ) -> Result<Bytes, ServerError> {
         Err(Self::refusal())
     }
 }

@@ -10,8 +10,8 @@ use crate::{
     manager::{TrustError, certificate, join_of},
     node::{Disk, DiskError, LocalNode},
     pki::{Credentials, CredentialsError, FileError, KeyError, SecretKey},
-    service::Host,
-    state::{Refusal, State},
+    server::Host,
+    state::{ChangeRefusal, State},
 };
 
 /// The host that takes over.
@@ -30,7 +30,7 @@ pub struct Successor {
 #[derive(Debug, thiserror::Error)]
 pub enum TakeoverError {
     #[error(transparent)]
-    Refused(#[from] Refusal),
+    Refused(#[from] ChangeRefusal),
     #[error("could not generate the node's key")]
     Key(#[from] KeyError),
     #[error("could not use the swarm's certificate authority")]

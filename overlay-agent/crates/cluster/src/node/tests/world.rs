@@ -28,7 +28,7 @@ use crate::{
         backup::{Backup, Successor},
     },
     pki::{Clock, Credentials, testing::NOW},
-    service::{Host, Limits, testing::host},
+    server::{Host, Limits, testing::host},
     state::{Change, CreateNetwork, Secret, State},
     underlay::lab::Lab,
 };

@@ -10,7 +10,7 @@ use overlay_model::{
 
 use super::{
     super::{
-        Change, Cluster, Family, Refusal, Reply, State, entry::Entry, family::is_single,
+        Change, ChangeRefusal, Cluster, Family, Reply, State, entry::Entry, family::is_single,
         history::Touch,
     },
     Holding,
@@ -20,7 +20,7 @@ use super::{
 impl State {
     /// If a change leases an address that another node holds: the address, that node, and the refusal in case it uses
     /// the address.
-    pub fn contested(&self, change: &Change) -> Option<(Place, NodeId, Refusal)> {
+    pub fn contested(&self, change: &Change) -> Option<(Place, NodeId, ChangeRefusal)> {
         let &Change::LeaseAddress {
             node,
             network,
@@ -34,7 +34,7 @@ impl State {
         let holder = record.leases.holder(address);
         let holder = holder.filter(|holder| *holder != node && cluster.is_present(*holder))?;
         let definition = &record.network.network;
-        let refusal = Refusal::AddressInUse {
+        let refusal = ChangeRefusal::AddressInUse {
             address,
             network: definition.name.clone(),
             node: holder,
@@ -51,16 +51,16 @@ impl Cluster {
         node: NodeId,
         network: NetworkId,
         families: &BTreeSet<Family>,
-    ) -> Result<Reply, Refusal> {
+    ) -> Result<Reply, ChangeRefusal> {
         self.present(node)?;
         let (vni, record) = self.networks.by_id_mut(network)?;
         if families.is_empty() {
             let what = "address family".to_owned();
-            return Err(Refusal::NothingAsked { what });
+            return Err(ChangeRefusal::NothingAsked { what });
         }
         let name = record.network.network.name.clone();
         if let Some(family) = families.iter().find(|family| !record.leases.has(**family)) {
-            return Err(Refusal::NoSubnetOfFamily {
+            return Err(ChangeRefusal::NoSubnetOfFamily {
                 network: name,
                 family: family.name().to_owned(),
             });
@@ -71,7 +71,7 @@ impl Cluster {
                 for lease in &leases {
                     record.leases.give_back(node, lease.block);
                 }
-                return Err(Refusal::AddressesExhausted {
+                return Err(ChangeRefusal::AddressesExhausted {
                     network: name,
                     family: family.name().to_owned(),
                 });
@@ -88,14 +88,14 @@ impl Cluster {
         node: NodeId,
         network: NetworkId,
         address: IpAddr,
-    ) -> Result<Reply, Refusal> {
+    ) -> Result<Reply, ChangeRefusal> {
         self.present(node)?;
         let (vni, record) = self.networks.by_id_mut(network)?;
         let definition = &record.network.network;
         let network = || definition.name.clone();
         let Some(subnet) = definition.subnet_of(address) else {
             let subnets: Vec<String> = definition.subnets.iter().map(IpNet::to_string).collect();
-            return Err(Refusal::OutsideSubnets {
+            return Err(ChangeRefusal::OutsideSubnets {
                 address,
                 network: network(),
                 subnets: subnets.join(", "),
@@ -105,12 +105,12 @@ impl Cluster {
             .leases
             .lease_address(node, address, entry.index)
             .map_err(|denial| match denial {
-                Denial::Held(node) => Refusal::AddressInUse {
+                Denial::Held(node) => ChangeRefusal::AddressInUse {
                     address,
                     network: network(),
                     node,
                 },
-                Denial::Reserved => Refusal::Reserved {
+                Denial::Reserved => ChangeRefusal::Reserved {
                     address,
                     what: match not_a_host(address, subnet) {
                         Some(what) => format!("the {what} address"),
@@ -135,26 +135,26 @@ impl Cluster {
         node: NodeId,
         network: NetworkId,
         blocks: &BTreeSet<IpNet>,
-    ) -> Result<Reply, Refusal> {
+    ) -> Result<Reply, ChangeRefusal> {
         let (vni, record) = self.networks.by_id_mut(network)?;
         if blocks.is_empty() {
             let what = "block".to_owned();
-            return Err(Refusal::NothingAsked { what });
+            return Err(ChangeRefusal::NothingAsked { what });
         }
         if let Some(net) = blocks.iter().copied().find(|net| *net != net.trunc()) {
-            return Err(Refusal::HostBits { net });
+            return Err(ChangeRefusal::HostBits { net });
         }
         // In sorted order, a block that contains another also contains its direct successor.
         let neighbours = blocks.iter().zip(blocks.iter().skip(1));
         if let Some((other, block)) = neighbours.into_iter().find(|(a, b)| overlap(**a, **b)) {
-            return Err(Refusal::GivenBackTwice {
+            return Err(ChangeRefusal::GivenBackTwice {
                 block: *block,
                 other: *other,
             });
         }
         for block in blocks.iter().copied() {
             if !record.leases.covers(node, block) {
-                return Err(Refusal::NotLeased {
+                return Err(ChangeRefusal::NotLeased {
                     node,
                     block,
                     network: record.network.network.name.clone(),

@@ -6,7 +6,7 @@ use overlay_model::{
     EndpointMode, HealthCheck, HealthProbe, MASQUERADE_PORTS, PublishMode, PublishedPort,
 };
 
-use super::{super::Refusal, ServiceRefusal};
+use super::{super::ChangeRefusal, ServiceRefusal};
 
 /// The maximum length of a DNS label.
 const MAX_NAME: usize = 63;
@@ -43,10 +43,10 @@ pub(super) fn name(name: &str) -> Result<(), ServiceRefusal> {
     Ok(())
 }
 
-pub(super) fn labels(labels: &BTreeMap<String, String>) -> Result<(), Refusal> {
+pub(super) fn labels(labels: &BTreeMap<String, String>) -> Result<(), ChangeRefusal> {
     if labels.contains_key("") {
         let what = "label".to_owned();
-        return Err(Refusal::NoKey { what });
+        return Err(ChangeRefusal::NoKey { what });
     }
     Ok(())
 }

@@ -21,14 +21,14 @@ pub use self::{
     refusal::ServiceRefusal,
     requests::{CreateService, HealthEdit, PortPattern, ServiceEdit},
 };
-use super::{Cluster, Refusal, Reply, entry::Entry, history::Touch};
+use super::{ChangeRefusal, Cluster, Reply, entry::Entry, history::Touch};
 
 impl Cluster {
     pub(super) fn create_service(
         &mut self,
         entry: &mut Entry,
         spec: CreateService,
-    ) -> Result<Reply, Refusal> {
+    ) -> Result<Reply, ChangeRefusal> {
         check::name(&spec.name)?;
         if self.services.by_name(&spec.name).is_some() {
             return Err(ServiceRefusal::Exists { name: spec.name }.into());
@@ -72,7 +72,7 @@ impl Cluster {
         entry: &mut Entry,
         id: ServiceId,
         edit: ServiceEdit,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), ChangeRefusal> {
         let before = self.services.by_id(id)?.clone();
         let mut after = before.clone();
         edit_labels(&mut after, edit.add_labels, &edit.remove_labels)?;
@@ -106,7 +106,7 @@ impl Cluster {
         &mut self,
         entry: &mut Entry,
         id: ServiceId,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), ChangeRefusal> {
         self.services.by_id(id)?;
         if let Some(service) = self.services.remove(id) {
             self.take_vips_back(&service.networks);
@@ -117,7 +117,7 @@ impl Cluster {
     }
 
     /// The networks of a service that requests these.
-    fn networks_of(&self, requested: &[NetworkId]) -> Result<BTreeSet<Vni>, Refusal> {
+    fn networks_of(&self, requested: &[NetworkId]) -> Result<BTreeSet<Vni>, ChangeRefusal> {
         self.with_networks(BTreeSet::new(), requested)
     }
 
@@ -127,7 +127,7 @@ impl Cluster {
         service: &ClusterService,
         add: &[NetworkId],
         remove: &[NetworkId],
-    ) -> Result<BTreeSet<Vni>, Refusal> {
+    ) -> Result<BTreeSet<Vni>, ChangeRefusal> {
         let present = service.networks.keys().copied();
         let ingress = self.networks.ingress();
         let mut networks: BTreeSet<Vni> = present.filter(|vni| Some(*vni) != ingress).collect();
@@ -149,7 +149,7 @@ impl Cluster {
         &self,
         mut networks: BTreeSet<Vni>,
         requested: &[NetworkId],
-    ) -> Result<BTreeSet<Vni>, Refusal> {
+    ) -> Result<BTreeSet<Vni>, ChangeRefusal> {
         for id in requested {
             let (vni, name) = self.network_for_services(*id)?;
             if !networks.insert(vni) {
@@ -163,10 +163,13 @@ impl Cluster {
     }
 
     /// A network that a service can request by name.
-    fn network_for_services(&self, id: NetworkId) -> Result<(Vni, &str), Refusal> {
-        let record = self.networks.by_id(id).ok_or_else(|| Refusal::NoNetwork {
-            network: id.to_string(),
-        })?;
+    fn network_for_services(&self, id: NetworkId) -> Result<(Vni, &str), ChangeRefusal> {
+        let record = self
+            .networks
+            .by_id(id)
+            .ok_or_else(|| ChangeRefusal::NoNetwork {
+                network: id.to_string(),
+            })?;
         let network = &record.network.network;
         if record.network.ingress {
             return Err(ServiceRefusal::IngressByHand {
@@ -178,7 +181,7 @@ impl Cluster {
     }
 
     /// A service without a network is on the ingress network.
-    fn or_ingress(&self, networks: BTreeSet<Vni>) -> Result<BTreeSet<Vni>, Refusal> {
+    fn or_ingress(&self, networks: BTreeSet<Vni>) -> Result<BTreeSet<Vni>, ChangeRefusal> {
         if !networks.is_empty() {
             return Ok(networks);
         }
@@ -187,7 +190,7 @@ impl Cluster {
     }
 
     /// Ports published in ingress mode need the ingress network.
-    fn check_ingress(&self, ports: &BTreeSet<PublishedPort>) -> Result<(), Refusal> {
+    fn check_ingress(&self, ports: &BTreeSet<PublishedPort>) -> Result<(), ChangeRefusal> {
         let needs = ports.iter().any(|port| port.mode == PublishMode::Ingress);
         if needs && self.networks.ingress().is_none() {
             return Err(ServiceRefusal::NoIngress.into());
@@ -201,14 +204,14 @@ impl Cluster {
         entry: &Entry,
         networks: impl IntoIterator<Item = Vni>,
         mode: EndpointMode,
-    ) -> Result<BTreeMap<Vni, Vec<IpAddr>>, Refusal> {
+    ) -> Result<BTreeMap<Vni, Vec<IpAddr>>, ChangeRefusal> {
         let mut given: BTreeMap<Vni, Vec<IpAddr>> = BTreeMap::new();
         for vni in networks {
             let reserved = match (mode, self.networks.get_mut(vni)) {
                 (EndpointMode::Vip, Some(record)) => record
                     .leases
                     .reserve_in_each_family(entry.vips.get(&vni).map_or(&[], Vec::as_slice))
-                    .map_err(|family| Refusal::AddressesExhausted {
+                    .map_err(|family| ChangeRefusal::AddressesExhausted {
                         network: record.network.network.name.clone(),
                         family: family.name().to_owned(),
                     }),
@@ -234,7 +237,7 @@ impl Cluster {
         before: &ClusterService,
         networks: &BTreeSet<Vni>,
         mode: EndpointMode,
-    ) -> Result<BTreeMap<Vni, Vec<IpAddr>>, Refusal> {
+    ) -> Result<BTreeMap<Vni, Vec<IpAddr>>, ChangeRefusal> {
         let is_kept = |vni: &Vni| mode == before.mode && networks.contains(vni);
         let (kept, lost): (BTreeMap<_, _>, BTreeMap<_, _>) = before
             .networks
@@ -291,7 +294,7 @@ fn edit_labels(
     service: &mut ClusterService,
     add: BTreeMap<String, String>,
     remove: &BTreeSet<String>,
-) -> Result<(), Refusal> {
+) -> Result<(), ChangeRefusal> {
     check::labels(&add)?;
     for label in remove {
         if service.labels.remove(label).is_none() {

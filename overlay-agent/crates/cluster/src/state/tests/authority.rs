@@ -3,7 +3,7 @@
 use overlay_model::Role;
 
 use super::{
-    super::{Change, Maintenance, Refusal, Schedule, Times},
+    super::{Change, ChangeRefusal, Maintenance, Schedule, Times},
     world::{World, authority, node, text},
 };
 
@@ -51,7 +51,7 @@ fn an_authority_takes_over_when_all_nodes_follow() {
         assert_eq!(waiting.len(), 3 - number);
         assert_eq!(
             world.apply(finish(false)),
-            Err(Refusal::AuthorityRotationUnfinished {
+            Err(ChangeRefusal::AuthorityRotationUnfinished {
                 count: 3 - number,
                 node: node(number as u128),
             })
@@ -96,7 +96,7 @@ fn a_rotation_may_begin_before_the_last_one_ended_but_forgets_nobody() {
 
     assert_eq!(
         world.apply(start("third", "certificate of first, certificate of third")),
-        Err(Refusal::AuthorityOvertaken)
+        Err(ChangeRefusal::AuthorityOvertaken)
     );
     assert_eq!(world.state.trust().unwrap().signer().name, "second");
     world.make(start("third", &format!("{BOTH}, certificate of third")));
@@ -121,7 +121,10 @@ fn chosen_times_stay_until_others_are_chosen() {
         ..Times::default()
     };
     let refused = world.apply(Change::SetTimes(short));
-    assert!(matches!(refused, Err(Refusal::TooShort { least: 60, .. })));
+    assert!(matches!(
+        refused,
+        Err(ChangeRefusal::TooShort { least: 60, .. })
+    ));
 
     let times = world.state.times();
     assert_eq!((times.certificates, times.keys), (Some(7_200), Some(600)));

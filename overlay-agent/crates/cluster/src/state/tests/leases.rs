@@ -1,7 +1,7 @@
 //! Leases of one network.
 
 use super::{
-    super::{CreateNetwork, Family, Refusal, Reply},
+    super::{ChangeRefusal, CreateNetwork, Family, Reply},
     world::{World, address, lease, net, nets, network_spec, node},
 };
 
@@ -40,7 +40,7 @@ fn the_pieces_beside_reserved_addresses_go_in_the_end() {
     assert_eq!(given, expected);
     assert!(matches!(
         world.lease(1, 1),
-        Err(Refusal::AddressesExhausted { .. })
+        Err(ChangeRefusal::AddressesExhausted { .. })
     ));
 }
 
@@ -79,7 +79,7 @@ fn both_families_are_given_at_once_or_none() {
 
     assert!(matches!(
         world.apply(both),
-        Err(Refusal::AddressesExhausted { family, .. }) if family == "IPv4"
+        Err(ChangeRefusal::AddressesExhausted { family, .. }) if family == "IPv4"
     ));
 }
 
@@ -99,7 +99,9 @@ fn an_address_inside_anothers_block_is_leased_by_itself() {
     assert_eq!(world.lease_address(2, 1, "10.1.0.5").unwrap(), inside);
     assert!(world.lease_address(3, 1, "10.1.0.5").is_err());
     let held = world.lease_address(1, 1, "10.1.0.5");
-    assert!(matches!(held, Err(Refusal::AddressInUse { node: holder, .. }) if holder == node(2)));
+    assert!(
+        matches!(held, Err(ChangeRefusal::AddressInUse { node: holder, .. }) if holder == node(2))
+    );
 
     world.give_back(2, 1, &[inside.block]).unwrap();
     assert_eq!(world.lease_address(1, 1, "10.1.0.5").unwrap(), block);

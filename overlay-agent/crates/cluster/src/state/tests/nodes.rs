@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use overlay_model::{Availability, NodeId, Role};
 
 use super::{
-    super::{Change, Join, Maintenance, Refusal, Reply, Schedule},
+    super::{Change, ChangeRefusal, Join, Maintenance, Reply, Schedule},
     world::{World, address, join, leave, net, node, remove, set_role},
 };
 
@@ -153,7 +153,10 @@ fn a_node_that_leaves_can_come_back_until_it_is_removed() {
     assert_eq!(members(&world), [node(1)]);
     assert!(world.state.view().leases.is_empty());
     assert_eq!(world.state.nodes().count(), 2);
-    assert!(matches!(world.lease(2, 1), Err(Refusal::NoNode { .. })));
+    assert!(matches!(
+        world.lease(2, 1),
+        Err(ChangeRefusal::NoNode { .. })
+    ));
 
     world.make(Change::Join(Box::new(join(2, Role::Worker))));
     assert_eq!(members(&world), [node(1), node(2)]);
@@ -209,7 +212,7 @@ fn a_removed_nodes_addresses_come_back_after_the_reap_period() {
     let pieces = [world.lease(1, 1).unwrap(), world.lease(3, 1).unwrap()];
     assert!(!pieces.contains(&outside));
     let still = world.lease_address(1, 1, &address);
-    assert!(matches!(still, Err(Refusal::AddressInUse { .. })));
+    assert!(matches!(still, Err(ChangeRefusal::AddressInUse { .. })));
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! Requests that are repeated because their reply was lost.
 
 use super::{
-    super::{Change, Command, Refusal, Reply, State},
+    super::{Change, ChangeRefusal, Command, Reply, State},
     world::{World, id, network_spec},
 };
 
@@ -28,7 +28,7 @@ fn a_refusal_stays_one_for_the_same_request() {
     let mut state = World::with_nodes(1).state;
     state.apply(10, create(1, "one")).unwrap();
     let exists = state.apply(11, create(2, "one"));
-    assert!(matches!(exists, Err(Refusal::NetworkExists { .. })));
+    assert!(matches!(exists, Err(ChangeRefusal::NetworkExists { .. })));
     let remove = Change::RemoveNetwork {
         network: id(1),
         endpoints: 0,

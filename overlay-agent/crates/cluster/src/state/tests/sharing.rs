@@ -8,7 +8,7 @@ use std::{
 use proptest::prelude::*;
 
 use super::{
-    super::{CreateNetwork, Family, Refusal, policy},
+    super::{ChangeRefusal, CreateNetwork, Family, policy},
     world::{World, net, network_spec, node, service_spec},
 };
 
@@ -34,7 +34,7 @@ impl Sharing {
     }
 
     /// Adds an endpoint on a node: from its own leases, otherwise from a new one.
-    fn attach(&mut self, owner: u128) -> Result<(), Refusal> {
+    fn attach(&mut self, owner: u128) -> Result<(), ChangeRefusal> {
         let address = match self.unused(owner) {
             Some(address) => address,
             None => self.world.lease(owner, 1)?.block.network(),

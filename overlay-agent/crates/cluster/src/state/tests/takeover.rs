@@ -3,7 +3,7 @@
 use overlay_model::{Lease, Role};
 
 use super::world::{World, join, node, secret};
-use crate::state::{Change, Join, Maintenance, Refusal, Schedule, State, ViewUpdate};
+use crate::state::{Change, ChangeRefusal, Join, Maintenance, Schedule, State, ViewUpdate};
 
 const LATER: u64 = 1 << 40;
 
@@ -139,13 +139,13 @@ fn one_that_is_no_node_or_does_not_fit_is_refused() {
     let before = world.state.clone();
     assert!(matches!(
         world.state.continue_alone(LATER, node(9)),
-        Err(Refusal::NoNode { .. })
+        Err(ChangeRefusal::NoNode { .. })
     ));
     assert_eq!(world.state, before);
     let mut empty = State::default();
     assert_eq!(
         empty.continue_alone(LATER, node(1)),
-        Err(Refusal::NoCluster)
+        Err(ChangeRefusal::NoCluster)
     );
 
     let of_other_family = Join {
@@ -153,7 +153,7 @@ fn one_that_is_no_node_or_does_not_fit_is_refused() {
         ..join(9, Role::Manager)
     };
     let refused = world.state.taken_over(LATER, world.now, of_other_family);
-    assert!(matches!(refused, Err(Refusal::MixedFamilies { .. })));
+    assert!(matches!(refused, Err(ChangeRefusal::MixedFamilies { .. })));
 }
 
 #[test]

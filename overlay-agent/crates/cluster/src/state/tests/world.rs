@@ -12,8 +12,8 @@ use overlay_model::{
 };
 
 use super::super::{
-    Authority, Change, Command, CreateNetwork, CreateService, Family, Init, Join, Refusal, Reply,
-    Secret, ServiceEdit, State,
+    Authority, Change, ChangeRefusal, Command, CreateNetwork, CreateService, Family, Init, Join,
+    Reply, Secret, ServiceEdit, State,
 };
 
 /// The number of the ingress network.
@@ -231,7 +231,7 @@ impl World {
     }
 
     /// Applies a change as a new request. A refused one must change nothing.
-    pub(super) fn apply(&mut self, change: Change) -> Result<Reply, Refusal> {
+    pub(super) fn apply(&mut self, change: Change) -> Result<Reply, ChangeRefusal> {
         let before = self.state.clone();
         let answer = self.apply_unchecked(change);
         if answer.is_err() {
@@ -241,7 +241,7 @@ impl World {
         answer
     }
 
-    pub(super) fn apply_unchecked(&mut self, change: Change) -> Result<Reply, Refusal> {
+    pub(super) fn apply_unchecked(&mut self, change: Change) -> Result<Reply, ChangeRefusal> {
         self.index += 1;
         let request = u128::from(self.index) << 64;
         let command = Command::new(request, self.now, change);
@@ -283,14 +283,14 @@ impl World {
         &mut self,
         number: u128,
         edit: ServiceEdit,
-    ) -> Result<ClusterService, Refusal> {
+    ) -> Result<ClusterService, ChangeRefusal> {
         let edit = Box::new(edit);
         let service = service(number);
         self.apply(Change::UpdateService { service, edit })?;
         Ok(ClusterService::clone(&self.state.view().services[&service]))
     }
 
-    pub(super) fn lease(&mut self, owner: u128, network: u128) -> Result<Lease, Refusal> {
+    pub(super) fn lease(&mut self, owner: u128, network: u128) -> Result<Lease, ChangeRefusal> {
         let reply = self.apply_unchecked(lease(owner, network, &[Family::Ipv4]))?;
         Ok(only_lease(reply))
     }
@@ -300,7 +300,7 @@ impl World {
         owner: u128,
         network: u128,
         wanted: &str,
-    ) -> Result<Lease, Refusal> {
+    ) -> Result<Lease, ChangeRefusal> {
         let reply = self.apply(lease_address(owner, network, wanted))?;
         Ok(only_lease(reply))
     }
@@ -310,11 +310,11 @@ impl World {
         owner: u128,
         network: u128,
         blocks: &[IpNet],
-    ) -> Result<Reply, Refusal> {
+    ) -> Result<Reply, ChangeRefusal> {
         self.apply(give_back(owner, network, blocks))
     }
 
-    pub(super) fn remove_node(&mut self, number: u128) -> Result<Reply, Refusal> {
+    pub(super) fn remove_node(&mut self, number: u128) -> Result<Reply, ChangeRefusal> {
         self.apply(remove(number, true, false))
     }
 

@@ -18,7 +18,7 @@ use crate::{
         },
     },
     pki::testing::{NOW, clock},
-    service::{Managers as _, MemberStatus, testing::fixed},
+    server::{Managers as _, MemberStatus, testing::fixed},
     state::{Change, Family, Secret, State},
 };
 

@@ -23,7 +23,7 @@ use crate::{
         Credentials,
         testing::{NOW, clock},
     },
-    service::{Caller, Host, Limits, Managers as _, Service, testing::fixed},
+    server::{Caller, Host, Limits, Managers as _, Server, testing::fixed},
     state::{Change, CreateNetwork, ViewUpdate},
 };
 
@@ -71,10 +71,10 @@ impl Running {
         let options = options(directory, credentials.identity().node, address);
         let manager = alone(start, options).await;
         let tls = fixed(credentials.clone());
-        let service = Service::new(Arc::new(manager.clone()), tls, clock(), Limits::default());
+        let server = Server::new(Arc::new(manager.clone()), tls, clock(), Limits::default());
         let cancel = CancellationToken::new();
         let mut serving = JoinSet::new();
-        serving.spawn(service.serve(listener, cancel.clone()));
+        serving.spawn(server.serve(listener, cancel.clone()));
         Self {
             manager,
             credentials,

@@ -11,7 +11,7 @@ use self::{
     steps::{Step, change, step},
 };
 use super::{
-    super::{Change, Command, Refusal, Reply, State},
+    super::{Change, ChangeRefusal, Command, Reply, State},
     world::{World, init_with_ingress, join},
 };
 
@@ -20,7 +20,7 @@ use super::{
 struct Answered {
     index: u64,
     command: Command,
-    answer: Result<Reply, Refusal>,
+    answer: Result<Reply, ChangeRefusal>,
 }
 
 /// A history from the first command on.
@@ -72,7 +72,7 @@ impl History {
         assert_eq!(self.world.state.history, before.history);
     }
 
-    fn apply(&mut self, command: Command) -> Result<Reply, Refusal> {
+    fn apply(&mut self, command: Command) -> Result<Reply, ChangeRefusal> {
         self.world.index += 1;
         let index = self.world.index;
         let answer = self.world.state.apply(index, command.clone());
@@ -114,7 +114,7 @@ proptest! {
     fn commands_survive_the_log(steps in prop::collection::vec(step(), 1..40)) {
         for Answered { command, answer, .. } in History::of(&steps).log {
             let json = serde_json::to_vec(&(&command, &answer)).unwrap();
-            let back: (Command, Result<Reply, Refusal>) = serde_json::from_slice(&json).unwrap();
+            let back: (Command, Result<Reply, ChangeRefusal>) = serde_json::from_slice(&json).unwrap();
             prop_assert_eq!(back, (command, answer));
         }
     }

@@ -2,7 +2,7 @@
 
 use overlay_model::Role;
 
-use super::{ErrorKind, MemberStatus, Privilege, ServiceError};
+use super::{ErrorKind, MemberStatus, Privilege, ServerError};
 
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Route {
@@ -40,7 +40,7 @@ impl Route {
 ///
 /// # Errors
 /// The refusal, with Docker's error message if it has one.
-pub fn authorise(route: Route, role: Option<Role>) -> Result<(), ServiceError> {
+pub fn authorise(route: Route, role: Option<Role>) -> Result<(), ServerError> {
     match (route, role) {
         (Route::Join, None)
         | (
@@ -52,18 +52,18 @@ pub fn authorise(route: Route, role: Option<Role>) -> Result<(), ServiceError> {
             Some(_),
         )
         | (Route::Request(Privilege::Manager) | Route::Raft, Some(Role::Manager)) => Ok(()),
-        (Route::Join, Some(_)) => Err(ServiceError::new(
+        (Route::Join, Some(_)) => Err(ServerError::new(
             ErrorKind::Conflict,
             "This node is already part of a swarm.",
         )
         .with_help("run `overlay swarm leave`, then join again")),
-        (Route::Request(Privilege::Manager), Some(Role::Worker)) => Err(ServiceError::new(
+        (Route::Request(Privilege::Manager), Some(Role::Worker)) => Err(ServerError::new(
             ErrorKind::Forbidden,
             "This node is not a swarm manager. Worker nodes can't be used to view or modify cluster \
              state. Please run this command on a manager node or promote the current node to a \
              manager.",
         )),
-        (Route::Raft, Some(Role::Worker)) => Err(ServiceError::new(
+        (Route::Raft, Some(Role::Worker)) => Err(ServerError::new(
             ErrorKind::Forbidden,
             "This node is not a swarm manager: only managers take part in consensus.",
         )),
@@ -75,7 +75,7 @@ pub fn authorise(route: Route, role: Option<Role>) -> Result<(), ServiceError> {
             | Route::Request(_)
             | Route::Raft,
             None,
-        ) => Err(ServiceError::new(
+        ) => Err(ServerError::new(
             ErrorKind::Unauthenticated,
             "this request requires a swarm node certificate, but none was presented",
         )
@@ -106,11 +106,11 @@ pub(super) fn status_for(
 ///
 /// # Errors
 /// The node was removed, or this manager does not know.
-pub fn effective_role(certified: Role, status: MemberStatus) -> Result<Role, ServiceError> {
+pub fn effective_role(certified: Role, status: MemberStatus) -> Result<Role, ServerError> {
     match status {
         MemberStatus::Member(role) => Ok(role.min(certified)),
         MemberStatus::Unknown => Ok(certified),
-        MemberStatus::Unheard => Err(ServiceError::unavailable(
+        MemberStatus::Unheard => Err(ServerError::unavailable(
             "this manager has no leader and does not know this node",
         )),
         MemberStatus::Removed => Err(removed()),
@@ -118,8 +118,8 @@ pub fn effective_role(certified: Role, status: MemberStatus) -> Result<Role, Ser
 }
 
 /// The refusal for a removed node.
-pub(crate) fn removed() -> ServiceError {
-    ServiceError::new(ErrorKind::Forbidden, "this node was removed from the swarm")
+pub(crate) fn removed() -> ServerError {
+    ServerError::new(ErrorKind::Forbidden, "this node was removed from the swarm")
         .with_help("run `overlay swarm leave --force`, then join again if needed")
 }
 

@@ -16,7 +16,7 @@ use crate::{
         testing::{clock, tls},
         tls::first_contact,
     },
-    service::{
+    server::{
         Counter, Limits,
         fake::Cluster,
         testing::{TestServer, node, short},

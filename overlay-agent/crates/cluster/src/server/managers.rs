@@ -1,4 +1,4 @@
-//! The interface between the service and its manager.
+//! The interface between the server and its manager.
 
 use std::{
     future::{Future, ready},
@@ -13,7 +13,7 @@ use serde::{Serialize, de::DeserializeOwned};
 
 use super::{
     ErrorKind, Health, Host, Indexed, Joined, KnownAgents, RaftCall, Released, Relocated, Renewed,
-    ServiceError,
+    ServerError,
 };
 use crate::pki::JoinTokens;
 
@@ -65,8 +65,8 @@ pub struct Joining {
     pub commands: u32,
 }
 
-/// The manager behind the service. A manager that does not lead refuses what the leader must decide, with
-/// [`ServiceError::not_leader`].
+/// The manager behind the server. A manager that does not lead refuses what the leader must decide, with
+/// [`ServerError::not_leader`].
 pub trait Managers: Send + Sync + 'static {
     /// A request to the state machine.
     type Request: DeserializeOwned + Send + 'static;
@@ -89,10 +89,10 @@ pub trait Managers: Send + Sync + 'static {
     fn home(&self, node: NodeId) -> Option<[IpAddr; 3]>;
 
     /// The valid join tokens: only the leader knows them.
-    fn tokens(&self) -> impl Future<Output = Result<JoinTokens, ServiceError>> + Send;
+    fn tokens(&self) -> impl Future<Output = Result<JoinTokens, ServerError>> + Send;
 
     /// Creates a node. The same identifier, key and role give the same node.
-    fn join(&self, host: Joining) -> impl Future<Output = Result<Joined, ServiceError>> + Send;
+    fn join(&self, host: Joining) -> impl Future<Output = Result<Joined, ServerError>> + Send;
 
     /// Issues a new certificate for the key of `csr` (PKCS #10 in PEM, not validated yet), with the node's current
     /// role. The caller has checked neither membership nor the validity period of the node's certificate: the
@@ -101,7 +101,7 @@ pub trait Managers: Send + Sync + 'static {
         &self,
         node: NodeId,
         csr: String,
-    ) -> impl Future<Output = Result<Renewed, ServiceError>> + Send;
+    ) -> impl Future<Output = Result<Renewed, ServerError>> + Send;
 
     /// Removes a node from the voters if it is to be no manager or has no log. Returns when the managers have agreed on
     /// that.
@@ -109,7 +109,7 @@ pub trait Managers: Send + Sync + 'static {
         &self,
         node: NodeId,
         holds_log: bool,
-    ) -> impl Future<Output = Result<Released, ServiceError>> + Send;
+    ) -> impl Future<Output = Result<Released, ServerError>> + Send;
 
     /// Records a node's host name and addresses. `from` is its source address.
     fn relocate(
@@ -117,14 +117,14 @@ pub trait Managers: Send + Sync + 'static {
         node: NodeId,
         host: Host,
         from: SocketAddr,
-    ) -> impl Future<Output = Result<Relocated, ServiceError>> + Send;
+    ) -> impl Future<Output = Result<Relocated, ServerError>> + Send;
 
     /// Changes after an index. Without an index, or if it is too old, the first change contains the whole state.
     fn watch(
         &self,
         node: NodeId,
         after: Option<u64>,
-    ) -> impl Future<Output = Result<Changes<Self::Change>, ServiceError>> + Send;
+    ) -> impl Future<Output = Result<Changes<Self::Change>, ServerError>> + Send;
 
     /// Executes the request of an authorised caller. The same identifier does nothing more and gets the same reply.
     fn request(
@@ -132,13 +132,13 @@ pub trait Managers: Send + Sync + 'static {
         caller: Caller,
         id: RequestId,
         request: Self::Request,
-    ) -> impl Future<Output = Result<Self::Reply, ServiceError>> + Send;
+    ) -> impl Future<Output = Result<Self::Reply, ServerError>> + Send;
 
     /// A sealed backup of the current state; empty if it contains nothing newer than `after`.
     fn sealed_backup(
         &self,
         _after: u64,
-    ) -> impl Future<Output = Result<Bytes, ServiceError>> + Send {
+    ) -> impl Future<Output = Result<Bytes, ServerError>> + Send {
         ready(Ok(Bytes::new()))
     }
 
@@ -146,19 +146,19 @@ pub trait Managers: Send + Sync + 'static {
     ///
     /// # Errors
     /// It does not.
-    fn expects_backups(&self) -> Result<(), ServiceError> {
+    fn expects_backups(&self) -> Result<(), ServerError> {
         let message = "this manager is not being restored";
-        Err(ServiceError::new(ErrorKind::NotFound, message))
+        Err(ServerError::new(ErrorKind::NotFound, message))
     }
 
     /// Accepts the sealed backup that a node has kept.
-    fn take_backup(&self, _from: NodeId, _sealed: &[u8]) -> Result<(), ServiceError> {
+    fn take_backup(&self, _from: NodeId, _sealed: &[u8]) -> Result<(), ServerError> {
         self.expects_backups()
     }
 
     /// What this manager observes about itself; no other manager is asked.
-    fn health(&self) -> impl Future<Output = Result<Health, ServiceError>> + Send {
-        ready(Err(ServiceError::unavailable(
+    fn health(&self) -> impl Future<Output = Result<Health, ServerError>> + Send {
+        ready(Err(ServerError::unavailable(
             "this manager has no Raft log",
         )))
     }
@@ -172,5 +172,5 @@ pub trait Managers: Send + Sync + 'static {
         from: NodeId,
         call: RaftCall,
         body: Bytes,
-    ) -> impl Future<Output = Result<Bytes, ServiceError>> + Send;
+    ) -> impl Future<Output = Result<Bytes, ServerError>> + Send;
 }

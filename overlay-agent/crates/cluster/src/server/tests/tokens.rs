@@ -7,7 +7,7 @@ use rustls::ClientConfig;
 
 use crate::{
     pki::{JoinToken, SecretKey, testing::clock, tls::first_contact},
-    service::{Counter, Joined, Limits, fake::Cluster, testing::TestServer},
+    server::{Counter, Joined, Limits, fake::Cluster, testing::TestServer},
 };
 
 fn anonymous(cluster: &Cluster) -> Arc<ClientConfig> {

@@ -64,7 +64,7 @@ pub(super) const UNKNOWN_PATH: &str = "this manager has no /";
 /// A refusal: what is wrong, and how to solve it.
 #[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
 #[error("{error}")]
-pub struct ServiceError {
+pub struct ServerError {
     pub kind: ErrorKind,
     pub error: String,
     /// How to solve it, if there is a way.
@@ -73,7 +73,7 @@ pub struct ServiceError {
     pub leader: Option<SocketAddr>,
 }
 
-impl ServiceError {
+impl ServerError {
     pub fn new(kind: ErrorKind, error: impl Into<String>) -> Self {
         Self {
             kind,

@@ -9,7 +9,7 @@ use axum::{
 };
 use serde::{Deserialize, Serialize};
 
-use super::{Managers, Peer, Privilege, RaftCall, Route, Service, ServiceError};
+use super::{Managers, Peer, Privilege, RaftCall, Route, Server, ServerError};
 
 /// Requests the state if it is newer than an index.
 #[derive(Debug, Serialize, Deserialize)]
@@ -20,26 +20,26 @@ pub(crate) struct BackupRequest {
 
 /// Returns the latest backup; empty if the node already has it.
 pub(super) async fn fetch<M: Managers>(
-    State(service): State<Arc<Service<M>>>,
+    State(server): State<Arc<Server<M>>>,
     Extension(peer): Extension<Peer>,
     body: Body,
-) -> Result<Bytes, ServiceError> {
-    service.node(&peer, Route::Watch)?;
+) -> Result<Bytes, ServerError> {
+    server.node(&peer, Route::Watch)?;
     let route = Route::Request(Privilege::Node);
-    let body = service.receive(body, route, None).await?;
-    let BackupRequest { after } = service.parse(&body)?;
-    service.managers.sealed_backup(after).await
+    let body = server.receive(body, route, None).await?;
+    let BackupRequest { after } = server.parse(&body)?;
+    server.managers.sealed_backup(after).await
 }
 
 /// Accepts a backup that a node has kept.
 pub(super) async fn give_back<M: Managers>(
-    State(service): State<Arc<Service<M>>>,
+    State(server): State<Arc<Server<M>>>,
     Extension(peer): Extension<Peer>,
     body: Body,
-) -> Result<(), ServiceError> {
-    let caller = service.node(&peer, Route::Watch)?;
-    service.managers.expects_backups()?;
+) -> Result<(), ServerError> {
+    let caller = server.node(&peer, Route::Watch)?;
+    server.managers.expects_backups()?;
     let call = Some(RaftCall::Snapshot);
-    let body = service.receive(body, Route::Raft, call).await?;
-    service.managers.take_backup(caller.node, &body)
+    let body = server.receive(body, Route::Raft, call).await?;
+    server.managers.take_backup(caller.node, &body)
 }

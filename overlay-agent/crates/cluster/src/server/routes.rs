@@ -20,7 +20,7 @@ use tracing::{debug, info};
 use super::{
     Caller, Counter, ErrorBody, ErrorKind, Health, Host, JoinRequest, Joined, Joining, Managers,
     Numbered, Path, Peer, Privilege, RaftCall, ReleaseRequest, Released, Relocated, RenewRequest,
-    Renewed, Route, Service, ServiceError, TypedToken,
+    Renewed, Route, Server, ServerError, TypedToken,
     authorisation::status_for,
     authorise, backup, effective_role,
     error::UNKNOWN_PATH,
@@ -28,7 +28,7 @@ use super::{
     watch::{self, NDJSON},
 };
 
-pub(super) fn router<M: Managers>(service: Arc<Service<M>>, cancel: CancellationToken) -> Router {
+pub(super) fn router<M: Managers>(server: Arc<Server<M>>, cancel: CancellationToken) -> Router {
     let handler = |path| match path {
         Path::Join => post(join::<M>),
         Path::Renew => post(renew::<M>),
@@ -48,28 +48,28 @@ pub(super) fn router<M: Managers>(service: Arc<Service<M>>, cancel: Cancellation
         .fallback(no_such_path)
         .method_not_allowed_fallback(no_such_method)
         .layer(Extension(cancel))
-        .with_state(service)
+        .with_state(server)
 }
 
 /// A JSON response, or a refusal.
-type Answer<T> = Result<Json<T>, ServiceError>;
+type Answer<T> = Result<Json<T>, ServerError>;
 
 /// A client without a valid token learns nothing here except the leader's address.
 async fn join<M: Managers>(
-    State(service): State<Arc<Service<M>>>,
+    State(server): State<Arc<Server<M>>>,
     Extension(peer): Extension<Peer>,
     body: Body,
 ) -> Answer<Joined> {
-    service.allow(&peer, Route::Join)?;
-    let body = service.receive(body, Route::Join, None).await?;
-    let role = service.role_by_token(&body).await?;
+    server.allow(&peer, Route::Join)?;
+    let body = server.receive(body, Route::Join, None).await?;
+    let role = server.role_by_token(&body).await?;
     let JoinRequest {
         id,
         csr,
         host,
         commands,
         token: _,
-    } = service.parse(&body)?;
+    } = server.parse(&body)?;
     let joining = Joining {
         id,
         role,
@@ -78,48 +78,48 @@ async fn join<M: Managers>(
         from: peer.address,
         commands,
     };
-    let joined = service.managers.join(joining).await?;
-    service.counters.count(Counter::Joined);
+    let joined = server.managers.join(joining).await?;
+    server.counters.count(Counter::Joined);
     info!(node = %joined.node, %role, "node joined the swarm");
     Ok(Json(joined))
 }
 
 /// Any genuine certificate is accepted here; the leader knows which nodes are members.
 async fn renew<M: Managers>(
-    State(service): State<Arc<Service<M>>>,
+    State(server): State<Arc<Server<M>>>,
     Extension(peer): Extension<Peer>,
     body: Body,
 ) -> Answer<Renewed> {
-    let caller = service.node(&peer, Route::Renew)?;
-    let body = service.receive(body, Route::Renew, None).await?;
-    let RenewRequest { csr } = service.parse(&body)?;
-    let renewed = service.managers.renew(caller.node, csr).await;
-    let renewed = renewed.inspect_err(|refusal| service.count_removed(refusal))?;
-    service.counters.count(Counter::Renewed);
+    let caller = server.node(&peer, Route::Renew)?;
+    let body = server.receive(body, Route::Renew, None).await?;
+    let RenewRequest { csr } = server.parse(&body)?;
+    let renewed = server.managers.renew(caller.node, csr).await;
+    let renewed = renewed.inspect_err(|refusal| server.count_removed(refusal))?;
+    server.counters.count(Counter::Renewed);
     Ok(Json(renewed))
 }
 
 async fn release<M: Managers>(
-    State(service): State<Arc<Service<M>>>,
+    State(server): State<Arc<Server<M>>>,
     Extension(peer): Extension<Peer>,
     body: Body,
 ) -> Answer<Released> {
-    let caller = service.node(&peer, Route::Release)?;
-    let body = service.receive(body, Route::Release, None).await?;
-    let ReleaseRequest { holds_log } = service.parse(&body)?;
-    let released = service.managers.release(caller.node, holds_log).await;
+    let caller = server.node(&peer, Route::Release)?;
+    let body = server.receive(body, Route::Release, None).await?;
+    let ReleaseRequest { holds_log } = server.parse(&body)?;
+    let released = server.managers.release(caller.node, holds_log).await;
     released.map(Json)
 }
 
 async fn relocate<M: Managers>(
-    State(service): State<Arc<Service<M>>>,
+    State(server): State<Arc<Server<M>>>,
     Extension(peer): Extension<Peer>,
     body: Body,
 ) -> Answer<Relocated> {
-    let caller = service.node(&peer, Route::Relocate)?;
-    let body = service.receive(body, Route::Relocate, None).await?;
-    let host: Host = service.parse(&body)?;
-    let relocated = service.managers.relocate(caller.node, host, peer.address);
+    let caller = server.node(&peer, Route::Relocate)?;
+    let body = server.receive(body, Route::Relocate, None).await?;
+    let host: Host = server.parse(&body)?;
+    let relocated = server.managers.relocate(caller.node, host, peer.address);
     relocated.await.map(Json)
 }
 
@@ -129,95 +129,91 @@ struct WatchQuery {
 }
 
 async fn watch<M: Managers>(
-    State(service): State<Arc<Service<M>>>,
+    State(server): State<Arc<Server<M>>>,
     Extension(peer): Extension<Peer>,
     Extension(cancel): Extension<CancellationToken>,
     query: Result<Query<WatchQuery>, QueryRejection>,
-) -> Result<Response, ServiceError> {
-    let caller = service.node(&peer, Route::Watch)?;
+) -> Result<Response, ServerError> {
+    let caller = server.node(&peer, Route::Watch)?;
     let Query(WatchQuery { index }) = query.map_err(|rejection| {
-        service.counters.count(Counter::Malformed);
-        ServiceError::new(ErrorKind::Malformed, rejection.body_text())
+        server.counters.count(Counter::Malformed);
+        ServerError::new(ErrorKind::Malformed, rejection.body_text())
     })?;
-    let changes = service.managers.watch(caller.node, index).await?;
-    let lines = watch::lines(Arc::clone(&service), peer, changes, cancel);
+    let changes = server.managers.watch(caller.node, index).await?;
+    let lines = watch::lines(Arc::clone(&server), peer, changes, cancel);
     Ok(([(CONTENT_TYPE, NDJSON)], Body::from_stream(lines)).into_response())
 }
 
 async fn request<M: Managers>(
-    State(service): State<Arc<Service<M>>>,
+    State(server): State<Arc<Server<M>>>,
     Extension(peer): Extension<Peer>,
     body: Body,
 ) -> Answer<impl Serialize> {
     // The lowest privilege of any request, checked before the body is read.
     let route = Route::Request(Privilege::Node);
-    service.node(&peer, route)?;
-    let body = service.receive(body, route, None).await?;
-    let Numbered { id, request } = service.parse::<Numbered<M::Request>>(&body)?;
-    let caller = service.node(&peer, Route::Request(M::privilege(&request)))?;
-    service
-        .managers
-        .request(caller, id, request)
-        .await
-        .map(Json)
+    server.node(&peer, route)?;
+    let body = server.receive(body, route, None).await?;
+    let Numbered { id, request } = server.parse::<Numbered<M::Request>>(&body)?;
+    let caller = server.node(&peer, Route::Request(M::privilege(&request)))?;
+    server.managers.request(caller, id, request).await.map(Json)
 }
 
 async fn health<M: Managers>(
-    State(service): State<Arc<Service<M>>>,
+    State(server): State<Arc<Server<M>>>,
     Extension(peer): Extension<Peer>,
 ) -> Answer<Health> {
-    service.node(&peer, Route::Watch)?;
-    service.managers.health().await.map(Json)
+    server.node(&peer, Route::Watch)?;
+    server.managers.health().await.map(Json)
 }
 
 async fn raft<M: Managers>(
     call: RaftCall,
-    State(service): State<Arc<Service<M>>>,
+    State(server): State<Arc<Server<M>>>,
     Extension(peer): Extension<Peer>,
     body: Body,
-) -> Result<Bytes, ServiceError> {
-    let caller = service.node(&peer, Route::Raft)?;
-    let body = service.receive(body, Route::Raft, Some(call)).await?;
-    service.managers.raft(caller.node, call, body).await
+) -> Result<Bytes, ServerError> {
+    let caller = server.node(&peer, Route::Raft)?;
+    let body = server.receive(body, Route::Raft, Some(call)).await?;
+    server.managers.raft(caller.node, call, body).await
 }
 
-async fn no_such_path(uri: Uri) -> ServiceError {
-    ServiceError::new(
+async fn no_such_path(uri: Uri) -> ServerError {
+    ServerError::new(
         ErrorKind::NotFound,
         format!("{UNKNOWN_PATH}{}", uri.path().trim_start_matches('/')),
     )
     .with_help("use the same version of overlay on all nodes")
 }
 
-async fn no_such_method(method: Method, uri: Uri) -> ServiceError {
-    ServiceError::new(
+async fn no_such_method(method: Method, uri: Uri) -> ServerError {
+    ServerError::new(
         ErrorKind::Malformed,
         format!("this manager does not support {method} for {}", uri.path()),
     )
     .with_help("use the same version of overlay on all nodes")
 }
 
-impl<M: Managers> Service<M> {
+impl<M: Managers> Server<M> {
     /// The authenticated node, if it may call the route.
-    pub(super) fn node(&self, peer: &Peer, route: Route) -> Result<Caller, ServiceError> {
+    pub(super) fn node(&self, peer: &Peer, route: Route) -> Result<Caller, ServerError> {
         let role = self.allow(peer, route)?;
         let caller = peer.identity.zip(role).map(|(identity, role)| Caller {
             node: identity.node,
             role,
         });
         caller
-            .ok_or_else(|| ServiceError::new(ErrorKind::Unauthenticated, "authentication required"))
+            .ok_or_else(|| ServerError::new(ErrorKind::Unauthenticated, "authentication required"))
     }
 
     /// The role of the client, if it may call the route.
-    fn allow(&self, peer: &Peer, route: Route) -> Result<Option<Role>, ServiceError> {
+    fn allow(&self, peer: &Peer, route: Route) -> Result<Option<Role>, ServerError> {
         let role = match &peer.identity {
             None => None,
             Some(identity) => {
                 if !route.takes_any_time() {
                     identity.check(self.clock.now()).map_err(|error| {
                         self.counters.count(Counter::IdentityRefused);
-                        ServiceError::new(ErrorKind::Unauthenticated, error.to_string())
+                        ServerError::new(ErrorKind::Unauthenticated, error.to_string())
                     })?;
                 }
                 let node = identity.node;
@@ -236,13 +232,13 @@ impl<M: Managers> Service<M> {
         Ok(role)
     }
 
-    fn count_removed(&self, refusal: &ServiceError) {
+    fn count_removed(&self, refusal: &ServerError) {
         if refusal.kind == ErrorKind::Forbidden {
             self.counters.count(Counter::RemovedNode);
         }
     }
 
-    async fn role_by_token(&self, body: &[u8]) -> Result<Role, ServiceError> {
+    async fn role_by_token(&self, body: &[u8]) -> Result<Role, ServerError> {
         #[derive(Deserialize)]
         struct Presented {
             token: TypedToken,
@@ -251,7 +247,7 @@ impl<M: Managers> Service<M> {
         let Presented { token } = self.parse(body)?;
         let refused = |error: String| {
             self.counters.count(Counter::TokenRefused);
-            ServiceError::new(ErrorKind::Unauthenticated, error)
+            ServerError::new(ErrorKind::Unauthenticated, error)
         };
         let token = token.parse().map_err(|error| refused(error.to_string()))?;
         tokens
@@ -264,28 +260,28 @@ impl<M: Managers> Service<M> {
         body: Body,
         route: Route,
         call: Option<RaftCall>,
-    ) -> Result<Bytes, ServiceError> {
+    ) -> Result<Bytes, ServerError> {
         let longest = longest_body(route, call);
         let receiving = timeout(self.limits.body, Limited::new(body, longest).collect());
         match receiving.await {
             Ok(Ok(received)) => Ok(received.to_bytes()),
             Ok(Err(error)) if error.is::<LengthLimitError>() => {
                 self.counters.count(Counter::TooLarge);
-                Err(ServiceError::new(
+                Err(ServerError::new(
                     ErrorKind::TooLarge,
                     format!("the request exceeds the limit of {longest} bytes"),
                 ))
             }
             Ok(Err(error)) => {
                 debug!(error = chain(&*error), "request aborted");
-                Err(ServiceError::new(
+                Err(ServerError::new(
                     ErrorKind::Malformed,
                     "the request was aborted",
                 ))
             }
             Err(_elapsed) => {
                 self.counters.count(Counter::TooSlow);
-                Err(ServiceError::new(
+                Err(ServerError::new(
                     ErrorKind::TooSlow,
                     "timed out receiving the request",
                 ))
@@ -293,16 +289,16 @@ impl<M: Managers> Service<M> {
         }
     }
 
-    pub(super) fn parse<T: DeserializeOwned>(&self, body: &[u8]) -> Result<T, ServiceError> {
+    pub(super) fn parse<T: DeserializeOwned>(&self, body: &[u8]) -> Result<T, ServerError> {
         serde_json::from_slice(body).map_err(|error| {
             self.counters.count(Counter::Malformed);
-            ServiceError::new(ErrorKind::Malformed, format!("invalid request: {error}"))
+            ServerError::new(ErrorKind::Malformed, format!("invalid request: {error}"))
                 .with_help("use the same version of overlay on all nodes")
         })
     }
 }
 
-impl IntoResponse for ServiceError {
+impl IntoResponse for ServerError {
     fn into_response(self) -> Response {
         let status = StatusCode::from_u16(self.kind.status());
         let body = Json(ErrorBody {

@@ -25,7 +25,7 @@ use crate::{
         testing::{clock, tls},
         tls::first_contact,
     },
-    service::{
+    server::{
         Counter, Limits,
         fake::{Cluster, FakeRequest},
         testing::{TestServer, node},

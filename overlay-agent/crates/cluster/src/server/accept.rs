@@ -7,7 +7,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::{debug, error, warn};
 
 use super::{
-    Counter, Managers, Service,
+    Counter, Managers, Server,
     admission::Admission,
     connection::{NewConnection, serve},
     routes::router,
@@ -17,13 +17,13 @@ use crate::underlay::Listener;
 /// Pause after a failed accept: the system has no memory or file descriptors left, and the connection is still pending.
 const PAUSE: Duration = Duration::from_millis(100);
 
-impl<M: Managers> Service<M> {
+impl<M: Managers> Server<M> {
     /// Serves connections until `cancel`. Then it accepts no more connections, ends watch streams at once, and gives
     /// running requests the grace period.
     pub async fn serve(self, mut listener: impl Listener, cancel: CancellationToken) {
-        let service = Arc::new(self);
-        let router = router(Arc::clone(&service), cancel.clone());
-        let admission = Admission::new(service.limits);
+        let server = Arc::new(self);
+        let router = router(Arc::clone(&server), cancel.clone());
+        let admission = Admission::new(server.limits);
         let mut connections = JoinSet::new();
         loop {
             let accepted = tokio::select! {
@@ -42,14 +42,14 @@ impl<M: Managers> Service<M> {
                     continue;
                 }
             };
-            service.counters.count(Counter::Accepted);
+            server.counters.count(Counter::Accepted);
             let Some(slot) = admission.reserve(address.ip()) else {
-                service.counters.count(Counter::OverLimit);
+                server.counters.count(Counter::OverLimit);
                 continue;
             };
-            if let Err(error) = stream.limit_silence(service.limits.unacknowledged) {
+            if let Err(error) = stream.limit_silence(server.limits.unacknowledged) {
                 debug!(%error, "could not configure an accepted connection");
-                service.counters.count(Counter::Broken);
+                server.counters.count(Counter::Broken);
                 continue;
             }
             let connection = NewConnection {
@@ -58,7 +58,7 @@ impl<M: Managers> Service<M> {
                 slot,
             };
             connections.spawn(serve(
-                Arc::clone(&service),
+                Arc::clone(&server),
                 router.clone(),
                 connection,
                 cancel.clone(),
@@ -66,7 +66,7 @@ impl<M: Managers> Service<M> {
         }
         drop(listener);
         let ended = async { while connections.join_next().await.is_some() {} };
-        if tokio::time::timeout(service.limits.grace, ended)
+        if tokio::time::timeout(server.limits.grace, ended)
             .await
             .is_err()
         {

@@ -17,7 +17,7 @@ use crate::{
         Credentials,
         testing::{NOW, tls},
     },
-    service::{
+    server::{
         DuplicateNode, KnownAgent, Managers as _,
         fake::{Cluster, FakeManager, FakeRequest},
         headers::add_agent,

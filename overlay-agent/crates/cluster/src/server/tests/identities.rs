@@ -12,7 +12,7 @@ use crate::{
         testing::{DAY, NOW, World, clock, tls},
         tls::first_contact,
     },
-    service::{
+    server::{
         Counter, Limits, RenewRequest, Renewed,
         fake::{Cluster, FakeRequest},
         testing::{TestServer, node},

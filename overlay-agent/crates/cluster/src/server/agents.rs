@@ -12,7 +12,7 @@ use hyper::HeaderMap;
 use overlay_model::NodeId;
 use tokio::time::Instant;
 
-use super::{AgentInfo, ErrorKind, Managers, ServiceError};
+use super::{AgentInfo, ErrorKind, Managers, ServerError};
 
 /// Maximum number of remembered runs per node.
 const MAX_RUNS: usize = 4;
@@ -110,9 +110,9 @@ impl AgentConnection {
 
 /// The refusal for a copy. It must not get addresses that the original may return, must not vote, and must not make the
 /// original leave.
-pub(super) fn refuse_copy(original: IpAddr) -> ServiceError {
+pub(super) fn refuse_copy(original: IpAddr) -> ServerError {
     let error = format!("this machine is a clone of the node at {original}");
-    ServiceError::new(ErrorKind::Conflict, error)
+    ServerError::new(ErrorKind::Conflict, error)
         .with_help("run `overlay swarm leave --force` on this machine, then join again")
 }
 
@@ -265,7 +265,7 @@ mod tests {
     use tokio::time::advance;
 
     use super::*;
-    use crate::service::headers::Run;
+    use crate::server::headers::Run;
 
     const HOME: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(10, 0, 0, 1));
     const AWAY: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(10, 0, 0, 9));

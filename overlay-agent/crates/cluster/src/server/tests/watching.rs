@@ -12,7 +12,7 @@ use tokio_rustls::client::TlsStream;
 
 use crate::{
     pki::testing::tls,
-    service::{
+    server::{
         Counter,
         fake::Cluster,
         testing::{TestServer, node, short},

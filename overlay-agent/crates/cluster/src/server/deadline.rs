@@ -14,7 +14,7 @@ use std::{
 use hyper::HeaderMap;
 use tokio::time::{Instant, sleep_until};
 
-use super::{ServiceError, headers};
+use super::{ServerError, headers};
 use crate::consensus::MAYBE;
 
 const EXPIRED: &str = "the request timed out";
@@ -46,18 +46,18 @@ impl LastEvent {
 pub(super) async fn until<T>(
     deadline: Option<Instant>,
     work: impl Future<Output = T>,
-) -> Result<T, ServiceError> {
+) -> Result<T, ServerError> {
     let Some(deadline) = deadline else {
         return Ok(work.await);
     };
     if Instant::now() >= deadline {
-        return Err(ServiceError::unavailable(EXPIRED));
+        return Err(ServerError::unavailable(EXPIRED));
     }
     let (mut work, mut timer) = (pin!(work), pin!(sleep_until(deadline)));
     poll_fn(|context| {
         if Instant::now() >= deadline || timer.as_mut().poll(context).is_ready() {
             let message = format!("{EXPIRED}{LIKELY_CAUSE}{MAYBE}");
-            return Poll::Ready(Err(ServiceError::unavailable(message)));
+            return Poll::Ready(Err(ServerError::unavailable(message)));
         }
         work.as_mut().poll(context).map(Ok)
     })

@@ -14,7 +14,7 @@ use tokio::sync::watch;
 
 use super::{
     Caller, Changes, ErrorKind, Host, Indexed, Joined, Joining, KnownAgents, Managers,
-    MemberStatus, Privilege, RaftCall, Released, Relocated, Renewed, ServiceError, removed,
+    MemberStatus, Privilege, RaftCall, Released, Relocated, Renewed, ServerError, removed,
 };
 use crate::pki::{
     JoinToken, JoinTokens, LIFETIME,
@@ -108,12 +108,12 @@ impl Cluster {
 }
 
 impl FakeManager {
-    fn led(&self) -> Result<MutexGuard<'_, State>, ServiceError> {
+    fn led(&self) -> Result<MutexGuard<'_, State>, ServerError> {
         let state = self.cluster.state();
         if state.leader == Some(self.address) {
             Ok(state)
         } else {
-            Err(ServiceError::not_leader(state.leader))
+            Err(ServerError::not_leader(state.leader))
         }
     }
 }
@@ -154,11 +154,11 @@ impl Managers for FakeManager {
         is_known.then_some([Ipv4Addr::new(127, 0, 0, 2).into(); 3])
     }
 
-    async fn tokens(&self) -> Result<JoinTokens, ServiceError> {
+    async fn tokens(&self) -> Result<JoinTokens, ServerError> {
         Ok(self.led()?.tokens.clone())
     }
 
-    async fn join(&self, host: Joining) -> Result<Joined, ServiceError> {
+    async fn join(&self, host: Joining) -> Result<Joined, ServerError> {
         let mut state = self.led()?;
         if let Some(joined) = state.joined.get(&host.id) {
             return Ok(joined.clone());
@@ -170,7 +170,7 @@ impl Managers for FakeManager {
             autolock: None,
             node,
             certificate: issued
-                .map_err(|error| ServiceError::new(ErrorKind::Malformed, chain(&error)))?,
+                .map_err(|error| ServerError::new(ErrorKind::Malformed, chain(&error)))?,
             bundle: state.world.bundle.clone(),
             managers: state.managers.clone(),
             seen: None,
@@ -180,7 +180,7 @@ impl Managers for FakeManager {
         Ok(joined)
     }
 
-    async fn renew(&self, node: NodeId, csr: String) -> Result<Renewed, ServiceError> {
+    async fn renew(&self, node: NodeId, csr: String) -> Result<Renewed, ServerError> {
         let state = self.led()?;
         if state.removed.contains(&node) {
             return Err(removed());
@@ -191,12 +191,12 @@ impl Managers for FakeManager {
         Ok(Renewed {
             autolock: None,
             certificate: issued
-                .map_err(|error| ServiceError::new(ErrorKind::Malformed, chain(&error)))?,
+                .map_err(|error| ServerError::new(ErrorKind::Malformed, chain(&error)))?,
             bundle: state.world.bundle.clone(),
         })
     }
 
-    async fn release(&self, node: NodeId, holds_log: bool) -> Result<Released, ServiceError> {
+    async fn release(&self, node: NodeId, holds_log: bool) -> Result<Released, ServerError> {
         let role = self.led()?.roles.get(&node).copied();
         let is_wanted = holds_log && role == Some(Role::Manager);
         Ok(if is_wanted {
@@ -211,7 +211,7 @@ impl Managers for FakeManager {
         _node: NodeId,
         _host: Host,
         _from: SocketAddr,
-    ) -> Result<Relocated, ServiceError> {
+    ) -> Result<Relocated, ServerError> {
         self.led().map(|_state| Relocated {})
     }
 
@@ -219,7 +219,7 @@ impl Managers for FakeManager {
         &self,
         _node: NodeId,
         after: Option<u64>,
-    ) -> Result<Changes<String>, ServiceError> {
+    ) -> Result<Changes<String>, ServerError> {
         Ok(Arc::clone(&self.cluster).changes_after(after.unwrap_or(0)))
     }
 
@@ -228,7 +228,7 @@ impl Managers for FakeManager {
         caller: Caller,
         id: RequestId,
         request: FakeRequest,
-    ) -> Result<String, ServiceError> {
+    ) -> Result<String, ServerError> {
         let mut state = self.led()?;
         if let Some(reply) = state.replies.get(&id) {
             return Ok(reply.clone());
@@ -239,7 +239,7 @@ impl Managers for FakeManager {
         Ok(reply)
     }
 
-    async fn raft(&self, from: NodeId, call: RaftCall, body: Bytes) -> Result<Bytes, ServiceError> {
+    async fn raft(&self, from: NodeId, call: RaftCall, body: Bytes) -> Result<Bytes, ServerError> {
         let mut answer = format!("{call:?} from {from}: ").into_bytes();
         answer.extend_from_slice(&body);
         Ok(answer.into())

@@ -18,7 +18,7 @@ use tokio_rustls::{TlsConnector, client::TlsStream};
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    Counter, Counters, Host, Limits, Service,
+    Counter, Counters, Host, Limits, Server,
     fake::{Cluster, FakeManager},
 };
 use crate::{
@@ -65,11 +65,11 @@ impl TestServer {
             address,
         };
         let tls = watch::Sender::new(tls(credentials));
-        let service = Service::new(Arc::new(manager), tls.subscribe(), clock(), limits);
-        let counters = service.counters();
+        let server = Server::new(Arc::new(manager), tls.subscribe(), clock(), limits);
+        let counters = server.counters();
         let cancel = CancellationToken::new();
         let mut serving = JoinSet::new();
-        serving.spawn(service.serve(listener, cancel.clone()));
+        serving.spawn(server.serve(listener, cancel.clone()));
         Self {
             node,
             address,

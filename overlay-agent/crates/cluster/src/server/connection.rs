@@ -31,7 +31,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::debug;
 
 use super::{
-    Counter, Managers, Peer, Service,
+    Counter, Managers, Peer, Server,
     admission::Slot,
     agents::{AgentConnection, refuse_copy},
     deadline::{self, LastEvent},
@@ -52,7 +52,7 @@ pub(super) struct NewConnection {
 
 /// Serves a connection until it ends.
 pub(super) async fn serve<M: Managers>(
-    service: Arc<Service<M>>,
+    server: Arc<Server<M>>,
     router: Router,
     connection: NewConnection,
     cancel: CancellationToken,
@@ -62,14 +62,14 @@ pub(super) async fn serve<M: Managers>(
         address,
         slot,
     } = connection;
-    let counters = &service.counters;
+    let counters = &server.counters;
     let last_event = &LastEvent::now();
-    let Some(stream) = handshake(&service, stream, address, &cancel).await else {
+    let Some(stream) = handshake(&server, stream, address, &cancel).await else {
         return;
     };
     let chain = stream.get_ref().1.peer_certificates();
     let identity = chain.and_then(|chain| peer_identity(chain).ok());
-    let patience = identity.is_none().then_some(service.limits.stranger);
+    let patience = identity.is_none().then_some(server.limits.stranger);
     let slot = match identity {
         Some(_) => slot.for_node(),
         None => Some(slot),
@@ -81,14 +81,14 @@ pub(super) async fn serve<M: Managers>(
     let peer = Peer { address, identity };
     let router = TowerToHyperService::new(router);
     let agent = identity.map(|identity| {
-        let known_agents = service.managers.known_agents();
+        let known_agents = server.managers.known_agents();
         AgentConnection::new(known_agents, identity.node, address.ip())
     });
     let has_asked = AtomicBool::new(false);
     let answer = service_fn(|mut request: Request<Incoming>| {
         has_asked.store(true, Ordering::Relaxed);
         request.extensions_mut().insert(peer);
-        let (managers, clock) = (&*service.managers, &service.clock);
+        let (managers, clock) = (&*server.managers, &server.clock);
         let agent = agent.as_ref();
         let original = agent.and_then(|agent| agent.ask(managers, request.headers(), clock.now()));
         let refused = original.filter(|_| request.method() != Method::GET);
@@ -113,7 +113,7 @@ pub(super) async fn serve<M: Managers>(
     });
     let connection = http1::Builder::new()
         .timer(TokioTimer::new())
-        .header_read_timeout(service.limits.head)
+        .header_read_timeout(server.limits.head)
         .max_buf_size(HEAD)
         .serve_connection(TokioIo::new(stream), answer);
     let mut connection = pin!(connection);
@@ -139,14 +139,14 @@ pub(super) async fn serve<M: Managers>(
 }
 
 async fn handshake<M: Managers>(
-    service: &Service<M>,
+    server: &Server<M>,
     stream: BoxStream,
     address: SocketAddr,
     cancel: &CancellationToken,
 ) -> Option<TlsStream<BoxStream>> {
-    let config = Arc::clone(service.tls.borrow().server());
+    let config = Arc::clone(server.tls.borrow().server());
     let accepting = timeout(
-        service.limits.handshake,
+        server.limits.handshake,
         TlsAcceptor::from(config).accept(stream),
     );
     let accepted = tokio::select! {
@@ -157,14 +157,14 @@ async fn handshake<M: Managers>(
         Ok(Ok(stream)) => Some(stream),
         Ok(Err(error)) => {
             debug!(%error, "TLS handshake failed on the manager port");
-            service.counters.count(Counter::HandshakeFailed);
+            server.counters.count(Counter::HandshakeFailed);
             if alert(&error).is_some() {
-                service.managers.rejected_by(address.ip().to_canonical());
+                server.managers.rejected_by(address.ip().to_canonical());
             }
             None
         }
         Err(_elapsed) => {
-            service.counters.count(Counter::TooSlow);
+            server.counters.count(Counter::TooSlow);
             None
         }
     }

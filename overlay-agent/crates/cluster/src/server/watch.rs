@@ -8,30 +8,30 @@ use serde::Serialize;
 use tokio::time::{Interval, MissedTickBehavior, interval};
 use tokio_util::sync::CancellationToken;
 
-use super::{Changes, Managers, Peer, Route, Service, wire::Line};
+use super::{Changes, Managers, Peer, Route, Server, wire::Line};
 
 pub(super) const NDJSON: &str = "application/x-ndjson";
 
 struct Watcher<M: Managers> {
-    service: Arc<Service<M>>,
+    server: Arc<Server<M>>,
     peer: Peer,
     changes: Changes<M::Change>,
     heartbeat: Interval,
     cancel: CancellationToken,
 }
 
-/// Sends lines until the manager has no more changes, the service ends, or the watcher loses access: its certificate
+/// Sends lines until the manager has no more changes, the server ends, or the watcher loses access: its certificate
 /// may expire, and it may be removed, while it watches.
 pub(super) fn lines<M: Managers>(
-    service: Arc<Service<M>>,
+    server: Arc<Server<M>>,
     peer: Peer,
     changes: Changes<M::Change>,
     cancel: CancellationToken,
 ) -> impl Stream<Item = io::Result<Bytes>> {
-    let mut heartbeat = interval(service.limits.heartbeat);
+    let mut heartbeat = interval(server.limits.heartbeat);
     heartbeat.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let watcher = Watcher {
-        service,
+        server,
         peer,
         changes,
         heartbeat,
@@ -52,7 +52,7 @@ impl<M: Managers> Watcher<M> {
             _ = self.heartbeat.tick() => Some(Line::Heartbeat),
             change = self.changes.next() => change.map(Line::Change),
         };
-        let is_welcome = self.service.node(&self.peer, Route::Watch).is_ok();
+        let is_welcome = self.server.node(&self.peer, Route::Watch).is_ok();
         line.filter(|_line| is_welcome)
     }
 }

@@ -47,7 +47,7 @@ pub use authorisation::{Route, authorise, effective_role};
 pub(crate) use backup::BackupRequest;
 pub use counters::{Counter, Counters};
 pub(crate) use error::ErrorBody;
-pub use error::{ErrorKind, ServiceError};
+pub use error::{ErrorKind, ServerError};
 pub use headers::{AUTOLOCK, AgentInfo, COMMANDS, PORT_RANGES};
 pub use limits::Limits;
 pub use managers::{Caller, Changes, Joining, Managers, MemberStatus, Privilege};
@@ -63,8 +63,8 @@ use super::{
     pki::{Clock, Identity, tls::Tls},
 };
 
-/// The API service of one manager; [`Service::serve`] runs it on a socket.
-pub struct Service<M> {
+/// The HTTP server on the manager port; [`Server::serve`] runs it on a socket.
+pub struct Server<M> {
     managers: Arc<M>,
     tls: Receiver<Arc<Tls>>,
     clock: Clock,
@@ -72,8 +72,8 @@ pub struct Service<M> {
     counters: Arc<Counters>,
 }
 
-impl<M: Managers> Service<M> {
-    /// A service for `managers`. New connections use the latest `tls`; existing ones continue. `clock` decides which
+impl<M: Managers> Server<M> {
+    /// A server for `managers`. New connections use the latest `tls`; existing ones continue. `clock` decides which
     /// certificates are valid.
     pub fn new(managers: Arc<M>, tls: Receiver<Arc<Tls>>, clock: Clock, limits: Limits) -> Self {
         Self {

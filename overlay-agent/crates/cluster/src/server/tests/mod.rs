@@ -1,4 +1,4 @@
-//! The service over real sockets.
+//! The server over real sockets.
 
 mod agents;
 mod fuzz;

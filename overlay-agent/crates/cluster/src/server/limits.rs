@@ -1,4 +1,4 @@
-//! Limits for clients of the service.
+//! Limits for clients of the server.
 
 use std::time::Duration;
 
@@ -24,7 +24,7 @@ pub struct Limits {
     pub unacknowledged: Duration,
     /// Heartbeat interval on a watch stream without changes.
     pub heartbeat: Duration,
-    /// Grace period for running requests after the service was stopped.
+    /// Grace period for running requests after the server was stopped.
     pub grace: Duration,
 }
 
