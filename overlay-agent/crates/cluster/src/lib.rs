@@ -1,4 +1,4 @@
-//! Managers: the cluster's state, kept by consensus, and how nodes come by it.
+//! The swarm's control plane: its state, replicated among the managers with Raft, and its distribution to the nodes.
 
 #![forbid(unsafe_code)]
 

@@ -1,4 +1,4 @@
-//! Every change of a node's files passes here, so that simulations can fail each of them in turn.
+//! All writes to a node's files go through this module, so that simulations can fail each of them in turn.
 
 use std::path::Path;
 
@@ -21,8 +21,9 @@ pub(crate) fn replace(path: &Path, content: &[u8]) -> Result<(), FileError> {
 
 /// Renames a file or a directory durably.
 pub(crate) fn rename(from: &Path, to: &Path) -> Result<(), FileError> {
-    let renamed = check(to).and_then(|()| overlay_files::rename(from, to));
-    renamed.map_err(FileError::of("move", from))
+    check(to)
+        .and_then(|()| overlay_files::rename(from, to))
+        .map_err(FileError::of("move", from))
 }
 
 /// Removes a file, if it exists.

@@ -25,8 +25,10 @@ pub(super) async fn receive(
         response,
         mut connection,
     } = exchange;
-    let received = Limited::new(response.into_body(), MAX_SIZE).collect().await;
-    let body = received.map_err(|error| unreadable(manager, error))?;
+    let body = Limited::new(response.into_body(), MAX_SIZE)
+        .collect()
+        .await
+        .map_err(|error| unreadable(manager, error))?;
     let is_usable = connection.is_usable().await;
     Ok((body.to_bytes(), is_usable.then_some(connection)))
 }
@@ -35,13 +37,13 @@ pub(super) fn parse<T: DeserializeOwned>(
     manager: SocketAddr,
     body: &[u8],
 ) -> Result<T, ClientError> {
-    serde_json::from_slice(body).map_err(|source| ClientError::NotUnderstood { manager, source })
+    serde_json::from_slice(body).map_err(|source| ClientError::InvalidResponse { manager, source })
 }
 
 /// The error for a status other than 200.
 pub(super) fn refusal(manager: SocketAddr, status: StatusCode, body: &[u8]) -> ClientError {
     let kind = ErrorKind::from_status(status.as_u16());
-    let source = match serde_json::from_slice(body) {
+    let error = match serde_json::from_slice(body) {
         Ok(ErrorBody {
             error,
             help,
@@ -56,7 +58,7 @@ pub(super) fn refusal(manager: SocketAddr, status: StatusCode, body: &[u8]) -> C
             ServerError::new(kind, format!("the manager responded with status {status}"))
         }
     };
-    ClientError::Refused { manager, source }
+    ClientError::Refused { manager, error }
 }
 
 fn unreadable(manager: SocketAddr, error: Box<dyn Error + Send + Sync>) -> ClientError {

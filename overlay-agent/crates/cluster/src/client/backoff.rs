@@ -24,8 +24,10 @@ impl Backoff {
     /// The pause after `failures` failures, counted from 0. `random` selects a value between half of it and all of it,
     /// so that nodes which lost a manager together do not reconnect together.
     pub fn pause(self, failures: u32, random: u32) -> Duration {
-        let doubled = self.first.saturating_mul(1 << failures.min(16));
-        let whole = doubled.min(self.longest);
+        let whole = self
+            .first
+            .saturating_mul(1 << failures.min(16))
+            .min(self.longest);
         let half = whole / 2;
         half + Duration::from_secs_f64(half.as_secs_f64() * f64::from(random) / f64::from(u32::MAX))
     }

@@ -10,7 +10,7 @@ use hyper::{
     client::conn::http1::{self, SendRequest},
 };
 use hyper_util::rt::TokioIo;
-use overlay_model::NodeId;
+use overlay_model::{NodeId, chain};
 use rustls::{ClientConfig, pki_types::ServerName};
 use tokio::{
     task::JoinSet,
@@ -60,8 +60,8 @@ pub(super) async fn connect(
         .await
         .map_err(|_elapsed| ClientError::TimedOut { manager })?;
     let stream = connected.map_err(|source| not_connected(manager, source))?;
-    let chain = stream.get_ref().1.peer_certificates().unwrap_or_default();
-    let identity = peer_identity(chain).map_err(|error| ClientError::Untrusted {
+    let certificates = stream.get_ref().1.peer_certificates().unwrap_or_default();
+    let identity = peer_identity(certificates).map_err(|error| ClientError::Untrusted {
         manager,
         source: error.into(),
     })?;
@@ -72,7 +72,7 @@ pub(super) async fn connect(
     running.spawn(async move {
         if let Err(error) = connection.await {
             // A request that waits for a response gets the error as well.
-            tracing::debug!(%error, "lost a connection to a manager");
+            tracing::debug!(error = chain(&error), "lost a connection to a manager");
         }
     });
     Ok(Connection {
@@ -91,8 +91,11 @@ impl Connection {
         manager: SocketAddr,
         request: Request<Full<Bytes>>,
     ) -> Result<Exchange, ClientError> {
-        let response = self.sender.send_request(request).await;
-        let response = response.map_err(|source| broken(manager, source))?;
+        let response = self
+            .sender
+            .send_request(request)
+            .await
+            .map_err(|source| broken(manager, source))?;
         self.last_event = Instant::now();
         Ok(Exchange {
             response,
@@ -114,7 +117,7 @@ impl Connection {
 pub(super) fn broken(manager: SocketAddr, source: hyper::Error) -> ClientError {
     let cause: Option<&(dyn Error + 'static)> = source.source();
     match cause.and_then(|cause| cause.downcast_ref()).and_then(alert) {
-        Some(source) => ClientError::TurnedAway { manager, source },
+        Some(source) => ClientError::CertificateRejected { manager, source },
         None => ClientError::Broken { manager, source },
     }
 }
@@ -124,7 +127,7 @@ fn not_connected(manager: SocketAddr, source: io::Error) -> ClientError {
         return ClientError::Untrusted { manager, source };
     }
     match alert(&source) {
-        Some(source) => ClientError::TurnedAway { manager, source },
+        Some(source) => ClientError::CertificateRejected { manager, source },
         None => ClientError::Connect { manager, source },
     }
 }

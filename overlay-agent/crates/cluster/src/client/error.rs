@@ -41,7 +41,7 @@ pub enum ClientError {
         "manager {manager} rejected this node's certificate (it belongs to a different swarm, or the CA was rotated \
          while this node was offline; on a worker, run `overlay swarm leave --force` and join again)"
     )]
-    TurnedAway {
+    CertificateRejected {
         manager: SocketAddr,
         /// Its TLS alert.
         #[source]
@@ -58,13 +58,14 @@ pub enum ClientError {
         #[source]
         source: hyper::Error,
     },
-    #[error("{}", refused(.source))]
+    /// The manager's error is the message, not a cause: a chain would print it twice.
+    #[error("{}", refused(.error))]
     Refused {
         manager: SocketAddr,
-        source: ServerError,
+        error: ServerError,
     },
     #[error("invalid response from manager {manager}")]
-    NotUnderstood {
+    InvalidResponse {
         manager: SocketAddr,
         #[source]
         source: serde_json::Error,
@@ -78,7 +79,7 @@ pub enum ClientError {
         source: CredentialsError,
     },
     #[error("manager {manager} returned {what}")]
-    Cheated {
+    UnexpectedCredentials {
         manager: SocketAddr,
         what: &'static str,
     },
@@ -111,8 +112,8 @@ pub(super) enum Retry {
 impl ClientError {
     /// The manager's refusal, if this is one.
     pub fn refusal(&self) -> Option<&ServerError> {
-        if let Self::Refused { source, .. } = self {
-            Some(source)
+        if let Self::Refused { error, .. } = self {
+            Some(error)
         } else if let Self::All { failures } = self {
             failures.iter().find_map(Self::refusal)
         } else {
@@ -122,8 +123,8 @@ impl ClientError {
 
     pub(super) fn retry(&self) -> Retry {
         match self {
-            Self::Refused { source, .. } => match source.kind {
-                ErrorKind::NotLeader => source.leader.map_or(Retry::Another, Retry::Leader),
+            Self::Refused { error, .. } => match error.kind {
+                ErrorKind::NotLeader => error.leader.map_or(Retry::Another, Retry::Leader),
                 ErrorKind::Unavailable | ErrorKind::Internal | ErrorKind::TooSlow => Retry::Another,
                 ErrorKind::Malformed
                 | ErrorKind::Unauthenticated
@@ -142,11 +143,11 @@ impl ClientError {
             | Self::All { .. } => Retry::Another,
             Self::NoManager
             | Self::Untrusted { .. }
-            | Self::TurnedAway { .. }
-            | Self::NotUnderstood { .. }
+            | Self::CertificateRejected { .. }
+            | Self::InvalidResponse { .. }
             | Self::TooLong { .. }
             | Self::Unusable { .. }
-            | Self::Cheated { .. }
+            | Self::UnexpectedCredentials { .. }
             | Self::Key(_)
             | Self::Tls(_)
             | Self::Encode(_)

@@ -24,7 +24,7 @@ impl Client {
         body: Bytes,
     ) -> Result<(SocketAddr, Bytes), ClientError> {
         let options = &self.shared.options;
-        let deadline = Instant::now() + options.timing.patience;
+        let deadline = Instant::now() + options.timing.total;
         let mut attempts = FuturesUnordered::new();
         let mut progress = Progress::default();
         let mut due = Instant::now();

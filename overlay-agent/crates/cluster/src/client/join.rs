@@ -74,13 +74,13 @@ pub async fn join(
     } = answer::parse(manager, &answer)?;
     if !bundle.has(token.digest()) {
         let what = "a trust bundle without the join token's root CA";
-        return Err(ClientError::Cheated { manager, what });
+        return Err(ClientError::UnexpectedCredentials { manager, what });
     }
     let credentials = Credentials::new(key, &certificate, bundle)
         .map_err(|source| ClientError::Unusable { manager, source })?;
     if credentials.identity().node != node {
         let what = "a certificate for a different node";
-        return Err(ClientError::Cheated { manager, what });
+        return Err(ClientError::UnexpectedCredentials { manager, what });
     }
     Ok(NewNode {
         credentials,

@@ -49,9 +49,14 @@ impl Lines {
             if self.searched > MAX_SIZE {
                 return Err(ClientError::TooLong { manager });
             }
-            let frame = self.exchange.response.body_mut().frame().await;
-            let frame = frame.ok_or(ClientError::Ended { manager })?;
-            let frame = frame.map_err(|source| broken(manager, source))?;
+            let frame = self
+                .exchange
+                .response
+                .body_mut()
+                .frame()
+                .await
+                .ok_or(ClientError::Ended { manager })?
+                .map_err(|source| broken(manager, source))?;
             if let Ok(data) = frame.into_data() {
                 self.buffer.extend_from_slice(&data);
             }

@@ -21,7 +21,7 @@ use std::{
     fmt,
     net::{IpAddr, SocketAddr},
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc,
         atomic::{AtomicU64, Ordering},
     },
     time::{Duration, SystemTime, UNIX_EPOCH},
@@ -35,6 +35,7 @@ use hyper::{Method, Request, Response, StatusCode};
 pub use join::{Join, NewNode, join};
 pub use options::{ClientOptions, Timing};
 use overlay_model::{NodeId, RequestId};
+use parking_lot::{Mutex, MutexGuard};
 pub use probe::Greeted;
 use rustls::ClientConfig;
 use serde::{Serialize, de::DeserializeOwned};
@@ -117,17 +118,17 @@ impl Managers {
         all.chain(&self.guessed).copied().collect()
     }
 
-    /// The address to try for a manager that is reported to be at `said`. While it is not found, the reported and the
-    /// observed address alternate: it may have moved back.
-    fn place(&mut self, node: NodeId, said: SocketAddr) -> SocketAddr {
+    /// The address to try for a manager that is reported to be at `reported`. While it is not found, the reported and
+    /// the observed address alternate: it may have moved back.
+    fn address_to_try(&mut self, node: NodeId, reported: SocketAddr) -> SocketAddr {
         if let Some(found) = self.found.get(&node) {
             return *found;
         }
         let Some((seen, was_there)) = self.seen.get_mut(&node) else {
-            return said;
+            return reported;
         };
         *was_there = !*was_there;
-        if *was_there { *seen } else { said }
+        if *was_there { *seen } else { reported }
     }
 
     fn observe_address(&mut self, manager: SocketAddr) {
@@ -171,29 +172,23 @@ impl Client {
 
     /// The address of the original machine, if a manager has reported that this one is a copy of it.
     pub fn original(&self) -> Option<IpAddr> {
-        let original = self.shared.original.lock();
-        *original.unwrap_or_else(PoisonError::into_inner)
+        *self.shared.original.lock()
     }
 
     fn note_original<B>(&self, response: &Response<B>) {
-        if let Some(said) = headers::original(response.headers()) {
-            let original = self.shared.original.lock();
-            *original.unwrap_or_else(PoisonError::into_inner) = Some(said);
+        if let Some(reported) = headers::original(response.headers()) {
+            *self.shared.original.lock() = Some(reported);
         }
     }
 
     /// Whether a manager knows commands with preferred virtual addresses, by its last response to this client.
     pub(crate) fn knows_vips(&self, manager: NodeId) -> bool {
-        let known = self.shared.know_vips.lock();
-        known
-            .unwrap_or_else(PoisonError::into_inner)
-            .contains(&manager)
+        self.shared.know_vips.lock().contains(&manager)
     }
 
     fn note_commands(&self, exchange: &Exchange) {
         let manager = exchange.connection.node;
-        let known = self.shared.know_vips.lock();
-        let mut known = known.unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.shared.know_vips.lock();
         if headers::knows_vips(exchange.response.headers()) {
             known.insert(manager);
         } else {
@@ -303,11 +298,11 @@ impl Client {
         address: SocketAddr,
         call: RaftCall,
         body: Bytes,
-        patience: Duration,
+        time_limit: Duration,
     ) -> Result<Bytes, ClientError> {
         let client = self.clone();
-        let deadline = Instant::now() + patience;
-        let manager = self.managers().place(to, address);
+        let deadline = Instant::now() + time_limit;
+        let manager = self.managers().address_to_try(to, address);
         #[expect(
             clippy::disallowed_methods,
             reason = "consensus drops a call after a heartbeat; it ends by its deadline"
@@ -329,8 +324,9 @@ impl Client {
             }
             called
         });
-        let called = calling.await;
-        called.unwrap_or(Err(ClientError::TimedOut { manager }))
+        calling
+            .await
+            .unwrap_or(Err(ClientError::TimedOut { manager }))
     }
 
     async fn ask<Q: Serialize + Sync, R: DeserializeOwned>(
@@ -437,8 +433,7 @@ impl Client {
     }
 
     fn managers(&self) -> MutexGuard<'_, Managers> {
-        let managers = self.shared.managers.lock();
-        managers.unwrap_or_else(PoisonError::into_inner)
+        self.shared.managers.lock()
     }
 }
 

@@ -20,7 +20,7 @@ pub struct Timing {
     /// For one manager's response.
     pub answer: Duration,
     /// For a response from any manager; after that the request has failed.
-    pub patience: Duration,
+    pub total: Duration,
     /// For the next line on a watch; must be longer than the managers' heartbeat interval.
     pub silence: Duration,
     /// Pauses between rounds.
@@ -43,7 +43,7 @@ impl Default for Timing {
         Self {
             connect: Duration::from_secs(3),
             answer: Duration::from_secs(15),
-            patience: Duration::from_secs(10),
+            total: Duration::from_secs(10),
             silence: Duration::from_secs(15),
             backoff: Backoff::default(),
         }

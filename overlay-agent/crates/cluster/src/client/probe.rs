@@ -1,4 +1,4 @@
-//! Asks one manager about itself.
+//! Probes a single manager.
 
 use std::{net::SocketAddr, time::Duration};
 
@@ -20,15 +20,15 @@ pub struct Greeted {
 }
 
 impl Client {
-    /// Asks the manager `node` how it is, once.
+    /// Requests the health of the manager `node`, without retries.
     pub async fn health(
         &self,
         node: NodeId,
         manager: SocketAddr,
-        patience: Duration,
+        time_limit: Duration,
     ) -> Result<Health, ClientError> {
         let node = Some(node);
-        let (target, deadline) = (Target { manager, node }, Instant::now() + patience);
+        let (target, deadline) = (Target { manager, node }, Instant::now() + time_limit);
         let asking = self.attempt(target, Path::Health, Bytes::new(), deadline);
         answer::parse(manager, &asking.await?)
     }

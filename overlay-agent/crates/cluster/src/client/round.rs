@@ -53,8 +53,8 @@ impl Round {
 
     /// Tries this manager after all others.
     pub(super) fn try_last(&mut self, manager: SocketAddr) {
-        if let Some(place) = self.waiting.iter().position(|waiting| *waiting == manager) {
-            self.waiting.remove(place);
+        if let Some(position) = self.waiting.iter().position(|waiting| *waiting == manager) {
+            self.waiting.remove(position);
             self.waiting.push_back(manager);
         }
     }

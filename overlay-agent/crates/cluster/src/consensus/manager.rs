@@ -9,7 +9,7 @@ use std::{
     time::Duration,
 };
 
-use overlay_model::NodeId;
+use overlay_model::{NodeId, chain};
 use tokio::{
     sync::{Mutex, watch},
     time::timeout,
@@ -181,7 +181,7 @@ impl<S: StateMachine> Consensus<S> {
             .tasks
             .spawn(supervise(Arc::clone(&inner), transport, raft.clone()));
         inner.tasks.close();
-        match this.come_up(start, &raft).await {
+        match this.wait_until_ready(start, &raft).await {
             Ok(()) => Ok(this),
             Err(error) => {
                 this.shutdown().await;
@@ -190,7 +190,7 @@ impl<S: StateMachine> Consensus<S> {
         }
     }
 
-    async fn come_up(&self, start: Start, raft: &Raft) -> Result<(), OpenError> {
+    async fn wait_until_ready(&self, start: Start, raft: &Raft) -> Result<(), OpenError> {
         let options = &self.inner.options;
         match start {
             Start::Join | Start::Rejoin { .. } | Start::Restart => return Ok(()),
@@ -230,13 +230,15 @@ impl<S: StateMachine> Consensus<S> {
         if let Engine::Running(raft) = engine
             && let Err(error) = raft.trigger().snapshot().await
         {
-            debug!(%error, "could not trigger a Raft snapshot");
+            debug!(error = chain(&error), "could not trigger a Raft snapshot");
         }
     }
 
     /// Encrypts or decrypts the store after autolock has changed. Writes wait meanwhile.
     pub async fn convert(&self) -> Result<(), StoreError> {
-        Arc::clone(&self.inner.store).later(Store::convert).await
+        Arc::clone(&self.inner.store)
+            .spawn_blocking(Store::convert)
+            .await
     }
 
     /// Completes when the store turns out to be damaged or missing.

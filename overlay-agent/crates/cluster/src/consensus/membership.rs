@@ -33,7 +33,7 @@ const RESIGNATION: Duration = Duration::from_secs(5);
 
 /// The result of checking the voters.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub enum Settled {
+pub enum Convergence {
     /// Exactly the wanted managers vote.
     Done,
     /// A change was made; another may follow.
@@ -86,23 +86,24 @@ impl Drop for Resignation<'_> {
 impl<S: StateMachine> Consensus<S> {
     /// Makes one change towards a swarm in which exactly the `wanted` managers vote, at these addresses. Only the
     /// leader can do this. An interrupted change is completed by the next call, on any leader.
-    pub async fn settle(
+    pub async fn converge(
         &self,
         wanted: &BTreeMap<NodeId, SocketAddr>,
-    ) -> Result<Settled, MembershipError> {
+    ) -> Result<Convergence, MembershipError> {
         let _one_at_a_time = self.inner.changing.lock().await;
-        let wanted = wanted.iter();
-        let wanted = wanted.map(|(id, address)| (RaftId::from(*id), Peer::at(*address)));
+        let wanted = wanted
+            .iter()
+            .map(|(id, address)| (RaftId::from(*id), Peer::at(*address)));
         match next(&wanted.collect(), &self.seen()?) {
-            Next::Nothing => Ok(Settled::Done),
-            Next::Wait => Ok(Settled::Waiting),
+            Next::Nothing => Ok(Convergence::Done),
+            Next::Wait => Ok(Convergence::Waiting),
             Next::Resign => {
                 self.resign().await;
-                Ok(Settled::Waiting)
+                Ok(Convergence::Waiting)
             }
             Next::Do(step) => {
                 self.make(step).await?;
-                Ok(Settled::Stepped)
+                Ok(Convergence::Stepped)
             }
         }
     }
@@ -196,8 +197,11 @@ impl<S: StateMachine> Consensus<S> {
         let silence = 2 * self.inner.options.timing.election_max;
         let participants = self.progress();
         let those = |is: &dyn Fn(&Participant) -> bool| {
-            let those = participants.iter().filter(|one| is(one));
-            those.map(|one| RaftId::from(one.id)).collect()
+            participants
+                .iter()
+                .filter(|one| is(one))
+                .map(|one| RaftId::from(one.id))
+                .collect()
         };
         Ok(Seen {
             this: metrics.id,
@@ -243,7 +247,7 @@ impl<S: StateMachine> Consensus<S> {
         match step {
             // Adds no voter beyond the later configuration.
             Step::Finish => self.change(Change::AddVoterIds(BTreeSet::new()), false),
-            Step::Place(peers) => self.change(Change::SetNodes(peers), true),
+            Step::SetNodes(peers) => self.change(Change::SetNodes(peers), true),
             Step::Forget(ids) => self.change(Change::RemoveNodes(ids), false),
             Step::Vote(voters) => self.change(Change::ReplaceAllVoters(voters), false),
         }

@@ -1,4 +1,4 @@
-//! Consensus: a log that a majority of managers has on disk before any of them applies it, and the state that follows
+//! Consensus: a log that a majority of managers has on disk before any of them applies it, and the state that results
 //! from it. openraft implements the protocol, redb the storage.
 //!
 //! `Consensus` is one manager's instance. It owns one task, the supervisor, which runs openraft, reports the leader,
@@ -28,9 +28,9 @@ pub use error::{
 };
 pub use machine::{SnapshotError, StateMachine};
 pub use manager::{Consensus, Start};
-pub use membership::{Participant, Settled};
+pub use membership::{Convergence, Participant};
 pub use options::{Compaction, Options, Timing};
 pub use propose::Leader;
 pub(crate) use store::FILE as LOG_FILE;
-pub use store::{begin_alone, further, latest_state};
+pub use store::{begin_alone, continuation_index, latest_state};
 pub use transport::{RaftCall, Transport};

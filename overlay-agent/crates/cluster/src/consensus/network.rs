@@ -1,11 +1,6 @@
 //! Implements openraft's network with a `Transport`.
 
-use std::{
-    collections::BTreeMap,
-    error::Error as StdError,
-    sync::{Arc, Mutex, PoisonError},
-    time::Duration,
-};
+use std::{collections::BTreeMap, error::Error as StdError, sync::Arc, time::Duration};
 
 use openraft::{
     RaftNetwork, RaftNetworkFactory,
@@ -13,6 +8,7 @@ use openraft::{
     network::{Backoff, RPCOption},
     raft::InstallSnapshotResponse,
 };
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::{
@@ -41,12 +37,12 @@ pub(super) struct Contacts(Mutex<BTreeMap<RaftId, Instant>>);
 
 impl Contacts {
     pub(super) fn since(&self, id: RaftId) -> Option<Duration> {
-        let contacts = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let contacts = self.0.lock();
         contacts.get(&id).map(Instant::elapsed)
     }
 
     fn note(&self, id: RaftId) {
-        let mut contacts = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut contacts = self.0.lock();
         contacts.insert(id, Instant::now());
     }
 }

@@ -55,10 +55,12 @@ impl<S: StateMachine> Consensus<S> {
         }
         match self.inner.epoch.get() {
             Some(known) if known == epoch => Ok(()),
-            None if leads && epoch != 0 => {
-                let learnt = self.inner.epoch.learn(epoch).await;
-                learnt.map_err(|_store_fault| ReceiveError::Stopped)
-            }
+            None if leads && epoch != 0 => self
+                .inner
+                .epoch
+                .learn(epoch)
+                .await
+                .map_err(|_store_fault| ReceiveError::Stopped),
             Some(_) | None => Err(ReceiveError::OtherCluster),
         }
     }

@@ -3,6 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use openraft::ServerState;
+use overlay_model::chain;
 use tokio::time::sleep;
 use tracing::{error, info};
 
@@ -33,7 +34,7 @@ pub(super) async fn supervise<S: StateMachine, T: Transport>(
         }
         inner.leader.send_replace(None);
         let End::Failed(fault) = end else { break };
-        error!(error = %fault, "the Raft store failed; retrying");
+        error!(error = chain(&fault), "the Raft store failed; retrying");
         inner.engine.send_replace(Engine::Failed(fault));
         match recover(&inner, &transport).await {
             Some(successor) => raft = successor,

@@ -25,7 +25,7 @@ pub(super) enum Step {
     /// Completes a change that was interrupted between its two configurations.
     Finish,
     /// Sends the log to these managers at these addresses.
-    Place(BTreeMap<RaftId, Peer>),
+    SetNodes(BTreeMap<RaftId, Peer>),
     /// Stops sending the log to these managers, which do not vote.
     Forget(BTreeSet<RaftId>),
     /// Makes these the voters.
@@ -67,7 +67,7 @@ pub(super) fn next(wanted: &BTreeMap<RaftId, Peer>, seen: &Seen) -> Next {
         .filter(|(id, peer)| seen.nodes.get(id) != Some(peer));
     let moved: BTreeMap<_, _> = moved.map(|(id, peer)| (*id, *peer)).collect();
     if !moved.is_empty() {
-        return Next::Do(Step::Place(moved));
+        return Next::Do(Step::SetNodes(moved));
     }
     let learners = seen.nodes.keys().filter(|id| !voters.contains(id));
     let unwanted: BTreeSet<_> = learners
@@ -152,7 +152,7 @@ mod tests {
     fn a_new_manager_gets_the_log_first_and_votes_when_it_has_it() {
         let wanted = peers(&[1, 2]);
         let step = next(&wanted, &seen(&[1], &[1]));
-        assert_eq!(step, Next::Do(Step::Place(peers(&[2]))));
+        assert_eq!(step, Next::Do(Step::SetNodes(peers(&[2]))));
 
         let mut copying = seen(&[1], &[1, 2]);
         copying.copied = ids(&[1]);
@@ -220,6 +220,6 @@ mod tests {
 
         let moved = BTreeMap::from([(RaftId::from(2), peer(9))]);
         let step = next(&wanted, &seen(&[1, 2], &[1, 2]));
-        assert_eq!(step, Next::Do(Step::Place(moved)));
+        assert_eq!(step, Next::Do(Step::SetNodes(moved)));
     }
 }

@@ -57,11 +57,14 @@ mod tests {
         assert_ne!(encrypt(&key, b"secret").unwrap(), stored);
         assert_eq!(*decrypt(&key, &stored).unwrap(), b"secret");
         assert!(decrypt(&Key::new([8; 32]), &stored).is_none());
-        for place in 0..stored.len() {
+        for position in 0..stored.len() {
             let mut changed = stored.clone();
-            changed[place] ^= 1;
-            assert!(decrypt(&key, &changed).is_none(), "byte {place}");
-            assert!(decrypt(&key, &stored[..place]).is_none(), "{place} bytes");
+            changed[position] ^= 1;
+            assert!(decrypt(&key, &changed).is_none(), "byte {position}");
+            assert!(
+                decrypt(&key, &stored[..position]).is_none(),
+                "{position} bytes"
+            );
         }
     }
 }

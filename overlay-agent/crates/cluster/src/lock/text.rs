@@ -20,8 +20,10 @@ pub fn format_key(key: &Key) -> String {
 pub fn parse_key(text: &str) -> Result<Key, KeyTextError> {
     let digits = text.strip_prefix(PREFIX);
     let bytes = digits.and_then(|digits| BASE64.decode(digits).ok().map(Zeroizing::new));
-    let bits = bytes.and_then(|bytes| bytes.as_slice().try_into().ok());
-    bits.map(Key::new).ok_or(KeyTextError)
+    bytes
+        .and_then(|bytes| bytes.as_slice().try_into().ok())
+        .map(Key::new)
+        .ok_or(KeyTextError)
 }
 
 #[cfg(test)]

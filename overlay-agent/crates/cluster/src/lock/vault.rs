@@ -1,12 +1,9 @@
 //! A node's data key, in memory.
 
-use std::{
-    io,
-    path::Path,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-};
+use std::{io, path::Path, sync::Arc};
 
 use overlay_files::FileError;
+use parking_lot::{Mutex, MutexGuard};
 use zeroize::Zeroizing;
 
 use super::{Key, cipher};
@@ -106,13 +103,13 @@ impl Vault {
 
     /// Replaces a file atomically.
     pub(crate) fn write(&self, path: &Path, clear: &[u8]) -> Result<(), FileError> {
-        let _alone = self.writing.lock().unwrap_or_else(PoisonError::into_inner);
+        let _alone = self.writing.lock();
         self.replace(path, clear)
     }
 
     /// Encrypts or decrypts a file that was written before autolock changed.
     pub(crate) fn convert(&self, path: &Path) -> Result<(), FileError> {
-        let _alone = self.writing.lock().unwrap_or_else(PoisonError::into_inner);
+        let _alone = self.writing.lock();
         let stored = overlay_files::read(path)?.map(Zeroizing::new);
         let Some(stored) = stored.filter(|stored| !self.is_current(stored)) else {
             return Ok(());
@@ -132,6 +129,6 @@ impl Vault {
     }
 
     fn keys(&self) -> MutexGuard<'_, Keys> {
-        self.keys.lock().unwrap_or_else(PoisonError::into_inner)
+        self.keys.lock()
     }
 }

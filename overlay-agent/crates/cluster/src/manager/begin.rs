@@ -27,7 +27,7 @@ pub struct NewCluster {
 
 /// A new cluster before its first log entry.
 #[derive(Debug)]
-pub struct Beginning {
+pub struct Bootstrap {
     pub credentials: Credentials,
     /// The unlock key, if autolock is on.
     pub unlock_key: Option<Key>,
@@ -47,7 +47,7 @@ pub enum BeginError {
 }
 
 /// Generates the secrets and identifiers of a new cluster. `now` is in seconds since 1970.
-pub fn begin(spec: NewCluster, now: u64) -> Result<Beginning, BeginError> {
+pub fn begin(spec: NewCluster, now: u64) -> Result<Bootstrap, BeginError> {
     let cluster = ClusterId::from_random(random_bits());
     let node = NodeId::from_random(random_bits());
     let authority = Authority::create(cluster, now).map_err(TrustError::from)?;
@@ -60,13 +60,13 @@ pub fn begin(spec: NewCluster, now: u64) -> Result<Beginning, BeginError> {
         let token = JoinToken::from_random(authority.digest(), random_bits());
         Secret::new(token.reveal().to_string())
     };
-    let kept = trust::kept(&authority);
-    let name = kept.name.clone();
+    let stored = trust::to_stored(&authority);
+    let name = stored.name.clone();
     let init = Init {
         cluster,
         pools: spec.pools,
         data_path_port: spec.data_path_port,
-        authority: kept,
+        authority: stored,
         worker_token: token(),
         manager_token: token(),
         gossip_secret: Secret::new(rand::random()),
@@ -88,7 +88,7 @@ pub fn begin(spec: NewCluster, now: u64) -> Result<Beginning, BeginError> {
         let key = unlock_key.clone();
         changes.push(Change::SetAutolock { key });
     }
-    Ok(Beginning {
+    Ok(Bootstrap {
         credentials,
         unlock_key,
         changes,
@@ -97,8 +97,8 @@ pub fn begin(spec: NewCluster, now: u64) -> Result<Beginning, BeginError> {
 
 impl Manager {
     /// Writes the first entries of a cluster's log.
-    pub async fn found(&self, beginning: &Beginning) -> Result<(), ServerError> {
-        for change in &beginning.changes {
+    pub async fn init(&self, bootstrap: &Bootstrap) -> Result<(), ServerError> {
+        for change in &bootstrap.changes {
             self.propose(random_bits(), change.clone()).await?;
         }
         Ok(())
@@ -109,7 +109,7 @@ impl Manager {
 /// `now` is in seconds since 1970.
 pub(super) fn next_authority(trust: &Trust, now: u64) -> Result<(Change, String), TrustError> {
     let rotation = trust::signer(trust)?.rotate(&trust::bundle(trust)?, now)?;
-    let next = trust::kept(&rotation.authority);
+    let next = trust::to_stored(&rotation.authority);
     let name = next.name.clone();
     let bundle = rotation.bundle.to_pem();
     Ok((Change::StartAuthorityRotation { next, bundle }, name))

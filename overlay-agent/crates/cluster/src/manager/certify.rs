@@ -1,4 +1,4 @@
-//! Managers that issue a certificate for themselves.
+//! Lets a manager issue its own certificate.
 //!
 //! The leader renews certificates, over connections that need valid ones. After a long time without power no manager
 //! has a valid certificate, and there is no leader. But every manager has the authority's key in its log.

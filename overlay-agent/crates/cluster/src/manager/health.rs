@@ -1,4 +1,4 @@
-//! What a manager observes about itself.
+//! A manager's health check of itself.
 
 use overlay_model::chain;
 

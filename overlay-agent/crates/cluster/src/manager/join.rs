@@ -1,4 +1,4 @@
-//! How a host becomes a node, and how a node gets other addresses.
+//! Admits joining hosts, and records address changes of nodes.
 
 use std::{
     collections::BTreeSet,
@@ -82,7 +82,7 @@ impl Manager {
     }
 
     /// Notes another name or other addresses of a node. Another node may still be listed at its data-path address, as
-    /// when DHCP deals addresses anew. Unless that node has lost the address, the move is refused, and the mover gets
+    /// when DHCP reassigns addresses. Unless that node has lost the address, the move is refused, and the mover gets
     /// the placeholder, because the other node may wait for its old address. Both try again.
     pub(super) async fn move_node(
         &self,
@@ -91,8 +91,10 @@ impl Manager {
         from: SocketAddr,
     ) -> Result<(), ServerError> {
         let members = present(self.records().await?);
-        let own = members.iter().find(|member| member.id == node);
-        let own = own.ok_or_else(removed)?;
+        let own = members
+            .iter()
+            .find(|member| member.id == node)
+            .ok_or_else(removed)?;
         let join = Join {
             is_move: true,
             ..join_of(node, own.role, completed(host, from))
@@ -111,8 +113,10 @@ impl Manager {
 
     async fn records(&self) -> Result<Vec<NodeRecord>, ServerError> {
         let all = |state: &State| state.nodes().cloned().collect();
-        let records = self.consensus.read(all).await;
-        records.map_err(|error| undecided(&error))
+        self.consensus
+            .read(all)
+            .await
+            .map_err(|error| undecided(&error))
     }
 
     /// Whether a node is down, and another host connects from its address. Merely naming the address proves nothing.
@@ -131,14 +135,19 @@ impl Manager {
 }
 
 fn present(records: Vec<NodeRecord>) -> Vec<Member> {
-    let present = records.into_iter().filter(NodeRecord::is_present);
-    present.map(|record| record.member).collect()
+    records
+        .into_iter()
+        .filter(NodeRecord::is_present)
+        .map(|record| record.member)
+        .collect()
 }
 
 /// The other node that is listed at the data-path address of `join`.
 fn holder<'a>(members: &'a [Member], join: &Join) -> Option<&'a Member> {
-    let mut others = members.iter().filter(|other| other.id != join.node);
-    others.find(|other| other.data_path == join.data_path)
+    members
+        .iter()
+        .filter(|other| other.id != join.node)
+        .find(|other| other.data_path == join.data_path)
 }
 
 /// Gives a node a data-path address that no host has: a reserved one (240.0.0.0/4), or one for discarded packets

@@ -3,13 +3,13 @@
 use std::{collections::BTreeMap, net::SocketAddr, time::Duration};
 
 use ipnet::IpNet;
-use overlay_model::{NetworkId, NodeId, Role};
+use overlay_model::{NetworkId, NodeId, Role, chain};
 use tokio::time::{Instant, sleep};
 use tracing::{debug, info, warn};
 
 use super::{Manager, random_bits};
 use crate::{
-    consensus::{Leader, Settled},
+    consensus::{Convergence, Leader},
     state::{Change, CreateNetwork, Maintenance, Schedule, Secret, State},
 };
 
@@ -52,10 +52,10 @@ pub async fn run_leader_tasks(manager: Manager) {
         }
         let leads = |leader: &Leader| leader.id == manager.consensus.id();
         if leader.borrow_and_update().as_ref().is_some_and(leads) {
-            match manager.settle_voters().await {
-                Settled::Done => waits = None,
-                Settled::Stepped => interval = FAST_CHECK_INTERVAL,
-                Settled::Waiting => {
+            match manager.converge_voters().await {
+                Convergence::Done => waits = None,
+                Convergence::Stepped => interval = FAST_CHECK_INTERVAL,
+                Convergence::Waiting => {
                     interval = FAST_CHECK_INTERVAL;
                     manager.report_absent(waits.get_or_insert_with(Instant::now));
                 }
@@ -67,17 +67,22 @@ pub async fn run_leader_tasks(manager: Manager) {
 
 impl Manager {
     /// Takes the next step to make exactly the managers voters.
-    async fn settle_voters(&self) -> Settled {
+    async fn converge_voters(&self) -> Convergence {
         let managers = self.consensus.with_state(managers);
         if managers.is_empty() {
             // The cluster is being created.
-            return Settled::Done;
+            return Convergence::Done;
         }
-        let settled = self.consensus.settle(&managers).await;
-        settled.unwrap_or_else(|error| {
-            debug!(%error, "could not update the Raft voters; retrying");
-            Settled::Waiting
-        })
+        self.consensus
+            .converge(&managers)
+            .await
+            .unwrap_or_else(|error| {
+                debug!(
+                    error = chain(&error),
+                    "could not update the Raft voters; retrying"
+                );
+                Convergence::Waiting
+            })
     }
 
     /// Logs from time to time which managers do not vote because they are unreachable.
@@ -120,21 +125,26 @@ impl Manager {
                     info!("root CA rotation complete; only the new root CA is trusted");
                 }
                 Ok(_) => debug!(task = ?job, "maintenance task completed"),
-                Err(error) => debug!(%error, task = ?job, "maintenance task failed; retrying"),
+                Err(error) => {
+                    debug!(error = chain(&error), task = ?job, "maintenance task failed; retrying");
+                }
             }
         }
     }
 }
 
 fn hosts(state: &State) -> Vec<IpNet> {
-    let nodes = state.nodes();
-    nodes.map(|node| node.member.data_path.into()).collect()
+    state
+        .nodes()
+        .map(|node| node.member.data_path.into())
+        .collect()
 }
 
 /// Every manager that is part of the cluster, with its address.
 pub(super) fn managers(state: &State) -> BTreeMap<NodeId, SocketAddr> {
-    let nodes = state.nodes().filter(|node| node.is_present());
-    nodes
+    state
+        .nodes()
+        .filter(|node| node.is_present())
         .filter(|node| node.member.role == Role::Manager)
         .map(|node| (node.member.id, node.member.control))
         .collect()

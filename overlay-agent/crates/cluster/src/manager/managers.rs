@@ -66,18 +66,18 @@ impl Manager {
         Ok((index, reply.map_err(|refusal| refused(&refusal))?))
     }
 
-    /// Proposes a lease of the next free addresses, or of one that has rested instead.
+    /// Proposes a lease of the next free addresses, or of one that has cooled down instead.
     async fn lease_blocks(&self, id: u128, wanted: Change) -> Result<(u64, Reply), ServerError> {
-        let rested = || {
-            let look = |state: &State| state.rested_lease(&wanted, self.clock.now());
+        let cooled_down = || {
+            let look = |state: &State| state.cooled_down_lease(&wanted, self.clock.now());
             self.consensus.with_state(look)
         };
-        let proposed = if rested().is_none() {
+        let proposed = if cooled_down().is_none() {
             let _beside_others = self.leasing.read().await;
             self.propose(id, wanted.clone()).await
         } else {
             let _alone = self.leasing.write().await;
-            let change = rested().unwrap_or_else(|| wanted.clone());
+            let change = cooled_down().unwrap_or_else(|| wanted.clone());
             self.propose(id, change).await
         };
         match proposed {
@@ -186,8 +186,10 @@ impl Manager {
 
     /// Interval between rotations of the gossip keys, seconds.
     pub fn key_rotation(&self) -> u64 {
-        let chosen = self.consensus.with_state(State::times).keys;
-        chosen.unwrap_or(super::leader::SCHEDULE.rotate_keys)
+        self.consensus
+            .with_state(State::times)
+            .keys
+            .unwrap_or(super::leader::SCHEDULE.rotate_keys)
     }
 
     /// Completes when this manager has not been [current](Self::is_current) for longer than an election may take.
@@ -215,7 +217,8 @@ impl Manager {
 
     /// Nodes that run on several machines, as seen by this manager.
     pub fn duplicates(&self) -> Vec<DuplicateNode> {
-        self.known_agents.duplicates(|node| self.home(node))
+        self.known_agents
+            .duplicates(|node| self.registered_addresses(node))
     }
 
     /// Whether this manager votes and follows a leader. Otherwise it may not know a new manager, and must let that one
@@ -227,8 +230,10 @@ impl Manager {
     }
 
     fn addresses(state: &State) -> Vec<SocketAddr> {
-        let nodes = state.nodes().filter(|node| node.is_present());
-        let managers = nodes.filter(|node| node.member.role == Role::Manager);
+        let managers = state
+            .nodes()
+            .filter(|node| node.is_present())
+            .filter(|node| node.member.role == Role::Manager);
         managers.map(|node| node.member.control).collect()
     }
 }
@@ -250,7 +255,7 @@ impl Managers for Manager {
             }
             match state.node(node) {
                 Some(record) if record.is_present() => MemberStatus::Member(record.member.role),
-                None if !is_current => MemberStatus::Unheard,
+                None if !is_current => MemberStatus::UnknownWhileBehind,
                 // An unknown node was removed: a manager that does not know a new one yet only sends it to the next
                 // manager.
                 Some(_) | None => MemberStatus::Removed,
@@ -266,7 +271,7 @@ impl Managers for Manager {
         &self.known_agents
     }
 
-    fn home(&self, node: NodeId) -> Option<[IpAddr; 3]> {
+    fn registered_addresses(&self, node: NodeId) -> Option<[IpAddr; 3]> {
         self.consensus.with_state(|state| {
             let record = state.node(node).filter(|record| record.is_present())?;
             let member = &record.member;
@@ -406,8 +411,10 @@ impl Managers for Manager {
         let id = identifiers::of_command(caller.node, id);
         let wanted = request.into_change(caller.node, self.down());
         // Without a majority, the entry would wait in the log, and take effect long after the request has failed.
-        let has_majority = self.consensus.read(|_| ()).await;
-        has_majority.map_err(|error| undecided(&error))?;
+        self.consensus
+            .read(|_| ())
+            .await
+            .map_err(|error| undecided(&error))?;
         let is_worker = caller.role == Role::Worker;
         if is_worker {
             self.check_unoccupied(&wanted).await?;

@@ -20,7 +20,7 @@ mod worker_networks;
 
 use std::{collections::BTreeSet, fmt, sync::Arc};
 
-pub use begin::{BeginError, Beginning, NewCluster, begin, rotated_token};
+pub use begin::{BeginError, Bootstrap, NewCluster, begin, rotated_token};
 pub use certify::CertifyError;
 pub(crate) use join::join_of;
 pub use leader::run_leader_tasks;
@@ -43,7 +43,7 @@ use super::{
 /// Nodes that do not answer, according to the gossip.
 pub type Down = watch::Receiver<BTreeSet<NodeId>>;
 
-/// A manager. Clones are the same one.
+/// A manager. Clones share their state.
 #[derive(Clone)]
 pub struct Manager {
     consensus: Consensus<State>,

@@ -1,5 +1,5 @@
-//! Addresses that a worker wants from another node's block. The log knows who holds the block, but only the gossip
-//! knows whether an endpoint has the address.
+//! Checks a worker's request for an address in another node's block. The log records who holds the block, but only the
+//! gossip knows whether an endpoint has the address.
 
 use overlay_model::{NodeId, Place};
 use tokio::sync::{mpsc, oneshot};
@@ -17,14 +17,14 @@ impl Manager {
     /// Refuses a lease that would disconnect another node's endpoint.
     pub(super) async fn check_unoccupied(&self, change: &Change) -> Result<(), ServerError> {
         let contested = |state: &State| state.contested(change);
-        let (Some(agent), Some((place, holder, refusal))) =
+        let (Some(agent), Some((position, holder, refusal))) =
             (&self.occupancy, self.consensus.with_state(contested))
         else {
             return Ok(());
         };
         let (answer, answered) = oneshot::channel();
         // If that fails, there is no answer.
-        drop(agent.send((place, answer)).await);
+        drop(agent.send((position, answer)).await);
         match answered.await {
             Ok(occupant) if occupant == Some(holder) => Err(refused(&refusal)),
             Ok(_) => Ok(()),

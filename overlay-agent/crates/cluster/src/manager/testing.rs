@@ -9,7 +9,7 @@ use std::{
 use overlay_model::{NodeId, RequestId, Role};
 use tokio::sync::watch;
 
-use super::{Beginning, Manager, NewCluster, begin};
+use super::{Bootstrap, Manager, NewCluster, begin};
 use crate::{
     consensus::{
         Compaction, Consensus, Options, RaftCall, Start, Timing, Transport, TransportError,
@@ -44,7 +44,7 @@ pub(crate) fn host(number: u8) -> Host {
 }
 
 /// A new cluster on this host.
-pub(crate) fn beginning(host: Host, now: u64) -> Beginning {
+pub(crate) fn bootstrap(host: Host, now: u64) -> Bootstrap {
     let spec = NewCluster {
         host,
         pools: Vec::new(),

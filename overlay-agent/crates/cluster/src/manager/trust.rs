@@ -24,7 +24,7 @@ pub enum TrustError {
 }
 
 /// The form in which the state stores an authority.
-pub(super) fn kept(authority: &Authority) -> state::Authority {
+pub(super) fn to_stored(authority: &Authority) -> state::Authority {
     let certificate = authority.bundle().to_pem();
     state::Authority {
         name: authority.digest().to_string(),
@@ -92,8 +92,12 @@ pub(super) fn renew(
     now: u64,
 ) -> Result<Issued, Denial> {
     let trust = state.trust().ok_or(Denial::NoSwarm)?;
-    let record = state.node(node).filter(|record| record.is_present());
-    let role = record.ok_or(Denial::NoMember)?.member.role;
+    let role = state
+        .node(node)
+        .filter(|record| record.is_present())
+        .ok_or(Denial::NoMember)?
+        .member
+        .role;
     let role = if votes { Role::Manager } else { role };
     Ok(issue((trust, state.times()), csr, node, role, now)?)
 }

@@ -1,4 +1,4 @@
-//! Networks that workers create. Docker's `network create` works on every host, so a worker may do that much.
+//! Limits on the networks that workers create. Docker's `network create` works on every host, so workers may use it.
 
 use ipnet::IpNet;
 use overlay_model::NodeId;
@@ -56,11 +56,12 @@ fn excess(spec: &CreateNetwork) -> Option<String> {
             .unwrap_or(u128::MAX)
     };
     let is_larger = |bits: u8, prefix: u8| {
-        let subnets = spec
+        let sizes = spec
             .subnets
             .iter()
-            .filter(|net| net.max_prefix_len() == bits);
-        let sizes = subnets.map(IpNet::prefix_len).map(|own| size(bits, own));
+            .filter(|net| net.max_prefix_len() == bits)
+            .map(IpNet::prefix_len)
+            .map(|own| size(bits, own));
         sizes.fold(0, u128::saturating_add) > size(bits, prefix)
     };
     let addresses = spec.subnets.len() + spec.ranges.len() + spec.gateways.len() + spec.kept.len();

@@ -12,8 +12,8 @@ use crate::{
     state::{Autolock, State},
 };
 
-/// Follows the setting. Never ends.
-pub(super) async fn follow(shared: &Shared) {
+/// Applies the setting whenever it changes. Never ends.
+pub(super) async fn run(shared: &Shared) {
     let (mut managing, mut local) = (shared.managing.subscribe(), shared.local.subscribe());
     let mut tls = shared.tls.subscribe();
     let mut done = None;
@@ -23,8 +23,8 @@ pub(super) async fn follow(shared: &Shared) {
         let log = consensus.map(|consensus| (consensus.applied(), consensus.leader()));
         let wanted = wanted(shared, manager.as_ref());
         if let Some(wanted) = wanted.as_ref().filter(|_| wanted != done) {
-            let applied = apply(shared, manager.as_ref(), wanted).await;
-            let outcome = applied
+            let outcome = apply(shared, manager.as_ref(), wanted)
+                .await
                 .map(|()| wanted.index)
                 .map_err(|error| chain(&error));
             drop(shared.autolock.send_replace(outcome.clone()));

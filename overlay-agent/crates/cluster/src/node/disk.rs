@@ -84,7 +84,7 @@ impl LocalNode {
         self.behind.unwrap_or(self.data_path)
     }
 
-    /// What it tells the managers about itself.
+    /// What it reports to the managers.
     pub fn host(&self, availability: Availability) -> Host {
         Host {
             hostname: self.hostname.clone(),
@@ -204,8 +204,8 @@ impl Disk {
         Ok(self.vault.write(&path, &json(&path, &formatted(view))?)?)
     }
 
-    /// Whether this host is a node of a swarm, or is becoming one. A lost `node.json` follows from the certificate and
-    /// the view.
+    /// Whether this host is a node of a swarm, or is becoming one. A lost `node.json` can be rebuilt from the
+    /// certificate and the view.
     pub fn has_node(&self) -> bool {
         let has = |name| self.directory.join(name).exists();
         has(NODE) || has(JOINING) || (has(VIEW) && self.certificates().path().exists())
@@ -254,8 +254,8 @@ impl Disk {
         self.directory.with_extension("removed")
     }
 
-    /// Makes room for another membership. Files with a log may be a swarm's only state, so they are moved to the
-    /// returned directory; others are deleted. `now` is in seconds since 1970.
+    /// Clears the directory for a new membership. Files with a log may be a swarm's only state, so they are moved to
+    /// the returned directory; others are deleted. `now` is in seconds since 1970.
     pub fn clear(&self, now: u64) -> Result<Option<PathBuf>, DiskError> {
         if !self.has_log() && self.damaged_logs().next().is_none() {
             return self.destroy().map(|()| None);
@@ -296,7 +296,7 @@ impl Disk {
         Ok(self.load::<Lock>(LOCK)?.map_or(0, |lock| lock.index))
     }
 
-    /// Follows this setting in what is written from now on.
+    /// Applies this setting to everything that is written from now on.
     pub(super) fn set_lock(&self, Autolock { key, index }: &Autolock) -> Result<(), DiskError> {
         let Some(key) = key else {
             self.vault.turn_off();
@@ -372,8 +372,9 @@ fn formatted<T: Serialize>(content: &T) -> impl Serialize {
 }
 
 fn json(path: &Path, value: &impl Serialize) -> Result<Zeroizing<Vec<u8>>, FileError> {
-    let text = serde_json::to_vec(value).map(Zeroizing::new);
-    text.map_err(|error| FileError::of("write", path)(error.into()))
+    serde_json::to_vec(value)
+        .map(Zeroizing::new)
+        .map_err(|error| FileError::of("write", path)(error.into()))
 }
 
 /// Renames `NAME` to `NAME.WHY-TIME`.
@@ -394,17 +395,16 @@ fn siblings(path: &Path, why: &str) -> impl Iterator<Item = PathBuf> + use<> {
     let all = path
         .parent()
         .and_then(|directory| fs::read_dir(directory).ok());
-    let all = all
-        .into_iter()
+    all.into_iter()
         .flatten()
         .flatten()
-        .map(|entry| entry.path());
-    all.filter(move |found| {
-        found
-            .as_os_str()
-            .as_bytes()
-            .starts_with(prefix.as_os_str().as_bytes())
-    })
+        .map(|entry| entry.path())
+        .filter(move |found| {
+            found
+                .as_os_str()
+                .as_bytes()
+                .starts_with(prefix.as_os_str().as_bytes())
+        })
 }
 
 #[cfg(test)]

@@ -25,7 +25,7 @@ pub enum NodeError {
     #[error("node.json is missing from this node's data directory")]
     NoIdentity,
     #[error("could not reissue this manager's lost certificate")]
-    Remake(#[source] Box<TakeoverError>),
+    Reissue(#[source] Box<TakeoverError>),
     #[error("could not join the swarm")]
     Join(#[source] Box<ClientError>),
     #[error(transparent)]
@@ -41,7 +41,7 @@ pub enum NodeError {
     #[error(transparent)]
     Store(#[from] StoreError),
     #[error("could not initialise the swarm")]
-    Found(#[from] ServerError),
+    Init(#[from] ServerError),
     #[error(
         "could not listen on {address} (choose another address with --listen-addr, or stop the process that is using \
          it)"
@@ -53,7 +53,7 @@ pub enum NodeError {
     #[error("could not fetch the swarm's state from a manager")]
     NoView(#[source] Box<ClientError>),
     #[error("no manager responded within {} s", FIRST_VIEW_TIMEOUT.as_secs())]
-    Silence,
+    Timeout,
     #[error("could not ask the managers whether they still need this node's Raft log")]
     Release(#[source] Box<ClientError>),
     #[error("the other managers still need this node's vote")]
@@ -72,7 +72,7 @@ impl NodeError {
             self,
             Self::NoCertificate
                 | Self::NoIdentity
-                | Self::Remake(_)
+                | Self::Reissue(_)
                 | Self::Disk(DiskError::Damaged { .. })
                 | Self::Files(FileError::Contents { .. } | FileError::Encrypted { .. })
         )
@@ -85,7 +85,7 @@ pub enum RenewError {
     #[error("could not renew this node's certificate")]
     Client(#[source] Box<ClientError>),
     #[error("could not report this node's new certificate to a manager")]
-    Unheard(#[source] Box<ClientError>),
+    Report(#[source] Box<ClientError>),
     #[error("could not create a certificate request")]
     Key(#[from] KeyError),
     #[error("could not use the new certificate")]

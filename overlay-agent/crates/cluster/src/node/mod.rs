@@ -49,7 +49,7 @@ use self::role::ManagerRole;
 use crate::{
     client::{Client, ClientOptions},
     consensus::{Compaction, Timing},
-    manager::{Beginning, Down, Manager, Occupancy},
+    manager::{Bootstrap, Down, Manager, Occupancy},
     pki::{Clock, Credentials, tls::Tls},
     server::{Counters, Limits, Released},
 };
@@ -64,7 +64,7 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(3);
 pub struct Environment {
     pub disk: Disk,
     pub clock: Clock,
-    pub way: ClientOptions,
+    pub client_options: ClientOptions,
     /// Nodes that do not answer.
     pub down: Down,
     /// Addresses that endpoints have; `None` in simulations.
@@ -80,7 +80,7 @@ pub struct Environment {
 #[derive(Debug)]
 pub enum Begin {
     /// As the first node of a new swarm.
-    Found(Box<Beginning>),
+    Init(Box<Bootstrap>),
     /// With the result of its join.
     Joined,
     /// With its files.
@@ -105,13 +105,13 @@ struct Shared {
     local: watch::Sender<LocalNode>,
     tls: watch::Sender<Arc<Tls>>,
     /// The last view from the managers.
-    heard: watch::Sender<Arc<ClusterView>>,
+    received: watch::Sender<Arc<ClusterView>>,
     view_file: view_file::ViewFile,
     /// The same with this node's own current host name and addresses.
     view: watch::Sender<Arc<ClusterView>>,
     managing: watch::Sender<Option<Managing>>,
     role_fault: watch::Sender<Option<RoleFault>>,
-    /// Position in the log of the setting of autolock that the files follow, or why they do not.
+    /// Position in the log of the autolock setting that was applied to the files, or why that failed.
     autolock: watch::Sender<Result<u64, String>>,
 }
 
@@ -150,19 +150,23 @@ impl Node {
         begin: Begin,
     ) -> Result<(Self, Tasks), NodeError> {
         local.is_manager |= environment.disk.has_log();
-        let is_founder = matches!(begin, Begin::Found(_));
+        let is_first_node = matches!(begin, Begin::Init(_));
         let tls = Arc::new(Tls::new(credentials, environment.clock.clone())?);
         let (tls, tls_now) = watch::channel(tls);
-        let client = Client::new(tls_now, local.managers.clone(), environment.way.clone());
+        let client = Client::new(
+            tls_now,
+            local.managers.clone(),
+            environment.client_options.clone(),
+        );
         let kept = environment.disk.view();
-        let heard = watch::Sender::default();
+        let received = watch::Sender::default();
         let shared = Arc::new(Shared {
             id: local.node,
             client,
             local: watch::Sender::new(local),
             tls,
-            view_file: view_file::ViewFile::new(environment.disk.clone(), heard.subscribe()),
-            heard,
+            view_file: view_file::ViewFile::new(environment.disk.clone(), received.subscribe()),
+            received,
             view: watch::Sender::default(),
             managing: watch::Sender::new(None),
             role_fault: watch::Sender::new(None),
@@ -182,7 +186,7 @@ impl Node {
             shared.find_managers();
             shared.remember_managers();
             let saved = shared.save_local();
-            if is_founder {
+            if is_first_node {
                 saved?;
             }
             Ok(())
@@ -211,8 +215,8 @@ impl Node {
     pub fn rename(&self, hostname: String) {
         self.shared.change_local(|local| local.hostname = hostname);
         self.shared
-            .heard
-            .send_modify(|heard| self.shared.show(heard));
+            .received
+            .send_modify(|received| self.shared.show(received));
     }
 
     /// Whether it is a member according to its view.
@@ -261,7 +265,7 @@ impl Node {
         self.shared.role_fault.borrow().clone()
     }
 
-    /// Position in the log of the setting of autolock that this node's files follow, or why they do not.
+    /// Position in the log of the autolock setting that was applied to this node's files, or why that failed.
     pub fn autolock(&self) -> watch::Receiver<Result<u64, String>> {
         self.shared.autolock.subscribe()
     }
@@ -271,8 +275,8 @@ impl Node {
     }
 
     /// Waits until the managers no longer need this node, so that its log can be deleted. Returns false if they do not
-    /// confirm that within `patience`.
-    pub async fn is_released(&self, patience: Duration) -> bool {
+    /// confirm that within `time_limit`.
+    pub async fn is_released(&self, time_limit: Duration) -> bool {
         if self.managing().is_none() {
             return true;
         }
@@ -281,12 +285,15 @@ impl Node {
                 match self.shared.release(true).await {
                     Ok(Released::Free) => return,
                     Ok(Released::Wanted) => {}
-                    Err(error) => info!(%error, "could not leave the Raft cluster yet; retrying"),
+                    Err(error) => info!(
+                        error = chain(&error),
+                        "could not leave the Raft cluster yet; retrying"
+                    ),
                 }
                 sleep(Duration::from_millis(200)).await;
             }
         };
-        timeout(patience, released).await.is_ok()
+        timeout(time_limit, released).await.is_ok()
     }
 }
 
@@ -299,8 +306,8 @@ impl Tasks {
                 role.run(cancel.clone()),
                 shared.view_file.keep(cancel.clone()),
                 cancel.run_until_cancelled(shared.keep_local()),
-                cancel.run_until_cancelled(watcher::follow(&shared)),
-                cancel.run_until_cancelled(autolock::follow(&shared)),
+                cancel.run_until_cancelled(watcher::run(&shared)),
+                cancel.run_until_cancelled(autolock::run(&shared)),
                 cancel.run_until_cancelled(renewal::renew(&shared)),
                 cancel.run_until_cancelled(relocation::report(&shared)),
             );
@@ -364,17 +371,17 @@ impl Shared {
     /// Sends a view to all receivers.
     fn publish(&self, new: ClusterView) {
         // One step, so that whoever sees a lease can have it saved.
-        self.heard.send_modify(|heard| {
-            *heard = Arc::new(new);
-            self.show(heard);
+        self.received.send_modify(|received| {
+            *received = Arc::new(new);
+            self.show(received);
         });
     }
 
     /// Sends the managers' view with this node's own name and addresses.
-    fn show(&self, heard: &Arc<ClusterView>) {
-        let mut view = Arc::clone(heard);
+    fn show(&self, received: &Arc<ClusterView>) {
+        let mut view = Arc::clone(received);
         let local = self.local.borrow().clone();
-        if relocation::is_outdated(heard, &local) || local.behind.is_some() {
+        if relocation::is_outdated(received, &local) || local.behind.is_some() {
             relocation::correct(Arc::make_mut(&mut view), &local);
         }
         self.view.send_replace(view);
@@ -407,13 +414,16 @@ impl Shared {
 }
 
 pub fn managers(view: &ClusterView) -> Vec<SocketAddr> {
-    let members = view.members.values();
-    let managers = members.filter(|member| member.role == Role::Manager);
-    managers.map(|member| member.control).collect()
+    view.members
+        .values()
+        .filter(|member| member.role == Role::Manager)
+        .map(|member| member.control)
+        .collect()
 }
 
 async fn first_view(shared: &Shared) -> Result<ClusterView, NodeError> {
-    let view = timeout(FIRST_VIEW_TIMEOUT, watcher::first(&shared.client)).await;
-    let view = view.map_err(|_elapsed| NodeError::Silence)?;
+    let view = timeout(FIRST_VIEW_TIMEOUT, watcher::first(&shared.client))
+        .await
+        .map_err(|_elapsed| NodeError::Timeout)?;
     view.map_err(|error| NodeError::NoView(error.into()))
 }

@@ -36,11 +36,11 @@ pub(super) fn correct(view: &mut ClusterView, local: &LocalNode) {
 
 /// Reports this node's addresses whenever the managers have others. Never ends.
 pub(super) async fn report(shared: &Shared) {
-    let mut heard = shared.heard.subscribe();
+    let mut received = shared.received.subscribe();
     let mut is_reported = false;
     loop {
         let is_elsewhere = |view: &Arc<ClusterView>| is_outdated(view, &shared.local.borrow());
-        if heard.wait_for(is_elsewhere).await.is_err() {
+        if received.wait_for(is_elsewhere).await.is_err() {
             return std::future::pending().await;
         }
         let host = host(shared);
@@ -51,7 +51,10 @@ pub(super) async fn report(shared: &Shared) {
                 is_reported = false;
             }
             Err(error) if is_reported => {
-                debug!(%error, "still unable to report this node's hostname and addresses")
+                debug!(
+                    error = chain(&error),
+                    "still unable to report this node's hostname and addresses"
+                );
             }
             Err(error) => {
                 warn!(

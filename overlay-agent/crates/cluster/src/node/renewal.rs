@@ -47,19 +47,19 @@ pub(super) async fn renew(shared: &Shared) {
     let mut view = shared.view.subscribe();
     let mut random = rand::random();
     let mut reported = None;
-    let mut settled = Roots::default();
+    let mut applied = Roots::default();
     loop {
         let roots = view.borrow_and_update().roots.clone();
         let own = shared.tls.borrow().credentials().clone();
         let (is_needed, now) = (shared.is_still_needed(), shared.environment.clock.now());
         let role = shared.wanted().filter(|_| !is_needed);
-        let reason = renewal_reason(&own.identity(), role, now, random);
-        let reason = reason.filter(|why| !is_needed || matches!(why, RenewalReason::Clock(_)));
+        let reason = renewal_reason(&own.identity(), role, now, random)
+            .filter(|why| !is_needed || matches!(why, RenewalReason::Clock(_)));
         let done = if let Some(reason) = reason {
             random = rand::random();
             info!(%reason, "renewing this node's certificate");
             shared.renew_certificate(reason).await
-        } else if settled == roots {
+        } else if applied == roots {
             // Until the managers send something or the clock must be checked.
             if let Ok(Err(_ended)) = timeout(CHECK_INTERVAL, view.changed()).await {
                 sleep(CHECK_INTERVAL).await;
@@ -75,7 +75,7 @@ pub(super) async fn renew(shared: &Shared) {
                     result
                 }
                 Ok(Due::Nothing) => {
-                    settled = roots;
+                    applied = roots;
                     continue;
                 }
                 Err(error) => Err(error.into()),
@@ -139,7 +139,10 @@ impl Shared {
         match manager.certify(own) {
             Ok(credentials) => Ok(credentials),
             Err(error) => {
-                info!(%error, "could not issue a certificate locally; requesting one from the other managers");
+                info!(
+                    error = chain(&error),
+                    "could not issue a certificate locally; requesting one from the other managers"
+                );
                 self.ask_for_certificate(own).await
             }
         }
@@ -183,7 +186,7 @@ impl Shared {
         let result: Result<ManagerReply, ClientError> = self.client.request(id, &report).await;
         result
             .map(drop)
-            .map_err(|error| RenewError::Unheard(Box::new(error)))
+            .map_err(|error| RenewError::Report(Box::new(error)))
     }
 }
 

@@ -1,4 +1,4 @@
-//! The role of a node: manager or worker. It follows the managers' state, even after interruptions.
+//! The role of a node: manager or worker. It converges on the role in the managers' state, even after interruptions.
 //!
 //! The other managers rely on a node's log. So it is deleted only after they have agreed to continue without it, twice:
 //! first while this node still answers, because the others may need its vote for that change; and again when it no
@@ -62,10 +62,10 @@ impl ManagerRole {
         }
         let epoch = rand::random;
         match begin {
-            Begin::Found(beginning) => {
+            Begin::Init(bootstrap) => {
                 let listener = self.listen().await?;
                 let manager = self.start(Start::Init { epoch: epoch() }, listener).await?;
-                manager.found(&beginning).await?;
+                manager.init(&bootstrap).await?;
             }
             Begin::Joined => {
                 let listener = self.listen().await?;
@@ -90,7 +90,7 @@ impl ManagerRole {
         Ok(())
     }
 
-    /// Follows the role that the managers want until `cancel`, and then shuts down.
+    /// Applies the role that the managers have assigned until `cancel`, and then shuts down.
     pub(super) async fn run(mut self, cancel: CancellationToken) {
         let mut view = self.shared.view.subscribe();
         while !cancel.is_cancelled() {
@@ -195,11 +195,12 @@ impl ManagerRole {
             .filter(|one| one.role == Role::Manager);
         let others: Vec<_> = managers.filter(|one| one.id != self.shared.id).collect();
         let [other] = others[..] else { return None };
-        let asking = self
+        let health = self
             .shared
             .client
-            .health(other.id, other.control, RETRY_INTERVAL);
-        let health = asking.await.ok()?;
+            .health(other.id, other.control, RETRY_INTERVAL)
+            .await
+            .ok()?;
         let is_pair = health.voters == BTreeSet::from([other.id, self.shared.id]);
         health.epoch.filter(|_| is_pair)
     }
@@ -242,9 +243,13 @@ impl ManagerRole {
 
     async fn listen(&self) -> Result<Box<dyn Listener>, NodeError> {
         let address = self.shared.local.borrow().listen;
-        let listening = self.shared.environment.way.underlay.listen(address);
-        let listening = listening.await;
-        listening.map_err(|source| NodeError::Listen { address, source })
+        self.shared
+            .environment
+            .client_options
+            .underlay
+            .listen(address)
+            .await
+            .map_err(|source| NodeError::Listen { address, source })
     }
 
     async fn start(
@@ -301,7 +306,7 @@ impl ManagerRole {
         running.cancel.cancel();
         while let Some(ended) = running.tasks.join_next().await {
             if let Err(error) = ended {
-                error!(%error, "BUG: a manager task panicked");
+                error!(error = chain(&error), "BUG: a manager task panicked");
             }
         }
         running.consensus.shutdown().await;

@@ -1,4 +1,4 @@
-//! The files with which a node starts: those of a new swarm, of a join, or of an earlier agent.
+//! Prepares the files that a node starts from: for a new swarm, for a join, or after a restart.
 //!
 //! The agent may be killed, or its disk may be full, at any write:
 //!
@@ -19,10 +19,10 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use tracing::{info, warn};
 
-use super::{Disk, DiskError, LocalNode, NodeError, backup::remake_credentials, disk::JOINING};
+use super::{Disk, DiskError, LocalNode, NodeError, backup::reissue_credentials, disk::JOINING};
 use crate::{
     client::{self, Client, ClientOptions, NewNode},
-    manager::{Beginning, ManagerReply, ManagerRequest},
+    manager::{Bootstrap, ManagerReply, ManagerRequest},
     pki::{Clock, Credentials, FileError, JoinToken, SecretKey, tls::Tls},
     server::TypedToken,
     state::{Autolock, Secret},
@@ -58,10 +58,10 @@ struct Joining {
 
 impl Setup {
     /// Saves what the first node of a swarm needs before its start. The disk must be [clear](Disk::clear).
-    pub fn found(&self, beginning: &Beginning) -> Result<(), NodeError> {
-        let key = beginning.unlock_key.clone();
+    pub fn init(&self, bootstrap: &Bootstrap) -> Result<(), NodeError> {
+        let key = bootstrap.unlock_key.clone();
         self.disk.set_lock(&Autolock { key, index: 0 })?;
-        Ok(self.disk.certificates().save(&beginning.credentials)?)
+        Ok(self.disk.certificates().save(&bootstrap.credentials)?)
     }
 
     /// Joins through the managers of `local`, whose identifier and role the managers replace. The disk must be
@@ -120,7 +120,10 @@ impl Setup {
                 ManagerRequest::Leave { force: true },
             );
             if let Err(error) = client.request::<_, ManagerReply>(id, &leave).await {
-                warn!(%error, "the managers still list this host; remove it with `overlay node rm --force`");
+                warn!(
+                    error = chain(&error),
+                    "the managers still list this host; remove it with `overlay node rm --force`"
+                );
             }
         })
     }
@@ -177,8 +180,8 @@ impl Setup {
         if !self.disk.has_log() {
             return Err(lost);
         }
-        let made = remake_credentials(&self.disk, local.node, self.clock.now());
-        let made = made.map_err(|error| NodeError::Remake(error.into()))?;
+        let made = reissue_credentials(&self.disk, local.node, self.clock.now())
+            .map_err(|error| NodeError::Reissue(error.into()))?;
         warn!(
             error = chain(&lost),
             "this manager reissued its own certificate"
@@ -200,8 +203,9 @@ impl Setup {
             host: joining.local.host(joining.availability),
         };
         let managers = joining.local.managers.clone();
-        let joined = client::join(request, managers, self.clock.clone(), self.options.clone());
-        joined.await.map_err(|error| NodeError::Join(error.into()))
+        client::join(request, managers, self.clock.clone(), self.options.clone())
+            .await
+            .map_err(|error| NodeError::Join(error.into()))
     }
 
     fn save(&self, local: LocalNode, new: &NewNode) -> Result<Prepared, NodeError> {
@@ -257,8 +261,10 @@ impl Setup {
             .load()?
             .ok_or(NodeError::NoIdentity)?;
         let view = self.disk.view().ok_or(NodeError::NoIdentity)?;
-        let own = view.members.get(&credentials.identity().node);
-        let own = own.ok_or(NodeError::NoIdentity)?;
+        let own = view
+            .members
+            .get(&credentials.identity().node)
+            .ok_or(NodeError::NoIdentity)?;
         warn!(
             "node.json is missing or damaged; rebuilt it from the certificate and the saved swarm state"
         );

@@ -1,11 +1,12 @@
-//! The view on disk, with which a restarted agent forwards packets until a manager answers.
+//! Saves the view, so that a restarted agent can forward packets before a manager responds.
 
 use std::{
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::Arc,
     time::{Duration, Instant},
 };
 
 use overlay_model::{ClusterView, chain};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::{
     sync::watch,
     time::{sleep, timeout},
@@ -17,10 +18,10 @@ use super::{Disk, RETRY_INTERVAL};
 
 /// Pause after a write, as a multiple of the time that the write took: the whole view is written, and thousands of
 /// changes in a row would otherwise leave no time for anything else.
-const REST: u32 = 20;
+const PAUSE_FACTOR: u32 = 20;
 
 /// Maximum pause, however slow the disk is.
-const LONGEST_REST: Duration = Duration::from_secs(1);
+const MAX_PAUSE: Duration = Duration::from_secs(1);
 
 /// Writes the managers' view.
 #[derive(Debug)]
@@ -55,12 +56,12 @@ impl ViewFile {
                     continue;
                 }
                 let took = begun.elapsed();
-                let rest = (took * REST).min(LONGEST_REST);
-                sleep(took.min(rest)).await;
+                let pause = (took * PAUSE_FACTOR).min(MAX_PAUSE);
+                sleep(took.min(pause)).await;
                 // Leases are routes, so they end the pause.
                 let mut later = view.clone();
                 let leased = later.wait_for(|later| later.leases != saved.leases);
-                drop(timeout(rest.saturating_sub(took), leased).await);
+                drop(timeout(pause.saturating_sub(took), leased).await);
             }
         };
         cancel.run_until_cancelled(saving).await;
@@ -105,6 +106,6 @@ impl ViewFile {
     }
 
     fn written(&self) -> MutexGuard<'_, Option<Arc<ClusterView>>> {
-        self.written.lock().unwrap_or_else(PoisonError::into_inner)
+        self.written.lock()
     }
 }

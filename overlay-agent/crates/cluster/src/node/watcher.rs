@@ -35,7 +35,7 @@ pub(super) async fn first(client: &Client) -> Result<ClusterView, ClientError> {
                 if is_final(&error) {
                     return Err(error);
                 }
-                debug!(%error, "waiting for a manager");
+                debug!(error = chain(&error), "waiting for a manager");
             }
         }
     }
@@ -72,7 +72,10 @@ fn apply(view: &mut ClusterView, update: ViewUpdate) -> Applied {
     match update.apply_to(view) {
         Ok(()) => Applied::New,
         Err(gap) => {
-            debug!(error = %gap, "missed an update; requesting the full swarm state");
+            debug!(
+                error = chain(&gap),
+                "missed an update; requesting the full swarm state"
+            );
             Applied::Gap
         }
     }
@@ -80,8 +83,8 @@ fn apply(view: &mut ClusterView, update: ViewUpdate) -> Applied {
 
 /// Watches the managers; never ends. Changes that arrive while earlier ones are being published are published together:
 /// each publication processes the whole view, and there may be thousands of changes.
-pub(super) async fn follow(shared: &Shared) {
-    let mut copy = ClusterView::clone(&shared.heard.borrow());
+pub(super) async fn run(shared: &Shared) {
+    let mut copy = ClusterView::clone(&shared.received.borrow());
     let client = &shared.client;
     // Everything once: an earlier release may have written the copy, without the fields that it does not know.
     let mut watch: Watch<ViewUpdate> = client.watch(None);

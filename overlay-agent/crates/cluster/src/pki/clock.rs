@@ -1,4 +1,4 @@
-//! The time of day as an argument.
+//! An injectable wall clock.
 
 use std::{fmt, sync::Arc, time::Duration};
 

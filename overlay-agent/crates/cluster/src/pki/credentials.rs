@@ -97,8 +97,8 @@ impl Credentials {
     pub(super) fn to_pem(&self) -> Zeroizing<String> {
         let (certificate, key) = (self.certificate(), self.key.to_pem());
         let bundle = self.bundle.to_pem();
-        let room = certificate.len() + key.len() + bundle.len();
-        let mut text = Zeroizing::new(String::with_capacity(room));
+        let capacity = certificate.len() + key.len() + bundle.len();
+        let mut text = Zeroizing::new(String::with_capacity(capacity));
         text.push_str(&certificate);
         text.push_str(&key);
         text.push_str(&bundle);

@@ -10,8 +10,8 @@ const LINE: usize = 64;
 pub(super) fn section(label: &str, der: &[u8]) -> Zeroizing<String> {
     let digits = Zeroizing::new(STANDARD.encode(der));
     // The buffer never grows, so that no copy of a key stays behind.
-    let room = digits.len() + digits.len() / LINE + 2 * (label.len() + 20);
-    let mut text = Zeroizing::new(String::with_capacity(room));
+    let capacity = digits.len() + digits.len() / LINE + 2 * (label.len() + 20);
+    let mut text = Zeroizing::new(String::with_capacity(capacity));
     text.push_str("-----BEGIN ");
     text.push_str(label);
     text.push_str("-----\n");

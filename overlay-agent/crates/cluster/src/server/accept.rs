@@ -2,6 +2,7 @@
 
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 
+use overlay_model::chain;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, error, warn};
@@ -37,7 +38,10 @@ impl<M: Managers> Server<M> {
             let (stream, address) = match accepted {
                 Ok(accepted) => accepted,
                 Err(error) => {
-                    warn!(%error, "could not accept a connection on the manager port");
+                    warn!(
+                        error = chain(&error),
+                        "could not accept a connection on the manager port"
+                    );
                     tokio::time::sleep(PAUSE).await;
                     continue;
                 }
@@ -48,7 +52,10 @@ impl<M: Managers> Server<M> {
                 continue;
             };
             if let Err(error) = stream.limit_silence(server.limits.unacknowledged) {
-                debug!(%error, "could not configure an accepted connection");
+                debug!(
+                    error = chain(&error),
+                    "could not configure an accepted connection"
+                );
                 server.counters.count(Counter::Broken);
                 continue;
             }
@@ -77,7 +84,7 @@ impl<M: Managers> Server<M> {
 
 fn report(ended: Result<(), tokio::task::JoinError>) {
     if let Err(error) = ended {
-        error!(%error, "BUG: a connection handler panicked");
+        error!(error = chain(&error), "BUG: a connection handler panicked");
     }
 }
 

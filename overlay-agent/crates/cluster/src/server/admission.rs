@@ -3,8 +3,10 @@
 use std::{
     collections::BTreeMap,
     net::{IpAddr, Ipv6Addr},
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::Arc,
 };
+
+use parking_lot::{Mutex, MutexGuard};
 
 use super::Limits;
 
@@ -18,7 +20,7 @@ pub(super) struct Admission {
 #[derive(Debug, Default)]
 struct Taken {
     nodes: usize,
-    strangers: usize,
+    unauthenticated: usize,
     by_source: BTreeMap<IpAddr, usize>,
 }
 
@@ -32,7 +34,7 @@ pub(super) struct Slot {
 #[derive(Debug)]
 enum Owner {
     Node,
-    Stranger(IpAddr),
+    Unauthenticated(IpAddr),
 }
 
 impl Admission {
@@ -48,21 +50,22 @@ impl Admission {
         let source = source(address);
         let mut taken = self.taken();
         let of_source = taken.by_source.get(&source).copied().unwrap_or(0);
-        if taken.strangers >= self.limits.strangers || of_source >= self.limits.strangers_per_source
+        if taken.unauthenticated >= self.limits.unauthenticated
+            || of_source >= self.limits.unauthenticated_per_source
         {
             return None;
         }
-        taken.strangers += 1;
+        taken.unauthenticated += 1;
         taken.by_source.insert(source, of_source + 1);
         drop(taken);
         Some(Slot {
             admission: Arc::clone(self),
-            owner: Owner::Stranger(source),
+            owner: Owner::Unauthenticated(source),
         })
     }
 
     fn taken(&self) -> MutexGuard<'_, Taken> {
-        self.taken.lock().unwrap_or_else(PoisonError::into_inner)
+        self.taken.lock()
     }
 }
 
@@ -89,8 +92,8 @@ impl Drop for Slot {
         let mut taken = self.admission.taken();
         match self.owner {
             Owner::Node => taken.nodes -= 1,
-            Owner::Stranger(source) => {
-                taken.strangers -= 1;
+            Owner::Unauthenticated(source) => {
+                taken.unauthenticated -= 1;
                 if let Some(number) = taken.by_source.get_mut(&source) {
                     *number -= 1;
                     if *number == 0 {
@@ -117,8 +120,8 @@ mod tests {
     fn admission() -> Arc<Admission> {
         Admission::new(Limits {
             nodes: 1,
-            strangers: 3,
-            strangers_per_source: 2,
+            unauthenticated: 3,
+            unauthenticated_per_source: 2,
             ..Limits::default()
         })
     }
@@ -156,6 +159,6 @@ mod tests {
 
         assert!(slot().for_node().is_some());
         let taken = admission.taken();
-        assert_eq!((taken.nodes, taken.strangers), (0, 0));
+        assert_eq!((taken.nodes, taken.unauthenticated), (0, 0));
     }
 }

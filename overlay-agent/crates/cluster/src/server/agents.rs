@@ -1,15 +1,16 @@
-//! The agents that sent requests to a manager: what they report, their addresses, and whether two machines are the same
-//! node.
+//! Tracks the agents that send requests to a manager: what they report, their addresses, and whether two machines run
+//! as the same node.
 
 use std::{
     collections::BTreeMap,
     net::IpAddr,
-    sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError},
+    sync::{Arc, OnceLock},
     time::Duration,
 };
 
 use hyper::HeaderMap;
 use overlay_model::NodeId;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 
 use super::{AgentInfo, ErrorKind, Managers, ServerError};
@@ -33,7 +34,7 @@ pub struct KnownAgent {
     /// Seconds by which its clock was ahead of this manager's; negative: behind.
     pub ahead: Option<i64>,
     /// Time since its last request.
-    pub said: Duration,
+    pub last_request: Duration,
     /// Time since it was last connected; zero while it is connected.
     pub seen: Duration,
 }
@@ -62,7 +63,7 @@ struct AgentRun {
     commands: Option<u32>,
     ahead: Option<i64>,
     began: Instant,
-    said: Instant,
+    last_request: Instant,
     seen: Instant,
     connections: usize,
 }
@@ -96,15 +97,16 @@ impl AgentConnection {
         headers: &HeaderMap,
         now: u64,
     ) -> Option<IpAddr> {
-        let Some(home) = managers.home(self.node) else {
+        let Some(registered) = managers.registered_addresses(self.node) else {
             self.known_agents.forget(self.node);
             return None;
         };
         let greeting = AgentInfo::read(headers);
         if self.known_agents.note(self, &greeting, now) {
-            self.known_agents.keep(|node| managers.home(node).is_some());
+            self.known_agents
+                .keep(|node| managers.registered_addresses(node).is_some());
         }
-        self.known_agents.original(self, &home)
+        self.known_agents.original(self, &registered)
     }
 }
 
@@ -133,7 +135,7 @@ impl KnownAgents {
     pub fn latest(&self) -> BTreeMap<NodeId, KnownAgent> {
         let nodes = self.lock();
         let latest = nodes.iter().filter_map(|(node, agents)| {
-            let agent = agents.iter().max_by_key(|agent| agent.said)?;
+            let agent = agents.iter().max_by_key(|agent| agent.last_request)?;
             let is_here = agents.iter().any(|agent| agent.connections > 0);
             let seen = agents.iter().map(|agent| agent.seen).max()?;
             let known = KnownAgent {
@@ -141,7 +143,7 @@ impl KnownAgents {
                 version: agent.version.clone(),
                 commands: agent.commands,
                 ahead: agent.ahead,
-                said: agent.said.elapsed(),
+                last_request: agent.last_request.elapsed(),
                 seen: if is_here {
                     Duration::ZERO
                 } else {
@@ -153,15 +155,19 @@ impl KnownAgents {
         latest.collect()
     }
 
-    /// Nodes that currently run on several machines. `home` returns the addresses that the managers have for a node.
-    pub fn duplicates(&self, home: impl Fn(NodeId) -> Option<[IpAddr; 3]>) -> Vec<DuplicateNode> {
+    /// Nodes that currently run on several machines.
+    pub fn duplicates(
+        &self,
+        registered_addresses: impl Fn(NodeId) -> Option<[IpAddr; 3]>,
+    ) -> Vec<DuplicateNode> {
         let nodes = self.lock().clone();
         let duplicates = nodes.into_iter().filter_map(|(node, agents)| {
-            let home = home(node)?;
+            let registered = registered_addresses(node)?;
             let is_clone = |agent: &&AgentRun| agents.iter().any(|other| agent.overlaps(other));
-            let places = agents.iter().filter(is_clone).map(|agent| agent.from);
-            let (at_home, away): (Vec<_>, Vec<_>) = places.partition(|from| home.contains(from));
-            match (at_home.as_slice(), away.as_slice()) {
+            let sources = agents.iter().filter(is_clone).map(|agent| agent.from);
+            let (originals, away): (Vec<_>, Vec<_>) =
+                sources.partition(|from| registered.contains(from));
+            match (originals.as_slice(), away.as_slice()) {
                 ([], []) => None,
                 ([original], [_, ..]) => Some(DuplicateNode {
                     node,
@@ -171,7 +177,7 @@ impl KnownAgents {
                 _ => Some(DuplicateNode {
                     node,
                     original: None,
-                    copies: [at_home, away].concat(),
+                    copies: [originals, away].concat(),
                 }),
             }
         });
@@ -188,12 +194,12 @@ impl KnownAgents {
         let is_new = !nodes.contains_key(&connection.node);
         let agents = nodes.entry(connection.node).or_default();
         let known = agents.iter().position(|agent| agent.run == run);
-        let (connections, began) = match known.map(|place| agents.swap_remove(place)) {
+        let (connections, began) = match known.map(|position| agents.swap_remove(position)) {
             Some(agent) => (agent.connections, agent.began),
             None => (0, moment.checked_sub(lasted).unwrap_or(moment)),
         };
         if agents.len() >= MAX_RUNS {
-            agents.sort_by_key(|agent| (agent.connections > 0, agent.said));
+            agents.sort_by_key(|agent| (agent.connections > 0, agent.last_request));
             agents.remove(0);
         }
         agents.push(AgentRun {
@@ -203,7 +209,7 @@ impl KnownAgents {
             commands: greeting.commands,
             ahead: greeting.ahead(now),
             began,
-            said: moment,
+            last_request: moment,
             seen: moment,
             connections: connections + usize::from(is_first),
         });
@@ -211,16 +217,18 @@ impl KnownAgents {
     }
 
     /// The address of the original machine, if the client is a copy of it.
-    fn original(&self, connection: &AgentConnection, home: &[IpAddr]) -> Option<IpAddr> {
+    fn original(&self, connection: &AgentConnection, registered: &[IpAddr]) -> Option<IpAddr> {
         let nodes = self.lock();
         let agents = nodes.get(&connection.node)?;
         let run = connection.run.get()?;
         let this = agents.iter().find(|agent| agent.run == *run)?;
-        if home.contains(&this.from) {
+        if registered.contains(&this.from) {
             return None;
         }
-        let mut others = agents.iter().filter(|other| home.contains(&other.from));
-        let original = others.find(|other| this.overlaps(other))?;
+        let original = agents
+            .iter()
+            .filter(|other| registered.contains(&other.from))
+            .find(|other| this.overlaps(other))?;
         Some(original.from)
     }
 
@@ -236,7 +244,7 @@ impl KnownAgents {
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<NodeId, Vec<AgentRun>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 
@@ -255,7 +263,7 @@ impl AgentRun {
         if self.connections > 0 {
             Instant::now()
         } else {
-            self.said
+            self.last_request
         }
     }
 }
@@ -310,7 +318,7 @@ mod tests {
         let gone = known_agents.latest().remove(&node(1)).unwrap();
 
         assert_eq!((present.ahead, present.seen.as_secs()), (Some(7), 0));
-        assert_eq!((gone.said.as_secs(), gone.seen.as_secs()), (60, 30));
+        assert_eq!((gone.last_request.as_secs(), gone.seen.as_secs()), (60, 30));
     }
 
     #[tokio::test(start_paused = true)]

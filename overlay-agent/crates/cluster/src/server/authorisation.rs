@@ -23,7 +23,7 @@ pub enum Route {
 impl Route {
     /// Whether the route accepts a genuine certificate that has expired or is not valid yet. With such a certificate a
     /// node can only get a new one: that restores a swarm that was off for long, or a host whose clock was wrong.
-    pub const fn takes_any_time(self) -> bool {
+    pub const fn ignores_validity_period(self) -> bool {
         match self {
             Self::Renew => true,
             Self::Join
@@ -94,7 +94,7 @@ pub(super) fn status_for(
     match (status, route) {
         // The others may still wait for a node that has left, and it must be able to end that.
         (_, Route::Renew)
-        | (MemberStatus::Unheard, Route::Raft | Route::Release)
+        | (MemberStatus::UnknownWhileBehind, Route::Raft | Route::Release)
         | (MemberStatus::Removed, Route::Release) => MemberStatus::Unknown,
         (MemberStatus::Member(Role::Manager), _) => status,
         (_, Route::Raft) if votes() => MemberStatus::Unknown,
@@ -110,7 +110,7 @@ pub fn effective_role(certified: Role, status: MemberStatus) -> Result<Role, Ser
     match status {
         MemberStatus::Member(role) => Ok(role.min(certified)),
         MemberStatus::Unknown => Ok(certified),
-        MemberStatus::Unheard => Err(ServerError::unavailable(
+        MemberStatus::UnknownWhileBehind => Err(ServerError::unavailable(
             "this manager has no leader and does not know this node",
         )),
         MemberStatus::Removed => Err(removed()),
@@ -155,12 +155,12 @@ mod tests {
     fn a_manager_that_may_be_behind_lets_consensus_alone_in() {
         let no = || false;
         assert_eq!(
-            status_for(Route::Raft, MemberStatus::Unheard, no),
+            status_for(Route::Raft, MemberStatus::UnknownWhileBehind, no),
             MemberStatus::Unknown
         );
         assert_eq!(
-            status_for(Route::Watch, MemberStatus::Unheard, no),
-            MemberStatus::Unheard
+            status_for(Route::Watch, MemberStatus::UnknownWhileBehind, no),
+            MemberStatus::UnknownWhileBehind
         );
     }
 
@@ -200,7 +200,7 @@ mod tests {
         ];
         for route in routes {
             let is_renewal = route == Route::Renew;
-            assert_eq!(route.takes_any_time(), is_renewal, "{route:?}");
+            assert_eq!(route.ignores_validity_period(), is_renewal, "{route:?}");
             let status = status_for(route, MemberStatus::Removed, || false);
             assert_eq!(status == MemberStatus::Unknown, is_renewal, "{route:?}");
         }
@@ -210,7 +210,10 @@ mod tests {
     fn a_manager_that_may_be_behind_does_not_call_a_node_removed() {
         let kind = |status| effective_role(Role::Worker, status).unwrap_err().kind;
 
-        assert_eq!(kind(MemberStatus::Unheard), ErrorKind::Unavailable);
+        assert_eq!(
+            kind(MemberStatus::UnknownWhileBehind),
+            ErrorKind::Unavailable
+        );
         assert_eq!(kind(MemberStatus::Removed), ErrorKind::Forbidden);
     }
 }

@@ -25,6 +25,7 @@ use hyper_util::{
     rt::{TokioIo, TokioTimer},
     service::TowerToHyperService,
 };
+use overlay_model::chain;
 use tokio::time::timeout;
 use tokio_rustls::{TlsAcceptor, server::TlsStream};
 use tokio_util::sync::CancellationToken;
@@ -67,9 +68,11 @@ pub(super) async fn serve<M: Managers>(
     let Some(stream) = handshake(&server, stream, address, &cancel).await else {
         return;
     };
-    let chain = stream.get_ref().1.peer_certificates();
-    let identity = chain.and_then(|chain| peer_identity(chain).ok());
-    let patience = identity.is_none().then_some(server.limits.stranger);
+    let certificates = stream.get_ref().1.peer_certificates();
+    let identity = certificates.and_then(|chain| peer_identity(chain).ok());
+    let time_limit = identity
+        .is_none()
+        .then_some(server.limits.unauthenticated_timeout);
     let slot = match identity {
         Some(_) => slot.for_node(),
         None => Some(slot),
@@ -119,7 +122,7 @@ pub(super) async fn serve<M: Managers>(
     let mut connection = pin!(connection);
     let ended = tokio::select! {
         ended = connection.as_mut() => ended,
-        () = elapsed(patience) => {
+        () = elapsed(time_limit) => {
             counters.count(Counter::TooSlow);
             return;
         }
@@ -133,7 +136,7 @@ pub(super) async fn serve<M: Managers>(
         if error.is_timeout() && has_asked.load(Ordering::Relaxed) {
             return;
         }
-        debug!(%error, %address, "lost a connection on the manager port");
+        debug!(error = chain(&error), %address, "lost a connection on the manager port");
         counters.count(counter_of(&error));
     }
 }
@@ -156,7 +159,10 @@ async fn handshake<M: Managers>(
     match accepted {
         Ok(Ok(stream)) => Some(stream),
         Ok(Err(error)) => {
-            debug!(%error, "TLS handshake failed on the manager port");
+            debug!(
+                error = chain(&error),
+                "TLS handshake failed on the manager port"
+            );
             server.counters.count(Counter::HandshakeFailed);
             if alert(&error).is_some() {
                 server.managers.rejected_by(address.ip().to_canonical());
@@ -170,9 +176,9 @@ async fn handshake<M: Managers>(
     }
 }
 
-async fn elapsed(patience: Option<Duration>) {
-    match patience {
-        Some(patience) => tokio::time::sleep(patience).await,
+async fn elapsed(time_limit: Option<Duration>) {
+    match time_limit {
+        Some(time_limit) => tokio::time::sleep(time_limit).await,
         None => std::future::pending().await,
     }
 }

@@ -1,4 +1,4 @@
-//! Counters of the API port.
+//! Event counters of the manager port.
 
 use std::{
     collections::BTreeMap,
@@ -69,8 +69,8 @@ impl Counters {
 
     /// All values by name.
     pub fn all(&self) -> BTreeMap<&'static str, u64> {
-        let named = Counter::ALL.iter();
-        named
+        Counter::ALL
+            .iter()
             .map(|counter| (counter.name(), self.get(*counter)))
             .collect()
     }

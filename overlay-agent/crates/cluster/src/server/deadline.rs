@@ -4,14 +4,10 @@
 //! connection: the handshake, or the previous response. That event happens on the manager first, so the manager's
 //! deadline is never later than the client's, however long the request was under way.
 
-use std::{
-    future::poll_fn,
-    pin::pin,
-    sync::{Mutex, PoisonError},
-    task::Poll,
-};
+use std::{self, future::poll_fn, pin::pin, task::Poll};
 
 use hyper::HeaderMap;
+use parking_lot::Mutex;
 use tokio::time::{Instant, sleep_until};
 
 use super::{ServerError, headers};
@@ -31,12 +27,12 @@ impl LastEvent {
     }
 
     pub(super) fn update(&self) {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Instant::now();
+        *self.0.lock() = Instant::now();
     }
 
     /// `None` for consensus messages, and for clients of 0.1.0.
     pub(super) fn deadline(&self, headers: &HeaderMap) -> Option<Instant> {
-        let last = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let last = self.0.lock();
         last.checked_add(headers::timeout(headers)?)
     }
 }

@@ -1,11 +1,11 @@
-//! Refusals of a manager.
+//! The server's error responses.
 
 use std::net::SocketAddr;
 
 use overlay_model::chain;
 use serde::{Deserialize, Serialize};
 
-/// The kind of a refusal; decides the HTTP status and what the client does next.
+/// The kind of an error; decides the HTTP status and what the client does next.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum ErrorKind {
     Malformed,
@@ -61,7 +61,7 @@ impl ErrorKind {
 /// not change.
 pub(super) const UNKNOWN_PATH: &str = "this manager has no /";
 
-/// A refusal: what is wrong, and how to solve it.
+/// An error response: what is wrong, and how to solve it.
 #[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
 #[error("{error}")]
 pub struct ServerError {
@@ -113,7 +113,7 @@ impl ServerError {
     }
 }
 
-/// The body of a refusal.
+/// The body of an error response.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct ErrorBody {
     pub(crate) error: String,

@@ -148,7 +148,7 @@ impl Managers for FakeManager {
     }
 
     /// Every node has the address 127.0.0.2.
-    fn home(&self, node: NodeId) -> Option<[IpAddr; 3]> {
+    fn registered_addresses(&self, node: NodeId) -> Option<[IpAddr; 3]> {
         let state = self.cluster.state();
         let is_known = state.roles.contains_key(&node) && !state.removed.contains(&node);
         is_known.then_some([Ipv4Addr::new(127, 0, 0, 2).into(); 3])

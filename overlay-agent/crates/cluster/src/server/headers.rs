@@ -70,8 +70,10 @@ pub(super) struct Run {
 impl AgentInfo {
     /// Reads the headers of a request or response. Invalid values are ignored.
     pub(crate) fn read(headers: &HeaderMap) -> Self {
-        let version = headers.get(VERSION).and_then(|value| value.to_str().ok());
-        let version = version.filter(|text| (1..=MAX_VERSION).contains(&text.len()));
+        let version = headers
+            .get(VERSION)
+            .and_then(|value| value.to_str().ok())
+            .filter(|text| (1..=MAX_VERSION).contains(&text.len()));
         let lasted = read(headers, LASTED).unwrap_or_default();
         Self {
             version: version.map(str::to_owned),

@@ -10,12 +10,12 @@ pub struct Limits {
     /// Maximum number of connections of nodes.
     pub nodes: usize,
     /// Maximum number of unauthenticated connections: handshakes, hosts that join.
-    pub strangers: usize,
+    pub unauthenticated: usize,
     /// The same for one IPv4 address or one /64.
-    pub strangers_per_source: usize,
+    pub unauthenticated_per_source: usize,
     pub handshake: Duration,
     /// Timeout for a whole unauthenticated connection.
-    pub stranger: Duration,
+    pub unauthenticated_timeout: Duration,
     /// Timeout for a request header, and between requests.
     pub head: Duration,
     pub body: Duration,
@@ -32,10 +32,10 @@ impl Default for Limits {
     fn default() -> Self {
         Self {
             nodes: 4096,
-            strangers: 512,
-            strangers_per_source: 64,
+            unauthenticated: 512,
+            unauthenticated_per_source: 64,
             handshake: Duration::from_secs(10),
-            stranger: Duration::from_mins(1),
+            unauthenticated_timeout: Duration::from_mins(1),
             head: Duration::from_mins(1),
             body: Duration::from_secs(30),
             unacknowledged: Duration::from_secs(30),

@@ -30,7 +30,7 @@ pub enum MemberStatus {
     /// certificate decides.
     Unknown,
     /// It is unknown here, and this manager may be behind: only consensus is allowed.
-    Unheard,
+    UnknownWhileBehind,
 }
 
 /// Which clients may send a request.
@@ -86,7 +86,7 @@ pub trait Managers: Send + Sync + 'static {
     fn known_agents(&self) -> &Arc<KnownAgents>;
 
     /// The addresses that the managers have for a node; `None` if it is not a known node.
-    fn home(&self, node: NodeId) -> Option<[IpAddr; 3]>;
+    fn registered_addresses(&self, node: NodeId) -> Option<[IpAddr; 3]>;
 
     /// The valid join tokens: only the leader knows them.
     fn tokens(&self) -> impl Future<Output = Result<JoinTokens, ServerError>> + Send;

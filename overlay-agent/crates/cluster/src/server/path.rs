@@ -1,4 +1,4 @@
-//! The paths of the managers' port. The router is built from this list, so it has no others.
+//! The URL paths of the manager port. The router is built from this list, so it has no others.
 
 use super::RaftCall;
 

@@ -93,8 +93,11 @@ async fn renew<M: Managers>(
     let caller = server.node(&peer, Route::Renew)?;
     let body = server.receive(body, Route::Renew, None).await?;
     let RenewRequest { csr } = server.parse(&body)?;
-    let renewed = server.managers.renew(caller.node, csr).await;
-    let renewed = renewed.inspect_err(|refusal| server.count_removed(refusal))?;
+    let renewed = server
+        .managers
+        .renew(caller.node, csr)
+        .await
+        .inspect_err(|refusal| server.count_removed(refusal))?;
     server.counters.count(Counter::Renewed);
     Ok(Json(renewed))
 }
@@ -107,8 +110,11 @@ async fn release<M: Managers>(
     let caller = server.node(&peer, Route::Release)?;
     let body = server.receive(body, Route::Release, None).await?;
     let ReleaseRequest { holds_log } = server.parse(&body)?;
-    let released = server.managers.release(caller.node, holds_log).await;
-    released.map(Json)
+    server
+        .managers
+        .release(caller.node, holds_log)
+        .await
+        .map(Json)
 }
 
 async fn relocate<M: Managers>(
@@ -119,8 +125,11 @@ async fn relocate<M: Managers>(
     let caller = server.node(&peer, Route::Relocate)?;
     let body = server.receive(body, Route::Relocate, None).await?;
     let host: Host = server.parse(&body)?;
-    let relocated = server.managers.relocate(caller.node, host, peer.address);
-    relocated.await.map(Json)
+    server
+        .managers
+        .relocate(caller.node, host, peer.address)
+        .await
+        .map(Json)
 }
 
 #[derive(Deserialize)]
@@ -197,11 +206,12 @@ impl<M: Managers> Server<M> {
     /// The authenticated node, if it may call the route.
     pub(super) fn node(&self, peer: &Peer, route: Route) -> Result<Caller, ServerError> {
         let role = self.allow(peer, route)?;
-        let caller = peer.identity.zip(role).map(|(identity, role)| Caller {
-            node: identity.node,
-            role,
-        });
-        caller
+        peer.identity
+            .zip(role)
+            .map(|(identity, role)| Caller {
+                node: identity.node,
+                role,
+            })
             .ok_or_else(|| ServerError::new(ErrorKind::Unauthenticated, "authentication required"))
     }
 
@@ -210,7 +220,7 @@ impl<M: Managers> Server<M> {
         let role = match &peer.identity {
             None => None,
             Some(identity) => {
-                if !route.takes_any_time() {
+                if !route.ignores_validity_period() {
                     identity.check(self.clock.now()).map_err(|error| {
                         self.counters.count(Counter::IdentityRefused);
                         ServerError::new(ErrorKind::Unauthenticated, error.to_string())

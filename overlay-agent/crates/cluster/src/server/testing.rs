@@ -156,7 +156,7 @@ pub(crate) fn fixed(credentials: Credentials) -> Receiver<Arc<Tls>> {
 pub(crate) fn short() -> Limits {
     Limits {
         handshake: Duration::from_millis(300),
-        stranger: Duration::from_secs(2),
+        unauthenticated_timeout: Duration::from_secs(2),
         head: Duration::from_millis(300),
         body: Duration::from_millis(300),
         unacknowledged: Duration::from_secs(1),

@@ -52,8 +52,8 @@ impl<M: Managers> Watcher<M> {
             _ = self.heartbeat.tick() => Some(Line::Heartbeat),
             change = self.changes.next() => change.map(Line::Change),
         };
-        let is_welcome = self.server.node(&self.peer, Route::Watch).is_ok();
-        line.filter(|_line| is_welcome)
+        let is_allowed = self.server.node(&self.peer, Route::Watch).is_ok();
+        line.filter(|_line| is_allowed)
     }
 }
 

@@ -114,7 +114,7 @@ pub struct Health {
     pub epoch: Option<u64>,
     /// Why its log cannot be used.
     pub log_fault: Option<String>,
-    /// Why its disk takes no write.
+    /// Why its disk is not writable.
     pub disk_fault: Option<String>,
 }
 

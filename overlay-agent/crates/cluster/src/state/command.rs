@@ -1,4 +1,4 @@
-//! What the managers agree on, one entry of their log at a time.
+//! The commands in the managers' Raft log.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

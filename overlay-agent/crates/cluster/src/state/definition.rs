@@ -100,8 +100,10 @@ fn with_pools(spec: &CreateNetwork, cluster: &Cluster) -> Result<Vec<IpNet>, Cha
 
 /// Routes of the requesting host. Default routes overlap everything and are ignored.
 fn host_routes(spec: &CreateNetwork) -> impl Iterator<Item = IpNet> {
-    let routes = spec.host_routes.iter().map(IpNet::trunc);
-    routes.filter(|route| route.prefix_len() > 0)
+    spec.host_routes
+        .iter()
+        .map(IpNet::trunc)
+        .filter(|route| route.prefix_len() > 0)
 }
 
 /// One gateway for each subnet, in the order of the subnets.
@@ -129,8 +131,10 @@ fn gateways(given: &[IpAddr], subnets: &[IpNet]) -> Result<Vec<IpAddr>, ChangeRe
 
 /// The subnet that holds an address, and its position.
 fn locate(what: &str, address: IpAddr, subnets: &[IpNet]) -> Result<(usize, IpNet), ChangeRefusal> {
-    let mut positions = subnets.iter().copied().enumerate();
-    positions
+    subnets
+        .iter()
+        .copied()
+        .enumerate()
         .find(|(_, net)| net.contains(&address))
         .ok_or_else(|| ChangeRefusal::NoMatchingSubnet {
             what: what.to_owned(),

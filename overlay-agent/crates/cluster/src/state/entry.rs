@@ -1,4 +1,4 @@
-//! The entry of the log that is being applied.
+//! The log entry that is being applied.
 
 use std::{collections::BTreeMap, net::IpAddr};
 

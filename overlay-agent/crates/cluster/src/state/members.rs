@@ -35,8 +35,9 @@ impl Cluster {
     /// A node that is still part of the cluster.
     pub(super) fn present(&self, node: NodeId) -> Result<&Member, ChangeRefusal> {
         let record = self.members.get(&node).filter(|record| record.is_present());
-        let member = record.map(|record| &record.member);
-        member.ok_or_else(|| no_node(node))
+        record
+            .map(|record| &record.member)
+            .ok_or_else(|| no_node(node))
     }
 
     pub(super) fn is_present(&self, node: NodeId) -> bool {
@@ -44,8 +45,10 @@ impl Cluster {
     }
 
     pub(super) fn present_members(&self) -> impl Iterator<Item = &Member> {
-        let records = self.members.values().filter(|record| record.is_present());
-        records.map(|record| &record.member)
+        self.members
+            .values()
+            .filter(|record| record.is_present())
+            .map(|record| &record.member)
     }
 
     pub(super) fn record_mut(&mut self, node: NodeId) -> Result<&mut NodeRecord, ChangeRefusal> {

@@ -5,6 +5,7 @@
 
 mod answers;
 mod command;
+mod cooldown;
 mod definition;
 mod entry;
 mod family;
@@ -17,7 +18,6 @@ mod options;
 mod pool;
 mod refusal;
 mod reply;
-mod rest;
 mod ring;
 mod secret;
 mod services;
@@ -75,8 +75,8 @@ pub struct State {
     history: History,
     /// Position in the log of the last command that an earlier release would apply differently, or not at all; 0: there
     /// was none.
-    #[serde(default, skip_serializing_if = "is_zero")]
-    preferring: u64,
+    #[serde(rename = "preferring", default, skip_serializing_if = "is_zero")]
+    last_incompatible: u64,
 }
 
 #[expect(clippy::trivially_copy_pass_by_ref, reason = "serde wants a reference")]
@@ -128,7 +128,7 @@ impl State {
             Change::SetWorkerNetworks { .. } | Change::SetAutolock { .. }
         );
         if is_new || !entry.vips.is_empty() {
-            self.preferring = index;
+            self.last_incompatible = index;
         }
         let answer = self.change(&mut entry, request.change);
         if answer.is_ok() {
@@ -149,7 +149,7 @@ impl State {
 
     /// Position in the log of the last command that an earlier release must not apply; 0: there was none.
     pub fn last_incompatible(&self) -> u64 {
-        self.preferring
+        self.last_incompatible
     }
 
     /// The cluster's identifier; `None` before `swarm init`.
@@ -188,11 +188,11 @@ impl State {
             return Ok(node);
         }
         let is_named = |node: &&NodeRecord| node.member.hostname == text;
-        let begins_so =
+        let has_prefix =
             |node: &&NodeRecord| !text.is_empty() && node.member.id.to_string().starts_with(text);
         let mut candidates: Vec<&NodeRecord> = self.nodes().filter(is_named).collect();
         if candidates.is_empty() {
-            candidates = self.nodes().filter(begins_so).collect();
+            candidates = self.nodes().filter(has_prefix).collect();
         }
         let node = text.to_owned();
         match candidates.as_slice() {
@@ -220,11 +220,10 @@ impl State {
 
     /// Every network, by VNI.
     pub fn networks(&self) -> impl Iterator<Item = &ClusterNetwork> {
-        let records = self
-            .cluster
+        self.cluster
             .iter()
-            .flat_map(|cluster| cluster.networks.iter());
-        records.map(|(_, record)| &record.network)
+            .flat_map(|cluster| cluster.networks.iter())
+            .map(|(_, record)| &record.network)
     }
 
     /// Finds a network by identifier, otherwise by name, otherwise by the unique beginning of its identifier.
@@ -238,8 +237,9 @@ impl State {
 
     /// Every service, by identifier.
     pub fn services(&self) -> impl Iterator<Item = &ClusterService> {
-        let clusters = self.cluster.iter();
-        clusters.flat_map(|cluster| cluster.services.iter())
+        self.cluster
+            .iter()
+            .flat_map(|cluster| cluster.services.iter())
     }
 
     /// Finds a service by identifier, otherwise by name, otherwise by the unique beginning of its identifier.

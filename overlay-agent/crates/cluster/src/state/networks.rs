@@ -83,8 +83,10 @@ impl Networks {
     pub(super) fn subnets(&self) -> impl Iterator<Item = (IpNet, &str)> {
         self.records.values().flat_map(|record| {
             let network = &record.network.network;
-            let subnets = network.subnets.iter();
-            subnets.map(|subnet| (*subnet, network.name.as_str()))
+            network
+                .subnets
+                .iter()
+                .map(|subnet| (*subnet, network.name.as_str()))
         })
     }
 
@@ -94,8 +96,8 @@ impl Networks {
         if let Some(record) = by_id.or_else(|| self.by_name(text)) {
             return Ok(&record.network);
         }
-        let begins_so = |id: &NetworkId| !text.is_empty() && id.to_string().starts_with(text);
-        let candidates: Vec<NetworkId> = self.by_id.keys().copied().filter(begins_so).collect();
+        let has_prefix = |id: &NetworkId| !text.is_empty() && id.to_string().starts_with(text);
+        let candidates: Vec<NetworkId> = self.by_id.keys().copied().filter(has_prefix).collect();
         match candidates.as_slice() {
             [only] => self.by_id(*only).map(|record| &record.network),
             [] => None,
@@ -127,8 +129,11 @@ impl Networks {
             .find(|(taken, next)| taken != next)
             .map(|(_, next)| next);
         let behind_all = || {
-            let last = self.records.keys().next_back();
-            last.map_or(0, |vni| u32::from(*vni) + 1).max(FIRST_VNI)
+            self.records
+                .keys()
+                .next_back()
+                .map_or(0, |vni| u32::from(*vni) + 1)
+                .max(FIRST_VNI)
         };
         Vni::try_from(free.unwrap_or_else(behind_all)).map_err(|_none_left| ChangeRefusal::NoVni)
     }

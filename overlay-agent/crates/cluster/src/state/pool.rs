@@ -102,8 +102,10 @@ pub(super) fn smallest_free(pools: &[Pool], family: Family, used: &[IpNet]) -> O
         .map(|net| (bits(net.network()), bits(net.broadcast())))
         .collect();
     used.sort_unstable();
-    let mut of_family = pools.iter().filter(|pool| Family::of(pool.net) == family);
-    of_family.find_map(|pool| smallest_free_of(*pool, family, &used))
+    pools
+        .iter()
+        .filter(|pool| Family::of(pool.net) == family)
+        .find_map(|pool| smallest_free_of(*pool, family, &used))
 }
 
 /// Iterates over the used subnets, so its time depends on their number, not on the size of the pool.

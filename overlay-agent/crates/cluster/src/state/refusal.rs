@@ -8,8 +8,8 @@ use serde::{Deserialize, Serialize};
 
 use super::services::ServiceRefusal;
 
-/// Why the state machine refused a [`Change`](super::Change). Refusals are stored in snapshots, so the names of variants
-/// and fields must not change.
+/// Why the state machine refused a [`Change`](super::Change). Refusals are stored in snapshots, so the names of
+/// variants and fields must not change.
 #[derive(Clone, Debug, Eq, PartialEq, thiserror::Error, Serialize, Deserialize)]
 pub enum ChangeRefusal {
     #[error("this node is not a swarm manager: no swarm has been initialised")]

@@ -32,21 +32,26 @@ pub struct Autolock {
 
 impl State {
     pub fn autolock(&self) -> Autolock {
-        let cluster = self.cluster.as_ref();
-        cluster.map_or_else(Autolock::default, |it| it.settings.autolock.clone())
+        self.cluster
+            .as_ref()
+            .map_or_else(Autolock::default, |it| it.settings.autolock.clone())
     }
 
     /// How many networks each worker may create.
     pub fn worker_networks(&self) -> u32 {
         let cluster = self.cluster.as_ref();
-        let chosen = cluster.and_then(|cluster| cluster.settings.worker_networks);
-        chosen.unwrap_or(WORKER_NETWORKS)
+        cluster
+            .and_then(|cluster| cluster.settings.worker_networks)
+            .unwrap_or(WORKER_NETWORKS)
     }
 
     /// The existing networks that a node has created as a worker.
     pub fn networks_of(&self, worker: NodeId) -> impl Iterator<Item = NetworkId> {
-        let all = self.cluster.iter().flat_map(|it| it.networks.iter());
-        let own = all.filter(move |(_, record)| record.creator == Some(worker));
+        let own = self
+            .cluster
+            .iter()
+            .flat_map(|it| it.networks.iter())
+            .filter(move |(_, record)| record.creator == Some(worker));
         own.map(|(_, record)| record.network.id)
     }
 }

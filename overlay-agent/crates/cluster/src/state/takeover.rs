@@ -1,7 +1,7 @@
-//! One manager continues without the others: with its own state, or with that of a backup.
+//! Disaster recovery: one manager continues without the others, from its own state or from a backup.
 //!
 //! That state may be outdated: the lost managers may have leased addresses and changed keys since. So nothing that they
-//! may have given out is reused soon.
+//! may have allocated is reused soon.
 
 use std::net::IpAddr;
 
@@ -39,7 +39,7 @@ impl State {
             cluster: self.cluster.clone(),
             answers: super::Answers::default(),
             history,
-            preferring: self.preferring,
+            last_incompatible: self.last_incompatible,
         }
     }
 
@@ -69,7 +69,7 @@ impl State {
         Ok(state)
     }
 
-    /// The managers, present or former.
+    /// The members that have the manager role.
     pub fn managers(&self) -> impl Iterator<Item = &super::NodeRecord> {
         self.nodes()
             .filter(|node| node.is_present() && node.member.role == Role::Manager)
@@ -77,8 +77,9 @@ impl State {
 
     /// Whether a node has this data-path address.
     pub fn has_address(&self, address: IpAddr) -> bool {
-        let mut present = self.nodes().filter(|node| node.is_present());
-        present.any(|node| node.member.data_path == address)
+        self.nodes()
+            .filter(|node| node.is_present())
+            .any(|node| node.member.data_path == address)
     }
 }
 

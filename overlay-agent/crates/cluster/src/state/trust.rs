@@ -120,11 +120,9 @@ impl Cluster {
     /// Nodes whose certificate is not from the authority that signs now, or was never reported.
     pub(super) fn uncertified(&self) -> impl Iterator<Item = NodeId> {
         let signer = self.trust.signer().name.as_str();
-        let present = self
-            .members
+        self.members
             .iter()
-            .filter(|(_, record)| record.is_present());
-        present
+            .filter(|(_, record)| record.is_present())
             .filter(move |(_, record)| record.certified_by.as_deref() != Some(signer))
             .map(|(node, _)| *node)
     }

@@ -1,4 +1,4 @@
-//! The view that every node gets, whole or as changes.
+//! The view that every node receives, in full or as a delta.
 
 use std::sync::Arc;
 
@@ -163,8 +163,11 @@ impl State {
             .collect();
         for (vni, record) in cluster.networks.iter() {
             view.networks.insert(vni, record.network.clone());
-            let leases = record.leases.iter().map(|holding| holding.lease(vni));
-            let leases = leases.filter(|lease| cluster.is_present(lease.node));
+            let leases = record
+                .leases
+                .iter()
+                .map(|holding| holding.lease(vni))
+                .filter(|lease| cluster.is_present(lease.node));
             view.leases.extend(leases);
         }
         let services = cluster.services.iter();
@@ -179,8 +182,7 @@ impl State {
 
     /// The update for a watcher that has the view of this index; 0: it has none.
     pub fn update_since(&self, index: u64) -> ViewUpdate {
-        let delta = self.changes_since(index);
-        delta.map_or_else(
+        self.changes_since(index).map_or_else(
             || ViewUpdate::Whole(Box::new(self.view())),
             ViewUpdate::Changes,
         )

@@ -55,7 +55,7 @@ impl Lab {
     }
 
     /// Assigns an address to a host; any other host loses it.
-    pub(crate) fn place(&self, address: IpAddr, host: u64) {
+    pub(crate) fn assign(&self, address: IpAddr, host: u64) {
         self.inner().addresses.insert(address, host);
     }
 

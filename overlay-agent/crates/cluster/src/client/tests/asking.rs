@@ -191,7 +191,10 @@ async fn managers_of_other_clusters_and_with_wrong_clocks_are_named() {
         .request::<_, String>(id(1), &lease())
         .await
         .unwrap_err();
-    assert!(matches!(error, ClientError::TurnedAway { .. }), "{error:?}");
+    assert!(
+        matches!(error, ClientError::CertificateRejected { .. }),
+        "{error:?}"
+    );
 }
 
 #[tokio::test]
@@ -277,14 +280,14 @@ async fn consensus_works_over_300_ms_of_round_trip() {
     let cluster = Cluster::new();
     let lab = Lab::default();
     let address: SocketAddr = "192.0.2.1:2377".parse().unwrap();
-    lab.place(address.ip(), 1);
-    lab.place("192.0.2.2".parse().unwrap(), 2);
+    lab.assign(address.ip(), 1);
+    lab.assign("192.0.2.2".parse().unwrap(), 2);
     lab.delay(Duration::from_millis(150));
     let listener = lab.host(1).listen(address).await.unwrap();
     let server = TestServer::open_on(&cluster, Limits::default(), (listener, address));
     let options = options_in(&lab, 2);
     let manager = Client::new(fixed(node(&cluster, Role::Manager)), Vec::new(), options);
-    let patience = consensus::Timing::default().heartbeat;
+    let time_limit = consensus::Timing::default().heartbeat;
 
     let mut answered = 0;
     for _call in 0..20 {
@@ -292,7 +295,7 @@ async fn consensus_works_over_300_ms_of_round_trip() {
         let body = Bytes::from_static(b"x");
         let call = RaftCall::Append;
         let sent = manager.raft(server.node, address, call, body, Duration::from_secs(5));
-        answered += u32::from(matches!(timeout(patience, sent).await, Ok(Ok(_))));
+        answered += u32::from(matches!(timeout(time_limit, sent).await, Ok(Ok(_))));
     }
 
     // The first calls wait for the handshakes.
@@ -303,25 +306,25 @@ async fn consensus_works_over_300_ms_of_round_trip() {
 async fn a_manager_that_moved_is_found_however_late_it_answers_there() {
     let cluster = Cluster::new();
     let lab = Lab::default();
-    let said: SocketAddr = "192.0.2.1:2377".parse().unwrap();
+    let reported: SocketAddr = "192.0.2.1:2377".parse().unwrap();
     let there: SocketAddr = "192.0.2.9:2377".parse().unwrap();
-    lab.place(there.ip(), 1);
-    lab.place("192.0.2.2".parse().unwrap(), 2);
+    lab.assign(there.ip(), 1);
+    lab.assign("192.0.2.2".parse().unwrap(), 2);
     let options = options_in(&lab, 2);
     let manager = Client::new(fixed(node(&cluster, Role::Manager)), Vec::new(), options);
     let ask = async |node| {
         let body = Bytes::from_static(b"x");
-        let patience = Duration::from_secs(1);
-        let sent = manager.raft(node, said, RaftCall::Append, body, patience);
+        let time_limit = Duration::from_secs(1);
+        let sent = manager.raft(node, reported, RaftCall::Append, body, time_limit);
         sent.await.is_ok()
     };
     let listener = lab.host(1).listen(there).await.unwrap();
     let server = TestServer::open_on(&cluster, Limits::default(), (listener, there));
-    lab.place(there.ip(), 3);
+    lab.assign(there.ip(), 3);
     manager.observe_address(server.node, there);
     assert!(!ask(server.node).await && !ask(server.node).await);
 
-    lab.place(there.ip(), 1);
+    lab.assign(there.ip(), 1);
 
     assert!(ask(server.node).await || ask(server.node).await);
     assert!(

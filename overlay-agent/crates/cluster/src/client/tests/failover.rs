@@ -24,14 +24,14 @@ fn address(host: u8) -> SocketAddr {
 
 /// Managers on the hosts 1 to 3, and a client with an idle connection to each. The first one leads.
 async fn connected(cluster: &Arc<Cluster>, lab: &Lab) -> (Client, Vec<TestServer>) {
-    lab.place(address(WORKER).ip(), WORKER.into());
+    lab.assign(address(WORKER).ip(), WORKER.into());
     let options = options_in(lab, WORKER.into());
     let credentials = fixed(node(cluster, Role::Worker));
     let client = Client::new(credentials, [3, 2, 1].map(address).to_vec(), options);
     let mut servers = Vec::new();
     for host in [3, 2, 1] {
         let address = address(host);
-        lab.place(address.ip(), host.into());
+        lab.assign(address.ip(), host.into());
         let listener = lab.host(host.into()).listen(address).await.unwrap();
         servers.push(TestServer::open_on(
             cluster,
@@ -103,7 +103,7 @@ async fn after_silence_of_all_the_request_may_be_done_and_each_is_named_once() {
 
     let error = ask(&client, 10).await.unwrap_err();
 
-    assert_eq!(begun.elapsed(), Timing::default().patience);
+    assert_eq!(begun.elapsed(), Timing::default().total);
     assert!(error.may_be_done());
     for host in 1..=3 {
         let named = error

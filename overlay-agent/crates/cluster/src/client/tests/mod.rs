@@ -23,7 +23,7 @@ fn quick() -> Timing {
     Timing {
         connect: Duration::from_secs(2),
         answer: Duration::from_secs(2),
-        patience: Duration::from_secs(3),
+        total: Duration::from_secs(3),
         silence: Duration::from_millis(500),
         backoff: Backoff {
             first: Duration::from_millis(20),

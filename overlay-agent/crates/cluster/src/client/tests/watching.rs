@@ -126,8 +126,8 @@ async fn an_impatient_watcher_sees_every_change() {
 
     let mut seen: Vec<u32> = Vec::new();
     while seen.len() < 50 {
-        let impatience = Duration::from_micros(200);
-        if let Ok(Watched::Change(change)) = tokio::time::timeout(impatience, watch.next()).await {
+        let short_wait = Duration::from_micros(200);
+        if let Ok(Watched::Change(change)) = tokio::time::timeout(short_wait, watch.next()).await {
             seen.push(change.change.parse().unwrap());
         }
     }

@@ -4,10 +4,11 @@ use std::{
     fmt, io, mem,
     panic::{AssertUnwindSafe, catch_unwind},
     path::Path,
-    sync::{Arc, Mutex, PoisonError, RwLock},
+    sync::Arc,
 };
 
 use overlay_model::NodeId;
+use parking_lot::{Mutex, RwLock};
 use redb::{
     Builder, Database, Durability, ReadTransaction, ReadableDatabase, ReadableTable,
     WriteTransaction,
@@ -70,12 +71,9 @@ impl Store {
         Ok(store)
     }
 
-    /// Closes the database and opens it again after a failure. Fails if there is no room to write.
+    /// Closes the database and opens it again after a failure. Fails if the disk is still full.
     pub(crate) fn reopen(&self) -> Result<(), StoreError> {
-        let mut slot = self
-            .database
-            .write()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut slot = self.database.write();
         close(slot.take());
         *slot = Some(open(&*self.medium)?);
         drop(slot);
@@ -90,10 +88,7 @@ impl Store {
         if self.read(|from| encryption::is_current(&vault, from))? {
             return Ok(());
         }
-        let mut slot = self
-            .database
-            .write()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut slot = self.database.write();
         let copied = medium::replace(self.path(), |to| {
             let from = slot.as_ref().ok_or(redb::Error::DatabaseClosed)?;
             guarded(|| encryption::copy(&vault, &from.begin_read()?, to))
@@ -110,28 +105,18 @@ impl Store {
 
     /// Closes the database; every later use fails.
     pub(crate) fn close(&self) {
-        let database = self
-            .database
-            .write()
-            .unwrap_or_else(PoisonError::into_inner)
-            .take();
+        let database = self.database.write().take();
         close(database);
     }
 
     /// The failure that made the store unusable.
     pub(crate) fn take_fault(&self) -> Option<StoreError> {
-        self.fault
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .take()
+        self.fault.lock().take()
     }
 
     /// Records a failure that was found by the caller of the store.
-    pub(super) fn blame(&self, error: &StoreError) {
-        self.fault
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .get_or_insert_with(|| error.clone());
+    pub(super) fn record_fault(&self, error: &StoreError) {
+        self.fault.lock().get_or_insert_with(|| error.clone());
     }
 
     pub(crate) fn path(&self) -> &Path {
@@ -158,7 +143,7 @@ impl Store {
     }
 
     /// Changes the store. A crash may undo the change, but then also everything written later.
-    pub(super) fn note<R>(
+    pub(super) fn write_unsynced<R>(
         &self,
         change: impl FnOnce(&WriteTransaction) -> Result<R, redb::Error>,
     ) -> Result<R, StoreError> {
@@ -168,31 +153,32 @@ impl Store {
     }
 
     /// `read` on a blocking thread.
-    pub(super) async fn read_later<R: Send + 'static>(
+    pub(super) async fn read_async<R: Send + 'static>(
         self: Arc<Self>,
         look: impl FnOnce(&ReadTransaction) -> Result<R, redb::Error> + Send + 'static,
     ) -> Result<R, StoreError> {
-        self.later(move |store| store.read(look)).await
+        self.spawn_blocking(move |store| store.read(look)).await
     }
 
     /// `write` on a blocking thread.
-    pub(super) async fn write_later<R: Send + 'static>(
+    pub(super) async fn write_async<R: Send + 'static>(
         self: Arc<Self>,
         change: impl FnOnce(&WriteTransaction) -> Result<R, redb::Error> + Send + 'static,
     ) -> Result<R, StoreError> {
-        self.later(move |store| store.write(change)).await
+        self.spawn_blocking(move |store| store.write(change)).await
     }
 
-    /// `note` on a blocking thread.
-    pub(super) async fn note_later<R: Send + 'static>(
+    /// `write_unsynced` on a blocking thread.
+    pub(super) async fn write_unsynced_async<R: Send + 'static>(
         self: Arc<Self>,
         change: impl FnOnce(&WriteTransaction) -> Result<R, redb::Error> + Send + 'static,
     ) -> Result<R, StoreError> {
-        self.later(move |store| store.note(change)).await
+        self.spawn_blocking(move |store| store.write_unsynced(change))
+            .await
     }
 
     /// Runs `work` on a blocking thread.
-    pub(crate) async fn later<R: Send + 'static>(
+    pub(crate) async fn spawn_blocking<R: Send + 'static>(
         self: Arc<Self>,
         work: impl FnOnce(&Self) -> Result<R, StoreError> + Send + 'static,
     ) -> Result<R, StoreError> {
@@ -263,7 +249,7 @@ impl Store {
         operation: &'static str,
         work: impl FnOnce(&Database) -> Result<R, redb::Error>,
     ) -> Result<R, StoreError> {
-        let slot = self.database.read().unwrap_or_else(PoisonError::into_inner);
+        let slot = self.database.read();
         let result = match &*slot {
             Some(database) => guarded(|| work(database)),
             None => Err(redb::Error::DatabaseClosed),
@@ -271,7 +257,7 @@ impl Store {
         drop(slot);
         result.map_err(|error| {
             let error = fault(operation, self.path(), error);
-            self.blame(&error);
+            self.record_fault(&error);
             error
         })
     }

@@ -42,7 +42,7 @@ impl Epoch {
     /// Stores the epoch, once.
     pub(crate) async fn learn(&self, epoch: u64) -> Result<(), StoreError> {
         Arc::clone(&self.store)
-            .write_later(move |transaction| {
+            .write_async(move |transaction| {
                 transaction
                     .open_table(META)?
                     .insert(meta::EPOCH, &*encode(&epoch)?)?;

@@ -1,4 +1,4 @@
-//! A log that one manager continues alone: with its own state, or with that of a backup.
+//! Restarts the log with a single voter, from the manager's own state or from a backup.
 //!
 //! The new index is so far after the last entry that everything this manager writes is newer than anything that a node
 //! knows from the lost managers, including entries that only they had.
@@ -29,7 +29,7 @@ use super::{
 use crate::lock::Vault;
 
 /// More than the number of entries that a manager can write without the others' knowledge.
-const FURTHER: u64 = 1 << 32;
+const INDEX_GAP: u64 = 1 << 32;
 
 /// 2026-01-01, seconds since 1970.
 const EPOCH: u64 = 1_767_225_600;
@@ -41,13 +41,13 @@ const LATEST: u64 = 1 << 31;
 ///
 /// The clock is included because one copy may be continued more than once: a swarm restored from a backup today is
 /// ahead of one restored from the same backup yesterday, and of everything that one has written since.
-pub fn further(last: u64, now: u64) -> u64 {
-    let by_clock = now.saturating_sub(EPOCH).min(LATEST) * FURTHER;
-    last.saturating_add(FURTHER).max(by_clock)
+pub fn continuation_index(last: u64, now: u64) -> u64 {
+    let by_clock = now.saturating_sub(EPOCH).min(LATEST) * INDEX_GAP;
+    last.saturating_add(INDEX_GAP).max(by_clock)
 }
 
 /// The start of a log without entries of other managers: a state, and the only voter.
-struct Beginning {
+struct InitialLog {
     id: RaftId,
     peer: Peer,
     epoch: u64,
@@ -83,13 +83,13 @@ impl Store {
             vote,
         } = self.latest::<S>()?;
         let voted = vote.map_or(0, |vote| vote.leader_id().term);
-        let index = further(last.map_or(0, |last| last.index), now);
+        let index = continuation_index(last.map_or(0, |last| last.index), now);
         state
             .continue_alone(index, NodeId::from(id))
             .map_err(|reason| StoreError::Alone {
                 reason: reason.to_string(),
             })?;
-        let beginning = Beginning {
+        let initial = InitialLog {
             id,
             peer,
             epoch,
@@ -97,8 +97,8 @@ impl Store {
             index,
             state: state.snapshot().map_err(self.unusable("create"))?,
         };
-        beginning.check(self.path())?;
-        self.write(|transaction| beginning.write(&self.vault(), transaction))
+        initial.check(self.path())?;
+        self.write(|transaction| initial.write(&self.vault(), transaction))
     }
 
     /// This manager's data, with every entry of the log applied.
@@ -116,8 +116,8 @@ impl Store {
             let next = covered.map_or(0, |covered| covered.index + 1);
             let mut entries: Vec<Entry> = Vec::new();
             for (item, index) in transaction.open_table(LOG)?.range(next..)?.zip(next..) {
-                let (place, bytes) = item?;
-                if place.value() != index {
+                let (position, bytes) = item?;
+                if position.value() != index {
                     return Err(redb::Error::Corrupted(format!("entry {index} is missing")));
                 }
                 entries.push(entry(&vault, index, bytes.value())?);
@@ -180,7 +180,7 @@ pub fn begin_alone<S: StateMachine>(
         path: path.clone(),
         reason: error.to_string(),
     })?;
-    let beginning = Beginning {
+    let initial = InitialLog {
         id: id.into(),
         peer: Peer::at(address),
         epoch: epoch.max(1),
@@ -188,16 +188,16 @@ pub fn begin_alone<S: StateMachine>(
         index,
         state,
     };
-    beginning.check(&path)?;
+    initial.check(&path)?;
     medium.create(|database| {
-        fill(database, id, beginning.epoch)?;
+        fill(database, id, initial.epoch)?;
         commit(database, Durability::Immediate, |transaction| {
-            beginning.write(vault, transaction)
+            initial.write(vault, transaction)
         })
     })
 }
 
-impl Beginning {
+impl InitialLog {
     fn check(&self, path: &Path) -> Result<(), StoreError> {
         if self.state.len() <= LIMIT {
             return Ok(());
@@ -244,10 +244,14 @@ mod tests {
     fn a_log_goes_on_further_than_anybody_has_heard_and_later_ones_further_still() {
         let (early, now) = (1_000, EPOCH + 100_000);
 
-        assert_eq!(further(7, early), 7 + FURTHER, "the clock may be wrong");
-        assert!(further(7, now) > further(7, now - 1) + 1_000_000_000);
-        let again = further(further(7, now), now);
-        assert!(again >= further(7, now) + FURTHER);
-        assert!(further(7, u64::MAX) < u64::MAX / 2 + 2);
+        assert_eq!(
+            continuation_index(7, early),
+            7 + INDEX_GAP,
+            "the clock may be wrong"
+        );
+        assert!(continuation_index(7, now) > continuation_index(7, now - 1) + 1_000_000_000);
+        let again = continuation_index(continuation_index(7, now), now);
+        assert!(again >= continuation_index(7, now) + INDEX_GAP);
+        assert!(continuation_index(7, u64::MAX) < u64::MAX / 2 + 2);
     }
 }

@@ -41,7 +41,7 @@ impl LogStore {
         name: &'static str,
     ) -> Result<Option<T>, StorageError> {
         Arc::clone(&self.store)
-            .read_later(move |transaction| single(transaction, name))
+            .read_async(move |transaction| single(transaction, name))
             .await
             .map_err(|error| unreadable(&error))
     }
@@ -53,7 +53,7 @@ impl LogStore {
     ) -> Result<Vec<Entry>, StorageError> {
         let vault = self.store.vault();
         Arc::clone(&self.store)
-            .read_later(move |transaction| {
+            .read_async(move |transaction| {
                 let mut entries = Vec::new();
                 let mut size = 0;
                 for item in transaction.open_table(LOG)?.range(range)? {
@@ -141,7 +141,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     async fn get_log_state(&mut self) -> Result<LogState<TypeConfig>, StorageError> {
         let vault = self.store.vault();
         Arc::clone(&self.store)
-            .read_later(move |transaction| {
+            .read_async(move |transaction| {
                 Ok(LogState {
                     last_purged_log_id: single(transaction, meta::PURGED)?,
                     last_log_id: last_log_id(&vault, transaction)?,
@@ -158,7 +158,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     async fn save_vote(&mut self, vote: &Vote) -> Result<(), StorageError> {
         let vote = encode(vote).map_err(|error| unencodable(&error))?;
         Arc::clone(&self.store)
-            .write_later(move |transaction| {
+            .write_async(move |transaction| {
                 transaction.open_table(META)?.insert(meta::VOTE, &*vote)?;
                 Ok(())
             })
@@ -171,10 +171,13 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     }
 
     async fn save_committed(&mut self, committed: Option<LogId>) -> Result<(), StorageError> {
-        let committed = committed.as_ref().map(encode).transpose();
-        let committed = committed.map_err(|error| unencodable(&error))?;
+        let committed = committed
+            .as_ref()
+            .map(encode)
+            .transpose()
+            .map_err(|error| unencodable(&error))?;
         Arc::clone(&self.store)
-            .note_later(move |transaction| {
+            .write_unsynced_async(move |transaction| {
                 let mut table = transaction.open_table(META)?;
                 match committed {
                     Some(bytes) => table.insert(meta::COMMITTED, &*bytes)?,
@@ -206,7 +209,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             .map_err(|error| unencodable(&error))?;
         let vault = self.store.vault();
         Arc::clone(&self.store)
-            .write_later(move |transaction| {
+            .write_async(move |transaction| {
                 let mut table = transaction.open_table(LOG)?;
                 for (index, bytes) in &rows {
                     table.insert(index, stored_form(&vault, bytes)?.as_slice())?;
@@ -221,7 +224,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 
     async fn truncate(&mut self, since: LogId) -> Result<(), StorageError> {
         Arc::clone(&self.store)
-            .write_later(move |transaction| {
+            .write_async(move |transaction| {
                 transaction
                     .open_table(LOG)?
                     .retain_in(since.index.., |_, _| false)?;
@@ -234,7 +237,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     async fn purge(&mut self, upto: LogId) -> Result<(), StorageError> {
         let purged = encode(&upto).map_err(|error| unencodable(&error))?;
         Arc::clone(&self.store)
-            .write_later(move |transaction| {
+            .write_async(move |transaction| {
                 transaction
                     .open_table(META)?
                     .insert(meta::PURGED, &*purged)?;

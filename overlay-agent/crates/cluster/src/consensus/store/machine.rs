@@ -4,7 +4,7 @@ use std::{
     collections::BTreeSet,
     mem,
     sync::{
-        Arc, PoisonError, RwLock,
+        Arc,
         atomic::{AtomicU64, Ordering},
     },
 };
@@ -14,6 +14,7 @@ use openraft::{
     storage::RaftStateMachine,
 };
 use overlay_model::NodeId;
+use parking_lot::RwLock;
 use redb::ReadableTable;
 use tokio::sync::watch;
 
@@ -64,20 +65,18 @@ impl<S: StateMachine> Machine<S> {
     }
 
     pub(crate) fn with<R>(&self, look: impl FnOnce(&S) -> R) -> R {
-        look(
-            &self
-                .inner
-                .read()
-                .unwrap_or_else(PoisonError::into_inner)
-                .state,
-        )
+        look(&self.inner.read().state)
     }
 
     /// The voters by the last list that was agreed on and applied.
     pub(crate) fn agreed_voters(&self) -> BTreeSet<NodeId> {
-        let inner = self.inner.read().unwrap_or_else(PoisonError::into_inner);
-        let voters = inner.membership.membership().voter_ids();
-        voters.map(NodeId::from).collect()
+        let inner = self.inner.read();
+        inner
+            .membership
+            .membership()
+            .voter_ids()
+            .map(NodeId::from)
+            .collect()
     }
 
     /// The index of the last applied command; zero before the first.
@@ -86,7 +85,7 @@ impl<S: StateMachine> Machine<S> {
     }
 
     fn apply(&self, entry: Prepared<S::Command>) -> Outcome {
-        let mut inner = self.inner.write().unwrap_or_else(PoisonError::into_inner);
+        let mut inner = self.inner.write();
         if Some(entry.id) <= inner.applied {
             // The worker of a stopped openraft may still run beside the one of its successor.
             return Outcome::Nothing;
@@ -111,7 +110,7 @@ impl<S: StateMachine> Machine<S> {
 
     fn replace(&self, inner: Inner<S>) {
         let index = inner.applied.map_or(0, |applied| applied.index);
-        *self.inner.write().unwrap_or_else(PoisonError::into_inner) = inner;
+        *self.inner.write() = inner;
         self.applied.send_replace(index);
     }
 }
@@ -209,7 +208,7 @@ fn unusable(
         path: store.path().to_owned(),
         reason: error.to_string(),
     };
-    store.blame(&error);
+    store.record_fault(&error);
     error
 }
 
@@ -261,11 +260,7 @@ impl<S: StateMachine> RaftStateMachine<TypeConfig> for MachineStore<S> {
     type SnapshotBuilder = Taken;
 
     async fn applied_state(&mut self) -> Result<(Option<LogId>, StoredMembership), StorageError> {
-        let inner = self
-            .machine
-            .inner
-            .read()
-            .unwrap_or_else(PoisonError::into_inner);
+        let inner = self.machine.inner.read();
         Ok((inner.applied, inner.membership.clone()))
     }
 
@@ -278,7 +273,7 @@ impl<S: StateMachine> RaftStateMachine<TypeConfig> for MachineStore<S> {
         for entry in entries {
             let id = entry.log_id;
             let prepared = prepare(entry).map_err(|error| {
-                self.store.blame(&error);
+                self.store.record_fault(&error);
                 StorageIOError::apply(id, AnyError::new(&error))
             })?;
             outcomes.push(self.machine.apply(prepared));
@@ -292,11 +287,7 @@ impl<S: StateMachine> RaftStateMachine<TypeConfig> for MachineStore<S> {
     }
 
     async fn get_snapshot_builder(&mut self) -> Taken {
-        let inner = self
-            .machine
-            .inner
-            .read()
-            .unwrap_or_else(PoisonError::into_inner);
+        let inner = self.machine.inner.read();
         let number = self.machine.built.fetch_add(1, Ordering::Relaxed);
         let meta = SnapshotMeta {
             last_log_id: inner.applied,

@@ -1,4 +1,4 @@
-//! The storage of a database.
+//! Where a database is stored: a file, or a simulated disk in tests.
 
 use std::path::{Path, PathBuf};
 

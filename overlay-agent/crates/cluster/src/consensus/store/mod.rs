@@ -18,7 +18,7 @@ mod testing;
 #[cfg(test)]
 mod tests;
 
-pub use self::force::{begin_alone, further, latest_state};
+pub use self::force::{begin_alone, continuation_index, latest_state};
 pub(crate) use self::medium::FILE;
 #[cfg(test)]
 pub(super) use self::testing::Disk;

@@ -94,9 +94,9 @@ mod tests {
 
     #[tokio::test]
     async fn a_far_place_takes_no_memory() {
-        for place in [LIMIT as u64, u64::MAX] {
+        for position in [LIMIT as u64, u64::MAX] {
             let mut buffer = SnapshotBuffer::default();
-            buffer.seek(SeekFrom::Start(place)).await.unwrap();
+            buffer.seek(SeekFrom::Start(position)).await.unwrap();
 
             let error = buffer.write_all(b"x").await.unwrap_err();
 

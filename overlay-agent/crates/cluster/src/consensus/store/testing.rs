@@ -28,7 +28,7 @@ struct Inner {
     /// Events since the disk was created, if they are recorded.
     journal: Option<Vec<Event>>,
     allocated: BTreeSet<u64>,
-    room: Option<usize>,
+    capacity: Option<usize>,
 }
 
 #[derive(Clone)]
@@ -70,7 +70,7 @@ impl Disk {
         let mut inner = self.lock();
         let blocks = (inner.bytes.len() as u64).div_ceil(BLOCK);
         inner.allocated = (0..blocks).collect();
-        inner.room = full.then_some(0);
+        inner.capacity = full.then_some(0);
     }
 
     pub(super) fn record(&self) {
@@ -96,11 +96,11 @@ impl Disk {
             .rposition(|event| matches!(event, Event::Sync))
             .map_or(0, |at| at + 1);
         let mut bytes = before.to_vec();
-        for (place, event) in events.iter().enumerate() {
+        for (position, event) in events.iter().enumerate() {
             match event {
                 Event::Sync => {}
                 Event::Length(length) => {
-                    if place < synced || kept() {
+                    if position < synced || kept() {
                         bytes.resize(*length as usize, 0);
                     }
                 }
@@ -108,7 +108,7 @@ impl Disk {
                     let offset = *offset as usize;
                     for (number, sector) in data.chunks(SECTOR).enumerate() {
                         let start = offset + number * SECTOR;
-                        if place < synced || kept() {
+                        if position < synced || kept() {
                             let end = start + sector.len();
                             if bytes.len() < end {
                                 bytes.resize(end, 0);
@@ -175,14 +175,14 @@ impl StorageBackend for Disk {
     fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
         let mut inner = self.lock();
         let end = offset + data.len() as u64;
-        if let Some(room) = inner.room {
+        if let Some(capacity) = inner.capacity {
             let needed: Vec<u64> = (offset / BLOCK..end.div_ceil(BLOCK))
                 .filter(|block| !inner.allocated.contains(block))
                 .collect();
-            if needed.len() > room {
+            if needed.len() > capacity {
                 return Err(io::ErrorKind::StorageFull.into());
             }
-            inner.room = Some(room - needed.len());
+            inner.capacity = Some(capacity - needed.len());
             inner.allocated.extend(needed);
         }
         inner.note(|| Event::Write(offset, data.to_vec()));

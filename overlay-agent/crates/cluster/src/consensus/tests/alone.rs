@@ -12,7 +12,7 @@ use crate::consensus::{
     Compaction, Consensus, RaftCall, Start, begin_alone, tests::cluster::write,
 };
 
-const FURTHER: u64 = 1 << 32;
+const INDEX_GAP: u64 = 1 << 32;
 
 fn forced(epoch: u64) -> Start {
     Start::ForceNewCluster { epoch, now: 0 }
@@ -31,7 +31,7 @@ async fn what_a_manager_says_alone_is_newer_than_all_before_each_time() {
         cluster.start(2, forced(epoch)).await;
         let index = cluster.write(epoch, "").await;
 
-        assert!(index > last + FURTHER, "{index} after {last}");
+        assert!(index > last + INDEX_GAP, "{index} after {last}");
         assert_eq!(cluster.managers[&2].voters(), [(id(2), address(2))]);
         last = index;
         cluster.kill(2).await;

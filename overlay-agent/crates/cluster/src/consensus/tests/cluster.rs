@@ -10,7 +10,7 @@ use super::{
     table::{Command, Reply, Table, set},
 };
 use crate::consensus::{
-    Compaction, Consensus, Options, ProposeError, Settled, Start, Timing, store::Disk,
+    Compaction, Consensus, Convergence, Options, ProposeError, Start, Timing, store::Disk,
 };
 
 /// Maximum time that the tests wait for an expected event.
@@ -96,21 +96,21 @@ impl Cluster {
         let mut wanted: BTreeMap<_, _> = leader.voters().into_iter().collect();
         wanted.insert(id(number), address(number));
         drop(leader);
-        self.settle(&wanted).await;
+        self.converge(&wanted).await;
     }
 
     /// Makes these managers the voters, on any leader.
-    pub(in super::super) async fn settle(&self, wanted: &BTreeMap<NodeId, SocketAddr>) {
-        let settling = async {
+    pub(in super::super) async fn converge(&self, wanted: &BTreeMap<NodeId, SocketAddr>) {
+        let converging = async {
             loop {
                 let (_, leader) = self.leader().await;
-                if let Ok(Settled::Done) = leader.settle(wanted).await {
+                if let Ok(Convergence::Done) = leader.converge(wanted).await {
                     return;
                 }
                 sleep(Duration::from_millis(100)).await;
             }
         };
-        timeout(TIMEOUT, settling)
+        timeout(TIMEOUT, converging)
             .await
             .expect("the voters do not settle");
     }

@@ -164,16 +164,16 @@ async fn a_minority_refuses_writes_in_time_and_says_why() {
     let (old, minority) = cluster.leader().await;
     let others: Vec<_> = (1..=3).filter(|number| *number != old).map(id).collect();
     cluster.switch.split(&[id(old)], &others);
-    let patience = Timing::default().request + Duration::from_millis(100);
+    let time_limit = Timing::default().request + Duration::from_millis(100);
 
-    let refused = timeout(patience, minority.propose(set("lost", 1)))
+    let refused = timeout(time_limit, minority.propose(set("lost", 1)))
         .await
         .unwrap();
     assert!(
         matches!(refused, Err(ProposeError::NoQuorum { unknown: true })),
         "{refused:?}"
     );
-    let refused = timeout(patience, minority.propose(set("lost", 2)))
+    let refused = timeout(time_limit, minority.propose(set("lost", 2)))
         .await
         .unwrap();
     let refused = refused.unwrap_err();
@@ -186,7 +186,7 @@ async fn a_minority_refuses_writes_in_time_and_says_why() {
             .to_string()
             .starts_with("The swarm does not have a leader.")
     );
-    let looked = timeout(patience, minority.read(|_| ())).await.unwrap();
+    let looked = timeout(time_limit, minority.read(|_| ())).await.unwrap();
     assert!(looked.is_err());
     assert_eq!(*minority.leader().borrow(), None);
     assert!(!minority.with_state(|table| table.rows.contains_key("lost")));

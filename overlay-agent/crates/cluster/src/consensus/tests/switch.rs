@@ -58,7 +58,7 @@ impl Switch {
     }
 
     /// Assigns an address to another manager.
-    pub(in super::super) fn place(&self, address: SocketAddr, id: NodeId) {
+    pub(in super::super) fn assign(&self, address: SocketAddr, id: NodeId) {
         self.inner.lock().unwrap().places.insert(address, id);
     }
 

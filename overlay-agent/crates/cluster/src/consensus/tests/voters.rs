@@ -9,7 +9,7 @@ use super::{
     table::set,
 };
 use crate::consensus::{
-    Compaction, MembershipError, ProposeError, RaftCall, ReceiveError, Settled, Start,
+    Compaction, Convergence, MembershipError, ProposeError, RaftCall, ReceiveError, Start,
 };
 
 #[tokio::test(start_paused = true)]
@@ -32,7 +32,7 @@ async fn from_one_to_three_to_one() {
     drop(leader);
     let mut left = those(&[1, 2, 3]);
     left.remove(&id(first));
-    cluster.settle(&left).await;
+    cluster.converge(&left).await;
     cluster.stop(first).await;
     let (second, leader) = cluster.leader().await;
     let third = 6 - first - second;
@@ -62,10 +62,10 @@ async fn what_is_settled_stays_as_it_is() {
     let cluster = Cluster::of_three().await;
     let (_, leader) = cluster.leader().await;
 
-    let settled = leader.settle(&those(&[1, 2, 3])).await.unwrap();
+    let converged = leader.converge(&those(&[1, 2, 3])).await.unwrap();
     leader.release(id(9)).await.unwrap();
 
-    assert_eq!(settled, Settled::Done);
+    assert_eq!(converged, Convergence::Done);
     assert_eq!(leader.voters().len(), 3);
     let progress = leader.progress();
     assert_eq!(progress.len(), 3);
@@ -82,15 +82,21 @@ async fn a_manager_that_is_not_reached_stops_nobody() {
     let leader = cluster.managers[&1].clone();
 
     let wanted = those(&[1, 9]);
-    assert_eq!(leader.settle(&wanted).await.unwrap(), Settled::Stepped);
+    assert_eq!(
+        leader.converge(&wanted).await.unwrap(),
+        Convergence::Stepped
+    );
     for _second in 0..10 {
         sleep(Duration::from_secs(1)).await;
-        assert_eq!(leader.settle(&wanted).await.unwrap(), Settled::Waiting);
+        assert_eq!(
+            leader.converge(&wanted).await.unwrap(),
+            Convergence::Waiting
+        );
     }
 
     assert_eq!(leader.voters().len(), 1);
     cluster.write("a", 1).await;
-    cluster.settle(&those(&[1])).await;
+    cluster.converge(&those(&[1])).await;
     assert_eq!(leader.progress().len(), 1);
 }
 
@@ -102,7 +108,7 @@ async fn only_the_leader_changes_the_voters() {
     let follower = &cluster.managers[&follower];
 
     for refused in [
-        follower.settle(&those(&[1, 2])).await.map(drop),
+        follower.converge(&those(&[1, 2])).await.map(drop),
         follower.release(id(3)).await,
     ] {
         assert!(matches!(
@@ -120,18 +126,18 @@ async fn a_change_that_was_interrupted_is_finished_by_any_leader() {
     cluster.start_empty(3).await;
     let leader = cluster.managers[&1].clone();
     let wanted = those(&[1, 2, 3]);
-    while leader.settle(&wanted).await.unwrap() != Settled::Stepped {}
+    while leader.converge(&wanted).await.unwrap() != Convergence::Stepped {}
     // Manager 2 fails just when 3 becomes a voter: one of the two configurations has no majority.
     while leader.progress().iter().any(|one| one.behind != Some(0)) {
         sleep(Duration::from_millis(50)).await;
     }
     cluster.switch.split(&[id(2)], &[id(1), id(3)]);
-    let interrupted = leader.settle(&wanted).await;
+    let interrupted = leader.converge(&wanted).await;
     assert!(interrupted.is_err(), "{interrupted:?}");
     drop(leader);
     cluster.switch.heal();
 
-    cluster.settle(&wanted).await;
+    cluster.converge(&wanted).await;
 
     // One of three can fail.
     let (lost, _) = cluster.leader().await;
@@ -156,12 +162,12 @@ async fn a_new_manager_takes_the_address_of_a_dead_one() {
         cluster.kill(dead).await;
         sleep(Duration::from_secs(30)).await;
         cluster.start_empty(4).await;
-        cluster.switch.place(address(dead), id(4));
+        cluster.switch.assign(address(dead), id(4));
 
         let mut wanted = those(&[1, 2, 3]);
         wanted.remove(&id(dead));
         wanted.insert(id(4), address(dead));
-        cluster.settle(&wanted).await;
+        cluster.converge(&wanted).await;
 
         assert!(cluster.managers[&4].fault().is_none());
         let state = cluster.agreed().await;
@@ -190,8 +196,8 @@ async fn no_acknowledged_write_is_lost_when_addresses_are_exchanged() {
         }
         cluster.switch.heal();
         // After a power cut the lagging manager has the address of the missing one.
-        cluster.switch.place(address(other), id(lagging));
-        cluster.switch.place(address(lagging), id(9));
+        cluster.switch.assign(address(other), id(lagging));
+        cluster.switch.assign(address(lagging), id(9));
         for number in [lagging, number] {
             cluster.start(number, Start::Restart).await;
             sleep(Duration::from_secs(3)).await;
@@ -208,7 +214,7 @@ async fn no_acknowledged_write_is_lost_when_addresses_are_exchanged() {
 
         // The third manager returns, and all have their own addresses again.
         for number in 1..=3 {
-            cluster.switch.place(address(number), id(number));
+            cluster.switch.assign(address(number), id(number));
         }
         cluster.start(other, Start::Restart).await;
         let (_, leader) = cluster.leader().await;

@@ -186,11 +186,11 @@ impl Swarm {
         let port = port();
         let host = at(1, &port);
         let address = host.control;
-        let beginning = beginning(host, NOW);
-        let own = beginning.credentials.clone();
+        let bootstrap = bootstrap(host, NOW);
+        let own = bootstrap.credentials.clone();
         let mut first = Node::new(calendar.clock(), port, own, vec![address]);
         first.turn_on(Start::Init { epoch: 1 }).await;
-        first.manager().found(&beginning).await.unwrap();
+        first.manager().init(&bootstrap).await.unwrap();
         Self {
             calendar,
             managers: vec![first],
@@ -224,7 +224,7 @@ impl Swarm {
         let mut new = self.join(number, Role::Manager).await;
         new.turn_on(Start::Join).await;
         self.managers.push(new);
-        self.settled().await;
+        self.converged().await;
     }
 
     fn addresses(&self) -> Vec<SocketAddr> {
@@ -233,21 +233,21 @@ impl Swarm {
     }
 
     /// Waits until exactly the managers vote.
-    async fn settled(&self) {
+    async fn converged(&self) {
         for manager in &self.managers {
             manager.client.set_managers(self.addresses());
         }
         let mut expected: Vec<_> = self.managers.iter().map(Node::id).collect();
         expected.sort_unstable();
         for _attempt in 0..600 {
-            let is_settled = |manager: &Node| {
+            let has_converged = |manager: &Node| {
                 let voters = manager.manager().consensus().voters();
                 voters
                     .iter()
                     .map(|(id, _)| *id)
                     .eq(expected.iter().copied())
             };
-            if self.managers.iter().all(is_settled) {
+            if self.managers.iter().all(has_converged) {
                 return;
             }
             sleep(Duration::from_millis(50)).await;
@@ -316,7 +316,7 @@ async fn three_managers_come_back_after_any_time_and_who_was_removed_stays_out()
         .ask(ManagerRequest::Change(Box::new(change)))
         .await
         .unwrap();
-    swarm.settled().await;
+    swarm.converged().await;
     for node in [demoted.id(), removed.id()] {
         let change = Change::RemoveNode {
             node,

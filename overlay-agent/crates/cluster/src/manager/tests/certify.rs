@@ -29,9 +29,9 @@ async fn fresh(directory: &tempfile::TempDir) -> Manager {
 #[tokio::test]
 async fn a_manager_that_knows_nobody_certifies_nobody() {
     let (one, two) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-    let (manager, beginning) = founded(&one).await;
+    let (manager, bootstrap) = founded(&one).await;
     let fresh = fresh(&two).await;
-    let own = &beginning.credentials;
+    let own = &bootstrap.credentials;
 
     let refused = fresh.certify(own);
     assert!(matches!(refused, Err(CertifyError::NoSwarm)), "{refused:?}");
@@ -78,10 +78,10 @@ async fn the_leader_renews_members_and_nobody_else() {
 async fn who_shall_be_no_manager_any_more_proves_to_be_one_while_its_vote_is_needed() {
     for leaves in [false, true] {
         let directory = tempfile::tempdir().unwrap();
-        let (manager, beginning) = founded(&directory).await;
+        let (manager, bootstrap) = founded(&directory).await;
         let (joining, _key) = joining(2, Role::Manager);
         manager.join(joining).await.unwrap();
-        let own = &beginning.credentials;
+        let own = &bootstrap.credentials;
         let certified = manager.certify(own).unwrap();
         assert_eq!(certified.identity().role, Role::Manager);
         assert_eq!(certified.identity().node, own.identity().node);
@@ -112,11 +112,11 @@ async fn who_shall_be_no_manager_any_more_proves_to_be_one_while_its_vote_is_nee
 #[tokio::test]
 async fn whatever_a_clock_says_a_manager_has_a_certificate_for_it() {
     let directory = tempfile::tempdir().unwrap();
-    let (manager, beginning) = founded(&directory).await;
+    let (manager, bootstrap) = founded(&directory).await;
     let now = Arc::new(AtomicU64::new(NOW));
     let shown = Arc::clone(&now);
     let manager = with_clock(&manager, Clock::new(move || shown.load(Ordering::Relaxed)));
-    let mut own = beginning.credentials.clone();
+    let mut own = bootstrap.credentials.clone();
 
     // The host boots in 1970, and then in 2040, and its clock is corrected each time.
     for (time, counts) in [
@@ -143,8 +143,8 @@ async fn whatever_a_clock_says_a_manager_has_a_certificate_for_it() {
 #[tokio::test]
 async fn a_manager_follows_a_new_authority_by_its_log_and_never_goes_back_to_an_old_one() {
     let directory = tempfile::tempdir().unwrap();
-    let (manager, beginning) = founded(&directory).await;
-    let own = &beginning.credentials;
+    let (manager, bootstrap) = founded(&directory).await;
+    let own = &bootstrap.credentials;
     let look = |state: &State| begin::next_authority(state.trust().unwrap(), NOW + 9 * DAY);
     let (change, name) = manager.consensus().with_state(look).unwrap();
     let Change::StartAuthorityRotation { next, bundle } = &change else {

@@ -11,8 +11,8 @@ fn record(manager: &Manager, node: NodeId) -> NodeRecord {
 #[tokio::test]
 async fn a_join_with_the_identifier_of_a_member_makes_a_new_worker() {
     let directory = tempfile::tempdir().unwrap();
-    let (manager, beginning) = founded(&directory).await;
-    let first = beginning.credentials.identity().node;
+    let (manager, bootstrap) = founded(&directory).await;
+    let first = bootstrap.credentials.identity().node;
     let (second_join, _) = joining(2, Role::Manager);
     let second = manager.join(second_join.clone()).await.unwrap().node;
     let before = [first, second].map(|node| record(&manager, node));

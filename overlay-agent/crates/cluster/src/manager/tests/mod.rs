@@ -12,7 +12,7 @@ use futures_util::StreamExt as _;
 use overlay_model::{ClusterView, NetworkId, RequestId, Role};
 
 use super::{
-    testing::{alone, beginning, host, joining, options},
+    testing::{alone, bootstrap, host, joining, options},
     *,
 };
 use crate::{
@@ -22,13 +22,13 @@ use crate::{
     state::{Change, CreateNetwork, Family, Reply, ViewUpdate},
 };
 
-async fn founded(directory: &tempfile::TempDir) -> (Manager, Beginning) {
-    let beginning = beginning(host(1), NOW);
-    let id = beginning.credentials.identity().node;
+async fn founded(directory: &tempfile::TempDir) -> (Manager, Bootstrap) {
+    let bootstrap = bootstrap(host(1), NOW);
+    let id = bootstrap.credentials.identity().node;
     let options = options(directory.path(), id, host(1).control);
     let manager = alone(Start::Init { epoch: 1 }, options).await;
-    manager.found(&beginning).await.unwrap();
-    (manager, beginning)
+    manager.init(&bootstrap).await.unwrap();
+    (manager, bootstrap)
 }
 
 async fn view(manager: &Manager, after: Option<u64>) -> ClusterView {
@@ -43,7 +43,7 @@ async fn view(manager: &Manager, after: Option<u64>) -> ClusterView {
 #[tokio::test]
 async fn a_host_with_a_token_becomes_a_node_that_can_prove_itself() {
     let directory = tempfile::tempdir().unwrap();
-    let (manager, beginning) = founded(&directory).await;
+    let (manager, bootstrap) = founded(&directory).await;
     let tokens = manager.tokens().await.unwrap();
     assert_eq!(tokens.role_of(&tokens.worker), Ok(Role::Worker));
     assert_eq!(tokens.role_of(&tokens.manager), Ok(Role::Manager));
@@ -57,7 +57,7 @@ async fn a_host_with_a_token_becomes_a_node_that_can_prove_itself() {
         crate::pki::Credentials::new(key, &joined.certificate, joined.bundle).unwrap();
     let identity = credentials.identity();
     assert_eq!((identity.node, identity.role), (joined.node, Role::Worker));
-    assert_eq!(identity.cluster, beginning.credentials.identity().cluster);
+    assert_eq!(identity.cluster, bootstrap.credentials.identity().cluster);
     assert_eq!(joined.managers, [host(1).control]);
     let view = view(&manager, None).await;
     assert_eq!(view.members.len(), 2);
@@ -87,11 +87,11 @@ async fn a_rotated_token_is_worth_nothing() {
 #[tokio::test]
 async fn a_rotation_of_the_authority_waits_for_every_nodes_word() {
     let directory = tempfile::tempdir().unwrap();
-    let (manager, beginning) = founded(&directory).await;
+    let (manager, bootstrap) = founded(&directory).await;
     let old = manager.tokens().await.unwrap().worker;
     let (joining, key) = joining(2, Role::Worker);
     let worker = manager.join(joining).await.unwrap().node;
-    let first = beginning.credentials.identity().node;
+    let first = bootstrap.credentials.identity().node;
     let due = |manager: &Manager| {
         let look = |state: &State| state.due_maintenance(NOW, &leader::SCHEDULE);
         manager.consensus().with_state(look)
@@ -129,15 +129,15 @@ async fn a_rotation_of_the_authority_waits_for_every_nodes_word() {
 #[tokio::test]
 async fn certificates_are_good_for_as_long_as_was_chosen() {
     let directory = tempfile::tempdir().unwrap();
-    let (manager, beginning) = founded(&directory).await;
+    let (manager, bootstrap) = founded(&directory).await;
     let times = crate::state::Times {
         certificates: Some(7_200),
         keys: Some(600),
     };
     manager.propose(7, Change::SetTimes(times)).await.unwrap();
 
-    let first = beginning.credentials.identity().node;
-    let request = beginning.credentials.key().request().unwrap();
+    let first = bootstrap.credentials.identity().node;
+    let request = bootstrap.credentials.key().request().unwrap();
     let renewed = manager.renew(first, request).await.unwrap();
     let identity = crate::pki::identity_in_pem(&renewed.certificate).unwrap();
     assert_eq!(identity.validity.not_after, NOW + 7_200);
@@ -148,10 +148,10 @@ async fn certificates_are_good_for_as_long_as_was_chosen() {
 #[tokio::test]
 async fn a_node_leases_for_itself_and_a_removed_one_is_turned_away() {
     let directory = tempfile::tempdir().unwrap();
-    let (manager, beginning) = founded(&directory).await;
+    let (manager, bootstrap) = founded(&directory).await;
     let (joining, _key) = joining(2, Role::Worker);
     let worker = manager.join(joining).await.unwrap().node;
-    let first = beginning.credentials.identity().node;
+    let first = bootstrap.credentials.identity().node;
     let network = NetworkId::from_random(5);
     let create = CreateNetwork::new(network, "blue");
     let ask = ManagerRequest::Change(Box::new(Change::CreateNetwork(Box::new(create))));

@@ -17,7 +17,7 @@ use tracing::{debug, info, warn};
 use super::Sealed;
 use crate::{
     client::{Client, ClientError},
-    consensus::further,
+    consensus::continuation_index,
     node::Disk,
     server::ErrorKind,
 };
@@ -34,18 +34,19 @@ pub(super) const KEEPERS: usize = 7;
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Minimum interval between fetches; at least this multiple of the time that a fetch took.
-const REST: Duration = Duration::from_secs(1);
-const RESTS: u32 = 20;
+const MIN_PAUSE: Duration = Duration::from_secs(1);
+const PAUSE_FACTOR: u32 = 20;
 
 /// Interval after all managers have refused to send backups: they run an older release.
-const OLDER: Duration = Duration::from_mins(1);
+const UNSUPPORTED_PAUSE: Duration = Duration::from_mins(1);
 
 /// Whether a worker is one of those that keep a backup: the first ones by identifier.
 fn is_keeper(view: &ClusterView, node: NodeId) -> bool {
-    let members = view.members.values();
-    let workers = members.filter(|member| member.role == Role::Worker);
-    let mut first = workers.take(KEEPERS);
-    first.any(|member| member.id == node)
+    let workers = view
+        .members
+        .values()
+        .filter(|member| member.role == Role::Worker);
+    workers.take(KEEPERS).any(|member| member.id == node)
 }
 
 /// The sealed backup on this node, if there is one.
@@ -62,27 +63,35 @@ pub async fn keep(
     mut view: watch::Receiver<Arc<ClusterView>>,
 ) {
     let file = disk.directory().join(FILE);
-    let found = kept(&disk).and_then(|bytes| Sealed::from_bytes(&bytes).ok());
-    let mut index = found.map_or(0, |sealed| sealed.index());
+    let mut index = kept(&disk)
+        .and_then(|bytes| Sealed::from_bytes(&bytes).ok())
+        .map_or(0, |sealed| sealed.index());
     loop {
         if is_keeper(&view.borrow_and_update(), node) {
             let begun = Instant::now();
-            let rest = match client.sealed_backup(index).await {
+            let pause = match client.sealed_backup(index).await {
                 Ok(fetched) => {
                     let saved = fetched.and_then(|bytes| save(&file, &bytes, index));
                     index = saved.unwrap_or(index);
-                    (begun.elapsed() * RESTS).max(REST)
+                    (begun.elapsed() * PAUSE_FACTOR).max(MIN_PAUSE)
                 }
                 Err(error) if is_wanted(&error) => {
                     give(&client, &file).await;
-                    REST
+                    MIN_PAUSE
                 }
                 Err(error) => {
-                    debug!(%error, "could not fetch a newer sealed backup");
-                    if error.is_unknown_call() { OLDER } else { REST }
+                    debug!(
+                        error = chain(&error),
+                        "could not fetch a newer sealed backup"
+                    );
+                    if error.is_unknown_call() {
+                        UNSUPPORTED_PAUSE
+                    } else {
+                        MIN_PAUSE
+                    }
                 }
             };
-            sleep(rest).await;
+            sleep(pause).await;
         }
         tokio::select! {
             changed = view.changed() => if changed.is_err() { return },
@@ -103,7 +112,10 @@ async fn give(client: &Client, file: &Path) {
     };
     match client.give_backup(Bytes::from(bytes)).await {
         Ok(()) => info!("sent this node's sealed backup to a manager that is being restored"),
-        Err(error) => debug!(%error, "could not send this node's sealed backup"),
+        Err(error) => debug!(
+            error = chain(&error),
+            "could not send this node's sealed backup"
+        ),
     }
 }
 
@@ -114,7 +126,7 @@ fn save(file: &Path, bytes: &[u8], before: u64) -> Option<u64> {
     let unfinished = file.with_extension("new");
     let write = || -> Result<(), FileError> {
         if before > 0
-            && index >= further(before, 0)
+            && index >= continuation_index(before, 0)
             && let Some(older) = overlay_files::read(file)?
         {
             overlay_files::replace(&file.with_file_name(BEFORE), &unfinished, &older)?;

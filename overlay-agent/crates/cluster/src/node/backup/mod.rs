@@ -20,8 +20,8 @@ pub use self::{
     file::BackupError,
     keeper::{keep, kept},
     sealed::{Sealed, is_sealed},
-    survivors::{Heard, Survivors, announce_address, find_live_manager},
-    takeover::{RestoreSummary, Successor, Takeover, TakeoverError, remake_credentials},
+    survivors::{CollectedBackups, Survivors, announce_address, find_live_manager},
+    takeover::{RestoreSummary, Successor, Takeover, TakeoverError, reissue_credentials},
 };
 use crate::state::{NodeRecord, State};
 

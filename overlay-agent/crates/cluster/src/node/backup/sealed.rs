@@ -78,10 +78,10 @@ impl Sealed {
     /// Opens the backup with the key in a state.
     pub(crate) fn open(&self, state: &State) -> Result<Backup, BackupError> {
         let trust = state.trust().ok_or(BackupError::OtherKey)?;
-        let mut authorities = [Some(trust.authority()), trust.next()]
+        let authority = [Some(trust.authority()), trust.next()]
             .into_iter()
-            .flatten();
-        let authority = authorities.find(|authority| authority.name == self.head.authority);
+            .flatten()
+            .find(|authority| authority.name == self.head.authority);
         let key = authority.and_then(key).ok_or(BackupError::OtherKey)?;
         let nonce = BASE64.decode(&self.head.nonce).ok();
         let nonce = nonce.and_then(|nonce| Nonce::try_assume_unique_for_key(&nonce).ok());

@@ -1,16 +1,17 @@
-//! The rest of a swarm whose managers are lost: workers, some of which have a newer state than the backup.
+//! Contacts the surviving nodes during a restore: some workers may have a newer state than the backup.
 
 use std::{
     collections::BTreeSet,
     io,
     net::{IpAddr, SocketAddr, UdpSocket},
-    sync::{Arc, Mutex, PoisonError},
+    sync::Arc,
     time::Duration,
 };
 
 use bytes::Bytes;
 use futures_util::future::join_all;
-use overlay_model::{NodeId, RequestId, Role};
+use overlay_model::{NodeId, RequestId, Role, chain};
+use parking_lot::Mutex;
 use serde::de::IgnoredAny;
 use tokio::{
     sync::watch::{self, Receiver},
@@ -42,30 +43,34 @@ pub async fn find_live_manager(
     tls: Receiver<Arc<Tls>>,
     options: ClientOptions,
 ) -> Option<SocketAddr> {
-    let nodes = backup.state.nodes().filter(|node| node.is_present());
-    let managers = nodes.map(|node| node.member.control);
-    let asking = managers.filter(|manager| *manager != own).map(|manager| {
-        let timing = Timing {
-            connect: TIMEOUT,
-            patience: TIMEOUT,
-            ..options.timing
-        };
-        let options = ClientOptions {
-            timing,
-            ..options.clone()
-        };
-        let client = Client::new(tls.clone(), vec![manager], options);
-        async move {
-            let asked = timeout(TIMEOUT, client.sealed_backup(u64::MAX)).await;
-            let answers = match asked {
-                Ok(Ok(_)) => true,
-                // A refusal is a response, too.
-                Ok(Err(error)) => error.refusal().is_some(),
-                Err(_elapsed) => false,
+    let asking = backup
+        .state
+        .nodes()
+        .filter(|node| node.is_present())
+        .map(|node| node.member.control)
+        .filter(|manager| *manager != own)
+        .map(|manager| {
+            let timing = Timing {
+                connect: TIMEOUT,
+                total: TIMEOUT,
+                ..options.timing
             };
-            answers.then_some(manager)
-        }
-    });
+            let options = ClientOptions {
+                timing,
+                ..options.clone()
+            };
+            let client = Client::new(tls.clone(), vec![manager], options);
+            async move {
+                let asked = timeout(TIMEOUT, client.sealed_backup(u64::MAX)).await;
+                let answers = match asked {
+                    Ok(Ok(_)) => true,
+                    // A refusal is a response, too.
+                    Ok(Err(error)) => error.refusal().is_some(),
+                    Err(_elapsed) => false,
+                };
+                answers.then_some(manager)
+            }
+        });
     join_all(asking).await.into_iter().flatten().next()
 }
 
@@ -85,20 +90,23 @@ pub fn announce_address(backup: &Backup, from: IpAddr) {
         Ok(())
     };
     if let Err(error) = sent() {
-        debug!(%error, "could not announce the manager's address to the nodes");
+        debug!(
+            error = chain(&error),
+            "could not announce the manager's address to the nodes"
+        );
     }
 }
 
 /// Listens on the address of the new manager, and receives the backups that workers have kept.
 pub struct Survivors {
-    heard: Mutex<Heard>,
+    collected: Mutex<CollectedBackups>,
     known_agents: Arc<KnownAgents>,
     is_complete: watch::Sender<bool>,
 }
 
 /// What the workers have sent.
 #[derive(Clone, Debug)]
-pub struct Heard {
+pub struct CollectedBackups {
     pub newest: Backup,
     /// The worker that sent it; `None`: it is the given backup.
     pub keeper: Option<NodeId>,
@@ -108,27 +116,31 @@ pub struct Heard {
     pub rejecting: Option<NodeId>,
 }
 
-impl Heard {
+impl CollectedBackups {
     /// Whether all workers that are known to keep a backup have sent it. A backup from before the first worker joined
     /// knows none, so one is always expected.
     fn is_complete(&self) -> bool {
-        let nodes = self.newest.state.nodes().filter(|node| node.is_present());
-        let workers = nodes.filter(|node| node.member.role == Role::Worker);
+        let workers = self
+            .newest
+            .state
+            .nodes()
+            .filter(|node| node.is_present())
+            .filter(|node| node.member.role == Role::Worker);
         self.nodes.len() >= workers.count().clamp(1, KEEPERS)
     }
 }
 
 impl Survivors {
     /// Waits until all workers that are known to keep a backup have sent it, or one rejects this host, at most
-    /// for `patience`.
+    /// for `time_limit`.
     pub async fn newest(
         backup: Backup,
         listener: impl Listener,
         tls: Receiver<Arc<Tls>>,
         clock: Clock,
-        patience: Duration,
-    ) -> Heard {
-        let heard = Heard {
+        time_limit: Duration,
+    ) -> CollectedBackups {
+        let collected = CollectedBackups {
             rejecting: None,
             newest: backup,
             keeper: None,
@@ -136,14 +148,14 @@ impl Survivors {
         };
         let this = Arc::new(Self {
             is_complete: watch::Sender::new(false),
-            heard: Mutex::new(heard),
+            collected: Mutex::new(collected),
             known_agents: Arc::default(),
         });
         let mut is_complete = this.is_complete.subscribe();
         let cancel = CancellationToken::new();
         let server = Server::new(Arc::clone(&this), tls, clock, Limits::default());
         let waiting = async {
-            let all = timeout(patience, is_complete.wait_for(|is_complete| *is_complete)).await;
+            let all = timeout(time_limit, is_complete.wait_for(|is_complete| *is_complete)).await;
             info!(
                 complete = all.is_ok(),
                 "finished collecting sealed backups from the workers"
@@ -151,8 +163,8 @@ impl Survivors {
             cancel.cancel();
         };
         tokio::join!(server.serve(listener, cancel.clone()), waiting);
-        let heard = this.heard.lock().unwrap_or_else(PoisonError::into_inner);
-        heard.clone()
+        let collected = this.collected.lock();
+        collected.clone()
     }
 
     fn refusal() -> ServerError {
@@ -183,7 +195,7 @@ impl Managers for Survivors {
     }
 
     /// Copied machines can only be detected by managers, once there are any.
-    fn home(&self, _node: NodeId) -> Option<[IpAddr; 3]> {
+    fn registered_addresses(&self, _node: NodeId) -> Option<[IpAddr; 3]> {
         None
     }
 
@@ -231,15 +243,19 @@ impl Managers for Survivors {
     }
 
     fn rejected_by(&self, client: IpAddr) {
-        let mut heard = self.heard.lock().unwrap_or_else(PoisonError::into_inner);
-        let nodes = heard.newest.state.nodes().filter(|node| node.is_present());
-        let mut members = nodes.map(|node| &node.member);
-        let known =
-            members.find(|member| [member.control.ip(), member.data_path].contains(&client));
-        let known = known.map(|member| member.id);
+        let mut collected = self.collected.lock();
+        let mut members = collected
+            .newest
+            .state
+            .nodes()
+            .filter(|node| node.is_present())
+            .map(|node| &node.member);
+        let known = members
+            .find(|member| [member.control.ip(), member.data_path].contains(&client))
+            .map(|member| member.id);
         drop(members);
         if known.is_some() {
-            heard.rejecting = known;
+            collected.rejecting = known;
             self.is_complete.send_replace(true);
         }
     }
@@ -249,23 +265,26 @@ impl Managers for Survivors {
     }
 
     fn take_backup(&self, from: NodeId, sealed: &[u8]) -> Result<(), ServerError> {
-        let mut heard = self.heard.lock().unwrap_or_else(PoisonError::into_inner);
-        let known = heard.newest.about.clone();
-        let opened = Sealed::from_bytes(sealed).and_then(|sealed| sealed.open(&heard.newest.state));
+        let mut collected = self.collected.lock();
+        let known = collected.newest.about.clone();
+        let opened =
+            Sealed::from_bytes(sealed).and_then(|sealed| sealed.open(&collected.newest.state));
         match opened {
             Ok(opened) if opened.about.swarm != known.swarm => {
                 warn!(node = %from, "ignoring a sealed backup from a different swarm");
             }
             Ok(opened) if opened.about.index > known.index => {
                 info!(node = %from, index = opened.about.index, "received a newer backup from a node");
-                (heard.newest, heard.keeper) = (opened, Some(from));
+                (collected.newest, collected.keeper) = (opened, Some(from));
             }
             Ok(_older) => {}
-            Err(error) => warn!(%error, node = %from, "ignoring an unusable sealed backup"),
+            Err(error) => {
+                warn!(error = chain(&error), node = %from, "ignoring an unusable sealed backup");
+            }
         }
-        heard.nodes.insert(from);
+        collected.nodes.insert(from);
         self.is_complete
-            .send_replace(heard.is_complete() || heard.rejecting.is_some());
+            .send_replace(collected.is_complete() || collected.rejecting.is_some());
         Ok(())
     }
 

@@ -6,7 +6,7 @@ use overlay_model::{ClusterId, Member, NodeId, Role};
 
 use super::Backup;
 use crate::{
-    consensus::{StoreError, begin_alone, further, latest_state},
+    consensus::{StoreError, begin_alone, continuation_index, latest_state},
     manager::{TrustError, certificate, join_of},
     node::{Disk, DiskError, LocalNode},
     pki::{Credentials, CredentialsError, FileError, KeyError, SecretKey},
@@ -87,7 +87,7 @@ impl Backup {
             listen,
             epoch,
         } = successor;
-        let index = further(self.about.index, now);
+        let index = continuation_index(self.about.index, now);
         let join = join_of(node, Role::Manager, host.clone());
         let managers: Vec<Member> = self
             .state
@@ -129,7 +129,7 @@ impl Backup {
 ///
 /// # Errors
 /// The log cannot be read, or contains no swarm.
-pub fn remake_credentials(
+pub fn reissue_credentials(
     disk: &Disk,
     node: NodeId,
     now: u64,

@@ -36,7 +36,7 @@ async fn fails_for_good(world: &World, asking: u64, cut: &[u64]) {
         world.lab.cable(*number, true);
     }
     sleep(Duration::from_secs(30)).await;
-    let view = world.settled().await.unwrap();
+    let view = world.converged().await.unwrap();
     assert!(view.network("before").is_some());
     assert!(view.network("failed").is_none());
 }
@@ -57,7 +57,7 @@ async fn a_request_that_arrives_after_its_deadline_is_not_executed() {
 
     world.lab.cable(2, true);
     sleep(Duration::from_secs(30)).await;
-    let view = world.settled().await.unwrap();
+    let view = world.converged().await.unwrap();
     assert!(view.members.contains_key(&worker.id()));
     world.end().await;
 }

@@ -39,18 +39,18 @@ async fn each_of_two_or_three_managers_gets_a_new_log_and_keeps_the_damaged_one(
         // The second round has snapshots, and begins with another leader.
         for round in 0..2 {
             for number in 1..=managers {
-                world.settled().await.unwrap();
+                world.converged().await.unwrap();
                 for more in 0..=round * 70 {
                     world
                         .create_network(&format!("n{round}-{number}-{more}"))
                         .await
                         .unwrap();
                 }
-                let before = world.settled().await.unwrap();
+                let before = world.converged().await.unwrap();
 
                 damage(&mut world, number).await;
 
-                assert_eq!(world.settled().await.unwrap().networks, before.networks);
+                assert_eq!(world.converged().await.unwrap().networks, before.networks);
                 let kept = world.disk(number).set_aside();
                 assert_eq!(kept.len(), round + 1);
                 assert_eq!(fs::read(&kept[0]).unwrap(), b"damaged");
@@ -76,7 +76,7 @@ async fn a_damaged_log_stays_in_place_while_the_others_have_no_majority() {
     );
     assert_eq!(fs::read(world.disk(3).log()).unwrap(), b"damaged");
     world.start(2).await;
-    world.settled().await.unwrap();
+    world.converged().await.unwrap();
     assert_eq!(world.node(3).unwrap().role_fault(), None);
     world.end().await;
 }
@@ -85,7 +85,7 @@ async fn a_damaged_log_stays_in_place_while_the_others_have_no_majority() {
 async fn a_node_starts_without_any_write() {
     let mut world = of_three().await;
     world.set_role(3, Role::Worker).await.unwrap();
-    world.settled().await.unwrap();
+    world.converged().await.unwrap();
     for number in [2, 3] {
         world.stop(number).await;
         fs::remove_file(world.disk(number).directory().join("node.json")).unwrap();
@@ -95,7 +95,7 @@ async fn a_node_starts_without_any_write() {
 
         assert!(world.node(number).unwrap().is_known());
         drop(full);
-        world.settled().await.unwrap();
+        world.converged().await.unwrap();
     }
     sleep(Duration::from_secs(10)).await;
     assert!(
@@ -109,7 +109,7 @@ async fn a_node_starts_without_any_write() {
 async fn a_new_manager_of_a_locked_swarm_never_stores_a_key_in_cleartext() {
     let mut world = of_three().await;
     world.set_role(3, Role::Worker).await.unwrap();
-    world.settled().await.unwrap();
+    world.converged().await.unwrap();
     let key = Key::new([7; 32]);
     let set = |key: Option<Key>| Change::SetAutolock { key };
     // A manager that copies the log passes through these.
@@ -126,7 +126,7 @@ async fn a_new_manager_of_a_locked_swarm_never_stores_a_key_in_cleartext() {
         }
         sleep(Duration::from_millis(20)).await;
     }
-    world.settled().await.unwrap();
+    world.converged().await.unwrap();
     for number in 1..=4 {
         world.stop(number).await;
         for secret in ["SWMTKN", "PRIVATE KEY", "\"keys\""] {
@@ -136,7 +136,7 @@ async fn a_new_manager_of_a_locked_swarm_never_stores_a_key_in_cleartext() {
         assert!(!world.disk(number).unlock(&Key::new([1; 32])).unwrap());
         assert!(world.disk(number).unlock(&key).unwrap());
         assert!(world.start(number).await);
-        world.settled().await.unwrap();
+        world.converged().await.unwrap();
     }
 
     world.change(set(None)).await.unwrap();
@@ -146,6 +146,6 @@ async fn a_new_manager_of_a_locked_swarm_never_stores_a_key_in_cleartext() {
         assert!(world.start(number).await);
         assert!(world.has_stored(number, "SWMTKN"));
     }
-    world.settled().await.unwrap();
+    world.converged().await.unwrap();
     world.end().await;
 }

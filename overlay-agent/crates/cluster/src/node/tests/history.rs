@@ -85,14 +85,14 @@ async fn live(history: &[Step]) -> Result<(), String> {
     }
     let mut promises = Promises::default();
     let mut lost = BTreeSet::new();
-    for (place, step) in history.iter().enumerate() {
-        happen(&mut world, *step, place, &mut promises, &mut lost).await?;
+    for (position, step) in history.iter().enumerate() {
+        happen(&mut world, *step, position, &mut promises, &mut lost).await?;
     }
     for number in 1..=HOSTS {
         world.lab.cable(number, true);
     }
     start_all(&mut world, &lost).await?;
-    world.remove_strangers().await?;
+    world.remove_unknown_nodes().await?;
     check(&world, &promises).await?;
     // Every store can be opened again.
     for number in 1..=HOSTS {
@@ -121,7 +121,7 @@ async fn start_all(world: &mut World, lost: &BTreeSet<u64>) -> Result<(), String
 async fn happen(
     world: &mut World,
     step: Step,
-    place: usize,
+    position: usize,
     promises: &mut Promises,
     lost: &mut BTreeSet<u64>,
 ) -> Result<(), String> {
@@ -140,7 +140,7 @@ async fn happen(
             // Only if the others can continue without it: one of two managers with the only log cannot be replaced.
             if world.id(host).is_some()
                 && world.set_role(host, Role::Worker).await.is_ok()
-                && world.settled().await.is_ok()
+                && world.converged().await.is_ok()
             {
                 world.stop(host).await;
                 world.remove(host).await.map_err(|error| chain(&error))?;
@@ -154,7 +154,7 @@ async fn happen(
         Step::Mend(host) => world.lab.cable(host, true),
         Step::Relocate(host) => world.relocate(host).await,
         Step::Write => {
-            let name = format!("w{place}");
+            let name = format!("w{position}");
             match world.create_network(&name).await {
                 Ok(_) => promises.made.insert(name),
                 Err(error) if error.may_be_done() => false,
@@ -168,7 +168,7 @@ async fn happen(
 }
 
 async fn check(world: &World, promises: &Promises) -> Result<(), String> {
-    let view = world.settled().await?;
+    let view = world.converged().await?;
     let missing = promises
         .made
         .iter()
@@ -219,14 +219,14 @@ fn outcome(history: &[Step]) -> Option<String> {
 
 /// Removes steps that are not needed for the failure.
 fn shortened(mut history: Vec<Step>) -> Vec<Step> {
-    let mut place = 0;
-    while place < history.len() {
+    let mut position = 0;
+    while position < history.len() {
         let mut without = history.clone();
-        without.remove(place);
+        without.remove(position);
         if outcome(&without).is_some() {
             history = without;
         } else {
-            place += 1;
+            position += 1;
         }
     }
     history
@@ -265,8 +265,8 @@ fn no_history_ends_a_swarm() {
         failed.collect()
     });
     let mut report = String::new();
-    for (place, (seed, why, history)) in failed.into_iter().enumerate() {
-        let history = if place == 0 {
+    for (position, (seed, why, history)) in failed.into_iter().enumerate() {
+        let history = if position == 0 {
             shortened(history)
         } else {
             history

@@ -15,7 +15,7 @@ pub(super) async fn of_three() -> World {
     world.init(1).await;
     world.join(2, Role::Manager).await.unwrap();
     world.join(3, Role::Manager).await.unwrap();
-    world.settled().await.unwrap();
+    world.converged().await.unwrap();
     world
 }
 
@@ -31,7 +31,7 @@ async fn a_worker_becomes_a_manager_and_a_worker_again() {
         world.set_role(2, Role::Manager).await.unwrap();
         sleep(Duration::from_millis(pause)).await;
         world.set_role(2, Role::Worker).await.unwrap();
-        let view = world.settled().await.unwrap();
+        let view = world.converged().await.unwrap();
         assert_eq!(view.members.len(), 2);
         world
             .create_network(&format!("after-{pause}"))
@@ -57,7 +57,7 @@ async fn a_swarm_that_was_off_for_a_year_comes_back() {
         world.start(number).await;
     }
 
-    let view = world.settled().await.unwrap();
+    let view = world.converged().await.unwrap();
     assert!(view.network("precious").is_some());
     world.create_network("new").await.unwrap();
     world.end().await;
@@ -70,7 +70,7 @@ async fn all_managers_may_have_other_addresses_one_after_the_other() {
     world.join(4, Role::Worker).await.unwrap();
     for number in 1..=4 {
         world.relocate(number).await;
-        world.settled().await.unwrap();
+        world.converged().await.unwrap();
     }
     world.create_network("new").await.unwrap();
     world.end().await;
@@ -91,7 +91,7 @@ async fn a_change_of_managers_is_finished_after_a_year_off_and_at_other_addresse
     world.skip(365);
     world.relocate(1).await;
 
-    let view = world.settled().await.unwrap();
+    let view = world.converged().await.unwrap();
     let role = |number| view.members[&world.id(number).unwrap()].role;
     assert_eq!([role(1), role(2)], [Role::Worker, Role::Manager]);
     world.create_network("new").await.unwrap();
@@ -104,18 +104,18 @@ async fn nodes_stay_in_the_swarm_when_they_get_each_others_addresses() {
         let mut world = of_three().await;
         world.host(4);
         world.join(4, Role::Worker).await.unwrap();
-        let before = world.settled().await.unwrap();
+        let before = world.converged().await.unwrap();
         world.stop(3).await;
         world.stop(4).await;
         world.exchange_addresses([3, 4]);
 
         world.start(4).await;
         if !are_started_together {
-            world.settled().await.unwrap();
+            world.converged().await.unwrap();
         }
         world.start(3).await;
 
-        let after = world.settled().await.unwrap();
+        let after = world.converged().await.unwrap();
         let [manager, worker] = [3, 4].map(|number| world.id(number).unwrap());
         for (node, other) in [(manager, worker), (worker, manager)] {
             assert_eq!(after.members[&node].role, before.members[&node].role);

@@ -22,7 +22,7 @@ use tokio_util::sync::CancellationToken;
 use crate::{
     client::{self, ClientError, ClientOptions, Jitter},
     consensus::{Compaction, Timing},
-    manager::{ManagerReply, ManagerRequest, testing::beginning},
+    manager::{ManagerReply, ManagerRequest, testing::bootstrap},
     node::{
         Begin, Disk, Environment, LocalNode, Node, NodeError, Prepared, Setup,
         backup::{Backup, Successor},
@@ -101,12 +101,12 @@ impl World {
     fn free_address(&mut self, number: u64) -> IpAddr {
         self.addresses += 1;
         let address = IpAddr::from([10, 0, 0, self.addresses]);
-        self.lab.place(address, number);
+        self.lab.assign(address, number);
         address
     }
 
     fn environment(&self, number: u64) -> Environment {
-        let way = ClientOptions {
+        let client_options = ClientOptions {
             underlay: self.lab.host(number),
             timing: client::Timing::default(),
             jitter: Jitter::new(rand::random),
@@ -114,7 +114,7 @@ impl World {
         Environment {
             disk: self.disk(number),
             clock: self.clock(),
-            way,
+            client_options,
             down: self.down.subscribe(),
             occupancy: None,
             timing: Timing::default(),
@@ -136,12 +136,15 @@ impl World {
 
     fn setup(&self, number: u64) -> Setup {
         let Environment {
-            disk, clock, way, ..
+            disk,
+            clock,
+            client_options,
+            ..
         } = self.environment(number);
         Setup {
             disk,
             clock,
-            options: way,
+            options: client_options,
         }
     }
 
@@ -195,12 +198,12 @@ impl World {
     pub(super) async fn try_init(&mut self, number: u64) -> Result<(), NodeError> {
         let (setup, now) = (self.setup(number), self.clock().now());
         setup.disk.clear(now)?;
-        let beginning = beginning(self.itself(number), now);
-        let credentials = beginning.credentials.clone();
+        let bootstrap = bootstrap(self.itself(number), now);
+        let credentials = bootstrap.credentials.clone();
         let managers = vec![self.itself(number).control];
         let local = self.local(number, credentials.identity().node, Role::Manager, managers);
-        setup.found(&beginning).inspect_err(|_| setup.undo())?;
-        let how = Begin::Found(Box::new(beginning));
+        setup.init(&bootstrap).inspect_err(|_| setup.undo())?;
+        let how = Begin::Init(Box::new(bootstrap));
         let started = self.run(number, (local, credentials), how).await;
         started.inspect_err(|_| setup.undo())
     }
@@ -268,7 +271,7 @@ impl World {
     }
 
     /// Removes all members that no host knows of: they joined, and did not hear of it.
-    pub(super) async fn remove_strangers(&self) -> Result<(), String> {
+    pub(super) async fn remove_unknown_nodes(&self) -> Result<(), String> {
         let known: BTreeSet<_> = self
             .hosts
             .keys()
@@ -321,7 +324,7 @@ impl World {
         };
         match self.run(number, (local, credentials), Begin::Restart).await {
             Ok(()) => true,
-            Err(NodeError::Silence) => false,
+            Err(NodeError::Timeout) => false,
             Err(error) => panic!("host {number}: {}", chain(&error)),
         }
     }
@@ -361,7 +364,7 @@ impl World {
     pub(super) fn exchange_addresses(&mut self, numbers: [u64; 2]) {
         let [first, second] = numbers.map(|number| self.hosts[&number].address);
         for (number, address) in numbers.into_iter().zip([second, first]) {
-            self.lab.place(address, number);
+            self.lab.assign(address, number);
             self.hosts.get_mut(&number).unwrap().address = address;
         }
     }
@@ -454,9 +457,9 @@ impl World {
     }
 
     /// Waits until all running nodes agree on the managers and have their intended roles; returns the managers' view.
-    pub(super) async fn settled(&self) -> Result<Arc<ClusterView>, String> {
+    pub(super) async fn converged(&self) -> Result<Arc<ClusterView>, String> {
         let mut trouble = String::new();
-        let settling = async {
+        let converging = async {
             loop {
                 match self.agreement().await {
                     Ok(view) => return view,
@@ -466,8 +469,8 @@ impl World {
                 sleep(Duration::from_secs(1)).await;
             }
         };
-        let settled = timeout(TIMEOUT, settling).await;
-        settled.map_err(|_elapsed| trouble)
+        let converged = timeout(TIMEOUT, converging).await;
+        converged.map_err(|_elapsed| trouble)
     }
 
     async fn agreement(&self) -> Result<Arc<ClusterView>, String> {

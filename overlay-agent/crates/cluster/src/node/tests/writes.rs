@@ -64,7 +64,7 @@ async fn before(step: Step) -> (World, Option<Backup>) {
         Step::Demote | Step::Lock => world.join(HOST, Role::Manager).await.unwrap(),
         Step::Init | Step::Join(_) | Step::RestoreOnNewHost => {}
     }
-    world.settled().await.unwrap();
+    world.converged().await.unwrap();
     if !matches!(step, Step::RestoreOnNewHost | Step::RestoreOnWorker) {
         return (world, None);
     }
@@ -154,7 +154,7 @@ async fn holds(step: Step, fault: Fault, first: usize) -> bool {
         assert!(taken.is_err(), "{case}: succeeded, and is not done");
         take(&mut world, step, backup.as_ref()).await.expect(&case);
     }
-    let view = world.settled().await.expect(&case);
+    let view = world.converged().await.expect(&case);
     assert!(is_done(&world), "{case}");
     assert_eq!(
         view.network("precious").is_some(),
@@ -180,14 +180,14 @@ async fn holds(step: Step, fault: Fault, first: usize) -> bool {
 async fn survives_a_restart(world: &mut World, step: Step, role: Role, case: &str) {
     if role == Role::Manager && world.hosts.contains_key(&1) && step != Step::Init {
         world.set_role(1, Role::Worker).await.expect(case);
-        world.settled().await.expect(case);
+        world.converged().await.expect(case);
     }
     world.stop(HOST).await;
     let disk = world.disk(HOST);
     assert_eq!(disk.is_locked(), step == Step::Lock, "{case}");
     assert_eq!(disk.has_log(), role == Role::Manager, "{case}");
     start(world, HOST).await;
-    world.settled().await.expect(case);
+    world.converged().await.expect(case);
     world.create_network("later").await.expect(case);
 }
 

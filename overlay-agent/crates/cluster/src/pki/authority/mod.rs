@@ -146,7 +146,7 @@ impl Authority {
     /// rotation may start before the last one has ended.
     pub fn rotate(&self, trusted: &TrustBundle, now: u64) -> Result<Rotation, IssueError> {
         let next = Self::create(self.cluster, now)?;
-        let crosses = [self.vouch_for(&next, now)?, next.vouch_for(self, now)?];
+        let crosses = [self.cross_sign(&next, now)?, next.cross_sign(self, now)?];
         Ok(Rotation {
             bundle: trusted.with(next.root.clone(), crosses.map(Into::into)),
             authority: next,
@@ -169,8 +169,11 @@ impl Authority {
         let public = key.public()?;
         let cluster = with_parsed(&root, |root| {
             let is_ours = root.is_ca() && *root.public_key().subject_public_key.data == *public;
-            let organization = subject::parts(root.subject()).organization;
-            organization.filter(|_cluster| is_ours)?.parse().ok()
+            subject::parts(root.subject())
+                .organization
+                .filter(|_cluster| is_ours)?
+                .parse()
+                .ok()
         });
         Ok(Self {
             cluster: cluster.flatten().ok_or(IssueError::NotAnAuthority)?,
@@ -179,7 +182,7 @@ impl Authority {
         })
     }
 
-    fn vouch_for(&self, other: &Self, now: u64) -> Result<Certificate, IssueError> {
+    fn cross_sign(&self, other: &Self, now: u64) -> Result<Certificate, IssueError> {
         let subject = other.key.pair()?;
         let mut params = root_params(other.cluster, &subject, now);
         // Valid for ever: it links the two roots, and is removed when the rotation ends. A node that does not know of
@@ -223,9 +226,10 @@ fn read_request(
     ),
     IssueError,
 > {
-    let short = Some(request).filter(|request| request.len() <= LONGEST_REQUEST);
-    let der = short.and_then(pem::read_request);
-    let der = der.ok_or(IssueError::NotARequest)?;
+    let der = Some(request)
+        .filter(|request| request.len() <= LONGEST_REQUEST)
+        .and_then(pem::read_request)
+        .ok_or(IssueError::NotARequest)?;
     let request = CertificateSigningRequestParams::from_der(&der).map_err(IssueError::Request)?;
     if request.public_key.algorithm() != &PKCS_ECDSA_P256_SHA256 {
         return Err(IssueError::OtherKey);

@@ -129,10 +129,10 @@ proptest! {
         let request = pem::read_request(&key.request().unwrap()).unwrap();
         let damage = |der: &[u8]| {
             let mut der = der.to_vec();
-            let place = at.index(der.len());
-            der[place] ^= with;
+            let position = at.index(der.len());
+            der[position] ^= with;
             if cut {
-                der.truncate(place);
+                der.truncate(position);
             }
             der
         };

@@ -7,7 +7,7 @@ use rustls::{ClientConfig, Error, RootCertStore};
 
 use super::{
     PeerError, TlsError, own_certificate,
-    verifier::{TrustPolicy, client_config, without_memory},
+    verifier::{TrustPolicy, client_config, without_resumption},
     verify::Presented,
 };
 use crate::pki::{Clock, Credentials};
@@ -23,7 +23,7 @@ pub(super) fn config(
     };
     let config =
         client_config(policy, clock)?.with_client_cert_resolver(own_certificate(credentials)?);
-    Ok(Arc::new(without_memory(config)))
+    Ok(Arc::new(without_resumption(config)))
 }
 
 #[derive(Debug)]

@@ -9,7 +9,7 @@ use rustls::{ClientConfig, Error, RootCertStore, pki_types::CertificateDer};
 
 use super::{
     PeerError, TlsError,
-    verifier::{TrustPolicy, client_config, without_memory},
+    verifier::{TrustPolicy, client_config, without_resumption},
     verify::Presented,
 };
 use crate::pki::{Clock, RootDigest};
@@ -17,7 +17,7 @@ use crate::pki::{Clock, RootDigest};
 /// TLS without a client certificate. Accepts only managers below the root with this digest.
 pub fn first_contact(digest: RootDigest, clock: Clock) -> Result<Arc<ClientConfig>, TlsError> {
     let config = client_config(BelowRoot { digest }, clock)?.with_no_client_auth();
-    Ok(Arc::new(without_memory(config)))
+    Ok(Arc::new(without_resumption(config)))
 }
 
 /// Accepts managers below one root.

@@ -41,7 +41,7 @@ pub(super) fn client_config(
 }
 
 /// Disables session resumption and the unencrypted server name (SNI).
-pub(super) fn without_memory(mut config: ClientConfig) -> ClientConfig {
+pub(super) fn without_resumption(mut config: ClientConfig) -> ClientConfig {
     config.resumption = Resumption::disabled();
     config.enable_sni = false;
     config

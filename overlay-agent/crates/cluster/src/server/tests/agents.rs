@@ -140,7 +140,9 @@ async fn a_copy_of_a_machine_hears_that_it_is_one_and_gets_nothing() {
         copies: vec![HERE.into()],
     };
     assert_eq!(
-        cluster.known_agents.duplicates(|node| manager.home(node)),
+        cluster
+            .known_agents
+            .duplicates(|node| manager.registered_addresses(node)),
         [found]
     );
     let client = client(worker, &server);

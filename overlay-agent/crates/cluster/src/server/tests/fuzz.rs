@@ -36,10 +36,10 @@ const LEASE: &str = r#"{"id":"0000000000000000000000001","request":{"lease":"blu
 const NETWORK: &str = r#"{"id":"0000000000000000000000002","request":{"create_network":"red"}}"#;
 
 /// Connections never time out here.
-fn patient() -> Limits {
+fn without_timeouts() -> Limits {
     Limits {
-        strangers_per_source: 512,
-        stranger: Duration::from_hours(2),
+        unauthenticated_per_source: 512,
+        unauthenticated_timeout: Duration::from_hours(2),
         ..Limits::default()
     }
 }
@@ -60,7 +60,7 @@ fn client_hello(config: Arc<ClientConfig>, to: SocketAddr) -> Vec<u8> {
 #[tokio::test]
 async fn no_changed_handshake_gets_in_and_each_is_counted() {
     let cluster = Cluster::new();
-    let server = TestServer::open(&cluster, patient()).await;
+    let server = TestServer::open(&cluster, without_timeouts()).await;
     let worker = node(&cluster, Role::Worker);
     let hello = client_hello(Arc::clone(tls(worker).client()), server.address);
     let mut random = SmallRng::seed_from_u64(21);
@@ -115,7 +115,7 @@ fn changed_record(config: Arc<ClientConfig>, to: SocketAddr, random: &mut SmallR
 #[tokio::test]
 async fn nothing_that_was_changed_on_the_way_is_done() {
     let cluster = Cluster::new();
-    let server = TestServer::open(&cluster, patient()).await;
+    let server = TestServer::open(&cluster, without_timeouts()).await;
     let worker = Arc::clone(tls(node(&cluster, Role::Worker)).client());
     let (to, records) = (server.address, tries(5));
 
@@ -194,7 +194,7 @@ impl<'a> Talk<'a> {
 #[tokio::test]
 async fn a_node_that_raves_gets_what_it_may_have_and_nothing_else() {
     let cluster = Cluster::new();
-    let server = TestServer::open(&cluster, patient()).await;
+    let server = TestServer::open(&cluster, without_timeouts()).await;
     let worker = node(&cluster, Role::Worker);
     let id = worker.identity().node;
     let mut talk = Talk::new(&server, Arc::clone(tls(worker).client()));
@@ -247,7 +247,7 @@ async fn a_node_that_raves_gets_what_it_may_have_and_nothing_else() {
 #[tokio::test]
 async fn nobody_joins_with_a_forged_token() {
     let cluster = Cluster::new();
-    let server = TestServer::open(&cluster, patient()).await;
+    let server = TestServer::open(&cluster, without_timeouts()).await;
     let token = cluster.state().tokens.worker.reveal();
     // In this test cluster it differs from the other one by one bit.
     let of_managers = cluster.state().tokens.manager.reveal();

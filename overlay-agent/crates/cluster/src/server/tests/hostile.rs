@@ -146,8 +146,8 @@ async fn a_stranger_is_not_kept_however_busy_it_looks() {
     let cluster = Cluster::new();
     let server = TestServer::open(&cluster, short()).await;
     let digest = cluster.state().world.authority.digest();
-    let stranger = first_contact(digest, clock()).unwrap();
-    let mut stream = server.connect(&stranger).await;
+    let unauthenticated = first_contact(digest, clock()).unwrap();
+    let mut stream = server.connect(&unauthenticated).await;
 
     let talking = async {
         loop {
@@ -168,8 +168,8 @@ async fn a_stranger_is_not_kept_however_busy_it_looks() {
 async fn unauthenticated_clients_take_no_slots_of_nodes() {
     let cluster = Cluster::new();
     let limits = Limits {
-        strangers: 10,
-        strangers_per_source: 5,
+        unauthenticated: 10,
+        unauthenticated_per_source: 5,
         nodes: 3,
         ..Limits::default()
     };
@@ -189,7 +189,7 @@ async fn unauthenticated_clients_take_no_slots_of_nodes() {
     assert_eq!(fourth.read(&mut [0]).await.unwrap_or(0), 0);
     server.counted(Counter::OverLimit, 1).await;
     let mut silent = Vec::new();
-    for _stranger in 0..7 {
+    for _client in 0..7 {
         silent.push(TcpStream::connect(server.address).await.unwrap());
     }
     server.counted(Counter::OverLimit, 3).await;

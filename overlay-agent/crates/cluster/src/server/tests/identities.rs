@@ -73,7 +73,7 @@ async fn a_worker_asks_for_itself_and_only_managers_for_more() {
 async fn without_a_certificate_one_can_only_join() {
     let cluster = Cluster::new();
     let server = TestServer::open(&cluster, Limits::default()).await;
-    let stranger = anonymous(&cluster);
+    let unauthenticated = anonymous(&cluster);
 
     let calls = [
         "POST /v1/renew",
@@ -84,7 +84,7 @@ async fn without_a_certificate_one_can_only_join() {
         "POST /v1/raft/snapshot",
     ];
     for call in calls {
-        let (status, refusal) = server.ask(&stranger, call, LEASE).await;
+        let (status, refusal) = server.ask(&unauthenticated, call, LEASE).await;
         assert_eq!(status, 401, "{call}");
         assert!(
             refusal.contains("requires a swarm node certificate"),
@@ -97,9 +97,9 @@ async fn without_a_certificate_one_can_only_join() {
         calls.len() as u64
     );
     assert!(cluster.state().done.is_empty());
-    let (status, _body) = server.ask(&stranger, "GET /v1/join", "").await;
+    let (status, _body) = server.ask(&unauthenticated, "GET /v1/join", "").await;
     assert_eq!(status, 400);
-    let (status, _body) = server.ask(&stranger, "GET /", "").await;
+    let (status, _body) = server.ask(&unauthenticated, "GET /", "").await;
     assert_eq!(status, 404);
 }
 

@@ -34,12 +34,12 @@ fn body(token: &str, csr: &str) -> String {
 async fn the_token_decides_what_a_host_becomes() {
     let cluster = Cluster::new();
     let server = TestServer::open(&cluster, Limits::default()).await;
-    let stranger = anonymous(&cluster);
+    let unauthenticated = anonymous(&cluster);
     let csr = SecretKey::generate().unwrap().request().unwrap();
     let token = cluster.state().tokens.worker.reveal();
 
     let (status, answer) = server
-        .ask(&stranger, "POST /v1/join", &body(&token, &csr))
+        .ask(&unauthenticated, "POST /v1/join", &body(&token, &csr))
         .await;
 
     assert_eq!(status, 200, "{answer}");
@@ -53,7 +53,7 @@ async fn the_token_decides_what_a_host_becomes() {
 async fn the_token_is_looked_at_before_anything_else() {
     let cluster = Cluster::new();
     let server = TestServer::open(&cluster, Limits::default()).await;
-    let stranger = anonymous(&cluster);
+    let unauthenticated = anonymous(&cluster);
     let digest = cluster.state().world.authority.digest();
     let right = cluster.state().tokens.worker.reveal();
     let wrong = JoinToken::from_random(digest, 99).reveal();
@@ -67,7 +67,7 @@ async fn the_token_is_looked_at_before_anything_else() {
     ] {
         let (status, refusal) = server
             .ask(
-                &stranger,
+                &unauthenticated,
                 "POST /v1/join",
                 &body(token, "no request at all"),
             )
@@ -75,21 +75,21 @@ async fn the_token_is_looked_at_before_anything_else() {
         assert_eq!(status, 401, "{refusal}");
         assert!(refusal.contains(words), "{refusal}");
         let rest = format!(r#"{{"token":"{token}","csr":7}}"#);
-        let (status, _refusal) = server.ask(&stranger, "POST /v1/join", &rest).await;
+        let (status, _refusal) = server.ask(&unauthenticated, "POST /v1/join", &rest).await;
         assert_eq!(status, 401);
     }
     assert_eq!(server.counters.get(Counter::TokenRefused), 8);
 
     let (status, refusal) = server
         .ask(
-            &stranger,
+            &unauthenticated,
             "POST /v1/join",
             &body(&right, "no request at all"),
         )
         .await;
     assert_eq!(status, 400, "{refusal}");
     assert!(refusal.contains("certificate request"), "{refusal}");
-    let (status, _refusal) = server.ask(&stranger, "POST /v1/join", "{").await;
+    let (status, _refusal) = server.ask(&unauthenticated, "POST /v1/join", "{").await;
     assert_eq!(status, 400);
     assert_eq!(server.counters.get(Counter::Joined), 0);
 }
@@ -98,14 +98,17 @@ async fn the_token_is_looked_at_before_anything_else() {
 async fn a_rotated_token_opens_nothing_any_more() {
     let cluster = Cluster::new();
     let server = TestServer::open(&cluster, Limits::default()).await;
-    let stranger = anonymous(&cluster);
+    let unauthenticated = anonymous(&cluster);
     let csr = SecretKey::generate().unwrap().request().unwrap();
     let before = cluster.state().tokens.worker.clone();
     let digest = before.digest();
 
     cluster.state().tokens.worker = JoinToken::from_random(digest, 13);
     let old = body(&before.reveal(), &csr);
-    assert_eq!(server.ask(&stranger, "POST /v1/join", &old).await.0, 401);
+    assert_eq!(
+        server.ask(&unauthenticated, "POST /v1/join", &old).await.0,
+        401
+    );
 
     // A new authority: the secret is the same, the digest differs.
     let rotated = {
@@ -117,11 +120,14 @@ async fn a_rotated_token_opens_nothing_any_more() {
         state.tokens.worker.clone()
     };
     let old = body(&rotated.with_digest(digest).reveal(), &csr);
-    let (status, refusal) = server.ask(&stranger, "POST /v1/join", &old).await;
+    let (status, refusal) = server.ask(&unauthenticated, "POST /v1/join", &old).await;
     assert_eq!(status, 401);
     assert!(refusal.contains("the CA has been rotated"), "{refusal}");
     let new = body(&rotated.reveal(), &csr);
-    assert_eq!(server.ask(&stranger, "POST /v1/join", &new).await.0, 200);
+    assert_eq!(
+        server.ask(&unauthenticated, "POST /v1/join", &new).await.0,
+        200
+    );
     assert_eq!(server.counters.get(Counter::TokenRefused), 2);
 }
 
@@ -131,9 +137,11 @@ async fn a_manager_that_does_not_lead_judges_no_token() {
     let cluster = Cluster::new();
     let leader = TestServer::open(&cluster, Limits::default()).await;
     let other = TestServer::open(&cluster, Limits::default()).await;
-    let stranger = anonymous(&cluster);
+    let unauthenticated = anonymous(&cluster);
 
-    let (status, answer) = other.ask(&stranger, "POST /v1/join", &body("x", "y")).await;
+    let (status, answer) = other
+        .ask(&unauthenticated, "POST /v1/join", &body("x", "y"))
+        .await;
 
     assert_eq!(status, 421);
     assert!(

@@ -1,4 +1,4 @@
-//! Requests for leases, and returned leases.
+//! The commands that lease and release addresses.
 
 use std::{collections::BTreeSet, net::IpAddr};
 
@@ -166,7 +166,7 @@ impl Cluster {
             entry.touch(touched.into_iter().map(|block| Touch::Lease(vni, block)));
             // A node keeps larger blocks until nobody knows their addresses any more.
             if is_single(*block) {
-                record.leases.rest(block.addr(), entry.at);
+                record.leases.start_cooldown(block.addr(), entry.at);
             }
         }
         Ok(Reply::Done)

@@ -49,14 +49,13 @@ impl FreeSpace {
 
     /// Every free address, in the order in which [`take`](Self::take) gives single ones.
     pub(super) fn addresses(&self) -> impl Iterator<Item = u128> + '_ {
-        let blocks = self.blocks.iter();
-        blocks
+        self.blocks
+            .iter()
             .flat_map(|(exponent, start)| (0..1_u128 << exponent).map(move |offset| start + offset))
     }
 
     pub(super) fn has(&self, address: u128) -> bool {
-        let mut exponents = 0..128;
-        exponents.any(|exponent| {
+        (0..128).any(|exponent| {
             let start = address & !((1 << exponent) - 1);
             self.blocks.contains(&(exponent, start))
         })

@@ -20,14 +20,14 @@ const FIRST_PART: u128 = 64;
 const FREE_PART: u128 = 16;
 
 /// How long an address that was in use should stay free, seconds: as long as others may remember who had it.
-pub const REST: u64 = 3600;
+pub const COOLDOWN: u64 = 3600;
 
 /// The binary logarithm of the size of a node's next block. The node holds `held` addresses of a subnet or range with
-/// `room` addresses, of which `free` are free.
+/// `capacity` addresses, of which `free` are free.
 ///
 /// The addresses of a node double with each block while there are enough.
-pub fn block_exponent(room: u128, held: u128, free: u128) -> u8 {
-    let wanted = held.max(room / FIRST_PART);
+pub fn block_exponent(capacity: u128, held: u128, free: u128) -> u8 {
+    let wanted = held.max(capacity / FIRST_PART);
     let most = (free / FREE_PART).clamp(1, MAX_BLOCK);
     wanted.clamp(1, most).ilog2() as u8
 }
@@ -62,8 +62,10 @@ pub fn supplies(view: &ClusterView) -> BTreeMap<(Vni, Family), Supply> {
             .collect();
         for family in ranges.iter().map(|range| Family::of(*range)) {
             let sum = |nets: &[IpNet]| {
-                let nets = nets.iter().filter(|net| Family::of(**net) == family);
-                nets.map(|net| size(*net)).fold(0, u128::saturating_add)
+                nets.iter()
+                    .filter(|net| Family::of(**net) == family)
+                    .map(|net| size(*net))
+                    .fold(0, u128::saturating_add)
             };
             let supply = || supply(sum(&ranges), sum(&taken));
             supplies.entry((vni, family)).or_insert_with(supply);
@@ -72,10 +74,10 @@ pub fn supplies(view: &ClusterView) -> BTreeMap<(Vni, Family), Supply> {
     supplies
 }
 
-fn supply(room: u128, taken: u128) -> Supply {
-    if room.saturating_sub(taken) < room / FREE_PART {
+fn supply(capacity: u128, taken: u128) -> Supply {
+    if capacity.saturating_sub(taken) < capacity / FREE_PART {
         Supply::Scarce
-    } else if taken > room / 2 {
+    } else if taken > capacity / 2 {
         Supply::Tight
     } else {
         Supply::Ample
@@ -85,8 +87,9 @@ fn supply(room: u128, taken: u128) -> Supply {
 /// The largest parts of a block in which no address is used, to be returned.
 pub fn unused_parts(block: IpNet, used: &BTreeSet<IpAddr>) -> Vec<IpNet> {
     let is_used = |part: &IpNet| {
-        let mut inside = used.range(part.network()..=part.broadcast());
-        inside.next().is_some()
+        used.range(part.network()..=part.broadcast())
+            .next()
+            .is_some()
     };
     let mut unused = Vec::new();
     let mut parts = vec![block.trunc()];
@@ -105,13 +108,13 @@ pub fn unused_parts(block: IpNet, used: &BTreeSet<IpAddr>) -> Vec<IpNet> {
 mod tests {
     use super::*;
 
-    fn size_of(room: u128, held: u128, free: u128) -> u128 {
-        1 << block_exponent(room, held, free)
+    fn size_of(capacity: u128, held: u128, free: u128) -> u128 {
+        1 << block_exponent(capacity, held, free)
     }
 
     #[test]
     fn a_first_block_is_at_most_a_64th() {
-        for (room, first) in [
+        for (capacity, first) in [
             (1, 1),
             (16, 1),
             (64, 1),
@@ -121,17 +124,17 @@ mod tests {
             (1 << 16, 64),
             (1 << 64, 64),
         ] {
-            assert_eq!(size_of(room, 0, room), first, "{room}");
+            assert_eq!(size_of(capacity, 0, capacity), first, "{capacity}");
         }
     }
 
     #[test]
     fn what_a_node_holds_doubles_up_to_64_at_a_time() {
-        let room = 1 << 10;
+        let capacity = 1 << 10;
         let mut held = 0;
         let mut sizes = Vec::new();
         for _ in 0..5 {
-            let size = size_of(room, held, room);
+            let size = size_of(capacity, held, capacity);
             sizes.push(size);
             held += size;
         }

@@ -22,8 +22,8 @@ use super::{
     policy,
 };
 
-/// The most addresses whose rest is remembered for a network.
-const MOST_RESTING: usize = 4096;
+/// Maximum number of addresses per network whose cooldown is tracked.
+const MAX_COOLING_DOWN: usize = 4096;
 
 /// A lease, in its network.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize, Deserialize)]
@@ -66,15 +66,22 @@ pub(in super::super) struct LeaseTable {
     /// Since when addresses have been free that a container or a service had, seconds since 1970. Only the leader looks
     /// at this when it proposes a change: no result of a command depends on it, because managers of other releases
     /// remember less.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    resting: BTreeMap<IpAddr, u64>,
+    #[serde(
+        rename = "resting",
+        default,
+        skip_serializing_if = "BTreeMap::is_empty"
+    )]
+    cooling_down: BTreeMap<IpAddr, u64>,
 }
 
 impl Space {
     /// The size of the smallest range: the limit on a first block then holds for every range.
-    fn room(&self) -> u128 {
-        let sizes = self.ranges.iter().map(|range| size(*range));
-        sizes.min().unwrap_or_default()
+    fn capacity(&self) -> u128 {
+        self.ranges
+            .iter()
+            .map(|range| size(*range))
+            .min()
+            .unwrap_or_default()
     }
 
     fn holds(&self, block: IpNet) -> bool {
@@ -116,8 +123,9 @@ impl LeaseTable {
     pub(in super::super) fn get(&self, block: IpNet) -> Option<&Holding> {
         let first = block.network();
         let here = [self.inside.get(&first), self.blocks.get(&first)];
-        let mut here = here.into_iter().flatten();
-        here.find(|holding| holding.block == block)
+        here.into_iter()
+            .flatten()
+            .find(|holding| holding.block == block)
     }
 
     pub(in super::super) fn of(&self, node: NodeId) -> impl Iterator<Item = IpNet> + '_ {
@@ -287,50 +295,56 @@ impl LeaseTable {
         }
     }
 
-    /// An address has become free that a container or a service had.
-    pub(in super::super) fn rest(&mut self, address: IpAddr, at: u64) {
-        self.resting
-            .retain(|_, since| at < since.saturating_add(policy::REST));
-        if self.resting.len() < MOST_RESTING {
-            self.resting.insert(address, at);
+    /// Records that a container or a service has released an address.
+    pub(in super::super) fn start_cooldown(&mut self, address: IpAddr, at: u64) {
+        self.cooling_down
+            .retain(|_, since| at < since.saturating_add(policy::COOLDOWN));
+        if self.cooling_down.len() < MAX_COOLING_DOWN {
+            self.cooling_down.insert(address, at);
         }
     }
 
     /// Every free address of a family, in the order in which single ones are given.
     fn free_addresses(&self, family: Family) -> impl Iterator<Item = IpAddr> + '_ {
         let space = self.spaces.get(&family).into_iter();
-        let free = space.flat_map(|space| space.free.addresses());
-        free.map(move |start| family.net(start, 0).addr())
+        space
+            .flat_map(|space| space.free.addresses())
+            .map(move |start| family.net(start, 0).addr())
     }
 
     /// Whether a container or a service had an address until recently.
-    fn is_resting(&self, address: IpAddr, now: u64) -> bool {
-        let since = self.resting.get(&address);
-        since.is_some_and(|since| now < since.saturating_add(policy::REST))
+    fn is_cooling_down(&self, address: IpAddr, now: u64) -> bool {
+        let since = self.cooling_down.get(&address);
+        since.is_some_and(|since| now < since.saturating_add(policy::COOLDOWN))
     }
 
     /// A better choice than the next free address, if that was in use until recently: one that was not, or the one that
     /// has been free for longest.
-    pub(in super::super) fn rested(&self, family: Family, now: u64) -> Option<IpAddr> {
+    pub(in super::super) fn cooled_down(&self, family: Family, now: u64) -> Option<IpAddr> {
         let free = &self.spaces.get(&family)?.free;
         let mut addresses = self.free_addresses(family);
         let next = addresses
             .next()
-            .filter(|next| self.is_resting(*next, now))?;
-        let rested = addresses.find(|address| !self.is_resting(*address, now));
+            .filter(|next| self.is_cooling_down(*next, now))?;
+        let cooled_down = addresses.find(|address| !self.is_cooling_down(*address, now));
         let longest = || {
-            let resting = self.resting.iter().map(|(address, since)| (since, address));
-            let free = resting.filter(|(_, address)| {
-                Family::of_address(**address) == family && free.has(bits(**address))
-            });
+            let free = self
+                .cooling_down
+                .iter()
+                .map(|(address, since)| (since, address))
+                .filter(|(_, address)| {
+                    Family::of_address(**address) == family && free.has(bits(**address))
+                });
             free.min().map(|(_, address)| *address)
         };
-        rested.or_else(longest).filter(|chosen| *chosen != next)
+        cooled_down
+            .or_else(longest)
+            .filter(|chosen| *chosen != next)
     }
 
-    /// The same for the next lease of a node. Instead of a block in which some addresses rest, it is another address of
-    /// that block: this splits the block, so that the lease after it is a whole one again.
-    pub(in super::super) fn rested_lease(
+    /// The same for the next lease of a node. Instead of a block in which some addresses are cooling down, it is
+    /// another address of that block: this splits the block, so that the lease after it is a whole one again.
+    pub(in super::super) fn cooled_down_lease(
         &self,
         node: NodeId,
         family: Family,
@@ -339,20 +353,23 @@ impl LeaseTable {
         let wanted = self.next_exponent(node, family)?;
         let (exponent, start) = self.spaces.get(&family)?.free.next(wanted)?;
         let block = (start..start + (1 << exponent)).map(|bits| family.net(bits, 0).addr());
-        let (resting, rested): (Vec<_>, Vec<_>) =
-            block.partition(|address| self.is_resting(*address, now));
-        resting.first()?;
-        let other = || self.rested(family, now);
-        rested.first().copied().or_else(other)
+        let (cooling_down, cooled_down): (Vec<_>, Vec<_>) =
+            block.partition(|address| self.is_cooling_down(*address, now));
+        cooling_down.first()?;
+        let other = || self.cooled_down(family, now);
+        cooled_down.first().copied().or_else(other)
     }
 
     /// The binary logarithm of the size of the next block that a node gets.
     fn next_exponent(&self, node: NodeId, family: Family) -> Option<u8> {
-        let held = self.of(node).filter(|block| Family::of(*block) == family);
-        let held = held.map(size).sum();
+        let held = self
+            .of(node)
+            .filter(|block| Family::of(*block) == family)
+            .map(size)
+            .sum();
         let space = self.spaces.get(&family)?;
         Some(policy::block_exponent(
-            space.room(),
+            space.capacity(),
             held,
             space.free.count(),
         ))
@@ -396,8 +413,9 @@ impl LeaseTable {
     fn lease_over(&self, node: NodeId, block: IpNet) -> Option<Holding> {
         let inside = self.inside.get(&block.network());
         let leases = [inside, self.block_around(block.network())];
-        let mut leases = leases.into_iter().flatten();
         leases
+            .into_iter()
+            .flatten()
             .find(|lease| lease.node == node && lease.block.contains(&block))
             .copied()
     }

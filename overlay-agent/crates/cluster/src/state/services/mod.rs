@@ -46,7 +46,7 @@ impl Cluster {
         let networks = self.networks_of(&spec.networks)?;
         let ports = self.ports_of(spec.id, &BTreeSet::new(), &spec.ports, spec.mode)?;
         self.check_ingress(&ports)?;
-        let networks = self.give_vips(entry, networks, spec.mode)?;
+        let networks = self.allocate_vips(entry, networks, spec.mode)?;
         let id = spec.id;
         self.services.insert(ClusterService {
             id,
@@ -109,8 +109,8 @@ impl Cluster {
     ) -> Result<(), ChangeRefusal> {
         self.services.by_id(id)?;
         if let Some(service) = self.services.remove(id) {
-            self.take_vips_back(&service.networks);
-            self.rest_vips(&service.networks, entry.at);
+            self.release_vips(&service.networks);
+            self.start_vip_cooldown(&service.networks, entry.at);
         }
         entry.touch([Touch::Service(id)]);
         Ok(())
@@ -199,7 +199,7 @@ impl Cluster {
     }
 
     /// Reserves virtual addresses in networks, all of them or none.
-    fn give_vips(
+    fn allocate_vips(
         &mut self,
         entry: &Entry,
         networks: impl IntoIterator<Item = Vni>,
@@ -222,7 +222,7 @@ impl Cluster {
                     given.insert(vni, addresses);
                 }
                 Err(refusal) => {
-                    self.take_vips_back(&given);
+                    self.release_vips(&given);
                     return Err(refusal);
                 }
             }
@@ -249,14 +249,14 @@ impl Cluster {
             .copied()
             .filter(|vni| !kept.contains_key(vni))
             .collect();
-        let mut all = self.give_vips(entry, new, mode)?;
-        self.take_vips_back(&lost);
-        self.rest_vips(&lost, entry.at);
+        let mut all = self.allocate_vips(entry, new, mode)?;
+        self.release_vips(&lost);
+        self.start_vip_cooldown(&lost, entry.at);
         all.extend(kept);
         Ok(all)
     }
 
-    fn take_vips_back(&mut self, networks: &BTreeMap<Vni, Vec<IpAddr>>) {
+    fn release_vips(&mut self, networks: &BTreeMap<Vni, Vec<IpAddr>>) {
         for (vni, addresses) in networks {
             if let Some(record) = self.networks.get_mut(*vni) {
                 for address in addresses {
@@ -267,11 +267,11 @@ impl Cluster {
     }
 
     /// Clients may still know the addresses of a service: others should get them last.
-    fn rest_vips(&mut self, networks: &BTreeMap<Vni, Vec<IpAddr>>, at: u64) {
+    fn start_vip_cooldown(&mut self, networks: &BTreeMap<Vni, Vec<IpAddr>>, at: u64) {
         for (vni, addresses) in networks {
             if let Some(record) = self.networks.get_mut(*vni) {
                 for address in addresses {
-                    record.leases.rest(*address, at);
+                    record.leases.start_cooldown(*address, at);
                 }
             }
         }

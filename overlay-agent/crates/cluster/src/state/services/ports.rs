@@ -38,15 +38,16 @@ impl Cluster {
                 return Err(ServiceRefusal::PortZero);
             }
             let spec = of_all_addresses(spec);
-            let free = self.free_port(&ports, spec.protocol, spec.following);
-            let free = free.ok_or(ServiceRefusal::NoPortLeft {
-                protocol: spec.protocol,
-            })?;
+            let free = self
+                .free_port(&ports, spec.protocol, spec.following)
+                .ok_or(ServiceRefusal::NoPortLeft {
+                    protocol: spec.protocol,
+                })?;
             ports.push(spec.at(free));
         }
         check::ports(&ports, mode)?;
         for port in &ports {
-            if let Some((other, theirs)) = self.services.in_the_way(service, port) {
+            if let Some((other, theirs)) = self.services.conflicting(service, port) {
                 return Err(ServiceRefusal::PortInUse {
                     port: port.published.max(theirs.published),
                     protocol: port.protocol,

@@ -37,10 +37,10 @@ impl Services {
         if let Some(service) = by_id.or_else(|| self.by_name(text)) {
             return Ok(service);
         }
-        let begins_so = |service: &&ClusterService| {
+        let has_prefix = |service: &&ClusterService| {
             !text.is_empty() && service.id.to_string().starts_with(text)
         };
-        let candidates: Vec<&ClusterService> = self.iter().filter(begins_so).collect();
+        let candidates: Vec<&ClusterService> = self.iter().filter(has_prefix).collect();
         match candidates.as_slice() {
             [only] => Ok(only),
             [] => Err(no_service(text.to_owned())),
@@ -60,21 +60,25 @@ impl Services {
     /// A service that needs the ingress network.
     pub(in super::super) fn depending_on_ingress(&self, ingress: Vni) -> Option<&ClusterService> {
         let publishes = |service: &&ClusterService| {
-            let mut ports = service.ports.iter();
-            ports.any(|port| port.mode == PublishMode::Ingress)
+            service
+                .ports
+                .iter()
+                .any(|port| port.mode == PublishMode::Ingress)
         };
         self.iter().find(publishes).or_else(|| self.on(ingress))
     }
 
     /// Another service that a port conflicts with. As in Docker, several services can publish the same port in host
     /// mode: which nodes run their tasks is not known here.
-    pub(super) fn in_the_way(
+    pub(super) fn conflicting(
         &self,
         service: ServiceId,
         port: &PublishedPort,
     ) -> Option<(&ClusterService, &PublishedPort)> {
-        let others = self.iter().filter(|other| other.id != service);
-        let theirs = others.flat_map(|other| other.ports.iter().map(move |port| (other, port)));
+        let theirs = self
+            .iter()
+            .filter(|other| other.id != service)
+            .flat_map(|other| other.ports.iter().map(move |port| (other, port)));
         let mut met = theirs.filter(|(_, theirs)| {
             let ingress = PublishMode::Ingress;
             (port.mode == ingress || theirs.mode == ingress) && port.meets(theirs)

@@ -1,13 +1,13 @@
 //! Tests of the managers' state through its interface: commands in, replies and views out.
 
 mod authority;
+mod cooldown;
 mod histories;
 mod leases;
 mod networks;
 mod nodes;
 mod refusals;
 mod requests;
-mod rest;
 mod services;
 mod sharing;
 mod takeover;

@@ -199,16 +199,16 @@ proptest! {
         }
         let bytes = history.disk.bytes();
         let (_, content) = history.steps.last().unwrap();
-        for (number, (place, bit)) in places.into_iter().enumerate() {
+        for (number, (position, bit)) in places.into_iter().enumerate() {
             let mut damaged = bytes.clone();
-            let place = place.index(damaged.len());
+            let position = position.index(damaged.len());
             if number % 2 == 0 {
-                damaged.truncate(place);
+                damaged.truncate(position);
             } else {
-                damaged[place] ^= 1 << bit;
+                damaged[position] ^= 1 << bit;
             }
             match reopened(&Disk::with_bytes(damaged)) {
-                Ok(found) => prop_assert_eq!(&found, content, "byte {} bit {}", place, bit),
+                Ok(found) => prop_assert_eq!(&found, content, "byte {} bit {}", position, bit),
                 Err(error) => prop_assert!(error.to_string().contains("managers.redb"), "{}", error),
             }
         }
@@ -227,12 +227,12 @@ fn one_bit_of_the_header_can_undo_a_write_and_no_other() {
         let bytes = history.disk.bytes();
         let (_, content) = history.steps.last().unwrap();
         let mut undone = Vec::new();
-        for place in 0..320 {
-            for bit in if place < 32 { 0..8 } else { 3..4 } {
+        for position in 0..320 {
+            for bit in if position < 32 { 0..8 } else { 3..4 } {
                 let mut damaged = bytes.clone();
-                damaged[place] ^= 1 << bit;
+                damaged[position] ^= 1 << bit;
                 if reopened(&Disk::with_bytes(damaged)).is_ok_and(|found| found != *content) {
-                    undone.push((place, bit));
+                    undone.push((position, bit));
                 }
             }
         }

@@ -12,7 +12,7 @@ use crate::{
 /// A backup and a later one of the same swarm.
 async fn two() -> (Backup, Backup) {
     let directory = tempfile::tempdir().unwrap();
-    let running = Running::found(directory.path()).await;
+    let running = Running::init(directory.path()).await;
     let early = running.manager.known_backup().unwrap();
     running.create(5, "blue").await;
     let late = running.manager.known_backup().unwrap();
@@ -102,7 +102,7 @@ async fn the_newest_of_several_counts_if_they_are_of_one_swarm() {
 #[tokio::test]
 async fn tokens_come_back_with_the_backup() {
     let directory = tempfile::tempdir().unwrap();
-    let running = Running::found(directory.path()).await;
+    let running = Running::init(directory.path()).await;
     let tokens = running.manager.join_tokens().unwrap();
     let role = overlay_model::Role::Worker;
     let (change, token): (Change, _) = rotated_token(role, &tokens.worker);

@@ -13,8 +13,8 @@ use crate::{
     node::{
         Disk,
         backup::{
-            Backup, BackupError, Heard, Sealed, Successor, Survivors, find_live_manager,
-            remake_credentials,
+            Backup, BackupError, CollectedBackups, Sealed, Successor, Survivors, find_live_manager,
+            reissue_credentials,
         },
     },
     pki::testing::{NOW, clock},
@@ -47,11 +47,11 @@ async fn a_manager_that_lost_its_certificate_makes_another_one() {
     let here = tempfile::tempdir().unwrap();
     let disk = Disk::new(here.path());
     fs::create_dir(disk.directory()).unwrap();
-    let manager = Running::found(disk.directory()).await;
+    let manager = Running::init(disk.directory()).await;
     let own = manager.credentials.identity();
     manager.stop().await;
 
-    let made = remake_credentials(&disk, own.node, NOW).unwrap();
+    let made = reissue_credentials(&disk, own.node, NOW).unwrap();
 
     let made = made.identity();
     assert_eq!((made.node, made.role), (own.node, Role::Manager));
@@ -62,7 +62,7 @@ async fn a_manager_that_lost_its_certificate_makes_another_one() {
 #[tokio::test]
 async fn a_new_host_goes_on_with_what_the_backup_and_the_workers_know() {
     let [lost, here, new] = [(); 3].map(|()| tempfile::tempdir().unwrap());
-    let first = Running::found(lost.path()).await;
+    let first = Running::init(lost.path()).await;
     let (worker, removed) = (first.join(2).await, first.join(3).await);
     let (worker_id, removed_id) = (worker.identity().node, removed.identity().node);
     first.create(5, "blue").await;
@@ -125,7 +125,7 @@ async fn a_new_host_goes_on_with_what_the_backup_and_the_workers_know() {
         Duration::from_secs(30),
     );
     // The other worker in the backup was removed, and this one knows that: there is no waiting for it.
-    let Heard { newest, keeper, .. } = hearing.await;
+    let CollectedBackups { newest, keeper, .. } = hearing.await;
     assert_eq!(keeper, Some(worker_id));
     assert_eq!(newest.name_of(worker_id), "n2");
     let takeover = newest.take_over(successor, NOW).unwrap();
@@ -163,7 +163,7 @@ async fn a_new_host_goes_on_with_what_the_backup_and_the_workers_know() {
 #[tokio::test]
 async fn a_backup_from_before_the_first_worker_gets_that_workers_state() {
     let [lost, here] = [(); 2].map(|()| tempfile::tempdir().unwrap());
-    let first = Running::found(lost.path()).await;
+    let first = Running::init(lost.path()).await;
     let backup = back_up(&first).await;
     let worker = first.join(2).await;
     first.create(5, "blue").await;
@@ -174,9 +174,9 @@ async fn a_backup_from_before_the_first_worker_gets_that_workers_state() {
 
     let listener = TcpListener::bind(address).await.unwrap();
     let tls = fixed(backup.credentials(NodeId::from_random(99), NOW).unwrap());
-    let patience = Duration::from_secs(30);
-    let Heard { newest, keeper, .. } =
-        Survivors::newest(backup, listener, tls, clock(), patience).await;
+    let time_limit = Duration::from_secs(30);
+    let CollectedBackups { newest, keeper, .. } =
+        Survivors::newest(backup, listener, tls, clock(), time_limit).await;
 
     assert_eq!(keeper, Some(worker.identity().node));
     assert!(newest.state.view().network("blue").is_some());
@@ -185,7 +185,7 @@ async fn a_backup_from_before_the_first_worker_gets_that_workers_state() {
 #[tokio::test]
 async fn a_manager_is_found_that_was_a_worker_at_the_time_of_the_backup() {
     let here = tempfile::tempdir().unwrap();
-    let first = Running::found(here.path()).await;
+    let first = Running::init(here.path()).await;
     let mut backup = back_up(&first).await;
     let elsewhere = port().await.local_addr().unwrap();
     let mut other = host(9, elsewhere);
@@ -203,7 +203,7 @@ async fn a_manager_is_found_that_was_a_worker_at_the_time_of_the_backup() {
 #[tokio::test]
 async fn a_worker_refuses_a_backup_from_before_the_root_certificate_was_replaced() {
     let here = tempfile::tempdir().unwrap();
-    let first = Running::found(here.path()).await;
+    let first = Running::init(here.path()).await;
     let sealed = async || Sealed::seal(&back_up(&first).await).unwrap().to_bytes();
     let (backup, oldest) = (back_up(&first).await, sealed().await);
     first.create(5, "blue").await;
@@ -225,7 +225,7 @@ async fn a_worker_refuses_a_backup_from_before_the_root_certificate_was_replaced
 #[tokio::test]
 async fn a_copy_of_the_data_directory_is_continued_by_force() {
     let [lost, copy, again] = [(); 3].map(|()| tempfile::tempdir().unwrap());
-    let first = Running::found(lost.path()).await;
+    let first = Running::init(lost.path()).await;
     first.create(5, "blue").await;
     let mut before = first.manager.consensus().with_state(State::view);
     let credentials = first.credentials.clone();

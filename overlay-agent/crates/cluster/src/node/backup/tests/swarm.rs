@@ -16,7 +16,7 @@ use crate::{
     consensus::Start,
     manager::{
         Manager, ManagerRequest, jitter,
-        testing::{self, alone, beginning, joining, options},
+        testing::{self, alone, bootstrap, joining, options},
     },
     node::{Disk, backup::keep},
     pki::{
@@ -51,13 +51,13 @@ pub(super) struct Running {
 
 impl Running {
     /// Creates a swarm on host 1.
-    pub(super) async fn found(directory: &Path) -> Self {
+    pub(super) async fn init(directory: &Path) -> Self {
         let listener = port().await;
-        let beginning = beginning(host(1, listener.local_addr().unwrap()), NOW);
-        let credentials = beginning.credentials.clone();
+        let bootstrap = bootstrap(host(1, listener.local_addr().unwrap()), NOW);
+        let credentials = bootstrap.credentials.clone();
         let start = Start::Init { epoch: 7 };
         let running = Self::start(directory, start, credentials, listener).await;
-        running.manager.found(&beginning).await.unwrap();
+        running.manager.init(&bootstrap).await.unwrap();
         running
     }
 
@@ -143,7 +143,7 @@ impl Worker {
         let mut tasks = JoinSet::new();
         let node = credentials.identity().node;
         tasks.spawn(keep(client.clone(), disk.clone(), node, seen.clone()));
-        tasks.spawn(follow(client, view));
+        tasks.spawn(sync_view(client, view));
         Self {
             disk,
             view: seen,
@@ -158,7 +158,7 @@ impl Worker {
     }
 }
 
-async fn follow(client: Client, view: watch::Sender<Arc<ClusterView>>) {
+async fn sync_view(client: Client, view: watch::Sender<Arc<ClusterView>>) {
     let mut copy = ClusterView::default();
     let mut changes: Watch<ViewUpdate> = client.watch(None);
     loop {

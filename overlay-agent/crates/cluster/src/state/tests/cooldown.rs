@@ -1,4 +1,4 @@
-//! Addresses rest after a service or a node had them.
+//! Addresses cool down after a service or a node has released them.
 
 use std::net::IpAddr;
 
@@ -15,8 +15,8 @@ use super::{
 /// Applies a change as a leader proposes it.
 fn lead(world: &mut World, change: Change) -> Reply {
     let vips = world.state.preferred_vips(&change, world.now);
-    let rested = world.state.rested_lease(&change, world.now);
-    let change = rested.unwrap_or(change);
+    let cooled_down = world.state.cooled_down_lease(&change, world.now);
+    let change = cooled_down.unwrap_or(change);
     world.index += 1;
     let request = u128::from(world.index) << 64;
     let command = Command::with_vips(request, world.now, change, vips);
@@ -46,7 +46,7 @@ fn a_new_service_does_not_get_the_address_of_one_that_just_ended() {
     remove(&mut world, 2);
     let third = serve(&mut world, 3);
     remove(&mut world, 3);
-    world.now += policy::REST;
+    world.now += policy::COOLDOWN;
     let fourth = serve(&mut world, 4);
 
     assert_eq!(first.len(), 2);

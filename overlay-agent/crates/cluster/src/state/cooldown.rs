@@ -1,7 +1,7 @@
-//! Rest for addresses: a container or a service should not get one that another had until recently, because that one's
-//! clients may still use it.
+//! Address cooldown: a recently freed address is assigned last, because clients of its previous container or service
+//! may still use it.
 //!
-//! The leader chooses before it proposes a change. The state machine only remembers since when addresses are free.
+//! The leader chooses before it proposes a change. The state machine only records when each address was freed.
 
 use std::{collections::BTreeMap, net::IpAddr};
 
@@ -10,9 +10,9 @@ use overlay_model::{ClusterService, EndpointMode, NetworkId, Vni};
 use super::{Change, Cluster, State, networks::NetworkRecord};
 
 impl State {
-    /// What to propose instead of a lease of the next free addresses, if one of these rests: the lease of a single address
-    /// that has rested, at the time `now` in seconds since 1970. `None` for other changes.
-    pub fn rested_lease(&self, change: &Change, now: u64) -> Option<Change> {
+    /// What to propose instead of a lease of the next free addresses, if one of them is cooling down: the lease of a
+    /// single address that has cooled down. `now` is in seconds since 1970. `None` for other changes.
+    pub fn cooled_down_lease(&self, change: &Change, now: u64) -> Option<Change> {
         let &Change::LeaseBlocks {
             node,
             network,
@@ -23,7 +23,7 @@ impl State {
         };
         let family = families.first().filter(|_| families.len() == 1)?;
         let record = self.cluster.as_ref()?.networks.by_id(network)?;
-        let address = record.leases.rested_lease(node, *family, now)?;
+        let address = record.leases.cooled_down_lease(node, *family, now)?;
         Some(Change::LeaseAddress {
             node,
             network,
@@ -32,7 +32,7 @@ impl State {
     }
 
     /// Better virtual addresses than the next free ones for the services that a change creates or moves, by network:
-    /// those that Docker's swarm has chosen, then such as have rested. Empty if the next ones are good.
+    /// those that Docker's swarm has chosen, then those that have cooled down. Empty if the next ones are good.
     pub fn preferred_vips(&self, change: &Change, now: u64) -> BTreeMap<Vni, Vec<IpAddr>> {
         let Some(cluster) = &self.cluster else {
             return BTreeMap::new();
@@ -42,7 +42,7 @@ impl State {
             let record = cluster.networks.get(vni)?;
             let is_there = |address: &IpAddr| record.network.network.subnet_of(*address).is_some();
             let chosen = chosen.iter().copied().filter(is_there);
-            let preferred: Vec<IpAddr> = chosen.chain(rested(record, now)).collect();
+            let preferred: Vec<IpAddr> = chosen.chain(cooled_down(record, now)).collect();
             (!preferred.is_empty()).then_some((vni, preferred))
         });
         vips.collect()
@@ -54,8 +54,10 @@ impl Cluster {
     /// has chosen for the service.
     fn new_vips(&self, change: &Change) -> (Vec<Vni>, Vec<IpAddr>) {
         let vnis = |ids: &[NetworkId]| -> Vec<Vni> {
-            let records = ids.iter().filter_map(|id| self.networks.by_id(*id));
-            records.map(|record| record.network.network.vni).collect()
+            ids.iter()
+                .filter_map(|id| self.networks.by_id(*id))
+                .map(|record| record.network.network.vni)
+                .collect()
         };
         let (mut networks, is_on_ingress, chosen) = if let Change::CreateService(spec) = change
             && spec.mode == EndpointMode::Vip
@@ -81,7 +83,9 @@ impl Cluster {
     }
 }
 
-fn rested(record: &NetworkRecord, now: u64) -> impl Iterator<Item = IpAddr> + '_ {
-    let families = record.leases.families();
-    families.filter_map(move |family| record.leases.rested(family, now))
+fn cooled_down(record: &NetworkRecord, now: u64) -> impl Iterator<Item = IpAddr> + '_ {
+    record
+        .leases
+        .families()
+        .filter_map(move |family| record.leases.cooled_down(family, now))
 }
