@@ -11,7 +11,7 @@ use super::{
     ClientError,
     connection::{Connection, Exchange, broken},
 };
-use crate::service::{ErrorBody, ErrorKind, ServiceError};
+use crate::server::{ErrorBody, ErrorKind, ServerError};
 
 /// Maximum size of a response. Responses are short, except sealed backups of very large swarms.
 const MAX_SIZE: usize = 256 << 20;
@@ -25,37 +25,40 @@ pub(super) async fn receive(
         response,
         mut connection,
     } = exchange;
-    let received = Limited::new(response.into_body(), MAX_SIZE).collect().await;
-    let body = received.map_err(|error| unreadable(manager, error))?;
+    let body = Limited::new(response.into_body(), MAX_SIZE)
+        .collect()
+        .await
+        .map_err(|error| unreadable(manager, error))?;
     let is_usable = connection.is_usable().await;
     Ok((body.to_bytes(), is_usable.then_some(connection)))
 }
 
-/// Parses the JSON of a response.
 pub(super) fn parse<T: DeserializeOwned>(
     manager: SocketAddr,
     body: &[u8],
 ) -> Result<T, ClientError> {
-    serde_json::from_slice(body).map_err(|source| ClientError::NotUnderstood { manager, source })
+    serde_json::from_slice(body).map_err(|source| ClientError::InvalidResponse { manager, source })
 }
 
 /// The error for a status other than 200.
 pub(super) fn refusal(manager: SocketAddr, status: StatusCode, body: &[u8]) -> ClientError {
     let kind = ErrorKind::from_status(status.as_u16());
-    let source = match serde_json::from_slice(body) {
+    let error = match serde_json::from_slice(body) {
         Ok(ErrorBody {
             error,
             help,
             leader,
-        }) => ServiceError {
+        }) => ServerError {
             kind,
             error,
             help,
             leader,
         },
-        Err(_not_ours) => ServiceError::new(kind, format!("the manager answered {status}")),
+        Err(_not_ours) => {
+            ServerError::new(kind, format!("the manager responded with status {status}"))
+        }
     };
-    ClientError::Refused { manager, source }
+    ClientError::Refused { manager, error }
 }
 
 fn unreadable(manager: SocketAddr, error: Box<dyn Error + Send + Sync>) -> ClientError {

@@ -10,155 +10,98 @@ use crate::{
         CredentialsError, KeyError,
         tls::{PeerError, TlsError},
     },
-    service::{ErrorKind, ServiceError},
+    server::{ErrorKind, ServerError},
 };
 
-/// A request failed or was refused.
 #[derive(Debug, thiserror::Error)]
 pub enum ClientError {
-    /// No manager is known.
-    #[error("no manager is known")]
+    #[error("no manager address is known")]
     NoManager,
-    /// The connection to the manager failed.
-    #[error("could not connect to the manager {manager}")]
+    #[error("could not connect to manager {manager}")]
     Connect {
-        /// Its address.
         manager: SocketAddr,
-        /// The error of the system.
         #[source]
         source: io::Error,
     },
     /// The server is not trusted. Nothing was sent to it.
-    #[error("the manager {manager} is not trusted")]
+    #[error("manager {manager} is not trusted")]
     Untrusted {
-        /// Its address.
         manager: SocketAddr,
-        /// The reason.
         #[source]
         source: PeerError,
     },
     /// Another manager has this address. Nothing was sent to it.
-    #[error(
-        "{manager} is the address of manager {found} and not of {wanted}; nothing was sent to it"
-    )]
+    #[error("expected manager {wanted} at {manager}, found manager {found}; no request was sent")]
     OtherManager {
-        /// The address.
         manager: SocketAddr,
-        /// The manager that answers there.
         found: NodeId,
-        /// The manager that was expected.
         wanted: NodeId,
     },
-    /// It does not accept our certificate.
     #[error(
-        "the manager {manager} does not accept this node's certificate: it is of another cluster, or \
-         the CA was rotated while this node was away; a worker leaves with `overlay swarm leave --force` and \
-         joins again"
+        "manager {manager} rejected this node's certificate (it belongs to a different swarm, or the CA was rotated \
+         while this node was offline; on a worker, run `overlay swarm leave --force` and join again)"
     )]
-    TurnedAway {
-        /// Its address.
+    CertificateRejected {
         manager: SocketAddr,
         /// Its TLS alert.
         #[source]
         source: rustls::Error,
     },
-    /// No response arrived in time.
-    #[error("the manager {manager} did not answer in time")]
-    TimedOut {
-        /// Its address.
-        manager: SocketAddr,
-    },
+    #[error("timed out waiting for manager {manager}")]
+    TimedOut { manager: SocketAddr },
     /// It received the request, but did not respond in time.
-    #[error("the manager {manager} was asked and did not answer in time")]
-    Unanswered {
-        /// Its address.
-        manager: SocketAddr,
-    },
-    /// The connection broke.
-    #[error("the connection to the manager {manager} broke")]
+    #[error("manager {manager} did not respond to the request in time")]
+    Unanswered { manager: SocketAddr },
+    #[error("lost the connection to manager {manager}")]
     Broken {
-        /// Its address.
         manager: SocketAddr,
-        /// The reason.
         #[source]
         source: hyper::Error,
     },
-    /// It refused the request.
-    #[error("{}", refused(.source))]
+    /// The manager's error is the message, not a cause: a chain would print it twice.
+    #[error("{}", refused(.error))]
     Refused {
-        /// Its address.
         manager: SocketAddr,
-        /// Its message.
-        source: ServiceError,
+        error: ServerError,
     },
-    /// Its response is invalid.
-    #[error("the answer of the manager {manager} is not understood")]
-    NotUnderstood {
-        /// Its address.
+    #[error("invalid response from manager {manager}")]
+    InvalidResponse {
         manager: SocketAddr,
-        /// The JSON error.
         #[source]
         source: serde_json::Error,
     },
-    /// Its response is too long.
-    #[error("the answer of the manager {manager} is too long")]
-    TooLong {
-        /// Its address.
-        manager: SocketAddr,
-    },
-    /// The credentials that it issued to a new node are unusable.
-    #[error("what the manager {manager} gave to this node cannot be used")]
+    #[error("the response from manager {manager} is too large")]
+    TooLong { manager: SocketAddr },
+    #[error("manager {manager} returned invalid credentials")]
     Unusable {
-        /// Its address.
         manager: SocketAddr,
-        /// The reason.
         #[source]
         source: CredentialsError,
     },
-    /// What it issued to a new node does not match the token.
-    #[error("the manager {manager} gave this node {what}")]
-    Cheated {
-        /// Its address.
+    #[error("manager {manager} returned {what}")]
+    UnexpectedCredentials {
         manager: SocketAddr,
-        /// What does not match.
         what: &'static str,
     },
-    /// It no longer sends anything.
-    #[error("the manager {manager} gave no sign of life")]
-    Silent {
-        /// Its address.
-        manager: SocketAddr,
-    },
-    /// It ended the watch stream.
-    #[error("the manager {manager} ended the stream of changes")]
-    Ended {
-        /// Its address.
-        manager: SocketAddr,
-    },
-    /// All managers failed.
-    #[error("no manager could answer: {}", list(.failures))]
-    All {
-        /// The error of each.
-        failures: Vec<ClientError>,
-    },
-    /// The key of a new node could not be made.
-    #[error("could not ask for a certificate")]
+    #[error("manager {manager} stopped sending updates")]
+    Silent { manager: SocketAddr },
+    #[error("manager {manager} closed the update stream")]
+    Ended { manager: SocketAddr },
+    #[error("no manager could handle the request: {}", list(.failures))]
+    All { failures: Vec<ClientError> },
+    #[error("could not create a certificate request")]
     Key(#[from] KeyError),
-    /// TLS for a new node could not be set up.
     #[error("could not set up TLS")]
     Tls(#[from] TlsError),
-    /// The request cannot be encoded as JSON.
-    #[error("BUG: a request could not be written as JSON")]
+    #[error("BUG: could not encode a request as JSON")]
     Encode(#[source] serde_json::Error),
-    /// The HTTP request cannot be built.
-    #[error("BUG: a request could not be written as HTTP")]
+    #[error("BUG: could not build an HTTP request")]
     Build(#[source] hyper::http::Error),
 }
 
 /// What the client does after an error.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(super) enum Retry {
-    /// Ask the leader at this address.
     Leader(SocketAddr),
     /// Ask another manager, now or later.
     Another,
@@ -168,9 +111,9 @@ pub(super) enum Retry {
 
 impl ClientError {
     /// The manager's refusal, if this is one.
-    pub fn refusal(&self) -> Option<&ServiceError> {
-        if let Self::Refused { source, .. } = self {
-            Some(source)
+    pub fn refusal(&self) -> Option<&ServerError> {
+        if let Self::Refused { error, .. } = self {
+            Some(error)
         } else if let Self::All { failures } = self {
             failures.iter().find_map(Self::refusal)
         } else {
@@ -180,8 +123,8 @@ impl ClientError {
 
     pub(super) fn retry(&self) -> Retry {
         match self {
-            Self::Refused { source, .. } => match source.kind {
-                ErrorKind::NotLeader => source.leader.map_or(Retry::Another, Retry::Leader),
+            Self::Refused { error, .. } => match error.kind {
+                ErrorKind::NotLeader => error.leader.map_or(Retry::Another, Retry::Leader),
                 ErrorKind::Unavailable | ErrorKind::Internal | ErrorKind::TooSlow => Retry::Another,
                 ErrorKind::Malformed
                 | ErrorKind::Unauthenticated
@@ -200,11 +143,11 @@ impl ClientError {
             | Self::All { .. } => Retry::Another,
             Self::NoManager
             | Self::Untrusted { .. }
-            | Self::TurnedAway { .. }
-            | Self::NotUnderstood { .. }
+            | Self::CertificateRejected { .. }
+            | Self::InvalidResponse { .. }
             | Self::TooLong { .. }
             | Self::Unusable { .. }
-            | Self::Cheated { .. }
+            | Self::UnexpectedCredentials { .. }
             | Self::Key(_)
             | Self::Tls(_)
             | Self::Encode(_)
@@ -222,7 +165,7 @@ impl ClientError {
         if let Self::All { failures } = self {
             return failures.iter().any(Self::may_be_done);
         }
-        let unsure = |refusal: &ServiceError| refusal.error.contains(MAYBE.trim());
+        let unsure = |refusal: &ServerError| refusal.error.contains(MAYBE.trim());
         self.is_unanswered() || self.refusal().is_some_and(unsure)
     }
 
@@ -231,7 +174,7 @@ impl ClientError {
         if let Self::All { failures } = self {
             return failures.iter().all(Self::is_unknown_call);
         }
-        self.refusal().is_some_and(ServiceError::is_unknown_path)
+        self.refusal().is_some_and(ServerError::is_unknown_path)
     }
 
     /// Whether the request was sent, or may have been.
@@ -261,7 +204,7 @@ impl ClientError {
     }
 }
 
-fn refused(refusal: &ServiceError) -> String {
+fn refused(refusal: &ServerError) -> String {
     match &refusal.help {
         Some(help) => format!("{}; {help}", refusal.error),
         None => refusal.error.clone(),

@@ -11,7 +11,7 @@ use futures_util::{StreamExt as _, stream::FuturesUnordered};
 use tokio::time::{Instant, sleep_until};
 
 use super::{Client, ClientError, Target, error::Retry, round::Round};
-use crate::service::Path;
+use crate::server::Path;
 
 /// After this silence of a manager the next one is asked too. The first one may still respond.
 const HEAD_START: Duration = Duration::from_secs(1);
@@ -24,7 +24,7 @@ impl Client {
         body: Bytes,
     ) -> Result<(SocketAddr, Bytes), ClientError> {
         let options = &self.shared.options;
-        let deadline = Instant::now() + options.timing.patience;
+        let deadline = Instant::now() + options.timing.total;
         let mut attempts = FuturesUnordered::new();
         let mut progress = Progress::default();
         let mut due = Instant::now();

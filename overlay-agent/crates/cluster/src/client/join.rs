@@ -9,7 +9,7 @@ use zeroize::Zeroizing;
 use super::{Client, ClientError, ClientOptions, Source, answer};
 use crate::{
     pki::{Clock, Credentials, JoinToken, SecretKey, tls::first_contact},
-    service::{COMMANDS, Host, JoinRequest, Joined, Path, TypedToken},
+    server::{COMMANDS, Host, JoinRequest, Joined, Path, TypedToken},
     state::Autolock,
 };
 
@@ -20,18 +20,13 @@ pub struct Join {
     pub id: RequestId,
     /// Authorises the join, and identifies the root to trust.
     pub token: JoinToken,
-    /// The key of the new node.
     pub key: SecretKey,
-    /// The properties of the host.
     pub host: Host,
 }
 
-/// The result of a join.
 #[derive(Debug)]
 pub struct NewNode {
-    /// The node's identity, and the roots that it trusts.
     pub credentials: Credentials,
-    /// The managers' addresses.
     pub managers: Vec<SocketAddr>,
     /// The address at which the manager sees this host; `None`: an older manager, which does not tell.
     pub seen: Option<IpAddr>,
@@ -78,14 +73,14 @@ pub async fn join(
         autolock,
     } = answer::parse(manager, &answer)?;
     if !bundle.has(token.digest()) {
-        let what = "roots without that of the token";
-        return Err(ClientError::Cheated { manager, what });
+        let what = "a trust bundle without the join token's root CA";
+        return Err(ClientError::UnexpectedCredentials { manager, what });
     }
     let credentials = Credentials::new(key, &certificate, bundle)
         .map_err(|source| ClientError::Unusable { manager, source })?;
     if credentials.identity().node != node {
-        let what = "the certificate of another node";
-        return Err(ClientError::Cheated { manager, what });
+        let what = "a certificate for a different node";
+        return Err(ClientError::UnexpectedCredentials { manager, what });
     }
     Ok(NewNode {
         credentials,

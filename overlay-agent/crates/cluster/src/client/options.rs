@@ -8,15 +8,11 @@ use crate::underlay::{Tcp, Underlay};
 /// How a client connects to managers.
 #[derive(Clone, Debug)]
 pub struct ClientOptions {
-    /// The network that it uses.
     pub underlay: Arc<dyn Underlay>,
-    /// Its timeouts.
     pub timing: Timing,
-    /// Random numbers for its pauses.
     pub jitter: Jitter,
 }
 
-/// Timeouts of a client.
 #[derive(Clone, Copy, Debug)]
 pub struct Timing {
     /// For a connection to one manager, including the handshake.
@@ -24,7 +20,7 @@ pub struct Timing {
     /// For one manager's response.
     pub answer: Duration,
     /// For a response from any manager; after that the request has failed.
-    pub patience: Duration,
+    pub total: Duration,
     /// For the next line on a watch; must be longer than the managers' heartbeat interval.
     pub silence: Duration,
     /// Pauses between rounds.
@@ -47,7 +43,7 @@ impl Default for Timing {
         Self {
             connect: Duration::from_secs(3),
             answer: Duration::from_secs(15),
-            patience: Duration::from_secs(10),
+            total: Duration::from_secs(10),
             silence: Duration::from_secs(15),
             backoff: Backoff::default(),
         }

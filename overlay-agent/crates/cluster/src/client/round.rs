@@ -36,7 +36,6 @@ impl Round {
         round
     }
 
-    /// The next manager to try.
     pub(super) fn next(&mut self) -> Option<SocketAddr> {
         let next = self.waiting.pop_front()?;
         self.asked.insert(next);
@@ -54,13 +53,12 @@ impl Round {
 
     /// Tries this manager after all others.
     pub(super) fn try_last(&mut self, manager: SocketAddr) {
-        if let Some(place) = self.waiting.iter().position(|waiting| *waiting == manager) {
-            self.waiting.remove(place);
+        if let Some(position) = self.waiting.iter().position(|waiting| *waiting == manager) {
+            self.waiting.remove(position);
             self.waiting.push_back(manager);
         }
     }
 
-    /// Whether there are managers left to try.
     pub(super) fn has_next(&self) -> bool {
         !self.waiting.is_empty()
     }

@@ -9,7 +9,7 @@ use serde::de::DeserializeOwned;
 use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 
 use super::{Client, ClientError, answer, lines::Lines, request, round::Round};
-use crate::service::{Indexed, wire::Line};
+use crate::server::{Indexed, wire::Line};
 
 /// How long a watched manager may be silent after another one has confirmed a change of this node.
 const LAG: Duration = Duration::from_millis(400);
@@ -73,15 +73,12 @@ enum Stage {
 pub enum Watched<C> {
     /// A manager serves the watch from now on.
     Connected {
-        /// Its address.
         manager: SocketAddr,
     },
-    /// The state changed.
     Change(Indexed<C>),
     /// A manager does not serve the watch, or no longer; the next call tries another one. That rarely helps after a
     /// refusal, such as a removal from the cluster.
     Lost {
-        /// The reason.
         error: ClientError,
         /// The next call waits this long before it connects.
         pause: Duration,

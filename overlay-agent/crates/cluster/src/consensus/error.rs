@@ -7,118 +7,64 @@ use overlay_model::NodeId;
 /// A failure of a manager's file. None of them harms what was acknowledged before.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum StoreError {
-    /// The file does not exist.
     #[error("{} is missing", .path.display())]
-    Missing {
-        /// The file.
-        path: PathBuf,
-    },
-    /// The file exists already.
-    #[error("{} exists: this node is a manager already; leave the swarm first", .path.display())]
-    Exists {
-        /// The file.
-        path: PathBuf,
-    },
-    /// Another process has it open.
-    #[error("{} is open in another process; stop the other agent or give this one its own --data-dir", .path.display())]
-    InUse {
-        /// The file.
-        path: PathBuf,
-    },
+    Missing { path: PathBuf },
+    #[error("{} already exists: this node is already a manager; leave the swarm first", .path.display())]
+    Exists { path: PathBuf },
+    #[error("{} is in use by another process; stop the other agent or use a different --data-dir", .path.display())]
+    InUse { path: PathBuf },
     /// The file system is full. Nothing of the write was stored.
-    #[error("no space left for {}: free some on its file system; the manager goes on by itself then", .path.display())]
-    Full {
-        /// The file.
-        path: PathBuf,
-    },
-    /// The file is damaged.
+    #[error("no space left for {}; free up space on its file system and the manager will resume automatically", .path.display())]
+    Full { path: PathBuf },
     #[error("{} is damaged ({reason})", .path.display())]
-    Damaged {
-        /// The file.
-        path: PathBuf,
-        /// What was found.
-        reason: String,
-    },
-    /// Another version of the program wrote it.
-    #[error("{} has format {found}, and this version reads {readable}: use the version that wrote it, or a newer one", .path.display())]
+    Damaged { path: PathBuf, reason: String },
+    #[error("{} has format {found}, but this version supports format {readable}; use the version that wrote it, or a \
+         newer one", .path.display())]
     Format {
-        /// The file.
         path: PathBuf,
-        /// The format found.
         found: String,
-        /// The only supported format.
         readable: u32,
     },
-    /// The file belongs to another node.
-    #[error("{} belongs to node {owner}: a manager's file must not be copied to another node", .path.display())]
-    Foreign {
-        /// The file.
-        path: PathBuf,
-        /// The node that wrote it.
-        owner: NodeId,
-    },
-    /// The system returned an error.
+    #[error("{} belongs to node {owner}; a manager's Raft log must not be copied to another node", .path.display())]
+    Foreign { path: PathBuf, owner: NodeId },
     #[error("could not {operation} {}: {reason}", .path.display())]
     Io {
         /// What was attempted, as a verb phrase.
         operation: &'static str,
-        /// The file.
         path: PathBuf,
-        /// The error of the system.
         reason: String,
     },
     /// A snapshot is too large, or the state cannot be serialized.
     #[error("could not {operation} the snapshot in {}: {reason}", .path.display())]
     Snapshot {
-        /// What was attempted.
         operation: &'static str,
-        /// The file.
         path: PathBuf,
-        /// The reason.
         reason: String,
     },
-    /// This manager cannot continue as the only one.
     #[error(
-        "this manager cannot go on alone, because of what it knows of the swarm: {reason}; take another one, or a backup"
+        "could not force a new swarm from this manager's state: {reason}; use another manager, or restore a backup"
     )]
-    Alone {
-        /// The reason.
-        reason: String,
-    },
-    /// A command in the log cannot be decoded.
+    Alone { reason: String },
     #[error(
-        "entry {index} of the managers' log is not understood ({reason}): a newer version wrote it; upgrade this manager"
+        "could not decode Raft log entry {index} ({reason}): it was written by a newer version; upgrade this manager"
     )]
-    Command {
-        /// Its position in the log.
-        index: u64,
-        /// The error of the decoder.
-        reason: String,
-    },
+    Command { index: u64, reason: String },
 }
 
 /// Why a manager could not start.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
-    /// Its store failed.
     #[error(transparent)]
     Store(#[from] StoreError),
-    /// The timing options are invalid.
     #[error(
-        "the managers' timing makes no sense: the heartbeat must be shorter than the election timeout"
+        "invalid Raft timing: the heartbeat interval must be shorter than the election timeout"
     )]
-    Timing {
-        /// The invalid option.
-        source: Box<openraft::ConfigError>,
-    },
-    /// The store already contains a cluster.
-    #[error("this node is part of a swarm already; use \"swarm leave\" to leave it and try again")]
+    Timing { source: Box<openraft::ConfigError> },
+    #[error("this node is already part of a swarm; run `overlay swarm leave` and try again")]
     Initialised,
-    /// It did not start in time.
-    #[error("the manager did not become the leader of its own swarm in time")]
+    #[error("timed out waiting for this manager to become the leader of the new swarm")]
     NoLeader,
-    /// It stopped during the start.
-    #[error("the manager stopped while it was starting")]
+    #[error("the manager stopped during startup")]
     Stopped,
 }
 
@@ -128,10 +74,8 @@ pub enum ProposeError {
     /// Another manager leads; nothing was written. Ask it instead.
     #[error("this node is not the leader of the swarm{}", at(.leader.as_ref()))]
     NotLeader {
-        /// The leader, if it is known.
         leader: Option<(NodeId, SocketAddr)>,
     },
-    /// Too few managers answered in time.
     #[error(
         "The swarm does not have a leader. It's possible that too few managers are online. \
          Make sure more than half of the managers are online.{}", maybe(*.unknown)
@@ -144,25 +88,20 @@ pub enum ProposeError {
     #[error("this manager is shutting down")]
     Stopped,
     /// This manager's store failed. A write may have been made unless the error says otherwise.
-    #[error("this manager cannot store anything")]
+    #[error("this manager cannot write to its Raft log")]
     Storage(#[source] StoreError),
-    /// The command, or the reply to an executed command, cannot be encoded as JSON.
-    #[error("BUG: {what} has no JSON form: {reason}")]
-    Unwritable {
-        /// The command or the reply.
-        what: &'static str,
-        /// The error of the encoder.
-        reason: String,
-    },
+    #[error("BUG: could not convert {what} to or from JSON: {reason}")]
+    Unwritable { what: &'static str, reason: String },
 }
 
 fn at(leader: Option<&(NodeId, SocketAddr)>) -> String {
     leader.map_or_else(String::new, |(id, address)| {
-        format!("; {id} at {address} is")
+        format!("; the leader is {id} at {address}")
     })
 }
 
-/// Appended for a write that was sent to other managers and may reach a majority later.
+/// Appended for a write that was sent to other managers and may reach a majority later. Clients, including those of
+/// earlier releases, match this text: it must not change.
 pub(crate) const MAYBE: &str = " The change may still be made when they are.";
 
 fn maybe(unknown: bool) -> &'static str {
@@ -172,33 +111,26 @@ fn maybe(unknown: bool) -> &'static str {
 /// Why the set of managers could not be changed.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum MembershipError {
-    /// The write failed.
     #[error(transparent)]
     Propose(#[from] ProposeError),
-    /// It is the last voter: the swarm would have no manager.
     #[error("{id} is the last manager of the swarm")]
-    LastVoter {
-        /// The manager.
-        id: NodeId,
-    },
-    /// Another change is under way.
-    #[error("another change of the managers is under way; try again")]
+    LastVoter { id: NodeId },
+    #[error("another manager membership change is in progress; try again")]
     Busy,
 }
 
 /// Why a message of another manager was refused.
 #[derive(Debug, thiserror::Error)]
 pub enum ReceiveError {
-    /// The bytes are no message, or of an unsupported version.
-    #[error("the message is malformed or of another version")]
+    #[error("the Raft message is malformed or has an unsupported version")]
     Malformed,
-    /// The message names another sender than the authenticated one.
-    #[error("the message claims to come from another manager")]
+    #[error("the sender of the Raft message does not match its certificate")]
     Impostor,
     /// The message is from another swarm, or from before `--force-new-cluster`.
-    #[error("the message is of another swarm, or from before the swarm was made anew")]
+    #[error(
+        "the Raft message is from a different swarm, or from before the swarm was restored or recreated"
+    )]
     OtherCluster,
-    /// This manager cannot answer now.
     #[error("this manager is not running")]
     Stopped,
 }
@@ -207,11 +139,8 @@ pub enum ReceiveError {
 #[derive(Debug, thiserror::Error)]
 #[error("could not reach {to} at {address}")]
 pub struct TransportError {
-    /// The manager.
     pub to: NodeId,
-    /// Its address.
     pub address: SocketAddr,
-    /// The error of the transport.
     pub source: Box<dyn std::error::Error + Send + Sync>,
 }
 

@@ -16,12 +16,9 @@ use super::{
     types::{CommandBytes, Outcome, Peer, Raft, RaftId},
 };
 
-/// The leading manager.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Leader {
-    /// The manager.
     pub id: NodeId,
-    /// Its address.
     pub address: SocketAddr,
 }
 
@@ -173,7 +170,7 @@ impl<S: StateMachine> Consensus<S> {
             Outcome::Reply(bytes) => {
                 serde_json::from_slice(&bytes).map_err(|error| unwritable("the reply", &error))?
             }
-            Outcome::Nothing => return Err(unwritable("the reply", &"there is none")),
+            Outcome::Nothing => return Err(unwritable("the reply", &"it is missing")),
             Outcome::Unwritable(reason) => return Err(unwritable("the reply", &reason)),
         };
         Ok((index, reply))

@@ -1,12 +1,9 @@
 //! A node's data key, in memory.
 
-use std::{
-    io,
-    path::Path,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-};
+use std::{io, path::Path, sync::Arc};
 
 use overlay_files::FileError;
+use parking_lot::{Mutex, MutexGuard};
 use zeroize::Zeroizing;
 
 use super::{Key, cipher};
@@ -27,17 +24,14 @@ struct Keys {
     encrypts: bool,
 }
 
-/// Data could not be encrypted or decrypted.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
 pub enum VaultError {
-    /// There is no data key.
-    #[error("it is encrypted, and lock.json with its key is missing")]
+    #[error("the data is encrypted, but the key file lock.json is missing")]
     NoKey,
     /// The data was changed, or has another key.
-    #[error("it cannot be decrypted")]
+    #[error("decryption failed")]
     Damaged,
-    /// AES-GCM refused.
-    #[error("it is too long to be encrypted")]
+    #[error("the data is too large to encrypt")]
     TooLong,
 }
 
@@ -61,7 +55,7 @@ impl Vault {
         let known = self.keys().data.clone();
         let data = known.unwrap_or_else(|| Key::new(rand::random()));
         let wrapped = cipher::encrypt(unlock, data.expose());
-        save(wrapped.expect("AES-GCM takes 32 bytes"))?;
+        save(wrapped.expect("a 32-byte key is within the size limit of AES-GCM"))?;
         self.set(Some(data));
         Ok(())
     }
@@ -109,13 +103,13 @@ impl Vault {
 
     /// Replaces a file atomically.
     pub(crate) fn write(&self, path: &Path, clear: &[u8]) -> Result<(), FileError> {
-        let _alone = self.writing.lock().unwrap_or_else(PoisonError::into_inner);
+        let _alone = self.writing.lock();
         self.replace(path, clear)
     }
 
     /// Encrypts or decrypts a file that was written before autolock changed.
     pub(crate) fn convert(&self, path: &Path) -> Result<(), FileError> {
-        let _alone = self.writing.lock().unwrap_or_else(PoisonError::into_inner);
+        let _alone = self.writing.lock();
         let stored = overlay_files::read(path)?.map(Zeroizing::new);
         let Some(stored) = stored.filter(|stored| !self.is_current(stored)) else {
             return Ok(());
@@ -135,6 +129,6 @@ impl Vault {
     }
 
     fn keys(&self) -> MutexGuard<'_, Keys> {
-        self.keys.lock().unwrap_or_else(PoisonError::into_inner)
+        self.keys.lock()
     }
 }

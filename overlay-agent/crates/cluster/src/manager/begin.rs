@@ -7,14 +7,13 @@ use super::{Manager, TrustError, join::join_of, random_bits, trust};
 use crate::{
     lock::Key,
     pki::{Authority, Credentials, CredentialsError, JoinToken, KeyError, LIFETIME, SecretKey},
-    service::{Host, ServiceError},
+    server::{Host, ServerError},
     state::{Change, Init, Pool, Secret, Trust},
 };
 
 /// Settings of a new cluster.
 #[derive(Clone, Debug)]
 pub struct NewCluster {
-    /// Its first node.
     pub host: Host,
     /// Pools for networks without a subnet; a family without a pool gets its default.
     pub pools: Vec<Pool>,
@@ -28,8 +27,7 @@ pub struct NewCluster {
 
 /// A new cluster before its first log entry.
 #[derive(Debug)]
-pub struct Beginning {
-    /// The credentials of the first node.
+pub struct Bootstrap {
     pub credentials: Credentials,
     /// The unlock key, if autolock is on.
     pub unlock_key: Option<Key>,
@@ -40,19 +38,16 @@ pub struct Beginning {
 /// The cluster could not be created; nothing is left of it.
 #[derive(Debug, thiserror::Error)]
 pub enum BeginError {
-    /// The authority could not be made.
-    #[error("could not make the cluster's certificate authority")]
+    #[error("could not create the swarm's certificate authority")]
     Trust(#[from] TrustError),
-    /// The first node's key could not be made.
-    #[error("could not make the node's key")]
+    #[error("could not generate the node's key")]
     Key(#[from] KeyError),
-    /// The first node's certificate is unusable.
     #[error("could not use the node's certificate")]
     Credentials(#[from] CredentialsError),
 }
 
 /// Generates the secrets and identifiers of a new cluster. `now` is in seconds since 1970.
-pub fn begin(spec: NewCluster, now: u64) -> Result<Beginning, BeginError> {
+pub fn begin(spec: NewCluster, now: u64) -> Result<Bootstrap, BeginError> {
     let cluster = ClusterId::from_random(random_bits());
     let node = NodeId::from_random(random_bits());
     let authority = Authority::create(cluster, now).map_err(TrustError::from)?;
@@ -65,13 +60,13 @@ pub fn begin(spec: NewCluster, now: u64) -> Result<Beginning, BeginError> {
         let token = JoinToken::from_random(authority.digest(), random_bits());
         Secret::new(token.reveal().to_string())
     };
-    let kept = trust::kept(&authority);
-    let name = kept.name.clone();
+    let stored = trust::to_stored(&authority);
+    let name = stored.name.clone();
     let init = Init {
         cluster,
         pools: spec.pools,
         data_path_port: spec.data_path_port,
-        authority: kept,
+        authority: stored,
         worker_token: token(),
         manager_token: token(),
         gossip_secret: Secret::new(rand::random()),
@@ -93,7 +88,7 @@ pub fn begin(spec: NewCluster, now: u64) -> Result<Beginning, BeginError> {
         let key = unlock_key.clone();
         changes.push(Change::SetAutolock { key });
     }
-    Ok(Beginning {
+    Ok(Bootstrap {
         credentials,
         unlock_key,
         changes,
@@ -102,8 +97,8 @@ pub fn begin(spec: NewCluster, now: u64) -> Result<Beginning, BeginError> {
 
 impl Manager {
     /// Writes the first entries of a cluster's log.
-    pub async fn found(&self, beginning: &Beginning) -> Result<(), ServiceError> {
-        for change in &beginning.changes {
+    pub async fn init(&self, bootstrap: &Bootstrap) -> Result<(), ServerError> {
+        for change in &bootstrap.changes {
             self.propose(random_bits(), change.clone()).await?;
         }
         Ok(())
@@ -114,7 +109,7 @@ impl Manager {
 /// `now` is in seconds since 1970.
 pub(super) fn next_authority(trust: &Trust, now: u64) -> Result<(Change, String), TrustError> {
     let rotation = trust::signer(trust)?.rotate(&trust::bundle(trust)?, now)?;
-    let next = trust::kept(&rotation.authority);
+    let next = trust::to_stored(&rotation.authority);
     let name = next.name.clone();
     let bundle = rotation.bundle.to_pem();
     Ok((Change::StartAuthorityRotation { next, bundle }, name))

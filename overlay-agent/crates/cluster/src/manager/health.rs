@@ -1,9 +1,9 @@
-//! What a manager observes about itself.
+//! A manager's health check of itself.
 
 use overlay_model::chain;
 
 use super::Manager;
-use crate::service::Health;
+use crate::server::Health;
 
 impl Manager {
     /// Looks at the log, and tries a write on its disk.
@@ -18,7 +18,7 @@ impl Manager {
                     .map(|error| chain(&error))
             } else {
                 Some(format!(
-                    "{} was removed while the agent runs",
+                    "{} was removed while the agent was running",
                     log.display()
                 ))
             }

@@ -1,4 +1,4 @@
-//! How a host becomes a node, and how a node gets other addresses.
+//! Admits joining hosts, and records address changes of nodes.
 
 use std::{
     collections::BTreeSet,
@@ -9,7 +9,7 @@ use overlay_model::{Member, NodeId, RequestId, Role};
 
 use super::{Manager, identifiers, undecided};
 use crate::{
-    service::{ErrorKind, Host, ServiceError, removed},
+    server::{ErrorKind, Host, ServerError, removed},
     state::{Change, Join, NodeRecord, State},
 };
 
@@ -29,19 +29,19 @@ pub(crate) fn join_of(node: NodeId, role: Role, host: Host) -> Join {
 }
 
 /// Refuses a host that expects address translation where there is none, or another one: nobody would take its packets.
-pub(super) fn refuse_untranslated(host: &Host, seen: IpAddr) -> Result<(), ServiceError> {
+pub(super) fn refuse_untranslated(host: &Host, seen: IpAddr) -> Result<(), ServerError> {
     let data_path = host.data_path;
     if !host.is_translated || data_path == seen {
         return Ok(());
     }
     let error = format!(
-        "this host does not have the address {data_path}, and the manager sees it at {seen}"
+        "this host does not have the address {data_path}, and the manager sees it as {seen}"
     );
     let help = format!(
-        "if address translation leads from {seen} to this host, join with --advertise-addr {seen}; otherwise give one \
-         of its own addresses"
+        "if NAT forwards {seen} to this host, join with --advertise-addr {seen}; otherwise use one of the host's own \
+         addresses"
     );
-    Err(ServiceError::new(ErrorKind::Conflict, error).with_help(help))
+    Err(ServerError::new(ErrorKind::Conflict, error).with_help(help))
 }
 
 /// `from` replaces the addresses that a host does not know itself.
@@ -66,7 +66,7 @@ impl Manager {
         role: Role,
         host: Host,
         from: SocketAddr,
-    ) -> Result<Role, ServiceError> {
+    ) -> Result<Role, ServerError> {
         let records = self.records().await?;
         if let Some(known) = records.iter().find(|record| record.member.id == node) {
             let role = role.min(known.member.role);
@@ -82,17 +82,19 @@ impl Manager {
     }
 
     /// Notes another name or other addresses of a node. Another node may still be listed at its data-path address, as
-    /// when DHCP deals addresses anew. Unless that node has lost the address, the move is refused, and the mover gets
+    /// when DHCP reassigns addresses. Unless that node has lost the address, the move is refused, and the mover gets
     /// the placeholder, because the other node may wait for its old address. Both try again.
     pub(super) async fn move_node(
         &self,
         node: NodeId,
         host: Host,
         from: SocketAddr,
-    ) -> Result<(), ServiceError> {
+    ) -> Result<(), ServerError> {
         let members = present(self.records().await?);
-        let own = members.iter().find(|member| member.id == node);
-        let own = own.ok_or_else(removed)?;
+        let own = members
+            .iter()
+            .find(|member| member.id == node)
+            .ok_or_else(removed)?;
         let join = Join {
             is_move: true,
             ..join_of(node, own.role, completed(host, from))
@@ -109,10 +111,12 @@ impl Manager {
         Ok(())
     }
 
-    async fn records(&self) -> Result<Vec<NodeRecord>, ServiceError> {
+    async fn records(&self) -> Result<Vec<NodeRecord>, ServerError> {
         let all = |state: &State| state.nodes().cloned().collect();
-        let records = self.consensus.read(all).await;
-        records.map_err(|error| undecided(&error))
+        self.consensus
+            .read(all)
+            .await
+            .map_err(|error| undecided(&error))
     }
 
     /// Whether a node is down, and another host connects from its address. Merely naming the address proves nothing.
@@ -122,7 +126,7 @@ impl Manager {
     }
 
     /// Gives a node a placeholder. It keeps its role and its leases, and reports its new address when it is back.
-    async fn displace(&self, member: Option<&Member>, all: &[Member]) -> Result<(), ServiceError> {
+    async fn displace(&self, member: Option<&Member>, all: &[Member]) -> Result<(), ServerError> {
         if let Some(join) = member.and_then(|member| to_placeholder(member, all)) {
             self.decide(Change::Join(Box::new(join))).await?;
         }
@@ -131,14 +135,19 @@ impl Manager {
 }
 
 fn present(records: Vec<NodeRecord>) -> Vec<Member> {
-    let present = records.into_iter().filter(NodeRecord::is_present);
-    present.map(|record| record.member).collect()
+    records
+        .into_iter()
+        .filter(NodeRecord::is_present)
+        .map(|record| record.member)
+        .collect()
 }
 
 /// The other node that is listed at the data-path address of `join`.
 fn holder<'a>(members: &'a [Member], join: &Join) -> Option<&'a Member> {
-    let mut others = members.iter().filter(|other| other.id != join.node);
-    others.find(|other| other.data_path == join.data_path)
+    members
+        .iter()
+        .filter(|other| other.id != join.node)
+        .find(|other| other.data_path == join.data_path)
 }
 
 /// Gives a node a data-path address that no host has: a reserved one (240.0.0.0/4), or one for discarded packets
@@ -192,7 +201,7 @@ mod tests {
 
         assert!(refuse_untranslated(&host, outer.ip()).is_ok());
         let refused = refuse_untranslated(&host, other).unwrap_err();
-        assert!(refused.to_string().contains("sees it at 192.0.2.3"));
+        assert!(refused.to_string().contains("sees it as 192.0.2.3"));
         host.is_translated = false;
         assert!(refuse_untranslated(&host, other).is_ok());
     }

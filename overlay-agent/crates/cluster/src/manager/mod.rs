@@ -1,6 +1,6 @@
 //! One manager: the replicated state, the certificates based on it, and the implementation of the API on port 2377.
 //!
-//! [`Manager`] implements the service, [`Link`] sends consensus messages to the other managers, and
+//! [`Manager`] handles the server's requests, [`Link`] sends consensus messages to the other managers, and
 //! [`run_leader_tasks`] does the leader's periodic work.
 
 mod backup;
@@ -20,7 +20,7 @@ mod worker_networks;
 
 use std::{collections::BTreeSet, fmt, sync::Arc};
 
-pub use begin::{BeginError, Beginning, NewCluster, begin, rotated_token};
+pub use begin::{BeginError, Bootstrap, NewCluster, begin, rotated_token};
 pub use certify::CertifyError;
 pub(crate) use join::join_of;
 pub use leader::run_leader_tasks;
@@ -36,14 +36,14 @@ use super::{
     client::Client,
     consensus::{Consensus, ProposeError},
     pki::Clock,
-    service::{ErrorKind, KnownAgents, ServiceError},
-    state::{Refusal, RefusalKind, State},
+    server::{ErrorKind, KnownAgents, ServerError},
+    state::{ChangeRefusal, RefusalKind, State},
 };
 
 /// Nodes that do not answer, according to the gossip.
 pub type Down = watch::Receiver<BTreeSet<NodeId>>;
 
-/// A manager. Clones are the same one.
+/// A manager. Clones share their state.
 #[derive(Clone)]
 pub struct Manager {
     consensus: Consensus<State>,
@@ -62,7 +62,6 @@ pub struct Manager {
 }
 
 impl Manager {
-    /// A manager that uses this consensus instance.
     pub fn new(consensus: Consensus<State>, clock: Clock, down: Down) -> Self {
         Self {
             consensus,
@@ -89,7 +88,6 @@ impl Manager {
         Self { occupancy, ..self }
     }
 
-    /// Its consensus instance.
     pub fn consensus(&self) -> &Consensus<State> {
         &self.consensus
     }
@@ -112,27 +110,27 @@ impl fmt::Debug for Manager {
     }
 }
 
-/// Converts a refusal of the state machine into an error of the service.
-fn refused(refusal: &Refusal) -> ServiceError {
+/// Converts a refusal of the state machine into an error of the server.
+fn refused(refusal: &ChangeRefusal) -> ServerError {
     let kind = match refusal.kind() {
         RefusalKind::BadRequest => ErrorKind::Malformed,
         RefusalKind::Forbidden => ErrorKind::Forbidden,
         RefusalKind::NotFound => ErrorKind::NotFound,
         RefusalKind::Conflict => ErrorKind::Conflict,
     };
-    ServiceError::new(kind, refusal.to_string()).with_help(refusal.help())
+    ServerError::new(kind, refusal.to_string()).with_help(refusal.help())
 }
 
-/// Converts a failed proposal into an error of the service.
-fn undecided(error: &ProposeError) -> ServiceError {
+/// Converts a failed proposal into an error of the server.
+fn undecided(error: &ProposeError) -> ServerError {
     match error {
         ProposeError::NotLeader { leader } => {
-            ServiceError::not_leader(leader.map(|(_, address)| address))
+            ServerError::not_leader(leader.map(|(_, address)| address))
         }
         ProposeError::NoQuorum { .. } | ProposeError::Stopped => {
-            ServiceError::unavailable(error.to_string())
+            ServerError::unavailable(error.to_string())
         }
-        ProposeError::Storage(_) | ProposeError::Unwritable { .. } => ServiceError::internal(error),
+        ProposeError::Storage(_) | ProposeError::Unwritable { .. } => ServerError::internal(error),
     }
 }
 

@@ -15,19 +15,16 @@ use crate::{
 /// The certificate data in the state is unusable.
 #[derive(Debug, thiserror::Error)]
 pub enum TrustError {
-    /// The authority, or the certificate request.
     #[error("could not issue a certificate")]
     Issue(#[from] IssueError),
-    /// The trusted roots.
-    #[error("BUG: the managers' trusted roots are damaged")]
+    #[error("BUG: the stored trust bundle is damaged")]
     Bundle(#[from] BundleError),
-    /// A token.
-    #[error("BUG: the managers' join token is damaged")]
+    #[error("BUG: the stored join token is damaged")]
     Token(#[from] TokenError),
 }
 
 /// The form in which the state stores an authority.
-pub(super) fn kept(authority: &Authority) -> state::Authority {
+pub(super) fn to_stored(authority: &Authority) -> state::Authority {
     let certificate = authority.bundle().to_pem();
     state::Authority {
         name: authority.digest().to_string(),
@@ -76,13 +73,11 @@ pub(super) fn issue(
 /// Why a node gets no certificate.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Denial {
-    /// The log has no first entry yet.
-    #[error("this manager has not heard of its swarm yet")]
+    #[error("this manager has not received the swarm's state yet")]
     NoSwarm,
     /// The node was removed, has left, or never existed.
-    #[error("the node is no member of the swarm")]
+    #[error("the node is not a member of the swarm")]
     NoMember,
-    /// The certificate data in the state, or the request, is invalid.
     #[error(transparent)]
     Trust(#[from] TrustError),
 }
@@ -97,8 +92,12 @@ pub(super) fn renew(
     now: u64,
 ) -> Result<Issued, Denial> {
     let trust = state.trust().ok_or(Denial::NoSwarm)?;
-    let record = state.node(node).filter(|record| record.is_present());
-    let role = record.ok_or(Denial::NoMember)?.member.role;
+    let role = state
+        .node(node)
+        .filter(|record| record.is_present())
+        .ok_or(Denial::NoMember)?
+        .member
+        .role;
     let role = if votes { Role::Manager } else { role };
     Ok(issue((trust, state.times()), csr, node, role, now)?)
 }

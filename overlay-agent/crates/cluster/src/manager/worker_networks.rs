@@ -1,10 +1,10 @@
-//! Networks that workers create. Docker's `network create` works on every host, so a worker may do that much.
+//! Limits on the networks that workers create. Docker's `network create` works on every host, so workers may use it.
 
 use ipnet::IpNet;
 use overlay_model::NodeId;
 
 use crate::{
-    service::{ErrorKind, ServiceError},
+    server::{ErrorKind, ServerError},
     state::{CreateNetwork, State},
 };
 
@@ -23,10 +23,10 @@ pub(super) fn check(
     state: &State,
     worker: NodeId,
     spec: &CreateNetwork,
-) -> Result<(), ServiceError> {
+) -> Result<(), ServerError> {
     const ON_A_MANAGER: &str = "create it on a manager with `overlay network create --attachable`";
     let refuse = |error: String, help: String| {
-        Err(ServiceError::new(ErrorKind::Forbidden, error).with_help(help))
+        Err(ServerError::new(ErrorKind::Forbidden, error).with_help(help))
     };
     if let Some(what) = excess(spec) {
         let error = format!("a worker cannot create a network with {what}");
@@ -40,9 +40,7 @@ pub(super) fn check(
     }
     let error = match limit {
         0 => "workers cannot create networks in this swarm".to_owned(),
-        _ => format!(
-            "this worker has reached the limit for networks that a worker may create ({limit})"
-        ),
+        _ => format!("this worker has reached the limit on networks per worker ({limit})"),
     };
     let help = format!(
         "{ON_A_MANAGER}, or raise the limit there with `overlay swarm update --worker-networks`"
@@ -58,11 +56,12 @@ fn excess(spec: &CreateNetwork) -> Option<String> {
             .unwrap_or(u128::MAX)
     };
     let is_larger = |bits: u8, prefix: u8| {
-        let subnets = spec
+        let sizes = spec
             .subnets
             .iter()
-            .filter(|net| net.max_prefix_len() == bits);
-        let sizes = subnets.map(IpNet::prefix_len).map(|own| size(bits, own));
+            .filter(|net| net.max_prefix_len() == bits)
+            .map(IpNet::prefix_len)
+            .map(|own| size(bits, own));
         sizes.fold(0, u128::saturating_add) > size(bits, prefix)
     };
     let addresses = spec.subnets.len() + spec.ranges.len() + spec.gateways.len() + spec.kept.len();

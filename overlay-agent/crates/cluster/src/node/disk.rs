@@ -35,7 +35,7 @@ use crate::{
     consensus::LOG_FILE as LOG,
     lock::{Key, Vault},
     pki::Files,
-    service::Host,
+    server::Host,
     state::Autolock,
     underlay::{Tcp, TranslatedTcp, Underlay},
     writes,
@@ -54,9 +54,7 @@ const FORMAT: u64 = 1;
 /// The identity and addresses of this node.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
 pub struct LocalNode {
-    /// This node.
     pub node: NodeId,
-    /// Its host name.
     pub hostname: String,
     /// The address where it listens as a manager.
     pub listen: SocketAddr,
@@ -86,7 +84,7 @@ impl LocalNode {
         self.behind.unwrap_or(self.data_path)
     }
 
-    /// What it tells the managers about itself.
+    /// What it reports to the managers.
     pub fn host(&self, availability: Availability) -> Host {
         Host {
             hostname: self.hostname.clone(),
@@ -146,28 +144,21 @@ pub struct Disk {
 /// The data about the swarm could not be saved or loaded.
 #[derive(Debug, thiserror::Error)]
 pub enum DiskError {
-    /// The file system returned an error.
     #[error(transparent)]
     File(#[from] FileError),
-    /// A file is damaged.
     #[error("{} is damaged", .path.display())]
     Damaged {
-        /// The file.
         path: PathBuf,
-        /// What is wrong with it.
         source: Box<dyn std::error::Error + Send + Sync>,
     },
-    /// A newer release wrote a file.
     #[error(
-        "{} has format {found}, and this version reads {readable}: use the version that wrote it, or a newer one",
+        "{} has format {found}, but this version supports format {readable}; use the version that wrote it, or a \
+         newer one",
         .path.display()
     )]
     Newer {
-        /// The file.
         path: PathBuf,
-        /// Its format.
         found: u64,
-        /// The newest that this release reads.
         readable: u64,
     },
 }
@@ -180,12 +171,10 @@ impl Disk {
         Self { directory, vault }
     }
 
-    /// The directory of the files.
     pub fn directory(&self) -> &Path {
         &self.directory
     }
 
-    /// The files of the certificate.
     pub fn certificates(&self) -> Files {
         Files::new(&self.directory.join(CERTIFICATES)).with_vault(self.vault.clone())
     }
@@ -195,7 +184,6 @@ impl Disk {
         self.load(NODE)
     }
 
-    /// Saves the identity of this node.
     pub fn save_node(&self, kept: &LocalNode) -> Result<(), DiskError> {
         self.save_formatted(NODE, kept)
     }
@@ -203,30 +191,30 @@ impl Disk {
     /// The last view from the managers. An unreadable copy is ignored, because the managers have the view.
     pub fn view(&self) -> Option<ClusterView> {
         self.load(VIEW).unwrap_or_else(|error| {
-            warn!(error = chain(&error), "asking the managers for everything");
+            warn!(
+                error = chain(&error),
+                "could not load the saved swarm state; requesting it from the managers"
+            );
             None
         })
     }
 
-    /// Saves the view from the managers.
     pub fn save_view(&self, view: &ClusterView) -> Result<(), DiskError> {
         let path = self.directory.join(VIEW);
         Ok(self.vault.write(&path, &json(&path, &formatted(view))?)?)
     }
 
-    /// Whether this host is a node of a swarm, or is becoming one. A lost `node.json` follows from the certificate and
-    /// the view.
+    /// Whether this host is a node of a swarm, or is becoming one. A lost `node.json` can be rebuilt from the
+    /// certificate and the view.
     pub fn has_node(&self) -> bool {
         let has = |name| self.directory.join(name).exists();
         has(NODE) || has(JOINING) || (has(VIEW) && self.certificates().path().exists())
     }
 
-    /// Whether there is a consensus log.
     pub fn has_log(&self) -> bool {
         self.log().exists()
     }
 
-    /// The path of the consensus log.
     pub(super) fn log(&self) -> PathBuf {
         self.directory.join(LOG)
     }
@@ -266,8 +254,8 @@ impl Disk {
         self.directory.with_extension("removed")
     }
 
-    /// Makes room for another membership. Files with a log may be a swarm's only state, so they are moved to the
-    /// returned directory; others are deleted. `now` is in seconds since 1970.
+    /// Clears the directory for a new membership. Files with a log may be a swarm's only state, so they are moved to
+    /// the returned directory; others are deleted. `now` is in seconds since 1970.
     pub fn clear(&self, now: u64) -> Result<Option<PathBuf>, DiskError> {
         if !self.has_log() && self.damaged_logs().next().is_none() {
             return self.destroy().map(|()| None);
@@ -308,7 +296,7 @@ impl Disk {
         Ok(self.load::<Lock>(LOCK)?.map_or(0, |lock| lock.index))
     }
 
-    /// Follows this setting in what is written from now on.
+    /// Applies this setting to everything that is written from now on.
     pub(super) fn set_lock(&self, Autolock { key, index }: &Autolock) -> Result<(), DiskError> {
         let Some(key) = key else {
             self.vault.turn_off();
@@ -384,8 +372,9 @@ fn formatted<T: Serialize>(content: &T) -> impl Serialize {
 }
 
 fn json(path: &Path, value: &impl Serialize) -> Result<Zeroizing<Vec<u8>>, FileError> {
-    let text = serde_json::to_vec(value).map(Zeroizing::new);
-    text.map_err(|error| FileError::of("write", path)(error.into()))
+    serde_json::to_vec(value)
+        .map(Zeroizing::new)
+        .map_err(|error| FileError::of("write", path)(error.into()))
 }
 
 /// Renames `NAME` to `NAME.WHY-TIME`.
@@ -406,17 +395,16 @@ fn siblings(path: &Path, why: &str) -> impl Iterator<Item = PathBuf> + use<> {
     let all = path
         .parent()
         .and_then(|directory| fs::read_dir(directory).ok());
-    let all = all
-        .into_iter()
+    all.into_iter()
         .flatten()
         .flatten()
-        .map(|entry| entry.path());
-    all.filter(move |found| {
-        found
-            .as_os_str()
-            .as_bytes()
-            .starts_with(prefix.as_os_str().as_bytes())
-    })
+        .map(|entry| entry.path())
+        .filter(move |found| {
+            found
+                .as_os_str()
+                .as_bytes()
+                .starts_with(prefix.as_os_str().as_bytes())
+        })
 }
 
 #[cfg(test)]
@@ -489,7 +477,7 @@ mod tests {
         let refused = disk.node().unwrap_err().to_string();
 
         assert!(refused.contains(
-            "node.json has format 2, and this version reads 1: use the version that wrote it"
+            "node.json has format 2, but this version supports format 1; use the version that wrote it"
         ));
         assert!(disk.view().is_none());
         for name in [NODE, VIEW] {

@@ -10,7 +10,7 @@ use tracing::{debug, info, warn};
 use super::{LocalNode, RETRY_INTERVAL, Shared};
 use crate::{
     client::ClientError,
-    service::{Host, Managers as _},
+    server::{Host, Managers as _},
 };
 
 /// Whether this node has another host name or other addresses in a view.
@@ -36,25 +36,30 @@ pub(super) fn correct(view: &mut ClusterView, local: &LocalNode) {
 
 /// Reports this node's addresses whenever the managers have others. Never ends.
 pub(super) async fn report(shared: &Shared) {
-    let mut heard = shared.heard.subscribe();
+    let mut received = shared.received.subscribe();
     let mut is_reported = false;
     loop {
         let is_elsewhere = |view: &Arc<ClusterView>| is_outdated(view, &shared.local.borrow());
-        if heard.wait_for(is_elsewhere).await.is_err() {
+        if received.wait_for(is_elsewhere).await.is_err() {
             return std::future::pending().await;
         }
         let host = host(shared);
         match shared.relocate(&host).await {
             Ok(()) => {
                 let (hostname, address) = (host.hostname, host.data_path);
-                info!(hostname, %address, "the managers know where this node is now");
+                info!(hostname, %address, "reported this node's hostname and addresses to the managers");
                 is_reported = false;
             }
-            Err(error) if is_reported => debug!(%error, "still cannot tell the managers"),
+            Err(error) if is_reported => {
+                debug!(
+                    error = chain(&error),
+                    "still unable to report this node's hostname and addresses"
+                );
+            }
             Err(error) => {
                 warn!(
                     error = chain(&error),
-                    "the managers do not know yet where this node is; tries again"
+                    "could not report this node's hostname and addresses to the managers; retrying"
                 );
                 is_reported = true;
             }

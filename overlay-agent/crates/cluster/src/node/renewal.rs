@@ -19,7 +19,6 @@ use crate::{
 /// How often the clock is checked: it may be set.
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Interval between attempts.
 const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 
 /// How long a manager with an invalid certificate waits for the others to renew it.
@@ -33,7 +32,6 @@ const SPREAD: Duration = Duration::from_millis(5);
 enum Due {
     /// Get a certificate of the authority that signs now.
     Certificate,
-    /// Trust these roots.
     Trust(Box<TrustBundle>),
     /// Report that its certificate is from this authority.
     Report(String),
@@ -41,7 +39,7 @@ enum Due {
 }
 
 fn report(error: &RenewError) {
-    warn!(error = chain(error), "tries again");
+    warn!(error = chain(error), "certificate update failed; retrying");
 }
 
 /// Keeps the node's certificate valid. Never ends.
@@ -49,19 +47,19 @@ pub(super) async fn renew(shared: &Shared) {
     let mut view = shared.view.subscribe();
     let mut random = rand::random();
     let mut reported = None;
-    let mut settled = Roots::default();
+    let mut applied = Roots::default();
     loop {
         let roots = view.borrow_and_update().roots.clone();
         let own = shared.tls.borrow().credentials().clone();
         let (is_needed, now) = (shared.is_still_needed(), shared.environment.clock.now());
         let role = shared.wanted().filter(|_| !is_needed);
-        let reason = renewal_reason(&own.identity(), role, now, random);
-        let reason = reason.filter(|why| !is_needed || matches!(why, RenewalReason::Clock(_)));
+        let reason = renewal_reason(&own.identity(), role, now, random)
+            .filter(|why| !is_needed || matches!(why, RenewalReason::Clock(_)));
         let done = if let Some(reason) = reason {
             random = rand::random();
-            info!(%reason, "gets a new certificate");
+            info!(%reason, "renewing this node's certificate");
             shared.renew_certificate(reason).await
-        } else if settled == roots {
+        } else if applied == roots {
             // Until the managers send something or the clock must be checked.
             if let Ok(Err(_ended)) = timeout(CHECK_INTERVAL, view.changed()).await {
                 sleep(CHECK_INTERVAL).await;
@@ -77,7 +75,7 @@ pub(super) async fn renew(shared: &Shared) {
                     result
                 }
                 Ok(Due::Nothing) => {
-                    settled = roots;
+                    applied = roots;
                     continue;
                 }
                 Err(error) => Err(error.into()),
@@ -121,7 +119,7 @@ impl Shared {
         };
         self.environment.disk.certificates().save(&credentials)?;
         self.use_from_now_on(credentials)?;
-        info!("has a new certificate");
+        info!("renewed this node's certificate");
         Ok(())
     }
 
@@ -141,7 +139,10 @@ impl Shared {
         match manager.certify(own) {
             Ok(credentials) => Ok(credentials),
             Err(error) => {
-                info!(%error, "cannot renew its own certificate; asks the others");
+                info!(
+                    error = chain(&error),
+                    "could not issue a certificate locally; requesting one from the other managers"
+                );
                 self.ask_for_certificate(own).await
             }
         }
@@ -167,7 +168,7 @@ impl Shared {
         let credentials = self.tls.borrow().credentials().with_bundle(bundle)?;
         self.environment.disk.certificates().save(&credentials)?;
         self.use_from_now_on(credentials)?;
-        info!("trusts other root CAs than before");
+        info!("updated the trusted root CAs");
         Ok(())
     }
 
@@ -185,7 +186,7 @@ impl Shared {
         let result: Result<ManagerReply, ClientError> = self.client.request(id, &report).await;
         result
             .map(drop)
-            .map_err(|error| RenewError::Unheard(Box::new(error)))
+            .map_err(|error| RenewError::Report(Box::new(error)))
     }
 }
 

@@ -1,4 +1,4 @@
-//! The role of a node: manager or worker. It follows the managers' state, even after interruptions.
+//! The role of a node: manager or worker. It converges on the role in the managers' state, even after interruptions.
 //!
 //! The other managers rely on a node's log. So it is deleted only after they have agreed to continue without it, twice:
 //! first while this node still answers, because the others may need its vote for that change; and again when it no
@@ -19,7 +19,7 @@ use super::{Begin, Environment, Managing, NodeError, RETRY_INTERVAL, Shared};
 use crate::{
     consensus::{Consensus, OpenError, Options, Start},
     manager::{self, Link, Manager},
-    service::{Released, Service},
+    server::{Released, Server},
     state::{Change, State},
     underlay::Listener,
 };
@@ -62,10 +62,10 @@ impl ManagerRole {
         }
         let epoch = rand::random;
         match begin {
-            Begin::Found(beginning) => {
+            Begin::Init(bootstrap) => {
                 let listener = self.listen().await?;
                 let manager = self.start(Start::Init { epoch: epoch() }, listener).await?;
-                manager.found(&beginning).await?;
+                manager.init(&bootstrap).await?;
             }
             Begin::Joined => {
                 let listener = self.listen().await?;
@@ -90,7 +90,7 @@ impl ManagerRole {
         Ok(())
     }
 
-    /// Follows the role that the managers want until `cancel`, and then shuts down.
+    /// Applies the role that the managers have assigned until `cancel`, and then shuts down.
     pub(super) async fn run(mut self, cancel: CancellationToken) {
         let mut view = self.shared.view.subscribe();
         while !cancel.is_cancelled() {
@@ -130,10 +130,7 @@ impl ManagerRole {
     /// Logs an error, and keeps it for `doctor`. A lost log is the cause of whatever fails afterwards.
     fn report(&self, error: &NodeError) {
         let (cause, is_log_lost) = (chain(error), is_loss(error));
-        warn!(
-            error = cause,
-            "this node does not have its role yet; retrying"
-        );
+        warn!(error = cause, "could not assume this node's role; retrying");
         self.shared.role_fault.send_modify(|known| {
             if is_log_lost || known.as_ref().is_none_or(|known| !known.is_log_lost) {
                 *known = Some(RoleFault { cause, is_log_lost });
@@ -170,7 +167,7 @@ impl ManagerRole {
         let listener = self.listen().await?;
         let Environment { disk, clock, .. } = &self.shared.environment;
         if let Some(kept) = disk.set_log_aside(clock.now())? {
-            warn!(kept = %kept.display(), "replacing the damaged log with a copy from the other managers");
+            warn!(moved_to = %kept.display(), "replacing the damaged Raft log with a copy from the other managers");
         }
         self.shared.role_fault.send_replace(None);
         self.start(start, listener).await.map(drop)
@@ -198,11 +195,12 @@ impl ManagerRole {
             .filter(|one| one.role == Role::Manager);
         let others: Vec<_> = managers.filter(|one| one.id != self.shared.id).collect();
         let [other] = others[..] else { return None };
-        let asking = self
+        let health = self
             .shared
             .client
-            .health(other.id, other.control, RETRY_INTERVAL);
-        let health = asking.await.ok()?;
+            .health(other.id, other.control, RETRY_INTERVAL)
+            .await
+            .ok()?;
         let is_pair = health.voters == BTreeSet::from([other.id, self.shared.id]);
         health.epoch.filter(|_| is_pair)
     }
@@ -225,7 +223,7 @@ impl ManagerRole {
             Ok(true) => {
                 shared.environment.disk.remove_log()?;
                 shared.change_local(|local| local.is_manager = false);
-                info!("is a worker");
+                info!("this node is now a worker");
                 Ok(())
             }
             // It was promoted again, or no manager could confirm the demotion: the others may need it.
@@ -245,9 +243,13 @@ impl ManagerRole {
 
     async fn listen(&self) -> Result<Box<dyn Listener>, NodeError> {
         let address = self.shared.local.borrow().listen;
-        let listening = self.shared.environment.way.underlay.listen(address);
-        let listening = listening.await;
-        listening.map_err(|source| NodeError::Listen { address, source })
+        self.shared
+            .environment
+            .client_options
+            .underlay
+            .listen(address)
+            .await
+            .map_err(|source| NodeError::Listen { address, source })
     }
 
     async fn start(
@@ -271,11 +273,11 @@ impl ManagerRole {
             .with_peers(self.shared.client.clone())
             .with_occupancy(environment.occupancy.clone());
         let tls = self.shared.tls.subscribe();
-        let service = Service::new(Arc::new(manager.clone()), tls, clock, environment.limits);
-        let counters = service.counters();
+        let server = Server::new(Arc::new(manager.clone()), tls, clock, environment.limits);
+        let counters = server.counters();
         let cancel = CancellationToken::new();
         let mut tasks = JoinSet::new();
-        tasks.spawn(service.serve(listener, cancel.clone()));
+        tasks.spawn(server.serve(listener, cancel.clone()));
         let leader_tasks = manager::run_leader_tasks(manager.clone());
         let leader_tasks = cancel.clone().run_until_cancelled_owned(leader_tasks);
         tasks.spawn(async move {
@@ -287,7 +289,7 @@ impl ManagerRole {
             tasks,
         });
         self.shared.change_local(|local| local.is_manager = true);
-        info!("is a manager");
+        info!("this node is now a manager");
         self.shared.managing.send_replace(Some(Managing {
             manager: manager.clone(),
             counters,
@@ -304,7 +306,7 @@ impl ManagerRole {
         running.cancel.cancel();
         while let Some(ended) = running.tasks.join_next().await {
             if let Err(error) = ended {
-                error!(%error, "BUG: a task of this manager panicked");
+                error!(error = chain(&error), "BUG: a manager task panicked");
             }
         }
         running.consensus.shutdown().await;

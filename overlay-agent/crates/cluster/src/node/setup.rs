@@ -1,4 +1,4 @@
-//! The files with which a node starts: those of a new swarm, of a join, or of an earlier agent.
+//! Prepares the files that a node starts from: for a new swarm, for a join, or after a restart.
 //!
 //! The agent may be killed, or its disk may be full, at any write:
 //!
@@ -19,32 +19,27 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use tracing::{info, warn};
 
-use super::{Disk, DiskError, LocalNode, NodeError, backup::remake_credentials, disk::JOINING};
+use super::{Disk, DiskError, LocalNode, NodeError, backup::reissue_credentials, disk::JOINING};
 use crate::{
     client::{self, Client, ClientOptions, NewNode},
-    manager::{Beginning, ManagerReply, ManagerRequest},
+    manager::{Bootstrap, ManagerReply, ManagerRequest},
     pki::{Clock, Credentials, FileError, JoinToken, SecretKey, tls::Tls},
-    service::TypedToken,
+    server::TypedToken,
     state::{Autolock, Secret},
 };
 
 /// Writes and reads the files with which a node starts.
 #[derive(Clone, Debug)]
 pub struct Setup {
-    /// The node's files.
     pub disk: Disk,
-    /// Its clock.
     pub clock: Clock,
-    /// How it connects to managers.
     pub options: ClientOptions,
 }
 
 /// A node that is ready to start.
 #[derive(Clone, Debug)]
 pub struct Prepared {
-    /// Its identity and addresses.
     pub local: LocalNode,
-    /// Its certificate.
     pub credentials: Credentials,
     /// The address at which a manager has just seen it join.
     pub seen: Option<IpAddr>,
@@ -63,10 +58,10 @@ struct Joining {
 
 impl Setup {
     /// Saves what the first node of a swarm needs before its start. The disk must be [clear](Disk::clear).
-    pub fn found(&self, beginning: &Beginning) -> Result<(), NodeError> {
-        let key = beginning.unlock_key.clone();
+    pub fn init(&self, bootstrap: &Bootstrap) -> Result<(), NodeError> {
+        let key = bootstrap.unlock_key.clone();
         self.disk.set_lock(&Autolock { key, index: 0 })?;
-        Ok(self.disk.certificates().save(&beginning.credentials)?)
+        Ok(self.disk.certificates().save(&bootstrap.credentials)?)
     }
 
     /// Joins through the managers of `local`, whose identifier and role the managers replace. The disk must be
@@ -101,7 +96,7 @@ impl Setup {
         if let Err(error) = self.disk.destroy() {
             warn!(
                 error = chain(&error),
-                "could not remove the files of the failed attempt"
+                "could not clean up after the failed init or join"
             );
         }
     }
@@ -125,7 +120,10 @@ impl Setup {
                 ManagerRequest::Leave { force: true },
             );
             if let Err(error) = client.request::<_, ManagerReply>(id, &leave).await {
-                warn!(%error, "the managers still list this host; remove it with `overlay node rm --force`");
+                warn!(
+                    error = chain(&error),
+                    "the managers still list this host; remove it with `overlay node rm --force`"
+                );
             }
         })
     }
@@ -137,7 +135,7 @@ impl Setup {
             if let Err(error) = self.disk.sweep() {
                 warn!(
                     error = chain(&error),
-                    "files of a former membership are left"
+                    "could not remove the files of a previous swarm membership"
                 );
             }
             if !self.disk.has_node() {
@@ -182,14 +180,16 @@ impl Setup {
         if !self.disk.has_log() {
             return Err(lost);
         }
-        let why = chain(&lost);
-        let made = remake_credentials(&self.disk, local.node, self.clock.now());
-        let made = made.map_err(|error| NodeError::Remake(error.into()))?;
-        warn!(%why, "this manager has issued itself a new certificate");
+        let made = reissue_credentials(&self.disk, local.node, self.clock.now())
+            .map_err(|error| NodeError::Reissue(error.into()))?;
+        warn!(
+            error = chain(&lost),
+            "this manager reissued its own certificate"
+        );
         if let Err(error) = self.disk.certificates().save(&made) {
             warn!(
                 error = chain(&error),
-                "it will do so again at the next start"
+                "could not save the reissued certificate; it will be issued again at the next start"
             );
         }
         Ok(made)
@@ -203,8 +203,9 @@ impl Setup {
             host: joining.local.host(joining.availability),
         };
         let managers = joining.local.managers.clone();
-        let joined = client::join(request, managers, self.clock.clone(), self.options.clone());
-        joined.await.map_err(|error| NodeError::Join(error.into()))
+        client::join(request, managers, self.clock.clone(), self.options.clone())
+            .await
+            .map_err(|error| NodeError::Join(error.into()))
     }
 
     fn save(&self, local: LocalNode, new: &NewNode) -> Result<Prepared, NodeError> {
@@ -228,14 +229,14 @@ impl Setup {
     }
 
     async fn join_again(&self, joining: Joining) -> Result<Option<Prepared>, NodeError> {
-        info!("continuing an interrupted `overlay swarm join`");
+        info!("resuming an interrupted `overlay swarm join`");
         match self.ask(&joining).await {
             Ok(new) => self.save(joining.local, &new).map(Some),
             Err(NodeError::Join(error)) if !error.is_final() => Err(NodeError::Join(error)),
             Err(error) => {
                 warn!(
                     error = chain(&error),
-                    "the interrupted join has failed; run it again"
+                    "could not complete the interrupted join; run `overlay swarm join` again"
                 );
                 self.disk.destroy()?;
                 Ok(None)
@@ -247,7 +248,7 @@ impl Setup {
         if let Err(error) = self.disk.remove(JOINING) {
             warn!(
                 error = chain(&error),
-                "the join token stays on disk until the next start"
+                "could not remove the join token from disk; will retry at the next start"
             );
         }
     }
@@ -260,9 +261,13 @@ impl Setup {
             .load()?
             .ok_or(NodeError::NoIdentity)?;
         let view = self.disk.view().ok_or(NodeError::NoIdentity)?;
-        let own = view.members.get(&credentials.identity().node);
-        let own = own.ok_or(NodeError::NoIdentity)?;
-        warn!("node.json is missing or damaged; restored it from the certificate and the view");
+        let own = view
+            .members
+            .get(&credentials.identity().node)
+            .ok_or(NodeError::NoIdentity)?;
+        warn!(
+            "node.json is missing or damaged; rebuilt it from the certificate and the saved swarm state"
+        );
         Ok(LocalNode {
             node: own.id,
             hostname: own.hostname.clone(),

@@ -9,7 +9,7 @@ use tracing::{debug, info};
 use super::Shared;
 use crate::{
     client::{Client, ClientError, Watch, Watched},
-    service::ErrorKind,
+    server::ErrorKind,
     state::{ViewDelta, ViewUpdate},
 };
 
@@ -35,7 +35,7 @@ pub(super) async fn first(client: &Client) -> Result<ClusterView, ClientError> {
                 if is_final(&error) {
                     return Err(error);
                 }
-                debug!(%error, "no manager yet");
+                debug!(error = chain(&error), "waiting for a manager");
             }
         }
     }
@@ -48,10 +48,8 @@ fn is_final(error: &ClientError) -> bool {
         .is_some_and(|refusal| refusal.kind == ErrorKind::Forbidden)
 }
 
-/// The result of applying an update.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 enum Applied {
-    /// It was applied.
     New,
     /// Something before it is missing.
     Gap,
@@ -74,7 +72,10 @@ fn apply(view: &mut ClusterView, update: ViewUpdate) -> Applied {
     match update.apply_to(view) {
         Ok(()) => Applied::New,
         Err(gap) => {
-            debug!(%gap, "asks for everything");
+            debug!(
+                error = chain(&gap),
+                "missed an update; requesting the full swarm state"
+            );
             Applied::Gap
         }
     }
@@ -82,8 +83,8 @@ fn apply(view: &mut ClusterView, update: ViewUpdate) -> Applied {
 
 /// Watches the managers; never ends. Changes that arrive while earlier ones are being published are published together:
 /// each publication processes the whole view, and there may be thousands of changes.
-pub(super) async fn follow(shared: &Shared) {
-    let mut copy = ClusterView::clone(&shared.heard.borrow());
+pub(super) async fn run(shared: &Shared) {
+    let mut copy = ClusterView::clone(&shared.received.borrow());
     let client = &shared.client;
     // Everything once: an earlier release may have written the copy, without the fields that it does not know.
     let mut watch: Watch<ViewUpdate> = client.watch(None);
@@ -94,7 +95,7 @@ pub(super) async fn follow(shared: &Shared) {
         while let Some(watched) = next {
             match watched {
                 Watched::Connected { manager } => {
-                    debug!(%manager, "follows a manager");
+                    debug!(%manager, "receiving updates from a manager");
                     is_lost = false;
                 }
                 Watched::Lost { error, .. } => {
@@ -108,7 +109,9 @@ pub(super) async fn follow(shared: &Shared) {
                     Applied::New => (is_new, has_all) = (true, true),
                     Applied::Gap => watch = client.watch(None),
                     Applied::Old => {
-                        info!("a manager knows less than this node; goes on with another one");
+                        info!(
+                            "the manager's state is older than this node's; switching to another manager"
+                        );
                         watch.leave(has_all.then_some(copy.index));
                     }
                 },
@@ -141,11 +144,11 @@ fn some_members(view: &ClusterView) -> Vec<SocketAddr> {
 fn report(error: &ClientError, is_known: bool) {
     let error = chain(error);
     if is_known {
-        debug!(error, "still no manager sends changes");
+        debug!(error, "still not receiving updates from any manager");
     } else {
         info!(
             error,
-            "no manager sends changes; continues with the last known state"
+            "no manager is sending updates to this node; using the last known state"
         );
     }
 }

@@ -21,20 +21,15 @@ pub struct Credentials {
 /// The parts do not match, or are damaged.
 #[derive(Debug, thiserror::Error)]
 pub enum CredentialsError {
-    /// The key is invalid.
-    #[error("the node's key cannot be used")]
+    #[error("invalid node key")]
     Key(#[from] KeyError),
-    /// The certificate is invalid.
-    #[error("the node's certificate cannot be used")]
+    #[error("invalid node certificate")]
     Identity(#[from] IdentityError),
-    /// The roots are invalid.
-    #[error("the trusted roots cannot be used")]
+    #[error("invalid trust bundle")]
     Bundle(#[from] BundleError),
-    /// The certificate is for another key.
-    #[error("the node's certificate is for another key")]
+    #[error("the node's certificate does not match its key")]
     OtherKey,
-    /// The certificate is from another authority.
-    #[error("none of the trusted roots signed the node's certificate")]
+    #[error("the node's certificate is not signed by a trusted root CA")]
     OtherAuthority,
 }
 
@@ -73,12 +68,10 @@ impl Credentials {
         Self::new(self.key.clone(), &self.certificate(), bundle)
     }
 
-    /// The identity in the certificate.
     pub fn identity(&self) -> Identity {
         self.identity
     }
 
-    /// The roots.
     pub fn bundle(&self) -> &TrustBundle {
         &self.bundle
     }
@@ -88,7 +81,6 @@ impl Credentials {
         pem::certificate(&self.certificate)
     }
 
-    /// The key.
     pub fn key(&self) -> &SecretKey {
         &self.key
     }
@@ -105,8 +97,8 @@ impl Credentials {
     pub(super) fn to_pem(&self) -> Zeroizing<String> {
         let (certificate, key) = (self.certificate(), self.key.to_pem());
         let bundle = self.bundle.to_pem();
-        let room = certificate.len() + key.len() + bundle.len();
-        let mut text = Zeroizing::new(String::with_capacity(room));
+        let capacity = certificate.len() + key.len() + bundle.len();
+        let mut text = Zeroizing::new(String::with_capacity(capacity));
         text.push_str(&certificate);
         text.push_str(&key);
         text.push_str(&bundle);

@@ -31,51 +31,31 @@ pub struct Files {
     vault: Vault,
 }
 
-/// The credentials could not be saved or loaded.
 #[derive(Debug, thiserror::Error)]
 pub enum FileError {
     /// The file system returned an error. The previous contents are still there.
     #[error(transparent)]
     File(#[from] overlay_files::FileError),
-    /// Others could read the key.
     #[error(
-        "{} holds a private key and others may read it (mode {:o}); if nobody has, `chmod 600` it; \
-         otherwise remove it: a manager makes itself another one, a worker leaves and joins again", .path.display(), .mode & 0o7777
+        "{} contains a private key but is accessible to other users (mode {:o}); run `chmod 600` on it, or remove it \
+         if the key may have been exposed (a manager then reissues its certificate; a worker must leave and join \
+         again)", .path.display(), .mode & 0o7777
     )]
-    Open {
-        /// The file.
-        path: PathBuf,
-        /// Its mode.
-        mode: u32,
-    },
-    /// The contents are invalid.
+    Open { path: PathBuf, mode: u32 },
     #[error("the credentials in {} are damaged", .path.display())]
     Contents {
-        /// The file.
         path: PathBuf,
-        /// What is wrong.
         #[source]
         source: CredentialsError,
     },
-    /// The file is encrypted, and cannot be decrypted.
-    #[error("the credentials in {} cannot be read", .path.display())]
-    Encrypted {
-        /// The file.
-        path: PathBuf,
-        /// The reason.
-        source: VaultError,
-    },
-    /// A newer release wrote it.
+    #[error("could not read the credentials in {}", .path.display())]
+    Encrypted { path: PathBuf, source: VaultError },
     #[error(
-        "{} has format {found}, and this version reads {FORMAT}: use the version that wrote it, or a newer one",
+        "{} has format {found}, but this version supports format {FORMAT}; use the version that wrote it, or a newer \
+         one",
         .path.display()
     )]
-    Newer {
-        /// The file.
-        path: PathBuf,
-        /// Its format.
-        found: u64,
-    },
+    Newer { path: PathBuf, found: u64 },
 }
 
 impl Files {
@@ -103,7 +83,7 @@ impl Files {
         let Some(file) = if_exists(File::open(&path)).map_err(failed("open"))? else {
             return Ok(None);
         };
-        let mode = file.metadata().map_err(failed("look at"))?.mode();
+        let mode = file.metadata().map_err(failed("inspect"))?.mode();
         if mode & 0o077 != 0 {
             return Err(FileError::Open { path, mode });
         }
@@ -217,7 +197,7 @@ mod tests {
         fs::write(&path, text.replace("format: 1", "format: 2")).unwrap();
         let refused = files.load().unwrap_err().to_string();
         assert!(
-            refused.contains("node.pem has format 2, and this version reads 1"),
+            refused.contains("node.pem has format 2, but this version supports format 1"),
             "{refused}"
         );
     }

@@ -7,19 +7,16 @@ use x509_parser::time::ASN1Time;
 /// Both ends are inclusive; seconds since 1970.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Validity {
-    /// The first second.
     pub not_before: u64,
-    /// The last second.
     pub not_after: u64,
 }
 
 /// A certificate is not valid now.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
 pub enum ClockError {
-    /// It is not valid yet.
     #[error(
-        "the certificate is valid from {} on, and here it is {}: one of the two clocks is wrong; set \
-         it (an NTP client keeps it right)", Moment(*.not_before), Moment(*.now)
+        "the certificate is not valid until {}, but the current time is {}; correct the clock of this host or of the \
+         issuing manager, for example with NTP", Moment(*.not_before), Moment(*.now)
     )]
     NotYetValid {
         /// Start of its validity: the clock of the manager that signed it, minus a tolerance for differing clocks.
@@ -27,11 +24,10 @@ pub enum ClockError {
         /// The local clock.
         now: u64,
     },
-    /// It has expired.
     #[error(
-        "the certificate was valid until {}, and here it is {}: nodes renew theirs by themselves as soon \
-         as most managers run again; if this lasts, one of the two clocks is wrong: set it (an NTP client \
-         keeps it right)", Moment(*.not_after), Moment(*.now)
+        "the certificate expired on {}, and the current time is {}; nodes renew their certificates automatically \
+         once a majority of managers is running; if this persists, correct the clock of this host or of the issuing \
+         manager, for example with NTP", Moment(*.not_after), Moment(*.now)
     )]
     Expired {
         /// End of its validity, by the clock of the manager that signed it.

@@ -5,12 +5,11 @@
 
 mod answers;
 mod command;
+mod cooldown;
 mod definition;
 mod entry;
 mod family;
-mod help;
 mod history;
-mod kind;
 mod leases;
 mod maintenance;
 mod members;
@@ -19,7 +18,6 @@ mod options;
 mod pool;
 mod refusal;
 mod reply;
-mod rest;
 mod ring;
 mod secret;
 mod services;
@@ -48,13 +46,12 @@ use self::{
 pub use self::{
     command::{Authority, Change, Command, CreateNetwork, Init, Join, Request},
     family::Family,
-    kind::RefusalKind,
     leases::policy,
     maintenance::{Maintenance, Schedule},
     members::NodeRecord,
     options::{encrypted, without_effect},
     pool::Pool,
-    refusal::Refusal,
+    refusal::{ChangeRefusal, RefusalKind},
     reply::Reply,
     secret::Secret,
     services::{CreateService, HealthEdit, PortPattern, ServiceEdit, ServiceRefusal},
@@ -78,8 +75,8 @@ pub struct State {
     history: History,
     /// Position in the log of the last command that an earlier release would apply differently, or not at all; 0: there
     /// was none.
-    #[serde(default, skip_serializing_if = "is_zero")]
-    preferring: u64,
+    #[serde(rename = "preferring", default, skip_serializing_if = "is_zero")]
+    last_incompatible: u64,
 }
 
 #[expect(clippy::trivially_copy_pass_by_ref, reason = "serde wants a reference")]
@@ -116,7 +113,7 @@ impl State {
     ///
     /// # Errors
     /// The reason for the refusal. A refused command changes nothing.
-    pub fn apply(&mut self, index: u64, command: Command) -> Result<Reply, Refusal> {
+    pub fn apply(&mut self, index: u64, command: Command) -> Result<Reply, ChangeRefusal> {
         let Command::V1(request) = command;
         self.applied = index;
         if let Some(answer) = self.answers.get(request.id) {
@@ -131,7 +128,7 @@ impl State {
             Change::SetWorkerNetworks { .. } | Change::SetAutolock { .. }
         );
         if is_new || !entry.vips.is_empty() {
-            self.preferring = index;
+            self.last_incompatible = index;
         }
         let answer = self.change(&mut entry, request.change);
         if answer.is_ok() {
@@ -152,7 +149,7 @@ impl State {
 
     /// Position in the log of the last command that an earlier release must not apply; 0: there was none.
     pub fn last_incompatible(&self) -> u64 {
-        self.preferring
+        self.last_incompatible
     }
 
     /// The cluster's identifier; `None` before `swarm init`.
@@ -186,24 +183,24 @@ impl State {
     ///
     /// # Errors
     /// No node matches, or several do.
-    pub fn find_node(&self, text: &str) -> Result<&NodeRecord, Refusal> {
+    pub fn find_node(&self, text: &str) -> Result<&NodeRecord, ChangeRefusal> {
         if let Some(node) = text.parse().ok().and_then(|id| self.node(id)) {
             return Ok(node);
         }
         let is_named = |node: &&NodeRecord| node.member.hostname == text;
-        let begins_so =
+        let has_prefix =
             |node: &&NodeRecord| !text.is_empty() && node.member.id.to_string().starts_with(text);
         let mut candidates: Vec<&NodeRecord> = self.nodes().filter(is_named).collect();
         if candidates.is_empty() {
-            candidates = self.nodes().filter(begins_so).collect();
+            candidates = self.nodes().filter(has_prefix).collect();
         }
         let node = text.to_owned();
         match candidates.as_slice() {
             [only] => Ok(only),
-            [] => Err(Refusal::NoNode { node }),
+            [] => Err(ChangeRefusal::NoNode { node }),
             several => {
                 let count = several.len();
-                Err(Refusal::AmbiguousNode { node, count })
+                Err(ChangeRefusal::AmbiguousNode { node, count })
             }
         }
     }
@@ -223,34 +220,34 @@ impl State {
 
     /// Every network, by VNI.
     pub fn networks(&self) -> impl Iterator<Item = &ClusterNetwork> {
-        let records = self
-            .cluster
+        self.cluster
             .iter()
-            .flat_map(|cluster| cluster.networks.iter());
-        records.map(|(_, record)| &record.network)
+            .flat_map(|cluster| cluster.networks.iter())
+            .map(|(_, record)| &record.network)
     }
 
     /// Finds a network by identifier, otherwise by name, otherwise by the unique beginning of its identifier.
     ///
     /// # Errors
     /// No network matches, or several do.
-    pub fn find_network(&self, text: &str) -> Result<&ClusterNetwork, Refusal> {
-        let cluster = self.cluster.as_ref().ok_or(Refusal::NoCluster)?;
+    pub fn find_network(&self, text: &str) -> Result<&ClusterNetwork, ChangeRefusal> {
+        let cluster = self.cluster.as_ref().ok_or(ChangeRefusal::NoCluster)?;
         cluster.networks.find(text)
     }
 
     /// Every service, by identifier.
     pub fn services(&self) -> impl Iterator<Item = &ClusterService> {
-        let clusters = self.cluster.iter();
-        clusters.flat_map(|cluster| cluster.services.iter())
+        self.cluster
+            .iter()
+            .flat_map(|cluster| cluster.services.iter())
     }
 
     /// Finds a service by identifier, otherwise by name, otherwise by the unique beginning of its identifier.
     ///
     /// # Errors
     /// No service matches, or several do.
-    pub fn find_service(&self, text: &str) -> Result<&ClusterService, Refusal> {
-        let cluster = self.cluster.as_ref().ok_or(Refusal::NoCluster)?;
+    pub fn find_service(&self, text: &str) -> Result<&ClusterService, ChangeRefusal> {
+        let cluster = self.cluster.as_ref().ok_or(ChangeRefusal::NoCluster)?;
         Ok(cluster.services.find(text)?)
     }
 
@@ -260,24 +257,24 @@ impl State {
         self.cluster.iter().flat_map(Cluster::uncertified)
     }
 
-    fn change(&mut self, entry: &mut Entry, change: Change) -> Result<Reply, Refusal> {
+    fn change(&mut self, entry: &mut Entry, change: Change) -> Result<Reply, ChangeRefusal> {
         match (change, &mut self.cluster) {
-            (Change::Init(_), Some(_)) => Err(Refusal::ClusterExists),
+            (Change::Init(_), Some(_)) => Err(ChangeRefusal::ClusterExists),
             (Change::Init(init), none) => {
                 *none = Some(Cluster::new(entry, *init)?);
                 Ok(Reply::Done)
             }
-            (_, None) => Err(Refusal::NoCluster),
+            (_, None) => Err(ChangeRefusal::NoCluster),
             (change, Some(cluster)) => cluster.change(entry, change),
         }
     }
 }
 
 impl Cluster {
-    fn new(entry: &mut Entry, init: Init) -> Result<Self, Refusal> {
+    fn new(entry: &mut Entry, init: Init) -> Result<Self, ChangeRefusal> {
         let port = init.data_path_port;
         if !DATA_PATH_PORTS.contains(&port) {
-            return Err(Refusal::DataPathPort { port });
+            return Err(ChangeRefusal::DataPathPort { port });
         }
         entry.touch([Touch::DataPathPort, Touch::Keys, Touch::Roots]);
         let mut cluster = Self {
@@ -300,9 +297,9 @@ impl Cluster {
         Ok(cluster)
     }
 
-    fn change(&mut self, entry: &mut Entry, change: Change) -> Result<Reply, Refusal> {
+    fn change(&mut self, entry: &mut Entry, change: Change) -> Result<Reply, ChangeRefusal> {
         let done = match change {
-            Change::Init(_) => Err(Refusal::ClusterExists),
+            Change::Init(_) => Err(ChangeRefusal::ClusterExists),
             Change::ForceNewCluster { node } => self.force_new(entry, node),
             Change::Join(join) => self.join(entry, *join),
             Change::Leave { node, force, down } => self.leave(entry, node, force, &down),

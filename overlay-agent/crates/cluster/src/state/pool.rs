@@ -10,14 +10,13 @@ use overlay_model::{
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Family, Refusal,
+    ChangeRefusal, Family,
     family::{bits, size},
 };
 
 /// An address range that is divided into subnets of one size.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize, Deserialize)]
 pub struct Pool {
-    /// The range.
     pub net: IpNet,
     /// Prefix length of each subnet.
     pub mask_length: u8,
@@ -47,18 +46,18 @@ impl Pool {
         smallest_free(&[self], Family::of(self.net), used)
     }
 
-    fn check(self) -> Result<(), Refusal> {
+    fn check(self) -> Result<(), ChangeRefusal> {
         let Self { net, mask_length } = self;
         if net != net.trunc() {
-            return Err(Refusal::HostBits { net });
+            return Err(ChangeRefusal::HostBits { net });
         }
         if let Some(what) = unfit_for_containers(net) {
             let what = what.to_owned();
-            return Err(Refusal::NotForContainers { net, what });
+            return Err(ChangeRefusal::NotForContainers { net, what });
         }
         if mask_length < net.prefix_len() || mask_length > longest_prefix(net) {
             let longest = longest_prefix(net);
-            return Err(Refusal::MaskLength {
+            return Err(ChangeRefusal::MaskLength {
                 net,
                 mask_length,
                 longest,
@@ -69,7 +68,10 @@ impl Pool {
 }
 
 /// Checks the pools of a new cluster, and adds the default for each family without one.
-pub(super) fn complete(mut pools: Vec<Pool>, cluster: ClusterId) -> Result<Vec<Pool>, Refusal> {
+pub(super) fn complete(
+    mut pools: Vec<Pool>,
+    cluster: ClusterId,
+) -> Result<Vec<Pool>, ChangeRefusal> {
     for (position, pool) in pools.iter().enumerate() {
         pool.check()?;
         let before = pools.iter().take(position);
@@ -77,7 +79,7 @@ pub(super) fn complete(mut pools: Vec<Pool>, cluster: ClusterId) -> Result<Vec<P
             .map(|other| other.net)
             .find(|o| overlap(*o, pool.net))
         {
-            return Err(Refusal::PoolsOverlap {
+            return Err(ChangeRefusal::PoolsOverlap {
                 net: pool.net,
                 other,
             });
@@ -100,8 +102,10 @@ pub(super) fn smallest_free(pools: &[Pool], family: Family, used: &[IpNet]) -> O
         .map(|net| (bits(net.network()), bits(net.broadcast())))
         .collect();
     used.sort_unstable();
-    let mut of_family = pools.iter().filter(|pool| Family::of(pool.net) == family);
-    of_family.find_map(|pool| smallest_free_of(*pool, family, &used))
+    pools
+        .iter()
+        .filter(|pool| Family::of(pool.net) == family)
+        .find_map(|pool| smallest_free_of(*pool, family, &used))
 }
 
 /// Iterates over the used subnets, so its time depends on their number, not on the size of the pool.

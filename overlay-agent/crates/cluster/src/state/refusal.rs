@@ -1,6 +1,6 @@
-//! Reasons to refuse a change.
+//! Why the state machine refuses a change: the message, kind and remedy of each refusal.
 
-use std::net::IpAddr;
+use std::{borrow::Cow, net::IpAddr};
 
 use ipnet::IpNet;
 use overlay_model::{NodeId, Vni};
@@ -8,442 +8,456 @@ use serde::{Deserialize, Serialize};
 
 use super::services::ServiceRefusal;
 
-/// The reason why a change was refused. [`Refusal::help`] says how to solve the problem.
+/// Why the state machine refused a [`Change`](super::Change). Refusals are stored in snapshots, so the names of
+/// variants and fields must not change.
 #[derive(Clone, Debug, Eq, PartialEq, thiserror::Error, Serialize, Deserialize)]
-pub enum Refusal {
-    /// There is no cluster yet.
-    #[error("this node is not a swarm manager: no cluster was begun here")]
+pub enum ChangeRefusal {
+    #[error("this node is not a swarm manager: no swarm has been initialised")]
     NoCluster,
-    /// There is a cluster already.
     #[error("this node is already part of a swarm")]
     ClusterExists,
-    /// A port that is out of range.
     #[error("data path port {port} is out of range")]
-    DataPathPort {
-        /// The given port.
-        port: u16,
-    },
-    /// A pool with an invalid mask length.
-    #[error("default address pool {net} cannot be cut into subnets of /{mask_length}")]
+    DataPathPort { port: u16 },
+    #[error("default address pool {net} cannot be divided into /{mask_length} subnets")]
     MaskLength {
-        /// The pool.
         net: IpNet,
-        /// The given mask length.
         mask_length: u8,
         /// The longest of its family.
         longest: u8,
     },
-    /// Two pools overlap.
-    #[error("default address pool {net} overlaps pool {other}")]
-    PoolsOverlap {
-        /// The given pool.
-        net: IpNet,
-        /// The earlier pool.
-        other: IpNet,
-    },
+    #[error("default address pool {net} overlaps with pool {other}")]
+    PoolsOverlap { net: IpNet, other: IpNet },
 
-    /// The node does not exist.
     #[error("node {node} not found")]
-    NoNode {
-        /// The given name or identifier.
-        node: String,
-    },
-    /// Several nodes match the given name or part of an identifier.
+    NoNode { node: String },
     #[error("node {node} is ambiguous ({count} matches found)")]
-    AmbiguousNode {
-        /// The given name or part of an identifier.
-        node: String,
-        /// Number of matches.
-        count: usize,
-    },
-    /// An invalid host name.
-    #[error("`{hostname}` is no host name")]
-    Hostname {
-        /// The given name.
-        hostname: String,
-    },
-    /// The node was removed.
+    AmbiguousNode { node: String, count: usize },
+    #[error("invalid hostname `{hostname}`")]
+    Hostname { hostname: String },
     #[error("node {node} was removed from the swarm")]
-    NodeRemoved {
-        /// The node.
-        node: NodeId,
-    },
-    /// An address that other nodes cannot send to.
+    NodeRemoved { node: NodeId },
     #[error("{purpose} address {address} is {what}")]
     NotForUnderlay {
         /// `data path`, `gossip` or `control`.
         purpose: String,
-        /// The given address.
         address: IpAddr,
-        /// Its kind.
         what: String,
     },
-    /// Another node has this data-path address.
-    #[error("data path address {address} is in use by node {hostname} ({node}), which answers")]
+    #[error("data path address {address} is in use by active node {hostname} ({node})")]
     AddressTaken {
-        /// The address.
         address: IpAddr,
-        /// The other node.
         node: NodeId,
-        /// Its host name.
         hostname: String,
     },
-    /// The nodes' data-path addresses would be of both families.
-    #[error("data path address {address} is not of the family of the other nodes' ({other})")]
+    #[error(
+        "data path address {address} is in a different address family than the other nodes ({other})"
+    )]
     MixedFamilies {
-        /// The address.
         address: IpAddr,
         /// The address of another node.
         other: IpAddr,
     },
-    /// No manager would be left.
-    #[error("node {node} is the last manager of the swarm: all of its state would be lost")]
-    LastManager {
-        /// The node.
-        node: NodeId,
-    },
-    /// The managers would lose their majority.
     #[error(
-        "without node {node} only {up} of {left} managers would answer: a loss of quorum, after which \
-         nothing can be changed"
+        "node {node} is the last manager of the swarm; without it, all swarm state would be lost"
+    )]
+    LastManager { node: NodeId },
+    #[error(
+        "without node {node} the swarm would lose quorum and accept no further changes (reachable managers: {up} of \
+         {left})"
     )]
     QuorumLoss {
-        /// The node.
         node: NodeId,
         /// Number of other managers that answer.
         up: usize,
         /// Number of other managers.
         left: usize,
     },
-    /// A manager cannot be removed.
     #[error("node {node} is a cluster manager and is a member of the raft cluster")]
-    IsManager {
-        /// The node.
-        node: NodeId,
-    },
-    /// The node still answers.
+    IsManager { node: NodeId },
     #[error("node {node} is not down and can't be removed")]
-    NotDown {
-        /// The node.
-        node: NodeId,
-    },
-    /// The label does not exist.
-    #[error("label `{label}` does not exist in the labels of node {node}")]
-    NoLabel {
-        /// The node.
-        node: NodeId,
-        /// The given label.
-        label: String,
-    },
-    /// A label or option has no name.
-    #[error("{what} without a name before its `=`")]
+    NotDown { node: NodeId },
+    #[error("label `{label}` not found on node {node}")]
+    NoLabel { node: NodeId, label: String },
+    #[error("invalid {what}: the name before `=` is empty")]
     NoKey {
         /// `label` or `option`.
         what: String,
     },
-    /// A token secret that is too easy to guess.
-    #[error("the secret of the {role} token is empty or the other token's")]
-    WeakToken {
-        /// The role that the token grants.
-        role: String,
-    },
-    /// The new authority is the current one, or has no name.
-    #[error("the new root CA is the current one or has no name")]
+    #[error("the {role} token's secret must not be empty or equal to the other token's")]
+    WeakToken { role: String },
+    #[error("the new root CA must have a name and differ from the current one")]
     SameAuthority,
     /// The bundle lacks an authority that nodes trust now.
-    #[error("another rotation of the root CA came first")]
+    #[error("another root CA rotation was started in the meantime")]
     AuthorityOvertaken,
-    /// An interval or lifetime that is too short for the cluster to work.
-    #[error("{what} of {seconds} s is too short: {least} s at least")]
+    #[error("{what} of {seconds} s is too short: must be at least {least} s")]
     TooShort {
-        /// Its name.
         what: String,
-        /// The requested value.
         seconds: u64,
-        /// The minimum.
         least: u64,
     },
-    /// There is no rotation under way.
-    #[error("no root CA rotation is under way")]
+    #[error("no root CA rotation is in progress")]
     NoAuthorityRotation,
-    /// Some nodes have no certificate of the new authority yet.
-    #[error("{count} nodes still have certificates of the old root CA, among them {node}")]
-    AuthorityRotationUnfinished {
-        /// Their number.
-        count: usize,
-        /// One of them.
-        node: NodeId,
-    },
+    #[error("{} from the old root CA", still_certified(*.count, *.node))]
+    AuthorityRotationUnfinished { count: usize, node: NodeId },
     /// The generation is still used for sending, or never existed.
-    #[error("key {oldest} is not the primary one or an older one")]
+    #[error("key {oldest} is newer than the primary key")]
     KeyInUse {
-        /// The given generation.
         oldest: u32,
         /// The generation used for sending.
         primary: u32,
     },
 
-    /// The network does not exist.
     #[error("network {network} not found")]
-    NoNetwork {
-        /// The given name or identifier.
-        network: String,
-    },
-    /// Several networks match the given part of an identifier.
+    NoNetwork { network: String },
     #[error("network {network} is ambiguous ({count} matches found based on ID prefix)")]
-    AmbiguousNetwork {
-        /// The given part of an identifier.
-        network: String,
-        /// Number of matches.
-        count: usize,
-    },
-    /// An invalid network name.
+    AmbiguousNetwork { network: String, count: usize },
     #[error("invalid network name `{name}`")]
-    NetworkName {
-        /// The given name.
-        name: String,
-    },
-    /// A name that Docker reserves.
+    NetworkName { name: String },
     #[error("operation is not permitted on predefined {name} network")]
-    PredefinedName {
-        /// The given name.
-        name: String,
-    },
-    /// Another network has this name.
+    PredefinedName { name: String },
     #[error("network with name {name} already exists")]
-    NetworkExists {
-        /// The given name.
-        name: String,
-    },
-    /// Another network has this identifier.
-    #[error("network identifier {id} is in use by network {other}")]
+    NetworkExists { name: String },
+    #[error("network ID {id} is in use by network {other}")]
     NetworkIdTaken {
-        /// The given identifier.
         id: String,
         /// The other network's name.
         other: String,
     },
-    /// An option has an invalid value.
-    #[error("option {option}={value}: {problem}")]
+    #[error("invalid option {option}={value}: {problem}")]
     NetworkOption {
-        /// Its name.
         option: String,
-        /// The given value.
         value: String,
         /// What is wrong, and what is valid.
         problem: String,
     },
-    /// Another network has this VNI.
     #[error("VNI {vni} is in use by network {other}")]
     VniTaken {
-        /// The given VNI.
         vni: Vni,
         /// The other network's name.
         other: String,
     },
-    /// No VNI is left.
     #[error("all VNIs from 4096 to 16777215 are in use")]
     NoVni,
-    /// The network would have no addresses.
     #[error("IPv4 or IPv6 must be enabled")]
     NoFamily,
-    /// The subnet or range has host bits set.
-    #[error("{net} has bits set behind its prefix")]
-    HostBits {
-        /// The given subnet or range.
-        net: IpNet,
-    },
-    /// The subnet has no room for a gateway and a container.
+    #[error("{net} has host bits set")]
+    HostBits { net: IpNet },
     #[error("subnet {net} is too small for a gateway and a container")]
     SubnetTooSmall {
-        /// The given subnet.
         net: IpNet,
         /// The longest prefix of its family.
         longest: u8,
     },
-    /// Containers cannot get addresses from this subnet.
-    #[error("{net} holds {what}")]
-    NotForContainers {
-        /// The given subnet.
-        net: IpNet,
-        /// What it holds.
-        what: String,
-    },
-    /// Two subnets of the network overlap.
-    #[error("subnet {net} overlaps subnet {other} of the same network")]
-    SubnetsOverlap {
-        /// The given subnet.
-        net: IpNet,
-        /// The earlier subnet.
-        other: IpNet,
-    },
-    /// The subnet overlaps one of another network.
-    #[error("subnet {net} overlaps {other} of network {network}")]
+    #[error("{net} contains {what}")]
+    NotForContainers { net: IpNet, what: String },
+    #[error("subnet {net} overlaps with subnet {other} of the same network")]
+    SubnetsOverlap { net: IpNet, other: IpNet },
+    #[error("subnet {net} overlaps with {other} of network {network}")]
     SubnetTaken {
-        /// The given subnet.
         net: IpNet,
-        /// The other network's subnet.
         other: IpNet,
         /// The other network's name.
         network: String,
     },
-    /// The subnet overlaps a route of the host.
-    #[error("subnet {net} overlaps the host's route to {route}")]
-    HostRoute {
-        /// The given subnet.
-        net: IpNet,
-        /// The route.
-        route: IpNet,
-    },
-    /// No subnet is left in the pools.
+    #[error("subnet {net} overlaps with the host's route to {route}")]
+    HostRoute { net: IpNet, route: IpNet },
     #[error("all predefined address pools have been fully subnetted ({family})")]
     PoolsExhausted {
         /// `IPv4` or `IPv6`.
         family: String,
     },
-    /// A range, gateway or excluded address is in no subnet.
     #[error("no matching subnet for {what} {given}")]
     NoMatchingSubnet {
         /// `range`, `gateway` or `aux-address`.
         what: String,
-        /// The given value.
         given: String,
     },
-    /// Two ranges in one subnet.
     #[error("cannot configure multiple ranges ({range}, {other}) on the same subnet ({net})")]
     RangesInOneSubnet {
-        /// The given range.
         range: IpNet,
-        /// The earlier range.
         other: IpNet,
-        /// The subnet.
         net: IpNet,
     },
-    /// Two gateways in one subnet.
     #[error("cannot configure multiple gateways ({address}, {other}) for the same subnet ({net})")]
     GatewaysInOneSubnet {
-        /// The given address.
         address: IpAddr,
-        /// The earlier gateway.
         other: IpAddr,
-        /// The subnet.
         net: IpNet,
     },
-    /// The address is the subnet's network or broadcast address.
-    #[error("{address} is the {what} address of subnet {net}: no host can have it")]
+    #[error("{address} is the {what} address of subnet {net} and cannot be assigned")]
     NotAHost {
-        /// The given address.
         address: IpAddr,
         /// `network` or `broadcast`.
         what: String,
-        /// The subnet.
         net: IpNet,
     },
-    /// The network still has endpoints.
     #[error("network {network} has active endpoints ({endpoints})")]
-    NetworkInUse {
-        /// Its name.
-        network: String,
-        /// Their number.
-        endpoints: u64,
-    },
+    NetworkInUse { network: String, endpoints: u64 },
 
-    /// A service uses the network.
     #[error("network {network} is in use by service {service}")]
-    NetworkOfService {
-        /// Its name.
-        network: String,
-        /// The service's name.
-        service: String,
-    },
-    /// Services need the ingress network.
+    NetworkOfService { network: String, service: String },
     #[error("ingress network cannot be removed because service {service} depends on it")]
-    IngressInUse {
-        /// One of them.
-        service: String,
-    },
-    /// There is an ingress network already.
+    IngressInUse { service: String },
     #[error("ingress-network ({network}) is already present")]
-    IngressPresent {
-        /// Its name.
-        network: String,
-    },
-    /// An ingress network cannot be attachable.
+    IngressPresent { network: String },
     #[error("ingress network cannot be attachable")]
     IngressAttachable,
 
-    /// A request about a service was refused.
     #[error(transparent)]
     Service(#[from] ServiceRefusal),
 
-    /// The request is empty.
-    #[error("the request names no {what}")]
-    NothingAsked {
-        /// What is missing.
-        what: String,
-    },
-    /// The network has no subnet of this family.
+    #[error("no {what} specified")]
+    NothingAsked { what: String },
     #[error("network {network} has no {family} subnet")]
     NoSubnetOfFamily {
-        /// Its name.
         network: String,
         /// `IPv4` or `IPv6`.
         family: String,
     },
-    /// All addresses of the network are leased.
     #[error("no available {family} addresses in network {network}: all are leased to nodes")]
     AddressesExhausted {
-        /// Its name.
         network: String,
         /// `IPv4` or `IPv6`.
         family: String,
     },
-    /// The address is in none of the network's subnets.
-    #[error("{address} is in no subnet of network {network}")]
+    #[error("{address} is not in any subnet of network {network}")]
     OutsideSubnets {
-        /// The given address.
         address: IpAddr,
-        /// The network's name.
         network: String,
-        /// Its subnets.
         subnets: String,
     },
-    /// No endpoint can have this address.
     #[error("{address} is {what} of network {network}")]
     Reserved {
-        /// The given address.
         address: IpAddr,
-        /// What it is.
         what: String,
-        /// The network's name.
         network: String,
     },
-    /// Another node has this address.
     #[error("address {address} of network {network} is already in use by node {node}")]
     AddressInUse {
-        /// The given address.
         address: IpAddr,
-        /// The network's name.
         network: String,
-        /// The holder.
         node: NodeId,
     },
-    /// The node has no lease of these addresses.
-    #[error("node {node} has no lease of {block} in network {network}")]
+    #[error("{block} in network {network} is not leased to node {node}")]
     NotLeased {
-        /// The node that returns them.
         node: NodeId,
-        /// The given block.
         block: IpNet,
-        /// The network's name.
         network: String,
     },
-    /// The same addresses are returned twice in one request.
-    #[error("{block} is given back together with {other}, which shares addresses with it")]
-    GivenBackTwice {
-        /// The given block.
-        block: IpNet,
-        /// The earlier block.
-        other: IpNet,
-    },
+    #[error("released blocks {block} and {other} overlap")]
+    GivenBackTwice { block: IpNet, other: IpNet },
+}
+
+/// The kind of a refusal; decides the status of the API's response.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum RefusalKind {
+    BadRequest,
+    Forbidden,
+    NotFound,
+    Conflict,
+}
+
+impl ChangeRefusal {
+    pub fn kind(&self) -> RefusalKind {
+        use RefusalKind::{BadRequest, Conflict, Forbidden, NotFound};
+        match self {
+            Self::Service(refusal) => refusal.kind(),
+            Self::DataPathPort { .. }
+            | Self::MaskLength { .. }
+            | Self::PoolsOverlap { .. }
+            | Self::AmbiguousNode { .. }
+            | Self::Hostname { .. }
+            | Self::NotForUnderlay { .. }
+            | Self::MixedFamilies { .. }
+            | Self::NoKey { .. }
+            | Self::WeakToken { .. }
+            | Self::SameAuthority
+            | Self::TooShort { .. }
+            | Self::AmbiguousNetwork { .. }
+            | Self::NetworkName { .. }
+            | Self::NetworkOption { .. }
+            | Self::NoFamily
+            | Self::HostBits { .. }
+            | Self::SubnetTooSmall { .. }
+            | Self::NotForContainers { .. }
+            | Self::SubnetsOverlap { .. }
+            | Self::NoMatchingSubnet { .. }
+            | Self::RangesInOneSubnet { .. }
+            | Self::GatewaysInOneSubnet { .. }
+            | Self::NotAHost { .. }
+            | Self::NothingAsked { .. }
+            | Self::NoSubnetOfFamily { .. }
+            | Self::OutsideSubnets { .. }
+            | Self::IngressAttachable
+            | Self::GivenBackTwice { .. } => BadRequest,
+            Self::NodeRemoved { .. } | Self::PredefinedName { .. } => Forbidden,
+            Self::NoNode { .. }
+            | Self::NoLabel { .. }
+            | Self::NoNetwork { .. }
+            | Self::NotLeased { .. } => NotFound,
+            Self::NoCluster
+            | Self::ClusterExists
+            | Self::AddressTaken { .. }
+            | Self::LastManager { .. }
+            | Self::QuorumLoss { .. }
+            | Self::IsManager { .. }
+            | Self::NotDown { .. }
+            | Self::NoAuthorityRotation
+            | Self::AuthorityOvertaken
+            | Self::AuthorityRotationUnfinished { .. }
+            | Self::KeyInUse { .. }
+            | Self::NetworkExists { .. }
+            | Self::NetworkIdTaken { .. }
+            | Self::VniTaken { .. }
+            | Self::NoVni
+            | Self::SubnetTaken { .. }
+            | Self::HostRoute { .. }
+            | Self::PoolsExhausted { .. }
+            | Self::NetworkInUse { .. }
+            | Self::NetworkOfService { .. }
+            | Self::IngressInUse { .. }
+            | Self::IngressPresent { .. }
+            | Self::AddressesExhausted { .. }
+            | Self::Reserved { .. }
+            | Self::AddressInUse { .. } => Conflict,
+        }
+    }
+
+    /// How to solve the problem.
+    #[expect(clippy::too_many_lines, reason = "a table: one row for each refusal")]
+    pub fn help(&self) -> Cow<'static, str> {
+        Cow::Borrowed(match self {
+            Self::NoCluster => "run `overlay swarm init` or `overlay swarm join` first",
+            Self::ClusterExists => "run `overlay swarm leave` first",
+            Self::DataPathPort { .. } => "choose a port from 1024 to 49151",
+            Self::MaskLength { net, longest, .. } => {
+                let least = net.prefix_len();
+                return format!("choose a mask length from {least} to {longest}").into();
+            }
+            Self::PoolsOverlap { .. } => "use pools that do not overlap",
+            Self::NoNode { .. } => "run `overlay node ls` to list the nodes",
+            Self::AmbiguousNode { .. } => "use the full ID shown by `overlay node ls`",
+            Self::Hostname { .. } => "use 1 to 253 letters, digits, `-`, `_` and `.`",
+            Self::NodeRemoved { .. } => {
+                "run `overlay swarm leave --force` on that node, then join with a new token"
+            }
+            Self::NotForUnderlay { .. } => {
+                "use an address at which the other nodes can reach this node (--advertise-addr, --data-path-addr)"
+            }
+            Self::AddressTaken { node, .. } => {
+                return format!(
+                    "use a different --data-path-addr; if that node no longer exists, remove it with `overlay node \
+                     rm --force {node}`"
+                )
+                .into();
+            }
+            Self::MixedFamilies { .. } => "use the same address family on all nodes",
+            Self::LastManager { .. } => {
+                "promote another node first, or run `overlay swarm leave --force` to abandon the swarm"
+            }
+            Self::QuorumLoss { .. } => {
+                "bring the unreachable managers back or promote other nodes first; `overlay swarm leave --force` \
+                 leaves anyway, and the remaining managers lose quorum"
+            }
+            Self::IsManager { .. } => "demote it to worker before removal",
+            Self::NotDown { .. } => {
+                "stop the node or have it leave the swarm first, or use `overlay node rm --force`"
+            }
+            Self::NoLabel { .. } => "run `overlay node inspect` to see its labels",
+            Self::NoKey { .. } => "use the format NAME=VALUE",
+            Self::WeakToken { .. } => "generate a new random secret",
+            Self::SameAuthority => "generate a new root CA",
+            Self::AuthorityOvertaken => "check `overlay swarm ca`, and rotate again if necessary",
+            Self::TooShort { .. } => "choose a longer duration",
+            Self::NoAuthorityRotation => "start one with `overlay swarm ca --rotate`",
+            Self::AuthorityRotationUnfinished { .. } => {
+                "wait until all nodes have renewed their certificates, or remove nodes that no longer exist"
+            }
+            Self::KeyInUse { primary, .. } => {
+                return format!("specify key {primary} or an older one").into();
+            }
+            Self::NoNetwork { .. } => "run `overlay network ls` to list the networks",
+            Self::AmbiguousNetwork { .. } => {
+                "use the name, or the full ID shown by `overlay network ls --no-trunc`"
+            }
+            Self::NetworkName { .. } => {
+                "use 1 to 64 letters, digits, `-`, `_` and `.`, starting with a letter or digit"
+            }
+            Self::PredefinedName { .. } | Self::NetworkExists { .. } => "choose another name",
+            Self::NetworkIdTaken { .. } => "try again with a new ID",
+            Self::NetworkOption { .. } => "correct the value, or omit the option",
+            Self::VniTaken { .. } => "choose another VNI, or omit the option to have one assigned",
+            Self::NoVni => "remove unused networks with `overlay network prune`",
+            Self::NoFamily => "enable at least one address family",
+            Self::HostBits { net } => return format!("use {}", net.trunc()).into(),
+            Self::SubnetTooSmall { longest, .. } => {
+                return format!("use a prefix length of at most /{longest}").into();
+            }
+            Self::NotForContainers { .. } => {
+                "use a private range such as 10.1.0.0/24 or fd00:1::/64"
+            }
+            Self::SubnetsOverlap { .. } => "use subnets that do not overlap",
+            Self::SubnetTaken { .. } => {
+                "choose another subnet, or omit --subnet to have one assigned"
+            }
+            Self::HostRoute { .. } => {
+                "choose a subnet that this host does not use, or omit --subnet to have one assigned"
+            }
+            Self::PoolsExhausted { .. } => {
+                "specify --subnet, or remove unused networks with `overlay network prune`"
+            }
+            Self::NoMatchingSubnet { .. } => {
+                "choose a value inside a --subnet of the same address family"
+            }
+            Self::RangesInOneSubnet { .. } => "specify at most one --ip-range per subnet",
+            Self::GatewaysInOneSubnet { .. } => "specify at most one --gateway per subnet",
+            Self::NetworkInUse { .. } => {
+                "disconnect the endpoints first; run `overlay network inspect --verbose` to list them"
+            }
+            Self::NetworkOfService { network, service } => {
+                return format!(
+                    "run `overlay service update --network-rm {network} {service}` or `overlay service rm {service}` \
+                     first"
+                )
+                .into();
+            }
+            Self::IngressInUse { service } => {
+                return format!(
+                    "run `overlay service rm {service}` first, or attach the service to another network and stop \
+                     publishing its ports in ingress mode"
+                )
+                .into();
+            }
+            Self::IngressPresent { .. } => {
+                "remove the existing ingress network first; a swarm can have only one"
+            }
+            Self::IngressAttachable => "omit --attachable",
+            Self::Service(refusal) => refusal.help(),
+            Self::NothingAsked { what } => return format!("specify at least one {what}").into(),
+            Self::NoSubnetOfFamily { .. } => {
+                "create the network with a subnet of that address family (--subnet, --ipv6)"
+            }
+            Self::AddressesExhausted { .. } => {
+                "try again after nodes have released their unused addresses, remove endpoints, or use a network with \
+                 a larger subnet"
+            }
+            Self::OutsideSubnets { subnets, .. } => {
+                return format!("choose an address in {subnets}").into();
+            }
+            Self::NotAHost { .. } | Self::Reserved { .. } => "choose another address",
+            Self::AddressInUse { .. } => {
+                "choose another address, or remove the endpoint that uses it first"
+            }
+            Self::NotLeased { .. } => "release only addresses that are leased to the node",
+            Self::GivenBackTwice { .. } => "specify each address only once",
+        })
+    }
+}
+
+fn still_certified(count: usize, node: NodeId) -> String {
+    match count {
+        1 => format!("node {node} still has a certificate"),
+        _ => format!("{count} nodes, including {node}, still have certificates"),
+    }
 }

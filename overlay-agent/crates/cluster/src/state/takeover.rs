@@ -1,13 +1,13 @@
-//! One manager continues without the others: with its own state, or with that of a backup.
+//! Disaster recovery: one manager continues without the others, from its own state or from a backup.
 //!
 //! That state may be outdated: the lost managers may have leased addresses and changed keys since. So nothing that they
-//! may have given out is reused soon.
+//! may have allocated is reused soon.
 
 use std::net::IpAddr;
 
 use overlay_model::{NodeId, Role};
 
-use super::{Cluster, Join, Refusal, State, entry::Entry, history::History};
+use super::{ChangeRefusal, Cluster, Join, State, entry::Entry, history::History};
 
 /// How much longer these addresses are reserved than those of removed nodes: a node that returns within a day after a
 /// restore finds its own.
@@ -18,8 +18,8 @@ impl State {
     ///
     /// # Errors
     /// The node is unknown here. Nothing has changed.
-    pub fn continue_alone(&mut self, index: u64, node: NodeId) -> Result<(), Refusal> {
-        let cluster = self.cluster.as_mut().ok_or(Refusal::NoCluster)?;
+    pub fn continue_alone(&mut self, index: u64, node: NodeId) -> Result<(), ChangeRefusal> {
+        let cluster = self.cluster.as_mut().ok_or(ChangeRefusal::NoCluster)?;
         let mut entry = Entry::new(index, 0);
         cluster.force_new(&mut entry, node)?;
         cluster.ring.skip();
@@ -39,7 +39,7 @@ impl State {
             cluster: self.cluster.clone(),
             answers: super::Answers::default(),
             history,
-            preferring: self.preferring,
+            last_incompatible: self.last_incompatible,
         }
     }
 
@@ -48,9 +48,9 @@ impl State {
     ///
     /// # Errors
     /// The host cannot be a node of this cluster.
-    pub fn taken_over(&self, index: u64, at: u64, mut join: Join) -> Result<Self, Refusal> {
+    pub fn taken_over(&self, index: u64, at: u64, mut join: Join) -> Result<Self, ChangeRefusal> {
         let mut state = self.at_rest();
-        let cluster = state.cluster.as_mut().ok_or(Refusal::NoCluster)?;
+        let cluster = state.cluster.as_mut().ok_or(ChangeRefusal::NoCluster)?;
         let node = join.node;
         // None of them is a manager any more: this host can have the address of any of them.
         for record in cluster.members.values_mut() {
@@ -69,7 +69,7 @@ impl State {
         Ok(state)
     }
 
-    /// The managers, present or former.
+    /// The members that have the manager role.
     pub fn managers(&self) -> impl Iterator<Item = &super::NodeRecord> {
         self.nodes()
             .filter(|node| node.is_present() && node.member.role == Role::Manager)
@@ -77,8 +77,9 @@ impl State {
 
     /// Whether a node has this data-path address.
     pub fn has_address(&self, address: IpAddr) -> bool {
-        let mut present = self.nodes().filter(|node| node.is_present());
-        present.any(|node| node.member.data_path == address)
+        self.nodes()
+            .filter(|node| node.is_present())
+            .any(|node| node.member.data_path == address)
     }
 }
 

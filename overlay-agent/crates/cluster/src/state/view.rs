@@ -1,4 +1,4 @@
-//! The view that every node gets, whole or as changes.
+//! The view that every node receives, in full or as a delta.
 
 use std::sync::Arc;
 
@@ -16,17 +16,13 @@ use super::{Cluster, State, history::Touch};
 pub enum ViewChange {
     /// A node was added or changed.
     Member(Box<Member>),
-    /// A node was removed.
     MemberGone(NodeId),
     /// A network was added or changed.
     Network(Box<ClusterNetwork>),
-    /// A network was removed.
     NetworkGone(Vni),
     /// A block was leased, or moved to another node.
     Lease(Lease),
-    /// A block is no longer leased.
     LeaseGone(Vni, IpNet),
-    /// The gossip keys.
     Keys(KeyRing),
     /// The UDP port of VXLAN.
     DataPathPort(u16),
@@ -34,7 +30,6 @@ pub enum ViewChange {
     Roots(Box<Roots>),
     /// A service was added or changed.
     Service(Box<ClusterService>),
-    /// A service was removed.
     ServiceGone(ServiceId),
 }
 
@@ -54,14 +49,13 @@ pub struct ViewDelta {
 pub enum ViewUpdate {
     /// The whole view, for a watcher that has none or one that is too old.
     Whole(Box<ClusterView>),
-    /// What changed.
     Changes(ViewDelta),
 }
 
 /// The changes do not fit this view: request the whole one.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
 #[error(
-    "changes from index {from} do not apply to the view of index {have}; ask for the whole view"
+    "changes from index {from} do not apply to the view at index {have}; request the full view"
 )]
 pub struct ViewGap {
     /// The index at which the changes begin.
@@ -71,7 +65,6 @@ pub struct ViewGap {
 }
 
 impl ViewUpdate {
-    /// Updates a view.
     pub fn apply_to(self, view: &mut ClusterView) -> Result<(), ViewGap> {
         match self {
             Self::Whole(whole) => {
@@ -170,8 +163,11 @@ impl State {
             .collect();
         for (vni, record) in cluster.networks.iter() {
             view.networks.insert(vni, record.network.clone());
-            let leases = record.leases.iter().map(|holding| holding.lease(vni));
-            let leases = leases.filter(|lease| cluster.is_present(lease.node));
+            let leases = record
+                .leases
+                .iter()
+                .map(|holding| holding.lease(vni))
+                .filter(|lease| cluster.is_present(lease.node));
             view.leases.extend(leases);
         }
         let services = cluster.services.iter();
@@ -186,8 +182,7 @@ impl State {
 
     /// The update for a watcher that has the view of this index; 0: it has none.
     pub fn update_since(&self, index: u64) -> ViewUpdate {
-        let delta = self.changes_since(index);
-        delta.map_or_else(
+        self.changes_since(index).map_or_else(
             || ViewUpdate::Whole(Box::new(self.view())),
             ViewUpdate::Changes,
         )

@@ -24,7 +24,6 @@ const WINDOW: usize = 4 << 20;
 /// Interval between checks whether a broken path works again.
 const CHECK_INTERVAL: Duration = Duration::from_millis(200);
 
-/// The network.
 #[derive(Clone, Default)]
 pub(crate) struct Lab {
     inner: Arc<Mutex<Inner>>,
@@ -56,7 +55,7 @@ impl Lab {
     }
 
     /// Assigns an address to a host; any other host loses it.
-    pub(crate) fn place(&self, address: IpAddr, host: u64) {
+    pub(crate) fn assign(&self, address: IpAddr, host: u64) {
         self.inner().addresses.insert(address, host);
     }
 

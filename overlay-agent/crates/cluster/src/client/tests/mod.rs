@@ -12,7 +12,7 @@ use overlay_model::{RequestId, Role};
 use crate::{
     client::{Backoff, Client, ClientError, ClientOptions, Jitter, Join, NewNode, Timing, join},
     pki::{JoinToken, SecretKey, testing::clock},
-    service::{
+    server::{
         fake::{Cluster, FakeRequest},
         testing::{fixed, host, node},
     },
@@ -23,7 +23,7 @@ fn quick() -> Timing {
     Timing {
         connect: Duration::from_secs(2),
         answer: Duration::from_secs(2),
-        patience: Duration::from_secs(3),
+        total: Duration::from_secs(3),
         silence: Duration::from_millis(500),
         backoff: Backoff {
             first: Duration::from_millis(20),

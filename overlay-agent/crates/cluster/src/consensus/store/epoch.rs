@@ -18,7 +18,6 @@ pub(crate) struct Epoch {
 }
 
 impl Epoch {
-    /// Loads the epoch from a store.
     pub(crate) fn load(store: Arc<Store>) -> Result<Self, StoreError> {
         let known = store.read(|transaction| {
             let table = transaction.open_table(META)?;
@@ -33,7 +32,6 @@ impl Epoch {
         })
     }
 
-    /// The epoch, if it is known.
     pub(crate) fn get(&self) -> Option<u64> {
         match self.known.load(Ordering::Relaxed) {
             0 => None,
@@ -44,7 +42,7 @@ impl Epoch {
     /// Stores the epoch, once.
     pub(crate) async fn learn(&self, epoch: u64) -> Result<(), StoreError> {
         Arc::clone(&self.store)
-            .write_later(move |transaction| {
+            .write_async(move |transaction| {
                 transaction
                     .open_table(META)?
                     .insert(meta::EPOCH, &*encode(&epoch)?)?;

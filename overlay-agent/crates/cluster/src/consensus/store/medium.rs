@@ -1,4 +1,4 @@
-//! The storage of a database.
+//! Where a database is stored: a file, or a simulated disk in tests.
 
 use std::path::{Path, PathBuf};
 
@@ -10,7 +10,6 @@ use super::{
 };
 use crate::{lock::Vault, writes};
 
-/// The name of the file.
 pub(crate) const FILE: &str = "managers.redb";
 
 /// A storage for one database.
@@ -70,7 +69,7 @@ pub(super) fn replace(
     make().map_err(|error| {
         // It would keep a full disk full.
         drop(overlay_files::remove(&unfinished));
-        fault("make", path, error)
+        fault("create", path, error)
     })
 }
 

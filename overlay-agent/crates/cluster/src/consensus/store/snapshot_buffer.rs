@@ -50,7 +50,7 @@ impl AsyncWrite for SnapshotBuffer {
         if end > LIMIT as u64 {
             return Poll::Ready(Err(io::Error::new(
                 io::ErrorKind::FileTooLarge,
-                "the snapshot is longer than a manager takes",
+                "the snapshot exceeds the size limit",
             )));
         }
         Pin::new(&mut self.cursor).poll_write(context, bytes)
@@ -94,9 +94,9 @@ mod tests {
 
     #[tokio::test]
     async fn a_far_place_takes_no_memory() {
-        for place in [LIMIT as u64, u64::MAX] {
+        for position in [LIMIT as u64, u64::MAX] {
             let mut buffer = SnapshotBuffer::default();
-            buffer.seek(SeekFrom::Start(place)).await.unwrap();
+            buffer.seek(SeekFrom::Start(position)).await.unwrap();
 
             let error = buffer.write_all(b"x").await.unwrap_err();
 

@@ -20,15 +20,14 @@ pub use self::{
     file::BackupError,
     keeper::{keep, kept},
     sealed::{Sealed, is_sealed},
-    survivors::{Heard, Survivors, announce_address, find_live_manager},
-    takeover::{RestoreSummary, Successor, Takeover, TakeoverError, remake_credentials},
+    survivors::{CollectedBackups, Survivors, announce_address, find_live_manager},
+    takeover::{RestoreSummary, Successor, Takeover, TakeoverError, reissue_credentials},
 };
 use crate::state::{NodeRecord, State};
 
 /// The origin of a backup. Later releases may add fields; fields that they omit have a default.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
 pub struct About {
-    /// The swarm.
     pub swarm: ClusterId,
     /// Position of its state in the managers' log.
     pub index: u64,
@@ -53,7 +52,6 @@ pub struct About {
 /// The saved state of a swarm. It contains the key of the certificate authority, and the join tokens.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Backup {
-    /// Its origin.
     pub about: About,
     pub(crate) state: State,
 }

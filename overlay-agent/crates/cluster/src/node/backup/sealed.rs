@@ -43,7 +43,6 @@ pub struct Sealed {
     secret: Vec<u8>,
 }
 
-/// Whether a file is a sealed backup.
 pub fn is_sealed(file: &[u8]) -> bool {
     file.starts_with(NAME)
 }
@@ -79,18 +78,18 @@ impl Sealed {
     /// Opens the backup with the key in a state.
     pub(crate) fn open(&self, state: &State) -> Result<Backup, BackupError> {
         let trust = state.trust().ok_or(BackupError::OtherKey)?;
-        let mut authorities = [Some(trust.authority()), trust.next()]
+        let authority = [Some(trust.authority()), trust.next()]
             .into_iter()
-            .flatten();
-        let authority = authorities.find(|authority| authority.name == self.head.authority);
+            .flatten()
+            .find(|authority| authority.name == self.head.authority);
         let key = authority.and_then(key).ok_or(BackupError::OtherKey)?;
         let nonce = BASE64.decode(&self.head.nonce).ok();
         let nonce = nonce.and_then(|nonce| Nonce::try_assume_unique_for_key(&nonce).ok());
-        let nonce = nonce.ok_or_else(|| file::damaged("its nonce is none"))?;
+        let nonce = nonce.ok_or_else(|| file::damaged("invalid nonce"))?;
         let mut secret = Zeroizing::new(self.secret.clone());
         let opened = key
             .open_in_place(nonce, Aad::from(&self.before), &mut secret)
-            .map_err(|_forged| file::damaged("it was not sealed like this"))?;
+            .map_err(|_forged| file::damaged("decryption failed"))?;
         Backup::from_bytes(opened)
     }
 
@@ -99,12 +98,10 @@ impl Sealed {
         self.head.index
     }
 
-    /// The bytes of the file.
     pub fn to_bytes(&self) -> Vec<u8> {
         [&self.before[..], &self.secret].concat()
     }
 
-    /// Reads the sealed backup from a file.
     pub fn from_bytes(file: &[u8]) -> Result<Self, BackupError> {
         let cut = || BackupError::CutShort { bytes: file.len() };
         let Some(rest) = file.strip_prefix(FIRST_LINE) else {
@@ -115,14 +112,14 @@ impl Sealed {
                     found: str::from_utf8(format)
                         .ok()
                         .and_then(|text| text.parse().ok())
-                        .ok_or_else(|| file::damaged("its format is no number"))?,
+                        .ok_or_else(|| file::damaged("invalid format version"))?,
                     version: String::new(),
                 },
             });
         };
         let (head, secret) = file::line(rest).ok_or_else(cut)?;
         let parsed = serde_json::from_slice(head)
-            .map_err(|error| file::damaged(&format!("its second line is not understood: {error}")));
+            .map_err(|error| file::damaged(&format!("invalid header: {error}")));
         Ok(Self {
             head: parsed?,
             before: file[..file.len() - secret.len()].to_vec(),

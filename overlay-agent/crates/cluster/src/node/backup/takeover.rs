@@ -6,12 +6,12 @@ use overlay_model::{ClusterId, Member, NodeId, Role};
 
 use super::Backup;
 use crate::{
-    consensus::{StoreError, begin_alone, further, latest_state},
+    consensus::{StoreError, begin_alone, continuation_index, latest_state},
     manager::{TrustError, certificate, join_of},
     node::{Disk, DiskError, LocalNode},
     pki::{Credentials, CredentialsError, FileError, KeyError, SecretKey},
-    service::Host,
-    state::{Refusal, State},
+    server::Host,
+    state::{ChangeRefusal, State},
 };
 
 /// The host that takes over.
@@ -19,7 +19,6 @@ use crate::{
 pub struct Successor {
     /// Its identifier: a new one, or its own if it already is a node of the swarm.
     pub node: NodeId,
-    /// Its properties.
     pub host: Host,
     /// The address where it listens as a manager.
     pub listen: SocketAddr,
@@ -30,36 +29,27 @@ pub struct Successor {
 /// Why a host could not take over.
 #[derive(Debug, thiserror::Error)]
 pub enum TakeoverError {
-    /// The host cannot be a node of this swarm.
     #[error(transparent)]
-    Refused(#[from] Refusal),
-    /// A key could not be made.
-    #[error("could not make the node's key")]
+    Refused(#[from] ChangeRefusal),
+    #[error("could not generate the node's key")]
     Key(#[from] KeyError),
-    /// The authority in the backup is unusable.
-    #[error("the certificate authority in the backup cannot be used")]
+    #[error("could not use the swarm's certificate authority")]
     Trust(#[from] TrustError),
-    /// The new certificate is unusable.
     #[error("could not use the node's certificate")]
     Credentials(#[from] CredentialsError),
-    /// The certificate's file could not be written.
     #[error(transparent)]
     Files(#[from] FileError),
-    /// The managers' log could not be written.
-    #[error("could not write the managers' log")]
+    #[error("could not access the Raft log")]
     Store(#[from] StoreError),
-    /// Another file could not be written.
     #[error(transparent)]
     Disk(#[from] DiskError),
-    /// The backup contains no swarm.
-    #[error("there is no swarm in it")]
+    #[error("the saved state contains no swarm")]
     Empty,
 }
 
 /// Information for the user who restores the swarm.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct RestoreSummary {
-    /// The swarm.
     pub swarm: ClusterId,
     /// Time of its state, seconds since 1970. Later changes are lost.
     pub made: u64,
@@ -72,9 +62,7 @@ pub struct RestoreSummary {
 /// The complete data of the new manager, not written yet.
 #[derive(Debug)]
 pub struct Takeover {
-    /// Its identity.
     pub local: LocalNode,
-    /// Its credentials.
     pub credentials: Credentials,
     /// Information that the backup does not contain.
     pub summary: RestoreSummary,
@@ -99,7 +87,7 @@ impl Backup {
             listen,
             epoch,
         } = successor;
-        let index = further(self.about.index, now);
+        let index = continuation_index(self.about.index, now);
         let join = join_of(node, Role::Manager, host.clone());
         let managers: Vec<Member> = self
             .state
@@ -141,7 +129,7 @@ impl Backup {
 ///
 /// # Errors
 /// The log cannot be read, or contains no swarm.
-pub fn remake_credentials(
+pub fn reissue_credentials(
     disk: &Disk,
     node: NodeId,
     now: u64,

@@ -19,7 +19,6 @@ use tokio::time::{sleep, timeout};
 
 use super::world::World;
 
-/// Number of hosts.
 const HOSTS: u64 = 5;
 
 /// Default number of histories: ten seconds of them.
@@ -30,7 +29,6 @@ const FEW: u64 = 60;
 enum Step {
     Promote(u64),
     Demote(u64),
-    /// A host joins the swarm.
     Join(u64, Role),
     /// A host loses its data, and is removed by the others.
     Lose(u64),
@@ -87,14 +85,14 @@ async fn live(history: &[Step]) -> Result<(), String> {
     }
     let mut promises = Promises::default();
     let mut lost = BTreeSet::new();
-    for (place, step) in history.iter().enumerate() {
-        happen(&mut world, *step, place, &mut promises, &mut lost).await?;
+    for (position, step) in history.iter().enumerate() {
+        happen(&mut world, *step, position, &mut promises, &mut lost).await?;
     }
     for number in 1..=HOSTS {
         world.lab.cable(number, true);
     }
     start_all(&mut world, &lost).await?;
-    world.remove_strangers().await?;
+    world.remove_unknown_nodes().await?;
     check(&world, &promises).await?;
     // Every store can be opened again.
     for number in 1..=HOSTS {
@@ -123,7 +121,7 @@ async fn start_all(world: &mut World, lost: &BTreeSet<u64>) -> Result<(), String
 async fn happen(
     world: &mut World,
     step: Step,
-    place: usize,
+    position: usize,
     promises: &mut Promises,
     lost: &mut BTreeSet<u64>,
 ) -> Result<(), String> {
@@ -142,7 +140,7 @@ async fn happen(
             // Only if the others can continue without it: one of two managers with the only log cannot be replaced.
             if world.id(host).is_some()
                 && world.set_role(host, Role::Worker).await.is_ok()
-                && world.settled().await.is_ok()
+                && world.converged().await.is_ok()
             {
                 world.stop(host).await;
                 world.remove(host).await.map_err(|error| chain(&error))?;
@@ -156,7 +154,7 @@ async fn happen(
         Step::Mend(host) => world.lab.cable(host, true),
         Step::Relocate(host) => world.relocate(host).await,
         Step::Write => {
-            let name = format!("w{place}");
+            let name = format!("w{position}");
             match world.create_network(&name).await {
                 Ok(_) => promises.made.insert(name),
                 Err(error) if error.may_be_done() => false,
@@ -170,7 +168,7 @@ async fn happen(
 }
 
 async fn check(world: &World, promises: &Promises) -> Result<(), String> {
-    let view = world.settled().await?;
+    let view = world.converged().await?;
     let missing = promises
         .made
         .iter()
@@ -221,14 +219,14 @@ fn outcome(history: &[Step]) -> Option<String> {
 
 /// Removes steps that are not needed for the failure.
 fn shortened(mut history: Vec<Step>) -> Vec<Step> {
-    let mut place = 0;
-    while place < history.len() {
+    let mut position = 0;
+    while position < history.len() {
         let mut without = history.clone();
-        without.remove(place);
+        without.remove(position);
         if outcome(&without).is_some() {
             history = without;
         } else {
-            place += 1;
+            position += 1;
         }
     }
     history
@@ -267,8 +265,8 @@ fn no_history_ends_a_swarm() {
         failed.collect()
     });
     let mut report = String::new();
-    for (place, (seed, why, history)) in failed.into_iter().enumerate() {
-        let history = if place == 0 {
+    for (position, (seed, why, history)) in failed.into_iter().enumerate() {
+        let history = if position == 0 {
             shortened(history)
         } else {
             history

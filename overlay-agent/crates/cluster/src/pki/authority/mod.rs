@@ -56,25 +56,22 @@ pub struct Rotation {
 /// Why a certificate could not be issued, or an authority not created.
 #[derive(Debug, thiserror::Error)]
 pub enum IssueError {
-    /// A key is missing or unusable.
-    #[error("a key cannot be used")]
+    #[error("could not use the CA key")]
     Key(#[from] KeyError),
-    /// The certificate request is invalid.
     #[error(
-        "the certificate request cannot be read: it must be PKCS #10 in PEM, {LONGEST_REQUEST} bytes at most"
+        "invalid certificate request: expected PEM-encoded PKCS #10 of at most {LONGEST_REQUEST} bytes"
     )]
     NotARequest,
     /// The request is not signed with its own key.
-    #[error("the certificate request is refused")]
+    #[error("could not verify the certificate request")]
     Request(#[source] rcgen::Error),
-    /// The request is for another kind of key.
-    #[error("the certificate request is for another kind of key than EC P-256")]
+    #[error("unsupported key type in the certificate request: expected EC P-256")]
     OtherKey,
-    /// The library could not sign.
     #[error("could not sign a certificate")]
     Sign(#[source] rcgen::Error),
-    /// A stored authority is invalid.
-    #[error("this is no authority: a root certificate of a cluster and its key, in PEM")]
+    #[error(
+        "invalid certificate authority: expected a swarm's PEM-encoded root certificate and its key"
+    )]
     NotAnAuthority,
 }
 
@@ -92,7 +89,6 @@ impl Authority {
         })
     }
 
-    /// The cluster of this authority.
     pub fn cluster(&self) -> ClusterId {
         self.cluster
     }
@@ -150,7 +146,7 @@ impl Authority {
     /// rotation may start before the last one has ended.
     pub fn rotate(&self, trusted: &TrustBundle, now: u64) -> Result<Rotation, IssueError> {
         let next = Self::create(self.cluster, now)?;
-        let crosses = [self.vouch_for(&next, now)?, next.vouch_for(self, now)?];
+        let crosses = [self.cross_sign(&next, now)?, next.cross_sign(self, now)?];
         Ok(Rotation {
             bundle: trusted.with(next.root.clone(), crosses.map(Into::into)),
             authority: next,
@@ -173,8 +169,11 @@ impl Authority {
         let public = key.public()?;
         let cluster = with_parsed(&root, |root| {
             let is_ours = root.is_ca() && *root.public_key().subject_public_key.data == *public;
-            let organization = subject::parts(root.subject()).organization;
-            organization.filter(|_cluster| is_ours)?.parse().ok()
+            subject::parts(root.subject())
+                .organization
+                .filter(|_cluster| is_ours)?
+                .parse()
+                .ok()
         });
         Ok(Self {
             cluster: cluster.flatten().ok_or(IssueError::NotAnAuthority)?,
@@ -183,7 +182,7 @@ impl Authority {
         })
     }
 
-    fn vouch_for(&self, other: &Self, now: u64) -> Result<Certificate, IssueError> {
+    fn cross_sign(&self, other: &Self, now: u64) -> Result<Certificate, IssueError> {
         let subject = other.key.pair()?;
         let mut params = root_params(other.cluster, &subject, now);
         // Valid for ever: it links the two roots, and is removed when the rotation ends. A node that does not know of
@@ -227,9 +226,10 @@ fn read_request(
     ),
     IssueError,
 > {
-    let short = Some(request).filter(|request| request.len() <= LONGEST_REQUEST);
-    let der = short.and_then(pem::read_request);
-    let der = der.ok_or(IssueError::NotARequest)?;
+    let der = Some(request)
+        .filter(|request| request.len() <= LONGEST_REQUEST)
+        .and_then(pem::read_request)
+        .ok_or(IssueError::NotARequest)?;
     let request = CertificateSigningRequestParams::from_der(&der).map_err(IssueError::Request)?;
     if request.public_key.algorithm() != &PKCS_ECDSA_P256_SHA256 {
         return Err(IssueError::OtherKey);

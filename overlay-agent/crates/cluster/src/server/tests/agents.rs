@@ -17,7 +17,7 @@ use crate::{
         Credentials,
         testing::{NOW, tls},
     },
-    service::{
+    server::{
         DuplicateNode, KnownAgent, Managers as _,
         fake::{Cluster, FakeManager, FakeRequest},
         headers::add_agent,
@@ -140,7 +140,9 @@ async fn a_copy_of_a_machine_hears_that_it_is_one_and_gets_nothing() {
         copies: vec![HERE.into()],
     };
     assert_eq!(
-        cluster.known_agents.duplicates(|node| manager.home(node)),
+        cluster
+            .known_agents
+            .duplicates(|node| manager.registered_addresses(node)),
         [found]
     );
     let client = client(worker, &server);
@@ -150,7 +152,7 @@ async fn a_copy_of_a_machine_hears_that_it_is_one_and_gets_nothing() {
 
     let refused = asked.unwrap_err().to_string();
     assert!(
-        refused.contains("is a copy of a node, which is at 127.0.0.2"),
+        refused.contains("is a clone of the node at 127.0.0.2"),
         "{refused}"
     );
     assert_eq!(client.original(), Some(HOME.into()));

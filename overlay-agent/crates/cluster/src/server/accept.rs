@@ -2,12 +2,13 @@
 
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 
+use overlay_model::chain;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, error, warn};
 
 use super::{
-    Counter, Managers, Service,
+    Counter, Managers, Server,
     admission::Admission,
     connection::{NewConnection, serve},
     routes::router,
@@ -17,13 +18,13 @@ use crate::underlay::Listener;
 /// Pause after a failed accept: the system has no memory or file descriptors left, and the connection is still pending.
 const PAUSE: Duration = Duration::from_millis(100);
 
-impl<M: Managers> Service<M> {
+impl<M: Managers> Server<M> {
     /// Serves connections until `cancel`. Then it accepts no more connections, ends watch streams at once, and gives
     /// running requests the grace period.
     pub async fn serve(self, mut listener: impl Listener, cancel: CancellationToken) {
-        let service = Arc::new(self);
-        let router = router(Arc::clone(&service), cancel.clone());
-        let admission = Admission::new(service.limits);
+        let server = Arc::new(self);
+        let router = router(Arc::clone(&server), cancel.clone());
+        let admission = Admission::new(server.limits);
         let mut connections = JoinSet::new();
         loop {
             let accepted = tokio::select! {
@@ -37,19 +38,25 @@ impl<M: Managers> Service<M> {
             let (stream, address) = match accepted {
                 Ok(accepted) => accepted,
                 Err(error) => {
-                    warn!(%error, "a connection to the manager's port could not be taken");
+                    warn!(
+                        error = chain(&error),
+                        "could not accept a connection on the manager port"
+                    );
                     tokio::time::sleep(PAUSE).await;
                     continue;
                 }
             };
-            service.counters.count(Counter::Accepted);
+            server.counters.count(Counter::Accepted);
             let Some(slot) = admission.reserve(address.ip()) else {
-                service.counters.count(Counter::OverLimit);
+                server.counters.count(Counter::OverLimit);
                 continue;
             };
-            if let Err(error) = stream.limit_silence(service.limits.unacknowledged) {
-                debug!(%error, "a connection ended before it began");
-                service.counters.count(Counter::Broken);
+            if let Err(error) = stream.limit_silence(server.limits.unacknowledged) {
+                debug!(
+                    error = chain(&error),
+                    "could not configure an accepted connection"
+                );
+                server.counters.count(Counter::Broken);
                 continue;
             }
             let connection = NewConnection {
@@ -58,7 +65,7 @@ impl<M: Managers> Service<M> {
                 slot,
             };
             connections.spawn(serve(
-                Arc::clone(&service),
+                Arc::clone(&server),
                 router.clone(),
                 connection,
                 cancel.clone(),
@@ -66,18 +73,18 @@ impl<M: Managers> Service<M> {
         }
         drop(listener);
         let ended = async { while connections.join_next().await.is_some() {} };
-        if tokio::time::timeout(service.limits.grace, ended)
+        if tokio::time::timeout(server.limits.grace, ended)
             .await
             .is_err()
         {
-            debug!("requests to the manager were cut off at its end");
+            debug!("aborted unfinished requests while shutting down the manager");
         }
     }
 }
 
 fn report(ended: Result<(), tokio::task::JoinError>) {
     if let Err(error) = ended {
-        error!(%error, "BUG: the service of a connection panicked");
+        error!(error = chain(&error), "BUG: a connection handler panicked");
     }
 }
 

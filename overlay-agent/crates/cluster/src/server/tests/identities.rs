@@ -12,7 +12,7 @@ use crate::{
         testing::{DAY, NOW, World, clock, tls},
         tls::first_contact,
     },
-    service::{
+    server::{
         Counter, Limits, RenewRequest, Renewed,
         fake::{Cluster, FakeRequest},
         testing::{TestServer, node},
@@ -73,7 +73,7 @@ async fn a_worker_asks_for_itself_and_only_managers_for_more() {
 async fn without_a_certificate_one_can_only_join() {
     let cluster = Cluster::new();
     let server = TestServer::open(&cluster, Limits::default()).await;
-    let stranger = anonymous(&cluster);
+    let unauthenticated = anonymous(&cluster);
 
     let calls = [
         "POST /v1/renew",
@@ -84,9 +84,12 @@ async fn without_a_certificate_one_can_only_join() {
         "POST /v1/raft/snapshot",
     ];
     for call in calls {
-        let (status, refusal) = server.ask(&stranger, call, LEASE).await;
+        let (status, refusal) = server.ask(&unauthenticated, call, LEASE).await;
         assert_eq!(status, 401, "{call}");
-        assert!(refusal.contains("needs a certificate"), "{refusal}");
+        assert!(
+            refusal.contains("requires a swarm node certificate"),
+            "{refusal}"
+        );
     }
 
     assert_eq!(
@@ -94,9 +97,9 @@ async fn without_a_certificate_one_can_only_join() {
         calls.len() as u64
     );
     assert!(cluster.state().done.is_empty());
-    let (status, _body) = server.ask(&stranger, "GET /v1/join", "").await;
+    let (status, _body) = server.ask(&unauthenticated, "GET /v1/join", "").await;
     assert_eq!(status, 400);
-    let (status, _body) = server.ask(&stranger, "GET /", "").await;
+    let (status, _body) = server.ask(&unauthenticated, "GET /", "").await;
     assert_eq!(status, 404);
 }
 
@@ -142,12 +145,12 @@ async fn a_certificate_that_does_not_count_now_is_refused_with_both_clocks() {
     ] {
         let (status, refusal) = server.ask(&expired, call, LEASE).await;
         assert_eq!(status, 401, "{call}");
-        assert!(refusal.contains("was valid until Nov 12"), "{refusal}");
-        assert!(refusal.contains("here it is Nov 22"), "{refusal}");
+        assert!(refusal.contains("expired on Nov 12"), "{refusal}");
+        assert!(refusal.contains("the current time is Nov 22"), "{refusal}");
     }
     let (status, refusal) = server.ask(&early, "POST /v1/request", LEASE).await;
     assert_eq!(status, 401);
-    assert!(refusal.contains("valid from Dec 13"), "{refusal}");
+    assert!(refusal.contains("not valid until Dec 13"), "{refusal}");
 
     assert_eq!(server.counters.get(Counter::IdentityRefused), 7);
     assert!(cluster.state().done.is_empty());

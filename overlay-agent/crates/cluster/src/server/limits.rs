@@ -1,4 +1,4 @@
-//! Limits for clients of the service.
+//! Limits for clients of the server.
 
 use std::time::Duration;
 
@@ -10,23 +10,21 @@ pub struct Limits {
     /// Maximum number of connections of nodes.
     pub nodes: usize,
     /// Maximum number of unauthenticated connections: handshakes, hosts that join.
-    pub strangers: usize,
+    pub unauthenticated: usize,
     /// The same for one IPv4 address or one /64.
-    pub strangers_per_source: usize,
-    /// Timeout for a handshake.
+    pub unauthenticated_per_source: usize,
     pub handshake: Duration,
     /// Timeout for a whole unauthenticated connection.
-    pub stranger: Duration,
+    pub unauthenticated_timeout: Duration,
     /// Timeout for a request header, and between requests.
     pub head: Duration,
-    /// Timeout for a request body.
     pub body: Duration,
     /// Timeout for the client to acknowledge sent data (Linux: `TCP_USER_TIMEOUT`). Disconnects hosts that are gone and
     /// watchers that do not read.
     pub unacknowledged: Duration,
     /// Heartbeat interval on a watch stream without changes.
     pub heartbeat: Duration,
-    /// Grace period for running requests after the service was stopped.
+    /// Grace period for running requests after the server was stopped.
     pub grace: Duration,
 }
 
@@ -34,10 +32,10 @@ impl Default for Limits {
     fn default() -> Self {
         Self {
             nodes: 4096,
-            strangers: 512,
-            strangers_per_source: 64,
+            unauthenticated: 512,
+            unauthenticated_per_source: 64,
             handshake: Duration::from_secs(10),
-            stranger: Duration::from_mins(1),
+            unauthenticated_timeout: Duration::from_mins(1),
             head: Duration::from_mins(1),
             body: Duration::from_secs(30),
             unacknowledged: Duration::from_secs(30),

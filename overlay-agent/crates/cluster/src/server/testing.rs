@@ -18,7 +18,7 @@ use tokio_rustls::{TlsConnector, client::TlsStream};
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    Counter, Counters, Host, Limits, Service,
+    Counter, Counters, Host, Limits, Server,
     fake::{Cluster, FakeManager},
 };
 use crate::{
@@ -65,11 +65,11 @@ impl TestServer {
             address,
         };
         let tls = watch::Sender::new(tls(credentials));
-        let service = Service::new(Arc::new(manager), tls.subscribe(), clock(), limits);
-        let counters = service.counters();
+        let server = Server::new(Arc::new(manager), tls.subscribe(), clock(), limits);
+        let counters = server.counters();
         let cancel = CancellationToken::new();
         let mut serving = JoinSet::new();
-        serving.spawn(service.serve(listener, cancel.clone()));
+        serving.spawn(server.serve(listener, cancel.clone()));
         Self {
             node,
             address,
@@ -156,7 +156,7 @@ pub(crate) fn fixed(credentials: Credentials) -> Receiver<Arc<Tls>> {
 pub(crate) fn short() -> Limits {
     Limits {
         handshake: Duration::from_millis(300),
-        stranger: Duration::from_secs(2),
+        unauthenticated_timeout: Duration::from_secs(2),
         head: Duration::from_millis(300),
         body: Duration::from_millis(300),
         unacknowledged: Duration::from_secs(1),

@@ -2,12 +2,10 @@
 
 use overlay_model::Role;
 
-use super::{ErrorKind, MemberStatus, Privilege, ServiceError};
+use super::{ErrorKind, MemberStatus, Privilege, ServerError};
 
-/// The routes of the API.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Route {
-    /// Join the swarm.
     Join,
     /// Get a new certificate.
     Renew,
@@ -15,7 +13,6 @@ pub enum Route {
     Release,
     /// Report a new host name or new addresses.
     Relocate,
-    /// Watch the cluster's state.
     Watch,
     /// Send a request to the state machine.
     Request(Privilege),
@@ -26,7 +23,7 @@ pub enum Route {
 impl Route {
     /// Whether the route accepts a genuine certificate that has expired or is not valid yet. With such a certificate a
     /// node can only get a new one: that restores a swarm that was off for long, or a host whose clock was wrong.
-    pub const fn takes_any_time(self) -> bool {
+    pub const fn ignores_validity_period(self) -> bool {
         match self {
             Self::Renew => true,
             Self::Join
@@ -43,7 +40,7 @@ impl Route {
 ///
 /// # Errors
 /// The refusal, with Docker's error message if it has one.
-pub fn authorise(route: Route, role: Option<Role>) -> Result<(), ServiceError> {
+pub fn authorise(route: Route, role: Option<Role>) -> Result<(), ServerError> {
     match (route, role) {
         (Route::Join, None)
         | (
@@ -55,18 +52,18 @@ pub fn authorise(route: Route, role: Option<Role>) -> Result<(), ServiceError> {
             Some(_),
         )
         | (Route::Request(Privilege::Manager) | Route::Raft, Some(Role::Manager)) => Ok(()),
-        (Route::Join, Some(_)) => Err(ServiceError::new(
+        (Route::Join, Some(_)) => Err(ServerError::new(
             ErrorKind::Conflict,
             "This node is already part of a swarm.",
         )
-        .with_help("leave with `overlay swarm leave` and join again")),
-        (Route::Request(Privilege::Manager), Some(Role::Worker)) => Err(ServiceError::new(
+        .with_help("run `overlay swarm leave`, then join again")),
+        (Route::Request(Privilege::Manager), Some(Role::Worker)) => Err(ServerError::new(
             ErrorKind::Forbidden,
             "This node is not a swarm manager. Worker nodes can't be used to view or modify cluster \
              state. Please run this command on a manager node or promote the current node to a \
              manager.",
         )),
-        (Route::Raft, Some(Role::Worker)) => Err(ServiceError::new(
+        (Route::Raft, Some(Role::Worker)) => Err(ServerError::new(
             ErrorKind::Forbidden,
             "This node is not a swarm manager: only managers take part in consensus.",
         )),
@@ -78,11 +75,11 @@ pub fn authorise(route: Route, role: Option<Role>) -> Result<(), ServiceError> {
             | Route::Request(_)
             | Route::Raft,
             None,
-        ) => Err(ServiceError::new(
+        ) => Err(ServerError::new(
             ErrorKind::Unauthenticated,
-            "this call needs a certificate of the cluster, and none was presented",
+            "this request requires a swarm node certificate, but none was presented",
         )
-        .with_help("join with `overlay swarm join`")),
+        .with_help("run `overlay swarm join` first")),
     }
 }
 
@@ -97,7 +94,7 @@ pub(super) fn status_for(
     match (status, route) {
         // The others may still wait for a node that has left, and it must be able to end that.
         (_, Route::Renew)
-        | (MemberStatus::Unheard, Route::Raft | Route::Release)
+        | (MemberStatus::UnknownWhileBehind, Route::Raft | Route::Release)
         | (MemberStatus::Removed, Route::Release) => MemberStatus::Unknown,
         (MemberStatus::Member(Role::Manager), _) => status,
         (_, Route::Raft) if votes() => MemberStatus::Unknown,
@@ -109,21 +106,21 @@ pub(super) fn status_for(
 ///
 /// # Errors
 /// The node was removed, or this manager does not know.
-pub fn effective_role(certified: Role, status: MemberStatus) -> Result<Role, ServiceError> {
+pub fn effective_role(certified: Role, status: MemberStatus) -> Result<Role, ServerError> {
     match status {
         MemberStatus::Member(role) => Ok(role.min(certified)),
         MemberStatus::Unknown => Ok(certified),
-        MemberStatus::Unheard => Err(ServiceError::unavailable(
-            "this manager has no leader, and has not heard of this node",
+        MemberStatus::UnknownWhileBehind => Err(ServerError::unavailable(
+            "this manager has no leader and does not know this node",
         )),
         MemberStatus::Removed => Err(removed()),
     }
 }
 
 /// The refusal for a removed node.
-pub(crate) fn removed() -> ServiceError {
-    ServiceError::new(ErrorKind::Forbidden, "this node was removed from the swarm")
-        .with_help("leave with `overlay swarm leave --force`, and join again if it is wanted")
+pub(crate) fn removed() -> ServerError {
+    ServerError::new(ErrorKind::Forbidden, "this node was removed from the swarm")
+        .with_help("run `overlay swarm leave --force`, then join again if needed")
 }
 
 #[cfg(test)]
@@ -158,12 +155,12 @@ mod tests {
     fn a_manager_that_may_be_behind_lets_consensus_alone_in() {
         let no = || false;
         assert_eq!(
-            status_for(Route::Raft, MemberStatus::Unheard, no),
+            status_for(Route::Raft, MemberStatus::UnknownWhileBehind, no),
             MemberStatus::Unknown
         );
         assert_eq!(
-            status_for(Route::Watch, MemberStatus::Unheard, no),
-            MemberStatus::Unheard
+            status_for(Route::Watch, MemberStatus::UnknownWhileBehind, no),
+            MemberStatus::UnknownWhileBehind
         );
     }
 
@@ -203,7 +200,7 @@ mod tests {
         ];
         for route in routes {
             let is_renewal = route == Route::Renew;
-            assert_eq!(route.takes_any_time(), is_renewal, "{route:?}");
+            assert_eq!(route.ignores_validity_period(), is_renewal, "{route:?}");
             let status = status_for(route, MemberStatus::Removed, || false);
             assert_eq!(status == MemberStatus::Unknown, is_renewal, "{route:?}");
         }
@@ -213,7 +210,10 @@ mod tests {
     fn a_manager_that_may_be_behind_does_not_call_a_node_removed() {
         let kind = |status| effective_role(Role::Worker, status).unwrap_err().kind;
 
-        assert_eq!(kind(MemberStatus::Unheard), ErrorKind::Unavailable);
+        assert_eq!(
+            kind(MemberStatus::UnknownWhileBehind),
+            ErrorKind::Unavailable
+        );
         assert_eq!(kind(MemberStatus::Removed), ErrorKind::Forbidden);
     }
 }

@@ -4,20 +4,19 @@
 //! connection: the handshake, or the previous response. That event happens on the manager first, so the manager's
 //! deadline is never later than the client's, however long the request was under way.
 
-use std::{
-    future::poll_fn,
-    pin::pin,
-    sync::{Mutex, PoisonError},
-    task::Poll,
-};
+use std::{self, future::poll_fn, pin::pin, task::Poll};
 
 use hyper::HeaderMap;
+use parking_lot::Mutex;
 use tokio::time::{Instant, sleep_until};
 
-use super::{ServiceError, headers};
+use super::{ServerError, headers};
 use crate::consensus::MAYBE;
 
-const EXPIRED: &str = "the request has expired.";
+const EXPIRED: &str = "the request timed out";
+
+/// Leads up to [`MAYBE`], whose wording is fixed.
+const LIKELY_CAUSE: &str = ", possibly because too few managers are online.";
 
 /// The time of the last event on a connection.
 pub(super) struct LastEvent(Mutex<Instant>);
@@ -28,12 +27,12 @@ impl LastEvent {
     }
 
     pub(super) fn update(&self) {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Instant::now();
+        *self.0.lock() = Instant::now();
     }
 
     /// `None` for consensus messages, and for clients of 0.1.0.
     pub(super) fn deadline(&self, headers: &HeaderMap) -> Option<Instant> {
-        let last = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let last = self.0.lock();
         last.checked_add(headers::timeout(headers)?)
     }
 }
@@ -43,17 +42,18 @@ impl LastEvent {
 pub(super) async fn until<T>(
     deadline: Option<Instant>,
     work: impl Future<Output = T>,
-) -> Result<T, ServiceError> {
+) -> Result<T, ServerError> {
     let Some(deadline) = deadline else {
         return Ok(work.await);
     };
     if Instant::now() >= deadline {
-        return Err(ServiceError::unavailable(EXPIRED));
+        return Err(ServerError::unavailable(EXPIRED));
     }
     let (mut work, mut timer) = (pin!(work), pin!(sleep_until(deadline)));
     poll_fn(|context| {
         if Instant::now() >= deadline || timer.as_mut().poll(context).is_ready() {
-            return Poll::Ready(Err(ServiceError::unavailable(format!("{EXPIRED}{MAYBE}"))));
+            let message = format!("{EXPIRED}{LIKELY_CAUSE}{MAYBE}");
+            return Poll::Ready(Err(ServerError::unavailable(message)));
         }
         work.as_mut().poll(context).map(Ok)
     })
