@@ -1,24 +1,24 @@
-# The configuration of overlay-agent. Each line below shows a default, or an example where it says "e.g.".
-# To change a setting, remove the first # of its line and of the lines that it belongs to, and restart the agent with
+# Configuration file for overlay-agent. Each line below shows a default, or an example where it says "example".
+# To change a setting, remove the leading # from its line and from its parent keys, then restart the agent with
 # `systemctl restart overlay-agent`. /usr/share/doc/overlay/configuration.md explains every key.
 
-#node: a                         # e.g. the name of this host; without it, the host's own name
-#audit_interval: 30s             # how often the agent repairs what others changed in the kernel
+#node: a                         # example: node name, by default the host name
+#audit_interval: 30s             # how often the agent checks the kernel state and repairs drift
 
 #cluster:
-#  mode: swarm                   # `static`: nodes and networks of this file, without managers
-#  listen: 0.0.0.0               # address for other hosts
-#  advertise: 192.0.2.1          # e.g. the address at which other hosts reach this one
-#  data_path: 198.51.100.1       # e.g. another address for the packets of containers
+#  mode: swarm                   # `static`: nodes and networks are defined in this file, without managers
+#  listen: 0.0.0.0               # address to listen on for other nodes
+#  advertise: 192.0.2.1          # example: address advertised to other nodes
+#  data_path: 198.51.100.1       # example: separate address for container traffic
 #  gossip_port: 7946             # TCP and UDP
 #  control_port: 2377            # TCP, on managers
 
 #datapath:
-#  encap: auto                   # `native`: by eBPF; `device`: by the kernel's vxlan device
+#  encap: auto                   # `native`: in eBPF; `device`: with the kernel's VXLAN device
 #  attach: auto                  # `tcx` or `clsact`
-#  interfaces: veth              # `netkit`: faster, needs Linux 6.12; `auto`: netkit if possible
-#  port: 4789                    # UDP port of VXLAN; a swarm sets its own
-#  limits:                       # entries of the eBPF maps
+#  interfaces: veth              # `netkit`: faster, requires Linux 6.12; `auto`: netkit if supported
+#  port: 4789                    # VXLAN UDP port; a swarm uses its own setting
+#  limits:                       # eBPF map sizes, in entries
 #    endpoints: 16384
 #    routes: 65536
 #    blocks: 16384
@@ -32,23 +32,23 @@
 #    new_flows: 16384
 
 #events:
-#  sample: 1                     # `overlay monitor` shows one of so many dropped packets; 0: none
+#  sample: 1                     # `overlay monitor` shows 1 in N dropped packets; 0: none
 
-#docker:                         # `docker run --network`
-#  enabled: false                # overlay-docker.socket sets this
+#docker:                         # network driver for `docker run --network`
+#  enabled: false                # overlay-docker.socket enables it
 #  scope: local                  # or swarm
 #  engine: /run/docker.sock
 #  driver: /run/docker/plugins/overlay-ebpf.sock
 
 #metrics:
-#  listen: 127.0.0.1:9469        # e.g. where Prometheus gets metrics; without it, nowhere
+#  listen: 127.0.0.1:9469        # example: address for Prometheus metrics, disabled by default
 
 #outside:
-#  enabled: true                 # containers reach the internet and this host
-#  transit_pools: [250.111.0.0/16, "fd6f:7665:726c::/64"]  # e.g.; free ranges by default
+#  enabled: true                 # allow containers to reach the internet and this host
+#  transit_pools: [250.111.0.0/16, "fd6f:7665:726c::/64"]  # example: by default, unused ranges are chosen
 
 #encryption:
-#  mark: 0xe5000000              # highest byte of packet marks, which belongs to the agent
+#  mark: 0xe5000000              # highest byte of packet marks, reserved for the agent
 #  keys: managed                 # `external`: another program creates xfrm states
 
 #dns:
@@ -56,13 +56,13 @@
 #  addresses: [169.254.53.53, "fd6f:7665:726c:53::53"]
 #  port: 53
 #  ttl: 2                        # seconds
-#  upstream: [192.0.2.53]        # e.g. resolvers for other names; without it, those of this host
+#  upstream: [192.0.2.53]        # example: resolvers for external names, by default the host's
 
 #services:
 #  socket_lb: true               # choose a task when a process connects
-#  packet_lb: true               # choose a task for the first packet, where the former cannot
-#  xdp: off                      # `auto` or `on`: the network card's driver forwards requests
-#  timeouts:                     # how long an idle flow is remembered
+#  packet_lb: true               # choose a task on the first packet if socket_lb does not apply
+#  xdp: off                      # `auto` or `on`: forward published ports in the network card's driver
+#  timeouts:                     # idle timeouts for flows
 #    tcp: 120h
 #    tcp_closing: 2m
 #    udp: 5m

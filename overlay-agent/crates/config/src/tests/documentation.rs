@@ -92,7 +92,7 @@ fn the_packaged_file_shows_every_key_with_its_default() {
     let defaults: Vec<&str> = lines
         .iter()
         .copied()
-        .filter(|line| !line.contains("# e.g."))
+        .filter(|line| !line.contains("# example:"))
         .collect();
 
     assert_eq!(super::parse(PACKAGED).unwrap(), super::parse("").unwrap());
