@@ -1,9 +1,9 @@
-//! What every request to the agent has in common.
+//! The trait that every API request implements.
 
 use hyper::Method;
 use serde::{Serialize, de::DeserializeOwned};
 
-/// A request: how it travels, and what answers it.
+/// A request with its HTTP method, path and reply type.
 ///
 /// Without a body, the fields are the query. The object that the request is about, if there is one, stands in the path:
 /// serde skips that field, and [`Self::name`] returns it.
@@ -12,11 +12,10 @@ pub trait Call: Serialize + DeserializeOwned + Send + 'static {
     const METHOD: Method;
     /// The path, with `{name}` for the object.
     const PATH: &'static str;
-    /// If the fields are a JSON body: what the request is for, for error texts.
+    /// If the fields are sent as a JSON body: the request's purpose, for error messages.
     const BODY: Option<&'static str> = None;
-    /// The longest body, bytes.
+    /// Maximum body size, bytes.
     const MAX_BODY: usize = 2 << 20;
-    /// The answer, in JSON.
     type Reply: Serialize + DeserializeOwned + Send;
 
     /// The object in the path.

@@ -1,4 +1,4 @@
-//! Asks the agent.
+//! The API client.
 
 use std::{
     path::{Path, PathBuf},
@@ -11,7 +11,6 @@ use http_body_util::{BodyExt, Full};
 use hyper::{Method, Request, StatusCode};
 use serde::Serialize;
 use serde_json::{Map, Value};
-use tokio::time::timeout;
 
 use super::{
     ApiError, Call, ClientError, ErrorKind,
@@ -21,43 +20,39 @@ use super::{
     types::Event,
 };
 
-/// An audit of a million entries on a busy machine takes seconds; more means that the agent hangs.
-const PATIENCE: Duration = Duration::from_mins(1);
+/// Auditing a million entries on a busy machine takes seconds; any longer means that the agent hangs.
+const TIMEOUT: Duration = Duration::from_mins(1);
 
-/// Bytes of the longest name in a path or query. Several of them, escaped, still fit into a URI.
+/// Maximum length of a name in a path or query, bytes. Several of them, escaped, still fit into a URI.
 const LONGEST_NAME: usize = 4096;
 
-/// Asks the agent of one run directory; every request has a connection of its own.
+/// A client for the agent of one run directory. Each request uses a new connection.
 #[derive(Clone, Debug)]
 pub struct Client {
     run_dir: PathBuf,
     socket: PathBuf,
-    patience: Duration,
+    timeout: Duration,
 }
 
 impl Client {
-    /// A client of the agent with this run directory. Nothing is connected yet.
     pub fn new(run_dir: &Path) -> Self {
         Self {
             run_dir: run_dir.to_owned(),
             socket: socket_path(run_dir),
-            patience: PATIENCE,
+            timeout: TIMEOUT,
         }
     }
 
-    /// The agent's run directory.
     pub fn run_dir(&self) -> &Path {
         &self.run_dir
     }
 
-    /// The same client with another time to wait for an answer.
     #[must_use]
-    pub fn with_patience(mut self, patience: Duration) -> Self {
-        self.patience = patience;
+    pub fn with_timeout(mut self, timeout: Duration) -> Self {
+        self.timeout = timeout;
         self
     }
 
-    /// Sends a request and waits for its answer.
     pub async fn send<C: Call>(&self, mut call: C) -> Result<C::Reply, ClientError> {
         let body = match C::BODY {
             Some(_) => serde_json::to_vec(&call).map_err(|source| self.not_understood(source))?,
@@ -79,10 +74,10 @@ impl Client {
             self.read(exchange).await
         };
         Box::pin(async {
-            let answered = timeout(self.patience, whole).await;
+            let answered = tokio::time::timeout(self.timeout, whole).await;
             match answered.map_err(|_elapsed| self.timed_out())?? {
                 (StatusCode::OK, body) => Ok(body),
-                (status, body) => Err(refusal(status, &body).into()),
+                (status, body) => Err(error_response(status, &body).into()),
             }
         })
     }
@@ -92,15 +87,13 @@ impl Client {
         &self,
     ) -> Result<impl Stream<Item = Result<Event, ClientError>> + use<>, ClientError> {
         let request = request(Method::GET, "/monitor", Bytes::new())?;
-        let started = timeout(
-            self.patience,
-            exchange(&self.run_dir, &self.socket, request),
-        );
+        let started =
+            tokio::time::timeout(self.timeout, exchange(&self.run_dir, &self.socket, request));
         let exchange = started.await.map_err(|_elapsed| self.timed_out())??;
         if exchange.response.status() != StatusCode::OK {
-            let read = timeout(self.patience, self.read(exchange));
+            let read = tokio::time::timeout(self.timeout, self.read(exchange));
             let (status, body) = read.await.map_err(|_elapsed| self.timed_out())??;
-            return Err(refusal(status, &body).into());
+            return Err(error_response(status, &body).into());
         }
         Ok(event_lines::read(exchange, self.socket.clone()))
     }
@@ -119,7 +112,7 @@ impl Client {
     fn timed_out(&self) -> ClientError {
         ClientError::TimedOut {
             socket: self.socket.clone(),
-            patience: self.patience,
+            timeout: self.timeout,
         }
     }
 
@@ -129,7 +122,7 @@ impl Client {
     }
 }
 
-/// Refuses what HTTP cannot carry, or the agent would not read.
+/// Rejects what HTTP cannot carry or the agent would not read.
 fn check_lengths<C: Call>(call: &mut C, body: usize) -> Result<(), ClientError> {
     let check = |what, length, limit| {
         if length > limit {
@@ -142,7 +135,7 @@ fn check_lengths<C: Call>(call: &mut C, body: usize) -> Result<(), ClientError> 
         Ok(())
     };
     check(
-        "a name",
+        "the name",
         call.name().map_or(0, |name| name.len()),
         LONGEST_NAME,
     )?;
@@ -152,7 +145,7 @@ fn check_lengths<C: Call>(call: &mut C, body: usize) -> Result<(), ClientError> 
     let fields = serde_json::to_value(call).unwrap_or_default();
     let values = fields.as_object().into_iter().flat_map(Map::values);
     let mut texts = values.filter_map(Value::as_str);
-    texts.try_for_each(|text| check("a name", text.len(), LONGEST_NAME))
+    texts.try_for_each(|text| check("the name", text.len(), LONGEST_NAME))
 }
 
 fn request(method: Method, path: &str, body: Bytes) -> Result<Request<Full<Bytes>>, ClientError> {
@@ -165,14 +158,14 @@ fn request(method: Method, path: &str, body: Bytes) -> Result<Request<Full<Bytes
     built.map_err(|source| ClientError::Request { source })
 }
 
-/// What the agent says about a request that it did not fulfil.
-fn refusal(status: StatusCode, body: &[u8]) -> ApiError {
+/// Decodes an error response.
+fn error_response(status: StatusCode, body: &[u8]) -> ApiError {
     let kind = ErrorKind::from_status(status.as_u16());
     match serde_json::from_slice(body) {
         Ok(ErrorBody { error, help }) => ApiError { kind, error, help },
         Err(_not_json) => ApiError {
             kind,
-            error: format!("the agent answered {status}"),
+            error: format!("the agent responded with status {status}"),
             help: None,
         },
     }

@@ -1,106 +1,74 @@
-//! Why a command got no answer.
+//! Errors of the API client, and their remedies.
 
 use std::{io, path::PathBuf, time::Duration};
 
 use super::ApiError;
+use crate::supervisor::Supervisor;
 
-/// No answer, or a refusal.
 #[derive(Debug, thiserror::Error)]
 pub enum ClientError {
-    /// Nobody listens on the socket.
-    #[error("no agent answers on {}", socket.display())]
+    #[error("could not connect to the agent at {}", socket.display())]
     NotRunning {
-        /// The agent's run directory.
         run_dir: PathBuf,
-        /// The socket.
         socket: PathBuf,
-        /// Why.
         #[source]
         source: io::Error,
     },
-    /// The socket belongs to root.
-    #[error("not allowed to use {}", socket.display())]
+    #[error("access to {} is restricted", socket.display())]
     NotAllowed {
-        /// The socket.
         socket: PathBuf,
-        /// Why.
         #[source]
         source: io::Error,
     },
-    /// The socket cannot be used.
-    #[error("connect to the agent on {}", socket.display())]
+    #[error("could not connect to the agent at {}", socket.display())]
     Connect {
-        /// The socket.
         socket: PathBuf,
-        /// Why.
         #[source]
         source: io::Error,
     },
-    /// The agent took too long.
-    #[error("the agent on {} did not answer within {} s", socket.display(), patience.as_secs())]
-    TimedOut {
-        /// The socket.
-        socket: PathBuf,
-        /// How long was waited.
-        patience: Duration,
-    },
-    /// The connection ended early.
-    #[error("the agent on {} broke off; whether it did what it was asked is unknown", socket.display())]
+    #[error("the agent at {} did not respond within {} s", socket.display(), timeout.as_secs())]
+    TimedOut { socket: PathBuf, timeout: Duration },
+    #[error("lost the connection to the agent at {}; the request may or may not have completed", socket.display())]
     Broken {
-        /// The socket.
         socket: PathBuf,
-        /// Why.
         #[source]
         source: hyper::Error,
     },
-    /// The answer is not what this version expects.
-    #[error("the agent on {} answered something else than expected", socket.display())]
+    #[error("unexpected response from the agent at {}", socket.display())]
     NotUnderstood {
-        /// The socket.
         socket: PathBuf,
-        /// What is odd about it.
         #[source]
         source: serde_json::Error,
     },
-    /// The request was not sent.
-    #[error("{what} is too long: it has {length} bytes, and the limit is {limit}")]
+    #[error("{what} is too long: {length} bytes exceeds the limit of {limit}")]
     TooLong {
-        /// Which part of it.
         what: &'static str,
-        /// Its length, bytes.
         length: usize,
-        /// The most that it may have.
         limit: usize,
     },
-    /// BUG: a request that HTTP cannot carry was made.
-    #[error("BUG: the request cannot be written")]
+    #[error("BUG: could not build the request")]
     Request {
-        /// Why.
         #[source]
         source: hyper::http::Error,
     },
-    /// The agent answered that it will not or cannot.
+    /// The agent responded with an error.
     #[error(transparent)]
     Refused(#[from] ApiError),
 }
 
 impl ClientError {
-    /// What to do.
     pub fn help(&self) -> Option<String> {
         match self {
-            Self::NotRunning { run_dir, .. } => Some(format!(
-                "start it with `overlay-agent --run-dir {}`, or name the run directory of a running \
-                 one with --run-dir",
-                run_dir.display()
-            )),
+            Self::NotRunning { run_dir, .. } => {
+                Some(Supervisor::of_run_dir(run_dir).start(run_dir))
+            }
             Self::NotAllowed { .. } => Some("run this command as root".to_owned()),
-            Self::TimedOut { .. } | Self::Broken { .. } => {
-                Some("look at the agent's log".to_owned())
+            Self::TimedOut { socket, .. } | Self::Broken { socket, .. } => {
+                let run_dir = socket.parent().unwrap_or(socket);
+                Some(Supervisor::of_run_dir(run_dir).check_log().to_owned())
             }
-            Self::NotUnderstood { .. } => {
-                Some("use an `overlay` of the same version as the agent".to_owned())
-            }
-            Self::Refused(refusal) => refusal.help.clone(),
+            Self::NotUnderstood { .. } => Some(crate::VERSION_HELP.to_owned()),
+            Self::Refused(error) => error.help.clone(),
             Self::Connect { .. } | Self::TooLong { .. } | Self::Request { .. } => None,
         }
     }

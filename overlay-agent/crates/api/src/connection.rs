@@ -6,6 +6,7 @@ use bytes::Bytes;
 use http_body_util::Full;
 use hyper::{Request, Response, body::Incoming, client::conn::http1};
 use hyper_util::rt::TokioIo;
+use overlay_model::chain;
 use tokio::{net::UnixStream, task::JoinSet};
 
 use super::ClientError;
@@ -35,8 +36,8 @@ pub(super) async fn exchange(
     let mut running = JoinSet::new();
     running.spawn(async move {
         if let Err(error) = connection.await {
-            // Whoever reads the response gets an error as well.
-            tracing::debug!(%error, "the connection to the agent broke");
+            // The reader of the response gets an error as well.
+            tracing::debug!(error = chain(&error), "lost the connection to the agent");
         }
     });
     let response = sender.send_request(request).await.map_err(broken)?;

@@ -1,27 +1,22 @@
-//! Why the agent refused a request.
+//! Errors that the agent returns to clients.
 
 use overlay_model::chain;
 use serde::{Deserialize, Serialize};
 
-/// Whose fault it is; decides the HTTP status.
+/// The class of an error, which determines the HTTP status.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum ErrorKind {
-    /// The request makes no sense: 400.
     BadRequest,
-    /// It names something that is not there: 404.
     NotFound,
-    /// It is not allowed here: 403.
     Forbidden,
-    /// It wants something that another has, or does not fit what is: 409.
+    /// The request conflicts with another object or with the current state.
     Conflict,
-    /// Nobody can decide it now; later may help: 503.
+    /// A retry may succeed later.
     Unavailable,
-    /// The agent or the kernel failed: 500.
     Internal,
 }
 
 impl ErrorKind {
-    /// The HTTP status.
     pub const fn status(self) -> u16 {
         match self {
             Self::BadRequest => 400,
@@ -33,7 +28,6 @@ impl ErrorKind {
         }
     }
 
-    /// What a status of the agent means.
     pub const fn from_status(status: u16) -> Self {
         match status {
             403 => Self::Forbidden,
@@ -46,50 +40,43 @@ impl ErrorKind {
     }
 }
 
-/// A refusal: what happened to which object, and what to do.
+/// An error response.
 #[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
 #[error("{error}")]
 pub struct ApiError {
-    /// Whose fault it is.
     pub kind: ErrorKind,
-    /// What happened to which object.
+    /// What failed, and for which object.
     pub error: String,
-    /// What to do, where there is something to do.
+    /// The remedy, if there is one.
     pub help: Option<String>,
 }
 
 impl ApiError {
-    /// A request that makes no sense.
     pub fn bad_request(error: impl Into<String>) -> Self {
         Self::new(ErrorKind::BadRequest, error)
     }
 
-    /// A request for something that is not there.
     pub fn not_found(error: impl Into<String>) -> Self {
         Self::new(ErrorKind::NotFound, error)
     }
 
-    /// A request for something that another has.
     pub fn conflict(error: impl Into<String>) -> Self {
         Self::new(ErrorKind::Conflict, error)
     }
 
-    /// A request for something that is not allowed here.
     pub fn forbidden(error: impl Into<String>) -> Self {
         Self::new(ErrorKind::Forbidden, error)
     }
 
-    /// A request that nobody can decide now.
     pub fn unavailable(error: impl Into<String>) -> Self {
         Self::new(ErrorKind::Unavailable, error)
     }
 
-    /// A failure of the agent with all its causes.
+    /// An internal failure, with its chain of causes.
     pub fn internal(failure: &(dyn std::error::Error + 'static)) -> Self {
         Self::new(ErrorKind::Internal, chain(failure))
     }
 
-    /// The same error with a way out.
     #[must_use]
     pub fn with_help(mut self, help: impl Into<String>) -> Self {
         self.help = Some(help.into());
@@ -105,7 +92,7 @@ impl ApiError {
     }
 }
 
-/// The body of a refusal.
+/// The body of an error response.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct ErrorBody {
     pub(super) error: String,

@@ -1,4 +1,4 @@
-//! The body of `/monitor`: one JSON document on a line.
+//! Reads the body of `/monitor`: one JSON document per line.
 
 use std::path::PathBuf;
 
@@ -8,7 +8,6 @@ use http_body_util::BodyExt;
 
 use super::{ClientError, connection::Exchange, types::Event};
 
-/// What is left to read.
 struct Lines {
     exchange: Exchange,
     socket: PathBuf,
@@ -41,8 +40,7 @@ pub(super) fn read(
 }
 
 impl Lines {
-    /// The next whole line without its end. What the agent began but did not end is left out: it
-    /// stopped in the middle.
+    /// The next complete line, without its newline. A partial line at the end of the stream is discarded.
     async fn next(&mut self) -> Result<Option<Bytes>, ClientError> {
         loop {
             if let Some(end) = self.buffer.iter().position(|byte| *byte == b'\n') {

@@ -1,4 +1,4 @@
-//! What the agent does when it is asked.
+//! The trait through which the server calls the agent.
 
 use futures_util::Stream;
 
@@ -6,12 +6,11 @@ use super::{server::Routes, types::Event};
 
 /// Answers requests.
 ///
-/// Outside a cluster, requests about it are refused with `refusals::not_in_swarm`; only `SwarmInit`, `SwarmJoin` and
-/// `SwarmRestore` are refused inside one. Those for managers only are refused on a worker with
-/// `refusals::not_a_manager`, and with `refusals::no_leader` while too few managers are there. Nothing of tokens, keys
-/// and certificates is ever logged.
+/// Outside a swarm, swarm requests fail with `refusals::not_in_swarm`; inside one, `SwarmInit`, `SwarmJoin` and
+/// `SwarmRestore` fail. Manager-only requests fail with `refusals::not_a_manager` on a worker, and with
+/// `refusals::no_leader` without a quorum. Tokens, keys and certificates are never logged.
 pub trait Handler: Sized + Send + Sync + 'static {
-    /// Adds every request that it answers.
+    /// Registers every supported request.
     fn routes(routes: Routes<Self>) -> Routes<Self>;
 
     /// Sampled drops from now on. Ends when the agent does.

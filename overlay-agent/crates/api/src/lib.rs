@@ -1,7 +1,7 @@
-//! How commands talk to the agent: HTTP/1.1 and JSON over a unix socket.
+//! The agent's local API: HTTP/1.1 and JSON over a Unix socket.
 //!
-//! `types` is what travels. Each request is a type of its own, a [`Call`], with its path and its answer. A [`Client`]
-//! sends it; `server` gives it to the agent's [`Handler`].
+//! `types` defines the requests and replies. Each request is a [`Call`] with its own path and reply type. A [`Client`]
+//! sends it; `server` passes it to the agent's [`Handler`].
 //!
 //! A new request needs four things: its type in `types`, a function that answers it in the agent's `handler`, and in the
 //! command line its `arguments` and its `answer`.
@@ -23,6 +23,7 @@ mod handler;
 mod listener;
 pub mod refusals;
 pub mod server;
+mod supervisor;
 #[cfg(test)]
 mod tests;
 pub mod types;
@@ -35,6 +36,11 @@ pub use client_error::ClientError;
 pub use error::{ApiError, ErrorKind};
 pub use handler::Handler;
 pub use listener::{ListenError, Listener};
+
+/// The run directory of the packaged agent, and the default of `--run-dir`.
+pub const DEFAULT_RUN_DIR: &str = "/run/overlay";
+/// The remedy if client and agent do not understand each other.
+const VERSION_HELP: &str = "make sure that `overlay` and the agent are the same version";
 
 /// The agent's socket below its run directory.
 pub fn socket_path(run_dir: &Path) -> PathBuf {

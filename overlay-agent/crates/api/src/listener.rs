@@ -1,4 +1,4 @@
-//! The agent's socket: one agent for a run directory, root alone may connect.
+//! The agent's socket. Only one agent can own a run directory, and only root can connect.
 
 use std::{
     fs::{self, DirBuilder, File, OpenOptions, TryLockError},
@@ -17,6 +17,7 @@ use nix::sys::{
     socket::{self, AddressFamily, Backlog, SockFlag, SockType, UnixAddr},
     stat::{Mode, fchmod},
 };
+use overlay_model::chain;
 use tokio::net::UnixListener;
 
 use super::socket_path;
@@ -28,64 +29,45 @@ pub struct Listener {
     pub(super) claim: Claim,
 }
 
-/// The right to the socket's name.
+/// Exclusive ownership of the socket's path.
 #[derive(Debug)]
 pub(super) struct Claim {
     path: PathBuf,
-    /// The kernel lets go of it when the process dies.
+    /// The kernel releases it when the process dies.
     _lock: File,
 }
 
-/// Why there is no socket.
 #[derive(Debug, thiserror::Error)]
 pub enum ListenError {
-    /// The run directory cannot be made.
-    #[error("create the run directory {}", path.display())]
+    #[error("could not create run directory {}", path.display())]
     Directory {
-        /// The directory.
         path: PathBuf,
-        /// Why.
         #[source]
         source: io::Error,
     },
-    /// The lock file cannot be opened or locked.
-    #[error("lock {}", path.display())]
+    #[error("could not lock {}", path.display())]
     Lock {
-        /// The file.
         path: PathBuf,
-        /// Why.
         #[source]
         source: io::Error,
     },
-    /// Another agent has this run directory.
     #[error(
-        "another agent already answers on {}; stop it, or give this one its own --run-dir and \
+        "another agent is already listening on {}; stop it, or start this one with a different --run-dir and \
          --data-dir", path.display()
     )]
-    InUse {
-        /// The socket.
-        path: PathBuf,
-    },
-    /// Something else has the socket's name.
-    #[error("{} is there and is no socket; move it away, or use another --run-dir", path.display())]
-    NotASocket {
-        /// The socket's path.
-        path: PathBuf,
-    },
-    /// The socket cannot be made.
-    #[error("listen on {} (a socket's path has at most 107 bytes)", path.display())]
+    InUse { path: PathBuf },
+    #[error("{} exists and is not a socket; move it or use a different --run-dir", path.display())]
+    NotASocket { path: PathBuf },
+    #[error("could not listen on {} (socket paths are limited to 107 bytes)", path.display())]
     Bind {
-        /// The socket.
         path: PathBuf,
-        /// Why.
         #[source]
         source: io::Error,
     },
 }
 
 impl Listener {
-    /// Binds the socket of a run directory, which is made if it is missing. A socket that a dead agent
-    /// left is replaced.
+    /// Binds the socket in a run directory, creating the directory if needed. A stale socket is replaced.
     ///
     /// # Errors
     /// Nothing of another agent was touched.
@@ -109,7 +91,7 @@ impl Drop for Claim {
     fn drop(&mut self) {
         if let Err(error) = fs::remove_file(&self.path) {
             let path = self.path.display();
-            tracing::debug!(%error, %path, "the socket could not be removed");
+            tracing::debug!(error = chain(&error), %path, "could not remove the socket");
         }
     }
 }
@@ -159,7 +141,7 @@ fn remove_stale(path: &Path) -> Result<(), ListenError> {
         Ok(metadata) if !metadata.file_type().is_socket() => {
             Err(ListenError::NotASocket { path: path_owned() })
         }
-        // Whoever answers has it, lock or no lock.
+        // A live listener owns the socket, even without the lock.
         Ok(_) if UnixStream::connect(path).is_ok() => {
             Err(ListenError::InUse { path: path_owned() })
         }
@@ -227,7 +209,7 @@ mod tests {
         let error = Listener::bind(directory.path()).unwrap_err();
 
         let message = format!(
-            "another agent already answers on {}; stop it, or give this one its own --run-dir and \
+            "another agent is already listening on {}; stop it, or start this one with a different --run-dir and \
              --data-dir",
             path.display()
         );

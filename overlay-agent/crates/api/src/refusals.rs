@@ -1,99 +1,97 @@
-//! Refusals that several parts of the agent share, in Docker's words where it has some.
-//! What the managers refuse has words of its own.
+//! Errors shared by several parts of the agent, in Docker's words where it has an equivalent. Errors from the managers
+//! have their own messages.
 
 use overlay_model::Availability;
 
 use super::ApiError;
+use crate::supervisor::Supervisor;
 
-/// A verb of the cluster on a node that is in none.
 pub fn not_in_swarm() -> ApiError {
     ApiError::conflict("This node is not part of a swarm")
-        .with_help("run `overlay swarm init` to make one, or `overlay swarm join` to join one")
+        .with_help("run `overlay swarm init` to create one, or `overlay swarm join` to join one")
 }
 
-/// A verb of the cluster on a node that has a part in one, but could not take it up yet.
-pub fn not_taken_up() -> ApiError {
-    ApiError::unavailable("this node could not take up its part in its swarm yet").with_help(
-        "the agent's log says why; it tries again every few seconds, and traffic goes on meanwhile",
-    )
+/// The node is a swarm member but has not been able to resume since the agent started.
+pub fn not_resumed() -> ApiError {
+    ApiError::unavailable("this node has not rejoined its swarm yet").with_help(format!(
+        "{} for the cause; the agent retries every few seconds, and traffic is unaffected",
+        Supervisor::of_this_process().check_log()
+    ))
 }
 
-/// A verb of the cluster on a manager that has restarted with autolock on.
+/// The manager restarted with autolock enabled.
 pub fn locked() -> ApiError {
     ApiError::unavailable("Swarm is encrypted and needs to be unlocked before it can be used")
-        .with_help("run `overlay swarm unlock`; traffic goes on meanwhile")
+        .with_help("run `overlay swarm unlock`; traffic is unaffected")
 }
 
-/// `init` or `join` on a node that is in a cluster.
 pub fn already_in_swarm() -> ApiError {
     ApiError::conflict("This node is already part of a swarm")
-        .with_help("run `overlay swarm leave` first to make or join another one")
+        .with_help("run `overlay swarm leave` before creating or joining another swarm")
 }
 
-/// A verb of the cluster on a node whose networks and peers are in its configuration file.
+/// A swarm request on a node of a static cluster.
 pub fn is_static() -> ApiError {
-    ApiError::conflict("this node has its networks and peers from its configuration file")
+    ApiError::conflict("this node is in a static cluster: its networks and peers are defined in its configuration file")
         .with_help(
-            "change them there, or take `cluster` out of the file and start the agent again to use a swarm",
+            format!("edit them in that file or, to use a swarm, remove its `cluster` section; then {}", Supervisor::of_this_process().restart()),
         )
 }
 
-/// Something that only managers may do or see, asked of a worker.
+/// A manager-only request on a worker.
 pub fn not_a_manager() -> ApiError {
     let error = "This node is not a swarm manager. Worker nodes can't be used to view or modify \
                  cluster state";
     ApiError::forbidden(error).with_help(
-        "run this command on a manager, or promote this node there with `overlay node promote`",
+        "run this command on a manager, or run `overlay node promote` on a manager to promote this node",
     )
 }
 
-/// Too few managers to decide anything.
+/// The managers have no quorum.
 pub fn no_leader() -> ApiError {
     let error = "The swarm does not have a leader. It's possible that too few managers are online";
     ApiError::unavailable(error)
         .with_help(
-            "have more than half of the managers online; if they are lost, `overlay swarm init --force-new-cluster` on one that \
-             is left makes it the only one; traffic goes on meanwhile",
+            "make sure more than half of the managers are online; if they are permanently lost, run `overlay swarm \
+             init --force-new-cluster` on a remaining manager to make it the only one; traffic is unaffected",
         )
 }
 
-/// A container that is no task wants into a network that takes only tasks.
+/// A standalone container on a network that only accepts tasks.
 pub fn not_attachable(network: &str) -> ApiError {
     ApiError::forbidden(format!(
         "Could not attach to network {network}: network {network} not manually attachable"
     ))
     .with_help(
-        "make networks for containers of your own with `overlay network create --attachable`",
+        "use `overlay network create --attachable` to create a network for standalone containers",
     )
 }
 
-/// There is no such service.
 pub fn no_service(name: &str) -> ApiError {
     ApiError::not_found(format!("service {name} not found"))
-        .with_help("`overlay service ls` shows them on a manager")
+        .with_help("run `overlay service ls` on a manager to list services")
 }
 
-/// A task wants into a network that its service is not on.
+/// A task on a network that its service is not attached to.
 pub fn not_on_network(service: &str, network: &str) -> ApiError {
     ApiError::bad_request(format!(
         "service {service} is not attached to network {network}"
     ))
     .with_help(format!(
-        "leave --network out to attach to all networks of the service, or run `overlay service update \
-         --network-add {network} {service}` first"
+        "omit --network to attach to all of the service's networks, or run `overlay service update --network-add \
+         {network} {service}` first"
     ))
 }
 
-/// A node in pause or drain is asked to take an endpoint.
+/// A new endpoint on a paused or drained node.
 pub fn not_active(availability: Availability) -> ApiError {
     ApiError::conflict(format!(
-        "this node takes no new endpoints: its availability is {availability}"
+        "this node is not accepting new endpoints: its availability is {availability}"
     ))
-    .with_help("run `overlay node update --availability active` for it on a manager")
+    .with_help("run `overlay node update --availability active` for this node on a manager")
 }
 
-/// There is no such network.
 pub fn no_network(name: &str) -> ApiError {
-    ApiError::not_found(format!("there is no network `{name}`"))
-        .with_help("`overlay network ls` shows them")
+    ApiError::not_found(format!("network `{name}` not found"))
+        .with_help("run `overlay network ls` to list networks")
 }

@@ -1,4 +1,4 @@
-//! From HTTP to the handler and back.
+//! The HTTP server: routes requests to the handler.
 
 use std::{io, sync::Arc, time::Duration};
 
@@ -19,11 +19,9 @@ use super::{ApiError, Call, Handler, Listener, error::ErrorBody};
 /// How long running requests may take after the agent was asked to stop.
 const GRACE: Duration = Duration::from_secs(5);
 
-/// One event on a line.
 pub(super) const NDJSON: &str = "application/x-ndjson";
 
-/// Answers requests until `cancel`; then no new ones are taken, running ones have five seconds, and
-/// streams end at once.
+/// Serves requests until `cancel`. Requests in progress then have five seconds to finish, and streams end immediately.
 ///
 /// # Errors
 /// The socket failed; requests are no longer answered.
@@ -49,13 +47,13 @@ pub(super) async fn serve_with<H: Handler>(
         cancel: cancel.clone(),
     });
     let serving = axum::serve(inner, app).with_graceful_shutdown(cancel.clone().cancelled_owned());
-    let out_of_patience = async {
+    let grace_expired = async {
         cancel.cancelled().await;
         tokio::time::sleep(grace).await;
     };
     let served = tokio::select! {
         served = serving => served,
-        () = out_of_patience => Ok(()),
+        () = grace_expired => Ok(()),
     };
     // Only now may another agent take over: running requests are done.
     drop(claim);
@@ -136,11 +134,10 @@ impl<H: Handler> Routes<H> {
     }
 }
 
-/// The body of a request; `purpose` says what for.
 fn read<T: DeserializeOwned>(body: &[u8], purpose: &str) -> Result<T, ApiError> {
     serde_json::from_slice(body).map_err(|error| {
-        ApiError::bad_request(format!("the request {purpose} is not understood: {error}"))
-            .with_help("use an `overlay` of the same version as the agent")
+        ApiError::bad_request(format!("invalid request {purpose}: {error}"))
+            .with_help(crate::VERSION_HELP)
     })
 }
 
@@ -157,16 +154,12 @@ async fn monitor<H: Handler>(State(server): State<Server<H>>) -> Response {
 }
 
 async fn no_such_path(uri: Uri) -> ApiError {
-    ApiError::not_found(format!("the agent has no {}", uri.path()))
-        .with_help("use an `overlay` of the same version as the agent")
+    ApiError::not_found(format!("API path {} not found", uri.path())).with_help(crate::VERSION_HELP)
 }
 
 async fn no_such_method(method: Method, uri: Uri) -> ApiError {
-    ApiError::bad_request(format!(
-        "the agent does not take {method} for {}",
-        uri.path()
-    ))
-    .with_help("use an `overlay` of the same version as the agent")
+    ApiError::bad_request(format!("method {method} is not allowed for {}", uri.path()))
+        .with_help(crate::VERSION_HELP)
 }
 
 impl From<QueryRejection> for ApiError {

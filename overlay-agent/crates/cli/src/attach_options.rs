@@ -1,4 +1,4 @@
-//! What an endpoint is to get: `--network`, `--ip` and `--mac` put together.
+//! Combines `--network`, `--ip`, `--mac` and `--publish` into the settings of each interface.
 
 use std::net::IpAddr;
 
@@ -9,21 +9,20 @@ use super::{
     publish,
 };
 
-/// What one interface is to be.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub(super) struct InterfaceSpec {
     pub(super) network: String,
-    /// At most one of a family.
+    /// At most one per family.
     pub(super) addresses: Vec<IpAddr>,
     pub(super) mac: Option<MacAddress>,
-    /// Other names under which it is found in this network.
+    /// Additional DNS names in this network.
     pub(super) aliases: Vec<String>,
-    /// Ports of this node that lead to it.
+    /// Ports published on this node.
     pub(super) ports: Vec<PortSpec>,
 }
 
 impl InterfaceSpec {
-    /// One network with the addresses that stand beside it on the command line.
+    /// One network with the addresses from `--ip` and `--mac`.
     pub(super) fn new(network: String, typed: AddressArguments) -> Result<Self, String> {
         let mut spec = Self::of(network);
         for address in typed.ip {
@@ -35,7 +34,7 @@ impl InterfaceSpec {
         Ok(spec)
     }
 
-    /// Nothing chosen: the networks are those of a service.
+    /// No network was given: the service's networks are used.
     pub(super) fn of_service() -> Self {
         Self::of(String::new())
     }
@@ -50,7 +49,7 @@ impl InterfaceSpec {
         }
     }
 
-    /// The networks of `run`: addresses on the side belong to the only one.
+    /// The networks of `run`. `--ip` and `--mac` are only allowed with exactly one.
     pub(super) fn several(
         networks: &[String],
         typed: AddressArguments,
@@ -58,7 +57,7 @@ impl InterfaceSpec {
         let is_one = networks.len() == 1;
         if !is_one && (!typed.ip.is_empty() || typed.mac.is_some()) {
             return Err(
-                "--ip and --mac go with one --network; for more write --network name=N,ip=A"
+                "--ip and --mac require exactly one --network; for multiple networks use --network name=N,ip=A"
                     .to_owned(),
             );
         }
@@ -71,7 +70,7 @@ impl InterfaceSpec {
                 .any(|other| other.network == spec.network)
             {
                 return Err(format!(
-                    "network `{}` is given twice; give it once",
+                    "network `{}` is specified more than once",
                     spec.network
                 ));
             }
@@ -87,12 +86,13 @@ impl InterfaceSpec {
         Ok(specs)
     }
 
-    /// Publishes ports, as `--publish` has them; mode ingress takes a service.
+    /// Parses the values of `--publish`. Ingress mode is only allowed for services.
     pub(super) fn publish(&mut self, texts: &[String]) -> Result<(), String> {
         let specs = publish::several(texts, PublishMode::Host)?;
         if specs.iter().any(|spec| spec.mode == PublishMode::Ingress) {
             return Err(
-                "mode=ingress is for services; leave it out, or publish with `overlay service create`"
+                "mode=ingress is only supported for services; omit it, or publish the port with `overlay service \
+                 create`"
                     .to_owned(),
             );
         }
@@ -108,7 +108,9 @@ impl InterfaceSpec {
         let mut spec = Self::of(String::new());
         for pair in text.split(',') {
             let Some((key, value)) = pair.split_once('=') else {
-                return Err(format!("`{pair}` in `{text}` is no pair like ip=10.1.0.5"));
+                return Err(format!(
+                    "invalid field `{pair}` in `{text}`: expected a key=value pair such as ip=10.1.0.5"
+                ));
             };
             match key {
                 "name" => value.clone_into(&mut spec.network),
@@ -126,7 +128,7 @@ impl InterfaceSpec {
                 }
                 _ => {
                     return Err(format!(
-                        "`{key}` in `{text}` is unknown; use name, alias, ip, ip6 and mac-address"
+                        "unknown key `{key}` in `{text}`: expected name, alias, ip, ip6 or mac-address"
                     ));
                 }
             }
@@ -137,7 +139,7 @@ impl InterfaceSpec {
     fn named(self, text: &str) -> Result<Self, String> {
         if self.network.is_empty() {
             Err(format!(
-                "`{text}` names no network; write --network N or name=N"
+                "missing network name in `{text}`; use --network N or name=N"
             ))
         } else {
             Ok(self)
@@ -148,7 +150,8 @@ impl InterfaceSpec {
         let same = |other: &&IpAddr| other.is_ipv4() == address.is_ipv4();
         if let Some(other) = self.addresses.iter().find(same) {
             return Err(format!(
-                "{other} and {address} are of one family; an endpoint has one address of each"
+                "{other} and {address} are in the same address family; an endpoint can have only one address per \
+                 family"
             ));
         }
         self.addresses.push(address);
@@ -158,7 +161,7 @@ impl InterfaceSpec {
     fn set_mac(&mut self, mac: MacAddress) -> Result<(), String> {
         if !mac.is_unicast() {
             return Err(format!(
-                "{mac} is a multicast or zero address; make the second digit even, as in 02:42:…"
+                "{mac} is a multicast or zero address; use a unicast address (even second digit), such as 02:42:…"
             ));
         }
         self.mac = Some(mac);
@@ -220,7 +223,7 @@ mod tests {
         assert!(
             error
                 .unwrap_err()
-                .starts_with("mode=ingress is for services")
+                .starts_with("mode=ingress is only supported for services")
         );
     }
 
@@ -230,32 +233,33 @@ mod tests {
             (
                 &["blue", "red"][..],
                 &["10.1.0.5"][..],
-                "--ip and --mac go with one --network; for more write --network name=N,ip=A",
+                "--ip and --mac require exactly one --network; for multiple networks use --network name=N,ip=A",
             ),
             (
                 &["blue", "blue"],
                 &[],
-                "network `blue` is given twice; give it once",
+                "network `blue` is specified more than once",
             ),
             (
                 &[""],
                 &[],
-                "`` names no network; write --network N or name=N",
+                "missing network name in ``; use --network N or name=N",
             ),
             (
                 &["ip=10.1.0.5"],
                 &[],
-                "`ip=10.1.0.5` names no network; write --network N or name=N",
+                "missing network name in `ip=10.1.0.5`; use --network N or name=N",
             ),
             (
                 &["name=blue,10.1.0.5"],
                 &[],
-                "`10.1.0.5` in `name=blue,10.1.0.5` is no pair like ip=10.1.0.5",
+                "invalid field `10.1.0.5` in `name=blue,10.1.0.5`: expected a key=value pair such as ip=10.1.0.5",
             ),
             (
                 &["name=blue,gw-priority=1"],
                 &[],
-                "`gw-priority` in `name=blue,gw-priority=1` is unknown; use name, alias, ip, ip6 and mac-address",
+                "unknown key `gw-priority` in `name=blue,gw-priority=1`: expected name, alias, ip, ip6 or \
+                 mac-address",
             ),
             (
                 &["name=blue,ip=ten"],
@@ -265,13 +269,14 @@ mod tests {
             (
                 &["name=blue,mac=03:00:00:00:00:05"],
                 &[],
-                "03:00:00:00:00:05 is a multicast or zero address; make the second digit even, as in \
-                 02:42:…",
+                "03:00:00:00:00:05 is a multicast or zero address; use a unicast address (even second digit), such \
+                 as 02:42:…",
             ),
             (
                 &["name=blue,ip=10.1.0.6"],
                 &["10.1.0.5"],
-                "10.1.0.6 and 10.1.0.5 are of one family; an endpoint has one address of each",
+                "10.1.0.6 and 10.1.0.5 are in the same address family; an endpoint can have only one address per \
+                 family",
             ),
         ] {
             assert_eq!(several(networks, beside(ip, None)), Err(message.to_owned()));

@@ -1,13 +1,13 @@
-//! Asking before something is lost.
+//! The confirmation prompt for destructive commands.
 
 use std::io::{self, BufRead, IsTerminal as _, Write};
 
 use anyhow::{Context as _, bail};
 
-/// Asks on the terminal whether to go on.
+/// Prompts for confirmation on the terminal.
 ///
 /// # Errors
-/// The answer is not yes, or nobody is there to answer.
+/// The answer is not yes, or standard input is not a terminal.
 pub(super) fn ask(warning: &str) -> anyhow::Result<()> {
     let stdin = io::stdin();
     let is_terminal = stdin.is_terminal();
@@ -26,16 +26,18 @@ fn ask_at(
     output: &mut impl Write,
 ) -> anyhow::Result<()> {
     if !is_terminal {
-        bail!("nobody is there to be asked: standard input is no terminal; use --force to go on");
+        bail!(
+            "cannot prompt for confirmation: standard input is not a terminal; use --force to continue"
+        );
     }
-    if is_given(warning, input, output).context("ask on the terminal")? {
+    if is_given(warning, input, output).context("could not prompt for confirmation")? {
         Ok(())
     } else {
         bail!("cancelled; nothing was changed")
     }
 }
 
-/// Only a word for yes is one; an empty line and the end of input are a no.
+/// An empty line and the end of input mean no.
 fn is_given(warning: &str, input: &mut impl BufRead, output: &mut impl Write) -> io::Result<bool> {
     write!(
         output,

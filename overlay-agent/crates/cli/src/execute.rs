@@ -1,4 +1,4 @@
-//! From a command line to printed text and an exit status.
+//! Runs a parsed command line and prints its result.
 
 use std::process::ExitCode;
 
@@ -14,10 +14,12 @@ use super::{
     stdout::print,
 };
 
-/// Does it on a runtime of one thread: namespaces belong to threads.
+/// Uses a single-threaded runtime, because namespaces belong to threads.
 pub(super) fn execute(arguments: Arguments) -> anyhow::Result<ExitCode> {
-    let runtime = runtime::Builder::new_current_thread().enable_all().build();
-    let runtime = runtime.context("start the asynchronous runtime")?;
+    let runtime = runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()
+        .context("could not start the async runtime")?;
     let client = Client::new(&absolute(&arguments.run_dir, "--run-dir")?);
     let answer = answer(&client, arguments.verb, arguments.format.as_deref());
     let answer = runtime.block_on(answer.boxed_local())?;

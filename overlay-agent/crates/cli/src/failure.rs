@@ -1,4 +1,4 @@
-//! How commands end: exit codes and messages on standard error.
+//! Exit codes and error messages.
 
 use std::{
     io::{self, Write as _},
@@ -7,17 +7,17 @@ use std::{
 
 use overlay_api::ClientError;
 
-/// The status of wrong usage.
+/// The exit status for a usage error.
 const USAGE: u8 = 2;
 
-/// Prints clap's message, or help and version, where they belong.
+/// Prints clap's error, help or version to the appropriate stream.
 fn usage(error: &clap::Error) -> ExitCode {
-    // Nobody can be informed that printing failed.
+    // A failure to print cannot be reported.
     let code = error.print().map_or(USAGE.into(), |()| error.exit_code());
     ExitCode::from(u8::try_from(code).unwrap_or(USAGE))
 }
 
-/// The exit status of a result; an error is printed with its causes and the way out.
+/// The exit status of a result. An error is printed with its causes and remedy.
 pub(super) fn exit_code(result: anyhow::Result<ExitCode>) -> ExitCode {
     match result {
         Ok(code) => code,
@@ -31,13 +31,13 @@ pub(super) fn exit_code(result: anyhow::Result<ExitCode>) -> ExitCode {
     }
 }
 
-/// Prints a line on standard error; a closed one is nobody's concern.
+/// Prints a line to standard error, ignoring write errors.
 pub(super) fn warn(text: &str) {
     let written = writeln!(io::stderr().lock(), "overlay: {text}");
     drop(written);
 }
 
-/// The error with its causes; the agent's advice on a line of its own.
+/// The error with its causes, and the remedy on a separate line.
 pub(super) fn message(error: &anyhow::Error) -> String {
     let text = format!("{error:#}");
     let mut causes = error.chain();

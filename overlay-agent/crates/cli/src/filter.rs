@@ -4,18 +4,16 @@ use std::{collections::BTreeMap, fmt, str::FromStr};
 
 use overlay_api::types::{Event, NetworkInfo, NetworkScope, NodeInfo, ServiceInfo};
 
-/// What a list has rows of.
+/// A row type that supports `--filter`.
 pub(super) trait Filtered: Sized + 'static {
-    /// What can be asked for.
     const KEYS: &'static [Key<Self>];
 }
 
-/// A key of some objects.
 #[derive(Debug)]
 pub(super) struct Key<T> {
-    /// The first one is shown.
+    /// The name and its aliases.
     names: &'static [&'static str],
-    /// The only values, if not every text is one.
+    /// The allowed values; `None`: any.
     values: Option<[&'static str; 2]>,
     fits: fn(&T, &str) -> bool,
 }
@@ -44,7 +42,7 @@ impl<T> Key<T> {
     }
 }
 
-/// By parts of identifier and name, as Docker does; nodes and services are found by the beginning.
+/// Matches substrings of ID and name, as Docker does; nodes and services match by prefix.
 impl Filtered for NetworkInfo {
     const KEYS: &'static [Key<Self>] = &[
         Key::text(&["id"], |network, part| {
@@ -70,7 +68,7 @@ impl Filtered for NodeInfo {
         Key::text(&["label", "node.label"], |node, label| {
             is_labelled(&node.spec.labels, label)
         }),
-        // Every node is accepted: none waits for somebody to let it in.
+        // There is no approval step, so no node is ever pending.
         Key::either(&["membership"], ["accepted", "pending"], |_, membership| {
             membership == "accepted"
         }),
@@ -97,7 +95,7 @@ impl Filtered for ServiceInfo {
     ];
 }
 
-/// Names in full: who follows `web` does not ask for `web-2`.
+/// Names match exactly: `web` does not match `web-2`.
 impl Filtered for Event {
     const KEYS: &'static [Key<Self>] = &[
         Key::text(&["endpoint"], |event, name| {
@@ -145,19 +143,19 @@ impl<T: Filtered> FromStr for Term<T> {
 
     fn from_str(text: &str) -> Result<Self, String> {
         let Some((name, value)) = text.split_once('=') else {
-            return Err(format!("this is no key=value; keys are {}", names::<T>()));
+            return Err(format!("expected KEY=VALUE, where KEY is {}", names::<T>()));
         };
         let mut keys = T::KEYS.iter();
         let Some(key) = keys.find(|key| key.names.contains(&name)) else {
             return Err(format!(
-                "there is no key `{name}`; there are {}",
+                "unknown filter `{name}`: expected {}",
                 names::<T>()
             ));
         };
         match key.values {
-            Some([one, other]) if value != one && value != other => {
-                Err(format!("`{value}` is neither {one} nor {other}"))
-            }
+            Some([one, other]) if value != one && value != other => Err(format!(
+                "invalid {name} `{value}`: expected {one} or {other}"
+            )),
             Some(_) | None => Ok(Self {
                 key,
                 value: value.to_owned(),
@@ -166,17 +164,17 @@ impl<T: Filtered> FromStr for Term<T> {
     }
 }
 
-/// `id, name and label`.
+/// `id, name or label`.
 fn names<T: Filtered>() -> String {
     let names = T::KEYS.iter().filter_map(|key| key.names.first().copied());
     let names: Vec<&str> = names.collect();
     match names.split_last() {
-        Some((last, others)) => format!("{} and {last}", others.join(", ")),
+        Some((last, others)) => format!("{} or {last}", others.join(", ")),
         None => String::new(),
     }
 }
 
-/// Whether an object fits one term of every key, and every label.
+/// Whether an object matches at least one term for each key, and every label term.
 pub(super) fn keeps<T>(terms: &[Term<T>], object: &T) -> bool {
     let fits = |term: &Term<T>| (term.key.fits)(object, &term.value);
     terms.iter().all(|term| {

@@ -1,5 +1,5 @@
-//! The command `overlay`: arguments as typed → a request to the agent → a table, JSON or a template's
-//! text.
+//! The `overlay` command: parses arguments, sends requests to the agent, and prints the replies as a table, JSON or a
+//! template.
 
 mod answer;
 mod arguments;
@@ -30,15 +30,15 @@ use arguments::Arguments;
 pub use manual::write_manual;
 use run::guard;
 
-/// How long draining is waited for: no drain time is longer in practice.
+/// The client's timeout for draining; longer than any practical drain time.
 const LONGEST_DRAIN: Duration = Duration::from_hours(24);
 
-/// Runs one command line, program name first, and returns its exit status: 0, 1 for an error, 2 for
-/// wrong usage, and what the command of `overlay run` returned.
+/// Runs one command line, program name first. Returns 0 on success, 1 for an error, 2 for a usage error, or the status
+/// of the command that `overlay run` ran.
 pub fn main(typed: impl IntoIterator<Item = OsString>) -> ExitCode {
     let typed: Vec<OsString> = typed.into_iter().collect();
     if typed.get(1).is_some_and(|verb| verb == guard::VERB) {
-        return guard::keep_watch();
+        return guard::main();
     }
     let arguments = Arguments::read(typed).map_err(Into::into);
     failure::exit_code(arguments.and_then(execute::execute))

@@ -1,4 +1,4 @@
-//! Manual pages, made of the definitions that `--help` shows.
+//! Manual pages, generated from the same definitions as `--help`.
 
 use std::{io, path::Path};
 

@@ -1,4 +1,4 @@
-//! `name=value`, as labels and options are typed.
+//! `name=value` arguments, for labels and options.
 
 use std::{collections::BTreeMap, net::IpAddr, str::FromStr};
 
@@ -15,7 +15,7 @@ impl FromStr for Pair {
     fn from_str(text: &str) -> Result<Self, String> {
         let (name, value) = text.split_once('=').unwrap_or((text, ""));
         if name.trim().is_empty() {
-            return Err("the name is missing; write name=value".to_owned());
+            return Err("missing name: expected NAME=VALUE".to_owned());
         }
         Ok(Self {
             name: name.to_owned(),
@@ -36,14 +36,12 @@ impl FromStr for NamedAddress {
 
     fn from_str(text: &str) -> Result<Self, String> {
         let Pair { name, value } = text.parse()?;
-        let address = value.parse();
-        let address = address
-            .map_err(|_no_address| format!("`{value}` is no address; write name=10.0.0.5"))?;
+        let address = value.parse().map_err(|_no_address| format!("`{value}` is not a valid IP address: expected NAME=ADDRESS, such as router=10.0.0.5"))?;
         Ok(Self { name, address })
     }
 }
 
-/// By name; of several with one name the last counts.
+/// Collects pairs by name; the last duplicate wins.
 pub(super) fn by_name(pairs: Vec<Pair>) -> BTreeMap<String, String> {
     let pairs = pairs.into_iter();
     pairs.map(|pair| (pair.name, pair.value)).collect()

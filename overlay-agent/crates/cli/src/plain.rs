@@ -1,5 +1,4 @@
-//! Names and other text of users on a screen or in a drawing: without characters that do something, and no longer than
-//! there is room.
+//! Sanitises and truncates user-supplied text for the terminal and for diagrams.
 
 use ratatui::text::Span;
 
@@ -29,20 +28,20 @@ pub(super) fn width(text: &str) -> usize {
     Span::raw(text).width()
 }
 
-/// The text, or its beginning and `…`.
-pub(super) fn cut(text: &str, room: usize) -> String {
-    if width(text) <= room {
+/// The text, truncated with `…` if it is too wide.
+pub(super) fn cut(text: &str, max_width: usize) -> String {
+    if width(text) <= max_width {
         return text.to_owned();
     }
     let mut beginning = String::new();
     for character in text.chars() {
         beginning.push(character);
-        if width(&beginning) >= room {
+        if width(&beginning) >= max_width {
             beginning.pop();
             break;
         }
     }
-    if room > 0 {
+    if max_width > 0 {
         beginning.push('…');
     }
     beginning
@@ -54,7 +53,7 @@ mod tests {
 
     #[test]
     fn text_is_cut_to_its_room() {
-        for (text, room, expected) in [
+        for (text, max_width, expected) in [
             ("web", 3, "web"),
             ("web-1", 4, "web…"),
             ("日本語", 5, "日本…"),
@@ -62,7 +61,7 @@ mod tests {
             ("web", 1, "…"),
             ("web", 0, ""),
         ] {
-            assert_eq!(cut(text, room), expected, "{text} in {room}");
+            assert_eq!(cut(text, max_width), expected, "{text} in {max_width}");
         }
     }
 

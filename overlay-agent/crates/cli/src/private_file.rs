@@ -1,4 +1,4 @@
-//! Files that hold secrets: their owner's alone, whole or not there, and never in the place of others.
+//! Writes secret files atomically, readable only by their owner, and without overwriting by accident.
 
 use std::{
     fs::{self, File},
@@ -7,17 +7,17 @@ use std::{
     process,
 };
 
-/// Writes a file; it is on the disk when this returns. One that is there is replaced only if `may_replace`.
+/// Writes a file durably. An existing file is replaced only if `may_replace`.
 ///
 /// # Errors
-/// What was there is still there, and nothing else.
+/// Any existing file is unchanged, and no temporary file remains.
 pub(super) fn write(path: &Path, bytes: &[u8], may_replace: bool) -> io::Result<()> {
     let is_special = fs::metadata(path).is_ok_and(|present| !present.is_file());
     if is_special {
-        let reason = "this is no regular file";
+        let reason = "not a regular file";
         return Err(io::Error::new(io::ErrorKind::InvalidInput, reason));
     }
-    // Whoever made a link wants the file behind it replaced.
+    // Replace a symbolic link's target, not the link.
     let path = fs::canonicalize(path).unwrap_or_else(|_absent| path.to_owned());
     let unfinished = path.with_added_extension(format!("{}.new", process::id()));
     let write = || {
@@ -27,12 +27,12 @@ pub(super) fn write(path: &Path, bytes: &[u8], may_replace: bool) -> io::Result<
         if may_replace {
             fs::rename(&unfinished, &path)
         } else {
-            // Unlike a rename this fails if somebody else made the file meanwhile.
+            // Unlike a rename, this fails if the file has been created in the meantime.
             fs::hard_link(&unfinished, &path)
         }
     };
     let written = write();
-    // After a rename it is not there.
+    // Already gone after a rename.
     drop(fs::remove_file(&unfinished));
     written?;
     File::open(path.with_file_name("."))?.sync_all()

@@ -1,22 +1,22 @@
-//! `--publish`: which port of the nodes leads to which port of the tasks, in Docker's two spellings.
+//! Parses `--publish`, in Docker's short and long syntax.
 //!
-//! | typed | means |
+//! | value | meaning |
 //! |---|---|
-//! | `8080:80` | port 8080 of the node leads to port 80 |
-//! | `80` | a free port of the node does |
+//! | `8080:80` | port 8080 on the node maps to port 80 |
+//! | `80` | any free port on the node maps to port 80 |
 //! | `192.0.2.1:8080:80`, `[2001:db8::1]::80` | only at this address |
-//! | `53:53/udp` | another protocol than TCP |
+//! | `53:53/udp` | a protocol other than TCP |
 //! | `8000-8010:80-90` | eleven ports, one by one |
 //! | `10000-20000:10000-20000/udp` | the same for a long range, which is one request |
 //! | `8080:80,from=10.0.0.0/8` | only for these clients; repeat `from` for more |
-//! | `published=8080,target=80,protocol=tcp,mode=host` | the same in words |
+//! | `published=8080,target=80,protocol=tcp,mode=host` | the long syntax |
 
 use std::{collections::BTreeSet, net::IpAddr, ops::RangeInclusive};
 
 use ipnet::IpNet;
 use overlay_model::{PortSpec, Protocol, PublishMode};
 
-/// Reads one value of `--publish`. `mode` is what it means where that is not said.
+/// Parses one value of `--publish`. `mode` is the default mode.
 pub(super) fn parse(text: &str, mode: PublishMode) -> Result<Vec<PortSpec>, String> {
     let (first, options) = text.split_once(',').unwrap_or((text, ""));
     if first.contains('=') {
@@ -29,14 +29,16 @@ pub(super) fn parse(text: &str, mode: PublishMode) -> Result<Vec<PortSpec>, Stri
     .map_err(|problem| format!("`{text}`: {problem}"))
 }
 
-/// Reads all values of `--publish`, and refuses what would publish one port twice.
+/// Parses all values of `--publish`, and rejects a port that is published twice.
 pub(super) fn several(texts: &[String], mode: PublishMode) -> Result<Vec<PortSpec>, String> {
     let mut ports: Vec<PortSpec> = Vec::new();
     for text in texts {
         for spec in parse(text, mode)? {
             if let Some(port) = ports.iter().find_map(|other| collision(other, &spec)) {
                 let protocol = spec.protocol;
-                return Err(format!("port {port}/{protocol} is published twice"));
+                return Err(format!(
+                    "port {port}/{protocol} is published more than once"
+                ));
             }
             ports.push(spec);
         }
@@ -53,7 +55,7 @@ fn collision(one: &PortSpec, other: &PortSpec) -> Option<u16> {
         .then_some(first)
 }
 
-/// The short spelling with options behind it: clients that may use the port.
+/// The short syntax followed by `from=` options.
 fn restricted(ports: &str, options: &str, mode: PublishMode) -> Result<Vec<PortSpec>, String> {
     let mut from = BTreeSet::new();
     for option in options.split(',') {
@@ -61,7 +63,8 @@ fn restricted(ports: &str, options: &str, mode: PublishMode) -> Result<Vec<PortS
             Some((key, value)) if key.trim() == "from" => from.insert(clients(value)?),
             _ => {
                 return Err(format!(
-                    "`{option}` is unknown behind ports; use from=10.0.0.0/8, or write all in words"
+                    "unknown option `{option}`: the short syntax only supports from=10.0.0.0/8; use the long \
+                     syntax for other options"
                 ));
             }
         };
@@ -79,7 +82,7 @@ fn clients(text: &str) -> Result<IpNet, String> {
     let block = text.parse::<IpNet>().map(|block| block.trunc());
     let block = block.or_else(|_| text.parse::<IpAddr>().map(IpNet::from));
     block.map_err(|_no_address| {
-        format!("`{text}` are no clients; write from=10.0.0.0/8 or from=2001:db8::7")
+        format!("invalid source `{text}`: expected a subnet or address, such as from=10.0.0.0/8 or from=2001:db8::7")
     })
 }
 
@@ -114,7 +117,7 @@ fn short(text: &str, mode: PublishMode) -> Result<Vec<PortSpec>, String> {
     expand(spec, published, range(target)?)
 }
 
-/// What stands before a published port, if anything, and that port.
+/// Splits the optional address from the published port.
 fn split_address(text: &str) -> (Option<&str>, &str) {
     if text.ends_with(']') {
         return (Some(text), "");
@@ -135,7 +138,7 @@ fn parse_address(text: &str) -> Result<IpAddr, String> {
         None => text.parse().map(IpAddr::V4),
     };
     parsed.map_err(|_no_address| {
-        format!("`{text}` is no address; write 192.0.2.1 or [2001:db8::1] before the ports")
+        format!("`{text}` is not a valid IP address: expected one such as 192.0.2.1 or [2001:db8::1] before the ports")
     })
 }
 
@@ -152,9 +155,9 @@ fn long(text: &str, default: PublishMode) -> Result<Vec<PortSpec>, String> {
     };
     let (mut published, mut target) = (None, None);
     for pair in text.split(',') {
-        let (key, value) = pair
-            .split_once('=')
-            .ok_or_else(|| format!("`{pair}` is no pair like target=80"))?;
+        let (key, value) = pair.split_once('=').ok_or_else(|| {
+            format!("invalid field `{pair}`: expected a key=value pair such as target=80")
+        })?;
         match key.trim() {
             "target" => target = Some(range(value)?),
             "published" => published = open_range(value)?,
@@ -165,12 +168,13 @@ fn long(text: &str, default: PublishMode) -> Result<Vec<PortSpec>, String> {
             }
             unknown => {
                 return Err(format!(
-                    "`{unknown}` is unknown; use target, published, protocol, mode and from"
+                    "unknown key `{unknown}`: expected target, published, protocol, mode or from"
                 ));
             }
         }
     }
-    let target = target.ok_or_else(|| "the tasks' port is missing; add target=80".to_owned())?;
+    let target =
+        target.ok_or_else(|| "missing target port; add one, such as target=80".to_owned())?;
     expand(spec, published, target)
 }
 
@@ -184,7 +188,7 @@ fn expand(
     {
         let (from, to) = (published.len(), target.len());
         return Err(format!(
-            "{from} published ports cannot lead to {to}; make both ranges as long"
+            "the published and target port ranges must be the same size, but are {from} and {to}"
         ));
     }
     let range = PortSpec {
@@ -209,14 +213,16 @@ fn range(text: &str) -> Result<RangeInclusive<u16>, String> {
     let (first, last) = text.split_once('-').unwrap_or((text, text));
     let (first, last) = (port(first)?, port(last)?);
     if first > last {
-        return Err(format!("`{text}` ends before it begins"));
+        return Err(format!(
+            "invalid port range `{text}`: the start is greater than the end"
+        ));
     }
     Ok(first..=last)
 }
 
 fn port(text: &str) -> Result<u16, String> {
     match text.trim().parse() {
-        Ok(0) | Err(_) => Err(format!("`{text}` is no port; one is from 1 to 65535")),
+        Ok(0) | Err(_) => Err(format!("`{text}` is not a valid port: expected 1 to 65535")),
         Ok(port) => Ok(port),
     }
 }
@@ -227,7 +233,7 @@ fn protocol(text: &str) -> Result<Protocol, String> {
         "udp" => Ok(Protocol::Udp),
         "sctp" => Ok(Protocol::Sctp),
         _ => Err(format!(
-            "`{text}` cannot be published; protocols are tcp, udp and sctp"
+            "invalid protocol `{text}`: expected tcp, udp or sctp"
         )),
     }
 }
@@ -236,7 +242,7 @@ fn publish_mode(text: &str) -> Result<PublishMode, String> {
     match text.trim().to_ascii_lowercase().as_str() {
         "ingress" => Ok(PublishMode::Ingress),
         "host" => Ok(PublishMode::Host),
-        _ => Err(format!("`{text}` is no mode; modes are ingress and host")),
+        _ => Err(format!("invalid mode `{text}`: expected ingress or host")),
     }
 }
 
@@ -356,45 +362,56 @@ mod tests {
     #[test]
     fn what_makes_no_sense_is_refused() {
         for (text, problem) in [
-            ("", "`` is no port; one is from 1 to 65535"),
-            ("0", "`0` is no port; one is from 1 to 65535"),
-            ("80:0", "`0` is no port; one is from 1 to 65535"),
-            ("65536", "`65536` is no port; one is from 1 to 65535"),
-            ("http:80", "`http` is no port; one is from 1 to 65535"),
-            ("90-80", "`90-80` ends before it begins"),
+            ("", "`` is not a valid port: expected 1 to 65535"),
+            ("0", "`0` is not a valid port: expected 1 to 65535"),
+            ("80:0", "`0` is not a valid port: expected 1 to 65535"),
+            ("65536", "`65536` is not a valid port: expected 1 to 65535"),
+            ("http:80", "`http` is not a valid port: expected 1 to 65535"),
+            (
+                "90-80",
+                "invalid port range `90-80`: the start is greater than the end",
+            ),
             (
                 "80-81:80",
-                "2 published ports cannot lead to 1; make both ranges as long",
+                "the published and target port ranges must be the same size, but are 2 and 1",
             ),
             (
                 "80:80/icmp",
-                "`icmp` cannot be published; protocols are tcp, udp and sctp",
+                "invalid protocol `icmp`: expected tcp, udp or sctp",
             ),
             (
                 "host:80:80",
-                "`host` is no address; write 192.0.2.1 or [2001:db8::1] before the ports",
+                "`host` is not a valid IP address: expected one such as 192.0.2.1 or [2001:db8::1] before the ports",
             ),
             (
                 "2001:db8::1:80:80",
-                "`2001:db8::1` is no address; write 192.0.2.1 or [2001:db8::1] before the ports",
+                "`2001:db8::1` is not a valid IP address: expected one such as 192.0.2.1 or [2001:db8::1] before \
+                 the ports",
             ),
-            ("published=80", "the tasks' port is missing; add target=80"),
-            ("target=80,80", "`80` is no pair like target=80"),
+            (
+                "published=80",
+                "missing target port; add one, such as target=80",
+            ),
+            (
+                "target=80,80",
+                "invalid field `80`: expected a key=value pair such as target=80",
+            ),
             (
                 "target=80,mode=dsr",
-                "`dsr` is no mode; modes are ingress and host",
+                "invalid mode `dsr`: expected ingress or host",
             ),
             (
                 "target=80,port=1",
-                "`port` is unknown; use target, published, protocol, mode and from",
+                "unknown key `port`: expected target, published, protocol, mode or from",
             ),
             (
                 "8080:80,mode=host",
-                "`mode=host` is unknown behind ports; use from=10.0.0.0/8, or write all in words",
+                "unknown option `mode=host`: the short syntax only supports from=10.0.0.0/8; use the long syntax \
+                 for other options",
             ),
             (
                 "8080:80,from=office",
-                "`office` are no clients; write from=10.0.0.0/8 or from=2001:db8::7",
+                "invalid source `office`: expected a subnet or address, such as from=10.0.0.0/8 or from=2001:db8::7",
             ),
         ] {
             let expected = Err(format!("`{text}`: {problem}"));
@@ -419,7 +436,7 @@ mod tests {
         ] {
             assert_eq!(
                 several(twice),
-                Err("port 80/tcp is published twice".to_owned())
+                Err("port 80/tcp is published more than once".to_owned())
             );
         }
     }

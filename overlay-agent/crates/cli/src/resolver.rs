@@ -1,4 +1,4 @@
-//! What containers read about whom to ask for names: of a command, and of a named namespace that is attached.
+//! Generates resolv.conf for `overlay run` and for named namespaces attached with `overlay attach`.
 
 use std::{fs, net::IpAddr};
 
@@ -10,8 +10,8 @@ use overlay_dns::{NetnsFile, ResolvConf};
 
 const RESOLV_CONF: &str = "/etc/resolv.conf";
 
-/// Whom containers with these addresses can ask: by IPv4 if they have it, because one resolver asked in two
-/// ways only fails twice. None where nobody answers.
+/// The DNS servers for a container with these addresses; empty if none is running. Only one family is used, IPv4 if
+/// possible: listing the same server twice would only double the timeouts.
 pub(super) async fn servers(client: &Client, addresses: &[IpAddr]) -> Vec<IpAddr> {
     let status = client.send(GetStatus::default()).await.ok();
     let names = status.and_then(|status| status.names).unwrap_or_default();
@@ -33,12 +33,12 @@ fn choose(answering: &[IpAddr], addresses: &[IpAddr]) -> Vec<IpAddr> {
         .unwrap_or_default()
 }
 
-/// What a container's /etc/resolv.conf says where the host's says this.
+/// A container's /etc/resolv.conf, derived from the host's.
 pub(super) fn content(host: &str, servers: &[IpAddr]) -> String {
     ResolvConf::parse(host).for_container(servers)
 }
 
-/// Writes the file of an attached namespace, if it has a name; returns what a user should know.
+/// Writes the resolv.conf of an attached namespace, if it is a named one. Returns a warning for the user, if any.
 pub(super) async fn write(client: &Client, endpoints: &[EndpointInfo]) -> Option<String> {
     let file = NetnsFile::of(&endpoints.first()?.netns)?;
     let addresses = endpoints.iter().flat_map(EndpointInfo::addresses);
@@ -51,7 +51,7 @@ pub(super) async fn write(client: &Client, endpoints: &[EndpointInfo]) -> Option
     match file.put(&content(&host, &servers), client.run_dir()) {
         Ok(true) => None,
         Ok(false) => Some(format!(
-            "{path} stays as it is; for names of the cluster it has to say `nameserver {first}`"
+            "{path} was left unchanged; add `nameserver {first}` to it to resolve cluster names"
         )),
         Err(error) => Some(format!("could not write {path}: {error}")),
     }

@@ -9,7 +9,7 @@ use zeroize::Zeroizing;
 /// Much more than a token or a key.
 const LONGEST_LINE: u64 = 4096;
 
-/// Reads one line. On a terminal, it asks for `what`, and does not show what is typed.
+/// Reads one line. On a terminal, prompts for `what` and disables echo.
 pub(crate) fn ask(what: &str) -> anyhow::Result<String> {
     let stdin = io::stdin();
     if !stdin.is_terminal() {
@@ -26,7 +26,7 @@ pub(crate) fn ask(what: &str) -> anyhow::Result<String> {
         tcsetattr(&stdin, OptionalActions::Now, &usual)?;
         line
     };
-    let line = asking().context("ask on the terminal")?;
+    let line = asking().context("could not prompt on the terminal")?;
     line.map_err(anyhow::Error::msg)
 }
 
@@ -34,16 +34,17 @@ pub(crate) fn ask(what: &str) -> anyhow::Result<String> {
 pub(crate) fn first_line(input: impl BufRead, what: &str) -> Result<String, String> {
     let mut line = Zeroizing::new(Vec::new());
     let read = input.take(LONGEST_LINE).read_until(b'\n', &mut line);
-    read.map_err(|error| format!("standard input cannot be read: {error}"))?;
+    read.map_err(|error| format!("could not read standard input: {error}"))?;
     line.pop_if(|byte| *byte == b'\n');
     if line.len() % 2 == 1 {
         // The other half of the line's end in UTF-16.
         line.pop_if(|byte| *byte == 0);
     }
     let line = overlay_files::decode(line.to_vec()).map(Zeroizing::new);
-    let line = line.map_err(|error| format!("standard input has no {what}: {error}"))?;
+    let line =
+        line.map_err(|error| format!("could not read the {what} from standard input: {error}"))?;
     match line.trim() {
-        "" => Err(format!("standard input has no {what}")),
+        "" => Err(format!("no {what} on standard input")),
         secret => Ok(secret.to_owned()),
     }
 }

@@ -6,7 +6,7 @@ use overlay_model::Limits;
 
 use super::{
     StaticCluster, duration,
-    problem::{Problem, Refusal, Refusals},
+    problem::{Problem, ValueError, ValueErrors},
     typed,
 };
 
@@ -17,7 +17,6 @@ const DEFAULT_SAMPLE: u64 = 1;
 /// A hash of this many entries takes some gigabytes of kernel memory.
 const MAX_ENTRIES: u64 = 1 << 24;
 
-/// The default map sizes.
 const DEFAULT_LIMITS: Limits = Limits {
     endpoints: 16_384,
     routes: 65_536,
@@ -32,12 +31,12 @@ const DEFAULT_LIMITS: Limits = Limits {
     new_flows: 16_384,
 };
 
-pub(super) fn port(typed: Option<u64>) -> Result<u16, Refusal> {
+pub(super) fn port(typed: Option<u64>) -> Result<u16, ValueError> {
     port_at("datapath.port", typed.unwrap_or(DEFAULT_PORT))
 }
 
 /// Checks the port at any key.
-pub(super) fn port_at(key: &str, number: u64) -> Result<u16, Refusal> {
+pub(super) fn port_at(key: &str, number: u64) -> Result<u16, ValueError> {
     match u16::try_from(number) {
         Ok(port) if port > 0 => Ok(port),
         Ok(_) | Err(_) => Err(Problem::OutOfRange {
@@ -49,7 +48,7 @@ pub(super) fn port_at(key: &str, number: u64) -> Result<u16, Refusal> {
     }
 }
 
-pub(super) fn event_sample(typed: Option<u64>) -> Result<u32, Refusal> {
+pub(super) fn event_sample(typed: Option<u64>) -> Result<u32, ValueError> {
     let number = typed.unwrap_or(DEFAULT_SAMPLE);
     let most = u32::MAX.into();
     u32::try_from(number).map_err(|_too_big| {
@@ -63,7 +62,7 @@ pub(super) fn event_sample(typed: Option<u64>) -> Result<u32, Refusal> {
     })
 }
 
-pub(super) fn audit_interval(typed: Option<typed::Scalar>) -> Result<Duration, Refusal> {
+pub(super) fn audit_interval(typed: Option<typed::Scalar>) -> Result<Duration, ValueError> {
     let text = typed.map_or_else(|| DEFAULT_AUDIT_INTERVAL.to_owned(), |scalar| scalar.0);
     let problem = match duration::parse(&text) {
         Some(interval) if interval >= MIN_AUDIT_INTERVAL => return Ok(interval),
@@ -102,7 +101,7 @@ impl Needed {
     }
 }
 
-pub(super) fn limits(typed: &typed::Limits, needed: Needed, refusals: &mut Refusals) -> Limits {
+pub(super) fn limits(typed: &typed::Limits, needed: Needed, errors: &mut ValueErrors) -> Limits {
     let Needed {
         routes,
         blocks,
@@ -110,10 +109,10 @@ pub(super) fn limits(typed: &typed::Limits, needed: Needed, refusals: &mut Refus
         networks,
     } = needed;
     let default = DEFAULT_LIMITS;
-    // What is wrong has its default: nobody uses it.
+    // An invalid limit gets its default, which is never used.
     let mut keep = |name, typed, default, needed| {
         let limit = enough(name, typed, default, needed);
-        refusals.keep(limit).unwrap_or(default)
+        errors.keep(limit).unwrap_or(default)
     };
     Limits {
         endpoints: keep("endpoints", typed.endpoints, default.endpoints, 0),
@@ -130,7 +129,7 @@ pub(super) fn limits(typed: &typed::Limits, needed: Needed, refusals: &mut Refus
     }
 }
 
-fn limit(name: &str, typed: Option<u64>, default: u32) -> Result<u32, Refusal> {
+fn limit(name: &str, typed: Option<u64>, default: u32) -> Result<u32, ValueError> {
     let number = typed.unwrap_or(default.into());
     let most = MAX_ENTRIES;
     match u32::try_from(number) {
@@ -152,14 +151,14 @@ fn enough(
     typed: Option<u64>,
     default: u32,
     needed: usize,
-) -> Result<u32, Refusal> {
+) -> Result<u32, ValueError> {
     let limit = limit(name, typed, default)?;
     if usize::try_from(limit).is_ok_and(|limit| limit >= needed) {
         return Ok(limit);
     }
     let what = match name {
         "routes" => "exact addresses of other nodes",
-        "blocks" => "blocks of other nodes and subnets",
+        "blocks" => "subnets and blocks of other nodes",
         "peers" => "other nodes",
         _ => "networks",
     };

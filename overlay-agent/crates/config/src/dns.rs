@@ -4,7 +4,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use super::{
     datapath::port_at,
-    problem::{Problem, Refusal, Refusals},
+    problem::{Problem, ValueError, ValueErrors},
     typed,
 };
 
@@ -18,14 +18,11 @@ const DEFAULT_TTL: u64 = 2;
 /// A day: longer is a mistake.
 const MAX_TTL: u64 = 86_400;
 
-/// Settings of the DNS server for containers.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct DnsSettings {
-    /// Whether the server runs.
     pub enabled: bool,
     /// Its addresses: those of the gateway device, or others of the host.
     pub addresses: Vec<IpAddr>,
-    /// Its port.
     pub port: u16,
     /// TTL of its answers, seconds.
     pub ttl_s: u32,
@@ -33,11 +30,11 @@ pub struct DnsSettings {
     pub upstream: Vec<SocketAddr>,
 }
 
-pub(super) fn check(typed: &typed::Dns, refusals: &mut Refusals) -> Option<DnsSettings> {
-    let ttl_s = refusals.keep(ttl(typed.ttl.unwrap_or(DEFAULT_TTL)));
-    let addresses = refusals.keep(addresses(typed.addresses.as_deref()));
-    let port = refusals.keep(port_at("dns.port", typed.port.unwrap_or(PORT)));
-    let upstream = refusals.keep(upstream(&typed.upstream));
+pub(super) fn check(typed: &typed::Dns, errors: &mut ValueErrors) -> Option<DnsSettings> {
+    let ttl_s = errors.keep(ttl(typed.ttl.unwrap_or(DEFAULT_TTL)));
+    let addresses = errors.keep(addresses(typed.addresses.as_deref()));
+    let port = errors.keep(port_at("dns.port", typed.port.unwrap_or(PORT)));
+    let upstream = errors.keep(upstream(&typed.upstream));
     Some(DnsSettings {
         enabled: typed.enabled.unwrap_or(true),
         addresses: addresses?,
@@ -47,7 +44,7 @@ pub(super) fn check(typed: &typed::Dns, refusals: &mut Refusals) -> Option<DnsSe
     })
 }
 
-fn ttl(seconds: u64) -> Result<u32, Refusal> {
+fn ttl(seconds: u64) -> Result<u32, ValueError> {
     let ttl = u32::try_from(seconds).ok().filter(|_| seconds <= MAX_TTL);
     ttl.ok_or_else(|| {
         Problem::OutOfRange {
@@ -59,7 +56,7 @@ fn ttl(seconds: u64) -> Result<u32, Refusal> {
     })
 }
 
-fn addresses(typed: Option<&[String]>) -> Result<Vec<IpAddr>, Refusal> {
+fn addresses(typed: Option<&[String]>) -> Result<Vec<IpAddr>, ValueError> {
     let Some(typed) = typed else {
         return Ok(DEFAULT_ADDRESSES.to_vec());
     };
@@ -77,7 +74,7 @@ fn addresses(typed: Option<&[String]>) -> Result<Vec<IpAddr>, Refusal> {
     typed.iter().map(read).collect()
 }
 
-fn upstream(typed: &[String]) -> Result<Vec<SocketAddr>, Refusal> {
+fn upstream(typed: &[String]) -> Result<Vec<SocketAddr>, ValueError> {
     let read = |text: &String| {
         let port = u16::try_from(PORT).unwrap_or_default();
         let address = text.parse().map(|address| SocketAddr::new(address, port));

@@ -1,19 +1,18 @@
-//! How Docker uses the networks.
+//! Settings of the Docker integration.
 
 use std::path::PathBuf;
 
 use super::{
-    problem::{Problem, Refusals},
+    problem::{Problem, ValueErrors},
     typed,
 };
 
 const ENGINE: &str = "/run/docker.sock";
 const DRIVER: &str = "/run/docker/plugins/overlay-ebpf.sock";
 
-/// How Docker uses the networks.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct DockerSettings {
-    /// Whether the agent is a driver of Docker's.
+    /// Whether the agent acts as a Docker network driver.
     pub is_enabled: bool,
     /// Whether it is for the networks of Docker's swarm, as only a managed plugin can be.
     pub is_for_swarm: bool,
@@ -30,13 +29,13 @@ impl DockerSettings {
     }
 }
 
-pub(super) fn check(typed: typed::Docker, refusals: &mut Refusals) -> Option<DockerSettings> {
+pub(super) fn check(typed: typed::Docker, errors: &mut ValueErrors) -> Option<DockerSettings> {
     let mut path = |key, typed: Option<PathBuf>, default: &str| {
         let path = typed.unwrap_or_else(|| default.into());
         if path.is_absolute() {
             return Some(path);
         }
-        refusals.add(Problem::NotAbsolute { path }.at_key(key));
+        errors.add(Problem::NotAbsolute { path }.at_key(key));
         None
     };
     let engine = path("docker.engine", typed.engine, ENGINE);

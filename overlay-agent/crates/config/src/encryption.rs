@@ -4,14 +4,13 @@ use overlay_model::EncryptionMark;
 use serde::Deserialize;
 
 use super::{
-    problem::{Problem, Refusal},
+    problem::{Problem, ValueError},
     typed,
 };
 
 const MARK: &str = "encryption.mark";
 const KEYS: &str = "encryption.keys";
 
-/// Settings of the encryption between nodes.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub struct EncryptionSettings {
     /// Our part of packet marks.
@@ -31,7 +30,7 @@ pub enum Keys {
     External,
 }
 
-pub(super) fn check(typed: &typed::Encryption) -> Result<EncryptionSettings, Refusal> {
+pub(super) fn check(typed: &typed::Encryption) -> Result<EncryptionSettings, ValueError> {
     let mark = match typed.mark {
         None => EncryptionMark::default(),
         Some(number) => mark(number).ok_or_else(|| Problem::NotAMark { number }.at_key(MARK))?,
@@ -40,9 +39,9 @@ pub(super) fn check(typed: &typed::Encryption) -> Result<EncryptionSettings, Ref
     Ok(EncryptionSettings { mark, keys })
 }
 
-/// Refuses encrypted networks in a static cluster with managed keys, as only managers have keys, and external keys in
-/// a swarm.
-pub(super) fn check_keys(cluster: &typed::Cluster, keys: Keys) -> Result<(), Refusal> {
+/// Rejects encrypted networks in a static cluster with managed keys, as only managers have keys, and external keys in a
+/// swarm.
+pub(super) fn check_keys(cluster: &typed::Cluster, keys: Keys) -> Result<(), ValueError> {
     match (cluster.mode, keys) {
         (typed::Mode::Swarm, Keys::Managed) | (typed::Mode::Static, Keys::External) => Ok(()),
         (typed::Mode::Swarm, Keys::External) => {
@@ -71,7 +70,7 @@ mod tests {
     fn checked(mark: Option<u64>) -> Result<u32, String> {
         let keys = Keys::Managed;
         let settings = check(&typed::Encryption { mark, keys });
-        let settings = settings.map_err(|refusal| refusal.problem.to_string())?;
+        let settings = settings.map_err(|error| error.problem.to_string())?;
         Ok(settings.mark.outbound())
     }
 
@@ -90,7 +89,7 @@ mod tests {
             networks: Some(vec![network]),
             ..typed::Cluster::default()
         };
-        check_keys(&cluster, keys).map_err(|refusal| refusal.problem.to_string())
+        check_keys(&cluster, keys).map_err(|error| error.problem.to_string())
     }
 
     #[test]

@@ -11,7 +11,7 @@ use overlay_model::{self as model, Exact, MacAddress, Network, Vni};
 use super::{
     network::{check_host, locate},
     node::find,
-    problem::{Place, Problem, Refusals},
+    problem::{Location, Problem, ValueErrors},
     typed,
 };
 
@@ -23,7 +23,7 @@ pub(super) struct EndpointFile {
     pub(super) text: String,
 }
 
-/// An endpoint and its place in the configuration.
+/// An endpoint and its location in the configuration.
 struct Found {
     endpoint: Endpoint,
     node: usize,
@@ -45,7 +45,7 @@ enum At {
     Line(usize),
 }
 
-/// Nobody reads more errors of one file at once.
+/// Maximum number of errors reported for one file.
 const MOST_ERRORS: usize = 100;
 
 /// Checks all endpoints. `addresses` are those of the nodes, in the order of the file.
@@ -54,7 +54,7 @@ pub(super) fn check_all(
     addresses: &[IpAddr],
     files: &[EndpointFile],
     networks: &BTreeMap<&str, &Network>,
-    refusals: &mut Refusals,
+    errors: &mut ValueErrors,
 ) -> BTreeMap<model::Place, Exact> {
     let mut all = Vec::new();
     for (node, typed) in nodes.iter().enumerate() {
@@ -63,14 +63,14 @@ pub(super) fn check_all(
             let endpoint = endpoint(text, entry.mac.as_deref(), networks);
             let endpoint = endpoint.map_err(|problem| problem.at_key(entry_key(typed, index)));
             let at = At::Entry(index);
-            let endpoint = refusals.keep(endpoint);
+            let endpoint = errors.keep(endpoint);
             all.extend(endpoint.map(|endpoint| Found { endpoint, node, at }));
         }
     }
     for file in files {
-        read_lines(file, networks, &mut all, refusals);
+        read_lines(file, networks, &mut all, errors);
     }
-    refuse_twice(&mut all, nodes, files, networks, refusals);
+    reject_duplicates(&mut all, nodes, files, networks, errors);
     let exact = all.into_iter().map(|found| {
         let Endpoint { address, mac } = found.endpoint;
         let node = addresses[found.node];
@@ -83,18 +83,18 @@ fn entry_key(node: &typed::Node, index: usize) -> String {
     format!("cluster.nodes[{}].endpoints[{index}]", node.name)
 }
 
-fn line_place(path: &Path, line: usize) -> Place {
+fn line_location(path: &Path, line: usize) -> Location {
     let path = path.to_owned();
-    Place::Line { path, line }
+    Location::Line { path, line }
 }
 
 fn read_lines(
     file: &EndpointFile,
     networks: &BTreeMap<&str, &Network>,
     all: &mut Vec<Found>,
-    refusals: &mut Refusals,
+    errors: &mut ValueErrors,
 ) {
-    let most = refusals.len() + MOST_ERRORS;
+    let most = errors.len() + MOST_ERRORS;
     for (index, text) in file.text.lines().enumerate() {
         let content = text.split('#').next().unwrap_or_default();
         let mut fields = content.split_whitespace();
@@ -108,14 +108,14 @@ fn read_lines(
             }),
         };
         let line = index + 1;
-        let endpoint = endpoint.map_err(|problem| problem.at(line_place(&file.path, line)));
-        if let Some(endpoint) = refusals.keep(endpoint) {
+        let endpoint = endpoint.map_err(|problem| problem.at(line_location(&file.path, line)));
+        if let Some(endpoint) = errors.keep(endpoint) {
             all.push(Found {
                 endpoint,
                 node: file.node,
                 at: At::Line(line),
             });
-        } else if refusals.len() >= most {
+        } else if errors.len() >= most {
             return;
         }
     }
@@ -158,14 +158,14 @@ fn parse_mac(text: &str) -> Result<MacAddress, Problem> {
 }
 
 /// Refuses duplicates; sorts the endpoints by network and address.
-fn refuse_twice(
+fn reject_duplicates(
     all: &mut [Found],
     nodes: &[typed::Node],
     files: &[EndpointFile],
     networks: &BTreeMap<&str, &Network>,
-    refusals: &mut Refusals,
+    errors: &mut ValueErrors,
 ) {
-    let most = refusals.len() + MOST_ERRORS;
+    let most = errors.len() + MOST_ERRORS;
     all.sort_unstable_by_key(|found| (found.endpoint.address, found.node, found.at));
     for two in all.windows(2) {
         let [first, second] = [&two[0], &two[1]];
@@ -176,13 +176,13 @@ fn refuse_twice(
         let problem = Problem::EndpointTwice {
             address,
             network: network_name(vni, networks),
-            other: match place(first, nodes, files) {
-                Place::Key(key) => key,
-                Place::Line { path, line } => format!("{}, line {line}", path.display()),
+            other: match location(first, nodes, files) {
+                Location::Key(key) => key,
+                Location::Line { path, line } => format!("{}, line {line}", path.display()),
             },
         };
-        refusals.add(problem.at(place(second, nodes, files)));
-        if refusals.len() >= most {
+        errors.add(problem.at(location(second, nodes, files)));
+        if errors.len() >= most {
             return;
         }
     }
@@ -193,10 +193,12 @@ fn network_name(vni: Vni, networks: &BTreeMap<&str, &Network>) -> String {
     network.map_or_else(|| vni.to_string(), |network| network.name.clone())
 }
 
-fn place(found: &Found, nodes: &[typed::Node], files: &[EndpointFile]) -> Place {
+fn location(found: &Found, nodes: &[typed::Node], files: &[EndpointFile]) -> Location {
     let file = files.iter().find(|file| file.node == found.node);
     match (found.at, file) {
-        (At::Line(line), Some(file)) => line_place(&file.path, line),
-        (At::Entry(index) | At::Line(index), _) => Place::Key(entry_key(&nodes[found.node], index)),
+        (At::Line(line), Some(file)) => line_location(&file.path, line),
+        (At::Entry(index) | At::Line(index), _) => {
+            Location::Key(entry_key(&nodes[found.node], index))
+        }
     }
 }

@@ -39,17 +39,13 @@ use overlay_model::{Attach, Desired, Encap, Exact, FlowTimeouts, Interfaces, Lim
 pub use problem::Problem;
 pub use swarm::SwarmSettings;
 
-/// The default configuration file.
 pub const DEFAULT_FILE: &str = "/etc/overlay/agent.yaml";
 
 /// A valid configuration: everything that can be checked in the file alone has been checked.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Settings {
-    /// This node's name.
     pub node: String,
-    /// The source of nodes and networks.
     pub cluster: Cluster,
-    /// The requested encapsulation.
     pub encap: Encap,
     /// The requested way to attach programs.
     pub attach: Attach,
@@ -61,17 +57,12 @@ pub struct Settings {
     pub limits: Limits,
     /// One of this many drops for the same reason is reported as an event; 0: none.
     pub event_sample: u32,
-    /// Settings of load balancing.
     pub services: Services,
     /// Time between audits.
     pub audit_interval: Duration,
-    /// Settings of external access.
     pub outside: OutsideSettings,
-    /// Settings of the encryption between nodes.
     pub encryption: EncryptionSettings,
-    /// Settings of the DNS server for containers.
     pub dns: DnsSettings,
-    /// How Docker uses the networks.
     pub docker: DockerSettings,
     /// Where the agent serves metrics for Prometheus; `None`: nowhere.
     pub metrics: Option<SocketAddr>,
@@ -83,7 +74,6 @@ pub struct Settings {
     pub run_dir: PathBuf,
 }
 
-/// Settings of load balancing.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Services {
     /// Whether to balance at sockets, once for each connection, if the kernel supports it.
@@ -96,7 +86,6 @@ pub struct Services {
     pub timeouts: FlowTimeouts,
 }
 
-/// The source of nodes and networks.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum Cluster {
     /// The file describes all of them.

@@ -16,9 +16,9 @@ use super::{
     endpoint::{self, EndpointFile},
     locate::{self, Step},
     metrics, nesting, network, node, outside,
-    problem::{Place, Problem, Refusal, Refusals, names},
+    problem::{Location, Problem, ValueError, ValueErrors, names},
     services, swarm,
-    text::{self, Slip},
+    text::{self, YamlMistake},
     tolerant::{self, Readable},
     typed,
 };
@@ -70,7 +70,7 @@ impl Settings {
     ) -> Result<Self, SettingsError> {
         check_nesting(text, path)?;
         let typed: Option<typed::File> =
-            serde_yaml::from_str(text).map_err(|source| not_understood(source, text, path))?;
+            serde_yaml::from_str(text).map_err(|source| syntax_error(source, text, path))?;
         let directories = [
             make_absolute(data_dir.into())?,
             make_absolute(run_dir.into())?,
@@ -92,7 +92,7 @@ impl Settings {
         })?;
         check_nesting(&text, path).map_err(|error| vec![error])?;
         if let Err(error) = serde_yaml::from_str::<IgnoredAny>(&text) {
-            return Err(vec![not_understood(error, &text, path)]);
+            return Err(vec![syntax_error(error, &text, path)]);
         }
         let Readable {
             file,
@@ -101,8 +101,8 @@ impl Settings {
         } = tolerant::read(&text);
         let faults = faults
             .into_iter()
-            .map(|fault| match text::slip(&text, fault.line) {
-                Some(Slip { line, what }) => SettingsError::Slip {
+            .map(|fault| match text::mistake(&text, fault.line) {
+                Some(YamlMistake { line, what }) => SettingsError::YamlMistake {
                     path: path.to_owned(),
                     line,
                     what,
@@ -121,7 +121,7 @@ impl Settings {
             Ok(_) => {}
             Err(more) => {
                 let more = more.into_iter();
-                errors.extend(more.filter(|error| !follows_from(error, &left_out, &text)));
+                errors.extend(more.filter(|error| !is_caused_by(error, &left_out, &text)));
             }
         }
         errors.sort_by_key(|error| (error.line().is_none(), error.line()));
@@ -129,7 +129,6 @@ impl Settings {
     }
 }
 
-/// A configuration file and its text.
 #[derive(Clone, Copy)]
 struct Source<'a> {
     text: &'a str,
@@ -137,8 +136,8 @@ struct Source<'a> {
 }
 
 /// Whether there is an error only because an entry with an error was left out.
-fn follows_from(error: &SettingsError, left_out: &BTreeSet<locate::Path>, text: &str) -> bool {
-    let (SettingsError::Refused { source, .. } | SettingsError::RefusedLine { source, .. }) = error
+fn is_caused_by(error: &SettingsError, left_out: &BTreeSet<locate::Path>, text: &str) -> bool {
+    let (SettingsError::Invalid { source, .. } | SettingsError::InvalidLine { source, .. }) = error
     else {
         return false;
     };
@@ -159,16 +158,16 @@ fn follows_from(error: &SettingsError, left_out: &BTreeSet<locate::Path>, text: 
 fn check_nesting(text: &str, path: &Path) -> Result<(), SettingsError> {
     let path = path.to_owned();
     match nesting::too_deep(text) {
-        Some(Slip { line, what }) => Err(SettingsError::Slip { path, line, what }),
+        Some(YamlMistake { line, what }) => Err(SettingsError::YamlMistake { path, line, what }),
         None => Ok(()),
     }
 }
 
-fn not_understood(source: serde_yaml::Error, text: &str, path: &Path) -> SettingsError {
+fn syntax_error(source: serde_yaml::Error, text: &str, path: &Path) -> SettingsError {
     let path = path.to_owned();
     let line = source.location().map(|location| location.line());
-    match text::slip(text, line) {
-        Some(Slip { line, what }) => SettingsError::Slip { path, line, what },
+    match text::mistake(text, line) {
+        Some(YamlMistake { line, what }) => SettingsError::YamlMistake { path, line, what },
         None => SettingsError::Syntax { path, source },
     }
 }
@@ -210,10 +209,10 @@ fn read_endpoint_files(
     files
 }
 
-fn refused_at(refusal: Refusal, file: Source<'_>) -> SettingsError {
-    let source = refusal.problem;
-    match refusal.place {
-        Place::Key(key) => {
+fn with_line(error: ValueError, file: Source<'_>) -> SettingsError {
+    let source = error.problem;
+    match error.location {
+        Location::Key(key) => {
             // If the key is not there, the nearest one around it is.
             let mut steps = locate::path_of(file.text, &key);
             let mut line = None;
@@ -221,14 +220,14 @@ fn refused_at(refusal: Refusal, file: Source<'_>) -> SettingsError {
                 line = locate::line_of(file.text, &steps);
                 steps.pop();
             }
-            SettingsError::Refused {
+            SettingsError::Invalid {
                 path: file.path.to_owned(),
                 line,
                 key,
                 source,
             }
         }
-        Place::Line { path, line } => SettingsError::RefusedLine { path, line, source },
+        Location::Line { path, line } => SettingsError::InvalidLine { path, line, source },
     }
 }
 
@@ -245,10 +244,10 @@ fn check_file(
     let nodes = typed.cluster.nodes.as_deref().unwrap_or_default();
     let mut errors = Vec::new();
     let files = read_endpoint_files(nodes, source.path, &mut errors);
-    let mut refusals = Refusals::default();
-    let settings = check(typed, node, source.path, &files, directories, &mut refusals);
-    let refused = refusals.into_vec().into_iter().take(tolerant::MOST);
-    errors.extend(refused.map(|refusal| refused_at(refusal, source)));
+    let mut invalid = ValueErrors::default();
+    let settings = check(typed, node, source.path, &files, directories, &mut invalid);
+    let refused = invalid.into_vec().into_iter().take(tolerant::MOST);
+    errors.extend(refused.map(|error| with_line(error, source)));
     match settings {
         Some(settings) if errors.is_empty() => Ok(settings),
         Some(_) | None => Err(errors),
@@ -261,30 +260,30 @@ fn check(
     file: &Path,
     files: &[EndpointFile],
     [data_dir, run_dir]: [PathBuf; 2],
-    refusals: &mut Refusals,
+    errors: &mut ValueErrors,
 ) -> Option<Settings> {
-    let port = refusals.keep(datapath::port(typed.datapath.port));
-    let event_sample = refusals.keep(datapath::event_sample(typed.events.sample));
-    let audit_interval = refusals.keep(datapath::audit_interval(typed.audit_interval));
-    let outside = refusals.keep(outside::check(&typed.outside));
-    let encryption = refusals.keep(encryption::check(&typed.encryption));
+    let port = errors.keep(datapath::port(typed.datapath.port));
+    let event_sample = errors.keep(datapath::event_sample(typed.events.sample));
+    let audit_interval = errors.keep(datapath::audit_interval(typed.audit_interval));
+    let outside = errors.keep(outside::check(&typed.outside));
+    let encryption = errors.keep(encryption::check(&typed.encryption));
     let keys = typed.encryption.keys;
-    refusals.keep(encryption::check_keys(&typed.cluster, keys));
-    let dns = dns::check(&typed.dns, refusals);
-    let metrics = refusals.keep(metrics::check(typed.metrics.listen.as_deref()));
-    let docker = docker::check(typed.docker, refusals);
+    errors.keep(encryption::check_keys(&typed.cluster, keys));
+    let dns = dns::check(&typed.dns, errors);
+    let metrics = errors.keep(metrics::check(typed.metrics.listen.as_deref()));
+    let docker = docker::check(typed.docker, errors);
     let cluster = match typed.cluster.mode {
         typed::Mode::Static => {
-            static_cluster(typed.cluster, &node, files, refusals).map(Cluster::Static)
+            static_cluster(typed.cluster, &node, files, errors).map(Cluster::Static)
         }
-        typed::Mode::Swarm => swarm::check(&typed.cluster, &node, refusals).map(Cluster::Swarm),
+        typed::Mode::Swarm => swarm::check(&typed.cluster, &node, errors).map(Cluster::Swarm),
     };
     let needed = match &cluster {
         Some(Cluster::Static(cluster)) => datapath::Needed::by(cluster),
         Some(Cluster::Swarm(_)) | None => datapath::Needed::default(),
     };
-    let limits = datapath::limits(&typed.datapath.limits, needed, refusals);
-    let services = services::check(typed.services, refusals);
+    let limits = datapath::limits(&typed.datapath.limits, needed, errors);
+    let services = services::check(typed.services, errors);
     Some(Settings {
         limits,
         encap: typed.datapath.encap,
@@ -311,34 +310,34 @@ fn static_cluster(
     cluster: typed::Cluster,
     this: &str,
     files: &[EndpointFile],
-    refusals: &mut Refusals,
+    errors: &mut ValueErrors,
 ) -> Option<StaticCluster> {
-    swarm::refuse_keys(&cluster, refusals);
+    swarm::reject_keys(&cluster, errors);
     let Some(typed_nodes) = cluster.nodes else {
-        refusals.add(Problem::NoNodes.at_key("cluster.nodes"));
+        errors.add(Problem::NoNodes.at_key("cluster.nodes"));
         return None;
     };
     let node::Addresses {
         addresses,
         overhead,
-    } = node::addresses(&typed_nodes, refusals);
+    } = node::addresses(&typed_nodes, errors);
     let this_at = typed_nodes.iter().position(|node| node.name == this);
     if this_at.is_none() {
         let known = names(typed_nodes.iter().map(|node| node.name.as_str()));
         let name = this.to_owned();
-        refusals.add(Problem::NotANode { name, known }.at_key("node"));
+        errors.add(Problem::NotANode { name, known }.at_key("node"));
     }
     let typed_networks = cluster.networks.unwrap_or_default();
-    let networks = network::check_all(&typed_networks, overhead, refusals);
+    let networks = network::check_all(&typed_networks, overhead, errors);
     let by_name: BTreeMap<_, _> = networks
         .iter()
         .map(|known| (known.network.name.as_str(), &known.network))
         .collect();
-    let blocks = node::blocks(&typed_nodes, &by_name, refusals);
-    let exact = endpoint::check_all(&typed_nodes, &addresses, files, &by_name, refusals);
-    // A network with an error is there nevertheless.
+    let blocks = node::blocks(&typed_nodes, &by_name, errors);
+    let exact = endpoint::check_all(&typed_nodes, &addresses, files, &by_name, errors);
+    // A network with an error still counts as defined.
     let is_missing = |name: &str| typed_networks.iter().all(|network| network.name != name);
-    refusals.retain(|problem| {
+    errors.retain(|problem| {
         if let Problem::NoNetwork { name, .. } = problem {
             is_missing(name)
         } else {

@@ -1,4 +1,5 @@
-//! Finds the line of a key in a file. The YAML parser only gives places in its errors, so this lets it fail there.
+//! Finds the line of a key in a file. The YAML parser only reports locations in errors, so this makes it fail at the
+//! key.
 
 use std::fmt;
 
@@ -21,8 +22,8 @@ pub(super) type Path = Vec<Step>;
 
 /// The line of a value's key or item, counted from 1; `None` if the file does not have it.
 pub(super) fn line_of(text: &str, path: &[Step]) -> Option<usize> {
-    let place = Place { path };
-    let found = place.deserialize(serde_yaml::Deserializer::from_str(text));
+    let target = FailAt { path };
+    let found = target.deserialize(serde_yaml::Deserializer::from_str(text));
     Some(found.err()?.location()?.line())
 }
 
@@ -58,13 +59,13 @@ pub(super) fn names_in(text: &str, list: &[Step]) -> Vec<String> {
     found.unwrap_or_default()
 }
 
-/// Fails at a place.
+/// Fails when it reaches the value at `path`.
 #[derive(Clone, Copy)]
-struct Place<'a> {
+struct FailAt<'a> {
     path: &'a [Step],
 }
 
-impl<'de> DeserializeSeed<'de> for Place<'_> {
+impl<'de> DeserializeSeed<'de> for FailAt<'_> {
     type Value = ();
 
     fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<(), D::Error> {
@@ -72,11 +73,11 @@ impl<'de> DeserializeSeed<'de> for Place<'_> {
     }
 }
 
-impl<'de> Visitor<'de> for Place<'_> {
+impl<'de> Visitor<'de> for FailAt<'_> {
     type Value = ();
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("the place")
+        f.write_str("the target value")
     }
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<(), A::Error> {
@@ -86,7 +87,7 @@ impl<'de> Visitor<'de> for Place<'_> {
         for _ in 0..*wanted {
             items.next_element::<IgnoredAny>()?;
         }
-        items.next_element_seed(Place { path })?;
+        items.next_element_seed(FailAt { path })?;
         while items.next_element::<IgnoredAny>()?.is_some() {}
         Ok(())
     }
@@ -98,7 +99,7 @@ impl<'de> Visitor<'de> for Place<'_> {
         let is_last = path.is_empty();
         while let Some(is_wanted) = entries.next_key_seed(Key { wanted, is_last })? {
             if is_wanted {
-                entries.next_value_seed(Place { path })?;
+                entries.next_value_seed(FailAt { path })?;
             } else {
                 entries.next_value::<IgnoredAny>()?;
             }
@@ -107,7 +108,7 @@ impl<'de> Visitor<'de> for Place<'_> {
     }
 }
 
-/// Compares a key; fails at it if it is the place.
+/// Compares a key, and fails if it is the target.
 struct Key<'a> {
     wanted: &'a str,
     is_last: bool,

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 
 use overlay_model::is_name;
 
-use super::problem::{Problem, Refusals};
+use super::problem::{Problem, ValueErrors};
 
-/// Refuses a name of a node, network or endpoint that is not safe in a URL, a file name or a line of /etc/hosts.
+/// Rejects a node, network or endpoint name that is not safe in a URL, a file name or a line of /etc/hosts.
 ///
 /// # Errors
 /// The rules for names.
@@ -24,15 +24,15 @@ pub fn check_name(name: &str) -> Result<(), Problem> {
 pub(super) fn check_all<'a>(
     list: &str,
     names: impl Iterator<Item = &'a str>,
-    refusals: &mut Refusals,
+    errors: &mut ValueErrors,
 ) {
     let mut seen = BTreeMap::new();
     for (index, name) in names.enumerate() {
         let key = || format!("{list}[{index}].name");
-        refusals.keep(check_name(name).map_err(|problem| problem.at_key(key())));
+        errors.keep(check_name(name).map_err(|problem| problem.at_key(key())));
         if seen.insert(name, index).is_some() {
             let name = name.to_owned();
-            refusals.add(Problem::NameTwice { name }.at_key(key()));
+            errors.add(Problem::NameTwice { name }.at_key(key()));
         }
     }
 }

@@ -3,12 +3,13 @@
 //! Outside of brackets, only the parser can tell whether a bracket opens a list or is part of a text. So every bracket
 //! is also taken for the outermost one, and the deepest of these readings counts.
 
-use super::text::Slip;
+use super::text::YamlMistake;
 
 /// A configuration needs seven levels.
 const DEEPEST: usize = 64;
 
-const TOO_DEEP: &str = "lists and maps are nested more than 64 levels deep; is it the right file?";
+const TOO_DEEP: &str =
+    "lists and maps are nested more than 64 levels deep; check that this is the right file";
 
 /// Where a reading is, inside of brackets.
 #[derive(Clone, Copy, Eq, PartialEq)]
@@ -34,7 +35,7 @@ const STATES: [State; 7] = [
 ];
 
 /// The line at which a text is nested too deeply.
-pub(super) fn too_deep(text: &str) -> Option<Slip> {
+pub(super) fn too_deep(text: &str) -> Option<YamlMistake> {
     let bytes = text.as_bytes();
     // For each state, the depth of the deepest reading in it; 0 if there is none.
     let mut depths = [0; STATES.len()];
@@ -70,7 +71,7 @@ pub(super) fn too_deep(text: &str) -> Option<Slip> {
                 _ => (State::Plain, depth),
             };
             if depth > DEEPEST {
-                return Some(Slip {
+                return Some(YamlMistake {
                     line,
                     what: TOO_DEEP,
                 });

@@ -10,7 +10,7 @@ use overlay_model::{
 
 use super::{
     name,
-    problem::{Problem, Refusals, names},
+    problem::{Problem, ValueErrors, names},
     typed,
 };
 
@@ -19,10 +19,10 @@ use super::{
 pub(super) fn check_all(
     networks: &[typed::Network],
     overhead: u32,
-    refusals: &mut Refusals,
+    errors: &mut ValueErrors,
 ) -> Vec<ClusterNetwork> {
     let all_names = networks.iter().map(|network| network.name.as_str());
-    name::check_all("cluster.networks", all_names, refusals);
+    name::check_all("cluster.networks", all_names, errors);
     let mut by_vni = BTreeMap::new();
     let mut checked = Vec::with_capacity(networks.len());
     for network in networks {
@@ -30,21 +30,21 @@ pub(super) fn check_all(
             let key = format!("cluster.networks[{}].{what}", network.name);
             |problem: Problem| problem.at_key(key)
         };
-        let vni = refusals.keep(vni(network.vni).map_err(at("vni")));
+        let vni = errors.keep(vni(network.vni).map_err(at("vni")));
         if let Some(vni) = vni
             && let Some(other) = by_vni.insert(vni, &network.name)
         {
             let (vni, other) = (vni.into(), other.clone());
-            refusals.add(at("vni")(Problem::VniTwice { vni, other }));
+            errors.add(at("vni")(Problem::VniTwice { vni, other }));
         }
-        let subnets = refusals.keep(subnets(&network.subnets).map_err(at("subnets")));
+        let subnets = errors.keep(subnets(&network.subnets).map_err(at("subnets")));
         let Some(subnets) = subnets else {
             continue;
         };
         let gateways = gateways(&network.gateway, &subnets).map_err(at("gateway"));
-        let gateways = refusals.keep(gateways);
+        let gateways = errors.keep(gateways);
         let mtu = network.mtu.map(|mtu| self::mtu(mtu, &subnets, overhead));
-        let mtu = refusals.keep(mtu.transpose().map_err(at("mtu")));
+        let mtu = errors.keep(mtu.transpose().map_err(at("mtu")));
         let (Some(vni), Some(gateways), Some(mtu)) = (vni, gateways, mtu) else {
             continue;
         };

@@ -11,7 +11,7 @@ use overlay_model::{Network, Vni};
 use super::{
     name,
     network::{list, parse_net},
-    problem::{Problem, Refusals, names},
+    problem::{Problem, ValueErrors, names},
     typed,
 };
 
@@ -22,23 +22,23 @@ pub(super) struct Addresses {
     pub(super) overhead: u32,
 }
 
-/// Checks names and underlay addresses. One that is wrong counts as 0.0.0.0.
-pub(super) fn addresses(nodes: &[typed::Node], refusals: &mut Refusals) -> Addresses {
+/// Checks names and underlay addresses. An invalid address is replaced by 0.0.0.0.
+pub(super) fn addresses(nodes: &[typed::Node], errors: &mut ValueErrors) -> Addresses {
     let all_names = nodes.iter().map(|node| node.name.as_str());
-    name::check_all("cluster.nodes", all_names, refusals);
+    name::check_all("cluster.nodes", all_names, errors);
     let mut owner: BTreeMap<IpAddr, &str> = BTreeMap::new();
     let mut first: Option<(IpAddr, &str)> = None;
     let mut addresses: Vec<IpAddr> = Vec::with_capacity(nodes.len());
     for node in nodes {
         let key = || format!("cluster.nodes[{}].address", node.name);
         let address = underlay(&node.address).map_err(|problem| problem.at_key(key()));
-        let Some(address) = refusals.keep(address) else {
+        let Some(address) = errors.keep(address) else {
             addresses.push(Ipv4Addr::UNSPECIFIED.into());
             continue;
         };
         if let Some(other) = owner.insert(address, &node.name) {
             let other = other.to_owned();
-            refusals.add(Problem::AddressTwice { address, other }.at_key(key()));
+            errors.add(Problem::AddressTwice { address, other }.at_key(key()));
         }
         let (other_address, other) = *first.get_or_insert((address, &node.name));
         if other_address.is_ipv4() != address.is_ipv4() {
@@ -48,7 +48,7 @@ pub(super) fn addresses(nodes: &[typed::Node], refusals: &mut Refusals) -> Addre
                 other: other.to_owned(),
                 other_address,
             };
-            refusals.add(mixed.at_key(key()));
+            errors.add(mixed.at_key(key()));
         }
         addresses.push(address);
     }
@@ -80,15 +80,15 @@ pub(super) fn underlay(text: &str) -> Result<IpAddr, Problem> {
         IpAddr::V6(v6) => v6.is_unicast_link_local(),
     };
     let what = if address.is_unspecified() {
-        "no host's address"
+        "the unspecified address"
     } else if address.is_loopback() {
         "a loopback address"
     } else if address.is_multicast() || address == IpAddr::from([255, 255, 255, 255]) {
-        "an address of many hosts"
+        "a multicast or broadcast address"
     } else if is_link_local {
-        "a link-local address, ambiguous without its interface"
+        "a link-local address, which is ambiguous without an interface"
     } else if address.to_canonical() != address {
-        "an IPv4 address written as IPv6"
+        "an IPv4-mapped IPv6 address"
     } else {
         return Ok(address);
     };
@@ -99,7 +99,7 @@ pub(super) fn underlay(text: &str) -> Result<IpAddr, Problem> {
 pub(super) fn blocks(
     nodes: &[typed::Node],
     networks: &BTreeMap<&str, &Network>,
-    refusals: &mut Refusals,
+    errors: &mut ValueErrors,
 ) -> Vec<BTreeMap<Vni, Vec<IpNet>>> {
     let mut all: Vec<(Vni, IpNet, usize)> = Vec::new();
     let mut checked = Vec::with_capacity(nodes.len());
@@ -108,17 +108,17 @@ pub(super) fn blocks(
         for (network_name, texts) in &node.blocks.0 {
             let key = || block_key(node, network_name);
             let network = find(network_name, networks).map_err(|problem| problem.at_key(key()));
-            let Some(network) = refusals.keep(network) else {
+            let Some(network) = errors.keep(network) else {
                 continue;
             };
             if of_node.contains_key(&network.vni) {
                 let name = network_name.clone();
-                refusals.add(Problem::NameTwice { name }.at_key(key()));
+                errors.add(Problem::NameTwice { name }.at_key(key()));
                 continue;
             }
             let nets = texts.iter().filter_map(|text| {
                 let checked = block(text, network).map_err(|problem| problem.at_key(key()));
-                refusals.keep(checked)
+                errors.keep(checked)
             });
             let nets: Vec<IpNet> = nets.collect();
             all.extend(nets.iter().map(|net| (network.vni, *net, index)));
@@ -126,7 +126,7 @@ pub(super) fn blocks(
         }
         checked.push(of_node);
     }
-    refuse_overlap(all, nodes, networks, refusals);
+    reject_overlap(all, nodes, networks, errors);
     checked
 }
 
@@ -134,7 +134,6 @@ fn block_key(node: &typed::Node, network: &str) -> String {
     format!("cluster.nodes[{}].blocks.{network}", node.name)
 }
 
-/// Finds a network by name.
 pub(super) fn find<'a>(
     name: &str,
     networks: &BTreeMap<&str, &'a Network>,
@@ -159,11 +158,11 @@ fn block(text: &str, network: &Network) -> Result<IpNet, Problem> {
 }
 
 /// In sorted order, a block that contains any other contains the next one.
-fn refuse_overlap(
+fn reject_overlap(
     mut all: Vec<(Vni, IpNet, usize)>,
     nodes: &[typed::Node],
     networks: &BTreeMap<&str, &Network>,
-    refusals: &mut Refusals,
+    errors: &mut ValueErrors,
 ) {
     all.sort_unstable();
     for two in all.windows(2) {
@@ -184,6 +183,6 @@ fn refuse_overlap(
             other,
             node: nodes[owner].name.clone(),
         };
-        refusals.add(overlap.at_key(block_key(&nodes[at], &network)));
+        errors.add(overlap.at_key(block_key(&nodes[at], &network)));
     }
 }

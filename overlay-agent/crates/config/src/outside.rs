@@ -1,4 +1,4 @@
-//! Settings of external access: whether containers have it, and the pools of their transit addresses.
+//! Settings of outside access: whether containers have it, and the transit address pools.
 
 use ipnet::IpNet;
 use overlay_model::{
@@ -8,7 +8,7 @@ use overlay_model::{
 
 use super::{
     network::parse_net,
-    problem::{Problem, Refusal},
+    problem::{Problem, ValueError},
     typed,
 };
 
@@ -17,16 +17,14 @@ const KEY: &str = "outside.transit_pools";
 /// The gateway's own addresses.
 const GATEWAY: [&str; 2] = ["169.254.53.52/30", "fd6f:7665:726c:53::/64"];
 
-/// Settings of external access.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct OutsideSettings {
-    /// Whether containers have it.
     pub enabled: bool,
-    /// The pools of their transit addresses; `None`: the agent chooses them, and others if the host's routes change.
+    /// `None`: the agent chooses the pools, and chooses again if the host's routes change.
     pub pools: Option<TransitPools>,
 }
 
-pub(super) fn check(typed: &typed::Outside) -> Result<OutsideSettings, Refusal> {
+pub(super) fn check(typed: &typed::Outside) -> Result<OutsideSettings, ValueError> {
     let pools = typed.transit_pools.as_deref().map(pools).transpose();
     let pools = pools.map_err(|problem| problem.at_key(KEY))?;
     Ok(OutsideSettings {
@@ -78,7 +76,7 @@ mod tests {
             enabled: None,
             transit_pools: Some(texts),
         };
-        check(&typed).map_err(|refusal| refusal.problem.to_string())
+        check(&typed).map_err(|error| error.problem.to_string())
     }
 
     #[test]

@@ -8,384 +8,215 @@ use overlay_model::{ParseMacError, VniError};
 /// Why a value is invalid. The surrounding error names its key.
 #[derive(Debug, thiserror::Error)]
 pub enum Problem {
-    /// A name that is not safe in commands, files or addresses.
     #[error(
-        "`{name}` is no name; use 1 to 64 letters, digits, `-`, `_` and `.`, first a letter or digit"
+        "invalid name `{name}`: must be 1 to 64 letters, digits, `-`, `_` or `.`, starting with a letter or digit"
     )]
-    Name {
-        /// The given name.
-        name: String,
-    },
-    /// Two objects with one name.
-    #[error("`{name}` is listed twice; rename one or remove it")]
-    NameTwice {
-        /// The name.
-        name: String,
-    },
-    /// This host is not among the nodes.
-    #[error("`{name}` is none of cluster.nodes ({known}); set `node:` to one of them, or add it")]
-    NotANode {
-        /// The name of this node.
-        name: String,
-        /// The nodes in the file.
-        known: String,
-    },
-    /// Text that is not an address.
-    #[error("`{text}` is no IP address; write one like {example}")]
-    NotAnAddress {
-        /// The given text.
-        text: String,
-        /// An example of an address.
-        example: &'static str,
-    },
-    /// A path that depends on where the agent was started.
-    #[error("{} is no absolute path; begin it with /", .path.display())]
-    NotAbsolute {
-        /// The given path.
-        path: PathBuf,
-    },
-    /// Text that is not a subnet.
-    #[error("`{text}` is no subnet; write one like 10.1.0.0/24 or \"fd00:1::/64\"")]
-    NotASubnet {
-        /// The given text.
-        text: String,
-    },
-    /// A subnet or block with host bits.
-    #[error("{net} has bits set behind its prefix; write {}", net.trunc())]
-    HostBits {
-        /// What was given.
-        net: IpNet,
-    },
-    /// A static cluster without nodes.
+    Name { name: String },
+    #[error("duplicate name `{name}`; rename or remove one of the entries")]
+    NameTwice { name: String },
     #[error(
-        "there is none; list the hosts, or set cluster.mode to swarm to get them from managers"
+        "node `{name}` not found in cluster.nodes ({known}); set `node:` to one of them, or add it"
     )]
+    NotANode { name: String, known: String },
+    #[error("`{text}` is not a valid IP address: expected one such as {example}")]
+    NotAnAddress { text: String, example: &'static str },
+    #[error("{} must be an absolute path", .path.display())]
+    NotAbsolute { path: PathBuf },
+    #[error("`{text}` is not a valid subnet: expected one such as 10.1.0.0/24 or \"fd00:1::/64\"")]
+    NotASubnet { text: String },
+    #[error("{net} has host bits set; use {}", net.trunc())]
+    HostBits { net: IpNet },
+    #[error("no nodes are defined; list the hosts, or set cluster.mode to swarm")]
     NoNodes,
-    /// A key of the other mode.
-    #[error("this key is for cluster.mode: {mode}; remove it, or change the mode")]
-    OtherMode {
-        /// The mode that has the key.
-        mode: &'static str,
-    },
-    /// Text that is not an address, with or without a port.
-    #[error("`{text}` is no IP address with or without a port; write one like {example}")]
-    NotASocketAddress {
-        /// The given text.
-        text: String,
-        /// An example.
-        example: &'static str,
-    },
-    /// An address that no other node can send to.
-    #[error("{address} is {what}; use the address at which the other nodes reach this one")]
-    NotForUnderlay {
-        /// What was given.
-        address: IpAddr,
-        /// Its kind.
-        what: &'static str,
-    },
-    /// A subnet from which containers cannot get addresses.
-    #[error("{net} holds {what}; use a private range such as 10.1.0.0/24 or fd00:1::/64")]
-    NotForContainers {
-        /// What was given.
-        net: IpNet,
-        /// What it holds.
-        what: &'static str,
-    },
-    /// A pool without a usable address.
-    #[error("{net} has no address for a container; use a larger range such as 250.111.0.0/16")]
-    PoolTooSmall {
-        /// What was given.
-        net: IpNet,
-    },
-    /// Two pools of one family.
-    #[error("{net} and {other} are of one family; give one pool of each")]
-    PoolsOfOneFamily {
-        /// The second one.
-        net: IpNet,
-        /// The first one.
-        other: IpNet,
-    },
-    /// A pool that overlaps the gateway's own addresses.
-    #[error("{net} overlaps the gateway's own {other}; use another range such as 250.111.0.0/16")]
-    PoolOverlapsGateway {
-        /// What was given.
-        net: IpNet,
-        /// The gateway's addresses.
-        other: IpNet,
-    },
-    /// Two nodes with one address.
-    #[error("{address} is also the address of node `{other}`; every node needs its own")]
-    AddressTwice {
-        /// The address.
-        address: IpAddr,
-        /// The other node.
-        other: String,
-    },
-    /// Nodes of both address families.
+    #[error("this key requires cluster.mode: {mode}; remove it or change the mode")]
+    OtherMode { mode: &'static str },
     #[error(
-        "{address} is {family}, but node `{other}` has {other_address}; give all nodes addresses of \
-         one family"
+        "`{text}` is not a valid address: expected an IP address with an optional port, such as {example}"
+    )]
+    NotASocketAddress { text: String, example: &'static str },
+    #[error("{address} is {what}; use the address at which other nodes can reach this node")]
+    NotForUnderlay { address: IpAddr, what: &'static str },
+    #[error("{net} contains {what}; use a private range such as 10.1.0.0/24 or fd00:1::/64")]
+    NotForContainers { net: IpNet, what: &'static str },
+    #[error(
+        "{net} has no usable address for a container; use a larger range such as 250.111.0.0/16"
+    )]
+    PoolTooSmall { net: IpNet },
+    #[error(
+        "{net} and {other} are in the same address family; specify at most one pool per family"
+    )]
+    PoolsOfOneFamily { net: IpNet, other: IpNet },
+    #[error(
+        "{net} overlaps the gateway range {other}; use a different range such as 250.111.0.0/16"
+    )]
+    PoolOverlapsGateway { net: IpNet, other: IpNet },
+    #[error("{address} is already in use by node `{other}`; node addresses must be unique")]
+    AddressTwice { address: IpAddr, other: String },
+    #[error(
+        "{address} is {family}, but node `{other}` has {other_address}; all nodes must use the same address family"
     )]
     MixedFamilies {
-        /// The address.
         address: IpAddr,
-        /// `IPv4` or `IPv6`.
         family: &'static str,
-        /// A node of the other family.
         other: String,
-        /// Its address.
         other_address: IpAddr,
     },
-    /// A VNI out of range.
     #[error(transparent)]
     Vni(#[from] VniError),
-    /// Two networks with one VNI.
-    #[error("{vni} is also the VNI of network `{other}`; every network needs its own")]
-    VniTwice {
-        /// The VNI.
-        vni: u32,
-        /// The other network.
-        other: String,
-    },
-    /// A network without subnets.
-    #[error("the list is empty; give the network at least one subnet like 10.1.0.0/24")]
+    #[error("VNI {vni} is already in use by network `{other}`; VNIs must be unique")]
+    VniTwice { vni: u32, other: String },
+    #[error("at least one subnet is required, such as 10.1.0.0/24")]
     NoSubnets,
-    /// A subnet without room for a gateway and a container.
-    #[error("{net} is too small for a gateway and a container; use a prefix up to /{longest}")]
-    SubnetTooSmall {
-        /// What was given.
-        net: IpNet,
-        /// The longest prefix of its family.
-        longest: u8,
-    },
-    /// Subnets of one network that share addresses.
-    #[error("{net} overlaps {other} of the same network; use subnets that share no address")]
-    SubnetsOverlap {
-        /// What was given.
-        net: IpNet,
-        /// The one before it.
-        other: IpNet,
-    },
-    /// A gateway in no subnet of its network.
-    #[error("{address} is in none of the network's subnets ({subnets}); choose one inside")]
-    OutsideSubnets {
-        /// What was given.
-        address: IpAddr,
-        /// The network's subnets.
-        subnets: String,
-    },
-    /// A subnet's own address or its broadcast address.
-    #[error("{address} is the {what} address of {net}; no host can have it, choose another")]
+    #[error(
+        "{net} is too small for a gateway and a container; use a prefix of /{longest} or shorter"
+    )]
+    SubnetTooSmall { net: IpNet, longest: u8 },
+    #[error("{net} overlaps {other} in the same network; subnets must not overlap")]
+    SubnetsOverlap { net: IpNet, other: IpNet },
+    #[error(
+        "{address} is outside the network's subnets ({subnets}); choose an address within one of them"
+    )]
+    OutsideSubnets { address: IpAddr, subnets: String },
+    #[error(
+        "{address} is the {what} address of {net} and cannot be assigned; choose another address"
+    )]
     NotAHost {
-        /// What was given.
         address: IpAddr,
-        /// `network` or `broadcast`.
         what: &'static str,
-        /// The subnet.
         net: IpNet,
     },
-    /// Two gateways in one subnet.
-    #[error("{address} and {other} are both in {net}; give one gateway for each subnet")]
+    #[error("{address} and {other} are both in {net}; specify only one gateway per subnet")]
     GatewaysInOneSubnet {
-        /// What was given.
         address: IpAddr,
-        /// The one before it.
         other: IpAddr,
-        /// The subnet.
         net: IpNet,
     },
-    /// An MTU below the minimum of the protocol.
-    #[error("{mtu} is too small: {family} needs {least}; raise it, or leave `mtu` out")]
+    #[error("{mtu} is too small: {family} requires at least {least}; increase it or omit `mtu`")]
     MtuTooSmall {
-        /// What was given.
         mtu: u64,
-        /// `IPv4` or `IPv6`.
         family: &'static str,
-        /// The minimum, bytes.
         least: u32,
     },
-    /// An MTU that no outer packet can carry.
     #[error(
-        "{mtu} is too big: {overhead} bytes of outer headers leave {most}; lower it, or leave `mtu` out"
+        "{mtu} is too large: with {overhead} bytes of outer headers the maximum is {most}; reduce it or omit `mtu`"
     )]
-    MtuTooBig {
-        /// What was given.
-        mtu: u64,
-        /// Bytes of outer headers.
-        overhead: u32,
-        /// The maximum, bytes.
-        most: u32,
-    },
-    /// A network that does not exist.
-    #[error("`{name}` is none of cluster.networks ({known}); correct the name or add the network")]
-    NoNetwork {
-        /// What was given.
-        name: String,
-        /// The networks in the file.
-        known: String,
-    },
-    /// A block outside its network.
-    #[error("{net} is in none of the network's subnets ({subnets}); choose a part of one")]
-    BlockOutside {
-        /// What was given.
-        net: IpNet,
-        /// The network's subnets.
-        subnets: String,
-    },
-    /// Overlapping blocks.
+    MtuTooBig { mtu: u64, overhead: u32, most: u32 },
     #[error(
-        "{net} overlaps {other} of node `{node}` in the same network; give every address to one node"
+        "network `{name}` not found in cluster.networks ({known}); correct the name or add the network"
     )]
+    NoNetwork { name: String, known: String },
+    #[error(
+        "{net} is outside the network's subnets ({subnets}); choose a range within one of them"
+    )]
+    BlockOutside { net: IpNet, subnets: String },
+    #[error("{net} overlaps {other} of node `{node}` in the same network; blocks must not overlap")]
     BlocksOverlap {
-        /// What was given.
         net: IpNet,
-        /// The one before it.
         other: IpNet,
-        /// The node of that one.
         node: String,
     },
-    /// Text that is not an Ethernet address.
     #[error(transparent)]
     Mac(#[from] ParseMacError),
-    /// A multicast or zero Ethernet address.
-    #[error("{mac} is a multicast or zero address; make the second digit even, as in 02:42:…")]
-    MacNotUnicast {
-        /// What was given.
-        mac: String,
-    },
-    /// An endpoint with the address of its gateway.
-    #[error("{address} is the gateway of {net}; choose another address, or move `gateway`")]
-    AtGateway {
-        /// What was given.
-        address: IpAddr,
-        /// The subnet.
-        net: IpNet,
-    },
-    /// Two endpoints with one address.
-    #[error("{address} of network `{network}` is listed twice: also at {other}; remove one")]
+    #[error(
+        "{mac} is a multicast or zero address; use a unicast address (even second digit), such as 02:42:…"
+    )]
+    MacNotUnicast { mac: String },
+    #[error("{address} is the gateway of {net}; choose another address or change `gateway`")]
+    AtGateway { address: IpAddr, net: IpNet },
+    #[error(
+        "duplicate address {address} in network `{network}`, also listed at {other}; remove one of the entries"
+    )]
     EndpointTwice {
-        /// The address.
         address: IpAddr,
-        /// The network.
         network: String,
-        /// The place of the other one.
         other: String,
     },
-    /// A line that is not an endpoint.
-    #[error("`{line}` is no endpoint; write NETWORK ADDRESS or NETWORK ADDRESS MAC")]
-    NotAnEndpoint {
-        /// What was given.
-        line: String,
-    },
-    /// A number out of range.
-    #[error("{number} is out of range; choose {least} to {most}")]
-    OutOfRange {
-        /// What was given.
-        number: u64,
-        /// The minimum.
-        least: u64,
-        /// The maximum.
-        most: u64,
-    },
-    /// A mark that is not a value of the upper byte alone.
+    #[error("invalid endpoint `{line}`: expected NETWORK ADDRESS or NETWORK ADDRESS MAC")]
+    NotAnEndpoint { line: String },
+    #[error("{number} is out of range: expected {least} to {most}")]
+    OutOfRange { number: u64, least: u64, most: u64 },
     #[error(
-        "{number:#010x} is no mark for encryption; choose 0x01000000 to 0xff000000 in which only the uppermost byte is set, as in 0xe5000000"
+        "invalid encryption mark {number:#010x}: expected 0x01000000 to 0xff000000 with only the highest byte set, \
+         such as 0xe5000000"
     )]
-    NotAMark {
-        /// What was given.
-        number: u64,
-    },
-    /// An encrypted network without keys.
+    NotAMark { number: u64 },
     #[error(
-        "a file has no keys to encrypt with; use a swarm, or have another program make the kernel's xfrm states and say `encryption.keys: external`"
+        "a static cluster has no encryption keys; use a swarm, or set `encryption.keys: external` and create the \
+         kernel's xfrm states with another program"
     )]
     NoKeys,
-    /// A limit below what the same file needs.
-    #[error("{limit} is too small: this file has {needed} ({what}); raise it to at least that")]
+    #[error("{limit} is too small: must be at least {needed}, the number of {what} in this file")]
     LimitTooSmall {
-        /// The given limit, or the default.
         limit: u32,
-        /// The number of entries that the file needs.
         needed: usize,
-        /// The kind of entries.
         what: &'static str,
     },
-    /// Text that is not a duration.
-    #[error("`{text}` is no duration; write numbers with units: 30s, 2m, 500ms")]
-    NotADuration {
-        /// What was given.
-        text: String,
-    },
-    /// A duration below the resolution of the measurement.
-    #[error("{text} is too short; use 1s or more")]
-    ShortTimeout {
-        /// What was given.
-        text: String,
-    },
-    /// An interval so short that the agent would do nothing else.
-    #[error("{text} is too short; use 100ms or more")]
-    TooShort {
-        /// What was given.
-        text: String,
-    },
+    #[error(
+        "`{text}` is not a valid duration: expected a number with a unit, such as 30s, 2m or 500ms"
+    )]
+    NotADuration { text: String },
+    #[error("{text} is too short: must be at least 1s")]
+    ShortTimeout { text: String },
+    #[error("{text} is too short: must be at least 100ms")]
+    TooShort { text: String },
 }
 
-/// The place of an error.
 #[derive(Debug)]
-pub(super) enum Place {
-    /// A key of the configuration.
+pub(super) enum Location {
     Key(String),
     /// A line, counted from 1, of a file of endpoints.
-    Line { path: PathBuf, line: usize },
+    Line {
+        path: PathBuf,
+        line: usize,
+    },
 }
 
-/// An error with its place.
+/// A problem and where it is.
 #[derive(Debug)]
-pub(super) struct Refusal {
-    pub(super) place: Place,
+pub(super) struct ValueError {
+    pub(super) location: Location,
     pub(super) problem: Box<Problem>,
 }
 
-/// The errors that were found so far.
 #[derive(Debug, Default)]
-pub(super) struct Refusals(Vec<Refusal>);
+pub(super) struct ValueErrors(Vec<ValueError>);
 
-impl Refusals {
-    /// The value, or `None` and one error more.
-    pub(super) fn keep<T>(&mut self, checked: Result<T, Refusal>) -> Option<T> {
-        checked.map_err(|refusal| self.add(refusal)).ok()
+impl ValueErrors {
+    /// Returns the value, or records the error and returns `None`.
+    pub(super) fn keep<T>(&mut self, checked: Result<T, ValueError>) -> Option<T> {
+        checked.map_err(|error| self.add(error)).ok()
     }
 
-    pub(super) fn add(&mut self, refusal: Refusal) {
-        self.0.push(refusal);
+    pub(super) fn add(&mut self, error: ValueError) {
+        self.0.push(error);
     }
 
     pub(super) fn len(&self) -> usize {
         self.0.len()
     }
 
-    /// Forgets errors that only follow from others.
+    /// Discards errors that are only caused by others.
     pub(super) fn retain(&mut self, is_kept: impl Fn(&Problem) -> bool) {
-        self.0.retain(|refusal| is_kept(&refusal.problem));
+        self.0.retain(|error| is_kept(&error.problem));
     }
 
     /// All errors, in the order in which they were found.
-    pub(super) fn into_vec(self) -> Vec<Refusal> {
+    pub(super) fn into_vec(self) -> Vec<ValueError> {
         self.0
     }
 }
 
 impl Problem {
-    pub(super) fn at_key(self, key: impl Into<String>) -> Refusal {
-        Refusal {
-            place: Place::Key(key.into()),
+    pub(super) fn at_key(self, key: impl Into<String>) -> ValueError {
+        ValueError {
+            location: Location::Key(key.into()),
             problem: Box::new(self),
         }
     }
 
-    pub(super) fn at(self, place: Place) -> Refusal {
-        Refusal {
-            place,
+    pub(super) fn at(self, location: Location) -> ValueError {
+        ValueError {
+            location,
             problem: Box::new(self),
         }
     }
@@ -400,7 +231,7 @@ pub(super) fn names<'a>(all: impl IntoIterator<Item = &'a str>) -> String {
         shown.push("…");
     }
     if shown.is_empty() {
-        return "there is none".to_owned();
+        return "none defined".to_owned();
     }
     shown.join(", ")
 }

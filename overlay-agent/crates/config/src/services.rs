@@ -6,7 +6,7 @@ use overlay_model::FlowTimeouts;
 
 use super::{
     Services, duration,
-    problem::{Problem, Refusal, Refusals},
+    problem::{Problem, ValueError, ValueErrors},
     typed,
 };
 
@@ -16,9 +16,9 @@ const MIN_TIMEOUT: Duration = Duration::from_secs(1);
 const MINUTE: Duration = Duration::from_mins(1);
 const DAY: Duration = Duration::from_hours(24);
 
-pub(super) fn check(typed: typed::Services, refusals: &mut Refusals) -> Option<Services> {
+pub(super) fn check(typed: typed::Services, errors: &mut ValueErrors) -> Option<Services> {
     let timeouts = typed.timeouts;
-    let mut keep = |name, typed, default| refusals.keep(timeout(name, typed, default));
+    let mut keep = |name, typed, default| errors.keep(timeout(name, typed, default));
     let tcp = keep("tcp", timeouts.tcp, 5 * DAY);
     let tcp_closing = keep("tcp_closing", timeouts.tcp_closing, 2 * MINUTE);
     let udp = keep("udp", timeouts.udp, 5 * MINUTE);
@@ -42,7 +42,7 @@ fn timeout(
     name: &str,
     typed: Option<typed::Scalar>,
     default: Duration,
-) -> Result<Duration, Refusal> {
+) -> Result<Duration, ValueError> {
     let Some(typed::Scalar(text)) = typed else {
         return Ok(default);
     };

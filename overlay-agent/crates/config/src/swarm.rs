@@ -6,7 +6,7 @@ use super::{
     datapath::port_at,
     name,
     node::underlay,
-    problem::{Problem, Refusal, Refusals},
+    problem::{Problem, ValueError, ValueErrors},
     typed,
 };
 
@@ -32,24 +32,24 @@ pub struct SwarmSettings {
 pub(super) fn check(
     cluster: &typed::Cluster,
     node: &str,
-    refusals: &mut Refusals,
+    errors: &mut ValueErrors,
 ) -> Option<SwarmSettings> {
-    refusals.keep(name::check_name(node).map_err(|problem| problem.at_key("node")));
+    errors.keep(name::check_name(node).map_err(|problem| problem.at_key("node")));
     let others = [
         ("nodes", cluster.nodes.is_some()),
         ("networks", cluster.networks.is_some()),
     ];
-    refuse(&others, "static", refusals);
+    reject(&others, "static", errors);
     let control_port = cluster.control_port.unwrap_or(CONTROL_PORT);
-    let control_port = refusals.keep(port_at("cluster.control_port", control_port));
+    let control_port = errors.keep(port_at("cluster.control_port", control_port));
     let gossip_port = cluster.gossip_port.unwrap_or(GOSSIP_PORT);
-    let gossip_port = refusals.keep(port_at("cluster.gossip_port", gossip_port));
+    let gossip_port = errors.keep(port_at("cluster.gossip_port", gossip_port));
     let listen = listen(cluster.listen.as_deref(), control_port.unwrap_or_default());
-    let listen = refusals.keep(listen);
+    let listen = errors.keep(listen);
     let advertise = address("cluster.advertise", cluster.advertise.as_deref());
-    let advertise = refusals.keep(advertise);
+    let advertise = errors.keep(advertise);
     let data_path = address("cluster.data_path", cluster.data_path.as_deref());
-    let data_path = refusals.keep(data_path);
+    let data_path = errors.keep(data_path);
     Some(SwarmSettings {
         listen: listen?,
         advertise: advertise?,
@@ -60,7 +60,7 @@ pub(super) fn check(
 }
 
 /// Refuses the keys of swarm mode in static mode.
-pub(super) fn refuse_keys(cluster: &typed::Cluster, refusals: &mut Refusals) {
+pub(super) fn reject_keys(cluster: &typed::Cluster, errors: &mut ValueErrors) {
     let keys = [
         ("listen", cluster.listen.is_some()),
         ("advertise", cluster.advertise.is_some()),
@@ -68,16 +68,16 @@ pub(super) fn refuse_keys(cluster: &typed::Cluster, refusals: &mut Refusals) {
         ("gossip_port", cluster.gossip_port.is_some()),
         ("control_port", cluster.control_port.is_some()),
     ];
-    refuse(&keys, "swarm", refusals);
+    reject(&keys, "swarm", errors);
 }
 
-fn refuse(keys: &[(&str, bool)], mode: &'static str, refusals: &mut Refusals) {
+fn reject(keys: &[(&str, bool)], mode: &'static str, errors: &mut ValueErrors) {
     for (key, _) in keys.iter().filter(|(_, is_given)| *is_given) {
-        refusals.add(Problem::OtherMode { mode }.at_key(format!("cluster.{key}")));
+        errors.add(Problem::OtherMode { mode }.at_key(format!("cluster.{key}")));
     }
 }
 
-fn listen(text: Option<&str>, port: u16) -> Result<SocketAddr, Refusal> {
+fn listen(text: Option<&str>, port: u16) -> Result<SocketAddr, ValueError> {
     let Some(text) = text else {
         return Ok(SocketAddr::new(Ipv4Addr::UNSPECIFIED.into(), port));
     };
@@ -93,7 +93,7 @@ fn listen(text: Option<&str>, port: u16) -> Result<SocketAddr, Refusal> {
         })
 }
 
-fn address(key: &str, text: Option<&str>) -> Result<Option<IpAddr>, Refusal> {
+fn address(key: &str, text: Option<&str>) -> Result<Option<IpAddr>, ValueError> {
     let address = text.map(underlay).transpose();
     address.map_err(|problem| problem.at_key(key))
 }

@@ -1,4 +1,4 @@
-//! The text of configuration files, and what people get wrong in YAML.
+//! Reads configuration files, and recognises common YAML mistakes.
 
 use std::path::Path;
 
@@ -13,19 +13,17 @@ const LONGEST_ENDPOINTS: u64 = 2 << 30;
 
 /// A mistake that the YAML parser reports in its own terms.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(super) struct Slip {
+pub(super) struct YamlMistake {
     /// The line, counted from 1.
     pub(super) line: usize,
     /// What is wrong there, and what to write instead.
     pub(super) what: &'static str,
 }
 
-/// Reads a configuration.
 pub(super) fn configuration(path: &Path) -> Result<String, TextError> {
     read_text(path, LONGEST_CONFIGURATION).map(plain)
 }
 
-/// Reads a file of endpoints.
 pub(super) fn endpoints(path: &Path) -> Result<String, TextError> {
     read_text(path, LONGEST_ENDPOINTS).map(plain)
 }
@@ -46,7 +44,7 @@ fn plain(text: String) -> String {
 }
 
 /// The mistake behind an error of the YAML parser at this line, if it is a common one.
-pub(super) fn slip(text: &str, line: Option<usize>) -> Option<Slip> {
+pub(super) fn mistake(text: &str, line: Option<usize>) -> Option<YamlMistake> {
     let lines: Vec<&str> = text.lines().collect();
     if serde_yaml::from_str::<IgnoredAny>(text).is_ok() {
         // The file is YAML, but a text where a key should be.
@@ -54,15 +52,16 @@ pub(super) fn slip(text: &str, line: Option<usize>) -> Option<Slip> {
         let content = lines.get(line - 1)?.trim_start_matches([' ', '-']);
         let (key, value) = content.split_once(':')?;
         let is_key = key.chars().all(|c| c.is_ascii_lowercase() || c == '_');
-        let what = "a key needs a space behind its colon, as in `node: a`";
+        let what = "missing space after the colon; write keys as in `node: a`";
         let is_glued = is_key && !value.is_empty() && !value.starts_with([' ', '\t']);
-        return is_glued.then_some(Slip { line, what });
+        return is_glued.then_some(YamlMistake { line, what });
     }
     let Some(line) = line else {
         let is_mark = |(_, text): &(usize, &&str)| text.trim_end() == "---";
         let (index, _) = lines.iter().enumerate().rfind(is_mark)?;
-        let what = "`---` begins another document; remove this line, as the agent reads only one";
-        return Some(Slip {
+        let what =
+            "`---` starts a second YAML document, but only one is supported; remove this line";
+        return Some(YamlMistake {
             line: index + 1,
             what,
         });
@@ -73,8 +72,8 @@ pub(super) fn slip(text: &str, line: Option<usize>) -> Option<Slip> {
     };
     let has_tab = |line: &usize| indentation(*line).is_some_and(|space| space.contains('\t'));
     let line = [line, line - 1].into_iter().find(has_tab)?;
-    let what = "the line is indented with a tab; use spaces";
-    Some(Slip { line, what })
+    let what = "tabs are not allowed for indentation; use spaces";
+    Some(YamlMistake { line, what })
 }
 
 #[cfg(test)]
@@ -83,8 +82,8 @@ mod tests {
 
     fn found(text: &str) -> Option<(usize, &'static str)> {
         let error = serde_yaml::from_str::<crate::typed::File>(text).unwrap_err();
-        let slip = slip(text, error.location().map(|location| location.line()))?;
-        Some((slip.line, slip.what.split(' ').next().unwrap()))
+        let mistake = mistake(text, error.location().map(|location| location.line()))?;
+        Some((mistake.line, mistake.what.split(' ').next().unwrap()))
     }
 
     #[test]

@@ -1,5 +1,4 @@
-//! Reads the keys and types of a file, and goes on behind each error: a wrong entry is left out, and the rest is read
-//! again.
+//! Deserialises a file and continues after errors: each invalid entry is skipped, and the file is read again.
 
 use std::{cell::RefCell, collections::BTreeSet, fmt, marker::PhantomData};
 
@@ -13,7 +12,7 @@ use super::{
     typed,
 };
 
-/// Nobody reads more errors at once.
+/// Maximum number of errors reported.
 pub(super) const MOST: usize = 100;
 
 /// An unknown key, or a value of the wrong type.
@@ -92,14 +91,14 @@ fn fault(error: &serde_yaml::Error, failed: Option<&Path>, file: &str) -> Fault 
         return Fault { line, text };
     };
     let (line, column) = (location.line(), location.column());
-    let place = format!(" at line {line} column {column}");
+    let suffix = format!(" at line {line} column {column}");
     // The parser gives an unknown key the line of the first one beside it.
     let exact = text
         .contains("unknown field")
         .then(|| line_of(file, failed?));
     Fault {
         line: exact.flatten().or(Some(line)),
-        text: text.replace(&place, ""),
+        text: text.replace(&suffix, ""),
     }
 }
 
@@ -142,7 +141,7 @@ macro_rules! forward {
     )*};
 }
 
-macro_rules! follow {
+macro_rules! descend {
     ($($method:ident($($argument:ident: $type:ty),*))*) => {$(
         fn $method<V: Visitor<'de>>(self, $($argument: $type,)* visitor: V) -> Result<V::Value, D::Error> {
             let visitor = self.with(visitor);
@@ -161,7 +160,7 @@ impl<'de, D: Deserializer<'de>> Deserializer<'de> for Walk<'_, D> {
         deserialize_ignored_any
     }
 
-    follow! {
+    descend! {
         deserialize_option() deserialize_seq() deserialize_map() deserialize_tuple(length: usize)
         deserialize_struct(name: &'static str, fields: &'static [&'static str])
         deserialize_newtype_struct(name: &'static str) deserialize_unit_struct(name: &'static str)

@@ -12,7 +12,6 @@ use serde::{
 
 use super::encryption::Keys;
 
-/// The whole file.
 #[derive(Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct File {

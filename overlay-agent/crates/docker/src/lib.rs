@@ -1,6 +1,7 @@
-//! Docker's side of `overlay`: the protocol that Docker speaks with network and address drivers, and Docker's own API.
+//! Docker integration: the plugin protocol for network and IPAM drivers, and a client for the Engine API.
 //!
-//! [`plugin`] answers Docker; [`engine`] asks it. Not here: what a network or an address is. The agent decides that.
+//! [`plugin`] serves Docker's calls; [`engine`] calls Docker. The agent, not this crate, manages networks and
+//! addresses.
 
 pub mod engine;
 pub mod message;

@@ -26,7 +26,6 @@ pub struct RequestPool {
     /// The subnet; `None`: any free one.
     #[serde(deserialize_with = "maybe")]
     pub pool: Option<IpNet>,
-    /// Options of the address driver by name.
     #[serde(deserialize_with = "nullable")]
     pub options: BTreeMap<String, String>,
     /// Whether the addresses are IPv6.
@@ -40,7 +39,6 @@ pub struct Pool {
     /// Names the range in later calls.
     #[serde(rename = "PoolID")]
     pub id: String,
-    /// The subnet.
     pub pool: IpNet,
 }
 
@@ -70,23 +68,19 @@ impl RequestAddress {
 #[derive(Clone, Copy, Debug, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct Address {
-    /// The address.
     pub address: IpNet,
 }
 
-/// Gives an address back.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct ReleaseAddress {
     /// The range, as [`Pool::id`].
     #[serde(rename = "PoolID")]
     pub pool: String,
-    /// The address.
     #[serde(deserialize_with = "maybe")]
     pub address: Option<IpAddr>,
 }
 
-/// Makes a network.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct CreateNetwork {
@@ -105,12 +99,10 @@ pub struct CreateNetwork {
 #[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct AddressRange {
-    /// Who gives the addresses away: what the address driver called its space.
+    /// The address space that the IPAM driver reported.
     pub address_space: String,
-    /// The subnet.
     #[serde(deserialize_with = "maybe")]
     pub pool: Option<IpNet>,
-    /// The gateway.
     #[serde(deserialize_with = "maybe")]
     pub gateway: Option<IpNet>,
     /// Addresses that no container gets, by name.
@@ -124,7 +116,7 @@ impl CreateNetwork {
         self.ipv4.iter().chain(&self.ipv6)
     }
 
-    /// Whether it has no way out.
+    /// Whether outside access is disabled.
     pub fn is_internal(&self) -> bool {
         self.options.get(INTERNAL) == Some(&Value::Bool(true))
     }
@@ -166,7 +158,6 @@ pub struct CreateEndpoint {
     /// Docker's identifier of the endpoint, 64 hexadecimal digits.
     #[serde(rename = "EndpointID")]
     pub id: String,
-    /// Its addresses.
     #[serde(deserialize_with = "nullable")]
     pub interface: Interface,
 }
@@ -175,17 +166,14 @@ pub struct CreateEndpoint {
 #[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct Interface {
-    /// IPv4 address.
     #[serde(deserialize_with = "maybe", skip_serializing_if = "Option::is_none")]
     pub address: Option<IpNet>,
-    /// IPv6 address.
     #[serde(
         rename = "AddressIPv6",
         deserialize_with = "maybe",
         skip_serializing_if = "Option::is_none"
     )]
     pub ipv6: Option<IpNet>,
-    /// Ethernet address.
     #[serde(deserialize_with = "maybe", skip_serializing_if = "Option::is_none")]
     pub mac_address: Option<MacAddress>,
 }
@@ -224,11 +212,10 @@ pub struct Joined {
     /// The same for IPv6.
     #[serde(rename = "GatewayIPv6", skip_serializing_if = "Option::is_none")]
     pub gateway_ipv6: Option<IpAddr>,
-    /// Whether Docker leaves the container without a way out if there is no gateway.
+    /// Stops Docker from adding its own gateway network if there is no gateway.
     pub disable_gateway_service: bool,
 }
 
-/// The name of an interface.
 #[derive(Clone, Debug, Default, Eq, PartialEq, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct InterfaceName {

@@ -1,7 +1,7 @@
 //! Answers Docker's calls on the socket of a driver.
 //!
-//! Each call is a POST to `/Type.Method`. A refusal is an answer as well: its text is shown by the command that the
-//! user typed.
+//! Each call is a POST to `/Type.Method`. An error is returned in a normal response, and the Docker client shows its
+//! text to the user.
 
 use std::{future::Future, io, sync::Arc};
 
@@ -40,41 +40,41 @@ pub enum Scope {
 
 const JSON: &str = "application/vnd.docker.plugins.v1.2+json";
 
-/// Why a call is refused: what is wrong, and what to do.
+/// Why a call failed, with the remedy.
 #[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
 #[error("{0}")]
-pub struct Refusal(pub String);
+pub struct DriverError(pub String);
 
 /// A network driver together with its address driver.
 ///
-/// What takes something away never fails: Docker forgets it in any case.
+/// Removals cannot fail: Docker forgets the object in any case.
 pub trait Driver: Send + Sync + 'static {
     /// Finds a range of addresses for a network.
     fn request_pool(
         self: Arc<Self>,
         call: RequestPool,
-    ) -> impl Future<Output = Result<Pool, Refusal>> + Send;
+    ) -> impl Future<Output = Result<Pool, DriverError>> + Send;
 
     /// Reserves an address.
     fn request_address(
         self: Arc<Self>,
         call: RequestAddress,
-    ) -> impl Future<Output = Result<Address, Refusal>> + Send;
+    ) -> impl Future<Output = Result<Address, DriverError>> + Send;
 
     /// Frees an address.
     fn release_address(self: Arc<Self>, call: ReleaseAddress) -> impl Future<Output = ()> + Send;
 
-    /// A manager of Docker's swarm has a new network. A refusal would leave tasks waiting for ever, so there is none.
+    /// A manager of Docker's swarm has created a network. This cannot fail, as an error would leave tasks pending for
+    /// ever.
     fn allocate_network(self: Arc<Self>, call: AllocateNetwork) -> impl Future<Output = ()> + Send;
 
     /// A manager of Docker's swarm has removed a network. Containers may still be on it.
     fn free_network(self: Arc<Self>, call: DeleteNetwork) -> impl Future<Output = ()> + Send;
 
-    /// Makes a network.
     fn create_network(
         self: Arc<Self>,
         call: CreateNetwork,
-    ) -> impl Future<Output = Result<(), Refusal>> + Send;
+    ) -> impl Future<Output = Result<(), DriverError>> + Send;
 
     /// Forgets a network.
     fn delete_network(self: Arc<Self>, call: DeleteNetwork) -> impl Future<Output = ()> + Send;
@@ -83,18 +83,21 @@ pub trait Driver: Send + Sync + 'static {
     fn create_endpoint(
         self: Arc<Self>,
         call: CreateEndpoint,
-    ) -> impl Future<Output = Result<Created, Refusal>> + Send;
+    ) -> impl Future<Output = Result<Created, DriverError>> + Send;
 
     /// Connects a container.
-    fn join(self: Arc<Self>, call: Join) -> impl Future<Output = Result<Joined, Refusal>> + Send;
+    fn join(
+        self: Arc<Self>,
+        call: Join,
+    ) -> impl Future<Output = Result<Joined, DriverError>> + Send;
 
     /// Publishes the container's ports.
     fn publish(
         self: Arc<Self>,
         call: ProgramExternalConnectivity,
-    ) -> impl Future<Output = Result<(), Refusal>> + Send;
+    ) -> impl Future<Output = Result<(), DriverError>> + Send;
 
-    /// Publishes them no longer.
+    /// Unpublishes the container's ports.
     fn unpublish(self: Arc<Self>, call: EndpointCall) -> impl Future<Output = ()> + Send;
 
     /// Disconnects a container.
@@ -177,8 +180,8 @@ fn router<D: Driver>(driver: Arc<D>, scope: Scope) -> Router {
 }
 
 /// Reads a call from its body, and begins to answer it.
-type Begin<D> = Arc<dyn Fn(Arc<D>, &[u8]) -> Result<Answering, Refusal> + Send + Sync>;
-type Answering = BoxFuture<'static, Result<Response, Refusal>>;
+type Begin<D> = Arc<dyn Fn(Arc<D>, &[u8]) -> Result<Answering, DriverError> + Send + Sync>;
+type Answering = BoxFuture<'static, Result<Response, DriverError>>;
 
 struct Calls<D>(Router<Arc<D>>);
 
@@ -192,7 +195,7 @@ impl<D: Driver> Calls<D> {
     where
         C: DeserializeOwned + Send + 'static,
         R: Serialize,
-        A: Future<Output = Result<R, Refusal>> + Send + 'static,
+        A: Future<Output = Result<R, DriverError>> + Send + 'static,
     {
         let begin: Begin<D> = Arc::new(move |driver, body| {
             let reply = answer_to(driver, read(body)?);
@@ -207,11 +210,11 @@ impl<D: Driver> Calls<D> {
             let answered = async { begin(driver, &body)?.await };
             match answered.await {
                 Ok(response) => {
-                    debug!(path, "answered Docker");
+                    debug!(path, "handled Docker request");
                     response
                 }
-                Err(Refusal(reason)) => {
-                    info!(path, reason, "refused a call of Docker");
+                Err(DriverError(reason)) => {
+                    info!(path, reason, "rejected Docker request");
                     // Docker looks for the first in answers of network drivers, for the second in those of address
                     // drivers.
                     answer(&json!({ "Err": reason, "Error": reason }))
@@ -242,20 +245,22 @@ impl<D: Driver> Calls<D> {
 }
 
 /// Docker sends calls without arguments without a body.
-fn read<C: DeserializeOwned>(body: &[u8]) -> Result<C, Refusal> {
+fn read<C: DeserializeOwned>(body: &[u8]) -> Result<C, DriverError> {
     let text = if body.trim_ascii().is_empty() {
         b"{}"
     } else {
         body
     };
-    serde_json::from_slice(text).map_err(|error| Refusal(format!("not understood: {error}")))
+    serde_json::from_slice(text).map_err(|error| DriverError(format!("invalid request: {error}")))
 }
 
 fn answer(reply: &impl Serialize) -> Response {
     match serde_json::to_value(reply) {
         Ok(Value::Null) => respond(&json!({})),
         Ok(value) => respond(&value),
-        Err(error) => respond(&json!({ "Err": format!("BUG: no answer: {error}") })),
+        Err(error) => {
+            respond(&json!({ "Err": format!("BUG: could not serialise the response: {error}") }))
+        }
     }
 }
 
@@ -277,18 +282,21 @@ mod tests {
     struct Fake;
 
     impl Driver for Fake {
-        async fn request_pool(self: Arc<Self>, call: RequestPool) -> Result<Pool, Refusal> {
+        async fn request_pool(self: Arc<Self>, call: RequestPool) -> Result<Pool, DriverError> {
             let pool = call
                 .pool
-                .ok_or_else(|| Refusal("say which subnet".to_owned()))?;
+                .ok_or_else(|| DriverError("say which subnet".to_owned()))?;
             Ok(Pool {
                 id: pool.to_string(),
                 pool,
             })
         }
 
-        async fn request_address(self: Arc<Self>, _: RequestAddress) -> Result<Address, Refusal> {
-            Err(Refusal("none is left".to_owned()))
+        async fn request_address(
+            self: Arc<Self>,
+            _: RequestAddress,
+        ) -> Result<Address, DriverError> {
+            Err(DriverError("none is left".to_owned()))
         }
 
         async fn release_address(self: Arc<Self>, _: ReleaseAddress) {}
@@ -297,21 +305,27 @@ mod tests {
 
         async fn free_network(self: Arc<Self>, _: DeleteNetwork) {}
 
-        async fn create_network(self: Arc<Self>, _: CreateNetwork) -> Result<(), Refusal> {
+        async fn create_network(self: Arc<Self>, _: CreateNetwork) -> Result<(), DriverError> {
             Ok(())
         }
 
         async fn delete_network(self: Arc<Self>, _: DeleteNetwork) {}
 
-        async fn create_endpoint(self: Arc<Self>, _: CreateEndpoint) -> Result<Created, Refusal> {
+        async fn create_endpoint(
+            self: Arc<Self>,
+            _: CreateEndpoint,
+        ) -> Result<Created, DriverError> {
             Ok(Created::default())
         }
 
-        async fn join(self: Arc<Self>, _: Join) -> Result<Joined, Refusal> {
+        async fn join(self: Arc<Self>, _: Join) -> Result<Joined, DriverError> {
             Ok(Joined::default())
         }
 
-        async fn publish(self: Arc<Self>, _: ProgramExternalConnectivity) -> Result<(), Refusal> {
+        async fn publish(
+            self: Arc<Self>,
+            _: ProgramExternalConnectivity,
+        ) -> Result<(), DriverError> {
             Ok(())
         }
 

@@ -12,20 +12,16 @@ const FIRST: u64 = 1;
 /// An object with its format, as it is written.
 #[derive(Debug, Serialize)]
 pub struct Formatted<'a, T> {
-    /// Its format.
     pub format: u64,
-    /// The object itself.
     #[serde(flatten)]
     pub content: &'a T,
 }
 
-/// A file that cannot be read.
 #[derive(Debug, thiserror::Error)]
 pub enum FormatError {
     /// A newer release wrote it.
-    #[error("it has format {found}, and this version reads {readable}")]
+    #[error("unsupported file format {found}: this version supports up to {readable}")]
     Newer {
-        /// Its format.
         found: u64,
         /// The newest that this release reads.
         readable: u64,
@@ -109,7 +105,7 @@ mod tests {
 
             assert_eq!(
                 refused.to_string(),
-                "it has format 3, and this version reads 2"
+                "unsupported file format 3: this version supports up to 2"
             );
         }
         assert!(matches!(

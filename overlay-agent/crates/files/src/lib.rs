@@ -23,9 +23,7 @@ pub use text::{TextError, decode, read_text};
 pub struct FileError {
     /// What was attempted, as a verb phrase.
     pub operation: &'static str,
-    /// The file or directory.
     pub path: PathBuf,
-    /// The error of the system.
     pub source: io::Error,
 }
 
@@ -63,7 +61,7 @@ pub fn replace(path: &Path, unfinished: &Path, content: &[u8]) -> Result<(), Fil
     })
 }
 
-/// Checks that a directory takes a write. Nothing is synced, so this is cheap, and wears out no flash memory.
+/// Checks that a directory is writable. Nothing is synced, so this is cheap and does not wear out flash memory.
 pub fn probe(directory: &Path) -> Result<(), FileError> {
     let path = directory.join(".probe");
     let written = fs::write(&path, [1; 4096]);

@@ -1,4 +1,4 @@
-//! Text files as people save them: with a byte order mark, in UTF-16, with the line ends of other systems.
+//! Reads text files in any common form: with a byte order mark, in UTF-16, or with other systems' line endings.
 
 use std::{
     fs::File,
@@ -15,22 +15,16 @@ const WINDOWS: &str = "€\u{81}‚ƒ„…†‡ˆ‰Š‹Œ\u{8d}Ž\u{8f}\u{90
 /// Why a file cannot be read as text, and what to do.
 #[derive(Debug, thiserror::Error)]
 pub enum TextError {
-    /// The system refused.
     #[error(transparent)]
     Io(#[from] io::Error),
-    /// It is a directory.
-    #[error("this is a directory; name a file")]
+    #[error("expected a file, but found a directory")]
     Directory,
-    /// It is larger than the caller allows.
-    #[error("the file has more than {limit} bytes; is it the right one?")]
-    TooLarge {
-        /// The most bytes that are read.
-        limit: u64,
-    },
+    #[error("the file exceeds {limit} bytes; check that it is the right file")]
+    TooLarge { limit: u64 },
     /// Another encoding, probably Windows-1252.
     #[error(
-        "line {line}, column {column}: the byte {byte:#04x} (`{character}` in Windows-1252) is not UTF-8; save the file \
-         as UTF-8"
+        "line {line}, column {column}: byte {byte:#04x} (`{character}` in Windows-1252) is not valid UTF-8; save \
+         the file as UTF-8"
     )]
     NotUtf8 {
         /// The line, counted from 1.
@@ -42,14 +36,12 @@ pub enum TextError {
         /// What Windows-1252 means by it.
         character: char,
     },
-    /// UTF-16 with an odd number of bytes or half a character.
-    #[error("line {line}: this is damaged UTF-16; save the file as UTF-8")]
+    #[error("line {line}: invalid UTF-16; save the file as UTF-8")]
     DamagedUtf16 {
         /// The line, counted from 1.
         line: usize,
     },
-    /// Not text at all.
-    #[error("line {line} has a zero byte: this is no text file")]
+    #[error("not a text file: line {line} contains a NUL byte")]
     NotText {
         /// The line, counted from 1.
         line: usize,
@@ -182,12 +174,12 @@ mod tests {
         for (bytes, message) in [
             (
                 &b"node: a\n# caf\xe9\n"[..],
-                "line 2, column 6: the byte 0xe9 (`é` in Windows-1252) is not UTF-8",
+                "line 2, column 6: byte 0xe9 (`é` in Windows-1252) is not valid UTF-8",
             ),
-            (b"a: \x80", "line 1, column 4: the byte 0x80 (`€`"),
-            (b"one\ntwo\0", "line 2 has a zero byte"),
-            (b"\xff\xfea\0\n\0b", "line 2: this is damaged UTF-16"),
-            (b"\xff\xfea\0\x00\xd8b\0", "line 1: this is damaged UTF-16"),
+            (b"a: \x80", "line 1, column 4: byte 0x80 (`€`"),
+            (b"one\ntwo\0", "line 2 contains a NUL byte"),
+            (b"\xff\xfea\0\n\0b", "line 2: invalid UTF-16"),
+            (b"\xff\xfea\0\x00\xd8b\0", "line 1: invalid UTF-16"),
         ] {
             let refused = decode(bytes.to_vec()).unwrap_err().to_string();
 

@@ -1,16 +1,11 @@
-//! An agent for tests: it gives the replies that a test has set, and remembers what it was asked.
+//! A fake agent for tests: it returns preset replies and records the requests.
 
 mod samples;
 
-use std::{
-    future::ready,
-    mem,
-    path::Path,
-    sync::{Arc, Mutex, PoisonError},
-    time::Duration,
-};
+use std::{future::ready, mem, path::Path, sync::Arc, time::Duration};
 
 use futures_util::{Stream, StreamExt as _, stream};
+use parking_lot::Mutex;
 pub use samples::{CREATED, endpoint, event, network, three_nodes, traffic};
 use serde_json::{Value, json};
 use tempfile::TempDir;
@@ -27,12 +22,11 @@ pub(crate) struct Asked(Mutex<Vec<String>>);
 
 impl Asked {
     fn take(&self) -> Vec<String> {
-        mem::take(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner))
+        mem::take(&mut self.0.lock())
     }
 
     fn push(&self, line: String) {
-        let mut lines = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        lines.push(line);
+        self.0.lock().push(line);
     }
 }
 
@@ -47,11 +41,10 @@ impl Handler for Asked {
     }
 }
 
-/// What an agent replies, by type of request. Others it refuses, as one of another version does.
+/// The fake's replies, by request type. It rejects other requests, like an agent of another version.
 pub struct Replies(pub(crate) Routes<Asked>);
 
 impl Replies {
-    /// None at all.
     pub fn none() -> Self {
         Self(Routes::new())
     }
@@ -69,7 +62,7 @@ impl Replies {
         Self(self.0.on(answer))
     }
 
-    /// An agent that gives them, on a socket of its own.
+    /// Starts a fake agent on its own socket.
     pub fn start(self) -> FakeAgent {
         let directory = tempfile::tempdir().unwrap();
         let listener = Listener::bind(directory.path()).unwrap();
@@ -121,12 +114,10 @@ pub struct FakeAgent {
 }
 
 impl FakeAgent {
-    /// Where its socket is.
     pub fn run_dir(&self) -> &Path {
         self.directory.path()
     }
 
-    /// Asks it.
     pub fn client(&self) -> Client {
         Client::new(self.run_dir())
     }

@@ -1,4 +1,4 @@
-//! Values for tests: what is in a small swarm.
+//! Sample values for tests: the objects of a small swarm.
 
 use std::{
     collections::BTreeMap,

@@ -63,12 +63,12 @@ async fn what_is_too_long_is_refused_with_its_limit_before_it_is_sent() {
         nobody.send(detach(&long, None)).await.unwrap_err(),
         nobody.send(explain("a", &long, None)).await.unwrap_err(),
     ] {
-        let message = "a name is too long: it has 70000 bytes, and the limit is 4096";
+        let message = "a name is too long: 70000 bytes exceeds the limit of 4096";
         assert_eq!(error.to_string(), message);
     }
     let large = nobody.send(request(&long.repeat(30))).await.unwrap_err();
     assert!(
-        large.to_string().ends_with("the limit is 2097152"),
+        large.to_string().ends_with("the limit of 2097152"),
         "{large}"
     );
     let fits = nobody
@@ -158,7 +158,7 @@ async fn only_backups_may_be_long() {
 fn there_are_two_roles() {
     assert_eq!(
         parse_role("king").unwrap_err(),
-        ApiError::bad_request("`king` is no role; there are worker and manager")
+        ApiError::bad_request("invalid role `king`: expected worker or manager")
     );
 }
 
@@ -177,12 +177,12 @@ async fn requests_of_another_version_are_refused_in_json() {
         .on(|_: SwarmLeave| understood())
         .start();
     for (request, body, status, error) in [
-        ("GET /nothing", "", 404, "the agent has no /nothing"),
+        ("GET /nothing", "", 404, "API path /nothing not found"),
         (
             "PUT /status",
             "",
             400,
-            "the agent does not take PUT for /status",
+            "method PUT is not allowed for /status",
         ),
         (
             "GET /explain",
@@ -190,23 +190,18 @@ async fn requests_of_another_version_are_refused_in_json() {
             400,
             "Failed to deserialize query string",
         ),
-        (
-            "POST /endpoints",
-            "",
-            400,
-            "the request to attach is not understood: EOF",
-        ),
+        ("POST /endpoints", "", 400, "invalid request to attach: EOF"),
         (
             "POST /networks",
             r#"{"name":"x","colour":1}"#,
             400,
-            "the request to make a network is not",
+            "invalid request to create a network:",
         ),
         (
             "POST /nodes/a",
             r#"{"role":"king"}"#,
             400,
-            "the request to update a node is not",
+            "invalid request to update a node:",
         ),
         (
             "POST /swarm/leave?force=maybe",
@@ -264,11 +259,10 @@ async fn a_missing_agent_is_named_with_the_way_to_start_it() {
     let run_dir = directory.path().display();
     assert_eq!(
         error.to_string(),
-        format!("no agent answers on {run_dir}/agent.sock")
+        format!("could not connect to the agent at {run_dir}/agent.sock")
     );
     let help = format!(
-        "start it with `overlay-agent --run-dir {run_dir}`, or name the run directory of a running \
-         one with --run-dir"
+        "start it with `overlay-agent --run-dir {run_dir}`, or use --run-dir to select a running agent"
     );
     assert_eq!(error.help(), Some(help));
     assert!(matches!(
@@ -293,7 +287,7 @@ async fn a_dead_agents_socket_is_the_same() {
 #[tokio::test]
 async fn a_hanging_agent_is_given_up() {
     let agent = hanging();
-    let client = agent.client().with_patience(Duration::from_millis(50));
+    let client = agent.client().with_timeout(Duration::from_millis(50));
 
     let error = client.send(GetStatus::default()).await.unwrap_err();
 
@@ -303,7 +297,7 @@ async fn a_hanging_agent_is_given_up() {
 #[tokio::test]
 async fn a_hanging_request_does_not_keep_the_agent_from_stopping() {
     let agent = hanging();
-    let client = agent.client().with_patience(Duration::from_millis(100));
+    let client = agent.client().with_timeout(Duration::from_millis(100));
     client.send(GetStatus::default()).await.unwrap_err();
     let client = agent.client();
     let mut asking = tokio::task::JoinSet::new();

@@ -1,4 +1,4 @@
-//! Addresses as people name them: by an address or by the interface that has it.
+//! Host addresses, specified as an IP address or an interface name.
 
 use std::{fmt, net::IpAddr, str::FromStr};
 
@@ -12,9 +12,8 @@ const LONGEST_INTERFACE: usize = 15;
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub enum HostAddress {
-    /// This one.
     Address(IpAddr),
-    /// The one of this interface, in the agent's network namespace.
+    /// Resolved in the agent's network namespace.
     Interface(String),
 }
 
@@ -23,35 +22,21 @@ pub enum HostAddress {
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct HostPort {
-    /// Where.
     pub host: HostAddress,
-    /// TCP port; `None`: the usual one.
+    /// TCP port; `None`: the default.
     pub port: Option<u16>,
 }
 
-/// The text names no address.
 #[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
 pub enum AddressError {
-    /// Neither an address nor a name that an interface could have.
-    #[error("`{text}` is neither an address nor an interface; write one like 192.0.2.1 or eth0")]
-    Host {
-        /// What was given.
-        text: String,
-    },
-    /// Neither an address nor a host name.
     #[error(
-        "`{text}` names no manager; write its address or host name and port, like 192.0.2.1:2377"
+        "`{text}` is not a valid address or interface name: expected one such as 192.0.2.1 or eth0"
     )]
-    Remote {
-        /// What was given.
-        text: String,
-    },
-    /// The part behind the colon is no port.
-    #[error("`{text}` is no port; choose one from 1 to 65535")]
-    Port {
-        /// What was given.
-        text: String,
-    },
+    Host { text: String },
+    #[error("`{text}` is not a valid manager address: expected HOST:PORT, such as 192.0.2.1:2377")]
+    Remote { text: String },
+    #[error("`{text}` is not a valid port: expected 1 to 65535")]
+    Port { text: String },
 }
 
 impl FromStr for HostAddress {
@@ -62,7 +47,7 @@ impl FromStr for HostAddress {
             return Ok(Self::Address(address));
         }
         let is_plain = |c: char| c.is_ascii_graphic() && !matches!(c, '/' | ':' | '[' | ']');
-        // An interface may be called `10.0.0`, but whoever writes so means an address.
+        // `10.0.0` is a legal interface name, but is almost certainly a mistyped address.
         let is_name = text.chars().any(|c| c.is_ascii_alphabetic());
         if text.len() <= LONGEST_INTERFACE && is_name && text.chars().all(is_plain) {
             Ok(Self::Interface(text.to_owned()))
@@ -97,7 +82,7 @@ impl FromStr for HostPort {
     }
 }
 
-/// A port that can be connected to.
+/// Parses a non-zero port.
 pub fn parse_port(text: &str) -> Result<u16, AddressError> {
     let port = text.parse().ok().filter(|port| *port != 0);
     port.ok_or_else(|| AddressError::Port {
@@ -149,8 +134,8 @@ impl TryFrom<String> for HostPort {
 }
 
 impl From<HostPort> for String {
-    fn from(place: HostPort) -> Self {
-        place.to_string()
+    fn from(address: HostPort) -> Self {
+        address.to_string()
     }
 }
 
@@ -170,10 +155,10 @@ mod tests {
             ("eth0", None),
             ("eth0.7:9", Some(9)),
         ] {
-            let place: HostPort = text.parse().unwrap();
+            let address: HostPort = text.parse().unwrap();
 
-            assert_eq!(place.port, port, "{text}");
-            assert_eq!(place.to_string(), text);
+            assert_eq!(address.port, port, "{text}");
+            assert_eq!(address.to_string(), text);
         }
         let bare: HostPort = "[::1]".parse().unwrap();
         assert_eq!(bare.to_string(), "::1");
@@ -215,8 +200,8 @@ mod tests {
     proptest! {
         #[test]
         fn no_text_panics(text in "[\\[\\]:.a-f0-9/ ]{0,20}") {
-            if let Ok(place) = text.parse::<HostPort>() {
-                prop_assert_eq!(place.to_string().parse(), Ok(place));
+            if let Ok(address) = text.parse::<HostPort>() {
+                prop_assert_eq!(address.to_string().parse(), Ok(address));
             }
         }
     }

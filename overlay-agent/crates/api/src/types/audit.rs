@@ -1,4 +1,4 @@
-//! What an audit found.
+//! `overlay audit`.
 
 use hyper::Method;
 use serde::{Deserialize, Serialize};
@@ -10,18 +10,16 @@ use crate::Call;
 pub struct AuditReport {
     /// Objects compared: map entries, links, programs.
     pub checked: u64,
-    /// What was not as it should be and has been repaired.
+    /// Drift that was found and repaired.
     pub repaired: Vec<Repair>,
     /// How long it took, milliseconds.
     pub duration_ms: u64,
 }
 
-/// One repair.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
 pub struct Repair {
     /// What it was: a map's name, `link`, `program`, `vxlan`, ….
     pub kind: String,
-    /// Which one.
     pub object: String,
     /// What was done: `added`, `changed`, `removed`, ….
     pub action: String,

@@ -10,7 +10,6 @@ use crate::Call;
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct SwarmUnlock {
-    /// The key.
     pub unlock_key: UnlockKey,
 }
 
@@ -41,9 +40,7 @@ impl Call for RotateUnlockKey {
     type Reply = SwarmUnlockKey;
 }
 
-/// The key that unlocks managers.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
 pub struct SwarmUnlockKey {
-    /// The key.
     pub unlock_key: UnlockKey,
 }

@@ -1,4 +1,4 @@
-//! The swarm, put away and brought back.
+//! Swarm backup and restore.
 
 use std::{fmt, net::SocketAddr};
 
@@ -11,18 +11,16 @@ use zeroize::Zeroizing;
 use super::{Addresses, JoinToken};
 use crate::Call;
 
-/// A backup on its way between a command and the agent, in JSON as Base64. It is a secret: `Debug` leaves it out.
+/// A backup in transit, Base64 in JSON. It is secret, so `Debug` omits it.
 #[derive(Clone, Eq, PartialEq, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct BackupFile(Zeroizing<Vec<u8>>);
 
 impl BackupFile {
-    /// A file of these bytes.
     pub fn new(bytes: Zeroizing<Vec<u8>>) -> Self {
         Self(bytes)
     }
 
-    /// The bytes, for whoever writes or reads the file.
     pub fn reveal(&self) -> &[u8] {
         &self.0
     }
@@ -49,11 +47,11 @@ impl fmt::Debug for BackupFile {
     }
 }
 
-/// Makes a backup of the cluster's state. Managers only.
+/// Creates a backup of the swarm state. Managers only.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct BackupOptions {
-    /// Also what this manager alone knows, when there is no leader.
+    /// Use this manager's local state if there is no leader.
     #[serde(default)]
     pub force: bool,
 }
@@ -64,44 +62,34 @@ impl Call for BackupOptions {
     type Reply = SwarmBackup;
 }
 
-/// A backup that was made.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
 pub struct SwarmBackup {
-    /// What belongs into the file.
     pub file: BackupFile,
-    /// What is in it.
     #[serde(flatten)]
     pub content: BackupContent,
 }
 
-/// What a backup holds.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize, Deserialize)]
 pub struct BackupContent {
-    /// The swarm.
     pub swarm: ClusterId,
-    /// When the swarm was like this, seconds since 1970.
+    /// When the state was captured, seconds since 1970.
     pub made: u64,
-    /// Whether most managers stood behind it; otherwise later changes may be missing.
+    /// Whether a quorum confirmed the state; otherwise recent changes may be missing.
     pub is_current: bool,
-    /// How many nodes it knows.
     pub nodes: u64,
-    /// How many networks.
     pub networks: u64,
-    /// How many services.
     pub services: u64,
 }
 
-/// Brings a swarm back whose managers are lost, with this node as its only one.
+/// Restores a swarm that has lost its managers, with this node as the only manager.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct SwarmRestore {
-    /// Backups of it; the newest counts. Sealed ones, as workers keep them, need another.
+    /// The newest backup is used. A worker's sealed backup also requires a regular one.
     pub files: Vec<BackupFile>,
-    /// Where this node is.
     pub addresses: Addresses,
     /// UDP and TCP port of its gossip. `None`: 7946.
     pub gossip_port: Option<u16>,
-    /// What it is wanted for.
     pub availability: Availability,
 }
 
@@ -114,22 +102,17 @@ impl Call for SwarmRestore {
     type Reply = SwarmRestored;
 }
 
-/// A swarm that was brought back.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
 pub struct SwarmRestored {
-    /// This node.
     pub node_id: NodeId,
-    /// What lets workers in, as before.
     pub worker_token: JoinToken,
-    /// Where nodes find this manager.
     pub address: SocketAddr,
-    /// What was brought back.
     pub content: BackupContent,
-    /// The node that had kept more than the backup, by name.
+    /// The host name of the worker that had a newer copy than the backup.
     pub keeper: Option<String>,
-    /// The managers that it had; they are workers now, if they live.
+    /// These are now workers.
     pub former_managers: Vec<FormerManager>,
-    /// Whether nodes look for managers at this host's address.
+    /// Whether this host's address is one of the manager addresses that nodes know.
     pub is_found: bool,
     /// How many workers have contacted this host and accepted its certificate.
     #[serde(default)]
@@ -139,14 +122,12 @@ pub struct SwarmRestored {
     pub warnings: Vec<String>,
 }
 
-/// A manager that is none any more.
+/// A manager in the backup, demoted by the restore.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
 pub struct FormerManager {
-    /// Its identifier. The new manager may have the same name.
+    /// Needed because the new manager may have the same host name.
     pub id: NodeId,
-    /// Its name.
     pub hostname: String,
-    /// Where it answered.
     pub address: SocketAddr,
 }
 

@@ -1,4 +1,4 @@
-//! The cluster as this node takes part in it.
+//! The swarm as this node sees it.
 
 use std::net::SocketAddr;
 
@@ -7,45 +7,39 @@ use serde::{Deserialize, Serialize};
 
 use super::{NodeState, Reachability};
 
-/// This node in its cluster.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
 pub struct ClusterStatus {
-    /// This node.
     pub node_id: NodeId,
-    /// What it does.
     pub role: Role,
-    /// What it is wanted for.
     pub availability: Availability,
-    /// Whether the managers reach it, as it knows.
+    /// This node's state, as far as it knows.
     pub state: NodeState,
     /// Every manager, sorted by host name.
     pub managers: Vec<ManagerInfo>,
-    /// Position in the managers' log up to which this node knows their decisions.
+    /// The last Raft log index that this node has applied.
     pub index: u64,
     /// When it last heard from a manager, seconds since 1970; `None`: not since it started.
     pub heard_unix_s: Option<u64>,
-    /// The gossip between the nodes.
     pub gossip: GossipStatus,
-    /// The cluster in numbers; `None` from agents that do not count.
+    /// `None` from older agents.
     #[serde(default)]
     pub summary: Option<ClusterSummary>,
 }
 
-/// The cluster in numbers, as far as the asked node knows it.
+/// Object counts, as far as this node knows them.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
 pub struct ClusterSummary {
-    /// Nodes, but for those that left.
+    /// Excludes nodes that have left.
     pub nodes: u64,
-    /// Those that do not answer.
+    /// Nodes that are unreachable.
     pub down: u64,
-    /// Those that nobody has heard of yet.
+    /// Nodes whose state is not known yet.
     pub unknown: u64,
-    /// Networks, that of published ports included.
+    /// Includes the ingress network.
     pub networks: u64,
-    /// Services.
     pub services: u64,
-    /// Those without a task that takes new flows, or with a task that takes none. `None`: not asked, or not known
-    /// because this node is a worker.
+    /// Services with no running task, or with a task that accepts no new flows. `None`: not requested, or this node is
+    /// a worker.
     pub short_services: Option<u64>,
     /// Seconds since this node last heard from a manager; `None`: not since it started.
     pub silence_s: Option<u64>,
@@ -54,16 +48,13 @@ pub struct ClusterSummary {
 /// A manager as another node sees it.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
 pub struct ManagerInfo {
-    /// The node.
     pub node_id: NodeId,
-    /// Its host name.
     pub hostname: String,
     /// Where it listens (2377/tcp).
     pub addr: SocketAddr,
-    /// Whether it decides the order of the log.
     pub leader: bool,
-    /// Whether it takes part in the log. A worker only asks it for a verbose status, and otherwise says whether its agent
-    /// runs.
+    /// Whether it takes part in Raft. A worker only checks this for a verbose status, and otherwise reports whether the
+    /// manager's agent is running.
     pub reachability: Reachability,
     /// What is wrong with it, although its agent runs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -73,12 +64,12 @@ pub struct ManagerInfo {
 /// The gossip between the nodes, counted since the agent started.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
 pub struct GossipStatus {
-    /// Other nodes that answer.
+    /// Reachable peers.
     pub alive: u64,
-    /// Those of them that have missed a question, and count as failed if they go on like that.
+    /// Alive peers that have missed a probe and may soon be declared failed.
     #[serde(default)]
     pub suspect: u64,
-    /// Other nodes that do not; their endpoints are hidden.
+    /// Failed peers; their endpoints are hidden.
     pub failed: u64,
     /// Addresses of other nodes' endpoints that are known.
     pub claims: u64,
@@ -86,9 +77,9 @@ pub struct GossipStatus {
     pub queued: u64,
     /// Changes received that were new.
     pub received: u64,
-    /// Full exchanges with another node.
+    /// Full state exchanges with a peer.
     pub exchanges: u64,
-    /// Changes that came by a full exchange because their event was lost.
+    /// Updates recovered by a state exchange after their event was lost.
     pub repaired: u64,
     /// Datagrams and messages dropped: garbage, replays, unknown keys.
     pub refused: u64,

@@ -2,7 +2,6 @@
 
 use serde::{Deserialize, Serialize};
 
-/// What is encrypted between this node and the others.
 #[derive(Clone, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
 pub struct EncryptionStatus {
     /// Whether this kernel can encrypt.
@@ -11,15 +10,16 @@ pub struct EncryptionStatus {
     pub trouble: Option<String>,
     /// Encrypted networks of the swarm.
     pub networks: u64,
-    /// Generation of the keys that this node seals with.
+    /// Generation of the keys that this node encrypts with.
     pub generation: Option<u32>,
-    /// Nodes with which it exchanges encrypted packets.
+    /// Peers with which it exchanges encrypted packets.
     pub partners: u64,
-    /// Those with which both sides use keys of that generation.
-    pub settled: u64,
-    /// States in the kernel.
+    /// Peers with which both sides use the current generation.
+    #[serde(rename = "settled")]
+    pub converged: u64,
+    /// xfrm states in the kernel.
     pub states: u64,
-    /// Policies in the kernel.
+    /// xfrm policies in the kernel.
     pub policies: u64,
     /// States and policies that were repaired since the agent started.
     pub repaired_total: u64,

@@ -1,4 +1,4 @@
-//! Endpoints of this node, asked for and existing.
+//! Endpoints on this node.
 
 use std::{net::IpAddr, path::PathBuf};
 
@@ -11,32 +11,29 @@ use serde::{Deserialize, Serialize};
 
 use crate::{ApiError, Call};
 
-/// Makes an endpoint. Nothing is left half-made when it fails. A network of the cluster that is not
-/// attachable refuses it (`refusals::not_attachable`), except for a task.
+/// Creates an endpoint, atomically. A swarm network that is not attachable only accepts tasks
+/// (`refusals::not_attachable`).
 #[derive(Clone, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct AttachRequest {
     /// Path of the network namespace, absolute, as the agent sees it. Its loopback device is brought
     /// up as well.
     pub netns: PathBuf,
-    /// The network's name.
     pub network: String,
-    /// The container's name.
     pub name: String,
-    /// Addresses that it must get, at most one of a family; the agent chooses the others from this
-    /// node's blocks.
+    /// Requested addresses, at most one per family; the agent allocates the others from this node's blocks.
     #[serde(default)]
     pub addresses: Vec<IpAddr>,
-    /// Ethernet address, unless it follows from the IP address.
+    /// `None`: derived from the IP address.
     #[serde(default)]
     pub mac: Option<MacAddress>,
     /// Name or identifier of the service of which it is a task; the service is on the network.
     #[serde(default)]
     pub service: Option<String>,
-    /// Other names under which it is found in this network.
+    /// Additional DNS names in this network.
     #[serde(default)]
     pub aliases: Vec<String>,
-    /// Ports of this node at which it answers itself.
+    /// Ports published on this node.
     #[serde(default)]
     pub ports: Vec<PortSpec>,
     /// Its identifier, 64 hexadecimal digits, if Docker has chosen it. Docker then also moves the interface into the
@@ -60,9 +57,9 @@ pub enum EndpointState {
     Up,
     /// An end of its link is down.
     Down,
-    /// Its namespace or its link is gone; the next audit takes the endpoint away.
+    /// Its namespace or link is gone; the next audit removes the endpoint.
     Gone,
-    /// It is cut off, because another node has won its address or its network was removed.
+    /// It is disconnected, because another node won its address or its network was removed.
     Conflict,
 }
 
@@ -71,11 +68,8 @@ pub enum EndpointState {
 pub struct EndpointInfo {
     /// 64 hexadecimal digits, unique.
     pub id: String,
-    /// The container's name.
     pub name: String,
-    /// The network's name.
     pub network: String,
-    /// The network's identifier.
     pub vni: Vni,
     /// IPv4 address with the prefix length of its subnet.
     pub ipv4: Option<Ipv4Net>,
@@ -87,7 +81,6 @@ pub struct EndpointInfo {
     pub mtu: u32,
     /// Path of the network namespace as it was given.
     pub netns: PathBuf,
-    /// The namespace itself.
     pub namespace: NamespaceId,
     /// Name of the host end.
     pub host_interface: String,
@@ -97,24 +90,23 @@ pub struct EndpointInfo {
     pub interface: String,
     /// When it was attached, seconds since 1970.
     pub created: u64,
-    /// Whether it can be reached.
     pub state: EndpointState,
-    /// Why it is cut off, if it is.
+    /// The reason for the state `Conflict`.
     #[serde(default)]
     pub conflict: Option<String>,
-    /// Other names under which it is found in this network.
+    /// Additional DNS names in this network.
     #[serde(default)]
     pub aliases: Vec<String>,
     /// The service of which it is a task.
     #[serde(default)]
     pub service: Option<ServiceId>,
-    /// Ports of this node at which it answers itself.
+    /// Ports published on this node.
     #[serde(default)]
     pub ports: Vec<PublishedPort>,
-    /// What stands for it in this host, and so for its packets to and from outside; IPv4 first.
+    /// Its transit addresses, used for outside access; IPv4 first.
     #[serde(default)]
     pub transit: Vec<IpAddr>,
-    /// What is odd about it, though it was attached; reported once.
+    /// Only set in the reply to the attach request.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
 }
@@ -186,7 +178,7 @@ impl ListEndpoints {
             (Some(device), Some(inode)) => Ok(Some(NamespaceId { device, inode })),
             (None, None) => Ok(None),
             (Some(_), None) | (None, Some(_)) => Err(ApiError::bad_request(
-                "a namespace needs both `device` and `inode`",
+                "a namespace requires both `device` and `inode`",
             )),
         }
     }
@@ -198,10 +190,10 @@ impl Call for ListEndpoints {
     type Reply = Vec<EndpointInfo>;
 }
 
-/// Takes endpoints away and returns them. That there was none is `NotFound`.
+/// Removes endpoints and returns them. Fails with `NotFound` if none matches.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Detach {
-    /// Their name, identifier or a unique beginning of it.
+    /// Name, ID or unique ID prefix.
     #[serde(skip)]
     pub name: String,
     /// Only in this network.
@@ -218,11 +210,11 @@ impl Call for Detach {
     }
 }
 
-/// Has the tasks among endpoints get no new flows, and returns them when the old flows have ended or their time is
-/// over. They are still there then. That none was found is `NotFound`.
+/// Stops new flows to the matching tasks, and returns them once their flows have ended or the drain time has expired.
+/// They stay attached. Fails with `NotFound` if none matches.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Drain {
-    /// Their name, identifier or a unique beginning of it.
+    /// Name, ID or unique ID prefix.
     #[serde(skip)]
     pub name: String,
     /// Only in this network.

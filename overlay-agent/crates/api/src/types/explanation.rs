@@ -1,11 +1,10 @@
-//! Why a packet would arrive or not.
+//! `overlay explain`.
 
 use hyper::Method;
 use serde::{Deserialize, Serialize};
 
 use crate::Call;
 
-/// How a step ends.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum StepVerdict {
@@ -22,20 +21,18 @@ pub enum StepVerdict {
 pub struct Step {
     /// What is decided, a few words.
     pub step: String,
-    /// How it ends.
     pub verdict: StepVerdict,
-    /// What was found, and where it stops also the way out.
+    /// What was found and, for `Stop`, the remedy.
     pub detail: String,
 }
 
-/// A packet's way, read from the maps.
+/// A packet's path, read from the eBPF maps.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
 pub struct Explanation {
     /// The sender: `name (address)`, or the address alone.
     pub source: String,
     /// The receiver, likewise.
     pub destination: String,
-    /// The network's name.
     pub network: String,
     /// Whether the packet arrives as far as this node knows.
     pub arrives: bool,

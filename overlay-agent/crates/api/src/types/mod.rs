@@ -1,4 +1,4 @@
-//! What travels between commands and the agent, one noun per file. Field names are the JSON keys.
+//! The API's requests and replies, one file per kind of object. Field names are the JSON keys.
 
 mod address;
 mod audit;
@@ -13,7 +13,6 @@ mod event;
 mod explanation;
 mod names;
 mod network;
-mod network_create;
 mod node;
 mod service;
 mod stats;
@@ -35,7 +34,6 @@ pub use event::*;
 pub use explanation::*;
 pub use names::*;
 pub use network::*;
-pub use network_create::*;
 pub use node::*;
 pub use service::*;
 pub use stats::*;

@@ -1,4 +1,4 @@
-//! Networks as this node sees them.
+//! Networks, and the requests that create, connect and remove them.
 
 use std::{collections::BTreeMap, net::IpAddr};
 
@@ -13,46 +13,37 @@ use crate::Call;
 /// The only driver, as Docker calls it.
 pub const DRIVER: &str = "overlay";
 
-/// A network.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
 #[expect(clippy::struct_excessive_bools, reason = "they are Docker's keys")]
 pub struct NetworkInfo {
-    /// Its identifier in the cluster; `None` for one of a configuration file.
+    /// `None` in a static cluster.
     pub id: Option<NetworkId>,
-    /// Its name.
     pub name: String,
-    /// When it was made, seconds since 1970; `None` for one of a configuration file.
+    /// Seconds since 1970; `None` in a static cluster.
     pub created: Option<u64>,
-    /// Who knows it.
     pub scope: NetworkScope,
     /// [`DRIVER`].
     pub driver: String,
-    /// What separates its packets from other networks'.
     pub vni: Vni,
-    /// Its subnets.
     pub subnets: Vec<IpNet>,
     /// One gateway for each subnet, in the same order.
     pub gateways: Vec<IpAddr>,
-    /// Parts of the subnets from which endpoints without a chosen address get their addresses; empty: all.
+    /// Sub-ranges from which addresses are allocated; empty: the whole subnets.
     pub ranges: Vec<IpNet>,
     /// Largest layer-3 packet, bytes: as configured, else what the underlay leaves.
     pub mtu: u32,
-    /// Whether it has an IPv4 subnet.
     pub enable_ipv4: bool,
-    /// Whether it has an IPv6 subnet.
     pub enable_ipv6: bool,
-    /// Whether it has no way out.
+    /// Whether outside access is disabled.
     pub internal: bool,
-    /// Whether containers that are no tasks may join it.
+    /// Whether standalone containers can attach.
     pub attachable: bool,
-    /// Whether nodes send each other by it what came to published ports.
+    /// Whether it is the routing-mesh network.
     #[serde(default)]
     pub ingress: bool,
-    /// Whether the underlay carries it encrypted.
     pub encrypted: bool,
     /// Driver options by name, as typed.
     pub options: BTreeMap<String, String>,
-    /// Labels by name.
     pub labels: BTreeMap<String, String>,
     /// Its endpoints on this node, sorted by name, or those of all nodes; only when one network is
     /// asked for.
@@ -66,11 +57,10 @@ pub struct NetworkInfo {
     pub services: BTreeMap<String, NetworkService>,
 }
 
-/// Who knows a network.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum NetworkScope {
-    /// This node, from its configuration file.
+    /// Defined in this node's configuration file.
     Local,
     /// Every node of the cluster.
     Swarm,
@@ -123,15 +113,12 @@ impl NetworkInfo {
 /// An endpoint as its network lists it.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
 pub struct NetworkContainer {
-    /// The endpoint's identifier.
     pub id: String,
-    /// The container's name.
     pub name: String,
     /// IPv4 address with prefix length.
     pub ipv4: Option<Ipv4Net>,
     /// IPv6 address with prefix length.
     pub ipv6: Option<Ipv6Net>,
-    /// Ethernet address.
     pub mac: MacAddress,
     /// Host name of its node; only where those of every node are listed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -154,7 +141,7 @@ impl From<&EndpointInfo> for NetworkContainer {
 /// A service as one of its networks lists it, with Docker's keys.
 #[derive(Clone, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
 pub struct NetworkService {
-    /// Its virtual addresses here, IPv4 first.
+    /// Its virtual IPs in this network, IPv4 first.
     pub vip: Vec<IpAddr>,
     /// Its published ports, as Docker writes them: `Target: 80, Publish: 8080`.
     pub ports: Vec<String>,
@@ -165,22 +152,18 @@ pub struct NetworkService {
 /// A task as one of its networks lists it.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
 pub struct NetworkTask {
-    /// The container's name.
     pub name: String,
-    /// The endpoint's identifier.
     pub endpoint_id: String,
     /// Its addresses, IPv4 first.
     pub endpoint_ip: Vec<IpAddr>,
     /// Host name of its node.
     pub node: String,
-    /// Whether it takes flows.
     pub state: TaskState,
 }
 
 /// Another node of a network.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
 pub struct NetworkPeer {
-    /// The node's name.
     pub name: String,
     /// Its data-path address.
     pub address: IpAddr,
@@ -203,7 +186,7 @@ impl Call for ListNetworks {
 /// Asks for one network with its containers and peers.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct GetNetwork {
-    /// Its name, identifier or a unique beginning of that.
+    /// Name, ID or unique ID prefix.
     #[serde(skip)]
     pub name: String,
     /// List the containers of every node, not only of this one.
@@ -221,10 +204,10 @@ impl Call for GetNetwork {
     }
 }
 
-/// Takes a network away and returns it, without containers and peers. Managers only. One that is used is refused.
+/// Removes an unused network and returns it, without containers and peers. Managers only.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct NetworkRemove {
-    /// Its name, identifier or a unique beginning of that.
+    /// Name, ID or unique ID prefix.
     #[serde(skip)]
     pub name: String,
 }
@@ -239,7 +222,7 @@ impl Call for NetworkRemove {
     }
 }
 
-/// Takes every network away that nothing uses, and returns them. Managers only.
+/// Removes all unused networks and returns them. Managers only.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub struct NetworkPrune {}
 
@@ -247,4 +230,111 @@ impl Call for NetworkPrune {
     const METHOD: Method = Method::POST;
     const PATH: &str = "/prune";
     type Reply = Vec<NetworkInfo>;
+}
+
+/// Creates a network. Managers only.
+#[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+#[expect(
+    clippy::struct_excessive_bools,
+    reason = "switches of the command line"
+)]
+pub struct NetworkCreate {
+    pub name: String,
+    /// Its subnets; a family that is wanted and has none gets one from the cluster's pools.
+    #[serde(default)]
+    pub subnets: Vec<IpNet>,
+    /// Sub-ranges from which addresses are allocated; empty: the whole subnets.
+    #[serde(default)]
+    pub ranges: Vec<IpNet>,
+    /// Empty: the first address of each subnet.
+    #[serde(default)]
+    pub gateways: Vec<IpAddr>,
+    /// Addresses that are never allocated, by name.
+    #[serde(default)]
+    pub reserved: BTreeMap<String, IpAddr>,
+    #[serde(default = "yes")]
+    pub ipv4: bool,
+    #[serde(default)]
+    pub ipv6: bool,
+    /// Whether standalone containers can attach.
+    #[serde(default)]
+    pub attachable: bool,
+    /// Whether it is the routing-mesh network.
+    #[serde(default)]
+    pub ingress: bool,
+    /// Whether outside access is disabled.
+    #[serde(default)]
+    pub internal: bool,
+    #[serde(default)]
+    pub labels: BTreeMap<String, String>,
+    /// Driver options by name, as typed.
+    #[serde(default)]
+    pub options: BTreeMap<String, String>,
+}
+
+fn yes() -> bool {
+    true
+}
+
+impl Call for NetworkCreate {
+    const METHOD: Method = Method::POST;
+    const PATH: &str = "/networks";
+    const BODY: Option<&str> = Some("to create a network");
+    type Reply = NetworkCreated;
+}
+
+impl NetworkCreate {
+    /// An IPv4 network with default settings.
+    pub fn new(name: String) -> Self {
+        Self {
+            name,
+            subnets: Vec::new(),
+            ranges: Vec::new(),
+            gateways: Vec::new(),
+            reserved: BTreeMap::new(),
+            ipv4: true,
+            ipv6: false,
+            attachable: false,
+            ingress: false,
+            internal: false,
+            labels: BTreeMap::new(),
+            options: BTreeMap::new(),
+        }
+    }
+}
+
+#[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
+pub struct NetworkCreated {
+    pub id: NetworkId,
+    #[serde(default)]
+    pub warnings: Vec<String>,
+}
+
+/// Connects a container on this node to another network, under the same name.
+#[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct NetworkConnect {
+    /// Name, ID or unique ID prefix.
+    #[serde(skip)]
+    pub network: String,
+    /// Name, ID or unique ID prefix.
+    pub endpoint: String,
+    /// Requested addresses, at most one per family.
+    #[serde(default)]
+    pub addresses: Vec<IpAddr>,
+    /// `None`: derived from the IP address.
+    #[serde(default)]
+    pub mac: Option<MacAddress>,
+}
+
+impl Call for NetworkConnect {
+    const METHOD: Method = Method::POST;
+    const PATH: &str = "/networks/{name}/endpoints";
+    const BODY: Option<&str> = Some("to connect an endpoint");
+    type Reply = EndpointInfo;
+
+    fn name(&mut self) -> Option<&mut String> {
+        Some(&mut self.network)
+    }
 }

@@ -1,5 +1,4 @@
-//! Nodes of the cluster. Objects are nested, and their keys named, as Docker's are, so that templates
-//! written for it fit.
+//! Swarm nodes. Nesting and keys are Docker's, so that templates written for Docker work.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -12,38 +11,28 @@ use serde::{Deserialize, Serialize};
 
 use crate::Call;
 
-/// A node.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
 pub struct NodeInfo {
-    /// Its identifier.
     pub id: NodeId,
     /// Whether it is the one that was asked.
     #[serde(rename = "self")]
     pub is_self: bool,
     /// When it joined, seconds since 1970.
     pub created_at: u64,
-    /// What was decided about it.
     pub spec: NodeSpec,
-    /// Its own description.
     pub description: NodeDescription,
-    /// How it is.
     pub status: NodeStatus,
-    /// How it is as a manager; `None` for a worker.
+    /// `None` for a worker.
     pub manager_status: Option<ManagerStatus>,
 }
 
-/// What was decided about a node.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
 pub struct NodeSpec {
-    /// What it does.
     pub role: Role,
-    /// What it is wanted for.
     pub availability: Availability,
-    /// Labels by name.
     pub labels: BTreeMap<String, String>,
 }
 
-/// A node's own description.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
 pub struct NodeDescription {
     /// The host's name; need not be unique.
@@ -56,26 +45,20 @@ pub struct NodeDescription {
     pub gossip: SocketAddr,
 }
 
-/// How a node is.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize, Deserialize)]
 pub struct NodeStatus {
-    /// Whether it answers.
     pub state: NodeState,
-    /// Its address.
     pub addr: IpAddr,
 }
 
-/// Whether a node answers.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum NodeState {
-    /// It answers.
     Ready,
-    /// It does not.
     Down,
-    /// Nobody has heard of it yet.
+    /// Its state is not known yet.
     Unknown,
-    /// It said farewell, or its agent is being stopped.
+    /// It has left, or its agent is stopping.
     Disconnected,
 }
 
@@ -89,10 +72,8 @@ impl NodeState {
     }
 }
 
-/// How a manager is.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
 pub struct ManagerStatus {
-    /// Whether it decides the order of the log.
     pub leader: bool,
     /// Whether it takes part in the log.
     pub reachability: Reachability,
@@ -107,11 +88,9 @@ pub struct ManagerStatus {
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Reachability {
-    /// It does.
     Reachable,
-    /// It does not.
     Unreachable,
-    /// Nobody knows, or it is new and does not vote yet.
+    /// Not known yet, or the manager is new and does not vote yet.
     Unknown,
 }
 
@@ -145,15 +124,11 @@ impl NodeInfo {
 /// An endpoint of any node, as its node announced it.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
 pub struct NodeEndpoint {
-    /// Its identifier.
     pub id: String,
-    /// The container's name.
     pub name: String,
-    /// The network's name.
     pub network: String,
     /// Its addresses, IPv4 first.
     pub addresses: Vec<IpAddr>,
-    /// Its Ethernet address.
     pub mac: MacAddress,
     /// Host name of its node.
     pub node: String,
@@ -172,24 +147,22 @@ impl Call for ListAllEndpoints {
     type Reply = Vec<NodeEndpoint>;
 }
 
-/// Changes a node; what is `None` or empty stays. Managers only. That the last manager, or one
-/// without which the others could not decide, loses its role is refused.
+/// Updates a node; fields that are `None` or empty are left unchanged. Managers only. A demotion fails if it would
+/// remove the last manager or lose the quorum.
 #[derive(Clone, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct NodeUpdate {
-    /// `self`, its identifier, its host name, or a unique beginning of its identifier.
+    /// `self`, a host name, an ID or a unique ID prefix.
     #[serde(skip)]
     pub name: String,
-    /// What it is wanted for.
     #[serde(default)]
     pub availability: Option<Availability>,
-    /// What it does.
     #[serde(default)]
     pub role: Option<Role>,
-    /// Labels that it gets; one that it has changes its value.
+    /// Labels to add or update.
     #[serde(default)]
     pub add_labels: BTreeMap<String, String>,
-    /// Names of labels that it loses; taken away before others are added.
+    /// Labels to remove; applied before `add_labels`.
     #[serde(default)]
     pub remove_labels: BTreeSet<String>,
 }
@@ -205,21 +178,19 @@ impl Call for NodeUpdate {
     }
 }
 
-/// A node after an update.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
 pub struct NodeUpdated {
-    /// The node.
     pub node: NodeInfo,
     /// Whether it was different before.
     pub changed: bool,
 }
 
-/// Forgets a node, whose certificate and keys are worth nothing from now on, and returns it.
-/// Managers only. A manager is always refused, a node that answers unless forced.
+/// Removes a node, revokes its certificate and keys, and returns it. Managers only. Always fails for a manager, and for
+/// a reachable node unless forced.
 #[derive(Clone, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct NodeRemove {
-    /// `self`, its identifier, its host name, or a unique beginning of its identifier.
+    /// `self`, a host name, an ID or a unique ID prefix.
     #[serde(skip)]
     pub name: String,
     /// Even if it still answers.
@@ -250,7 +221,7 @@ impl Call for ListNodes {
 /// Asks for one node. Managers only.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct GetNode {
-    /// `self`, its identifier, its host name, or a unique beginning of its identifier.
+    /// `self`, a host name, an ID or a unique ID prefix.
     #[serde(skip)]
     pub name: String,
 }
@@ -268,7 +239,7 @@ impl Call for GetNode {
 /// Asks for the endpoints of one node, sorted by network and name.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct ListNodeEndpoints {
-    /// `self`, its identifier, its host name, or a unique beginning of its identifier.
+    /// `self`, a host name, an ID or a unique ID prefix.
     #[serde(skip)]
     pub name: String,
 }

@@ -1,5 +1,4 @@
-//! Services of the cluster. Objects are nested, and their keys named, as Docker's are, so that templates
-//! written for it fit.
+//! Swarm services. Nesting and keys are Docker's, so that templates written for Docker work.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -18,91 +17,67 @@ use serde::{Deserialize, Serialize};
 use super::EndpointInfo;
 use crate::Call;
 
-/// A service.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
 pub struct ServiceInfo {
-    /// Its identifier.
     pub id: ServiceId,
-    /// How often it was changed.
     pub version: ServiceVersion,
     /// When it was made, seconds since 1970.
     pub created_at: u64,
     /// When it was changed last, seconds since 1970.
     pub updated_at: u64,
-    /// What was decided about it.
     pub spec: ServiceSpec,
-    /// What it has.
     pub endpoint: ServiceEndpoint,
-    /// How many tasks it has.
     pub service_status: ServiceStatus,
-    /// Why tasks take no new flows, as far as that is known.
+    /// Why tasks accept no new flows, where known.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub task_errors: Vec<TaskError>,
 }
 
-/// Why a task takes no new flows.
+/// Why a task accepts no new flows.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
 pub struct TaskError {
-    /// The container's name.
     pub task: String,
     /// Host name of its node.
     pub node: String,
-    /// Its state.
     pub state: TaskState,
     /// The reason, such as `health check http 80/: status 500`.
     pub error: String,
 }
 
-/// A version of a service.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize, Deserialize)]
 pub struct ServiceVersion {
     /// Greater than that of every version before.
     pub index: u64,
 }
 
-/// What was decided about a service.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
 pub struct ServiceSpec {
-    /// Its name.
     pub name: String,
-    /// Labels by name.
     pub labels: BTreeMap<String, String>,
-    /// Its networks.
     pub networks: Vec<ServiceNetwork>,
-    /// How it is reached.
     pub endpoint_spec: EndpointSpec,
-    /// Seconds that flows to a task go on after its end was announced.
+    /// How long flows to a stopping task may continue, seconds.
     pub drain_s: u32,
-    /// How a task's health is found out, besides that it is there.
     pub health: Option<HealthCheck>,
     /// Driver options by name, as typed.
     pub options: BTreeMap<String, String>,
 }
 
-/// A network of a service.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
 pub struct ServiceNetwork {
-    /// Its identifier.
     pub target: NetworkId,
-    /// Its name.
     pub name: String,
 }
 
-/// How a service is reached.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
 pub struct EndpointSpec {
-    /// What its name stands for.
     pub mode: EndpointMode,
-    /// Ports at which nodes answer for it.
     pub ports: Vec<ServicePort>,
 }
 
-/// What a service has.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
 pub struct ServiceEndpoint {
-    /// How it is reached.
     pub spec: EndpointSpec,
-    /// Ports at which nodes answer for it.
     pub ports: Vec<ServicePort>,
     /// Its addresses, in the order of networks, IPv4 first.
     pub virtual_ips: Vec<VirtualIp>,
@@ -111,13 +86,11 @@ pub struct ServiceEndpoint {
 /// A published port, or a range of ports.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
 pub struct ServicePort {
-    /// The protocol.
     pub protocol: Protocol,
     /// The port of the tasks; of a range the first one.
     pub target_port: u16,
     /// The port of the nodes; of a range the first one.
     pub published_port: u16,
-    /// Which nodes answer.
     pub publish_mode: PublishMode,
     /// The only address of a node at which it answers.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -125,31 +98,28 @@ pub struct ServicePort {
     /// How many ports follow the first one in a range, on both sides; left out for a single port.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub following_ports: Option<u16>,
-    /// The clients that may use it; left out if everybody may.
+    /// Allowed source addresses; omitted if unrestricted.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub from: BTreeSet<IpNet>,
 }
 
-/// A virtual address of a service.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize, Deserialize)]
 pub struct VirtualIp {
-    /// The network.
     pub network_id: NetworkId,
     /// The address, with the prefix length of its subnet.
     pub addr: IpNet,
 }
 
-/// How many tasks a service has.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
 pub struct ServiceStatus {
-    /// Those that take new flows.
+    /// Tasks that accept new flows.
     pub running_tasks: u64,
-    /// All that are there.
+    /// All tasks.
     pub desired_tasks: u64,
 }
 
 impl ServiceStatus {
-    /// Whether it has no task that takes new flows, or a task that takes none.
+    /// Whether it has no running task, or a task that accepts no new flows.
     pub fn is_short(self) -> bool {
         self.running_tasks < self.desired_tasks.max(1)
     }
@@ -241,28 +211,23 @@ impl ServiceInfo {
     }
 }
 
-/// Makes a service. Managers only; they check whether it makes sense.
+/// Creates a service. Managers only.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ServiceCreate {
-    /// Its name.
     pub name: String,
     /// Names or identifiers of its networks; none: the ingress network.
     #[serde(default)]
     pub networks: Vec<String>,
-    /// What its name stands for.
     #[serde(default)]
     pub mode: EndpointMode,
-    /// Ports at which nodes answer for it.
     #[serde(default)]
     pub ports: Vec<PortSpec>,
-    /// Seconds that flows to a task go on after its end was announced.
+    /// How long flows to a stopping task may continue, seconds.
     #[serde(default = "drain")]
     pub drain_s: u32,
-    /// How a task's health is found out, besides that it is there.
     #[serde(default)]
     pub health: Option<HealthCheck>,
-    /// Labels by name.
     #[serde(default)]
     pub labels: BTreeMap<String, String>,
     /// Driver options by name, as typed.
@@ -277,15 +242,15 @@ fn drain() -> u32 {
 impl Call for ServiceCreate {
     const METHOD: Method = Method::POST;
     const PATH: &str = "/services";
-    const BODY: Option<&str> = Some("to make a service");
+    const BODY: Option<&str> = Some("to create a service");
     type Reply = ServiceCreated;
 }
 
 impl ServiceCreate {
-    /// Seconds of draining if nobody chooses.
+    /// The default drain time, seconds.
     pub const DRAIN_S: u32 = 10;
 
-    /// A service of this name, otherwise nothing special.
+    /// A service with default settings.
     pub fn new(name: String) -> Self {
         Self {
             name,
@@ -300,44 +265,36 @@ impl ServiceCreate {
     }
 }
 
-/// A service that was made.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
 pub struct ServiceCreated {
-    /// Its identifier.
     pub id: ServiceId,
-    /// What is odd about it, though it was made.
     #[serde(default)]
     pub warnings: Vec<String>,
 }
 
-/// Changes a service and returns it; what is `None` or empty stays. Managers only.
+/// Updates a service and returns it; fields that are `None` or empty are left unchanged. Managers only.
 #[derive(Clone, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct ServiceUpdate {
-    /// Its name, identifier or a unique beginning of that.
+    /// Name, ID or unique ID prefix.
     #[serde(skip)]
     pub name: String,
-    /// Networks that it gets.
     pub add_networks: Vec<String>,
-    /// Networks that it loses.
     pub remove_networks: Vec<String>,
-    /// Ports that it gets. Of one that it has, only the clients change that may use it.
+    /// For a port that is already published, only the allowed sources change.
     pub add_ports: Vec<PortSpec>,
-    /// Ports that it loses: those that lead to this port of the tasks, by this protocol, in this mode.
+    /// Matched by target port, protocol and mode.
     pub remove_ports: Vec<PortSpec>,
-    /// Labels that it gets; one that it has changes its value.
+    /// Labels to add or update.
     pub add_labels: BTreeMap<String, String>,
-    /// Names of labels that it loses; taken away before others are added.
+    /// Labels to remove; applied before `add_labels`.
     pub remove_labels: BTreeSet<String>,
-    /// What its name stands for.
     pub mode: Option<EndpointMode>,
-    /// Another health check.
     pub health: Option<HealthCheck>,
-    /// No health check any more.
     pub no_health: bool,
-    /// Seconds that flows to a task go on after its end was announced.
+    /// How long flows to a stopping task may continue, seconds.
     pub drain_s: Option<u32>,
-    /// Driver options by name; one that it has changes its value.
+    /// Driver options to add or update.
     pub options: BTreeMap<String, String>,
 }
 
@@ -357,9 +314,7 @@ impl Call for ServiceUpdate {
 pub struct ServiceTask {
     /// The identifier of its first endpoint.
     pub id: String,
-    /// The container's name.
     pub name: String,
-    /// The service's name.
     pub service: String,
     /// Host name of its node.
     pub node: String,
@@ -369,32 +324,30 @@ pub struct ServiceTask {
     pub networks: Vec<String>,
     /// Its addresses there.
     pub addresses: Vec<IpAddr>,
-    /// Whether it takes flows.
     pub state: TaskState,
-    /// Why it takes none, if that is known: such as `health check http 80/: status 500`.
+    /// Why it accepts no flows, if known, such as `health check http 80/: status 500`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
-    /// Ports at which its node alone answers for it.
+    /// Ports published only on its node.
     #[serde(default)]
     pub ports: Vec<ServicePort>,
 }
 
-/// Makes a task on this node: an endpoint in each network of its service, also in those that come later. All of them
-/// are made or none. Any node can.
+/// Creates a task on this node, atomically: an endpoint in each of its service's networks, including those added later.
+/// Works on any node.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct TaskAttach {
-    /// The service's name, identifier or a unique beginning of that.
+    /// Name, ID or unique ID prefix.
     #[serde(skip)]
     pub service: String,
     /// Path of the network namespace, absolute, as the agent sees it.
     pub netns: PathBuf,
-    /// The container's name.
     pub name: String,
-    /// Other names under which it is found.
+    /// Additional DNS names.
     #[serde(default)]
     pub aliases: Vec<String>,
-    /// Ports of this node at which it answers itself.
+    /// Ports published on this node.
     #[serde(default)]
     pub ports: Vec<PortSpec>,
 }
@@ -423,7 +376,7 @@ impl Call for ListServices {
 /// Asks for one service. Managers only.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct GetService {
-    /// Its name, identifier or a unique beginning of that.
+    /// Name, ID or unique ID prefix.
     #[serde(skip)]
     pub name: String,
 }
@@ -438,10 +391,10 @@ impl Call for GetService {
     }
 }
 
-/// Takes a service away and returns it as it was. Its tasks lose their endpoints. Managers only.
+/// Removes a service, detaches its tasks, and returns it. Managers only.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct ServiceRemove {
-    /// Its name, identifier or a unique beginning of that.
+    /// Name, ID or unique ID prefix.
     #[serde(skip)]
     pub name: String,
 }
@@ -459,7 +412,7 @@ impl Call for ServiceRemove {
 /// Asks for the tasks of a service, sorted by name and node. Managers only.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct ListTasks {
-    /// The service's name, identifier or a unique beginning of that.
+    /// The service's name, ID or unique ID prefix.
     #[serde(skip)]
     pub name: String,
 }

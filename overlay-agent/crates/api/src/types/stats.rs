@@ -9,28 +9,26 @@ use crate::Call;
 /// Every counter, summed over the CPUs, since the maps were made.
 #[derive(Clone, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
 pub struct Stats {
-    /// Packets that went on, by walk.
+    /// Forwarded packets, by walk.
     pub walks: Vec<WalkCount>,
-    /// Packets that were dropped, by reason, ascending by number; reasons that never struck too.
+    /// Dropped packets by reason, ordered by reason number; includes zero counts.
     pub drops: Vec<DropCount>,
     /// Events that did not fit the ring buffer.
     pub events_lost: u64,
-    /// What became of questions for names; `None` where they are switched off.
+    /// `None` if DNS is disabled.
     #[serde(default)]
     pub names: Option<DnsCounts>,
-    /// What came to the ports of the control plane since the agent took part in its swarm; events that
-    /// never happened too. Empty outside a swarm.
+    /// Events on the control plane's ports since this node joined or resumed its swarm; includes zero counts. Empty
+    /// outside a swarm.
     #[serde(default)]
     pub control: Vec<ControlCount>,
-    /// Flows that had to leave a full table since the agent started.
+    /// Flows evicted from the full table since the agent started.
     #[serde(default)]
     pub flows_evicted: u64,
 }
 
-/// Packets that took one way.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
 pub struct WalkCount {
-    /// The walk's name.
     pub walk: String,
     /// Packets; an aggregate of several segments counts once.
     pub packets: u64,
@@ -38,14 +36,10 @@ pub struct WalkCount {
     pub bytes: u64,
 }
 
-/// Packets dropped for one reason.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
 pub struct DropCount {
-    /// The reason's name.
     pub reason: String,
-    /// The reason's number.
     pub number: u32,
-    /// Packets.
     pub packets: u64,
     /// Bytes, Ethernet header included.
     pub bytes: u64,
@@ -58,9 +52,7 @@ pub struct DropCount {
 pub struct ControlCount {
     /// The port by what it is for: `gossip/udp`, `gossip/tcp`, `managers/tcp`.
     pub port: String,
-    /// What happened.
     pub event: String,
-    /// How often.
     pub count: u64,
 }
 

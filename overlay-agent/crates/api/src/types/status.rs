@@ -1,4 +1,4 @@
-//! The agent at a glance.
+//! `overlay status`.
 
 use std::net::IpAddr;
 
@@ -34,13 +34,9 @@ pub enum AttachKind {
 /// The agent and its data plane.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
 pub struct Status {
-    /// This node's name.
     pub node: String,
-    /// Where networks and peers come from.
     pub mode: Mode,
-    /// The agent's version.
     pub version: String,
-    /// Its process.
     pub pid: u32,
     /// How long it has run, seconds.
     pub uptime_s: u64,
@@ -48,9 +44,7 @@ pub struct Status {
     pub abi: u32,
     /// The kernel's release.
     pub kernel: String,
-    /// How programs are attached.
     pub attach: AttachKind,
-    /// How services are balanced.
     #[serde(default)]
     pub balancing: Balancing,
     /// How packets are encapsulated here: `Native` or `Device`.
@@ -59,38 +53,32 @@ pub struct Status {
     pub port: u16,
     /// This node's data-path address.
     pub address: IpAddr,
-    /// Endpoints of this node.
     pub endpoints: u64,
-    /// Networks.
     pub networks: u64,
     /// Other nodes.
     pub peers: u64,
-    /// Exact routes.
     pub routes: u64,
     /// Block routes.
     pub blocks: u64,
     /// How long the last full programming of the maps took, milliseconds.
     pub programmed_ms: u64,
-    /// How full the maps are.
     pub maps: Vec<MapUse>,
-    /// What audits found so far.
     pub audit: AuditSummary,
     /// What this kernel lacks.
     pub missing_features: Vec<MissingFeature>,
-    /// Names for containers; `None` where they are switched off, and before this node has its place in a
-    /// cluster.
+    /// `None` if DNS is disabled, or until this node is part of a cluster.
     #[serde(default)]
     pub names: Option<NamesStatus>,
     /// Encryption; `None` outside a swarm.
     #[serde(default)]
     pub encryption: Option<EncryptionStatus>,
-    /// Whether this node has a part in a swarm that it could not take up yet.
+    /// Whether this node is a swarm member that has not been able to resume yet.
     #[serde(default)]
     pub resuming: bool,
-    /// Whether that is because it needs the unlock key.
+    /// Whether resuming requires the unlock key.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub locked: bool,
-    /// Why the data directory takes no write.
+    /// Why the data directory is not writable.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub disk_fault: Option<String>,
     /// The cluster; `None` outside one.
@@ -105,19 +93,15 @@ pub struct Balancing {
     pub sockets: bool,
     /// Packet by packet.
     pub packets: bool,
-    /// Clients of published ports in the driver of the underlay device.
+    /// Whether published ports are handled by XDP.
     #[serde(default)]
     pub driver: bool,
 }
 
-/// One map.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
 pub struct MapUse {
-    /// Its name.
     pub name: String,
-    /// Entries in it.
     pub entries: u64,
-    /// Entries that fit.
     pub max_entries: u64,
     /// Kernel memory, bytes.
     pub bytes: u64,
@@ -126,7 +110,6 @@ pub struct MapUse {
 /// All audits since the agent started.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
 pub struct AuditSummary {
-    /// How many ran.
     pub runs: u64,
     /// When the last one ended, seconds since 1970; `None` before the first.
     pub last_unix_s: Option<u64>,
@@ -136,7 +119,6 @@ pub struct AuditSummary {
     pub last_repaired: u64,
 }
 
-/// A kernel feature that is not there.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
 pub struct MissingFeature {
     /// Its name, with the release that brought it.
@@ -145,10 +127,10 @@ pub struct MissingFeature {
     pub costs: String,
 }
 
-/// Asks for the agent, its data plane and its cluster at a glance.
+/// Requests the status of the agent, its data plane and its cluster.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 pub struct GetStatus {
-    /// Also what other nodes must be asked for, which may take half a second.
+    /// Also query other nodes, which may take half a second.
     #[serde(default)]
     pub verbose: bool,
 }

@@ -1,4 +1,4 @@
-//! The cluster as a whole: made, joined, left, and its secrets.
+//! Creating, joining, leaving and updating the swarm, and its secrets.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -10,28 +10,25 @@ use serde::{Deserialize, Serialize};
 use super::{HostAddress, HostPort, JoinToken, UnlockKey};
 use crate::{ApiError, Call};
 
-/// Where this node is to be found.
 #[derive(Clone, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Addresses {
-    /// Where the other nodes reach its managers' service; the port is that of `listen` where none is
-    /// given. `None`: the address of this host, if it has only one.
+    /// The address advertised to other nodes; the port defaults to that of `listen`. `None`: this host's address, if it
+    /// has only one.
     pub advertise: Option<HostPort>,
-    /// Where that service listens. `None`: every address, port 2377.
+    /// Where a manager listens. `None`: every address, port 2377.
     pub listen: Option<HostPort>,
     /// Outer source of its packets. `None`: the advertised address.
     pub data_path: Option<HostAddress>,
 }
 
-/// UDP and TCP port of the gossip if nobody chooses.
+/// The default UDP and TCP port for gossip.
 pub const GOSSIP_PORT: u16 = 7946;
 
-/// Makes a cluster with this node as its manager; with `force_new_cluster` it is a manager of a
-/// cluster already, and goes on alone.
+/// Creates a swarm with this node as its manager. With `force_new_cluster`, an existing manager becomes the only one.
 #[derive(Clone, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct SwarmInit {
-    /// Where this node is.
     pub addresses: Addresses,
     /// UDP port of VXLAN. `None`: 4789.
     pub data_path_port: Option<u16>,
@@ -42,10 +39,8 @@ pub struct SwarmInit {
     pub address_pools: Vec<IpNet>,
     /// Prefix length of those subnets. `None`: 24, and 64 of IPv6.
     pub pool_mask_length: Option<u8>,
-    /// Go on with this manager alone and the state that it has, when the other managers are lost for
-    /// ever.
+    /// Continue from this manager's state alone, after the other managers are permanently lost.
     pub force_new_cluster: bool,
-    /// What this node is wanted for.
     pub availability: Availability,
     /// Whether managers encrypt their files.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -55,16 +50,13 @@ pub struct SwarmInit {
 impl Call for SwarmInit {
     const METHOD: Method = Method::POST;
     const PATH: &str = "/swarm/init";
-    const BODY: Option<&str> = Some("to make a swarm");
+    const BODY: Option<&str> = Some("to create a swarm");
     type Reply = SwarmInitialized;
 }
 
-/// A cluster that was made.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
 pub struct SwarmInitialized {
-    /// This node.
     pub node_id: NodeId,
-    /// What lets workers in.
     pub worker_token: JoinToken,
     /// Where they find this manager.
     pub address: SocketAddr,
@@ -83,20 +75,17 @@ fn gossip_port() -> u16 {
     GOSSIP_PORT
 }
 
-/// Becomes a node of a cluster. Nothing of it is left when that fails.
+/// Joins a swarm. A failed join leaves nothing behind.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct SwarmJoin {
-    /// What lets this node in, as worker or manager.
     pub token: JoinToken,
     /// A manager: address or host name, always with a port.
     pub remote: String,
-    /// Where this node is.
     pub addresses: Addresses,
     /// UDP and TCP port of its gossip; it need not be that of the other nodes. `None`: 7946.
     #[serde(default)]
     pub gossip_port: Option<u16>,
-    /// What it is wanted for.
     pub availability: Availability,
 }
 
@@ -107,26 +96,23 @@ impl Call for SwarmJoin {
     type Reply = SwarmJoined;
 }
 
-/// A cluster that was joined.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
 pub struct SwarmJoined {
-    /// This node.
     pub node_id: NodeId,
-    /// As what; follows from the token.
     pub role: Role,
     /// What may be wrong with its addresses, and where earlier files were moved.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
 }
 
-/// Takes part from other addresses; endpoints go on.
+/// Changes this node's addresses without interrupting its endpoints.
 #[derive(Clone, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct SwarmRelocate {
-    /// Where this node is now. What is left out follows the configuration and the host.
+    /// Omitted addresses come from the configuration and the host.
     #[serde(default)]
     pub addresses: Addresses,
-    /// Where managers are now, each an address or host name with a port: for a node that finds none any more.
+    /// Manager addresses or host names with ports, for a node that can no longer reach any.
     #[serde(default)]
     pub managers: Vec<String>,
 }
@@ -134,14 +120,14 @@ pub struct SwarmRelocate {
 impl Call for SwarmRelocate {
     const METHOD: Method = Method::POST;
     const PATH: &str = "/swarm/relocate";
-    const BODY: Option<&str> = Some("to move this node");
+    const BODY: Option<&str> = Some("to relocate this node");
     type Reply = SwarmRelocated;
 }
 
-/// Where a node is found from now on.
+/// A node's new addresses.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize, Deserialize)]
 pub struct SwarmRelocated {
-    /// Where the others reach its managers' service; the address is also that of its gossip.
+    /// The advertised manager address; gossip uses the same IP address.
     pub address: SocketAddr,
     /// Outer source of its packets.
     pub data_path: IpAddr,
@@ -162,14 +148,13 @@ impl Call for SwarmLeave {
     type Reply = Option<SwarmLeft>;
 }
 
-/// What there is to know after leaving.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
 pub struct SwarmLeft {
     /// Where a manager's files were moved.
     pub warnings: Vec<String>,
 }
 
-/// Asks how nodes of a role get in. Managers only.
+/// Requests the join token for a role. Managers only.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct GetJoinToken {
     /// `worker` or `manager`; see [`parse_role`].
@@ -180,14 +165,14 @@ pub struct GetJoinToken {
 impl Call for GetJoinToken {
     const METHOD: Method = Method::GET;
     const PATH: &str = "/swarm/join-token/{name}";
-    type Reply = JoinWay;
+    type Reply = JoinInfo;
 
     fn name(&mut self) -> Option<&mut String> {
         Some(&mut self.role)
     }
 }
 
-/// The same with a new token; the old one is worth nothing from now on. Managers only.
+/// Replaces the join token for a role, invalidating the old one. Managers only.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct RotateJoinToken {
     /// `worker` or `manager`; see [`parse_role`].
@@ -198,7 +183,7 @@ pub struct RotateJoinToken {
 impl Call for RotateJoinToken {
     const METHOD: Method = Method::POST;
     const PATH: &str = "/swarm/join-token/{name}";
-    type Reply = JoinWay;
+    type Reply = JoinInfo;
 
     fn name(&mut self) -> Option<&mut String> {
         Some(&mut self.role)
@@ -211,17 +196,15 @@ pub fn parse_role(name: &str) -> Result<Role, ApiError> {
         "worker" => Ok(Role::Worker),
         "manager" => Ok(Role::Manager),
         _ => Err(ApiError::bad_request(format!(
-            "`{name}` is no role; there are worker and manager"
+            "invalid role `{name}`: expected worker or manager"
         ))),
     }
 }
 
-/// How nodes of one role get in.
+/// What a node needs to join in one role.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
-pub struct JoinWay {
-    /// As what.
+pub struct JoinInfo {
     pub role: Role,
-    /// What lets them in.
     pub token: JoinToken,
     /// A manager, this one if it is one.
     pub address: SocketAddr,
@@ -240,7 +223,7 @@ impl Call for GetRootCa {
     type Reply = RootCa;
 }
 
-/// Begins to replace it, and every node's with it. Managers only.
+/// Starts rotating the root CA and all node certificates. Managers only.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub struct RotateRootCa {}
 
@@ -255,7 +238,7 @@ impl Call for RotateRootCa {
 pub struct RootCa {
     /// The certificate, PEM with a newline at its end; during a rotation the new one.
     pub pem: String,
-    /// When it ends, seconds since 1970.
+    /// When it expires, seconds since 1970.
     pub expires: u64,
     /// Nodes that still have certificates of an older root; 0 unless a rotation is under way.
     pub outdated_nodes: u64,
@@ -298,7 +281,7 @@ pub struct GossipKeys {
     pub period_s: u64,
 }
 
-/// Changes settings of the cluster; what is `None` stays. Managers only.
+/// Updates the swarm's settings; fields that are `None` are left unchanged. Managers only.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct SwarmUpdate {

@@ -1,4 +1,4 @@
-//! Secrets that users type. `Debug` leaves them out, and there is no `Display`.
+//! Secrets that users enter. `Debug` omits them, and there is no `Display`.
 
 use std::{convert::Infallible, fmt, str::FromStr};
 
@@ -13,7 +13,6 @@ macro_rules! secret {
         pub struct $name(String);
 
         impl $name {
-            /// Wraps the text.
             pub fn new(text: String) -> Self {
                 Self(text)
             }

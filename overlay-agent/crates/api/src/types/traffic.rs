@@ -1,4 +1,4 @@
-//! Who sends how much: counters of networks, endpoints and services, and the busiest pairs.
+//! Traffic counters for networks, endpoints and services, and the busiest pairs.
 
 use std::net::IpAddr;
 
@@ -40,14 +40,11 @@ pub struct Volume {
     pub bytes: u64,
 }
 
-/// The traffic of a network.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
 pub struct NetworkTraffic {
-    /// Its identifier in the cluster; `None` for one of a configuration file.
+    /// `None` in a static cluster.
     pub id: Option<NetworkId>,
-    /// Its name.
     pub name: String,
-    /// What separates its packets from other networks'.
     pub vni: Vni,
     /// What this node's endpoints have sent, also those that have gone.
     pub sent: Volume,
@@ -55,23 +52,18 @@ pub struct NetworkTraffic {
     pub received: Volume,
 }
 
-/// The traffic of an endpoint.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
 pub struct EndpointTraffic {
     /// Its identifier, 64 hexadecimal digits.
     pub id: String,
-    /// The container's name.
     pub name: String,
-    /// The network's name.
     pub network: String,
     /// Its addresses, IPv4 first.
     pub addresses: Vec<IpAddr>,
     /// The name of the service of which it is a task.
     #[serde(default)]
     pub service: Option<String>,
-    /// What it has sent.
     pub sent: Volume,
-    /// What it has received.
     pub received: Volume,
 }
 
@@ -80,9 +72,7 @@ pub struct EndpointTraffic {
 /// published ports. For UDP, what one socket sends to one address counts as a connection.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
 pub struct ServiceTraffic {
-    /// Its identifier.
     pub id: ServiceId,
-    /// Its name.
     pub name: String,
     /// Connections that were given to a task, also to those that have gone. Whether the task accepted them is not
     /// known.
@@ -109,7 +99,6 @@ pub struct ServiceTraffic {
 pub struct TaskTraffic {
     /// The container's name; `None` while this node has not heard it.
     pub name: Option<String>,
-    /// The network's name.
     pub network: String,
     /// The task's addresses in it, IPv4 first.
     pub addresses: Vec<IpAddr>,
@@ -128,7 +117,6 @@ pub struct TaskTraffic {
 /// for long may be forgotten, and then begins again at zero.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
 pub struct Talk {
-    /// The network's name.
     pub network: String,
     /// The sender; at least one of both is an endpoint of this node.
     pub source: IpAddr,

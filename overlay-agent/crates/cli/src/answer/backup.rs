@@ -20,17 +20,15 @@ use crate::{arguments::swarm::InitArguments, format::Format, output, private_fil
 /// Standard input or output.
 const STREAM: &str = "-";
 
-/// Bytes of the longest backup that is read.
+/// Maximum size of a backup, bytes.
 const LONGEST: u64 = 512 << 20;
 
-/// How a backup begins.
+/// The first bytes of every backup.
 const BACKUP: &[u8] = b"overlay swarm backup ";
 
-const SECRET: &str = "whoever has this backup can read the swarm's keys and add nodes to it: keep it where no node is, \
-                      and encrypted";
+const SECRET: &str = "anyone with this backup can read the swarm's keys and add nodes to it; store it encrypted, and not on a node";
 
-const OLD: &str =
-    "there is no leader: this is what this manager knows, and later changes may be missing";
+const OLD: &str = "the swarm has no leader; the backup contains this manager's state and may be missing recent changes";
 
 pub(super) async fn backup(
     client: &Client,
@@ -42,7 +40,7 @@ pub(super) async fn backup(
     let is_stream = file == Path::new(STREAM);
     if is_stream && io::stdout().is_terminal() {
         bail!(
-            "a backup is secret and does not belong on a terminal; give a file, or lead it to a command"
+            "refusing to write a secret backup to a terminal; specify a file or pipe it to a command"
         );
     }
     if !is_stream && !may_replace && file.exists() {
@@ -57,11 +55,11 @@ pub(super) async fn backup(
         warnings.push(OLD.to_owned());
     }
     let text = if is_stream {
-        String::from_utf8(bytes.reveal().to_vec()).context("BUG: the backup is no text")?
+        String::from_utf8(bytes.reveal().to_vec()).context("BUG: the backup is not valid UTF-8")?
     } else {
         match private_file::write(file, bytes.reveal(), may_replace) {
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => bail!(exists(file)),
-            written => written.with_context(|| format!("write {}", file.display()))?,
+            written => written.with_context(|| format!("could not write {}", file.display()))?,
         }
         output::document(&content, format, |content| {
             output::swarm_backed_up(content, file)
@@ -76,7 +74,7 @@ pub(super) async fn backup(
 
 fn exists(file: &Path) -> String {
     format!(
-        "{} is there already; choose another name, or use --replace",
+        "{} already exists; choose another name or use --replace",
         file.display()
     )
 }
@@ -89,7 +87,7 @@ pub(super) async fn restore(
     let files = typed.restore.iter().map(|file| read(file));
     let request = SwarmRestore {
         files: files.collect::<anyhow::Result<_>>()?,
-        addresses: typed.addresses.place.into(),
+        addresses: typed.addresses.node.into(),
         gossip_port: typed.gossip_port,
         availability: typed.addresses.availability.into(),
     };
@@ -103,11 +101,12 @@ pub(super) async fn restore(
 
 fn read(file: &Path) -> anyhow::Result<BackupFile> {
     let bytes = if file == Path::new(STREAM) {
-        let read = read_at_most(io::stdin().lock(), LONGEST);
-        read.context("read the backup from standard input")?
+        read_at_most(io::stdin().lock(), LONGEST)
+            .context("could not read the backup from standard input")?
     } else {
-        let read = File::open(file).and_then(|file| read_at_most(file, LONGEST));
-        read.with_context(|| format!("read the backup {}", file.display()))?
+        File::open(file)
+            .and_then(|file| read_at_most(file, LONGEST))
+            .with_context(|| format!("could not read backup {}", file.display()))?
     };
     Ok(BackupFile::new(original(bytes)))
 }
@@ -115,14 +114,14 @@ fn read(file: &Path) -> anyhow::Result<BackupFile> {
 fn read_at_most(input: impl Read, limit: u64) -> io::Result<Zeroizing<Vec<u8>>> {
     let mut bytes = Zeroizing::new(Vec::new());
     if input.take(limit + 1).read_to_end(&mut bytes)? as u64 > limit {
-        // It is no backup, and wiping it would take longer than reading it.
+        // It is not a backup, and wiping it would take longer than reading it.
         drop(std::mem::take(&mut *bytes));
         return Err(io::Error::other(TextError::TooLarge { limit }));
     }
     Ok(bytes)
 }
 
-/// The file as it was written, if a program that takes it for text has changed its encoding or its line ends since.
+/// Undoes changes that a text tool made to the backup's encoding or line endings.
 fn original(bytes: Zeroizing<Vec<u8>>) -> Zeroizing<Vec<u8>> {
     let first_line = bytes.split(|byte| *byte == b'\n').next();
     if bytes.starts_with(BACKUP) && first_line.is_some_and(|line| !line.ends_with(b"\r")) {
@@ -144,7 +143,7 @@ mod tests {
     fn an_endless_input_is_refused() {
         assert_eq!(*read_at_most(&b"1234"[..], 4).unwrap(), b"1234");
         let refused = read_at_most(io::repeat(0), 4).unwrap_err().to_string();
-        assert!(refused.contains("more than 4 bytes"), "{refused}");
+        assert!(refused.contains("exceeds 4 bytes"), "{refused}");
     }
 
     #[test]

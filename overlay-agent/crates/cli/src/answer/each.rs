@@ -10,15 +10,15 @@ use crate::{
     output::{self, OutputError, Row},
 };
 
-/// What was answered, and refusals as they are printed.
+/// The replies, and the messages of the requests that the agent rejected.
 pub(super) struct Answered<T> {
     /// In the order of the names.
     pub(super) answers: Vec<T>,
     pub(super) problems: Vec<String>,
 }
 
-/// Asks about one name after the other. A refusal does not keep the others from being asked; that
-/// nobody answers does.
+/// Sends one request for each name, in order. Continues after a rejected request, but stops if the agent is
+/// unreachable.
 pub(super) async fn each<T>(
     names: Vec<String>,
     ask: impl AsyncFn(String) -> Result<T, ClientError>,
@@ -35,8 +35,7 @@ pub(super) async fn each<T>(
     Ok(Answered { answers, problems })
 }
 
-/// Takes things away; like Docker, it prints their names as typed. With `may_miss`, that one is not there is no
-/// failure.
+/// Removes objects and, like Docker, prints their names as given. With `may_miss`, a missing object is not an error.
 pub(super) async fn remove<T: Serialize>(
     names: Vec<String>,
     may_miss: bool,
@@ -44,7 +43,7 @@ pub(super) async fn remove<T: Serialize>(
     ask: impl AsyncFn(String) -> Result<T, ClientError>,
 ) -> anyhow::Result<Answer> {
     let removed = each(names, async |name| match ask(name.clone()).await {
-        Err(ClientError::Refused(refusal)) if may_miss && refusal.kind == ErrorKind::NotFound => {
+        Err(ClientError::Refused(error)) if may_miss && error.kind == ErrorKind::NotFound => {
             Ok(None)
         }
         removed => Ok(Some((name, removed?))),

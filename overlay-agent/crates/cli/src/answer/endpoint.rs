@@ -20,7 +20,7 @@ use crate::{
     output, resolver,
 };
 
-/// Makes one endpoint, or a task with one in each network of its service.
+/// Creates one endpoint, or a task with an endpoint in each network of its service.
 pub(super) async fn attach(
     client: &Client,
     typed: AttachArguments,
@@ -32,7 +32,7 @@ pub(super) async fn attach(
     let is_task = request.network.is_empty();
     let mut made = if let Some(container) = docker {
         if is_task {
-            return Err(invalid(&["attach"], "--docker takes --network as well".to_owned()).into());
+            return Err(invalid(&["attach"], "--docker requires --network".to_owned()).into());
         }
         let request = DockerAttach {
             container,
@@ -75,11 +75,11 @@ pub(super) async fn attach(
     })
 }
 
-/// Has all of them end their connections at once. Who cannot be asked is dealt with by what comes next.
+/// Drains the endpoints concurrently. Errors are left for the detach that follows to report.
 async fn drain(client: &Client, names: &[String], network: Option<&str>) {
-    let patient = client.clone().with_patience(LONGEST_DRAIN);
+    let client = client.clone().with_timeout(LONGEST_DRAIN);
     let drained = names.iter().map(|name| {
-        patient.send(Drain {
+        client.send(Drain {
             name: name.clone(),
             network: network.map(str::to_owned),
             inode: None,
@@ -87,13 +87,12 @@ async fn drain(client: &Client, names: &[String], network: Option<&str>) {
     });
     for outcome in join_all(drained).await {
         if let Err(error) = outcome {
-            tracing::debug!(error = chain(&error), "could not drain");
+            tracing::debug!(error = chain(&error), "could not drain endpoint");
         }
     }
 }
 
-/// Takes away what it can; like `docker rm`, it prints the names of what is gone. Tasks end their connections first,
-/// unless it is forced.
+/// Detaches as many as possible and, like `docker rm`, prints their names. Tasks are drained first unless it is forced.
 pub(super) async fn detach(
     client: &Client,
     names: Vec<String>,
@@ -132,7 +131,7 @@ pub(super) async fn inspect(
         let matching = named(&all, name);
         if matching.is_empty() {
             problems.push(format!(
-                "there is no endpoint `{name}` on this node\n  → `overlay endpoint ls` shows them"
+                "endpoint `{name}` not found on this node\n  → run `overlay endpoint ls` to list endpoints"
             ));
         }
         let new = matching
@@ -148,7 +147,7 @@ pub(super) async fn inspect(
     })
 }
 
-/// Endpoints with this name; if there is none, those whose identifier begins so.
+/// Endpoints with this name or, if there are none, with this ID prefix.
 fn named<'a>(all: &'a [EndpointInfo], name: &str) -> Vec<&'a EndpointInfo> {
     let by_name: Vec<_> = all
         .iter()

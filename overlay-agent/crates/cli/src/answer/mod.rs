@@ -1,4 +1,4 @@
-//! Asks the agent and prepares its answer for printing.
+//! Runs a subcommand: sends its requests to the agent and formats the replies.
 
 mod backup;
 mod each;
@@ -32,14 +32,13 @@ use super::{
     top::top,
 };
 
-/// What to print.
 #[derive(Debug, Default)]
 pub(super) struct Answer {
     /// For standard output.
     pub(super) text: String,
-    /// What is odd, though all was done, for standard error.
+    /// For standard error; they do not affect the exit status.
     pub(super) warnings: Vec<String>,
-    /// What could not be done while the rest was, for standard error.
+    /// Partial failures, for standard error.
     pub(super) problems: Vec<String>,
     /// The exit status, unless there are problems.
     pub(super) code: ExitCode,
@@ -57,19 +56,19 @@ impl From<String> for Answer {
 /// How much of a list to print.
 #[derive(Clone, Copy, Debug)]
 struct List {
-    /// Identifiers alone.
+    /// Print only IDs.
     quiet: bool,
-    /// Identifiers in full.
+    /// Do not truncate IDs.
     no_trunc: bool,
 }
 
-/// Does what was typed; `format` is that of `--format`.
+/// Runs a subcommand; `format` is the value of `--format`.
 pub(super) async fn answer(
     client: &Client,
     verb: Verb,
     format: Option<&str>,
 ) -> anyhow::Result<Answer> {
-    // Drawings have formats of their own.
+    // `graph` has its own formats.
     let (drawing, format) = if matches!(verb, Verb::Graph { .. }) {
         (format, None)
     } else {
@@ -146,8 +145,8 @@ pub(super) async fn answer(
         }
         Verb::Completions { shell } => completions(shell)?.into(),
         Verb::Manual { directory } => {
-            let written = write_manual(Arguments::command(), "1", &directory);
-            written.with_context(|| format!("write to {}", directory.display()))?;
+            write_manual(Arguments::command(), "1", &directory)
+                .with_context(|| format!("could not write to {}", directory.display()))?;
             Answer::default()
         }
     })
@@ -169,7 +168,7 @@ fn listed<R: output::Row>(rows: &[R], list: List, format: &Format) -> Result<Str
     }
 }
 
-/// The rows that `--filter` leaves.
+/// Prints the rows that match `--filter`.
 fn filtered<R: output::Row + Filtered>(
     mut rows: Vec<R>,
     filter: &[Term<R>],
@@ -180,7 +179,7 @@ fn filtered<R: output::Row + Filtered>(
     listed(&rows, list, format)
 }
 
-/// A missing agent is the first thing that a doctor finds.
+/// An agent that is not running is reported as a failed check.
 async fn doctor(client: &Client, format: &Format) -> anyhow::Result<Answer> {
     let checks = match client.send(Diagnose {}).await {
         Ok(checks) => checks,
@@ -211,5 +210,5 @@ fn completions(shell: Shell) -> anyhow::Result<String> {
     };
     let mut script = Vec::new();
     clap_complete::generate(shell, &mut Arguments::command(), "overlay", &mut script);
-    String::from_utf8(script).context("BUG: the completion script is no text")
+    String::from_utf8(script).context("BUG: the completion script is not valid UTF-8")
 }

@@ -15,14 +15,14 @@ use crate::{
     stdout::{Printed, print},
 };
 
-/// Prints events until the reader goes or the agent stops.
+/// Prints events until standard output is closed or the agent stops.
 pub(super) async fn monitor(
     client: &Client,
     filter: &[Term<Event>],
     format: &Format,
 ) -> anyhow::Result<Answer> {
     let mut events = pin!(client.events().await?);
-    // Nothing may come for long.
+    // The first event may take a long time.
     warn(&listening(filter));
     while let Some(event) = events.next().await {
         let event = event?;
@@ -31,20 +31,19 @@ pub(super) async fn monitor(
         }
         match print(&output::event(&event, format)?)? {
             Printed::All => {}
-            Printed::NobodyReads => return Ok(Answer::default()),
+            Printed::Closed => return Ok(Answer::default()),
         }
     }
     bail!("the agent stopped")
 }
 
-/// What `monitor` waits for.
 fn listening(filter: &[Term<Event>]) -> String {
     let terms: Vec<String> = filter.iter().map(ToString::to_string).collect();
     let which = match &terms[..] {
         [] => String::new(),
         terms => format!(" with {}", terms.join(", ")),
     };
-    format!("waiting for packets{which} that this node drops; Ctrl-C ends it")
+    format!("waiting for dropped packets{which} on this node; press Ctrl-C to stop")
 }
 
 #[cfg(test)]
@@ -59,9 +58,9 @@ mod tests {
 
     #[test]
     fn it_says_what_it_waits_for() {
-        let all = "waiting for packets that this node drops; Ctrl-C ends it";
+        let all = "waiting for dropped packets on this node; press Ctrl-C to stop";
         assert_eq!(listening(&[]), all);
-        let some = "waiting for packets with service=shop, network=blue that this node drops; Ctrl-C ends it";
+        let some = "waiting for dropped packets with service=shop, network=blue on this node; press Ctrl-C to stop";
         assert_eq!(listening(&terms(&["service=shop", "network=blue"])), some);
     }
 

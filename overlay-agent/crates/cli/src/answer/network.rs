@@ -13,12 +13,11 @@ use super::{
     each::{each, remove},
     endpoint, filtered,
 };
-use crate::{arguments::network::NetworkVerb, consent, format::Format, output};
+use crate::{arguments::network::NetworkCommand, consent, format::Format, output};
 
-/// `inspecting` is what `inspect` prints.
 pub(super) async fn network(
     client: &Client,
-    verb: NetworkVerb,
+    verb: NetworkCommand,
     format: &Format,
     inspecting: &Format,
 ) -> anyhow::Result<Answer> {
@@ -26,7 +25,7 @@ pub(super) async fn network(
         consent::ask(warning)?;
     }
     match verb {
-        NetworkVerb::Ls {
+        NetworkCommand::Ls {
             filter,
             quiet,
             no_trunc,
@@ -34,7 +33,7 @@ pub(super) async fn network(
             let networks = client.send(ListNetworks {}).await?;
             Ok(filtered(networks, &filter, List { quiet, no_trunc }, format)?.into())
         }
-        NetworkVerb::Inspect { verbose, networks } => {
+        NetworkCommand::Inspect { verbose, networks } => {
             let ask = async |name| client.send(GetNetwork { name, verbose }).await;
             let found = each(networks, ask).await?;
             Ok(Answer {
@@ -43,7 +42,7 @@ pub(super) async fn network(
                 ..Answer::default()
             })
         }
-        NetworkVerb::Create(typed) => {
+        NetworkCommand::Create(typed) => {
             let created = client.send(NetworkCreate::from(typed)).await?;
             let as_text = |created: &NetworkCreated| format!("{}\n", created.id);
             Ok(Answer {
@@ -52,15 +51,15 @@ pub(super) async fn network(
                 ..Answer::default()
             })
         }
-        NetworkVerb::Rm { force, networks } => {
+        NetworkCommand::Rm { force, networks } => {
             let ask = async |name| client.send(NetworkRemove { name }).await;
             remove(networks, force, format, ask).await
         }
-        NetworkVerb::Prune { .. } => {
+        NetworkCommand::Prune { .. } => {
             let gone = client.send(NetworkPrune {}).await?;
             Ok(output::list(&gone, format, output::pruned)?.into())
         }
-        NetworkVerb::Connect(typed) => {
+        NetworkCommand::Connect(typed) => {
             let made = client.send(NetworkConnect::try_from(typed)?).await?;
             Ok(Answer {
                 // Like Docker, it prints nothing unless a format is asked for.
@@ -69,7 +68,7 @@ pub(super) async fn network(
                 ..Answer::default()
             })
         }
-        NetworkVerb::Disconnect {
+        NetworkCommand::Disconnect {
             force,
             network,
             endpoint,

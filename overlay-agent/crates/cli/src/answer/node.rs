@@ -11,17 +11,16 @@ use super::{
     each::{Answered, each, remove},
     filtered,
 };
-use crate::{arguments::node::NodeVerb, format::Format, output};
+use crate::{arguments::node::NodeCommand, format::Format, output};
 
-/// `inspecting` is what `inspect` prints.
 pub(super) async fn node(
     client: &Client,
-    verb: NodeVerb,
+    verb: NodeCommand,
     format: &Format,
     inspecting: &Format,
 ) -> anyhow::Result<Answer> {
     match verb {
-        NodeVerb::Ls { filter, quiet } => {
+        NodeCommand::Ls { filter, quiet } => {
             let nodes = client.send(ListNodes {}).await?;
             let warnings = nodes.iter().filter_map(|node| {
                 let problem = node.manager_status.as_ref()?.problem.as_ref()?;
@@ -34,12 +33,12 @@ pub(super) async fn node(
                 ..Answer::default()
             })
         }
-        NodeVerb::Inspect { nodes, pretty } => {
+        NodeCommand::Inspect { nodes, pretty } => {
             let format = if pretty { format } else { inspecting };
             let nodes = each(nodes, async |name| client.send(GetNode { name }).await);
             Ok(nodes.await?.list(format, output::nodes)?)
         }
-        NodeVerb::Ps {
+        NodeCommand::Ps {
             no_trunc,
             quiet,
             nodes,
@@ -48,15 +47,15 @@ pub(super) async fn node(
             let endpoints = each(nodes, ask).await?;
             Ok(endpoints.rows(List { quiet, no_trunc }, format)?)
         }
-        NodeVerb::Update(typed) => {
+        NodeCommand::Update(typed) => {
             let request = NodeUpdate::try_from(typed)?;
             let name = request.name.clone();
             let updated = client.send(request).await?;
             Ok(output::document(&updated, format, |_| name + "\n")?.into())
         }
-        NodeVerb::Promote { nodes } => change_role(client, nodes, Role::Manager, format).await,
-        NodeVerb::Demote { nodes } => change_role(client, nodes, Role::Worker, format).await,
-        NodeVerb::Rm { force, nodes } => {
+        NodeCommand::Promote { nodes } => change_role(client, nodes, Role::Manager, format).await,
+        NodeCommand::Demote { nodes } => change_role(client, nodes, Role::Worker, format).await,
+        NodeCommand::Rm { force, nodes } => {
             let ask = async |name| client.send(NodeRemove { name, force }).await;
             remove(nodes, false, format, ask).await
         }

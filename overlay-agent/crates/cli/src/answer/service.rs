@@ -13,17 +13,16 @@ use super::{
     each::{each, remove},
     filtered,
 };
-use crate::{arguments::service::ServiceVerb, format::Format, output};
+use crate::{arguments::service::ServiceCommand, format::Format, output};
 
-/// `inspecting` is what `inspect` prints.
 pub(super) async fn service(
     client: &Client,
-    verb: ServiceVerb,
+    verb: ServiceCommand,
     format: &Format,
     inspecting: &Format,
 ) -> anyhow::Result<Answer> {
     match verb {
-        ServiceVerb::Ls {
+        ServiceCommand::Ls {
             filter,
             quiet,
             no_trunc,
@@ -31,14 +30,14 @@ pub(super) async fn service(
             let services = client.send(ListServices {}).await?;
             Ok(filtered(services, &filter, List { quiet, no_trunc }, format)?.into())
         }
-        ServiceVerb::Inspect { services, pretty } => {
+        ServiceCommand::Inspect { services, pretty } => {
             let format = if pretty { format } else { inspecting };
             let services = each(services, async |name| {
                 client.send(GetService { name }).await
             });
             Ok(services.await?.list(format, output::services)?)
         }
-        ServiceVerb::Create(typed) => {
+        ServiceCommand::Create(typed) => {
             let created = client.send(ServiceCreate::try_from(typed)?).await?;
             let as_text = |created: &ServiceCreated| format!("{}\n", created.id);
             Ok(Answer {
@@ -47,7 +46,7 @@ pub(super) async fn service(
                 ..Answer::default()
             })
         }
-        ServiceVerb::Ps {
+        ServiceCommand::Ps {
             no_trunc,
             quiet,
             services,
@@ -55,13 +54,13 @@ pub(super) async fn service(
             let tasks = each(services, async |name| client.send(ListTasks { name }).await);
             Ok(tasks.await?.rows(List { quiet, no_trunc }, format)?)
         }
-        ServiceVerb::Update(typed) => {
+        ServiceCommand::Update(typed) => {
             let request = ServiceUpdate::try_from(typed)?;
             let name = request.name.clone();
             let updated = client.send(request).await?;
             Ok(output::document(&updated, format, |_| name + "\n")?.into())
         }
-        ServiceVerb::Rm { services } => {
+        ServiceCommand::Rm { services } => {
             let ask = async |name| client.send(ServiceRemove { name }).await;
             remove(services, false, format, ask).await
         }

@@ -12,7 +12,7 @@ use overlay_model::Role;
 
 use super::{Answer, backup};
 use crate::{
-    arguments::swarm::SwarmVerb,
+    arguments::swarm::SwarmCommand,
     format::Format,
     output::{self, OutputError},
     secret_input,
@@ -20,14 +20,14 @@ use crate::{
 
 pub(super) async fn swarm(
     client: &Client,
-    verb: SwarmVerb,
+    verb: SwarmCommand,
     format: &Format,
 ) -> anyhow::Result<Answer> {
     let text = match verb {
-        SwarmVerb::Init(typed) if !typed.restore.is_empty() => {
+        SwarmCommand::Init(typed) if !typed.restore.is_empty() => {
             return backup::restore(client, typed, format).await;
         }
-        SwarmVerb::Init(typed) => {
+        SwarmCommand::Init(typed) => {
             let made = client.send(SwarmInit::from(typed)).await?;
             return Ok(Answer {
                 text: output::document(&made, format, output::swarm_initialized)?,
@@ -35,12 +35,12 @@ pub(super) async fn swarm(
                 ..Answer::default()
             });
         }
-        SwarmVerb::Backup {
+        SwarmCommand::Backup {
             force,
             replace,
             file,
         } => return backup::backup(client, &file, force, replace, format).await,
-        SwarmVerb::Join(typed) => {
+        SwarmCommand::Join(typed) => {
             let joined = client.send(SwarmJoin::from(typed)).await?;
             return Ok(Answer {
                 text: output::document(&joined, format, output::swarm_joined)?,
@@ -48,15 +48,15 @@ pub(super) async fn swarm(
                 ..Answer::default()
             });
         }
-        SwarmVerb::Relocate { place, manager } => {
+        SwarmCommand::Relocate { node, manager } => {
             let request = SwarmRelocate {
-                addresses: place.into(),
+                addresses: node.into(),
                 managers: manager,
             };
             let relocated = client.send(request).await?;
             output::document(&relocated, format, output::swarm_relocated)?
         }
-        SwarmVerb::Leave { force } => {
+        SwarmCommand::Leave { force } => {
             let left = client.send(SwarmLeave { force }).await?;
             return Ok(Answer {
                 text: done("Node left the swarm.", format)?,
@@ -64,25 +64,25 @@ pub(super) async fn swarm(
                 ..Answer::default()
             });
         }
-        SwarmVerb::JoinToken {
+        SwarmCommand::JoinToken {
             role,
             rotate,
             quiet,
         } => {
             let role = Role::from(role).to_string();
-            let way = if rotate {
+            let info = if rotate {
                 client.send(RotateJoinToken { role }).await?
             } else {
                 client.send(GetJoinToken { role }).await?
             };
             if quiet {
-                format!("{}\n", way.token.reveal())
+                format!("{}\n", info.token.reveal())
             } else {
-                output::document(&way, format, |way| output::join_way(way, rotate))?
+                output::document(&info, format, |info| output::join_info(info, rotate))?
             }
         }
-        SwarmVerb::Ca { rotate } => return ca(client, rotate, format).await,
-        SwarmVerb::Keys { rotate } => {
+        SwarmCommand::Ca { rotate } => return ca(client, rotate, format).await,
+        SwarmCommand::Keys { rotate } => {
             let keys = if rotate {
                 client.send(RotateGossipKeys {}).await?
             } else {
@@ -90,13 +90,15 @@ pub(super) async fn swarm(
             };
             output::document(&keys, format, output::gossip_keys)?
         }
-        SwarmVerb::Unlock => {
+        SwarmCommand::Unlock => {
             let unlock_key = UnlockKey::new(secret_input::ask("unlock key")?);
             client.send(SwarmUnlock { unlock_key }).await?;
             output::document(&(), format, |()| String::new())?
         }
-        SwarmVerb::UnlockKey { rotate, quiet } => unlock_key(client, rotate, quiet, format).await?,
-        SwarmVerb::Update(typed) => update(client, typed.try_into()?, format).await?,
+        SwarmCommand::UnlockKey { rotate, quiet } => {
+            unlock_key(client, rotate, quiet, format).await?
+        }
+        SwarmCommand::Update(typed) => update(client, typed.try_into()?, format).await?,
     };
     Ok(text.into())
 }
@@ -131,12 +133,12 @@ async fn update(client: &Client, request: SwarmUpdate, format: &Format) -> anyho
     Ok(output::document(&key, format, text)?)
 }
 
-/// There is nothing to print but that it is done: `null` as JSON.
+/// Prints only a confirmation; in JSON, `null`.
 fn done(text: &str, format: &Format) -> Result<String, OutputError> {
     output::document(&(), format, |()| format!("{text}\n"))
 }
 
-/// The certificate alone on standard output, so that it can be piped.
+/// Prints only the certificate to standard output, so that it can be piped.
 async fn ca(client: &Client, rotate: bool, format: &Format) -> anyhow::Result<Answer> {
     let root = if rotate {
         client.send(RotateRootCa {}).await?
@@ -146,13 +148,13 @@ async fn ca(client: &Client, rotate: bool, format: &Format) -> anyhow::Result<An
     let mut warnings = Vec::new();
     if root.outdated_nodes > 0 && matches!(format, Format::Table) {
         warnings.push(format!(
-            "the root certificate is being replaced; nodes still to get a new one: {}",
+            "root CA rotation is in progress; nodes still waiting for a new certificate: {}",
             root.outdated_nodes
         ));
         warnings.extend(root.absent.iter().map(|absent| {
             format!(
-                "node {absent} does not answer and holds this up until it returns; if it never will, \
-                 `overlay node rm {absent}` ends the wait"
+                "node {absent} is unreachable and blocks the rotation until it returns; if it is permanently lost, \
+                 run `overlay node rm {absent}`"
             )
         }));
     }

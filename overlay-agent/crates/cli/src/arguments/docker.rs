@@ -1,4 +1,4 @@
-//! Words of Docker's command line that `overlay` does not have, and what to do instead.
+//! Docker commands and options that `overlay` does not have, and their alternatives.
 
 use std::ffi::OsString;
 
@@ -9,34 +9,34 @@ use clap::{
 
 use super::{Arguments, invalid};
 
-const CONTAINERS: &str = "use `overlay endpoint ls` for the containers of this node, and `overlay service ps SERVICE` for \
-                          the tasks of a service";
-const END: &str = "overlay does not end containers; end the command itself, or use `overlay detach NAME` to take its \
-                   networks away";
-const IMAGES: &str = "overlay has no images; use `overlay run --network NETWORK -- COMMAND` for a program of this host, \
-                      or `overlay attach` for a container of Docker";
-const LOGS: &str = "overlay keeps no output of containers; look where `overlay run` was started";
-const TASKS: &str = "overlay does not start the tasks of a service; start each one with `overlay run --service SERVICE \
-                     -- COMMAND`";
+const CONTAINERS: &str = "use `overlay endpoint ls` to list this node's containers, or `overlay service ps SERVICE` to list a service's \
+     tasks";
+const END: &str = "overlay does not stop containers; stop the command itself, or use `overlay detach NAME` to disconnect it from \
+     its networks";
+const IMAGES: &str = "overlay has no images; use `overlay run --network NETWORK -- COMMAND` for a program on this host, or `overlay \
+     attach` for a Docker container";
+const LOGS: &str =
+    "overlay does not store container logs; the output goes to wherever `overlay run` was started";
+const TASKS: &str = "overlay does not start service tasks; start each one with `overlay run --service SERVICE -- COMMAND`";
 
-/// Stands in [`WORDS`] for everything that is no option.
+/// Matches any positional argument in [`WORDS`].
 const ARGUMENT: &str = "IMAGE";
 
-/// Errors of clap about a word, and where they have it.
+/// Clap's errors about an unknown word, each with the context that contains the word.
 const UNKNOWN: [(ErrorKind, ContextKind); 3] = [
     (ErrorKind::InvalidSubcommand, ContextKind::InvalidSubcommand),
     (ErrorKind::UnknownArgument, ContextKind::InvalidArg),
     (ErrorKind::InvalidValue, ContextKind::InvalidValue),
 ];
 
-/// The command after `overlay`, Docker's words for it, and the answer to them.
+/// The subcommand of `overlay`, Docker's words for it, and the hint.
 const WORDS: &[(&str, &str, &str)] = &[
     ("", "ps container", CONTAINERS),
     ("", "stop kill rm", END),
     (
         "",
         "start restart",
-        "overlay does not keep ended containers; use `overlay run` again",
+        "overlay does not keep stopped containers; use `overlay run` again",
     ),
     ("", "pull push build image images create", IMAGES),
     ("", "logs", LOGS),
@@ -48,7 +48,8 @@ const WORDS: &[(&str, &str, &str)] = &[
     (
         "",
         "inspect",
-        "use `overlay endpoint inspect`, or network, service or node instead of endpoint",
+        "use `overlay endpoint inspect`, `overlay network inspect`, `overlay service inspect` or `overlay node \
+         inspect`",
     ),
     (
         "",
@@ -60,7 +61,7 @@ const WORDS: &[(&str, &str, &str)] = &[
     (
         "",
         "events",
-        "use `overlay monitor` for dropped packets, or `overlay top` to see everything live",
+        "use `overlay monitor` for dropped packets, or `overlay top` for a live overview",
     ),
     (
         "",
@@ -70,39 +71,39 @@ const WORDS: &[(&str, &str, &str)] = &[
     (
         "",
         "volume secret config",
-        "overlay only connects containers; use Docker for the rest",
+        "overlay only manages networking; use Docker for this",
     ),
     (
         "run",
         "-i -t --interactive --tty",
-        "leave it out; the command has the terminal of `overlay run`",
+        "omit this option; the command inherits the terminal of `overlay run`",
     ),
     (
         "run",
         "-d --detach",
-        "`overlay run` waits for its command; use `systemd-run overlay run …` for the background",
+        "`overlay run` stays in the foreground; use `systemd-run overlay run …` to run it in the background",
     ),
     (
         "run",
         "--rm",
-        "leave it out; nothing is left when the command has ended",
+        "omit this option; everything is removed when the command exits",
     ),
     (
         "run",
         "-v --volume --mount",
-        "leave it out; the command sees the files of this host",
+        "omit this option; the command can access this host's files",
     ),
     (
         "run",
         "-e --env",
-        "write `-- env NAME=VALUE COMMAND`; the command also has the environment of `overlay run`",
+        "use `-- env NAME=VALUE COMMAND`; the command also inherits the environment of `overlay run`",
     ),
     ("service", "scale", TASKS),
     ("service", "logs", LOGS),
     (
         "service",
         "rollback",
-        "use `overlay service update` with the earlier options",
+        "use `overlay service update` with the previous options",
     ),
     (
         "service create",
@@ -117,37 +118,37 @@ const WORDS: &[(&str, &str, &str)] = &[
     (
         "network connect",
         "--alias",
-        "leave it out; a container keeps the names that `overlay attach --alias` gave it",
+        "omit this option; a container keeps the aliases set by `overlay attach --alias`",
     ),
     (
         "network create",
         "bridge host ipvlan macvlan none",
-        "overlay only has overlay networks; use `docker network create`",
+        "only overlay networks are supported; use `docker network create`",
     ),
     (
         "network create",
         "--scope",
-        "leave it out; every node of the swarm knows the network",
+        "omit this option; networks are always swarm-scoped",
     ),
     (
         "network create",
         "--config-only --config-from",
-        "give each network its own options; overlay does not copy them",
+        "copying a network's configuration is not supported; set the options on each network",
     ),
     (
         "network create",
         "--ipam-driver --ipam-opt",
-        "leave it out; --subnet, --ip-range and --gateway choose addresses",
+        "omit this option; use --subnet, --ip-range and --gateway to control address allocation",
     ),
 ];
 
 /// Explains a word that clap does not know, if it is Docker's.
 pub(super) fn explained(error: clap::Error, typed: &[OsString]) -> clap::Error {
     let mut unknown = UNKNOWN.iter();
-    let Some((kind, place)) = unknown.find(|(kind, _)| *kind == error.kind()) else {
+    let Some((kind, context)) = unknown.find(|(kind, _)| *kind == error.kind()) else {
         return error;
     };
-    let Some(ContextValue::String(word)) = error.get(*place) else {
+    let Some(ContextValue::String(word)) = error.get(*context) else {
         return error;
     };
     let is_argument = *kind == ErrorKind::UnknownArgument && !word.starts_with('-');
@@ -161,7 +162,7 @@ pub(super) fn explained(error: clap::Error, typed: &[OsString]) -> clap::Error {
     }
 }
 
-/// The command to which a word was typed, like `service create`.
+/// The subcommand that precedes a word, such as `service create`.
 fn command<'a>(typed: &'a [OsString], word: &str) -> Vec<&'a str> {
     let root = Arguments::command();
     let mut command = &root;

@@ -1,4 +1,4 @@
-//! The command line as it may be typed, and the requests that it stands for.
+//! The command line's definition, and its conversion to API requests. Doc comments on clap's types are the help text.
 
 mod docker;
 pub(super) mod network;
@@ -14,32 +14,32 @@ use std::{
 };
 
 use clap::{Arg, Args, CommandFactory as _, Parser, Subcommand, ValueEnum, error::ErrorKind};
-use network::NetworkVerb;
-use node::NodeVerb;
+use network::NetworkCommand;
+use node::NodeCommand;
 use overlay_api::types::{AttachRequest, Event};
 use overlay_config::check_name;
 use overlay_dns::is_dns_name;
 use overlay_model::MacAddress;
-use service::ServiceVerb;
-use swarm::SwarmVerb;
+use service::ServiceCommand;
+use swarm::SwarmCommand;
 
 use super::{attach_options::InterfaceSpec, filter::Term};
 
-/// Options of every command stand apart from its own.
-const GLOBAL: &str = "Options of every command";
+/// Help heading for the options that every command accepts.
+const GLOBAL: &str = "Global Options";
 
-const FORMAT: &str = "Format of the output: table, json, a Go template like '{{.Name}}', or 'table {{.Name}}\\t{{.IPv4}}'";
+const FORMAT: &str = "Output format: table, json, a Go template such as '{{.Name}}', or 'table {{.Name}}\\t{{.IPv4}}'";
 
-/// Connect containers on many hosts through VXLAN networks
+/// Connect containers across hosts with VXLAN overlay networks
 #[derive(Debug, Parser)]
 #[command(name = "overlay", version, arg_required_else_help = true)]
 pub(super) struct Arguments {
-    /// Run directory of the agent, which has its socket
+    /// Directory that contains the agent's socket
     #[arg(
         long,
         global = true,
         value_name = "DIR",
-        default_value = "/run/overlay",
+        default_value = overlay_api::DEFAULT_RUN_DIR,
         help_heading = GLOBAL
     )]
     pub(super) run_dir: PathBuf,
@@ -50,14 +50,14 @@ pub(super) struct Arguments {
 }
 
 impl Arguments {
-    /// Reads a command line, program name first.
+    /// Parses a command line, program name first.
     pub(super) fn read(typed: impl IntoIterator<Item = OsString>) -> Result<Self, clap::Error> {
         let typed: Vec<OsString> = typed.into_iter().collect();
         Self::try_parse_from(&typed).map_err(|error| docker::explained(error, &typed))
     }
 }
 
-/// `--format` of the commands where Docker also has it as `-f`; it takes the place of the general one.
+/// `--format` for the commands where Docker also accepts `-f`; it overrides the global option.
 fn inspect_format() -> Arg {
     let format = Arg::new("format").short('f').long("format");
     format.value_name("FORMAT").help(FORMAT)
@@ -65,88 +65,88 @@ fn inspect_format() -> Arg {
 
 #[derive(Debug, Subcommand)]
 pub(super) enum Verb {
-    /// Run a command in a new network namespace that is attached to networks
+    /// Run a command in a new network namespace attached to one or more networks
     Run(RunArguments),
     /// Attach an existing network namespace to a network
     Attach(AttachArguments),
     /// Detach one or more endpoints
     Detach {
-        /// Names or IDs of endpoints
+        /// Endpoint names or IDs
         #[arg(required = true, value_name = "ENDPOINT")]
         endpoints: Vec<String>,
         /// Detach only from this network
         #[arg(long, value_name = "NETWORK")]
         network: Option<String>,
-        /// Do not wait until the connections of tasks have ended
+        /// Do not wait for task connections to drain
         #[arg(short, long, alias = "now")]
         force: bool,
     },
-    /// List and inspect the endpoints of this node
+    /// List and inspect endpoints
     #[command(subcommand)]
     Endpoint(ListOrInspect),
     /// Manage networks
     #[command(subcommand)]
-    Network(NetworkVerb),
+    Network(NetworkCommand),
     /// Manage services
     #[command(subcommand)]
-    Service(ServiceVerb),
-    /// Manage the nodes of the swarm
+    Service(ServiceCommand),
+    /// Manage swarm nodes
     #[command(subcommand)]
-    Node(NodeVerb),
+    Node(NodeCommand),
     /// Manage the swarm
     #[command(subcommand)]
-    Swarm(SwarmVerb),
-    /// Show the status of the cluster and this node
+    Swarm(SwarmCommand),
+    /// Display the status of the cluster and this node
     Status,
-    /// Find problems of this node and its cluster, and show how to repair them
+    /// Diagnose problems with this node and its cluster, and suggest fixes
     Doctor,
-    /// Show counters of packets, dropped packets and DNS queries
+    /// Display packet, drop and DNS counters
     Stats {
-        /// Show all counters, also those that are zero
+        /// Show all counters (default hides those that are zero)
         #[arg(short, long)]
         all: bool,
     },
-    /// Watch the cluster, its traffic and dropped packets live
+    /// Display a live view of the cluster, its traffic and dropped packets
     Top {
-        /// Print everything once as text, as is done without a terminal
+        /// Print a single snapshot and exit (default if the output is not a terminal)
         #[arg(long)]
         once: bool,
     },
-    /// Draw a network with its nodes, endpoints and services, as --format svg (default) or dot
+    /// Draw a network with its nodes, endpoints and services (--format svg or dot, default svg)
     Graph {
-        /// Name or ID of the network
+        /// Network name or ID
         #[arg(value_name = "NETWORK")]
         network: String,
     },
-    /// Print packets as they are dropped
+    /// Display a live stream of dropped packets
     Monitor {
-        /// Filter the packets: endpoint=, service=, network=, reason=, address=
+        /// Filter packets by endpoint, service, network, reason or address (e.g. "network=blue")
         #[arg(short, long, value_name = "KEY=VALUE")]
         filter: Vec<Term<Event>>,
     },
-    /// Show whether a packet would arrive, and what stops it
+    /// Show whether a packet would be delivered and, if not, why
     Explain {
-        /// Name or IP address of the sender
+        /// Source name or IP address
         #[arg(value_name = "SRC")]
         source: String,
-        /// Name or IP address of the receiver, also with a port like 192.0.2.1:53/udp
+        /// Destination name or IP address, with an optional port (e.g. "192.0.2.1:53/udp")
         #[arg(value_name = "DST")]
         destination: String,
-        /// Network of the packet, if both are on several networks
+        /// Network to use if the source and destination share more than one
         #[arg(long, value_name = "NETWORK")]
         network: Option<String>,
     },
-    /// Repair eBPF maps, programs and devices that other programs have changed
+    /// Repair eBPF maps, programs and devices modified by other software
     Audit,
-    /// Print a script for shell completion
+    /// Generate a shell completion script
     Completions {
-        /// Name of the shell
+        /// Shell to generate the script for
         shell: Shell,
     },
-    /// Write the manual pages
+    /// Generate the manual pages
     #[command(hide = true)]
     Manual {
-        /// Existing directory
+        /// Output directory, which must exist
         directory: PathBuf,
     },
 }
@@ -160,67 +160,66 @@ pub(super) enum Shell {
 
 #[derive(Debug, Args)]
 pub(super) struct RunArguments {
-    /// Attach to this network; repeat for more networks. name=N,alias=B,ip=A,mac-address=M also sets its names and
-    /// addresses there
+    /// Attach to a network (repeatable); use name=N,alias=B,ip=A,mac-address=M to set aliases and addresses per network
     #[arg(long, required_unless_present = "service", value_name = "NETWORK")]
     pub(super) network: Vec<String>,
     #[command(flatten)]
     pub(super) task: TaskArguments,
-    /// Name of the endpoint [default: run- and six hexadecimal digits]
+    /// Endpoint name [default: "run-" followed by six random hexadecimal digits]
     #[arg(long, value_name = "NAME")]
     pub(super) name: Option<String>,
     #[command(flatten)]
     pub(super) addresses: AddressArguments,
-    /// Publish a port of the endpoint on this node: 8080:80, 192.0.2.1:53:53/udp, or 80 for any free port
+    /// Publish an endpoint port on this node (e.g. "8080:80", "192.0.2.1:53:53/udp", or "80" for any free port)
     #[arg(short, long, value_name = "PORT")]
     pub(super) publish: Vec<String>,
-    /// Command and its arguments, after --
+    /// Command to run and its arguments, after --
     #[arg(trailing_var_arg = true, required = true, value_name = "COMMAND")]
     pub(super) command: Vec<OsString>,
 }
 
 #[derive(Debug, Args)]
 pub(super) struct AttachArguments {
-    /// Path of the network namespace: /run/netns/NAME or /proc/PID/ns/net
+    /// Path to the network namespace (/run/netns/NAME or /proc/PID/ns/net)
     #[arg(long, value_name = "PATH", required_unless_present = "docker")]
     pub(super) netns: Option<PathBuf>,
-    /// Attach this running container of Docker, and again whenever it starts
+    /// Attach a running Docker container, and reattach it whenever it starts
     #[arg(long, value_name = "CONTAINER", conflicts_with_all = ["netns", "name"])]
     pub(super) docker: Option<String>,
-    /// Attach to this network
+    /// Network to attach to
     #[arg(long, required_unless_present = "service", value_name = "NETWORK")]
     pub(super) network: Option<String>,
     #[command(flatten)]
     pub(super) task: TaskArguments,
-    /// Name of the endpoint
+    /// Endpoint name
     #[arg(long, value_name = "NAME", required_unless_present = "docker")]
     pub(super) name: Option<String>,
     #[command(flatten)]
     pub(super) addresses: AddressArguments,
-    /// Publish a port of the endpoint on this node: 8080:80, 192.0.2.1:53:53/udp, or 80 for any free port
+    /// Publish an endpoint port on this node (e.g. "8080:80", "192.0.2.1:53:53/udp", or "80" for any free port)
     #[arg(short, long, value_name = "PORT")]
     pub(super) publish: Vec<String>,
-    /// Only print the ID
+    /// Only display the endpoint ID
     #[arg(short, long)]
     pub(super) quiet: bool,
 }
 
 #[derive(Debug, Args)]
 pub(super) struct TaskArguments {
-    /// Attach as a task of this service; without --network, to all networks of the service
+    /// Attach as a task of this service (to all of its networks unless --network is set)
     #[arg(long, value_name = "SERVICE")]
     pub(super) service: Option<String>,
-    /// Additional DNS name; repeat for more
+    /// Add a DNS alias (repeatable)
     #[arg(long, visible_alias = "network-alias", value_name = "NAME")]
     pub(super) alias: Vec<String>,
 }
 
 #[derive(Debug, Args)]
 pub(super) struct AddressArguments {
-    /// IP address of the endpoint; repeat for the other address family
+    /// IPv4 or IPv6 address (at most one of each)
     #[arg(long, visible_alias = "ip6", value_name = "ADDRESS")]
     pub(super) ip: Vec<IpAddr>,
-    /// MAC address of the endpoint
+    /// MAC address (e.g. "92:d0:c6:0a:29:33")
     #[arg(long, visible_alias = "mac-address", value_name = "MAC")]
     pub(super) mac: Option<MacAddress>,
 }
@@ -230,27 +229,27 @@ pub(super) enum ListOrInspect {
     /// List endpoints
     #[command(visible_alias = "list")]
     Ls {
-        /// List the endpoints of all nodes, with their published ports
+        /// Show endpoints on all nodes, with their published ports
         #[arg(short, long)]
         all: bool,
-        /// Only print IDs
+        /// Only display endpoint IDs
         #[arg(short, long)]
         quiet: bool,
-        /// Do not truncate IDs
+        /// Do not truncate the output
         #[arg(long)]
         no_trunc: bool,
     },
-    /// Show detailed information on one or more endpoints, as JSON
+    /// Display detailed information on one or more endpoints
     #[command(arg(inspect_format()))]
     Inspect {
-        /// Names or IDs of endpoints, or the beginnings of IDs
+        /// Endpoint names, IDs or ID prefixes
         #[arg(required = true, value_name = "NAME")]
         names: Vec<String>,
     },
 }
 
-/// Without a network it is for every network of the service. A container of Docker's has neither a namespace nor a name in
-/// it.
+/// Without a network, the request is for every network of the service. With `--docker`, its namespace and name are
+/// empty.
 impl TryFrom<AttachArguments> for AttachRequest {
     type Error = clap::Error;
 
@@ -262,8 +261,9 @@ impl TryFrom<AttachArguments> for AttachRequest {
                 .map(|_none| InterfaceSpec::of_service()),
         };
         let mut interface = interface.map_err(|error| invalid(verb, error))?;
-        let published = interface.publish(&typed.publish);
-        published.map_err(|error| invalid(verb, format!("--publish: {error}")))?;
+        interface
+            .publish(&typed.publish)
+            .map_err(|error| invalid(verb, format!("--publish: {error}")))?;
         let name = typed.name.unwrap_or_default();
         if typed.docker.is_none() {
             checked("--name", &name, verb)?;
@@ -291,29 +291,29 @@ impl TaskArguments {
     }
 }
 
-/// Refuses what cannot name an endpoint.
+/// Rejects an invalid endpoint name.
 pub(super) fn checked(option: &str, name: &str, verb: &[&str]) -> Result<(), clap::Error> {
     check_endpoint_name(name).map_err(|error| invalid(verb, format!("{option}: {error}")))
 }
 
-/// Refuses an unsafe name, and one for which no DNS query can ask.
+/// Rejects a name that is unsafe or is not a valid DNS name.
 pub(super) fn check_endpoint_name(name: &str) -> Result<(), String> {
     check_name(name).map_err(|error| error.to_string())?;
     if is_dns_name(name) {
         return Ok(());
     }
     Err(format!(
-        "no resolver can ask for `{name}`; use at most 63 letters between two dots, and no dot at the end"
+        "`{name}` is not a valid DNS name; use at most 63 characters between dots, and no trailing dot"
     ))
 }
 
-/// The agent has another working directory.
+/// The agent has a different working directory.
 pub(super) fn absolute(path: &Path, option: &str) -> Result<PathBuf, clap::Error> {
-    let found: io::Result<PathBuf> = std::path::absolute(path);
-    found.map_err(|error| invalid(&[], format!("{option} {}: {error}", path.display())))
+    std::path::absolute(path)
+        .map_err(|error| invalid(&[], format!("{option} {}: {error}", path.display())))
 }
 
-/// Wrong usage, in clap's form, with the usage of the verb.
+/// A usage error in clap's format, with the subcommand's usage line.
 pub(super) fn invalid(verb: &[&str], message: String) -> clap::Error {
     let mut command = Arguments::command();
     command.build();

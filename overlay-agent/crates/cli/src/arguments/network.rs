@@ -1,4 +1,4 @@
-//! `overlay network …` as it may be typed.
+//! Arguments of `overlay network`.
 
 use std::net::IpAddr;
 
@@ -14,27 +14,27 @@ use crate::{
 };
 
 #[derive(Debug, Subcommand)]
-pub(crate) enum NetworkVerb {
+pub(crate) enum NetworkCommand {
     /// List networks
     #[command(visible_alias = "list")]
     Ls {
-        /// Filter the list: name=, id=, label=, driver=, scope=swarm|local
+        /// Filter by name, id, label, driver or scope (e.g. "scope=swarm", "scope=local")
         #[arg(short, long, value_name = "KEY=VALUE")]
         filter: Vec<Term<NetworkInfo>>,
-        /// Only print IDs
+        /// Only display network IDs
         #[arg(short, long)]
         quiet: bool,
-        /// Do not truncate IDs
+        /// Do not truncate the output
         #[arg(long)]
         no_trunc: bool,
     },
-    /// Show detailed information on one or more networks, as JSON
+    /// Display detailed information on one or more networks
     #[command(arg(inspect_format()))]
     Inspect {
-        /// Include the containers of all nodes, not only of this one
+        /// Include containers on all nodes
         #[arg(short, long)]
         verbose: bool,
-        /// Names or IDs of networks, or the beginnings of IDs
+        /// Network names, IDs or ID prefixes
         #[arg(required = true, value_name = "NETWORK")]
         networks: Vec<String>,
     },
@@ -43,30 +43,30 @@ pub(crate) enum NetworkVerb {
     /// Remove one or more networks
     #[command(visible_alias = "remove")]
     Rm {
-        /// Ignore networks that do not exist, and remove the ingress network without asking
+        /// Do not error if the network does not exist, and do not prompt before removing the ingress network
         #[arg(short, long)]
         force: bool,
-        /// Names or IDs of networks, or the beginnings of IDs
+        /// Network names, IDs or ID prefixes
         #[arg(required = true, value_name = "NETWORK")]
         networks: Vec<String>,
     },
     /// Remove all unused networks
     Prune {
-        /// Do not ask for confirmation
+        /// Do not prompt for confirmation
         #[arg(short, long)]
         force: bool,
     },
-    /// Connect a container of this node to a network
+    /// Connect a container on this node to a network
     Connect(ConnectArguments),
-    /// Disconnect a container of this node from a network
+    /// Disconnect a container on this node from a network
     Disconnect {
-        /// Do not wait until the connections of a task have ended
+        /// Do not wait for task connections to drain
         #[arg(short, long)]
         force: bool,
-        /// Name or ID of the network
+        /// Network name or ID
         #[arg(value_name = "NETWORK")]
         network: String,
-        /// Name or ID of an endpoint of the container
+        /// Name or ID of one of the container's endpoints
         #[arg(value_name = "ENDPOINT")]
         endpoint: String,
     },
@@ -78,19 +78,19 @@ pub(crate) enum NetworkVerb {
     reason = "switches of the command line"
 )]
 pub(crate) struct CreateArguments {
-    /// Driver of the network
+    /// Driver to manage the network
     #[arg(short, long, value_name = "DRIVER", default_value = "overlay")]
     pub(crate) driver: Driver,
-    /// Allow containers that are not tasks of a service
+    /// Enable manual container attachment
     #[arg(long)]
     pub(crate) attachable: bool,
-    /// Create the network that carries requests for published ports between nodes; a swarm has one
+    /// Create the swarm routing-mesh network (one per swarm)
     #[arg(long)]
     pub(crate) ingress: bool,
     /// Restrict external access to the network
     #[arg(long)]
     pub(crate) internal: bool,
-    /// Enable or disable IPv4
+    /// Enable or disable IPv4 address assignment
     #[arg(
         long,
         value_name = "true|false",
@@ -101,7 +101,7 @@ pub(crate) struct CreateArguments {
         action = ArgAction::Set
     )]
     pub(crate) ipv4: bool,
-    /// Enable or disable IPv6
+    /// Enable or disable IPv6 address assignment
     #[arg(
         long,
         value_name = "true|false",
@@ -112,25 +112,25 @@ pub(crate) struct CreateArguments {
         action = ArgAction::Set
     )]
     pub(crate) ipv6: bool,
-    /// Subnet in CIDR format; repeat for the other address family [default: a free one from the swarm's address pools]
+    /// Subnet in CIDR format (one per address family) [default: allocated from the swarm's address pools]
     #[arg(long, value_name = "SUBNET")]
     pub(crate) subnet: Vec<IpNet>,
-    /// Part of the subnet from which containers get their addresses
+    /// Allocate container addresses from a sub-range of the subnet
     #[arg(long, value_name = "SUBNET")]
     pub(crate) ip_range: Vec<IpNet>,
-    /// Gateway of the subnet [default: its first address]
+    /// IPv4 or IPv6 gateway for the subnet [default: its first address]
     #[arg(long, value_name = "ADDRESS")]
     pub(crate) gateway: Vec<IpAddr>,
-    /// Address that no container gets; repeat for more
+    /// Reserve an address so that it is not assigned to a container (repeatable)
     #[arg(long, value_name = "NAME=ADDRESS")]
     pub(crate) aux_address: Vec<NamedAddress>,
-    /// Label of the network; repeat for more
+    /// Set metadata on the network (repeatable)
     #[arg(long, value_name = "NAME[=VALUE]")]
     pub(crate) label: Vec<Pair>,
-    /// Driver option, such as encrypted or com.docker.network.driver.mtu=1400; repeat for more
+    /// Set a driver option, e.g. "encrypted" or "com.docker.network.driver.mtu=1400" (repeatable)
     #[arg(short, long, value_name = "NAME[=VALUE]")]
     pub(crate) opt: Vec<Pair>,
-    /// Name of the network
+    /// Network name
     #[arg(value_name = "NETWORK")]
     pub(crate) name: String,
 }
@@ -144,16 +144,16 @@ pub(crate) enum Driver {
 pub(crate) struct ConnectArguments {
     #[command(flatten)]
     addresses: AddressArguments,
-    /// Name or ID of the network
+    /// Network name or ID
     #[arg(value_name = "NETWORK")]
     network: String,
-    /// Name or ID of an endpoint of the container
+    /// Name or ID of one of the container's endpoints
     #[arg(value_name = "ENDPOINT")]
     endpoint: String,
 }
 
-impl NetworkVerb {
-    /// What is lost by it, where one should be asked before.
+impl NetworkCommand {
+    /// The warning for the confirmation prompt, if the command needs one.
     pub(crate) fn warning(&self) -> Option<&'static str> {
         match self {
             Self::Prune { force: false } => {
@@ -163,9 +163,9 @@ impl NetworkVerb {
                 force: false,
                 networks,
             } if networks.iter().any(|name| name == "ingress") => Some(
-                "Before removing the routing-mesh network, make sure that no node runs an older agent. \
-                 Published ports of all nodes answer no more until there is another ingress network \
-                 (`overlay network create --ingress`).",
+                "Before removing the routing-mesh network, make sure that no node runs an older agent. Published \
+                 ports will stop working on all nodes until you create another ingress network (`overlay network \
+                 create --ingress`).",
             ),
             Self::Ls { .. }
             | Self::Inspect { .. }

@@ -1,4 +1,4 @@
-//! `overlay node …` as it may be typed.
+//! Arguments of `overlay node`.
 
 use clap::{Args, Subcommand};
 use overlay_api::types::{NodeInfo, NodeUpdate};
@@ -13,60 +13,60 @@ use crate::{
 };
 
 #[derive(Debug, Subcommand)]
-pub(crate) enum NodeVerb {
-    /// List the nodes of the swarm
+pub(crate) enum NodeCommand {
+    /// List nodes in the swarm
     #[command(visible_alias = "list")]
     Ls {
-        /// Filter the list: role=worker|manager, name=, id=, label=, membership=accepted|pending
+        /// Filter by name, id, label, role (worker, manager) or membership (accepted, pending), e.g. "role=manager"
         #[arg(short, long, value_name = "KEY=VALUE")]
         filter: Vec<Term<NodeInfo>>,
-        /// Only print IDs
+        /// Only display node IDs
         #[arg(short, long)]
         quiet: bool,
     },
-    /// Show detailed information on one or more nodes, as JSON
+    /// Display detailed information on one or more nodes
     #[command(arg(inspect_format()))]
     Inspect {
-        /// Print text instead of JSON
+        /// Print the information in a human-friendly format
         #[arg(long)]
         pretty: bool,
-        /// Host names or IDs of nodes, the beginnings of IDs, or self
+        /// Node host names, IDs or ID prefixes, or "self"
         #[arg(required = true, value_name = "NODE")]
         nodes: Vec<String>,
     },
-    /// List the endpoints of one or more nodes
+    /// List endpoints on one or more nodes
     Ps {
-        /// Do not truncate IDs
+        /// Do not truncate the output
         #[arg(long)]
         no_trunc: bool,
-        /// Only print IDs
+        /// Only display endpoint IDs
         #[arg(short, long)]
         quiet: bool,
-        /// Host names or IDs of nodes, or self
+        /// Node host names or IDs, or "self"
         #[arg(value_name = "NODE", default_value = "self")]
         nodes: Vec<String>,
     },
     /// Update a node
     Update(NodeUpdateArguments),
-    /// Promote one or more nodes to managers
+    /// Promote one or more nodes to manager in the swarm
     Promote {
-        /// Host names or IDs of nodes
+        /// Node host names or IDs
         #[arg(required = true, value_name = "NODE")]
         nodes: Vec<String>,
     },
-    /// Demote one or more managers to workers
+    /// Demote one or more nodes from manager in the swarm
     Demote {
-        /// Host names or IDs of nodes
+        /// Node host names or IDs
         #[arg(required = true, value_name = "NODE")]
         nodes: Vec<String>,
     },
-    /// Remove one or more nodes from the swarm, which then refuses their certificates and keys
+    /// Remove one or more nodes from the swarm and revoke their certificates and keys
     #[command(visible_alias = "remove")]
     Rm {
-        /// Remove nodes that still answer, too
+        /// Force removal of a node that is still reachable
         #[arg(short, long)]
         force: bool,
-        /// Host names or IDs of nodes
+        /// Node host names or IDs
         #[arg(required = true, value_name = "NODE")]
         nodes: Vec<String>,
     },
@@ -74,19 +74,19 @@ pub(crate) enum NodeVerb {
 
 #[derive(Debug, Args)]
 pub(crate) struct NodeUpdateArguments {
-    /// Availability of the node; pause: no new containers, drain: also no new connections to its tasks
+    /// Availability of the node ("pause" rejects new containers; "drain" also stops new connections to its tasks)
     #[arg(long, value_name = "AVAILABILITY")]
     pub(crate) availability: Option<AvailabilityArgument>,
     /// Role of the node
     #[arg(long, value_name = "ROLE")]
     pub(crate) role: Option<RoleArgument>,
-    /// Add or update a label; repeat for more
+    /// Add or update a node label (repeatable)
     #[arg(long, value_name = "NAME[=VALUE]")]
     pub(crate) label_add: Vec<Pair>,
-    /// Remove a label; repeat for more
+    /// Remove a node label (repeatable)
     #[arg(long, value_name = "NAME")]
     pub(crate) label_rm: Vec<String>,
-    /// Host name or ID of the node, or self
+    /// Node host name or ID, or "self"
     #[arg(value_name = "NODE")]
     pub(crate) node: String,
 }
@@ -107,8 +107,8 @@ impl TryFrom<NodeUpdateArguments> for NodeUpdate {
             remove_labels: typed.label_rm.into_iter().collect(),
         };
         if request == nothing {
-            let message = "nothing is to be changed; give --availability, --role, --label-add or \
-                           --label-rm";
+            let message =
+                "nothing to update; specify --availability, --role, --label-add or --label-rm";
             return Err(invalid(&["node", "update"], message.to_owned()));
         }
         Ok(request)

@@ -1,4 +1,4 @@
-//! `overlay service …` as it may be typed.
+//! Arguments of `overlay service`.
 
 use std::time::Duration;
 
@@ -18,50 +18,50 @@ const TIMEOUT: Duration = Duration::from_secs(3);
 const RETRIES: u32 = 3;
 
 #[derive(Debug, Subcommand)]
-pub(crate) enum ServiceVerb {
+pub(crate) enum ServiceCommand {
     /// List services
     #[command(visible_alias = "list")]
     Ls {
-        /// Filter the list: name=, id=, label=, mode=vip|dnsrr
+        /// Filter by name, id, label or mode (e.g. "mode=vip", "mode=dnsrr")
         #[arg(short, long, value_name = "KEY=VALUE")]
         filter: Vec<Term<ServiceInfo>>,
-        /// Only print IDs
+        /// Only display service IDs
         #[arg(short, long)]
         quiet: bool,
-        /// Do not truncate IDs
+        /// Do not truncate the output
         #[arg(long)]
         no_trunc: bool,
     },
-    /// Show detailed information on one or more services, as JSON
+    /// Display detailed information on one or more services
     #[command(arg(inspect_format()))]
     Inspect {
-        /// Print text instead of JSON
+        /// Print the information in a human-friendly format
         #[arg(long)]
         pretty: bool,
-        /// Names or IDs of services, or the beginnings of IDs
+        /// Service names, IDs or ID prefixes
         #[arg(required = true, value_name = "SERVICE")]
         services: Vec<String>,
     },
-    /// Create a service; its tasks are started with `overlay run --service` or `overlay attach --service`
+    /// Create a new service (start its tasks with `overlay run --service` or `overlay attach --service`)
     Create(ServiceCreateArguments),
     /// List the tasks of one or more services
     Ps {
-        /// Do not truncate IDs
+        /// Do not truncate the output
         #[arg(long)]
         no_trunc: bool,
-        /// Only print IDs
+        /// Only display task IDs
         #[arg(short, long)]
         quiet: bool,
-        /// Names or IDs of services, or the beginnings of IDs
+        /// Service names, IDs or ID prefixes
         #[arg(required = true, value_name = "SERVICE")]
         services: Vec<String>,
     },
     /// Update a service
     Update(ServiceUpdateArguments),
-    /// Remove one or more services, and detach their tasks
+    /// Remove one or more services and detach their tasks
     #[command(visible_alias = "remove")]
     Rm {
-        /// Names or IDs of services, or the beginnings of IDs
+        /// Service names, IDs or ID prefixes
         #[arg(required = true, value_name = "SERVICE")]
         services: Vec<String>,
     },
@@ -69,27 +69,26 @@ pub(crate) enum ServiceVerb {
 
 #[derive(Debug, Args)]
 pub(crate) struct ServiceCreateArguments {
-    /// Name of the service
+    /// Service name
     #[arg(long, value_name = "NAME")]
     pub(crate) name: String,
-    /// Network of the tasks; repeat for more [default: the ingress network]
+    /// Network to attach tasks to (repeatable) [default: the ingress network]
     #[arg(long, value_name = "NETWORK")]
     pub(crate) network: Vec<String>,
-    /// Publish a port of the tasks on all nodes: 8080:80, 53:53/udp, 8000-8010:80-90, 80 for any free port, or
-    /// published=8080,target=80,protocol=tcp,mode=ingress|host; only for some clients with 8080:80,from=10.0.0.0/8;
-    /// repeat for more
+    /// Publish a port on all nodes (repeatable): 8080:80, 53:53/udp, 8000-8010:80-90, 80 for any free port, or
+    /// published=8080,target=80,protocol=tcp,mode=ingress|host; restrict clients with 8080:80,from=10.0.0.0/8
     #[arg(short, long, value_name = "PORT")]
     pub(crate) publish: Vec<String>,
-    /// Whether the name resolves to a virtual IP (vip) or to the addresses of the tasks (dnsrr)
+    /// Resolve the service name to a virtual IP ("vip") or to the task addresses ("dnsrr")
     #[arg(long, value_name = "MODE", default_value = "vip")]
     pub(crate) endpoint_mode: ModeArgument,
-    /// Label of the service; repeat for more
+    /// Set a service label (repeatable)
     #[arg(short, long, value_name = "NAME[=VALUE]")]
     pub(crate) label: Vec<Pair>,
-    /// Option: dsr (direct server return) sends answers straight from a task's node to the client
+    /// Set a service option; "dsr" (direct server return) sends replies directly from the task's node to the client
     #[arg(long, value_name = "NAME[=VALUE]")]
     pub(crate) opt: Vec<Pair>,
-    /// How long a task that ends waits for its connections
+    /// Time to wait for connections to finish when a task stops
     #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = duration)]
     pub(crate) drain: Duration,
     #[command(flatten)]
@@ -98,63 +97,63 @@ pub(crate) struct ServiceCreateArguments {
 
 #[derive(Debug, Args)]
 pub(crate) struct ServiceUpdateArguments {
-    /// Add a network; repeat for more
+    /// Add a network (repeatable)
     #[arg(long, value_name = "NETWORK")]
     pub(crate) network_add: Vec<String>,
-    /// Remove a network; repeat for more
+    /// Remove a network (repeatable)
     #[arg(long, value_name = "NETWORK")]
     pub(crate) network_rm: Vec<String>,
-    /// Add a published port, as with `create --publish`; repeat for more
+    /// Add a published port, in the format of `create --publish` (repeatable)
     #[arg(long, value_name = "PORT")]
     pub(crate) publish_add: Vec<String>,
-    /// Remove a published port by its target port: 80, 53/udp or target=80,mode=host; repeat for more
+    /// Remove a published port by its target port, e.g. "80", "53/udp" or "target=80,mode=host" (repeatable)
     #[arg(long, value_name = "PORT")]
     pub(crate) publish_rm: Vec<String>,
-    /// Add or update a label; repeat for more
+    /// Add or update a service label (repeatable)
     #[arg(long, value_name = "NAME[=VALUE]")]
     pub(crate) label_add: Vec<Pair>,
-    /// Remove a label; repeat for more
+    /// Remove a service label (repeatable)
     #[arg(long, value_name = "NAME")]
     pub(crate) label_rm: Vec<String>,
-    /// Whether the name resolves to a virtual IP (vip) or to the addresses of the tasks (dnsrr)
+    /// Resolve the service name to a virtual IP ("vip") or to the task addresses ("dnsrr")
     #[arg(long, value_name = "MODE")]
     pub(crate) endpoint_mode: Option<ModeArgument>,
-    /// Option: dsr or dsr=false
+    /// Set a service option ("dsr" or "dsr=false")
     #[arg(long, value_name = "NAME[=VALUE]")]
     pub(crate) opt: Vec<Pair>,
-    /// How long a task that ends waits for its connections
+    /// Time to wait for connections to finish when a task stops
     #[arg(long, value_name = "DURATION", value_parser = duration)]
     pub(crate) drain: Option<Duration>,
     #[command(flatten)]
     pub(crate) health: HealthArguments,
-    /// Remove the health check
+    /// Disable the health check
     #[arg(long, conflicts_with_all = ["tcp", "http"])]
     pub(crate) no_healthcheck: bool,
-    /// Name or ID of the service, or the beginning of its ID
+    /// Service name, ID or ID prefix
     #[arg(value_name = "SERVICE")]
     pub(crate) service: String,
 }
 
 #[derive(Debug, Args)]
 pub(crate) struct HealthArguments {
-    /// Health check: a task gets new connections while this TCP port accepts some
+    /// Check health by connecting to this TCP port; only healthy tasks receive new connections
     #[arg(long = "health-tcp", value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..))]
     pub(crate) tcp: Option<u16>,
-    /// Health check: a task gets new connections while it answers GET with a status from 200 to 399, as 80/healthz
+    /// Check health with an HTTP GET (e.g. "80/healthz"); only tasks that return 200 to 399 receive new connections
     #[arg(long = "health-http", value_name = "PORT/PATH", conflicts_with = "tcp")]
     pub(crate) http: Option<HttpProbe>,
-    /// Time between two health checks [default: 5s]
+    /// Time between health checks [default: 5s]
     #[arg(long = "health-interval", value_name = "DURATION", value_parser = duration)]
     pub(crate) interval: Option<Duration>,
-    /// Time after which a health check has failed [default: 3s]
+    /// Maximum time to allow one check to run [default: 3s]
     #[arg(long = "health-timeout", value_name = "DURATION", value_parser = duration)]
     pub(crate) timeout: Option<Duration>,
-    /// Failed health checks in a row until a task gets no new connections [default: 3]
+    /// Consecutive failures needed to report unhealthy [default: 3]
     #[arg(long = "health-retries", value_name = "NUMBER", value_parser = clap::value_parser!(u32).range(1..))]
     pub(crate) retries: Option<u32>,
 }
 
-/// `80/healthz`: a port, and a path from the slash on.
+/// A port and a path, such as `80/healthz`.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub(crate) struct HttpProbe {
     pub(crate) port: u16,
@@ -168,7 +167,9 @@ impl std::str::FromStr for HttpProbe {
         let end = text.find('/').unwrap_or(text.len());
         let (port, path) = text.split_at(end);
         let port = port.parse().ok().filter(|port| *port > 0);
-        let port = port.ok_or_else(|| format!("`{text}` is not like 80/healthz"))?;
+        let port = port.ok_or_else(|| {
+            format!("invalid HTTP health check `{text}`: expected PORT/PATH, such as 80/healthz")
+        })?;
         let path = if path.is_empty() { "/" } else { path };
         Ok(Self {
             port,
@@ -234,8 +235,8 @@ impl TryFrom<ServiceUpdateArguments> for ServiceUpdate {
             options: pair::by_name(typed.opt),
         };
         if request == nothing {
-            let message = "nothing is to be changed; give --network-add, --network-rm, --publish-add, \
-                           --publish-rm or another option";
+            let message = "nothing to update; specify --network-add, --network-rm, --publish-add, --publish-rm or another \
+                 option";
             return Err(invalid(verb, message.to_owned()));
         }
         Ok(request)
@@ -247,7 +248,7 @@ fn ports(texts: &[String], verb: &[&str], option: &str) -> Result<Vec<PortSpec>,
         .map_err(|error| invalid(verb, format!("{option}: {error}")))
 }
 
-/// Ports to be taken away: one may be named twice.
+/// Ports to remove; duplicates are allowed.
 fn patterns(texts: &[String], verb: &[&str]) -> Result<Vec<PortSpec>, clap::Error> {
     let mut patterns = Vec::new();
     for text in texts {
@@ -269,7 +270,7 @@ fn health(typed: &HealthArguments, verb: &[&str]) -> Result<Option<HealthCheck>,
             let is_tuned =
                 typed.interval.is_some() || typed.timeout.is_some() || typed.retries.is_some();
             if is_tuned {
-                let message = "a health check needs --health-tcp or --health-http";
+                let message = "a health check requires --health-tcp or --health-http";
                 return Err(invalid(verb, message.to_owned()));
             }
             return Ok(None);
@@ -277,7 +278,7 @@ fn health(typed: &HealthArguments, verb: &[&str]) -> Result<Option<HealthCheck>,
     };
     let milliseconds = |time: Duration, option: &str| {
         u32::try_from(time.as_millis())
-            .map_err(|_too_long| invalid(verb, format!("{option}: it is too long")))
+            .map_err(|_too_long| invalid(verb, format!("{option}: duration is too long")))
     };
     let interval = typed.interval.unwrap_or(INTERVAL);
     let timeout = typed.timeout.unwrap_or(TIMEOUT);
@@ -291,8 +292,11 @@ fn health(typed: &HealthArguments, verb: &[&str]) -> Result<Option<HealthCheck>,
 
 fn seconds(time: Duration, verb: &[&str]) -> Result<u32, clap::Error> {
     if time.subsec_nanos() > 0 {
-        return Err(invalid(verb, "--drain: use whole seconds".to_owned()));
+        return Err(invalid(
+            verb,
+            "--drain must be a whole number of seconds".to_owned(),
+        ));
     }
     u32::try_from(time.as_secs())
-        .map_err(|_too_long| invalid(verb, "--drain: it is too long".to_owned()))
+        .map_err(|_too_long| invalid(verb, "--drain: duration is too long".to_owned()))
 }

@@ -1,4 +1,4 @@
-//! `overlay swarm …` as it may be typed.
+//! Arguments of `overlay swarm`.
 
 use std::{
     io,
@@ -19,76 +19,76 @@ use overlay_model::{Availability, Role};
 use super::invalid;
 use crate::secret_input::first_line;
 
-/// Where managers listen when nobody says otherwise.
+/// The default manager port.
 const PORT: u16 = 2377;
 
 #[derive(Debug, Subcommand)]
-pub(crate) enum SwarmVerb {
-    /// Initialize a swarm, with this node as its first manager
+pub(crate) enum SwarmCommand {
+    /// Initialize a swarm with this node as its first manager
     Init(InitArguments),
-    /// Back up the state of the swarm, to restore it after all managers are lost
+    /// Back up the swarm state, for recovery if all managers are lost
     Backup {
-        /// Write the state of this manager even if the managers have no leader
+        /// Back up this manager's state even if the swarm has no leader
         #[arg(short, long)]
         force: bool,
-        /// Replace an existing file
+        /// Overwrite the file if it exists
         #[arg(long)]
         replace: bool,
-        /// File to write, which is secret; - is standard output
+        /// Output file, or "-" for standard output; the backup contains secrets
         #[arg(value_name = "FILE")]
         file: PathBuf,
     },
     /// Join a swarm as a worker or manager, depending on the token
     Join(JoinArguments),
-    /// Change the addresses of this node; its containers keep running
+    /// Change this node's addresses without interrupting its containers
     Relocate {
         #[command(flatten)]
-        place: PlaceArguments,
-        /// Address of a manager, if this node does not find any; repeat for more
+        node: NodeAddressArguments,
+        /// Manager address to use if this node cannot reach any known manager (repeatable)
         #[arg(long, value_name = "HOST:PORT", value_parser = remote)]
         manager: Vec<String>,
     },
     /// Leave the swarm
     Leave {
-        /// Leave even if the swarm loses its last manager or its quorum
+        /// Force this node to leave, even if the swarm loses its last manager or its quorum
         #[arg(short, long)]
         force: bool,
     },
-    /// Show the command and token with which nodes join the swarm
+    /// Display or rotate a join token
     JoinToken {
-        /// Role of the joining nodes
+        /// Role that the token grants
         role: RoleArgument,
-        /// Replace the token; the old one becomes invalid
+        /// Rotate the join token, invalidating the old one
         #[arg(long)]
         rotate: bool,
-        /// Only print the token
+        /// Only display the token
         #[arg(short, long)]
         quiet: bool,
     },
-    /// Show or replace the root CA certificate of the swarm
+    /// Display or rotate the root CA
     Ca {
-        /// Replace the root CA and the certificates of all nodes
+        /// Rotate the root CA and all node certificates
         #[arg(long)]
         rotate: bool,
     },
-    /// Show or rotate the generations of the keys for gossip and encrypted networks; keys are never shown
+    /// Display key generations or rotate the keys for gossip and encrypted networks (keys are never displayed)
     Keys {
         /// Rotate the keys
         #[arg(long)]
         rotate: bool,
     },
-    /// Unlock this manager after a restart; the key is read from the terminal or from standard input
+    /// Unlock this manager after a restart, reading the key from the terminal or standard input
     Unlock,
-    /// Show or replace the key that unlocks managers
+    /// Display or rotate the unlock key
     UnlockKey {
-        /// Replace the key
+        /// Rotate the unlock key
         #[arg(long)]
         rotate: bool,
-        /// Only print the key
+        /// Only display the key
         #[arg(short, long)]
         quiet: bool,
     },
-    /// Update the settings of the swarm
+    /// Update the swarm
     #[command(arg_required_else_help = true)]
     Update(SwarmUpdateArguments),
 }
@@ -98,23 +98,23 @@ pub(crate) enum SwarmVerb {
     clippy::struct_field_names,
     reason = "the options are named after them, as Docker's"
 )]
-pub(crate) struct PlaceArguments {
-    /// Address at which other nodes reach this one
+pub(crate) struct NodeAddressArguments {
+    /// Address advertised to other nodes
     #[arg(long, value_name = "ADDRESS|INTERFACE[:PORT]")]
     pub(crate) advertise_addr: Option<HostPort>,
-    /// Address on which this node listens; the port is for managers [default: 0.0.0.0:2377]
+    /// Listen address; the port applies to managers [default: 0.0.0.0:2377]
     #[arg(long, value_name = "ADDRESS|INTERFACE[:PORT]")]
     pub(crate) listen_addr: Option<HostPort>,
-    /// Address for packets between containers (VXLAN) [default: the advertised address]
+    /// Address or interface to use for data path (VXLAN) traffic [default: the advertised address]
     #[arg(long, value_name = "ADDRESS|INTERFACE")]
     pub(crate) data_path_addr: Option<HostAddress>,
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct AddressesArguments {
+pub(crate) struct MembershipArguments {
     #[command(flatten)]
-    pub(crate) place: PlaceArguments,
-    /// Availability of this node; pause: no new containers, drain: also no new connections to its tasks
+    pub(crate) node: NodeAddressArguments,
+    /// Availability of the node ("pause" rejects new containers; "drain" also stops new connections to its tasks)
     #[arg(long, value_name = "AVAILABILITY", default_value = "active")]
     pub(crate) availability: AvailabilityArgument,
 }
@@ -122,27 +122,27 @@ pub(crate) struct AddressesArguments {
 #[derive(Debug, Args)]
 pub(crate) struct InitArguments {
     #[command(flatten)]
-    pub(crate) addresses: AddressesArguments,
-    /// UDP port for packets between containers (VXLAN), 1024 to 49151 [default: 4789]
+    pub(crate) addresses: MembershipArguments,
+    /// UDP port to use for data path (VXLAN) traffic, 1024 to 49151 [default: 4789]
     #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1024..=49151))]
     pub(crate) data_path_port: Option<u16>,
-    /// UDP and TCP port of this node for gossip [default: 7946]
+    /// UDP and TCP port to use for gossip on this node [default: 7946]
     #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..))]
     pub(crate) gossip_port: Option<u16>,
-    /// Address pool for the subnets of networks; repeat for more [default: 10.0.0.0/8 and a unique local /48]
+    /// Default address pool in CIDR format (repeatable) [default: 10.0.0.0/8 and a unique local /48]
     #[arg(long, value_name = "SUBNET")]
     pub(crate) default_addr_pool: Vec<IpNet>,
-    /// Prefix length of the subnets from these pools [default: 24, and 64 for IPv6]
+    /// Default address pool subnet mask length [default: 24 for IPv4, 64 for IPv6]
     #[arg(long, value_name = "LENGTH", value_parser = clap::value_parser!(u8).range(1..=126))]
     pub(crate) default_addr_pool_mask_length: Option<u8>,
-    /// Encrypt the files of managers, which then need an unlock key after a restart
+    /// Enable manager autolocking (encrypts manager state and requires an unlock key after a restart)
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true", conflicts_with_all = ["force_new_cluster", "restore"])]
     pub(crate) autolock: Option<bool>,
-    /// Make this manager the only one, after a majority of the managers is lost
+    /// Force create a new cluster from the current state, with this node as its only manager (after losing quorum)
     #[arg(long)]
     pub(crate) force_new_cluster: bool,
-    /// Restore a swarm that has lost all managers, from this backup or with - from standard input; repeat to add the
-    /// sealed backup of a worker
+    /// Restore a swarm that has lost all managers from a backup file, or "-" for standard input; repeat to add a
+    /// worker's sealed backup
     #[arg(
         long,
         value_name = "FILE",
@@ -155,15 +155,16 @@ pub(crate) struct InitArguments {
 
 #[derive(Debug, Args)]
 pub(crate) struct JoinArguments {
-    /// Token from `overlay swarm join-token`; - reads it from standard input, so that ps does not show it
+    /// Token from `overlay swarm join-token`; use "-" to read it from standard input and keep it out of the process
+    /// list
     #[arg(long, value_name = "TOKEN", value_parser = token)]
     pub(crate) token: JoinToken,
     #[command(flatten)]
-    pub(crate) addresses: AddressesArguments,
-    /// UDP and TCP port of this node for gossip [default: 7946]
+    pub(crate) addresses: MembershipArguments,
+    /// UDP and TCP port to use for gossip on this node [default: 7946]
     #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..))]
     pub(crate) gossip_port: Option<u16>,
-    /// Address of a manager; the default port is 2377
+    /// Manager address (the port defaults to 2377)
     #[arg(value_name = "HOST:PORT", value_parser = remote)]
     pub(crate) remote: String,
 }
@@ -202,22 +203,22 @@ impl From<AvailabilityArgument> for Availability {
 
 #[derive(Debug, Args)]
 pub(crate) struct SwarmUpdateArguments {
-    /// Validity period of node certificates, like 2160h
+    /// Validity period for node certificates (e.g. "2160h")
     #[arg(long, value_name = "DURATION", value_parser = duration)]
     cert_expiry: Option<Duration>,
-    /// Time between two rotations of the keys for gossip and encrypted networks, like 12h
+    /// Rotation interval for the keys for gossip and encrypted networks (e.g. "12h")
     #[arg(long, value_name = "DURATION", value_parser = duration)]
     key_rotation: Option<Duration>,
-    /// Number of networks that each worker may create through Docker; 0 forbids it [default: 64]
+    /// Maximum number of networks each worker can create through Docker (0 allows none) [default: 64]
     #[arg(long, value_name = "COUNT")]
     worker_networks: Option<u32>,
-    /// Encrypt the files of managers, which then need an unlock key after a restart
+    /// Enable or disable manager autolocking (encrypts manager state and requires an unlock key after a restart)
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     autolock: Option<bool>,
 }
 
-impl From<PlaceArguments> for Addresses {
-    fn from(typed: PlaceArguments) -> Self {
+impl From<NodeAddressArguments> for Addresses {
+    fn from(typed: NodeAddressArguments) -> Self {
         Self {
             advertise: typed.advertise_addr,
             listen: typed.listen_addr,
@@ -229,7 +230,7 @@ impl From<PlaceArguments> for Addresses {
 impl From<InitArguments> for SwarmInit {
     fn from(typed: InitArguments) -> Self {
         Self {
-            addresses: typed.addresses.place.into(),
+            addresses: typed.addresses.node.into(),
             data_path_port: typed.data_path_port,
             gossip_port: typed.gossip_port,
             address_pools: typed.default_addr_pool,
@@ -246,7 +247,7 @@ impl From<JoinArguments> for SwarmJoin {
         Self {
             token: typed.token,
             remote: typed.remote,
-            addresses: typed.addresses.place.into(),
+            addresses: typed.addresses.node.into(),
             gossip_port: typed.gossip_port,
             availability: typed.addresses.availability.into(),
         }
@@ -267,7 +268,7 @@ impl TryFrom<SwarmUpdateArguments> for SwarmUpdate {
     }
 }
 
-/// Whole seconds, or a refusal.
+/// The duration in whole seconds; fails if it is below the minimum.
 fn at_least(
     option: &str,
     duration: Option<Duration>,
@@ -276,7 +277,7 @@ fn at_least(
     let seconds = duration.map(|duration| duration.as_secs());
     match seconds {
         Some(seconds) if seconds < least_s => {
-            let message = format!("{option} is too short; give {least_s}s or more");
+            let message = format!("{option} must be at least {least_s}s");
             Err(invalid(&["swarm", "update"], message))
         }
         Some(_) | None => Ok(seconds),
@@ -284,11 +285,10 @@ fn at_least(
 }
 
 pub(super) fn duration(text: &str) -> Result<Duration, String> {
-    let read = parse_duration(text);
-    read.ok_or_else(|| "this is no duration; write one like 90m, 12h or 1h30m".to_owned())
+    parse_duration(text).ok_or_else(|| "expected a duration such as 90m, 12h or 1h30m".to_owned())
 }
 
-/// A token as it is typed, or for `-` the first line of standard input.
+/// The token itself or, for `-`, the first line of standard input.
 fn token(text: &str) -> Result<JoinToken, String> {
     if text == "-" {
         first_line(io::stdin().lock(), "token").map(JoinToken::new)

@@ -1,4 +1,4 @@
-//! How templates find fields: as they are spelt, or in any other spelling of the same words.
+//! Field lookup in templates, ignoring case and underscores.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -7,16 +7,16 @@ use std::{
 
 use gotmpl::{TemplateError, Value};
 
-/// The function [`field`] inside templates; nobody can type it.
+/// The name of [`field`] inside templates; users cannot type it.
 pub(super) const NAME: &str = ".";
 
-/// Below this key an object has Docker's fields, where they differ from ours. Templates find them, and JSON is without
-/// them.
-pub(crate) const DOCKERS_FIELDS: &str = "";
+/// The key under which an object has Docker's fields, where they differ from ours. Templates see them; JSON output
+/// omits them.
+pub(crate) const DOCKER_FIELDS: &str = "";
 
 type Fields = BTreeMap<Arc<str>, Value>;
 
-/// The value below an object at a path of names.
+/// Looks up a path of field names in an object.
 pub(super) fn field(arguments: &[Value]) -> gotmpl::Result<Value> {
     let mut arguments = arguments.iter();
     let object = arguments.next().cloned().unwrap_or(Value::Nil);
@@ -26,7 +26,7 @@ pub(super) fn field(arguments: &[Value]) -> gotmpl::Result<Value> {
 fn below(object: &Value, name: &str) -> gotmpl::Result<Value> {
     let nothing = Fields::new();
     let fields = fields_of(Some(object)).unwrap_or(&nothing);
-    let dockers = fields_of(fields.get(DOCKERS_FIELDS)).unwrap_or(&nothing);
+    let dockers = fields_of(fields.get(DOCKER_FIELDS)).unwrap_or(&nothing);
     let found = fields.get(name).or_else(|| find(dockers, name));
     let found = found.or_else(|| find(fields, name));
     found
@@ -53,14 +53,16 @@ fn folded(name: &str) -> String {
 }
 
 fn no_field<'a>(name: &str, known: impl Iterator<Item = &'a Arc<str>>) -> TemplateError {
-    let known = known.filter(|key| &***key != DOCKERS_FIELDS);
+    let known = known.filter(|key| &***key != DOCKER_FIELDS);
     let known: BTreeSet<String> = known.map(|key| format!(".{}", camel(key))).collect();
     let known = if known.is_empty() {
-        "none below a plain value".to_owned()
+        "none (the value is not an object)".to_owned()
     } else {
         known.into_iter().collect::<Vec<String>>().join(" ")
     };
-    TemplateError::Exec(format!("there is no field `.{name}`; there are {known}"))
+    TemplateError::Exec(format!(
+        "unknown field `.{name}`; available fields: {known}"
+    ))
 }
 
 fn camel(key: &str) -> String {

@@ -1,20 +1,20 @@
-//! The functions of templates, and how they write values.
+//! Template functions, and the conversion of values to text.
 
 use gotmpl::{TemplateError as EngineError, Value};
 use serde_json::Value as Json;
 
 use super::{
-    field::{DOCKERS_FIELDS, capitalized},
+    field::{DOCKER_FIELDS, capitalized},
     template::TemplateError,
 };
 
 type Function = fn(&[Value]) -> gotmpl::Result<Value>;
 
-/// The function [`text`] inside templates; nobody can type it.
+/// The name of [`text`] inside templates; users cannot type it.
 pub(super) const TEXT: &str = "|";
 
 /// What Docker adds to Go's functions.
-pub(super) const DOCKERS_FUNCTIONS: [(&str, Function); 8] = [
+pub(super) const DOCKER_FUNCTIONS: [(&str, Function); 8] = [
     ("json", json),
     ("join", join),
     ("lower", lower),
@@ -25,15 +25,15 @@ pub(super) const DOCKERS_FUNCTIONS: [(&str, Function); 8] = [
     ("upper", upper),
 ];
 
-const GOS_FUNCTIONS: [&str; 19] = [
+const GO_FUNCTIONS: [&str; 19] = [
     "and", "call", "eq", "ge", "gt", "html", "index", "js", "le", "len", "lt", "ne", "not", "or",
     "print", "printf", "println", "slice", "urlquery",
 ];
 
-/// Refuses what is no function.
+/// Rejects an unknown function.
 pub(super) fn check(name: &str) -> Result<(), TemplateError> {
-    let dockers = DOCKERS_FUNCTIONS.iter().map(|(name, _)| *name);
-    let known: Vec<&str> = dockers.chain(GOS_FUNCTIONS).collect();
+    let dockers = DOCKER_FUNCTIONS.iter().map(|(name, _)| *name);
+    let known: Vec<&str> = dockers.chain(GO_FUNCTIONS).collect();
     if known.contains(&name) {
         return Ok(());
     }
@@ -100,7 +100,7 @@ fn title(arguments: &[Value]) -> gotmpl::Result<Value> {
     }
 }
 
-/// Spaces before and behind a text, unless that is empty.
+/// Adds spaces before and after a non-empty text.
 fn pad(arguments: &[Value]) -> gotmpl::Result<Value> {
     match arguments {
         [value, before, behind]
@@ -126,15 +126,13 @@ fn truncate(arguments: &[Value]) -> gotmpl::Result<Value> {
     }
 }
 
-/// A number of characters, as long as a line may be.
+/// A character count, at most 65 535.
 fn length(value: &Value) -> Option<usize> {
     u16::try_from(value.as_int()?).ok().map(usize::from)
 }
 
 fn usage(example: &str) -> EngineError {
-    EngineError::Exec(format!(
-        "a function has other arguments; write it like {example}"
-    ))
+    EngineError::Exec(format!("invalid function arguments; usage: {example}"))
 }
 
 /// Text without quotes, nothing for what is absent, lists of plain values as Go prints them, the rest as JSON.
@@ -170,7 +168,7 @@ fn to_json(value: &Value) -> Json {
         Value::String(text) => Json::from(&**text),
         Value::List(values) => values.iter().map(to_json).collect(),
         Value::Map(fields) => {
-            let fields = fields.iter().filter(|(key, _)| &***key != DOCKERS_FIELDS);
+            let fields = fields.iter().filter(|(key, _)| &***key != DOCKER_FIELDS);
             fields
                 .map(|(key, value)| (key.to_string(), to_json(value)))
                 .collect()

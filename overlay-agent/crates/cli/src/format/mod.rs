@@ -1,4 +1,4 @@
-//! How answers are printed: tables, JSON, templates.
+//! Output formats: tables, JSON and templates.
 
 mod field;
 mod function;
@@ -7,7 +7,7 @@ mod prepare;
 mod table;
 mod template;
 
-pub(super) use field::DOCKERS_FIELDS;
+pub(super) use field::DOCKER_FIELDS;
 pub(super) use table::table;
 pub(super) use template::{Template, TemplateError};
 
@@ -20,7 +20,7 @@ pub(super) enum Format {
     Json,
     /// A line for each object.
     Template(Template),
-    /// Aligned columns of one's own.
+    /// Aligned columns defined by a template.
     TableOf(Template),
 }
 

@@ -1,5 +1,5 @@
-//! Makes a template that was read use the fields and the texts of this program: `{{.Spec.Name}}` becomes
-//! `{{field . "Spec" "Name" | text}}`.
+//! Rewrites a parsed template to use our field lookup and text conversion: `{{.Spec.Name}}` becomes `{{field . "Spec"
+//! "Name" | text}}`.
 
 use gotmpl::parse::{CommandNode, Expr, ListNode, Node, PipeNode, Pos};
 
@@ -35,7 +35,7 @@ fn node(node: &mut Node) -> Result<(), TemplateError> {
     }
 }
 
-/// `\t` and `\n` are typed on a command line as they are.
+/// Expands `\t` and `\n`, which the shell passes literally.
 pub(super) fn unescaped(text: &str) -> String {
     text.replace(r"\t", "\t").replace(r"\n", "\n")
 }

@@ -1,5 +1,4 @@
-//! Templates of `--format`. They are Go's, as Docker has them: the crate gotmpl reads and performs them, with the
-//! fields and functions of this program.
+//! Go templates for `--format`, as in Docker. The gotmpl crate parses and executes them with our fields and functions.
 
 use std::sync::Arc;
 
@@ -8,60 +7,41 @@ use serde_json::Value;
 
 use super::{field, function, headers::headers, prepare::prepare};
 
-/// Bytes of the longest template.
+/// Maximum template size, bytes.
 const LONGEST: usize = 64 * 1024;
 
-/// How often `range` may go round, in all loops together.
+/// Maximum number of `range` iterations, over all loops.
 const ROUNDS: u64 = 1_000_000;
 
-/// Stands behind every template while it is read: no argument of a command can have it.
+/// A sentinel appended to the template for parsing; a command-line argument cannot contain it.
 const END: char = '\0';
 
 /// The engine's name for the template itself; `{{define}}` makes others.
 const ITSELF: &str = "--format";
 
-/// A template, read.
 #[derive(Clone)]
 pub(crate) struct Template {
     engine: Arc<gotmpl::Template>,
     headers: String,
 }
 
-/// Why a template cannot be used.
 #[derive(Debug, Eq, PartialEq, thiserror::Error)]
 pub(crate) enum TemplateError {
-    /// Neither a known word nor a template.
-    #[error("`{text}` is no format; use table, json or a template like '{{{{.Name}}}}'")]
-    NoAction {
-        /// What was given.
-        text: String,
-    },
-    /// A `{{` without its end.
-    #[error("`{{{{{text}` is not closed; end it with }}}}")]
-    NotClosed {
-        /// What follows the braces.
-        text: String,
-    },
-    /// More than anybody types.
-    #[error("the template is too long; use at most {LONGEST} bytes")]
+    #[error("invalid format `{text}`: expected table, json or a template such as '{{{{.Name}}}}'")]
+    NoAction { text: String },
+    #[error("unclosed action `{{{{{text}`: expected }}}}")]
+    NotClosed { text: String },
+    #[error("the template exceeds the maximum size of {LONGEST} bytes")]
     TooLong,
-    /// Blocks without an end, or ends without a block.
-    #[error("each {{{{if}}}}, {{{{range}}}} and {{{{with}}}} needs its own {{{{end}}}}")]
+    #[error("each {{{{if}}}}, {{{{range}}}} and {{{{with}}}} requires a matching {{{{end}}}}")]
     Unbalanced,
-    /// A function that there is not.
-    #[error("there is no function `{name}`; there are {known}")]
-    NoFunction {
-        /// What was called.
-        name: String,
-        /// What there is.
-        known: String,
-    },
-    /// Everything else that is wrong with it, or with it and the object.
-    #[error("the template cannot be used: {0}")]
+    #[error("unknown function `{name}`; available functions: {known}")]
+    NoFunction { name: String, known: String },
+    #[error("invalid template: {0}")]
     Engine(String),
-    /// A field or an argument that there is not.
+    /// An unknown field or invalid function arguments.
     #[error("{0}")]
-    Misfit(String),
+    Execution(String),
 }
 
 impl From<gotmpl::TemplateError> for TemplateError {
@@ -73,7 +53,7 @@ impl From<gotmpl::TemplateError> for TemplateError {
             reason = "the others describe themselves"
         )]
         match error {
-            Error::Exec(message) => Self::Misfit(message),
+            Error::Exec(message) => Self::Execution(message),
             Error::Parse { col, message, .. } | Error::Lex { col, message, .. } => {
                 Self::Engine(format!("{message}, before character {col}"))
             }
@@ -104,7 +84,7 @@ impl Template {
             .max_range_iters(ROUNDS)
             .func(field::NAME, field::field)
             .func(function::TEXT, |values| Ok(function::text(values)));
-        for (name, function) in function::DOCKERS_FUNCTIONS {
+        for (name, function) in function::DOCKER_FUNCTIONS {
             engine = engine.func(name, function);
         }
         for mut other in defined {
@@ -129,8 +109,8 @@ impl Template {
     }
 }
 
-/// Takes [`END`] away. It is not found at the end of the outermost list if an `{{end}}` is missing or too much, which
-/// gotmpl does not tell.
+/// Removes [`END`]. It is not at the end of the outermost list if an `{{end}}` is missing or surplus, which gotmpl does
+/// not report.
 fn take_end(tree: &mut ListNode) -> bool {
     if let Some(Node::Text(last)) = tree.nodes.last_mut()
         && let Some(typed) = last.text.strip_suffix(END)
@@ -245,45 +225,46 @@ mod tests {
         for (template, message) in [
             (
                 "xml",
-                "`xml` is no format; use table, json or a template like '{{.Name}}'",
+                "invalid format `xml`: expected table, json or a template such as '{{.Name}}'",
             ),
             ("{{.Name", "`{{.Name` is not closed; end it with }}"),
             (
                 "{{range .Peers}}x",
-                "each {{if}}, {{range}} and {{with}} needs its own {{end}}",
+                "each {{if}}, {{range}} and {{with}} requires a matching {{end}}",
             ),
             (
                 "{{.Name}}{{end}}x",
-                "each {{if}}, {{range}} and {{with}} needs its own {{end}}",
+                "each {{if}}, {{range}} and {{with}} requires a matching {{end}}",
             ),
             (
                 "{{}}",
-                "the template cannot be used: empty command, before character 5",
+                "invalid template: empty command, before character 5",
             ),
             (
                 "{{.Label}}",
-                &format!("there is no field `.Label`; there are {known}"),
+                &format!("unknown field `.Label`; available fields: {known}"),
             ),
             (
                 "{{$.Namespace.Label}}",
-                "there is no field `.Label`; there are .Inode",
+                "unknown field `.Label`; available fields: .Inode",
             ),
             (
                 "{{.Name.First}}",
-                "there is no field `.First`; there are none below a plain value",
+                "unknown field `.First`; available fields: none (the value is not an object)",
             ),
             (
                 "{{range 999999999}}{{end}}",
-                "the template cannot be used: range iteration budget exhausted",
+                "invalid template: range iteration budget exhausted",
             ),
             (
                 "{{shout .Name}}",
-                "there is no function `shout`; there are json, join, lower, pad, split, title, truncate, upper, and, \
-                 call, eq, ge, gt, html, index, js, le, len, lt, ne, not, or, print, printf, println, slice, urlquery",
+                "unknown function `shout`; available functions: json, join, lower, pad, split, title, truncate, \
+                 upper, and, call, eq, ge, gt, html, index, js, le, len, lt, ne, not, or, print, printf, println, \
+                 slice, urlquery",
             ),
             (
                 "{{join .Name}}",
-                "a function has other arguments; write it like {{join .Subnets \", \"}}",
+                "invalid function arguments; usage: {join .Subnets \", \"}}",
             ),
         ] {
             assert_eq!(render(template).unwrap_err().to_string(), message);

@@ -1,9 +1,9 @@
-//! A picture in Graphviz's language, which `dot -Tsvg` and many editors read.
+//! Renders a picture in Graphviz's DOT language.
 
 use super::picture::{Endpoint, Picture};
 use crate::output::memory;
 
-/// Nodes are clusters; services point to their tasks; double arrows connect those that talk to each other.
+/// Nodes are clusters, services point to their tasks, and double arrows connect endpoints that exchange traffic.
 pub(super) fn dot(picture: &Picture) -> String {
     let mut text = format!(
         "digraph {} {{\n  label={};\n  rankdir=LR;\n  node [shape=box, fontname=\"sans-serif\"];\n",
@@ -11,12 +11,12 @@ pub(super) fn dot(picture: &Picture) -> String {
         quoted(&picture.caption())
     );
     let mut add = |line: String| text.extend(["  ", &line, "\n"]);
-    for (place, service) in picture.services.iter().enumerate() {
+    for (index, service) in picture.services.iter().enumerate() {
         let label = quoted(&service.label());
-        add(format!("service{place} [label={label}, shape=hexagon];"));
+        add(format!("service{index} [label={label}, shape=hexagon];"));
     }
-    for (place, host) in picture.hosts.iter().enumerate() {
-        add(format!("subgraph cluster{place} {{"));
+    for (index, host) in picture.hosts.iter().enumerate() {
+        add(format!("subgraph cluster{index} {{"));
         add(format!("  label={};", quoted(&host.caption())));
         for endpoint in &host.endpoints {
             add(format!(
@@ -27,7 +27,7 @@ pub(super) fn dot(picture: &Picture) -> String {
         }
         if host.endpoints.is_empty() {
             // A cluster without nodes is not drawn.
-            add(format!("  empty{place} [label=\"\", style=invis];"));
+            add(format!("  empty{index} [label=\"\", style=invis];"));
         }
         add("}".to_owned());
     }

@@ -1,4 +1,4 @@
-//! `overlay graph`: a drawing of one network.
+//! `overlay graph`: a diagram of one network.
 
 mod dot;
 mod picture;
@@ -14,7 +14,6 @@ use picture::Picture;
 
 use super::arguments::invalid;
 
-/// What `--format` says here.
 #[derive(Clone, Copy, Debug)]
 enum Form {
     Dot,
@@ -31,7 +30,7 @@ pub(super) async fn graph(
         None | Some("svg") => Form::Svg,
         Some("dot") => Form::Dot,
         Some(other) => {
-            let message = format!("--format: `{other}` is no format of a drawing; use svg or dot");
+            let message = format!("--format: invalid graph format `{other}`: expected svg or dot");
             return Err(invalid(&["graph"], message).into());
         }
     };
@@ -44,7 +43,7 @@ pub(super) async fn graph(
     let status = client.send(GetStatus { verbose: false }).await?;
     let talks = match client.send(GetTraffic {}).await {
         Ok(traffic) => traffic.talks,
-        // An agent that does not count them.
+        // Older agents do not report traffic.
         Err(ClientError::Refused(_)) => Vec::new(),
         Err(error) => return Err(error.into()),
     };

@@ -1,4 +1,4 @@
-//! What a drawing of a network has, whatever its format: nodes with their endpoints, services, and who talks to whom.
+//! The format-independent content of a network diagram: nodes, endpoints, services and traffic between endpoints.
 
 use std::{cmp::Reverse, collections::BTreeMap, net::IpAddr};
 
@@ -21,7 +21,7 @@ pub(super) struct Picture {
     pub(super) services: Vec<Service>,
     /// The busiest ones first.
     pub(super) links: Vec<Link>,
-    /// What is not drawn.
+    /// Descriptions of what was omitted.
     pub(super) rest: Vec<String>,
 }
 
@@ -40,7 +40,7 @@ pub(super) struct Endpoint {
     pub(super) number: usize,
     pub(super) name: String,
     pub(super) addresses: Vec<IpAddr>,
-    /// The place of its service among [`Picture::services`].
+    /// The index of its service in [`Picture::services`].
     pub(super) service: Option<usize>,
 }
 
@@ -48,11 +48,11 @@ pub(super) struct Endpoint {
 pub(super) struct Service {
     pub(super) name: String,
     pub(super) vips: Vec<IpAddr>,
-    /// Also those that are not drawn.
+    /// Includes tasks that are not drawn.
     pub(super) tasks: usize,
 }
 
-/// Two endpoints that talk to each other.
+/// Two endpoints that exchange traffic.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(super) struct Link {
     /// Their numbers.
@@ -62,7 +62,7 @@ pub(super) struct Link {
 }
 
 impl Picture {
-    /// `asked` is the node whose endpoints those are that have no node.
+    /// `asked` is the local node, which owns the endpoints that name no node.
     pub(super) fn new(network: &NetworkInfo, talks: &[Talk], asked: &str) -> Self {
         let subnets = network.subnets.iter().map(ToString::to_string);
         let subnets: Vec<String> = subnets.collect();
@@ -142,14 +142,14 @@ impl Picture {
         self.links.sort_by_key(|link| Reverse(link.bytes));
         let hidden = self.links.len().saturating_sub(MOST_LINKS);
         self.links.truncate(MOST_LINKS);
-        self.omit(hidden, "quieter pair");
+        self.omit(hidden, "low-traffic link");
     }
 
     /// The title, and what is not drawn.
     pub(super) fn caption(&self) -> String {
         match &self.rest[..] {
             [] => self.title.clone(),
-            rest => format!("{} (not drawn: {})", self.title, rest.join(", ")),
+            rest => format!("{} (not shown: {})", self.title, rest.join(", ")),
         }
     }
 
@@ -199,14 +199,14 @@ fn addresses(container: &NetworkContainer) -> impl Iterator<Item = IpAddr> + use
     v4.into_iter().chain(v6)
 }
 
-/// The place of its service, by the identifier of a task.
+/// The index of each task's service, by task ID.
 fn services_of_tasks(network: &NetworkInfo) -> BTreeMap<&str, usize> {
     let drawn = network.services.values().take(MOST_SERVICES).enumerate();
-    let places = drawn.flat_map(|(place, service)| {
+    let indices = drawn.flat_map(|(index, service)| {
         let tasks = service.tasks.iter();
-        tasks.map(move |task| (task.endpoint_id.as_str(), place))
+        tasks.map(move |task| (task.endpoint_id.as_str(), index))
     });
-    places.collect()
+    indices.collect()
 }
 
 /// The nodes of a network by name, those without containers last.
@@ -227,7 +227,7 @@ fn containers_by_node<'a>(
     nodes
 }
 
-/// How many each may have at most, so that all together have no more than `total`; at least one.
+/// The largest per-item limit that keeps the sum within `total`; at least one.
 fn fair_share(counts: &[usize], total: usize) -> usize {
     let all = |most: usize| counts.iter().map(|count| most.min(*count)).sum::<usize>();
     let shares = 2..=total;

@@ -1,4 +1,4 @@
-//! A picture as SVG, which every browser shows.
+//! Renders a picture as SVG.
 //!
 //! Nodes are boxes side by side, with their endpoints in rows. A service has a colour, and its tasks have a stripe of it.
 
@@ -16,16 +16,16 @@ const HOSTS_ACROSS: usize = 3;
 
 const MARGIN: usize = 16;
 const GAP: usize = 8;
-/// Of an endpoint.
+/// Width and height of an endpoint.
 const SIZE: (usize, usize) = (170, 36);
-/// Of a line of larger text.
+/// Height of a line of larger text.
 const LINE: usize = 24;
-/// How far a level line is bent at most; it reaches half of that.
+/// Maximum control point offset of a horizontal link; the curve reaches half of it.
 const BEND: usize = 40;
-/// How wide a letter is at most, on average.
+/// Upper bound on the average width of a letter.
 const LETTER: usize = 7;
 
-/// Colours that also those can tell apart who do not see all of them. They repeat; the names do not.
+/// A colour-blind-safe palette. Colours repeat, so services are also labelled.
 const COLOURS: [&str; 7] = [
     "#0072b2", "#e69f00", "#009e73", "#cc79a7", "#56b4e9", "#d55e00", "#f0e442",
 ];
@@ -36,12 +36,11 @@ const STYLE: &str = "text{font:12px sans-serif}.title{font-size:16px;font-weight
 
 type Point = (usize, usize);
 
-/// What has been drawn so far.
 #[derive(Default)]
 struct Canvas {
     elements: String,
     /// Where endpoints are, by number: the lower end of the stripe.
-    places: BTreeMap<usize, Point>,
+    positions: BTreeMap<usize, Point>,
 }
 
 pub(super) fn svg(picture: &Picture) -> String {
@@ -84,9 +83,9 @@ impl Canvas {
         self.elements.push('\n');
     }
 
-    /// A line that begins here and is cut if it needs more room.
-    fn text(&mut self, (x, y): Point, class: &str, text: &str, room: usize) {
-        let text = escaped(&cut(text, room / LETTER));
+    /// Draws a line of text, truncated to the given width.
+    fn text(&mut self, (x, y): Point, class: &str, text: &str, max_width: usize) {
+        let text = escaped(&cut(text, max_width / LETTER));
         self.add(&format!(
             "<text x=\"{x}\" y=\"{y}\" class=\"{class}\">{text}</text>"
         ));
@@ -95,13 +94,13 @@ impl Canvas {
     /// Draws services side by side, and returns where the next thing begins.
     fn services(&mut self, services: &[Service], top: usize, total_width: usize) -> usize {
         let (mut x, mut y) = (MARGIN, top);
-        for (place, service) in services.iter().enumerate() {
+        for (index, service) in services.iter().enumerate() {
             let label = service.label();
             let size = (width(&label) * LETTER + 3 * GAP).min(total_width - 2 * MARGIN);
             if x + size > total_width - MARGIN && x > MARGIN {
                 (x, y) = (MARGIN, y + LINE);
             }
-            let colour = colour(Some(place));
+            let colour = colour(Some(index));
             self.add(&format!(
                 "<circle cx=\"{}\" cy=\"{}\" r=\"6\" fill=\"{colour}\"/>",
                 x + 6,
@@ -126,12 +125,12 @@ impl Canvas {
              stroke=\"#999\"/>"
         ));
         self.text((x + GAP, y + 16), "host", &host.caption(), width);
-        for (place, endpoint) in host.endpoints.iter().enumerate() {
+        for (index, endpoint) in host.endpoints.iter().enumerate() {
             let corner = (
-                x + GAP + place % across * (SIZE.0 + GAP),
-                y + LINE + place / across * (SIZE.1 + GAP),
+                x + GAP + index % across * (SIZE.0 + GAP),
+                y + LINE + index / across * (SIZE.1 + GAP),
             );
-            let service = endpoint.service.and_then(|place| services.get(place));
+            let service = endpoint.service.and_then(|index| services.get(index));
             self.endpoint(endpoint, service, corner);
         }
     }
@@ -150,19 +149,19 @@ impl Canvas {
             escaped(&whole.join(" ")),
             colour(endpoint.service)
         ));
-        let room = width - 2 * GAP;
-        self.text((x + 10, y + 15), "name", &endpoint.name, room);
-        self.text((x + 10, y + 29), "address", &endpoint.address(), room);
-        self.places.insert(endpoint.number, (x + 2, y + height));
+        let max_width = width - 2 * GAP;
+        self.text((x + 10, y + 15), "name", &endpoint.name, max_width);
+        self.text((x + 10, y + 29), "address", &endpoint.address(), max_width);
+        self.positions.insert(endpoint.number, (x + 2, y + height));
     }
 
-    /// Lines between those that talk to each other; the thickest one is the busiest.
+    /// Draws the links; thickness is proportional to traffic.
     fn links(&mut self, picture: &Picture) {
         let most = picture.links.iter().map(|link| link.bytes).max();
         let most = most.unwrap_or_default().max(1);
         for link in &picture.links {
             let [Some((x1, y1)), Some((x2, y2))] =
-                link.ends.map(|end| self.places.get(&end).copied())
+                link.ends.map(|end| self.positions.get(&end).copied())
             else {
                 continue;
             };
@@ -180,7 +179,7 @@ impl Canvas {
 }
 
 fn colour(service: Option<usize>) -> &'static str {
-    service.map_or(NO_COLOUR, |place| COLOURS[place % COLOURS.len()])
+    service.map_or(NO_COLOUR, |index| COLOURS[index % COLOURS.len()])
 }
 
 /// Text between tags.

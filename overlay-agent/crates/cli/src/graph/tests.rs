@@ -17,12 +17,12 @@ use super::{
 
 /// Endpoints on several nodes in turn; the first one is a task of the service `shop`.
 fn network_of(names: &[String], nodes: usize) -> NetworkInfo {
-    let containers = names.iter().enumerate().map(|(place, name)| {
-        let address = Ipv4Addr::from(0x0a01_0002 + place as u32);
+    let containers = names.iter().enumerate().map(|(index, name)| {
+        let address = Ipv4Addr::from(0x0a01_0002 + index as u32);
         NetworkContainer {
-            id: format!("{place:064x}"),
+            id: format!("{index:064x}"),
             ipv4: Ipv4Net::new(address, 16).ok(),
-            node: Some(format!("node-{}", place % nodes)),
+            node: Some(format!("node-{}", index % nodes)),
             ..NetworkContainer::from(&endpoint(name))
         }
     });
@@ -101,7 +101,7 @@ fn what_is_too_much_is_counted() {
     let drawn = picture.hosts.iter().map(|host| host.endpoints.len());
     assert_eq!(drawn.sum::<usize>(), MOST_ENDPOINTS);
     assert_eq!(picture.hosts[0].caption(), "node-0, 254 more");
-    assert!(svg(&picture).contains("(not drawn: 760 endpoints)"));
+    assert!(svg(&picture).contains("(not shown: 760 endpoints)"));
 }
 
 #[test]
@@ -118,8 +118,8 @@ fn endpoints_do_not_overlap() {
         });
         let corners: Vec<_> = corners.collect();
         assert_eq!(corners.len(), 200, "{nodes}");
-        for (place, (x, y, width, height)) in corners.iter().enumerate() {
-            for (other_x, other_y, ..) in &corners[place + 1..] {
+        for (index, (x, y, width, height)) in corners.iter().enumerate() {
+            for (other_x, other_y, ..) in &corners[index + 1..] {
                 let is_apart = other_x.abs_diff(*x) >= *width || other_y.abs_diff(*y) >= *height;
                 assert!(is_apart, "{nodes} nodes: {x} {y} and {other_x} {other_y}");
             }

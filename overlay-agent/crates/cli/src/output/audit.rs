@@ -1,10 +1,9 @@
-//! What an audit found.
+//! Output of `overlay audit`.
 
 use overlay_api::types::AuditReport;
 
 use super::table;
 
-/// Repairs, and how much was looked at.
 pub(crate) fn audit(report: &AuditReport) -> String {
     let AuditReport {
         checked,

@@ -1,4 +1,4 @@
-//! Backups: what is in one, and what has to be done after one was restored.
+//! Output of `overlay swarm backup` and `overlay swarm init --restore`.
 
 use std::path::Path;
 
@@ -15,7 +15,7 @@ pub(crate) fn swarm_backed_up(content: &BackupContent, file: &Path) -> String {
     )
 }
 
-/// This says what the backup could not know, with what to do about it.
+/// Says what the backup may be missing, and what to do about it.
 pub(crate) fn swarm_restored(restored: &SwarmRestored) -> String {
     let SwarmRestored {
         node_id,
@@ -30,17 +30,19 @@ pub(crate) fn swarm_restored(restored: &SwarmRestored) -> String {
     } = restored;
     let made = time::seconds(content.made);
     let source = match (keeper, is_found) {
-        (Some(keeper), _) => format!("newer than the backup: worker {keeper} had kept it"),
-        (None, true) => "from the backup; no worker has sent anything newer".to_owned(),
+        (Some(keeper), _) => {
+            format!("recovered from worker {keeper}, which had a newer copy than the backup")
+        }
+        (None, true) => "from the backup; no worker sent a newer copy".to_owned(),
         (None, false) => {
-            "from the files; workers cannot find this host to send anything newer".to_owned()
+            "from the backup files; workers cannot find this host to send a newer copy".to_owned()
         }
     };
     let mut parts = vec![
         format!("Swarm restored: current node ({node_id}) is now its only manager."),
-        format!("State of {made}, {source}.\nIt has {}.", counts(content)),
-        "What changed later is forgotten: make networks and services of that time again, have nodes that joined later join \
-         again, and remove nodes again that were removed later."
+        format!("State as of {made}, {source}.\nIt contains {}.", counts(content)),
+        "Later changes are lost: recreate any networks and services created since then, rejoin nodes that joined \
+         since, and remove nodes that were removed since."
             .to_owned(),
     ];
     if !former_managers.is_empty() {
@@ -51,16 +53,17 @@ pub(crate) fn swarm_restored(restored: &SwarmRestored) -> String {
         let names = list(|manager| manager.hostname.clone(), ", ");
         let ids = list(|manager| manager.id.to_string(), " ");
         parts.push(format!(
-            "Its former managers ({names}) count as workers now. If they are lost:\n\n    overlay node rm --force {ids}"
+            "The former managers ({names}) are now workers. If they are permanently lost, run:\n\n    overlay node \
+             rm --force {ids}"
         ));
     }
     if *workers_heard > 0 {
         parts.push(format!(
-            "Workers come back by themselves: they look for managers at {address}, too."
+            "Workers will reconnect automatically: {address} is one of their known manager addresses."
         ));
     } else if *is_found {
         parts.push(format!(
-            "No worker has contacted this host yet. They look for managers at {address}, too."
+            "No worker has contacted this host yet. {address} is one of their known manager addresses."
         ));
     } else {
         let addresses: Vec<String> = former_managers
@@ -68,15 +71,16 @@ pub(crate) fn swarm_restored(restored: &SwarmRestored) -> String {
             .map(|manager| manager.address.to_string())
             .collect();
         parts.push(format!(
-            "Workers look for managers at {}, and this one answers at {address}. Their containers keep working. Give this \
-             host one of those addresses, too, or run on each worker:\n\n    overlay swarm relocate --manager {address}",
+            "Workers expect a manager at {}, but this manager is at {address}. Their containers keep working. Add \
+             one of those addresses to this host, or run on each worker:\n\n    overlay swarm relocate --manager \
+             {address}",
             addresses.join(", ")
         ));
     }
     if *workers_heard == 0 {
         parts.push(
-            "If the root CA was replaced after this backup, workers reject this manager. Then run `overlay swarm leave \
-             --force` on each, and join it again."
+            "If the root CA was rotated after this backup, workers will reject this manager. In that case, run \
+             `overlay swarm leave --force` on each worker and join it again."
                 .to_owned(),
         );
     }

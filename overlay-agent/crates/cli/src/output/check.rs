@@ -1,4 +1,4 @@
-//! What the doctor says.
+//! Output of `overlay doctor`.
 
 use overlay_api::types::{Check, CheckVerdict};
 
@@ -22,7 +22,8 @@ pub(crate) fn checks(checks: &[Check]) -> String {
     };
     let (ok, warn) = (count(CheckVerdict::Ok), count(CheckVerdict::Warn));
     let fail = count(CheckVerdict::Fail);
-    lines.push(format!("\n{ok} ok, {warn} to know, {fail} to repair\n"));
+    let warnings = super::count(warn as u64, "warning");
+    lines.push(format!("\n{ok} passed, {warnings}, {fail} failed\n"));
     lines.join("\n")
 }
 

@@ -1,4 +1,4 @@
-//! Dropped packets as they are dropped.
+//! Output of `overlay monitor`.
 
 use std::net::IpAddr;
 

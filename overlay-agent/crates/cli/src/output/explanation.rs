@@ -1,4 +1,4 @@
-//! Why a packet would arrive or not.
+//! Output of `overlay explain`.
 
 use overlay_api::types::{Explanation, StepVerdict};
 
@@ -19,9 +19,9 @@ pub(crate) fn explanation(explanation: &Explanation) -> String {
         lines.push(format!("{mark} {name:<width$}  {detail}"));
     }
     let answer = if *arrives {
-        "the packet arrives, as far as this node can tell\n"
+        "the packet would be delivered, as far as this node can tell\n"
     } else {
-        "the packet does not arrive\n"
+        "the packet would not be delivered\n"
     };
     lines.push(answer.to_owned());
     lines.join("\n")

@@ -1,30 +1,27 @@
-//! What a person wants to know first: how the cluster is in one line, and what to do where it is not well.
+//! The first lines of `status` and `top`: a one-line cluster summary, followed by remedies if something is wrong.
 
 use overlay_api::types::{ClusterStatus, ClusterSummary, ManagerInfo, Mode, Reachability, Status};
 use overlay_model::Role;
 
 use super::quantity::{self, count};
 
-/// Managers send their nodes a sign of life every few seconds, and nodes hear of each other sooner.
+/// Managers send a heartbeat every few seconds, and gossip is faster still.
 const SILENCE_S: u64 = 30;
 
-const GOES_ON: &str =
-    "  Traffic, names and services go on, and so do new containers within this node's leases.\n";
+const UNAFFECTED: &str = "  Traffic, DNS and services are unaffected; new containers can start within this node's leases.\n";
 
-/// One line; more only where something has to be done.
+/// One line, followed by more only if action is needed.
 pub(crate) fn headline(status: &Status) -> String {
     let cluster = status.cluster.as_ref();
     let managers = cluster.iter().flat_map(|cluster| &cluster.managers);
     let problems = managers.filter_map(|manager| {
         let (name, problem) = (&manager.hostname, manager.problem.as_ref()?);
         Some(format!(
-            "  manager {name} {problem}\n  → `overlay doctor` on {name} says what to do\n"
+            "  manager {name} {problem}\n  → run `overlay doctor` on {name} for details\n"
         ))
     });
     let disk = status.disk_fault.iter().map(|fault| {
-        format!(
-            "  {fault}\n  → free some space there, or repair the disk; traffic goes on meanwhile\n"
-        )
+        format!("  {fault}\n  → free up disk space or repair the disk; traffic is unaffected\n")
     });
     [summary(status)]
         .into_iter()
@@ -37,19 +34,20 @@ fn summary(status: &Status) -> String {
     match (&status.cluster, status.mode) {
         (Some(cluster), _) => swarm(cluster, status.uptime_s),
         (None, Mode::None) if status.locked => {
-            "this manager is locked; traffic goes on\n  → run `overlay swarm unlock`\n".to_owned()
+            "this manager is locked; traffic is unaffected\n  → run `overlay swarm unlock`\n".to_owned()
         }
         (None, Mode::None) if status.resuming => {
-            "not back in its swarm yet; traffic goes on\n  → `overlay doctor` and the agent's log say why\n"
+            "this node has not rejoined its swarm yet; traffic is unaffected\n  → run `overlay doctor` or check \
+             the agent's log\n"
                 .to_owned()
         }
         (None, Mode::None) => {
-            "no swarm yet: `overlay swarm init` makes one, `overlay swarm join` joins one\n".to_owned()
+            "not part of a swarm: run `overlay swarm init` to create one, or `overlay swarm join` to join one\n".to_owned()
         }
         (None, Mode::Static | Mode::Swarm) => line(&[
             count(status.peers + 1, "node"),
             count(status.networks, "network"),
-            count(status.endpoints, "endpoint") + " here",
+            count(status.endpoints, "local endpoint"),
         ]),
     }
 }
@@ -59,10 +57,10 @@ fn swarm(cluster: &ClusterStatus, uptime_s: u64) -> String {
     let summary = cluster.summary.unwrap_or_default();
     let [nodes, networks, mut services] = numbers(summary);
     if !is_manager {
-        services += ", as a worker knows";
+        services += " (as seen by this worker)";
     }
     let all = &cluster.managers;
-    // An agent that has just begun has heard of nobody.
+    // An agent that has just started has not heard from any manager yet.
     let is_away = |manager: &&ManagerInfo| match manager.reachability {
         Reachability::Reachable => false,
         Reachability::Unreachable => true,
@@ -84,43 +82,53 @@ fn swarm(cluster: &ClusterStatus, uptime_s: u64) -> String {
     let needed = total / 2 + 1;
     let silence = summary.silence_s.unwrap_or(uptime_s);
     let is_silent = silence >= SILENCE_S;
-    // A worker that hears of none cannot know whether it is they who are away.
+    // A worker that reaches no manager cannot tell whether they are down or it is isolated.
     if present < needed && present > 0 {
-        let verb = if present == 1 { "answers" } else { "answer" };
-        let lost = format!("no majority: {present} of {total} managers {verb}");
+        let verb = if present == 1 { "is" } else { "are" };
+        let lost = format!("no quorum: {present} of {total} managers {verb} reachable");
         let text = line(&[lost, nodes, networks, services]);
-        let place = if is_manager {
-            "here"
+        let location = if is_manager {
+            "on this node"
         } else {
-            "where one is left"
+            "on a remaining manager"
         };
-        // Starting an agent that runs does not help.
+        // Advice to start an agent is useless if it is already running.
         if away.iter().all(|manager| manager.problem.is_some()) {
-            return text + GOES_ON;
+            return text + UNAFFECTED;
         }
-        return text + &way_out(&away, (present, needed), place);
+        return text + &quorum_remedy(&away, (present, needed), location);
     }
     if is_manager && present == 0 {
-        return line(&["no manager works".to_owned(), nodes, networks, services]) + GOES_ON;
+        return line(&["no working manager".to_owned(), nodes, networks, services]) + UNAFFECTED;
     }
     if is_manager {
-        let electing = format!("no leader: {present} of {total} managers choose one");
+        let electing = format!(
+            "no leader: election in progress, {present} of {} reachable",
+            count(total as u64, "manager")
+        );
         return line(&[electing, nodes, networks, services]);
     }
     if !is_silent {
         return line(&[nodes, managers, networks, services]);
     }
-    let silent = format!("no manager heard for {}", quantity::duration(silence));
-    let places: Vec<String> = all.iter().map(|manager| manager.addr.to_string()).collect();
+    let silent = format!(
+        "no contact with a manager for {}",
+        quantity::duration(silence)
+    );
+    let addresses: Vec<String> = all.iter().map(|manager| manager.addr.to_string()).collect();
     format!(
-        "{}{GOES_ON}  → start one, or let this host reach it: {}\n",
+        "{}{UNAFFECTED}  → start a manager, or restore connectivity to one: {}\n",
         line(&[silent, nodes, networks, services]),
-        places.join(", ")
+        addresses.join(", ")
     )
 }
 
-/// What to do when too few managers answer. `place`: where one is that could go on alone.
-fn way_out(away: &[&ManagerInfo], (present, needed): (usize, usize), place: &str) -> String {
+/// The remedy for a lost quorum. `location` says where to force a new cluster.
+fn quorum_remedy(
+    away: &[&ManagerInfo],
+    (present, needed): (usize, usize),
+    location: &str,
+) -> String {
     let names: Vec<&str> = away
         .iter()
         .map(|manager| manager.hostname.as_str())
@@ -130,7 +138,8 @@ fn way_out(away: &[&ManagerInfo], (present, needed): (usize, usize), place: &str
         more => format!("{more} of {}", names.join(", ")),
     };
     format!(
-        "{GOES_ON}  Networks, services and nodes cannot be changed.\n  → start {start} again, or let this host reach them\n  → if they are lost for ever, `overlay swarm init --force-new-cluster` {place}\n"
+        "{UNAFFECTED}  Networks, services and nodes cannot be changed.\n  → start {start}, or restore connectivity to \
+         them\n  → if they are permanently lost, run `overlay swarm init --force-new-cluster` {location}\n"
     )
 }
 
@@ -146,11 +155,11 @@ fn numbers(summary: ClusterSummary) -> [String; 3] {
     } = summary;
     let mut nodes = with_down(count(nodes, "node"), down);
     if unknown > 0 {
-        nodes = format!("{nodes}, {unknown} not heard yet");
+        nodes = format!("{nodes}, {unknown} unknown");
     }
     let mut services = count(services, "service");
     if let Some(short) = short_services.filter(|short| *short > 0) {
-        services = format!("{services}, {short} short of tasks");
+        services = format!("{services}, {short} degraded");
     }
     [nodes, count(networks, "network"), services]
 }
@@ -193,18 +202,21 @@ mod tests {
         summary: ClusterSummary,
     ) -> String {
         let present = names.len() - away;
-        let managers = names.iter().enumerate().map(|(place, name)| ManagerInfo {
-            problem: None,
-            node_id: NodeId::from_random(place as u128),
-            hostname: (*name).to_owned(),
-            addr: ([192, 0, 2, place as u8 + 1], 2377).into(),
-            leader: leader == Some(name),
-            reachability: if place < present {
-                Reachability::Reachable
-            } else {
-                Reachability::Unreachable
-            },
-        });
+        let managers = names
+            .iter()
+            .enumerate()
+            .map(|(location, name)| ManagerInfo {
+                problem: None,
+                node_id: NodeId::from_random(location as u128),
+                hostname: (*name).to_owned(),
+                addr: ([192, 0, 2, location as u8 + 1], 2377).into(),
+                leader: leader == Some(name),
+                reachability: if location < present {
+                    Reachability::Reachable
+                } else {
+                    Reachability::Unreachable
+                },
+            });
         let cluster = ClusterStatus {
             node_id: NodeId::from_random(0),
             role,
@@ -248,7 +260,7 @@ mod tests {
 
         assert_eq!(
             headline_of(Role::Manager, &names, 0, Some("a"), troubled),
-            "5 nodes, 1 down · 3 managers, leader a · 7 networks · 4 services, 1 short of tasks\n"
+            "5 nodes, 1 down · 3 managers, leader a · 7 networks · 4 services, 1 degraded\n"
         );
         assert_eq!(
             by_manager(&names, 1, Some("a"), 1),
@@ -256,7 +268,8 @@ mod tests {
         );
         assert_eq!(
             by_manager(&names, 1, None, 1),
-            "no leader: 2 of 3 managers choose one · 5 nodes, 1 down · 7 networks · 4 services\n"
+            "no leader: election in progress, 2 of 3 managers reachable · 5 nodes, 1 down · 7 networks · 4 \
+             services\n"
         );
         let unheard = ClusterSummary {
             unknown: 2,
@@ -264,7 +277,7 @@ mod tests {
         };
         assert_eq!(
             headline_of(Role::Manager, &["a"], 0, Some("a"), unheard),
-            "5 nodes, 2 not heard yet · 1 manager, leader a · 7 networks · 4 services\n"
+            "5 nodes, 2 unknown · 1 manager, leader a · 7 networks · 4 services\n"
         );
     }
 
@@ -273,18 +286,15 @@ mod tests {
         assert_eq!(
             by_manager(&["a", "b", "c"], 2, None, 2),
             "\
-no majority: 1 of 3 managers answers · 5 nodes, 2 down · 7 networks · 4 services
-  Traffic, names and services go on, and so do new containers within this node's leases.
+no quorum: 1 of 3 managers is reachable · 5 nodes, 2 down · 7 networks · 4 services
+  Traffic, DNS and services are unaffected; new containers can start within this node's leases.
   Networks, services and nodes cannot be changed.
-  → start b or c again, or let this host reach them
-  → if they are lost for ever, `overlay swarm init --force-new-cluster` here
+  → start b or c, or restore connectivity to them
+  → if they are permanently lost, run `overlay swarm init --force-new-cluster` on this node
 "
         );
         let five = by_manager(&["a", "b", "c", "d", "e"], 4, None, 4);
-        assert!(
-            five.contains("\n  → start 2 of b, c, d, e again, "),
-            "{five}"
-        );
+        assert!(five.contains("\n  → start 2 of b, c, d, e, or "), "{five}");
     }
 
     #[test]
@@ -298,19 +308,19 @@ no majority: 1 of 3 managers answers · 5 nodes, 2 down · 7 networks · 4 servi
 
         assert_eq!(
             headline_of(Role::Worker, &names, 0, None, known),
-            "5 nodes, 1 down · 3 managers · 7 networks · 4 services, as a worker knows\n"
+            "5 nodes, 1 down · 3 managers · 7 networks · 4 services (as seen by this worker)\n"
         );
         let lost = headline_of(Role::Worker, &names, 2, None, known);
-        let first = "no majority: 1 of 3 managers answers · 5 nodes, 1 down · ";
+        let first = "no quorum: 1 of 3 managers is reachable · 5 nodes, 1 down · ";
         assert!(lost.starts_with(first), "{lost}");
         assert!(
-            lost.ends_with("--force-new-cluster` where one is left\n"),
+            lost.ends_with("--force-new-cluster` on a remaining manager\n"),
             "{lost}"
         );
         // It may have heard of them by other ways than the gossip.
         assert_eq!(
             headline_of(Role::Worker, &names, 3, None, known),
-            "5 nodes, 1 down · 3 managers, 3 down · 7 networks · 4 services, as a worker knows\n"
+            "5 nodes, 1 down · 3 managers, 3 down · 7 networks · 4 services (as seen by this worker)\n"
         );
         let silent = ClusterSummary {
             silence_s: None,
@@ -319,9 +329,9 @@ no majority: 1 of 3 managers answers · 5 nodes, 2 down · 7 networks · 4 servi
         assert_eq!(
             headline_of(Role::Worker, &names, 3, None, silent),
             "\
-no manager heard for 10m 0s · 5 nodes, 1 down · 7 networks · 4 services, as a worker knows
-  Traffic, names and services go on, and so do new containers within this node's leases.
-  → start one, or let this host reach it: 192.0.2.1:2377, 192.0.2.2:2377, 192.0.2.3:2377
+no contact with a manager for 10m 0s · 5 nodes, 1 down · 7 networks · 4 services (as seen by this worker)
+  Traffic, DNS and services are unaffected; new containers can start within this node's leases.
+  → start a manager, or restore connectivity to one: 192.0.2.1:2377, 192.0.2.2:2377, 192.0.2.3:2377
 "
         );
     }

@@ -1,4 +1,4 @@
-//! Answers as text for people, one noun per file; JSON and templates are the same for all of them.
+//! Human-readable output, one file per kind of object. JSON and templates work the same way for all of them.
 
 mod audit;
 mod backup;
@@ -9,7 +9,6 @@ mod explanation;
 mod headline;
 mod network;
 mod node;
-mod node_endpoint;
 mod quantity;
 mod service;
 mod stats;
@@ -35,24 +34,21 @@ pub(super) use service::services;
 pub(super) use stats::stats;
 pub(super) use status::status;
 pub(super) use swarm::{
-    gossip_keys, join_way, swarm_initialized, swarm_joined, swarm_relocated, unlock_key,
+    gossip_keys, join_info, swarm_initialized, swarm_joined, swarm_relocated, unlock_key,
 };
 pub(super) use time::clock;
 
 use super::format::{Format, Template, TemplateError, table};
 
-/// Why an answer cannot be printed.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum OutputError {
-    /// The template does not fit the answer.
     #[error(transparent)]
     Template(#[from] TemplateError),
-    /// BUG: an answer that is no JSON.
-    #[error("BUG: the answer cannot be written as JSON")]
+    #[error("BUG: could not serialise the reply as JSON")]
     Json(#[from] serde_json::Error),
 }
 
-/// Something that lists have one row of.
+/// An object that is one row of a list.
 pub(super) trait Row: Serialize {
     const HEADERS: &'static [&'static str];
 
@@ -61,8 +57,8 @@ pub(super) trait Row: Serialize {
     /// What `--quiet` prints.
     fn handle(&self, in_full: bool) -> String;
 
-    /// What templates see in a list: where Docker has the same list, its fields are there as well, as
-    /// it prints them.
+    /// The fields that templates see in a list. Where Docker has the same list, this includes Docker's fields in
+    /// Docker's format.
     fn fields(&self, _in_full: bool) -> Result<Value, serde_json::Error> {
         serde_json::to_value(self)
     }
@@ -76,7 +72,7 @@ fn short(id: &str, in_full: bool) -> String {
     }
 }
 
-/// The object with more fields, or others of the same name.
+/// The object with added or overridden fields.
 fn with_fields<const N: usize>(
     object: &impl Serialize,
     fields: [(&str, Value); N],
@@ -89,7 +85,6 @@ fn with_fields<const N: usize>(
     Ok(value)
 }
 
-/// A list of rows in any format.
 pub(super) fn rows<R: Row>(
     rows: &[R],
     format: &Format,
@@ -107,7 +102,7 @@ pub(super) fn rows<R: Row>(
     }
 }
 
-/// Names alone, one on a line.
+/// One name per line.
 pub(super) fn names(names: &[String]) -> String {
     names.iter().map(|name| name.clone() + "\n").collect()
 }
@@ -132,7 +127,7 @@ pub(super) fn list<T: Serialize>(
     }
 }
 
-/// Names or identifiers alone, one on a line.
+/// One name or ID per line.
 pub(super) fn handles<R: Row>(rows: &[R], in_full: bool) -> String {
     rows.iter().map(|row| row.handle(in_full) + "\n").collect()
 }
@@ -151,7 +146,6 @@ pub(super) fn document<D: Serialize>(
     }
 }
 
-/// One JSON document, indented.
 fn json<T: Serialize + ?Sized>(value: &T) -> Result<String, OutputError> {
     Ok(serde_json::to_string_pretty(value)? + "\n")
 }
@@ -178,12 +172,11 @@ fn columns<T: Serialize>(objects: &[T], template: &Template) -> Result<String, O
     Ok(table(template.headers(), rows))
 }
 
-/// A name and a value of one document, one below the other.
+/// One `Name: value` line.
 fn fact(name: &str, value: &str) -> String {
     format!("{:<15} {value}\n", format!("{name}:"))
 }
 
-/// Several of them.
 fn facts(facts: &[(&str, String)]) -> String {
     let lines = facts.iter().map(|(name, value)| fact(name, value));
     lines.collect()

@@ -1,10 +1,10 @@
-//! Networks.
+//! Output of `overlay network`.
 
 use overlay_api::types::{NetworkContainer, NetworkInfo, NetworkPeer, NetworkScope};
 use serde_json::{Value, json};
 
 use super::{OutputError, Row, aligned, joined, list, pairs, short, time, with_fields};
-use crate::format::{DOCKERS_FIELDS, Format};
+use crate::format::{DOCKER_FIELDS, Format};
 
 impl Row for NetworkInfo {
     /// Docker's columns, then ours.
@@ -47,7 +47,7 @@ impl Row for NetworkInfo {
                 ("ipv4", json!(self.enable_ipv4)),
                 ("ipv6", json!(self.enable_ipv6)),
                 ("created_at", json!(self.created.map(time::seconds))),
-                (DOCKERS_FIELDS, json!({"Label": self.labels})),
+                (DOCKER_FIELDS, json!({"Label": self.labels})),
             ],
         )
     }
@@ -65,14 +65,14 @@ pub(crate) fn networks(networks: &[NetworkInfo], format: &Format) -> Result<Stri
     match format {
         Format::Table | Format::Json => list(networks, format, |all| aligned(all, true)),
         Format::Template(_) | Format::TableOf(_) => {
-            let all: Result<Vec<Value>, _> = networks.iter().map(with_dockers_fields).collect();
+            let all: Result<Vec<Value>, _> = networks.iter().map(with_docker_fields).collect();
             list(&all?, format, |_| String::new())
         }
     }
 }
 
 /// Docker nests subnets, and lists containers by their endpoints' identifiers.
-fn with_dockers_fields(network: &NetworkInfo) -> Result<Value, serde_json::Error> {
+fn with_docker_fields(network: &NetworkInfo) -> Result<Value, serde_json::Error> {
     let subnets = network.subnets.iter().zip(&network.gateways);
     let subnets = subnets.map(|(subnet, gateway)| {
         let range = network.ranges.iter().find(|range| subnet.contains(*range));
@@ -86,7 +86,7 @@ fn with_dockers_fields(network: &NetworkInfo) -> Result<Value, serde_json::Error
         "Containers": containers.collect::<Result<Value, serde_json::Error>>()?,
         "Peers": peers?,
     });
-    with_fields(network, [(DOCKERS_FIELDS, fields)])
+    with_fields(network, [(DOCKER_FIELDS, fields)])
 }
 
 fn container(container: &NetworkContainer) -> Result<Value, serde_json::Error> {
@@ -108,7 +108,7 @@ fn peer(peer: &NetworkPeer) -> Result<Value, serde_json::Error> {
     with_fields(peer, fields)
 }
 
-/// What was taken away; nothing if nothing was.
+/// Lists the removed networks; empty if there are none.
 pub(crate) fn pruned(gone: &[NetworkInfo]) -> String {
     if gone.is_empty() {
         return String::new();

@@ -1,4 +1,4 @@
-//! Nodes.
+//! Output of `overlay node`.
 
 use overlay_api::types::{NodeInfo, NodeState, Reachability};
 use overlay_model::Availability;
@@ -47,7 +47,7 @@ impl Row for NodeInfo {
     }
 }
 
-/// All that is known, for people; an empty line between two nodes.
+/// Output of `--pretty`, with an empty line between nodes.
 pub(crate) fn nodes(nodes: &[NodeInfo]) -> String {
     let texts: Vec<String> = nodes.iter().map(pretty).collect();
     texts.join("\n")
@@ -100,7 +100,7 @@ fn availability(availability: Availability) -> &'static str {
     }
 }
 
-/// Nothing for a worker.
+/// Empty for a worker.
 fn manager_status(node: &NodeInfo) -> &'static str {
     let status = node.manager_status.as_ref();
     status.map_or("", |status| manager(status.leader, status.reachability))

@@ -1,9 +1,13 @@
-//! Numbers, durations and sizes as people read them.
+//! Human-readable counts, durations and sizes.
 
-/// `1 node`, `2 nodes`.
+/// `1 node`, `2 nodes`, `2 addresses`, `2 policies`.
 pub(crate) fn count(number: u64, noun: &str) -> String {
-    let plural = if number == 1 { "" } else { "s" };
-    format!("{number} {noun}{plural}")
+    match noun.strip_suffix("cy") {
+        _ if number == 1 => format!("1 {noun}"),
+        Some(stem) => format!("{number} {stem}cies"),
+        None if noun.ends_with('s') => format!("{number} {noun}es"),
+        None => format!("{number} {noun}s"),
+    }
 }
 
 /// `1h 2m 5s`; leading zeroes are left out.
@@ -43,6 +47,19 @@ pub(crate) fn memory(bytes: u64) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn nouns_agree_with_their_number() {
+        for (number, noun, text) in [
+            (0, "node", "0 nodes"),
+            (1, "policy", "1 policy"),
+            (2, "policy", "2 policies"),
+            (2, "address", "2 addresses"),
+            (2, "key", "2 keys"),
+        ] {
+            assert_eq!(count(number, noun), text);
+        }
+    }
 
     #[test]
     fn durations_begin_with_the_largest_unit() {

@@ -1,4 +1,4 @@
-//! Services and their tasks.
+//! Output of `overlay service`.
 
 use overlay_api::types::{ServiceInfo, ServicePort, ServiceTask};
 use overlay_model::{PublishMode, PublishedPort};
@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use super::{Row, joined, pairs, short, time, with_fields};
 
 impl Row for ServiceInfo {
-    /// Docker's columns, as far as there is something to put into them, then ours.
+    /// Docker's columns where they apply, then ours.
     const HEADERS: &'static [&'static str] = &["ID", "NAME", "MODE", "TASKS", "NETWORKS", "PORTS"];
 
     fn cells(&self, in_full: bool) -> Vec<String> {
@@ -87,7 +87,7 @@ impl Row for ServiceTask {
     }
 }
 
-/// As many as take flows, of those that are there.
+/// Tasks that accept new flows, out of all tasks.
 fn tasks(service: &ServiceInfo) -> String {
     let status = service.service_status;
     format!("{}/{}", status.running_tasks, status.desired_tasks)
@@ -112,7 +112,7 @@ fn ports(ports: &[ServicePort], between: &str) -> String {
     texts.join(between)
 }
 
-/// Of several clients only the first, to keep the line short.
+/// Shows only the first allowed source, to keep the line short.
 fn clients(port: &ServicePort) -> String {
     match (port.from.first(), port.from.len()) {
         (None, _) => String::new(),
@@ -121,7 +121,7 @@ fn clients(port: &ServicePort) -> String {
     }
 }
 
-/// All that is known, for people; an empty line between two services.
+/// Output of `--pretty`, with an empty line between services.
 pub(crate) fn services(services: &[ServiceInfo]) -> String {
     let texts: Vec<String> = services.iter().map(pretty).collect();
     texts.join("\n")
@@ -161,7 +161,7 @@ fn pretty(service: &ServiceInfo) -> String {
         let what = &health.probe;
         let (every, within) = (health.interval_ms, health.timeout_ms);
         let how = format!(
-            "every {every} ms, within {within} ms, {} times",
+            "(interval {every} ms, timeout {within} ms, retries {})",
             health.retries
         );
         facts.push(("Health check", format!("{what} {how}")));

@@ -1,11 +1,11 @@
-//! Counters.
+//! Output of `overlay stats`.
 
 use overlay_api::types::{ControlCount, DropCount, Stats};
 use overlay_model::DnsCounts;
 
 use super::table;
 
-/// Walks, then drops, then the control plane; what never happened there only `with_zeroes`.
+/// Walks, drops, then control plane events. Drops and events that never occurred are only shown `with_zeroes`.
 pub(crate) fn stats(stats: &Stats, with_zeroes: bool) -> String {
     let walks = stats.walks.iter().map(|count| {
         vec![
@@ -25,7 +25,7 @@ pub(crate) fn stats(stats: &Stats, with_zeroes: bool) -> String {
     });
     let lost = match stats.events_lost {
         0 => String::new(),
-        lost => format!("\n{lost} events lost: nobody read them in time\n"),
+        lost => format!("\n{} lost: not read in time\n", super::count(lost, "event")),
     };
     let happened = |event: &&ControlCount| with_zeroes || event.count > 0;
     let control = stats.control.iter().filter(happened).map(|event| {
@@ -43,7 +43,8 @@ pub(crate) fn stats(stats: &Stats, with_zeroes: bool) -> String {
     let evicted = match stats.flows_evicted {
         0 => String::new(),
         evicted => format!(
-            "\n{evicted} flows evicted: datapath.limits.flows is too small, the oldest made room\n"
+            "\n{} evicted from the full flow table; increase datapath.limits.flows\n",
+            super::count(evicted, "flow")
         ),
     };
     let walks = table(["WALK", "PACKETS", "BYTES"], walks);
@@ -54,29 +55,37 @@ pub(crate) fn stats(stats: &Stats, with_zeroes: bool) -> String {
     format!("{walks}\n{drops}{control}{lost}{evicted}{names}")
 }
 
-/// What became of questions for names.
+/// DNS queries by outcome.
 fn names(count: DnsCounts, with_zeroes: bool) -> String {
     let rows = [
-        ("queries", count.queries, "messages of containers"),
-        ("answered", count.answered, "from what is known here"),
-        ("forwarded", count.forwarded, "to other resolvers"),
+        ("queries", count.queries, "received from containers"),
+        ("answered", count.answered, "resolved locally"),
+        ("forwarded", count.forwarded, "sent to upstream resolvers"),
         (
             "unanswered",
             count.unanswered,
-            "by other resolvers, in time",
+            "upstream resolvers did not respond in time",
         ),
-        ("overrun", count.overrun, "not forwarded: too many were"),
+        (
+            "overrun",
+            count.overrun,
+            "not forwarded: too many pending queries",
+        ),
         (
             "refused",
             count.refused,
-            "of nobody's container, or without a way out",
+            "from an unknown source, or from a container without outside access",
         ),
-        ("malformed", count.malformed, "no DNS"),
-        ("truncated", count.truncated, "cut to fit a datagram"),
+        ("malformed", count.malformed, "not a valid DNS message"),
+        (
+            "truncated",
+            count.truncated,
+            "response too large for a datagram",
+        ),
         (
             "dropped",
             count.dropped,
-            "not sent, or no room for the connection",
+            "response not sent, or connection limit reached",
         ),
     ];
     let shown = rows
@@ -88,7 +97,7 @@ fn names(count: DnsCounts, with_zeroes: bool) -> String {
     if rows.is_empty() {
         return String::new();
     }
-    table(["NAMES", "NUMBER", "HINT"], rows)
+    table(["DNS", "COUNT", "HINT"], rows)
 }
 
 #[cfg(test)]

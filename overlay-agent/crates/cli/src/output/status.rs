@@ -1,4 +1,4 @@
-//! The agent at a glance.
+//! Output of `overlay status`.
 
 use overlay_api::types::{
     AttachKind, AuditSummary, Balancing, ClusterStatus, EncryptionStatus, GossipStatus,
@@ -8,7 +8,7 @@ use overlay_model::Encap;
 
 use super::{fact, headline::headline, node, quantity, table, time};
 
-/// How the cluster is, a line for each fact, then how full the maps are.
+/// The headline, one line per fact, then map usage.
 pub(crate) fn status(status: &Status) -> String {
     let up = quantity::duration(status.uptime_s);
     let facts = [
@@ -21,7 +21,11 @@ pub(crate) fn status(status: &Status) -> String {
         ("Process", format!("{}, up {up}", status.pid)),
         (
             "Kernel",
-            format!("{}, programs on {}", status.kernel, attach(status.attach)),
+            format!(
+                "{}, programs attached with {}",
+                status.kernel,
+                attach(status.attach)
+            ),
         ),
         (
             "Encapsulation",
@@ -33,7 +37,11 @@ pub(crate) fn status(status: &Status) -> String {
         ("Peers", status.peers.to_string()),
         (
             "Routes",
-            format!("{} exact, {} blocks", status.routes, status.blocks),
+            format!(
+                "{} exact, {}",
+                status.routes,
+                quantity::count(status.blocks, "block")
+            ),
         ),
         ("Programmed in", format!("{} ms", status.programmed_ms)),
         ("Audits", audits(status.audit)),
@@ -62,31 +70,33 @@ fn names(status: &NamesStatus) -> String {
     let mut text = if answering.is_empty() {
         String::new()
     } else {
-        let place = answering.join(", ");
+        let servers = answering.join(", ");
         fact(
-            "Names",
-            &format!("{} addresses, told at {place}", status.addresses),
+            "DNS",
+            &format!(
+                "{}, served at {servers}",
+                quantity::count(status.addresses, "address")
+            ),
         )
     };
     let problems = status.servers.iter().filter_map(|it| it.problem.as_ref());
     for problem in problems {
-        text.push_str(&fact("No names", problem));
+        text.push_str(&fact("DNS error", problem));
     }
     text
 }
 
 fn encryption(status: &EncryptionStatus) -> String {
     let mut text = match (status.available, status.generation) {
-        (false, _) => "not possible here".to_owned(),
+        (false, _) => "unavailable on this node".to_owned(),
         (true, None) => "no key yet".to_owned(),
         (true, Some(generation)) => format!(
-            "{} networks, keys of generation {generation} with {} of {} nodes, {} states, {} policies, \
-             {} repaired",
-            status.networks,
-            status.settled,
-            status.partners,
-            status.states,
-            status.policies,
+            "{}, key generation {generation} in use with {} of {}, {}, {}, {} repaired",
+            quantity::count(status.networks, "network"),
+            status.converged,
+            quantity::count(status.partners, "peer"),
+            quantity::count(status.states, "state"),
+            quantity::count(status.policies, "policy"),
             status.repaired_total,
         ),
     };
@@ -99,8 +109,8 @@ fn encryption(status: &EncryptionStatus) -> String {
 
 fn cluster(status: &ClusterStatus) -> String {
     let heard = match status.heard_unix_s {
-        Some(heard) => format!("last heard from {}", time::seconds(heard)),
-        None => "not heard from since the agent started".to_owned(),
+        Some(heard) => format!("last manager contact {}", time::seconds(heard)),
+        None => "no manager contact since the agent started".to_owned(),
     };
     let role = format!(
         "{}, {}, {}",
@@ -114,8 +124,8 @@ fn cluster(status: &ClusterStatus) -> String {
         text.push_str(&fact("Manager", &one_manager(manager)));
     }
     text.push_str(&fact(
-        "Decisions",
-        &format!("known up to {}; managers {heard}", status.index),
+        "Raft log",
+        &format!("index {}; {heard}", status.index),
     ));
     text.push_str(&gossip(&status.gossip));
     text
@@ -149,26 +159,32 @@ fn gossip(gossip: &GossipStatus) -> String {
     } = gossip;
     let suspected = match suspect {
         0 => String::new(),
-        _ => format!(" ({suspect} suspected to have failed)"),
+        _ => format!(" ({suspect} suspect)"),
     };
     [
         fact(
             "Gossip",
             &format!(
-                "{} alive{suspected}, {failed} failed; {claims} addresses known",
-                quantity::count(*alive, "node")
+                "{} alive{suspected}, {failed} failed; {} known",
+                quantity::count(*alive, "node"),
+                quantity::count(*claims, "address")
             ),
         ),
         fact(
             "Convergence",
             &format!(
-                "{received} changes received, {queued} to send; {exchanges} full exchanges, which \
-                 brought {repaired}"
+                "{} received, {queued} queued; {repaired} recovered in {}",
+                quantity::count(*received, "update"),
+                quantity::count(*exchanges, "state exchange")
             ),
         ),
         fact(
             "Dropped",
-            &format!("{refused} messages refused, {withdrawn} own addresses withdrawn"),
+            &format!(
+                "{} rejected, {} withdrawn",
+                quantity::count(*refused, "message"),
+                quantity::count(*withdrawn, "local address")
+            ),
         ),
     ]
     .concat()
@@ -195,8 +211,9 @@ fn audits(audit: AuditSummary) -> String {
     } = audit;
     match last_unix_s {
         Some(last) => format!(
-            "{runs}, last {}; {repaired_total} repairs, {last_repaired} in the last",
-            time::seconds(last)
+            "{runs}, last at {}; {}, {last_repaired} in the last audit",
+            time::seconds(last),
+            quantity::count(repaired_total, "repair")
         ),
         None => "none yet".to_owned(),
     }
@@ -219,13 +236,13 @@ fn attach(attach: AttachKind) -> &'static str {
 
 fn balancing(balancing: Balancing) -> String {
     let inside = match (balancing.sockets, balancing.packets) {
-        (true, true) => "balanced by sockets, the rest by packets",
-        (true, false) => "balanced by sockets only",
-        (false, true) => "balanced by packets",
-        (false, false) => "not balanced",
+        (true, true) => "socket load balancing with per-packet fallback",
+        (true, false) => "socket load balancing only",
+        (false, true) => "per-packet load balancing",
+        (false, false) => "no load balancing",
     };
     let outside = if balancing.driver {
-        "; published ports by the network card's driver"
+        "; published ports use XDP"
     } else {
         ""
     };

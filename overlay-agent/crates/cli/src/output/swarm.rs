@@ -1,7 +1,7 @@
-//! The cluster as a whole, in Docker's words.
+//! Output of `overlay swarm`, in Docker's words where it has the same command.
 
 use overlay_api::types::{
-    GOSSIP_PORT, GossipKeys, JoinWay, SwarmInitialized, SwarmJoined, SwarmRelocated, UnlockKey,
+    GOSSIP_PORT, GossipKeys, JoinInfo, SwarmInitialized, SwarmJoined, SwarmRelocated, UnlockKey,
 };
 use overlay_model::Role;
 
@@ -25,8 +25,9 @@ pub(crate) fn swarm_initialized(made: &SwarmInitialized) -> String {
 
 pub(crate) fn unlock_key(key: &UnlockKey) -> String {
     format!(
-        "After a restart, a manager is locked. Run `overlay swarm unlock` there, and enter this key:\n\n    {}\n\n\
-         Keep the key away from the managers. If all of them are locked and the key is lost, only a backup helps.\n",
+        "To unlock a manager after it restarts, run `overlay swarm unlock` on it and provide the following \
+         key:\n\n    {}\n\nDo not store this key on a manager. If all managers are locked and the key is lost, the \
+         swarm can only be restored from a backup.\n",
         key.reveal()
     )
 }
@@ -38,18 +39,16 @@ pub(crate) fn swarm_joined(joined: &SwarmJoined) -> String {
 pub(crate) fn swarm_relocated(relocated: &SwarmRelocated) -> String {
     let SwarmRelocated { address, data_path } = relocated;
     if address.ip() == *data_path {
-        format!("This node is found at {address}.\n")
+        format!("This node now advertises {address}.\n")
     } else {
-        format!(
-            "This node is found at {address}, and containers' packets leave from {data_path}.\n"
-        )
+        format!("This node now advertises {address} and uses {data_path} for data path traffic.\n")
     }
 }
 
-/// How nodes get in; `rotated` says that the token is new.
-pub(crate) fn join_way(way: &JoinWay, rotated: bool) -> String {
-    let role = way.role;
-    let command = join_command(role, way.token.reveal(), &way.address, way.gossip_port);
+/// The join command; `rotated` says that the token is new.
+pub(crate) fn join_info(info: &JoinInfo, rotated: bool) -> String {
+    let role = info.role;
+    let command = join_command(role, info.token.reveal(), &info.address, info.gossip_port);
     if rotated {
         format!("Successfully rotated {role} join token.\n\n{command}")
     } else {
@@ -78,14 +77,14 @@ pub(super) fn join_command(
 pub(crate) fn gossip_keys(keys: &GossipKeys) -> String {
     let rows = keys.accepted.iter().map(|number| {
         let used = if *number == keys.primary {
-            "sends and receives"
+            "send and receive"
         } else {
-            "receives"
+            "receive only"
         };
         vec![number.to_string(), used.to_owned()]
     });
     format!(
-        "{}\nrotated {}, every {}\n",
+        "{}\nlast rotated {}, rotation interval {}\n",
         table(["GENERATION", "USE"], rows),
         time::seconds(keys.rotated),
         quantity::duration(keys.period_s)

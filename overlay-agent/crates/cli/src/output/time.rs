@@ -1,10 +1,6 @@
-//! Points in time as RFC 3339 writes them, in UTC.
+//! RFC 3339 timestamps in UTC.
 
-const SECONDS_A_DAY: u64 = 86_400;
-/// Days of 400 years of the Gregorian calendar.
-const ERA: u64 = 146_097;
-/// Days from 0000-03-01 to 1970-01-01.
-const EPOCH: u64 = 719_468;
+use time::UtcDateTime;
 
 /// `2025-11-22T15:00:00Z` for seconds since 1970.
 pub(super) fn seconds(unix_s: u64) -> String {
@@ -24,29 +20,14 @@ pub(crate) fn clock(unix_ns: u64) -> String {
         .map_or_else(String::new, |(_date, time)| time.to_owned())
 }
 
+/// Saturates at the end of the year 9999, the last that RFC 3339 can express.
 fn without_zone(unix_s: u64) -> String {
-    let (year, month, day) = date(unix_s / SECONDS_A_DAY);
-    let second = unix_s % SECONDS_A_DAY;
-    let (hour, minute, second) = (second / 3_600, second / 60 % 60, second % 60);
-    format!("{year:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}")
-}
-
-/// Year, month and day. Years are counted from March, so that a leap day is a year's last; months
-/// then have lengths of a period of five: 31, 30, 31, 30, 31.
-fn date(days_since_1970: u64) -> (u64, u64, u64) {
-    let days = days_since_1970 + EPOCH;
-    let (era, day_of_era) = (days / ERA, days % ERA);
-    let leap_days = day_of_era / 1_460 + day_of_era / (ERA - 1);
-    let year_of_era = (day_of_era + day_of_era / 36_524 - leap_days) / 365;
-    let day_of_year = day_of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
-    let month_from_march = (5 * day_of_year + 2) / 153;
-    let day = day_of_year - (153 * month_from_march + 2) / 5 + 1;
-    let (month, later) = if month_from_march < 10 {
-        (month_from_march + 3, 0)
-    } else {
-        (month_from_march - 9, 1)
-    };
-    (era * 400 + year_of_era + later, month, day)
+    let moment = i64::try_from(unix_s)
+        .ok()
+        .and_then(|seconds| UtcDateTime::from_unix_timestamp(seconds).ok())
+        .unwrap_or(UtcDateTime::MAX);
+    let (hour, minute, second) = moment.as_hms();
+    format!("{}T{hour:02}:{minute:02}:{second:02}", moment.date())
 }
 
 #[cfg(test)]
@@ -63,34 +44,11 @@ mod tests {
             (1_763_823_600, "2025-11-22T15:00:00Z"),
             (4_107_542_399, "2100-02-28T23:59:59Z"),
             (4_107_542_400, "2100-03-01T00:00:00Z"),
+            (u64::MAX, "9999-12-31T23:59:59Z"),
         ] {
             assert_eq!(seconds(unix_s), text);
         }
         assert_eq!(nanoseconds(1_000_000_007), "1970-01-01T00:00:01.000000007Z");
         assert_eq!(clock(3_725_000_000_007), "01:02:05Z");
-    }
-
-    #[test]
-    fn days_follow_each_other() {
-        let is_leap =
-            |y: u64| y.is_multiple_of(4) && (!y.is_multiple_of(100) || y.is_multiple_of(400));
-        let length = |y, m| match m {
-            2 if is_leap(y) => 29,
-            2 => 28,
-            4 | 6 | 9 | 11 => 30,
-            _ => 31,
-        };
-        let mut expected = (1970, 1, 1);
-        for day in 0..200_000 {
-            assert_eq!(date(day), expected);
-            let (y, m, d) = expected;
-            expected = if d < length(y, m) {
-                (y, m, d + 1)
-            } else if m < 12 {
-                (y, m + 1, 1)
-            } else {
-                (y + 1, 1, 1)
-            };
-        }
     }
 }

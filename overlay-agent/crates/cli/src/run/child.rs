@@ -1,4 +1,4 @@
-//! The command itself.
+//! Starts and supervises the command of `overlay run`.
 
 use std::{
     ffi::OsStr,
@@ -19,24 +19,24 @@ use tokio::process::{Child, Command};
 use super::signals::Signals;
 use crate::failure::warn;
 
-/// What shells return for a command that is not there, and for one that cannot be run.
+/// The shell's exit codes for a command that is not found and for one that cannot be executed.
 const NOT_FOUND: u8 = 127;
 const NOT_RUNNABLE: u8 = 126;
 /// What shells add to the number of the signal that ended a command.
 const SIGNALLED: i32 = 128;
 
-/// Signals by which others ask a command to end.
+/// Signals that request termination.
 const ENDING: [Signal; 2] = [Signal::SIGTERM, Signal::SIGINT];
 
-/// Starts the command, passes signals on, and returns its status when it has ended. The first signal that asks it to
-/// end waits for `farewell`; the next one does not. After such a signal, the command is not started.
+/// Starts the command, forwards signals, and returns its exit status. The first termination signal is delayed until
+/// `drain` completes; later ones are not. If one has already arrived, the command is not started.
 pub(super) async fn supervise(
     program: &OsStr,
     arguments: &[impl AsRef<OsStr>],
     signals: &mut Signals,
-    farewell: impl Future<Output = ()>,
+    drain: impl Future<Output = ()>,
 ) -> anyhow::Result<ExitCode> {
-    let mut farewell = pin!(farewell);
+    let mut drain = pin!(drain);
     let mut held = None;
     let mut is_asked = false;
     if let Some(signal) = signals.before_start() {
@@ -48,19 +48,19 @@ pub(super) async fn supervise(
     };
     loop {
         tokio::select! {
-            status = child.wait() => return status.map(code).context("wait for the command"),
+            status = child.wait() => return status.map(code).context("could not wait for the command"),
             signal = signals.next() => {
-                let signal = signal.context("wait for signals")?;
+                let signal = signal.context("could not wait for signals")?;
                 if ENDING.contains(&signal) && !is_asked {
                     is_asked = true;
                     held = Some(signal);
                 } else {
-                    pass_on(&child, signal)?;
+                    forward(&child, signal)?;
                 }
             }
-            () = &mut farewell, if held.is_some() => {
+            () = &mut drain, if held.is_some() => {
                 if let Some(signal) = held.take() {
-                    pass_on(&child, signal)?;
+                    forward(&child, signal)?;
                 }
             }
         }
@@ -70,22 +70,27 @@ pub(super) async fn supervise(
 fn not_started(program: &OsStr, error: &io::Error) -> ExitCode {
     let is_missing = error.kind() == io::ErrorKind::NotFound;
     let help = if is_missing {
-        "\n  → use a program of this host; overlay has no images"
+        "\n  → specify a program installed on this host; overlay has no images"
     } else {
         ""
     };
-    warn(&format!("run `{}`: {error}{help}", program.display()));
+    warn(&format!(
+        "could not run `{}`: {error}{help}",
+        program.display()
+    ));
     ExitCode::from(if is_missing { NOT_FOUND } else { NOT_RUNNABLE })
 }
 
-fn pass_on(child: &Child, signal: Signal) -> anyhow::Result<()> {
+fn forward(child: &Child, signal: Signal) -> anyhow::Result<()> {
     let Some(id) = child.id() else {
         return Ok(());
     };
-    let pid = Pid::from_raw(i32::try_from(id).context("BUG: a process id out of range")?);
+    let pid = Pid::from_raw(i32::try_from(id).context("BUG: process ID out of range")?);
     match kill(pid, signal) {
         Ok(()) | Err(Errno::ESRCH) => Ok(()),
-        Err(error) => Err(error).with_context(|| format!("pass {signal} on to the command")),
+        Err(error) => {
+            Err(error).with_context(|| format!("could not forward {signal} to the command"))
+        }
     }
 }
 

@@ -1,4 +1,4 @@
-//! The endpoints of one command: attached together, taken away together.
+//! The endpoints of one `overlay run`, attached and detached together.
 
 use std::{net::IpAddr, path::PathBuf, time::Duration};
 
@@ -16,14 +16,13 @@ use crate::{
     failure::{message, warn},
 };
 
-/// Time between two looks for what is still there.
-const LOOK: Duration = Duration::from_secs(1);
+/// How often to check that the endpoints still exist.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// How long an agent may take to be there again, and how often it is asked.
-const RESTART: Duration = Duration::from_secs(4);
-const AGAIN: Duration = Duration::from_millis(250);
+/// How long to wait for a restarting agent, and how often to retry.
+const RESTART_TIMEOUT: Duration = Duration::from_secs(4);
+const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 
-/// What was attached so far.
 pub(super) struct Endpoints<'a> {
     client: &'a Client,
     name: String,
@@ -39,8 +38,8 @@ impl<'a> Endpoints<'a> {
         }
     }
 
-    /// Attaches the namespace of this thread to one network after the other, which become eth0, eth1
-    /// and so on. After an error some may be attached; `detach` takes them away.
+    /// Attaches this thread's namespace to each network in order, as eth0, eth1 and so on. After an error some may be
+    /// attached; `detach` removes them.
     pub(super) async fn attach(&mut self, run: &Run) -> anyhow::Result<()> {
         let netns = PathBuf::from(format!("/proc/{}/ns/net", unistd::gettid()));
         if let (Some(service), []) = (&run.service, run.interfaces.as_slice()) {
@@ -58,9 +57,10 @@ impl<'a> Endpoints<'a> {
                 ports: interface.ports.clone(),
                 id: None,
             };
-            let made = self.client.send(request).await;
             let made =
-                made.with_context(|| format!("attach to network `{}`", interface.network))?;
+                self.client.send(request).await.with_context(|| {
+                    format!("could not attach to network `{}`", interface.network)
+                })?;
             for warning in &made.warnings {
                 warn(&format!("warning: {warning}"));
             }
@@ -83,20 +83,21 @@ impl<'a> Endpoints<'a> {
             aliases: run.aliases.clone(),
             ports: run.ports.clone(),
         };
-        let made = self.client.send(request).await;
-        self.attached = made.with_context(|| format!("attach to service `{service}`"))?;
+        self.attached = self
+            .client
+            .send(request)
+            .await
+            .with_context(|| format!("could not attach to service `{service}`"))?;
         for warning in self.attached.iter().flat_map(|made| &made.warnings) {
             warn(&format!("warning: {warning}"));
         }
         Ok(())
     }
 
-    /// The agent that has them.
     pub(super) fn client(&self) -> &'a Client {
         self.client
     }
 
-    /// All addresses.
     pub(super) fn addresses(&self) -> Vec<IpAddr> {
         self.attached
             .iter()
@@ -114,16 +115,16 @@ impl<'a> Endpoints<'a> {
         lines.concat()
     }
 
-    /// Waits until the agent has none of them any more, seen twice. Others in the same namespace count:
-    /// a task goes with its service from network to network.
-    pub(super) async fn taken_away(&self) {
+    /// Waits until two consecutive polls find no endpoint in the namespace. Any endpoint counts, because a task's
+    /// endpoints change when its service's networks do.
+    pub(super) async fn removed(&self) {
         let Some(first) = self.attached.first() else {
             return std::future::pending().await;
         };
         let mut missed = 0;
         while missed < 2 {
-            tokio::time::sleep(LOOK).await;
-            // An agent that does not answer has taken nothing away.
+            tokio::time::sleep(POLL_INTERVAL).await;
+            // An unreachable agent does not mean that they were removed.
             if let Ok(all) = self.client.send(ListEndpoints::of(first.namespace)).await {
                 let is_there = all.iter().any(|one| one.namespace == first.namespace);
                 missed = if is_there { 0 } else { missed + 1 };
@@ -131,39 +132,40 @@ impl<'a> Endpoints<'a> {
         }
     }
 
-    /// If they are a task, waits until its connections have ended, or its service's drain time is over. An agent
-    /// that is being started anew is waited for.
+    /// For a task, waits until its connections have closed or its service's drain time has expired. Retries while the
+    /// agent restarts.
     pub(super) async fn drain(&self, is_task: bool) {
         let Some(first) = self.attached.first().filter(|_| is_task) else {
             return;
         };
-        let patient = self.client.clone().with_patience(LONGEST_DRAIN);
-        let until = Instant::now() + RESTART;
+        let client = self.client.clone().with_timeout(LONGEST_DRAIN);
+        let until = Instant::now() + RESTART_TIMEOUT;
         loop {
-            // By name: the task has gone with its service from network to network. Other networks may have the name, too.
+            // By name, because the task's endpoints may have changed; by namespace, because names are only unique per
+            // network.
             let request = Drain {
                 name: self.name.clone(),
                 network: None,
                 inode: Some(first.namespace.inode),
             };
-            match patient.send(request).await {
+            match client.send(request).await {
                 Ok(_) => return,
-                Err(ClientError::Refused(refusal)) if refusal.kind != ErrorKind::Unavailable => {
+                Err(ClientError::Refused(error)) if error.kind != ErrorKind::Unavailable => {
                     return;
                 }
                 Err(error) if Instant::now() >= until => {
                     let error = anyhow::Error::from(error);
-                    let error = error.context(format!("drain `{}`; it ends now", self.name));
+                    let error =
+                        error.context(format!("could not drain `{}`, stopping it now", self.name));
                     warn(&message(&error));
                     return;
                 }
-                Err(_may_come_back) => tokio::time::sleep(AGAIN).await,
+                Err(_may_come_back) => tokio::time::sleep(RETRY_INTERVAL).await,
             }
         }
     }
 
-    /// Takes all of them away; what fails is reported, and left to the agent's audit, which finds their
-    /// namespace gone.
+    /// Detaches all endpoints. Failures are reported and left to the agent's audit, which finds the namespace gone.
     pub(super) async fn detach(self) {
         for endpoint in self.attached {
             let request = Detach {
@@ -172,10 +174,10 @@ impl<'a> Endpoints<'a> {
             };
             match self.client.send(request).await {
                 Ok(_) => {}
-                Err(ClientError::Refused(refusal)) if refusal.kind == ErrorKind::NotFound => {}
+                Err(ClientError::Refused(error)) if error.kind == ErrorKind::NotFound => {}
                 Err(error) => {
                     let error = anyhow::Error::from(error).context(format!(
-                        "detach `{}` from network `{}`; the agent does so when it next audits",
+                        "could not detach `{}` from network `{}` (the agent will remove it at the next audit)",
                         self.name, endpoint.network
                     ));
                     warn(&message(&error));

@@ -1,7 +1,7 @@
-//! The command's own /etc: the host's entries, and files that only the command has.
+//! The command's private /etc: the host's entries, plus a few overridden files.
 //!
-//! A file that is mounted over a file of the host is gone as soon as the host replaces its own. So the directory itself
-//! is the command's: a tmpfs on which each entry of the host's directory is mounted, and which the host cannot change.
+//! A file mounted over a host file disappears as soon as the host replaces that file. So the whole directory is
+//! private: a tmpfs, which the host cannot change, with each of the host's entries bind-mounted into it.
 //!
 //! The directory is read-only, because files that the command made there would be lost with it. The files and
 //! directories in it are as writable as the host's.
@@ -22,7 +22,7 @@ use nix::mount::{MntFlags, MsFlags, mount, umount2};
 
 pub(super) const ETC: &str = "/etc";
 
-/// A file that the command has instead of the host's.
+/// A file that overrides the host's.
 #[derive(Debug)]
 pub(super) struct OwnFile {
     name: &'static str,
@@ -40,7 +40,8 @@ impl OwnFile {
 
 /// The directory, mounted in the mount namespace of this thread.
 ///
-/// Both directories are reached through open files: `/etc` may lead to the host's at any time, which must not be changed.
+/// Both directories are accessed through open descriptors: the path `/etc` may revert to the host's directory at any
+/// time, and that must not be modified.
 #[derive(Debug)]
 pub(super) struct Etc {
     /// The host's directory.
@@ -52,27 +53,31 @@ pub(super) struct Etc {
 impl Etc {
     /// Mounts it. The mount namespace must be this thread's own.
     pub(super) fn mount(own_files: &[OwnFile]) -> anyhow::Result<Self> {
-        let host = File::open(ETC).context("open /etc")?;
+        let host = File::open(ETC).context("could not open /etc")?;
         let options = Some("mode=0755");
         mount(Some("tmpfs"), ETC, Some("tmpfs"), MsFlags::empty(), options)
-            .context("mount a tmpfs on /etc")?;
-        let own = File::open(ETC).context("open the tmpfs on /etc")?;
+            .context("could not mount a tmpfs on /etc")?;
+        let own = File::open(ETC).context("could not open the tmpfs on /etc")?;
         let etc = Self { host, own };
         ensure!(
             device(&etc.own)? != device(&etc.host)?,
-            "/etc was replaced meanwhile"
+            "/etc was replaced while it was being mounted"
         );
         for file in own_files {
             let path = etc.own().join(file.name);
-            let written = fs::write(&path, &file.content);
-            // A mount of its own stays writable.
-            let mounted = written.and_then(|()| bind(&path, &path));
-            mounted.with_context(|| format!("write /etc/{}", file.name))?;
+            // A separate mount stays writable when the directory becomes read-only.
+            fs::write(&path, &file.content)
+                .and_then(|()| bind(&path, &path))
+                .with_context(|| format!("could not write /etc/{}", file.name))?;
         }
-        for entry in fs::read_dir(etc.host()).context("list /etc")?.flatten() {
-            etc.take_over(&entry.file_name());
+        for entry in fs::read_dir(etc.host())
+            .context("could not list /etc")?
+            .flatten()
+        {
+            etc.mirror(&entry.file_name());
         }
-        etc.set_read_only(true).context("make /etc read-only")?;
+        etc.set_read_only(true)
+            .context("could not remount /etc read-only")?;
         Ok(etc)
     }
 
@@ -92,7 +97,7 @@ impl Etc {
         path_of(&self.own)
     }
 
-    /// Follows changes of the host's entries with these names.
+    /// Mirrors the host's entries with these names again.
     pub(super) fn refresh<'a>(
         &self,
         names: impl Iterator<Item = &'a OsStr>,
@@ -101,13 +106,13 @@ impl Etc {
         self.set_read_only(false)?;
         for name in names.filter(|name| own.iter().all(|file| file.name != *name)) {
             remove(&self.own().join(name));
-            self.take_over(name);
+            self.mirror(name);
         }
         self.set_read_only(true)
     }
 
-    /// Shows an entry of the host's. One that is gone meanwhile, or is there already, is left out.
-    fn take_over(&self, name: &OsStr) {
+    /// Mirrors one of the host's entries. Skips it if it has disappeared or is already present.
+    fn mirror(&self, name: &OsStr) {
         let (source, target) = (self.host().join(name), self.own().join(name));
         let taken = fs::symlink_metadata(&source).and_then(|found| {
             if found.is_symlink() {
@@ -155,6 +160,6 @@ pub(super) fn bind(source: &Path, target: &Path) -> io::Result<()> {
 fn remove(path: &Path) {
     let unmounted = umount2(path, MntFlags::MNT_DETACH | MntFlags::UMOUNT_NOFOLLOW);
     let removed = fs::remove_file(path).or_else(|_directory| fs::remove_dir(path));
-    // What is no mount, or not there, needs nothing.
+    // The entry may not be mounted, or may not exist.
     drop((unmounted, removed));
 }

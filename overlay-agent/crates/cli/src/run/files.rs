@@ -1,4 +1,4 @@
-//! What the command reads about names: its own /etc/hosts, /etc/resolv.conf and /etc/nsswitch.conf.
+//! The command's private /etc/hosts, /etc/resolv.conf and /etc/nsswitch.conf.
 
 use std::{fs, io, net::IpAddr};
 
@@ -32,7 +32,7 @@ pub(super) fn own_files(lines: &str, servers: &[IpAddr]) -> anyhow::Result<Vec<O
 fn of_host(name: &str) -> anyhow::Result<Vec<u8>> {
     match fs::read(format!("/etc/{name}")) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
-        read => read.with_context(|| format!("read /etc/{name}")),
+        read => read.with_context(|| format!("could not read /etc/{name}")),
     }
 }
 

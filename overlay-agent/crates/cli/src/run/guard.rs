@@ -1,8 +1,8 @@
-//! Ends the command when `overlay run` is killed and cannot do so itself.
+//! Kills the command if `overlay run` itself is killed.
 //!
-//! A second process of `overlay` waits at a pipe from the first. When the pipe closes without a word of farewell, the
-//! first process was killed, and the second one kills everything in the command's network namespace. So nothing keeps the
-//! namespace, and the agent removes its endpoints.
+//! A guard process reads a pipe from `overlay run`. If the pipe closes without [`DONE`], the parent was killed, and the
+//! guard kills every process in the command's network namespace. That frees the namespace, and the agent removes its
+//! endpoints.
 //!
 //! A parent-death signal would only reach the command itself, and not if that has file capabilities.
 
@@ -21,20 +21,20 @@ use nix::{
     unistd::Pid,
 };
 
-/// The first argument of the second process.
+/// The guard process's first argument.
 pub(crate) const VERB: &str = "end-with-parent";
 
-/// What the first process writes before it ends by itself.
-const FAREWELL: &str = "done";
+/// What the parent writes before it exits normally.
+const DONE: &str = "done";
 
-/// Killed processes need a moment; one that waits for a disk may need longer.
+/// Delay between rounds of killing: processes need a moment to exit, and longer if they are blocked on a disk.
 const PAUSE: Duration = Duration::from_millis(5);
 
 /// The calling thread's network namespace, and that of a process.
 const OWN: &str = "/proc/thread-self/ns/net";
 const OF_PROCESS: &str = "ns/net";
 
-/// The second process.
+/// The parent's handle to the guard process.
 #[derive(Debug)]
 pub(super) struct Guard {
     process: Child,
@@ -48,7 +48,7 @@ impl Guard {
             .arg0("overlay")
             .arg(VERB)
             .current_dir("/")
-            // Signals from the terminal are not for it.
+            // Keep terminal signals away from it.
             .process_group(0)
             .stdin(Stdio::piped())
             .stdout(Stdio::null())
@@ -63,21 +63,21 @@ impl Guard {
     pub(super) fn protect(&mut self) {
         let sent = namespace(Path::new(OWN))
             .and_then(|(device, inode)| writeln!(self.pipe, "{device} {inode}"));
-        // If somebody killed the second process, the first one works without it.
+        // If the guard was killed, continue without it.
         drop(sent);
     }
 
-    /// Ends the second process; what is left in the namespace stays.
+    /// Stops the guard without killing anything in the namespace.
     pub(super) fn dismiss(mut self) {
-        let sent = writeln!(self.pipe, "{FAREWELL}");
+        let sent = writeln!(self.pipe, "{DONE}");
         drop(self.pipe);
-        // If it was killed, there is nothing to tell.
+        // The guard may have been killed.
         drop((sent, self.process.wait()));
     }
 }
 
-/// What the second process does.
-pub(crate) fn keep_watch() -> ExitCode {
+/// The guard process's main function.
+pub(crate) fn main() -> ExitCode {
     let mut report = String::new();
     let own = namespace(Path::new(OWN));
     let (Ok(_), Ok(own)) = (io::stdin().read_to_string(&mut report), own) else {
@@ -96,7 +96,7 @@ fn left_behind(report: &str) -> Option<(u64, u64)> {
     let mut lines = report.lines();
     let (device, inode) = lines.next()?.split_once(' ')?;
     let namespace = (device.parse().ok()?, inode.parse().ok()?);
-    (lines.next() != Some(FAREWELL)).then_some(namespace)
+    (lines.next() != Some(DONE)).then_some(namespace)
 }
 
 /// Kills every process in a network namespace; whether there was one.

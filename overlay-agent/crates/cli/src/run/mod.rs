@@ -1,5 +1,5 @@
-//! `overlay run`: a command in a network namespace of its own, attached to networks as long as it
-//! lives.
+//! `overlay run`: runs a command in its own network namespace, which is attached to networks for the command's
+//! lifetime.
 //!
 //! Everything happens on the one thread of the process, because `unshare` changes only the thread
 //! that calls it and a child inherits from the thread that spawns it.
@@ -40,15 +40,15 @@ use super::{
 /// A command with interfaces of its own.
 #[derive(Debug)]
 pub(super) struct Run {
-    /// None: those of the service.
+    /// Empty: the service's networks.
     pub(super) interfaces: Vec<InterfaceSpec>,
     /// The service of which it is a task.
     pub(super) service: Option<String>,
-    /// Other names under which it is found.
+    /// Additional DNS names.
     pub(super) aliases: Vec<String>,
-    /// Ports of this node that lead to it, where its networks are the service's.
+    /// Ports published on this node, if the service's networks are used.
     pub(super) ports: Vec<PortSpec>,
-    /// `None`: to be made up.
+    /// `None`: generate one.
     pub(super) name: Option<String>,
     pub(super) program: OsString,
     pub(super) arguments: Vec<OsString>,
@@ -62,16 +62,17 @@ impl TryFrom<RunArguments> for Run {
         let interfaces = InterfaceSpec::several(&typed.network, typed.addresses);
         let mut interfaces = interfaces.map_err(|error| invalid(verb, error))?;
         let mut of_service = InterfaceSpec::of_service();
-        // The first network is the one by which the container reaches the outside.
+        // The first network provides outside access.
         let first = interfaces.first_mut().unwrap_or(&mut of_service);
-        let published = first.publish(&typed.publish);
-        published.map_err(|error| invalid(verb, format!("--publish: {error}")))?;
+        first
+            .publish(&typed.publish)
+            .map_err(|error| invalid(verb, format!("--publish: {error}")))?;
         typed.task.check(verb)?;
         if let Some(name) = &typed.name {
             checked("--name", name, verb)?;
         }
         let mut words = typed.command.into_iter();
-        let missing = || invalid(verb, "a command is missing; write it after --".to_owned());
+        let missing = || invalid(verb, "missing command; specify it after --".to_owned());
         Ok(Self {
             interfaces,
             service: typed.task.service,
@@ -84,22 +85,22 @@ impl TryFrom<RunArguments> for Run {
     }
 }
 
-/// Runs the command and returns its status; the endpoints are gone then, whatever happened. If this process is killed,
-/// the command and all that it started end too.
+/// Runs the command and returns its status. The endpoints are always detached afterwards. If this process is killed,
+/// the command and its descendants are killed too.
 pub(super) async fn run(client: &Client, run: Run) -> anyhow::Result<ExitCode> {
     if !unistd::geteuid().is_root() {
-        bail!("`overlay run` makes a network namespace, which needs root; use sudo");
+        bail!("`overlay run` must run as root to create a network namespace; use sudo");
     }
-    // Asked for nothing but an answer.
+    // Only checks that the agent responds.
     client.send(ListNetworks {}).await?;
     let name = match &run.name {
         Some(name) => name.clone(),
-        None => made_up_name()?,
+        None => random_name()?,
     };
-    // From here on a signal must not end this process before the endpoints are gone.
-    let mut signals = Signals::listen().context("listen for signals")?;
-    let mut guard = Guard::start().context("start a second process")?;
-    sched::unshare(CloneFlags::CLONE_NEWNET).context("make a network namespace")?;
+    // From here on, a signal must not terminate this process before the endpoints are detached.
+    let mut signals = Signals::listen().context("could not install signal handlers")?;
+    let mut guard = Guard::start().context("could not start the guard process")?;
+    sched::unshare(CloneFlags::CLONE_NEWNET).context("could not create a network namespace")?;
     guard.protect();
     let mut endpoints = Endpoints::new(client, name);
     let outcome = match endpoints.attach(&run).await {
@@ -117,10 +118,10 @@ async fn start(
     signals: &mut Signals,
 ) -> anyhow::Result<ExitCode> {
     let servers = resolver::servers(endpoints.client(), &endpoints.addresses()).await;
-    let view = View::make(&endpoints.hosts(), &servers)?;
+    let view = View::new(&endpoints.hosts(), &servers)?;
     tokio::select! {
         ended = supervise(run, endpoints, signals) => ended,
-        never = view.keep() => match never {},
+        never = view.keep_in_sync() => match never {},
     }
 }
 
@@ -129,16 +130,16 @@ async fn supervise(
     endpoints: &Endpoints<'_>,
     signals: &mut Signals,
 ) -> anyhow::Result<ExitCode> {
-    let farewell = endpoints.drain(run.service.is_some());
-    let command = child::supervise(&run.program, &run.arguments, signals, farewell);
+    let drain = endpoints.drain(run.service.is_some());
+    let command = child::supervise(&run.program, &run.arguments, signals, drain);
     let mut command = pin!(command);
     if let Some(service) = &run.service {
         tokio::select! {
             ended = &mut command => return ended,
-            () = endpoints.taken_away() => {
-                warn(&format!("service `{service}` is gone, and its tasks with it"));
-                // As Docker ends tasks; it is passed on like one from outside.
-                raise(Signal::SIGTERM).context("end the command")?;
+            () = endpoints.removed() => {
+                warn(&format!("service `{service}` was removed; stopping this task"));
+                // As Docker does; the signal is forwarded like any other.
+                raise(Signal::SIGTERM).context("could not stop the command")?;
             }
         }
     }
@@ -146,9 +147,9 @@ async fn supervise(
 }
 
 /// `run-` and six hexadecimal digits.
-fn made_up_name() -> anyhow::Result<String> {
-    let uuid = std::fs::read_to_string("/proc/sys/kernel/random/uuid");
-    let uuid = uuid.context("read a random number from /proc/sys/kernel/random/uuid")?;
+fn random_name() -> anyhow::Result<String> {
+    let uuid = std::fs::read_to_string("/proc/sys/kernel/random/uuid")
+        .context("could not read /proc/sys/kernel/random/uuid")?;
     let digits: String = uuid.chars().take(6).collect();
     Ok(format!("run-{digits}"))
 }

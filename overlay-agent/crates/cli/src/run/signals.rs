@@ -1,4 +1,4 @@
-//! Signals that are for the command.
+//! Receives the signals that are forwarded to the command.
 
 use std::{collections::VecDeque, fs, io};
 
@@ -6,8 +6,7 @@ use nix::{libc::SI_KERNEL, sys::signal::Signal};
 use signal_hook::iterator::{backend::SignalDelivery, exfiltrator::WithRawSiginfo};
 use tokio::{io::AsyncReadExt as _, net::UnixStream};
 
-/// What is passed on.
-const PASSED: [Signal; 7] = [
+const FORWARDED: [Signal; 7] = [
     Signal::SIGHUP,
     Signal::SIGINT,
     Signal::SIGQUIT,
@@ -20,7 +19,7 @@ const PASSED: [Signal; 7] = [
 /// What a terminal sends to every process of its foreground group, the command included.
 const FROM_TERMINAL: [Signal; 3] = [Signal::SIGINT, Signal::SIGQUIT, Signal::SIGWINCH];
 
-/// What ends a command that has no handler for it.
+/// Signals that terminate a command without a handler.
 const FATAL: [Signal; 4] = [
     Signal::SIGHUP,
     Signal::SIGINT,
@@ -36,11 +35,10 @@ pub(super) struct Signals {
 }
 
 impl Signals {
-    /// Takes over signals. One that is ignored (as SIGHUP is under `nohup`) stays so, for the command
-    /// too.
+    /// Installs the handlers. An ignored signal (such as SIGHUP under `nohup`) stays ignored, also for the command.
     pub(super) fn listen() -> io::Result<Self> {
         let ignored = ignored()?;
-        let numbers = PASSED.map(|signal| signal as i32).into_iter();
+        let numbers = FORWARDED.map(|signal| signal as i32).into_iter();
         let numbers = numbers.filter(|number| ignored >> (number - 1) & 1 == 0);
         let (read, write) = UnixStream::pair()?;
         Ok(Self {
@@ -49,14 +47,14 @@ impl Signals {
         })
     }
 
-    /// Takes the signals that have come before there is a command. Returns the first that would have ended it.
+    /// Consumes the signals received before the command starts. Returns the first fatal one.
     pub(super) fn before_start(&mut self) -> Option<Signal> {
         let pending = self.delivery.pending();
         let mut signals = pending.filter_map(|info| Signal::try_from(info.si_signo).ok());
         signals.find(|signal| FATAL.contains(signal))
     }
 
-    /// The next signal that the command has not got by itself.
+    /// The next signal that the command has not received directly.
     pub(super) async fn next(&mut self) -> io::Result<Signal> {
         loop {
             if let Some(signal) = self.queued.pop_front() {
@@ -82,6 +80,6 @@ fn ignored() -> io::Result<u64> {
     let parsed = mask.map(|mask| u64::from_str_radix(mask.trim(), 16));
     match parsed {
         Some(Ok(bits)) => Ok(bits),
-        Some(Err(_)) | None => Err(io::Error::other("/proc/self/status has no SigIgn")),
+        Some(Err(_)) | None => Err(io::Error::other("SigIgn not found in /proc/self/status")),
     }
 }

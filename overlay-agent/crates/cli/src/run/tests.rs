@@ -281,7 +281,7 @@ async fn a_network_that_fails_takes_the_others_along() {
 
     assert_eq!(
         error,
-        "attach to network `red`: there is no network `red`\n  → `overlay network ls` shows them"
+        "attach to network `red`: network `red` not found\n  → run `overlay network ls` to list networks"
     );
     assert!(!scene.path("ran").exists());
     scene.assert_nothing_is_left();
@@ -298,13 +298,16 @@ async fn without_an_agent_nothing_is_done() {
         .await
         .unwrap_err();
 
-    assert!(error.starts_with("no agent answers on "), "{error}");
+    assert!(
+        error.starts_with("could not connect to the agent at "),
+        "{error}"
+    );
     assert!(!ran.exists());
 }
 
 #[test]
 fn made_up_names_are_short_and_differ() {
-    let names = [(); 2].map(|()| super::made_up_name().unwrap());
+    let names = [(); 2].map(|()| super::random_name().unwrap());
 
     assert_ne!(names[0], names[1]);
     for name in names {

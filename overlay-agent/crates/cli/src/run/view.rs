@@ -1,4 +1,4 @@
-//! The files that the command sees, in a mount namespace of its own; the host's stay as they are.
+//! The command's view of the file system, in a private mount namespace that leaves the host unchanged.
 
 use std::{
     collections::BTreeSet,
@@ -38,10 +38,9 @@ const DAEMONS: [&str; 2] = ["/var/run/nscd", "/run/systemd/resolve"];
 /// Where programs find the network interfaces.
 const INTERFACES: &str = "/sys/class/net";
 
-/// Room for some changes at once, in bytes; one takes at most 272.
+/// Size of the inotify buffer, bytes; one event takes at most 272.
 const BUFFER: usize = 4096;
 
-/// What the command sees.
 #[derive(Debug)]
 pub(super) struct View {
     own: Vec<OwnFile>,
@@ -51,7 +50,7 @@ pub(super) struct View {
     inotify: Arc<OwnedFd>,
     /// Changes of the watched directories.
     changes: UnboundedReceiver<Vec<Change>>,
-    /// The number of the watch of the host's /etc.
+    /// The watch descriptor for the host's /etc.
     entries: Option<i32>,
 }
 
@@ -64,20 +63,21 @@ struct Change {
 }
 
 impl View {
-    /// Gives it to this thread. `lines` come first in /etc/hosts, and `servers`, if there are any, answer all queries.
-    pub(super) fn make(lines: &str, servers: &[IpAddr]) -> anyhow::Result<Self> {
-        unshare(CloneFlags::CLONE_NEWNS).context("make a mount namespace")?;
+    /// Sets up the view for this thread. `lines` come first in /etc/hosts, and `servers`, if any, answer all queries.
+    pub(super) fn new(lines: &str, servers: &[IpAddr]) -> anyhow::Result<Self> {
+        unshare(CloneFlags::CLONE_NEWNS).context("could not create a mount namespace")?;
         // The host's later mounts still reach the command.
         let one_way = MsFlags::MS_REC | MsFlags::MS_SLAVE;
         mount(None::<&str>, "/", None::<&str>, one_way, None::<&str>)
-            .context("keep mounts from spreading to the host")?;
+            .context("could not disable mount propagation to the host")?;
         if let Err(error) = show_own_interfaces() {
             warn(&format!(
-                "{INTERFACES} shows the host's interfaces: {error}"
+                "could not remount {INTERFACES}, so it shows the host's interfaces: {error}"
             ));
         }
         let own = own_files(lines, servers)?;
-        let inotify = inotify::init(CreateFlags::CLOEXEC).context("watch directories")?;
+        let inotify =
+            inotify::init(CreateFlags::CLOEXEC).context("could not initialise inotify")?;
         let inotify = Arc::new(inotify);
         let view = Self {
             // Before the entries are read, so that no later change is missed.
@@ -98,21 +98,21 @@ impl View {
         Ok(view)
     }
 
-    /// Keeps it as it is while the host's files change.
-    pub(super) async fn keep(mut self) -> Infallible {
+    /// Keeps the view up to date while the host's files change.
+    pub(super) async fn keep_in_sync(mut self) -> Infallible {
         loop {
-            if let Err(error) = self.follow().await {
+            if let Err(error) = self.sync().await {
                 warn(&format!(
-                    "/etc does not follow the host's any more: {error}"
+                    "/etc is no longer synchronised with the host: {error}"
                 ));
                 return std::future::pending().await;
             }
         }
     }
 
-    async fn follow(&mut self) -> io::Result<()> {
+    async fn sync(&mut self) -> io::Result<()> {
         let Some(changes) = self.changes.recv().await else {
-            return Err(io::Error::other("no changes are reported"));
+            return Err(io::Error::other("the inotify watcher stopped"));
         };
         if !self.etc.is_in_place() && Path::new(ETC).exists() {
             self.entries = watch(&self.inotify, Path::new(ETC));
@@ -141,7 +141,7 @@ impl View {
 /// stays the host's, with its cgroups and other file systems.
 fn show_own_interfaces() -> io::Result<()> {
     let flags = MsFlags::MS_NOSUID | MsFlags::MS_NODEV | MsFlags::MS_NOEXEC;
-    // The second of its parts covers it.
+    // The second bind mount below hides this one.
     mount(
         Some("sysfs"),
         INTERFACES,
@@ -164,7 +164,7 @@ fn watch(inotify: &OwnedFd, directory: &Path) -> Option<i32> {
     inotify::add_watch(inotify, directory, changes).ok()
 }
 
-/// Passes changes on. The thread ends with the process, as nothing else wakes it.
+/// Forwards inotify events. The thread runs until the process exits.
 fn listen(inotify: Arc<OwnedFd>) -> UnboundedReceiver<Vec<Change>> {
     let (sender, receiver) = unbounded_channel();
     thread::spawn(move || {
@@ -200,6 +200,6 @@ fn hide(directory: &str) {
     let flags = MsFlags::MS_RDONLY;
     let hidden = mount(Some("tmpfs"), directory, Some("tmpfs"), flags, options);
     if let Err(error) = hidden {
-        warn(&format!("{directory} could not be hidden: {error}"));
+        warn(&format!("could not hide {directory}: {error}"));
     }
 }

@@ -56,7 +56,7 @@ async fn a_backup_is_a_secret_file_and_replaces_none_unasked() {
     assert_eq!(permissions.mode() & 0o777, 0o600);
     let again = refused(&agent, &line).await;
     assert!(
-        again.contains("is there already") && again.contains("--replace"),
+        again.contains("already exists") && again.contains("--replace"),
         "{again}"
     );
     let replaced = json(&agent, &format!("{line} --replace")).await;
@@ -75,7 +75,7 @@ async fn without_a_leader_a_backup_is_made_only_by_force_and_called_old() {
         output.starts_with("The swarm does not have a leader."),
         "{output}"
     );
-    assert!(made.warnings[1].contains("later changes may be missing"));
+    assert!(made.warnings[1].contains("may be missing recent changes"));
 }
 
 #[tokio::test]
@@ -100,11 +100,11 @@ async fn after_a_restore_what_the_backup_could_not_know_is_reported() {
         "{output}"
     );
     for part in [
-        "\nState of 2025-11-22T15:00:00Z, from the backup; no worker has sent anything newer.\n",
-        "\nIt has 3 nodes, 1 network, 0 services.\n",
-        "managers (m) count as workers",
+        "\nState as of 2025-11-22T15:00:00Z, from the backup; no worker sent a newer copy.\n",
+        "\nIt contains 3 nodes, 1 network, 0 services.\n",
+        "managers (m) are now workers",
         "    overlay node rm --force b3d5k8m2p9q1r4s6t7u0v2w4x\n",
-        "Workers come back by themselves",
+        "Workers will reconnect automatically",
         "    overlay swarm join --token SWMTKN-1-w 192.0.2.1:2377\n",
     ] {
         assert!(output.contains(part), "{part} in {output}");
@@ -113,10 +113,10 @@ async fn after_a_restore_what_the_backup_could_not_know_is_reported() {
     assert_eq!(agent.asked(), [request]);
     let newer = text(&restored(Some("w"), false), &line).await;
     for part in [
-        "worker w had kept it",
-        "Workers look for managers at 192.0.2.9:2377",
+        "recovered from worker w, which had a newer copy",
+        "Workers expect a manager at 192.0.2.9:2377",
         "    overlay swarm relocate --manager 192.0.2.1:2377\n",
-        "If the root CA was replaced after this backup, workers reject this manager",
+        "If the root CA was rotated after this backup, workers will reject this manager",
     ] {
         assert!(newer.contains(part), "{part} in {newer}");
     }

@@ -3,17 +3,17 @@
 use overlay_api::types::{HostAddress, SwarmInit, SwarmJoin};
 
 use super::{assert_wrong, verb};
-use crate::arguments::{Verb, swarm::SwarmVerb};
+use crate::arguments::{Verb, swarm::SwarmCommand};
 
 fn init(line: &str) -> SwarmInit {
-    let Verb::Swarm(SwarmVerb::Init(typed)) = verb(line) else {
+    let Verb::Swarm(SwarmCommand::Init(typed)) = verb(line) else {
         panic!("no init: {line}");
     };
     typed.into()
 }
 
 fn join(line: &str) -> SwarmJoin {
-    let Verb::Swarm(SwarmVerb::Join(typed)) = verb(line) else {
+    let Verb::Swarm(SwarmCommand::Join(typed)) = verb(line) else {
         panic!("no join: {line}");
     };
     typed.into()
@@ -87,19 +87,25 @@ fn wrong_usage_of_swarm() {
         ("overlay swarm", "Usage: overlay swarm"),
         ("overlay swarm join 192.0.2.1", "--token <TOKEN>"),
         ("overlay swarm join --token x", "<HOST:PORT>"),
-        ("overlay swarm join --token x http://a", "`//a` is no port"),
+        (
+            "overlay swarm join --token x http://a",
+            "`//a` is not a valid port",
+        ),
         (
             "overlay swarm join --token x a/b",
-            "`a/b` names no manager; write its address",
+            "`a/b` is not a valid manager address: expected HOST:PORT",
         ),
         (
             "overlay swarm init --advertise-addr 10.0.0",
-            "`10.0.0` is neither an address nor an interface",
+            "`10.0.0` is not a valid address or interface name",
         ),
-        ("overlay swarm init --listen-addr eth0:0", "`0` is no port"),
+        (
+            "overlay swarm init --listen-addr eth0:0",
+            "`0` is not a valid port",
+        ),
         (
             "overlay swarm init --data-path-addr eth0:1",
-            "`eth0:1` is neither",
+            "`eth0:1` is not a valid address",
         ),
         (
             "overlay swarm init --data-path-port 80",
@@ -130,11 +136,11 @@ fn wrong_usage_of_swarm() {
         ("overlay swarm update", "Usage: overlay swarm update"),
         (
             "overlay swarm update --cert-expiry 1s",
-            "--cert-expiry is too short; give 3600s or more",
+            "--cert-expiry must be at least 3600s",
         ),
         (
             "overlay swarm update --key-rotation soon",
-            "this is no duration",
+            "expected a duration",
         ),
     ] {
         assert_wrong(line, part);
@@ -148,19 +154,19 @@ fn wrong_usage_of_node() {
         ("overlay node inspect", "<NODE>..."),
         (
             "overlay node ls --filter colour=red",
-            "there is no key `colour`; there are id, name",
+            "unknown filter `colour`: expected id, name",
         ),
-        ("overlay node ls --filter role", "this is no key=value"),
+        ("overlay node ls --filter role", "expected KEY=VALUE"),
         (
             "overlay node ls --filter role=king",
-            "`king` is neither worker nor manager",
+            "invalid role `king`: expected worker or manager",
         ),
-        ("overlay node ls --filter membership=x", "`x` is neither"),
-        ("overlay node update a", "nothing is to be changed; give"),
         (
-            "overlay node update --label-add =x a",
-            "the name is missing",
+            "overlay node ls --filter membership=x",
+            "invalid membership `x`: expected",
         ),
+        ("overlay node update a", "nothing to update; specify"),
+        ("overlay node update --label-add =x a", "missing name"),
         ("overlay node promote", "<NODE>..."),
         ("overlay node demote", "<NODE>..."),
         ("overlay node rm", "<NODE>..."),
@@ -188,22 +194,22 @@ fn wrong_usage_of_network() {
         ),
         (
             "overlay network create --aux-address 10.0.0.5 x",
-            "is no address; write name=10.0.0.5",
+            "is not a valid IP address: expected NAME=ADDRESS",
         ),
         (
             "overlay network create --label =x y",
-            "the name is missing; write name=value",
+            "missing name: expected NAME=VALUE",
         ),
         (
             "overlay network ls --filter scope=x",
-            "`x` is neither swarm",
+            "invalid scope `x`: expected swarm",
         ),
         ("overlay network inspect", "<NETWORK>..."),
         ("overlay network rm", "<NETWORK>..."),
         ("overlay network connect blue", "<ENDPOINT>"),
         (
             "overlay network connect --ip 10.0.0.1 --ip 10.0.0.2 blue web",
-            "are of one family",
+            "are in the same address family",
         ),
         ("overlay network disconnect blue", "<ENDPOINT>"),
     ] {

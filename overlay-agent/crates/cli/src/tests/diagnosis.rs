@@ -35,7 +35,7 @@ async fn doctor_marks_verdicts() {
 ! netkit  not in this kernel
           → use Linux 6.7 or newer
 
-1 ok, 1 to know, 0 to repair
+1 passed, 1 warning, 0 failed
 "
     );
     assert_eq!(good.code, ExitCode::SUCCESS);
@@ -58,7 +58,9 @@ async fn doctor_finds_a_missing_agent() {
 
     assert_eq!(output.code, ExitCode::FAILURE);
     assert!(
-        output.text.starts_with("✗ agent  no agent answers on /"),
+        output
+            .text
+            .starts_with("✗ agent  could not connect to the agent at /"),
         "{}",
         output.text
     );
@@ -95,7 +97,7 @@ web → 10.1.0.70 on blue
 ✓ source  web sends as 10.1.0.2
 ! MTU     packets over 1450 bytes are refused
 ✓ route   block 10.1.0.64/26 of node b
-the packet arrives, as far as this node can tell
+the packet would be delivered, as far as this node can tell
 "
     );
     assert_eq!(good.code, ExitCode::SUCCESS);
@@ -106,44 +108,44 @@ the packet arrives, as far as this node can tell
     assert_eq!(bad.code, ExitCode::FAILURE);
     assert!(
         bad.text
-            .ends_with("✗ route   nobody has it\nthe packet does not arrive\n")
+            .ends_with("✗ route   nobody has it\nthe packet would not be delivered\n")
     );
     assert_eq!(json(&ill, "explain web x").await["arrives"], false);
 }
 
 #[tokio::test]
 async fn errors_keep_the_agents_advice() {
-    for (refusal, printed) in [
+    for (error, printed) in [
         (
             refusals::no_network("red"),
-            "there is no network `red`\n  → `overlay network ls` shows them",
+            "network `red` not found\n  → run `overlay network ls` to list networks",
         ),
         (
             refusals::not_attachable("tasks"),
-            "Could not attach to network tasks: network tasks not manually attachable\n  → make \
-             networks for containers of your own with `overlay network create --attachable`",
+            "Could not attach to network tasks: network tasks not manually attachable\n  → use `overlay network \
+             create --attachable` to create a network for standalone containers",
         ),
         (
             refusals::already_in_swarm(),
-            "This node is already part of a swarm\n  → run `overlay swarm leave` first to make or \
-             join another one",
+            "This node is already part of a swarm\n  → run `overlay swarm leave` before creating or joining \
+             another swarm",
         ),
         (
             refusals::not_on_network("web", "red"),
-            "service web is not attached to network red\n  → leave --network out to attach to all \
-             networks of the service, or run `overlay service update --network-add red web` first",
+            "service web is not attached to network red\n  → omit --network to attach to all of the service's \
+             networks, or run `overlay service update --network-add red web` first",
         ),
         (
             refusals::is_static(),
-            "this node has its networks and peers from its configuration file\n  → change them there, \
-             or take `cluster` out of the file and start the agent again to use a swarm",
+            "this node is in a static cluster: its networks and peers are defined in its configuration file\n  → \
+             edit them in that file or, to use a swarm, remove its `cluster` section; then restart the agent",
         ),
         (
             ApiError::forbidden("invalid join token"),
             "invalid join token",
         ),
     ] {
-        let reply = move |_: ListEndpoints| Err(refusal.clone());
+        let reply = move |_: ListEndpoints| Err(error.clone());
         let agent = Replies::none().on(reply).start();
         assert_eq!(refused(&agent, "endpoint ls").await, printed);
     }

@@ -72,7 +72,7 @@ async fn endpoint_ls_lists() {
     assert_eq!(json[0]["id"], id.as_str());
     assert_eq!(json[0]["state"], "up");
     let template = refused(&agent, "endpoint ls --format {{.Colour}}").await;
-    assert!(template.starts_with("there is no field `.Colour`; there are .Aliases .Conflict"));
+    assert!(template.starts_with("unknown field `.Colour`; available fields: .Aliases .Conflict"));
 }
 
 #[tokio::test]
@@ -93,7 +93,7 @@ async fn a_container_of_docker_is_attached_by_its_name() {
         ),
         (
             "overlay attach --docker web --service w",
-            "--docker takes --network as well",
+            "--docker requires --network",
         ),
         ("overlay attach --network blue", "--netns <PATH>"),
     ] {
@@ -131,7 +131,9 @@ async fn endpoint_inspect_finds_by_name_and_identifier() {
     );
     assert_eq!(
         found.problems,
-        ["there is no endpoint `nobody` on this node\n  → `overlay endpoint ls` shows them"]
+        [
+            "endpoint `nobody` not found on this node\n  → run `overlay endpoint ls` to list endpoints"
+        ]
     );
 }
 

@@ -45,21 +45,21 @@ async fn status_tells_everything() {
     let agent = replying::<GetStatus>(status());
 
     let printed = "\
-3 nodes · 1 network · 1 endpoint here
+3 nodes · 1 network · 1 local endpoint
 
 Node:           a (192.0.2.1)
 Mode:           static
 Version:        0.1.0 (map layout 1)
 Process:        4711, up 1h 2m 5s
-Kernel:         6.18.44, programs on tcx
+Kernel:         6.18.44, programs attached with tcx
 Encapsulation:  native, UDP port 4789
-Services:       balanced by sockets, the rest by packets
+Services:       socket load balancing with per-packet fallback
 Endpoints:      1
 Networks:       1
 Peers:          2
 Routes:         1 exact, 3 blocks
 Programmed in:  4 ms
-Audits:         12, last 2025-11-22T15:00:00Z; 3 repairs, 0 in the last
+Audits:         12, last at 2025-11-22T15:00:00Z; 3 repairs, 0 in the last audit
 Missing:        netkit (Linux 6.7): round trips are a quarter longer
 
 MAP    ENTRIES  CAPACITY  MEMORY
@@ -80,8 +80,7 @@ async fn status_tells_of_the_cluster() {
 
     let output = text(&agent, "status").await;
 
-    let first =
-        "3 nodes, 1 down · 1 manager, leader a · 7 networks · 4 services, 1 short of tasks\n\n";
+    let first = "3 nodes, 1 down · 1 manager, leader a · 7 networks · 4 services, 1 degraded\n\n";
     assert!(output.starts_with(first), "{output}");
     assert!(output.contains("\nMode:           swarm\n"), "{output}");
     assert!(
@@ -90,10 +89,10 @@ async fn status_tells_of_the_cluster() {
 Swarm node:     a3d5k8m2p9q1r4s6t7u0v2w4x
 Role:           manager, active, ready
 Manager:        a (192.0.2.1:2377), leader
-Decisions:      known up to 42; managers last heard from 2025-11-22T15:00:00Z
+Raft log:       index 42; last heard from 2025-11-22T15:00:00Z
 Gossip:         1 node alive, 1 failed; 7 addresses known
-Convergence:    0 changes received, 0 to send; 3 full exchanges, which brought 0
-Dropped:        0 messages refused, 0 own addresses withdrawn
+Convergence:    0 updates received, 0 queued; 0 recovered in 3 state exchanges
+Dropped:        0 messages rejected, 0 local addresses withdrawn
 
 MAP "
         ),
@@ -107,7 +106,7 @@ MAP "
     status["cluster"] = Value::Null;
     let alone = replying::<GetStatus>(status);
     let output = text(&alone, "status").await;
-    let first = "no swarm yet: `overlay swarm init` makes one, `overlay swarm join` joins one\n\n";
+    let first = "not part of a swarm: run `overlay swarm init` to create one, or `overlay swarm join` to join one\n\n";
     assert!(output.starts_with(first), "{output}");
     let alone = json(&alone, "status").await;
     assert_eq!(alone["mode"], "none");
@@ -130,7 +129,7 @@ async fn stats_leave_out_what_never_struck() {
     let agent = replying::<GetStats>(stats.clone());
 
     let head = "WALK   PACKETS  BYTES\nlocal  1000     98000\n\n";
-    let lost = "\n2 events lost: nobody read them in time\n";
+    let lost = "\n2 events lost: not read in time\n";
     let drops = "\
 DROP REASON  PACKETS  BYTES  HINT
 no-route     7        686    about no-route

@@ -12,7 +12,7 @@ use overlay_model::{EndpointMode, HealthCheck, HealthProbe, PublishMode};
 use serde_json::{Value, json};
 
 use super::{ask, assert_printed, assert_wrong, json, replying, text, verb};
-use crate::arguments::{Verb, service::ServiceVerb};
+use crate::arguments::{Verb, service::ServiceCommand};
 
 /// The service `web` as JSON.
 fn web() -> Value {
@@ -226,7 +226,7 @@ fn options_become_a_request() {
     let line = "overlay service create --name web --network a --network b --endpoint-mode vip \
                 --publish 8000-8001:80-81 --publish published=9000,target=90,mode=host --opt dsr \
                 --drain 1m --health-http 8080/healthz --health-interval 500ms --health-retries 2";
-    let Verb::Service(ServiceVerb::Create(typed)) = verb(line) else {
+    let Verb::Service(ServiceCommand::Create(typed)) = verb(line) else {
         panic!("not create: {line}");
     };
     let request = ServiceCreate::try_from(typed).unwrap();
@@ -258,23 +258,23 @@ fn wrong_usage_is_explained() {
         ("overlay service create", "--name <NAME>"),
         (
             "overlay service create --name w --publish 65536:80",
-            "--publish: `65536:80`: `65536` is no port",
+            "--publish: `65536:80`: `65536` is not a valid port",
         ),
         (
             "overlay service create --name w --publish 80:0",
-            "--publish: `80:0`: `0` is no port",
+            "--publish: `80:0`: `0` is not a valid port",
         ),
         (
             "overlay service create --name w --publish 80:80 --publish 80:81",
-            "port 80/tcp is published twice",
+            "port 80/tcp is published more than once",
         ),
         (
             "overlay service create --name w --health-interval 1s",
-            "a health check needs --health-tcp or --health-http",
+            "a health check requires --health-tcp or --health-http",
         ),
         (
             "overlay service create --name w --health-http x/",
-            "`x/` is not like 80/healthz",
+            "invalid HTTP health check `x/`: expected PORT/PATH, such as 80/healthz",
         ),
         (
             "overlay service create --name w --health-tcp 0",
@@ -282,23 +282,23 @@ fn wrong_usage_is_explained() {
         ),
         (
             "overlay service create --name w --drain 1500ms",
-            "--drain: use whole seconds",
+            "--drain must be a whole number of seconds",
         ),
         (
             "overlay service create --name w --endpoint-mode ring",
             "possible values: vip, dnsrr",
         ),
-        ("overlay service update web", "nothing is to be changed"),
+        ("overlay service update web", "nothing to update"),
         ("overlay service ps", "<SERVICE>..."),
         ("overlay service rm", "<SERVICE>..."),
-        ("overlay service ls -f role=x", "there is no key `role`"),
+        ("overlay service ls -f role=x", "unknown filter `role`"),
         (
             "overlay attach --netns x --service w --ip 10.0.0.1 --name c",
-            "--ip and --mac go with one --network",
+            "--ip and --mac require exactly one --network",
         ),
         (
             "overlay attach --netns x --service w --alias a~b --name c",
-            "--alias: `a b` is no name",
+            "--alias: invalid name `a b`",
         ),
         ("overlay attach --netns x --name c", "--network <NETWORK>"),
     ] {

@@ -3,7 +3,7 @@
 use overlay_api::{
     fake::{Replies, three_nodes},
     types::{
-        GetGossipKeys, GetJoinToken, GetRootCa, GossipKeys, JoinToken, JoinWay, RootCa,
+        GetGossipKeys, GetJoinToken, GetRootCa, GossipKeys, JoinInfo, JoinToken, RootCa,
         RotateGossipKeys, RotateJoinToken, RotateRootCa, SwarmInit, SwarmJoin, SwarmJoined,
         SwarmLeave, SwarmRelocate, SwarmUpdate, parse_role,
     },
@@ -106,10 +106,10 @@ async fn nodes_join_move_and_leave() {
 #[tokio::test]
 async fn relocate_says_where_a_node_is_found() {
     for (data_path, printed) in [
-        ("192.0.2.7", "This node is found at 192.0.2.7:2377.\n"),
+        ("192.0.2.7", "This node now advertises 192.0.2.7:2377.\n"),
         (
             "192.0.2.8",
-            "This node is found at 192.0.2.7:2377, and containers' packets leave from 192.0.2.8.\n",
+            "This node now advertises 192.0.2.7:2377 and uses 192.0.2.8 for data path traffic.\n",
         ),
     ] {
         let agent =
@@ -123,8 +123,8 @@ async fn relocate_says_where_a_node_is_found() {
 
 #[tokio::test]
 async fn join_tokens_are_shown_and_rotated() {
-    let way = |role: &str, token: &str| {
-        Ok(JoinWay {
+    let info = |role: &str, token: &str| {
+        Ok(JoinInfo {
             role: parse_role(role)?,
             token: JoinToken::new(token.to_owned()),
             address: ([192, 0, 2, 1], 2377).into(),
@@ -132,8 +132,8 @@ async fn join_tokens_are_shown_and_rotated() {
         })
     };
     let agent = Replies::none()
-        .on(move |call: GetJoinToken| way(&call.role, "SWMTKN-1-old"))
-        .on(move |call: RotateJoinToken| way(&call.role, "SWMTKN-1-new"))
+        .on(move |call: GetJoinToken| info(&call.role, "SWMTKN-1-old"))
+        .on(move |call: RotateJoinToken| info(&call.role, "SWMTKN-1-new"))
         .start();
 
     let worker = "\
@@ -183,9 +183,9 @@ async fn the_root_certificate_is_printed_alone() {
     assert_eq!(
         after.warnings,
         [
-            "the root certificate is being replaced; nodes still to get a new one: 2",
-            "node c does not answer and holds this up until it returns; if it never will, `overlay \
-             node rm c` ends the wait"
+            "root CA rotation is in progress; nodes still waiting for a new certificate: 2",
+            "node c is unreachable and blocks the rotation until it returns; if it is permanently lost, run \
+             `overlay node rm c`"
         ]
     );
     let root = json(&agent, "swarm ca --rotate").await;
@@ -210,10 +210,10 @@ async fn keys_show_generations_alone() {
 
     let table = "\
 GENERATION  USE
-1           receives
-2           sends and receives
+1           receive only
+2           send and receive
 
-rotated 2025-11-22T15:00:00Z, every 1h 30m 0s
+last rotated 2025-11-22T15:00:00Z, rotation interval 1h 30m 0s
 ";
     assert_printed(
         &agent,

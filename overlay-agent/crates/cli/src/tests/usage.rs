@@ -24,11 +24,11 @@ fn wrong_usage_is_explained_by_clap() {
         ("overlay run --network blue", "<COMMAND>..."),
         (
             "overlay run --network blue --network blue -- true",
-            "network `blue` is given twice",
+            "network `blue` is specified more than once",
         ),
         (
             "overlay run --network a --network b --ip 10.0.0.1 -- true",
-            "--ip and --mac go with one",
+            "--ip and --mac require exactly one",
         ),
         ("overlay attach --netns x --network blue", "--name <NAME>"),
         (
@@ -41,17 +41,17 @@ fn wrong_usage_is_explained_by_clap() {
         ),
         (
             "overlay attach --netns x --network b --name a~b",
-            "--name: `a b` is no name",
+            "--name: invalid name `a b`",
         ),
         (
             "overlay run --network b --name /x -- true",
-            "--name: `/x` is no name",
+            "--name: invalid name `/x`",
         ),
         ("overlay detach", "<ENDPOINT>..."),
         ("overlay endpoint inspect", "<NAME>..."),
         (
             "overlay status --format yaml",
-            "--format: `yaml` is no format",
+            "--format: invalid format `yaml`",
         ),
         (
             "overlay completions powershell",
@@ -71,9 +71,12 @@ fn dockers_words_are_answered_with_ours() {
             "overlay exec -it web sh",
             "use `nsenter --net=PATH COMMAND`",
         ),
-        ("overlay logs web", "`logs`: overlay keeps no output"),
+        (
+            "overlay logs web",
+            "`logs`: overlay does not store container logs",
+        ),
         ("overlay pull nginx", "use `overlay run --network NETWORK"),
-        ("overlay run -it alpine", "`-i`: leave it out"),
+        ("overlay run -it alpine", "`-i`: omit this option"),
         (
             "overlay run -d --network b nginx",
             "`systemd-run overlay run …`",
@@ -84,24 +87,27 @@ fn dockers_words_are_answered_with_ours() {
         ),
         (
             "overlay service create --replicas 3 --name web nginx",
-            "`--replicas`: overlay does not start the tasks",
+            "`--replicas`: overlay does not start service tasks",
         ),
         (
             "overlay service create --name web nginx",
-            "`nginx`: overlay does not start the tasks",
+            "`nginx`: overlay does not start service tasks",
         ),
         (
             "overlay network create --scope=swarm b",
-            "`--scope`: leave it out",
+            "`--scope`: omit this option",
         ),
-        ("overlay network create --config-only b", "its own options"),
+        (
+            "overlay network create --config-only b",
+            "set the options on each network",
+        ),
         (
             "overlay network create -d bridge b",
-            "`bridge`: overlay only has overlay networks",
+            "`bridge`: only overlay networks are supported",
         ),
         (
             "overlay network connect --alias db b web",
-            "`--alias`: leave it out",
+            "`--alias`: omit this option",
         ),
         // What Docker does not have either is left to clap.
         ("overlay network ps", "unrecognized subcommand 'ps'"),

@@ -1,4 +1,4 @@
-//! Everything that `overlay top` shows, as text in lists, before it has a place on the screen.
+//! The content of `overlay top` as text panels, independent of the screen layout.
 
 use std::collections::BTreeMap;
 
@@ -10,31 +10,29 @@ use super::{
 };
 use crate::{output::headline, plain::plain};
 
-/// A moment.
 #[derive(Clone, Debug)]
 pub(super) struct Board {
-    /// How the cluster is, and what to do where it is not well.
+    /// The cluster summary and any remedies.
     pub(super) headline: String,
-    /// That the rest is old, and why.
-    pub(super) absence: Option<String>,
-    /// The node that was asked, in numbers.
+    /// Why the data is stale, if it is.
+    pub(super) stale_reason: Option<String>,
+    /// The local node's traffic totals.
     pub(super) totals: String,
-    /// Nodes, networks, services, who talks to whom, drops.
+    /// Nodes, networks, services, traffic pairs, drops.
     pub(super) panels: [Panel; 5],
 }
 
-/// A list.
 #[derive(Clone, Debug)]
 pub(super) struct Panel {
-    /// Stands above the first column, which has names.
+    /// The header of the first column, which contains names.
     pub(super) title: &'static str,
     /// The other columns.
     pub(super) columns: &'static [Column],
     pub(super) rows: Vec<Row>,
     /// Whether the rows keep their order.
     pub(super) is_ordered: bool,
-    /// What stands instead of rows if there are none.
-    pub(super) emptiness: String,
+    /// Shown if there are no rows.
+    pub(super) placeholder: String,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -45,11 +43,11 @@ pub(super) struct Column {
 
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(super) enum Kind {
-    /// Stands on the left; shortened where there is no room.
+    /// Left-aligned; truncated if necessary.
     Text,
-    /// Text that is left out where there is little room.
+    /// Text that is omitted on narrow screens.
     Extra,
-    /// Stands on the right, in full.
+    /// Right-aligned; never truncated.
     Number,
 }
 
@@ -74,26 +72,23 @@ impl Column {
 pub(super) struct Row {
     /// The name, and one for each column.
     pub(super) cells: Vec<String>,
-    /// By this, the busiest come first.
+    /// The sort key for the busiest-first order.
     pub(super) rate: u64,
     pub(super) tone: Tone,
 }
 
-/// How a row stands out.
 #[derive(Clone, Copy, Debug, Default, Eq, Ord, PartialEq, PartialOrd)]
 pub(super) enum Tone {
-    /// Less important.
     Faint,
     #[default]
     Usual,
-    /// Something is not well.
     Bad,
 }
 
 impl Row {
-    /// `is_ill`: a person should look at it.
-    pub(super) fn new(cells: Vec<String>, is_ill: bool, rate: u64) -> Self {
-        let tone = if is_ill { Tone::Bad } else { Tone::Usual };
+    /// `is_unhealthy` highlights the row.
+    pub(super) fn new(cells: Vec<String>, is_unhealthy: bool, rate: u64) -> Self {
+        let tone = if is_unhealthy { Tone::Bad } else { Tone::Usual };
         Self { cells, rate, tone }
     }
 }
@@ -115,7 +110,7 @@ impl Board {
         let lines = headline(&status);
         Self {
             headline: lines.lines().map(|line| plain(line) + "\n").collect(),
-            absence: history.absence.clone(),
+            stale_reason: history.stale_reason.clone(),
             totals: totals(history),
             panels: [
                 nodes(history),

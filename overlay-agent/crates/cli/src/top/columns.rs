@@ -1,4 +1,4 @@
-//! Text in a given number of columns of the screen.
+//! Fits text into the columns of the screen.
 
 use super::board::{Kind, Panel};
 use crate::plain::{cut, width};
@@ -7,18 +7,18 @@ use crate::plain::{cut, width};
 const SPACE: usize = 2;
 
 /// Narrower lists have no [`Kind::Extra`].
-const ROOMY: usize = 60;
+const EXTRA_WIDTH: usize = 60;
 
 /// No text is shortened to less.
 const LEAST: usize = 4;
 
-/// Lines that are broken between words where they have to be.
-pub(super) fn wrapped(text: &str, room: usize) -> Vec<String> {
+/// Wraps lines at word boundaries.
+pub(super) fn wrapped(text: &str, max_width: usize) -> Vec<String> {
     let mut lines = Vec::new();
     for long in text.lines() {
         let mut line = String::new();
         for word in long.split_inclusive(' ') {
-            if !line.trim().is_empty() && width(&line) + width(word.trim_end()) > room {
+            if !line.trim().is_empty() && width(&line) + width(word.trim_end()) > max_width {
                 lines.push(std::mem::take(&mut line));
             }
             line.push_str(word);
@@ -27,12 +27,12 @@ pub(super) fn wrapped(text: &str, room: usize) -> Vec<String> {
     }
     lines
         .iter()
-        .map(|line| cut(line.trim_end(), room))
+        .map(|line| cut(line.trim_end(), max_width))
         .collect()
 }
 
 /// The widths of a list's columns, the first one included; 0: it is left out.
-pub(super) fn widths(panel: &Panel, title: &str, room: usize) -> Vec<usize> {
+pub(super) fn widths(panel: &Panel, title: &str, max_width: usize) -> Vec<usize> {
     let kinds = panel.columns.iter().map(|column| column.kind);
     let kinds: Vec<Kind> = [Kind::Text].into_iter().chain(kinds).collect();
     let headers = headers(panel, title);
@@ -42,16 +42,16 @@ pub(super) fn widths(panel: &Panel, title: &str, room: usize) -> Vec<usize> {
             *widest = width(cell).max(*widest);
         }
     }
-    if room < ROOMY {
+    if max_width < EXTRA_WIDTH {
         let extra = widths.iter_mut().zip(&kinds);
         extra
             .filter(|(_, kind)| **kind == Kind::Extra)
             .for_each(|(width, _)| *width = 0);
     }
     let shown = widths.iter().filter(|width| **width > 0).count();
-    let room = room.saturating_sub(SPACE * shown.saturating_sub(1));
-    // The widest text gives way to the others.
-    while widths.iter().sum::<usize>() > room {
+    let max_width = max_width.saturating_sub(SPACE * shown.saturating_sub(1));
+    // Shrink the widest text column first.
+    while widths.iter().sum::<usize>() > max_width {
         let texts = widths.iter_mut().zip(&kinds);
         let texts = texts.filter(|(_, kind)| **kind != Kind::Number);
         match texts.map(|(width, _)| width).max() {
@@ -62,7 +62,6 @@ pub(super) fn widths(panel: &Panel, title: &str, room: usize) -> Vec<usize> {
     widths
 }
 
-/// What stands above each column.
 pub(super) fn headers(panel: &Panel, title: &str) -> Vec<String> {
     let names = panel.columns.iter().map(|column| column.name);
     [title]
@@ -72,7 +71,7 @@ pub(super) fn headers(panel: &Panel, title: &str) -> Vec<String> {
         .collect()
 }
 
-/// Cells below their headers; one alone has the whole line.
+/// Formats one row; a row with a single cell spans the whole line.
 pub(super) fn line(panel: &Panel, cells: &[String], widths: &[usize]) -> String {
     if let [alone] = cells {
         return alone.clone();
@@ -80,10 +79,10 @@ pub(super) fn line(panel: &Panel, cells: &[String], widths: &[usize]) -> String 
     let kinds = panel.columns.iter().map(|column| column.kind);
     let kinds = [Kind::Text].into_iter().chain(kinds);
     let cells = cells.iter().zip(widths).zip(kinds);
-    let shown = cells.filter(|((_, room), _)| **room > 0);
-    let texts = shown.map(|((cell, room), kind)| {
-        let text = cut(cell, *room);
-        let blank = " ".repeat(room - width(&text));
+    let shown = cells.filter(|((_, max_width), _)| **max_width > 0);
+    let texts = shown.map(|((cell, max_width), kind)| {
+        let text = cut(cell, *max_width);
+        let blank = " ".repeat(max_width - width(&text));
         match kind {
             Kind::Number => blank + &text,
             Kind::Text | Kind::Extra => text + &blank,

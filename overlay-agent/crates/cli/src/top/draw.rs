@@ -1,4 +1,4 @@
-//! The board on a screen of any size.
+//! Lays out and draws the board on a screen of any size.
 
 use ratatui::{
     buffer::Buffer,
@@ -14,7 +14,7 @@ use super::{
 };
 use crate::plain::cut;
 
-/// On a smaller screen, there is only room for one list.
+/// A smaller screen shows only one panel.
 const LEAST: (u16, u16) = (60, 16);
 
 /// From this width on, three lists stand side by side.
@@ -31,49 +31,49 @@ const FAINT: Style = Style::new().fg(Color::DarkGray);
 /// Draws everything. Corrects the view where it is beyond the end of a list.
 pub(super) fn draw(buffer: &mut Buffer, board: &Board, view: &mut View) {
     let area = buffer.area;
-    let room = usize::from(area.width);
-    let head = head(board, room, usize::from(area.height / 3).max(1));
+    let max_width = usize::from(area.width);
+    let head = head(board, max_width, usize::from(area.height / 3).max(1));
     for (y, (text, style)) in (area.y..area.bottom()).zip(&head) {
-        buffer.set_stringn(area.x, y, text, room, *style);
+        buffer.set_stringn(area.x, y, text, max_width, *style);
     }
     let Some(last) = area.height.checked_sub(1).filter(|last| *last > 0) else {
         return;
     };
-    let keys = cut(&view.keys(), room);
-    buffer.set_stringn(area.x, area.y + last, keys, room, FAINT);
+    let keys = cut(&view.keys(), max_width);
+    buffer.set_stringn(area.x, area.y + last, keys, max_width, FAINT);
     let above = u16::try_from(head.len()).unwrap_or(last).min(last);
     let rest = Rect {
         y: area.y + above,
         height: last - above,
         ..area
     };
-    for (place, part) in places(rest, view) {
-        list(buffer, part, &board.panels[place], place, view);
+    for (index, part) in layout(rest, view) {
+        list(buffer, part, &board.panels[index], index, view);
     }
 }
 
-/// What stands above the lists.
-fn head(board: &Board, room: usize, most: usize) -> Vec<(String, Style)> {
+/// The lines above the panels.
+fn head(board: &Board, max_width: usize, most: usize) -> Vec<(String, Style)> {
     let mut texts: Vec<(String, Style)> = Vec::new();
     let mut add = |text: &str, style| {
-        let lines = wrapped(text, room).into_iter();
+        let lines = wrapped(text, max_width).into_iter();
         texts.extend(lines.map(|line| (line, style)));
     };
-    if let Some(absence) = &board.absence {
-        add(absence, ALARM);
+    if let Some(stale_reason) = &board.stale_reason {
+        add(stale_reason, ALARM);
     }
     add(&board.headline, STRONG);
-    // Advice may be long, and then the lists are wanted as well.
+    // Remedies can be long and must not crowd out the panels.
     texts.truncate(most);
-    if board.absence.is_none() {
+    if board.stale_reason.is_none() {
         let totals = board.totals.lines();
-        texts.extend(totals.map(|line| (cut(line, room), Style::new())));
+        texts.extend(totals.map(|line| (cut(line, max_width), Style::new())));
     }
     texts
 }
 
-/// Where each list is; one that is not named has no place.
-fn places(area: Rect, view: &View) -> Vec<(usize, Rect)> {
+/// The index and area of each visible panel.
+fn layout(area: Rect, view: &View) -> Vec<(usize, Rect)> {
     let is_small = area.width < LEAST.0 || area.height < LEAST.1;
     if view.is_enlarged || is_small {
         return vec![(view.selected, area)];
@@ -85,20 +85,20 @@ fn places(area: Rect, view: &View) -> Vec<(usize, Rect)> {
     };
     let parts = cells(area.y, area.height, rows.len(), 0);
     let rows = rows.iter().zip(parts);
-    let places = rows.flat_map(|(row, (y, height))| {
+    let layout = rows.flat_map(|(row, (y, height))| {
         let columns = cells(area.x, area.width, row.len(), GAP);
         let columns = row.iter().zip(columns);
-        columns.map(move |(place, (x, width))| {
+        columns.map(move |(index, (x, width))| {
             let part = Rect {
                 x,
                 y,
                 width,
                 height,
             };
-            (*place, part)
+            (*index, part)
         })
     });
-    places.collect()
+    layout.collect()
 }
 
 /// Divides a length into equal parts; the last one has what remains.
@@ -118,8 +118,8 @@ fn cells(start: u16, length: u16, count: usize, gap: u16) -> Vec<(u16, u16)> {
 }
 
 /// One list with its header.
-fn list(buffer: &mut Buffer, area: Rect, panel: &Panel, place: usize, view: &mut View) {
-    let room = usize::from(area.width);
+fn list(buffer: &mut Buffer, area: Rect, panel: &Panel, index: usize, view: &mut View) {
+    let max_width = usize::from(area.width);
     let page = usize::from(area.height).saturating_sub(1);
     let total = panel.rows.len();
     let title = if total > page {
@@ -127,25 +127,25 @@ fn list(buffer: &mut Buffer, area: Rect, panel: &Panel, place: usize, view: &mut
     } else {
         panel.title.to_owned()
     };
-    let first = &mut view.first[place];
+    let first = &mut view.first[index];
     *first = (*first).min(total.saturating_sub(page));
-    if place == view.selected {
+    if index == view.selected {
         view.page = page;
     }
-    let widths = widths(panel, &title, room);
+    let widths = widths(panel, &title, max_width);
     let header = line(panel, &headers(panel, &title), &widths);
-    let style = if place == view.selected {
+    let style = if index == view.selected {
         SELECTED
     } else {
         STRONG
     };
     if area.height > 0 {
-        buffer.set_stringn(area.x, area.y, header, room, style);
+        buffer.set_stringn(area.x, area.y, header, max_width, style);
     }
     let below = area.y + 1..area.bottom();
     if total == 0 {
-        for (y, text) in below.zip(wrapped(&panel.emptiness, room)) {
-            buffer.set_stringn(area.x, y, text, room, FAINT);
+        for (y, text) in below.zip(wrapped(&panel.placeholder, max_width)) {
+            buffer.set_stringn(area.x, y, text, max_width, FAINT);
         }
         return;
     }
@@ -157,7 +157,7 @@ fn list(buffer: &mut Buffer, area: Rect, panel: &Panel, place: usize, view: &mut
             Tone::Bad => Style::new().fg(Color::Red),
         };
         let text = line(panel, &row.cells, &widths);
-        buffer.set_stringn(area.x, y, text, room, style);
+        buffer.set_stringn(area.x, y, text, max_width, style);
     }
 }
 

@@ -1,4 +1,4 @@
-//! The list of dropped packets: each reason with its hint, and below it the last packets.
+//! The drops panel: each reason with its hint and its most recent packets.
 
 use std::{cmp::Reverse, net::IpAddr};
 
@@ -12,7 +12,7 @@ use super::{
 };
 use crate::{output::clock, plain::plain};
 
-/// Columns for a hint: so many has a usual terminal beside the space before it.
+/// Width of a hint: 80 columns minus its indentation.
 const HINT: usize = 78;
 
 /// Reasons for which packets were dropped since the first sample, the busiest first.
@@ -31,12 +31,12 @@ pub(super) fn panel(history: &History) -> Panel {
     });
     let mut reasons: Vec<_> = counted.filter(|(_, packets, ..)| *packets > 0).collect();
     reasons.sort_by_key(|(_, packets, rate, _)| Reverse((*rate, *packets)));
-    // What the agent reports by itself is not counted.
+    // Events that the agent itself reports have no counter.
     let others = history.reasons().filter(|reason| {
         let counted = stats.map_or(&[][..], |stats| &stats.drops);
         !counted.iter().any(|drop| drop.reason == **reason)
     });
-    reasons.extend(others.map(|reason| (reason.as_str(), 0, 0, "see the agent's log")));
+    reasons.extend(others.map(|reason| (reason.as_str(), 0, 0, "check the agent's log")));
     let rows = reasons.iter().flat_map(|(reason, packets, rate, hint)| {
         let mut examples = history.examples(reason).map(example);
         let last = examples.next().unwrap_or_default();
@@ -55,14 +55,14 @@ pub(super) fn panel(history: &History) -> Panel {
             &[
                 Column::number("/S"),
                 Column::number("TOTAL"),
-                Column::text("LAST PACKETS"),
+                Column::text("RECENT PACKETS"),
             ]
         },
         rows: rows.collect(),
         is_ordered: true,
-        emptiness: match &history.latest.stats {
-            Ok(_) => "none so far; `overlay stats` shows earlier ones".to_owned(),
-            Err(refusal) => refusal.clone(),
+        placeholder: match &history.latest.stats {
+            Ok(_) => "no drops yet; run `overlay stats` for earlier ones".to_owned(),
+            Err(error) => error.clone(),
         },
     }
 }

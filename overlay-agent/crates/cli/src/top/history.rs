@@ -1,4 +1,4 @@
-//! What was seen so far, as far as it is needed: two samples make a rate.
+//! Recent samples, from which rates are calculated.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -6,21 +6,21 @@ use overlay_api::types::Event;
 
 use super::{rate::per_second, sample::Sample};
 
-/// Packets of one reason that are remembered, each between other addresses.
+/// Example packets kept per drop reason, each with different addresses.
 const EXAMPLES: usize = 3;
 
-/// Samples that averages need: what is estimated from few packets jumps from second to second.
+/// Samples per average: estimates based on few packets fluctuate from second to second.
 const SAMPLES: usize = 10;
 
 /// The latest samples, and what was dropped since the first one.
 #[derive(Debug)]
 pub(super) struct History {
     pub(super) latest: Sample,
-    /// Why the agent does not answer, if it does not.
-    pub(super) absence: Option<String>,
+    /// Why the agent is unreachable, if it is.
+    pub(super) stale_reason: Option<String>,
     /// Those before the latest, the oldest first.
     past: VecDeque<Sample>,
-    /// Drops by reason when it began.
+    /// Drops by reason in the first sample.
     before: BTreeMap<String, u64>,
     examples: BTreeMap<String, VecDeque<Event>>,
 }
@@ -33,14 +33,14 @@ impl History {
                 .map(|drop| (drop.reason.clone(), drop.packets))
                 .collect(),
             latest: first,
-            absence: None,
+            stale_reason: None,
             past: VecDeque::new(),
             examples: BTreeMap::new(),
         }
     }
 
     pub(super) fn add(&mut self, sample: Sample) {
-        self.absence = None;
+        self.stale_reason = None;
         self.past
             .push_back(std::mem::replace(&mut self.latest, sample));
         if self.past.len() > SAMPLES {

@@ -1,4 +1,4 @@
-//! The lists of nodes, networks, services, and of who talks to whom.
+//! The panels for nodes, networks, services and traffic pairs.
 
 use std::{collections::BTreeMap, net::IpAddr};
 
@@ -19,18 +19,18 @@ use crate::{
 const NODE: &[Column] = &[Column::text("STATUS"), Column::text("ROLE")];
 const KNOWN_MANAGER: &[Column] = &[Column::text("STATUS"), Column::text("ADDRESS")];
 
-/// Every node; on a worker, which knows only these, the managers.
+/// All nodes or, on a worker, only the managers.
 pub(super) fn nodes(history: &History) -> Panel {
     let sample = &history.latest;
     let cluster = sample.status.cluster.as_ref();
-    let (title, columns, rows, emptiness) = match (&sample.lists.nodes, cluster) {
+    let (title, columns, rows, placeholder) = match (&sample.lists.nodes, cluster) {
         (Err(_a_worker), Some(cluster)) => {
             let managers = cluster.managers.iter().map(known_manager);
             ("MANAGERS", KNOWN_MANAGER, managers.collect(), String::new())
         }
         (nodes, _) => {
             let rows = nodes.iter().flatten().map(node);
-            ("NODES", NODE, rows.collect(), emptiness(nodes, "none"))
+            ("NODES", NODE, rows.collect(), placeholder(nodes, "none"))
         }
     };
     Panel {
@@ -38,7 +38,7 @@ pub(super) fn nodes(history: &History) -> Panel {
         columns,
         rows,
         is_ordered: false,
-        emptiness,
+        placeholder,
     }
 }
 
@@ -91,11 +91,14 @@ pub(super) fn networks(history: &History) -> Panel {
         columns: const { &[Column::text("SUBNET"), Column::number("BIT/S")] },
         rows: networks.collect(),
         is_ordered: false,
-        emptiness: emptiness(&lists.networks, "`overlay network create` makes one"),
+        placeholder: placeholder(
+            &lists.networks,
+            "none; run `overlay network create` to create one",
+        ),
     }
 }
 
-/// Every service; on a worker, those that have to do with it.
+/// All services or, on a worker, those with traffic on it.
 pub(super) fn services(history: &History) -> Panel {
     let lists = &history.latest.lists;
     let opened = history.rates(|sample| {
@@ -145,11 +148,14 @@ pub(super) fn services(history: &History) -> Panel {
         },
         rows,
         is_ordered: false,
-        emptiness: emptiness(&lists.services, "`overlay service create` makes one"),
+        placeholder: placeholder(
+            &lists.services,
+            "none; run `overlay service create` to create one",
+        ),
     }
 }
 
-/// Who has sent to whom in the last seconds.
+/// Recent traffic between pairs of addresses.
 pub(super) fn talks(history: &History) -> Panel {
     let traffic = &history.latest.traffic;
     let rates = history.averages(|sample| {
@@ -184,7 +190,7 @@ pub(super) fn talks(history: &History) -> Panel {
         },
         rows: rows.collect(),
         is_ordered: false,
-        emptiness: emptiness(traffic, "nobody sends anything now"),
+        placeholder: placeholder(traffic, "no traffic"),
     }
 }
 
@@ -193,7 +199,7 @@ fn named(name: Option<&str>, address: IpAddr) -> String {
     name.map_or_else(|| address.to_string(), plain)
 }
 
-/// A rate of the traffic; unknown if the agent does not count any.
+/// A traffic rate, or `?` if the agent does not report traffic.
 fn counted(history: &History, rate: u64) -> String {
     match &history.latest.traffic {
         Ok(_) => short(rate),
@@ -215,8 +221,8 @@ fn counters<'a, K: Ord, I: Iterator<Item = (K, u64)>>(
         .map_or_else(|_| BTreeMap::new(), |traffic| read(traffic).collect())
 }
 
-/// Why there is nothing in a list: the agent's refusal, or `nothing`.
-fn emptiness<T>(fetched: &Result<T, String>, nothing: &str) -> String {
+/// The text for an empty panel: the agent's error, or `nothing`.
+fn placeholder<T>(fetched: &Result<T, String>, nothing: &str) -> String {
     fetched
         .as_ref()
         .err()

@@ -1,4 +1,4 @@
-//! The terminal: what comes in from keys and the agent, and the frames that go out.
+//! The interactive loop of `overlay top`: reads keys and samples, and draws frames.
 
 use std::{io, pin::pin, thread};
 
@@ -17,13 +17,15 @@ use super::{
     view::{AfterKey, View},
 };
 
-/// The terminal while it shows frames. It is as before when this is dropped, and after a panic.
+/// The terminal in full-screen mode. It is restored on drop and after a panic.
 struct Screen(DefaultTerminal);
 
 impl Screen {
     fn enter() -> anyhow::Result<Self> {
-        let entered = ratatui::try_init().inspect_err(|_| ratatui::restore());
-        entered.map(Self).context("use the terminal")
+        ratatui::try_init()
+            .inspect_err(|_| ratatui::restore())
+            .map(Self)
+            .context("could not initialise the terminal")
     }
 
     /// Sends what differs from the frame before.
@@ -42,7 +44,7 @@ impl Drop for Screen {
     }
 }
 
-/// Draws a frame each second and after each key, until the person leaves.
+/// Draws a frame every second and after each key, until the user quits.
 pub(super) async fn live(client: &Client) -> anyhow::Result<()> {
     let mut history = History::new(take(client).await?);
     let mut board = Board::new(&history);
@@ -52,19 +54,21 @@ pub(super) async fn live(client: &Client) -> anyhow::Result<()> {
     let mut screen = Screen::enter()?;
     let mut inputs = EventStream::new();
     loop {
-        screen.show(&board, &mut view).context("draw")?;
+        screen
+            .show(&board, &mut view)
+            .context("could not draw the screen")?;
         loop {
             tokio::select! {
                 biased;
-                ended = &mut end => return ended.context("listen for signals"),
-                input = inputs.next() => match input.transpose().context("read keys")? {
+                ended = &mut end => return ended.context("could not install signal handlers"),
+                input = inputs.next() => match input.transpose().context("could not read keyboard input")? {
                     Some(Input::Key(key)) if view.press(key) == AfterKey::Leave => return Ok(()),
                     Some(_key_or_new_size) => {}
                     None => return Ok(()),
                 },
                 Some(sample) = samples.next() => match sample {
                     Ok(sample) => history.add(sample),
-                    Err(error) => history.absence = Some(absence(&error)),
+                    Err(error) => history.stale_reason = Some(stale_reason(&error)),
                 },
                 Some(event) = drops.next() => {
                     history.add_drop(event);
@@ -79,14 +83,14 @@ pub(super) async fn live(client: &Client) -> anyhow::Result<()> {
     }
 }
 
-/// Why there is nothing new, and what to do.
-fn absence(error: &ClientError) -> String {
+/// Why the data is stale, with the remedy.
+fn stale_reason(error: &ClientError) -> String {
     let help = error.help().map(|help| format!("\n  → {help}"));
     let help = help.unwrap_or_default();
-    format!("{error}; below is what was known before{help}")
+    format!("{error}; showing the last known state{help}")
 }
 
-/// Waits until somebody ends this process or takes its terminal away.
+/// Waits for a termination signal or a terminal hangup.
 async fn end() -> io::Result<()> {
     let mut hangup = signal(SignalKind::hangup())?;
     let mut interrupt = signal(SignalKind::interrupt())?;

@@ -1,6 +1,6 @@
 //! `overlay top`: the cluster and its traffic, live in a terminal or once as text.
 //!
-//! `sample` asks the agent, `history` keeps what rates need, `board` makes text of it, and `draw` puts that on the
+//! `sample` polls the agent, `history` stores what rates need, `board` turns it into text, and `draw` puts that on the
 //! screen. All but `sample` and `live` are pure.
 
 mod board;
@@ -23,11 +23,11 @@ use overlay_api::Client;
 
 use super::{arguments::invalid, format::Format};
 
-/// Shows everything until the person leaves. Returns text instead if only one look is asked for, or if nobody could
-/// look longer because standard output is no terminal.
+/// Runs until the user quits. Returns a single snapshot as text instead with `--once`, or if standard output is not a
+/// terminal.
 pub(super) async fn top(client: &Client, is_once: bool, format: &Format) -> anyhow::Result<String> {
     if !matches!(format, Format::Table) {
-        let message = "--format: top only prints tables; `overlay status` and `overlay stats` have other formats";
+        let message = "--format: top only supports tables; use `overlay status` or `overlay stats` for other formats";
         return Err(invalid(&["top"], message.to_owned()).into());
     }
     if is_once || !stdout().is_terminal() {

@@ -29,7 +29,7 @@ pub(super) fn text(board: &Board) -> String {
 
 fn list(panel: &Panel) -> String {
     if panel.rows.is_empty() {
-        return format!("{}\n{}\n", panel.title, panel.emptiness);
+        return format!("{}\n{}\n", panel.title, panel.placeholder);
     }
     let widths = widths(panel, panel.title, usize::MAX);
     let header = headers(panel, panel.title);

@@ -1,8 +1,8 @@
-//! Rates from counters, and how they are written.
+//! Calculates and formats rates.
 
 use std::time::Duration;
 
-/// How much a counter has grown each second. One that is smaller than before has begun again at zero.
+/// A counter's increase per second. A counter that has decreased is assumed to have restarted at zero.
 pub(super) fn per_second(before: u64, now: u64, elapsed: Duration) -> u64 {
     let grown = now.checked_sub(before).unwrap_or(now);
     let microseconds = elapsed.as_micros().max(1);

@@ -1,4 +1,4 @@
-//! What the agent says, once a second.
+//! Polls the agent once a second.
 
 use std::{
     sync::Arc,
@@ -18,13 +18,13 @@ use tokio::time::sleep;
 /// Between two samples.
 pub(super) const EVERY: Duration = Duration::from_secs(1);
 
-/// An agent that hangs is as good as none.
-const PATIENCE: Duration = Duration::from_secs(5);
+/// An agent that takes longer is treated as unreachable.
+const TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Lists of a large cluster are long and change seldom: every so many samples, they are asked for.
+/// The lists are long in a large cluster and rarely change, so they are only fetched once in this many samples.
 const LISTS_EVERY: u32 = 3;
 
-/// A reply, or why the agent refuses it: not every node knows everything.
+/// A reply, or the agent's error: some requests only work on managers.
 pub(super) type Fetched<T> = Result<T, String>;
 
 /// The state at one moment.
@@ -45,7 +45,6 @@ pub(super) struct Lists {
     pub(super) services: Fetched<Vec<ServiceInfo>>,
 }
 
-/// Asks for everything.
 pub(super) async fn take(client: &Client) -> Result<Sample, ClientError> {
     let lists = Arc::new(lists(client).await?);
     take_with(client, lists).await
@@ -82,14 +81,14 @@ async fn lists(client: &Client) -> Result<Lists, ClientError> {
 async fn fetch<C: Call>(client: &Client, call: C) -> Result<Fetched<C::Reply>, ClientError> {
     match client.send(call).await {
         Ok(reply) => Ok(Ok(reply)),
-        Err(ClientError::Refused(refusal)) => Ok(Err(refusal.error)),
+        Err(ClientError::Refused(error)) => Ok(Err(error.error)),
         Err(error) => Err(error),
     }
 }
 
 /// A sample each second, the first one after a second; an error each second while no agent answers.
 pub(super) fn samples(client: &Client) -> impl Stream<Item = Result<Sample, ClientError>> + use<> {
-    let client = client.clone().with_patience(PATIENCE);
+    let client = client.clone().with_timeout(TIMEOUT);
     let start = (client, None, 0);
     stream::unfold(
         start,
@@ -106,9 +105,9 @@ pub(super) fn samples(client: &Client) -> impl Stream<Item = Result<Sample, Clie
     )
 }
 
-/// Dropped packets of one agent after the other: when one stops, its successor is listened to.
+/// Drop events; reconnects when the agent restarts.
 pub(super) fn drops(client: &Client) -> impl Stream<Item = Event> + use<> {
-    let client = client.clone().with_patience(PATIENCE);
+    let client = client.clone().with_timeout(TIMEOUT);
     let connections = stream::unfold((client, Duration::ZERO), async |(client, wait)| {
         sleep(wait).await;
         let events = client.events().await.ok();

@@ -106,8 +106,7 @@ fn a_small_terminal_shows_everything_at_a_glance() {
     assert_eq!(
         frame(&board, &mut View::default(), 80, 24),
         "\
-3 nodes, 1 down · 1 manager, leader a · 7 networks · 4 services, 1 short of
-tasks
+3 nodes, 1 down · 1 manager, leader a · 7 networks · 4 services, 1 degraded
 a: 10M bit/s sent, 10M bit/s received, 6 packets/s dropped
 NODES  STATUS  ROLE                      NETWORKS  SUBNET       BIT/S
 c      Down    Worker                    blue      10.1.0.0/24    20M
@@ -121,7 +120,7 @@ shop        1/2      15       0          web     client   9.8M
 
 
 
-DROPS     /S  TOTAL  LAST PACKETS
+DROPS     /S  TOTAL  RECENT PACKETS
 no-route   6     12  15:00:00Z web 10.1.0.2 → 10.1.0.99 on blue
   nobody in the network has this address; see `overlay explain`
 
@@ -129,7 +128,7 @@ no-route   6     12  15:00:00Z web 10.1.0.2 → 10.1.0.99 on blue
 
 
 
-q quit  Tab next list  ↑↓ scroll  Enter enlarge  s sort by name  p pause
+q quit  Tab next panel  ↑↓ scroll  Enter enlarge  s sort by name  p pause
 "
     );
 }
@@ -211,13 +210,15 @@ fn every_size_has_its_frame() {
 #[test]
 fn a_missing_agent_is_announced_above_what_was_known() {
     let mut history = history(&[network("blue")]);
-    history.absence = Some("no agent answers on /run/overlay/agent.sock\n  → start it".to_owned());
+    history.stale_reason =
+        Some("could not connect to the agent at /run/overlay/agent.sock\n  → start it".to_owned());
 
     let gone = frame(&Board::new(&history), &mut View::default(), 80, 24);
     history.add(history.latest.clone());
     let back = frame(&Board::new(&history), &mut View::default(), 80, 24);
 
-    let announced = "no agent answers on /run/overlay/agent.sock\n  → start it\n3 nodes, 1 down";
+    let announced =
+        "could not connect to the agent at /run/overlay/agent.sock\n  → start it\n3 nodes, 1 down";
     assert!(
         gone.starts_with(announced) && gone.contains("blue"),
         "{gone}"
@@ -287,7 +288,7 @@ fn a_pause_is_announced() {
         frame.lines().last().unwrap().to_owned()
     };
 
-    assert!(last(KeyCode::Char('p')).starts_with("PAUSED  p go on  q quit"));
+    assert!(last(KeyCode::Char('p')).starts_with("PAUSED  p resume  q quit"));
     assert!(last(KeyCode::Char(' ')).ends_with("  p pause"));
 }
 
@@ -310,7 +311,7 @@ fn without_a_terminal_everything_is_text() {
     assert_eq!(
         text(&board),
         "\
-3 nodes, 1 down · 1 manager, leader a · 7 networks · 4 services, 1 short of tasks
+3 nodes, 1 down · 1 manager, leader a · 7 networks · 4 services, 1 degraded
 a: 10M bit/s sent, 10M bit/s received, 6 packets/s dropped
 
 NODES  STATUS  ROLE
@@ -328,7 +329,7 @@ FROM    TO      NETWORK  BIT/S
 web     client  blue      9.8M
 client  web     blue      200k
 
-DROPS     /S  TOTAL  LAST PACKETS
+DROPS     /S  TOTAL  RECENT PACKETS
 no-route   6     12  15:00:00Z web 10.1.0.2 → 10.1.0.99 on blue
   nobody in the network has this address; see `overlay explain`
 "

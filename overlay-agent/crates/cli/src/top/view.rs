@@ -1,33 +1,29 @@
-//! How a person looks at the board, and the keys that change it.
+//! The user's view settings, and the keys that change them.
 
 use crossterm::event::{KeyCode, KeyEvent, KeyModifiers};
 
-/// Lists and their rows on the screen.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub(super) struct View {
-    /// The list that keys are for.
+    /// The panel that has the focus.
     pub(super) selected: usize,
     /// Whether it has the whole screen.
     pub(super) is_enlarged: bool,
     pub(super) order: Order,
-    /// Whether everything stands still.
     pub(super) is_paused: bool,
     /// The first row that is shown of each list.
     pub(super) first: [usize; 5],
-    /// Rows that the selected list had room for when it was drawn last.
+    /// Rows that fitted into the selected panel when it was last drawn.
     pub(super) page: usize,
 }
 
-/// The order of rows.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub(super) enum Order {
-    /// What needs a person, then the busiest.
+    /// Unhealthy rows first, then the busiest.
     #[default]
     Rate,
     Name,
 }
 
-/// What a key asks for.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(super) enum AfterKey {
     Stay,
@@ -35,7 +31,7 @@ pub(super) enum AfterKey {
 }
 
 impl View {
-    /// Does what a key stands for; others do nothing.
+    /// Handles a key; unknown keys are ignored.
     #[expect(clippy::wildcard_enum_match_arm, reason = "keyboards have many keys")]
     pub(super) fn press(&mut self, key: KeyEvent) -> AfterKey {
         let lists = self.first.len();
@@ -66,20 +62,22 @@ impl View {
     /// The keys, on one line.
     pub(super) fn keys(&self) -> String {
         let enter = if self.is_enlarged {
-            "all lists"
+            "all panels"
         } else {
-            "enlarge"
+            "zoom"
         };
         let order = match self.order.other() {
             Order::Rate => "rate",
             Order::Name => "name",
         };
         let (paused, pause) = if self.is_paused {
-            ("PAUSED  p go on  ", "")
+            ("PAUSED  p resume  ", "")
         } else {
             ("", "  p pause")
         };
-        format!("{paused}q quit  Tab next list  ↑↓ scroll  Enter {enter}  s sort by {order}{pause}")
+        format!(
+            "{paused}q quit  Tab next panel  ↑↓ scroll  Enter {enter}  s sort by {order}{pause}"
+        )
     }
 }
 

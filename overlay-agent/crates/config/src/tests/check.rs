@@ -37,12 +37,12 @@ fn every_error_is_found_with_its_line_and_none_that_only_follows() {
     let expected = [
         "agent.yaml, line 2: datapath: unknown field `prot`",
         "agent.yaml, line 2: datapath.port: 99999 is out of range",
-        "agent.yaml, line 6: cluster.nodes[a].blocks.green: `green` is none of",
-        "agent.yaml, line 8: cluster.nodes[b].address: `192.0.2` is no IP address",
+        "agent.yaml, line 6: cluster.nodes[a].blocks.green: network `green` not found in",
+        "agent.yaml, line 8: cluster.nodes[b].address: `192.0.2` is not a valid IP address",
         "agent.yaml, line 12: cluster.networks[red].vni: 0 is no VNI",
-        "agent.yaml, line 12: cluster.networks[red].subnets: 10.2.0.1/24 has bits set",
+        "agent.yaml, line 12: cluster.networks[red].subnets: 10.2.0.1/24 has host bits set",
         "agent.yaml, line 13: cluster.networks[2].vni: invalid type: string \"many\"",
-        "k, line 2: `blue` is no endpoint",
+        "k, line 2: invalid endpoint `blue`",
     ];
     assert_eq!(found.len(), expected.len(), "{found:#?}");
     for (found, expected) in found.iter().zip(expected) {
@@ -55,16 +55,19 @@ fn files_that_cannot_be_read_say_where_and_why() {
     for (text, expected) in [
         (
             &b"node: a\ncluster:\n\tmode: swarm\n"[..],
-            "agent.yaml, line 3: the line is indented with a tab",
+            "agent.yaml, line 3: tabs are not allowed for indentation",
         ),
         (
             b"node: a\n# caf\xe9\n",
-            "read the configuration agent.yaml: line 2, column 6",
+            "could not read configuration file agent.yaml: line 2, column 6",
         ),
-        (b"node:a\n", "agent.yaml, line 1: a key needs a space"),
+        (
+            b"node:a\n",
+            "agent.yaml, line 1: missing space after the colon",
+        ),
         (
             b"node: a\n---\nnode: b\n",
-            "agent.yaml, line 2: `---` begins another document",
+            "agent.yaml, line 2: `---` starts a second YAML document",
         ),
     ] {
         let found = errors(text);

@@ -63,22 +63,21 @@ fn lines_become_endpoints_of_their_node() {
 fn bad_lines_are_named_by_their_number() {
     refused(
         "blue 10.1.0.210\n\nblue\n",
-        "endpoints.txt, line 3: `blue` is no endpoint; write NETWORK ADDRESS or NETWORK ADDRESS MAC",
+        "endpoints.txt, line 3: invalid endpoint `blue`: expected NETWORK ADDRESS or NETWORK ADDRESS MAC",
     );
     refused(
         "blue 10.1.0.210 02:42:0a:01:00:c8 more",
-        "endpoints.txt, line 1: `blue 10.1.0.210 02:42:0a:01:00:c8 more` is no endpoint; write \
-         NETWORK ADDRESS or NETWORK ADDRESS MAC",
+        "endpoints.txt, line 1: invalid endpoint `blue 10.1.0.210 02:42:0a:01:00:c8 more`: expected NETWORK \
+         ADDRESS or NETWORK ADDRESS MAC",
     );
     refused(
         "# one\ngreen 10.1.0.210",
-        "endpoints.txt, line 2: `green` is none of cluster.networks (blue); correct the name or add \
-         the network",
+        "endpoints.txt, line 2: network `green` not found in cluster.networks (blue); correct the name or add the \
+         network",
     );
     refused(
         "blue 10.1.0.1",
-        "endpoints.txt, line 1: 10.1.0.1 is the gateway of 10.1.0.0/24; choose another address, or \
-         move `gateway`",
+        "endpoints.txt, line 1: 10.1.0.1 is the gateway of 10.1.0.0/24; choose another address or change `gateway`",
     );
 }
 
@@ -86,13 +85,13 @@ fn bad_lines_are_named_by_their_number() {
 fn an_address_may_not_come_twice() {
     refused(
         "blue 10.1.0.210\nblue 10.1.0.211\nblue 10.1.0.210\n",
-        "endpoints.txt, line 3: 10.1.0.210 of network `blue` is listed twice: also at endpoints.txt, \
-         line 1; remove one",
+        "endpoints.txt, line 3: duplicate address 10.1.0.210 in network `blue`, also listed at endpoints.txt, line \
+         1; remove one of the entries",
     );
     refused(
         "blue 10.1.0.200\n",
-        "endpoints.txt, line 1: 10.1.0.200 of network `blue` is listed twice: also at \
-         cluster.nodes[b].endpoints[0]; remove one",
+        "endpoints.txt, line 1: duplicate address 10.1.0.200 in network `blue`, also listed at \
+         cluster.nodes[b].endpoints[0]; remove one of the entries",
     );
 }
 
@@ -107,7 +106,7 @@ fn files_that_cannot_be_read_are_named() {
     assert_eq!(
         error,
         format!(
-            "read {}, named by cluster.nodes[b].endpoints_from: No such file or directory (os error 2)",
+            "could not read {} (set in cluster.nodes[b].endpoints_from): No such file or directory (os error 2)",
             path.display()
         )
     );
@@ -115,7 +114,7 @@ fn files_that_cannot_be_read_are_named() {
     let missing = message_of(&Settings::load(Some(Path::new("/no/such")), "/d", "/r").unwrap_err());
     assert_eq!(
         missing,
-        "read the configuration /no/such: No such file or directory (os error 2)"
+        "could not read configuration file /no/such: No such file or directory (os error 2)"
     );
 }
 

@@ -1,4 +1,4 @@
-//! Docker's API: its networks and containers, and what happens to them.
+//! A client for the Docker Engine API: networks, containers, services and events.
 
 mod objects;
 mod replies;
@@ -40,32 +40,19 @@ pub struct Engine {
     is_manager: Arc<AtomicBool>,
 }
 
-/// Why Docker did not do something.
 #[derive(Debug, thiserror::Error)]
 pub enum EngineError {
-    /// There is no Docker, or it does not answer.
-    #[error("Docker does not answer at {}", .socket.display())]
+    #[error("could not connect to Docker at {}", .socket.display())]
     Silent {
-        /// Its socket.
         socket: PathBuf,
-        /// What went wrong.
         source: bollard::errors::Error,
     },
-    /// It answered with an error.
-    #[error("Docker refuses: {message}")]
-    Refused {
-        /// The HTTP status.
-        status: u16,
-        /// Docker's words.
-        message: String,
-    },
-    /// It ends.
-    #[error("Docker has ended")]
+    #[error("Docker returned an error: {message}")]
+    Refused { status: u16, message: String },
+    #[error("Docker has stopped")]
     Ended,
-    /// The connection broke, or the answer was not understood.
-    #[error("no answer of Docker")]
+    #[error("the request to Docker failed")]
     Failed {
-        /// Why.
         #[from]
         source: bollard::errors::Error,
     },
@@ -82,7 +69,7 @@ impl Engine {
     /// Connects to Docker, and agrees on a version of its API.
     ///
     /// # Errors
-    /// Nobody answers.
+    /// Docker is unreachable.
     pub async fn connect(socket: &Path) -> Result<Self, EngineError> {
         let silent = |source| EngineError::Silent {
             socket: socket.to_owned(),
@@ -130,8 +117,8 @@ impl Engine {
         Ok(services)
     }
 
-    /// Tasks of Docker's swarm that run, and that its managers are about to end: each with its service. They get their
-    /// signal three seconds later.
+    /// Running tasks that Docker's managers are about to stop, as (service ID, task ID). They are signalled three
+    /// seconds later.
     ///
     /// # Errors
     /// This host is no manager there, or Docker does not answer.
@@ -166,7 +153,7 @@ impl Engine {
         sent.map_err(refused)
     }
 
-    /// Makes a network of our driver, for a network of the cluster.
+    /// Creates the Docker network that represents a cluster network.
     ///
     /// # Errors
     /// Docker has another network of this name, or does not answer.

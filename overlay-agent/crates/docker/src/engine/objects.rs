@@ -8,9 +8,8 @@ use overlay_model::{PortSpec, TaskState};
 /// A network as Docker knows it.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct EngineNetwork {
-    /// Docker's identifier; empty for one that is still to be made.
+    /// Docker's ID; empty for a network that has not been created yet.
     pub id: String,
-    /// Its name.
     pub name: String,
     /// Its driver. Docker adds `:latest` to the name of a managed plugin.
     pub driver: String,
@@ -18,9 +17,8 @@ pub struct EngineNetwork {
     pub network: Option<String>,
     /// Its subnets, each with the gateway.
     pub subnets: Vec<(IpNet, Option<IpAddr>)>,
-    /// Whether it has no way out.
+    /// Whether outside access is disabled.
     pub is_internal: bool,
-    /// Labels by name.
     pub labels: BTreeMap<String, String>,
     /// Driver options by name, as typed.
     pub options: BTreeMap<String, String>,
@@ -31,9 +29,7 @@ pub struct EngineNetwork {
 pub struct Container {
     /// 64 hexadecimal digits.
     pub id: String,
-    /// Its name.
     pub name: String,
-    /// Labels by name.
     pub labels: BTreeMap<String, String>,
     /// Path of its network namespace.
     pub namespace: PathBuf,
@@ -63,28 +59,25 @@ pub struct ContainerEndpoint {
 pub struct EngineService {
     /// Its identifier, 25 characters.
     pub id: String,
-    /// Its name.
     pub name: String,
     /// Its networks, by Docker's identifiers.
     pub networks: Vec<String>,
-    /// Its virtual addresses there, and in Docker's ingress network.
+    /// Its virtual IPs in those networks and in Docker's ingress network.
     pub addresses: Vec<IpAddr>,
-    /// Whether its name stands for these addresses, and not for its tasks'.
+    /// Whether its name resolves to the virtual IPs rather than to its tasks.
     pub is_virtual: bool,
     /// Ports that every node publishes.
     pub ports: Vec<PortSpec>,
-    /// Whether Docker has still to choose ports or addresses.
+    /// Whether Docker has yet to allocate ports or addresses.
     pub is_pending: bool,
 }
 
-/// What happened.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum EngineEvent {
     /// A container runs, is healthy or not, has another name, or is on other networks; its identifier.
     Container(String),
     /// A container has got a signal. It may have been started again since.
     Signalled {
-        /// Its identifier.
         container: String,
         /// The signal's number.
         signal: u8,

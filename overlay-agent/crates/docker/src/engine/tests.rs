@@ -53,7 +53,7 @@ async fn a_container_that_was_started_again_gets_no_signal_of_its_last_run() {
     engine.signal(&earlier, "SIGTERM").await.unwrap();
     let sent = engine.signal(&running, "SIGTERM").await.unwrap_err();
 
-    assert_eq!(sent.to_string(), "Docker refuses: got SIGTERM");
+    assert_eq!(sent.to_string(), "Docker returned an error: got SIGTERM");
 }
 
 #[tokio::test]

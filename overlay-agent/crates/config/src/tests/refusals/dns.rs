@@ -11,7 +11,7 @@ fn dns(keys: &str) -> String {
 fn a_port_out_of_range() {
     refused(
         &dns("port: 0"),
-        "agent.yaml: dns.port: 0 is out of range; choose 1 to 65535",
+        "agent.yaml: dns.port: 0 is out of range: expected 1 to 65535",
     );
 }
 
@@ -19,7 +19,7 @@ fn a_port_out_of_range() {
 fn answers_that_are_kept_for_more_than_a_day() {
     refused(
         &dns("ttl: 86401"),
-        "agent.yaml: dns.ttl: 86401 is out of range; choose 0 to 86400",
+        "agent.yaml: dns.ttl: 86401 is out of range: expected 0 to 86400",
     );
 }
 
@@ -29,7 +29,7 @@ fn an_address_at_which_nobody_can_ask() {
         refused(
             &dns(&format!("addresses: [{text}]")),
             &format!(
-                "agent.yaml: dns.addresses: `{}` is no IP address; write one like 169.254.53.53",
+                "agent.yaml: dns.addresses: `{}` is not a valid IP address: expected one such as 169.254.53.53",
                 text.trim_matches('"')
             ),
         );
@@ -40,7 +40,7 @@ fn an_address_at_which_nobody_can_ask() {
 fn a_resolver_without_an_address() {
     refused(
         &dns("upstream: [resolver.example]"),
-        "agent.yaml: dns.upstream: `resolver.example` is no IP address with or without a port; write one like \
-         192.0.2.53 or \"[2001:db8::53]:5353\"",
+        "agent.yaml: dns.upstream: `resolver.example` is not a valid address: expected an IP address with an \
+         optional port, such as 192.0.2.53 or \"[2001:db8::53]:5353\"",
     );
 }

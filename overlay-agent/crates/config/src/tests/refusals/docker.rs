@@ -6,6 +6,6 @@ use super::refused;
 fn a_socket_does_not_depend_on_where_the_agent_was_started() {
     refused(
         "docker: {engine: docker.sock}",
-        "agent.yaml: docker.engine: docker.sock is no absolute path; begin it with /",
+        "agent.yaml: docker.engine: docker.sock must be an absolute path",
     );
 }

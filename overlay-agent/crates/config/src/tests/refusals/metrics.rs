@@ -16,8 +16,8 @@ fn a_place_without_an_address() {
         refused(
             &listen(text),
             &format!(
-                "agent.yaml: metrics.listen: `{text}` is no IP address with or without a port; write one like \
-                 127.0.0.1:9469"
+                "agent.yaml: metrics.listen: `{text}` is not a valid address: expected an IP address with an \
+                 optional port, such as 127.0.0.1:9469"
             ),
         );
     }
@@ -27,6 +27,6 @@ fn a_place_without_an_address() {
 fn a_place_without_a_port() {
     refused(
         &listen("127.0.0.1:0"),
-        "agent.yaml: metrics.listen: 0 is out of range; choose 1 to 65535",
+        "agent.yaml: metrics.listen: 0 is out of range: expected 1 to 65535",
     );
 }

@@ -14,7 +14,7 @@ fn a_vni_out_of_range() {
     }
     refused(
         &with("4096", "4294967297"),
-        &format!("{key} 4294967297 is out of range; choose 1 to 16777215"),
+        &format!("{key} 4294967297 is out of range: expected 1 to 16777215"),
     );
 }
 
@@ -22,8 +22,7 @@ fn a_vni_out_of_range() {
 fn a_vni_of_two_networks() {
     refused(
         &format!("{CLUSTER}    - {{name: red, vni: 4096, subnets: [10.2.0.0/24]}}\n"),
-        "agent.yaml: cluster.networks[red].vni: 4096 is also the VNI of network `blue`; every network \
-         needs its own",
+        "agent.yaml: cluster.networks[red].vni: VNI 4096 is already in use by network `blue`; VNIs must be unique",
     );
 }
 
@@ -31,13 +30,12 @@ fn a_vni_of_two_networks() {
 fn a_subnet_that_is_none() {
     refused(
         &with("10.1.0.0/24", "10.1.0.0"),
-        "agent.yaml: cluster.networks[blue].subnets: `10.1.0.0` is no subnet; write one like \
+        "agent.yaml: cluster.networks[blue].subnets: `10.1.0.0` is not a valid subnet: expected one such as \
          10.1.0.0/24 or \"fd00:1::/64\"",
     );
     refused(
         &with("[10.1.0.0/24, \"fd00:1::/64\"]", "[]"),
-        "agent.yaml: cluster.networks[blue].subnets: the list is empty; give the network at least one \
-         subnet like 10.1.0.0/24",
+        "agent.yaml: cluster.networks[blue].subnets: at least one subnet is required, such as 10.1.0.0/24",
     );
 }
 
@@ -45,13 +43,11 @@ fn a_subnet_that_is_none() {
 fn a_subnet_or_block_with_host_bits() {
     refused(
         &with("10.1.0.0/24", "10.1.0.7/24"),
-        "agent.yaml: cluster.networks[blue].subnets: 10.1.0.7/24 has bits set behind its prefix; \
-         write 10.1.0.0/24",
+        "agent.yaml: cluster.networks[blue].subnets: 10.1.0.7/24 has host bits set; use 10.1.0.0/24",
     );
     refused(
         &with("10.1.0.64/26", "10.1.0.65/26"),
-        "agent.yaml: cluster.nodes[b].blocks.blue: 10.1.0.65/26 has bits set behind its prefix; write \
-         10.1.0.64/26",
+        "agent.yaml: cluster.nodes[b].blocks.blue: 10.1.0.65/26 has host bits set; use 10.1.0.64/26",
     );
 }
 
@@ -59,13 +55,13 @@ fn a_subnet_or_block_with_host_bits() {
 fn a_subnet_without_room() {
     refused(
         &with("10.1.0.0/24", "10.1.0.0/31"),
-        "agent.yaml: cluster.networks[blue].subnets: 10.1.0.0/31 is too small for a gateway and a \
-         container; use a prefix up to /30",
+        "agent.yaml: cluster.networks[blue].subnets: 10.1.0.0/31 is too small for a gateway and a container; use a \
+         prefix of /30 or shorter",
     );
     refused(
         &with("fd00:1::/64", "fd00:1::/127"),
-        "agent.yaml: cluster.networks[blue].subnets: fd00:1::/127 is too small for a gateway and a \
-         container; use a prefix up to /126",
+        "agent.yaml: cluster.networks[blue].subnets: fd00:1::/127 is too small for a gateway and a container; use \
+         a prefix of /126 or shorter",
     );
 }
 
@@ -88,8 +84,8 @@ fn a_subnet_containers_cannot_use() {
         refused(
             &with("10.1.0.0/24", &format!("\"{subnet}\"")),
             &format!(
-                "agent.yaml: cluster.networks[blue].subnets: {net} holds {what}; use a private range \
-                 such as 10.1.0.0/24 or fd00:1::/64"
+                "agent.yaml: cluster.networks[blue].subnets: {net} contains {what}; use a private range such as \
+                 10.1.0.0/24 or fd00:1::/64"
             ),
         );
     }
@@ -99,13 +95,13 @@ fn a_subnet_containers_cannot_use() {
 fn subnets_that_overlap() {
     refused(
         &with("10.1.0.0/24", "10.1.0.0/24, 10.1.0.128/25"),
-        "agent.yaml: cluster.networks[blue].subnets: 10.1.0.128/25 overlaps 10.1.0.0/24 of the same \
-         network; use subnets that share no address",
+        "agent.yaml: cluster.networks[blue].subnets: 10.1.0.128/25 overlaps 10.1.0.0/24 in the same network; \
+         subnets must not overlap",
     );
     refused(
         &with("10.1.0.0/24", "10.1.0.0/24, 10.1.0.0/24"),
-        "agent.yaml: cluster.networks[blue].subnets: 10.1.0.0/24 overlaps 10.1.0.0/24 of the same \
-         network; use subnets that share no address",
+        "agent.yaml: cluster.networks[blue].subnets: 10.1.0.0/24 overlaps 10.1.0.0/24 in the same network; subnets \
+         must not overlap",
     );
 }
 
@@ -113,8 +109,8 @@ fn subnets_that_overlap() {
 fn a_gateway_in_no_subnet() {
     refused(
         &with("vni: 4096", "vni: 4096, gateway: [10.2.0.1]"),
-        "agent.yaml: cluster.networks[blue].gateway: 10.2.0.1 is in none of the network's subnets \
-         (10.1.0.0/24, fd00:1::/64); choose one inside",
+        "agent.yaml: cluster.networks[blue].gateway: 10.2.0.1 is outside the network's subnets (10.1.0.0/24, \
+         fd00:1::/64); choose an address within one of them",
     );
 }
 
@@ -124,8 +120,8 @@ fn a_gateway_no_host_can_have() {
         refused(
             &with("vni: 4096", &format!("vni: 4096, gateway: [{address}]")),
             &format!(
-                "agent.yaml: cluster.networks[blue].gateway: {address} is the {what} address of \
-                 10.1.0.0/24; no host can have it, choose another"
+                "agent.yaml: cluster.networks[blue].gateway: {address} is the {what} address of 10.1.0.0/24 and \
+                 cannot be assigned; choose another address"
             ),
         );
     }
@@ -135,8 +131,8 @@ fn a_gateway_no_host_can_have() {
 fn two_gateways_in_one_subnet() {
     refused(
         &with("vni: 4096", "vni: 4096, gateway: [10.1.0.1, 10.1.0.2]"),
-        "agent.yaml: cluster.networks[blue].gateway: 10.1.0.2 and 10.1.0.1 are both in 10.1.0.0/24; \
-         give one gateway for each subnet",
+        "agent.yaml: cluster.networks[blue].gateway: 10.1.0.2 and 10.1.0.1 are both in 10.1.0.0/24; specify only \
+         one gateway per subnet",
     );
 }
 
@@ -144,19 +140,19 @@ fn two_gateways_in_one_subnet() {
 fn an_mtu_out_of_range() {
     refused(
         &with("vni: 4096", "vni: 4096, mtu: 1279"),
-        "agent.yaml: cluster.networks[blue].mtu: 1279 is too small: IPv6 needs 1280; raise it, or \
-         leave `mtu` out",
+        "agent.yaml: cluster.networks[blue].mtu: 1279 is too small: IPv6 requires at least 1280; increase it or \
+         omit `mtu`",
     );
     refused(
         &with("vni: 4096", "vni: 4096, mtu: 575")
             .replace(", \"fd00:1::/64\"", "")
             .replace(", \"fd00:1::/120\"", ""),
-        "agent.yaml: cluster.networks[blue].mtu: 575 is too small: IPv4 needs 576; raise it, or leave \
-         `mtu` out",
+        "agent.yaml: cluster.networks[blue].mtu: 575 is too small: IPv4 requires at least 576; increase it or omit \
+         `mtu`",
     );
     refused(
         &with("vni: 4096", "vni: 4096, mtu: 65486"),
-        "agent.yaml: cluster.networks[blue].mtu: 65486 is too big: 50 bytes of outer headers leave \
-         65485; lower it, or leave `mtu` out",
+        "agent.yaml: cluster.networks[blue].mtu: 65486 is too large: with 50 bytes of outer headers the maximum is \
+         65485; reduce it or omit `mtu`",
     );
 }

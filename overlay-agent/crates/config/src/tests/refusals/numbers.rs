@@ -8,7 +8,7 @@ fn a_port_out_of_range() {
     for port in ["0", "65536"] {
         refused(
             &with("node: a", &format!("node: a\ndatapath: {{port: {port}}}")),
-            &format!("agent.yaml: datapath.port: {port} is out of range; choose 1 to 65535"),
+            &format!("agent.yaml: datapath.port: {port} is out of range: expected 1 to 65535"),
         );
     }
 }
@@ -22,7 +22,7 @@ fn a_limit_out_of_range() {
                 &format!("node: a\ndatapath: {{limits: {{endpoints: {limit}}}}}"),
             ),
             &format!(
-                "agent.yaml: datapath.limits.endpoints: {limit} is out of range; choose 1 to 16777216"
+                "agent.yaml: datapath.limits.endpoints: {limit} is out of range: expected 1 to 16777216"
             ),
         );
     }
@@ -36,7 +36,7 @@ fn a_limit_below_what_is_configured() {
     let text = format!("{text}    - {{name: red, vni: 7, subnets: [10.2.0.0/24]}}\n");
     for (name, count, what) in [
         ("routes", 2, "exact addresses of other nodes"),
-        ("blocks", 5, "blocks of other nodes and subnets"),
+        ("blocks", 5, "subnets and blocks of other nodes"),
         ("peers", 2, "other nodes"),
         ("networks", 2, "networks"),
     ] {
@@ -44,8 +44,8 @@ fn a_limit_below_what_is_configured() {
         refused(
             &text.replacen("node: a", &limits, 1),
             &format!(
-                "agent.yaml: datapath.limits.{name}: 1 is too small: this file has {count} ({what}); raise \
-                 it to at least that"
+                "agent.yaml: datapath.limits.{name}: 1 is too small: must be at least {count}, the number of \
+                 {what} in this file"
             ),
         );
     }
@@ -55,7 +55,7 @@ fn a_limit_below_what_is_configured() {
 fn a_sample_out_of_range() {
     refused(
         &with("node: a", "node: a\nevents: {sample: 4294967296}"),
-        "agent.yaml: events.sample: 4294967296 is out of range; choose 0 to 4294967295",
+        "agent.yaml: events.sample: 4294967296 is out of range: expected 0 to 4294967295",
     );
 }
 
@@ -69,11 +69,12 @@ fn a_bad_timeout() {
     };
     refused(
         &with_timeout("30"),
-        "agent.yaml: services.timeouts.udp: `30` is no duration; write numbers with units: 30s, 2m, 500ms",
+        "agent.yaml: services.timeouts.udp: `30` is not a valid duration: expected a number with a unit, such as \
+         30s, 2m or 500ms",
     );
     refused(
         &with_timeout("999ms"),
-        "agent.yaml: services.timeouts.udp: 999ms is too short; use 1s or more",
+        "agent.yaml: services.timeouts.udp: 999ms is too short: must be at least 1s",
     );
 }
 
@@ -83,13 +84,13 @@ fn a_bad_audit_interval() {
         refused(
             &with("node: a", &format!("node: a\naudit_interval: {text}")),
             &format!(
-                "agent.yaml: audit_interval: `{text}` is no duration; write numbers with units: 30s, \
-                 2m, 500ms"
+                "agent.yaml: audit_interval: `{text}` is not a valid duration: expected a number with a unit, such \
+                 as 30s, 2m or 500ms"
             ),
         );
     }
     refused(
         &with("node: a", "node: a\naudit_interval: 99ms"),
-        "agent.yaml: audit_interval: 99ms is too short; use 100ms or more",
+        "agent.yaml: audit_interval: 99ms is too short: must be at least 100ms",
     );
 }
