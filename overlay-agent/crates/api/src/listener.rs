@@ -237,7 +237,7 @@ mod tests {
         assert!(
             error
                 .to_string()
-                .ends_with("(a socket's path has at most 107 bytes)")
+                .ends_with("(socket paths are limited to 107 bytes)")
         );
     }
 }

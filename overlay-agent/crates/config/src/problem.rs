@@ -14,9 +14,7 @@ pub enum Problem {
     Name { name: String },
     #[error("duplicate name `{name}`; rename or remove one of the entries")]
     NameTwice { name: String },
-    #[error(
-        "node `{name}` not found in cluster.nodes ({known}); set `node:` to one of them, or add it"
-    )]
+    #[error("`{name}` not found in cluster.nodes ({known}); set `node:` to one of them, or add it")]
     NotANode { name: String, known: String },
     #[error("`{text}` is not a valid IP address: expected one such as {example}")]
     NotAnAddress { text: String, example: &'static str },

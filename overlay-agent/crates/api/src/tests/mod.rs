@@ -63,7 +63,7 @@ async fn what_is_too_long_is_refused_with_its_limit_before_it_is_sent() {
         nobody.send(detach(&long, None)).await.unwrap_err(),
         nobody.send(explain("a", &long, None)).await.unwrap_err(),
     ] {
-        let message = "a name is too long: 70000 bytes exceeds the limit of 4096";
+        let message = "the name is too long: 70000 bytes exceeds the limit of 4096";
         assert_eq!(error.to_string(), message);
     }
     let large = nobody.send(request(&long.repeat(30))).await.unwrap_err();

@@ -8,7 +8,6 @@ pub(super) mod swarm;
 
 use std::{
     ffi::OsString,
-    io,
     net::IpAddr,
     path::{Path, PathBuf},
 };

@@ -227,7 +227,7 @@ mod tests {
                 "xml",
                 "invalid format `xml`: expected table, json or a template such as '{{.Name}}'",
             ),
-            ("{{.Name", "`{{.Name` is not closed; end it with }}"),
+            ("{{.Name", "unclosed action `{{.Name`: expected }}"),
             (
                 "{{range .Peers}}x",
                 "each {{if}}, {{range}} and {{with}} requires a matching {{end}}",

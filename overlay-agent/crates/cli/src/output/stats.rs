@@ -122,7 +122,7 @@ mod tests {
 
         let lines: Vec<String> = text(Some(count))
             .lines()
-            .skip_while(|line| !line.starts_with("NAMES"))
+            .skip_while(|line| !line.starts_with("DNS"))
             .map(|line| {
                 line.split_whitespace()
                     .take(2)
@@ -130,11 +130,8 @@ mod tests {
                     .join(" ")
             })
             .collect();
-        assert_eq!(
-            lines,
-            ["NAMES NUMBER", "queries 7", "answered 5", "refused 2"]
-        );
-        assert!(!text(Some(DnsCounts::default())).contains("NAMES"));
-        assert!(!text(None).contains("NAMES"));
+        assert_eq!(lines, ["DNS COUNT", "queries 7", "answered 5", "refused 2"]);
+        assert!(!text(Some(DnsCounts::default())).contains("DNS"));
+        assert!(!text(None).contains("DNS"));
     }
 }

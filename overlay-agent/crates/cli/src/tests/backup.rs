@@ -123,7 +123,7 @@ async fn after_a_restore_what_the_backup_could_not_know_is_reported() {
 
     fs::remove_file(&file).unwrap();
     let missing = refused(&agent, &line).await;
-    assert!(missing.contains("read the backup"), "{missing}");
+    assert!(missing.contains("could not read backup"), "{missing}");
 }
 
 #[test]

@@ -89,7 +89,7 @@ async fn status_tells_of_the_cluster() {
 Swarm node:     a3d5k8m2p9q1r4s6t7u0v2w4x
 Role:           manager, active, ready
 Manager:        a (192.0.2.1:2377), leader
-Raft log:       index 42; last heard from 2025-11-22T15:00:00Z
+Raft log:       index 42; last manager contact 2025-11-22T15:00:00Z
 Gossip:         1 node alive, 1 failed; 7 addresses known
 Convergence:    0 updates received, 0 queued; 0 recovered in 3 state exchanges
 Dropped:        0 messages rejected, 0 local addresses withdrawn

@@ -114,9 +114,11 @@ a      Ready   Leader                    tasks     10.1.0.0/24    20M
 b      Ready   Manager
 
 
+
 SERVICES  TASKS  CONN/S  FAIL/S          FROM    TO      BIT/S
 shop        1/2      15       0          web     client   9.8M
                                          client  web      200k
+
 
 
 
@@ -127,8 +129,7 @@ no-route   6     12  15:00:00Z web 10.1.0.2 → 10.1.0.99 on blue
 
 
 
-
-q quit  Tab next panel  ↑↓ scroll  Enter enlarge  s sort by name  p pause
+q quit  Tab next panel  ↑↓ scroll  Enter zoom  s sort by name  p pause
 "
     );
 }
@@ -180,9 +181,9 @@ fn of_many_networks_the_busiest_come_first_and_the_others_are_scrolled_to() {
     press(&mut view, &[KeyCode::Tab, KeyCode::Down]);
     assert_eq!(second(&mut view), "net-00");
     press(&mut view, &[KeyCode::End]);
-    assert_eq!(second(&mut view), "net-95");
-    press(&mut view, &[KeyCode::Up]);
     assert_eq!(second(&mut view), "net-94");
+    press(&mut view, &[KeyCode::Up]);
+    assert_eq!(second(&mut view), "net-93");
     press(&mut view, &[KeyCode::Home, KeyCode::Char('s')]);
     assert_eq!(second(&mut view), "net-00");
     press(&mut view, &[KeyCode::Enter]);

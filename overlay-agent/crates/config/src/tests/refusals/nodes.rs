@@ -43,11 +43,11 @@ fn a_name_twice() {
 fn a_node_that_is_none_of_the_nodes() {
     refused(
         &with("node: a", "node: c"),
-        "agent.yaml: node: node `c` not found in cluster.nodes (a, b); set `node:` to one of them, or add it",
+        "agent.yaml: node: `c` not found in cluster.nodes (a, b); set `node:` to one of them, or add it",
     );
     refused(
         "{node: a, cluster: {mode: static, nodes: []}}",
-        "agent.yaml: node: node `a` not found in cluster.nodes (none defined); set `node:` to one of them, or add \
+        "agent.yaml: node: `a` not found in cluster.nodes (none defined); set `node:` to one of them, or add \
          it",
     );
 }
