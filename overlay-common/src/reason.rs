@@ -29,89 +29,99 @@ macro_rules! reasons {
 
 reasons! {
     /// Headers end before the packet does, or contradict each other.
-    Malformed = 1, "malformed", "a header is cut short or contradicts itself; look at the sender";
+    Malformed = 1, "malformed", "a header is truncated or inconsistent; check the sender";
     /// The host-side interface is not in `INTERFACE`.
-    UnknownInterface = 2, "unknown-interface", "the endpoint is being attached or was removed; `overlay audit` repairs the tables";
+    UnknownInterface = 2, "unknown-interface", "the endpoint is being attached or was removed; run `overlay audit` to repair the tables";
     /// The Ethernet source is not the endpoint's.
-    SpoofedMac = 3, "spoofed-mac", "the container sends with an Ethernet address that is not its own";
+    SpoofedMac = 3, "spoofed-mac", "the container used a source MAC address that is not its own";
     /// The IP source (or ARP sender) is not the endpoint's.
-    SpoofedAddress = 4, "spoofed-address", "the container sends with an IP address that is not its own";
+    SpoofedAddress = 4, "spoofed-address", "the container used a source IP address that is not its own";
     /// No endpoint and no route has the destination.
-    NoRoute = 5, "no-route", "nobody in the network has this address; see `overlay explain`";
+    NoRoute = 5, "no-route", "no endpoint in the network has this address; see `overlay explain`";
     /// Broadcast and multicast are not forwarded.
     Multicast = 6, "multicast", "broadcast and multicast are not forwarded";
     /// Neither IPv4, IPv6 nor ARP.
-    UnsupportedProtocol = 7, "unsupported-protocol", "only IPv4, IPv6 and ARP are carried";
+    UnsupportedProtocol = 7, "unsupported-protocol", "only IPv4, IPv6 and ARP are supported";
     /// VXLAN from an address that is no peer.
-    UnknownPeer = 8, "unknown-peer", "VXLAN arrived from an address that is not a node of the cluster";
+    UnknownPeer = 8, "unknown-peer", "a VXLAN packet arrived from an address that does not belong to a known node";
     /// VXLAN for a network that has no endpoint here.
-    UnknownNetwork = 9, "unknown-network", "a peer sent for a network without endpoints on this node; its table is stale";
+    UnknownNetwork = 9, "unknown-network", "a peer sent a packet for a network that has no endpoints on this node; its tables are stale";
     /// VXLAN for an address that is not on this node.
-    NoEndpoint = 10, "no-endpoint", "a peer sent for an address that is not on this node; its table is stale";
+    NoEndpoint = 10, "no-endpoint", "a peer sent a packet for an address that is not on this node; its tables are stale";
     /// Congestion was marked on the outer header of a packet that cannot carry the mark (RFC 6040).
-    Congestion = 11, "congestion", "the underlay marked congestion and the inner packet is not ECN-capable";
+    Congestion = 11, "congestion", "the underlay signalled congestion, but the inner packet is not ECN-capable";
     /// Too big for the path to the peer, and no ICMP error may be sent about it.
-    TooBig = 12, "too-big", "an error message or the rest of a fragmented packet, larger than the path to the peer; nobody may be told of it";
+    TooBig = 12, "too-big", "an ICMP error or non-first fragment exceeds the path MTU to the peer; no ICMP error may be sent for such \
+         packets";
     /// The peer of a route is missing from `PEER`.
-    NoPeer = 13, "no-peer", "a route names a node that the tables do not have; `overlay audit` repairs the tables";
+    NoPeer = 13, "no-peer", "a route refers to a node that is missing from the tables; run `overlay audit` to repair them";
     /// The underlay has no route to the peer.
     NoUnderlay = 14, "no-underlay", "the host has no route to the peer's address";
     /// The kernel refused a change after the packet had been changed in part.
-    Torn = 15, "torn", "the kernel refused to resize or rewrite the packet, usually for lack of memory";
+    Torn = 15, "torn", "the kernel could not resize or rewrite the packet, usually because it is out of memory";
     /// An ARP request or neighbour solicitation for an address that no endpoint has.
-    NoNeighbour = 16, "no-neighbour", "a container asked for an address that nobody in the network has";
+    NoNeighbour = 16, "no-neighbour", "a container tried to resolve an address that no endpoint in the network has";
     /// The endpoint's own duplicate-address detection, which must not be answered.
-    OwnAddressCheck = 17, "own-address-check", "a container checked that its own address is free; never answered";
+    OwnAddressCheck = 17, "own-address-check", "a container ran duplicate address detection for its own address; these probes are never answered";
     /// An ARP packet that is not a request.
-    ArpIgnored = 18, "arp-ignored", "an ARP reply or announcement; the data plane needs none";
+    ArpIgnored = 18, "arp-ignored", "an ARP reply or announcement, which the data plane ignores";
     /// A neighbour-discovery message that is not a solicitation.
-    NeighbourIgnored = 19, "neighbour-ignored", "a neighbour-discovery message that the data plane needs not";
+    NeighbourIgnored = 19, "neighbour-ignored", "a neighbour discovery message that the data plane ignores";
     /// The VIP has no backend, and the packet must not be refused with a reset or an ICMP error.
-    NoBackend = 40, "no-backend", "the service has no live task; only errors, resets and parts of packets are dropped, others are refused";
+    NoBackend = 40, "no-backend", "the service has no live task; only ICMP errors, resets and fragments are dropped, other packets are rejected";
     /// The backend of a flow is gone, and the packet must not be refused with a reset or an ICMP error.
-    DeadBackend = 41, "dead-backend", "the task that had this connection is gone";
+    DeadBackend = 41, "dead-backend", "the task that handled this connection no longer exists";
     /// A later fragment for a VIP whose first fragment was not seen.
-    UnknownFragment = 42, "unknown-fragment", "a part of a fragmented packet to a service came before its first part, or long after";
+    UnknownFragment = 42, "unknown-fragment", "a fragment of a packet to a service arrived before the first fragment, or too long after it";
     /// An ICMP reply or error for a VIP that belongs to no known flow.
-    UnknownFlow = 43, "unknown-flow", "a container answered a service, or reported an error to it, in a flow that is not known or has ended";
+    UnknownFlow = 43, "unknown-flow", "a container sent a reply or an ICMP error to a service for a flow that is unknown or has ended";
     /// IPv6 extension headers before the transport header of a packet for a VIP.
-    Untranslatable = 44, "untranslatable", "packets to services may have no IPv6 extension headers other than a fragment's";
+    Untranslatable = 44, "untranslatable", "packets to services must not have IPv6 extension headers other than the fragment header";
     /// The network is internal, and the destination is outside of it.
-    Internal = 50, "internal", "the network was created with --internal: nothing leaves it for the outside, and the host does not reach into it";
+    Internal = 50, "internal", "the network was created with --internal: it has no outside access and cannot be reached from the host";
     /// The endpoint has no transit address of the packet's family.
-    NoTransitAddress = 51, "no-transit-address", "no transit address stands for the container: it has none of this family, or outside.transit_pools is used up";
+    NoTransitAddress = 51, "no-transit-address", "the container has no transit address: it has no address of this family, or outside.transit_pools is \
+         exhausted";
     /// A container sent to a transit address.
-    TransitDestination = 52, "transit-destination", "a container sent to a transit address: those are between the host and its containers";
+    TransitDestination = 52, "transit-destination", "a container sent a packet to a transit address; these are reserved for traffic between the host and its \
+         containers";
     /// A container sent to the VXLAN port outside of its network.
-    TunnelPort = 53, "tunnel-port", "a container sent to the UDP port of VXLAN outside: other nodes would take it for a packet of this node";
+    TunnelPort = 53, "tunnel-port", "a container sent a packet to the VXLAN port of an outside address; other nodes would mistake it for this \
+         node's traffic";
     /// The TTL is used up, and no ICMP error may be sent about it.
-    HopLimit = 54, "hop-limit", "an error message or the rest of a fragmented packet whose hops are used up";
+    HopLimit = 54, "hop-limit", "the TTL or hop limit of an ICMP error or non-first fragment expired";
     /// No container has the transit address.
-    UnusedTransitAddress = 55, "nobody-behind", "the host sent to a transit address that stands for no container";
+    UnusedTransitAddress = 55, "nobody-behind", "the host sent a packet to a transit address that is not assigned to any container";
     /// Too big for the container behind a transit address.
-    TooBigInside = 56, "too-big-inside", "larger than the container's network carries; `overlay audit` corrects the MTU of the way in";
+    TooBigInside = 56, "too-big-inside", "the packet exceeds the MTU of the container's network; run `overlay audit` to correct the gateway's MTU";
     /// IPv6 extension headers hide the transport header, so the checksum cannot be found.
-    ExtensionHeaders = 57, "extension-headers", "IPv6 extension headers that the way out does not look behind";
+    ExtensionHeaders = 57, "extension-headers", "the packet has IPv6 extension headers that outside access does not support";
     /// An ICMP error, a reset or an abort that was not sent, because there were too many.
-    TooManyAnswers = 58, "too-many-answers", "more packets than usual had to be answered with an error or a reset, and this one was not; somebody floods a port or a service without tasks";
+    TooManyAnswers = 58, "too-many-answers", "an ICMP error or reset was suppressed by the rate limit; a port or a service without tasks is being flooded";
     /// A frame in the ingress network that belongs to no published port and no client's flow.
-    UnexpectedMeshFrame = 60, "mesh-stranger", "a node sent what belongs to no port published here, nor to a connection that came in here; its table is stale";
+    UnexpectedMeshFrame = 60, "mesh-stranger", "a peer sent a packet that matches neither a port published on this node nor a connection that entered \
+         through it; its tables are stale";
     /// The chosen task is on another node, and there is no ingress network.
-    NoIngress = 61, "no-ingress", "a published port has tasks on other nodes, and this node does not know the ingress network";
+    NoIngress = 61, "no-ingress", "a published port has tasks on other nodes, but this node does not know the ingress network";
     /// A fragment of an SCTP packet whose port must be rewritten: its checksum covers all fragments.
-    SctpFragment = 62, "sctp-in-parts", "fragments of SCTP cannot be led to another port; publish the port under its own number";
+    SctpFragment = 62, "sctp-in-parts", "fragmented SCTP packets cannot be translated to another port; use the same number for the published and the \
+         target port";
     /// The published port is not open to this client.
-    ClientNotAllowed = 63, "client-not-allowed", "a client used a published port that is not open to its address; `overlay service inspect` shows who may (from=)";
+    ClientNotAllowed = 63, "client-not-allowed", "the client's address is not allowed to use this published port; run `overlay service inspect` to see the \
+         allowed clients (from=)";
     /// The host has no route to the client of a published port.
-    NoWayBack = 64, "no-way-back", "the host has no route to a client of a published port; `ip route get CLIENT from ADDRESS` shows why";
+    NoWayBack = 64, "no-way-back", "the host has no route to the client of a published port; run `ip route get CLIENT from ADDRESS` to see why";
     /// A socket was refused: the service that it asked for has no backend.
-    SocketRefused = 70, "socket-refused", "a process asked for a service that has no running task; `overlay service ps` shows them";
+    SocketRefused = 70, "socket-refused", "a process tried to reach a service that has no running task; run `overlay service ps` to list its tasks";
     /// A packet of an encrypted network arrived over the underlay unencrypted.
-    Cleartext = 80, "cleartext", "VXLAN of an encrypted network arrived unencrypted: somebody forges it, or its sender's encryption is broken; see `overlay doctor` there";
+    Cleartext = 80, "cleartext", "an unencrypted VXLAN packet arrived for an encrypted network: it is forged, or encryption is broken on the \
+         sending node; run `overlay doctor` there";
     /// The packet was encrypted by another node than the one that has the sender's address.
-    ForeignSender = 81, "foreign-sender", "a node sent in an encrypted network from an address that is another node's; its table or ours is stale, or it forges";
+    ForeignSender = 81, "foreign-sender", "a peer sent a packet in an encrypted network from an address that belongs to another node; its tables or \
+         this node's are stale, or the packet is forged";
     /// A packet of an encrypted network was about to leave unencrypted.
-    Unencrypted = 82, "unencrypted", "a packet of an encrypted network was about to leave unencrypted: the kernel's xfrm policies are gone; `overlay audit` restores them";
+    Unencrypted = 82, "unencrypted", "a packet in an encrypted network was about to be sent unencrypted because the kernel's xfrm policies are \
+         missing; run `overlay audit` to restore them";
 }
 
 /// Entries of the per-CPU counter array, with room for more reasons.

@@ -90,7 +90,7 @@ pub(super) async fn by_stream(
     }
     Err(io::Error::new(
         io::ErrorKind::InvalidData,
-        "an answer to another question",
+        "response does not match the query",
     ))
 }
 

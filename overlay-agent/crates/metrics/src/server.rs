@@ -57,13 +57,13 @@ where
         match TcpListener::bind(place).await {
             Ok(listener) => {
                 problem.send_replace(None);
-                info!("serves metrics at http://{place}{PATH}");
+                info!("serving metrics at http://{place}{PATH}");
                 return accept(&listener, &pages).await;
             }
             Err(error) => {
                 let reason = Some(reason(place, &error));
                 if *problem.borrow() != reason {
-                    warn!(reason, "serves no metrics; trying again");
+                    warn!(reason, "could not start the metrics server; retrying");
                     problem.send_replace(reason);
                 }
             }
@@ -92,7 +92,7 @@ where
         let stream = match listener.accept().await {
             Ok((stream, _)) => stream,
             Err(error) => {
-                debug!(%error, "a connection for metrics could not be accepted");
+                debug!(%error, "could not accept a metrics connection");
                 sleep(ACCEPT_RETRY_DELAY).await;
                 continue;
             }
@@ -101,7 +101,7 @@ where
         let pages = Arc::clone(pages);
         connections.spawn(async move {
             if timeout(TIMEOUT, serve_one(stream, &pages)).await.is_err() {
-                trace!("a connection for metrics took too long");
+                trace!("metrics connection timed out");
             }
             drop(permit);
         });
@@ -119,7 +119,7 @@ where
         service_fn(async |request| Ok::<_, Infallible>(answer(&request, pages).await)),
     );
     if let Err(error) = answering.await {
-        trace!(%error, "a connection for metrics broke");
+        trace!(%error, "metrics connection failed");
     }
 }
 
@@ -131,7 +131,7 @@ where
     if request.uri().path() != PATH {
         return plain(
             StatusCode::NOT_FOUND,
-            format!("the metrics are at {PATH}\n"),
+            format!("metrics are served at {PATH}\n"),
         );
     }
     if !matches!(*request.method(), Method::GET | Method::HEAD) {
@@ -171,13 +171,13 @@ fn reason(place: SocketAddr, error: &io::Error) -> String {
     if error.kind() == io::ErrorKind::AddrInUse {
         let port = place.port();
         return format!(
-            "{place} is in use by another program; `ss -lntp sport = :{port}` names it"
+            "{place} is in use by another program; run `ss -lntp sport = :{port}` to find it"
         );
     }
     if error.kind() == io::ErrorKind::AddrNotAvailable {
-        return format!("no device of this host has the address {}", place.ip());
+        return format!("{} is not assigned to any interface on this host", place.ip());
     }
-    format!("listen at {place}: {error}")
+    format!("could not listen on {place}: {error}")
 }
 
 #[cfg(test)]

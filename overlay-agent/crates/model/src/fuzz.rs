@@ -15,7 +15,7 @@ const FEW: u64 = 200_000;
 pub fn tries(thousandths: u64) -> u32 {
     let all = std::env::var(TRIES).map_or(FEW, |text| {
         text.parse()
-            .unwrap_or_else(|_error| panic!("{TRIES}={text} is no number"))
+            .unwrap_or_else(|_error| panic!("invalid {TRIES} `{text}`: expected a number"))
     });
     let tries = (all * thousandths).div_ceil(1000);
     u32::try_from(tries).unwrap_or(u32::MAX)

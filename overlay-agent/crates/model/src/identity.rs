@@ -17,7 +17,7 @@ const PART_RANGE: u128 = 36_u128.pow(12);
 
 /// The text is no identifier.
 #[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
-#[error("`{text}` is no identifier: one has 25 digits and small letters")]
+#[error("invalid ID `{text}`: expected 25 digits and lowercase letters")]
 pub struct IdError {
     /// What was given.
     pub text: String,

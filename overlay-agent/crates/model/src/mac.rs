@@ -10,7 +10,7 @@ pub struct MacAddress(pub [u8; 6]);
 
 /// The text is not six hexadecimal bytes with colons between them.
 #[derive(Debug, thiserror::Error)]
-#[error("`{text}` is no Ethernet address; write six hexadecimal bytes like 02:42:0a:01:00:05")]
+#[error("invalid MAC address `{text}`: expected six hexadecimal bytes such as 02:42:0a:01:00:05")]
 pub struct ParseMacError {
     /// What was given.
     pub text: String,

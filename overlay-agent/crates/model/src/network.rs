@@ -12,7 +12,7 @@ pub struct Vni(u32);
 
 /// The number does not fit the 24 bits of a VNI, or is 0.
 #[derive(Debug, thiserror::Error)]
-#[error("{number} is no VNI; choose one from 1 to 16777215")]
+#[error("invalid VNI {number}: must be between 1 and 16777215")]
 pub struct VniError {
     /// What was given.
     pub number: u32,

@@ -37,7 +37,7 @@ pub fn unfit_for_containers(net: IpNet) -> Option<&'static str> {
     let reserved: [(IpNet, &'static str); 8] = [
         (
             v4(0, 0, 0, 0, 8),
-            "addresses that mean `this host` (0.0.0.0/8)",
+            "`this host` addresses (0.0.0.0/8)",
         ),
         (v4(127, 0, 0, 0, 8), "loopback addresses (127.0.0.0/8)"),
         (v4(224, 0, 0, 0, 4), "multicast addresses (224.0.0.0/4)"),

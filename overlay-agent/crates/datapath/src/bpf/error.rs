@@ -18,7 +18,7 @@ use crate::control::{PortError, PortErrorKind};
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// The kernel is too old.
-    #[error("kernel {kernel} lacks {feature}; run Linux {since} or newer")]
+    #[error("kernel {kernel} does not support {feature}; upgrade to Linux {since} or newer")]
     Unsupported {
         /// What is missing.
         feature: &'static str,
@@ -31,14 +31,14 @@ pub enum Error {
     #[error(transparent)]
     File(#[from] FileError),
     /// The object was refused as a whole.
-    #[error("could not load the BPF object")]
+    #[error("could not load the eBPF object")]
     Object {
         /// What aya says.
         source: EbpfError,
     },
     /// The object lacks a program, or it is of another type.
     #[error(
-        "BUG: the BPF object has no program {program} of the right type; it was built from another version"
+        "BUG: the eBPF object has no program {program} of the expected type; it was built from a different version"
     )]
     NoProgram {
         /// Its name.
@@ -66,8 +66,8 @@ pub enum Error {
     },
     /// The kernel lets one program interrupt another.
     #[error(
-        "kernel {kernel} is a real-time kernel (PREEMPT_RT) on which eBPF programs can interrupt each other and would \
-         mix up packets; run a kernel without PREEMPT_RT, or a real-time kernel up to Linux 6.16"
+        "kernel {kernel} is a real-time kernel (PREEMPT_RT) on which eBPF programs can preempt each other and \
+         corrupt packets; use a kernel without PREEMPT_RT, or a real-time kernel no newer than Linux 6.16"
     )]
     RealTime {
         /// Its release.
@@ -75,7 +75,7 @@ pub enum Error {
     },
     /// A map is not what this version expects.
     #[error(
-        "BUG: map {map} has {what} {actual}, not {expected}; the BPF object was built from another version"
+        "BUG: map {map} has {what} {actual}, expected {expected}; the eBPF object was built from a different version"
     )]
     Mismatch {
         /// Its name.
@@ -89,8 +89,8 @@ pub enum Error {
     },
     /// A map is too small for what the earlier one holds.
     #[error(
-        "map {map} has no room for {left_out} entries that the present one holds; raise its number in datapath.limits. \
-         Until then, the programs of the earlier agent go on"
+        "map {map} is too small for its existing entries ({left_out} would be lost); increase its size in \
+         datapath.limits. Until then, the previous agent's programs keep running"
     )]
     NoRoom {
         /// Its name.
@@ -107,7 +107,7 @@ pub enum Error {
         source: PinError,
     },
     /// A link could not be used.
-    #[error("could not {operation} the link {}", .path.display())]
+    #[error("could not {operation} link {}", .path.display())]
     Link {
         /// What was attempted, as a verb phrase.
         operation: &'static str,
@@ -117,7 +117,7 @@ pub enum Error {
         source: LinkError,
     },
     /// A device is not there any more.
-    #[error("interface {ifindex} is gone")]
+    #[error("interface {ifindex} no longer exists")]
     NoDevice {
         /// Its index.
         ifindex: u32,

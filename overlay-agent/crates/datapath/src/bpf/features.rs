@@ -69,7 +69,7 @@ impl Features {
         let has_tcx = SchedClassifier::query_tcx(LOOPBACK, TcAttachType::Ingress).is_ok();
         let attach = match requested {
             Attach::Tcx if !has_tcx => {
-                return Err(unsupported(&kernel, "attaching by TCX links", "6.6"));
+                return Err(unsupported(&kernel, "TCX links", "6.6"));
             }
             Attach::Tcx | Attach::Auto if has_tcx => AttachMode::Tcx,
             Attach::Tcx | Attach::Auto | Attach::Clsact => AttachMode::Clsact,
@@ -82,19 +82,21 @@ impl Features {
         if !has_tcx {
             missing.push(Missing {
                 feature: "TCX links (Linux 6.6)",
-                costs: "programs hang on clsact filters, which any other tool can delete; the audit restores them",
+                costs: "programs are attached as clsact filters, which other tools can delete; the audit restores them",
             });
         }
         if !decap_l3 {
             missing.push(Missing {
-                feature: "decapsulation across families (Linux 6.3)",
-                costs: "IPv6 packets on an IPv4 underlay, and the reverse, arrive through the kernel's vxlan device, which is slower",
+                feature: "decapsulation across address families (Linux 6.3)",
+                costs: "IPv6 packets on an IPv4 underlay, and vice versa, are received through the kernel's vxlan \
+                     device, which is slower",
             });
         }
         if release(&kernel) < (5, 19) {
             missing.push(Missing {
-                feature: "the source address of tunnelled packets (Linux 5.19)",
-                costs: "encrypted packets, and others that the kernel's vxlan device sends, leave with the source address of the host's route; other nodes drop them unless that is this node's address",
+                feature: "setting the source address of tunnelled packets (Linux 5.19)",
+                costs: "encrypted packets, and others sent through the kernel's vxlan device, use the source address of \
+                     the host's route; other nodes drop them unless that is this node's address",
             });
         }
         let sockets = match probe_sockets(&kernel) {
@@ -154,21 +156,22 @@ fn require(kernel: &str) -> Result<(), Error> {
 
 /// Socket programs need a cgroup2 hierarchy to attach to, and cookies of network namespaces.
 fn probe_sockets(kernel: &str) -> Result<SocketHooks, Missing> {
-    const COSTS: &str = "services are balanced packet by packet only, and processes of the host reach published ports by other nodes' addresses only";
+    const COSTS: &str = "services are load-balanced per packet only, and host processes can reach published ports only through other \
+         nodes' addresses";
     let missing_feature = |feature| Missing {
         feature,
         costs: COSTS,
     };
     if !is_program_supported(ProgramType::CgroupSockAddr).unwrap_or(false) {
-        return Err(missing_feature("programs at sockets (CONFIG_CGROUP_BPF)"));
+        return Err(missing_feature("socket programs (CONFIG_CGROUP_BPF)"));
     }
     if release(kernel) < (5, 14) {
         return Err(missing_feature(
-            "cookies of network namespaces (Linux 5.14)",
+            "network namespace cookies (Linux 5.14)",
         ));
     }
     if cgroup::root().is_err() {
-        return Err(missing_feature("a cgroup2 hierarchy that can be mounted"));
+        return Err(missing_feature("a mountable cgroup2 hierarchy"));
     }
     let helper = BpfHelper::BPF_FUNC_set_retval;
     let can_explain = is_helper_supported(ProgramType::CgroupSockAddr, helper);

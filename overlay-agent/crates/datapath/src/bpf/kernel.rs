@@ -91,7 +91,7 @@ impl Inspect for KernelInspector {
                 clsact::is_attached(traffic, program_name(hook.program), hook, program_id)
             }
         };
-        is_attached.map_err(|error| failed("look for", attachment(hook), error))
+        is_attached.map_err(|error| failed("look up", attachment(hook), error))
     }
 }
 
@@ -187,7 +187,7 @@ impl KernelDatapath {
 
     fn write_earlier(&mut self, write: impl FnOnce(&mut Maps) -> Result<(), Error>) {
         if let Some(Err(error)) = self.earlier.as_mut().map(write) {
-            debug!(error = chain(&error), "the earlier programs miss a change");
+            debug!(error = chain(&error), "could not update the previous agent's maps");
         }
     }
 
@@ -305,7 +305,7 @@ impl Datapath for KernelDatapath {
                 Ok(hooks)
             }),
         };
-        hooks.map_err(|error| failed("list", "what is attached", error))
+        hooks.map_err(|error| failed("list", "attached programs", error))
     }
 
     fn retarget(&mut self, tunnel_ifindex: u32) -> Result<(), PortError> {
@@ -325,7 +325,7 @@ fn warn_uncounted(ifindex: u32, outcome: Result<(), Error>) {
     if let Err(error) = outcome {
         warn!(
             error = chain(&error),
-            ifindex, "the traffic of an endpoint is not counted"
+            ifindex, "could not update the endpoint's traffic counters"
         );
     }
 }
@@ -348,7 +348,7 @@ fn entry(key: &Key) -> String {
 }
 
 fn attachment(hook: Hook) -> String {
-    format!("{} at {}", program_name(hook.program), hook.place())
+    format!("{} on {}", program_name(hook.program), hook.place())
 }
 
 fn failed(operation: &'static str, object: impl std::fmt::Display, error: Error) -> PortError {

@@ -79,7 +79,7 @@ impl Pins {
             other
         };
         for directory in [pins.links(), pins.maps(), pins.programs()] {
-            fs::create_dir_all(&directory).map_err(FileError::of("make", &directory))?;
+            fs::create_dir_all(&directory).map_err(FileError::of("create", &directory))?;
         }
         pins.remove_mismatched_maps(limits)?;
         pins.share_maps(limits)?;
@@ -128,8 +128,8 @@ impl Pins {
         // A bpffs has no files but pins, so the fingerprint is the target of a symbolic link.
         let beside = path.with_file_name(NEW_FINGERPRINT);
         overlay_files::remove(&beside)?;
-        symlink(text, &beside).map_err(FileError::of("make", &beside))?;
-        Ok(fs::rename(&beside, &path).map_err(FileError::of("put in place", &path))?)
+        symlink(text, &beside).map_err(FileError::of("create", &beside))?;
+        Ok(fs::rename(&beside, &path).map_err(FileError::of("replace", &path))?)
     }
 
     /// Where a link is pinned.
@@ -159,7 +159,7 @@ impl Pins {
             if pins.generation != self.generation {
                 info!(
                     generation = pins.generation(),
-                    "removing maps of another version or size"
+                    "removing maps of a different version or size"
                 );
                 pins.remove()?;
             }
@@ -212,7 +212,7 @@ impl Pins {
         for (path, error) in self.mismatched_maps(limits) {
             warn!(
                 error = chain(&error),
-                "a pinned map is not what it should be; starting with an empty one"
+                "pinned map does not match its definition; replacing it with an empty one"
             );
             fs::remove_file(&path).map_err(FileError::of("remove", &path))?;
         }
@@ -231,7 +231,7 @@ impl Pins {
             let Some(newest) = newest.filter(|pins| pins.has_same(&map)) else {
                 continue;
             };
-            fs::hard_link(newest.map(map.name), &pin).map_err(FileError::of("make", &pin))?;
+            fs::hard_link(newest.map(map.name), &pin).map_err(FileError::of("create", &pin))?;
         }
         Ok(())
     }
@@ -287,12 +287,12 @@ fn ensure_mounted(run_dir: &Path, root: &Path) -> Result<(), Error> {
     if is_bpffs(root) {
         return Ok(());
     }
-    fs::create_dir_all(root).map_err(FileError::of("make", root))?;
+    fs::create_dir_all(root).map_err(FileError::of("create", root))?;
     let mark = run_dir.join(MOUNTED_BY_US);
     fs::write(&mark, "").map_err(FileError::of("write", &mark))?;
     let flags = MsFlags::MS_NOSUID | MsFlags::MS_NODEV | MsFlags::MS_NOEXEC;
     mount(Some("bpf"), root, Some("bpf"), flags, Some("mode=0700"))
-        .map_err(|errno| FileError::of("mount a bpffs on", root)(errno.into()))?;
+        .map_err(|errno| FileError::of("mount bpffs on", root)(errno.into()))?;
     Ok(())
 }
 

@@ -113,7 +113,7 @@ impl MapSpec {
     /// Fails unless the map has this definition.
     pub(super) fn check(&self, info: &MapInfo) -> Result<(), Error> {
         let kind = info.map_type().map_err(|source| Error::Map {
-            operation: "look at",
+            operation: "inspect",
             map: self.name,
             source,
         })?;

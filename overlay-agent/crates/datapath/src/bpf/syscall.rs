@@ -147,7 +147,7 @@ fn address(bytes: &[u8], size: usize) -> io::Result<u64> {
     if bytes.len() == size {
         return Ok(bytes.as_ptr() as u64);
     }
-    let problem = format!("{} bytes for a field of {size}", bytes.len());
+    let problem = format!("invalid field length {}: expected {size}", bytes.len());
     Err(io::Error::new(io::ErrorKind::InvalidInput, problem))
 }
 

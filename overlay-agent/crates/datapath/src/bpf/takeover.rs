@@ -76,7 +76,7 @@ pub(super) fn complete(pins: &Pins, limits: &Limits) -> Result<(), Error> {
         if evicted > 0 {
             warn!(
                 evicted,
-                "the oldest flows had to make room; see datapath.limits.flows"
+                "flow table is full, evicted the oldest flows; consider increasing datapath.limits.flows"
             );
         }
     }
@@ -100,10 +100,11 @@ fn report(spec: &MapSpec, copied: Copied) {
     if left_out > 0 {
         warn!(
             map = spec.name,
-            left_out, "a map is too small for all entries of the earlier one; see datapath.limits"
+            left_out, "map is too small for all entries of the previous one; consider increasing its size in \
+                 datapath.limits"
         );
     } else if new > 0 {
-        info!(map = spec.name, entries = new, "taken over");
+        info!(map = spec.name, entries = new, "migrated map entries");
     }
 }
 
@@ -128,7 +129,7 @@ fn copy_map(spec: &MapSpec, from: &Pins, to: &Pins) -> Result<Copied, Error> {
         // The earlier release had no such map.
         Err(error) if map_errno(&error) == Some(libc::ENOENT) => Ok(Copied::default()),
         copied => copied.map_err(|source| Error::Map {
-            operation: "take over the entries of",
+            operation: "migrate the entries of",
             map: spec.name,
             source,
         }),

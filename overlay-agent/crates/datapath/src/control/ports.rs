@@ -145,7 +145,7 @@ impl Hook {
     /// Where it is, in words.
     pub fn place(&self) -> String {
         match self.program {
-            Program::Socket(_) => "the root of the cgroups".to_owned(),
+            Program::Socket(_) => "the root cgroup".to_owned(),
             Program::FromContainer
             | Program::FromUnderlay
             | Program::FromTunnel
@@ -189,7 +189,7 @@ pub enum PortErrorKind {
 impl PortErrorKind {
     fn way_out(self) -> &'static str {
         match self {
-            Self::Full => "; raise this table's number in datapath.limits and restart the agent",
+            Self::Full => "; increase this table's size in datapath.limits and restart the agent",
             Self::Gone | Self::Taken | Self::Other => "",
         }
     }

@@ -66,7 +66,7 @@ impl fmt::Display for Key {
                 address.fmt(f)
             }
             Self::Arrival(Arrival { address, ifindex }) => {
-                write!(f, "{address} at interface {ifindex}")
+                write!(f, "{address} on interface {ifindex}")
             }
             Self::OwnRange(range) => range.fmt(f),
             Self::Network(vni) => write!(f, "vni {vni}"),

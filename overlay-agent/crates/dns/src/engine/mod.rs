@@ -84,7 +84,7 @@ impl Engines {
         let entry = self.under_way.add(namespace, question);
         let asked = timeout(TIMEOUT, self.exchange(namespace, port, question, entry.id)).await;
         let reply = asked.ok()?.inspect_err(|error| {
-            debug!(%error, "a container engine's resolver does not answer");
+            debug!(%error, "could not query the container engine's resolver");
         });
         reply.ok().filter(|reply| exchange::is_knowledge(reply))
     }

@@ -96,17 +96,17 @@ async fn serve_at(
             Ok((udp, tcp)) => {
                 reported = None;
                 report(listeners, address, None);
-                info!(%place, "answers questions for names");
+                info!(%place, "DNS server listening");
                 let ended = tokio::select! {
                     ended = udp::serve(Arc::clone(&responder), udp) => ended,
                     ended = tcp::serve(Arc::clone(&responder), tcp) => ended,
                 };
-                warn!(error = %ended, %place, "stopped answering; trying again");
+                warn!(error = %ended, %place, "DNS server stopped; retrying");
             }
             Err(error) => {
                 let reason = reason(place, &error);
                 if reported.as_ref() != Some(&reason) {
-                    warn!(reason, "nobody gets names there; trying again");
+                    warn!(reason, "could not start the DNS server; retrying");
                     report(listeners, address, Some(reason.clone()));
                     reported = Some(reason);
                 }
@@ -138,13 +138,13 @@ fn listen(place: SocketAddr, bind: &Bind) -> io::Result<(UdpSocket, TcpListener)
 fn reason(place: SocketAddr, error: &io::Error) -> String {
     let (address, port) = (place.ip(), place.port());
     if error.kind() == io::ErrorKind::AddrNotAvailable {
-        return format!("{address} is on no device; the gateway device brings the usual ones");
+        return format!("{address} is not assigned to any interface; the default addresses are assigned to the gateway device");
     }
     if error.kind() == io::ErrorKind::AddrInUse {
         return format!(
-            "port {port} of {address} is in use by another program, perhaps on all addresses; \
-             `ss -lntup sport = :{port}` names it"
+            "port {port} on {address} is in use by another program, which may be listening on all addresses; run `ss \
+             -lntup sport = :{port}` to find it"
         );
     }
-    format!("listen at {place}: {error}")
+    format!("could not listen on {place}: {error}")
 }

@@ -54,7 +54,7 @@ pub(super) async fn serve(responder: Arc<Responder>, listener: TcpListener) -> i
         let (stream, source) = match accepted {
             Ok(accepted) => accepted,
             Err(error) => {
-                debug!(%error, "a connection could not be accepted");
+                debug!(%error, "could not accept a DNS connection");
                 tokio::time::sleep(ACCEPT_RETRY_DELAY).await;
                 continue;
             }
@@ -66,7 +66,7 @@ pub(super) async fn serve(responder: Arc<Responder>, listener: TcpListener) -> i
         let responder = Arc::clone(&responder);
         connections.spawn(async move {
             if let Err(error) = serve_connection(&responder, stream, &permit).await {
-                trace!(%error, "a connection ended");
+                trace!(%error, "DNS connection closed");
             }
         });
     }

@@ -373,7 +373,7 @@ async fn an_address_that_is_taken_or_not_there_yet_is_reported_and_tried_again()
     let reason = |address| all[&address].clone().unwrap();
     assert!(reason(here).contains("in use"), "{}", reason(here));
     assert!(
-        reason(nowhere).contains("on no device"),
+        reason(nowhere).contains("not assigned to any interface"),
         "{}",
         reason(nowhere)
     );

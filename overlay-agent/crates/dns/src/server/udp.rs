@@ -30,7 +30,7 @@ pub(super) async fn serve(responder: Arc<Responder>, socket: UdpSocket) -> io::E
             }
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
             // ICMP errors caused by earlier replies; the socket still works.
-            Err(error) => debug!(%error, "a datagram could not be received"),
+            Err(error) => debug!(%error, "could not receive a DNS query"),
         }
         while forwarding.try_join_next().is_some() {}
         // Lets other tasks run during a flood. `yield_now` would cost each single query another poll for events.
@@ -63,6 +63,6 @@ fn send(responder: &Responder, socket: &UdpSocket, reply: &[u8], to: SocketAddr)
     // The client repeats its query.
     if let Err(error) = socket.try_send_to(reply, to) {
         responder.counters.dropped.add();
-        debug!(%error, "a reply could not be sent");
+        debug!(%error, "could not send a DNS response");
     }
 }

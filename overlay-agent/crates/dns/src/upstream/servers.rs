@@ -121,9 +121,9 @@ impl Follower {
             .filter(|server| !self.own.contains(&server.ip()))
             .collect();
         if servers.is_empty() {
-            warn!(file = %self.path.display(), "names no resolver; names outside the cluster are not answered");
+            warn!(file = %self.path.display(), "no upstream resolvers found; external names will not resolve");
         } else {
-            info!(resolvers = servers.len(), file = %self.path.display(), "resolvers for names outside the cluster");
+            info!(resolvers = servers.len(), file = %self.path.display(), "loaded upstream resolvers");
         }
         servers
     }

@@ -6,24 +6,24 @@ use overlay_model::{NodeId, Vni};
 #[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
 pub enum Refused {
     /// The managers do not know the sender.
-    #[error("{node} is no node of this cluster")]
+    #[error("node {node} is not a member of this swarm")]
     Stranger {
         /// The sender.
         node: NodeId,
     },
     /// Another version of the protocol.
     #[error(
-        "version {version} of the gossip is not spoken here; run the same release on all nodes"
+        "unsupported gossip protocol version {version}; run the same release on all nodes"
     )]
     Version {
         /// What was sent.
         version: u8,
     },
     /// Not a valid message.
-    #[error("the bytes are no message of the gossip")]
+    #[error("malformed gossip message")]
     Malformed,
     /// A well-formed frame at the wrong moment of an exchange.
-    #[error("the other side broke the order of an exchange")]
+    #[error("unexpected message during state exchange")]
     OutOfTurn,
 }
 
@@ -32,8 +32,7 @@ pub enum Refused {
 pub enum ClaimError {
     /// Too long for a datagram.
     #[error(
-        "name and identifier of an endpoint in network {vni} take {bytes} bytes, more than {limit}; \
-         choose a shorter name"
+        "endpoint name and ID in network {vni} are too long ({bytes} bytes, maximum {limit}); choose a shorter name"
     )]
     TooLong {
         /// The network.
@@ -44,7 +43,7 @@ pub enum ClaimError {
         limit: usize,
     },
     /// Another node holds the address with a claim that wins.
-    #[error("{winner} has this address")]
+    #[error("address is in use by node {winner}")]
     Taken {
         /// The node that has it.
         winner: NodeId,

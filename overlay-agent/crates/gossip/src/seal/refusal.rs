@@ -38,21 +38,21 @@ macro_rules! refusals {
 
 refusals! {
     /// Too short, or of another version of the format.
-    Garbage garbage "no message of this format",
+    Garbage garbage "unrecognised message format",
     /// Longer than any message that a node sends.
-    TooBig too_big "longer than any message",
+    TooBig too_big "message too long",
     /// Sent under this node's own identifier.
-    Reflected reflected "claims to come from this very node",
+    Reflected reflected "message has this node's own ID as its sender",
     /// A stream that was opened to another node.
-    Misdirected misdirected "meant for another node",
+    Misdirected misdirected "message is addressed to another node",
     /// From a node that is not a member.
-    UnknownSender unknown_sender "its sender is no member of the cluster",
+    UnknownSender unknown_sender "sender is not a member of the swarm",
     /// Sealed under a generation of the secret that is not accepted.
-    UnknownKey unknown_key "sealed with a key that is not in the ring",
+    UnknownKey unknown_key "message is encrypted with an unknown key",
     /// From an earlier run of its sender.
-    OldEpoch old_epoch "from an earlier run of its sender",
+    OldEpoch old_epoch "message is from a previous run of its sender",
     /// Seen before, or too old to know.
-    Replay replay "seen before",
+    Replay replay "replayed message",
     /// Not sealed with the secret, or changed in transit.
-    BadTag bad_tag "its seal is broken",
+    BadTag bad_tag "message authentication failed",
 }

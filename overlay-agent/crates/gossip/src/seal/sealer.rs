@@ -14,10 +14,10 @@ use super::{
 #[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
 pub(crate) enum SealError {
     /// The ring is empty, or its primary generation is missing.
-    #[error("there is no key to seal with: the cluster's key ring is not known yet")]
+    #[error("no encryption key: the swarm's key ring has not been received yet")]
     NoKey,
     /// The message is longer than a datagram or a chunk can carry.
-    #[error("a message of {bytes} bytes is too long to seal, the limit is {limit}")]
+    #[error("message too long ({bytes} bytes, maximum {limit})")]
     TooLong {
         /// Its length.
         bytes: usize,
@@ -25,7 +25,7 @@ pub(crate) enum SealError {
         limit: usize,
     },
     /// The counter has reached its maximum.
-    #[error("BUG: the counter of sealed messages is used up")]
+    #[error("BUG: the message counter is exhausted")]
     Exhausted,
 }
 

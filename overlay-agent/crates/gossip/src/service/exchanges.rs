@@ -65,7 +65,7 @@ impl Exchanges {
                 self.accepted
                     .spawn(session::run(link, number, self.sender.clone()));
             }
-            Err(refused) => debug!(%refused, %from, "no exchange"),
+            Err(refused) => debug!(%refused, %from, "rejected state exchange"),
         }
     }
 
@@ -91,7 +91,7 @@ impl Exchanges {
                 let is_accepted = match self.under_way.get_mut(&number) {
                     Some((from, exchange)) if members.contains_key(from) => core
                         .handle_frame(exchange, &frame, now, effects)
-                        .inspect_err(|refused| debug!(%refused, %from, "an exchange is ended"))
+                        .inspect_err(|refused| debug!(%refused, %from, "aborting state exchange"))
                         .is_ok(),
                     Some(_) | None => false,
                 };
@@ -105,7 +105,7 @@ impl Exchanges {
             }
         };
         if !is_delivered {
-            debug!("a stream ended while its next frame was made");
+            debug!("connection closed before the next frame could be sent");
         }
     }
 
@@ -130,7 +130,7 @@ impl Exchanges {
 fn reap(tasks: &mut JoinSet<()>) {
     while let Some(ended) = tasks.try_join_next() {
         if let Err(error) = ended {
-            debug!(%error, "an exchange was cut off");
+            debug!(%error, "state exchange aborted");
         }
     }
 }

@@ -32,7 +32,7 @@ pub type UserMessage = (NodeId, Vec<u8>);
 
 /// The gossip has ended.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
-#[error("the gossip has ended: the node left its cluster, or the agent is stopping")]
+#[error("gossip has stopped: the node has left the swarm, or the agent is shutting down")]
 pub struct Stopped;
 
 /// A claim was not accepted.
@@ -92,7 +92,7 @@ impl Subscription {
 impl Drop for Subscription {
     fn drop(&mut self) {
         if self.commands.send(Command::EndVisit(self.vni)).is_err() {
-            debug!(network = %self.vni, "the gossip ended during a visit");
+            debug!(network = %self.vni, "gossip stopped during a subscription");
         }
     }
 }

@@ -82,7 +82,7 @@ impl GossipService {
             known.claims,
         );
         for error in refused {
-            warn!(%error, "a claim could not be announced");
+            warn!(%error, "could not announce a claim");
         }
         let seal = Seal::new(
             &settings.cluster,

@@ -156,7 +156,7 @@ impl Running {
             Input::Due => {}
             Input::RoomForNews => self.send_update(),
             Input::TransportEnded(ended) => {
-                error!(?ended, "BUG: a task of the gossip's transport has ended");
+                error!(?ended, "BUG: a gossip transport task exited unexpectedly");
                 return Flow::End;
             }
         }
@@ -244,7 +244,7 @@ impl Running {
             }
         };
         if !is_delivered {
-            trace!("whoever asked did not wait for the answer");
+            trace!("caller did not wait for the response");
         }
         Flow::On
     }
@@ -283,7 +283,7 @@ impl Running {
             &mut self.effects,
         );
         if let Err(refused) = result {
-            debug!(%refused, from = %received.from, "a datagram of a member was not understood");
+            debug!(%refused, from = %received.from, "rejected a gossip datagram from a member");
         }
         self.perform();
     }
@@ -333,7 +333,7 @@ impl Running {
                 return;
             }
             Event::AddressObserved { node, address } => {
-                info!(%node, %address, "a node is elsewhere than the managers say");
+                info!(%node, %address, "node advertises a different address than the managers have on record");
                 self.owner
                     .observed_addresses
                     .send_modify(|observed_addresses| {
@@ -344,7 +344,7 @@ impl Running {
             Event::HostSuspect(node) => {
                 let suspect_hosts = self.owner.suspect_hosts.as_ref();
                 if suspect_hosts.is_some_and(|hosts| hosts.try_send(node).is_err()) {
-                    debug!(%node, "nobody had time to ask its host");
+                    debug!(%node, "queue is full or closed; skipping host probe");
                 }
                 return;
             }
@@ -353,7 +353,7 @@ impl Running {
                 let is_delivered =
                     asides.is_none_or(|asides| asides.try_send((from, message)).is_ok());
                 if !is_delivered {
-                    debug!(%from, "nobody had time for what a node said");
+                    debug!(%from, "queue is full or closed; dropping message from node");
                 }
                 return;
             }
@@ -373,7 +373,7 @@ impl Running {
         if !self.owner.members.contains_key(&node) {
             return;
         }
-        info!(%node, ?state, "a node of the cluster");
+        info!(%node, ?state, "node state changed");
         self.owner.states.send_modify(|states| {
             states.insert(node, state);
         });
@@ -388,7 +388,7 @@ impl Running {
         if let Some(update) = update
             && self.owner.updates.try_send(update).is_err()
         {
-            debug!("nobody listens to the gossip any more");
+            debug!("could not deliver a gossip update to its receiver");
         }
     }
 
@@ -403,10 +403,10 @@ impl Running {
         drop((transport, inbound, self.exchanges));
         let gone = async { while transport_tasks.join_next().await.is_some() {} };
         if timeout(LEAVE_TIMEOUT, gone).await.is_err() {
-            debug!("the node left before it could tell all others");
+            debug!("timed out notifying other nodes that this node is leaving");
         }
         if reply.send(()).is_err() {
-            trace!("whoever asked did not wait for the answer");
+            trace!("caller did not wait for the response");
         }
     }
 

@@ -56,7 +56,7 @@ pub(super) async fn begin(
             }
         }
         Err(error) => {
-            debug!(error = chain(&error), %with, "no exchange");
+            debug!(error = chain(&error), %with, "could not start state exchange");
             fail(with, &sender);
         }
     }
@@ -65,7 +65,7 @@ pub(super) async fn begin(
 /// Reports that no stream could be opened, so that the core does not wait for this exchange.
 pub(super) fn fail(with: NodeId, sender: &RequestSender) {
     if sender.send(Request::Fail(with)).is_err() {
-        debug!("the gossip ended before an exchange");
+        debug!("gossip stopped before a state exchange");
     }
 }
 
@@ -74,7 +74,7 @@ pub(super) async fn run(link: Link, number: u64, sender: RequestSender) {
     let with = link.peer();
     let exchange = Exchange { number, sender };
     if let Err(error) = exchange.run(link).await {
-        debug!(error = chain(&error), %with, "an exchange ended early");
+        debug!(error = chain(&error), %with, "state exchange failed");
     }
 }
 
@@ -113,7 +113,7 @@ impl Exchange {
 impl Drop for Exchange {
     fn drop(&mut self) {
         if self.sender.send(Request::End(self.number)).is_err() {
-            debug!("the gossip ended during an exchange");
+            debug!("gossip stopped during a state exchange");
         }
     }
 }

@@ -51,7 +51,7 @@ pub(super) async fn receive(
         tokio::select! {
             () = queue.closed() => return,
             ready = socket.readable() => if let Err(error) = ready {
-                debug!(%error, "waiting for gossip");
+                debug!(%error, "could not poll the gossip socket");
                 sleep(PAUSE).await;
             },
         }
@@ -60,7 +60,7 @@ pub(super) async fn receive(
                 Ok((length, from)) => take(&mut buffer[..length], from, &seal, &traffic, &queue),
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => break,
                 Err(error) => {
-                    debug!(%error, "receiving gossip");
+                    debug!(%error, "could not receive a gossip datagram");
                     traffic.datagrams().receive_errors += 1;
                     sleep(PAUSE).await;
                     break;
@@ -93,7 +93,7 @@ fn take(
             }
         }
         Err(refusal) => {
-            tracing::trace!(%refusal, %address, "a datagram was dropped");
+            tracing::trace!(%refusal, %address, "dropped a gossip datagram");
             counters.refused.count(refusal);
         }
     }
@@ -114,7 +114,7 @@ pub(super) async fn send(
                 counters.sent_bytes += bytes as u64;
             }
             Err(error) => {
-                debug!(%error, %to, "sending gossip");
+                debug!(%error, %to, "could not send a gossip datagram");
                 counters.unsent += 1;
             }
         }

@@ -20,7 +20,7 @@ use crate::{
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum LinkError {
     /// The other node could not be reached.
-    #[error("cannot open a stream to {address}")]
+    #[error("could not connect to {address}")]
     Connect {
         /// Its address.
         address: SocketAddr,
@@ -28,31 +28,31 @@ pub(crate) enum LinkError {
         source: io::Error,
     },
     /// The stream broke.
-    #[error("the stream broke")]
+    #[error("connection lost")]
     Broken {
         /// The error from the kernel.
         #[from]
         source: io::Error,
     },
     /// The other side is not a member, or does not hold the secret.
-    #[error("the other side was refused")]
+    #[error("rejected the peer")]
     Refused {
         /// The reason.
         #[from]
         source: Refusal,
     },
     /// A message could not be sealed.
-    #[error("cannot seal")]
+    #[error("could not encrypt a message")]
     Seal {
         /// The reason.
         #[from]
         source: SealError,
     },
     /// The other side was too slow.
-    #[error("the other side takes too long")]
+    #[error("timed out waiting for the peer")]
     TimedOut,
     /// The other side sent more than the limit of one stream.
-    #[error("the other side sends more than {limit} bytes")]
+    #[error("the peer sent more than {limit} bytes")]
     TooMuch {
         /// The limit, bytes.
         limit: u64,

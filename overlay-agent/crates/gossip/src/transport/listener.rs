@@ -38,15 +38,15 @@ pub(super) async fn accept(
                         match handshake.accept(stream, slot).await {
                             Ok(link) => {
                                 if links.send(link).await.is_err() {
-                                    debug!("the gossip ended during a handshake");
+                                    debug!("gossip stopped during a handshake");
                                 }
                             }
-                            Err(error) => debug!(%error, %from, "a stream was refused"),
+                            Err(error) => debug!(%error, %from, "gossip handshake failed"),
                         }
                     });
                 }
                 Err(error) => {
-                    debug!(%error, "accepting a stream of the gossip");
+                    debug!(%error, "could not accept a gossip connection");
                     handshake.traffic.streams().broken += 1;
                     sleep(PAUSE).await;
                 }

@@ -139,7 +139,7 @@ impl Transport {
                 })
                 .is_ok(),
             Err(error) => {
-                debug!(%error, %to, "a datagram was not sent");
+                debug!(%error, %to, "could not encrypt a gossip datagram");
                 false
             }
         };

@@ -22,7 +22,8 @@ pub(crate) struct Sockets {
 /// The port could not be opened.
 #[derive(Debug, thiserror::Error)]
 #[error(
-    "cannot listen for gossip on {address}, tcp and udp; Docker uses port 7946, `--gossip-port` chooses another"
+    "could not listen for gossip on {address} (TCP and UDP); Docker uses port 7946, choose another with \
+     `--gossip-port`"
 )]
 pub struct ListenError {
     /// The requested address.
@@ -62,7 +63,7 @@ impl Sockets {
         if forced.is_err()
             && let Err(error) = setsockopt(&self.datagrams, sockopt::RcvBuf, &receive_buffer)
         {
-            debug!(%error, "the receive buffer of the gossip stays as it is");
+            debug!(%error, "could not resize the gossip receive buffer");
         }
     }
 }

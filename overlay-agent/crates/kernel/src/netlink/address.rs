@@ -101,7 +101,7 @@ impl Socket {
                 let interface = self.describe(ifindex);
                 failure.during(
                     "delete",
-                    format!("address {address}/{prefix_length} of {interface}"),
+                    format!("address {address}/{prefix_length} from {interface}"),
                 )
             })
     }
@@ -124,7 +124,7 @@ impl Socket {
     pub fn all_addresses(&mut self) -> Result<Vec<InterfaceAddress>, Error> {
         let message = RouteNetlinkMessage::GetAddress(AddressMessage::default());
         self.dump(&message, InterfaceAddress::decode)
-            .map_err(|failure| failure.during("list", "the addresses of all interfaces"))
+            .map_err(|failure| failure.during("list", "interface addresses"))
     }
 }
 

@@ -21,7 +21,7 @@ pub enum Error {
         source: io::Error,
     },
     /// The kernel's answer is not as its interface documents.
-    #[error("could not {operation} {object}: the kernel's answer cannot be decoded")]
+    #[error("could not {operation} {object}: invalid response from the kernel")]
     Malformed {
         /// What was attempted, as a verb phrase.
         operation: &'static str,
@@ -31,7 +31,7 @@ pub enum Error {
         source: DecodeError,
     },
     /// The table kept changing while it was listed; trying again later may succeed.
-    #[error("could not {operation} {object}: it kept changing meanwhile; try again")]
+    #[error("could not {operation} {object}: interrupted by concurrent changes; try again")]
     Inconsistent {
         /// What was attempted, as a verb phrase.
         operation: &'static str,
@@ -40,22 +40,22 @@ pub enum Error {
     },
     /// No interface can have this name.
     #[error(
-        "`{name}` cannot name an interface: a name has 1 to 15 bytes, is not `.` or `..`, and has no \
-         white space, `/`, `:` or `%`"
+        "invalid interface name `{name}`: must be 1 to 15 bytes long, must not be `.` or `..`, and must not contain \
+         whitespace, `/`, `:` or `%`"
     )]
     InvalidName {
         /// The name as given.
         name: String,
     },
     /// The key is not a relative path below `/proc/sys/net`.
-    #[error("`{key}` is not a network sysctl; write it like ipv4/ip_local_port_range")]
+    #[error("invalid network sysctl `{key}`: expected a path such as ipv4/ip_local_port_range")]
     InvalidSysctl {
         /// The key as given.
         key: String,
     },
     /// The file exists but is not a network namespace.
     #[error(
-        "{namespace} is not a network namespace; give a file like /run/netns/NAME or /proc/PID/ns/net"
+        "{namespace} is not a network namespace; specify a path such as /run/netns/NAME or /proc/PID/ns/net"
     )]
     NotANamespace {
         /// The path as given.
@@ -108,7 +108,7 @@ fn in_brackets(text: Option<&str>) -> String {
 
 fn way_out(source: &io::Error) -> &'static str {
     match source.raw_os_error() {
-        Some(libc::EPERM | libc::EACCES) => "; it takes root, or CAP_NET_ADMIN and CAP_SYS_ADMIN",
+        Some(libc::EPERM | libc::EACCES) => "; this requires root, or CAP_NET_ADMIN and CAP_SYS_ADMIN",
         _ => "",
     }
 }

@@ -56,14 +56,14 @@ pub fn feature(ifindex: u32, name: &str) -> Result<Feature, Error> {
         let family = socket.find(question, 0, family)?;
         let device = attribute(DEVICE_INDEX, &ifindex.to_ne_bytes());
         let question = Message {
-            family: family.ok_or(DecodeError::from("ethtool has no number"))?,
+            family: family.ok_or(DecodeError::from("ethtool netlink family not found"))?,
             command: GET_FEATURES,
             attributes: attribute(HEADER | NLA_F_NESTED, &device),
         };
         let found = socket.find(question, 0, |answer| decode(answer, name))?;
         Ok(found.unwrap_or(Feature::Absent))
     };
-    look().map_err(|failure| failure.during("ask for the features of", format!("link {ifindex}")))
+    look().map_err(|failure| failure.during("query the features of", format!("interface {ifindex}")))
 }
 
 /// A request to a generic netlink family.
@@ -105,7 +105,7 @@ fn attribute(kind: u16, value: &[u8]) -> Vec<u8> {
 
 fn family(answer: &[u8]) -> Result<u16, DecodeError> {
     let number = find(answer, GENERIC_HEADER, FAMILY_ID)?;
-    parse_u16(number.ok_or("a family has no number")?)
+    parse_u16(number.ok_or("missing netlink family ID")?)
 }
 
 fn decode(answer: &[u8], name: &str) -> Result<Feature, DecodeError> {

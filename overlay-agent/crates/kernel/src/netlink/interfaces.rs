@@ -52,7 +52,7 @@ impl Socket {
     pub fn interfaces(&mut self) -> Result<Vec<Interface>, Error> {
         let index = |payload: &[u8]| parse_u32(payload.get(4..8).unwrap_or_default()).map(Some);
         let indexes = self.dump(&GetStatistics, index);
-        let indexes = indexes.map_err(|failure| failure.during("list", "the interfaces"))?;
+        let indexes = indexes.map_err(|failure| failure.during("list", "interfaces"))?;
         Ok(self
             .interfaces_at(indexes.into_iter().collect())?
             .into_values()
@@ -103,7 +103,7 @@ impl Socket {
         self.dump(&RouteNetlinkMessage::GetLink(request), |payload| {
             Link::decode(payload).map(Some)
         })
-        .map_err(|failure| failure.during("list", "the interfaces"))
+        .map_err(|failure| failure.during("list", "interfaces"))
     }
 }
 

@@ -68,7 +68,7 @@ impl Outcome {
         let payload = message.payload;
         let code = payload
             .get(..CODE_LENGTH)
-            .ok_or("the verdict has no code")?;
+            .ok_or("acknowledgement has no error code")?;
         let mut verdict = Self {
             code: parse_i32(code)?,
             remark: None,
@@ -84,7 +84,7 @@ impl Outcome {
         } else {
             let length = payload
                 .get(CODE_LENGTH..8)
-                .ok_or("the verdict quotes no request")?;
+                .ok_or("acknowledgement does not include the request")?;
             (parse_u32(length)? as usize).next_multiple_of(4)
         };
         for attribute in attributes(payload, CODE_LENGTH + quote) {

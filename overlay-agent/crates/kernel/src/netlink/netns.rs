@@ -113,7 +113,7 @@ impl Namespace {
             || unshare(CloneFlags::CLONE_NEWNET),
             || Self::from_file(Path::new(CURRENT), name.to_owned()),
         )
-        .map_err(|failure| failure.during("make", name))?
+        .map_err(|failure| failure.during("create", name))?
     }
 
     fn from_file(path: &Path, name: String) -> Result<Self, Error> {
@@ -184,7 +184,7 @@ impl Socket {
         message.attributes.push(NsidAttribute::Fd(fd));
         self.get(RouteNetlinkMessage::GetNsId(message), decode_nsid)
             .map_err(|failure| {
-                failure.during("find the number of network namespace", namespace.name())
+                failure.during("find the ID of network namespace", namespace.name())
             })
     }
 }

@@ -21,7 +21,7 @@ impl Socket {
         rule.header.src_len = host_prefix(source);
         rule.attributes.push(RuleAttribute::Source(source));
         self.change(RouteNetlinkMessage::NewRule(rule), CREATE)
-            .map_err(|failure| failure.during("add", format!("the rule for {source}")))
+            .map_err(|failure| failure.during("add", format!("a routing rule for {source}")))
     }
 
     /// Adds a rule: packets to a prefix look up their route in the main table, before rules of a larger priority number.
@@ -35,7 +35,7 @@ impl Socket {
         let rule = to_destination(destination, prefix_length, priority);
         let added = self
             .change(RouteNetlinkMessage::NewRule(rule), CREATE)
-            .map_err(|failure| failure.during("add", format!("the rule for {destination}")));
+            .map_err(|failure| failure.during("add", format!("a routing rule for {destination}")));
         match added {
             Err(error) if !error.is_exists() => Err(error),
             Ok(()) | Err(_) => Ok(()),
@@ -45,14 +45,14 @@ impl Socket {
     /// Deletes all rules of that kind with this priority, in the address family of `like`.
     pub fn delete_destination_rules(&mut self, like: IpAddr, priority: u32) -> Result<(), Error> {
         // Without a prefix, the kernel deletes any rule to the table with this priority.
-        self.delete_all(&to_destination(like, 0, priority), "destination rules")
+        self.delete_all(&to_destination(like, 0, priority), "destination routing rules")
     }
 
     /// Deletes all rules for a table, in the address family of `like`.
     pub fn delete_rules(&mut self, like: IpAddr, table: u32) -> Result<(), Error> {
         self.delete_all(
             &to_table(family(like), table),
-            format!("rules for table {table}"),
+            format!("routing rules for table {table}"),
         )
     }
 

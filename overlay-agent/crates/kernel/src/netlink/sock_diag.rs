@@ -24,7 +24,7 @@ const ID_LENGTH: usize = 48;
 const COOKIE_AT: usize = 40;
 
 /// What is listed, for error messages.
-const LISTED: &str = "the sockets of a namespace";
+const LISTED: &str = "the namespace's sockets";
 
 /// Offset of the socket's identity in `struct inet_diag_msg`.
 const ID_AT: usize = 4;
@@ -85,7 +85,7 @@ impl SocketDiagnosis {
     /// Opens the calling thread's network namespace.
     pub fn open() -> Result<Self, Error> {
         let socket = Socket::open_for(NETLINK_SOCK_DIAG);
-        let socket = socket.map_err(|failure| failure.during("open", "a socket for diagnosis"))?;
+        let socket = socket.map_err(|failure| failure.during("open", "a sock_diag socket"))?;
         Ok(Self { socket })
     }
 
@@ -167,7 +167,7 @@ impl SocketDiagnosis {
             id: found.id,
         };
         let destroyed = self.socket.change(message, 0);
-        let destroyed = destroyed.map_err(|failure| failure.during("end", "a socket"));
+        let destroyed = destroyed.map_err(|failure| failure.during("close", "a socket"));
         match destroyed {
             // `ESTALE`: another socket has the same addresses and ports by now.
             Err(error) if error.is_not_found() || error.errno() == Some(libc::ESTALE) => Ok(false),
@@ -235,11 +235,11 @@ impl Transport {
 /// Reads a `struct inet_diag_msg`: family, state, timer and retransmissions, a byte each, then the identity:
 /// ports, addresses in four words each, interface and cookie.
 fn decode(transport: Transport, payload: &[u8]) -> Result<Option<Found>, DecodeError> {
-    let family = *payload.first().ok_or("a socket has no family")?;
+    let family = *payload.first().ok_or("missing socket family")?;
     let id = payload
         .get(ID_AT..ID_AT + ID_LENGTH)
         .and_then(|id| <[u8; ID_LENGTH]>::try_from(id).ok())
-        .ok_or("a socket has no identity")?;
+        .ok_or("missing socket ID")?;
     let end = |port: usize, address: usize| -> Result<SocketAddr, DecodeError> {
         let port = parse_u16_be(&id[port..port + 2])?;
         let bytes = &id[address..address + 16];
@@ -248,7 +248,7 @@ fn decode(transport: Transport, payload: &[u8]) -> Result<Option<Found>, DecodeE
         } else {
             <[u8; 16]>::try_from(bytes).map(|bytes| Ipv6Addr::from(bytes).to_canonical())
         };
-        let address = address.map_err(|_never| DecodeError::from("an address has no bytes"))?;
+        let address = address.map_err(|_never| DecodeError::from("truncated socket address"))?;
         Ok(SocketAddr::new(address, port))
     };
     let conversation = Conversation {

@@ -83,7 +83,7 @@ impl Socket {
         decode: impl Fn(&[u8]) -> Result<T, DecodeError>,
     ) -> Result<T, Failure> {
         self.find(message, 0, decode)?
-            .ok_or_else(|| DecodeError::from("it is empty").into())
+            .ok_or_else(|| DecodeError::from("empty response").into())
     }
 
     /// Requests one object for which the kernel may report success without sending it.
@@ -195,7 +195,7 @@ fn check(Outcome { code, remark }: Outcome) -> Result<(), Failure> {
         return Err(Failure::Refused { remark, source });
     }
     if let Some(remark) = remark {
-        debug!(remark, "the kernel obeyed and remarked");
+        debug!(remark, "netlink request succeeded with a warning");
     }
     Ok(())
 }
@@ -231,7 +231,7 @@ fn explain_timeout(error: io::Error) -> io::Error {
     }
     io::Error::new(
         io::ErrorKind::TimedOut,
-        format!("the kernel did not answer within {ANSWER_TIMEOUT_SECONDS} s"),
+        format!("the kernel did not respond within {ANSWER_TIMEOUT_SECONDS} s"),
     )
 }
 

@@ -61,7 +61,7 @@ impl Socket {
             LinkInfo::Data(InfoData::Netkit(vec![ETHERNET])),
         ]));
         let result = self.change(RouteNetlinkMessage::NewLink(invalid), CREATE);
-        let refusal = result.map_err(|failure| failure.during("ask for", "netkit pairs"));
+        let refusal = result.map_err(|failure| failure.during("probe for", "netkit support"));
         refusal.is_err_and(|error| error.errno() == Some(libc::EADDRNOTAVAIL))
     }
 
@@ -86,9 +86,9 @@ impl Socket {
         self.change(RouteNetlinkMessage::NewLink(message), CREATE)
             .map_err(|failure| {
                 failure.during(
-                    "make",
+                    "create",
                     format!(
-                        "interface pair {} with {} in {}",
+                        "interface {} with peer {} in {}",
                         pair.name,
                         pair.peer_name,
                         pair.peer_namespace.name()

@@ -157,7 +157,7 @@ impl Socket {
             .map_err(|failure| {
                 let port = device.settings.port;
                 failure.during(
-                    "make",
+                    "create",
                     format!("vxlan device {} on UDP port {port}", device.name),
                 )
             })?;

@@ -19,7 +19,7 @@ pub enum Error {
         source: io::Error,
     },
     /// The kernel's answer is not as its interface documents.
-    #[error("could not {operation}: the kernel's answer cannot be decoded")]
+    #[error("could not {operation}: invalid response from the kernel")]
     Malformed {
         /// What was attempted, as a verb phrase.
         operation: String,

@@ -69,7 +69,7 @@ impl Monitor {
 
 fn failed(source: io::Error) -> Error {
     Error::Refused {
-        operation: "watch the kernel's xfrm".to_owned(),
+        operation: "watch for xfrm changes".to_owned(),
         remark: None,
         source,
     }

@@ -102,8 +102,8 @@ fn differences<K: Ord, V: PartialEq>(
 fn name(key: &PolicyKey) -> String {
     match key.destination {
         Some(node) => format!("xfrm policy to {node}"),
-        None if key.is_ipv6 => "xfrm policy that blocks, IPv6".to_owned(),
-        None => "xfrm policy that blocks, IPv4".to_owned(),
+        None if key.is_ipv6 => "xfrm block policy for IPv6".to_owned(),
+        None => "xfrm block policy for IPv4".to_owned(),
     }
 }
 

@@ -27,64 +27,64 @@ pub(super) fn families(process: &Process, status: &Status) -> Vec<Family> {
         Family::by(
             "version",
             "overlay_build_info",
-            "The agent's version; the value is always 1",
+            "Agent version; the value is always 1",
             [(status.version.as_str(), 1)],
         ),
         Family::single(
             "process_start_time_seconds",
-            "When the agent started, as a Unix time",
+            "Start time of the agent, in seconds since the Unix epoch",
             process.started_unix_s,
         ),
         Family::single(
             "process_cpu_seconds_total",
-            "User and system time of the agent's process",
+            "User and system CPU time used by the agent, in seconds",
             Duration::from_micros(process.processor_us).as_secs_f64(),
         ),
         Family::single(
             "process_resident_memory_bytes",
-            "Resident memory of the agent's process",
+            "Resident memory size of the agent, in bytes",
             process.resident,
         ),
         Family::single(
             "process_open_fds",
-            "Open file descriptors of the agent's process",
+            "Number of open file descriptors",
             process.descriptors,
         ),
         Family::single(
             "process_max_fds",
-            "File descriptors that the agent's process may open",
+            "Maximum number of open file descriptors",
             process.max_descriptors,
         ),
         Family::single(
             "overlay_audits_total",
-            "Comparisons of the kernel with the desired state",
+            "Audits run; an audit compares the kernel with the desired state",
             audit.runs,
         ),
         Family::single(
             "overlay_repairs_total",
-            "Differences that audits have repaired",
+            "Differences repaired by audits",
             audit.repaired_total,
         ),
         Family::single(
             "overlay_last_audit_repairs",
-            "Differences that the last audit has repaired",
+            "Differences repaired by the last audit",
             audit.last_repaired,
         ),
         Family::single(
             "overlay_data_directory_is_writable",
-            "Whether the data directory has just taken a write",
+            "Whether the last write to the data directory succeeded",
             status.disk_fault.is_none(),
         ),
         Family::single(
             "overlay_is_outside_swarm",
-            "Whether this node belongs to a swarm but cannot take part, as when it is locked",
+            "Whether this node belongs to a swarm but cannot participate, for example because it is locked",
             status.resuming,
         ),
     ];
     if let Some(last) = audit.last_unix_s {
         families.push(Family::single(
             "overlay_last_audit_timestamp_seconds",
-            "When the last audit ended, as a Unix time",
+            "Time the last audit finished, in seconds since the Unix epoch",
             last,
         ));
     }
@@ -102,7 +102,7 @@ fn tables(maps: &[MapUse]) -> [Family; 3] {
     };
     let mut memory = Family::new(
         "overlay_maps_memory_bytes",
-        "Kernel memory of all eBPF maps",
+        "Kernel memory used by all eBPF maps, in bytes",
     );
     if !maps.is_empty() {
         memory.add([], maps.iter().map(|map| map.bytes).sum::<u64>());
@@ -111,13 +111,13 @@ fn tables(maps: &[MapUse]) -> [Family; 3] {
         Family::by(
             "table",
             "overlay_table_entries",
-            "Entries in an eBPF map, by the key of its size in datapath.limits",
+            "Entries in an eBPF map, labelled with its key in datapath.limits",
             limited(|map| map.entries),
         ),
         Family::by(
             "table",
             "overlay_table_max_entries",
-            "Entries that fit into an eBPF map, by the key of its size in datapath.limits",
+            "Capacity of an eBPF map, labelled with its key in datapath.limits",
             limited(|map| map.max_entries),
         ),
         memory,

@@ -7,13 +7,13 @@ use crate::{Consensus, family::Family};
 pub(super) fn families(cluster: &ClusterStatus) -> Vec<Family> {
     let mut families = vec![Family::single(
         "overlay_state_index",
-        "Position in the managers' log up to which this node knows their decisions",
+        "Raft log index of the swarm state known to this node",
         cluster.index,
     )];
     if let Some(heard) = cluster.heard_unix_s {
         families.push(Family::single(
             "overlay_manager_contact_timestamp_seconds",
-            "When a manager last answered this node, as a Unix time",
+            "Time a manager last responded to this node, in seconds since the Unix epoch",
             heard,
         ));
     }
@@ -28,17 +28,17 @@ pub(super) fn families(cluster: &ClusterStatus) -> Vec<Family> {
             Family::by(
                 "state",
                 "overlay_nodes",
-                "Nodes of the swarm, this one included",
+                "Nodes in the swarm, including this one",
                 nodes,
             ),
             Family::single(
                 "overlay_networks",
-                "Networks of the swarm, that of published ports included",
+                "Networks in the swarm, including the ingress network",
                 summary.networks,
             ),
             Family::single(
                 "overlay_services",
-                "Services of the swarm",
+                "Services in the swarm",
                 summary.services,
             ),
         ]);
@@ -52,48 +52,48 @@ pub(super) fn consensus(consensus: &Consensus) -> [Family; 9] {
     [
         Family::single(
             "overlay_consensus_is_leader",
-            "Whether this manager leads",
+            "Whether this manager is the leader",
             consensus.is_leader,
         ),
         Family::single(
             "overlay_consensus_has_leader",
-            "Whether this manager knows a leader that has a majority",
+            "Whether this manager knows of a leader that has a quorum",
             consensus.has_leader,
         ),
         Family::single(
             "overlay_consensus_term",
-            "Number of the last election",
+            "Current Raft term",
             consensus.term,
         ),
         Family::single(
             "overlay_consensus_last_index",
-            "Index of the last entry in this manager's log",
+            "Index of the last entry in this manager's Raft log",
             consensus.last_index,
         ),
         Family::single(
             "overlay_consensus_applied_index",
-            "Index of the last entry that this manager has applied to its state",
+            "Index of the last Raft log entry applied by this manager",
             consensus.applied_index,
         ),
         Family::single(
             "overlay_consensus_voters",
-            "Managers whose votes count",
+            "Number of voting managers",
             consensus.voters,
         ),
         Family::single(
             "overlay_consensus_unreachable_managers",
-            "Managers that do not answer, or do not follow the log",
+            "Managers that are unreachable or are not replicating the Raft log",
             consensus.unreachable,
         ),
         Family::by(
             "manager",
             "overlay_consensus_lag_entries",
-            "Entries that another manager has not confirmed; only the leader knows them",
+            "Raft log entries not yet acknowledged by another manager; reported by the leader only",
             lags.map(|(manager, lag)| (manager.as_str(), *lag)),
         ),
         Family::single(
             "overlay_consensus_is_failed",
-            "Whether this manager cannot open or write its log",
+            "Whether this manager is unable to open or write its Raft log",
             consensus.is_failed,
         ),
     ]

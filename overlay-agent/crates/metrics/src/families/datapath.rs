@@ -27,41 +27,41 @@ pub(super) fn families(stats: &Stats) -> Vec<Family> {
         Family::by(
             "path",
             "overlay_packets_total",
-            "Packets that were not dropped, by the path that they took; an aggregate of several segments counts once",
+            "Packets that were not dropped, by path; an aggregate of several segments counts as one packet",
             walk(|walk| walk.packets),
         ),
         Family::by(
             "path",
             "overlay_bytes_total",
-            "Bytes of these packets, Ethernet header included",
+            "Bytes in packets that were not dropped, by path, including Ethernet headers",
             walk(|walk| walk.bytes),
         ),
         Family::by(
             "reason",
             "overlay_dropped_packets_total",
-            "Packets that were dropped",
+            "Dropped packets, by reason",
             dropped(|drop| drop.packets),
         ),
         Family::by(
             "reason",
             "overlay_dropped_bytes_total",
-            "Bytes of dropped packets, Ethernet header included",
+            "Bytes in dropped packets, by reason, including Ethernet headers",
             dropped(|drop| drop.bytes),
         ),
         Family::by(
             "call",
             "overlay_socket_redirects_total",
-            "Connections and datagrams that were redirected at their socket",
+            "Connections and datagrams redirected at the socket level",
             sockets,
         ),
         Family::single(
             "overlay_drop_events_lost_total",
-            "Dropped packets that overlay monitor did not show, because they came too fast",
+            "Drop events not shown by overlay monitor because they arrived too fast",
             stats.events_lost,
         ),
         Family::single(
             "overlay_flows_evicted_total",
-            "Flows through services that had to leave a full table",
+            "Service flows evicted because the flow table was full",
             stats.flows_evicted,
         ),
     ];
@@ -83,22 +83,22 @@ fn dns(counts: &DnsCounts) -> [Family; 4] {
         Family::by(
             "outcome",
             "overlay_dns_queries_total",
-            "DNS queries of containers, by what the agent did with them",
+            "DNS queries from containers, by outcome",
             outcomes,
         ),
         Family::single(
             "overlay_dns_unanswered_total",
-            "Forwarded DNS queries that no resolver answered in time",
+            "Forwarded DNS queries that no upstream resolver answered in time",
             counts.unanswered,
         ),
         Family::single(
             "overlay_dns_truncated_total",
-            "DNS answers that did not fit a datagram",
+            "DNS responses truncated to fit in a datagram",
             counts.truncated,
         ),
         Family::single(
             "overlay_dns_dropped_total",
-            "DNS answers that could not be sent, and connections over the limit",
+            "DNS responses that could not be sent, and connections rejected for exceeding the limit",
             counts.dropped,
         ),
     ]

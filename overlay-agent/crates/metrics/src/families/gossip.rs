@@ -18,37 +18,38 @@ pub(super) fn members(gossip: &GossipStatus) -> [Family; 7] {
         Family::by(
             "state",
             "overlay_gossip_members",
-            "Other nodes as the gossip sees them; a suspect has not answered, and is down soon if it goes on like that",
+            "Other nodes, by gossip state; a suspect node has stopped responding and will be marked down unless it \
+             recovers",
             members,
         ),
         Family::single(
             "overlay_gossip_addresses",
-            "Known addresses of other nodes' endpoints",
+            "Known endpoint addresses on other nodes",
             gossip.claims,
         ),
         Family::single(
             "overlay_gossip_queued",
-            "Changes that wait to be sent",
+            "Changes waiting to be sent",
             gossip.queued,
         ),
         Family::single(
             "overlay_gossip_changes_total",
-            "Changes received that were new",
+            "New changes received",
             gossip.received,
         ),
         Family::single(
             "overlay_gossip_exchanges_total",
-            "Complete exchanges with another node",
+            "Full state exchanges completed with other nodes",
             gossip.exchanges,
         ),
         Family::single(
             "overlay_gossip_repaired_changes_total",
-            "Changes that came by a complete exchange, because their message was lost",
+            "Changes recovered by a full state exchange after their message was lost",
             gossip.repaired,
         ),
         Family::single(
             "overlay_gossip_conflicts_total",
-            "Addresses of own endpoints that were withdrawn, because another node has them",
+            "Local endpoint addresses withdrawn because they are in use by another node",
             gossip.withdrawn,
         ),
     ]
@@ -58,23 +59,23 @@ pub(super) fn members(gossip: &GossipStatus) -> [Family; 7] {
 pub(super) fn ports(counts: &[ControlCount]) -> [Family; 5] {
     let mut datagrams = Family::new(
         "overlay_gossip_datagrams_total",
-        "Datagrams of the gossip that were accepted or sent",
+        "Gossip datagrams accepted or sent",
     );
     let mut streams = Family::new(
         "overlay_gossip_connections_total",
-        "TCP connections of the gossip, by who opened them",
+        "Gossip TCP connections, by initiator",
     );
     let mut gossip_errors = Family::new(
         "overlay_gossip_errors_total",
-        "Messages and connections of the gossip that were refused or lost",
+        "Gossip messages and connections rejected or lost",
     );
     let mut requests = Family::new(
         "overlay_manager_events_total",
-        "What happened on the managers' port: connections, nodes that joined, certificates that were renewed",
+        "Events on the manager port: connections, node joins and certificate renewals",
     );
     let mut manager_errors = Family::new(
         "overlay_manager_errors_total",
-        "Connections and requests that were refused or broke on the managers' port",
+        "Connections and requests on the manager port that were rejected or failed",
     );
     for ControlCount { port, event, count } in counts {
         match (port.as_str(), event.as_str()) {

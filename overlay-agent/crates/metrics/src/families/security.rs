@@ -16,19 +16,19 @@ pub(super) fn certificates(certificates: &Certificates) -> Vec<Family> {
         Family::by(
             "certificate",
             "overlay_certificate_expiry_timestamp_seconds",
-            "When a certificate expires, as a Unix time",
+            "Expiry time of a certificate, in seconds since the Unix epoch",
             ends,
         ),
         Family::single(
             "overlay_certificate_start_timestamp_seconds",
-            "From when on this node's certificate is valid, as a Unix time",
+            "Time this node's certificate becomes valid, in seconds since the Unix epoch",
             certificates.node_begins,
         ),
     ];
     if let Some(rotated) = certificates.keys_rotated {
         families.push(Family::single(
             "overlay_key_rotation_timestamp_seconds",
-            "When the keys of the gossip and of encrypted networks were last rotated, as a Unix time",
+            "Time the gossip and network encryption keys were last rotated, in seconds since the Unix epoch",
             rotated,
         ));
     }
@@ -39,29 +39,29 @@ pub(super) fn encryption(status: &EncryptionStatus) -> Vec<Family> {
     let mut families = vec![
         Family::single(
             "overlay_encryption_available",
-            "Whether this kernel can encrypt",
+            "Whether the kernel supports encrypted networks",
             status.available,
         ),
         Family::single(
             "overlay_encryption_peers",
-            "Nodes with which this one exchanges encrypted packets",
+            "Peers with which this node exchanges encrypted traffic",
             status.partners,
         ),
         Family::single(
             "overlay_encryption_settled_peers",
-            "Nodes of these with which both sides use the newest keys",
+            "Encryption peers for which both sides use the latest keys",
             status.settled,
         ),
         Family::single(
             "overlay_encryption_repairs_total",
-            "xfrm states and policies that were repaired",
+            "Repaired xfrm states and policies",
             status.repaired_total,
         ),
     ];
     if let Some(generation) = status.generation {
         families.push(Family::single(
             "overlay_key_generation",
-            "Generation of the keys with which this node encrypts",
+            "Key generation that this node encrypts with",
             u64::from(generation),
         ));
     }

@@ -43,7 +43,7 @@ pub(super) fn families(plane: &Plane) -> Vec<Family> {
     let mut families = vec![Family::by(
         "network",
         "overlay_endpoints",
-        "Endpoints of this node",
+        "Endpoints on this node",
         endpoints.map(|(network, count)| (network.as_str(), *count)),
     )];
     families.extend(of_networks(&networks[..networks.len().min(LIMIT)]));
@@ -57,7 +57,7 @@ pub(super) fn families(plane: &Plane) -> Vec<Family> {
         Family::by(
             "kind",
             "overlay_omitted_series",
-            "Networks, services and tasks that have no time series of their own, because there are too many",
+            "Networks, services and tasks that have no time series of their own because the series limit was exceeded",
             omitted.map(|(kind, count)| (kind, count as u64)),
         ),
     ]);
@@ -68,11 +68,11 @@ fn of_networks(networks: &[NetworkTraffic]) -> [Family; 2] {
     let mut families = [
         Family::new(
             "overlay_network_packets_total",
-            "Packets that this node's endpoints have sent and received in a network",
+            "Packets sent and received by this node's endpoints, by network",
         ),
         Family::new(
             "overlay_network_bytes_total",
-            "Bytes of these packets, Ethernet header included",
+            "Bytes sent and received by this node's endpoints, by network, including Ethernet headers",
         ),
     ];
     for NetworkTraffic {
@@ -93,11 +93,11 @@ fn of_services(sums: &ServiceVolumes) -> [Family; 2] {
     let mut families = [
         Family::new(
             "overlay_service_packets_total",
-            "Packets that the tasks of a service on this node have sent and received",
+            "Packets sent and received by a service's tasks on this node",
         ),
         Family::new(
             "overlay_service_bytes_total",
-            "Bytes of these packets, Ethernet header included",
+            "Bytes sent and received by a service's tasks on this node, including Ethernet headers",
         ),
     ];
     for ((service, network), Volumes { sent, received }) in sums.iter().take(LIMIT) {
@@ -128,7 +128,7 @@ fn add<const N: usize>(
 fn connections(services: &[ServiceTraffic]) -> Family {
     let family = Family::new(
         "overlay_service_connections_total",
-        "Connections to a service for which this node has to choose a task",
+        "Connections to a service that this node had to load-balance",
     );
     by_outcome(family, services, |service| {
         [
@@ -142,7 +142,7 @@ fn connections(services: &[ServiceTraffic]) -> Family {
 fn drained(services: &[ServiceTraffic]) -> Family {
     let family = Family::new(
         "overlay_drained_connections_total",
-        "TCP connections that tasks on this node had while they were draining",
+        "TCP connections held by tasks on this node while they were draining",
     );
     by_outcome(family, services, |service| {
         [("ended", service.drained), ("cut", service.cut)]
@@ -196,7 +196,7 @@ fn task_connections(services: &[&ServiceTraffic]) -> Family {
     }
     let mut family = Family::new(
         "overlay_task_connections_total",
-        "Connections that this node has given to a task",
+        "Connections that this node has assigned to a task",
     );
     for ([service, network, task, node], count) in counts {
         let labels = [
@@ -213,7 +213,7 @@ fn task_connections(services: &[&ServiceTraffic]) -> Family {
 fn task_states(tasks: &BTreeMap<(String, TaskState), u64>) -> Family {
     let mut family = Family::new(
         "overlay_tasks",
-        "Tasks of services on this node; a task on two networks counts twice",
+        "Service tasks on this node; a task on two networks is counted twice",
     );
     let services: BTreeSet<&String> = tasks.keys().map(|(service, _)| service).collect();
     let first_omitted = services.into_iter().nth(LIMIT);

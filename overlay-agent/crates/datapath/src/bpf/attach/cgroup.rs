@@ -102,7 +102,7 @@ pub(in crate::bpf) fn attach(
     name: &'static str,
     pin: &Path,
 ) -> Result<(), Error> {
-    let program_id = program.info().map_err(failed("look at", name))?.id();
+    let program_id = program.info().map_err(failed("inspect", name))?.id();
     if is_attached(pin, program_id)? {
         return Ok(());
     }

@@ -106,7 +106,7 @@ fn ensure_qdisc(
     let Some(added) = added.filter(|_| was_missing) else {
         return Ok(());
     };
-    fs::create_dir_all(added).map_err(FileError::of("make", added))?;
+    fs::create_dir_all(added).map_err(FileError::of("create", added))?;
     let record = added.join(ifindex.to_string());
     Ok(fs::write(&record, "").map_err(FileError::of("write", &record))?)
 }

@@ -66,7 +66,7 @@ pub(super) fn replace_pin(
     let beside = pin.with_file_name(name);
     detach(&beside)?;
     pin_link(&beside)?;
-    Ok(fs::rename(&beside, pin).map_err(FileError::of("put in place", pin))?)
+    Ok(fs::rename(&beside, pin).map_err(FileError::of("replace", pin))?)
 }
 
 /// Detaches by removing the pin; it is no error if there is none.

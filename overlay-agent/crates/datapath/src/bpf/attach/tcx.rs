@@ -52,8 +52,8 @@ pub(in crate::bpf) fn is_attached(
         Ok((_, programs)) => Ok(programs.iter().any(|info| info.id() == program_id)),
         Err(error) if is_gone(program_errno(&error)) => Ok(false),
         Err(source) => Err(Error::Program {
-            operation: "ask the kernel for",
-            program: "of a device",
+            operation: "query",
+            program: "attachments",
             source,
         }),
     }

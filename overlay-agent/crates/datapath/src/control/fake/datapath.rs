@@ -87,13 +87,13 @@ impl State {
         self.writes += 1;
         change(self);
         let dangling = self.dangling();
-        assert!(dangling.is_empty(), "entries name nothing: {dangling:?}");
+        assert!(dangling.is_empty(), "dangling entries: {dangling:?}");
         Ok(())
     }
 }
 
 fn no_room() -> PortError {
-    PortError::new("write", "a table", PortErrorKind::Full, "no room")
+    PortError::new("write", "a table", PortErrorKind::Full, "table is full")
 }
 
 impl Inspect for FakeDatapath {

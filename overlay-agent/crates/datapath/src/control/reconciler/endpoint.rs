@@ -33,7 +33,7 @@ impl<D: Datapath, U: Underlay, P: Plumbing> Reconciler<D, U, P> {
             tracing::warn!(
                 endpoint = attachment.name,
                 error = &error as &dyn std::error::Error,
-                "what a failed attachment left in the tables could not be removed; the next audit will"
+                "could not remove the table entries of a failed attachment; will retry at the next audit"
             );
         }
         connected

@@ -62,7 +62,7 @@ impl<D: Datapath, U: Underlay, P: Plumbing> Reconciler<D, U, P> {
         if self.gateway_error.as_ref() != Some(&trouble) {
             tracing::warn!(
                 trouble,
-                "containers have no way out; the next audit tries again"
+                "could not set up outside access for containers; will retry at the next audit"
             );
         }
         self.gateway_error = Some(trouble);

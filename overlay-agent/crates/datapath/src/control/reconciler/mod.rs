@@ -341,7 +341,7 @@ impl<D: Datapath, U: Underlay, P: Plumbing> Reconciler<D, U, P> {
                 if self.entries_without_room.is_empty() {
                     error!(
                         error = &error as &dyn std::error::Error,
-                        "a service is not answered here"
+                        "a service is unavailable on this node"
                     );
                 }
                 self.entries_without_room.insert(key);

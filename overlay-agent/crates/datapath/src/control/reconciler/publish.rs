@@ -24,7 +24,7 @@ impl<D: Datapath, U: Underlay, P: Plumbing> Reconciler<D, U, P> {
             Some((key, other))
         });
         if let Some((key, other)) = published {
-            let source = format!("{other} is published already");
+            let source = format!("{other} is already published");
             return Err(PortError::new("publish", key, PortErrorKind::Taken, source));
         }
         let new: Vec<PortKey> = keys
@@ -109,7 +109,7 @@ impl<D: Datapath, U: Underlay, P: Plumbing> Reconciler<D, U, P> {
 
     fn refuse(&mut self, key: PortKey, reason: String) {
         if self.refused_ports.get(&key) != Some(&reason) {
-            tracing::warn!(port = %key, reason, "a published port is not this node's to answer");
+            tracing::warn!(port = %key, reason, "could not publish port on this node");
         }
         self.refused_ports.insert(key, reason);
     }

@@ -86,7 +86,7 @@ impl<D: Datapath, U: Underlay, P: Plumbing> Reconciler<D, U, P> {
             if count > 0 {
                 repairs.push(Repair {
                     kind: DriftKind::Entry(*table),
-                    object: format!("{count} that mean nothing"),
+                    object: format!("invalid entries ({count})"),
                     action: Action::Removed,
                 });
             }

@@ -178,6 +178,6 @@ fn keep_moved(writes: &mut Vec<Change>) {
 fn warn_crowded(service: ServiceId) {
     tracing::warn!(
         %service,
-        "its rings are smaller than they should be; raise datapath.limits.slots and restart the agent"
+        "not enough load-balancing slots for the service; increase datapath.limits.slots and restart the agent"
     );
 }

@@ -57,7 +57,7 @@ impl<D: Datapath, U: Underlay, P: Plumbing> Reconciler<D, U, P> {
         let why = chain(error);
         warn!(
             why,
-            "published ports are balanced by the kernel's traffic control instead"
+            "could not attach the XDP program; falling back to traffic control for published ports"
         );
         self.xdp.refused = Some((hook, why));
     }

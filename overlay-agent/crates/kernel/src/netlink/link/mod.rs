@@ -196,7 +196,7 @@ impl Socket {
     pub fn links(&mut self) -> Result<Vec<Link>, Error> {
         let request = RouteNetlinkMessage::GetLink(LinkMessage::default());
         self.dump(&request, |payload| Link::decode(payload).map(Some))
-            .map_err(|failure| failure.during("list", "the interfaces"))
+            .map_err(|failure| failure.during("list", "interfaces"))
     }
 
     /// Switches an interface on.
@@ -204,7 +204,7 @@ impl Socket {
         let mut message = request(ifindex, []);
         message.header.flags = LinkFlags::Up;
         message.header.change_mask = LinkFlags::Up;
-        self.set_link(message, "switch on", "")
+        self.set_link(message, "bring up", "")
     }
 
     /// Switches ARP and neighbour discovery off: the interface delivers everything that it sends.
@@ -212,14 +212,14 @@ impl Socket {
         let mut message = request(ifindex, []);
         message.header.flags = LinkFlags::Noarp;
         message.header.change_mask = LinkFlags::Noarp;
-        self.set_link(message, "switch off ARP on", "")
+        self.set_link(message, "disable ARP on", "")
     }
 
     /// Switches an interface off, which removes its routes.
     pub fn set_down(&mut self, ifindex: u32) -> Result<(), Error> {
         let mut message = request(ifindex, []);
         message.header.change_mask = LinkFlags::Up;
-        self.set_link(message, "switch off", "")
+        self.set_link(message, "bring down", "")
     }
 
     /// Renames an interface. Kernels before 6.2 require it to be switched off.
@@ -246,7 +246,7 @@ impl Socket {
         let message = request(ifindex, [LinkAttribute::Address(mac.0.to_vec())]);
         self.set_link(
             message,
-            "set the Ethernet address of",
+            "set the MAC address of",
             &format!(" to {mac}"),
         )
     }

@@ -206,7 +206,7 @@ impl Socket {
         self.dump(&RouteNetlinkMessage::GetRoute(message), |payload| {
             decode_listed(payload, unspecified).map(Some)
         })
-        .map_err(|failure| failure.during("list", "the routes"))
+        .map_err(|failure| failure.during("list", "routes"))
     }
 
     /// Looks up the route to `destination` (`ip route get`), from `source` if that is given. Fails with
@@ -243,7 +243,7 @@ impl Socket {
                 Ok(found) => all.extend(found),
                 // Without any route there is no table.
                 Err(failure) => {
-                    let error = failure.during("list", "the addresses that are local");
+                    let error = failure.during("list", "local addresses");
                     if !error.is_not_found() {
                         return Err(error);
                     }
@@ -267,7 +267,7 @@ impl Socket {
             }
             if start.elapsed() >= patience {
                 let timeout = Failure::from(io::Error::from(io::ErrorKind::TimedOut));
-                return Err(timeout.during("wait for", format!("own address {address}")));
+                return Err(timeout.during("wait for", format!("local address {address}")));
             }
             thread::sleep(POLL_INTERVAL);
         }

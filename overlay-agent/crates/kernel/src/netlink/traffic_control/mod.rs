@@ -145,7 +145,7 @@ impl Socket {
         .map_err(|failure| {
             failure.during(
                 "add",
-                format!("{CLSACT} qdisc to {}", self.describe(ifindex)),
+                format!("a {CLSACT} qdisc to {}", self.describe(ifindex)),
             )
         })
     }
@@ -196,7 +196,7 @@ impl Socket {
                 let interface = self.describe(filter.ifindex);
                 failure.during(
                     "delete",
-                    format!("BPF filter {priority}/{handle} at {direction} of {interface}"),
+                    format!("{direction} BPF filter {priority}/{handle} from {interface}"),
                 )
             })
     }

@@ -49,7 +49,7 @@ pub enum XfrmControllerError {
     #[error(transparent)]
     Kernel(#[from] Error),
     /// The state could not be saved. The kernel was not changed.
-    #[error("could not remember which keys are in use")]
+    #[error("could not save the key exchange state")]
     Disk(#[from] io::Error),
 }
 
@@ -193,7 +193,7 @@ impl<K: Kernel> XfrmController<K> {
             &mut self.exchanges,
         )?;
         for error in refused {
-            warn!(error = chain(&error), "agrees on another key");
+            warn!(error = chain(&error), "could not install an encryption key; negotiating a new one");
         }
         // Replaces the states that were lost.
         self.update_exchanges(now);

@@ -172,7 +172,7 @@ pub(super) fn decode_state(payload: &[u8]) -> Result<Option<(StateId, StateInfo)
 pub(super) fn decode_policy(payload: &[u8]) -> Result<Option<Policy>, DecodeError> {
     // The parser does not check the length.
     if payload.len() < netlink_packet_xfrm::XFRM_USER_POLICY_INFO_LEN {
-        return Err(DecodeError::from("a policy is cut short"));
+        return Err(DecodeError::from("truncated policy"));
     }
     let PolicyMessage {
         user_policy_info: info,
@@ -226,7 +226,7 @@ pub(super) fn decode_rule(payload: &[u8]) -> Result<Option<Rule>, DecodeError> {
     let selector = info.selector;
     let prefix = |first, length| {
         let prefix = IpNet::new(address(first, selector.family), length);
-        prefix.map_err(|_too_long| DecodeError::from("a policy's prefix is too long"))
+        prefix.map_err(|_too_long| DecodeError::from("invalid prefix length in policy"))
     };
     let mut rule = Rule {
         is_outbound,

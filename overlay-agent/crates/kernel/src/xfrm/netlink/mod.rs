@@ -105,7 +105,7 @@ impl XfrmSocket {
             setsockopt(&socket, ReceiveTimeout, &timeout)?;
             Ok(socket)
         };
-        let socket = open().map_err(|failure| failure.during("open a socket to the xfrm"))?;
+        let socket = open().map_err(|failure| failure.during("open an xfrm netlink socket"))?;
         Ok(Self {
             socket,
             sequence: 0,
@@ -135,7 +135,7 @@ impl XfrmSocket {
         self.send(request, NLM_F_ACK)?;
         let received = self.receive(|payload| {
             let answer = payload.first_chunk();
-            defaults = *answer.ok_or(DecodeError::from("the defaults are cut short"))?;
+            defaults = *answer.ok_or(DecodeError::from("truncated default policies"))?;
             Ok(())
         });
         match received {
@@ -169,7 +169,7 @@ impl XfrmSocket {
                 return Ok(rows);
             }
         }
-        Err(io::Error::other("it kept changing meanwhile").into())
+        Err(io::Error::other("interrupted by concurrent changes").into())
     }
 
     fn send(&mut self, message: XfrmMessage, flags: u16) -> Result<(), Failure> {
@@ -228,7 +228,7 @@ fn check(payload: &[u8], has_quote: bool) -> Result<(), Failure> {
     const NLMSGERR_ATTR_MSG: u16 = 1;
     let code = payload
         .get(..4)
-        .ok_or(DecodeError::from("the verdict has no code"))?;
+        .ok_or(DecodeError::from("acknowledgement has no error code"))?;
     let code = parse_i32(code)?;
     if code == 0 {
         return Ok(());
@@ -290,14 +290,14 @@ impl Kernel for XfrmSocket {
     fn add(&mut self, spec: &StateSpec) -> Result<(), Error> {
         let added = self.change(XfrmMessage::AddSa(state(spec)));
         added.map_err(|failure| {
-            failure.during(format!("add an xfrm state {}", describe_state(spec.id)))
+            failure.during(format!("add xfrm state {}", describe_state(spec.id)))
         })
     }
 
     fn mark(&mut self, spec: &StateSpec) -> Result<(), Error> {
         let marked = self.change(XfrmMessage::UpdateSa(state(spec)));
         marked.map_err(|failure| {
-            failure.during(format!("mark the xfrm state {}", describe_state(spec.id)))
+            failure.during(format!("mark xfrm state {}", describe_state(spec.id)))
         })
     }
 
@@ -311,7 +311,7 @@ impl Kernel for XfrmSocket {
         let nlas = Vec::new();
         let removed = self.change(XfrmMessage::DeleteSa(StateName { user_sa_id, nlas }));
         let removed = removed.map_err(|failure| {
-            failure.during(format!("remove the xfrm state {}", describe_state(id)))
+            failure.during(format!("remove xfrm state {}", describe_state(id)))
         });
         unless_gone(removed)
     }
@@ -319,7 +319,7 @@ impl Kernel for XfrmSocket {
     fn set_policy(&mut self, (key, action): Policy) -> Result<(), Error> {
         let set = self.change(XfrmMessage::UpdatePolicy(policy(key, action)));
         set.map_err(|failure| {
-            failure.during(format!("set an xfrm policy {}", describe_policy(&key)))
+            failure.during(format!("set the xfrm policy {}", describe_policy(&key)))
         })
     }
 
@@ -351,7 +351,7 @@ fn describe_state(id: StateId) -> String {
 
 fn describe_policy(key: &PolicyKey) -> String {
     key.destination.map_or_else(
-        || "that stops what is not encrypted".to_owned(),
+        || "that blocks unencrypted traffic".to_owned(),
         |node| format!("to {node}"),
     )
 }
