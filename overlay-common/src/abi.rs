@@ -89,15 +89,15 @@ pub mod map {
     pub const PEER: &str = "PEER";
     /// `Address` → `u32` peer id: the peer with this outer source address.
     pub const PEER_BY_ADDR: &str = "PEER_BY_ADDR";
-    /// `ArrivalKey` → `u32` peer id: the peers whose packets the programs decapsulate, and at which devices.
-    pub const ARRIVAL: &str = "ARRIVAL";
+    /// `PeerDeviceKey` → `u32` peer id: the peers whose packets the programs decapsulate, and at which devices.
+    pub const PEER_DEVICE: &str = "ARRIVAL";
     /// `u32` VNI → `Network`.
     pub const NETWORK: &str = "NETWORK";
     /// Index 0 → `Node`: this node.
     pub const NODE: &str = "NODE";
     /// `EndpointKey` → `Vip`: virtual addresses of services.
     pub const VIP: &str = "VIP";
-    /// `PortKey` → `PublishedPort`.
+    /// `PortKey` → `Port`.
     pub const PORT: &str = "PORT";
     /// `PortRangeKey` → `PortRange`: which range in `PORT` has a port.
     pub const PORT_RANGE: &str = "PORT_RANGE";
@@ -128,7 +128,7 @@ pub mod map {
     /// `u64` namespace cookie → `Namespace`.
     pub const NAMESPACE: &str = "NAMESPACE";
     /// `OriginalDestinationKey` → `OriginalDestination`: what processes asked for, by redirected socket.
-    pub const BELIEVED: &str = "BELIEVED";
+    pub const ORIGINAL_DESTINATION: &str = "BELIEVED";
     /// `Reason` → `Count` per CPU.
     pub const REASON_COUNT: &str = "REASON_COUNT";
     /// `Walk` → `Count` per CPU.
@@ -169,7 +169,7 @@ pub mod map {
         TRANSIT,
         OWN_ADDRESS,
         NAMESPACE,
-        BELIEVED,
+        ORIGINAL_DESTINATION,
         REASON_COUNT,
         WALK_COUNT,
         EVENT,
@@ -182,7 +182,7 @@ pub mod map {
         PORT_RANGE,
         CLIENT,
         SOCKET_END,
-        ARRIVAL,
+        PEER_DEVICE,
     ];
 }
 

@@ -47,10 +47,10 @@ pub const fn sender(ours: u32, mark: u32) -> Option<u32> {
     }
 }
 
-/// The largest payload that ESP can encrypt if `room` bytes may follow the outer IP header.
+/// The largest payload that ESP can encrypt if `space` bytes may follow the outer IP header.
 #[inline(always)]
-pub const fn payload(room: u32) -> u32 {
-    (room.saturating_sub(ESP_OVERHEAD) & !(ESP_BLOCK - 1)).saturating_sub(ESP_TRAILER)
+pub const fn payload(space: u32) -> u32 {
+    (space.saturating_sub(ESP_OVERHEAD) & !(ESP_BLOCK - 1)).saturating_sub(ESP_TRAILER)
 }
 
 #[cfg(test)]
@@ -71,12 +71,12 @@ mod tests {
 
     #[test]
     fn what_is_encrypted_fills_whole_blocks() {
-        for room in 0..3000 {
-            let payload = payload(room);
+        for space in 0..3000 {
+            let payload = payload(space);
             let padded = (payload + ESP_TRAILER).next_multiple_of(ESP_BLOCK);
-            assert!(payload == 0 || padded + ESP_OVERHEAD <= room, "{room}");
+            assert!(payload == 0 || padded + ESP_OVERHEAD <= space, "{space}");
             let longer = (payload + 1 + ESP_TRAILER).next_multiple_of(ESP_BLOCK);
-            assert!(longer + ESP_OVERHEAD > room, "{room}");
+            assert!(longer + ESP_OVERHEAD > space, "{space}");
         }
         assert_eq!(payload(1480), 1446);
     }

@@ -13,8 +13,8 @@ shared! {
         pub destination: Address,
         /// A [`crate::reason::Reason`] by number.
         pub reason: u32,
-        /// A [`Place`] by number.
-        pub place: u32,
+        /// A [`Hook`] by number.
+        pub hook: u32,
         /// Where the packet came in.
         pub ifindex: u32,
         /// VXLAN network identifier, or 0.
@@ -29,7 +29,7 @@ shared! {
 /// Which program dropped it.
 #[repr(u32)]
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub enum Place {
+pub enum Hook {
     /// `from_container`
     FromContainer = 1,
     /// `from_underlay`
@@ -46,7 +46,7 @@ pub enum Place {
     FromLayer3 = 7,
 }
 
-impl Place {
+impl Hook {
     /// The program's name for a number, or `unknown`.
     pub fn label(number: u32) -> &'static str {
         use crate::abi::program;

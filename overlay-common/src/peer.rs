@@ -23,7 +23,7 @@ shared! {
     }
 
     /// Key: a peer's address, and a device at which the programs believe it.
-    pub struct ArrivalKey [24] {
+    pub struct PeerDeviceKey [24] {
         /// Outer source.
         pub address: Address,
         /// Index of a device that leads to the peer.
@@ -33,7 +33,7 @@ shared! {
     }
 }
 
-impl ArrivalKey {
+impl PeerDeviceKey {
     /// The key of packets from `address` that the device `ifindex` receives.
     #[inline(always)]
     pub const fn new(address: Address, ifindex: u32) -> Self {

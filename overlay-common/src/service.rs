@@ -87,7 +87,7 @@ shared! {
     }
 
     /// Value: what answers at a published port.
-    pub struct PublishedPort [32] {
+    pub struct Port [32] {
         /// Backends on all nodes.
         pub everywhere: Ring,
         /// Those on this node.
@@ -140,13 +140,13 @@ pub const fn every_like(address: &Address) -> Address {
     }
 }
 
-/// [`PublishedPort::flags`]: the backend's node answers the client directly, not through the entry node.
+/// [`Port::flags`]: the backend's node answers the client directly, not through the entry node.
 pub const PORT_DIRECT_RETURN: u16 = 1;
-/// [`PublishedPort::flags`]: only backends of this node answer.
+/// [`Port::flags`]: only backends of this node answer.
 pub const PORT_HOST: u16 = 2;
-/// [`PublishedPort::flags`]: nodes encrypt its packets when they send them to each other.
+/// [`Port::flags`]: nodes encrypt its packets when they send them to each other.
 pub const PORT_ENCRYPTED: u16 = 4;
-/// [`PublishedPort::flags`]: only clients in `CLIENT` may use it.
+/// [`Port::flags`]: only clients in `CLIENT` may use it.
 pub const PORT_RESTRICTED: u16 = 8;
 
 impl PortKey {
@@ -212,7 +212,7 @@ impl ClientKey {
     }
 }
 
-impl PublishedPort {
+impl Port {
     /// Its key, if it is published at `address` and has `port`.
     #[inline(always)]
     pub const fn key(&self, address: Address, protocol: u8, port: [u8; 2]) -> PortKey {
@@ -261,16 +261,15 @@ mod tests {
 
     #[test]
     fn a_range_leads_port_by_port() {
-        let single = PublishedPort {
+        let single = Port {
             target: 80_u16.to_be_bytes(),
-            ..PublishedPort::new_zeroed()
+            ..Port::new_zeroed()
         };
-        let range = PublishedPort {
+        let range = Port {
             first: 8000_u16.to_be_bytes(),
             ..single
         };
-        let target =
-            |port: &PublishedPort, of: u16| u16::from_be_bytes(port.target_of(of.to_be_bytes()));
+        let target = |port: &Port, of: u16| u16::from_be_bytes(port.target_of(of.to_be_bytes()));
 
         assert_eq!(target(&single, 8080), 80);
         assert_eq!(

@@ -7,7 +7,6 @@
 
 pub mod admission;
 pub mod answer;
-pub mod arrival;
 pub mod budget;
 pub mod checksum;
 pub mod copy;
@@ -31,4 +30,5 @@ pub mod socket;
 pub mod time_exceeded;
 pub mod too_big;
 pub mod transport;
+pub mod underlay;
 pub mod verdict;

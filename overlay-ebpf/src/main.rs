@@ -15,7 +15,7 @@ use aya_ebpf::{
     macros::{cgroup_sock, cgroup_sock_addr, classifier, xdp},
     programs::{SockAddrContext, SockContext, TcContext, XdpContext},
 };
-use overlay_common::{event::Place, reason::Reason};
+use overlay_common::{event::Hook, reason::Reason};
 use overlay_ebpf::{
     frame::Frame,
     verdict::{Delivery, Early, Verdict},
@@ -35,7 +35,7 @@ const TC_ACT_UNSPEC: Action = -1;
 fn from_container(context: TcContext) -> Action {
     run(
         context,
-        Place::FromContainer,
+        Hook::FromContainer,
         program::from_container::decide,
     )
 }
@@ -43,41 +43,37 @@ fn from_container(context: TcContext) -> Action {
 /// TC ingress of the underlay device.
 #[classifier]
 fn from_underlay(context: TcContext) -> Action {
-    run(context, Place::FromUnderlay, program::from_underlay::decide)
+    run(context, Hook::FromUnderlay, program::from_underlay::decide)
 }
 
 /// TC ingress of the collect-metadata vxlan device.
 #[classifier]
 fn from_tunnel(context: TcContext) -> Action {
-    run(context, Place::FromTunnel, program::from_tunnel::decide)
+    run(context, Hook::FromTunnel, program::from_tunnel::decide)
 }
 
 /// TC egress of the gateway's near end.
 #[classifier]
 fn from_host(context: TcContext) -> Action {
-    run(
-        context,
-        Place::FromHost,
-        program::from_host::decide::<false>,
-    )
+    run(context, Hook::FromHost, program::from_host::decide::<false>)
 }
 
 /// TC ingress of the host end of the pair to the DNS server's namespace.
 #[classifier]
 fn from_dns(context: TcContext) -> Action {
-    run(context, Place::FromHost, program::from_host::decide::<true>)
+    run(context, Hook::FromHost, program::from_host::decide::<true>)
 }
 
 /// TC egress of the underlay device, while anything is encrypted.
 #[classifier]
 fn to_underlay(context: TcContext) -> Action {
-    run(context, Place::ToUnderlay, program::to_underlay::decide)
+    run(context, Hook::ToUnderlay, program::to_underlay::decide)
 }
 
 /// TC ingress of a device whose packets have no Ethernet header.
 #[classifier]
 fn from_layer3(context: TcContext) -> Action {
-    run(context, Place::FromLayer3, program::from_layer3::decide)
+    run(context, Hook::FromLayer3, program::from_layer3::decide)
 }
 
 /// XDP on the underlay device. Large frames may come in several buffers, of which it reads the first.
@@ -172,23 +168,23 @@ fn sock_release(context: SockContext) -> Allowed {
 #[inline(always)]
 fn run(
     context: TcContext,
-    place: Place,
+    hook: Hook,
     decide: impl FnOnce(&mut TcFrame) -> Result<Verdict, Reason>,
 ) -> Action {
     let mut frame = Frame(Skb::new(context));
     let length = frame.0.length();
     match decide(&mut frame) {
-        Ok(verdict) => carry_out(&frame, verdict, place, length),
+        Ok(verdict) => carry_out(&frame, verdict, hook, length),
         Err(reason) => {
-            report::drop(&frame, reason, place, length);
+            report::drop(&frame, reason, hook, length);
             TC_ACT_SHOT
         }
     }
 }
 
 #[inline(always)]
-fn carry_out(frame: &TcFrame, verdict: Verdict, place: Place, length: u32) -> Action {
-    let is_from_here = place == Place::FromContainer;
+fn carry_out(frame: &TcFrame, verdict: Verdict, hook: Hook, length: u32) -> Action {
+    let is_from_here = hook == Hook::FromContainer;
     let ifindex = verdict.ifindex;
     if let Some(walk) = verdict.walk {
         counter::count_walk(walk, length);
@@ -200,7 +196,7 @@ fn carry_out(frame: &TcFrame, verdict: Verdict, place: Place, length: u32) -> Ac
             if is_from_here && ifindex != frame.0.ifindex() {
                 traffic::count_sent(frame, length);
             }
-            if place == Place::FromHost {
+            if hook == Hook::FromHost {
                 traffic::count_received(frame, ifindex, false);
             }
             context::redirect(ifindex)

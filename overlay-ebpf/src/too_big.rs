@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn reports_about_every_kind_of_our_packets_are_believed() {
+    fn reports_about_every_kind_of_our_packets_are_accepted() {
         let expected = Some(Report {
             receiver: Address::from_v6(REMOTE),
             mtu: 1400,

@@ -75,9 +75,9 @@ impl Buffer {
 
     /// Makes room for outer headers before the packet. On an error the packet is as it was.
     #[inline(always)]
-    pub(crate) fn prepend(&mut self, room: Headroom) -> Result<(), i64> {
+    pub(crate) fn prepend(&mut self, headroom: Headroom) -> Result<(), i64> {
         // SAFETY: the context is valid; no reference into the packet is alive (`&mut self`).
-        let result = unsafe { bpf_xdp_adjust_head(self.0.ctx, -room.bytes()) };
+        let result = unsafe { bpf_xdp_adjust_head(self.0.ctx, -headroom.bytes()) };
         if result == 0 { Ok(()) } else { Err(result) }
     }
 

@@ -3,7 +3,7 @@
 use aya_ebpf::{macros::map, maps::HashMap};
 use overlay_common::{
     address::Address,
-    peer::{ArrivalKey, Peer},
+    peer::{Peer, PeerDeviceKey},
 };
 
 #[map]
@@ -13,7 +13,7 @@ static PEER: HashMap<u32, Peer> = HashMap::pinned(4096, 0);
 static PEER_BY_ADDR: HashMap<Address, u32> = HashMap::pinned(4096, 0);
 
 #[map]
-static ARRIVAL: HashMap<ArrivalKey, u32> = HashMap::pinned(16384, 0);
+static ARRIVAL: HashMap<PeerDeviceKey, u32> = HashMap::pinned(16384, 0);
 
 /// The peer with this number.
 #[inline(always)]
@@ -33,5 +33,5 @@ pub(crate) fn id_of(address: &Address) -> Option<u32> {
 #[inline(always)]
 pub(crate) fn id_at(address: &Address, ifindex: u32) -> Option<u32> {
     // SAFETY: one word, read at once.
-    unsafe { ARRIVAL.get(ArrivalKey::new(*address, ifindex)) }.copied()
+    unsafe { ARRIVAL.get(PeerDeviceKey::new(*address, ifindex)) }.copied()
 }

@@ -16,11 +16,11 @@ static SCRATCH: PerCpuArray<[u8; LENGTH]> = PerCpuArray::with_max_entries(1, 0);
 #[inline(always)]
 pub(crate) fn fill<T: Header>(write: impl FnOnce(&mut T)) -> Result<&'static T, Reason> {
     const { assert!(size_of::<T>() <= LENGTH) };
-    let room = SCRATCH.get_ptr_mut(0).ok_or(Reason::Torn)?.cast::<T>();
+    let buffer = SCRATCH.get_ptr_mut(0).ok_or(Reason::Torn)?.cast::<T>();
     // SAFETY: the entry is this CPU's, where programs do not interrupt one another; it is long enough,
     // `T` has alignment 1 and accepts every bit pattern, and nobody else holds a reference: each caller
     // uses its own before the next one fills it.
-    let room = unsafe { &mut *room };
-    write(room);
-    Ok(room)
+    let buffer = unsafe { &mut *buffer };
+    write(buffer);
+    Ok(buffer)
 }

@@ -9,8 +9,7 @@ use overlay_common::{
     address::Address,
     endpoint::EndpointKey,
     service::{
-        Backend, ClientKey, PortKey, PortRange, PortRangeKey, PublishedPort, RING_SINGLE, Ring,
-        Slots, Vip,
+        Backend, ClientKey, Port, PortKey, PortRange, PortRangeKey, RING_SINGLE, Ring, Slots, Vip,
     },
 };
 
@@ -20,7 +19,7 @@ use super::prefix::Aligned;
 static VIP: HashMap<EndpointKey, Vip> = HashMap::pinned(65536, BPF_F_NO_PREALLOC);
 
 #[map]
-static PORT: HashMap<PortKey, PublishedPort> = HashMap::pinned(16384, BPF_F_NO_PREALLOC);
+static PORT: HashMap<PortKey, Port> = HashMap::pinned(16384, BPF_F_NO_PREALLOC);
 
 #[map]
 static PORT_RANGE: LpmTrie<PortRangeKey, PortRange> = LpmTrie::pinned(16384, BPF_F_NO_PREALLOC);
@@ -43,14 +42,14 @@ pub(crate) fn vip(key: &EndpointKey) -> Option<&'static Vip> {
 
 /// What answers at a published port.
 #[inline(always)]
-pub(crate) fn port(key: &PortKey) -> Option<&'static PublishedPort> {
+pub(crate) fn port(key: &PortKey) -> Option<&'static Port> {
     // SAFETY: as above.
     unsafe { PORT.get(key) }
 }
 
 /// What answers at a port of a published range. While there are no ranges, this is one look at an empty table.
 #[inline(always)]
-pub(crate) fn port_in_range(key: &PortKey) -> Option<&'static PublishedPort> {
+pub(crate) fn port_in_range(key: &PortKey) -> Option<&'static Port> {
     let prefix = Aligned::new(PortRangeKey::BITS, PortRangeKey::new(key));
     let range = *PORT_RANGE.get(prefix)?;
     port(&key.of_range(range))

@@ -8,7 +8,7 @@ use overlay_common::{
     address::Address,
     flow::{Flow, FlowKey, FragmentKey},
     reason::Reason,
-    service::PublishedPort,
+    service::Port,
 };
 use overlay_ebpf::{
     admission::Packet,
@@ -53,7 +53,7 @@ pub(crate) struct Work {
     /// The new address at the other end, which is rewritten only together with `port`; `::`: it stays.
     pub(crate) partner: Address,
     /// What answers at the published port that the packet is for.
-    pub(crate) published: PublishedPort,
+    pub(crate) published: Port,
     /// The packet's ports.
     pub(crate) ports: Ports,
     /// The packet's TCP flags, or 0.
@@ -92,20 +92,20 @@ pub(crate) fn barrier() {
 /// This CPU's state, as an earlier part of the same program left it.
 #[inline(always)]
 pub(crate) fn current() -> Result<&'static mut Work, Reason> {
-    let room = WORK.get_ptr_mut(0).ok_or(Reason::Torn)?;
+    let buffer = WORK.get_ptr_mut(0).ok_or(Reason::Torn)?;
     // SAFETY: as in [`get`]; the earlier part has ended.
-    Ok(unsafe { &mut *room })
+    Ok(unsafe { &mut *buffer })
 }
 
 /// This CPU's state for a new packet. Only the network and the protection are set, everything else has old values.
 /// Called once per packet, at the start of a program's own part.
 #[inline(always)]
 pub(crate) fn get(vni: u32, protection: Protection) -> Result<&'static mut Work, Reason> {
-    let room = WORK.get_ptr_mut(0).ok_or(Reason::Torn)?;
+    let buffer = WORK.get_ptr_mut(0).ok_or(Reason::Torn)?;
     // SAFETY: the entry is this CPU's, where programs do not interrupt one another; the zeros that it begins
     // with are valid, as is what the last packet wrote; and nobody else holds a reference: one packet
     // asks once.
-    let work = unsafe { &mut *room };
+    let work = unsafe { &mut *buffer };
     work.vni = vni;
     work.protection = protection;
     Ok(work)

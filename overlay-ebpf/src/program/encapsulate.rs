@@ -163,7 +163,7 @@ pub(super) fn through_device(
     walk: Walk,
 ) -> Result<Verdict, Reason> {
     if frame.header::<Ethernet>(0)?.destination != mac {
-        frame.0.store(0, scratch::fill(|room| *room = mac)?)?;
+        frame.0.store(0, scratch::fill(|buffer| *buffer = mac)?)?;
     }
     frame.0.set_tunnel(tunnel.vni, peer)?;
     let walk = match tunnel.protection {

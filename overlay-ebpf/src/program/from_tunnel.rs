@@ -9,10 +9,10 @@ use overlay_common::{
 };
 use overlay_ebpf::{
     admission::Packet,
-    arrival::{self, Inner},
     header::{ETHERTYPE_IPV6, Ethernet},
     outbound,
     protection::Protection,
+    underlay::{self, Inner},
     verdict::Verdict,
 };
 
@@ -32,7 +32,7 @@ pub(crate) fn decide(frame: &mut TcFrame) -> Result<Verdict, Reason> {
         // Ethernet, IPv6 and a neighbour solicitation.
         frame.0.pull(78);
     }
-    match arrival::inner::<_, 0>(frame)? {
+    match underlay::inner::<_, 0>(frame)? {
         Inner::Packet(packet) if mesh::is_ingress(vni) => {
             mesh::peer::serve(frame, vni, (peer_id, received), packet.is_v4)
         }

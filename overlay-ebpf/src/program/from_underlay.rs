@@ -10,11 +10,11 @@ use overlay_common::{
 };
 use overlay_ebpf::{
     admission::{ETHERNET, Packet},
-    arrival::{self, INNER_V4, INNER_V6, Inner, Outer, OuterHeader},
     ecn::{self, EcnAction},
     header::{ETHERTYPE_IPV4, ETHERTYPE_IPV6, Ethernet, Ipv4, Ipv6},
     next::Next,
     protection::Protection,
+    underlay::{self, INNER_V4, INNER_V6, Inner, Outer, OuterHeader},
     verdict::Verdict,
 };
 
@@ -83,13 +83,13 @@ fn parse_outer(frame: &mut TcFrame, handler: &mut Handler) -> Result<Verdict, Re
     match ethernet.ethertype {
         ETHERTYPE_IPV4 => {
             let local = config::local_ipv4().last_four();
-            let outer = arrival::outer_v4(frame, local, config::port())?;
+            let outer = underlay::outer_v4(frame, local, config::port())?;
             receive::<INNER_V4>(frame, Headroom::V4, outer, handler)
         }
         ETHERTYPE_IPV6 => {
             frame.0.pull(INNER_V6 as u32);
             let local = config::local_ipv6().bytes();
-            let outer = arrival::outer_v6(frame, local, config::port())?;
+            let outer = underlay::outer_v6(frame, local, config::port())?;
             receive::<INNER_V6>(frame, Headroom::V6, outer, handler)
         }
         _ => Ok(Verdict::PASS),
@@ -99,7 +99,7 @@ fn parse_outer(frame: &mut TcFrame, handler: &mut Handler) -> Result<Verdict, Re
 #[inline(always)]
 fn receive<const AT: usize>(
     frame: &mut TcFrame,
-    room: Headroom,
+    headroom: Headroom,
     outer: Outer,
     handler: &mut Handler,
 ) -> Result<Verdict, Reason> {
@@ -107,7 +107,7 @@ fn receive<const AT: usize>(
         Outer::NotOurs => {
             *handler = Handler::NotVxlan;
             let work = map::work::get(SCOPE_HOST, Protection::Plain)?;
-            work.packet.is_v4 = matches!(room, Headroom::V4);
+            work.packet.is_v4 = matches!(headroom, Headroom::V4);
             return Ok(Verdict::PASS);
         }
         Outer::KernelOnly | Outer::Vxlan(_) if config::kernel_vxlan() != 0 => {
@@ -133,10 +133,10 @@ fn receive<const AT: usize>(
         frame.0.pull(AT as u32 + 78);
     }
     if mesh::is_ingress(header.vni) {
-        return from_ingress::<AT>(frame, room, &header, peer_id, handler);
+        return from_ingress::<AT>(frame, headroom, &header, peer_id, handler);
     }
-    match arrival::inner::<_, AT>(frame)? {
-        Inner::Packet(packet) => decapsulate::<AT>(frame, room, &header, &packet, handler),
+    match underlay::inner::<_, AT>(frame)? {
+        Inner::Packet(packet) => decapsulate::<AT>(frame, headroom, &header, &packet, handler),
         Inner::ArpRequest { target } => {
             let key = EndpointKey::new(header.vni, target);
             let mac = unencrypted_endpoint(&key)?.mac;
@@ -155,14 +155,14 @@ fn receive<const AT: usize>(
 #[inline(always)]
 fn decapsulate<const AT: usize>(
     frame: &mut TcFrame,
-    room: Headroom,
+    headroom: Headroom,
     header: &OuterHeader,
     packet: &Packet,
     handler: &mut Handler,
 ) -> Result<Verdict, Reason> {
     let key = EndpointKey::new(header.vni, packet.destination);
     let endpoint = unencrypted_endpoint(&key)?;
-    if !strip_outer::<AT>(frame, room, header, packet, Some(endpoint.mac))? {
+    if !strip_outer::<AT>(frame, headroom, header, packet, Some(endpoint.mac))? {
         return Ok(Verdict::leave(Walk::LeftToKernel));
     }
     if endpoint.flags & ENDPOINT_BALANCED != 0 {
@@ -200,19 +200,19 @@ fn to_client(frame: &mut TcFrame, work: &mut Work) -> Result<Verdict, Reason> {
 #[inline(always)]
 fn from_ingress<const AT: usize>(
     frame: &mut TcFrame,
-    room: Headroom,
+    headroom: Headroom,
     header: &OuterHeader,
     peer_id: u32,
     handler: &mut Handler,
 ) -> Result<Verdict, Reason> {
-    let Inner::Packet(packet) = arrival::inner::<_, AT>(frame)? else {
+    let Inner::Packet(packet) = underlay::inner::<_, AT>(frame)? else {
         return Err(Reason::UnexpectedMeshFrame);
     };
     // An aggregate keeps the mark of its tunnel. If it leaves this node again, the kernel has to decapsulate it.
     if frame.0.gso_size() != 0 && mesh::peer::is_answer(frame, AT + ETHERNET, packet.is_v4) {
         return Ok(Verdict::leave(Walk::LeftToKernel));
     }
-    if !strip_outer::<AT>(frame, room, header, &packet, None)? {
+    if !strip_outer::<AT>(frame, headroom, header, &packet, None)? {
         return Ok(Verdict::leave(Walk::LeftToKernel));
     }
     *handler = Handler::Mesh;
@@ -227,7 +227,7 @@ fn from_ingress<const AT: usize>(
 #[inline(always)]
 fn strip_outer<const AT: usize>(
     frame: &mut TcFrame,
-    room: Headroom,
+    headroom: Headroom,
     header: &OuterHeader,
     packet: &Packet,
     receiver: Option<Mac>,
@@ -236,7 +236,7 @@ fn strip_outer<const AT: usize>(
     if congestion == EcnAction::Drop {
         return Err(Reason::Congestion);
     }
-    let is_mixed = matches!(room, Headroom::V4) != packet.is_v4;
+    let is_mixed = matches!(headroom, Headroom::V4) != packet.is_v4;
     if is_mixed && config::decap_l3() == 0 {
         return Ok(false);
     }
@@ -247,7 +247,7 @@ fn strip_outer<const AT: usize>(
             ethernet.destination = receiver;
         }
     })?;
-    if frame.0.decapsulate(room, packet.is_v4).is_err() {
+    if frame.0.decapsulate(headroom, packet.is_v4).is_err() {
         return Ok(false);
     }
 

@@ -2,15 +2,15 @@
 
 use overlay_common::{
     address::Address,
-    event::{Event, Place},
+    event::{Event, Hook},
     reason::Reason,
 };
 use overlay_ebpf::{
     admission::ETHERNET,
-    arrival::{self, INNER_V4, INNER_V6, Outer},
     egress::{self, Egress},
     frame::{Bytes, Frame},
     header::{Arp, ETHERTYPE_ARP, ETHERTYPE_IPV4, ETHERTYPE_IPV6, Ethernet, Ipv4, Ipv6},
+    underlay::{self, INNER_V4, INNER_V6, Outer},
 };
 
 use super::{TcFrame, xdp_underlay::XdpFrame};
@@ -19,29 +19,29 @@ use crate::map::{self, config, counter, event};
 /// Counts a drop, and reports one of several. Not inlined: it reads the packet again, so that other code need not
 /// keep what only a report needs.
 #[inline(never)]
-pub(crate) fn drop(frame: &TcFrame, reason: Reason, place: Place, length: u32) {
+pub(crate) fn drop(frame: &TcFrame, reason: Reason, hook: Hook, length: u32) {
     count(
         reason,
-        place,
+        hook,
         (frame.0.ifindex(), length),
-        |event| match place {
-            Place::FromHost | Place::FromLayer3 => read_addresses::<_, 0>(frame, event),
-            Place::FromContainer => {
+        |event| match hook {
+            Hook::FromHost | Hook::FromLayer3 => read_addresses::<_, 0>(frame, event),
+            Hook::FromContainer => {
                 event.vni = map::interface::get(event.ifindex).map_or(0, |interface| interface.vni);
                 read_addresses::<_, 0>(frame, event);
             }
-            Place::FromUnderlay => read_carried(frame, event),
-            Place::ToUnderlay => {
+            Hook::FromUnderlay => read_carried(frame, event),
+            Hook::ToUnderlay => {
                 if let Ok(Egress::Vxlan { vni }) = egress::read(frame, config::port()) {
                     event.vni = vni;
                 }
                 read_addresses::<_, 0>(frame, event);
             }
-            Place::FromTunnel => {
+            Hook::FromTunnel => {
                 event.vni = frame.0.tunnel().map_or(0, |(_, vni)| vni);
                 read_addresses::<_, 0>(frame, event);
             }
-            Place::XdpUnderlay => {}
+            Hook::XdpUnderlay => {}
         },
     );
 }
@@ -49,19 +49,14 @@ pub(crate) fn drop(frame: &TcFrame, reason: Reason, place: Place, length: u32) {
 /// The same for a packet of the XDP program.
 #[inline(never)]
 pub(crate) fn drop_early(frame: &XdpFrame, reason: Reason, length: u32) {
-    let place = Place::XdpUnderlay;
-    count(reason, place, (frame.0.ifindex(), length), |event| {
+    let hook = Hook::XdpUnderlay;
+    count(reason, hook, (frame.0.ifindex(), length), |event| {
         read_carried(frame, event);
     });
 }
 
 #[inline(always)]
-fn count(
-    reason: Reason,
-    place: Place,
-    (ifindex, length): (u32, u32),
-    read: impl FnOnce(&mut Event),
-) {
+fn count(reason: Reason, hook: Hook, (ifindex, length): (u32, u32), read: impl FnOnce(&mut Event)) {
     let count = counter::count_reason(reason, length);
     let sample = config::event_sample();
     if sample == 0 || !count.is_multiple_of(u64::from(sample)) {
@@ -73,7 +68,7 @@ fn count(
             source: Address::UNSPECIFIED,
             destination: Address::UNSPECIFIED,
             reason: reason as u32,
-            place: place as u32,
+            hook: hook as u32,
             ifindex,
             vni: 0,
             length,
@@ -85,13 +80,13 @@ fn count(
 
 #[inline(always)]
 fn read_carried<B: Bytes>(frame: &Frame<B>, event: &mut Event) {
-    let v4 = arrival::outer_v4(frame, config::local_ipv4().last_four(), config::port());
+    let v4 = underlay::outer_v4(frame, config::local_ipv4().last_four(), config::port());
     if let Ok(Outer::Vxlan(header)) = v4 {
         event.vni = header.vni;
         event.source = header.source;
         return read_addresses::<_, INNER_V4>(frame, event);
     }
-    let v6 = arrival::outer_v6(frame, config::local_ipv6().bytes(), config::port());
+    let v6 = underlay::outer_v6(frame, config::local_ipv6().bytes(), config::port());
     if let Ok(Outer::Vxlan(header)) = v6 {
         event.vni = header.vni;
         event.source = header.source;

@@ -6,7 +6,7 @@ use overlay_common::{
     address::Address,
     endpoint::EndpointKey,
     reason::Reason,
-    service::{Backend, PortKey, PublishedPort, Ring, Vip},
+    service::{Backend, Port, PortKey, Ring, Vip},
     socket::{NAMESPACE_HOST, OriginalDestination, OriginalDestinationKey, RESERVATION_MARK},
     walk::Walk,
 };
@@ -162,12 +162,12 @@ impl Tables for Maps {
     }
 
     #[inline(always)]
-    fn port(&self, key: &PortKey) -> Option<&PublishedPort> {
+    fn port(&self, key: &PortKey) -> Option<&Port> {
         map::service::port(key)
     }
 
     #[inline(always)]
-    fn port_in_range(&self, key: &PortKey) -> Option<&PublishedPort> {
+    fn port_in_range(&self, key: &PortKey) -> Option<&Port> {
         map::service::port_in_range(key)
     }
 

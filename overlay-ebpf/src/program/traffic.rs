@@ -9,8 +9,8 @@ use overlay_common::{
 };
 use overlay_ebpf::{
     admission::ETHERNET,
-    arrival::{INNER_V4, INNER_V6},
     header::{ETHERTYPE_IPV4, Ethernet, Ipv4, Ipv6},
+    underlay::{INNER_V4, INNER_V6},
 };
 
 use super::TcFrame;

@@ -12,7 +12,6 @@ use overlay_common::{
 };
 use overlay_ebpf::{
     admission::{self, ETHERNET},
-    arrival::{self, Outer, OuterHeader},
     entropy, flow as keys,
     frame::Frame,
     header::{ETHERTYPE_IPV4, ETHERTYPE_IPV6, Ethernet, Ipv4, Ipv6},
@@ -22,6 +21,7 @@ use overlay_ebpf::{
     path_mtu,
     protection::Protection,
     transport::{self, FragmentKind, Transport},
+    underlay::{self, Outer, OuterHeader},
     verdict::Early,
 };
 use zerocopy::network_endian::U16;
@@ -50,9 +50,9 @@ pub(crate) fn decide(frame: &mut XdpFrame) -> Result<Early, Reason> {
         _ => return Ok(Early::Pass),
     };
     let outer = if is_v4 {
-        arrival::outer_v4(frame, config::local_ipv4().last_four(), config::port())?
+        underlay::outer_v4(frame, config::local_ipv4().last_four(), config::port())?
     } else {
-        arrival::outer_v6(frame, config::local_ipv6().bytes(), config::port())?
+        underlay::outer_v6(frame, config::local_ipv6().bytes(), config::port())?
     };
     match outer {
         Outer::NotOurs => from_outside(frame, is_v4),
@@ -95,8 +95,8 @@ fn from_outside(frame: &mut XdpFrame, is_v4: bool) -> Result<Early, Reason> {
         port: config::port(),
         identification: context::random() as u16,
     };
-    let room = Headroom::to(peer);
-    if frame.0.prepend(room).is_err() {
+    let headroom = Headroom::to(peer);
+    if frame.0.prepend(headroom).is_err() {
         return Ok(Early::Pass);
     }
 
@@ -104,7 +104,7 @@ fn from_outside(frame: &mut XdpFrame, is_v4: bool) -> Result<Early, Reason> {
     frame.0.fill(0, |ethernet: &mut Ethernet| {
         ethernet.destination = hop.receiver;
         ethernet.source = hop.sender;
-        ethernet.ethertype = ethertype(matches!(room, Headroom::V4));
+        ethernet.ethertype = ethertype(matches!(headroom, Headroom::V4));
     })?;
     let inner = scratch::fill(|inner: &mut Ethernet| {
         let macs = TaskMacs::of(&work.task, work.is_through_entry_node);
@@ -112,7 +112,7 @@ fn from_outside(frame: &mut XdpFrame, is_v4: bool) -> Result<Early, Reason> {
         inner.source = macs.source;
         inner.ethertype = ethertype(is_v4);
     })?;
-    match room {
+    match headroom {
         Headroom::V4 => frame.0.fill(ETHERNET, |outer| {
             encapsulation.write_v4(peer, inner, None, outer);
         })?,

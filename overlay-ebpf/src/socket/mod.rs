@@ -9,8 +9,8 @@ use overlay_common::{
     endpoint::EndpointKey,
     node::{DNS_IPV4, DNS_IPV6, DNS_PORT},
     service::{
-        Backend, EVERY_IPV4, EVERY_IPV6, PORT_HOST, PORT_RESTRICTED, PortKey, PublishedPort, Ring,
-        Vip, every_like,
+        Backend, EVERY_IPV4, EVERY_IPV6, PORT_HOST, PORT_RESTRICTED, Port, PortKey, Ring, Vip,
+        every_like,
     },
     socket::{NAMESPACE_HOST, NAMESPACE_NETWORKS, Namespace},
     walk::Walk,
@@ -32,9 +32,9 @@ pub trait Tables {
     /// The service behind a virtual address.
     fn vip(&self, key: &EndpointKey) -> Option<&Vip>;
     /// What answers at a published port.
-    fn port(&self, key: &PortKey) -> Option<&PublishedPort>;
+    fn port(&self, key: &PortKey) -> Option<&Port>;
     /// What answers at a port of a published range.
-    fn port_in_range(&self, key: &PortKey) -> Option<&PublishedPort>;
+    fn port_in_range(&self, key: &PortKey) -> Option<&Port>;
     /// Whether a client may use a published port that is not open to all.
     fn is_client(&self, key: &PortKey, client: Address) -> bool;
     /// The number of the backend that a hash chooses.
@@ -180,7 +180,7 @@ fn container(tables: &impl Tables, namespace: &Namespace, request: &Request) -> 
 fn to_published(
     tables: &impl Tables,
     namespace: &Namespace,
-    published: &PublishedPort,
+    published: &Port,
     request: &Request,
 ) -> Decision {
     let ring = if published.flags & PORT_HOST != 0 {
@@ -309,7 +309,7 @@ fn host(tables: &impl Tables, request: &Request) -> Decision {
 
 /// Whether a container may use a published port of its node. Like at another node, its address is that of its own node.
 #[inline(never)]
-fn is_allowed(tables: &impl Tables, published: &PublishedPort, request: &Request) -> bool {
+fn is_allowed(tables: &impl Tables, published: &Port, request: &Request) -> bool {
     if published.flags & PORT_RESTRICTED == 0 {
         return true;
     }
@@ -323,7 +323,7 @@ fn is_allowed(tables: &impl Tables, published: &PublishedPort, request: &Request
 
 /// Not inlined: the verifier checks what follows once, and not for each entry that may be found.
 #[inline(never)]
-fn published<'a>(tables: &'a impl Tables, request: &Request) -> Option<&'a PublishedPort> {
+fn published<'a>(tables: &'a impl Tables, request: &Request) -> Option<&'a Port> {
     let mut key = PortKey::single(request.address, request.protocol, request.port);
     if let Some(published) = tables.port(&key) {
         return Some(published);
@@ -337,7 +337,7 @@ fn published<'a>(tables: &'a impl Tables, request: &Request) -> Option<&'a Publi
 
 /// What answers at a port of a range, at this address or all of its family.
 #[inline(always)]
-fn in_range<'a>(tables: &'a impl Tables, request: &Request) -> Option<&'a PublishedPort> {
+fn in_range<'a>(tables: &'a impl Tables, request: &Request) -> Option<&'a Port> {
     let mut key = PortKey::single(request.address, request.protocol, request.port);
     if let Some(published) = tables.port_in_range(&key) {
         return Some(published);

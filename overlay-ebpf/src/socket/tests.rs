@@ -20,7 +20,7 @@ const FAR: u32 = 2;
 #[derive(Default)]
 struct World {
     vips: BTreeMap<EndpointKey, Vip>,
-    ports: BTreeMap<PortKey, PublishedPort>,
+    ports: BTreeMap<PortKey, Port>,
     clients: Vec<(PortKey, Address)>,
     backends: BTreeMap<u32, Backend>,
     ring: Vec<u32>,
@@ -33,11 +33,11 @@ impl Tables for World {
         self.vips.get(key)
     }
 
-    fn port(&self, key: &PortKey) -> Option<&PublishedPort> {
+    fn port(&self, key: &PortKey) -> Option<&Port> {
         self.ports.get(key)
     }
 
-    fn port_in_range(&self, key: &PortKey) -> Option<&PublishedPort> {
+    fn port_in_range(&self, key: &PortKey) -> Option<&Port> {
         let port = |bytes| u16::from_be_bytes(bytes);
         let mut ranges = self.ports.iter().filter(|(range, _)| {
             let first = port(range.port);
@@ -114,7 +114,7 @@ fn world() -> World {
 
 fn publish(world: &mut World, everywhere: Ring, here: Ring, flags: u16) {
     let key = |address| PortKey::single(address, TCP, PUBLISHED);
-    let port = PublishedPort {
+    let port = Port {
         everywhere,
         here,
         service: 1,
@@ -396,7 +396,7 @@ fn a_port_of_a_range_leads_to_its_own_port() {
             following: 99_u16.to_be_bytes(),
             ..single
         };
-        let published = PublishedPort {
+        let published = Port {
             first: range.port,
             following: range.following,
             ..world.ports[&single]

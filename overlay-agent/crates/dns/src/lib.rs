@@ -31,5 +31,5 @@ pub use netns_file::NetnsFile;
 pub use resolv_conf::ResolvConf;
 pub use responder::{DnsClients, Responder};
 pub use server::{Bind, ListenerErrors, Sockets, bind, serve, serve_with};
-pub use upstream::{Follower as ServersFollower, Servers};
+pub use upstream::{ResolvConfWatcher, Servers};
 pub use zone::{Endpoint, NetworkFacts, Origin, Zone};

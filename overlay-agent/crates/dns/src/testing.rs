@@ -236,7 +236,7 @@ pub(super) struct FakeEngine {
 }
 
 impl FakeEngine {
-    fn place(port: u16) -> SocketAddr {
+    fn socket_address(port: u16) -> SocketAddr {
         (Ipv4Addr::LOCALHOST, port).into()
     }
 }
@@ -250,12 +250,12 @@ impl EngineSockets for FakeEngine {
 
     fn datagrams(&self, _namespace: NamespaceId, port: u16) -> io::Result<UdpSocket> {
         let socket = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0))?;
-        socket.connect(Self::place(port))?;
+        socket.connect(Self::socket_address(port))?;
         Ok(socket)
     }
 
     fn stream(&self, _namespace: NamespaceId) -> io::Result<TcpStream> {
-        TcpStream::connect(Self::place(self.port.load(Ordering::Relaxed)))
+        TcpStream::connect(Self::socket_address(self.port.load(Ordering::Relaxed)))
     }
 }
 

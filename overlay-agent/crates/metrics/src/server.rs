@@ -16,6 +16,7 @@ use hyper::{
     service::service_fn,
 };
 use hyper_util::rt::TokioIo;
+use overlay_model::chain;
 use prometheus_client::encoding::prometheus_text;
 use tokio::{
     net::{TcpListener, TcpStream},
@@ -44,7 +45,7 @@ const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 pub type Problem = Option<String>;
 
 /// Serves the pages that `make` returns, one at a time. Runs until it is dropped.
-pub async fn serve<M, P>(place: SocketAddr, problem: watch::Sender<Problem>, make: M)
+pub async fn serve<M, P>(address: SocketAddr, problem: watch::Sender<Problem>, make: M)
 where
     M: Fn() -> P + Send + Sync + 'static,
     P: Future<Output = Result<String, String>> + Send + 'static,
@@ -54,14 +55,14 @@ where
         one_at_a_time: Mutex::default(),
     });
     loop {
-        match TcpListener::bind(place).await {
+        match TcpListener::bind(address).await {
             Ok(listener) => {
                 problem.send_replace(None);
-                info!("serving metrics at http://{place}{PATH}");
+                info!("serving metrics at http://{address}{PATH}");
                 return accept(&listener, &pages).await;
             }
             Err(error) => {
-                let reason = Some(reason(place, &error));
+                let reason = Some(reason(address, &error));
                 if *problem.borrow() != reason {
                     warn!(reason, "could not start the metrics server; retrying");
                     problem.send_replace(reason);
@@ -83,16 +84,19 @@ where
     M: Fn() -> P + Send + Sync + 'static,
     P: Future<Output = Result<String, String>> + Send + 'static,
 {
-    let room = Arc::new(Semaphore::new(MAX_CONNECTIONS));
+    let permits = Arc::new(Semaphore::new(MAX_CONNECTIONS));
     let mut connections = JoinSet::new();
     loop {
-        let Ok(permit) = Arc::clone(&room).acquire_owned().await else {
+        let Ok(permit) = Arc::clone(&permits).acquire_owned().await else {
             return;
         };
         let stream = match listener.accept().await {
             Ok((stream, _)) => stream,
             Err(error) => {
-                debug!(%error, "could not accept a metrics connection");
+                debug!(
+                    error = chain(&error),
+                    "could not accept a metrics connection"
+                );
                 sleep(ACCEPT_RETRY_DELAY).await;
                 continue;
             }
@@ -119,7 +123,7 @@ where
         service_fn(async |request| Ok::<_, Infallible>(answer(&request, pages).await)),
     );
     if let Err(error) = answering.await {
-        trace!(%error, "metrics connection failed");
+        trace!(error = chain(&error), "metrics connection failed");
     }
 }
 
@@ -167,17 +171,20 @@ fn respond(status: StatusCode, kind: HeaderValue, text: String) -> Response<Full
 }
 
 /// Why listening failed, and what to do about it.
-fn reason(place: SocketAddr, error: &io::Error) -> String {
+fn reason(address: SocketAddr, error: &io::Error) -> String {
     if error.kind() == io::ErrorKind::AddrInUse {
-        let port = place.port();
+        let port = address.port();
         return format!(
-            "{place} is in use by another program; run `ss -lntp sport = :{port}` to find it"
+            "{address} is in use by another program; run `ss -lntp sport = :{port}` to find it"
         );
     }
     if error.kind() == io::ErrorKind::AddrNotAvailable {
-        return format!("{} is not assigned to any interface on this host", place.ip());
+        return format!(
+            "{} is not assigned to any interface on this host",
+            address.ip()
+        );
     }
-    format!("could not listen on {place}: {error}")
+    format!("could not listen on {address}: {error}")
 }
 
 #[cfg(test)]
@@ -188,8 +195,8 @@ mod tests {
 
     use super::*;
 
-    async fn ask(place: SocketAddr, request: &str) -> String {
-        let mut stream = TcpStream::connect(place).await.unwrap();
+    async fn ask(address: SocketAddr, request: &str) -> String {
+        let mut stream = TcpStream::connect(address).await.unwrap();
         let request = format!("{request} HTTP/1.1\r\nHost: a\r\n\r\n");
         stream.write_all(request.as_bytes()).await.unwrap();
         let mut answer = String::new();
@@ -198,27 +205,27 @@ mod tests {
     }
 
     /// A server, and its problem, which it reports once it has tried to listen.
-    fn start(place: SocketAddr) -> (JoinSet<()>, watch::Receiver<Problem>) {
+    fn start(address: SocketAddr) -> (JoinSet<()>, watch::Receiver<Problem>) {
         let (sender, problem) = watch::channel(None);
         let mut tasks = JoinSet::new();
         let make = async || Ok("overlay_endpoints 1\n".to_owned());
-        tasks.spawn(serve(place, sender, make));
+        tasks.spawn(serve(address, sender, make));
         (tasks, problem)
     }
 
     #[tokio::test]
     async fn one_path_has_the_metrics_and_the_others_name_it() {
-        let place = {
+        let address = {
             let free = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
             free.local_addr().unwrap()
         };
-        let (_tasks, mut problem) = start(place);
+        let (_tasks, mut problem) = start(address);
         problem.changed().await.unwrap();
         assert_eq!(*problem.borrow(), None);
 
-        let page = ask(place, "GET /metrics").await;
-        let elsewhere = ask(place, "GET /").await;
-        let written = ask(place, "POST /metrics").await;
+        let page = ask(address, "GET /metrics").await;
+        let elsewhere = ask(address, "GET /").await;
+        let written = ask(address, "POST /metrics").await;
 
         assert!(page.starts_with("HTTP/1.1 200 "), "{page}");
         assert!(page.contains("text/plain; version=0.0.4"), "{page}");
@@ -232,12 +239,12 @@ mod tests {
     #[tokio::test]
     async fn a_taken_port_is_named() {
         let taken = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
-        let place = taken.local_addr().unwrap();
+        let address = taken.local_addr().unwrap();
 
-        let (_tasks, mut problem) = start(place);
+        let (_tasks, mut problem) = start(address);
         problem.changed().await.unwrap();
 
         let reported = problem.borrow().clone().unwrap();
-        assert!(reported.starts_with(&format!("{place} is in use")));
+        assert!(reported.starts_with(&format!("{address} is in use")));
     }
 }

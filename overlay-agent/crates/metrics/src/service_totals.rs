@@ -10,9 +10,7 @@ use overlay_api::types::{EndpointTraffic, Traffic, Volume};
 /// What endpoints have sent and received.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub struct Volumes {
-    /// What they have sent.
     pub sent: Volume,
-    /// What they have received.
     pub received: Volume,
 }
 
@@ -47,8 +45,8 @@ impl ServiceTotals {
                 Some(before) => before.get(&key).copied().unwrap_or_default(),
                 None => now,
             };
-            let place = (service.clone(), endpoint.network.clone());
-            let sum = self.sums.entry(place).or_default();
+            let series = (service.clone(), endpoint.network.clone());
+            let sum = self.sums.entry(series).or_default();
             add(&mut sum.sent, now.sent, last.sent);
             add(&mut sum.received, now.received, last.received);
             seen.insert(key, now);

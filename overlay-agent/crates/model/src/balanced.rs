@@ -31,7 +31,7 @@ pub struct Task {
     /// The underlay address of its node; `None`: this node.
     pub node: Option<IpAddr>,
     /// Distinguishes the task from an earlier endpoint with its address.
-    pub life: u64,
+    pub instance: u64,
     /// Whether it takes new flows.
     pub is_open: bool,
 }

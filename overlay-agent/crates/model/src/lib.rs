@@ -57,8 +57,8 @@ pub use service::{
     TaskClaim, TaskState,
 };
 pub use tables::{
-    Arrival, EndpointEntry, InterfaceEntry, NAMESPACE_NETWORKS, NamespaceEntry, NetworkEntry,
-    NodeEntry, PeerEntry, PeerId, Place, RouteEntry,
+    EndpointEntry, InterfaceEntry, NAMESPACE_NETWORKS, NamespaceEntry, NetworkEntry, NodeEntry,
+    PeerDevice, PeerEntry, PeerId, Place, RouteEntry,
 };
 pub use transit::{
     TransitPools, free_transit_pool, last_transit_position, transit_address, transit_conflict,

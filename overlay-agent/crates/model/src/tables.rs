@@ -43,7 +43,7 @@ pub struct PeerEntry {
 
 /// A peer's address, and a device at which the programs decapsulate its packets.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Ord, PartialOrd)]
-pub struct Arrival {
+pub struct PeerDevice {
     /// Outer source.
     pub address: IpAddr,
     /// A device that leads to the peer.

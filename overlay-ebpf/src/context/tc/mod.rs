@@ -286,25 +286,25 @@ impl Skb {
     /// Makes room for outer headers behind the Ethernet header, and tells the kernel what they are so
     /// that it can segment. On an error the packet is as it was.
     #[inline(always)]
-    pub(crate) fn encapsulate(&mut self, room: Headroom) -> Result<(), i64> {
+    pub(crate) fn encapsulate(&mut self, headroom: Headroom) -> Result<(), i64> {
         let common = u64::from(
             BPF_F_ADJ_ROOM_FIXED_GSO
                 | BPF_F_ADJ_ROOM_ENCAP_L4_UDP
                 | BPF_F_ADJ_ROOM_ENCAP_L2_ETH
                 | BPF_F_ADJ_ROOM_NO_CSUM_RESET,
         ) | ENCAP_L2_ETHERNET;
-        let family = match room {
+        let family = match headroom {
             Headroom::V4 => BPF_F_ADJ_ROOM_ENCAP_L3_IPV4,
             Headroom::V6 => BPF_F_ADJ_ROOM_ENCAP_L3_IPV6,
         };
-        self.adjust(room.bytes(), common | u64::from(family))
+        self.adjust(headroom.bytes(), common | u64::from(family))
     }
 
     /// Removes the outer headers. `is_inner_v4` matters if the families differ. On an error the packet is unchanged.
     #[inline(always)]
-    pub(crate) fn decapsulate(&mut self, room: Headroom, is_inner_v4: bool) -> Result<(), i64> {
+    pub(crate) fn decapsulate(&mut self, headroom: Headroom, is_inner_v4: bool) -> Result<(), i64> {
         let common = u64::from(BPF_F_ADJ_ROOM_FIXED_GSO | BPF_F_ADJ_ROOM_NO_CSUM_RESET);
-        let (bytes, family) = match (room, is_inner_v4) {
+        let (bytes, family) = match (headroom, is_inner_v4) {
             (Headroom::V4, true) => (-50, 0),
             (Headroom::V4, false) => (-50, BPF_F_ADJ_ROOM_DECAP_L3_IPV6),
             (Headroom::V6, true) => (-70, BPF_F_ADJ_ROOM_DECAP_L3_IPV4),

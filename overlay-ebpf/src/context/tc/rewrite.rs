@@ -28,9 +28,9 @@ impl Skb {
     #[inline(always)]
     pub(super) fn load<const N: usize>(&self, at: u32) -> Result<Copied<N>, Reason> {
         let mut bytes = MaybeUninit::<Copied<N>>::uninit();
-        let room = bytes.as_mut_ptr().cast();
-        // SAFETY: the context is valid and `room` points to `N` bytes.
-        let result = unsafe { bpf_skb_load_bytes(self.0.cast(), at, room, N as u32) };
+        let buffer = bytes.as_mut_ptr().cast();
+        // SAFETY: the context is valid and `buffer` points to `N` bytes.
+        let result = unsafe { bpf_skb_load_bytes(self.0.cast(), at, buffer, N as u32) };
         if result == 0 {
             // SAFETY: the helper has written all of them.
             Ok(unsafe { bytes.assume_init() })

@@ -9,7 +9,7 @@ use overlay_common::{
         STATE_OPEN,
     },
     reason::Reason,
-    service::{PORT_DIRECT_RETURN, PublishedPort, Ring},
+    service::{PORT_DIRECT_RETURN, Port, Ring},
 };
 use overlay_ebpf::{
     copy::copy,
@@ -37,11 +37,7 @@ pub(in crate::program) enum Remembered {
 
 /// Looks up the flow of `work.key`, and puts its task into `work`, and whether packets to it must be encrypted.
 #[inline(always)]
-pub(in crate::program) fn remembered(
-    port: &PublishedPort,
-    flags: u8,
-    work: &mut Work,
-) -> Remembered {
+pub(in crate::program) fn remembered(port: &Port, flags: u8, work: &mut Work) -> Remembered {
     let Some(found) = map::flow::find(&work.key) else {
         return Remembered::Nothing;
     };
@@ -85,7 +81,7 @@ pub(super) fn is_live(vni: u32, backend: u32, task: &Address) -> bool {
 /// has just gone, the next slots are tried.
 #[inline(always)]
 pub(in crate::program) fn from_ring(
-    port: &PublishedPort,
+    port: &Port,
     ring: Ring,
     work: &mut Work,
 ) -> Result<u32, Reason> {
@@ -108,12 +104,7 @@ pub(in crate::program) fn from_ring(
 
 /// Fills `work` with the entry of a new flow to its task, which has this number.
 #[inline(always)]
-pub(in crate::program) fn begin_flow(
-    port: &PublishedPort,
-    number: u32,
-    flags: u8,
-    work: &mut Work,
-) {
+pub(in crate::program) fn begin_flow(port: &Port, number: u32, flags: u8, work: &mut Work) {
     work.is_through_entry_node = false;
     let is_ending = flags & (Tcp::FIN | Tcp::RST) != 0;
     work.flow = Flow {
@@ -158,7 +149,7 @@ pub(in crate::program) fn choose_way_back(
 
 /// Records a packet to a task of another node: in its flow, or in the new flow of `work`.
 #[inline(always)]
-pub(in crate::program) fn note(port: &PublishedPort, flags: u8, found: Option<Found>, work: &Work) {
+pub(in crate::program) fn note(port: &Port, flags: u8, found: Option<Found>, work: &Work) {
     let Some(found) = found else {
         map::flow::remember(&work.key, &work.flow);
         return count_outcome(port.service, work.flow.backend, Outcome::Opened);

@@ -3,14 +3,14 @@
 
 use overlay_common::{
     reason::Reason,
-    service::{PORT_RESTRICTED, PublishedPort, every_like},
+    service::{PORT_RESTRICTED, Port, every_like},
 };
 
 use crate::map::{self, work::Work};
 
 /// Fails if the client of the packet in `work` may not use the published port that it is for.
 #[inline(always)]
-pub(in crate::program) fn check(port: &PublishedPort, work: &Work) -> Result<(), Reason> {
+pub(in crate::program) fn check(port: &Port, work: &Work) -> Result<(), Reason> {
     if port.flags & PORT_RESTRICTED == 0 || is_allowed(port, work) {
         Ok(())
     } else {
@@ -20,7 +20,7 @@ pub(in crate::program) fn check(port: &PublishedPort, work: &Work) -> Result<(),
 
 /// A container of this node has its node's address, as it has when it connects to another node.
 #[inline(never)]
-fn is_allowed(port: &PublishedPort, work: &Work) -> bool {
+fn is_allowed(port: &Port, work: &Work) -> bool {
     let address = work.packet.destination;
     let mut client = work.key.source;
     if map::transit::behind(&client).is_some() {

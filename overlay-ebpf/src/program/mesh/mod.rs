@@ -21,7 +21,7 @@ use overlay_common::{
     address::Address,
     endpoint::EndpointKey,
     reason::Reason,
-    service::{PortKey, PublishedPort, every_like},
+    service::{Port, PortKey, every_like},
     walk::Walk,
 };
 use overlay_ebpf::{
@@ -138,11 +138,7 @@ pub(super) fn ingress() -> u32 {
 
 /// What answers at a port. Not inlined: the verifier checks what follows once, and not for each entry that may be found.
 #[inline(never)]
-pub(super) fn published(
-    address: Address,
-    protocol: u8,
-    port: [u8; 2],
-) -> Option<&'static PublishedPort> {
+pub(super) fn published(address: Address, protocol: u8, port: [u8; 2]) -> Option<&'static Port> {
     let mut key = PortKey::single(every_like(&address), protocol, port);
     if let Some(published) = map::service::port(&key) {
         return Some(published);
@@ -156,7 +152,7 @@ pub(super) fn published(
 
 /// What answers at a port of a range, at this address or all of its family.
 #[inline(always)]
-fn in_range(key: &PortKey) -> Option<&'static PublishedPort> {
+fn in_range(key: &PortKey) -> Option<&'static Port> {
     let mut every = *key;
     every.address = every_like(&key.address);
     if let Some(published) = map::service::port_in_range(&every) {

@@ -5,7 +5,7 @@ use overlay_common::{
     endpoint::EndpointKey,
     flow::{FLOW_REVERSE, FLOW_THROUGH_ENTRY_NODE, SCOPE_HOST, STAND_IN_IPV4, STAND_IN_IPV6},
     reason::Reason,
-    service::{PORT_DIRECT_RETURN, PORT_ENCRYPTED, PORT_HOST, PublishedPort},
+    service::{PORT_DIRECT_RETURN, PORT_ENCRYPTED, PORT_HOST, Port},
     walk::Walk,
 };
 use overlay_ebpf::{
@@ -41,7 +41,7 @@ const HEADERS: u32 = 74;
 pub(super) fn prepare(
     frame: &TcFrame,
     work: &mut Work,
-    port: &PublishedPort,
+    port: &Port,
     ports: &Ports,
 ) -> Result<Next, Reason> {
     work.flags = transport::tcp_flags(frame, &work.transport)?;
@@ -90,7 +90,7 @@ fn is_cleartext(work: &Work) -> bool {
 /// Chooses a task for a new flow, and fills `work` with its entry. If another node is the entry node, this one uses
 /// the task that it chose.
 #[inline(always)]
-fn choose(frame: &TcFrame, port: &PublishedPort, flags: u8, work: &mut Work) -> Result<(), Reason> {
+fn choose(frame: &TcFrame, port: &Port, flags: u8, work: &mut Work) -> Result<(), Reason> {
     let is_entry_node = work.vni == SCOPE_HOST;
     // Another node would answer the client directly, but cannot reach the transit address of a container on this
     // node.
@@ -146,7 +146,7 @@ pub(super) fn refuse(frame: &mut TcFrame, work: &mut Work) -> Result<Next, Reaso
 fn continue_flow(
     frame: &mut TcFrame,
     work: &mut Work,
-    port: &PublishedPort,
+    port: &Port,
     found: &Found,
 ) -> Result<Next, Reason> {
     let (ports, flags) = (work.ports, work.flags);
@@ -167,7 +167,7 @@ fn continue_flow(
         reverse_flow(port, work);
         flow::remember_missing(&work.reverse_key, &work.flow);
     }
-    follow_entry_node(work, found.flow().seen);
+    update_entry_node(work, found.flow().seen);
     flow::progress(
         found,
         Direction::Forward,
@@ -182,7 +182,7 @@ fn continue_flow(
 /// Sends a flow's answers to the node that its packets come from now: the client's destination may be an address that
 /// moves between nodes. Only the first packet of each second looks; `seen` is the second of the last one.
 #[inline(never)]
-fn follow_entry_node(work: &Work, seen: u32) {
+fn update_entry_node(work: &Work, seen: u32) {
     if work.mesh_peer != 0
         && seen != map::flow::now()
         && let Some(answers) = map::flow::find(&work.reverse_key)
@@ -195,7 +195,7 @@ fn follow_entry_node(work: &Work, seen: u32) {
 
 /// The first packet of a flow.
 #[inline(always)]
-fn begin_flow(frame: &mut TcFrame, work: &mut Work, port: &PublishedPort) -> Result<Next, Reason> {
+fn begin_flow(frame: &mut TcFrame, work: &mut Work, port: &Port) -> Result<Next, Reason> {
     let (ports, flags) = (work.ports, work.flags);
     if let Err(reason) = choose(frame, port, flags, work) {
         return Ok(refused(work, reason));
@@ -243,7 +243,7 @@ pub(super) fn to_remote_task(frame: &mut TcFrame, work: &mut Work) -> Result<Nex
 
 /// Turns the flow in `work` into its other direction.
 #[inline(always)]
-fn reverse_flow(port: &PublishedPort, work: &mut Work) {
+fn reverse_flow(port: &Port, work: &mut Work) {
     // A packet that is sent out of a device does not reach a client on this very node.
     let is_direct = port.flags & PORT_DIRECT_RETURN != 0
         && work.flow.flags & FLOW_THROUGH_ENTRY_NODE == 0

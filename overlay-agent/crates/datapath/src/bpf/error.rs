@@ -12,7 +12,7 @@ use aya::{
 use nix::libc;
 use overlay_files::FileError;
 
-use crate::control::{PortError, PortErrorKind};
+use crate::control::{OperationError, OperationErrorKind};
 
 /// A failure of the data plane.
 #[derive(Debug, thiserror::Error)]
@@ -92,7 +92,7 @@ pub enum Error {
         "map {map} is too small for its existing entries ({left_out} would be lost); increase its size in \
          datapath.limits. Until then, the previous agent's programs keep running"
     )]
-    NoRoom {
+    MapTooSmall {
         /// Its name.
         map: &'static str,
         /// Entries without room.
@@ -124,23 +124,23 @@ pub enum Error {
     },
     /// Filters or their discipline could not be listed or changed.
     #[error(transparent)]
-    TrafficControl(#[from] PortError),
+    TrafficControl(#[from] OperationError),
 }
 
 impl Error {
     /// How a caller may react.
-    pub fn kind(&self) -> PortErrorKind {
+    pub fn kind(&self) -> OperationErrorKind {
         let errno = match self {
-            Self::NoDevice { .. } => return PortErrorKind::Gone,
+            Self::NoDevice { .. } => return OperationErrorKind::Gone,
             Self::Program { source, .. } => program_errno(source),
             Self::Map { source, .. } => {
                 return match map_errno(source) {
-                    Some(libc::E2BIG | libc::ENOSPC) => PortErrorKind::Full,
-                    _ => PortErrorKind::Other,
+                    Some(libc::E2BIG | libc::ENOSPC) => OperationErrorKind::Full,
+                    _ => OperationErrorKind::Other,
                 };
             }
             Self::TrafficControl(error) => return error.kind,
-            Self::NoRoom { .. } => return PortErrorKind::Full,
+            Self::MapTooSmall { .. } => return OperationErrorKind::Full,
             Self::Unsupported { .. }
             | Self::RealTime { .. }
             | Self::File(_)
@@ -151,8 +151,8 @@ impl Error {
             | Self::Link { .. } => None,
         };
         match errno {
-            Some(libc::ENODEV) => PortErrorKind::Gone,
-            _ => PortErrorKind::Other,
+            Some(libc::ENODEV) => OperationErrorKind::Gone,
+            _ => OperationErrorKind::Other,
         }
     }
 }

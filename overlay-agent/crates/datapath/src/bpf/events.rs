@@ -10,7 +10,7 @@ use aya::maps::{MapData, RingBuf};
 use nix::time::{ClockId, clock_gettime};
 use overlay_common::{
     abi::map,
-    event::{Event, Place},
+    event::{Event, Hook},
     reason::Reason,
 };
 use overlay_files::FileError;
@@ -25,7 +25,7 @@ pub struct DropEvent {
     /// When, nanoseconds since 1970.
     pub unix_ns: u64,
     /// The program that dropped the packet.
-    pub place: &'static str,
+    pub hook: &'static str,
     /// Why.
     pub reason: &'static str,
     /// Where the packet came in.
@@ -99,7 +99,7 @@ fn drop_of(event: &Event) -> DropEvent {
     };
     DropEvent {
         unix_ns: booted_unix_ns().saturating_add(event.boot_ns),
-        place: Place::label(event.place),
+        hook: Hook::label(event.hook),
         reason: Reason::from_number(event.reason).map_or("unknown", Reason::label),
         ifindex: event.ifindex,
         vni: (event.vni != 0).then_some(event.vni),

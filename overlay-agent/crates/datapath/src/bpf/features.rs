@@ -166,9 +166,7 @@ fn probe_sockets(kernel: &str) -> Result<SocketHooks, Missing> {
         return Err(missing_feature("socket programs (CONFIG_CGROUP_BPF)"));
     }
     if release(kernel) < (5, 14) {
-        return Err(missing_feature(
-            "network namespace cookies (Linux 5.14)",
-        ));
+        return Err(missing_feature("network namespace cookies (Linux 5.14)"));
     }
     if cgroup::root().is_err() {
         return Err(missing_feature("a mountable cgroup2 hierarchy"));

@@ -21,7 +21,7 @@ use super::{
     uninstall::{self, remove_filters},
 };
 use crate::control::{
-    Datapath, Hook, Inspect, Key, PortError, Program, Row, Table, TrafficControl,
+    Datapath, Hook, Inspect, Key, OperationError, Program, Row, Table, TrafficControl,
 };
 
 /// Reads the data plane through its pins, while another object writes it.
@@ -51,7 +51,7 @@ impl KernelInspector {
     }
 
     /// The longest block around an address, as the programs look it up.
-    pub fn block_around(&self, vni: Vni, address: IpAddr) -> Result<Option<Row>, PortError> {
+    pub fn block_around(&self, vni: Vni, address: IpAddr) -> Result<Option<Row>, OperationError> {
         self.maps
             .block_around(vni, address)
             .map_err(|error| failed("read", map_name(Table::Block), error))
@@ -59,19 +59,19 @@ impl KernelInspector {
 }
 
 impl Inspect for KernelInspector {
-    fn get(&self, key: &Key) -> Result<Option<Row>, PortError> {
+    fn get(&self, key: &Key) -> Result<Option<Row>, OperationError> {
         self.maps
             .get(key)
             .map_err(|error| failed("read", entry(key), error))
     }
 
-    fn rows(&self, table: Table, visit: &mut dyn FnMut(Row)) -> Result<u64, PortError> {
+    fn rows(&self, table: Table, visit: &mut dyn FnMut(Row)) -> Result<u64, OperationError> {
         self.maps
             .rows(table, visit)
             .map_err(|error| failed("read", map_name(table), error))
     }
 
-    fn is_attached(&self, hook: Hook) -> Result<bool, PortError> {
+    fn is_attached(&self, hook: Hook) -> Result<bool, OperationError> {
         let Some(program_id) = self.program_ids.get(&hook.program).copied() else {
             return Ok(false);
         };
@@ -187,7 +187,10 @@ impl KernelDatapath {
 
     fn write_earlier(&mut self, write: impl FnOnce(&mut Maps) -> Result<(), Error>) {
         if let Some(Err(error)) = self.earlier.as_mut().map(write) {
-            debug!(error = chain(&error), "could not update the previous agent's maps");
+            debug!(
+                error = chain(&error),
+                "could not update the previous agent's maps"
+            );
         }
     }
 
@@ -222,21 +225,21 @@ impl KernelDatapath {
 }
 
 impl Inspect for KernelDatapath {
-    fn get(&self, key: &Key) -> Result<Option<Row>, PortError> {
+    fn get(&self, key: &Key) -> Result<Option<Row>, OperationError> {
         self.inspector.get(key)
     }
 
-    fn rows(&self, table: Table, visit: &mut dyn FnMut(Row)) -> Result<u64, PortError> {
+    fn rows(&self, table: Table, visit: &mut dyn FnMut(Row)) -> Result<u64, OperationError> {
         self.inspector.rows(table, visit)
     }
 
-    fn is_attached(&self, hook: Hook) -> Result<bool, PortError> {
+    fn is_attached(&self, hook: Hook) -> Result<bool, OperationError> {
         self.inspector.is_attached(hook)
     }
 }
 
 impl Datapath for KernelDatapath {
-    fn put(&mut self, row: &Row) -> Result<(), PortError> {
+    fn put(&mut self, row: &Row) -> Result<(), OperationError> {
         // If the earlier table is full, its programs do without the entry until they are replaced.
         self.write_earlier(|earlier| earlier.put(row));
         let written = self.inspector.maps.put(row);
@@ -247,7 +250,7 @@ impl Datapath for KernelDatapath {
         Ok(())
     }
 
-    fn remove(&mut self, key: &Key) -> Result<(), PortError> {
+    fn remove(&mut self, key: &Key) -> Result<(), OperationError> {
         self.write_earlier(|earlier| earlier.remove(key));
         let removed = self.inspector.maps.remove(key);
         removed.map_err(|error| failed("remove", entry(key), error))?;
@@ -257,12 +260,12 @@ impl Datapath for KernelDatapath {
         Ok(())
     }
 
-    fn purge(&mut self, table: Table) -> Result<u64, PortError> {
+    fn purge(&mut self, table: Table) -> Result<u64, OperationError> {
         let purged = self.inspector.maps.purge(table);
         purged.map_err(|error| failed("purge", map_name(table), error))
     }
 
-    fn attach(&mut self, hook: Hook) -> Result<(), PortError> {
+    fn attach(&mut self, hook: Hook) -> Result<(), OperationError> {
         let attached = match hook.program {
             Program::Socket(call) => self.programs.sockets(call).and_then(|program| {
                 cgroup::attach(program, program_name(hook.program), &self.pins.link(hook))
@@ -282,7 +285,7 @@ impl Datapath for KernelDatapath {
         attached.map_err(|error| failed("attach", attachment(hook), error))
     }
 
-    fn detach(&mut self, hook: Hook) -> Result<(), PortError> {
+    fn detach(&mut self, hook: Hook) -> Result<(), OperationError> {
         let detached = match (hook.program, self.inspector.mode) {
             (Program::Socket(_) | Program::XdpUnderlay, _) | (_, AttachMode::Tcx) => {
                 pinned::detach(&self.pins.link(hook))
@@ -295,7 +298,7 @@ impl Datapath for KernelDatapath {
         detached.map_err(|error| failed("detach", attachment(hook), error))
     }
 
-    fn hooks(&self) -> Result<Vec<Hook>, PortError> {
+    fn hooks(&self) -> Result<Vec<Hook>, OperationError> {
         let pinned = self.pins.pinned_links();
         let hooks = match self.inspector.mode {
             AttachMode::Tcx => pinned,
@@ -308,7 +311,7 @@ impl Datapath for KernelDatapath {
         hooks.map_err(|error| failed("list", "attached programs", error))
     }
 
-    fn retarget(&mut self, tunnel_ifindex: u32) -> Result<(), PortError> {
+    fn retarget(&mut self, tunnel_ifindex: u32) -> Result<(), OperationError> {
         let config = DatapathConfig {
             tunnel_ifindex,
             ..self.config
@@ -348,9 +351,9 @@ fn entry(key: &Key) -> String {
 }
 
 fn attachment(hook: Hook) -> String {
-    format!("{} on {}", program_name(hook.program), hook.place())
+    format!("{} on {}", program_name(hook.program), hook.location())
 }
 
-fn failed(operation: &'static str, object: impl std::fmt::Display, error: Error) -> PortError {
-    PortError::new(operation, object, error.kind(), error)
+fn failed(operation: &'static str, object: impl std::fmt::Display, error: Error) -> OperationError {
+    OperationError::new(operation, object, error.kind(), error)
 }

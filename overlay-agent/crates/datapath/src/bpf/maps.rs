@@ -12,9 +12,9 @@ use overlay_common::{
     interface::Interface,
     network::Network,
     node::Node,
-    peer::{ArrivalKey, Peer},
+    peer::{Peer, PeerDeviceKey},
     route::{BlockKey, Route},
-    service::{Backend, ClientKey, PortKey, PortRange, PortRangeKey, PublishedPort, Slots, Vip},
+    service::{Backend, ClientKey, Port, PortKey, PortRange, PortRangeKey, Slots, Vip},
     socket::Namespace,
 };
 use overlay_model::Vni;
@@ -102,7 +102,7 @@ macro_rules! define_maps {
 define_maps! {
     Peer => peer: HashMap<MapData, u32, Peer> = map::PEER,
     PeerAddress => peer_address: HashMap<MapData, Address, u32> = map::PEER_BY_ADDR,
-    Arrival => arrival: HashMap<MapData, ArrivalKey, u32> = map::ARRIVAL,
+    PeerDevice => peer_device: HashMap<MapData, PeerDeviceKey, u32> = map::PEER_DEVICE,
     Network => network: HashMap<MapData, u32, Network> = map::NETWORK,
     Route => route: HashMap<MapData, EndpointKey, Route> = map::ROUTE,
     Block => block: LpmTrie<MapData, BlockKey, Route> = map::BLOCK,
@@ -112,7 +112,7 @@ define_maps! {
     Endpoint => endpoint: HashMap<MapData, EndpointKey, Endpoint> = map::ENDPOINT,
     OwnAddress => own_address: HashMap<MapData, Address, u32> = map::OWN_ADDRESS,
     OwnRange => own_range: LpmTrie<MapData, BlockKey, u32> = map::OWN_RANGE,
-    Port => port: HashMap<MapData, PortKey, PublishedPort> = map::PORT,
+    Port => port: HashMap<MapData, PortKey, Port> = map::PORT,
     PortRange => port_range: LpmTrie<MapData, PortRangeKey, PortRange> = map::PORT_RANGE,
     Client => client: LpmTrie<MapData, ClientKey, u32> = map::CLIENT,
     Vip => vip: HashMap<MapData, EndpointKey, Vip> = map::VIP,

@@ -33,7 +33,7 @@ pub struct RedirectedSockets {
 impl RedirectedSockets {
     /// Opens the pinned table.
     pub fn open(pins: &Pins) -> Result<Self, Error> {
-        let table = open(pins, map::BELIEVED)?;
+        let table = open(pins, map::ORIGINAL_DESTINATION)?;
         Ok(Self { table })
     }
 
@@ -62,7 +62,7 @@ impl RedirectedSockets {
 fn failed(operation: &'static str) -> impl FnOnce(MapError) -> Error {
     move |source| Error::Map {
         operation,
-        map: map::BELIEVED,
+        map: map::ORIGINAL_DESTINATION,
         source,
     }
 }

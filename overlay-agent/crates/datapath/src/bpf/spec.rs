@@ -190,7 +190,7 @@ pub(super) fn maps(limits: &Limits) -> [MapSpec; map::ALL.len()] {
         table_spec(Table::OwnAddress),
         table_spec(Table::Namespace).sized(endpoints),
         MapSpec::new::<OriginalDestinationKey, OriginalDestination>(
-            map::BELIEVED,
+            map::ORIGINAL_DESTINATION,
             MapType::LruHash,
         ),
         MapSpec::new::<u32, Count>(map::REASON_COUNT, MapType::PerCpuArray)
@@ -207,7 +207,8 @@ pub(super) fn maps(limits: &Limits) -> [MapSpec; map::ALL.len()] {
         table_spec(Table::PortRange).sized(ports),
         table_spec(Table::Client).sized(ports),
         MapSpec::new::<SocketDestinationKey, SocketDestination>(map::SOCKET_END, MapType::LruHash),
-        table_spec(Table::Arrival).sized(peers.saturating_mul(UnderlayRoute::MAX_DEVICES as u32)),
+        table_spec(Table::PeerDevice)
+            .sized(peers.saturating_mul(UnderlayRoute::MAX_DEVICES as u32)),
     ]
 }
 
@@ -305,7 +306,7 @@ mod tests {
     }
 
     #[test]
-    fn generations_are_told_from_other_names() {
+    fn generations_are_distinguished_from_other_names() {
         let version = |name: &str| version_in(OsStr::new(name));
 
         assert_eq!(version(&generations(&LIMITS)[0]), Some(abi::VERSION));

@@ -57,7 +57,7 @@ pub(super) fn fill(pins: &Pins, limits: &Limits, are_flows_shared: bool) -> Resu
         for earlier in pins.earlier()? {
             let copied = copy_map(&spec, &earlier, pins)?;
             if copied.left_out > 0 && !spec.is_lru() {
-                return Err(Error::NoRoom {
+                return Err(Error::MapTooSmall {
                     map: spec.name,
                     left_out: copied.left_out,
                 });
@@ -72,7 +72,7 @@ pub(super) fn fill(pins: &Pins, limits: &Limits, are_flows_shared: bool) -> Resu
 /// generations. None of their programs may be attached any more.
 pub(super) fn complete(pins: &Pins, limits: &Limits) -> Result<(), Error> {
     if let Some(earlier) = earlier_flows(pins, limits)? {
-        let evicted = Flows::open(&earlier, limits.flows)?.make_room()?;
+        let evicted = Flows::open(&earlier, limits.flows)?.evict_excess()?;
         if evicted > 0 {
             warn!(
                 evicted,
@@ -100,7 +100,8 @@ fn report(spec: &MapSpec, copied: Copied) {
     if left_out > 0 {
         warn!(
             map = spec.name,
-            left_out, "map is too small for all entries of the previous one; consider increasing its size in \
+            left_out,
+            "map is too small for all entries of the previous one; consider increasing its size in \
                  datapath.limits"
         );
     } else if new > 0 {
@@ -248,7 +249,7 @@ mod tests {
     }
 
     #[test]
-    fn entries_without_room_are_counted() {
+    fn omitted_entries_are_counted() {
         let (from, to) = (map(MapType::Hash, 4, 8), map(MapType::Hash, 4, 2));
         (0..5).for_each(|number| put(&from, &key(number), b"full"));
 

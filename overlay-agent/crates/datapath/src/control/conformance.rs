@@ -8,9 +8,9 @@ use std::{
 
 use ipnet::IpNet;
 use overlay_model::{
-    Arrival, BackendEntry, BackendId, ClientKey, Encap, EndpointEntry, InterfaceEntry, MacAddress,
-    NamespaceEntry, NetworkEntry, NodeEntry, PeerEntry, PeerId, Place, PortEntry, PortKey,
-    PortPrefix, Protocol, RangeEntry, RingSpan, RouteEntry, SLOTS, VipEntry, Vni,
+    BackendEntry, BackendId, ClientKey, Encap, EndpointEntry, InterfaceEntry, MacAddress,
+    NamespaceEntry, NetworkEntry, NodeEntry, PeerDevice, PeerEntry, PeerId, Place, PortEntry,
+    PortKey, PortPrefix, Protocol, RangeEntry, RingSpan, RouteEntry, SLOTS, VipEntry, Vni,
 };
 
 use super::{Datapath, Hook, Key, Row, Table, Tables};
@@ -42,7 +42,7 @@ pub(super) fn rows() -> Vec<Row> {
         mtu: 1500,
         encap,
     };
-    let arrival = |address: &str| Arrival {
+    let peer_device = |address: &str| PeerDevice {
         address: ip(address),
         ifindex: 7,
     };
@@ -123,8 +123,8 @@ pub(super) fn rows() -> Vec<Row> {
         Row::Peer(PeerId(2), peer("2001:db8::2", Encap::Device)),
         Row::PeerAddress(ip("192.0.2.2"), PeerId(1)),
         Row::PeerAddress(ip("2001:db8::2"), PeerId(2)),
-        Row::Arrival(arrival("192.0.2.2"), PeerId(1)),
-        Row::Arrival(arrival("2001:db8::2"), PeerId(2)),
+        Row::PeerDevice(peer_device("192.0.2.2"), PeerId(1)),
+        Row::PeerDevice(peer_device("2001:db8::2"), PeerId(2)),
         Row::Network(vni(1), network(1450)),
         Row::Network(vni(2), network(1280)),
         Row::Route(place(1, "10.1.0.200"), route(1, Some(mac(1)))),
@@ -218,7 +218,7 @@ pub fn tables_hold_what_is_written(datapath: &mut impl Datapath) {
 }
 
 /// A block that is not there is not mistaken for a wider one around it, whichever route that has.
-pub fn blocks_are_told_apart(datapath: &mut impl Datapath) {
+pub fn blocks_are_distinguished(datapath: &mut impl Datapath) {
     let peer = rows()[0];
     datapath.put(&peer).unwrap();
     let route = RouteEntry {

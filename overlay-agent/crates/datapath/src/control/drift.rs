@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::{Hook, Inspect, Key, PortError, Program, Table, Tables};
+use super::{Hook, Inspect, Key, OperationError, Program, Table, Tables};
 
 /// What the kernel should hold at some moment; cheap to copy.
 #[derive(Clone, Debug, Default)]
@@ -29,7 +29,7 @@ pub struct DriftReport {
 
 impl DriftReport {
     /// Compares the kernel's state with the expected one.
-    pub fn take(inspect: &impl Inspect, expected: &Expected) -> Result<Self, PortError> {
+    pub fn take(inspect: &impl Inspect, expected: &Expected) -> Result<Self, OperationError> {
         let mut report = Self::default();
         for table in Table::ALL {
             report.compare(inspect, &expected.tables, table)?;
@@ -48,7 +48,7 @@ impl DriftReport {
         inspect: &impl Inspect,
         expected: &Tables,
         table: Table,
-    ) -> Result<(), PortError> {
+    ) -> Result<(), OperationError> {
         let mut matching = 0;
         let nonsense = inspect.rows(table, &mut |row| {
             self.checked += 1;

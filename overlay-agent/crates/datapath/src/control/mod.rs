@@ -19,18 +19,18 @@ mod maglev;
 pub mod numbers;
 mod order;
 pub mod planner;
-mod ports;
 mod reconciler;
 mod rings;
 mod schema;
 mod tables;
+mod traits;
 
 pub use balancer::{Balancer, usual_number};
 pub use drift::{Action, DriftKind, DriftReport, Expected, Repair};
 pub use order::changes;
-pub use ports::{
-    Datapath, Direction, Filter, Gateway, Hook, Inspect, Plumbing, PortError, PortErrorKind,
-    Program, SocketCall, TakenPort, TrafficControl, Underlay, UnderlayDevice,
-};
-pub use reconciler::{BackendCleanup, Ended, Ports, Reconciler, Sockets, XdpStatus};
+pub use reconciler::{BackendCleanup, Dependencies, Ended, Reconciler, Sockets, XdpStatus};
 pub use tables::{Change, Key, Row, Table, Tables};
+pub use traits::{
+    Datapath, Direction, Filter, Gateway, Hook, Inspect, OperationError, OperationErrorKind,
+    Plumbing, Program, SocketCall, TakenPort, TrafficControl, Underlay, UnderlayDevice,
+};

@@ -91,7 +91,7 @@ mod tests {
             Table::Interface,
             Table::Block,
             Table::Route,
-            Table::Arrival,
+            Table::PeerDevice,
             Table::PortRange,
             Table::Port,
             Table::Client,

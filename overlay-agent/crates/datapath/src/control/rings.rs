@@ -32,17 +32,17 @@ impl Regions {
         if length == 0 || !ring.first.is_multiple_of(SLOTS) {
             return length == 0;
         }
-        let Some((around, room)) = self.free.range(..=start).next_back() else {
+        let Some((around, free)) = self.free.range(..=start).next_back() else {
             return false;
         };
-        let (around, room) = (*around, *room);
-        let (end, end_of_room) = (start.saturating_add(length), around + room);
-        if end > end_of_room {
+        let (around, free) = (*around, *free);
+        let (end, free_end) = (start.saturating_add(length), around + free);
+        if end > free_end {
             return false;
         }
         self.free.remove(&around);
         self.put(around, start - around);
-        self.put(end, end_of_room - end);
+        self.put(end, free_end - end);
         true
     }
 
@@ -68,13 +68,13 @@ impl Regions {
     pub(super) fn reclaim(&mut self) {
         for ring in std::mem::take(&mut self.released) {
             let (mut start, mut length) = region(ring);
-            if let Some((before, room)) = self.free.range(..start).next_back()
-                && before + room == start
+            if let Some((before, free)) = self.free.range(..start).next_back()
+                && before + free == start
             {
-                (start, length) = (*before, length + room);
+                (start, length) = (*before, length + free);
             }
-            if let Some(room) = self.free.remove(&(start + length)) {
-                length += room;
+            if let Some(free) = self.free.remove(&(start + length)) {
+                length += free;
             }
             self.put(start, length);
         }

@@ -9,12 +9,12 @@ use std::{
 
 use ipnet::IpNet;
 use overlay_model::{
-    Arrival, BackendEntry, BackendId, ClientKey, EndpointEntry, FIRST_LOCAL_NUMBER, InterfaceEntry,
-    NamespaceEntry, NetworkEntry, NodeEntry, PeerEntry, PeerId, Place, PortEntry, PortKey,
-    PortPrefix, RangeEntry, RouteEntry, Slots, VipEntry, Vni,
+    BackendEntry, BackendId, ClientKey, EndpointEntry, FIRST_LOCAL_NUMBER, InterfaceEntry,
+    NamespaceEntry, NetworkEntry, NodeEntry, PeerDevice, PeerEntry, PeerId, Place, PortEntry,
+    PortKey, PortPrefix, RangeEntry, RouteEntry, Slots, VipEntry, Vni,
 };
 
-use super::{Inspect, PortError, schema::define_tables};
+use super::{Inspect, OperationError, schema::define_tables};
 
 // Each table only refers to earlier ones: see `Table::ALL`.
 define_tables! {
@@ -23,7 +23,7 @@ define_tables! {
     /// Which peer an outer source is.
     PeerAddress(IpAddr, PeerId) in peer_addresses,
     /// The devices at which the programs decapsulate each peer's packets. Elsewhere the kernel does.
-    Arrival(Arrival, PeerId) in arrivals,
+    PeerDevice(PeerDevice, PeerId) in peer_devices,
     /// Networks.
     Network(Vni, NetworkEntry) in networks,
     /// Exact routes.
@@ -65,7 +65,7 @@ impl fmt::Display for Key {
             Self::PeerAddress(address) | Self::OwnAddress(address) | Self::Transit(address) => {
                 address.fmt(f)
             }
-            Self::Arrival(Arrival { address, ifindex }) => {
+            Self::PeerDevice(PeerDevice { address, ifindex }) => {
                 write!(f, "{address} on interface {ifindex}")
             }
             Self::OwnRange(range) => range.fmt(f),
@@ -157,7 +157,7 @@ impl Tables {
     pub fn with_underlay_of(mut self, other: &Self) -> Self {
         self.peers = Arc::clone(&other.peers);
         self.peer_addresses = Arc::clone(&other.peer_addresses);
-        self.arrivals = Arc::clone(&other.arrivals);
+        self.peer_devices = Arc::clone(&other.peer_devices);
         self.networks = Arc::clone(&other.networks);
         self.own_addresses = Arc::clone(&other.own_addresses);
         self.own_ranges = Arc::clone(&other.own_ranges);
@@ -202,7 +202,7 @@ impl Tables {
     }
 
     /// Reads the tables back.
-    pub fn read(from: &impl Inspect) -> Result<Self, PortError> {
+    pub fn read(from: &impl Inspect) -> Result<Self, OperationError> {
         let mut tables = Self::default();
         for table in Table::ALL {
             from.rows(table, &mut |row| tables.insert(row))?;

@@ -13,11 +13,12 @@ use std::{
     fmt::Debug,
     io,
     net::{TcpStream, UdpSocket},
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::Arc,
     time::Duration,
 };
 
-use overlay_model::NamespaceId;
+use overlay_model::{NamespaceId, chain};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::{
     net,
     task::spawn_blocking,
@@ -84,7 +85,10 @@ impl Engines {
         let entry = self.under_way.add(namespace, question);
         let asked = timeout(TIMEOUT, self.exchange(namespace, port, question, entry.id)).await;
         let reply = asked.ok()?.inspect_err(|error| {
-            debug!(%error, "could not query the container engine's resolver");
+            debug!(
+                error = chain(&error),
+                "could not query the container engine's resolver"
+            );
         });
         reply.ok().filter(|reply| exchange::is_knowledge(reply))
     }
@@ -147,7 +151,7 @@ impl Engines {
     }
 
     fn found(&self) -> MutexGuard<'_, BTreeMap<NamespaceId, Found>> {
-        self.found.lock().unwrap_or_else(PoisonError::into_inner)
+        self.found.lock()
     }
 
     /// Runs a task that blocks.

@@ -40,7 +40,7 @@ enum Behaviour {
 
 /// A resolver at 127.0.0.1.
 struct Resolver {
-    place: SocketAddr,
+    socket_address: SocketAddr,
     asked: Arc<AtomicUsize>,
     tasks: JoinSet<()>,
 }
@@ -54,7 +54,7 @@ impl Resolver {
                 break (udp, tcp);
             }
         };
-        let (place, udp) = (udp.local_addr().unwrap(), Arc::new(udp));
+        let (socket_address, udp) = (udp.local_addr().unwrap(), Arc::new(udp));
         let asked = Arc::new(AtomicUsize::new(0));
         let mut tasks = JoinSet::new();
         if let Behaviour::AnswerOverTcp(text) = behaviour {
@@ -84,7 +84,7 @@ impl Resolver {
             }
         });
         Self {
-            place,
+            socket_address,
             asked,
             tasks,
         }
@@ -146,9 +146,9 @@ impl Scene {
         let engine = Resolver::start(engine).await;
         let host = Resolver::start(Behaviour::Answer("host")).await;
         let sockets = Arc::new(FakeEngine::default());
-        let port = engine.place.port();
+        let port = engine.socket_address.port();
         sockets.port.store(port, Ordering::Relaxed);
-        let servers = Servers::fixed(&[host.place]);
+        let servers = Servers::fixed(&[host.socket_address]);
         let responder = responder_beside(Arc::clone(&sockets), zone(), &[network], servers);
         Self {
             responder: Arc::new(responder),
@@ -286,7 +286,7 @@ async fn an_engine_is_looked_for_now_and_then_and_when_it_is_gone() {
     assert_eq!(scene.sockets.looks.load(Ordering::Relaxed), 1);
 
     let restarted = Resolver::start(Behaviour::Answer("again")).await;
-    let port = restarted.place.port();
+    let port = restarted.socket_address.port();
     scene.sockets.port.store(port, Ordering::Relaxed);
     scene.engine.tasks.shutdown().await;
 

@@ -3,12 +3,10 @@
 //! An engine keeps the identifier of a query that it hands on. Equal queries of one namespace get the same identifier
 //! here, so that a client's own query is hardly ever taken for one that comes back.
 
-use std::{
-    collections::BTreeMap,
-    sync::{Mutex, MutexGuard, PoisonError},
-};
+use std::collections::BTreeMap;
 
 use overlay_model::NamespaceId;
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::{exchange::Question, wire::header};
 
@@ -65,7 +63,7 @@ impl UnderWay {
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<Topic, Equals>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

@@ -20,6 +20,7 @@ use std::{
 };
 
 use nix::sys::socket::{setsockopt, sockopt};
+use overlay_model::chain;
 use tokio::{
     net::{TcpListener, UdpSocket},
     sync::watch,
@@ -48,9 +49,9 @@ pub type Sockets = (std::net::UdpSocket, std::net::TcpListener);
 pub type Bind = Arc<dyn Fn(SocketAddr) -> io::Result<Sockets> + Send + Sync>;
 
 /// Binds sockets in the calling thread's network namespace.
-pub fn bind(place: SocketAddr) -> io::Result<Sockets> {
-    let udp = std::net::UdpSocket::bind(place)?;
-    Ok((udp, std::net::TcpListener::bind(place)?))
+pub fn bind(socket_address: SocketAddr) -> io::Result<Sockets> {
+    let udp = std::net::UdpSocket::bind(socket_address)?;
+    Ok((udp, std::net::TcpListener::bind(socket_address)?))
 }
 
 /// Serves every address, as soon as the host has it. Runs until it is dropped.
@@ -75,8 +76,8 @@ pub async fn serve_with(
     let mut tasks = JoinSet::new();
     for address in addresses {
         let (responder, listeners) = (Arc::clone(&responder), Arc::clone(&listeners));
-        let (place, bind) = (SocketAddr::new(address, port), Arc::clone(&bind));
-        tasks.spawn(async move { serve_at(responder, place, &listeners, &bind).await });
+        let (socket_address, bind) = (SocketAddr::new(address, port), Arc::clone(&bind));
+        tasks.spawn(async move { serve_at(responder, socket_address, &listeners, &bind).await });
     }
     while tasks.join_next().await.is_some() {}
     // Without addresses there is nothing to serve.
@@ -85,26 +86,26 @@ pub async fn serve_with(
 
 async fn serve_at(
     responder: Arc<Responder>,
-    place: SocketAddr,
+    socket_address: SocketAddr,
     listeners: &watch::Sender<ListenerErrors>,
     bind: &Bind,
 ) {
-    let address = place.ip();
+    let address = socket_address.ip();
     let mut reported: Option<String> = None;
     loop {
-        match listen(place, bind) {
+        match listen(socket_address, bind) {
             Ok((udp, tcp)) => {
                 reported = None;
                 report(listeners, address, None);
-                info!(%place, "DNS server listening");
+                info!(address = %socket_address, "DNS server listening");
                 let ended = tokio::select! {
                     ended = udp::serve(Arc::clone(&responder), udp) => ended,
                     ended = tcp::serve(Arc::clone(&responder), tcp) => ended,
                 };
-                warn!(error = %ended, %place, "DNS server stopped; retrying");
+                warn!(error = chain(&ended), address = %socket_address, "DNS server stopped; retrying");
             }
             Err(error) => {
-                let reason = reason(place, &error);
+                let reason = reason(socket_address, &error);
                 if reported.as_ref() != Some(&reason) {
                     warn!(reason, "could not start the DNS server; retrying");
                     report(listeners, address, Some(reason.clone()));
@@ -122,8 +123,8 @@ fn report(listeners: &watch::Sender<ListenerErrors>, address: IpAddr, reason: Op
     });
 }
 
-fn listen(place: SocketAddr, bind: &Bind) -> io::Result<(UdpSocket, TcpListener)> {
-    let (udp, tcp) = bind(place)?;
+fn listen(socket_address: SocketAddr, bind: &Bind) -> io::Result<(UdpSocket, TcpListener)> {
+    let (udp, tcp) = bind(socket_address)?;
     udp.set_nonblocking(true)?;
     tcp.set_nonblocking(true)?;
     // More than net.core.rmem_max needs a privilege; with a smaller buffer, bursts are lost sooner.
@@ -135,10 +136,12 @@ fn listen(place: SocketAddr, bind: &Bind) -> io::Result<(UdpSocket, TcpListener)
 }
 
 /// Why listening failed, and what to do about it.
-fn reason(place: SocketAddr, error: &io::Error) -> String {
-    let (address, port) = (place.ip(), place.port());
+fn reason(socket_address: SocketAddr, error: &io::Error) -> String {
+    let (address, port) = (socket_address.ip(), socket_address.port());
     if error.kind() == io::ErrorKind::AddrNotAvailable {
-        return format!("{address} is not assigned to any interface; the default addresses are assigned to the gateway device");
+        return format!(
+            "{address} is not assigned to any interface; the default addresses are assigned to the gateway device"
+        );
     }
     if error.kind() == io::ErrorKind::AddrInUse {
         return format!(
@@ -146,5 +149,5 @@ fn reason(place: SocketAddr, error: &io::Error) -> String {
              -lntup sport = :{port}` to find it"
         );
     }
-    format!("could not listen on {place}: {error}")
+    format!("could not listen on {socket_address}: {error}")
 }

@@ -1,13 +1,9 @@
 //! DNS over TCP (RFC 7766).
 
-use std::{
-    collections::HashMap,
-    io,
-    net::IpAddr,
-    sync::{Arc, Mutex, PoisonError},
-    time::Duration,
-};
+use std::{collections::HashMap, io, net::IpAddr, sync::Arc, time::Duration};
 
+use overlay_model::chain;
+use parking_lot::Mutex;
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
     net::{TcpListener, TcpStream},
@@ -54,7 +50,7 @@ pub(super) async fn serve(responder: Arc<Responder>, listener: TcpListener) -> i
         let (stream, source) = match accepted {
             Ok(accepted) => accepted,
             Err(error) => {
-                debug!(%error, "could not accept a DNS connection");
+                debug!(error = chain(&error), "could not accept a DNS connection");
                 tokio::time::sleep(ACCEPT_RETRY_DELAY).await;
                 continue;
             }
@@ -66,7 +62,7 @@ pub(super) async fn serve(responder: Arc<Responder>, listener: TcpListener) -> i
         let responder = Arc::clone(&responder);
         connections.spawn(async move {
             if let Err(error) = serve_connection(&responder, stream, &permit).await {
-                trace!(%error, "DNS connection closed");
+                trace!(error = chain(&error), "DNS connection closed");
             }
         });
     }
@@ -80,7 +76,7 @@ struct ConnectionPermit {
 
 impl ConnectionPermit {
     fn acquire(counts: &ConnectionCounts, client: IpAddr) -> Option<Self> {
-        let mut count = counts.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut count = counts.lock();
         let own = count.by_client.get(&client).copied().unwrap_or_default();
         if count.all >= MAX_CONNECTIONS || own >= MAX_CONNECTIONS_PER_CLIENT {
             return None;
@@ -96,7 +92,7 @@ impl ConnectionPermit {
 
 impl Drop for ConnectionPermit {
     fn drop(&mut self) {
-        let mut count = self.counts.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut count = self.counts.lock();
         count.all -= 1;
         let own = count
             .by_client

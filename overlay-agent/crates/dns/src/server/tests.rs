@@ -22,7 +22,7 @@ const SOON: Duration = Duration::from_secs(20);
 /// A running server on its own port.
 struct Running {
     responder: Arc<Responder>,
-    place: SocketAddr,
+    socket_address: SocketAddr,
     _tasks: JoinSet<io::Error>,
 }
 
@@ -36,20 +36,20 @@ impl Running {
                 break (udp, tcp);
             }
         };
-        let place = udp.local_addr().unwrap();
+        let socket_address = udp.local_addr().unwrap();
         let mut tasks = JoinSet::new();
         tasks.spawn(udp::serve(Arc::clone(&responder), udp));
         tasks.spawn(tcp::serve(Arc::clone(&responder), tcp));
         Self {
             responder,
-            place,
+            socket_address,
             _tasks: tasks,
         }
     }
 
     async fn client(&self) -> UdpSocket {
         let client = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
-        client.connect(self.place).await.unwrap();
+        client.connect(self.socket_address).await.unwrap();
         client
     }
 
@@ -154,7 +154,7 @@ async fn strangers_are_refused_and_internal_networks_have_no_other_names() {
         .await
         .unwrap();
     client
-        .send_to(&bytes("box.", RecordType::A), stranger.place)
+        .send_to(&bytes("box.", RecordType::A), stranger.socket_address)
         .await
         .unwrap();
     let mut reply = [0; 512];
@@ -175,7 +175,7 @@ async fn strangers_are_refused_and_internal_networks_have_no_other_names() {
 #[tokio::test]
 async fn queries_for_other_names_are_forwarded() {
     let elsewhere = Running::start(zone(), &[BLUE], Servers::fixed(&[])).await;
-    let server = Running::start(zone(), &[BLUE], Servers::fixed(&[elsewhere.place])).await;
+    let server = Running::start(zone(), &[BLUE], Servers::fixed(&[elsewhere.socket_address])).await;
 
     // The other resolver does not know the name either, and has no upstream.
     let with_edns = query("example.com.", RecordType::A)
@@ -200,7 +200,7 @@ async fn clients_without_edns_come_over_tcp_to_hear_of_a_failure() {
     assert!(datagram.metadata.truncation);
     assert_eq!(datagram.metadata.response_code, ResponseCode::NoError);
 
-    let mut stream = TcpStream::connect(server.place).await.unwrap();
+    let mut stream = TcpStream::connect(server.socket_address).await.unwrap();
     let reply = query_over_tcp(&mut stream, &query).await;
     let reply = Message::from_vec(&reply).unwrap();
     assert_eq!(reply.metadata.response_code, ResponseCode::ServFail);
@@ -237,7 +237,7 @@ async fn short_names_are_found_in_the_hosts_search_domains_unless_a_container_ha
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("resolv.conf");
     std::fs::write(&file, "search other.test corp.test\noptions ndots:1\n").unwrap();
-    let (servers, _follower) = Servers::of_file(&file, &[], &[upstream]);
+    let (servers, _watcher) = Servers::of_file(&file, &[], &[upstream]);
     let server = Running::start(zone(), &[BLUE], servers).await;
 
     let found = server.ask(&bytes("mail.", RecordType::A)).await;
@@ -268,7 +268,7 @@ async fn what_no_datagram_holds_comes_over_tcp() {
     let large = server.ask(&large.to_vec().unwrap()).await;
     assert!(large.metadata.truncation && large.answers.len() > 200);
 
-    let mut stream = TcpStream::connect(server.place).await.unwrap();
+    let mut stream = TcpStream::connect(server.socket_address).await.unwrap();
     let whole = query_over_tcp(&mut stream, &bytes("many.", RecordType::A)).await;
     assert!(whole.len() > 59_000, "{}", whole.len());
     let whole = Message::from_vec(&whole).unwrap();
@@ -288,7 +288,7 @@ async fn garbage_gets_nothing_and_harms_nobody() {
     for garbage in [&b""[..], b"x", &[0xff; 11], &[0xff; 1000]] {
         client.send(garbage).await.unwrap();
     }
-    let mut stream = TcpStream::connect(server.place).await.unwrap();
+    let mut stream = TcpStream::connect(server.socket_address).await.unwrap();
     stream.write_all(b"\x00\x03xyz").await.unwrap();
     let mut rest = Vec::new();
     timeout(SOON, stream.read_to_end(&mut rest))
@@ -309,7 +309,7 @@ async fn one_container_has_some_connections_and_no_more() {
 
     let mut connections = Vec::new();
     for _ in 0..33 {
-        connections.push(TcpStream::connect(server.place).await.unwrap());
+        connections.push(TcpStream::connect(server.socket_address).await.unwrap());
     }
 
     let reply = query_over_tcp(&mut connections[0], &bytes("box.", RecordType::A)).await;

@@ -2,6 +2,7 @@
 
 use std::{io, net::SocketAddr, sync::Arc};
 
+use overlay_model::chain;
 use tokio::{
     net::UdpSocket,
     task::{JoinSet, coop::consume_budget},
@@ -30,7 +31,7 @@ pub(super) async fn serve(responder: Arc<Responder>, socket: UdpSocket) -> io::E
             }
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
             // ICMP errors caused by earlier replies; the socket still works.
-            Err(error) => debug!(%error, "could not receive a DNS query"),
+            Err(error) => debug!(error = chain(&error), "could not receive a DNS query"),
         }
         while forwarding.try_join_next().is_some() {}
         // Lets other tasks run during a flood. `yield_now` would cost each single query another poll for events.
@@ -63,6 +64,6 @@ fn send(responder: &Responder, socket: &UdpSocket, reply: &[u8], to: SocketAddr)
     // The client repeats its query.
     if let Err(error) = socket.try_send_to(reply, to) {
         responder.counters.dropped.add();
-        debug!(%error, "could not send a DNS response");
+        debug!(error = chain(&error), "could not send a DNS response");
     }
 }

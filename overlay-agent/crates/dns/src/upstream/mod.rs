@@ -11,14 +11,15 @@ use std::{
     collections::HashMap,
     net::{IpAddr, SocketAddr},
     sync::{
-        Arc, Mutex, PoisonError,
+        Arc,
         atomic::{AtomicUsize, Ordering},
     },
     time::Duration,
 };
 
 use futures_util::{StreamExt as _, stream::FuturesUnordered};
-pub use servers::{Follower, Servers};
+use parking_lot::{Mutex, MutexGuard};
+pub use servers::{ResolvConfWatcher, Servers};
 use tokio::{
     sync::{Semaphore, SemaphorePermit},
     time::{Instant, sleep_until, timeout_at},
@@ -131,8 +132,8 @@ impl Upstream {
         })
     }
 
-    fn clients(&self) -> std::sync::MutexGuard<'_, HashMap<IpAddr, usize>> {
-        self.clients.lock().unwrap_or_else(PoisonError::into_inner)
+    fn clients(&self) -> MutexGuard<'_, HashMap<IpAddr, usize>> {
+        self.clients.lock()
     }
 }
 
@@ -141,9 +142,9 @@ impl Permit<'_> {
     pub(super) async fn ask(&self, question: &Question) -> Result<Vec<u8>, Failure> {
         let servers = self.upstream.servers.now();
         let first = self.upstream.first(&servers);
-        let patience = self.upstream.patience();
-        let deadline = self.deadline.min(Instant::now() + patience);
-        let raced = race(&servers, first, question, patience / TURNS, deadline).await;
+        let time_limit = self.upstream.time_limit();
+        let deadline = self.deadline.min(Instant::now() + time_limit);
+        let raced = race(&servers, first, question, time_limit / TURNS, deadline).await;
         self.upstream.remember(raced.as_ref().err());
         let (number, reply) = raced?;
         self.upstream.preferred.store(number, Ordering::Relaxed);
@@ -169,7 +170,7 @@ impl Upstream {
     }
 
     /// How long a query may take at present.
-    fn patience(&self) -> Duration {
+    fn time_limit(&self) -> Duration {
         let given_up = *self.given_up();
         let is_recent = given_up.is_some_and(|at| at.elapsed() < MEMORY);
         if is_recent { SHORT_TIMEOUT } else { TIMEOUT }
@@ -182,8 +183,8 @@ impl Upstream {
         };
     }
 
-    fn given_up(&self) -> std::sync::MutexGuard<'_, Option<Instant>> {
-        self.given_up.lock().unwrap_or_else(PoisonError::into_inner)
+    fn given_up(&self) -> MutexGuard<'_, Option<Instant>> {
+        self.given_up.lock()
     }
 }
 

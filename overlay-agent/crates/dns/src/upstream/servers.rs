@@ -46,17 +46,21 @@ impl Servers {
     }
 
     /// The search domains that a file names, and the resolvers `instead`, or those of the file if that is empty. Updated
-    /// as long as the returned [`Follower`] runs.
-    pub fn of_file(path: &Path, own: &[IpAddr], instead: &[SocketAddr]) -> (Self, Follower) {
-        let mut follower = Follower {
+    /// as long as the returned [`ResolvConfWatcher`] runs.
+    pub fn of_file(
+        path: &Path,
+        own: &[IpAddr],
+        instead: &[SocketAddr],
+    ) -> (Self, ResolvConfWatcher) {
+        let mut watcher = ResolvConfWatcher {
             path: path.to_owned(),
             own: own.to_vec(),
             instead: instead.iter().copied().take(MAX_SERVERS).collect(),
             text: None,
             known: watch::channel(Known::default()).0,
         };
-        follower.reload();
-        (Self(follower.known.subscribe()), follower)
+        watcher.reload();
+        (Self(watcher.known.subscribe()), watcher)
     }
 
     /// The current list, in order of preference.
@@ -72,7 +76,7 @@ impl Servers {
 
 /// Watches a resolv.conf.
 #[derive(Debug)]
-pub struct Follower {
+pub struct ResolvConfWatcher {
     path: PathBuf,
     /// Our own addresses: forwarding to them would loop.
     own: Vec<IpAddr>,
@@ -82,7 +86,7 @@ pub struct Follower {
     known: watch::Sender<Known>,
 }
 
-impl Follower {
+impl ResolvConfWatcher {
     /// Reads the file again and again.
     pub async fn run(mut self) {
         loop {
@@ -116,7 +120,7 @@ impl Follower {
     }
 
     fn servers_of(&self, read: &ResolvConf) -> Arc<[SocketAddr]> {
-        let servers = read.servers.iter().filter_map(place);
+        let servers = read.servers.iter().filter_map(socket_address);
         let servers: Arc<[SocketAddr]> = servers
             .filter(|server| !self.own.contains(&server.ip()))
             .collect();
@@ -129,7 +133,7 @@ impl Follower {
     }
 }
 
-fn place(server: &Server) -> Option<SocketAddr> {
+fn socket_address(server: &Server) -> Option<SocketAddr> {
     let Some(scope) = &server.scope else {
         return Some(SocketAddr::new(server.address, PORT));
     };

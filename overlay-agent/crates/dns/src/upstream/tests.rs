@@ -43,10 +43,10 @@ fn reply(query: &[u8], code: u8, text: &[u8]) -> Vec<u8> {
 
 async fn resolver(tasks: &mut JoinSet<()>, behaviour: Behaviour) -> SocketAddr {
     let udp = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
-    let place = udp.local_addr().unwrap();
+    let socket_address = udp.local_addr().unwrap();
     if let Behaviour::AnswerOverTcp(text) = behaviour {
         // Another test's client may use the same port number for TCP.
-        let Ok(tcp) = TcpListener::bind(place).await else {
+        let Ok(tcp) = TcpListener::bind(socket_address).await else {
             return Box::pin(resolver(tasks, behaviour)).await;
         };
         tasks.spawn(async move {
@@ -100,7 +100,7 @@ async fn resolver(tasks: &mut JoinSet<()>, behaviour: Behaviour) -> SocketAddr {
             }
         }
     });
-    place
+    socket_address
 }
 
 /// The answer when there are resolvers with these behaviours.
@@ -176,20 +176,20 @@ async fn a_refusal_is_passed_on_if_no_resolver_answers() {
 }
 
 #[tokio::test]
-async fn silence_ends_before_the_clients_patience_and_the_next_time_sooner() {
+async fn a_silent_resolver_times_out_before_the_client_and_sooner_the_next_time() {
     let mut tasks = JoinSet::new();
     let silent = resolver(&mut tasks, Behaviour::Silence).await;
     let upstream = Upstream::new(Servers::fixed(&[silent]));
 
-    for patience in [TIMEOUT, SHORT_TIMEOUT] {
-        assert_eq!(upstream.patience(), patience);
+    for time_limit in [TIMEOUT, SHORT_TIMEOUT] {
+        assert_eq!(upstream.time_limit(), time_limit);
         let permit = upstream.admit(Ipv4Addr::LOCALHOST.into()).unwrap();
         let started = Instant::now();
         assert_eq!(permit.ask(&question()).await, Err(Failure::Silence));
-        assert!(started.elapsed() >= patience);
+        assert!(started.elapsed() >= time_limit);
     }
     upstream.remember(None);
-    assert_eq!(upstream.patience(), TIMEOUT);
+    assert_eq!(upstream.time_limit(), TIMEOUT);
 }
 
 #[tokio::test]
@@ -197,9 +197,9 @@ async fn where_nobody_listens_there_is_no_wait() {
     assert_eq!(answer(&[], &question()).await, Err(Failure::Refused));
 
     let gone = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
-    let place = gone.local_addr().unwrap();
+    let socket_address = gone.local_addr().unwrap();
     drop(gone);
-    let upstream = Upstream::new(Servers::fixed(&[place]));
+    let upstream = Upstream::new(Servers::fixed(&[socket_address]));
     let permit = upstream.admit(Ipv4Addr::LOCALHOST.into()).unwrap();
     assert_eq!(permit.ask(&question()).await, Err(Failure::Refused));
 }
@@ -239,15 +239,15 @@ fn questions_on_their_way_are_bounded_for_all_and_for_each() {
 }
 
 #[tokio::test]
-async fn the_hosts_resolvers_are_followed_without_ourselves() {
+async fn the_hosts_resolvers_are_reloaded_without_ourselves() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("resolv.conf");
     let own: IpAddr = "169.254.53.53".parse().unwrap();
-    let (servers, mut follower) = Servers::of_file(&path, &[own], &[]);
+    let (servers, mut watcher) = Servers::of_file(&path, &[own], &[]);
     assert!(servers.now().is_empty());
 
     std::fs::write(&path, "nameserver 169.254.53.53\nnameserver 192.0.2.53\n").unwrap();
-    follower.reload();
+    watcher.reload();
     assert_eq!(*servers.now(), ["192.0.2.53:53".parse().unwrap()]);
 
     std::fs::write(
@@ -255,11 +255,11 @@ async fn the_hosts_resolvers_are_followed_without_ourselves() {
         b"# f\xfcr alle\nnameserver 127.0.0.53\nnameserver fe80::1%1\n",
     )
     .unwrap();
-    follower.reload();
+    watcher.reload();
     let texts: Vec<String> = servers.now().iter().map(ToString::to_string).collect();
     assert_eq!(texts, ["127.0.0.53:53", "[fe80::1%1]:53"]);
 
     std::fs::remove_file(&path).unwrap();
-    follower.reload();
+    watcher.reload();
     assert!(servers.now().is_empty());
 }

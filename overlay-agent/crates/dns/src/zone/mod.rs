@@ -158,11 +158,11 @@ impl Zone {
         self.set_networks(&networks.collect());
         let before = mem::replace(&mut self.view, Arc::clone(view));
         if before.services != view.services {
-            self.follow_services(&before.services, &view.services);
+            self.apply_services(&before.services, &view.services);
         }
     }
 
-    fn follow_services(
+    fn apply_services(
         &mut self,
         before: &BTreeMap<ServiceId, Arc<ClusterService>>,
         after: &BTreeMap<ServiceId, Arc<ClusterService>>,

@@ -7,7 +7,7 @@ use overlay_model::NodeId;
 
 use super::{
     Refused,
-    identity::Life,
+    identity::MemberId,
     wire::{self, WireMember},
 };
 
@@ -16,9 +16,9 @@ use super::{
 pub(super) fn admitted(
     packet: &[u8],
     from: NodeId,
-    is_known: impl Fn(&Life) -> bool,
+    is_known: impl Fn(&MemberId) -> bool,
 ) -> Result<(Cow<'_, [u8]>, usize), Refused> {
-    let (header, rest): (Header<Life>, _) =
+    let (header, rest): (Header<MemberId>, _) =
         postcard::take_from_bytes(packet).map_err(|_not_ours| Refused::Malformed)?;
     if header.src.node != from || !is_known(&header.src) || header.message == Message::Broadcast {
         return Err(Refused::Malformed);

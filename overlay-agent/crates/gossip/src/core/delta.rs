@@ -7,7 +7,7 @@ use overlay_model::NodeId;
 use super::{
     stream::{Row, Stream},
     topic::{Key, Topic},
-    wire::{self, Head, Manner, Span, WireRow},
+    wire::{self, Head, Span, SpanMode, WireRow},
 };
 
 /// The position up to which another node knows a stream.
@@ -16,7 +16,7 @@ pub(super) struct Cursor {
     /// Void if the stream has another epoch by now.
     pub(super) epoch: u64,
     after: u64,
-    manner: Manner,
+    mode: SpanMode,
 }
 
 /// What of a stream still has to be sent to another node.
@@ -26,7 +26,7 @@ pub(super) struct Plan {
     pub(super) epoch: u64,
     /// Whether everything is sent.
     pub(super) is_done: bool,
-    manner: Manner,
+    mode: SpanMode,
     after: u64,
     upto: u64,
     rows: VecDeque<(u64, Key)>,
@@ -38,7 +38,7 @@ impl Cursor {
         Self {
             epoch,
             after,
-            manner: Manner::Epidemic,
+            mode: SpanMode::Epidemic,
         }
     }
 }
@@ -59,10 +59,10 @@ impl Stream {
             } else {
                 0
             },
-            manner: if is_forgotten {
-                Manner::Whole
+            mode: if is_forgotten {
+                SpanMode::Whole
             } else {
-                Manner::Epidemic
+                SpanMode::Epidemic
             },
         })
     }
@@ -78,7 +78,7 @@ impl Stream {
         rows.sort_unstable();
         Plan {
             epoch: cursor.epoch,
-            manner: cursor.manner,
+            mode: cursor.mode,
             after: cursor.after,
             upto: self.head.seq,
             rows: rows.into(),
@@ -95,7 +95,7 @@ impl Stream {
         plan: &mut Plan,
         limit: usize,
     ) -> Span<'a> {
-        let mut span = self.span(topic, owner, (plan.after, plan.upto), plan.manner);
+        let mut span = self.span(topic, owner, (plan.after, plan.upto), plan.mode);
         let mut size = wire::SPAN_SIZE;
         while let Some((seq, key)) = plan.rows.front().copied() {
             let row = self.rows.get(&key).filter(|row| !row.old && row.seq == seq);
@@ -120,10 +120,10 @@ impl Stream {
         topic: Topic,
         owner: NodeId,
         range: (u64, u64),
-        manner: Manner,
+        mode: SpanMode,
         keys: &[Key],
     ) -> Span<'a> {
-        let mut span = self.span(topic, owner, range, manner);
+        let mut span = self.span(topic, owner, range, mode);
         span.rows = keys
             .iter()
             .filter_map(|key| Some((*key, self.rows.get(key)?)))
@@ -138,7 +138,7 @@ impl Stream {
         topic: Topic,
         owner: NodeId,
         (after, upto): (u64, u64),
-        manner: Manner,
+        mode: SpanMode,
     ) -> Span<'static> {
         Span {
             topic,
@@ -147,7 +147,7 @@ impl Stream {
             base: self.base,
             after,
             upto,
-            manner,
+            mode,
             rows: Vec::new(),
         }
     }

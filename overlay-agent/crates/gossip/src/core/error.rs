@@ -12,9 +12,7 @@ pub enum Refused {
         node: NodeId,
     },
     /// Another version of the protocol.
-    #[error(
-        "unsupported gossip protocol version {version}; run the same release on all nodes"
-    )]
+    #[error("unsupported gossip protocol version {version}; run the same release on all nodes")]
     Version {
         /// What was sent.
         version: u8,

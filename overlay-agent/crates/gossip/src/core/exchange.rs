@@ -125,8 +125,8 @@ impl Gossip {
 
     fn next_spans(&self, exchange: &mut Exchange) -> Option<Vec<u8>> {
         let mut spans = Vec::new();
-        let mut room = FRAME;
-        while room > FRAME / 4 {
+        let mut remaining = FRAME;
+        while remaining > FRAME / 4 {
             let Some((topic, owner, mut plan)) = self.next_plan(exchange) else {
                 break;
             };
@@ -137,8 +137,8 @@ impl Gossip {
             if stream.head.epoch != plan.epoch {
                 continue;
             }
-            let span = wire::encoded(&stream.part(topic, owner, &mut plan, room));
-            room = room.saturating_sub(span.len());
+            let span = wire::encoded(&stream.part(topic, owner, &mut plan, remaining));
+            remaining = remaining.saturating_sub(span.len());
             spans.push(span);
             if !plan.is_done {
                 exchange.current = Some((topic, owner, plan));

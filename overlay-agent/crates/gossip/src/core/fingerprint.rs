@@ -10,7 +10,7 @@ pub(super) fn of_stream(owner: NodeId, head: Head) -> u64 {
 }
 
 /// Fingerprint of one life of a node.
-pub(super) fn of_life(node: NodeId, generation: u64) -> u64 {
+pub(super) fn of_generation(node: NodeId, generation: u64) -> u64 {
     mixed(of_node(node) ^ generation)
 }
 

@@ -6,11 +6,11 @@ use foca::{Header, Member, Message, State};
 use overlay_model::{Claim, NodeId};
 
 use super::{
-    identity::Life,
+    identity::MemberId,
     topic::{Key, Topic},
     value,
     wire::{
-        self, Digest, Head, Kind, Manner, Pull, Span, WireContent, WireMember, WireRow, Writer,
+        self, Digest, Head, Kind, Pull, Span, SpanMode, WireContent, WireMember, WireRow, Writer,
     },
 };
 
@@ -32,19 +32,19 @@ impl Named {
             return None;
         };
         let members: Vec<WireMember> = wire::items(items).ok()?;
-        let life = members
+        let member_id = members
             .iter()
             .map(Member::id)
-            .find(|life| life.node == node)?;
+            .find(|member_id| member_id.node == node)?;
         Some(Self {
             node,
-            address: life.address,
-            run: life.generation,
+            address: member_id.address,
+            run: member_id.generation,
         })
     }
 
-    fn life(self) -> Life {
-        Life {
+    fn member_id(self) -> MemberId {
+        MemberId {
             node: self.node,
             address: self.address,
             generation: self.run,
@@ -98,7 +98,7 @@ impl Fields {
                     base: 1,
                     after: 0,
                     upto: 1,
-                    manner: Manner::Epidemic,
+                    mode: SpanMode::Epidemic,
                     rows: vec![row],
                 })
             }
@@ -123,26 +123,26 @@ impl Fields {
         self.packet(Message::Announce).finish()
     }
 
-    fn packet(&self, message: Message<Life>) -> Writer {
+    fn packet(&self, message: Message<MemberId>) -> Writer {
         Writer::new(Kind::Membership).item(&Header {
-            src: self.from.life(),
+            src: self.from.member_id(),
             src_incarnation: 0,
-            dst: self.to.life(),
+            dst: self.to.member_id(),
             message,
         })
     }
 
-    fn member(&self) -> Member<Life> {
+    fn member(&self) -> Member<MemberId> {
         let state = if self.is_down {
             State::Down
         } else {
             State::Alive
         };
-        Member::new(self.about.life(), 0, state)
+        Member::new(self.about.member_id(), 0, state)
     }
 
     fn packets(&self) -> Vec<Vec<u8>> {
-        let (about, probe_number) = (self.about.life(), 0);
+        let (about, probe_number) = (self.about.member_id(), 0);
         let (target, origin) = (about, about);
         let with_members = [
             Message::Gossip,

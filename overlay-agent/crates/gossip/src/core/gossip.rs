@@ -174,7 +174,7 @@ impl Gossip {
                 let (outcomes, strangers) = self.membership.handle_packet(from, items, now)?;
                 self.counters.unknown_owners += strangers as u64;
                 self.handle_outcomes(outcomes, now, effects);
-                if self.membership.knows_later_life(items) {
+                if self.membership.knows_later_generation(items) {
                     self.correct(from, now, effects);
                 }
             }
@@ -222,9 +222,12 @@ impl Gossip {
                 self.handle_outcomes(outcomes, now, effects);
             }
             // The suspect has answered here since.
-            Alarm::Suspicion { life, .. } if self.watch.is_answering(life.node) => {}
-            Alarm::Suspicion { life, incarnation } => {
-                let outcomes = self.membership.confirm_failed(life, incarnation, now);
+            Alarm::Suspicion { member_id, .. } if self.watch.is_answering(member_id.node) => {}
+            Alarm::Suspicion {
+                member_id,
+                incarnation,
+            } => {
+                let outcomes = self.membership.confirm_failed(member_id, incarnation, now);
                 self.handle_outcomes(outcomes, now, effects);
             }
             Alarm::Own(duty) => {

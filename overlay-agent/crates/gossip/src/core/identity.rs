@@ -7,7 +7,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 /// One life of a node. A node that was declared down returns with a greater generation.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize, Deserialize)]
-pub(super) struct Life {
+pub(super) struct MemberId {
     /// The node.
     #[serde(with = "short")]
     pub(super) node: NodeId,
@@ -17,7 +17,7 @@ pub(super) struct Life {
     pub(super) generation: u64,
 }
 
-impl foca::Identity for Life {
+impl foca::Identity for MemberId {
     type Addr = NodeId;
 
     fn renew(&self) -> Option<Self> {

@@ -51,9 +51,9 @@ impl Gossip {
     ) {
         for outcome in outcomes {
             match outcome {
-                Outcome::Send(life, packet) => effects.push(Effect::Send {
-                    to: life.node,
-                    address: life.address,
+                Outcome::Send(member_id, packet) => effects.push(Effect::Send {
+                    to: member_id.node,
+                    address: member_id.address,
                     datagram: wire::Writer::new(Kind::Membership).raw(&packet).finish(),
                 }),
                 Outcome::Start(timer, after) => effects.push(Effect::StartTimer {
@@ -63,10 +63,15 @@ impl Gossip {
                     }),
                     after,
                 }),
-                Outcome::Suspect(life, incarnation, after) => effects.push(Effect::StartTimer {
-                    timer: Timer(Alarm::Suspicion { life, incarnation }),
-                    after,
-                }),
+                Outcome::Suspect(member_id, incarnation, after) => {
+                    effects.push(Effect::StartTimer {
+                        timer: Timer(Alarm::Suspicion {
+                            member_id,
+                            incarnation,
+                        }),
+                        after,
+                    })
+                }
                 Outcome::Up(node) => self.node_up(node, effects),
                 Outcome::Down(node) => self.node_failed(node, effects),
                 Outcome::Renewed(node) => {

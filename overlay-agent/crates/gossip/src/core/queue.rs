@@ -4,7 +4,7 @@ use overlay_model::NodeId;
 
 use super::{
     topic::{Key, Topic},
-    wire::Manner,
+    wire::SpanMode,
 };
 
 /// Maximum number of items. A node that misses others finds that out by comparing digests.
@@ -22,7 +22,7 @@ pub(super) struct Item {
     /// Start and end, as in a span.
     pub(super) range: (u64, u64),
     /// How it is spread.
-    pub(super) manner: Manner,
+    pub(super) mode: SpanMode,
     /// The rows that changed.
     pub(super) keys: Vec<Key>,
     /// How many more times it is sent.

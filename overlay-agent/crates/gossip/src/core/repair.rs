@@ -43,13 +43,7 @@ struct Want {
 
 impl Repairs {
     /// A span has shown that something before it is missing.
-    pub(super) fn want(
-        &mut self,
-        span: &Span<'_>,
-        from: NodeId,
-        now: Duration,
-        patience: Duration,
-    ) {
+    pub(super) fn want(&mut self, span: &Span<'_>, from: NodeId, now: Duration, delay: Duration) {
         let is_marker = span.rows.is_empty();
         let target = Head {
             epoch: span.epoch,
@@ -64,7 +58,7 @@ impl Repairs {
                 seen: Head::default(),
                 tries: 0,
                 // Rows under way may close a gap, but not one that a marker has announced.
-                due: if is_marker { now } else { now + patience },
+                due: if is_marker { now } else { now + delay },
                 is_marker,
             });
         want.is_marker |= is_marker;

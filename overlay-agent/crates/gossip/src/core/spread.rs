@@ -11,7 +11,7 @@ use super::{
     queue::Item,
     timer::Duty,
     topic::Topic,
-    wire::{self, Head, Kind, Manner, Span},
+    wire::{self, Head, Kind, Span, SpanMode},
 };
 
 /// Own changes that have not been sent: the position before the first, by topic.
@@ -103,10 +103,10 @@ impl Gossip {
         let Some(own) = self.table.own(topic) else {
             return Vec::new();
         };
-        let manner = if is_direct {
-            Manner::Direct
+        let mode = if is_direct {
+            SpanMode::Direct
         } else {
-            Manner::Epidemic
+            SpanMode::Epidemic
         };
         let limit = self.settings.pace.datagram - wire::PREFIX;
         let mut plan = own.plan(Cursor::after(own.head.epoch, after));
@@ -118,7 +118,7 @@ impl Gossip {
                 owner: this,
                 epoch: span.epoch,
                 range: (span.after, span.upto),
-                manner,
+                mode,
                 keys: span.rows.iter().map(|row| row.key).collect(),
                 left,
             });
@@ -144,7 +144,7 @@ impl Gossip {
             owner,
             epoch: head.epoch,
             range: (head.seq, head.seq),
-            manner: Manner::Epidemic,
+            mode: SpanMode::Epidemic,
             keys: Vec::new(),
             left: self.transmissions(topic),
         })
@@ -212,7 +212,7 @@ impl Gossip {
         if stream.head.epoch != item.epoch {
             return None;
         }
-        let span = stream.span_of(item.topic, item.owner, item.range, item.manner, &item.keys);
+        let span = stream.span_of(item.topic, item.owner, item.range, item.mode, &item.keys);
         Some(wire::encoded(&span))
     }
 
@@ -263,12 +263,12 @@ impl Gossip {
             owner: span.owner,
             epoch: span.epoch,
             range: (span.after, span.upto),
-            manner: span.manner,
+            mode: span.mode,
             keys: span.rows.iter().map(|row| row.key).collect(),
-            left: match span.manner {
-                Manner::Direct => CONFIRMATIONS,
-                Manner::Epidemic => self.transmissions(span.topic),
-                Manner::Whole => 0,
+            left: match span.mode {
+                SpanMode::Direct => CONFIRMATIONS,
+                SpanMode::Epidemic => self.transmissions(span.topic),
+                SpanMode::Whole => 0,
             },
         }
     }

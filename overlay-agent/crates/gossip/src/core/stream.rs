@@ -7,7 +7,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use super::{
     topic::Key,
-    wire::{Head, Manner, Span, WireContent},
+    wire::{Head, Span, SpanMode, WireContent},
 };
 
 /// Maximum number of ranges remembered beyond a gap; more are requested again.
@@ -182,10 +182,10 @@ impl Stream {
             }
             self.turn_to(span.epoch, span.base);
             applied.is_news = true;
-        } else if span.manner == Manner::Whole {
+        } else if span.mode == SpanMode::Whole {
             self.drop_unlisted(span, &mut applied.changed);
         }
-        if span.manner == Manner::Whole {
+        if span.mode == SpanMode::Whole {
             self.reaped = self.reaped.max(span.upto);
         }
         self.insert(span, now, &mut applied.changed);

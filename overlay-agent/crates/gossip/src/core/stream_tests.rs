@@ -7,7 +7,7 @@ use overlay_model::NodeId;
 use super::{
     stream::{Applied, Content, Stream},
     topic::{Key, Topic},
-    wire::{self, Head, Manner, Span},
+    wire::{self, Head, Span, SpanMode},
 };
 
 fn network() -> Topic {
@@ -52,7 +52,7 @@ fn live(stream: &Stream) -> Vec<Key> {
 }
 
 fn news(from: &Stream, after: u64, upto: u64, keys: &[Key]) -> Span<'static> {
-    let span = from.span_of(network(), owner(), (after, upto), Manner::Direct, keys);
+    let span = from.span_of(network(), owner(), (after, upto), SpanMode::Direct, keys);
     let bytes: &'static [u8] = wire::encoded(&span).leak();
     postcard::from_bytes(bytes).unwrap()
 }

@@ -21,7 +21,7 @@ const PARTNERS: u8 = 2;
 const MAX_OPEN: usize = 3;
 
 /// After this time without a change, a difference is not explained by messages under way.
-const SETTLING_TIME: Duration = Duration::from_millis(800);
+const QUIET_PERIOD: Duration = Duration::from_millis(800);
 
 /// After this time the transport has given up an exchange that did not end.
 const EXCHANGE_TIMEOUT: Duration = Duration::from_mins(1);
@@ -108,7 +108,7 @@ impl Gossip {
     /// Begins an exchange with a node that is known here in a later life than the one in which it speaks. There it hears
     /// of that life, and continues above it; until then the membership protocol ignores it.
     pub(super) fn correct(&mut self, node: NodeId, now: Duration, effects: &mut Vec<Effect>) {
-        if now.saturating_sub(self.sync.last) >= SETTLING_TIME {
+        if now.saturating_sub(self.sync.last) >= QUIET_PERIOD {
             self.sync.last = now;
             self.begin(node, now, effects);
         }
@@ -205,19 +205,19 @@ impl Gossip {
         now: Duration,
         effects: &mut Vec<Effect>,
     ) {
-        let is_settled = |moved: Duration| now.saturating_sub(moved) >= SETTLING_TIME;
+        let is_quiet = |moved: Duration| now.saturating_sub(moved) >= QUIET_PERIOD;
         let differs = digests.iter().any(|digest| match digest.of {
             None => {
                 let (sum, moved) = self.membership.digest();
-                sum != digest.sum && is_settled(moved)
+                sum != digest.sum && is_quiet(moved)
             }
             Some(topic) => self
                 .table
                 .ledger(topic)
-                .is_some_and(|ledger| ledger.sum != digest.sum && is_settled(ledger.moved)),
+                .is_some_and(|ledger| ledger.sum != digest.sum && is_quiet(ledger.moved)),
         });
         let is_under_way = self.sync.accepted.contains(&from);
-        if differs && !is_under_way && is_settled(self.sync.last) && self.membership.is_up(from) {
+        if differs && !is_under_way && is_quiet(self.sync.last) && self.membership.is_up(from) {
             self.sync.last = now;
             self.begin(from, now, effects);
         }

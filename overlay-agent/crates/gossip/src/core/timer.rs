@@ -1,6 +1,6 @@
 //! Moments at which the gossip wants to be called.
 
-use super::identity::Life;
+use super::identity::MemberId;
 
 /// Opaque to the caller, which keeps the clock.
 #[derive(Clone, Debug)]
@@ -14,12 +14,12 @@ pub(super) enum Alarm {
         /// Timers of earlier instances are void.
         instance: u32,
         /// The protocol's own timer.
-        timer: foca::Timer<Life>,
+        timer: foca::Timer<MemberId>,
     },
     /// Declare a suspect failed that has not refuted that.
     Suspicion {
         /// The suspect.
-        life: Life,
+        member_id: MemberId,
         /// It must have a greater incarnation by then.
         incarnation: u16,
     },

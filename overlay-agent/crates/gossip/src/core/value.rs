@@ -99,10 +99,11 @@ pub fn announced_aliases(endpoint: &Attachment) -> usize {
         task: Some((u128::MAX, TaskState::Running)),
     });
     // The number of aliases may take a second byte.
-    let mut room = wire::VALUE.checked_sub(without.len() + 1);
+    let mut remaining = wire::VALUE.checked_sub(without.len() + 1);
     let fits = |alias: &&String| {
-        room = room.and_then(|room| room.checked_sub(wire::encoded(alias).len()));
-        room.is_some()
+        remaining =
+            remaining.and_then(|remaining| remaining.checked_sub(wire::encoded(alias).len()));
+        remaining.is_some()
     };
     endpoint.aliases.iter().take_while(fits).count()
 }

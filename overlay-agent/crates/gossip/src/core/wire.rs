@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use super::{
     FRAME, Refused,
-    identity::{Life, short},
+    identity::{MemberId, short},
     topic::{Key, Topic},
 };
 
@@ -104,7 +104,7 @@ pub(super) struct Span<'a> {
     /// … up to this one are in `rows`, but for those that later changes have replaced.
     pub(super) upto: u64,
     /// How `rows` are spread.
-    pub(super) manner: Manner,
+    pub(super) mode: SpanMode,
     /// The changed rows.
     #[serde(borrow)]
     pub(super) rows: Vec<WireRow<'a>>,
@@ -112,7 +112,7 @@ pub(super) struct Span<'a> {
 
 /// How a span is spread.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize, Deserialize)]
-pub(super) enum Manner {
+pub(super) enum SpanMode {
     /// By passing it on.
     Epidemic,
     /// The owner itself has sent it to all nodes.
@@ -174,7 +174,7 @@ pub(super) struct Digest {
 }
 
 /// A member in the form of the membership protocol.
-pub(super) type WireMember = foca::Member<Life>;
+pub(super) type WireMember = foca::Member<MemberId>;
 
 /// Builds a message.
 #[derive(Debug)]

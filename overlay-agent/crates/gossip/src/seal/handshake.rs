@@ -10,7 +10,7 @@ use zerocopy::{
     network_endian::{U32, U64, U128},
 };
 
-use super::{epoch::Epoch, header::VERSION, refusal::Refusal};
+use super::{epoch::Epoch, error::OpenError, header::VERSION};
 
 /// 69 bytes, big-endian, not encrypted.
 #[derive(Clone, Copy, FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned)]
@@ -47,15 +47,15 @@ impl Hello {
     }
 
     /// Reads a hello meant for this node.
-    pub(super) fn read(bytes: &[u8; HELLO], own: NodeId) -> Result<Self, Refusal> {
+    pub(super) fn read(bytes: &[u8; HELLO], own: NodeId) -> Result<Self, OpenError> {
         let Ok(hello) = Self::read_from_bytes(bytes) else {
-            return Err(Refusal::Garbage);
+            return Err(OpenError::Garbage);
         };
         if hello.version != VERSION {
-            return Err(Refusal::Garbage);
+            return Err(OpenError::Garbage);
         }
         if hello.receiver.get() != own.bits() {
-            return Err(Refusal::Misdirected);
+            return Err(OpenError::Misdirected);
         }
         Ok(hello)
     }
@@ -85,8 +85,8 @@ impl Introduction {
     }
 
     /// Reads the other side's decrypted introduction.
-    pub(crate) fn read(plain: &[u8]) -> Result<Self, Refusal> {
-        Self::read_from_bytes(plain).map_err(|_other_size| Refusal::Garbage)
+    pub(crate) fn read(plain: &[u8]) -> Result<Self, OpenError> {
+        Self::read_from_bytes(plain).map_err(|_other_size| OpenError::Garbage)
     }
 
     pub(super) fn epoch(&self) -> Epoch {

@@ -24,11 +24,11 @@
 //! All members share the secret. It keeps other hosts out; it does not prevent a member from impersonating another.
 
 mod epoch;
+mod error;
 mod generations;
 mod handshake;
 mod header;
 mod opener;
-mod refusal;
 mod sealer;
 mod stream;
 #[cfg(test)]
@@ -39,11 +39,11 @@ use std::collections::HashSet;
 
 use overlay_model::{KeyRing, NodeId};
 
-pub use self::refusal::Refusals;
+pub use self::error::OpenErrorCounts;
 pub(crate) use self::{
     epoch::Epoch,
+    error::OpenError,
     handshake::{HELLO, Hello, Introduction},
-    refusal::Refusal,
     sealer::SealError,
     stream::{CHUNK, ChunkHead, StreamKeys},
 };
@@ -104,7 +104,7 @@ impl Seal {
     pub(crate) fn open<'d>(
         &mut self,
         datagram: &'d mut [u8],
-    ) -> Result<(NodeId, &'d [u8]), Refusal> {
+    ) -> Result<(NodeId, &'d [u8]), OpenError> {
         self.opener.open(datagram, &self.generations)
     }
 
@@ -123,7 +123,7 @@ impl Seal {
         &self,
         bytes: &[u8; HELLO],
         random: [u8; 32],
-    ) -> Result<(NodeId, Hello, StreamKeys), Refusal> {
+    ) -> Result<(NodeId, Hello, StreamKeys), OpenError> {
         let hello = Hello::read(bytes, self.own)?;
         let peer = hello.sender();
         self.opener.check_sender(peer)?;
@@ -142,10 +142,10 @@ impl Seal {
         &self,
         hello: &Hello,
         bytes: &[u8; HELLO],
-    ) -> Result<StreamKeys, Refusal> {
+    ) -> Result<StreamKeys, OpenError> {
         let answer = Hello::read(bytes, self.own)?;
         if answer.sender() != hello.receiver() {
-            return Err(Refusal::Misdirected);
+            return Err(OpenError::Misdirected);
         }
         self.opener.check_sender(answer.sender())?;
         let [ours, theirs] = self.stream_keys(hello, &answer)?;
@@ -168,7 +168,7 @@ impl Seal {
         &mut self,
         peer: NodeId,
         introduction: Introduction,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), OpenError> {
         self.opener.check_sender(peer)?;
         self.opener
             .note_run(peer, introduction.epoch(), introduction.counter());
@@ -181,10 +181,10 @@ impl Seal {
         &self,
         first: &Hello,
         second: &Hello,
-    ) -> Result<[ring::aead::LessSafeKey; 2], Refusal> {
+    ) -> Result<[ring::aead::LessSafeKey; 2], OpenError> {
         use zerocopy::IntoBytes;
         self.generations
             .stream_keys(second.generation(), [first.as_bytes(), second.as_bytes()])
-            .ok_or(Refusal::UnknownKey)
+            .ok_or(OpenError::UnknownKey)
     }
 }

@@ -11,9 +11,9 @@ use zerocopy::FromBytes;
 
 use super::{
     epoch::Epoch,
+    error::OpenError,
     generations::{Generations, nonce},
     header::{HEADER, Header, VERSION},
-    refusal::Refusal,
     window::Window,
 };
 
@@ -61,14 +61,14 @@ impl Opener {
     }
 
     /// Checks that the sender is another node and a member.
-    pub(super) fn check_sender(&self, sender: NodeId) -> Result<(), Refusal> {
+    pub(super) fn check_sender(&self, sender: NodeId) -> Result<(), OpenError> {
         if sender == self.own {
-            return Err(Refusal::Reflected);
+            return Err(OpenError::Reflected);
         }
         if self.members.contains_key(&sender) {
             Ok(())
         } else {
-            Err(Refusal::UnknownSender)
+            Err(OpenError::UnknownSender)
         }
     }
 
@@ -96,28 +96,28 @@ impl Opener {
         &mut self,
         datagram: &'d mut [u8],
         generations: &Generations,
-    ) -> Result<(NodeId, &'d [u8]), Refusal> {
+    ) -> Result<(NodeId, &'d [u8]), OpenError> {
         if datagram.len() > super::DATAGRAM {
-            return Err(Refusal::TooBig);
+            return Err(OpenError::TooBig);
         }
         if datagram.len() < super::OVERHEAD {
-            return Err(Refusal::Garbage);
+            return Err(OpenError::Garbage);
         }
         let Ok((header, _)) = Header::read_from_prefix(datagram) else {
-            return Err(Refusal::Garbage);
+            return Err(OpenError::Garbage);
         };
         if header.version != VERSION {
-            return Err(Refusal::Garbage);
+            return Err(OpenError::Garbage);
         }
         let sender = header.sender();
         self.check_sender(sender)?;
         if !generations.accepts(header.generation()) {
-            return Err(Refusal::UnknownKey);
+            return Err(OpenError::UnknownKey);
         }
         let known = self.members.entry(sender).or_default();
         let sealed = &mut datagram[HEADER..];
         let plain = match known {
-            Some(run) if header.epoch() < run.epoch => return Err(Refusal::OldEpoch),
+            Some(run) if header.epoch() < run.epoch => return Err(OpenError::OldEpoch),
             Some(run) if header.epoch() == run.epoch => {
                 run.open(self.own, &header, sealed, generations)?
             }
@@ -147,9 +147,9 @@ impl Run {
         header: &Header,
         sealed: &'d mut [u8],
         generations: &Generations,
-    ) -> Result<&'d [u8], Refusal> {
+    ) -> Result<&'d [u8], OpenError> {
         if !self.window.is_new(header.counter()) {
-            return Err(Refusal::Replay);
+            return Err(OpenError::Replay);
         }
         let generation = header.generation();
         let cached = self.keys.iter().find(|(number, _)| *number == generation);
@@ -158,18 +158,18 @@ impl Run {
             None => Some(
                 generations
                     .datagram_key(generation, header.sender(), self.epoch)
-                    .ok_or(Refusal::UnknownKey)?,
+                    .ok_or(OpenError::UnknownKey)?,
             ),
         };
         let key = cached.map(|(_, key)| key).or(derived.as_ref());
         let plain = key
-            .ok_or(Refusal::UnknownKey)?
+            .ok_or(OpenError::UnknownKey)?
             .open_in_place(
                 nonce(header.counter()),
                 Aad::from(header.authenticated(own)),
                 sealed,
             )
-            .map_err(|_unspecified| Refusal::BadTag)?;
+            .map_err(|_unspecified| OpenError::BadTag)?;
         self.window.take(header.counter());
         self.keys.extend(derived.map(|key| (generation, key)));
         Ok(plain)

@@ -4,7 +4,7 @@
 
 use ring::aead::{Aad, LessSafeKey};
 
-use super::{TAG, generations::nonce, refusal::Refusal, sealer::SealError};
+use super::{TAG, error::OpenError, generations::nonce, sealer::SealError};
 
 /// Maximum number of plain bytes in one chunk.
 pub(crate) const CHUNK: usize = 64 * 1024;
@@ -81,13 +81,13 @@ impl ChunkHead {
     pub(crate) const BYTES: usize = size_of::<u32>();
 
     /// Refuses lengths that no chunk of up to `longest` plain bytes has.
-    pub(crate) fn read(bytes: [u8; Self::BYTES], longest: usize) -> Result<Self, Refusal> {
+    pub(crate) fn read(bytes: [u8; Self::BYTES], longest: usize) -> Result<Self, OpenError> {
         let head = Self {
             sealed: u32::from_be_bytes(bytes),
         };
         match head.sealed_bytes() {
-            ..TAG => Err(Refusal::Garbage),
-            bytes if bytes > longest + TAG => Err(Refusal::TooBig),
+            ..TAG => Err(OpenError::Garbage),
+            bytes if bytes > longest + TAG => Err(OpenError::TooBig),
             _ => Ok(head),
         }
     }
@@ -104,8 +104,8 @@ impl StreamOpener {
         &mut self,
         head: ChunkHead,
         sealed: &'c mut [u8],
-    ) -> Result<&'c [u8], Refusal> {
-        self.counter = self.counter.checked_add(1).ok_or(Refusal::Replay)?;
+    ) -> Result<&'c [u8], OpenError> {
+        self.counter = self.counter.checked_add(1).ok_or(OpenError::Replay)?;
         let plain = self.key.open_in_place(
             nonce(self.counter),
             Aad::from(head.sealed.to_be_bytes()),
@@ -113,7 +113,7 @@ impl StreamOpener {
         );
         match plain {
             Ok(plain) => Ok(plain),
-            Err(_unspecified) => Err(Refusal::BadTag),
+            Err(_unspecified) => Err(OpenError::BadTag),
         }
     }
 }

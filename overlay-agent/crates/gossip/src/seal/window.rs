@@ -20,7 +20,7 @@ impl Window {
             highest: floor,
             seen: [u64::MAX; WORDS],
         }
-        .with_room_above(floor)
+        .cleared_above(floor)
     }
 
     /// Whether this counter would be accepted.
@@ -47,7 +47,7 @@ impl Window {
     }
 
     /// The bits above the floor in its own word belong to counters that are still to come.
-    fn with_room_above(mut self, floor: u64) -> Self {
+    fn cleared_above(mut self, floor: u64) -> Self {
         self.seen[word(floor)] = (bit(floor) - 1) | bit(floor);
         self
     }

@@ -1,10 +1,9 @@
 //! Counters of what was received, sent and refused.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
-
+use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
 
-use crate::seal::Refusals;
+use crate::seal::OpenErrorCounts;
 
 /// Datagrams since the start.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
@@ -24,7 +23,7 @@ pub struct DatagramCounters {
     /// Errors of the socket while receiving.
     pub receive_errors: u64,
     /// Refused datagrams.
-    pub refused: Refusals,
+    pub refused: OpenErrorCounts,
 }
 
 /// Streams since the start.
@@ -47,7 +46,7 @@ pub struct StreamCounters {
     /// Streams that could not be opened, or broke.
     pub broken: u64,
     /// Refused chunks and hellos; each ended its stream.
-    pub refused: Refusals,
+    pub refused: OpenErrorCounts,
 }
 
 /// The counters of datagrams and streams, shared by the tasks of a transport.
@@ -59,12 +58,10 @@ pub(crate) struct Traffic {
 
 impl Traffic {
     pub(crate) fn datagrams(&self) -> MutexGuard<'_, DatagramCounters> {
-        self.datagrams
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+        self.datagrams.lock()
     }
 
     pub(crate) fn streams(&self) -> MutexGuard<'_, StreamCounters> {
-        self.streams.lock().unwrap_or_else(PoisonError::into_inner)
+        self.streams.lock()
     }
 }

@@ -8,7 +8,7 @@
 
 use std::{io, net::SocketAddr, sync::Arc, time::Duration};
 
-use overlay_model::NodeId;
+use overlay_model::{NodeId, chain};
 use tokio::{
     net::UdpSocket,
     sync::mpsc::{self, error::TrySendError},
@@ -51,7 +51,7 @@ pub(super) async fn receive(
         tokio::select! {
             () = queue.closed() => return,
             ready = socket.readable() => if let Err(error) = ready {
-                debug!(%error, "could not poll the gossip socket");
+                debug!(error = chain(&error), "could not poll the gossip socket");
                 sleep(PAUSE).await;
             },
         }
@@ -60,7 +60,7 @@ pub(super) async fn receive(
                 Ok((length, from)) => take(&mut buffer[..length], from, &seal, &traffic, &queue),
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => break,
                 Err(error) => {
-                    debug!(%error, "could not receive a gossip datagram");
+                    debug!(error = chain(&error), "could not receive a gossip datagram");
                     traffic.datagrams().receive_errors += 1;
                     sleep(PAUSE).await;
                     break;
@@ -92,9 +92,9 @@ fn take(
                 counters.overflowed += 1;
             }
         }
-        Err(refusal) => {
-            tracing::trace!(%refusal, %address, "dropped a gossip datagram");
-            counters.refused.count(refusal);
+        Err(error) => {
+            tracing::trace!(error = chain(&error), %address, "dropped a gossip datagram");
+            counters.refused.count(error);
         }
     }
 }
@@ -114,7 +114,7 @@ pub(super) async fn send(
                 counters.sent_bytes += bytes as u64;
             }
             Err(error) => {
-                debug!(%error, %to, "could not send a gossip datagram");
+                debug!(error = chain(&error), %to, "could not send a gossip datagram");
                 counters.unsent += 1;
             }
         }

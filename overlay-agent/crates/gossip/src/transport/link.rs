@@ -13,7 +13,7 @@ use zerocopy::IntoBytes;
 use super::{SharedSeal, counters::Traffic, limits::Limits, slots::Slot, sockets};
 use crate::{
     host,
-    seal::{CHUNK, ChunkHead, HELLO, Introduction, Refusal, SealError, StreamKeys},
+    seal::{CHUNK, ChunkHead, HELLO, Introduction, OpenError, SealError, StreamKeys},
 };
 
 /// Why a stream ended early.
@@ -39,7 +39,7 @@ pub(crate) enum LinkError {
     Refused {
         /// The reason.
         #[from]
-        source: Refusal,
+        source: OpenError,
     },
     /// A message could not be sealed.
     #[error("could not encrypt a message")]

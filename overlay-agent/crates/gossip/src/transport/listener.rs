@@ -4,6 +4,7 @@
 
 use std::time::Duration;
 
+use overlay_model::chain;
 use tokio::{net::TcpListener, sync::mpsc, task::JoinSet, time::sleep};
 use tracing::debug;
 
@@ -41,12 +42,12 @@ pub(super) async fn accept(
                                     debug!("gossip stopped during a handshake");
                                 }
                             }
-                            Err(error) => debug!(%error, %from, "gossip handshake failed"),
+                            Err(error) => debug!(error = chain(&error), %from, "gossip handshake failed"),
                         }
                     });
                 }
                 Err(error) => {
-                    debug!(%error, "could not accept a gossip connection");
+                    debug!(error = chain(&error), "could not accept a gossip connection");
                     handshake.traffic.streams().broken += 1;
                     sleep(PAUSE).await;
                 }

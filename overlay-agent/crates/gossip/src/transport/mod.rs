@@ -19,10 +19,11 @@ mod tests;
 use std::{
     collections::{BTreeMap, HashSet},
     net::SocketAddr,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::Arc,
 };
 
-use overlay_model::{KeyRing, NodeId};
+use overlay_model::{KeyRing, NodeId, chain};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::{sync::mpsc, task::JoinSet};
 use tracing::debug;
 
@@ -49,7 +50,7 @@ struct SharedSeal(Arc<Mutex<Seal>>);
 
 impl SharedSeal {
     fn lock(&self) -> MutexGuard<'_, Seal> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 
@@ -139,7 +140,7 @@ impl Transport {
                 })
                 .is_ok(),
             Err(error) => {
-                debug!(%error, %to, "could not encrypt a gossip datagram");
+                debug!(error = chain(&error), %to, "could not encrypt a gossip datagram");
                 false
             }
         };

@@ -6,6 +6,7 @@ use std::{
 };
 
 use nix::sys::socket::{setsockopt, sockopt};
+use overlay_model::chain;
 use tokio::net::{TcpListener, TcpSocket, TcpStream, UdpSocket};
 use tracing::debug;
 
@@ -63,7 +64,10 @@ impl Sockets {
         if forced.is_err()
             && let Err(error) = setsockopt(&self.datagrams, sockopt::RcvBuf, &receive_buffer)
         {
-            debug!(%error, "could not resize the gossip receive buffer");
+            debug!(
+                error = chain(&error),
+                "could not resize the gossip receive buffer"
+            );
         }
     }
 }

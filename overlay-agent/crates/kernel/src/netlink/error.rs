@@ -9,7 +9,7 @@ use nix::libc;
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// The kernel refused the request, or the socket failed.
-    #[error("could not {operation} {object}{}{}", in_brackets(.remark.as_deref()), way_out(.source))]
+    #[error("could not {operation} {object}{}{}", in_brackets(.remark.as_deref()), remedy(.source))]
     Refused {
         /// What was attempted, as a verb phrase.
         operation: &'static str,
@@ -106,9 +106,11 @@ fn in_brackets(text: Option<&str>) -> String {
     text.map(|text| format!(" ({text})")).unwrap_or_default()
 }
 
-fn way_out(source: &io::Error) -> &'static str {
+fn remedy(source: &io::Error) -> &'static str {
     match source.raw_os_error() {
-        Some(libc::EPERM | libc::EACCES) => "; this requires root, or CAP_NET_ADMIN and CAP_SYS_ADMIN",
+        Some(libc::EPERM | libc::EACCES) => {
+            "; this requires root, or CAP_NET_ADMIN and CAP_SYS_ADMIN"
+        }
         _ => "",
     }
 }

@@ -63,7 +63,8 @@ pub fn feature(ifindex: u32, name: &str) -> Result<Feature, Error> {
         let found = socket.find(question, 0, |answer| decode(answer, name))?;
         Ok(found.unwrap_or(Feature::Absent))
     };
-    look().map_err(|failure| failure.during("query the features of", format!("interface {ifindex}")))
+    look()
+        .map_err(|failure| failure.during("query the features of", format!("interface {ifindex}")))
 }
 
 /// A request to a generic netlink family.

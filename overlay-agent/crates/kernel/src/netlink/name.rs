@@ -43,7 +43,10 @@ mod tests {
             "a\u{b}b",
         ] {
             let error = check_name(name).expect_err(name).to_string();
-            assert!(error.starts_with(&format!("invalid interface name `{name}`")), "{error}");
+            assert!(
+                error.starts_with(&format!("invalid interface name `{name}`")),
+                "{error}"
+            );
         }
     }
 }

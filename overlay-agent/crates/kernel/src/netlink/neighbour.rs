@@ -63,7 +63,8 @@ impl Socket {
     pub fn neighbour(&mut self, ifindex: u32, address: IpAddr) -> Result<Neighbour, Error> {
         let message = request(ifindex, address);
         self.get(RouteNetlinkMessage::GetNeighbour(message), |payload| {
-            Neighbour::decode(payload)?.ok_or_else(|| DecodeError::from("neighbour entry has no address"))
+            Neighbour::decode(payload)?
+                .ok_or_else(|| DecodeError::from("neighbour entry has no address"))
         })
         .map_err(|failure| {
             let interface = self.describe(ifindex);

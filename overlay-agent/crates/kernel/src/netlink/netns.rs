@@ -183,9 +183,7 @@ impl Socket {
         let fd = namespace.as_fd().as_raw_fd().cast_unsigned();
         message.attributes.push(NsidAttribute::Fd(fd));
         self.get(RouteNetlinkMessage::GetNsId(message), decode_nsid)
-            .map_err(|failure| {
-                failure.during("find the ID of network namespace", namespace.name())
-            })
+            .map_err(|failure| failure.during("find the ID of network namespace", namespace.name()))
     }
 }
 

@@ -45,7 +45,10 @@ impl Socket {
     /// Deletes all rules of that kind with this priority, in the address family of `like`.
     pub fn delete_destination_rules(&mut self, like: IpAddr, priority: u32) -> Result<(), Error> {
         // Without a prefix, the kernel deletes any rule to the table with this priority.
-        self.delete_all(&to_destination(like, 0, priority), "destination routing rules")
+        self.delete_all(
+            &to_destination(like, 0, priority),
+            "destination routing rules",
+        )
     }
 
     /// Deletes all rules for a table, in the address family of `like`.

@@ -61,8 +61,8 @@ impl Socket {
             LinkInfo::Data(InfoData::Netkit(vec![ETHERNET])),
         ]));
         let result = self.change(RouteNetlinkMessage::NewLink(invalid), CREATE);
-        let refusal = result.map_err(|failure| failure.during("probe for", "netkit support"));
-        refusal.is_err_and(|error| error.errno() == Some(libc::EADDRNOTAVAIL))
+        let result = result.map_err(|failure| failure.during("probe for", "netkit support"));
+        result.is_err_and(|error| error.errno() == Some(libc::EADDRNOTAVAIL))
     }
 
     fn create_pair(
@@ -117,7 +117,7 @@ mod tests {
     use crate::netlink::testing::namespace;
 
     #[test]
-    fn both_ends_are_made_in_their_places_at_once() {
+    fn both_ends_are_created_in_their_namespaces_at_once() {
         let (_here, mut socket) = namespace();
         let (there, mut inside) = namespace();
         let pair = VethPair {

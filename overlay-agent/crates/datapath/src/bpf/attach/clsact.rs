@@ -12,7 +12,7 @@ use overlay_files::{FileError, if_exists};
 use super::{attach_error, attach_type, name_of};
 use crate::{
     bpf::{Error, error::program_errno},
-    control::{Filter, Hook, PortErrorKind, TrafficControl},
+    control::{Filter, Hook, OperationErrorKind, TrafficControl},
 };
 
 /// Runs before other filters, which usually have the kernel's default of 49152.
@@ -100,7 +100,9 @@ fn ensure_qdisc(
     added: Option<&Path>,
 ) -> Result<(), Error> {
     let was_missing = match traffic.add_qdisc(ifindex) {
-        Err(error) if error.kind == PortErrorKind::Gone => return Err(Error::NoDevice { ifindex }),
+        Err(error) if error.kind == OperationErrorKind::Gone => {
+            return Err(Error::NoDevice { ifindex });
+        }
         added => added?,
     };
     let Some(added) = added.filter(|_| was_missing) else {

@@ -1,7 +1,7 @@
 //! `PEER` and `ARRIVAL`: how each peer is reached, and where its packets arrive.
 
-use overlay_common::peer::{ArrivalKey, ENCAP_DEVICE, ENCAP_NATIVE, Peer};
-use overlay_model::{Arrival, Encap, PeerEntry};
+use overlay_common::peer::{ENCAP_DEVICE, ENCAP_NATIVE, Peer, PeerDeviceKey};
+use overlay_model::{Encap, PeerDevice, PeerEntry};
 
 use super::Codec;
 
@@ -41,18 +41,18 @@ impl Codec for PeerEntry {
     }
 }
 
-impl Codec for Arrival {
-    type Encoded = ArrivalKey;
+impl Codec for PeerDevice {
+    type Encoded = PeerDeviceKey;
 
-    fn encode(self) -> ArrivalKey {
-        ArrivalKey::new(self.address.into(), self.ifindex)
+    fn encode(self) -> PeerDeviceKey {
+        PeerDeviceKey::new(self.address.into(), self.ifindex)
     }
 
-    fn decode(key: ArrivalKey) -> Option<Self> {
-        let arrival = Self {
+    fn decode(key: PeerDeviceKey) -> Option<Self> {
+        let peer_device = Self {
             address: key.address.into(),
             ifindex: key.ifindex,
         };
-        (arrival.encode() == key).then_some(arrival)
+        (peer_device.encode() == key).then_some(peer_device)
     }
 }

@@ -7,8 +7,8 @@ use aya::maps::lpm_trie::Key;
 use overlay_common::{
     endpoint::EndpointKey,
     service::{
-        self, Backend, PORT_DIRECT_RETURN, PORT_ENCRYPTED, PORT_HOST, PORT_RESTRICTED, PortRange,
-        PortRangeKey, PublishedPort, Vip,
+        self, Backend, PORT_DIRECT_RETURN, PORT_ENCRYPTED, PORT_HOST, PORT_RESTRICTED, Port,
+        PortRange, PortRangeKey, Vip,
     },
 };
 use overlay_model::{
@@ -47,10 +47,10 @@ impl Codec for PortKey {
 }
 
 impl Codec for PortEntry {
-    type Encoded = PublishedPort;
+    type Encoded = Port;
 
-    fn encode(self) -> PublishedPort {
-        PublishedPort {
+    fn encode(self) -> Port {
+        Port {
             everywhere: self.everywhere.encode(),
             here: self.here.encode(),
             service: self.service,
@@ -65,7 +65,7 @@ impl Codec for PortEntry {
         }
     }
 
-    fn decode(value: PublishedPort) -> Option<Self> {
+    fn decode(value: Port) -> Option<Self> {
         Some(Self {
             everywhere: RingSpan::decode(value.everywhere)?,
             here: RingSpan::decode(value.here)?,

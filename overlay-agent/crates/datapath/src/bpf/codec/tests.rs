@@ -284,9 +284,9 @@ fn every_address_of_a_family_is_a_key_of_its_own() {
 }
 
 #[test]
-fn entries_and_programs_have_room_for_the_same_networks() {
-    let room = overlay_common::socket::NAMESPACE_NETWORKS;
-    assert_eq!(overlay_model::NAMESPACE_NETWORKS, room);
+fn entries_and_programs_hold_the_same_number_of_networks() {
+    let capacity = overlay_common::socket::NAMESPACE_NETWORKS;
+    assert_eq!(overlay_model::NAMESPACE_NETWORKS, capacity);
 }
 
 #[test]

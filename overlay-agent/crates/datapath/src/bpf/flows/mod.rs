@@ -124,7 +124,7 @@ impl Flows {
     }
 
     /// Removes the oldest answered flows if there are more than the capacity allows; returns how many entries.
-    pub(super) fn make_room(&mut self) -> Result<u64, Error> {
+    pub(super) fn evict_excess(&mut self) -> Result<u64, Error> {
         let mut entries = 0;
         visit(&self.answered, map::FLOW, |_, _| entries += 1)?;
         let now = now()?;

@@ -98,7 +98,7 @@ fn ended_connections_and_old_datagrams_leave_before_an_idle_connection() {
 }
 
 #[test]
-fn a_table_makes_room_before_it_is_full() {
+fn a_table_evicts_before_it_is_full() {
     assert_eq!(excess(0, 1600), 0);
     assert_eq!(excess(1500, 1600), 0);
     assert_eq!(excess(1501, 1600), 101);

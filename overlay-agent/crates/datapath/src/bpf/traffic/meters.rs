@@ -1,11 +1,7 @@
 //! `TRAFFIC` and `TRAFFIC_MORE`: the counters of endpoints. The programs count; here an endpoint gets its entry, and
 //! its network keeps what was counted when the endpoint goes.
 
-use std::{
-    collections::BTreeMap,
-    fmt,
-    sync::{Mutex, MutexGuard, PoisonError},
-};
+use std::{collections::BTreeMap, fmt};
 
 use aya::maps::{MapData, MapError, PerCpuArray, PerCpuHashMap, PerCpuValues};
 use overlay_common::{
@@ -13,6 +9,7 @@ use overlay_common::{
     traffic::{TRAFFIC_SLOTS, Traffic, gone, slot},
 };
 use overlay_model::Vni;
+use parking_lot::{Mutex, MutexGuard};
 use zerocopy::FromZeros as _;
 
 use crate::bpf::{Error, Pins, Total, maps::open, table_map::found};
@@ -170,7 +167,7 @@ impl Meters {
 }
 
 fn lock() -> MutexGuard<'static, ()> {
-    MOVE.lock().unwrap_or_else(PoisonError::into_inner)
+    MOVE.lock()
 }
 
 fn on_every_cpu(values: Vec<Traffic>) -> Result<PerCpuValues<Traffic>, Error> {

@@ -8,7 +8,7 @@ use std::{
 
 use overlay_model::{BackendId, FIRST_LOCAL_NUMBER, PeerId, Place, PortKey, RingSpan};
 
-use super::placed::{Backend, Placed, Ring, RingKey, Scope};
+use super::installed::{Backend, Installed, Ring, RingKey, Scope};
 use crate::control::{
     Tables,
     rings::{self, Regions},
@@ -18,7 +18,7 @@ use crate::control::{
 #[derive(Debug, Default)]
 pub(super) struct Earlier {
     last_backend: u32,
-    services: BTreeMap<u32, Placed>,
+    services: BTreeMap<u32, Installed>,
 }
 
 impl Earlier {
@@ -35,8 +35,8 @@ impl Earlier {
             let ring_key = RingKey::of(*place, Scope::Everywhere);
             earlier.remember(vip.service, ring_key, vip.ring);
             open.extend(numbers_in(tables, vip.ring));
-            let placed = earlier.services.entry(vip.service).or_default();
-            placed.vips.insert(*place);
+            let installed = earlier.services.entry(vip.service).or_default();
+            installed.vips.insert(*place);
         }
         for (key, port) in tables.ports.iter().filter(|(_, port)| !port.is_local()) {
             for (scope, span) in [
@@ -55,8 +55,8 @@ impl Earlier {
         }
         for key in tables.clients.keys() {
             if let Some(port) = tables.ports.get(&key.port).filter(|port| !port.is_local()) {
-                let placed = earlier.services.entry(port.service).or_default();
-                placed.clients.insert(*key);
+                let installed = earlier.services.entry(port.service).or_default();
+                installed.clients.insert(*key);
             }
         }
         for (id, backend) in tables.backends.iter() {
@@ -71,13 +71,13 @@ impl Earlier {
                     None => continue,
                 },
             };
-            let placed = earlier.services.entry(backend.service).or_default();
-            placed.backends.insert(
+            let installed = earlier.services.entry(backend.service).or_default();
+            installed.backends.insert(
                 backend.place,
                 Backend {
                     id: *id,
                     node,
-                    life: None,
+                    instance: None,
                     is_open: open.contains(&id.0),
                 },
             );
@@ -89,19 +89,19 @@ impl Earlier {
         if span.size == 0 || span.size == RingSpan::SINGLE {
             return;
         }
-        let placed = self.services.entry(service).or_default();
-        placed.rings.insert(ring_key, Ring::unknown(span));
+        let installed = self.services.entry(service).or_default();
+        installed.rings.insert(ring_key, Ring::unknown(span));
     }
 
     fn publish(&mut self, service: u32, key: PortKey) {
-        let placed = self.services.entry(service).or_default();
-        placed.ports.insert(key);
+        let installed = self.services.entry(service).or_default();
+        installed.ports.insert(key);
     }
 
     /// Reserves the regions of its rings. A ring with an impossible region is dropped.
     pub(super) fn reserve_regions(&mut self, regions: &mut Regions) {
-        for placed in self.services.values_mut() {
-            placed.rings.retain(|_, ring| regions.reserve(ring.span));
+        for installed in self.services.values_mut() {
+            installed.rings.retain(|_, ring| regions.reserve(ring.span));
         }
     }
 
@@ -111,14 +111,14 @@ impl Earlier {
     }
 
     /// What it had for one service. Only the first call returns it.
-    pub(super) fn placed(&mut self, number: u32) -> Placed {
+    pub(super) fn installed(&mut self, number: u32) -> Installed {
         self.services.remove(&number).unwrap_or_default()
     }
 
     /// Releases the rings of services that are gone.
     pub(super) fn release(&mut self, regions: &mut Regions) {
-        for placed in std::mem::take(&mut self.services).into_values() {
-            for ring in placed.rings.into_values() {
+        for installed in std::mem::take(&mut self.services).into_values() {
+            for ring in installed.rings.into_values() {
                 regions.release(ring.span);
             }
         }

@@ -2,8 +2,8 @@
 //! Pure; it remembers what it assigned.
 
 mod earlier;
+mod installed;
 mod numbers;
-mod placed;
 #[cfg(test)]
 mod tests;
 
@@ -13,10 +13,10 @@ use std::{
 };
 
 use earlier::Earlier;
+use installed::Installed;
 use numbers::Numbers;
 pub use numbers::usual_number;
 use overlay_model::{Balanced, PeerId, ServiceChange, ServiceId};
-use placed::Placed;
 
 use super::{Key, Row, Tables, rings::Regions, tables::Published};
 
@@ -27,7 +27,7 @@ const USUAL_SLOTS: u32 = 1 << 20;
 #[derive(Debug)]
 pub struct Balancer {
     wanted: BTreeMap<ServiceId, Balanced>,
-    placed: BTreeMap<ServiceId, Placed>,
+    installed: BTreeMap<ServiceId, Installed>,
     regions: Regions,
     numbers: Numbers,
     /// What an earlier agent left; `None` before the tables were read.
@@ -39,7 +39,7 @@ pub struct Balancer {
 
 /// The entries that change with a service.
 #[derive(Debug, Default)]
-pub struct Placing {
+pub struct TableUpdate {
     /// Every wanted entry that may be different.
     pub rows: Vec<Row>,
     /// Entries that are not wanted any more.
@@ -60,7 +60,7 @@ impl Balancer {
     pub fn new(slots: u32, first_backend: u32) -> Self {
         Self {
             wanted: BTreeMap::new(),
-            placed: BTreeMap::new(),
+            installed: BTreeMap::new(),
             regions: Regions::new(slots),
             numbers: Numbers::default(),
             earlier: None,
@@ -95,22 +95,22 @@ impl Balancer {
     /// services that may change.
     pub fn drop_unconfirmed(&mut self) -> Vec<ServiceId> {
         self.keeps_unconfirmed = false;
-        let placed = self.placed.iter();
-        let unconfirmed = placed.filter(|(_, placed)| placed.has_unconfirmed());
+        let installed = self.installed.iter();
+        let unconfirmed = installed.filter(|(_, installed)| installed.has_unconfirmed());
         unconfirmed.map(|(id, _)| *id).collect()
     }
 
     /// Everything that should be in the tables.
-    pub fn place_all(&mut self, peers: &BTreeMap<IpAddr, PeerId>) -> Placing {
+    pub fn plan_all(&mut self, peers: &BTreeMap<IpAddr, PeerId>) -> TableUpdate {
         let ids: BTreeSet<ServiceId> = self
             .wanted
             .keys()
-            .chain(self.placed.keys())
+            .chain(self.installed.keys())
             .copied()
             .collect();
-        let mut all = Placing::default();
+        let mut all = TableUpdate::default();
         for id in ids {
-            let changes = self.place(id, peers, Extent::Everything);
+            let changes = self.plan_service(id, peers, Extent::Everything);
             all.rows.extend(changes.rows);
             all.is_undersized |= changes.is_undersized;
         }
@@ -120,17 +120,20 @@ impl Balancer {
         all
     }
 
-    /// The changes for one service. Regions that it no longer uses are not allocated again before [`Self::settle`].
-    pub fn place_one(&mut self, id: ServiceId, peers: &BTreeMap<IpAddr, PeerId>) -> Placing {
-        self.place(id, peers, Extent::Changes)
+    /// The changes for one service. Regions that it no longer uses are not allocated again before [`Self::commit`].
+    pub fn plan_one(&mut self, id: ServiceId, peers: &BTreeMap<IpAddr, PeerId>) -> TableUpdate {
+        self.plan_service(id, peers, Extent::Changes)
     }
 
     /// The ports of all services.
     pub fn ports(&self) -> Published {
-        let placed = self.placed.iter();
-        let ports =
-            placed.filter_map(|(id, placed)| Some(placed.port_entries(self.wanted.get(id)?)));
-        let clients = self.placed.values().flat_map(|placed| &placed.clients);
+        let installed = self.installed.iter();
+        let ports = installed
+            .filter_map(|(id, installed)| Some(installed.port_entries(self.wanted.get(id)?)));
+        let clients = self
+            .installed
+            .values()
+            .flat_map(|installed| &installed.clients);
         Published {
             ports: ports.flatten().collect(),
             clients: clients.copied().collect(),
@@ -138,30 +141,30 @@ impl Balancer {
     }
 
     /// The changes are written: released regions can be allocated again.
-    pub fn settle(&mut self) {
+    pub fn commit(&mut self) {
         self.regions.reclaim();
     }
 
-    fn place(
+    fn plan_service(
         &mut self,
         id: ServiceId,
         peers: &BTreeMap<IpAddr, PeerId>,
         extent: Extent,
-    ) -> Placing {
-        let before = self.placed.remove(&id);
+    ) -> TableUpdate {
+        let before = self.installed.remove(&id);
         let Some(wanted) = self.wanted.get(&id) else {
             self.numbers.forget_service(id);
-            return before.map_or_else(Placing::default, |before| Placing {
+            return before.map_or_else(TableUpdate::default, |before| TableUpdate {
                 gone: before.removed(&mut self.regions),
-                ..Placing::default()
+                ..TableUpdate::default()
             });
         };
         let number = self.numbers.of_service(id);
         let before = before.unwrap_or_else(|| {
             let earlier = self.earlier.as_mut();
-            earlier.map_or_else(Placed::default, |earlier| earlier.placed(number))
+            earlier.map_or_else(Installed::default, |earlier| earlier.installed(number))
         });
-        let mut step = placed::Step {
+        let mut step = installed::Step {
             number,
             wanted,
             peers,
@@ -170,9 +173,9 @@ impl Balancer {
             numbers: &mut self.numbers,
         };
         let after = step.take(&before);
-        let placing = after.changes_since(&before, wanted, extent, peers);
-        self.placed.insert(id, after);
-        placing
+        let update = after.changes_since(&before, wanted, extent, peers);
+        self.installed.insert(id, after);
+        update
     }
 }
 

@@ -35,10 +35,10 @@ fn peers() -> BTreeMap<IpAddr, PeerId> {
         .collect()
 }
 
-fn task(node: u8, life: u64) -> Task {
+fn task(node: u8, instance: u64) -> Task {
     Task {
         node: (node > 0).then(|| IpAddr::from([192, 0, 2, node])),
-        life,
+        instance,
         is_open: true,
     }
 }
@@ -81,18 +81,18 @@ impl World {
     /// One change; returns how many entries were written.
     fn want(&mut self, id: ServiceId, wanted: Option<Balanced>) -> usize {
         self.balancer.want(&[(id, wanted)]);
-        let placing = self.balancer.place_one(id, &peers());
-        let mut writes: Vec<Change> = placing
+        let update = self.balancer.plan_one(id, &peers());
+        let mut writes: Vec<Change> = update
             .rows
             .into_iter()
             .filter(|row| self.tables.get(&row.key()).as_ref() != Some(row))
             .map(Change::Put)
             .collect();
-        writes.extend(placing.gone.into_iter().map(Change::Remove));
+        writes.extend(update.gone.into_iter().map(Change::Remove));
         for change in &writes {
             self.tables.record(change);
         }
-        self.balancer.settle();
+        self.balancer.commit();
         writes.len()
     }
 
@@ -169,9 +169,9 @@ fn a_closed_task_leaves_the_ring_and_stays_a_backend() {
 fn no_backend_takes_the_number_of_another() {
     let mut world = World::new();
     let mut seen = BTreeSet::new();
-    let lives = [task(1, 1), task(1, 2), task(2, 2), task(0, 2), task(1, 2)];
-    for life in lives {
-        world.want(service(7), Some(balanced(&[("10.0.0.5", life)])));
+    let instances = [task(1, 1), task(1, 2), task(2, 2), task(0, 2), task(1, 2)];
+    for instance in instances {
+        world.want(service(7), Some(balanced(&[("10.0.0.5", instance)])));
         let number = *world.tables.backends.keys().next().unwrap();
         assert!(seen.insert(number), "{number:?}");
         world.want(service(7), Some(balanced(&[])));
@@ -216,7 +216,7 @@ fn tables_of_one_step_and_of_a_fresh_start_are_the_same() {
     world.want(service(7), Some(wanted.clone()));
     world.want(service(8), Some(Balanced::default()));
 
-    let all = world.balancer.place_all(&peers());
+    let all = world.balancer.plan_all(&peers());
 
     assert_eq!(Tables::default().with_rows(all.rows), world.tables);
 }
@@ -272,17 +272,22 @@ fn a_restart_moves_no_ring_and_renumbers_nobody() {
     let actual = with_peers(before.tables);
 
     let mut balancer = Balancer::default();
-    let lives_differ = wanted
-        .tasks
-        .iter()
-        .map(|(place, task)| (*place, Task { life: 77, ..*task }));
+    let instances_differ = wanted.tasks.iter().map(|(place, task)| {
+        (
+            *place,
+            Task {
+                instance: 77,
+                ..*task
+            },
+        )
+    });
     let wanted = Balanced {
-        tasks: lives_differ.collect(),
+        tasks: instances_differ.collect(),
         ..wanted
     };
     balancer.want(&[(service(7), Some(wanted))]);
     balancer.adopt(&actual);
-    let after = with_peers(Tables::default().with_rows(balancer.place_all(&peers()).rows));
+    let after = with_peers(Tables::default().with_rows(balancer.plan_all(&peers()).rows));
 
     assert_eq!(changes(&actual, &after).collect::<Vec<_>>(), []);
 }
@@ -306,9 +311,9 @@ fn tasks_of_other_nodes_are_kept_after_a_restart_until_they_are_announced() {
     // Nothing is known yet of what other nodes have.
     world.balancer.want(&[(service(7), Some(balanced(&[])))]);
     world.balancer.adopt(&actual);
-    let rows = world.balancer.place_all(&peers()).rows;
+    let rows = world.balancer.plan_all(&peers()).rows;
     assert_eq!(with_peers(Tables::default().with_rows(rows)), actual);
-    world.balancer.settle();
+    world.balancer.commit();
 
     // One node announces its task, which is the known one.
     world.want(service(7), Some(balanced(&[("10.0.0.5", task(1, 9))])));
@@ -356,13 +361,13 @@ fn where_slots_are_scarce_rings_are_small_and_nobody_goes_without() {
             ..balanced(&tasks)
         };
         balancer.want(&[(service(number), Some(wanted))]);
-        let placing = balancer.place_one(service(number), &peers());
-        balancer.settle();
-        let ring = placing.rows.iter().find_map(|row| {
+        let update = balancer.plan_one(service(number), &peers());
+        balancer.commit();
+        let ring = update.rows.iter().find_map(|row| {
             let Row::Vip(_, entry) = row else { return None };
             Some(entry.ring)
         });
-        sizes.push((ring.unwrap().size, placing.is_undersized));
+        sizes.push((ring.unwrap().size, update.is_undersized));
     }
 
     let single = RingSpan::SINGLE;
@@ -385,9 +390,9 @@ proptest! {
                 vips: BTreeSet::from([Place { vni: vni(1), address: IpAddr::from([10, 9, 0, number as u8]) }]),
                 tasks: tasks
                     .into_iter()
-                    .map(|(last, (node, life, is_open))| {
+                    .map(|(last, (node, instance, is_open))| {
                         let place = Place { vni: vni(1), address: IpAddr::from([10, 0, number as u8, last]) };
-                        (place, Task { is_open, ..task(node, life) })
+                        (place, Task { is_open, ..task(node, instance) })
                     })
                     .collect(),
                 ..Balanced::default()
@@ -444,10 +449,10 @@ fn ten_thousand_services_are_planned_quickly_and_one_change_touches_one() {
         .map(|number| (service(number.into()), Some(wanted(number, 10))))
         .collect();
     world.balancer.want(&all);
-    let rows = world.balancer.place_all(&peers()).rows;
+    let rows = world.balancer.plan_all(&peers()).rows;
     let count = rows.len();
     world.tables = Tables::default().with_rows(rows);
-    world.balancer.settle();
+    world.balancer.commit();
     let planned = started.elapsed();
 
     let started = Instant::now();

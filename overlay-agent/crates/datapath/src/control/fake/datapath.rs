@@ -8,7 +8,9 @@ use std::{
 
 use overlay_model::{BackendId, PeerId};
 
-use crate::control::{Datapath, Hook, Inspect, Key, PortError, PortErrorKind, Program, Row, Table};
+use crate::control::{
+    Datapath, Hook, Inspect, Key, OperationError, OperationErrorKind, Program, Row, Table,
+};
 
 #[derive(Debug, Default)]
 pub(in crate::control) struct State {
@@ -46,7 +48,7 @@ impl State {
         let names_nobody = |row: &Row| {
             let named = match row {
                 Row::Route(_, entry) | Row::Block(_, entry) => Key::Peer(entry.peer),
-                Row::PeerAddress(_, peer) | Row::Arrival(_, peer) => Key::Peer(*peer),
+                Row::PeerAddress(_, peer) | Row::PeerDevice(_, peer) => Key::Peer(*peer),
                 Row::Endpoint(_, entry) => Key::Interface(entry.ifindex),
                 Row::Transit(_, place) => Key::Endpoint(*place),
                 Row::PortRange(prefix, entry) => Key::Port(prefix.range(entry)),
@@ -79,9 +81,9 @@ impl State {
         dangling.map(Row::key).collect()
     }
 
-    fn write(&mut self, change: impl FnOnce(&mut Self)) -> Result<(), PortError> {
+    fn write(&mut self, change: impl FnOnce(&mut Self)) -> Result<(), OperationError> {
         if self.writes_left == Some(0) {
-            return Err(no_room());
+            return Err(table_full());
         }
         self.writes_left = self.writes_left.map(|left| left - 1);
         self.writes += 1;
@@ -92,56 +94,61 @@ impl State {
     }
 }
 
-fn no_room() -> PortError {
-    PortError::new("write", "a table", PortErrorKind::Full, "table is full")
+fn table_full() -> OperationError {
+    OperationError::new(
+        "write",
+        "a table",
+        OperationErrorKind::Full,
+        "table is full",
+    )
 }
 
 impl Inspect for FakeDatapath {
-    fn get(&self, key: &Key) -> Result<Option<Row>, PortError> {
+    fn get(&self, key: &Key) -> Result<Option<Row>, OperationError> {
         Ok(self.state.borrow().rows.get(key).copied())
     }
 
-    fn rows(&self, table: Table, visit: &mut dyn FnMut(Row)) -> Result<u64, PortError> {
+    fn rows(&self, table: Table, visit: &mut dyn FnMut(Row)) -> Result<u64, OperationError> {
         let state = self.state.borrow();
         let rows = state.rows.values().filter(|row| row.key().table() == table);
         rows.for_each(|row| visit(*row));
         Ok(0)
     }
 
-    fn is_attached(&self, hook: Hook) -> Result<bool, PortError> {
+    fn is_attached(&self, hook: Hook) -> Result<bool, OperationError> {
         let state = self.state.borrow();
         Ok(state.hooks.get(&hook) == Some(&state.tunnel))
     }
 }
 
 impl Datapath for FakeDatapath {
-    fn put(&mut self, row: &Row) -> Result<(), PortError> {
+    fn put(&mut self, row: &Row) -> Result<(), OperationError> {
         if self.state.borrow().full == Some(row.key().table()) {
-            return Err(no_room());
+            return Err(table_full());
         }
         self.state.borrow_mut().write(|state| {
             state.rows.insert(row.key(), *row);
         })
     }
 
-    fn remove(&mut self, key: &Key) -> Result<(), PortError> {
+    fn remove(&mut self, key: &Key) -> Result<(), OperationError> {
         self.state.borrow_mut().write(|state| {
             state.rows.remove(key);
         })
     }
 
-    fn purge(&mut self, _table: Table) -> Result<u64, PortError> {
+    fn purge(&mut self, _table: Table) -> Result<u64, OperationError> {
         Ok(0)
     }
 
-    fn attach(&mut self, hook: Hook) -> Result<(), PortError> {
+    fn attach(&mut self, hook: Hook) -> Result<(), OperationError> {
         let mut state = self.state.borrow_mut();
         let is_other_tunnel = hook.program == Program::FromTunnel && hook.ifindex != state.tunnel;
         if is_other_tunnel {
-            return Err(PortError::new(
+            return Err(OperationError::new(
                 "attach",
                 "a hook",
-                PortErrorKind::Gone,
+                OperationErrorKind::Gone,
                 "no device",
             ));
         }
@@ -149,24 +156,24 @@ impl Datapath for FakeDatapath {
             && let Some(count) = &mut state.refusals
         {
             *count += 1;
-            let kind = PortErrorKind::Other;
-            return Err(PortError::new("attach", "a hook", kind, "no XDP"));
+            let kind = OperationErrorKind::Other;
+            return Err(OperationError::new("attach", "a hook", kind, "no XDP"));
         }
         let tunnel = state.tunnel;
         state.hooks.insert(hook, tunnel);
         Ok(())
     }
 
-    fn detach(&mut self, hook: Hook) -> Result<(), PortError> {
+    fn detach(&mut self, hook: Hook) -> Result<(), OperationError> {
         self.state.borrow_mut().hooks.remove(&hook);
         Ok(())
     }
 
-    fn hooks(&self) -> Result<Vec<Hook>, PortError> {
+    fn hooks(&self) -> Result<Vec<Hook>, OperationError> {
         Ok(self.state.borrow().hooks.keys().copied().collect())
     }
 
-    fn retarget(&mut self, tunnel_ifindex: u32) -> Result<(), PortError> {
+    fn retarget(&mut self, tunnel_ifindex: u32) -> Result<(), OperationError> {
         self.state.borrow_mut().tunnel = tunnel_ifindex;
         Ok(())
     }
@@ -183,7 +190,7 @@ mod tests {
         datapath.state.borrow_mut().tunnel = 3;
 
         conformance::tables_hold_what_is_written(&mut datapath);
-        conformance::blocks_are_told_apart(&mut datapath);
+        conformance::blocks_are_distinguished(&mut datapath);
         let hook = Hook {
             program: Program::FromTunnel,
             ifindex: 3,

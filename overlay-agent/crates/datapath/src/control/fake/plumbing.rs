@@ -9,7 +9,7 @@ use std::{
 use overlay_model::{MacAddress, PortKey};
 
 use crate::control::{
-    Action, DriftKind, Gateway, Plumbing, PortError, PortErrorKind, Repair, TakenPort,
+    Action, DriftKind, Gateway, OperationError, OperationErrorKind, Plumbing, Repair, TakenPort,
 };
 
 /// The index that the device has now, shared with the test; 0 while it is gone.
@@ -26,11 +26,11 @@ pub(in crate::control) struct FakePlumbing {
 }
 
 impl Plumbing for FakePlumbing {
-    fn hold_port(&mut self, key: &PortKey) -> Result<Vec<TakenPort>, PortError> {
+    fn hold_port(&mut self, key: &PortKey) -> Result<Vec<TakenPort>, OperationError> {
         let taken = self.taken.borrow();
         if taken.contains(key) {
-            let kind = PortErrorKind::Taken;
-            return Err(PortError::new("publish", key, kind, "taken"));
+            let kind = OperationErrorKind::Taken;
+            return Err(OperationError::new("publish", key, kind, "taken"));
         }
         self.held.borrow_mut().insert(*key);
         let inside = taken.iter().filter(|taken| key.overlaps(taken));
@@ -46,7 +46,7 @@ impl Plumbing for FakePlumbing {
         self.held.borrow_mut().remove(key);
     }
 
-    fn ensure_tunnel(&mut self) -> Result<(u32, Option<Action>), PortError> {
+    fn ensure_tunnel(&mut self) -> Result<(u32, Option<Action>), OperationError> {
         let was_gone = self.tunnel.get() == 0;
         if was_gone {
             self.next_ifindex += 1;
@@ -55,7 +55,10 @@ impl Plumbing for FakePlumbing {
         Ok((self.tunnel.get(), was_gone.then_some(Action::Added)))
     }
 
-    fn ensure_gateway(&mut self, _mtu: u32) -> Result<(Option<Gateway>, Vec<Repair>), PortError> {
+    fn ensure_gateway(
+        &mut self,
+        _mtu: u32,
+    ) -> Result<(Option<Gateway>, Vec<Repair>), OperationError> {
         let mut repairs = Vec::new();
         if self.gateway.get() == 0 {
             self.next_ifindex += 2;

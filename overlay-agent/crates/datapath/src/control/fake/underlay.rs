@@ -10,7 +10,7 @@ use std::{
 use ipnet::IpNet;
 use overlay_model::UnderlayRoute;
 
-use crate::control::{PortError, Underlay, UnderlayDevice};
+use crate::control::{OperationError, Underlay, UnderlayDevice};
 
 /// Underlay routes by destination, shared with the test.
 #[derive(Clone, Debug, Default)]
@@ -25,30 +25,30 @@ impl Underlay for FakeUnderlay {
         &mut self,
         _source: IpAddr,
         destinations: &mut dyn Iterator<Item = IpAddr>,
-    ) -> Result<BTreeMap<IpAddr, UnderlayRoute>, PortError> {
+    ) -> Result<BTreeMap<IpAddr, UnderlayRoute>, OperationError> {
         let underlay_routes = self.underlay_routes.borrow();
         let way = |address| Some((address, *underlay_routes.get(&address)?));
         Ok(destinations.filter_map(way).collect())
     }
 
-    fn own_addresses(&mut self) -> Result<BTreeMap<IpAddr, u32>, PortError> {
+    fn own_addresses(&mut self) -> Result<BTreeMap<IpAddr, u32>, OperationError> {
         Ok(self.own_addresses.borrow().clone())
     }
 
     fn own_ranges(
         &mut self,
         _listed: &BTreeMap<IpAddr, u32>,
-    ) -> Result<BTreeSet<IpNet>, PortError> {
+    ) -> Result<BTreeSet<IpNet>, OperationError> {
         Ok(BTreeSet::new())
     }
 
-    fn client_devices(&mut self) -> Result<BTreeMap<u32, bool>, PortError> {
+    fn client_devices(&mut self) -> Result<BTreeMap<u32, bool>, OperationError> {
         let own = self.own_addresses.borrow();
         let devices = own.values().filter(|ifindex| **ifindex != 0);
         Ok(devices.map(|ifindex| (*ifindex, true)).collect())
     }
 
-    fn device_of(&mut self, _address: IpAddr) -> Result<Option<UnderlayDevice>, PortError> {
+    fn device_of(&mut self, _address: IpAddr) -> Result<Option<UnderlayDevice>, OperationError> {
         Ok(self.own_device)
     }
 }

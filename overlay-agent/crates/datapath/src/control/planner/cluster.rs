@@ -330,8 +330,8 @@ fn addresses(
         let answers = !failed.contains(&member.id);
         (member.id == this, answers, member.joined, member.id)
     };
-    let placed = view.members.values();
-    for member in placed.filter(|member| !member.data_path.is_unspecified()) {
+    let installed = view.members.values();
+    for member in installed.filter(|member| !member.data_path.is_unspecified()) {
         let holder = holders.entry(member.data_path).or_insert(member);
         if rank(member) > rank(holder) {
             *holder = member;

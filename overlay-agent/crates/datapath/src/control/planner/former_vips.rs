@@ -14,7 +14,7 @@ pub(super) struct FormerVips(BTreeMap<ServiceId, BTreeSet<Place>>);
 
 impl FormerVips {
     /// Applies a change of the managers' state. Returns the services that lose such an address to another one.
-    pub(super) fn follow(&mut self, before: &ClusterView, after: &ClusterView) -> Vec<ServiceId> {
+    pub(super) fn apply(&mut self, before: &ClusterView, after: &ClusterView) -> Vec<ServiceId> {
         for (id, old) in &before.services {
             let Some(new) = after.services.get(id) else {
                 self.0.remove(id);

@@ -8,8 +8,8 @@ use std::{
 
 use ipnet::IpNet;
 use overlay_model::{
-    Arrival, ClusterNetwork, Desired, Encap, Exact, NetworkEntry, Node, PeerEntry, PeerId, Place,
-    RouteEntry, UnderlayRoute, Vni, Xdp,
+    ClusterNetwork, Desired, Encap, Exact, NetworkEntry, Node, PeerDevice, PeerEntry, PeerId,
+    Place, RouteEntry, UnderlayRoute, Vni, Xdp,
 };
 
 use crate::control::{Hook, Program, Tables, UnderlayDevice};
@@ -90,7 +90,7 @@ pub fn underlay_tables(facts: Facts<'_>) -> Tables {
     let addresses = peers.iter().map(|(id, peer)| (peer.remote, *id));
     Tables {
         peer_addresses: Arc::new(addresses.collect()),
-        arrivals: arrivals(facts).into(),
+        peer_devices: peer_devices(facts).into(),
         peers: peers.into(),
         networks: networks(facts).into(),
         own_addresses: facts.own_addresses.clone().into(),
@@ -118,17 +118,17 @@ fn peers(facts: Facts<'_>) -> BTreeMap<PeerId, PeerEntry> {
 }
 
 /// Where the programs decapsulate: at the devices that lead to a peer to which they also send by themselves.
-fn arrivals(facts: Facts<'_>) -> BTreeMap<Arrival, PeerId> {
-    let mut arrivals = BTreeMap::new();
+fn peer_devices(facts: Facts<'_>) -> BTreeMap<PeerDevice, PeerId> {
+    let mut peer_devices = BTreeMap::new();
     for (id, node) in facts.peers() {
         let address = node.address;
         let route = facts.underlay_routes.get(&address);
         if encap(facts.encap, route) == Encap::Native {
             let devices = route.into_iter().flat_map(UnderlayRoute::devices);
-            arrivals.extend(devices.map(|ifindex| (Arrival { address, ifindex }, id)));
+            peer_devices.extend(devices.map(|ifindex| (PeerDevice { address, ifindex }, id)));
         }
     }
-    arrivals
+    peer_devices
 }
 
 /// Networks with the MTU that was configured, else with the one that the narrowest path allows.

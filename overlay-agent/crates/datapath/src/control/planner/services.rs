@@ -19,11 +19,11 @@ use super::{Cluster, former_vips::FormerVips};
 #[derive(Clone, Debug, Default)]
 pub(super) struct Services {
     /// Where tasks of other nodes are, by service.
-    others: Places,
+    others: TaskAddresses,
     /// Tasks of this node.
     own: BTreeMap<Place, OwnTask>,
     /// Where they are, by service.
-    own_places: Places,
+    own_places: TaskAddresses,
     /// The services that this node balances, by the other nodes that have their tasks.
     servers: BTreeMap<NodeId, BTreeSet<ServiceId>>,
     /// Nodes that may be failing: no new flows go there.
@@ -36,9 +36,9 @@ pub(super) struct Services {
 
 /// The addresses of tasks, by service.
 #[derive(Clone, Debug, Default)]
-struct Places(BTreeMap<ServiceId, BTreeSet<Place>>);
+struct TaskAddresses(BTreeMap<ServiceId, BTreeSet<Place>>);
 
-impl Places {
+impl TaskAddresses {
     fn of(&self, service: ServiceId) -> impl Iterator<Item = &Place> {
         self.0.get(&service).into_iter().flatten()
     }
@@ -67,7 +67,7 @@ enum SuspectPolicy {
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct OwnTask {
     service: ServiceId,
-    life: u64,
+    instance: u64,
     state: TaskState,
 }
 
@@ -75,10 +75,10 @@ impl OwnTask {
     /// The task of an endpoint; nothing if it has no service.
     pub fn of(endpoint: &Attachment, state: TaskState) -> Option<Self> {
         let service = endpoint.service?;
-        let life = life(&endpoint.id);
+        let instance = instance(&endpoint.id);
         Some(Self {
             service,
-            life,
+            instance,
             state,
         })
     }
@@ -311,7 +311,7 @@ impl Cluster {
         let is_suspect = suspects == SuspectPolicy::Close && self.services.suspects.contains(&node);
         Some(Task {
             node: Some(*self.addresses.get(&node)?),
-            life: life(&claim.endpoint),
+            instance: instance(&claim.endpoint),
             is_open: takes_new(place.vni, task.state) && !is_suspect,
         })
     }
@@ -327,7 +327,7 @@ impl Cluster {
         if self.ingress() != ingress_of(before) {
             self.touch_all();
         }
-        let losers = self.services.former.follow(before, &self.view);
+        let losers = self.services.former.apply(before, &self.view);
         self.services.touched.extend(losers);
         let (was, is) = (&before.services, &self.view.services);
         let gone = was.keys().filter(|id| !is.contains_key(id));
@@ -359,8 +359,8 @@ impl Cluster {
     /// Marks the services that a new winner of an address concerns. Called before the claims change.
     pub(super) fn touch_claimed(&mut self, place: Place, winner: Option<&(NodeId, Claim)>) {
         let before = self.claimant(place);
-        let before = before.map(|(node, claim)| (node, claim.task, life(&claim.endpoint)));
-        let after = winner.map(|(node, claim)| (*node, claim.task, life(&claim.endpoint)));
+        let before = before.map(|(node, claim)| (node, claim.task, instance(&claim.endpoint)));
+        let after = winner.map(|(node, claim)| (*node, claim.task, instance(&claim.endpoint)));
         if before == after {
             return;
         }
@@ -410,7 +410,7 @@ impl OwnTask {
     fn seen(&self, is_open: bool) -> Task {
         Task {
             node: None,
-            life: self.life,
+            instance: self.instance,
             is_open,
         }
     }
@@ -430,7 +430,7 @@ fn is_ingress(port: &PublishedPort) -> bool {
 }
 
 /// Distinguishes endpoints that have one address, one after the other. Compared inside this process only.
-fn life(endpoint: &str) -> u64 {
+fn instance(endpoint: &str) -> u64 {
     let mut hasher = DefaultHasher::new();
     endpoint.hash(&mut hasher);
     hasher.finish()

@@ -204,22 +204,25 @@ fn an_ipv6_underlay_costs_twenty_bytes_more() {
 }
 
 /// The addresses and devices at which the programs decapsulate.
-fn arrivals(scene: &Scene, encap: Encap) -> Vec<(IpAddr, u32)> {
-    let arrivals = underlay_tables(scene.facts(encap)).arrivals;
-    arrivals.keys().map(|at| (at.address, at.ifindex)).collect()
+fn peer_devices(scene: &Scene, encap: Encap) -> Vec<(IpAddr, u32)> {
+    let peer_devices = underlay_tables(scene.facts(encap)).peer_devices;
+    peer_devices
+        .keys()
+        .map(|at| (at.address, at.ifindex))
+        .collect()
 }
 
 #[test]
-fn a_peer_is_believed_at_the_devices_of_its_route_only() {
+fn a_peer_is_accepted_on_the_devices_of_its_route_only() {
     let mut scene = Scene::new();
     let (b, k) = (ip("192.0.2.2"), ip("192.0.2.3"));
-    assert_eq!(arrivals(&scene, Encap::Auto), [(b, 2), (k, 3)]);
-    assert_eq!(arrivals(&scene, Encap::Device), []);
+    assert_eq!(peer_devices(&scene, Encap::Auto), [(b, 2), (k, 3)]);
+    assert_eq!(peer_devices(&scene, Encap::Device), []);
 
     scene.underlay_routes.remove(&b);
     scene.underlay_routes.get_mut(&k).unwrap().other_devices = [5, 0, 0];
 
-    assert_eq!(arrivals(&scene, Encap::Auto), [(k, 3), (k, 5)]);
+    assert_eq!(peer_devices(&scene, Encap::Auto), [(k, 3), (k, 5)]);
 }
 
 #[test]
@@ -237,7 +240,7 @@ fn a_policy_of_the_host_in_either_direction_leaves_both_to_the_kernel() {
 
         assert_eq!(peers[&scene.numbers[&b]].encap, Encap::Device);
         assert_eq!(peers[&scene.numbers[&k]].encap, Encap::Native);
-        assert_eq!(arrivals(&scene, Encap::Native), [(k, 3)]);
+        assert_eq!(peer_devices(&scene, Encap::Native), [(k, 3)]);
     }
 }
 

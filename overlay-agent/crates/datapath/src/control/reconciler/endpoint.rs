@@ -1,9 +1,9 @@
 //! Adds and removes single endpoints, without comparing all other entries.
 
-use overlay_model::{Attachment, NamespaceEntry, PortKey, Vni};
+use overlay_model::{Attachment, NamespaceEntry, PortKey, Vni, chain};
 
 use super::{
-    Change, Datapath, Ended, Hook, Plumbing, PortError, Program, Reconciler, Underlay, planner,
+    Change, Datapath, Ended, Hook, OperationError, Plumbing, Program, Reconciler, Underlay, planner,
 };
 use crate::control::{Key, Row};
 
@@ -25,21 +25,21 @@ fn published_keys(attachment: &Attachment) -> Vec<PortKey> {
 impl<D: Datapath, U: Underlay, P: Plumbing> Reconciler<D, U, P> {
     /// Connects an endpoint whose interface exists. It can be reached only after it can send, so that
     /// no answer of it is lost. Nothing is left behind when it fails.
-    pub fn add(&mut self, attachment: &Attachment) -> Result<(), PortError> {
+    pub fn add(&mut self, attachment: &Attachment) -> Result<(), OperationError> {
         let connected = self.connect(attachment);
         if connected.is_err()
             && let Err(error) = self.remove(attachment)
         {
             tracing::warn!(
                 endpoint = attachment.name,
-                error = &error as &dyn std::error::Error,
+                error = chain(&error),
                 "could not remove the table entries of a failed attachment; will retry at the next audit"
             );
         }
         connected
     }
 
-    fn connect(&mut self, attachment: &Attachment) -> Result<(), PortError> {
+    fn connect(&mut self, attachment: &Attachment) -> Result<(), OperationError> {
         self.reserve(&published_keys(attachment))?;
         self.put(planner::interface_row(attachment, self.pools))?;
         let hook = hook(attachment);
@@ -60,11 +60,11 @@ impl<D: Datapath, U: Underlay, P: Plumbing> Reconciler<D, U, P> {
             self.put(row)?;
         }
         self.publish(attachment)?;
-        self.settle(attachment)
+        self.register_namespace(attachment)
     }
 
     /// Has socket programs know the namespace of an endpoint.
-    pub fn settle(&mut self, attachment: &Attachment) -> Result<(), PortError> {
+    pub fn register_namespace(&mut self, attachment: &Attachment) -> Result<(), OperationError> {
         let Some(cookie) = attachment.cookie else {
             return Ok(());
         };
@@ -73,7 +73,7 @@ impl<D: Datapath, U: Underlay, P: Plumbing> Reconciler<D, U, P> {
     }
 
     /// The entry of a namespace for the socket programs.
-    fn namespace(&self, cookie: u64) -> Result<NamespaceEntry, PortError> {
+    fn namespace(&self, cookie: u64) -> Result<NamespaceEntry, OperationError> {
         let key = Key::Namespace(cookie);
         let row = match &self.applied {
             Some(tables) => tables.get(&key),
@@ -86,7 +86,7 @@ impl<D: Datapath, U: Underlay, P: Plumbing> Reconciler<D, U, P> {
     }
 
     /// Removes a network from the entry of a namespace.
-    fn leave(&mut self, cookie: u64, vni: Vni) -> Result<(), PortError> {
+    fn leave(&mut self, cookie: u64, vni: Vni) -> Result<(), OperationError> {
         let entry = self.namespace(cookie)?.without(vni);
         let change = if entry.is_empty() {
             Change::Remove(Key::Namespace(cookie))
@@ -100,7 +100,7 @@ impl<D: Datapath, U: Underlay, P: Plumbing> Reconciler<D, U, P> {
 
     /// Disconnects an endpoint, also if only parts of it are left. Every step is tried; the first failure is
     /// returned.
-    pub fn remove(&mut self, attachment: &Attachment) -> Result<(), PortError> {
+    pub fn remove(&mut self, attachment: &Attachment) -> Result<(), OperationError> {
         let outcome = self.isolate(attachment);
         let hook = hook(attachment);
         self.hooks.remove(&hook);
@@ -109,7 +109,7 @@ impl<D: Datapath, U: Underlay, P: Plumbing> Reconciler<D, U, P> {
 
     /// Isolates an endpoint: no packets reach it, and its own packets are dropped at its hook, which stays. What
     /// cannot be written now is written by the next audit.
-    pub fn isolate(&mut self, attachment: &Attachment) -> Result<(), PortError> {
+    pub fn isolate(&mut self, attachment: &Attachment) -> Result<(), OperationError> {
         let mut outcome = match attachment.cookie {
             Some(cookie) => self.leave(cookie, attachment.vni),
             None => Ok(()),
@@ -125,14 +125,14 @@ impl<D: Datapath, U: Underlay, P: Plumbing> Reconciler<D, U, P> {
     }
 
     /// Has a connected endpoint answer at its published ports, which are reserved.
-    pub fn publish(&mut self, attachment: &Attachment) -> Result<(), PortError> {
+    pub fn publish(&mut self, attachment: &Attachment) -> Result<(), OperationError> {
         let rows = planner::published_rows(attachment);
         rows.into_iter().try_for_each(|row| self.put(row))
     }
 
     /// Has an endpoint answer at its published ports no longer, and releases them. What cannot be written now is
     /// written by the next audit.
-    pub fn unpublish(&mut self, attachment: &Attachment) -> Result<(), PortError> {
+    pub fn unpublish(&mut self, attachment: &Attachment) -> Result<(), OperationError> {
         let rows = planner::published_rows(attachment).into_iter().rev();
         let rows: Vec<Row> = rows
             .filter(|row| self.is_still_own(row, attachment))
@@ -152,7 +152,7 @@ impl<D: Datapath, U: Underlay, P: Plumbing> Reconciler<D, U, P> {
     }
 
     /// Removes an entry. Even if that fails it is not wanted any more, and the next audit removes it.
-    fn take(&mut self, key: Key) -> Result<(), PortError> {
+    fn take(&mut self, key: Key) -> Result<(), OperationError> {
         let change = Change::Remove(key);
         let outcome = self.write(&change);
         if let Key::Backend(id) = key
@@ -186,7 +186,7 @@ impl<D: Datapath, U: Underlay, P: Plumbing> Reconciler<D, U, P> {
         self.applied.as_ref().and_then(|tables| tables.get(key))
     }
 
-    fn put(&mut self, row: Row) -> Result<(), PortError> {
+    fn put(&mut self, row: Row) -> Result<(), OperationError> {
         let change = Change::Put(row);
         self.write(&change)?;
         self.record(&change);

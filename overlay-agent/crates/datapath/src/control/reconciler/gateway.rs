@@ -5,7 +5,8 @@ use std::collections::BTreeSet;
 use overlay_model::{Attachment, NodeEntry, TransitPools, chain};
 
 use super::{
-    Change, Datapath, Gateway, Hook, Plumbing, PortError, Program, Reconciler, Underlay, planner,
+    Change, Datapath, Gateway, Hook, OperationError, Plumbing, Program, Reconciler, Underlay,
+    planner,
 };
 use crate::control::{Key, Repair, Row};
 
@@ -31,7 +32,7 @@ impl<D: Datapath, U: Underlay, P: Plumbing> Reconciler<D, U, P> {
         &mut self,
         pools: TransitPools,
         attachments: impl IntoIterator<Item = &'a Attachment> + Clone,
-    ) -> Result<usize, PortError> {
+    ) -> Result<usize, OperationError> {
         self.pools = pools;
         // The gateway needs other routes.
         self.gateway_mtu = None;
@@ -57,15 +58,15 @@ impl<D: Datapath, U: Underlay, P: Plumbing> Reconciler<D, U, P> {
     }
 
     /// Warns about a new error; every audit tries again.
-    fn report(&mut self, error: &PortError) {
-        let trouble = chain(error);
-        if self.gateway_error.as_ref() != Some(&trouble) {
+    fn report(&mut self, error: &OperationError) {
+        let message = chain(error);
+        if self.gateway_error.as_ref() != Some(&message) {
             tracing::warn!(
-                trouble,
+                error = message,
                 "could not set up outside access for containers; will retry at the next audit"
             );
         }
-        self.gateway_error = Some(trouble);
+        self.gateway_error = Some(message);
     }
 
     /// This node's entry for the programs.
@@ -104,7 +105,10 @@ impl<D: Datapath, U: Underlay, P: Plumbing> Reconciler<D, U, P> {
     }
 
     /// Repairs the gateway, and updates everything that depends on it.
-    pub(super) fn repair_gateway(&mut self, repairs: &mut Vec<Repair>) -> Result<(), PortError> {
+    pub(super) fn repair_gateway(
+        &mut self,
+        repairs: &mut Vec<Repair>,
+    ) -> Result<(), OperationError> {
         let Some(tables) = &self.applied else {
             return Ok(());
         };

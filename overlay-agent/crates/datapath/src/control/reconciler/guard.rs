@@ -3,7 +3,9 @@
 
 use std::collections::BTreeSet;
 
-use super::{Datapath, Hook, Plumbing, PortError, PortErrorKind, Reconciler, Underlay, planner};
+use super::{
+    Datapath, Hook, OperationError, OperationErrorKind, Plumbing, Reconciler, Underlay, planner,
+};
 use crate::control::Tables;
 
 impl<D: Datapath, U: Underlay, P: Plumbing> Reconciler<D, U, P> {
@@ -17,7 +19,7 @@ impl<D: Datapath, U: Underlay, P: Plumbing> Reconciler<D, U, P> {
 
     /// Attaches the guard if these tables, which are about to be written, need it; returns to how many devices. It is
     /// detached together with other hooks.
-    pub(super) fn guard(&mut self, wanted: &Tables) -> Result<usize, PortError> {
+    pub(super) fn guard(&mut self, wanted: &Tables) -> Result<usize, OperationError> {
         if !wanted.is_anything_encrypted() {
             return Ok(0);
         }
@@ -31,7 +33,7 @@ impl<D: Datapath, U: Underlay, P: Plumbing> Reconciler<D, U, P> {
                     self.hooks.insert(hook);
                     count += 1;
                 }
-                Err(error) if error.kind == PortErrorKind::Gone => {}
+                Err(error) if error.kind == OperationErrorKind::Gone => {}
                 Err(error) => return Err(error),
             }
         }

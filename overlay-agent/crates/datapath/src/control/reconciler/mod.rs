@@ -3,8 +3,8 @@
 //! The same code makes the first sync and repairs: it compares what the kernel holds with the plan, and
 //! writes the differences in a safe order.
 
+mod desired;
 mod endpoint;
-mod follow;
 mod gateway;
 mod guard;
 mod publish;
@@ -23,7 +23,7 @@ use std::{
 use ipnet::IpNet;
 use overlay_model::{
     Attachment, Desired, Encap, Exact, NamespaceEntry, PeerId, Place, PortKey, TransitPools,
-    UnderlayRoute,
+    UnderlayRoute, chain,
 };
 pub use services::{BackendCleanup, Ended};
 use tracing::error;
@@ -31,14 +31,14 @@ use xdp::XdpState;
 pub use xdp::XdpStatus;
 
 use super::{
-    Balancer, Change, Datapath, Expected, Gateway, Hook, Key, Plumbing, PortError, PortErrorKind,
-    Program, Row, SocketCall, Table, Tables, Underlay, UnderlayDevice, changes, numbers,
+    Balancer, Change, Datapath, Expected, Gateway, Hook, Key, OperationError, OperationErrorKind,
+    Plumbing, Program, Row, SocketCall, Table, Tables, Underlay, UnderlayDevice, changes, numbers,
     planner::{self, Facts},
 };
 
 /// What the reconciler works with.
 #[derive(Debug)]
-pub struct Ports<D, U, P> {
+pub struct Dependencies<D, U, P> {
     /// Tables and hooks.
     pub datapath: D,
     /// The host's own network.
@@ -68,7 +68,7 @@ pub struct Reconciler<D, U, P> {
     /// Ports that another process has, with the reason.
     refused_ports: BTreeMap<PortKey, String>,
     /// Entries that were left out because their tables are full. No other entry needs them.
-    entries_without_room: BTreeSet<Key>,
+    omitted_entries: BTreeSet<Key>,
     /// What the tables hold; `None` while that is unknown, after a write failed.
     applied: Option<Tables>,
     /// Services, and what of them is in the tables.
@@ -104,15 +104,15 @@ impl<D: Datapath, U: Underlay, P: Plumbing> Reconciler<D, U, P> {
     /// Takes the ports over. Nothing is read or written before [`Self::sync`]. `tunnel` is the vxlan
     /// device for which the programs were loaded.
     pub fn new(
-        ports: Ports<D, U, P>,
+        dependencies: Dependencies<D, U, P>,
         desired: impl Into<Arc<Desired>>,
         encap: Encap,
         tunnel: u32,
     ) -> Self {
         Self {
-            datapath: ports.datapath,
-            underlay: ports.underlay,
-            plumbing: ports.plumbing,
+            datapath: dependencies.datapath,
+            underlay: dependencies.underlay,
+            plumbing: dependencies.plumbing,
             desired: desired.into(),
             exact: Arc::default(),
             encap,
@@ -124,7 +124,7 @@ impl<D: Datapath, U: Underlay, P: Plumbing> Reconciler<D, U, P> {
             client_devices: BTreeMap::new(),
             held_ports: BTreeSet::new(),
             refused_ports: BTreeMap::new(),
-            entries_without_room: BTreeSet::new(),
+            omitted_entries: BTreeSet::new(),
             applied: None,
             balancer: Balancer::default(),
             ended: Vec::new(),
@@ -200,7 +200,7 @@ impl<D: Datapath, U: Underlay, P: Plumbing> Reconciler<D, U, P> {
     pub fn sync<'a>(
         &mut self,
         attachments: impl IntoIterator<Item = &'a Attachment> + Clone,
-    ) -> Result<usize, PortError> {
+    ) -> Result<usize, OperationError> {
         let known = self.applied.take();
         let is_known = known.is_some();
         let actual = match known {
@@ -219,17 +219,17 @@ impl<D: Datapath, U: Underlay, P: Plumbing> Reconciler<D, U, P> {
                 .with_published(self.balancer.ports())
         } else {
             self.balancer.adopt(&actual);
-            let placing = self.balancer.place_all(&self.numbers);
-            desired.with_rows(placing.rows)
+            let update = self.balancer.plan_all(&self.numbers);
+            desired.with_rows(update.rows)
         };
         let written = self.apply(&actual, desired)?;
-        self.balancer.settle();
+        self.balancer.commit();
         let attached = self.attach_hooks(&self.wanted_hooks(attachments), Stale::Listed)?;
         Ok(written + attached)
     }
 
     /// Reads the underlay again and applies its changes. Routes to containers stay as they are.
-    pub fn refresh(&mut self) -> Result<usize, PortError> {
+    pub fn refresh(&mut self) -> Result<usize, OperationError> {
         self.read_underlay()?;
         let Some(actual) = self.applied.take() else {
             return Ok(0);
@@ -241,7 +241,7 @@ impl<D: Datapath, U: Underlay, P: Plumbing> Reconciler<D, U, P> {
         Ok(written + self.attach_to_underlay()?)
     }
 
-    fn attach_to_underlay(&mut self) -> Result<usize, PortError> {
+    fn attach_to_underlay(&mut self) -> Result<usize, OperationError> {
         let mut hooks: BTreeSet<Hook> = self.hooks.iter().copied().collect();
         hooks.retain(|hook| match hook.program {
             Program::FromUnderlay
@@ -291,7 +291,7 @@ impl<D: Datapath, U: Underlay, P: Plumbing> Reconciler<D, U, P> {
         self.numbers = numbers::assign(&known, others);
     }
 
-    fn read_underlay(&mut self) -> Result<(), PortError> {
+    fn read_underlay(&mut self) -> Result<(), OperationError> {
         let own = self.desired.this;
         self.own_device = self.underlay.device_of(own)?;
         self.own_addresses = self.underlay.own_addresses()?;
@@ -304,7 +304,7 @@ impl<D: Datapath, U: Underlay, P: Plumbing> Reconciler<D, U, P> {
     }
 
     /// Writes all differences. `applied` stays unknown unless all of them are written.
-    fn apply(&mut self, actual: &Tables, mut desired: Tables) -> Result<usize, PortError> {
+    fn apply(&mut self, actual: &Tables, mut desired: Tables) -> Result<usize, OperationError> {
         let mut count = 0;
         self.hold_wanted(actual, &mut desired);
         let mtu = planner::gateway_mtu(&desired.networks);
@@ -315,10 +315,10 @@ impl<D: Datapath, U: Underlay, P: Plumbing> Reconciler<D, U, P> {
         desired.mark_balanced();
         count += self.guard(&desired)?;
         for change in changes(actual, &desired) {
-            count += usize::from(self.write_if_room(&change)?);
+            count += usize::from(self.write_unless_full(&change)?);
             self.note_removed(actual, &change);
         }
-        for key in &self.entries_without_room {
+        for key in &self.omitted_entries {
             desired.record(&Change::Remove(*key));
         }
         self.release_unwanted(&desired);
@@ -328,42 +328,42 @@ impl<D: Datapath, U: Underlay, P: Plumbing> Reconciler<D, U, P> {
 
     /// Writes a change, but leaves out a virtual address or what belongs to a port if its table is full; false if it did.
     /// Other services need not wait for these.
-    fn write_if_room(&mut self, change: &Change) -> Result<bool, PortError> {
+    fn write_unless_full(&mut self, change: &Change) -> Result<bool, OperationError> {
         let key = change.key();
         match self.write(change) {
             Err(error)
-                if error.kind == PortErrorKind::Full
+                if error.kind == OperationErrorKind::Full
                     && matches!(
                         key,
                         Key::Vip(_) | Key::Port(_) | Key::PortRange(_) | Key::Client(_)
                     ) =>
             {
-                if self.entries_without_room.is_empty() {
+                if self.omitted_entries.is_empty() {
                     error!(
-                        error = &error as &dyn std::error::Error,
+                        error = chain(&error),
                         "a service is unavailable on this node"
                     );
                 }
-                self.entries_without_room.insert(key);
+                self.omitted_entries.insert(key);
                 Ok(false)
             }
             written => {
-                self.entries_without_room.remove(&key);
+                self.omitted_entries.remove(&key);
                 written.map(|()| true)
             }
         }
     }
 
     /// How many entries each table has no room for.
-    pub fn entries_without_room(&self) -> BTreeMap<Table, usize> {
+    pub fn omitted_entries(&self) -> BTreeMap<Table, usize> {
         let mut counts = BTreeMap::new();
-        for key in &self.entries_without_room {
+        for key in &self.omitted_entries {
             *counts.entry(key.table()).or_default() += 1;
         }
         counts
     }
 
-    fn write(&mut self, change: &Change) -> Result<(), PortError> {
+    fn write(&mut self, change: &Change) -> Result<(), OperationError> {
         match change {
             Change::Put(row) => self.datapath.put(row),
             Change::Remove(key) => self.datapath.remove(key),
@@ -391,7 +391,11 @@ impl<D: Datapath, U: Underlay, P: Plumbing> Reconciler<D, U, P> {
 
     /// Attaches what is wanted and not attached yet, and detaches the rest. A device that disappeared meanwhile is
     /// skipped: its removal is handled separately.
-    fn attach_hooks(&mut self, wanted: &BTreeSet<Hook>, stale: Stale) -> Result<usize, PortError> {
+    fn attach_hooks(
+        &mut self,
+        wanted: &BTreeSet<Hook>,
+        stale: Stale,
+    ) -> Result<usize, OperationError> {
         let mut count = 0;
         let attached = match stale {
             Stale::Listed => self.datapath.hooks()?,
@@ -403,7 +407,7 @@ impl<D: Datapath, U: Underlay, P: Plumbing> Reconciler<D, U, P> {
                     self.hooks.insert(*hook);
                     count += 1;
                 }
-                Err(error) if error.kind == PortErrorKind::Gone => {}
+                Err(error) if error.kind == OperationErrorKind::Gone => {}
                 Err(error) if hook.program == Program::XdpUnderlay => {
                     self.disable_xdp(*hook, &error);
                 }

@@ -7,7 +7,7 @@ use std::{
 
 use overlay_model::{PortEntry, PortKey};
 
-use super::{Datapath, Plumbing, PortError, PortErrorKind, Reconciler, Tables, Underlay};
+use super::{Datapath, OperationError, OperationErrorKind, Plumbing, Reconciler, Tables, Underlay};
 
 impl<D: Datapath, U: Underlay, P: Plumbing> Reconciler<D, U, P> {
     /// Ports that should be published and that another process has, with the reason.
@@ -17,7 +17,7 @@ impl<D: Datapath, U: Underlay, P: Plumbing> Reconciler<D, U, P> {
     }
 
     /// Reserves ports for a new endpoint; none of them if one is taken.
-    pub fn reserve(&mut self, keys: &[PortKey]) -> Result<(), PortError> {
+    pub fn reserve(&mut self, keys: &[PortKey]) -> Result<(), OperationError> {
         let tables = self.applied.as_ref();
         let published = keys.iter().find_map(|key| {
             let other = published_with(&tables?.ports, key)?;
@@ -25,7 +25,12 @@ impl<D: Datapath, U: Underlay, P: Plumbing> Reconciler<D, U, P> {
         });
         if let Some((key, other)) = published {
             let source = format!("{other} is already published");
-            return Err(PortError::new("publish", key, PortErrorKind::Taken, source));
+            return Err(OperationError::new(
+                "publish",
+                key,
+                OperationErrorKind::Taken,
+                source,
+            ));
         }
         let new: Vec<PortKey> = keys
             .iter()
@@ -34,10 +39,10 @@ impl<D: Datapath, U: Underlay, P: Plumbing> Reconciler<D, U, P> {
             .collect();
         for key in &new {
             let held = self.plumbing.hold_port(key).and_then(|taken| {
-                let kind = PortErrorKind::Taken;
+                let kind = OperationErrorKind::Taken;
                 let taken = taken.into_iter().next();
                 taken.map_or(Ok(()), |taken| {
-                    Err(PortError::new("publish", key, kind, taken.reason))
+                    Err(OperationError::new("publish", key, kind, taken.reason))
                 })
             });
             if let Err(error) = held {
@@ -149,6 +154,6 @@ fn published_with<'a>(
 }
 
 /// What the layer below says, which names the holder.
-fn reason(error: &PortError) -> String {
+fn reason(error: &OperationError) -> String {
     error.source.to_string()
 }

@@ -3,7 +3,8 @@
 use overlay_model::Attachment;
 
 use super::{
-    Change, Datapath, Hook, Plumbing, PortError, PortErrorKind, Program, Reconciler, Underlay,
+    Change, Datapath, Hook, OperationError, OperationErrorKind, Plumbing, Program, Reconciler,
+    Underlay,
 };
 use crate::control::{Action, DriftKind, DriftReport, Key, Repair, Tables, order::rank, planner};
 
@@ -13,7 +14,7 @@ impl<D: Datapath, U: Underlay, P: Plumbing> Reconciler<D, U, P> {
     pub fn audit<'a>(
         &mut self,
         attachments: impl IntoIterator<Item = &'a Attachment> + Clone,
-    ) -> Result<(u64, Vec<Repair>), PortError> {
+    ) -> Result<(u64, Vec<Repair>), OperationError> {
         let drift = match self.expected() {
             Some(expected) => DriftReport::take(&self.datapath, &expected)?,
             None => DriftReport::default(),
@@ -27,12 +28,12 @@ impl<D: Datapath, U: Underlay, P: Plumbing> Reconciler<D, U, P> {
         &mut self,
         drift: &DriftReport,
         attachments: impl IntoIterator<Item = &'a Attachment> + Clone,
-    ) -> Result<Vec<Repair>, PortError> {
+    ) -> Result<Vec<Repair>, OperationError> {
         let mut repairs = Vec::new();
         self.repair_tunnel(&mut repairs)?;
-        if !self.entries_without_room.is_empty() {
+        if !self.omitted_entries.is_empty() {
             // There may be room now.
-            self.entries_without_room.clear();
+            self.omitted_entries.clear();
             self.applied = None;
         }
         let tables = self.applied.as_ref();
@@ -48,7 +49,7 @@ impl<D: Datapath, U: Underlay, P: Plumbing> Reconciler<D, U, P> {
         Ok(repairs)
     }
 
-    fn repair_tunnel(&mut self, repairs: &mut Vec<Repair>) -> Result<(), PortError> {
+    fn repair_tunnel(&mut self, repairs: &mut Vec<Repair>) -> Result<(), OperationError> {
         let (ifindex, repaired) = self.plumbing.ensure_tunnel()?;
         repairs.extend(repaired.map(|action| Repair {
             kind: DriftKind::Tunnel,
@@ -73,14 +74,18 @@ impl<D: Datapath, U: Underlay, P: Plumbing> Reconciler<D, U, P> {
     }
 
     /// Attaches every hook again, because the programs were loaded anew.
-    pub fn attach_again(&mut self) -> Result<(), PortError> {
+    pub fn attach_again(&mut self) -> Result<(), OperationError> {
         for hook in self.hooks.clone() {
             self.attach_or_forget(hook)?;
         }
         Ok(())
     }
 
-    fn purge(&mut self, drift: &DriftReport, repairs: &mut Vec<Repair>) -> Result<(), PortError> {
+    fn purge(
+        &mut self,
+        drift: &DriftReport,
+        repairs: &mut Vec<Repair>,
+    ) -> Result<(), OperationError> {
         for table in &drift.nonsense {
             let count = self.datapath.purge(*table)?;
             if count > 0 {
@@ -98,7 +103,7 @@ impl<D: Datapath, U: Underlay, P: Plumbing> Reconciler<D, U, P> {
         &mut self,
         drift: &DriftReport,
         repairs: &mut Vec<Repair>,
-    ) -> Result<(), PortError> {
+    ) -> Result<(), OperationError> {
         let Some(expected) = &self.applied else {
             return Ok(());
         };
@@ -123,7 +128,7 @@ impl<D: Datapath, U: Underlay, P: Plumbing> Reconciler<D, U, P> {
         &mut self,
         drift: &DriftReport,
         repairs: &mut Vec<Repair>,
-    ) -> Result<(), PortError> {
+    ) -> Result<(), OperationError> {
         let tunnel = Hook {
             program: Program::FromTunnel,
             ifindex: self.tunnel,
@@ -133,7 +138,7 @@ impl<D: Datapath, U: Underlay, P: Plumbing> Reconciler<D, U, P> {
             if is_wanted && !self.datapath.is_attached(hook)? && self.attach_or_forget(hook)? {
                 repairs.push(Repair {
                     kind: DriftKind::Hook(hook.program),
-                    object: hook.place(),
+                    object: hook.location(),
                     action: Action::Added,
                 });
             }
@@ -142,10 +147,10 @@ impl<D: Datapath, U: Underlay, P: Plumbing> Reconciler<D, U, P> {
     }
 
     /// Attaches a hook. If its device is gone, the hook is dropped, and the result is false.
-    pub(super) fn attach_or_forget(&mut self, hook: Hook) -> Result<bool, PortError> {
+    pub(super) fn attach_or_forget(&mut self, hook: Hook) -> Result<bool, OperationError> {
         match self.datapath.attach(hook) {
             Ok(()) => Ok(true),
-            Err(error) if error.kind == PortErrorKind::Gone => {
+            Err(error) if error.kind == OperationErrorKind::Gone => {
                 self.hooks.remove(&hook);
                 Ok(false)
             }

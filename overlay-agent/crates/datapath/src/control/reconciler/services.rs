@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use overlay_model::{BackendEntry, BackendId, EndpointEntry, ServiceChange, ServiceId, Vni};
 
-use super::{Change, Datapath, Plumbing, PortError, Reconciler, Underlay, changes};
+use super::{Change, Datapath, OperationError, Plumbing, Reconciler, Underlay, changes};
 use crate::control::{Balancer, Key, Row, Tables, order::rank};
 
 /// A backend that was removed: flows to it are dead.
@@ -33,15 +33,15 @@ impl<D: Datapath, U: Underlay, P: Plumbing> Reconciler<D, U, P> {
 
     /// Replaces the wanted state of these services, and writes the differences; returns how many. A failure leaves
     /// the rest to the next audit.
-    pub fn balance(&mut self, changes: &[ServiceChange]) -> Result<usize, PortError> {
+    pub fn balance(&mut self, changes: &[ServiceChange]) -> Result<usize, OperationError> {
         self.balancer.want(changes);
-        self.place(changes.iter().map(|(id, _)| *id))
+        self.write_services(changes.iter().map(|(id, _)| *id))
     }
 
     /// Drops the tasks of other nodes that only an earlier agent knew.
-    pub fn drop_unconfirmed(&mut self) -> Result<usize, PortError> {
+    pub fn drop_unconfirmed(&mut self) -> Result<usize, OperationError> {
         let services = self.balancer.drop_unconfirmed();
-        self.place(services)
+        self.write_services(services)
     }
 
     /// The backends that were removed since the last call.
@@ -49,23 +49,26 @@ impl<D: Datapath, U: Underlay, P: Plumbing> Reconciler<D, U, P> {
         std::mem::take(&mut self.ended)
     }
 
-    fn place(&mut self, services: impl IntoIterator<Item = ServiceId>) -> Result<usize, PortError> {
+    fn write_services(
+        &mut self,
+        services: impl IntoIterator<Item = ServiceId>,
+    ) -> Result<usize, OperationError> {
         let Some(mut tables) = self.applied.take() else {
             return Ok(0);
         };
         let mut writes = Vec::new();
         for id in services {
-            let placing = self.balancer.place_one(id, &self.numbers);
-            if placing.is_undersized {
+            let update = self.balancer.plan_one(id, &self.numbers);
+            if update.is_undersized {
                 warn_crowded(id);
             }
-            let rows = placing.rows.into_iter();
+            let rows = update.rows.into_iter();
             let puts = rows.filter(|row| tables.get(&row.key()).as_ref() != Some(row));
             writes.extend(puts.map(Change::Put));
-            for key in &placing.gone {
-                self.entries_without_room.remove(key);
+            for key in &update.gone {
+                self.omitted_entries.remove(key);
             }
-            let gone = placing.gone.into_iter();
+            let gone = update.gone.into_iter();
             let gone = gone.filter(|key| tables.get(key).is_some());
             writes.extend(gone.map(Change::Remove));
         }
@@ -88,7 +91,7 @@ impl<D: Datapath, U: Underlay, P: Plumbing> Reconciler<D, U, P> {
         }
         self.guard(&wanted)?;
         for change in &writes {
-            if self.write_if_room(change)? {
+            if self.write_unless_full(change)? {
                 self.note_removed(&tables, change);
                 tables.record(change);
             }
@@ -98,7 +101,7 @@ impl<D: Datapath, U: Underlay, P: Plumbing> Reconciler<D, U, P> {
             Change::Remove(Key::Port(key)) => Some(*key),
             Change::Put(_) | Change::Remove(_) => None,
         }));
-        self.balancer.settle();
+        self.balancer.commit();
         self.applied = Some(tables);
         if is_guarded && !is_guard_needed {
             self.attach_to_underlay()?;

@@ -5,7 +5,7 @@
 use overlay_model::{Xdp, chain};
 use tracing::warn;
 
-use super::{Datapath, Hook, Plumbing, PortError, Program, Reconciler, Underlay, planner};
+use super::{Datapath, Hook, OperationError, Plumbing, Program, Reconciler, Underlay, planner};
 
 /// The configured mode, and the hook that a driver refused.
 #[derive(Clone, Debug, Default)]
@@ -53,10 +53,10 @@ impl<D: Datapath, U: Underlay, P: Plumbing> Reconciler<D, U, P> {
             .then_some(hook)
     }
 
-    pub(super) fn disable_xdp(&mut self, hook: Hook, error: &PortError) {
+    pub(super) fn disable_xdp(&mut self, hook: Hook, error: &OperationError) {
         let why = chain(error);
         warn!(
-            why,
+            error = why,
             "could not attach the XDP program; falling back to traffic control for published ports"
         );
         self.xdp.refused = Some((hook, why));

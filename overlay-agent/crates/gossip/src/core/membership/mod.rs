@@ -15,7 +15,7 @@ use rand::{RngExt, SeedableRng, rngs::StdRng, seq::IteratorRandom};
 
 use super::{
     Pace, Refused, Settings, admission, fingerprint,
-    identity::Life,
+    identity::MemberId,
     outcome::{Collected, Outcome},
     wire,
 };
@@ -45,7 +45,7 @@ pub(super) enum MemberState {
 
 /// The membership protocol and what it has found.
 pub(super) struct Membership {
-    foca: Foca<Life, PostcardCodec, StdRng, NoCustomBroadcast>,
+    foca: Foca<MemberId, PostcardCodec, StdRng, NoCustomBroadcast>,
     /// Number of the protocol's instance; timers of earlier instances are void.
     instance: u32,
     /// The epoch of this run: the clock at its start.
@@ -81,20 +81,20 @@ impl Membership {
     /// A node that knows no other node.
     pub(super) fn new(settings: &Settings) -> Self {
         let mut rng = StdRng::seed_from_u64(settings.seed);
-        let life = Life {
+        let member_id = MemberId {
             node: settings.node,
             address: settings.address,
             generation: settings.epoch,
         };
         Self {
-            foca: begun(life, &settings.pace, 1, &mut rng),
+            foca: begun(member_id, &settings.pace, 1, &mut rng),
             instance: 0,
             started: settings.epoch,
             pace: settings.pace.clone(),
             nodes: BTreeMap::new(),
             active: Vec::new(),
-            sum: fingerprint::of_life(life.node, life.generation),
-            counted: life.generation,
+            sum: fingerprint::of_generation(member_id.node, member_id.generation),
+            counted: member_id.generation,
             moved: Duration::ZERO,
             rng,
         }
@@ -157,7 +157,7 @@ impl Membership {
 
     /// The address that an answering node advertises, if it differs from the one that the managers have.
     pub(super) fn moved_to(&self, node: NodeId) -> Option<SocketAddr> {
-        let advertised = self.life_of(node)?.address;
+        let advertised = self.member_id_of(node)?.address;
         (self.address(node)? != advertised).then_some(advertised)
     }
 
@@ -196,8 +196,8 @@ impl Membership {
     }
 
     fn remove_from_protocol(&mut self, node: NodeId) {
-        let known = |member: &&foca::Member<Life>| member.id().node == node;
-        let Some(life) = self
+        let known = |member: &&foca::Member<MemberId>| member.id().node == node;
+        let Some(member_id) = self
             .foca
             .iter_membership_state()
             .find(known)
@@ -206,12 +206,12 @@ impl Membership {
             return;
         };
         let mut silent = Collected::default();
-        let down = std::iter::once(foca::Member::down(life));
+        let down = std::iter::once(foca::Member::down(member_id));
         // Its announcements do not matter here: the managers inform every node.
         drop(self.foca.apply_many(down, false, &mut silent));
         drop(
             self.foca
-                .handle_timer(foca::Timer::RemoveDown(life), &mut silent),
+                .handle_timer(foca::Timer::RemoveDown(member_id), &mut silent),
         );
     }
 
@@ -228,12 +228,12 @@ impl Membership {
         packet: &[u8],
         now: Duration,
     ) -> Result<(Vec<Outcome>, usize), Refused> {
-        let (packet, strangers) = admission::admitted(packet, from, |life| {
-            self.admits(life.node, life.generation, now)
+        let (packet, strangers) = admission::admitted(packet, from, |member_id| {
+            self.admits(member_id.node, member_id.generation, now)
         })?;
         let mut collected = Collected::default();
         let outcome = self.foca.handle_data(&packet, &mut collected);
-        let outcomes = self.settle(collected, now);
+        let outcomes = self.update_states(collected, now);
         match outcome {
             Err(foca::Error::Decode(_) | foca::Error::MalformedPacket) => Err(Refused::Malformed),
             _ => Ok((outcomes, strangers)),
@@ -244,7 +244,7 @@ impl Membership {
     pub(super) fn handle_timer(
         &mut self,
         instance: u32,
-        timer: foca::Timer<Life>,
+        timer: foca::Timer<MemberId>,
         now: Duration,
     ) -> Vec<Outcome> {
         if instance != self.instance {
@@ -253,7 +253,7 @@ impl Membership {
         let mut collected = Collected::default();
         // It reports probes that were interrupted, and continues by itself.
         drop(self.foca.handle_timer(timer, &mut collected));
-        self.settle(collected, now)
+        self.update_states(collected, now)
     }
 
     /// Tries to contact nodes that do not answer, a few at a time: all nodes together make about four attempts per
@@ -262,11 +262,11 @@ impl Membership {
         let others = self.active.len();
         let all = 1000 * others.max(1) as u32;
         let some = all.min(4 * self.pace.reconnect.as_millis() as u32);
-        let silent: Vec<Life> = self
+        let silent: Vec<MemberId> = self
             .nodes
             .iter()
             .filter(|(_, known)| !matches!(known.state, MemberState::Up { .. }))
-            .map(|(node, known)| Life {
+            .map(|(node, known)| MemberId {
                 node: *node,
                 address: known.address,
                 generation: 0,
@@ -275,12 +275,12 @@ impl Membership {
         let is_minority = others * 2 < silent.len();
         let chosen = silent.into_iter().sample(&mut self.rng, 3);
         let mut collected = Collected::default();
-        for life in chosen {
+        for member_id in chosen {
             if is_minority || self.rng.random_ratio(some, all) {
-                drop(self.foca.announce(life, &mut collected));
+                drop(self.foca.announce(member_id, &mut collected));
             }
         }
-        self.settle(collected, now)
+        self.update_states(collected, now)
     }
 
     /// Declares nodes failed that were never heard from for too long. Returns them.
@@ -310,19 +310,23 @@ impl Membership {
 
     /// Updates the states. Starts a new instance if no other node answers: what this node found out about the others
     /// then says more about its own connection, and must not be sent.
-    fn settle(&mut self, collected: Collected, now: Duration) -> Vec<Outcome> {
+    fn update_states(&mut self, collected: Collected, now: Duration) -> Vec<Outcome> {
         let mut outcomes = Vec::with_capacity(collected.outcomes.len());
         let mut is_alone = false;
         for outcome in collected.outcomes {
             match &outcome {
                 Outcome::Up(node) => {
-                    let generation = self.life_of(*node).map_or(0, |life| life.generation);
+                    let generation = self
+                        .member_id_of(*node)
+                        .map_or(0, |member_id| member_id.generation);
                     self.set_state(*node, MemberState::Up { generation }, now);
                 }
                 Outcome::Down(node) => self.set_state(*node, MemberState::Failed, now),
                 Outcome::Renewed(node) => {
                     if self.is_up(*node) {
-                        let generation = self.life_of(*node).map_or(0, |life| life.generation);
+                        let generation = self
+                            .member_id_of(*node)
+                            .map_or(0, |member_id| member_id.generation);
                         self.set_state(*node, MemberState::Up { generation }, now);
                     }
                 }
@@ -346,15 +350,15 @@ impl Membership {
 
     fn restart(&mut self) {
         let old = *self.foca.identity();
-        let life = Life {
+        let member_id = MemberId {
             generation: old.generation.saturating_add(1),
             ..old
         };
         self.instance += 1;
-        self.foca = begun(life, &self.pace, self.nodes.len() + 1, &mut self.rng);
+        self.foca = begun(member_id, &self.pace, self.nodes.len() + 1, &mut self.rng);
     }
 
-    fn life_of(&self, node: NodeId) -> Option<Life> {
+    fn member_id_of(&self, node: NodeId) -> Option<MemberId> {
         self.foca
             .iter_members()
             .find(|member| member.id().node == node)
@@ -367,24 +371,24 @@ impl Membership {
         };
         let before = std::mem::replace(&mut known.state, state);
         if let MemberState::Up { generation } = before {
-            self.sum ^= fingerprint::of_life(node, generation);
+            self.sum ^= fingerprint::of_generation(node, generation);
             self.active.retain(|active| *active != node);
             self.moved = now;
         }
         if let MemberState::Up { generation } = state {
-            self.sum ^= fingerprint::of_life(node, generation);
+            self.sum ^= fingerprint::of_generation(node, generation);
             self.active.push(node);
             self.moved = now;
         }
     }
 
     fn update_own_sum(&mut self, now: Duration) {
-        let Life {
+        let MemberId {
             node, generation, ..
         } = *self.foca.identity();
         if generation != self.counted {
-            self.sum ^=
-                fingerprint::of_life(node, self.counted) ^ fingerprint::of_life(node, generation);
+            self.sum ^= fingerprint::of_generation(node, self.counted)
+                ^ fingerprint::of_generation(node, generation);
             self.counted = generation;
             self.moved = now;
         }
@@ -392,13 +396,13 @@ impl Membership {
 }
 
 fn begun(
-    life: Life,
+    member_id: MemberId,
     pace: &Pace,
     size: usize,
     rng: &mut StdRng,
-) -> Foca<Life, PostcardCodec, StdRng, NoCustomBroadcast> {
+) -> Foca<MemberId, PostcardCodec, StdRng, NoCustomBroadcast> {
     let rng = StdRng::from_rng(rng);
-    Foca::new(life, config(pace, size), rng, PostcardCodec)
+    Foca::new(member_id, config(pace, size), rng, PostcardCodec)
 }
 
 fn config(pace: &Pace, size: usize) -> foca::Config {

@@ -7,7 +7,7 @@ use overlay_model::NodeId;
 
 use super::{
     super::{
-        identity::Life,
+        identity::MemberId,
         outcome::{Collected, Outcome},
         wire,
     },
@@ -28,7 +28,7 @@ impl Membership {
     /// Says that a node's host is gone, in the form of a member: down, in a life before all others. To older releases
     /// this is old news.
     pub(in crate::core) fn gone_host(&self, node: NodeId) -> Option<wire::WireMember> {
-        Some(foca::Member::down(Life {
+        Some(foca::Member::down(MemberId {
             node,
             address: self.address(node)?,
             generation: 0,
@@ -69,19 +69,19 @@ impl Membership {
         let mut suspicions = Vec::new();
         let mut news = Vec::with_capacity(members.len());
         for member in members {
-            let life = *member.id();
-            if life.node == this && life.win_addr_conflict(self.foca.identity()) {
-                suspicions.extend(self.supersede(life, now));
+            let member_id = *member.id();
+            if member_id.node == this && member_id.win_addr_conflict(self.foca.identity()) {
+                suspicions.extend(self.supersede(member_id, now));
                 continue;
             }
-            let is_here = self.state_of(life.node)
+            let is_here = self.state_of(member_id.node)
                 == Some(MemberState::Up {
-                    generation: life.generation,
+                    generation: member_id.generation,
                 });
-            if member.state() == State::Down && is_here && life.node != this {
+            if member.state() == State::Down && is_here && member_id.node != this {
                 let incarnation = member.incarnation();
-                news.push(foca::Member::new(life, incarnation, State::Suspect));
-                suspicions.push(Outcome::Suspect(life, incarnation, after));
+                news.push(foca::Member::new(member_id, incarnation, State::Suspect));
+                suspicions.push(Outcome::Suspect(member_id, incarnation, after));
             } else {
                 news.push(member);
             }
@@ -92,27 +92,27 @@ impl Membership {
     }
 
     /// Whether the sender of a packet is known here in a later life than the one that the packet names.
-    pub(in crate::core) fn knows_later_life(&self, packet: &[u8]) -> bool {
-        let Ok((Header::<Life> { src, .. }, _)) = postcard::take_from_bytes(packet) else {
+    pub(in crate::core) fn knows_later_generation(&self, packet: &[u8]) -> bool {
+        let Ok((Header::<MemberId> { src, .. }, _)) = postcard::take_from_bytes(packet) else {
             return false;
         };
         let mut lives = self.foca.iter_membership_state().map(foca::Member::id);
-        lives.any(|life| life.node == src.node && life.win_addr_conflict(&src))
+        lives.any(|member_id| member_id.node == src.node && member_id.win_addr_conflict(&src))
     }
 
     /// Another node knows a later life of this node: the clock was set back since, or a member has made it up. Continues
     /// above that one.
-    fn supersede(&mut self, later: Life, now: Duration) -> Vec<Outcome> {
+    fn supersede(&mut self, later: MemberId, now: Duration) -> Vec<Outcome> {
         let Some(generation) = later.generation.checked_add(1) else {
             return Vec::new();
         };
-        let life = Life {
+        let member_id = MemberId {
             generation,
             ..*self.foca.identity()
         };
         let mut collected = Collected::default();
-        drop(self.foca.change_identity(life, &mut collected));
-        self.settle(collected, now)
+        drop(self.foca.change_identity(member_id, &mut collected));
+        self.update_states(collected, now)
     }
 
     /// Handles a node's announcement that it leaves.
@@ -122,12 +122,12 @@ impl Membership {
         generation: u64,
         now: Duration,
     ) -> Option<Vec<Outcome>> {
-        let known = |member: &&foca::Member<Life>| member.id().node == node;
-        let life = *self.foca.iter_membership_state().find(known)?.id();
-        if life.generation > generation {
+        let known = |member: &&foca::Member<MemberId>| member.id().node == node;
+        let member_id = *self.foca.iter_membership_state().find(known)?.id();
+        if member_id.generation > generation {
             return None;
         }
-        let outcomes = self.apply(vec![foca::Member::down(life)], now);
+        let outcomes = self.apply(vec![foca::Member::down(member_id)], now);
         self.set_state(node, MemberState::Left, now);
         Some(outcomes)
     }
@@ -139,34 +139,38 @@ impl Membership {
         after: Duration,
         now: Duration,
     ) -> Vec<Outcome> {
-        let known = |member: &&foca::Member<Life>| member.id().node == node;
+        let known = |member: &&foca::Member<MemberId>| member.id().node == node;
         let found = self.foca.iter_members().find(known);
-        let Some((life, incarnation)) = found.map(|member| (*member.id(), member.incarnation()))
+        let Some((member_id, incarnation)) =
+            found.map(|member| (*member.id(), member.incarnation()))
         else {
             return Vec::new();
         };
-        let suspect = foca::Member::new(life, incarnation, State::Suspect);
+        let suspect = foca::Member::new(member_id, incarnation, State::Suspect);
         let mut outcomes = self.apply(vec![suspect], now);
-        outcomes.push(Outcome::Suspect(life, incarnation, after));
+        outcomes.push(Outcome::Suspect(member_id, incarnation, after));
         outcomes
     }
 
     /// Declares a suspect failed that has not refuted that.
     pub(in crate::core) fn confirm_failed(
         &mut self,
-        life: Life,
+        member_id: MemberId,
         incarnation: u16,
         now: Duration,
     ) -> Vec<Outcome> {
         let is_suspect = self.foca.iter_membership_state().any(|member| {
-            *member.id() == life
+            *member.id() == member_id
                 && member.state() == State::Suspect
                 && member.incarnation() == incarnation
         });
         if !is_suspect {
             return Vec::new();
         }
-        self.apply(vec![foca::Member::new(life, incarnation, State::Down)], now)
+        self.apply(
+            vec![foca::Member::new(member_id, incarnation, State::Down)],
+            now,
+        )
     }
 
     fn apply(&mut self, members: Vec<wire::WireMember>, now: Duration) -> Vec<Outcome> {
@@ -175,6 +179,6 @@ impl Membership {
             self.foca
                 .apply_many(members.into_iter(), true, &mut collected),
         );
-        self.settle(collected, now)
+        self.update_states(collected, now)
     }
 }

@@ -5,8 +5,8 @@ use std::{io::Write, time::Duration};
 /// The smallest of these times that this percentage does not exceed.
 pub(crate) fn percentile(times: &mut [Duration], per_cent: usize) -> Duration {
     times.sort_unstable();
-    let place = (times.len() * per_cent).div_ceil(100).max(1);
-    times.get(place - 1).copied().unwrap_or_default()
+    let position = (times.len() * per_cent).div_ceil(100).max(1);
+    times.get(position - 1).copied().unwrap_or_default()
 }
 
 /// Prints one row.

@@ -11,7 +11,7 @@ use super::{
 };
 
 fn busy() -> World {
-    let mut world = World::settled(1, 3);
+    let mut world = World::converged(1, 3);
     for at in 0..3u8 {
         let claim = Claim {
             aliases: Vec::new(),
@@ -99,9 +99,9 @@ fn what_was_changed_on_its_way_is_heard_without_harm() {
 
     proptest!(|((which, changes, length) in strategy)| {
         let mut bytes = which.get(&messages).clone();
-        for (place, value) in changes {
-            let place = place.index(bytes.len());
-            bytes[place] = value;
+        for (position, value) in changes {
+            let position = position.index(bytes.len());
+            bytes[position] = value;
         }
         handle(&mut gossip.borrow_mut(), &bytes);
         bytes.truncate(length.index(bytes.len() + 1));

@@ -97,7 +97,7 @@ fn measure(world: &mut World, what: &str, rounds: usize) -> Duration {
 #[test]
 fn news_reaches_25_quiet_nodes_within_the_bar() {
     let rounds = size("OVERLAY_SIM_ROUNDS", 30);
-    let mut world = World::settled(1, NODES);
+    let mut world = World::converged(1, NODES);
     everyone_attends(&mut world);
 
     assert!(measure(&mut world, "25 nodes quiet", rounds) <= Duration::from_millis(800));
@@ -109,7 +109,7 @@ fn news_reaches_25_quiet_nodes_within_the_bar() {
 /// Nodes crash and come back, containers come and go everywhere, and one in fifty datagrams is lost.
 #[test]
 fn news_reaches_25_nodes_under_churn_within_the_bar() {
-    let mut world = World::settled(2, NODES);
+    let mut world = World::converged(2, NODES);
     everyone_attends(&mut world);
     for at in 0..NODES {
         world.lease(at, vni(0), format!("10.{at}.0.0/16").parse().unwrap());

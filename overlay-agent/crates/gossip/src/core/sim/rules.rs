@@ -24,7 +24,7 @@ fn claim(last: u8, index: u64) -> Claim {
 
 /// Three nodes, each with one claim in the same network.
 fn three() -> World {
-    let mut world = World::settled(1, 3);
+    let mut world = World::converged(1, 3);
     for at in 0..3 {
         let claim = claim(u8::try_from(at).unwrap(), 1);
         world.lease_and_claim(at, &claim);

@@ -23,7 +23,7 @@ fn five(is_watchful: bool) -> World {
     let mut world = if is_watchful {
         watchful(3)
     } else {
-        World::settled(3, 5)
+        World::converged(3, 5)
     };
     for at in 0..5 {
         world.lease_and_claim(at, &quiet::claim(at, 1));

@@ -23,7 +23,7 @@ fn claim(at: usize, number: usize) -> Claim {
 }
 
 fn busy(seed: u64) -> World {
-    let mut world = World::settled(seed, NODES);
+    let mut world = World::converged(seed, NODES);
     world.wires.loss = 0.01;
     for at in 0..NODES {
         world.lease(at, vni(0), format!("10.0.{at}.0/24").parse().unwrap());

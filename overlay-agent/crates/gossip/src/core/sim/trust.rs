@@ -24,7 +24,7 @@ const HELD: usize = 5;
 const UNLEASED: usize = 99;
 
 fn three() -> World {
-    let mut world = World::settled(1, 3);
+    let mut world = World::converged(1, 3);
     world.lease(OWNER, vni(0), "10.0.0.0/28".parse().unwrap());
     world.claim(OWNER, &claim(HELD, 1));
     for at in [WITNESS, OTHER] {
@@ -32,12 +32,12 @@ fn three() -> World {
             gossip.attend(vni(0), now, effects);
         });
     }
-    settle(&mut world);
+    converge(&mut world);
     assert_eq!(owner(&world, HELD), Some(node(OWNER)));
     world
 }
 
-fn settle(world: &mut World) {
+fn converge(world: &mut World) {
     world.run_for(Duration::from_secs(3));
 }
 
@@ -69,14 +69,14 @@ fn a_claim_without_a_lease_counts_nowhere_whatever_position_it_names() {
     for number in [HELD, HELD + 1, UNLEASED] {
         world.claim(OTHER, &claim(number, u64::MAX));
     }
-    settle(&mut world);
+    converge(&mut world);
 
     let owners = [HELD, HELD + 1, UNLEASED].map(|number| owner(&world, number));
     assert_eq!(owners, [Some(node(OWNER)), None, None]);
     assert_eq!(losers(&world), []);
     assert_eq!(world.gossip(WITNESS).counters().unleased_claims, 3);
     world.claim(OWNER, &claim(HELD + 1, 1));
-    settle(&mut world);
+    converge(&mut world);
     assert_eq!(owner(&world, HELD + 1), Some(node(OWNER)));
 }
 
@@ -86,7 +86,7 @@ fn an_address_moves_at_each_node_when_its_view_has_the_lease() {
     let index = world.grant(OTHER, vni(0), claim(HELD, 0).address.into());
 
     world.claim(OTHER, &claim(HELD, index));
-    settle(&mut world);
+    converge(&mut world);
     assert_eq!(reported(&mut world, HELD), Some(node(OWNER)));
     assert_eq!(losers(&world), []);
 
@@ -101,7 +101,7 @@ fn an_address_moves_at_each_node_when_its_view_has_the_lease() {
 fn an_own_claim_ahead_of_the_view_loses_once_the_view_has_passed_it_without_a_lease() {
     let mut world = three();
     world.claim(OTHER, &claim(HELD, 2));
-    settle(&mut world);
+    converge(&mut world);
     assert_eq!(losers(&world), []);
 
     world.lease(WITNESS, vni(1), "10.1.0.0/28".parse().unwrap());
@@ -138,7 +138,7 @@ fn a_lease_that_a_restore_has_lost_counts_until_the_address_is_leased_again() {
     world.claim(OTHER, &claim(UNLEASED, 1));
 
     take_over(&mut world);
-    settle(&mut world);
+    converge(&mut world);
     assert_eq!(owner(&world, HELD), Some(node(OWNER)));
     assert_eq!(owner(&world, UNLEASED), None);
 
@@ -203,7 +203,7 @@ fn a_node_refutes_what_is_said_in_its_name_whatever_run_that_names() {
                 slander(&mut world, to, kind, about, is_down);
                 world.run_for(Duration::from_secs(15));
                 world.claim(OWNER, &claim(HELD + 2, 1));
-                settle(&mut world);
+                converge(&mut world);
 
                 let case = format!("{kind:?} to {to}, {about:?}, down: {is_down}");
                 assert!(world.all_agree_on_members(), "{case}");

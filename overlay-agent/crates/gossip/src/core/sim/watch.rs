@@ -6,7 +6,7 @@ use super::{super::Event, World, node};
 
 /// Five nodes that all watch each other.
 pub(super) fn watchful(seed: u64) -> World {
-    let mut world = World::settled(seed, 5);
+    let mut world = World::converged(seed, 5);
     watch(&mut world);
     world.run_for(Duration::from_secs(2));
     for at in 0..5 {
@@ -148,7 +148,7 @@ fn who_cannot_reach_a_node_sends_it_no_new_flows_and_leaves_it_in_the_cluster() 
 fn a_withdrawal_is_known_to_all_within_200_ms() {
     let mut late = Vec::new();
     for seed in 0..20 {
-        let mut world = World::settled(seed, 25);
+        let mut world = World::converged(seed, 25);
         world.wires.loss = 0.01;
         for at in 0..25 {
             let claim = super::quiet::claim(at, 1);

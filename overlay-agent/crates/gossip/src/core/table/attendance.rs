@@ -14,7 +14,7 @@ use super::{
 };
 
 impl Table {
-    pub(super) fn follow_attendance(
+    pub(super) fn apply_attendance(
         &mut self,
         span: &Span<'_>,
         before: Head,

@@ -248,7 +248,7 @@ impl Table {
         let applied = ledger.apply(span, now);
         match span.topic {
             Topic::Network(vni) => self.mark(vni, &applied.changed),
-            Topic::Attendance => self.follow_attendance(span, before, &applied, now),
+            Topic::Attendance => self.apply_attendance(span, before, &applied, now),
         }
         applied
     }

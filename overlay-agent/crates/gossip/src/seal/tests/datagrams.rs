@@ -27,7 +27,7 @@ fn the_longest_message_fits_and_one_byte_more_does_not() {
             limit: PAYLOAD
         })
     );
-    assert_eq!(open(&mut b, &[0; DATAGRAM + 1]), Err(Refusal::TooBig));
+    assert_eq!(open(&mut b, &[0; DATAGRAM + 1]), Err(OpenError::TooBig));
 }
 
 #[test]
@@ -48,8 +48,8 @@ fn a_datagram_is_taken_once() {
 
     assert!(open(&mut b, &second).is_ok());
     assert!(open(&mut b, &first).is_ok());
-    assert_eq!(open(&mut b, &first), Err(Refusal::Replay));
-    assert_eq!(open(&mut b, &second), Err(Refusal::Replay));
+    assert_eq!(open(&mut b, &first), Err(OpenError::Replay));
+    assert_eq!(open(&mut b, &second), Err(OpenError::Replay));
 }
 
 #[test]
@@ -58,8 +58,8 @@ fn a_datagram_is_nothing_to_another_node_or_to_its_sender() {
     let mut c = seal(3, 1000);
     let datagram = a.seal(node(2), b"for two").unwrap();
 
-    assert_eq!(open(&mut c, &datagram), Err(Refusal::BadTag));
-    assert_eq!(open(&mut a, &datagram), Err(Refusal::Reflected));
+    assert_eq!(open(&mut c, &datagram), Err(OpenError::BadTag));
+    assert_eq!(open(&mut a, &datagram), Err(OpenError::Reflected));
 }
 
 #[test]
@@ -71,14 +71,14 @@ fn another_secret_cluster_or_sender_is_refused() {
     let mut wrong_generation = Seal::new(CLUSTER, node(1), epoch, &ring(9, &[9]));
     let mut stranger = Seal::new(CLUSTER, node(77), epoch, &ring(1, &[1]));
 
-    for (from, refusal) in [
-        (&mut wrong_key, Refusal::BadTag),
-        (&mut wrong_cluster, Refusal::BadTag),
-        (&mut wrong_generation, Refusal::UnknownKey),
-        (&mut stranger, Refusal::UnknownSender),
+    for (from, error) in [
+        (&mut wrong_key, OpenError::BadTag),
+        (&mut wrong_cluster, OpenError::BadTag),
+        (&mut wrong_generation, OpenError::UnknownKey),
+        (&mut stranger, OpenError::UnknownSender),
     ] {
         let datagram = from.seal(node(2), b"let me in").unwrap();
-        assert_eq!(open(&mut b, &datagram), Err(refusal));
+        assert_eq!(open(&mut b, &datagram), Err(error));
     }
 }
 
@@ -91,7 +91,7 @@ fn a_node_that_was_removed_is_refused_and_its_others_are_not() {
     b.set_members(&HashSet::from([node(2), node(3)]));
 
     let datagram = a.seal(node(2), b"2").unwrap();
-    assert_eq!(open(&mut b, &datagram), Err(Refusal::UnknownSender));
+    assert_eq!(open(&mut b, &datagram), Err(OpenError::UnknownSender));
     assert!(open(&mut b, &c.seal(node(2), b"3").unwrap()).is_ok());
 }
 
@@ -105,8 +105,8 @@ fn a_later_run_ends_the_earlier_one() {
 
     assert!(open(&mut b, &again.seal(node(2), b"3").unwrap()).is_ok());
 
-    assert_eq!(open(&mut b, &late), Err(Refusal::OldEpoch));
-    assert_eq!(open(&mut b, &early), Err(Refusal::OldEpoch));
+    assert_eq!(open(&mut b, &late), Err(OpenError::OldEpoch));
+    assert_eq!(open(&mut b, &early), Err(OpenError::OldEpoch));
 }
 
 #[test]
@@ -117,7 +117,7 @@ fn a_forged_later_run_evicts_nothing() {
     *forged.last_mut().unwrap() ^= 1;
 
     for _ in 0..1000 {
-        assert_eq!(open(&mut b, &forged), Err(Refusal::BadTag));
+        assert_eq!(open(&mut b, &forged), Err(OpenError::BadTag));
     }
 
     assert!(open(&mut b, &a.seal(node(2), b"2").unwrap()).is_ok());
@@ -131,12 +131,12 @@ fn a_run_that_a_member_has_forged_ends_with_its_key() {
     a.set_ring(&ring(2, &[1, 2]));
     b.set_ring(&ring(2, &[1, 2]));
     let genuine = a.seal(node(2), b"1").unwrap();
-    assert_eq!(open(&mut b, &genuine), Err(Refusal::OldEpoch));
+    assert_eq!(open(&mut b, &genuine), Err(OpenError::OldEpoch));
 
     b.set_ring(&ring(2, &[2]));
 
     assert!(open(&mut b, &genuine).is_ok());
-    assert_eq!(open(&mut b, &forged), Err(Refusal::UnknownKey));
+    assert_eq!(open(&mut b, &forged), Err(OpenError::UnknownKey));
 }
 
 #[test]
@@ -150,11 +150,11 @@ fn keys_change_without_a_gap() {
 
     assert!(open(&mut b, &new).is_ok());
     assert!(open(&mut b, &old).is_ok());
-    assert_eq!(open(&mut b, &old), Err(Refusal::Replay));
+    assert_eq!(open(&mut b, &old), Err(OpenError::Replay));
     b.set_ring(&ring(2, &[2]));
     a.set_ring(&ring(1, &[1, 2]));
     let retired = a.seal(node(2), b"retired").unwrap();
-    assert_eq!(open(&mut b, &retired), Err(Refusal::UnknownKey));
+    assert_eq!(open(&mut b, &retired), Err(OpenError::UnknownKey));
 }
 
 #[test]
@@ -185,6 +185,6 @@ fn without_a_key_nothing_is_sealed_or_opened() {
 
     let datagram = a.seal(node(2), b"1").unwrap();
 
-    assert_eq!(open(&mut keyless, &datagram), Err(Refusal::UnknownKey));
+    assert_eq!(open(&mut keyless, &datagram), Err(OpenError::UnknownKey));
     assert_eq!(keyless.seal(node(1), b"1"), Err(SealError::NoKey));
 }

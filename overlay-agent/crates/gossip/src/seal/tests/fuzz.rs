@@ -15,7 +15,7 @@ fn no_mutated_datagram_is_taken() {
     let genuine: Vec<Vec<u8>> = (0..64u8)
         .map(|number| a.seal(node(2), &vec![number; usize::from(number)]).unwrap())
         .collect();
-    let mut refused = Refusals::default();
+    let mut refused = OpenErrorCounts::default();
     let forgeries = tries(400);
 
     for _ in 0..forgeries {
@@ -23,7 +23,7 @@ fn no_mutated_datagram_is_taken() {
         mutate(&mut forged, &mut random);
         match b.open(&mut forged) {
             Ok(_) => panic!("a forgery was taken"),
-            Err(refusal) => refused.count(refusal),
+            Err(error) => refused.count(error),
         }
     }
 
@@ -47,8 +47,8 @@ fn nothing_that_was_genuine_once_is_taken_again() {
     let mut random = SmallRng::seed_from_u64(9);
     let mut recorded = Vec::new();
     for _ in 0..64 {
-        recorded.push((c.seal(node(2), b"").unwrap(), Refusal::UnknownSender));
-        recorded.push((a.seal(node(2), b"").unwrap(), Refusal::UnknownKey));
+        recorded.push((c.seal(node(2), b"").unwrap(), OpenError::UnknownSender));
+        recorded.push((a.seal(node(2), b"").unwrap(), OpenError::UnknownKey));
     }
     earlier_run.set_ring(&ring(2, &[1, 2]));
     a.set_ring(&ring(2, &[1, 2]));
@@ -57,14 +57,14 @@ fn nothing_that_was_genuine_once_is_taken_again() {
     for _ in 0..64 {
         let datagram = a.seal(node(2), b"").unwrap();
         assert!(open(&mut b, &datagram).is_ok());
-        recorded.push((datagram, Refusal::Replay));
-        recorded.push((earlier_run.seal(node(2), b"").unwrap(), Refusal::OldEpoch));
-        recorded.push((a.seal(node(3), b"").unwrap(), Refusal::BadTag));
+        recorded.push((datagram, OpenError::Replay));
+        recorded.push((earlier_run.seal(node(2), b"").unwrap(), OpenError::OldEpoch));
+        recorded.push((a.seal(node(3), b"").unwrap(), OpenError::BadTag));
     }
 
     for _ in 0..tries(100) {
-        let (datagram, refusal) = &recorded[random.random_range(0..recorded.len())];
-        assert_eq!(open(&mut b, datagram), Err(*refusal));
+        let (datagram, error) = &recorded[random.random_range(0..recorded.len())];
+        assert_eq!(open(&mut b, datagram), Err(*error));
     }
     assert!(open(&mut b, &a.seal(node(2), b"next").unwrap()).is_ok());
 }
@@ -151,7 +151,7 @@ proptest! {
         bytes.extend(body);
         prop_assert!(matches!(
             open(&mut b, &bytes),
-            Err(Refusal::BadTag | Refusal::UnknownKey | Refusal::Replay)
+            Err(OpenError::BadTag | OpenError::UnknownKey | OpenError::Replay)
         ));
     }
 

@@ -23,7 +23,7 @@ fn pair() -> (Seal, Seal) {
     (seal(1, 1000), seal(2, 1000))
 }
 
-fn open(seal: &mut Seal, datagram: &[u8]) -> Result<(NodeId, Vec<u8>), Refusal> {
+fn open(seal: &mut Seal, datagram: &[u8]) -> Result<(NodeId, Vec<u8>), OpenError> {
     let mut datagram = datagram.to_vec();
     seal.open(&mut datagram)
         .map(|(sender, plain)| (sender, plain.to_vec()))

@@ -13,7 +13,7 @@ fn connect(a: &Seal, b: &Seal) -> (StreamKeys, StreamKeys) {
     (a.accept_answer(&hello, &bytes(&answer)).unwrap(), of_b)
 }
 
-fn receive(opener: &mut StreamOpener, chunk: &[u8]) -> Result<Vec<u8>, Refusal> {
+fn receive(opener: &mut StreamOpener, chunk: &[u8]) -> Result<Vec<u8>, OpenError> {
     let (head, sealed) = chunk.split_at(ChunkHead::BYTES);
     let head = ChunkHead::read(head.try_into().unwrap(), CHUNK)?;
     assert_eq!(head.sealed_bytes(), sealed.len());
@@ -52,12 +52,12 @@ fn chunks_come_once_in_order_unchanged_and_not_back() {
     shorter.pop();
 
     let opener = || connect(&a, &b).1.opener;
-    assert_eq!(receive(&mut opener(), &second), Err(Refusal::BadTag));
-    assert_eq!(receive(&mut opener(), &shorter), Err(Refusal::BadTag));
+    assert_eq!(receive(&mut opener(), &second), Err(OpenError::BadTag));
+    assert_eq!(receive(&mut opener(), &shorter), Err(OpenError::BadTag));
     let mut twice = opener();
     assert!(receive(&mut twice, &first).is_ok());
-    assert_eq!(receive(&mut twice, &first), Err(Refusal::BadTag));
-    assert_eq!(receive(&mut of_a.opener, &first), Err(Refusal::BadTag));
+    assert_eq!(receive(&mut twice, &first), Err(OpenError::BadTag));
+    assert_eq!(receive(&mut of_a.opener, &first), Err(OpenError::BadTag));
 }
 
 #[test]
@@ -70,7 +70,7 @@ fn a_recorded_stream_opens_nothing() {
 
     let (_, _, mut of_b) = b.answer(&bytes(&hello), [3; 32]).unwrap();
 
-    assert_eq!(receive(&mut of_b.opener, &recorded), Err(Refusal::BadTag));
+    assert_eq!(receive(&mut of_b.opener, &recorded), Err(OpenError::BadTag));
 }
 
 #[test]
@@ -85,11 +85,11 @@ fn who_has_no_business_here_is_refused() {
     let mut other_version = bytes(&a.hello(node(2), [1; 32]).unwrap());
     other_version[0] = 9;
 
-    assert_eq!(answer(&b, &for_another), Some(Refusal::Misdirected));
-    assert_eq!(answer(&b, &from_stranger), Some(Refusal::UnknownSender));
+    assert_eq!(answer(&b, &for_another), Some(OpenError::Misdirected));
+    assert_eq!(answer(&b, &from_stranger), Some(OpenError::UnknownSender));
     assert_eq!(
         b.answer(&other_version, [2; 32]).map(|_| ()).err(),
-        Some(Refusal::Garbage)
+        Some(OpenError::Garbage)
     );
     lagging.set_members(&HashSet::from([node(2)]));
     let hello = lagging.hello(node(2), [1; 32]).unwrap();
@@ -99,11 +99,11 @@ fn who_has_no_business_here_is_refused() {
             .accept_answer(&hello, &bytes(&second))
             .map(|_| ())
             .err(),
-        Some(Refusal::UnknownKey)
+        Some(OpenError::UnknownKey)
     );
     b.set_ring(&KeyRing::default());
     let hello = a.hello(node(2), [1; 32]).unwrap();
-    assert_eq!(answer(&b, &hello), Some(Refusal::UnknownKey));
+    assert_eq!(answer(&b, &hello), Some(OpenError::UnknownKey));
 }
 
 #[test]
@@ -121,14 +121,14 @@ fn a_node_whose_ring_lags_behind_is_answered_in_the_older_generation() {
 fn lengths_that_no_chunk_has_are_refused() {
     let head = |word: u32| ChunkHead::read(word.to_be_bytes(), CHUNK).map(|_| ());
 
-    assert_eq!(head(TAG as u32 - 1), Err(Refusal::Garbage));
+    assert_eq!(head(TAG as u32 - 1), Err(OpenError::Garbage));
     assert_eq!(head(TAG as u32), Ok(()));
     assert_eq!(head((CHUNK + TAG) as u32), Ok(()));
-    assert_eq!(head((CHUNK + TAG) as u32 + 1), Err(Refusal::TooBig));
-    assert_eq!(head(u32::MAX), Err(Refusal::TooBig));
+    assert_eq!(head((CHUNK + TAG) as u32 + 1), Err(OpenError::TooBig));
+    assert_eq!(head(u32::MAX), Err(OpenError::TooBig));
     assert_eq!(
         Introduction::read(&[0; 39]).map(|_| ()),
-        Err(Refusal::Garbage)
+        Err(OpenError::Garbage)
     );
 }
 
@@ -141,8 +141,8 @@ fn what_was_recorded_before_a_node_began_to_listen_is_refused_after_an_introduct
     let mut b = seal(2, 3000);
     introduce(&mut a, &mut b);
 
-    assert_eq!(open(&mut b, &recorded), Err(Refusal::Replay));
-    assert_eq!(open(&mut b, &from_before), Err(Refusal::OldEpoch));
+    assert_eq!(open(&mut b, &recorded), Err(OpenError::Replay));
+    assert_eq!(open(&mut b, &from_before), Err(OpenError::OldEpoch));
     assert!(open(&mut b, &a.seal(node(2), b"2").unwrap()).is_ok());
 }
 
@@ -154,13 +154,13 @@ fn a_node_whose_clock_went_backwards_is_heard_again_after_an_introduction() {
     let recorded = ahead.seal(node(2), b"2").unwrap();
     let mut behind = seal(1, 1000);
     let unheard = behind.seal(node(2), b"3").unwrap();
-    assert_eq!(open(&mut b, &unheard), Err(Refusal::OldEpoch));
+    assert_eq!(open(&mut b, &unheard), Err(OpenError::OldEpoch));
 
     introduce(&mut behind, &mut b);
     introduce(&mut b, &mut behind);
 
     assert!(open(&mut b, &behind.seal(node(2), b"4").unwrap()).is_ok());
-    assert_eq!(open(&mut b, &recorded), Err(Refusal::OldEpoch));
+    assert_eq!(open(&mut b, &recorded), Err(OpenError::OldEpoch));
 }
 
 #[test]
@@ -170,5 +170,5 @@ fn an_introduction_of_a_stranger_changes_nothing() {
 
     let refused = a.accept_introduction(node(9), stranger.introduction(node(1)));
 
-    assert_eq!(refused, Err(Refusal::UnknownSender));
+    assert_eq!(refused, Err(OpenError::UnknownSender));
 }

@@ -57,12 +57,12 @@ async fn strangers_stay_out_and_are_counted() {
         .await
         .unwrap();
 
-    b.has_refused(Refusals {
+    b.has_refused(OpenErrorCounts {
         bad_tag: 1,
         unknown_sender: 2,
         garbage: 1,
         too_big: 1,
-        ..Refusals::default()
+        ..OpenErrorCounts::default()
     })
     .await;
     assert_eq!(b.datagrams().received, 0);
@@ -87,9 +87,9 @@ async fn a_capture_that_is_played_again_changes_nothing() {
         outsider.send_to(datagram, b.address()).await.unwrap();
     }
 
-    b.has_refused(Refusals {
+    b.has_refused(OpenErrorCounts {
         replay: 100,
-        ..Refusals::default()
+        ..OpenErrorCounts::default()
     })
     .await;
     assert_eq!(b.datagrams().received, 100);
@@ -123,7 +123,7 @@ async fn members_are_heard_through_a_flood_of_garbage() {
 }
 
 #[tokio::test]
-async fn what_finds_no_room_is_dropped_and_counted() {
+async fn overflow_is_dropped_and_counted() {
     let limits = Limits {
         queue: 4,
         ..Limits::default()

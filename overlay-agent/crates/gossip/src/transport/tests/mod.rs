@@ -13,7 +13,7 @@ use tokio::time::timeout;
 
 use super::*;
 use crate::{
-    seal::{Epoch, Refusals},
+    seal::{Epoch, OpenErrorCounts},
     testing::{first_key, node},
 };
 
@@ -105,7 +105,7 @@ impl Peer {
     }
 
     /// Waits until the counters of refused datagrams have these values.
-    async fn has_refused(&self, expected: Refusals) {
+    async fn has_refused(&self, expected: OpenErrorCounts) {
         eventually(
             || self.datagrams().refused == expected,
             || format!("{:?} instead of {expected:?}", self.datagrams().refused),

@@ -4,7 +4,7 @@ use tokio::{
 };
 
 use super::*;
-use crate::seal::{CHUNK, Refusal};
+use crate::seal::{CHUNK, OpenError};
 
 fn hasty() -> Limits {
     Limits {
@@ -58,7 +58,7 @@ async fn strangers_get_no_stream() {
         matches!(
             refused,
             LinkError::Refused {
-                source: Refusal::BadTag
+                source: OpenError::BadTag
             }
         ),
         "{refused:?}"
@@ -165,7 +165,7 @@ async fn garbage_on_the_port_is_refused_and_the_port_lives() {
 }
 
 #[tokio::test]
-async fn silent_streams_lose_their_place() {
+async fn silent_streams_lose_their_slot() {
     let a = peer(1).await;
     let mut b = peer_with(2, 7, "127.0.0.1:0", hasty()).await;
     acquaint(&[&a, &b]);
@@ -249,9 +249,9 @@ async fn a_node_whose_clock_went_back_is_heard_again_after_a_stream() {
     outsider.send_to(&earlier, b.address()).await.unwrap();
     b.received().await;
     a.send(&b, b"unheard");
-    b.has_refused(Refusals {
+    b.has_refused(OpenErrorCounts {
         old_epoch: 1,
-        ..Refusals::default()
+        ..OpenErrorCounts::default()
     })
     .await;
 

@@ -244,11 +244,7 @@ impl Socket {
     /// Sets the Ethernet address.
     pub fn set_mac(&mut self, ifindex: u32, mac: MacAddress) -> Result<(), Error> {
         let message = request(ifindex, [LinkAttribute::Address(mac.0.to_vec())]);
-        self.set_link(
-            message,
-            "set the MAC address of",
-            &format!(" to {mac}"),
-        )
+        self.set_link(message, "set the MAC address of", &format!(" to {mac}"))
     }
 
     /// Moves an interface into another namespace and gives it a name there. It is switched off then, and has lost its
@@ -260,8 +256,8 @@ impl Socket {
         name: &str,
     ) -> Result<(), Error> {
         check_name(name)?;
-        let place = LinkAttribute::NetNsFd(namespace.as_fd().as_raw_fd());
-        let message = request(ifindex, [place, LinkAttribute::IfName(name.to_owned())]);
+        let target = LinkAttribute::NetNsFd(namespace.as_fd().as_raw_fd());
+        let message = request(ifindex, [target, LinkAttribute::IfName(name.to_owned())]);
         self.set_link(message, "move", &format!(" to {}", namespace.name()))
     }
 

@@ -256,7 +256,7 @@ impl Socket {
     /// Waits until packets to this own address are delivered. For an IPv6 address that takes a moment after
     /// [`add_address`](Socket::add_address) or, on an interface that was off, after [`set_up`](Socket::set_up): the
     /// kernel adds the local route in the background.
-    pub fn wait_until_local(&mut self, address: IpAddr, patience: Duration) -> Result<(), Error> {
+    pub fn wait_until_local(&mut self, address: IpAddr, limit: Duration) -> Result<(), Error> {
         let start = Instant::now();
         loop {
             if self
@@ -265,7 +265,7 @@ impl Socket {
             {
                 return Ok(());
             }
-            if start.elapsed() >= patience {
+            if start.elapsed() >= limit {
                 let timeout = Failure::from(io::Error::from(io::ErrorKind::TimedOut));
                 return Err(timeout.during("wait for", format!("local address {address}")));
             }

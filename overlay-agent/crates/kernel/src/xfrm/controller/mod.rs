@@ -61,7 +61,7 @@ pub struct XfrmStatus {
     /// Number of peers that need encrypted traffic.
     pub wanted: usize,
     /// Number of those with which both directions use the present generation.
-    pub settled: usize,
+    pub converged: usize,
     /// xfrm states in the kernel.
     pub states: usize,
     /// xfrm policies in the kernel.
@@ -193,7 +193,10 @@ impl<K: Kernel> XfrmController<K> {
             &mut self.exchanges,
         )?;
         for error in refused {
-            warn!(error = chain(&error), "could not install an encryption key; negotiating a new one");
+            warn!(
+                error = chain(&error),
+                "could not install an encryption key; negotiating a new one"
+            );
         }
         // Replaces the states that were lost.
         self.update_exchanges(now);
@@ -277,16 +280,16 @@ impl<K: Kernel> XfrmController<K> {
             .values()
             .filter(|exchange| exchange.is_needed());
         let wanted = self.surroundings.wanted.iter();
-        let is_settled = |node: &&NodeId| {
+        let is_converged = |node: &&NodeId| {
             let exchange = self.exchanges.get(node);
             exchange
                 .zip(generation)
-                .is_some_and(|(exchange, number)| exchange.is_settled(number))
+                .is_some_and(|(exchange, number)| exchange.is_converged(number))
         };
         XfrmStatus {
             generation,
             wanted: wanted.clone().count().max(needed.count()),
-            settled: self.exchanges.keys().filter(is_settled).count(),
+            converged: self.exchanges.keys().filter(is_converged).count(),
             states: self.installed.states.len(),
             policies: self.installed.policies.len(),
         }

@@ -134,7 +134,7 @@ impl KeyExchange {
     }
 
     /// Whether both directions use keys of this generation.
-    pub fn is_settled(&self, generation: u32) -> bool {
+    pub fn is_converged(&self, generation: u32) -> bool {
         let is_there = |key_id: Option<KeyId>| key_id.is_some_and(|it| it.generation == generation);
         let can_decrypt = |peer_current| self.standing.contains_key(&peer_current);
         self.offered.is_none()
@@ -329,10 +329,10 @@ impl KeyExchange {
             return None;
         }
         let can_decrypt = |peer_current| self.standing.contains_key(&peer_current);
-        let is_unsettled = self.offered.is_some()
+        let is_diverged = self.offered.is_some()
             || self.is_missing_at_peer
             || !self.peer_current.is_none_or(can_decrypt);
-        self.due = if is_unsettled {
+        self.due = if is_diverged {
             let retry_delay = self.retry_delay;
             self.retry_delay = (retry_delay * 2).min(MAX_RETRY_DELAY);
             Some(now + retry_delay)

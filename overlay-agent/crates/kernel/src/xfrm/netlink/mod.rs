@@ -310,9 +310,8 @@ impl Kernel for XfrmSocket {
         user_sa_id.destination(&id.destination);
         let nlas = Vec::new();
         let removed = self.change(XfrmMessage::DeleteSa(StateName { user_sa_id, nlas }));
-        let removed = removed.map_err(|failure| {
-            failure.during(format!("remove xfrm state {}", describe_state(id)))
-        });
+        let removed = removed
+            .map_err(|failure| failure.during(format!("remove xfrm state {}", describe_state(id))));
         unless_gone(removed)
     }
 

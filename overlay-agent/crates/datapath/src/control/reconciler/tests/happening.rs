@@ -9,8 +9,8 @@ use proptest::prelude::*;
 
 use super::world::{TUNNEL, World, attachment, desired, pools, underlay_address, vni};
 use crate::control::{
-    Datapath as _, Hook, Key, Plumbing as _, PortErrorKind, Ports, Program, Reconciler, Row, Table,
-    UnderlayDevice,
+    Datapath as _, Dependencies, Hook, Key, OperationErrorKind, Plumbing as _, Program, Reconciler,
+    Row, Table, UnderlayDevice,
     fake::{FakePlumbing, FakeUnderlay},
 };
 
@@ -80,7 +80,7 @@ impl World {
                     .map(|(last, at)| (moving(last), at_node(at)));
                 let exact = Arc::new(exact.collect());
                 self.reconciler
-                    .follow(desired, exact, self.attachments.values())
+                    .apply_desired(desired, exact, self.attachments.values())
                     .expect("room");
             }
             Happening::Move(last, at) => {
@@ -176,7 +176,7 @@ impl World {
         let outcome = self.sync();
         self.datapath.state.borrow_mut().writes_left = None;
         if let Err(error) = outcome {
-            assert_eq!(error.kind, PortErrorKind::Full);
+            assert_eq!(error.kind, OperationErrorKind::Full);
         }
     }
 
@@ -201,7 +201,7 @@ impl World {
         };
         underlay.underlay_routes = Rc::clone(&self.underlay_routes);
         let datapath = self.datapath.clone();
-        let mut ports = Ports {
+        let mut ports = Dependencies {
             datapath,
             underlay,
             plumbing,
@@ -248,7 +248,7 @@ pub(super) fn spoil(row: &mut Row) {
         Row::Node((), entry) => entry.gateway_mtu += 1,
         Row::PortRange(_, entry) => entry.first += 1,
         Row::PeerAddress(..)
-        | Row::Arrival(..)
+        | Row::PeerDevice(..)
         | Row::Transit(..)
         | Row::Client(..)
         | Row::OwnRange(..) => {}

@@ -17,12 +17,12 @@ use self::{
     world::{World, attachment, desired, vni},
 };
 use crate::control::{
-    Action, DriftKind, Hook, Key, PortErrorKind, Program, Repair, Table, Tables, XdpStatus,
+    Action, DriftKind, Hook, Key, OperationErrorKind, Program, Repair, Table, Tables, XdpStatus,
 };
 
 proptest! {
     #[test]
-    fn one_audit_settles_whatever_happened(happenings in prop::collection::vec(happening(), 1..24)) {
+    fn one_audit_converges_whatever_happened(happenings in prop::collection::vec(happening(), 1..24)) {
         let mut world = World::new(desired(&[(1, true)], None));
         world.sync().expect("a first sync");
 
@@ -31,19 +31,19 @@ proptest! {
         }
         world.audit();
 
-        world.assert_settled();
+        world.assert_converged();
         prop_assert_eq!(world.audit(), []);
     }
 
     #[test]
-    fn a_sync_settles_without_an_audit(happenings in prop::collection::vec(happening(), 1..8)) {
+    fn a_sync_converges_without_an_audit(happenings in prop::collection::vec(happening(), 1..8)) {
         let mut world = World::new(desired(&[(1, true)], None));
         for happening in happenings {
             world.happen(happening);
         }
         world.restart();
 
-        world.assert_settled();
+        world.assert_converged();
     }
 }
 
@@ -60,7 +60,7 @@ fn a_second_sync_writes_nothing() {
 }
 
 #[test]
-fn a_gateway_that_is_gone_is_made_again_and_followed() {
+fn a_deleted_gateway_is_recreated_and_the_tables_updated() {
     let mut world = World::new(desired(&[(1, true)], None));
     world.sync().unwrap();
     world.gateway.set(0);
@@ -72,7 +72,7 @@ fn a_gateway_that_is_gone_is_made_again_and_followed() {
             .iter()
             .any(|repair| repair.kind == DriftKind::Gateway)
     );
-    world.assert_settled();
+    world.assert_converged();
     assert_eq!(world.audit(), []);
 }
 
@@ -130,7 +130,7 @@ fn a_driver_that_refuses_is_tried_once_and_nothing_else_suffers() {
         matches!(&stand, XdpStatus::Refused(why) if why.contains("no XDP")),
         "{stand:?}"
     );
-    world.assert_settled();
+    world.assert_converged();
 }
 
 #[test]
@@ -144,7 +144,7 @@ fn a_failed_attachment_leaves_nothing() {
     let error = world.reconciler.add(&attachment(3)).unwrap_err();
 
     world.datapath.state.borrow_mut().writes_left = None;
-    assert_eq!(error.kind, PortErrorKind::Full);
+    assert_eq!(error.kind, OperationErrorKind::Full);
     assert_eq!(world.datapath.state.borrow().hooks, hooks);
     world.audit();
     assert_eq!(Tables::read(&world.datapath).unwrap(), before);
@@ -160,7 +160,7 @@ fn a_full_table_holds_up_nobody_else() {
     };
     let task = Task {
         node: None,
-        life: 1,
+        instance: 1,
         is_open: true,
     };
     let service = Balanced {
@@ -174,21 +174,17 @@ fn a_full_table_holds_up_nobody_else() {
     world.reconciler.balance(&[change]).unwrap();
 
     assert_eq!(
-        world.reconciler.entries_without_room(),
+        world.reconciler.omitted_entries(),
         BTreeMap::from([(Table::Vip, 1)])
     );
     let tables = world.reconciler.tables().unwrap();
     assert_eq!((tables.vips.len(), tables.backends.len()), (0, 1));
 
     world.audit();
-    assert_eq!(
-        world.reconciler.entries_without_room().len(),
-        1,
-        "still full"
-    );
+    assert_eq!(world.reconciler.omitted_entries().len(), 1, "still full");
     world.datapath.state.borrow_mut().full = None;
     world.audit();
-    assert!(world.reconciler.entries_without_room().is_empty());
+    assert!(world.reconciler.omitted_entries().is_empty());
     assert_eq!(world.reconciler.tables().unwrap().vips.len(), 1);
 }
 
@@ -238,7 +234,7 @@ fn a_lost_vxlan_device_comes_back_under_every_hook() {
 
     assert_eq!(repairs.len(), 1, "{repairs:?}");
     assert_eq!(repairs[0].kind, DriftKind::Tunnel);
-    world.assert_settled();
+    world.assert_converged();
 }
 
 #[test]
@@ -260,5 +256,5 @@ fn a_vxlan_device_that_vanishes_during_an_audit_gets_its_program_again() {
         repairs.iter().any(|repair| repair.kind == program),
         "{repairs:?}"
     );
-    world.assert_settled();
+    world.assert_converged();
 }

@@ -13,7 +13,7 @@ use overlay_model::{
 };
 
 use crate::control::{
-    Hook, PortError, Ports, Reconciler, Repair, Tables, UnderlayDevice,
+    Dependencies, Hook, OperationError, Reconciler, Repair, Tables, UnderlayDevice,
     fake::{FakeDatapath, FakePlumbing, FakeUnderlay},
     planner,
 };
@@ -54,7 +54,7 @@ impl World {
             taken: Rc::default(),
             gateway: Rc::clone(&gateway),
         };
-        let ports = Ports {
+        let ports = Dependencies {
             datapath: datapath.clone(),
             underlay,
             plumbing,
@@ -72,7 +72,7 @@ impl World {
         }
     }
 
-    pub(super) fn sync(&mut self) -> Result<usize, PortError> {
+    pub(super) fn sync(&mut self) -> Result<usize, OperationError> {
         self.reconciler.sync(self.attachments.values())
     }
 
@@ -84,7 +84,7 @@ impl World {
         repairs
     }
 
-    pub(super) fn assert_settled(&self) {
+    pub(super) fn assert_converged(&self) {
         let remote = planner::remote_tables(self.reconciler.facts());
         let local = planner::local_tables(self.attachments.values(), pools());
         let mut planned = local.with_remote_of(&remote);

@@ -41,7 +41,7 @@ pub(super) fn address(number: usize) -> SocketAddr {
 pub(crate) struct Run {
     pub(crate) gossip: Gossip,
     /// Timers and datagrams of earlier runs are void.
-    life: u32,
+    run_id: u32,
 }
 
 /// Properties of the network.
@@ -61,22 +61,22 @@ enum Happening {
     },
     Timer {
         at: usize,
-        life: u32,
+        run_id: u32,
         timer: Timer,
     },
     Exchange {
         from: usize,
         to: usize,
-        life: u32,
+        run_id: u32,
     },
     View {
         at: usize,
-        life: u32,
+        run_id: u32,
     },
     /// The host of a node has answered.
     Echo {
         at: usize,
-        life: u32,
+        run_id: u32,
         of: usize,
     },
     /// One side's turn of an exchange.
@@ -118,7 +118,7 @@ pub(crate) struct World {
     cut: Option<(usize, usize)>,
     /// Hosts that run without their agents.
     hosts: BTreeSet<usize>,
-    lives: u32,
+    last_run_id: u32,
     queue: BinaryHeap<Reverse<(Duration, u64)>>,
     happenings: BTreeMap<u64, Happening>,
     sessions: BTreeMap<u64, Session>,
@@ -144,7 +144,7 @@ impl World {
             sides: BTreeMap::new(),
             cut: None,
             hosts: BTreeSet::new(),
-            lives: 0,
+            last_run_id: 0,
             queue: BinaryHeap::new(),
             happenings: BTreeMap::new(),
             sessions: BTreeMap::new(),
@@ -153,7 +153,7 @@ impl World {
     }
 
     /// A world with this number of nodes that know each other.
-    pub(crate) fn settled(seed: u64, nodes: usize) -> Self {
+    pub(crate) fn converged(seed: u64, nodes: usize) -> Self {
         let mut world = Self::new(seed);
         for number in 0..nodes {
             world.admit(number);
@@ -185,9 +185,9 @@ impl World {
     /// Every running node gets the members and the leases soon.
     pub(crate) fn spread_view(&mut self) {
         for at in 0..self.runs.len() {
-            if let Some(life) = self.runs[at].as_ref().map(|run| run.life) {
+            if let Some(run_id) = self.runs[at].as_ref().map(|run| run.run_id) {
                 let delay = Duration::from_micros(self.rng.random_range(1_000..200_000));
-                self.schedule(delay, Happening::View { at, life });
+                self.schedule(delay, Happening::View { at, run_id });
             }
         }
     }
@@ -200,7 +200,7 @@ impl World {
 
     /// A node starts with this epoch.
     pub(crate) fn boot_as(&mut self, number: usize, claims: Vec<Claim>, epoch: u64) {
-        self.lives += 1;
+        self.last_run_id += 1;
         let settings = Settings {
             node: node(number),
             address: address(number),
@@ -216,7 +216,7 @@ impl World {
         gossip.start(self.now, &mut effects);
         self.runs[number] = Some(Run {
             gossip,
-            life: self.lives,
+            run_id: self.last_run_id,
         });
         self.carry_out(number, effects);
     }
@@ -298,7 +298,7 @@ impl World {
     }
 
     fn carry_out(&mut self, at: usize, effects: Vec<Effect>) {
-        let Some(life) = self.runs[at].as_ref().map(|run| run.life) else {
+        let Some(run_id) = self.runs[at].as_ref().map(|run| run.run_id) else {
             return;
         };
         for effect in effects {
@@ -322,20 +322,27 @@ impl World {
                     }
                 }
                 Effect::StartTimer { timer, after } => {
-                    self.schedule(after, Happening::Timer { at, life, timer });
+                    self.schedule(after, Happening::Timer { at, run_id, timer });
                 }
                 Effect::Exchange { with, .. } => {
                     // A connection and its handshake: two round trips.
                     let delay = self.delay() * 4;
                     let to = number(with);
-                    self.schedule(delay, Happening::Exchange { from: at, to, life });
+                    self.schedule(
+                        delay,
+                        Happening::Exchange {
+                            from: at,
+                            to,
+                            run_id,
+                        },
+                    );
                 }
                 Effect::Event(Event::HostSuspect(host)) => {
                     let of = number(host);
                     let goes_on = self.runs[of].is_some() || self.hosts.contains(&of);
                     if goes_on && self.reaches(at, of) && !self.rng.random_bool(self.wires.loss) {
                         let delay = self.delay() * 2;
-                        self.schedule(delay, Happening::Echo { at, life, of });
+                        self.schedule(delay, Happening::Echo { at, run_id, of });
                     }
                 }
                 Effect::Event(event) => self.events.push((self.now, at, event)),
@@ -399,20 +406,20 @@ impl World {
                     });
                 }
             }
-            Happening::Timer { at, life, timer } => {
-                if self.is_life(at, life) {
+            Happening::Timer { at, run_id, timer } => {
+                if self.is_current_run(at, run_id) {
                     self.at(at, |gossip, now, effects| {
                         gossip.handle_timer(timer, now, effects);
                     });
                 }
             }
-            Happening::Exchange { from, to, life } => {
-                if self.is_life(from, life) {
+            Happening::Exchange { from, to, run_id } => {
+                if self.is_current_run(from, run_id) {
                     self.exchange(from, to);
                 }
             }
-            Happening::Echo { at, life, of } => {
-                if self.is_life(at, life) {
+            Happening::Echo { at, run_id, of } => {
+                if self.is_current_run(at, run_id) {
                     self.at(at, |gossip, _, _| gossip.host_answered(node(of)));
                 }
             }
@@ -421,8 +428,8 @@ impl World {
                 by_first,
                 frames,
             } => self.read(session, by_first, &frames),
-            Happening::View { at, life } => {
-                if self.is_life(at, life) {
+            Happening::View { at, run_id } => {
+                if self.is_current_run(at, run_id) {
                     let members = self.members.clone();
                     self.at(at, |gossip, now, effects| {
                         gossip.members_known(&members, now, effects);
@@ -441,7 +448,9 @@ impl World {
         }
     }
 
-    fn is_life(&self, at: usize, life: u32) -> bool {
-        self.runs[at].as_ref().is_some_and(|run| run.life == life)
+    fn is_current_run(&self, at: usize, run_id: u32) -> bool {
+        self.runs[at]
+            .as_ref()
+            .is_some_and(|run| run.run_id == run_id)
     }
 }

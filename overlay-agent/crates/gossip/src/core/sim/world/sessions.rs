@@ -15,7 +15,7 @@ pub(super) struct Session {
 
 struct Side {
     at: usize,
-    life: u32,
+    run_id: u32,
     exchange: Exchange,
 }
 
@@ -41,8 +41,12 @@ impl World {
     }
 
     fn side(&self, at: usize, exchange: Exchange) -> Side {
-        let life = self.runs[at].as_ref().expect("runs").life;
-        Side { at, life, exchange }
+        let run_id = self.runs[at].as_ref().expect("runs").run_id;
+        Side {
+            at,
+            run_id,
+            exchange,
+        }
     }
 
     fn write(&mut self, id: u64, by_first: bool) {
@@ -81,7 +85,8 @@ impl World {
             return;
         };
         let Session { first, second } = &mut session;
-        let is_alive = self.is_life(first.at, first.life) && self.is_life(second.at, second.life);
+        let is_alive = self.is_current_run(first.at, first.run_id)
+            && self.is_current_run(second.at, second.run_id);
         if !is_alive || !self.reaches(first.at, second.at) {
             self.end(session.first);
             self.end(session.second);
@@ -108,7 +113,7 @@ impl World {
     }
 
     fn end(&mut self, side: Side) {
-        if self.is_life(side.at, side.life) {
+        if self.is_current_run(side.at, side.run_id) {
             self.at(side.at, |gossip, now, effects| {
                 gossip.end_exchange(side.exchange, now, effects);
             });

@@ -5,12 +5,12 @@ use super::*;
 #[test]
 fn three_rotations_leave_no_state_of_an_old_key() {
     let mut simulation = Simulation::new(2);
-    simulation.settle();
+    simulation.converge();
     let mut earlier = Vec::new();
     for _ in 0..4 {
         earlier.push(simulation.nodes[0].kernel().states.clone());
         simulation.rings[0] += 1;
-        simulation.settle();
+        simulation.converge();
     }
 
     let present = simulation.nodes[0].kernel().states.clone();
@@ -22,7 +22,7 @@ fn three_rotations_leave_no_state_of_an_old_key() {
 #[test]
 fn a_node_that_was_away_for_three_rotations_agrees_on_new_keys_by_itself() {
     let mut simulation = Simulation::new(2);
-    simulation.settle();
+    simulation.converge();
     let before = simulation.encrypting_spi(0, 1);
     // Node 1 receives nothing, and node 0 has dropped all keys that node 1 knows.
     for _ in 0..4 {
@@ -38,7 +38,7 @@ fn a_node_that_was_away_for_three_rotations_agrees_on_new_keys_by_itself() {
         "an old key is still in use"
     );
 
-    simulation.settle();
+    simulation.converge();
 
     assert!(simulation.encrypting_spi(0, 1).is_some());
     assert_ne!(simulation.encrypting_spi(0, 1), before);
@@ -48,19 +48,19 @@ fn a_node_that_was_away_for_three_rotations_agrees_on_new_keys_by_itself() {
 #[test]
 fn a_node_with_a_new_address_agrees_on_new_keys() {
     let mut simulation = Simulation::new(2);
-    simulation.settle();
+    simulation.converge();
     let before = simulation.encrypting_spi(0, 1);
 
     simulation.addresses[0] = address(99);
-    for place in [1, 0] {
-        simulation.record_loss(place);
+    for index in [1, 0] {
+        simulation.record_loss(index);
     }
-    for place in [0, 1] {
-        simulation.restart(place, false);
+    for index in [0, 1] {
+        simulation.restart(index, false);
     }
-    simulation.settle();
+    simulation.converge();
 
-    assert!(simulation.is_settled());
+    assert!(simulation.is_converged());
     assert_ne!(simulation.encrypting_spi(0, 1), before);
     for node in &mut simulation.nodes {
         assert_eq!(node.audit().unwrap(), []);
@@ -102,7 +102,7 @@ fn an_spi_that_is_taken_is_left_alone_and_another_is_agreed_on() {
     };
     simulation.nodes[1].kernel().states.insert(taken, foreign);
 
-    simulation.settle();
+    simulation.converge();
 
     assert_ne!(simulation.encrypting_spi(0, 1), Some(taken.spi));
     assert!(simulation.encrypting_spi(0, 1).is_some());
@@ -111,7 +111,7 @@ fn an_spi_that_is_taken_is_left_alone_and_another_is_agreed_on() {
 #[test]
 fn all_our_states_and_policies_can_be_removed() {
     let mut simulation = Simulation::new(2);
-    simulation.settle();
+    simulation.converge();
     let kernel = simulation.nodes[0].kernel();
     assert!(!kernel.states.is_empty());
 
@@ -124,7 +124,7 @@ fn all_our_states_and_policies_can_be_removed() {
 #[test]
 fn drift_is_reported_once_and_repaired() {
     let mut simulation = Simulation::new(2);
-    simulation.settle();
+    simulation.converge();
     simulation.nodes[0].kernel().policies.clear();
 
     let drift = simulation.nodes[0].audit().unwrap();
@@ -138,7 +138,7 @@ fn drift_is_reported_once_and_repaired() {
 #[test]
 fn a_node_that_misses_a_rotation_keeps_using_the_keys_it_has() {
     let mut simulation = Simulation::new(3);
-    simulation.settle();
+    simulation.converge();
     // Node 1 does not get the new ring; the others encrypt with a key that is new to them and known to node 1.
     simulation.rings[0] += 1;
     simulation.update_ring(0);
@@ -146,13 +146,13 @@ fn a_node_that_misses_a_rotation_keeps_using_the_keys_it_has() {
 
     simulation.advance(600);
 
-    assert!(!simulation.is_settled());
+    assert!(!simulation.is_converged());
     for (from, to) in simulation.directions() {
         assert!(
             simulation.encrypting_spi(from, to).is_some(),
             "{from} to {to}"
         );
     }
-    simulation.settle();
-    assert!(simulation.is_settled());
+    simulation.converge();
+    assert!(simulation.is_converged());
 }

@@ -17,12 +17,12 @@ use crate::xfrm::{PolicyAction, StateId, fake::FakeKernel};
 const PORT: u16 = 4789;
 const MARK: u32 = 0xe500_0000;
 
-fn node(place: usize) -> NodeId {
-    NodeId::from_random(place as u128 + 1)
+fn node(index: usize) -> NodeId {
+    NodeId::from_random(index as u128 + 1)
 }
 
-fn address(place: usize) -> IpAddr {
-    IpAddr::from([192, 0, 2, u8::try_from(place).unwrap() + 1])
+fn address(index: usize) -> IpAddr {
+    IpAddr::from([192, 0, 2, u8::try_from(index).unwrap() + 1])
 }
 
 fn ring(newest: u32) -> KeyRing {
@@ -62,19 +62,19 @@ impl Simulation {
             seed: 0,
             lost: BTreeMap::new(),
         };
-        for place in 0..count {
-            let fresh = simulation.keeper(place, FakeKernel::default(), BTreeMap::new());
+        for index in 0..count {
+            let fresh = simulation.keeper(index, FakeKernel::default(), BTreeMap::new());
             simulation.nodes.push(fresh);
         }
-        for place in 0..count {
-            simulation.turn(place);
+        for index in 0..count {
+            simulation.turn(index);
         }
         simulation
     }
 
     fn keeper(
         &mut self,
-        place: usize,
+        index: usize,
         kernel: FakeKernel,
         kept: BTreeMap<NodeId, SavedExchange>,
     ) -> XfrmController<FakeKernel> {
@@ -82,8 +82,8 @@ impl Simulation {
         self.seed += 1_000_000;
         let mut next = self.seed;
         let identity = Identity {
-            this: node(place),
-            local: self.addresses[place],
+            this: node(index),
+            local: self.addresses[index],
             port: PORT,
             mark: MARK,
             run: self.run,
@@ -92,10 +92,10 @@ impl Simulation {
             next += 1;
             next
         });
-        let schedule = Schedule::new("test", ring(self.rings[place]));
+        let schedule = Schedule::new("test", ring(self.rings[index]));
         let mut keeper =
             XfrmController::new(kernel, identity, schedule, kept, random, self.now).unwrap();
-        let others = (0..self.rings.len()).filter(|other| *other != place);
+        let others = (0..self.rings.len()).filter(|other| *other != index);
         let peer = |other: usize| Peer {
             address: self.addresses[other],
             number: Some(u32::try_from(other).unwrap() + 1),
@@ -108,13 +108,13 @@ impl Simulation {
         keeper
     }
 
-    fn turn(&mut self, place: usize) {
-        let messages = self.nodes[place].turn(self.now, |_kept| Ok(()));
+    fn turn(&mut self, index: usize) {
+        let messages = self.nodes[index].turn(self.now, |_kept| Ok(()));
         for (to, message) in messages.expect("the fake does all") {
             let to = (0..self.rings.len()).find(|it| node(*it) == to).unwrap();
             let bytes = message.encoded();
             self.messages
-                .push((place, to, KeyMessage::decoded(&bytes).unwrap()));
+                .push((index, to, KeyMessage::decoded(&bytes).unwrap()));
         }
         self.check();
     }
@@ -186,51 +186,51 @@ impl Simulation {
         self.turn(to);
     }
 
-    fn is_lost(&self, place: usize, spi: u32) -> bool {
-        let lost = self.lost.get(&place);
+    fn is_lost(&self, index: usize, spi: u32) -> bool {
+        let lost = self.lost.get(&index);
         lost.is_some_and(|names| names.contains(&spi))
     }
 
     /// Records that the states of a node are about to be lost by a fault.
-    fn record_loss(&mut self, place: usize) {
-        let states = &self.nodes[place].kernel().states;
+    fn record_loss(&mut self, index: usize) {
+        let states = &self.nodes[index].kernel().states;
         let names: Vec<u32> = states.keys().map(|id| id.spi).collect();
-        self.lost.entry(place).or_default().extend(names);
+        self.lost.entry(index).or_default().extend(names);
     }
 
-    fn flush(&mut self, place: usize) {
-        self.record_loss(place);
-        self.nodes[place].kernel().states.clear();
-        self.nodes[place].audit().unwrap();
-        self.turn(place);
+    fn flush(&mut self, index: usize) {
+        self.record_loss(index);
+        self.nodes[index].kernel().states.clear();
+        self.nodes[index].audit().unwrap();
+        self.turn(index);
     }
 
     /// Restarts the agent, and with `kernel` the machine.
-    fn restart(&mut self, place: usize, kernel: bool) {
-        let kept = self.nodes[place].saved().clone();
+    fn restart(&mut self, index: usize, kernel: bool) {
+        let kept = self.nodes[index].saved().clone();
         if kernel {
-            self.record_loss(place);
+            self.record_loss(index);
         }
-        let mut old = std::mem::take(self.nodes[place].kernel());
+        let mut old = std::mem::take(self.nodes[index].kernel());
         if kernel {
             old.states.clear();
             old.policies.clear();
         }
-        self.nodes[place] = self.keeper(place, old, kept);
-        self.turn(place);
+        self.nodes[index] = self.keeper(index, old, kept);
+        self.turn(index);
     }
 
-    fn update_ring(&mut self, place: usize) {
+    fn update_ring(&mut self, index: usize) {
         let newest = *self.rings.iter().max().unwrap();
-        self.rings[place] = newest;
-        self.nodes[place].set_ring(ring(newest));
-        self.turn(place);
+        self.rings[index] = newest;
+        self.nodes[index].set_ring(ring(newest));
+        self.turn(index);
     }
 
     /// Time passes without a new key ring.
     fn advance(&mut self, seconds: u64) {
         for _ in 0..seconds {
-            (0..self.nodes.len()).for_each(|place| self.turn(place));
+            (0..self.nodes.len()).for_each(|index| self.turn(index));
             while !self.messages.is_empty() {
                 self.deliver(0, false);
             }
@@ -238,13 +238,13 @@ impl Simulation {
         }
     }
 
-    fn is_settled(&self) -> bool {
+    fn is_converged(&self) -> bool {
         let newest = *self.rings.iter().max().unwrap();
         let is_known = self.rings.iter().all(|known| *known == newest);
         is_known
             && self.directions().into_iter().all(|(here, there)| {
                 let exchange = self.nodes[here].exchange(node(there));
-                exchange.is_some_and(|exchange| exchange.is_settled(newest - 1))
+                exchange.is_some_and(|exchange| exchange.is_converged(newest - 1))
             })
     }
 
@@ -257,16 +257,16 @@ impl Simulation {
     }
 
     /// Time passes without faults until all nodes agree.
-    fn settle(&mut self) {
+    fn converge(&mut self) {
         for _ in 0..200 {
-            for place in 0..self.nodes.len() {
-                self.update_ring(place);
+            for index in 0..self.nodes.len() {
+                self.update_ring(index);
             }
             while !self.messages.is_empty() {
                 self.deliver(0, false);
             }
             self.now += Duration::from_secs(1);
-            if self.is_settled() && !self.has_lost_state() {
+            if self.is_converged() && !self.has_lost_state() {
                 return;
             }
         }
@@ -322,27 +322,27 @@ proptest! {
                 },
                 Event::Wait(ms) => {
                     simulation.now += Duration::from_millis(ms);
-                    (0..count).for_each(|place| simulation.turn(place));
+                    (0..count).for_each(|index| simulation.turn(index));
                 }
-                Event::Flush(place) => simulation.flush(place % count),
-                Event::FlushPolicies(place) => {
-                    let place = place % count;
-                    simulation.nodes[place].kernel().policies.clear();
-                    simulation.nodes[place].audit().unwrap();
-                    simulation.turn(place);
-                    prop_assert!(simulation.nodes[place].kernel().policies.len() >= 2);
+                Event::Flush(index) => simulation.flush(index % count),
+                Event::FlushPolicies(index) => {
+                    let index = index % count;
+                    simulation.nodes[index].kernel().policies.clear();
+                    simulation.nodes[index].audit().unwrap();
+                    simulation.turn(index);
+                    prop_assert!(simulation.nodes[index].kernel().policies.len() >= 2);
                 }
-                Event::Restart(place) => simulation.restart(place % count, false),
-                Event::Reboot(place) => simulation.restart(place % count, true),
+                Event::Restart(index) => simulation.restart(index % count, false),
+                Event::Reboot(index) => simulation.restart(index % count, true),
                 // Rotating faster than the nodes agree would drop a key in use, by design.
-                Event::Rotate(place) => if simulation.is_settled() && simulation.rings[0] < 200 {
-                    simulation.rings[place % count] += 1;
-                    simulation.update_ring(place % count);
+                Event::Rotate(index) => if simulation.is_converged() && simulation.rings[0] < 200 {
+                    simulation.rings[index % count] += 1;
+                    simulation.update_ring(index % count);
                 },
-                Event::Hear(place) => simulation.update_ring(place % count),
+                Event::Hear(index) => simulation.update_ring(index % count),
             }
         }
-        simulation.settle();
+        simulation.converge();
         for (from, to) in simulation.directions() {
             prop_assert!(simulation.encrypting_spi(from, to).is_some());
         }

@@ -2,24 +2,24 @@
 
 use serde::{Deserialize, Serialize};
 
-macro_rules! refusals {
+macro_rules! open_errors {
     ($($(#[$doc:meta])* $variant:ident $field:ident $text:literal,)+) => {
         /// Why a datagram or a piece of a stream was refused.
         #[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
-        pub(crate) enum Refusal {
+        pub(crate) enum OpenError {
             $($(#[$doc])* #[error($text)] $variant,)+
         }
 
         /// How much was refused, by reason.
         #[derive(Clone, Copy, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
-        pub struct Refusals {
+        pub struct OpenErrorCounts {
             $($(#[$doc])* pub $field: u64,)+
         }
 
-        impl Refusals {
-            pub(crate) fn count(&mut self, refusal: Refusal) {
-                match refusal {
-                    $(Refusal::$variant => self.$field += 1,)+
+        impl OpenErrorCounts {
+            pub(crate) fn count(&mut self, error: OpenError) {
+                match error {
+                    $(OpenError::$variant => self.$field += 1,)+
                 }
             }
 
@@ -36,7 +36,7 @@ macro_rules! refusals {
     };
 }
 
-refusals! {
+open_errors! {
     /// Too short, or of another version of the format.
     Garbage garbage "unrecognised message format",
     /// Longer than any message that a node sends.

@@ -1,7 +1,8 @@
 //! Counters of a node's gossip.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
 
 use crate::{
@@ -48,6 +49,6 @@ impl SharedCounters {
     }
 
     fn core(&self) -> MutexGuard<'_, Counters> {
-        self.core.lock().unwrap_or_else(PoisonError::into_inner)
+        self.core.lock()
     }
 }

@@ -143,7 +143,7 @@ impl Hook {
     }
 
     /// Where it is, in words.
-    pub fn place(&self) -> String {
+    pub fn location(&self) -> String {
         match self.program {
             Program::Socket(_) => "the root cgroup".to_owned(),
             Program::FromContainer
@@ -160,14 +160,14 @@ impl Hook {
 
 /// Why a port could not do what it was asked.
 #[derive(Debug, thiserror::Error)]
-#[error("could not {operation} {object}{}", .kind.way_out())]
-pub struct PortError {
+#[error("could not {operation} {object}{}", .kind.remedy())]
+pub struct OperationError {
     /// What was attempted, as a verb phrase.
     pub operation: &'static str,
     /// What it was attempted on.
     pub object: String,
     /// What the caller can do about it.
-    pub kind: PortErrorKind,
+    pub kind: OperationErrorKind,
     /// What the layer below says.
     #[source]
     pub source: Box<dyn StdError + Send + Sync>,
@@ -175,7 +175,7 @@ pub struct PortError {
 
 /// Failures that call for different reactions.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub enum PortErrorKind {
+pub enum OperationErrorKind {
     /// The device or namespace is gone.
     Gone,
     /// A table has no room left.
@@ -186,8 +186,8 @@ pub enum PortErrorKind {
     Other,
 }
 
-impl PortErrorKind {
-    fn way_out(self) -> &'static str {
+impl OperationErrorKind {
+    fn remedy(self) -> &'static str {
         match self {
             Self::Full => "; increase this table's size in datapath.limits and restart the agent",
             Self::Gone | Self::Taken | Self::Other => "",
@@ -195,12 +195,12 @@ impl PortErrorKind {
     }
 }
 
-impl PortError {
+impl OperationError {
     /// A failure of `operation` on `object`.
     pub fn new(
         operation: &'static str,
         object: impl fmt::Display,
-        kind: PortErrorKind,
+        kind: OperationErrorKind,
         source: impl Into<Box<dyn StdError + Send + Sync>>,
     ) -> Self {
         Self {
@@ -215,39 +215,39 @@ impl PortError {
 /// Reading the data plane back.
 pub trait Inspect {
     /// One entry.
-    fn get(&self, key: &Key) -> Result<Option<Row>, PortError>;
+    fn get(&self, key: &Key) -> Result<Option<Row>, OperationError>;
 
     /// Every entry of a table, in no particular order. Entries that are written meanwhile may be missed or seen
     /// twice. Returns how many entries are invalid: no agent wrote them, and they have no [`Key`].
-    fn rows(&self, table: Table, visit: &mut dyn FnMut(Row)) -> Result<u64, PortError>;
+    fn rows(&self, table: Table, visit: &mut dyn FnMut(Row)) -> Result<u64, OperationError>;
 
     /// Whether the current version of the program runs there.
-    fn is_attached(&self, hook: Hook) -> Result<bool, PortError>;
+    fn is_attached(&self, hook: Hook) -> Result<bool, OperationError>;
 }
 
 /// Writing the data plane.
 pub trait Datapath: Inspect {
     /// Inserts or overwrites one entry.
-    fn put(&mut self, row: &Row) -> Result<(), PortError>;
+    fn put(&mut self, row: &Row) -> Result<(), OperationError>;
 
     /// Removes one entry; it is no error if there is none.
-    fn remove(&mut self, key: &Key) -> Result<(), PortError>;
+    fn remove(&mut self, key: &Key) -> Result<(), OperationError>;
 
     /// Removes every invalid entry of a table; returns how many there were.
-    fn purge(&mut self, table: Table) -> Result<u64, PortError>;
+    fn purge(&mut self, table: Table) -> Result<u64, OperationError>;
 
     /// Attaches a program, or replaces an older version of it atomically.
-    fn attach(&mut self, hook: Hook) -> Result<(), PortError>;
+    fn attach(&mut self, hook: Hook) -> Result<(), OperationError>;
 
     /// Detaches a program; it is no error if it or its device is gone.
-    fn detach(&mut self, hook: Hook) -> Result<(), PortError>;
+    fn detach(&mut self, hook: Hook) -> Result<(), OperationError>;
 
     /// Every attachment that this or an earlier agent made and did not detach.
-    fn hooks(&self) -> Result<Vec<Hook>, PortError>;
+    fn hooks(&self) -> Result<Vec<Hook>, OperationError>;
 
     /// Makes the programs send tunnelled packets to another vxlan device. Every hook must be attached
     /// again afterwards: until then the old programs run.
-    fn retarget(&mut self, tunnel_ifindex: u32) -> Result<(), PortError>;
+    fn retarget(&mut self, tunnel_ifindex: u32) -> Result<(), OperationError>;
 }
 
 /// A BPF filter of a device.
@@ -270,19 +270,23 @@ pub struct Filter {
 /// The clsact qdisc and its filters, for kernels on which the programs are attached there.
 pub trait TrafficControl: fmt::Debug + Send {
     /// Every device.
-    fn devices(&mut self) -> Result<Vec<u32>, PortError>;
+    fn devices(&mut self) -> Result<Vec<u32>, OperationError>;
 
     /// BPF filters of a device in one direction; none if the device or its qdisc is gone.
-    fn filters(&mut self, ifindex: u32, direction: Direction) -> Result<Vec<Filter>, PortError>;
+    fn filters(
+        &mut self,
+        ifindex: u32,
+        direction: Direction,
+    ) -> Result<Vec<Filter>, OperationError>;
 
     /// Deletes a filter; it is no error if it is gone.
-    fn delete_filter(&mut self, filter: &Filter) -> Result<(), PortError>;
+    fn delete_filter(&mut self, filter: &Filter) -> Result<(), OperationError>;
 
     /// Adds the qdisc; returns whether it was missing.
-    fn add_qdisc(&mut self, ifindex: u32) -> Result<bool, PortError>;
+    fn add_qdisc(&mut self, ifindex: u32) -> Result<bool, OperationError>;
 
     /// Removes the qdisc, unless it has a filter; it is no error if it is gone.
-    fn remove_unused_qdisc(&mut self, ifindex: u32) -> Result<(), PortError>;
+    fn remove_unused_qdisc(&mut self, ifindex: u32) -> Result<(), OperationError>;
 }
 
 /// A device of the underlay.
@@ -305,20 +309,23 @@ pub trait Underlay {
         &mut self,
         source: IpAddr,
         destinations: &mut dyn Iterator<Item = IpAddr>,
-    ) -> Result<BTreeMap<IpAddr, UnderlayRoute>, PortError>;
+    ) -> Result<BTreeMap<IpAddr, UnderlayRoute>, OperationError>;
 
     /// The addresses at which the host can be reached from elsewhere, each with the device through which answers
     /// leave; 0 if no Ethernet device has it.
-    fn own_addresses(&mut self) -> Result<BTreeMap<IpAddr, u32>, PortError>;
+    fn own_addresses(&mut self) -> Result<BTreeMap<IpAddr, u32>, OperationError>;
 
     /// The host's addresses that are not among `listed`: ranges, and those for which there is no room there.
-    fn own_ranges(&mut self, listed: &BTreeMap<IpAddr, u32>) -> Result<BTreeSet<IpNet>, PortError>;
+    fn own_ranges(
+        &mut self,
+        listed: &BTreeMap<IpAddr, u32>,
+    ) -> Result<BTreeSet<IpNet>, OperationError>;
 
     /// The devices by which clients of published ports may come, each with whether it carries Ethernet frames.
-    fn client_devices(&mut self) -> Result<BTreeMap<u32, bool>, PortError>;
+    fn client_devices(&mut self) -> Result<BTreeMap<u32, bool>, OperationError>;
 
     /// The device that has this address; `None` where the host does not have it.
-    fn device_of(&mut self, address: IpAddr) -> Result<Option<UnderlayDevice>, PortError>;
+    fn device_of(&mut self, address: IpAddr) -> Result<Option<UnderlayDevice>, OperationError>;
 }
 
 /// The gateway between the host and its containers.
@@ -347,17 +354,20 @@ pub struct TakenPort {
 pub trait Plumbing {
     /// Reserves a port or a range of the host; it is no error if it is reserved already. Of a range it reserves what is
     /// free, and returns the ports that others have.
-    fn hold_port(&mut self, key: &PortKey) -> Result<Vec<TakenPort>, PortError>;
+    fn hold_port(&mut self, key: &PortKey) -> Result<Vec<TakenPort>, OperationError>;
 
     /// Releases a reserved port.
     fn release_port(&mut self, key: &PortKey);
 
     /// Makes sure that the collect-metadata vxlan device is there and up; returns its index and what
     /// had to be done.
-    fn ensure_tunnel(&mut self) -> Result<(u32, Option<Action>), PortError>;
+    fn ensure_tunnel(&mut self) -> Result<(u32, Option<Action>), OperationError>;
 
     /// Makes sure that the gateway exists, with everything that belongs to it in the host, or that nothing of it
     /// exists if there should be none. `mtu` is the largest packet that enters it. Returns the gateway and what had
     /// to be done.
-    fn ensure_gateway(&mut self, mtu: u32) -> Result<(Option<Gateway>, Vec<Repair>), PortError>;
+    fn ensure_gateway(
+        &mut self,
+        mtu: u32,
+    ) -> Result<(Option<Gateway>, Vec<Repair>), OperationError>;
 }

@@ -10,7 +10,7 @@ use overlay_model::{
     PublishedPort, RingSpan, SLOTS, Slots, Task, VipEntry, Vni,
 };
 
-use super::{Extent, Placing, numbers::Numbers};
+use super::{Extent, TableUpdate, numbers::Numbers};
 use crate::control::{
     Key, Row,
     maglev::{self, Member},
@@ -19,7 +19,7 @@ use crate::control::{
 
 /// A service as it is in the tables.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Placed {
+pub(super) struct Installed {
     number: u32,
     pub(super) backends: BTreeMap<Place, Backend>,
     pub(super) rings: BTreeMap<RingKey, Ring>,
@@ -35,7 +35,7 @@ pub(super) struct Backend {
     /// Its node's underlay address; `None`: this node.
     pub(super) node: Option<IpAddr>,
     /// Which endpoint it is; `None`: only an earlier agent knew.
-    pub(super) life: Option<u64>,
+    pub(super) instance: Option<u64>,
     pub(super) is_open: bool,
 }
 
@@ -135,9 +135,9 @@ pub(super) struct Step<'a> {
 
 impl Step<'_> {
     /// The service after this step.
-    pub(super) fn take(&mut self, before: &Placed) -> Placed {
+    pub(super) fn take(&mut self, before: &Installed) -> Installed {
         let backends = self.backends(before);
-        let mut after = Placed {
+        let mut after = Installed {
             number: self.number,
             vips: self.wanted.vips.clone(),
             ports: self.wanted.ports.iter().flat_map(port_keys).collect(),
@@ -157,7 +157,7 @@ impl Step<'_> {
         after
     }
 
-    fn backends(&mut self, before: &Placed) -> BTreeMap<Place, Backend> {
+    fn backends(&mut self, before: &Installed) -> BTreeMap<Place, Backend> {
         let mut backends = BTreeMap::new();
         for (place, task) in &self.wanted.tasks {
             if task
@@ -173,7 +173,7 @@ impl Step<'_> {
             let backend = Backend {
                 id: known.unwrap_or_else(|| self.numbers.backend()),
                 node: task.node,
-                life: Some(task.life),
+                instance: Some(task.instance),
                 is_open: task.is_open,
             };
             backends.insert(*place, backend);
@@ -183,7 +183,7 @@ impl Step<'_> {
                 let is_there = backend
                     .node
                     .is_some_and(|node| self.peers.contains_key(&node));
-                if backend.life.is_none() && is_there {
+                if backend.instance.is_none() && is_there {
                     backends.entry(*place).or_insert(*backend);
                 }
             }
@@ -257,10 +257,12 @@ impl Step<'_> {
     }
 }
 
-impl Placed {
+impl Installed {
     /// Whether it has backends of which only an earlier agent knew.
     pub(super) fn has_unconfirmed(&self) -> bool {
-        self.backends.values().any(|backend| backend.life.is_none())
+        self.backends
+            .values()
+            .any(|backend| backend.instance.is_none())
     }
 
     /// Releases its regions, and returns the keys of all its entries.
@@ -293,7 +295,7 @@ impl Placed {
         wanted: &Balanced,
         extent: Extent,
         peers: &BTreeMap<IpAddr, PeerId>,
-    ) -> Placing {
+    ) -> TableUpdate {
         let mut rows = self.backend_rows(peers);
         for (ring_key, ring) in &self.rings {
             let is_same = before.rings.get(ring_key) == Some(ring);
@@ -309,7 +311,7 @@ impl Placed {
                 .map(|(key, entry)| Row::Port(key, entry)),
         );
         let kept: BTreeSet<Key> = self.keys().collect();
-        Placing {
+        TableUpdate {
             gone: before.keys().filter(|key| !kept.contains(key)).collect(),
             is_undersized: self.rings.values().any(|ring| ring.is_undersized),
             rows,
@@ -382,7 +384,10 @@ impl Placed {
 impl Backend {
     /// Whether a task is the one that has this number.
     fn is_of(&self, task: &Task) -> bool {
-        self.node == task.node && self.life.is_none_or(|life| life == task.life)
+        self.node == task.node
+            && self
+                .instance
+                .is_none_or(|instance| instance == task.instance)
     }
 }
 

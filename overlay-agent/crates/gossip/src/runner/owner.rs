@@ -10,7 +10,7 @@ use std::{
     time::Duration,
 };
 
-use overlay_model::{ClusterView, NodeId};
+use overlay_model::{ClusterView, NodeId, chain};
 use tokio::{
     sync::{mpsc, oneshot, watch},
     task::{JoinError, JoinSet},
@@ -79,7 +79,7 @@ enum Input {
     Link(Box<Link>),
     Exchange(Request),
     Due,
-    RoomForNews,
+    UpdateCapacity,
     TransportEnded(Result<(), JoinError>),
 }
 
@@ -142,7 +142,7 @@ impl Running {
             Some(request) = self.exchanges.next_request() => Input::Exchange(request),
             () = self.timers.wait() => Input::Due,
             Some(ended) = owner.transport_tasks.join_next() => Input::TransportEnded(ended),
-            Ok(_room) = owner.updates.reserve(), if news => Input::RoomForNews,
+            Ok(_permit) = owner.updates.reserve(), if news => Input::UpdateCapacity,
         }
     }
 
@@ -154,7 +154,7 @@ impl Running {
             Input::Link(link) => self.exchanges.accept(*link, &mut self.owner.core),
             Input::Exchange(request) => self.exchange(request),
             Input::Due => {}
-            Input::RoomForNews => self.send_update(),
+            Input::UpdateCapacity => self.send_update(),
             Input::TransportEnded(ended) => {
                 error!(?ended, "BUG: a gossip transport task exited unexpectedly");
                 return Flow::End;
@@ -258,14 +258,14 @@ impl Running {
             states.retain(|node, _| members.contains_key(node));
             states.len() != before
         });
-        let is_settled = |node: &NodeId, address: &SocketAddr| {
+        let is_obsolete = |node: &NodeId, address: &SocketAddr| {
             members.get(node).is_none_or(|known| known == address)
         };
         self.owner
             .observed_addresses
             .send_if_modified(|observed_addresses| {
                 let before = observed_addresses.len();
-                observed_addresses.retain(|node, address| !is_settled(node, address));
+                observed_addresses.retain(|node, address| !is_obsolete(node, address));
                 observed_addresses.len() != before
             });
         self.owner
@@ -283,7 +283,7 @@ impl Running {
             &mut self.effects,
         );
         if let Err(refused) = result {
-            debug!(%refused, from = %received.from, "rejected a gossip datagram from a member");
+            debug!(error = chain(&refused), from = %received.from, "rejected a gossip datagram from a member");
         }
         self.perform();
     }

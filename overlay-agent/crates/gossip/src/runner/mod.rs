@@ -21,7 +21,7 @@ mod timers;
 
 use std::sync::Arc;
 
-use overlay_model::ClusterView;
+use overlay_model::{ClusterView, chain};
 use tokio::{
     sync::{mpsc, watch},
     task::JoinSet,
@@ -46,12 +46,12 @@ use super::{
 const UPDATES: usize = 4;
 
 /// A gossip that listens, and sends once it runs.
-pub struct GossipService {
+pub struct GossipRunner {
     owner: Owner,
     leases: Arc<ClusterView>,
 }
 
-impl GossipService {
+impl GossipRunner {
     /// Opens the port. The returned receiver must be read, or lost claims are never reported.
     pub async fn bind(
         settings: GossipSettings,
@@ -82,7 +82,7 @@ impl GossipService {
             known.claims,
         );
         for error in refused {
-            warn!(%error, "could not announce a claim");
+            warn!(error = chain(&error), "could not announce a claim");
         }
         let seal = Seal::new(
             &settings.cluster,

@@ -8,18 +8,18 @@ use std::{
 
 use overlay_model::{Attachment, Desired, Exact, Place};
 
-use super::{Change, Datapath, Plumbing, PortError, Reconciler, Underlay, planner};
+use super::{Change, Datapath, OperationError, Plumbing, Reconciler, Underlay, planner};
 use crate::control::{Key, Row, order::rank};
 
 impl<D: Datapath, U: Underlay, P: Plumbing> Reconciler<D, U, P> {
     /// Takes over another desired state, and writes the differences; returns how many. The underlay is read again
     /// only if the nodes' addresses changed. A failure leaves the rest to the next audit.
-    pub fn follow<'a>(
+    pub fn apply_desired<'a>(
         &mut self,
         desired: Arc<Desired>,
         exact: Arc<BTreeMap<Place, Exact>>,
         attachments: impl IntoIterator<Item = &'a Attachment> + Clone,
-    ) -> Result<usize, PortError> {
+    ) -> Result<usize, OperationError> {
         let has_same_nodes =
             self.desired.this == desired.this && addresses(&self.desired) == addresses(&desired);
         self.desired = desired;
@@ -41,7 +41,7 @@ impl<D: Datapath, U: Underlay, P: Plumbing> Reconciler<D, U, P> {
 
     /// Applies changes of single addresses that moved, came or went, without checking any other; returns how many
     /// entries were written. A failure leaves the rest to the next audit.
-    pub fn reroute(&mut self, moved: &[(Place, Option<Exact>)]) -> Result<usize, PortError> {
+    pub fn reroute(&mut self, moved: &[(Place, Option<Exact>)]) -> Result<usize, OperationError> {
         let mut writes = Vec::with_capacity(moved.len());
         let known = Arc::make_mut(&mut self.exact);
         for (place, exact) in moved {

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, net::SocketAddr, time::Duration};
 
-use overlay_model::NodeId;
+use overlay_model::{NodeId, chain};
 use tokio::{sync::mpsc, task::JoinSet};
 use tracing::debug;
 
@@ -65,7 +65,7 @@ impl Exchanges {
                 self.accepted
                     .spawn(session::run(link, number, self.sender.clone()));
             }
-            Err(refused) => debug!(%refused, %from, "rejected state exchange"),
+            Err(refused) => debug!(error = chain(&refused), %from, "rejected state exchange"),
         }
     }
 
@@ -91,7 +91,7 @@ impl Exchanges {
                 let is_accepted = match self.under_way.get_mut(&number) {
                     Some((from, exchange)) if members.contains_key(from) => core
                         .handle_frame(exchange, &frame, now, effects)
-                        .inspect_err(|refused| debug!(%refused, %from, "aborting state exchange"))
+                        .inspect_err(|refused| debug!(error = chain(&refused), %from, "aborting state exchange"))
                         .is_ok(),
                     Some(_) | None => false,
                 };
@@ -130,7 +130,7 @@ impl Exchanges {
 fn reap(tasks: &mut JoinSet<()>) {
     while let Some(ended) = tasks.try_join_next() {
         if let Err(error) = ended {
-            debug!(%error, "state exchange aborted");
+            debug!(error = chain(&error), "state exchange aborted");
         }
     }
 }

@@ -92,10 +92,10 @@ fn settings(number: u128) -> GossipSettings {
 
 async fn run_as(settings: GossipSettings, known: Known) -> Running {
     let id = settings.node;
-    let (service, handle, updates) = GossipService::bind(settings, known).await.unwrap();
+    let (runner, handle, updates) = GossipRunner::bind(settings, known).await.unwrap();
     let cancel = CancellationToken::new();
     let mut tasks = JoinSet::new();
-    tasks.spawn(service.run(cancel.clone()));
+    tasks.spawn(runner.run(cancel.clone()));
     Running {
         id,
         handle,
