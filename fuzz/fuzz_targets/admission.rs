@@ -1,4 +1,4 @@
-//! Whatever a container sends: nothing is read out of bounds, nothing admitted under a false name.
+//! Arbitrary packets from a container: nothing is read out of bounds, and no spoofed source is admitted.
 
 #![no_main]
 

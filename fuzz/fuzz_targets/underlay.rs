@@ -1,4 +1,4 @@
-//! Whatever the underlay brings: nothing is read out of bounds.
+//! Arbitrary packets from the underlay: nothing is read out of bounds.
 
 #![no_main]
 

@@ -5,9 +5,7 @@ use crate::{address::Address, shared::shared};
 shared! {
     /// Key: one direction of a flow, with the addresses and ports before the rewrite.
     pub struct FlowKey [40] {
-        /// Source address.
         pub source: Address,
-        /// Destination address.
         pub destination: Address,
         /// VXLAN network identifier in the lower 24 bits ([`SCOPE_HOST`]: seen on the underlay), IP protocol in
         /// the upper 8.
@@ -26,7 +24,6 @@ shared! {
         pub partner: Address,
         /// Key into `BACKEND`.
         pub backend: u32,
-        /// Number of the service.
         pub service: u32,
         /// The network of the rewritten packet; 0: outside.
         pub vni: u32,
@@ -52,9 +49,7 @@ shared! {
 
     /// Key: one fragmented IP packet.
     pub struct FragmentKey [40] {
-        /// Source address.
         pub source: Address,
-        /// Destination address.
         pub destination: Address,
         /// As in [`FlowKey::scope`].
         pub scope: u32,

@@ -22,7 +22,7 @@ shared! {
         pub _reserved: u32,
     }
 
-    /// Key: a peer's address, and a device at which the programs believe it.
+    /// Key: a peer's address, and a device on which the programs accept its packets.
     pub struct PeerDeviceKey [24] {
         /// Outer source.
         pub address: Address,

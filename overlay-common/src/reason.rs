@@ -124,7 +124,7 @@ reasons! {
          missing; run `overlay audit` to restore them";
 }
 
-/// Entries of the per-CPU counter array, with room for more reasons.
+/// Entries of the per-CPU counter array, with spare capacity for more reasons.
 pub const REASON_CAPACITY: u32 = 128;
 
 impl Reason {

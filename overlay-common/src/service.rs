@@ -92,7 +92,6 @@ shared! {
         pub everywhere: Ring,
         /// Those on this node.
         pub here: Ring,
-        /// Number of the service.
         pub service: u32,
         /// The network in which the backends' addresses are.
         pub vni: u32,
@@ -115,7 +114,6 @@ shared! {
         pub vni: u32,
         /// Key into `PEER`, or 0 for this node.
         pub peer: u32,
-        /// Number of the service.
         pub service: u32,
         /// Zero.
         pub _reserved: u32,

@@ -1,4 +1,4 @@
-//! Who sends how much.
+//! Traffic counters of endpoints and services.
 
 use crate::{address::Address, shared::shared, walk::Count};
 
@@ -7,7 +7,6 @@ shared! {
     pub struct Traffic [48] {
         /// What the endpoint has sent.
         pub sent: Count,
-        /// What it has received.
         pub received: Count,
         /// Interface index of the endpoint's host end; 0: the entry is free.
         pub ifindex: u32,
@@ -21,9 +20,7 @@ shared! {
 
     /// Key: one direction between two addresses.
     pub struct TalkKey [40] {
-        /// The sender.
         pub source: Address,
-        /// The receiver.
         pub destination: Address,
         /// VXLAN network identifier, host byte order.
         pub vni: u32,
@@ -33,7 +30,6 @@ shared! {
 
     /// Key: a task of a service.
     pub struct TaskKey [8] {
-        /// Number of the service.
         pub service: u32,
         /// Key into `BACKEND`; 0: all tasks, also those that have gone.
         pub backend: u32,

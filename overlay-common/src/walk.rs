@@ -141,7 +141,7 @@ impl Walk {
     }
 }
 
-/// Entries of the per-CPU counter array, with room for more walks.
+/// Entries of the per-CPU counter array, with spare capacity for more walks.
 pub const WALK_CAPACITY: u32 = 64;
 
 shared! {

@@ -1,5 +1,5 @@
 //! The packets that the data plane creates itself: whole frames back to the sender of a packet. They are written in
-//! place, because the stack of a program has no room for them.
+//! place, because the stack of a program is too small for them.
 
 use overlay_common::address::Mac;
 use zerocopy::{
@@ -26,7 +26,6 @@ headers! {
     pub struct ArpFrame [42] {
         /// To the sender of the request.
         pub ethernet: Ethernet,
-        /// The answer.
         pub message: Arp,
     }
 
@@ -34,7 +33,6 @@ headers! {
     pub struct NeighbourFrame [86] {
         /// To the sender of the request.
         pub ethernet: Ethernet,
-        /// The answer.
         pub message: NeighbourAdvertisement,
     }
 }

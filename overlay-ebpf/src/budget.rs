@@ -9,19 +9,16 @@ const BURST: u64 = 50;
 /// Kinds of answers, each with limits of its own.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Answer {
-    /// A TCP reset.
     Reset = 0,
     /// An ICMP "destination unreachable", or an abort of SCTP.
     Unreachable = 1,
     /// An ICMP error with the MTU of a path.
     TooBig = 2,
-    /// An ICMP "time exceeded".
     TimeExceeded = 3,
 }
 
 /// Devices are told apart by this many of their index's lowest values.
 const DEVICES: u32 = 256;
-/// The number of budgets.
 pub const BUDGETS: u32 = 4 * DEVICES;
 
 /// The number of the budget for answers to packets from a device. So a flood from outside leaves the containers' errors

@@ -19,7 +19,6 @@ pub const HEADERS_V6: u32 = 54;
 /// Lengths of the UDP and VXLAN headers.
 const UDP_AND_VXLAN: usize = 16;
 
-/// What leaves.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Egress {
     /// No VXLAN in cleartext. ESP counts as this.
@@ -27,10 +26,7 @@ pub enum Egress {
     /// A later fragment of a UDP packet, which does not have the ports.
     Fragment,
     /// UDP to the port of VXLAN.
-    Vxlan {
-        /// The VXLAN network identifier.
-        vni: u32,
-    },
+    Vxlan { vni: u32 },
 }
 
 /// Classifies an outgoing frame. `port` is the port of VXLAN.

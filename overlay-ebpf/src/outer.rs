@@ -19,25 +19,17 @@ const HOPS: u8 = 64;
 headers! {
     /// What an IPv4 underlay needs between its own Ethernet header and the inner packet.
     pub struct OuterV4 [50] {
-        /// Outer IP.
         pub ip: Ipv4,
-        /// Outer UDP.
         pub udp: Udp,
-        /// VXLAN.
         pub vxlan: Vxlan,
-        /// Inner Ethernet.
         pub inner: Ethernet,
     }
 
     /// What an IPv6 underlay needs between its own Ethernet header and the inner packet.
     pub struct OuterV6 [70] {
-        /// Outer IP.
         pub ip: Ipv6,
-        /// Outer UDP.
         pub udp: Udp,
-        /// VXLAN.
         pub vxlan: Vxlan,
-        /// Inner Ethernet.
         pub inner: Ethernet,
     }
 }
@@ -45,7 +37,6 @@ headers! {
 /// What goes into the outer headers of one packet.
 #[derive(Clone, Copy, Debug)]
 pub struct Encapsulation {
-    /// The network.
     pub vni: u32,
     /// Length of the inner frame, Ethernet header included, bytes.
     pub length: u32,
@@ -53,7 +44,6 @@ pub struct Encapsulation {
     pub class: u8,
     /// From [`crate::entropy::source_port`].
     pub source_port: u16,
-    /// UDP port of VXLAN.
     pub port: u16,
     /// A random number for the outer IPv4 header.
     pub identification: u16,

@@ -12,18 +12,13 @@ use crate::{
 /// Length of an ICMP error's own header: what it quotes comes next.
 const ICMP: u32 = 8;
 
-/// A quoted packet.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Quote {
-    /// Its sender.
     pub source: Address,
-    /// Its receiver.
     pub destination: Address,
     /// Offset of its IP header in the frame.
     pub ip_at: u32,
-    /// Its transport header.
     pub transport: Transport,
-    /// Its ends.
     pub ports: Ports,
 }
 

@@ -25,7 +25,6 @@ headers! {
         pub ethernet: Ethernet,
         /// To the sender.
         pub ip: Ipv4,
-        /// The reset.
         pub tcp: Tcp,
     }
 
@@ -35,7 +34,6 @@ headers! {
         pub ethernet: Ethernet,
         /// To the sender.
         pub ip: Ipv6,
-        /// The reset.
         pub tcp: Tcp,
     }
 }

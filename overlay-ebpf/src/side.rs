@@ -5,9 +5,7 @@ use crate::transport::Transport;
 /// Which end of a packet.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Side {
-    /// The sender.
     Source,
-    /// The receiver.
     Destination,
 }
 

@@ -1,8 +1,8 @@
 //! Routers' reports that a packet of this node was too big for the path to a peer (RFC 8201), and what is remembered of
 //! them. Only for IPv6: on IPv4 the routers fragment our packets, which allow it.
 //!
-//! A report is believed if it quotes a packet that this node has sent to a peer. The flow labels of these packets contain
-//! a secret number, so only who has seen one can make a report.
+//! A report is accepted if it quotes a packet that this node has sent to a peer. The flow labels of these packets
+//! contain a secret number, so only who has seen one can make a report.
 
 use overlay_common::address::Address;
 

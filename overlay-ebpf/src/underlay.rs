@@ -23,7 +23,6 @@ pub enum Outer {
     NotOurs,
     /// VXLAN for this node that only the kernel can decapsulate: fragments, IP options.
     KernelOnly,
-    /// VXLAN.
     Vxlan(OuterHeader),
 }
 
@@ -34,7 +33,6 @@ pub struct OuterHeader {
     pub source: Address,
     /// Outer DSCP and ECN.
     pub class: u8,
-    /// The network.
     pub vni: u32,
 }
 

@@ -16,7 +16,6 @@ pub const ETHERNET: usize = 14;
 /// A packet for another address.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Packet {
-    /// Receiver.
     pub destination: Address,
     /// DSCP and ECN.
     pub class: u8,

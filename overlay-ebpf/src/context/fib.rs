@@ -53,7 +53,6 @@ const _: () = assert!(size_of::<FibLookup>() == size_of::<bpf_fib_lookup>());
 const _: () = assert!(size_of::<FibLookup>() == LENGTH as usize);
 
 impl FibLookup {
-    /// The outgoing device.
     #[inline(always)]
     pub(crate) fn device(&self) -> u32 {
         u32::from_ne_bytes(self.ifindex)

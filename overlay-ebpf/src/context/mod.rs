@@ -18,7 +18,7 @@ pub(crate) use xdp::Buffer;
 const AF_INET: u32 = 2;
 const AF_INET6: u32 = 10;
 
-/// An IPv4 address in a field of the kernel that has room for IPv6.
+/// An IPv4 address in a field of the kernel that is wide enough for IPv6.
 #[inline(always)]
 fn padded(v4: [u8; 4]) -> [u8; 16] {
     let mut field = [0; 16];

@@ -63,13 +63,11 @@ impl Sock {
         self.is_v4
     }
 
-    /// The IP protocol.
     #[inline(always)]
     pub(crate) fn protocol(&self) -> u32 {
         read(&self.get().protocol)
     }
 
-    /// The address.
     #[inline(always)]
     pub(crate) fn address(&self) -> Address {
         let context = self.get();

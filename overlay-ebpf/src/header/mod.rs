@@ -67,9 +67,7 @@ pub const PROTOCOL_UDP_LITE: u8 = 136;
 headers! {
     /// Ethernet II (IEEE 802.3, 3.1.1).
     pub struct Ethernet [14] {
-        /// Receiver.
         pub destination: [u8; 6],
-        /// Sender.
         pub source: [u8; 6],
         /// What follows.
         pub ethertype: U16,
@@ -93,9 +91,7 @@ headers! {
         pub protocol: u8,
         /// Ones' complement sum over this header.
         pub checksum: U16,
-        /// Sender.
         pub source: [u8; 4],
-        /// Receiver.
         pub destination: [u8; 4],
     }
 
@@ -109,17 +105,13 @@ headers! {
         pub next_header: u8,
         /// Hops left.
         pub hop_limit: u8,
-        /// Sender.
         pub source: [u8; 16],
-        /// Receiver.
         pub destination: [u8; 16],
     }
 
     /// UDP (RFC 768).
     pub struct Udp [8] {
-        /// Sender's port.
         pub source: U16,
-        /// Receiver's port.
         pub destination: U16,
         /// Header and payload, bytes.
         pub length: U16,
@@ -129,7 +121,6 @@ headers! {
 
     /// The fixed part of TCP (RFC 9293).
     pub struct Tcp [20] {
-        /// Ports.
         pub ports: [u8; 4],
         /// Number of the first byte.
         pub sequence: U32,
@@ -177,11 +168,9 @@ headers! {
         pub lengths: [u8; 2],
         /// 1: request, 2: reply.
         pub operation: U16,
-        /// Sender's Ethernet address.
         pub sender_mac: [u8; 6],
         /// Sender's IPv4 address; zero in a duplicate-address check (RFC 5227).
         pub sender: [u8; 4],
-        /// Target's Ethernet address.
         pub target_mac: [u8; 6],
         /// The address asked for.
         pub target: [u8; 4],
@@ -237,7 +226,6 @@ impl Ipv4 {
 }
 
 impl Ipv6 {
-    /// Marks congestion.
     #[inline(always)]
     pub fn mark_congestion(&mut self) {
         let class = u32::from(ecn::marked(self.traffic_class()));
@@ -276,7 +264,6 @@ impl Vxlan {
         }
     }
 
-    /// The network identifier.
     #[inline(always)]
     pub fn vni(&self) -> u32 {
         self.vni_reserved.get() >> 8
@@ -284,9 +271,7 @@ impl Vxlan {
 }
 
 impl Arp {
-    /// A request.
     pub const REQUEST: U16 = U16::new(1);
-    /// A reply.
     pub const REPLY: U16 = U16::new(2);
 
     /// Whether it is ARP for IPv4 over Ethernet.

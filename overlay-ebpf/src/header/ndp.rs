@@ -25,7 +25,6 @@ headers! {
         pub kind: u8,
         /// 1: in units of 8 bytes.
         pub length: u8,
-        /// The Ethernet address.
         pub mac: [u8; 6],
     }
 

@@ -20,7 +20,7 @@ pub(crate) fn now() -> u64 {
     unsafe { bpf_ktime_get_boot_ns() }
 }
 
-/// Lets `fill` write a record in the ring, or counts that there was no room.
+/// Lets `fill` write a record in the ring, or counts that the ring was full.
 #[inline(always)]
 pub(crate) fn report(fill: impl FnOnce(&mut Event)) {
     if let Some(mut record) = EVENT.reserve::<Event>(0) {

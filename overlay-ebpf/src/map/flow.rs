@@ -43,7 +43,6 @@ pub(crate) struct Found {
 }
 
 impl Found {
-    /// Its entry.
     #[inline(always)]
     pub(crate) fn flow(&self) -> &Flow {
         // SAFETY: a valid entry. Programs on other CPUs may write `seen`, `state` and `peer` meanwhile, each in
@@ -72,7 +71,6 @@ impl Found {
         unsafe { place.write_volatile(peer) };
     }
 
-    /// Changes its state.
     #[inline(always)]
     pub(crate) fn set_state(&self, state: u8) {
         // SAFETY: as above.

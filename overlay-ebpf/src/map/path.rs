@@ -37,7 +37,7 @@ pub(crate) fn secret() -> u32 {
     if secret != 0 {
         return secret;
     }
-    // If several CPUs do this at once, reports about their first packets may not be believed.
+    // If several CPUs do this at once, reports about their first packets may not be accepted.
     let secret = context::random() | 1 << 31;
     // SAFETY: as above.
     unsafe { place.write_volatile(secret) };

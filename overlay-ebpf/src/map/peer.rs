@@ -12,6 +12,7 @@ static PEER: HashMap<u32, Peer> = HashMap::pinned(4096, 0);
 #[map]
 static PEER_BY_ADDR: HashMap<Address, u32> = HashMap::pinned(4096, 0);
 
+// `abi::map::PEER_DEVICE`. The name is that of its pin, which must not change.
 #[map]
 static ARRIVAL: HashMap<PeerDeviceKey, u32> = HashMap::pinned(16384, 0);
 
@@ -29,7 +30,7 @@ pub(crate) fn id_of(address: &Address) -> Option<u32> {
     unsafe { PEER_BY_ADDR.get(address) }.copied()
 }
 
-/// The same, if the address may be believed at this device without asking the host's rules.
+/// The same, if the address may be trusted on this device without asking the host's rules.
 #[inline(always)]
 pub(crate) fn id_at(address: &Address, ifindex: u32) -> Option<u32> {
     // SAFETY: one word, read at once.

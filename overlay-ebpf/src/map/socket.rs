@@ -12,6 +12,7 @@ use overlay_common::socket::{
 #[map]
 static NAMESPACE: HashMap<u64, Namespace> = HashMap::pinned(16384, BPF_F_NO_PREALLOC);
 
+// `abi::map::ORIGINAL_DESTINATION`. The name is that of its pin, which must not change.
 #[map]
 static BELIEVED: LruHashMap<OriginalDestinationKey, OriginalDestination> =
     LruHashMap::pinned(131_072, 0);
@@ -22,7 +23,7 @@ static BELIEVED: LruHashMap<OriginalDestinationKey, OriginalDestination> =
 static SOCKET_END: LruHashMap<SocketDestinationKey, SocketDestination> =
     LruHashMap::pinned(131_072, 0);
 
-/// The most destinations that are removed with a socket. Others stay until the kernel needs their places.
+/// The most destinations that are removed with a socket. Others stay until the kernel evicts them.
 const MAX_DESTINATIONS: u64 = 64;
 
 /// The namespace with this cookie, if it is one of ours.
@@ -57,7 +58,7 @@ pub(crate) fn store_original_destination(
 }
 
 /// Notes that an entry ends with its socket. If several threads send with one socket at once, or without memory, an entry
-/// may be missing here, and stay until the kernel needs its place.
+/// may be missing here, and stay until the kernel evicts it.
 #[inline(always)]
 fn remove_at_end(key: &OriginalDestinationKey) {
     let mut place = SocketDestinationKey {

@@ -15,7 +15,7 @@ static TRANSIT: HashMap<Address, EndpointKey> = HashMap::pinned(16384, BPF_F_NO_
 #[map]
 static OWN_ADDRESS: HashMap<Address, u32> = HashMap::pinned(1024, BPF_F_NO_PREALLOC);
 
-/// The addresses of this node that are not in `OWN_ADDRESS`: ranges, and more than that map has room for.
+/// The addresses of this node that are not in `OWN_ADDRESS`: ranges, and more than that map can hold.
 #[map]
 static OWN_RANGE: LpmTrie<BlockKey, u32> = LpmTrie::pinned(65536, BPF_F_NO_PREALLOC);
 

@@ -1,4 +1,4 @@
-//! The state of the packet that a program works on, and of its flow. The stack has no room for it, and the verifier
+//! The state of the packet that a program works on, and of its flow. The stack is too small for it, and the verifier
 //! requires alignment there but not here.
 
 use core::sync::atomic::{Ordering, compiler_fence};
@@ -24,11 +24,9 @@ use overlay_ebpf::{
 pub(crate) struct Work {
     /// The network of the packet.
     pub(crate) vni: u32,
-    /// The packet.
     pub(crate) packet: Packet,
     /// Whether its destination is outside of its network.
     pub(crate) is_outside: bool,
-    /// Its transport header.
     pub(crate) transport: Transport,
     /// Key into `PEER`: where a balanced packet goes, or 0 for this node.
     pub(crate) peer: u32,
@@ -54,7 +52,6 @@ pub(crate) struct Work {
     pub(crate) partner: Address,
     /// What answers at the published port that the packet is for.
     pub(crate) published: Port,
-    /// The packet's ports.
     pub(crate) ports: Ports,
     /// The packet's TCP flags, or 0.
     pub(crate) flags: u8,

@@ -38,7 +38,6 @@ const HEADERS_V6: u32 = 78;
 struct Direct {
     /// The verdict, if it is final.
     verdict: Verdict,
-    /// What the destination is.
     destination: Destination,
 }
 

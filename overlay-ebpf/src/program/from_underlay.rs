@@ -60,7 +60,7 @@ pub(crate) fn decide(frame: &mut TcFrame) -> Result<Verdict, Reason> {
 }
 
 // Not inlined: its stack is free again afterwards, and the verifier checks the following code only once for all kinds
-// of outer headers. The verdict is in `Work`, because the stack has no room for it.
+// of outer headers. The verdict is in `Work`, because the stack is too small for it.
 #[inline(never)]
 fn classify(frame: &mut TcFrame, handler: &mut Handler) -> Result<(), Reason> {
     let verdict = parse_outer(frame, handler)?;

@@ -21,7 +21,6 @@ const IP: u32 = ETHERNET as u32;
 const IP_CHECKSUM: u32 = 10;
 const ICMP_CHECKSUM: u32 = 2;
 
-/// Replaces an address.
 #[inline(never)]
 pub(super) fn address(
     frame: &mut TcFrame,

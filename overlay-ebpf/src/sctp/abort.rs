@@ -1,5 +1,5 @@
 //! Aborts of SCTP associations that no task takes (RFC 9260, 8.4). An ICMP error would have to quote more of the packet
-//! than the first eight bytes, and the sender would believe it only while the association begins.
+//! than the first eight bytes, and the sender would accept it only while the association begins.
 
 use zerocopy::{IntoBytes as _, network_endian::U16};
 
@@ -24,15 +24,12 @@ const REFLECTED: u8 = 1;
 headers! {
     /// The header of a packet, and that of its first chunk.
     pub struct Sctp [16] {
-        /// Ports.
         pub ports: [u8; 4],
         /// Verification tag: what the receiver chose for this association.
         pub tag: [u8; 4],
         /// See [`checksum`].
         pub checksum: [u8; 4],
-        /// Type of the chunk.
         pub kind: u8,
-        /// Flags of the chunk.
         pub flags: u8,
         /// Its length, bytes.
         pub length: U16,

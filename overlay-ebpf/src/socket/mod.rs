@@ -56,11 +56,9 @@ pub trait Tables {
 /// The destination that a process asked for.
 #[derive(Clone, Copy, Debug)]
 pub struct Request {
-    /// The address.
     pub address: Address,
     /// The port, in network byte order.
     pub port: [u8; 2],
-    /// IP protocol.
     pub protocol: u8,
     /// The families to which the socket can be redirected.
     pub families: Families,
@@ -88,17 +86,14 @@ pub enum Decision {
     Leave,
     /// It is refused: the service has no backend.
     Refuse {
-        /// Number of the service.
         service: u32,
     },
-    /// It is redirected.
     Redirect(Redirect),
 }
 
 /// The new destination of a socket.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Redirect {
-    /// The address.
     pub address: Address,
     /// The port, in network byte order.
     pub port: [u8; 2],

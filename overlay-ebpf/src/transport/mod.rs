@@ -38,7 +38,6 @@ pub struct Transport {
     pub at: u32,
     /// Common to all fragments of one packet; IPv4's two bytes first.
     pub identification: [u8; 4],
-    /// IP protocol.
     pub protocol: u8,
     /// Which fragment it is, if it is one. Later ones have no header.
     pub fragment: FragmentKind,
@@ -57,7 +56,6 @@ pub enum Icmp {
     Reply,
     /// About another packet, which it quotes.
     Error,
-    /// Anything else.
     Other,
 }
 

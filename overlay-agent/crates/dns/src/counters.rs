@@ -4,7 +4,6 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use overlay_model::DnsCounts;
 
-/// The counters themselves.
 #[derive(Debug, Default)]
 pub struct Counters {
     pub(super) queries: Counter,
@@ -18,7 +17,6 @@ pub struct Counters {
     pub(super) dropped: Counter,
 }
 
-/// One counter.
 #[derive(Debug, Default)]
 pub(super) struct Counter(AtomicU64);
 
@@ -33,7 +31,6 @@ impl Counter {
 }
 
 impl Counters {
-    /// Reads all counters.
     pub fn read(&self) -> DnsCounts {
         DnsCounts {
             queries: self.queries.read(),

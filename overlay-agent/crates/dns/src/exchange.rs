@@ -12,10 +12,8 @@ use tokio::{
 
 use super::wire::header;
 
-/// The longest message.
 const MAX_LENGTH: usize = 65_535;
 
-/// The response code NXDOMAIN.
 const NO_SUCH_NAME: u8 = 3;
 
 /// A query to hand on.

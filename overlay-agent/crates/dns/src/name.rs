@@ -1,4 +1,4 @@
-//! What a DNS query can ask for.
+//! Which names a DNS query can ask for.
 
 /// The most letters of a whole name that a query can hold, without the final dot, and of each part between dots
 /// (RFC 1035, 2.3.4).

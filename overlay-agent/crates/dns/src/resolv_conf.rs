@@ -9,21 +9,17 @@ const MAX_SERVERS: usize = 3;
 /// for slow resolvers, and chooses among them.
 const OF_THE_HOST: [&str; 5] = ["ndots", "timeout", "attempts", "rotate", "no-tld-query"];
 
-/// The content of a resolv.conf.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct ResolvConf {
     /// The resolvers, in order of preference.
     pub servers: Vec<Server>,
-    /// Search domains.
     pub search: Vec<String>,
     /// Options as written.
     pub options: Vec<String>,
 }
 
-/// A resolver.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Server {
-    /// Its address.
     pub address: IpAddr,
     /// The interface to reach a link-local address by, by name or number.
     pub scope: Option<String>,

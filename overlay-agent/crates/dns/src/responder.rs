@@ -23,7 +23,6 @@ pub trait DnsClients: std::fmt::Debug + Send + Sync + 'static {
     fn client_at(&self, source: IpAddr) -> Option<DnsClient>;
 }
 
-/// The transport of a message.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(super) enum Transport {
     Udp,
@@ -33,11 +32,9 @@ pub(super) enum Transport {
 /// What to do about a message.
 #[derive(Debug)]
 pub(super) enum Step {
-    /// Send nothing.
     Nothing,
     /// Send this reply at once.
     Reply(Vec<u8>),
-    /// Forward the query to other resolvers.
     Forward(Box<ForwardRequest>),
 }
 
@@ -53,7 +50,6 @@ pub(super) struct ForwardRequest {
     limit: u16,
 }
 
-/// Answers queries.
 #[derive(Debug)]
 pub struct Responder {
     zone: watch::Receiver<Arc<Zone>>,
@@ -85,7 +81,6 @@ impl Responder {
         }
     }
 
-    /// Handles one message.
     pub(super) fn handle(&self, message: &[u8], source: IpAddr, transport: Transport) -> Step {
         let counters = &self.counters;
         counters.queries.add();

@@ -43,8 +43,10 @@ impl Forger {
         frames: &[Vec<u8>],
     ) -> io::Result<Option<Vec<Vec<u8>>>> {
         self.seal.set_members(&HashSet::from([to]));
-        let hello = self.seal.hello(to, host::random());
-        let hello = hello.map_err(io::Error::other)?;
+        let hello = self
+            .seal
+            .hello(to, host::random())
+            .map_err(io::Error::other)?;
         stream.write_all(hello.as_bytes())?;
         let mut answer = [0; HELLO];
         if !read_unless_closed(&mut stream, &mut answer)? {

@@ -40,7 +40,6 @@ impl From<f64> for Value {
     }
 }
 
-/// A metric.
 #[derive(Debug)]
 pub(crate) struct Family {
     /// Its whole name; `_total` at its end makes it a counter, else it is a gauge.
@@ -116,7 +115,6 @@ impl Value {
     }
 }
 
-/// Metrics, each with its series.
 #[derive(Debug)]
 struct Families(Vec<Family>);
 

@@ -26,10 +26,8 @@ use tokio::{
 };
 use tracing::{debug, info, trace, warn};
 
-/// Where the metrics are.
 pub const PATH: &str = "/metrics";
 
-/// Time between two attempts to listen.
 const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Connections at once; others wait.

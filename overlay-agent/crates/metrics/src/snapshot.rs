@@ -1,4 +1,4 @@
-//! What one page of metrics is made from.
+//! The data from which one page of metrics is rendered.
 
 use std::collections::BTreeMap;
 
@@ -10,11 +10,10 @@ use super::service_totals::ServiceVolumes;
 /// What the agent knows of itself at one moment.
 #[derive(Clone, Debug)]
 pub struct Snapshot {
-    /// The agent's process.
     pub process: Process,
     /// The answer to `GET /status`.
     pub status: Status,
-    /// The rest; `None` until this node has its place in a cluster.
+    /// The rest; `None` until this node belongs to a cluster.
     pub plane: Option<Plane>,
     /// `None` outside a swarm.
     pub certificates: Option<Certificates>,
@@ -37,7 +36,6 @@ pub struct Plane {
     pub tasks: BTreeMap<(String, TaskState), u64>,
 }
 
-/// The agent's process.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub struct Process {
     /// When it started, seconds since 1970.
@@ -46,9 +44,7 @@ pub struct Process {
     pub processor_us: u64,
     /// Resident memory, bytes.
     pub resident: u64,
-    /// Open file descriptors.
     pub descriptors: u64,
-    /// How many it may open.
     pub max_descriptors: u64,
 }
 
@@ -68,9 +64,7 @@ pub struct Certificates {
 /// The managers' log as this manager sees it.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct Consensus {
-    /// Whether this manager leads.
     pub is_leader: bool,
-    /// Whether it knows a leader.
     pub has_leader: bool,
     /// The number of the last election.
     pub term: u64,

@@ -21,7 +21,6 @@ pub struct BackendEntry {
     pub place: Place,
     /// The task's node; `None`: this one.
     pub peer: Option<PeerId>,
-    /// Number of the service.
     pub service: u32,
 }
 
@@ -30,6 +29,5 @@ pub struct BackendEntry {
 pub struct VipEntry {
     /// The backends for new flows.
     pub ring: RingSpan,
-    /// Number of the service.
     pub service: u32,
 }

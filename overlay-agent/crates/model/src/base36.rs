@@ -15,7 +15,6 @@ pub enum Wrong {
     Digit {
         /// Characters before it.
         position: usize,
-        /// The character.
         found: char,
     },
     /// The number does not fit.

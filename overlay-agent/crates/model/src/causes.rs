@@ -1,4 +1,4 @@
-//! Errors in one line.
+//! Formats an error and its causes as one line.
 
 /// An error with its causes, the outermost first.
 pub fn chain(error: &(dyn std::error::Error + 'static)) -> String {

@@ -18,7 +18,6 @@ use super::{
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
 #[expect(clippy::struct_excessive_bools, reason = "they are what can be chosen")]
 pub struct ClusterNetwork {
-    /// Its identifier.
     pub id: NetworkId,
     /// Name, VNI, subnets, gateways and MTU.
     pub network: Network,
@@ -33,7 +32,6 @@ pub struct ClusterNetwork {
     /// Whether it is the ingress network, through which nodes forward traffic from published ports.
     #[serde(default)]
     pub ingress: bool,
-    /// Labels by name.
     pub labels: BTreeMap<String, String>,
     /// Driver options by name, as typed.
     pub options: BTreeMap<String, String>,
@@ -69,11 +67,9 @@ impl ClusterNetwork {
 /// A block of a network's addresses from which one node assigns addresses to its endpoints.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Ord, PartialOrd, Serialize, Deserialize)]
 pub struct Lease {
-    /// The network.
     pub vni: Vni,
     /// The addresses.
     pub block: IpNet,
-    /// The node that holds the lease.
     pub node: NodeId,
     /// Position in the managers' log at which the lease was granted; decides between claims on one address.
     pub index: u64,
@@ -93,7 +89,6 @@ pub struct ClusterView {
     /// Every service, by identifier. There may be thousands, and successive views share most of them.
     #[serde(default)]
     pub services: BTreeMap<ServiceId, Arc<ClusterService>>,
-    /// UDP port of VXLAN.
     pub data_path_port: u16,
     /// The key ring that protects the gossip protocol and encrypted networks.
     pub keys: KeyRing,
@@ -112,7 +107,6 @@ pub struct Roots {
 }
 
 impl ClusterView {
-    /// The network of this name.
     pub fn network(&self, name: &str) -> Option<&ClusterNetwork> {
         self.networks
             .values()
@@ -127,7 +121,6 @@ impl ClusterView {
         found.map(Arc::as_ref)
     }
 
-    /// The ingress network.
     pub fn ingress(&self) -> Option<&ClusterNetwork> {
         self.networks.values().find(|network| network.ingress)
     }
@@ -161,17 +154,12 @@ impl ClusterView {
 /// One address of an endpoint, as its node announces it to the others.
 #[derive(Clone, Debug, Eq, PartialEq, Ord, PartialOrd, Serialize, Deserialize)]
 pub struct Claim {
-    /// The network.
     pub vni: Vni,
-    /// The address.
     pub address: IpAddr,
-    /// The endpoint's name.
     pub name: String,
-    /// The endpoint's identifier.
     pub endpoint: String,
     /// Its Ethernet address, if that is not derived from the IP address.
     pub mac: Option<MacAddress>,
-    /// Its network aliases.
     pub aliases: Vec<String>,
     /// Its task, if it belongs to a service.
     pub task: Option<TaskClaim>,

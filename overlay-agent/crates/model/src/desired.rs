@@ -28,34 +28,28 @@ pub struct Exact {
 }
 
 impl Desired {
-    /// Whether a node is this one.
     pub fn is_this(&self, node: &Node) -> bool {
         node.address == self.this
     }
 
-    /// This node's own entry.
     pub fn this_node(&self) -> Option<&Node> {
         self.node_at(self.this)
     }
 
-    /// Every node but this one.
     pub fn others(&self) -> impl Iterator<Item = &Node> {
         self.nodes.iter().filter(|node| !self.is_this(node))
     }
 
-    /// The node with this underlay address.
     pub fn node_at(&self, address: IpAddr) -> Option<&Node> {
         self.nodes.iter().find(|node| node.address == address)
     }
 
-    /// The network of this name.
     pub fn network(&self, name: &str) -> Option<&ClusterNetwork> {
         self.networks
             .iter()
             .find(|known| known.network.name == name)
     }
 
-    /// The network with this identifier.
     pub fn network_by_vni(&self, vni: Vni) -> Option<&ClusterNetwork> {
         self.networks.iter().find(|known| known.network.vni == vni)
     }

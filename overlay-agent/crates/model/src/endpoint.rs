@@ -14,7 +14,6 @@ use super::{MacAddress, PublishedPort, ServiceId, Vni};
 pub struct NamespaceId {
     /// Device of nsfs.
     pub device: u64,
-    /// Inode of the namespace.
     pub inode: u64,
 }
 
@@ -25,15 +24,12 @@ pub struct Attachment {
     pub id: String,
     /// The container's name; unique on this node in its network.
     pub name: String,
-    /// The network's name.
     pub network: String,
-    /// The network's identifier.
     pub vni: Vni,
     /// IPv4 address and prefix length, if the network has an IPv4 subnet.
     pub ipv4: Option<(Ipv4Addr, u8)>,
     /// IPv6 address and prefix length, if the network has an IPv6 subnet.
     pub ipv6: Option<(Ipv6Addr, u8)>,
-    /// Ethernet address of the container end.
     pub mac: MacAddress,
     /// Largest layer-3 packet, bytes.
     pub mtu: u32,
@@ -56,7 +52,6 @@ pub struct Attachment {
     /// no packet gets in or out.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub conflict: Option<String>,
-    /// Its network aliases.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub aliases: Vec<String>,
     /// The service of which it is a task.

@@ -15,11 +15,9 @@ const PART: usize = 12;
 /// Number of values that so many digits can have.
 const PART_RANGE: u128 = 36_u128.pow(12);
 
-/// The text is no identifier.
 #[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
 #[error("invalid ID `{text}`: expected 25 digits and lowercase letters")]
 pub struct IdError {
-    /// What was given.
     pub text: String,
 }
 
@@ -89,12 +87,10 @@ identifier! {
 }
 
 identifier! {
-    /// A network of the cluster.
     NetworkId
 }
 
 identifier! {
-    /// A service of the cluster.
     ServiceId
 }
 

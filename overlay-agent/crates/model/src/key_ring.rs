@@ -38,7 +38,6 @@ impl Drop for RingKey {
 }
 
 impl KeyRing {
-    /// The generation with this number.
     pub fn key(&self, number: u32) -> Option<&RingKey> {
         self.keys.iter().find(|key| key.number == number)
     }

@@ -9,13 +9,10 @@ pub struct Limits {
     pub routes: u32,
     /// Address blocks of other nodes.
     pub blocks: u32,
-    /// Other nodes.
     pub peers: u32,
-    /// Networks.
     pub networks: u32,
     /// Virtual addresses of services.
     pub vips: u32,
-    /// Published ports.
     pub ports: u32,
     /// Backends of services; one in two networks needs two.
     pub backends: u32,

@@ -12,7 +12,6 @@ pub struct MacAddress(pub [u8; 6]);
 #[derive(Debug, thiserror::Error)]
 #[error("invalid MAC address `{text}`: expected six hexadecimal bytes such as 02:42:0a:01:00:05")]
 pub struct ParseMacError {
-    /// What was given.
     pub text: String,
 }
 

@@ -52,18 +52,14 @@ impl fmt::Display for Availability {
     }
 }
 
-/// A node of the cluster.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
 pub struct Member {
     /// Assigned at join; never reused.
     pub id: NodeId,
     /// The host's name; need not be unique.
     pub hostname: String,
-    /// Its role.
     pub role: Role,
-    /// Its availability.
     pub availability: Availability,
-    /// Labels by name.
     pub labels: BTreeMap<String, String>,
     /// Its VXLAN tunnel endpoint address.
     pub data_path: IpAddr,

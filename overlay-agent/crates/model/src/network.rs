@@ -14,12 +14,10 @@ pub struct Vni(u32);
 #[derive(Debug, thiserror::Error)]
 #[error("invalid VNI {number}: must be between 1 and 16777215")]
 pub struct VniError {
-    /// What was given.
     pub number: u32,
 }
 
 impl Vni {
-    /// The smallest VNI.
     pub const LEAST: Self = Self(1);
 }
 

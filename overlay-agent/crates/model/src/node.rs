@@ -37,7 +37,6 @@ pub enum Attach {
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Interfaces {
-    /// veth pairs.
     #[default]
     Veth,
     /// netkit pairs (Linux 6.12), whose program runs while the container sends.
@@ -54,7 +53,6 @@ pub enum Xdp {
     Auto,
     /// On virtual devices too.
     On,
-    /// Never.
     #[default]
     Off,
 }

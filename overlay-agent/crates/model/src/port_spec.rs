@@ -11,7 +11,6 @@ use super::{Protocol, PublishMode, PublishedPort};
 #[derive(Clone, Debug, Eq, PartialEq, Ord, PartialOrd, Hash, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct PortSpec {
-    /// The protocol.
     #[serde(default)]
     pub protocol: Protocol,
     /// The port of the nodes, never 0; `None`: a free one.

@@ -19,7 +19,6 @@ pub const MASQUERADE_PORTS: std::ops::RangeInclusive<u16> = 61_000..=65_535;
 pub struct PortKey {
     /// The only address of this node on which it is published; `0.0.0.0` or `::` for all of that family.
     pub address: IpAddr,
-    /// The protocol.
     pub protocol: Protocol,
     /// The port, never 0; of a range the first one.
     pub port: u16,
@@ -28,12 +27,10 @@ pub struct PortKey {
 }
 
 impl PortKey {
-    /// Its ports.
     pub fn ports(&self) -> RangeInclusive<u16> {
         self.port..=self.port.saturating_add(self.following)
     }
 
-    /// Whether it is a range.
     pub fn is_range(&self) -> bool {
         self.following > 0
     }
@@ -79,9 +76,7 @@ impl fmt::Display for PortKey {
 pub struct PortPrefix {
     /// As in [`PortKey`].
     pub address: IpAddr,
-    /// The protocol.
     pub protocol: Protocol,
-    /// The first port.
     pub port: u16,
     /// How many bits all of them have in common, at most 16.
     pub length: u8,
@@ -153,7 +148,6 @@ fn largest_block(first: u16, last: u16) -> (u8, u16) {
 /// Clients that may use a published port that is not open to all.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Ord, PartialOrd, Hash, Serialize, Deserialize)]
 pub struct ClientKey {
-    /// The port.
     pub port: PortKey,
     /// Their addresses, of the port's family.
     pub clients: IpNet,
@@ -189,7 +183,6 @@ pub struct PortEntry {
     pub everywhere: RingSpan,
     /// Those on this node.
     pub here: RingSpan,
-    /// Number of the service.
     pub service: u32,
     /// The network of the backends' addresses.
     pub vni: Vni,

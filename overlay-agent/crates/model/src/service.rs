@@ -12,18 +12,14 @@ use serde::{Deserialize, Serialize};
 
 use super::{ClientKey, PortKey, ServiceId, Vni, published::overlap};
 
-/// A service of the cluster.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
 pub struct ClusterService {
-    /// Its identifier.
     pub id: ServiceId,
     /// Its name, unique in the cluster.
     pub name: String,
     /// Its networks, each with the VIPs there, IPv4 first; none with [`EndpointMode::Dnsrr`].
     pub networks: BTreeMap<Vni, Vec<IpAddr>>,
-    /// Its endpoint mode.
     pub mode: EndpointMode,
-    /// Its published ports.
     pub ports: BTreeSet<PublishedPort>,
     /// Whether the nodes of its tasks answer outside clients directly (`--opt dsr`).
     pub direct_return: bool,
@@ -31,7 +27,6 @@ pub struct ClusterService {
     pub drain_s: u32,
     /// Its health check; `None`: a task is healthy as soon as it exists.
     pub health: Option<HealthCheck>,
-    /// Labels by name.
     pub labels: BTreeMap<String, String>,
     /// Driver options by name, as typed.
     pub options: BTreeMap<String, String>,
@@ -154,7 +149,6 @@ pub enum PublishMode {
 /// A port that nodes publish for a service or for one endpoint, or a range of ports.
 #[derive(Clone, Debug, Eq, PartialEq, Ord, PartialOrd, Hash, Serialize, Deserialize)]
 pub struct PublishedPort {
-    /// The protocol.
     pub protocol: Protocol,
     /// The port of the nodes, never 0; of a range the first one.
     pub published: u16,
@@ -245,7 +239,6 @@ impl PublishedPort {
 /// How a node tests whether a task of its own can take new flows.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
 pub struct HealthCheck {
-    /// The test.
     pub probe: HealthProbe,
     /// Milliseconds from one test to the next.
     pub interval_ms: u32,
@@ -295,7 +288,6 @@ impl fmt::Display for TaskState {
 /// The service of an endpoint and its state in it, as its node announces them.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Ord, PartialOrd, Serialize, Deserialize)]
 pub struct TaskClaim {
-    /// The service.
     pub service: ServiceId,
     /// Whether it takes flows.
     pub state: TaskState,

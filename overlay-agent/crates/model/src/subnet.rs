@@ -12,7 +12,7 @@ const LONGEST_IPV6: u8 = 126;
 const LEAST_MTU_IPV6: u32 = 1280;
 const LEAST_MTU_IPV4: u32 = 576;
 
-/// The longest prefix of this subnet's family that leaves room for a gateway and a container.
+/// The longest prefix of this subnet's family that leaves space for a gateway and a container.
 pub fn longest_prefix(net: IpNet) -> u8 {
     match net {
         IpNet::V4(_) => LONGEST_IPV4,

@@ -18,9 +18,7 @@ impl PeerId {
 /// One address inside one network.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Ord, PartialOrd, Hash, Serialize, Deserialize)]
 pub struct Place {
-    /// The network.
     pub vni: Vni,
-    /// The address.
     pub address: IpAddr,
 }
 
@@ -59,7 +57,6 @@ pub struct RouteEntry {
     pub mac: Option<MacAddress>,
 }
 
-/// A network in the data plane.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize, Deserialize)]
 pub struct NetworkEntry {
     /// IPv4 gateway.
@@ -92,7 +89,6 @@ pub struct EndpointEntry {
 /// The source addresses that a container of this node may use.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize, Deserialize)]
 pub struct InterfaceEntry {
-    /// The network.
     pub vni: Vni,
     /// IPv4 source.
     pub ipv4: Option<IpAddr>,
@@ -145,7 +141,7 @@ impl NamespaceEntry {
         networks: [None; NAMESPACE_NETWORKS],
     };
 
-    /// A container's namespace with these networks, as far as there is room for them.
+    /// A container's namespace with these networks, as many as fit.
     pub fn new(networks: impl IntoIterator<Item = Vni>) -> Self {
         let sorted: BTreeSet<Vni> = networks.into_iter().collect();
         let mut entry = Self::default();
@@ -155,7 +151,6 @@ impl NamespaceEntry {
         entry
     }
 
-    /// Its networks.
     pub fn networks(&self) -> impl Iterator<Item = Vni> + '_ {
         self.networks.iter().copied().flatten()
     }

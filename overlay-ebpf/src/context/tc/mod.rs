@@ -183,13 +183,11 @@ impl Skb {
         self.get().pkt_type == PACKET_OTHERHOST
     }
 
-    /// The packet's mark.
     #[inline(always)]
     pub(crate) fn mark(&self) -> u32 {
         self.get().mark
     }
 
-    /// Marks the packet.
     #[inline(always)]
     pub(crate) fn set_mark(&mut self, mark: u32) {
         // SAFETY: the kernel passes a valid context, of which programs may write this field.
@@ -204,7 +202,6 @@ impl Skb {
         }
     }
 
-    /// The flow hash.
     #[inline(always)]
     pub(crate) fn flow_hash(&self) -> u32 {
         // SAFETY: the context is valid.

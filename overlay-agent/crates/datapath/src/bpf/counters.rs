@@ -41,14 +41,12 @@ impl Total {
 pub struct Counters {
     /// Packets that were not dropped, by walk.
     pub walks: Vec<(Walk, Total)>,
-    /// Packets that were dropped, by reason.
     pub drops: Vec<(Reason, Total)>,
     /// Events that did not fit the ring buffer.
     pub events_lost: u64,
 }
 
 impl Counters {
-    /// Reads them all.
     pub fn read(pins: &Pins) -> Result<Self, Error> {
         let walks: PerCpuArray<MapData, Count> = open(pins, map::WALK_COUNT)?;
         let reasons: PerCpuArray<MapData, Count> = open(pins, map::REASON_COUNT)?;
@@ -70,7 +68,6 @@ impl Counters {
 /// How full a map is.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct MapUse {
-    /// Its name.
     pub name: &'static str,
     /// Entries that fit; bytes for a ring buffer.
     pub capacity: u32,
@@ -106,7 +103,7 @@ fn total(
 
 /// The memory of a map, which the kernel shows only in `fdinfo`.
 fn memory_of(fd: i32) -> Option<u64> {
-    // Files of `/proc` have no size; without room for all of it, the text would come in many small pieces.
+    // Files of `/proc` have no size; without a buffer for all of it, the text would come in many small pieces.
     let mut text = String::with_capacity(1024);
     let mut file = File::open(format!("/proc/thread-self/fdinfo/{fd}")).ok()?;
     file.read_to_string(&mut text).ok()?;

@@ -14,54 +14,36 @@ use overlay_files::FileError;
 
 use crate::control::{OperationError, OperationErrorKind};
 
-/// A failure of the data plane.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The kernel is too old.
     #[error("kernel {kernel} does not support {feature}; upgrade to Linux {since} or newer")]
     Unsupported {
-        /// What is missing.
         feature: &'static str,
-        /// The release that runs.
         kernel: String,
         /// The release that brought it.
         since: &'static str,
     },
-    /// A file or directory could not be used.
     #[error(transparent)]
     File(#[from] FileError),
-    /// The object was refused as a whole.
     #[error("could not load the eBPF object")]
-    Object {
-        /// What aya says.
-        source: EbpfError,
-    },
+    Object { source: EbpfError },
     /// The object lacks a program, or it is of another type.
     #[error(
         "BUG: the eBPF object has no program {program} of the expected type; it was built from a different version"
     )]
-    NoProgram {
-        /// Its name.
-        program: &'static str,
-    },
-    /// The verifier or the kernel refused a program.
+    NoProgram { program: &'static str },
     #[error("could not {operation} program {program}")]
     Program {
         /// What was attempted, as a verb phrase.
         operation: &'static str,
-        /// Its name.
         program: &'static str,
-        /// What aya says.
         source: ProgramError,
     },
-    /// A map could not be used.
     #[error("could not {operation} map {map}")]
     Map {
         /// What was attempted, as a verb phrase.
         operation: &'static str,
-        /// Its name.
         map: &'static str,
-        /// What aya says.
         source: MapError,
     },
     /// The kernel lets one program interrupt another.
@@ -69,22 +51,15 @@ pub enum Error {
         "kernel {kernel} is a real-time kernel (PREEMPT_RT) on which eBPF programs can preempt each other and \
          corrupt packets; use a kernel without PREEMPT_RT, or a real-time kernel no newer than Linux 6.16"
     )]
-    RealTime {
-        /// Its release.
-        kernel: String,
-    },
-    /// A map is not what this version expects.
+    RealTime { kernel: String },
     #[error(
         "BUG: map {map} has {what} {actual}, expected {expected}; the eBPF object was built from a different version"
     )]
     Mismatch {
-        /// Its name.
         map: &'static str,
         /// What differs.
         what: &'static str,
-        /// What it is.
         actual: String,
-        /// What it should be.
         expected: String,
     },
     /// A map is too small for what the earlier one holds.
@@ -93,35 +68,22 @@ pub enum Error {
          datapath.limits. Until then, the previous agent's programs keep running"
     )]
     MapTooSmall {
-        /// Its name.
         map: &'static str,
-        /// Entries without room.
+        /// Entries that do not fit.
         left_out: usize,
     },
-    /// A program could not be pinned.
     #[error("could not pin {}", .path.display())]
-    Pin {
-        /// Where.
-        path: PathBuf,
-        /// What aya says.
-        source: PinError,
-    },
-    /// A link could not be used.
+    Pin { path: PathBuf, source: PinError },
     #[error("could not {operation} link {}", .path.display())]
     Link {
         /// What was attempted, as a verb phrase.
         operation: &'static str,
         /// Where it is pinned.
         path: PathBuf,
-        /// What aya says.
         source: LinkError,
     },
-    /// A device is not there any more.
     #[error("interface {ifindex} no longer exists")]
-    NoDevice {
-        /// Its index.
-        ifindex: u32,
-    },
+    NoDevice { ifindex: u32 },
     /// Filters or their discipline could not be listed or changed.
     #[error(transparent)]
     TrafficControl(#[from] OperationError),

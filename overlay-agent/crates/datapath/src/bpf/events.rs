@@ -26,7 +26,6 @@ pub struct DropEvent {
     pub unix_ns: u64,
     /// The program that dropped the packet.
     pub hook: &'static str,
-    /// Why.
     pub reason: &'static str,
     /// Where the packet came in.
     pub ifindex: u32,

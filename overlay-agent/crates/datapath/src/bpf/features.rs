@@ -1,4 +1,4 @@
-//! What this kernel can do, found out by trying where that is cheap.
+//! Detects kernel features, by probing where that is cheap.
 
 use aya::{
     maps::MapType,
@@ -13,12 +13,9 @@ use super::{Error, attach::cgroup};
 /// A device that every namespace has.
 const LOOPBACK: &str = "lo";
 
-/// How programs are attached.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum AttachMode {
-    /// TCX links.
     Tcx,
-    /// Filters of a clsact queueing discipline.
     Clsact,
 }
 
@@ -31,12 +28,9 @@ pub struct Missing {
     pub costs: &'static str,
 }
 
-/// What this kernel can do.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Features {
-    /// The kernel's release.
     pub kernel: String,
-    /// How programs are attached.
     pub attach: AttachMode,
     /// Whether the kernel can decapsulate one family from the other.
     pub decap_l3: bool,
@@ -44,7 +38,6 @@ pub struct Features {
     pub sockets: Option<SocketHooks>,
     /// Whether the XDP program can be loaded: it needs support for frames of several buffers.
     pub xdp: bool,
-    /// The missing optional features.
     pub missing: Vec<Missing>,
 }
 

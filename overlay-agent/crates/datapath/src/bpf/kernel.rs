@@ -242,8 +242,10 @@ impl Datapath for KernelDatapath {
     fn put(&mut self, row: &Row) -> Result<(), OperationError> {
         // If the earlier table is full, its programs do without the entry until they are replaced.
         self.write_earlier(|earlier| earlier.put(row));
-        let written = self.inspector.maps.put(row);
-        written.map_err(|error| failed("write", entry(&row.key()), error))?;
+        self.inspector
+            .maps
+            .put(row)
+            .map_err(|error| failed("write", entry(&row.key()), error))?;
         if let Row::Interface(ifindex, entry) = row {
             warn_uncounted(*ifindex, self.meters.begin(*ifindex, entry.vni));
         }
@@ -252,8 +254,10 @@ impl Datapath for KernelDatapath {
 
     fn remove(&mut self, key: &Key) -> Result<(), OperationError> {
         self.write_earlier(|earlier| earlier.remove(key));
-        let removed = self.inspector.maps.remove(key);
-        removed.map_err(|error| failed("remove", entry(key), error))?;
+        self.inspector
+            .maps
+            .remove(key)
+            .map_err(|error| failed("remove", entry(key), error))?;
         if let Key::Interface(ifindex) = key {
             warn_uncounted(*ifindex, self.meters.end(*ifindex));
         }
@@ -261,8 +265,10 @@ impl Datapath for KernelDatapath {
     }
 
     fn purge(&mut self, table: Table) -> Result<u64, OperationError> {
-        let purged = self.inspector.maps.purge(table);
-        purged.map_err(|error| failed("purge", map_name(table), error))
+        self.inspector
+            .maps
+            .purge(table)
+            .map_err(|error| failed("purge", map_name(table), error))
     }
 
     fn attach(&mut self, hook: Hook) -> Result<(), OperationError> {

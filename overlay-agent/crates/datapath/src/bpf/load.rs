@@ -29,9 +29,7 @@ use crate::control::{Program, SocketCall};
 pub struct DatapathConfig {
     /// This node's data-path address.
     pub address: std::net::IpAddr,
-    /// The vxlan device.
     pub tunnel_ifindex: u32,
-    /// UDP port of VXLAN.
     pub port: u16,
     /// First and last outer source port.
     pub source_ports: (u16, u16),
@@ -49,7 +47,6 @@ pub struct DatapathConfig {
     pub packet_lb: bool,
     /// Whether the XDP program is loaded.
     pub xdp: bool,
-    /// The size of each map.
     pub limits: Limits,
 }
 
@@ -158,8 +155,7 @@ fn open(
         .load(OBJECT)
         .map_err(|source| Error::Object { source })?;
     for spec in &specs {
-        let info = MapInfo::from_pin(pins.map(spec.name));
-        let info = info.map_err(|source| Error::Map {
+        let info = MapInfo::from_pin(pins.map(spec.name)).map_err(|source| Error::Map {
             operation: "open",
             map: spec.name,
             source,
@@ -214,8 +210,9 @@ where
     &'a mut T: TryFrom<&'a mut InObject>,
 {
     let program = program_name(program);
-    let typed = found.try_into();
-    typed.map_err(|_another_type| Error::NoProgram { program })
+    found
+        .try_into()
+        .map_err(|_another_type| Error::NoProgram { program })
 }
 
 /// Pins a loaded program in the place of its older version.

@@ -25,20 +25,17 @@ use crate::control::{Key, Row, Table};
 /// Declares the maps that hold the tables, each as `Table => field: type = name`.
 macro_rules! define_maps {
     ($($table:ident => $field:ident: $map:ty = $name:expr,)+) => {
-        /// The tables of one generation.
         pub(super) struct Maps {
             $($field: $map,)+
         }
 
         impl Maps {
-            /// Opens the pinned tables.
             pub(super) fn open(pins: &Pins) -> Result<Self, Error> {
                 Ok(Self {
                     $($field: open(pins, $name)?,)+
                 })
             }
 
-            /// Inserts or overwrites one entry.
             pub(super) fn put(&mut self, row: &Row) -> Result<(), Error> {
                 if let Row::Endpoint(place, entry) = row {
                     let key = place.encode();
@@ -63,7 +60,6 @@ macro_rules! define_maps {
                 }
             }
 
-            /// Reads one entry.
             pub(super) fn get(&self, key: &Key) -> Result<Option<Row>, Error> {
                 let found = match key {
                     $(Key::$table(key) => self.$field.lookup(&key.encode()).map(|value| {

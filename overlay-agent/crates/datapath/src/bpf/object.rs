@@ -1,4 +1,4 @@
-//! The programs, inside the agent's own binary: one file is the whole installation.
+//! The eBPF object, embedded in the agent's binary so that only one file has to be installed.
 
 /// The ELF object that `cargo xtask build-ebpf` makes of overlay-ebpf.
 pub(super) const OBJECT: &[u8] =

@@ -101,22 +101,18 @@ impl Pins {
         spec::version_in(self.generation.file_name()?)
     }
 
-    /// The directory of maps.
     pub(super) fn maps(&self) -> PathBuf {
         self.generation.join("maps")
     }
 
-    /// Where a map is pinned.
     pub(super) fn map(&self, name: &str) -> PathBuf {
         self.maps().join(name)
     }
 
-    /// Where a program is pinned.
     pub(super) fn program(&self, name: &str) -> PathBuf {
         self.programs().join(name)
     }
 
-    /// The stored fingerprint of the programs.
     pub(super) fn fingerprint(&self) -> Option<String> {
         let target = fs::read_link(self.generation.join(FINGERPRINT)).ok()?;
         target.into_os_string().into_string().ok()
@@ -132,12 +128,10 @@ impl Pins {
         Ok(fs::rename(&beside, &path).map_err(FileError::of("replace", &path))?)
     }
 
-    /// Where a link is pinned.
     pub(super) fn link(&self, hook: Hook) -> PathBuf {
         self.links().join(link_name(hook))
     }
 
-    /// Every link that is pinned.
     pub(super) fn pinned_links(&self) -> Result<Vec<Hook>, Error> {
         let directory = self.links();
         let names = names_in(&directory).map_err(FileError::of("list", &directory))?;
@@ -147,7 +141,6 @@ impl Pins {
             .collect())
     }
 
-    /// The generation's name.
     pub fn generation(&self) -> String {
         let name = self.generation.file_name().unwrap_or_default();
         name.to_string_lossy().into_owned()

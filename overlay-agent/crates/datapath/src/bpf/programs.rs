@@ -95,8 +95,7 @@ impl Programs {
         };
         let driver = || {
             let pin = pins.program(program::XDP_UNDERLAY);
-            let opened = Xdp::from_pin(pin, XdpAttachType::Interface);
-            opened.map_err(failed(program::XDP_UNDERLAY))
+            Xdp::from_pin(pin, XdpAttachType::Interface).map_err(failed(program::XDP_UNDERLAY))
         };
         let calls = SocketCall::ALL.into_iter();
         Ok(Self {

@@ -1,4 +1,5 @@
-//! `BELIEVED`: the sockets that the programs redirected. The kernel removes the least recently used entries.
+//! The original destinations of redirected sockets (pinned as `BELIEVED`). The kernel evicts
+//! the least recently used entries.
 
 use std::{
     collections::BTreeSet,
@@ -24,14 +25,12 @@ pub struct RedirectedSocket {
     pub backend: u32,
 }
 
-/// The table.
 #[derive(Debug)]
 pub struct RedirectedSockets {
     table: maps::HashMap<MapData, OriginalDestinationKey, OriginalDestination>,
 }
 
 impl RedirectedSockets {
-    /// Opens the pinned table.
     pub fn open(pins: &Pins) -> Result<Self, Error> {
         let table = open(pins, map::ORIGINAL_DESTINATION)?;
         Ok(Self { table })

@@ -29,7 +29,6 @@ const FIRST: usize = 24;
 /// from one of the layout before it.
 pub(super) type Conversion = (u32, fn(&[u8]) -> Vec<u8>);
 
-/// The definition of a map.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct MapSpec {
     pub(super) name: &'static str,
@@ -154,7 +153,6 @@ impl MapSpec {
     }
 }
 
-/// The definitions of all maps.
 pub(super) fn maps(limits: &Limits) -> [MapSpec; map::ALL.len()] {
     let Limits {
         endpoints,

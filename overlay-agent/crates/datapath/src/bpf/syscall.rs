@@ -117,7 +117,6 @@ impl ByteMap {
         Ok(if_exists(found)?.map(|()| value))
     }
 
-    /// Writes an entry.
     pub(super) fn put(&self, key: &[u8], value: &[u8], write: Write) -> io::Result<()> {
         let key = address(key, self.key_size)?;
         let value = address(value, self.value_size)?;

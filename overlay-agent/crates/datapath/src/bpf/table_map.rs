@@ -11,23 +11,17 @@ use crate::control::Row;
 
 /// A map that holds a table.
 pub(super) trait TableMap {
-    /// Its type for the kernel.
     const KIND: MapType;
-    /// Its keys.
     type Key: Pod;
-    /// Its values.
     type Value: Pod;
 
     /// The value with exactly this key.
     fn lookup(&self, key: &Self::Key) -> Result<Option<Self::Value>, MapError>;
 
-    /// Inserts or overwrites a value.
     fn write(&mut self, key: &Self::Key, value: &Self::Value) -> Result<(), MapError>;
 
-    /// Removes a value.
     fn clear(&mut self, key: &Self::Key) -> Result<(), MapError>;
 
-    /// Every key with its value.
     fn entries(&self) -> impl Iterator<Item = Result<(Self::Key, Self::Value), MapError>>;
 
     /// Visits every valid entry as a row; returns the keys of the invalid ones.

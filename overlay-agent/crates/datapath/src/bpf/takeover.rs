@@ -1,4 +1,4 @@
-//! Takes over the entries of earlier generations of maps.
+//! Migrates the entries of earlier generations of maps.
 //!
 //! 1. [`fill`] copies all entries, while the earlier programs are still attached.
 //! 2. The agent compares the tables with what they should hold, and attaches the new programs.
@@ -30,9 +30,8 @@ use super::{
 /// The result of copying one map.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 struct Copied {
-    /// Entries that were new.
     new: usize,
-    /// Entries for which there was no room.
+    /// Entries that did not fit.
     left_out: usize,
 }
 
@@ -50,7 +49,7 @@ pub(super) fn earlier_flows(pins: &Pins, limits: &Limits) -> Result<Option<Pins>
 }
 
 /// Copies all entries of the earlier generations, but no flows if the programs find them there. Fails if a map has no
-/// room for them.
+/// space for them.
 pub(super) fn fill(pins: &Pins, limits: &Limits, are_flows_shared: bool) -> Result<(), Error> {
     let maps = spec::maps(limits).into_iter();
     for spec in maps.filter(|spec| !(are_flows_shared && is_flow(spec))) {

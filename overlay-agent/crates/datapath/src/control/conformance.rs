@@ -1,4 +1,4 @@
-//! What every data plane must do, the kernel's and the one in memory.
+//! Conformance tests that both the kernel's data plane and the in-memory one must pass.
 
 use std::{
     net::IpAddr,

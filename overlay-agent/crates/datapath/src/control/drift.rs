@@ -1,4 +1,4 @@
-//! What was not as it should be.
+//! Drift: differences between the kernel and the desired state, and the repairs made.
 
 use std::collections::BTreeSet;
 
@@ -7,9 +7,7 @@ use super::{Hook, Inspect, Key, OperationError, Program, Table, Tables};
 /// What the kernel should hold at some moment; cheap to copy.
 #[derive(Clone, Debug, Default)]
 pub struct Expected {
-    /// Entries of the tables.
     pub tables: Tables,
-    /// Attached programs.
     pub hooks: BTreeSet<Hook>,
 }
 
@@ -72,14 +70,12 @@ impl DriftReport {
     }
 }
 
-/// What kind of thing had drifted.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum DriftKind {
     /// An entry of a table.
     Entry(Table),
     /// A program's attachment.
     Hook(Program),
-    /// The vxlan device.
     Tunnel,
     /// The gateway's devices, addresses and routes.
     Gateway,
@@ -89,7 +85,6 @@ pub enum DriftKind {
     Endpoint,
 }
 
-/// What was done about it.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Action {
     /// It was missing.
@@ -100,13 +95,9 @@ pub enum Action {
     Removed,
 }
 
-/// One repair.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Repair {
-    /// What kind of thing it was.
     pub kind: DriftKind,
-    /// Which one.
     pub object: String,
-    /// What was done.
     pub action: Action,
 }

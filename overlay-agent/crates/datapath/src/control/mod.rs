@@ -1,5 +1,5 @@
-//! Decides what the kernel should hold and makes it so, through traits that datapath and netlink
-//! implement. Knows no maps, no sockets and no files.
+//! Computes what the kernel should contain and applies it, through traits that the eBPF and netlink code implement.
+//! It does not access maps, sockets or files itself.
 //!
 //! [`planner`] is pure: facts in, tables out. [`Reconciler`] owns every writer and makes the tables,
 //! hooks and devices agree with the plan; [`DriftReport`] finds what others changed.

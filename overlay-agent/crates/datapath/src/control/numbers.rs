@@ -1,4 +1,4 @@
-//! Numbers of peers.
+//! Assigns numbers to peers.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

@@ -1,4 +1,4 @@
-//! The changes from actual to desired tables, in an order in which no entry ever names something that is not there.
+//! The changes from actual to desired tables, in an order that never leaves a dangling reference.
 
 use super::{Change, Key, Row, Table, Tables};
 
@@ -17,7 +17,7 @@ const REFERRED: [Table; 8] = [
 
 /// Every change that turns `actual` into `desired`, in a safe order.
 ///
-/// First go entries that name others, which also makes room; then everything wanted is written, what
+/// First go entries that name others, which also frees space; then everything wanted is written, what
 /// is named before what names it; last go entries that nothing names any more. A route that moves to
 /// another peer is overwritten in between, while both peers are there.
 pub fn changes<'a>(actual: &'a Tables, desired: &'a Tables) -> impl Iterator<Item = Change> + 'a {

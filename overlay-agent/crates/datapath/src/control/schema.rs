@@ -1,10 +1,9 @@
-//! What follows from the list of tables in [`super::tables`].
+//! The types generated from the list of tables in [`super::tables`].
 
 /// Declares the tables, each as `Name(key, entry) in field`: the types of its keys and entries, and its field in
 /// `Tables`.
 macro_rules! define_tables {
     ($($(#[$about:meta])* $table:ident($key:ty, $entry:ty) in $field:ident,)+) => {
-        /// The tables of the data plane.
         #[derive(Clone, Copy, Debug, Eq, PartialEq, Ord, PartialOrd, Hash)]
         pub enum Table {
             $($(#[$about])* $table,)+
@@ -16,7 +15,6 @@ macro_rules! define_tables {
             pub const ALL: [Self; [$(Self::$table),+].len()] = [$(Self::$table),+];
         }
 
-        /// The key of an entry.
         #[derive(Clone, Copy, Debug, Eq, PartialEq, Ord, PartialOrd)]
         pub enum Key {
             $($(#[$about])* $table($key),)+
@@ -31,14 +29,12 @@ macro_rules! define_tables {
             }
         }
 
-        /// An entry with its key.
         #[derive(Clone, Copy, Debug, Eq, PartialEq)]
         pub enum Row {
             $($(#[$about])* $table($key, $entry),)+
         }
 
         impl Row {
-            /// What it is found by.
             pub fn key(&self) -> Key {
                 match *self {
                     $(Self::$table(key, _) => Key::$table(key),)+
@@ -54,7 +50,6 @@ macro_rules! define_tables {
         }
 
         impl Tables {
-            /// The entry with this key.
             pub fn get(&self, key: &Key) -> Option<Row> {
                 match key {
                     $(Key::$table(key) => {
@@ -74,7 +69,6 @@ macro_rules! define_tables {
                 }
             }
 
-            /// How many entries a table has.
             pub fn len(&self, table: Table) -> usize {
                 match table {
                     $(Table::$table => self.$field.len(),)+

@@ -24,7 +24,6 @@ define_tables! {
     PeerAddress(IpAddr, PeerId) in peer_addresses,
     /// The devices at which the programs decapsulate each peer's packets. Elsewhere the kernel does.
     PeerDevice(PeerDevice, PeerId) in peer_devices,
-    /// Networks.
     Network(Vni, NetworkEntry) in networks,
     /// Exact routes.
     Route(Place, RouteEntry) in routes,
@@ -48,7 +47,6 @@ define_tables! {
     Port(PortKey, PortEntry) in ports,
     /// Which published range has a port.
     PortRange(PortPrefix, RangeEntry) in port_ranges,
-    /// Virtual addresses of services.
     Vip(Place, VipEntry) in vips,
     /// The endpoint behind each transit address.
     Transit(IpAddr, Place) in transit,
@@ -94,7 +92,6 @@ impl fmt::Display for Key {
 /// What several services publish.
 #[derive(Clone, Debug, Default)]
 pub struct Published {
-    /// The ports.
     pub ports: BTreeMap<PortKey, PortEntry>,
     /// The clients of those that are not open to all.
     pub clients: BTreeSet<ClientKey>,
@@ -122,12 +119,10 @@ pub(super) fn range_rows(
 pub enum Change {
     /// Insert the entry, or overwrite the one with its key.
     Put(Row),
-    /// Remove the entry.
     Remove(Key),
 }
 
 impl Change {
-    /// The key of the entry.
     pub fn key(&self) -> Key {
         match self {
             Self::Put(row) => row.key(),
@@ -201,7 +196,6 @@ impl Tables {
         self
     }
 
-    /// Reads the tables back.
     pub fn read(from: &impl Inspect) -> Result<Self, OperationError> {
         let mut tables = Self::default();
         for table in Table::ALL {
@@ -235,7 +229,6 @@ impl Tables {
         self.port_ranges = Arc::new(rows.collect());
     }
 
-    /// Replaces this node's entry.
     pub(super) fn set_node(&mut self, entry: Option<NodeEntry>) {
         let entries = entry.map(|entry| ((), entry));
         self.node = Arc::new(entries.into_iter().collect());

@@ -58,7 +58,6 @@ impl Program {
         Self::FromLayer3,
     ];
 
-    /// Every program.
     pub fn all() -> impl Iterator<Item = Self> {
         let sockets = SocketCall::ALL.into_iter().map(Self::Socket);
         let others = sockets.chain([Self::XdpUnderlay]);
@@ -127,7 +126,6 @@ impl SocketCall {
 /// A program on a device, or at the root cgroup.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Ord, PartialOrd, Hash)]
 pub struct Hook {
-    /// The program.
     pub program: Program,
     /// The device's index in the agent's namespace; 0 at the root cgroup.
     pub ifindex: u32,
@@ -158,7 +156,7 @@ impl Hook {
     }
 }
 
-/// Why a port could not do what it was asked.
+/// The error type of the traits in this module.
 #[derive(Debug, thiserror::Error)]
 #[error("could not {operation} {object}{}", .kind.remedy())]
 pub struct OperationError {
@@ -168,7 +166,6 @@ pub struct OperationError {
     pub object: String,
     /// What the caller can do about it.
     pub kind: OperationErrorKind,
-    /// What the layer below says.
     #[source]
     pub source: Box<dyn StdError + Send + Sync>,
 }
@@ -178,11 +175,10 @@ pub struct OperationError {
 pub enum OperationErrorKind {
     /// The device or namespace is gone.
     Gone,
-    /// A table has no room left.
+    /// A table is full.
     Full,
     /// Another process has it.
     Taken,
-    /// Anything else.
     Other,
 }
 
@@ -214,7 +210,6 @@ impl OperationError {
 
 /// Reading the data plane back.
 pub trait Inspect {
-    /// One entry.
     fn get(&self, key: &Key) -> Result<Option<Row>, OperationError>;
 
     /// Every entry of a table, in no particular order. Entries that are written meanwhile may be missed or seen
@@ -227,7 +222,6 @@ pub trait Inspect {
 
 /// Writing the data plane.
 pub trait Datapath: Inspect {
-    /// Inserts or overwrites one entry.
     fn put(&mut self, row: &Row) -> Result<(), OperationError>;
 
     /// Removes one entry; it is no error if there is none.
@@ -253,9 +247,7 @@ pub trait Datapath: Inspect {
 /// A BPF filter of a device.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Filter {
-    /// The device.
     pub ifindex: u32,
-    /// Which packets it sees.
     pub direction: Direction,
     /// Place in the order; lower ones run first.
     pub priority: u16,
@@ -269,7 +261,6 @@ pub struct Filter {
 
 /// The clsact qdisc and its filters, for kernels on which the programs are attached there.
 pub trait TrafficControl: fmt::Debug + Send {
-    /// Every device.
     fn devices(&mut self) -> Result<Vec<u32>, OperationError>;
 
     /// BPF filters of a device in one direction; none if the device or its qdisc is gone.
@@ -289,14 +280,11 @@ pub trait TrafficControl: fmt::Debug + Send {
     fn remove_unused_qdisc(&mut self, ifindex: u32) -> Result<(), OperationError>;
 }
 
-/// A device of the underlay.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct UnderlayDevice {
-    /// Its index.
     pub ifindex: u32,
     /// Its largest layer-3 packet, bytes.
     pub mtu: u32,
-    /// Whether it carries Ethernet frames.
     pub is_ethernet: bool,
     /// Whether it is virtual: no network card of its own, or another device behind it.
     pub is_virtual: bool,
@@ -315,7 +303,7 @@ pub trait Underlay {
     /// leave; 0 if no Ethernet device has it.
     fn own_addresses(&mut self) -> Result<BTreeMap<IpAddr, u32>, OperationError>;
 
-    /// The host's addresses that are not among `listed`: ranges, and those for which there is no room there.
+    /// The host's addresses that are not among `listed`: ranges, and those that do not fit there.
     fn own_ranges(
         &mut self,
         listed: &BTreeMap<IpAddr, u32>,
@@ -344,7 +332,6 @@ pub struct Gateway {
 /// A port of a published range that somebody else has.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct TakenPort {
-    /// The port.
     pub key: PortKey,
     /// Who has it, as a sentence.
     pub reason: String,
@@ -356,7 +343,6 @@ pub trait Plumbing {
     /// free, and returns the ports that others have.
     fn hold_port(&mut self, key: &PortKey) -> Result<Vec<TakenPort>, OperationError>;
 
-    /// Releases a reserved port.
     fn release_port(&mut self, key: &PortKey);
 
     /// Makes sure that the collect-metadata vxlan device is there and up; returns its index and what

@@ -64,7 +64,6 @@ struct Found {
 }
 
 impl Engines {
-    /// Asks by these sockets.
     pub(super) fn new(sockets: Arc<dyn EngineSockets>) -> Self {
         Self {
             sockets,

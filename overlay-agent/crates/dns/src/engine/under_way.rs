@@ -1,4 +1,4 @@
-//! The queries that are on their way to container engines, so that one that comes back is known.
+//! Tracks queries in flight to container engines, to recognise one that the engine forwards back to us.
 //!
 //! An engine keeps the identifier of a query that it hands on. Equal queries of one namespace get the same identifier
 //! here, so that a client's own query is hardly ever taken for one that comes back.
@@ -10,7 +10,6 @@ use parking_lot::{Mutex, MutexGuard};
 
 use crate::{exchange::Question, wire::header};
 
-/// All queries under way.
 #[derive(Debug, Default)]
 pub(super) struct UnderWay(Mutex<BTreeMap<Topic, Equals>>);
 
@@ -46,7 +45,6 @@ impl UnderWay {
         equals.is_some_and(|equals| header::id(&question.message) == Some(equals.id))
     }
 
-    /// Adds a query.
     pub(super) fn add(&self, namespace: NamespaceId, question: &Question) -> Entry<'_> {
         let topic = Topic::new(namespace, question);
         let mut all = self.lock();

@@ -20,7 +20,6 @@ use super::{
 /// The container that sends a query.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct DnsClient {
-    /// Its network namespace.
     pub namespace: NamespaceId,
     /// The networks that it is attached to, in search order.
     pub networks: Vec<Vni>,
@@ -60,7 +59,6 @@ pub(super) enum Resolution {
 pub(super) struct Answer {
     /// Whether the name exists; it may exist without records of the requested type.
     pub(super) exists: bool,
-    /// The requested records.
     pub(super) records: Vec<Record>,
     /// Addresses of the names in `records`, for the additional section.
     pub(super) additional: Vec<(String, IpAddr)>,
@@ -69,15 +67,11 @@ pub(super) struct Answer {
 /// One answer, about the name in the question.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub(super) enum Record {
-    /// An address.
     Address(IpAddr),
-    /// A name.
     Pointer(String),
     /// A port of a named host.
     Service {
-        /// The port.
         port: u16,
-        /// The host.
         host: String,
     },
 }

@@ -30,7 +30,6 @@ use tracing::{info, warn};
 
 use super::Responder;
 
-/// Time between two attempts to listen.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Holds a burst of some ten thousand queries.
@@ -42,10 +41,10 @@ const SEND_BUFFER: usize = 2 << 20;
 /// For each address the error that keeps the server from listening there, or `None` if it listens.
 pub type ListenerErrors = BTreeMap<IpAddr, Option<String>>;
 
-/// Sockets of the standard library, bound to one place.
+/// Sockets of the standard library, bound to one address.
 pub type Sockets = (std::net::UdpSocket, std::net::TcpListener);
 
-/// Binds sockets to a place, perhaps in another network namespace.
+/// Binds sockets to an address, perhaps in another network namespace.
 pub type Bind = Arc<dyn Fn(SocketAddr) -> io::Result<Sockets> + Send + Sync>;
 
 /// Binds sockets in the calling thread's network namespace.

@@ -68,7 +68,6 @@ pub(super) async fn serve(responder: Arc<Responder>, listener: TcpListener) -> i
     }
 }
 
-/// Permission for one connection.
 struct ConnectionPermit {
     counts: ConnectionCounts,
     client: IpAddr,

@@ -53,7 +53,6 @@ const MAX_IN_FLIGHT: usize = 1024;
 /// Queries of one client that wait at once.
 const MAX_IN_FLIGHT_PER_CLIENT: usize = 256;
 
-/// Why there is no answer.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(super) enum Failure {
     /// There is no resolver, or all refuse.
@@ -62,7 +61,6 @@ pub(super) enum Failure {
     Silence,
 }
 
-/// Forwards to other resolvers.
 #[derive(Debug)]
 pub(super) struct Upstream {
     servers: Servers,
@@ -98,7 +96,6 @@ impl Drop for Permit<'_> {
 }
 
 impl Upstream {
-    /// Forwards to these resolvers.
     pub(super) fn new(servers: Servers) -> Self {
         Self {
             servers,
@@ -109,7 +106,6 @@ impl Upstream {
         }
     }
 
-    /// The search domains of the host.
     pub(super) fn search(&self) -> Arc<Search> {
         self.servers.search()
     }

@@ -68,13 +68,11 @@ impl Servers {
         Arc::clone(&self.0.borrow().servers)
     }
 
-    /// The current search domains.
     pub(crate) fn search(&self) -> Arc<Search> {
         Arc::clone(&self.0.borrow().search)
     }
 }
 
-/// Watches a resolv.conf.
 #[derive(Debug)]
 pub struct ResolvConfWatcher {
     path: PathBuf,

@@ -1,6 +1,5 @@
 //! The parts of a message that are read without decoding the rest (RFC 1035, 4.1).
 
-/// Length of a message's header.
 pub(crate) const LENGTH: usize = 12;
 
 const RESPONSE: u8 = 0x80;
@@ -22,17 +21,14 @@ pub(crate) fn set_id(message: &mut [u8], id: [u8; 2]) {
     }
 }
 
-/// Whether the message is an answer.
 pub(crate) fn is_response(message: &[u8]) -> bool {
     message.get(2).is_some_and(|flags| flags & RESPONSE != 0)
 }
 
-/// Whether the message is truncated.
 pub(crate) fn is_truncated(message: &[u8]) -> bool {
     message.get(2).is_some_and(|flags| flags & TRUNCATED != 0)
 }
 
-/// The response code.
 pub(crate) fn code(message: &[u8]) -> Option<u8> {
     message.get(3).map(|flags| flags & CODE)
 }
@@ -82,7 +78,6 @@ pub(crate) fn with_question(reply: &[u8], query: &[u8], end: usize) -> Option<Ve
     Some([flags, &COUNTS, question].concat())
 }
 
-/// Increments the number of additional records.
 pub(crate) fn count_additional(message: &mut [u8]) -> Option<()> {
     let count = message.get_mut(10..LENGTH)?;
     let more = u16::from_be_bytes(count.try_into().ok()?).checked_add(1)?;

@@ -42,10 +42,8 @@ pub(super) struct ParsedQuery {
     pub(super) has_edns: bool,
 }
 
-/// A message, parsed.
 #[derive(Debug)]
 pub(super) enum Parsed {
-    /// A query.
     Query(Box<ParsedQuery>),
     /// No valid query, with the reply that says so.
     Declined(Vec<u8>),
@@ -53,7 +51,6 @@ pub(super) enum Parsed {
     Garbage,
 }
 
-/// Parses a message.
 pub(super) fn parse(message: &[u8]) -> Parsed {
     let (Some(id), true) = (header::id(message), message.len() >= header::LENGTH) else {
         return Parsed::Garbage;
@@ -215,8 +212,8 @@ impl ParsedQuery {
         self.reply(ResponseCode::NXDomain).bytes(DEFAULT_UDP_SIZE)
     }
 
-    /// The reply to a datagram whose query has failed at once. It asks the client to come again over TCP, to be told there.
-    /// Clients with musl wait for seconds after a datagram that says so. Others, which use EDNS, are told at once.
+    /// The reply to a datagram whose query has failed at once. It asks the client to retry over TCP and get the error
+    /// there. Clients with musl wait for seconds after a datagram that says so. Others, which use EDNS, get it at once.
     pub(super) fn failure_of_datagram(&self) -> Option<Vec<u8>> {
         if self.has_edns {
             return self.failure();
@@ -231,7 +228,6 @@ impl ParsedQuery {
         self.reply(ResponseCode::Refused).bytes(DEFAULT_UDP_SIZE)
     }
 
-    /// The reply that reports a failure.
     pub(super) fn failure(&self) -> Option<Vec<u8>> {
         self.reply(ResponseCode::ServFail).bytes(DEFAULT_UDP_SIZE)
     }
@@ -276,7 +272,7 @@ struct Reply {
 
 impl Reply {
     /// The reply's bytes, truncated at the limit. The OPT record stays even then (RFC 6891, 7); the encoder would
-    /// have no room for it in a truncated message, so it is added here.
+    /// have no space for it in a truncated message, so it is added here.
     fn bytes(&self, limit: u16) -> Option<Vec<u8>> {
         let opt = self.opt();
         let mut bytes = Vec::with_capacity(DEFAULT_UDP_SIZE.into());

@@ -229,7 +229,7 @@ impl Zone {
         self.names(vni).into_iter().flat_map(NetworkNames::taken)
     }
 
-    /// The managers' view that it follows; empty in a static cluster.
+    /// The managers' view that it reflects; empty in a static cluster.
     pub fn view(&self) -> &ClusterView {
         &self.view
     }

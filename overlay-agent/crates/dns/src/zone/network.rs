@@ -13,9 +13,7 @@ const TASKS: &str = "tasks.";
 /// What is known of a network itself.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct NetworkFacts {
-    /// Its name.
     pub name: String,
-    /// Its subnets.
     pub subnets: Vec<IpNet>,
     /// Whether it is an internal network, without external access.
     pub is_internal: bool,
@@ -92,7 +90,6 @@ impl NetworkNames {
         self.facts.is_none() && self.slots.len() == 0 && self.services.len() == 0
     }
 
-    /// The network's name as given.
     pub(crate) fn name(&self) -> &str {
         self.facts.as_ref().map_or("", |facts| &facts.name)
     }
@@ -164,7 +161,6 @@ impl NetworkNames {
         }
     }
 
-    /// Removes a service.
     pub(super) fn remove_service(&mut self, service: &Service) {
         let mut same_name = self.services.get(&service.key).cloned().unwrap_or_default();
         same_name.retain(|other| other.id != service.id);
@@ -219,12 +215,10 @@ impl NetworkNames {
         self.tasks.get(&service.id).map_or(&[], Vec::as_slice)
     }
 
-    /// The endpoint with this address.
     pub(crate) fn endpoint(&self, address: IpAddr) -> Option<&Endpoint> {
         Some(self.slots.get(&address)?.winner()?)
     }
 
-    /// The service with this virtual address.
     pub(crate) fn service_at(&self, address: IpAddr) -> Option<&Service> {
         self.vips.get(&address).map(|service| &**service)
     }

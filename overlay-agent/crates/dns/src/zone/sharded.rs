@@ -28,7 +28,6 @@ impl<K, V> Default for Sharded<K, V> {
 }
 
 impl<K: Clone + Ord + Hash, V: Clone> Sharded<K, V> {
-    /// How many entries there are.
     pub(super) fn len(&self) -> usize {
         self.length
     }
@@ -38,7 +37,6 @@ impl<K: Clone + Ord + Hash, V: Clone> Sharded<K, V> {
         self.shards.iter().flat_map(|shard| shard.keys())
     }
 
-    /// The value of a key.
     pub(super) fn get<Q: Ord + Hash + ?Sized>(&self, key: &Q) -> Option<&V>
     where
         K: Borrow<Q>,

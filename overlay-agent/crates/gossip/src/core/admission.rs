@@ -12,7 +12,7 @@ use super::{
 };
 
 /// The packet without the members that `is_known` rejects, and how many those were. A packet whose header names another
-/// node than its sender, or a life that `is_known` rejects, is refused.
+/// node than its sender, or a member that `is_known` rejects, is refused.
 pub(super) fn admitted(
     packet: &[u8],
     from: NodeId,

@@ -24,7 +24,6 @@ pub(super) struct Cursor {
 pub(super) struct Plan {
     /// Void if the stream has another epoch by now.
     pub(super) epoch: u64,
-    /// Whether everything is sent.
     pub(super) is_done: bool,
     mode: SpanMode,
     after: u64,

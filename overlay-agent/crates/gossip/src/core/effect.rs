@@ -1,4 +1,4 @@
-//! What the gossip wants done, and what it has observed.
+//! The core's output: effects for the caller to perform, and events.
 
 use std::{
     collections::BTreeMap,
@@ -24,15 +24,9 @@ pub enum Effect {
         datagram: Vec<u8>,
     },
     /// Give `timer` to [`Gossip::handle_timer`](super::Gossip::handle_timer) after a while.
-    StartTimer {
-        /// Opaque.
-        timer: Timer,
-        /// How long.
-        after: Duration,
-    },
+    StartTimer { timer: Timer, after: Duration },
     /// Open a stream and run [`Gossip::begin_exchange`](super::Gossip::begin_exchange) over it.
     Exchange {
-        /// The other node.
         with: NodeId,
         /// Where it listens.
         address: SocketAddr,
@@ -48,7 +42,6 @@ pub enum Event {
     MemberUp(NodeId),
     /// A node that answers advertises another address than the managers have for it.
     AddressObserved {
-        /// The node.
         node: NodeId,
         /// The address where it gossips.
         address: SocketAddr,
@@ -64,7 +57,6 @@ pub enum Event {
     ClaimsChanged,
     /// A claim of this node lost its address and has been withdrawn.
     ClaimLost {
-        /// The lost claim.
         claim: Claim,
         /// The node that has the address.
         winner: NodeId,
@@ -72,12 +64,7 @@ pub enum Event {
         index: u64,
     },
     /// Another node has sent a message for the agent, not for the gossip.
-    UserMessage {
-        /// The sender.
-        from: NodeId,
-        /// The message.
-        message: Vec<u8>,
-    },
+    UserMessage { from: NodeId, message: Vec<u8> },
 }
 
 /// What changed since the last call, in the terms of [`Observed`](overlay_model::Observed).

@@ -37,12 +37,12 @@ pub struct Exchange {
     turns: u8,
 }
 
-/// What to do next.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 enum Step {
     /// Write; then the other side's turn, or the end.
-    Write { is_last: bool },
-    /// Read.
+    Write {
+        is_last: bool,
+    },
     Read,
     /// Everything is sent.
     Over,

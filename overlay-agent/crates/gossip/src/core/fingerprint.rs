@@ -1,4 +1,4 @@
-//! Sums over sets. Two nodes have equal sums if their sets are equal, and otherwise only by chance (1 in 2^64).
+//! Checksums of sets. Two nodes have equal sums if their sets are equal, and otherwise only by chance (1 in 2^64).
 
 use overlay_model::NodeId;
 
@@ -9,7 +9,7 @@ pub(super) fn of_stream(owner: NodeId, head: Head) -> u64 {
     mixed(mixed(of_node(owner) ^ head.epoch).wrapping_add(head.seq))
 }
 
-/// Fingerprint of one life of a node.
+/// Fingerprint of one generation of a node.
 pub(super) fn of_generation(node: NodeId, generation: u64) -> u64 {
     mixed(of_node(node) ^ generation)
 }

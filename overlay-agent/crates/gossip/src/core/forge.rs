@@ -17,9 +17,7 @@ use super::{
 /// A node as a message names it.
 #[derive(Clone, Copy, Debug)]
 pub struct Named {
-    /// Its identifier.
     pub node: NodeId,
-    /// Its gossip address.
     pub address: SocketAddr,
     /// Its epoch and its generation.
     pub run: u64,
@@ -57,7 +55,7 @@ impl Named {
 pub struct Fields {
     /// The sender, where a message names it.
     pub from: Named,
-    /// The receiver, where a message names it. It ignores packets of the membership protocol for another life.
+    /// The receiver, where a message names it. It ignores packets of the membership protocol for another generation.
     pub to: Named,
     /// The node in every other field.
     pub about: Named,

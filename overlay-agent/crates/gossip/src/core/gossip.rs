@@ -28,7 +28,6 @@ use super::{
 /// How often old withdrawn rows are removed.
 const REAP: Duration = Duration::from_secs(30);
 
-/// See the module's parent.
 #[derive(Debug)]
 pub struct Gossip {
     pub(super) settings: Settings,
@@ -211,7 +210,6 @@ impl Gossip {
         }
     }
 
-    /// A timer is due.
     pub fn handle_timer(&mut self, timer: Timer, now: Duration, effects: &mut Vec<Effect>) {
         if self.has_left {
             return;

@@ -5,10 +5,9 @@ use std::net::SocketAddr;
 use overlay_model::NodeId;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-/// One life of a node. A node that was declared down returns with a greater generation.
+/// A node's identity in foca. A node that was declared down returns with a greater generation.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize, Deserialize)]
 pub(super) struct MemberId {
-    /// The node.
     #[serde(with = "short")]
     pub(super) node: NodeId,
     /// The address where it gossips.

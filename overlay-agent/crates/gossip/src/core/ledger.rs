@@ -15,7 +15,6 @@ use super::{
 /// All streams of one topic. Streams of other nodes are kept only while this node takes part.
 #[derive(Debug, Default)]
 pub(super) struct Ledger {
-    /// Whether this node takes part.
     pub(super) is_attended: bool,
     /// Fingerprint of how far all streams are known.
     pub(super) sum: u64,
@@ -44,17 +43,14 @@ impl Holders {
 }
 
 impl Ledger {
-    /// The stream of a node.
     pub(super) fn stream(&self, owner: NodeId) -> Option<&Stream> {
         self.streams.get(&owner)
     }
 
-    /// Every stream.
     pub(super) fn streams(&self) -> impl Iterator<Item = (NodeId, &Stream)> {
         self.streams.iter().map(|(owner, stream)| (*owner, stream))
     }
 
-    /// How far a stream is known.
     pub(super) fn head(&self, owner: NodeId) -> Head {
         self.stream(owner)
             .map_or_else(Head::default, |stream| stream.head)

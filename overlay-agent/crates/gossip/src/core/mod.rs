@@ -1,7 +1,8 @@
 //! The gossip as one state machine: bytes, timers and requests in, [`Effect`]s out. It has no socket and no clock;
 //! `now` is the time since any fixed moment and never goes back.
 //!
-//! See [`Gossip`] for what comes in, [`Effect`] and [`Event`] for what comes out.
+//! See [`Gossip`] for the inputs, [`Effect`] and [`Event`] for the outputs, and `docs/internals/gossip.md` for the
+//! protocol.
 //!
 //! An exchange works in turns, so neither side waits for the other to read. Write what `next_frame` returns until it
 //! returns `None`. Stop if `Exchange::is_over`; otherwise read one frame, pass it to `handle_frame`, and start again.

@@ -1,4 +1,4 @@
-//! What the membership protocol wants done, and what it has found.
+//! The membership protocol's output: packets, timers and state changes.
 
 use std::time::Duration;
 

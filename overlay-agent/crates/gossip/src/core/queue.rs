@@ -13,15 +13,12 @@ const MAX_ITEMS: usize = 1024;
 /// A range of a stream. Its rows are read when it is sent, so what has changed meanwhile is not sent twice.
 #[derive(Clone, Debug)]
 pub(super) struct Item {
-    /// The topic of the stream.
     pub(super) topic: Topic,
-    /// The owner of the stream.
     pub(super) owner: NodeId,
     /// Void if the stream has another epoch by now.
     pub(super) epoch: u64,
     /// Start and end, as in a span.
     pub(super) range: (u64, u64),
-    /// How it is spread.
     pub(super) mode: SpanMode,
     /// The rows that changed.
     pub(super) keys: Vec<Key>,
@@ -50,12 +47,10 @@ impl Queue {
         self.items.push(item);
     }
 
-    /// How many items there are.
     pub(super) fn len(&self) -> usize {
         self.items.len()
     }
 
-    /// Whether there is nothing to send.
     pub(super) fn is_empty(&self) -> bool {
         self.items.is_empty()
     }

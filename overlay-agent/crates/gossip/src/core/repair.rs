@@ -68,12 +68,10 @@ impl Repairs {
         }
     }
 
-    /// Forgets what concerns a node.
     pub(super) fn forget(&mut self, node: NodeId) {
         self.wants.retain(|(_, owner), _| *owner != node);
     }
 
-    /// Forgets what concerns a topic.
     pub(super) fn forget_topic(&mut self, topic: Topic) {
         self.wants.retain(|(other, _), _| *other != topic);
     }

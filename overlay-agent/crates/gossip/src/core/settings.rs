@@ -4,10 +4,8 @@ use std::{net::SocketAddr, time::Duration};
 
 use overlay_model::NodeId;
 
-/// How a node takes part.
 #[derive(Clone, Debug)]
 pub struct Settings {
-    /// This node.
     pub node: NodeId,
     /// The address where the others reach it.
     pub address: SocketAddr,
@@ -16,7 +14,6 @@ pub struct Settings {
     pub epoch: u64,
     /// Seed of all random choices.
     pub seed: u64,
-    /// Sizes and intervals.
     pub pace: Pace,
 }
 

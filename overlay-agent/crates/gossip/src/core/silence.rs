@@ -18,7 +18,6 @@ const MISSED_PROBES: u32 = 4;
 /// Interval between probes, and the time limit for an answer.
 const INTERVAL: Duration = Duration::from_millis(250);
 
-/// See the module.
 #[derive(Debug, Default)]
 pub(super) struct Silence {
     suspects: BTreeMap<NodeId, SuspectHost>,
@@ -50,12 +49,10 @@ impl Silence {
         }
     }
 
-    /// Whether there are changes to report.
     pub(super) fn is_changed(&self) -> bool {
         !self.changed.is_empty()
     }
 
-    /// Takes the changes to report.
     pub(super) fn take_changed(&mut self) -> BTreeMap<NodeId, bool> {
         std::mem::take(&mut self.changed)
     }

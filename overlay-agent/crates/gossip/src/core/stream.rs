@@ -1,4 +1,4 @@
-//! One node's changes in one table, as far as they are known here.
+//! The local replica of one node's changes in one topic.
 //!
 //! Invariant: of the owner's rows as they were at `head`, exactly those are here that no later change has replaced.
 //! Rows of later changes may be here too, and until `base` is reached also rows of the owner's previous run.
@@ -29,18 +29,15 @@ pub(super) struct Stream {
     unpacked: usize,
 }
 
-/// A row.
 #[derive(Debug)]
 pub(super) struct Row {
     /// Position of its last change.
     pub(super) seq: u64,
     /// Whether it is from an earlier epoch.
     pub(super) old: bool,
-    /// Its content.
     pub(super) content: Content,
 }
 
-/// Content of a row.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub(super) enum Content {
     /// See [`WireContent::Claimed`].
@@ -61,7 +58,6 @@ pub(super) enum Content {
     },
 }
 
-/// Result of applying a span.
 #[derive(Debug, Default, Eq, PartialEq)]
 pub(super) struct Applied {
     /// More is known than before.
@@ -169,7 +165,6 @@ impl Stream {
         self.head.seq >= self.base
     }
 
-    /// Applies a span.
     pub(super) fn apply(&mut self, span: &Span<'_>, now: Duration) -> Applied {
         let mut applied = Applied::default();
         if span.epoch < self.head.epoch {

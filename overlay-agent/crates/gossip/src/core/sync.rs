@@ -1,4 +1,4 @@
-//! Finds nodes that know something else, and decides when to exchange everything.
+//! Anti-entropy: compares digests with other nodes, and decides when to start a full exchange.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -26,7 +26,6 @@ const QUIET_PERIOD: Duration = Duration::from_millis(800);
 /// After this time the transport has given up an exchange that did not end.
 const EXCHANGE_TIMEOUT: Duration = Duration::from_mins(1);
 
-/// The state of full exchanges.
 #[derive(Debug)]
 pub(super) struct Sync {
     /// Topics that still have to be exchanged, and with how many nodes.
@@ -105,8 +104,8 @@ impl Gossip {
         }
     }
 
-    /// Begins an exchange with a node that is known here in a later life than the one in which it speaks. There it hears
-    /// of that life, and continues above it; until then the membership protocol ignores it.
+    /// Begins an exchange with a node that is known here with a later generation than the one it uses. It then
+    /// learns of that generation and continues above it; until then the membership protocol ignores it.
     pub(super) fn correct(&mut self, node: NodeId, now: Duration, effects: &mut Vec<Effect>) {
         if now.saturating_sub(self.sync.last) >= QUIET_PERIOD {
             self.sync.last = now;

@@ -1,4 +1,4 @@
-//! Moments at which the gossip wants to be called.
+//! Timers that the core asks its caller to run.
 
 use super::identity::MemberId;
 
@@ -6,7 +6,6 @@ use super::identity::MemberId;
 #[derive(Clone, Debug)]
 pub struct Timer(pub(super) Alarm);
 
-/// What is due.
 #[derive(Clone, Debug)]
 pub(super) enum Alarm {
     /// A timer of the given instance of the membership protocol.

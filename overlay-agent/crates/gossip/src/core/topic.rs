@@ -1,4 +1,4 @@
-//! What streams are about.
+//! Topics, which divide the replicated table, and the keys of their rows.
 
 use std::net::IpAddr;
 
@@ -10,16 +10,13 @@ use serde::{Deserialize, Serialize};
 pub(super) enum Topic {
     /// Which node takes part in which network. Every node has this topic.
     Attendance,
-    /// The claims in one network.
     Network(Vni),
 }
 
 /// Key of a row in a stream.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Ord, PartialOrd, Hash, Serialize, Deserialize)]
 pub(super) enum Key {
-    /// A claimed address.
     Address(IpAddr),
-    /// An attended network.
     Network(Vni),
 }
 

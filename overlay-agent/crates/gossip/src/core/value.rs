@@ -88,7 +88,7 @@ pub(super) fn written(claim: &Claim) -> Result<Box<[u8]>, ClaimError> {
     Ok(bytes.into_boxed_slice())
 }
 
-/// How many of an endpoint's aliases its claims have room for: name and aliases may take about 450 bytes together.
+/// How many of an endpoint's aliases fit into its claims: name and aliases may take about 450 bytes together.
 pub fn announced_aliases(endpoint: &Attachment) -> usize {
     let digits = bytes_of(&endpoint.id);
     let without = wire::encoded(&Value {

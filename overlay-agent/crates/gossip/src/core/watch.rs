@@ -77,12 +77,10 @@ impl Watch {
         }
     }
 
-    /// Whether there are changes to report.
     pub(super) fn is_changed(&self) -> bool {
         !self.changed.is_empty()
     }
 
-    /// Takes the changes to report.
     pub(super) fn take_changed(&mut self) -> BTreeMap<NodeId, bool> {
         std::mem::take(&mut self.changed)
     }
@@ -143,7 +141,6 @@ impl Gossip {
         }
     }
 
-    /// Answers a ping.
     pub(super) fn answer_ping(&mut self, from: NodeId, effects: &mut Vec<Effect>) {
         self.send(from, wire::Writer::new(Kind::Pong).finish(), effects);
     }

@@ -11,7 +11,6 @@ use super::{
     topic::{Key, Topic},
 };
 
-/// The protocol version of this release.
 const VERSION: u8 = 1;
 
 /// Bytes before the items.
@@ -51,7 +50,6 @@ pub enum Kind {
     Spans = 19,
     /// Passes the turn to the other side.
     Turn = 20,
-    /// The exchange is over.
     Done = 21,
 }
 
@@ -90,9 +88,7 @@ pub(super) struct Head {
 /// Changes of one stream: everything between two of its positions.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
 pub(super) struct Span<'a> {
-    /// Which stream.
     pub(super) topic: Topic,
-    /// Whose.
     #[serde(with = "short")]
     pub(super) owner: NodeId,
     /// The run of the owner.
@@ -110,7 +106,6 @@ pub(super) struct Span<'a> {
     pub(super) rows: Vec<WireRow<'a>>,
 }
 
-/// How a span is spread.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize, Deserialize)]
 pub(super) enum SpanMode {
     /// By passing it on.
@@ -121,19 +116,15 @@ pub(super) enum SpanMode {
     Whole,
 }
 
-/// A row as it is sent.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
 pub(super) struct WireRow<'a> {
-    /// Its key.
     pub(super) key: Key,
     /// Position of its last change.
     pub(super) seq: u64,
-    /// Its content.
     #[serde(borrow)]
     pub(super) content: WireContent<'a>,
 }
 
-/// Content of a row.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize, Deserialize)]
 pub(super) enum WireContent<'a> {
     /// An address is claimed.
@@ -155,35 +146,29 @@ pub(super) enum WireContent<'a> {
 /// How far the sender knows a stream.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize, Deserialize)]
 pub(super) struct Pull {
-    /// Which stream.
     pub(super) topic: Topic,
-    /// Whose.
     #[serde(with = "short")]
     pub(super) owner: NodeId,
     /// How far.
     pub(super) have: Head,
 }
 
-/// A fingerprint.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize, Deserialize)]
 pub(super) struct Digest {
     /// What it covers; `None`: the members.
     pub(super) of: Option<Topic>,
-    /// The fingerprint.
     pub(super) sum: u64,
 }
 
 /// A member in the form of the membership protocol.
 pub(super) type WireMember = foca::Member<MemberId>;
 
-/// Builds a message.
 #[derive(Debug)]
 pub(super) struct Writer {
     bytes: Vec<u8>,
 }
 
 impl Writer {
-    /// Starts a message.
     pub(super) fn new(kind: Kind) -> Self {
         Self {
             bytes: vec![VERSION, kind as u8],
@@ -196,18 +181,15 @@ impl Writer {
         self
     }
 
-    /// Adds an item.
     pub(super) fn item(self, item: &impl Serialize) -> Self {
         self.raw(&encoded(item))
     }
 
-    /// The message.
     pub(super) fn finish(self) -> Vec<u8> {
         self.bytes
     }
 }
 
-/// Encodes one item.
 pub(super) fn encoded(item: &impl Serialize) -> Vec<u8> {
     // Writing to memory cannot fail for our own types: each has a known length.
     postcard::to_stdvec(item).unwrap_or_default()
@@ -252,7 +234,6 @@ pub(super) fn opened(message: &[u8]) -> Result<(Kind, &[u8]), Refused> {
     Ok((kind, items))
 }
 
-/// Reads the items of a message.
 pub(super) fn items<'a, T: Deserialize<'a>>(mut bytes: &'a [u8]) -> Result<Vec<T>, Refused> {
     let mut items = Vec::new();
     while !bytes.is_empty() {

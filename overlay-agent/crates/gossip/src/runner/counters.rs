@@ -10,7 +10,6 @@ use crate::{
     transport::{DatagramCounters, StreamCounters, Traffic},
 };
 
-/// All counters since the start.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
 pub struct GossipCounters {
     /// UDP.

@@ -30,23 +30,19 @@ pub struct GossipHandle {
 /// A message from another node for this agent, not for its gossip, with the sender.
 pub type UserMessage = (NodeId, Vec<u8>);
 
-/// The gossip has ended.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
 #[error("gossip has stopped: the node has left the swarm, or the agent is shutting down")]
 pub struct Stopped;
 
-/// A claim was not accepted.
 #[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
 pub enum ClaimRefused {
     /// It cannot be announced, or another node has the address.
     #[error(transparent)]
     Refused(#[from] ClaimError),
-    /// The gossip has ended.
     #[error(transparent)]
     Stopped(#[from] Stopped),
 }
 
-/// The state of another node.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Ord, PartialOrd)]
 pub enum NodeState {
     /// It answers.
@@ -65,9 +61,7 @@ pub enum Update {
     Changed(Changes),
     /// A claim of this node lost its address and has been withdrawn.
     Lost {
-        /// The lost claim.
         claim: Claim,
-        /// The node that has the address.
         winner: NodeId,
         /// Position of the winning claim in the managers' log.
         index: u64,
@@ -114,7 +108,6 @@ impl GossipHandle {
         self.ask(|reply| Command::Attend(vni, reply)).await
     }
 
-    /// Leaves a network.
     pub async fn leave_network(&self, vni: Vni) -> Result<(), Stopped> {
         self.ask(|reply| Command::LeaveNetwork(vni, reply)).await
     }
@@ -154,7 +147,7 @@ impl GossipHandle {
         self.ask(|reply| Command::Attendees(vni, reply)).await
     }
 
-    /// Everything that is known of the other nodes now. Copies every claim: for single queries, not for following
+    /// Everything that is known of the other nodes now. Copies every claim: for single queries, not for tracking
     /// changes.
     pub async fn observed(&self) -> Result<Observed, Stopped> {
         self.ask(Command::Observe).await
@@ -217,7 +210,6 @@ impl GossipHandle {
         self.shared_counters.read()
     }
 
-    /// Where this node listens.
     pub fn address(&self) -> SocketAddr {
         self.address
     }

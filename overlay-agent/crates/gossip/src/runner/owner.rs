@@ -71,7 +71,6 @@ struct Running {
     lost: VecDeque<Update>,
 }
 
-/// The next input.
 enum Input {
     Cancelled,
     Command(Option<Command>),
@@ -83,7 +82,6 @@ enum Input {
     TransportEnded(Result<(), JoinError>),
 }
 
-/// Whether to continue.
 enum Flow {
     On,
     Leave(oneshot::Sender<()>),

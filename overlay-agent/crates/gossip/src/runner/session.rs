@@ -25,7 +25,6 @@ pub(super) enum Request {
     End(u64),
 }
 
-/// The next step of an exchange.
 #[derive(Debug)]
 pub(super) enum Action {
     Write(Vec<u8>),

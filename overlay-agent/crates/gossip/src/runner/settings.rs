@@ -11,7 +11,6 @@ use crate::{Limits, Pace, host};
 pub struct GossipSettings {
     /// The cluster's identifier. Clusters that share a secret by accident still stay separate.
     pub cluster: String,
-    /// This node.
     pub node: NodeId,
     /// The address that this node listens on, UDP and TCP. Port 0: any free port.
     pub listen: SocketAddr,
@@ -19,7 +18,6 @@ pub struct GossipSettings {
     pub advertise: SocketAddr,
     /// Identifies this run; greater than that of every earlier one. See [`next_epoch`].
     pub epoch: u64,
-    /// Sizes and intervals.
     pub pace: Pace,
     /// Limits on what other nodes can use.
     pub limits: Limits,

@@ -1,4 +1,4 @@
-//! Reasons to refuse what has arrived.
+//! Why a received message could not be opened, and a counter for each reason.
 
 use serde::{Deserialize, Serialize};
 
@@ -23,12 +23,10 @@ macro_rules! open_errors {
                 }
             }
 
-            /// Every reason with its counter.
             pub fn named(&self) -> impl Iterator<Item = (&'static str, u64)> + use<> {
                 [$((stringify!($field), self.$field)),+].into_iter()
             }
 
-            /// The sum over all reasons.
             pub fn total(&self) -> u64 {
                 self.named().map(|(_reason, times)| times).sum()
             }

@@ -54,7 +54,7 @@ const TAG: usize = 16;
 /// Bytes that sealing adds to a datagram.
 pub(crate) const OVERHEAD: usize = header::HEADER + TAG;
 
-/// The longest sealed datagram in bytes: an Ethernet packet with room for two more headers.
+/// The longest sealed datagram in bytes: an Ethernet packet with space for two more headers.
 pub(crate) const DATAGRAM: usize = 1400;
 
 /// The longest message in a datagram, in bytes.

@@ -18,13 +18,7 @@ pub(crate) enum SealError {
     NoKey,
     /// The message is longer than a datagram or a chunk can carry.
     #[error("message too long ({bytes} bytes, maximum {limit})")]
-    TooLong {
-        /// Its length.
-        bytes: usize,
-        /// The greatest length.
-        limit: usize,
-    },
-    /// The counter has reached its maximum.
+    TooLong { bytes: usize, limit: usize },
     #[error("BUG: the message counter is exhausted")]
     Exhausted,
 }

@@ -12,9 +12,7 @@ pub struct DatagramCounters {
     pub received: u64,
     /// Bytes received, including refused datagrams.
     pub received_bytes: u64,
-    /// Datagrams sent.
     pub sent: u64,
-    /// Bytes sent.
     pub sent_bytes: u64,
     /// Authentic datagrams that were dropped because the queue was full.
     pub overflowed: u64,
@@ -22,7 +20,6 @@ pub struct DatagramCounters {
     pub unsent: u64,
     /// Errors of the socket while receiving.
     pub receive_errors: u64,
-    /// Refused datagrams.
     pub refused: OpenErrorCounts,
 }
 

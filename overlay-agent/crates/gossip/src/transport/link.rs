@@ -16,39 +16,29 @@ use crate::{
     seal::{CHUNK, ChunkHead, HELLO, Introduction, OpenError, SealError, StreamKeys},
 };
 
-/// Why a stream ended early.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum LinkError {
-    /// The other node could not be reached.
     #[error("could not connect to {address}")]
     Connect {
-        /// Its address.
         address: SocketAddr,
-        /// The reason.
         source: io::Error,
     },
-    /// The stream broke.
     #[error("connection lost")]
     Broken {
-        /// The error from the kernel.
         #[from]
         source: io::Error,
     },
     /// The other side is not a member, or does not hold the secret.
     #[error("rejected the peer")]
     Refused {
-        /// The reason.
         #[from]
         source: OpenError,
     },
-    /// A message could not be sealed.
     #[error("could not encrypt a message")]
     Seal {
-        /// The reason.
         #[from]
         source: SealError,
     },
-    /// The other side was too slow.
     #[error("timed out waiting for the peer")]
     TimedOut,
     /// The other side sent more than the limit of one stream.
@@ -80,7 +70,6 @@ pub(super) struct Handshake {
 }
 
 impl Handshake {
-    /// Opens a stream to a member.
     pub(super) async fn connect(
         self,
         from: SocketAddr,
@@ -164,7 +153,6 @@ impl Handshake {
 }
 
 impl Link {
-    /// The node at the other end.
     pub(crate) fn peer(&self) -> NodeId {
         self.peer
     }

@@ -149,7 +149,6 @@ impl Transport {
         }
     }
 
-    /// Opens a stream to a member.
     pub(crate) fn connect(
         &self,
         peer: NodeId,

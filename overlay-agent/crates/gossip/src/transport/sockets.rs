@@ -20,16 +20,13 @@ pub(crate) struct Sockets {
     pub(super) streams: TcpListener,
 }
 
-/// The port could not be opened.
 #[derive(Debug, thiserror::Error)]
 #[error(
     "could not listen for gossip on {address} (TCP and UDP); Docker uses port 7946, choose another with \
      `--gossip-port`"
 )]
 pub struct ListenError {
-    /// The requested address.
     pub address: SocketAddr,
-    /// The reason.
     pub source: io::Error,
 }
 
@@ -53,7 +50,6 @@ impl Sockets {
         }
     }
 
-    /// The address that it listens on.
     pub(crate) fn address(&self) -> io::Result<SocketAddr> {
         self.datagrams.local_addr()
     }

@@ -19,12 +19,9 @@ const IFA_ADDRESS: u16 = 1;
 const IFA_LOCAL: u16 = 2;
 const IFA_FLAGS: u16 = 8;
 
-/// An address of an interface.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct InterfaceAddress {
-    /// Index of the interface.
     pub ifindex: u32,
-    /// The address.
     pub address: IpAddr,
     /// Length of the on-link prefix, bits.
     pub prefix_length: u8,
@@ -88,7 +85,6 @@ impl Socket {
             })
     }
 
-    /// Deletes an address.
     pub fn delete_address(
         &mut self,
         ifindex: u32,
@@ -106,7 +102,6 @@ impl Socket {
             })
     }
 
-    /// The addresses of one interface.
     pub fn addresses(&mut self, ifindex: u32) -> Result<Vec<InterfaceAddress>, Error> {
         let mut message = AddressMessage::default();
         message.header.index = ifindex;
@@ -120,7 +115,6 @@ impl Socket {
         })
     }
 
-    /// The addresses of all interfaces.
     pub fn all_addresses(&mut self) -> Result<Vec<InterfaceAddress>, Error> {
         let message = RouteNetlinkMessage::GetAddress(AddressMessage::default());
         self.dump(&message, InterfaceAddress::decode)

@@ -17,17 +17,14 @@ pub enum Error {
         object: String,
         /// The kernel's own message (extended ACK), if there is one.
         remark: Option<String>,
-        /// The kernel's error number.
         source: io::Error,
     },
-    /// The kernel's answer is not as its interface documents.
     #[error("could not {operation} {object}: invalid response from the kernel")]
     Malformed {
         /// What was attempted, as a verb phrase.
         operation: &'static str,
         /// What it was attempted on.
         object: String,
-        /// What is wrong with the answer.
         source: DecodeError,
     },
     /// The table kept changing while it was listed; trying again later may succeed.
@@ -38,29 +35,17 @@ pub enum Error {
         /// What it was attempted on.
         object: String,
     },
-    /// No interface can have this name.
     #[error(
         "invalid interface name `{name}`: must be 1 to 15 bytes long, must not be `.` or `..`, and must not contain \
          whitespace, `/`, `:` or `%`"
     )]
-    InvalidName {
-        /// The name as given.
-        name: String,
-    },
-    /// The key is not a relative path below `/proc/sys/net`.
+    InvalidName { name: String },
     #[error("invalid network sysctl `{key}`: expected a path such as ipv4/ip_local_port_range")]
-    InvalidSysctl {
-        /// The key as given.
-        key: String,
-    },
-    /// The file exists but is not a network namespace.
+    InvalidSysctl { key: String },
     #[error(
         "{namespace} is not a network namespace; specify a path such as /run/netns/NAME or /proc/PID/ns/net"
     )]
-    NotANamespace {
-        /// The path as given.
-        namespace: String,
-    },
+    NotANamespace { namespace: String },
 }
 
 impl Error {

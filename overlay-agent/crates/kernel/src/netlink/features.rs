@@ -33,14 +33,12 @@ const IS_SET: u16 = 3;
 /// Length of `struct genlmsghdr`.
 const GENERIC_HEADER: usize = 4;
 
-/// Whether a device has a feature.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Feature {
     /// The device does not have the feature.
     Absent,
     /// The device has the feature, switched off.
     Off,
-    /// The feature is on.
     On,
 }
 

@@ -30,7 +30,6 @@ pub struct Interface {
     pub ifindex: u32,
     /// Name, with replacement characters where it is not UTF-8.
     pub name: String,
-    /// Whether it is switched on.
     pub is_up: bool,
     /// Whether it is switched on and has a carrier; for a pair, whether both ends are on.
     pub is_connected: bool,
@@ -51,8 +50,9 @@ impl Socket {
     /// All interfaces, sorted by index.
     pub fn interfaces(&mut self) -> Result<Vec<Interface>, Error> {
         let index = |payload: &[u8]| parse_u32(payload.get(4..8).unwrap_or_default()).map(Some);
-        let indexes = self.dump(&GetStatistics, index);
-        let indexes = indexes.map_err(|failure| failure.during("list", "interfaces"))?;
+        let indexes = self
+            .dump(&GetStatistics, index)
+            .map_err(|failure| failure.during("list", "interfaces"))?;
         Ok(self
             .interfaces_at(indexes.into_iter().collect())?
             .into_values()

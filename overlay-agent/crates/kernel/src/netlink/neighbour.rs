@@ -20,12 +20,10 @@ const HEADER_LENGTH: usize = 12;
 const NDA_DST: u16 = 1;
 const NDA_LLADDR: u16 = 2;
 
-/// An entry of the neighbour table.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Neighbour {
     /// Interface it is reached by.
     pub ifindex: u32,
-    /// Its address.
     pub address: IpAddr,
     /// Its Ethernet address, once known.
     pub mac: Option<MacAddress>,
@@ -110,7 +108,6 @@ impl Socket {
             })
     }
 
-    /// Deletes an entry.
     pub fn delete_neighbour(&mut self, ifindex: u32, address: IpAddr) -> Result<(), Error> {
         let message = request(ifindex, address);
         self.change(RouteNetlinkMessage::DelNeighbour(message), 0)

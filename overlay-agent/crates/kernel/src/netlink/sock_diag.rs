@@ -58,7 +58,6 @@ pub enum Transport {
 /// The two ends of a connection, as a socket of the namespace sees them. IPv4 is never written as IPv6.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Ord, PartialOrd, Hash)]
 pub struct Conversation {
-    /// The protocol.
     pub transport: Transport,
     /// Identifies the socket in the whole kernel.
     pub cookie: u64,
@@ -84,8 +83,8 @@ struct Found {
 impl SocketDiagnosis {
     /// Opens the calling thread's network namespace.
     pub fn open() -> Result<Self, Error> {
-        let socket = Socket::open_for(NETLINK_SOCK_DIAG);
-        let socket = socket.map_err(|failure| failure.during("open", "a sock_diag socket"))?;
+        let socket = Socket::open_for(NETLINK_SOCK_DIAG)
+            .map_err(|failure| failure.during("open", "a sock_diag socket"))?;
         Ok(Self { socket })
     }
 
@@ -166,8 +165,10 @@ impl SocketDiagnosis {
             family: found.family,
             id: found.id,
         };
-        let destroyed = self.socket.change(message, 0);
-        let destroyed = destroyed.map_err(|failure| failure.during("close", "a socket"));
+        let destroyed = self
+            .socket
+            .change(message, 0)
+            .map_err(|failure| failure.during("close", "a socket"));
         match destroyed {
             // `ESTALE`: another socket has the same addresses and ports by now.
             Err(error) if error.is_not_found() || error.errno() == Some(libc::ESTALE) => Ok(false),
@@ -223,7 +224,6 @@ impl From<Message> for NetlinkPayload<Message> {
 }
 
 impl Transport {
-    /// IANA's protocol number.
     fn number(self) -> u8 {
         match self {
             Self::Tcp => 6,

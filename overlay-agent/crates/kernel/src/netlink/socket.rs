@@ -51,8 +51,7 @@ pub struct Socket {
 impl Socket {
     /// Opens a socket in the calling thread's network namespace.
     pub fn open() -> Result<Self, Error> {
-        let socket = Self::open_for(NETLINK_ROUTE);
-        socket.map_err(|failure| failure.during("open", "a netlink socket"))
+        Self::open_for(NETLINK_ROUTE).map_err(|failure| failure.during("open", "a netlink socket"))
     }
 
     /// Opens a socket of another netlink protocol in the calling thread's network namespace.

@@ -22,7 +22,6 @@ pub fn read(namespace: &Namespace, key: &str) -> Result<String, Error> {
         .map_err(|error| failed(error, "read", key, namespace))
 }
 
-/// Writes a value.
 pub fn write(namespace: &Namespace, key: &str, value: &str) -> Result<(), Error> {
     let path = path(key)?;
     namespace

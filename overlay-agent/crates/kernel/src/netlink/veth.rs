@@ -23,15 +23,12 @@ const HEADROOM: InfoNetkit = InfoNetkit::Headroom(70);
 /// The settings of a new pair. This end is created in the socket's namespace.
 #[derive(Clone, Copy, Debug)]
 pub struct VethPair<'a> {
-    /// Name of this end.
     pub name: &'a str,
     /// Ethernet address of this end; `None`: the kernel chooses one.
     pub mac: Option<MacAddress>,
-    /// Name of the other end.
     pub peer_name: &'a str,
     /// Ethernet address of the other end; `None`: the kernel chooses one.
     pub peer_mac: Option<MacAddress>,
-    /// Namespace of the other end.
     pub peer_namespace: &'a Namespace,
     /// Largest layer-3 packet of both ends, bytes.
     pub mtu: u32,
@@ -60,8 +57,9 @@ impl Socket {
             LinkInfo::Kind(InfoKind::Netkit),
             LinkInfo::Data(InfoData::Netkit(vec![ETHERNET])),
         ]));
-        let result = self.change(RouteNetlinkMessage::NewLink(invalid), CREATE);
-        let result = result.map_err(|failure| failure.during("probe for", "netkit support"));
+        let result = self
+            .change(RouteNetlinkMessage::NewLink(invalid), CREATE)
+            .map_err(|failure| failure.during("probe for", "netkit support"));
         result.is_err_and(|error| error.errno() == Some(libc::EADDRNOTAVAIL))
     }
 

@@ -45,16 +45,13 @@ pub struct VxlanSettings {
     pub udp6_zero_checksum_received: bool,
 }
 
-/// A new vxlan device.
 #[derive(Clone, Copy, Debug)]
 pub struct VxlanDevice<'a> {
-    /// Its name.
     pub name: &'a str,
     /// Its Ethernet address; `None`: the kernel chooses one.
     pub mac: Option<MacAddress>,
     /// Largest inner layer-3 packet, bytes; `None`: the kernel chooses.
     pub mtu: Option<u32>,
-    /// Its behaviour.
     pub settings: VxlanSettings,
 }
 

@@ -38,19 +38,13 @@ pub enum Change {
         ifindex: u32,
     },
     /// An interface is new or different.
-    LinkChanged {
-        /// Its index.
-        ifindex: u32,
-    },
+    LinkChanged { ifindex: u32 },
     /// An address was added or removed.
     AddressChanged,
     /// A route was added, removed or changed.
     RouteChanged,
     /// A neighbour was added, removed or changed.
-    NeighbourChanged {
-        /// Its interface.
-        ifindex: u32,
-    },
+    NeighbourChanged { ifindex: u32 },
     /// Notifications were lost; everything must be read again.
     Overrun,
 }

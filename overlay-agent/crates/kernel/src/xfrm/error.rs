@@ -15,26 +15,21 @@ pub enum Error {
         operation: String,
         /// The kernel's own message (extended ACK), if there is one.
         remark: Option<String>,
-        /// The kernel's error number.
         source: io::Error,
     },
-    /// The kernel's answer is not as its interface documents.
     #[error("could not {operation}: invalid response from the kernel")]
     Malformed {
         /// What was attempted, as a verb phrase.
         operation: String,
-        /// What is wrong with the answer.
         source: DecodeError,
     },
 }
 
 impl Error {
-    /// Whether the object exists already.
     pub fn is_exists(&self) -> bool {
         self.errno() == Some(libc::EEXIST)
     }
 
-    /// Whether the object does not exist.
     pub fn is_not_found(&self) -> bool {
         matches!(self.errno(), Some(libc::ESRCH | libc::ENOENT))
     }

@@ -4,7 +4,6 @@ use std::{collections::BTreeMap, net::IpAddr};
 
 use super::{Error, KeyMaterial};
 
-/// The direction of a state.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Ord, PartialOrd)]
 pub enum Direction {
     /// Decrypts packets from the other node.
@@ -25,13 +24,11 @@ pub struct StateId {
 /// The state that is wanted.
 #[derive(Clone, Debug)]
 pub struct StateSpec {
-    /// Its identity.
     pub id: StateId,
     /// The sender of the packets.
     pub source: IpAddr,
     /// The mark of decrypted packets; `None` for an outbound state.
     pub mark: Option<u32>,
-    /// Its key.
     pub material: KeyMaterial,
 }
 
@@ -51,7 +48,6 @@ pub struct PolicyKey {
     pub is_ipv6: bool,
     /// The node; `None`: any.
     pub destination: Option<IpAddr>,
-    /// UDP port of VXLAN.
     pub port: u16,
     /// Our part of packet marks.
     pub mark: u32,
@@ -66,15 +62,12 @@ pub enum PolicyAction {
     Block,
 }
 
-/// A policy.
 pub type Policy = (PolicyKey, PolicyAction);
 
 /// The kernel's xfrm, restricted to our states and policies.
 pub trait Kernel {
-    /// All our states.
     fn states(&mut self) -> Result<BTreeMap<StateId, StateInfo>, Error>;
 
-    /// All our policies.
     fn policies(&mut self) -> Result<BTreeMap<PolicyKey, PolicyAction>, Error>;
 
     /// Adds a state. Fails if one with the same identity exists, also if it is not ours.

@@ -38,7 +38,6 @@ pub struct KeyMessage {
 }
 
 impl KeyMessage {
-    /// Encodes the message.
     pub fn encoded(&self) -> Vec<u8> {
         let encoded = postcard::to_extend(self, vec![VERSION]);
         encoded.unwrap_or_default()

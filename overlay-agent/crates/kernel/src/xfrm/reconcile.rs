@@ -26,11 +26,9 @@ pub struct Peer {
 /// What the states and policies of all peers have in common.
 #[derive(Clone, Copy, Debug)]
 pub struct ReconcileContext<'a> {
-    /// This node.
     pub this: NodeId,
     /// Its address on the underlay.
     pub local: IpAddr,
-    /// UDP port of VXLAN.
     pub port: u16,
     /// Our part of packet marks.
     pub mark: u32,
@@ -47,9 +45,7 @@ pub struct ReconcileContext<'a> {
 /// Our states and policies in the kernel.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct InstalledState {
-    /// States.
     pub states: BTreeMap<StateId, StateInfo>,
-    /// Policies.
     pub policies: BTreeMap<PolicyKey, PolicyAction>,
 }
 

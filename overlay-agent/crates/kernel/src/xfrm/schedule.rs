@@ -19,7 +19,6 @@ const MIN_SPI: u32 = 0x100;
 pub struct Epoch {
     /// Greater than that of every earlier epoch of the same direction that either side remembers.
     pub number: u64,
-    /// A random number.
     pub random: u64,
 }
 
@@ -67,7 +66,6 @@ impl fmt::Debug for Schedule {
 }
 
 impl Schedule {
-    /// The schedule of a cluster.
     pub fn new(cluster: &str, ring: KeyRing) -> Self {
         let mut named = (cluster.len() as u64).to_be_bytes().to_vec();
         named.extend_from_slice(cluster.as_bytes());
@@ -77,7 +75,6 @@ impl Schedule {
         }
     }
 
-    /// Replaces the key ring.
     pub fn set_ring(&mut self, ring: KeyRing) {
         self.ring = ring;
     }
@@ -88,7 +85,6 @@ impl Schedule {
         self.ring.key(primary).map(|key| key.number)
     }
 
-    /// All accepted generations.
     pub fn accepted(&self) -> BTreeSet<u32> {
         self.ring.keys.iter().map(|key| key.number).collect()
     }

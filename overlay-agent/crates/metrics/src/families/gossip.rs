@@ -1,4 +1,4 @@
-//! The gossip between the nodes, and what comes to the ports of the swarm.
+//! The gossip, and traffic on the gossip and manager ports.
 
 use overlay_api::types::{ControlCount, GossipStatus};
 

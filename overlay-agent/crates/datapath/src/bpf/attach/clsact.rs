@@ -47,8 +47,9 @@ pub(in crate::bpf) fn attach(
         }
         replaced => replaced,
     };
-    let link = attached.and_then(|id| program.take_link(id));
-    let link = link.map_err(|source| attach_error(name, ifindex, source))?;
+    let link = attached
+        .and_then(|id| program.take_link(id))
+        .map_err(|source| attach_error(name, ifindex, source))?;
     // Dropping it would detach the program.
     mem::forget(link);
     Ok(())

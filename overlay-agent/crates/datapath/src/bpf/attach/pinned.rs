@@ -47,7 +47,6 @@ where
     Ok(is_replaced)
 }
 
-/// Pins a new link.
 pub(super) fn pin_link(link: FdLink, pin: &Path) -> Result<(), Error> {
     link.pin(pin).map(drop).map_err(|source| Error::Pin {
         path: pin.to_owned(),

@@ -34,8 +34,9 @@ pub(in crate::bpf) fn attach(
     }
     let order = TcAttachOptions::TcxOrder(LinkOrder::first());
     let attached = program.attach_with_options(&device, kind, order);
-    let link = attached.and_then(|id| take(program, id));
-    let link = link.map_err(|source| attach_error(name, ifindex, source))?;
+    let link = attached
+        .and_then(|id| take(program, id))
+        .map_err(|source| attach_error(name, ifindex, source))?;
     pinned::pin_link(link, pin)
 }
 

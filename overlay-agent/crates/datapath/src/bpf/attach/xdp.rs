@@ -24,8 +24,9 @@ pub(in crate::bpf) fn attach(
         return Ok(());
     }
     let attached = program.attach_to_if_index(ifindex, XdpMode::Driver);
-    let link = attached.and_then(|id| take(program, id));
-    let link = link.map_err(|source| attach_error(name, ifindex, source))?;
+    let link = attached
+        .and_then(|id| take(program, id))
+        .map_err(|source| attach_error(name, ifindex, source))?;
     pinned::pin_link(link, pin)
 }
 

@@ -1,4 +1,4 @@
-//! `PEER` and `ARRIVAL`: how each peer is reached, and where its packets arrive.
+//! `PEER` and `ARRIVAL`: how each peer is reached, and on which devices its packets are accepted.
 
 use overlay_common::peer::{ENCAP_DEVICE, ENCAP_NATIVE, Peer, PeerDeviceKey};
 use overlay_model::{Encap, PeerDevice, PeerEntry};

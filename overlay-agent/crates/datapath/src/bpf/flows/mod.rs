@@ -1,5 +1,5 @@
 //! `FLOW` and `FLOW_NEW`: the flows of the programs. These only remove a flow when another one takes its ports.
-//! Here old flows are removed, and those closest to their timeouts if there is no room.
+//! This module expires idle flows, and evicts those closest to their timeouts when a table is nearly full.
 
 use std::{
     cmp::Reverse,
@@ -56,18 +56,15 @@ pub struct Sweep {
     pub unanswered: u64,
     /// Entries that were too old.
     pub expired: u64,
-    /// Entries that had to make room.
+    /// Entries removed early to free space.
     pub evicted: u64,
 }
 
 /// A flow inside a network, as its client sees it.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct ClientFlow {
-    /// The network.
     pub network: Vni,
-    /// IP protocol.
     pub protocol: u8,
-    /// The client.
     pub client: SocketAddr,
     /// The virtual address, and the port that was asked for.
     pub service: SocketAddr,
@@ -90,7 +87,6 @@ impl ClientFlow {
 
 type Entries = maps::HashMap<MapData, FlowKey, Flow>;
 
-/// The two tables.
 #[derive(Debug)]
 pub struct Flows {
     answered: Entries,
@@ -99,7 +95,7 @@ pub struct Flows {
 }
 
 impl Flows {
-    /// Opens the pinned tables, the first with room for `capacity` entries.
+    /// Opens the pinned tables, the first sized for `capacity` entries.
     pub fn open(pins: &Pins, capacity: u32) -> Result<Self, Error> {
         Ok(Self {
             answered: open(pins, map::FLOW)?,
@@ -148,7 +144,7 @@ impl Flows {
         Ok(clients)
     }
 
-    /// Makes room if the `counted` entries are too many; the oldest by `age` go first.
+    /// Evicts entries if the `counted` entries are too many; the oldest by `age` go first.
     fn evict(&mut self, counted: u64, age: impl Fn(&FlowKey, &Flow) -> u64) -> Result<u64, Error> {
         if excess(counted, self.capacity) == 0 {
             return Ok(0);
@@ -167,7 +163,7 @@ impl Flows {
     }
 }
 
-/// How many entries of a table that has `entries` are evicted. Some room is kept free until the next sweep, and some
+/// How many entries of a table that has `entries` are evicted. Some space is kept free until the next sweep, and some
 /// more is made so that not every sweep has to evict.
 fn excess(entries: u64, capacity: u64) -> u64 {
     if entries > capacity - capacity / 16 {

@@ -17,13 +17,10 @@ use crate::bpf::{Error, Pins, Total, maps::open, table_map::found};
 /// What an endpoint has sent and received, or all former endpoints of a network.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub struct Metered {
-    /// What it has sent.
     pub sent: Total,
-    /// What it has received.
     pub received: Total,
 }
 
-/// The counters of endpoints and networks.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct Readings {
     /// Of the endpoints, in the order in which they were asked for.
@@ -35,7 +32,6 @@ pub struct Readings {
 /// Held while counters move from an endpoint to its network: a reader would miss them, or count them twice.
 static MOVE: Mutex<()> = Mutex::new(());
 
-/// The counters of all endpoints.
 pub struct Meters {
     slots: PerCpuArray<MapData, Traffic>,
     more: PerCpuHashMap<MapData, u32, Traffic>,
@@ -49,7 +45,6 @@ impl fmt::Debug for Meters {
 }
 
 impl Meters {
-    /// Opens the pinned maps.
     pub fn open(pins: &Pins) -> Result<Self, Error> {
         Ok(Self {
             slots: open(pins, map::TRAFFIC)?,
@@ -110,8 +105,9 @@ impl Meters {
             let set = self.slots.set(index, values, 0);
             return set.map_err(failed("write", map::TRAFFIC));
         }
-        let inserted = self.more.insert(ifindex, values, 0);
-        inserted.map_err(failed("write", map::TRAFFIC_MORE))
+        self.more
+            .insert(ifindex, values, 0)
+            .map_err(failed("write", map::TRAFFIC_MORE))
     }
 
     /// Frees the entry of an endpoint. Its network keeps what was counted.
@@ -131,16 +127,18 @@ impl Meters {
             total.received.packets += last.received.packets;
             total.received.bytes += last.received.bytes;
         }
-        let kept = self.more.insert(gone(vni), on_every_cpu(values)?, 0);
-        kept.map_err(failed("write", map::TRAFFIC_MORE))?;
+        self.more
+            .insert(gone(vni), on_every_cpu(values)?, 0)
+            .map_err(failed("write", map::TRAFFIC_MORE))?;
         let index = slot(ifindex);
         if self.owns(index, ifindex)? {
             let free = on_every_cpu(vec![Traffic::new_zeroed(); counted.len()])?;
             let set = self.slots.set(index, free, 0);
             return set.map_err(failed("clear", map::TRAFFIC));
         }
-        let removed = self.more.remove(&ifindex);
-        removed.map_err(failed("clear", map::TRAFFIC_MORE))
+        self.more
+            .remove(&ifindex)
+            .map_err(failed("clear", map::TRAFFIC_MORE))
     }
 
     fn find(&self, ifindex: u32) -> Result<Option<PerCpuValues<Traffic>>, Error> {
@@ -157,8 +155,9 @@ impl Meters {
     }
 
     fn slot(&self, index: u32) -> Result<PerCpuValues<Traffic>, Error> {
-        let values = self.slots.get(&index, 0);
-        values.map_err(failed("read", map::TRAFFIC))
+        self.slots
+            .get(&index, 0)
+            .map_err(failed("read", map::TRAFFIC))
     }
 
     fn elsewhere(&self, key: u32) -> Result<Option<PerCpuValues<Traffic>>, Error> {
@@ -171,8 +170,9 @@ fn lock() -> MutexGuard<'static, ()> {
 }
 
 fn on_every_cpu(values: Vec<Traffic>) -> Result<PerCpuValues<Traffic>, Error> {
-    let values = PerCpuValues::try_from(values).map_err(MapError::from);
-    values.map_err(failed("write", map::TRAFFIC))
+    PerCpuValues::try_from(values)
+        .map_err(MapError::from)
+        .map_err(failed("write", map::TRAFFIC))
 }
 
 fn sum(counted: &[Traffic]) -> Metered {

@@ -1,4 +1,4 @@
-//! Who sends how much, as the programs have counted it.
+//! Reads the traffic statistics that the programs collect.
 
 mod meters;
 
@@ -20,13 +20,9 @@ use super::{Error, Pins, Total, codec::Codec as _, maps::open, table_map::found}
 /// An estimate of what one address has sent to another.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct TalkEstimate {
-    /// The network.
     pub vni: Vni,
-    /// The sender.
     pub source: IpAddr,
-    /// The receiver.
     pub destination: IpAddr,
-    /// How much.
     pub total: Total,
 }
 
@@ -89,8 +85,7 @@ pub fn connections(pins: &Pins) -> Result<BTreeMap<u32, ServiceConnections>, Err
             service.failed = counted.iter().map(|cpu| cpu.failed).sum();
             continue;
         }
-        let backend = found(backends.get(&key.backend, 0));
-        let backend = backend.map_err(failed("read", map::BACKEND))?;
+        let backend = found(backends.get(&key.backend, 0)).map_err(failed("read", map::BACKEND))?;
         let task = backend.and_then(BackendEntry::decode);
         service.tasks.extend(task.map(|task| (task, opened)));
     }

@@ -14,7 +14,6 @@ use crate::control::{
     rings::{self, Regions},
 };
 
-/// See the module.
 #[derive(Debug, Default)]
 pub(super) struct Earlier {
     last_backend: u32,
@@ -22,7 +21,6 @@ pub(super) struct Earlier {
 }
 
 impl Earlier {
-    /// Reads it out of the tables.
     pub(super) fn read(tables: &Tables) -> Self {
         let nodes: BTreeMap<PeerId, IpAddr> = tables
             .peers

@@ -62,7 +62,7 @@ pub(super) struct Ring {
     pub(super) span: RingSpan,
     /// What its slots are computed from; `None`: an earlier agent filled them.
     members: Option<Vec<Member>>,
-    /// Whether there was no room for a larger one.
+    /// Whether a larger one did not fit.
     is_undersized: bool,
 }
 

@@ -23,7 +23,6 @@ use super::{Key, Row, Tables, rings::Regions, tables::Published};
 /// The default number of slots for all rings.
 const USUAL_SLOTS: u32 = 1 << 20;
 
-/// See the module.
 #[derive(Debug)]
 pub struct Balancer {
     wanted: BTreeMap<ServiceId, Balanced>,
@@ -182,7 +181,6 @@ impl Balancer {
 /// Which entries are returned.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 enum Extent {
-    /// All entries.
     Everything,
     /// Without slots that stay as they are.
     Changes,

@@ -1,4 +1,4 @@
-//! Numbers of services and backends.
+//! Assigns numbers to services and backends.
 
 use std::collections::{BTreeMap, BTreeSet};
 

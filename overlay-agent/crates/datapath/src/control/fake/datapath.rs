@@ -24,7 +24,7 @@ pub(in crate::control) struct State {
     /// A table that takes no more entries.
     pub(in crate::control) full: Option<Table>,
     /// How often the driver of a device has refused a program; `None`: it takes them.
-    pub(in crate::control) refusals: Option<u32>,
+    pub(in crate::control) rejected_attempts: Option<u32>,
     /// Entries that the test took away; that others still name them is not the writer's fault.
     pub(in crate::control) stolen: BTreeSet<Key>,
 }
@@ -153,7 +153,7 @@ impl Datapath for FakeDatapath {
             ));
         }
         if hook.program == Program::XdpUnderlay
-            && let Some(count) = &mut state.refusals
+            && let Some(count) = &mut state.rejected_attempts
         {
             *count += 1;
             let kind = OperationErrorKind::Other;

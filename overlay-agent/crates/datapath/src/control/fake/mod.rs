@@ -1,5 +1,5 @@
-//! The ports in memory. The data plane of the fakes checks at every step that no entry names
-//! something that is not there.
+//! In-memory implementations of the reconciler's traits. The fake data plane checks after every step that no entry
+//! refers to a missing one.
 
 mod datapath;
 mod plumbing;

@@ -42,7 +42,7 @@ pub struct Plan {
     pub desired: Desired,
     /// Single addresses whose block's route is wrong or incomplete for them.
     pub exact: Arc<BTreeMap<Place, Exact>>,
-    /// Services, where more is to be followed than their changes one by one.
+    /// The state of services, for callers that need more than their individual changes.
     pub services: Vec<ServiceChange>,
 }
 
@@ -65,7 +65,6 @@ impl Cluster {
         cluster
     }
 
-    /// This node's identifier.
     pub fn this(&self) -> NodeId {
         self.this
     }
@@ -85,7 +84,6 @@ impl Cluster {
         self.view.network(name)
     }
 
-    /// Whether a network exists here.
     pub fn has(&self, vni: Vni) -> bool {
         self.present.contains(&vni)
     }

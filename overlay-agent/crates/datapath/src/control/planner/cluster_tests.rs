@@ -290,7 +290,7 @@ fn a_node_that_the_managers_do_not_know_wants_nothing() {
 }
 
 proptest! {
-    /// Following single claims leads to the same as planning anew.
+    /// Applying claims one at a time gives the same result as planning from scratch.
     #[test]
     fn small_steps_and_whole_plans_agree(
         steps in prop::collection::vec((0_u8..4, 0_u8..8, prop::option::of((1_u8..5, any::<bool>()))), 0..40),

@@ -8,7 +8,7 @@ use std::{
 
 use overlay_model::{ClusterView, Place, ServiceId, Vni};
 
-/// See the module. By service.
+/// Former virtual addresses, by service.
 #[derive(Clone, Debug, Default)]
 pub(super) struct FormerVips(BTreeMap<ServiceId, BTreeSet<Place>>);
 

@@ -1,4 +1,4 @@
-//! Tables that follow from this node's endpoints.
+//! Tables derived from this node's endpoints.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

@@ -1,4 +1,4 @@
-//! Tables that follow from the cluster and the underlay.
+//! Tables derived from the cluster and the underlay.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -31,7 +31,6 @@ pub struct Facts<'a> {
     pub desired: &'a Desired,
     /// Single addresses whose block's route is wrong or incomplete for them.
     pub exact: &'a BTreeMap<Place, Exact>,
-    /// How packets should be encapsulated.
     pub encap: Encap,
     /// The numbers of the other nodes, by underlay address.
     pub numbers: &'a BTreeMap<IpAddr, PeerId>,

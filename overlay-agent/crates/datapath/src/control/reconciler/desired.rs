@@ -1,4 +1,4 @@
-//! Following a cluster that changes while the agent runs.
+//! Applies changes of the desired state while the agent runs.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -12,7 +12,7 @@ use super::{Change, Datapath, OperationError, Plumbing, Reconciler, Underlay, pl
 use crate::control::{Key, Row, order::rank};
 
 impl<D: Datapath, U: Underlay, P: Plumbing> Reconciler<D, U, P> {
-    /// Takes over another desired state, and writes the differences; returns how many. The underlay is read again
+    /// Replaces the desired state and writes the differences; returns how many. The underlay is read again
     /// only if the nodes' addresses changed. A failure leaves the rest to the next audit.
     pub fn apply_desired<'a>(
         &mut self,
@@ -64,7 +64,7 @@ impl<D: Datapath, U: Underlay, P: Plumbing> Reconciler<D, U, P> {
             Change::Put(row) => tables.get(&row.key()).as_ref() != Some(row),
             Change::Remove(key) => tables.get(key).is_some(),
         });
-        // Removals first: they make room.
+        // Removals first: they free space.
         writes.sort_by_key(rank);
         for change in &writes {
             self.write(change)?;

@@ -63,7 +63,7 @@ impl<D: Datapath, U: Underlay, P: Plumbing> Reconciler<D, U, P> {
         self.register_namespace(attachment)
     }
 
-    /// Has socket programs know the namespace of an endpoint.
+    /// Makes the endpoint's namespace known to the socket programs.
     pub fn register_namespace(&mut self, attachment: &Attachment) -> Result<(), OperationError> {
         let Some(cookie) = attachment.cookie else {
             return Ok(());

@@ -16,7 +16,6 @@ impl<D: Datapath, U: Underlay, P: Plumbing> Reconciler<D, U, P> {
         self.gateway_error.as_deref()
     }
 
-    /// The gateway, if there is one.
     pub fn gateway(&self) -> Option<Gateway> {
         self.gateway
     }

@@ -1,4 +1,4 @@
-//! The one owner of everything that is written to the kernel's tables, hooks and devices.
+//! The only writer of the kernel's tables, hooks and devices.
 //!
 //! The same code makes the first sync and repairs: it compares what the kernel holds with the plan, and
 //! writes the differences in a safe order.
@@ -39,15 +39,12 @@ use super::{
 /// What the reconciler works with.
 #[derive(Debug)]
 pub struct Dependencies<D, U, P> {
-    /// Tables and hooks.
     pub datapath: D,
-    /// The host's own network.
     pub underlay: U,
-    /// Devices that the agent makes.
     pub plumbing: P,
 }
 
-/// Owns the ports, and knows the state behind them.
+/// Owns the [`Dependencies`], and tracks the state that it has written through them.
 #[derive(Debug)]
 pub struct Reconciler<D, U, P> {
     datapath: D,
@@ -77,11 +74,9 @@ pub struct Reconciler<D, U, P> {
     ended: Vec<Ended>,
     /// What is attached.
     hooks: BTreeSet<Hook>,
-    /// The vxlan device.
     tunnel: u32,
     /// The pools of transit addresses; empty without a gateway.
     pools: TransitPools,
-    /// The gateway, if there is one.
     gateway: Option<Gateway>,
     /// The MTU with which it was made, or should have been.
     gateway_mtu: Option<u32>,
@@ -94,14 +89,13 @@ pub struct Reconciler<D, U, P> {
 /// Whether sockets are balanced, which depends on the configuration and the kernel.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub struct Sockets {
-    /// Whether they are balanced.
     pub are_balanced: bool,
     /// The cookie of the host's own namespace, if its sockets are.
     pub host: Option<u64>,
 }
 
 impl<D: Datapath, U: Underlay, P: Plumbing> Reconciler<D, U, P> {
-    /// Takes the ports over. Nothing is read or written before [`Self::sync`]. `tunnel` is the vxlan
+    /// Nothing is read or written before [`Self::sync`]. `tunnel` is the vxlan
     /// device for which the programs were loaded.
     pub fn new(
         dependencies: Dependencies<D, U, P>,
@@ -139,20 +133,17 @@ impl<D: Datapath, U: Underlay, P: Plumbing> Reconciler<D, U, P> {
         }
     }
 
-    /// Sets the pools of transit addresses.
     #[must_use]
     pub fn with_transit_pools(mut self, pools: TransitPools) -> Self {
         self.pools = pools;
         self
     }
 
-    /// Sets whether sockets are balanced.
     #[must_use]
     pub fn with_sockets(self, sockets: Sockets) -> Self {
         Self { sockets, ..self }
     }
 
-    /// What the cluster wants.
     pub fn desired(&self) -> &Arc<Desired> {
         &self.desired
     }
@@ -177,12 +168,10 @@ impl<D: Datapath, U: Underlay, P: Plumbing> Reconciler<D, U, P> {
         &mut self.datapath
     }
 
-    /// The devices that the agent makes.
     pub fn plumbing(&mut self) -> &mut P {
         &mut self.plumbing
     }
 
-    /// The vxlan device.
     pub fn tunnel(&self) -> u32 {
         self.tunnel
     }
@@ -354,7 +343,7 @@ impl<D: Datapath, U: Underlay, P: Plumbing> Reconciler<D, U, P> {
         }
     }
 
-    /// How many entries each table has no room for.
+    /// How many entries were left out of each table because it is full.
     pub fn omitted_entries(&self) -> BTreeMap<Table, usize> {
         let mut counts = BTreeMap::new();
         for key in &self.omitted_entries {

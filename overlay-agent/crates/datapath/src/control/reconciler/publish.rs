@@ -56,7 +56,6 @@ impl<D: Datapath, U: Underlay, P: Plumbing> Reconciler<D, U, P> {
         Ok(())
     }
 
-    /// Releases ports.
     pub fn release(&mut self, keys: impl IntoIterator<Item = PortKey>) {
         for key in keys {
             self.held_ports.remove(&key);

@@ -22,7 +22,7 @@ impl<D: Datapath, U: Underlay, P: Plumbing> Reconciler<D, U, P> {
         Ok((drift.checked, self.repair(&drift, attachments)?))
     }
 
-    /// Checks each suspect again and repairs what really differs. It also follows the underlay, and does what an
+    /// Checks each suspect again and repairs what really differs. It also rereads the underlay, and does what an
     /// earlier failure left undone; neither counts as a repair.
     pub fn repair<'a>(
         &mut self,
@@ -32,7 +32,7 @@ impl<D: Datapath, U: Underlay, P: Plumbing> Reconciler<D, U, P> {
         let mut repairs = Vec::new();
         self.repair_tunnel(&mut repairs)?;
         if !self.omitted_entries.is_empty() {
-            // There may be room now.
+            // Space may have become free.
             self.omitted_entries.clear();
             self.applied = None;
         }

@@ -24,7 +24,7 @@ pub trait BackendCleanup: std::fmt::Debug + Send {
 }
 
 impl<D: Datapath, U: Underlay, P: Plumbing> Reconciler<D, U, P> {
-    /// Sets the balancer, which knows the room for rings in the maps and the lowest number for backends.
+    /// Sets the balancer, which knows the maps' capacity for rings and the lowest number for backends.
     #[must_use]
     pub fn with_balancer(mut self, balancer: Balancer) -> Self {
         self.balancer = balancer;

@@ -21,17 +21,14 @@ use super::{
 };
 
 /// How far an epoch or a generation may be ahead of this node's clock, milliseconds. No clock is that wrong; the limit
-/// leaves room above every number that was accepted, so that a node can always supersede what was said in its name.
+/// leaves headroom above every number that was accepted, so that a node can always supersede what was said in its name.
 const FURTHEST_AHEAD: u64 = 1 << 62;
 
 /// The state of a node, as seen here.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(super) enum MemberState {
     /// The managers know it, but this node has never heard from it.
-    Unheard {
-        /// Since when.
-        since: Duration,
-    },
+    Unheard { since: Duration },
     /// It answers.
     Up {
         /// The generation that answers.
@@ -105,7 +102,6 @@ impl Membership {
         self.instance
     }
 
-    /// This node's generation.
     pub(super) fn generation(&self) -> u64 {
         self.foca.identity().generation
     }
@@ -128,7 +124,6 @@ impl Membership {
             .count()
     }
 
-    /// Whether a node answers.
     pub(super) fn is_up(&self, node: NodeId) -> bool {
         matches!(self.state_of(node), Some(MemberState::Up { .. }))
     }
@@ -150,7 +145,6 @@ impl Membership {
         is_known && u128::from(epoch) <= latest
     }
 
-    /// The address where a node listens.
     pub(super) fn address(&self, node: NodeId) -> Option<SocketAddr> {
         self.nodes.get(&node).map(|known| known.address)
     }
@@ -161,7 +155,6 @@ impl Membership {
         (self.address(node)? != advertised).then_some(advertised)
     }
 
-    /// Every node with its state.
     pub(super) fn states(&self) -> impl Iterator<Item = (NodeId, MemberState)> {
         self.nodes.iter().map(|(node, known)| (*node, known.state))
     }
@@ -221,7 +214,6 @@ impl Membership {
         drop(self.foca.set_config(config));
     }
 
-    /// Handles a packet of the protocol.
     pub(super) fn handle_packet(
         &mut self,
         from: NodeId,
@@ -240,7 +232,6 @@ impl Membership {
         }
     }
 
-    /// Handles a timer of the protocol.
     pub(super) fn handle_timer(
         &mut self,
         instance: u32,
@@ -299,7 +290,6 @@ impl Membership {
         silent
     }
 
-    /// This node leaves.
     pub(super) fn leave(&mut self) -> Vec<Outcome> {
         let mut collected = Collected::default();
         drop(self.foca.leave_cluster(&mut collected));

@@ -25,8 +25,8 @@ impl Membership {
             .collect()
     }
 
-    /// Says that a node's host is gone, in the form of a member: down, in a life before all others. To older releases
-    /// this is old news.
+    /// Says that a node's host is gone, in the form of a member: down, in a generation before all others. To older
+    /// releases this is old news.
     pub(in crate::core) fn gone_host(&self, node: NodeId) -> Option<wire::WireMember> {
         Some(foca::Member::down(MemberId {
             node,
@@ -91,17 +91,17 @@ impl Membership {
         (outcomes, strangers)
     }
 
-    /// Whether the sender of a packet is known here in a later life than the one that the packet names.
+    /// Whether the sender of a packet is known here with a later generation than the one that the packet names.
     pub(in crate::core) fn knows_later_generation(&self, packet: &[u8]) -> bool {
         let Ok((Header::<MemberId> { src, .. }, _)) = postcard::take_from_bytes(packet) else {
             return false;
         };
-        let mut lives = self.foca.iter_membership_state().map(foca::Member::id);
-        lives.any(|member_id| member_id.node == src.node && member_id.win_addr_conflict(&src))
+        let mut members = self.foca.iter_membership_state().map(foca::Member::id);
+        members.any(|member_id| member_id.node == src.node && member_id.win_addr_conflict(&src))
     }
 
-    /// Another node knows a later life of this node: the clock was set back since, or a member has made it up. Continues
-    /// above that one.
+    /// Another node knows a later generation of this node: the clock was set back since, or a member has made it up.
+    /// Continues above that one.
     fn supersede(&mut self, later: MemberId, now: Duration) -> Vec<Outcome> {
         let Some(generation) = later.generation.checked_add(1) else {
             return Vec::new();

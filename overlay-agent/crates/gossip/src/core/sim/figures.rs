@@ -9,7 +9,6 @@ pub(crate) fn percentile(times: &mut [Duration], per_cent: usize) -> Duration {
     times.get(position - 1).copied().unwrap_or_default()
 }
 
-/// Prints one row.
 pub(crate) fn print_row(what: &str, figures: &[(&str, String)]) {
     let figures: Vec<String> = figures
         .iter()

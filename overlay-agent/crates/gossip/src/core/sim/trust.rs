@@ -1,4 +1,4 @@
-//! A node is believed only as far as the managers' leases go, and refutes what is said in its name.
+//! A node is trusted only as far as the managers' leases go, and refutes what is said in its name.
 
 use std::{sync::Arc, time::Duration};
 

@@ -1,5 +1,5 @@
 //! Which node wins an address: the one that claims it and holds its lease. The position that another node's claim names
-//! is not believed; only earlier releases decide by it.
+//! is not trusted; only earlier releases decide by it.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -23,7 +23,6 @@ impl Table {
         self.hidden.contains(&owner)
     }
 
-    /// Hides or shows a node's claims.
     pub(in crate::core) fn hide(&mut self, owner: NodeId, is_hidden: bool) {
         let is_change = if is_hidden {
             self.hidden.insert(owner)

@@ -40,9 +40,7 @@ pub(super) struct Table {
 /// An own claim that another one beats.
 #[derive(Debug, Eq, PartialEq)]
 pub(super) struct LostClaim {
-    /// The own claim.
     pub(super) claim: Claim,
-    /// The node that wins.
     pub(super) winner: NodeId,
     /// Position of the winning claim.
     pub(super) index: u64,
@@ -96,7 +94,6 @@ impl Table {
         self.ledgers.get(&topic).filter(|ledger| ledger.is_attended)
     }
 
-    /// This node's stream.
     pub(super) fn own(&self, topic: Topic) -> Option<&Stream> {
         self.ledgers.get(&topic)?.stream(self.this)
     }
@@ -275,7 +272,6 @@ impl Table {
         }
     }
 
-    /// Forgets everything about a node.
     pub(super) fn forget(&mut self, owner: NodeId, now: Duration) {
         let topics: Vec<Topic> = self.ledgers.keys().copied().collect();
         for topic in topics {

@@ -46,11 +46,9 @@ pub struct Link {
     pub kind: Option<String>,
     /// Kind of the interface that it is a port of, such as `bridge`, `bond` or `vrf`.
     pub port_of: Option<String>,
-    /// Ethernet address.
     pub mac: Option<MacAddress>,
     /// Largest layer-3 packet, bytes.
     pub mtu: u32,
-    /// All flags.
     pub flags: LinkFlags,
     /// State by RFC 2863.
     pub operational_state: OperationalState,
@@ -69,26 +67,17 @@ pub struct Link {
 /// Packets and bytes since the interface was made.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub struct LinkStatistics {
-    /// Packets received.
     pub received_packets: u64,
-    /// Bytes received.
     pub received_bytes: u64,
-    /// Packets received and dropped.
     pub received_dropped: u64,
-    /// Bad packets received.
     pub received_errors: u64,
-    /// Packets sent.
     pub sent_packets: u64,
-    /// Bytes sent.
     pub sent_bytes: u64,
-    /// Packets dropped instead of sent.
     pub sent_dropped: u64,
-    /// Packets that could not be sent.
     pub sent_errors: u64,
 }
 
 impl Link {
-    /// Whether it is switched on.
     pub fn is_up(&self) -> bool {
         self.flags.contains(LinkFlags::Up)
     }
@@ -166,7 +155,6 @@ impl From<Stats64> for LinkStatistics {
 }
 
 impl Socket {
-    /// The interface with this index.
     pub fn link_by_index(&mut self, ifindex: u32) -> Result<Link, Error> {
         self.get(
             RouteNetlinkMessage::GetLink(request(ifindex, [])),
@@ -175,7 +163,6 @@ impl Socket {
         .map_err(|failure| failure.during("find", format!("the interface with index {ifindex}")))
     }
 
-    /// The interface with this name.
     pub fn link_by_name(&mut self, name: &str) -> Result<Link, Error> {
         check_name(name)?;
         let request = request(0, [LinkAttribute::IfName(name.to_owned())]);
@@ -199,7 +186,6 @@ impl Socket {
             .map_err(|failure| failure.during("list", "interfaces"))
     }
 
-    /// Switches an interface on.
     pub fn set_up(&mut self, ifindex: u32) -> Result<(), Error> {
         let mut message = request(ifindex, []);
         message.header.flags = LinkFlags::Up;
@@ -241,7 +227,6 @@ impl Socket {
         self.set_link(message, "set the MTU of", &format!(" to {mtu}"))
     }
 
-    /// Sets the Ethernet address.
     pub fn set_mac(&mut self, ifindex: u32, mac: MacAddress) -> Result<(), Error> {
         let message = request(ifindex, [LinkAttribute::Address(mac.0.to_vec())]);
         self.set_link(message, "set the MAC address of", &format!(" to {mac}"))

@@ -47,14 +47,12 @@ const CACHE_EXPIRES: std::ops::Range<usize> = 8..12;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(1);
 
-/// A route.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Route {
     /// First address of the destination.
     pub destination: IpAddr,
     /// Length of the destination's prefix, bits; 0 makes a default route.
     pub prefix_length: u8,
-    /// The outgoing interface.
     pub ifindex: u32,
     /// Next hop; without one the destination is on the link itself. An IPv4 route may have an
     /// IPv6 gateway.
@@ -99,7 +97,6 @@ pub struct ListedRoute {
     pub ifindex: Option<u32>,
     /// Next hop, if there is a single one.
     pub gateway: Option<IpAddr>,
-    /// The table.
     pub table: u32,
 }
 
@@ -176,7 +173,6 @@ impl Route {
 }
 
 impl Socket {
-    /// Adds a route.
     pub fn add_route(&mut self, route: &Route) -> Result<(), Error> {
         self.change(RouteNetlinkMessage::NewRoute(route.message()), CREATE)
             .map_err(|failure| failure.during("add", self.describe_route(route)))
@@ -188,7 +184,6 @@ impl Socket {
             .map_err(|failure| failure.during("set", self.describe_route(route)))
     }
 
-    /// Deletes a route.
     pub fn delete_route(&mut self, route: &Route) -> Result<(), Error> {
         self.change(RouteNetlinkMessage::DelRoute(route.message()), 0)
             .map_err(|failure| failure.during("delete", self.describe_route(route)))

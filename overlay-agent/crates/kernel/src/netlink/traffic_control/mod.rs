@@ -39,12 +39,9 @@ pub enum Direction {
     Egress,
 }
 
-/// A BPF filter on an interface.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct BpfFilter {
-    /// Interface it is on.
     pub ifindex: u32,
-    /// Which packets it sees.
     pub direction: Direction,
     /// Place in the order; lower ones run first.
     pub priority: u16,

@@ -23,7 +23,6 @@ pub struct Identity {
     pub this: NodeId,
     /// Its address on the underlay.
     pub local: IpAddr,
-    /// UDP port of VXLAN.
     pub port: u16,
     /// Our part of packet marks.
     pub mark: u32,
@@ -45,7 +44,6 @@ pub struct EncryptionPeers {
 /// An operation failed; it is tried again.
 #[derive(Debug, thiserror::Error)]
 pub enum XfrmControllerError {
-    /// The kernel refused.
     #[error(transparent)]
     Kernel(#[from] Error),
     /// The state could not be saved. The kernel was not changed.
@@ -115,7 +113,6 @@ impl<K: Kernel> XfrmController<K> {
         })
     }
 
-    /// Replaces the key ring.
     pub fn set_ring(&mut self, ring: KeyRing) {
         self.schedule.set_ring(ring);
     }

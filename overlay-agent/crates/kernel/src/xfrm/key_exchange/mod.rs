@@ -1,6 +1,6 @@
 //! The key exchange between this node and one other.
 //!
-//! No I/O: time is an argument, messages are arguments and results. An inbound state exists before the peer is told
+//! No I/O: time is an argument, messages are arguments and results. An inbound state exists before the peer is informed
 //! of it, and only then does the peer encrypt with it. An old inbound state is removed after the peer has said that
 //! it no longer uses it. No key is put into the kernel twice: a lost state is replaced by one of a new epoch.
 

@@ -225,8 +225,8 @@ pub(super) fn decode_rule(payload: &[u8]) -> Result<Option<Rule>, DecodeError> {
     }
     let selector = info.selector;
     let prefix = |first, length| {
-        let prefix = IpNet::new(address(first, selector.family), length);
-        prefix.map_err(|_too_long| DecodeError::from("invalid prefix length in policy"))
+        IpNet::new(address(first, selector.family), length)
+            .map_err(|_too_long| DecodeError::from("invalid prefix length in policy"))
     };
     let mut rule = Rule {
         is_outbound,

@@ -276,29 +276,31 @@ impl Kernel for XfrmSocket {
         let only_esp = GetDumpMessage {
             nlas: vec![XfrmAttrs::Proto(constants::IPPROTO_ESP)],
         };
-        let rows = self.dump(&XfrmMessage::GetDumpSa(only_esp), decode_state);
-        let rows = rows.map_err(|failure| failure.during("list xfrm states"))?;
+        let rows = self
+            .dump(&XfrmMessage::GetDumpSa(only_esp), decode_state)
+            .map_err(|failure| failure.during("list xfrm states"))?;
         Ok(rows.into_iter().collect())
     }
 
     fn policies(&mut self) -> Result<BTreeMap<PolicyKey, PolicyAction>, Error> {
-        let rows = self.dump(&XfrmMessage::GetPolicy(PolicyId::default()), decode_policy);
-        let rows = rows.map_err(|failure| failure.during("list xfrm policies"))?;
+        let rows = self
+            .dump(&XfrmMessage::GetPolicy(PolicyId::default()), decode_policy)
+            .map_err(|failure| failure.during("list xfrm policies"))?;
         Ok(rows.into_iter().collect())
     }
 
     fn add(&mut self, spec: &StateSpec) -> Result<(), Error> {
-        let added = self.change(XfrmMessage::AddSa(state(spec)));
-        added.map_err(|failure| {
-            failure.during(format!("add xfrm state {}", describe_state(spec.id)))
-        })
+        self.change(XfrmMessage::AddSa(state(spec)))
+            .map_err(|failure| {
+                failure.during(format!("add xfrm state {}", describe_state(spec.id)))
+            })
     }
 
     fn mark(&mut self, spec: &StateSpec) -> Result<(), Error> {
-        let marked = self.change(XfrmMessage::UpdateSa(state(spec)));
-        marked.map_err(|failure| {
-            failure.during(format!("mark xfrm state {}", describe_state(spec.id)))
-        })
+        self.change(XfrmMessage::UpdateSa(state(spec)))
+            .map_err(|failure| {
+                failure.during(format!("mark xfrm state {}", describe_state(spec.id)))
+            })
     }
 
     fn remove(&mut self, id: StateId) -> Result<(), Error> {
@@ -316,10 +318,10 @@ impl Kernel for XfrmSocket {
     }
 
     fn set_policy(&mut self, (key, action): Policy) -> Result<(), Error> {
-        let set = self.change(XfrmMessage::UpdatePolicy(policy(key, action)));
-        set.map_err(|failure| {
-            failure.during(format!("set the xfrm policy {}", describe_policy(&key)))
-        })
+        self.change(XfrmMessage::UpdatePolicy(policy(key, action)))
+            .map_err(|failure| {
+                failure.during(format!("set the xfrm policy {}", describe_policy(&key)))
+            })
     }
 
     fn remove_policy(&mut self, key: PolicyKey) -> Result<(), Error> {

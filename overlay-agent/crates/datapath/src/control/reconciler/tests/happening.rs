@@ -1,4 +1,4 @@
-//! Random events in the life of an agent.
+//! Random events that an agent has to cope with.
 
 use std::{net::IpAddr, rc::Rc, sync::Arc};
 
@@ -14,7 +14,6 @@ use crate::control::{
     fake::{FakePlumbing, FakeUnderlay},
 };
 
-/// One event.
 #[derive(Clone, Debug)]
 pub(super) enum Happening {
     Want(Vec<(u8, bool)>, Vec<(u8, u8)>, Option<u32>),
@@ -170,7 +169,7 @@ impl World {
         }
     }
 
-    /// Tables fill up in the middle of a sync, and have room again later.
+    /// Tables fill up in the middle of a sync, and have space again later.
     pub(super) fn fail_after(&mut self, writes: u32) {
         self.datapath.state.borrow_mut().writes_left = Some(writes);
         let outcome = self.sync();

@@ -118,13 +118,13 @@ fn every_repair_is_counted_once_and_named() {
 #[test]
 fn a_driver_that_refuses_is_tried_once_and_nothing_else_suffers() {
     let mut world = World::new(desired(&[(1, true)], None));
-    world.datapath.state.borrow_mut().refusals = Some(0);
+    world.datapath.state.borrow_mut().rejected_attempts = Some(0);
 
     world.sync().unwrap();
     let repairs = [world.audit(), world.audit()];
 
     assert_eq!(repairs, [[], []]);
-    assert_eq!(world.datapath.state.borrow().refusals, Some(1));
+    assert_eq!(world.datapath.state.borrow().rejected_attempts, Some(1));
     let stand = world.reconciler.xdp_status();
     assert!(
         matches!(&stand, XdpStatus::Refused(why) if why.contains("no XDP")),
