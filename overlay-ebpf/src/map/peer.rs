@@ -3,7 +3,7 @@
 use aya_ebpf::{macros::map, maps::HashMap};
 use overlay_common::{
     address::Address,
-    peer::{ArrivalKey, Peer},
+    peer::{Peer, PeerDeviceKey},
 };
 
 #[map]
@@ -12,8 +12,9 @@ static PEER: HashMap<u32, Peer> = HashMap::pinned(4096, 0);
 #[map]
 static PEER_BY_ADDR: HashMap<Address, u32> = HashMap::pinned(4096, 0);
 
+// `abi::map::PEER_DEVICE`. The name is that of its pin, which must not change.
 #[map]
-static ARRIVAL: HashMap<ArrivalKey, u32> = HashMap::pinned(16384, 0);
+static ARRIVAL: HashMap<PeerDeviceKey, u32> = HashMap::pinned(16384, 0);
 
 /// The peer with this number.
 #[inline(always)]
@@ -29,9 +30,9 @@ pub(crate) fn id_of(address: &Address) -> Option<u32> {
     unsafe { PEER_BY_ADDR.get(address) }.copied()
 }
 
-/// The same, if the address may be believed at this device without asking the host's rules.
+/// The same, if the address may be trusted on this device without asking the host's rules.
 #[inline(always)]
 pub(crate) fn id_at(address: &Address, ifindex: u32) -> Option<u32> {
     // SAFETY: one word, read at once.
-    unsafe { ARRIVAL.get(ArrivalKey::new(*address, ifindex)) }.copied()
+    unsafe { ARRIVAL.get(PeerDeviceKey::new(*address, ifindex)) }.copied()
 }

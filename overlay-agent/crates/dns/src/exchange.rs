@@ -12,10 +12,8 @@ use tokio::{
 
 use super::wire::header;
 
-/// The longest message.
 const MAX_LENGTH: usize = 65_535;
 
-/// The response code NXDOMAIN.
 const NO_SUCH_NAME: u8 = 3;
 
 /// A query to hand on.
@@ -90,7 +88,7 @@ pub(super) async fn by_stream(
     }
     Err(io::Error::new(
         io::ErrorKind::InvalidData,
-        "an answer to another question",
+        "response does not match the query",
     ))
 }
 

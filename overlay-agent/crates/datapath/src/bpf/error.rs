@@ -12,135 +12,97 @@ use aya::{
 use nix::libc;
 use overlay_files::FileError;
 
-use crate::control::{PortError, PortErrorKind};
+use crate::control::{OperationError, OperationErrorKind};
 
-/// A failure of the data plane.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The kernel is too old.
-    #[error("kernel {kernel} lacks {feature}; run Linux {since} or newer")]
+    #[error("kernel {kernel} does not support {feature}; upgrade to Linux {since} or newer")]
     Unsupported {
-        /// What is missing.
         feature: &'static str,
-        /// The release that runs.
         kernel: String,
         /// The release that brought it.
         since: &'static str,
     },
-    /// A file or directory could not be used.
     #[error(transparent)]
     File(#[from] FileError),
-    /// The object was refused as a whole.
-    #[error("could not load the BPF object")]
-    Object {
-        /// What aya says.
-        source: EbpfError,
-    },
+    #[error("could not load the eBPF object")]
+    Object { source: EbpfError },
     /// The object lacks a program, or it is of another type.
     #[error(
-        "BUG: the BPF object has no program {program} of the right type; it was built from another version"
+        "BUG: the eBPF object has no program {program} of the expected type; it was built from a different version"
     )]
-    NoProgram {
-        /// Its name.
-        program: &'static str,
-    },
-    /// The verifier or the kernel refused a program.
+    NoProgram { program: &'static str },
     #[error("could not {operation} program {program}")]
     Program {
         /// What was attempted, as a verb phrase.
         operation: &'static str,
-        /// Its name.
         program: &'static str,
-        /// What aya says.
         source: ProgramError,
     },
-    /// A map could not be used.
     #[error("could not {operation} map {map}")]
     Map {
         /// What was attempted, as a verb phrase.
         operation: &'static str,
-        /// Its name.
         map: &'static str,
-        /// What aya says.
         source: MapError,
     },
     /// The kernel lets one program interrupt another.
     #[error(
-        "kernel {kernel} is a real-time kernel (PREEMPT_RT) on which eBPF programs can interrupt each other and would \
-         mix up packets; run a kernel without PREEMPT_RT, or a real-time kernel up to Linux 6.16"
+        "kernel {kernel} is a real-time kernel (PREEMPT_RT) on which eBPF programs can preempt each other and \
+         corrupt packets; use a kernel without PREEMPT_RT, or a real-time kernel no newer than Linux 6.16"
     )]
-    RealTime {
-        /// Its release.
-        kernel: String,
-    },
-    /// A map is not what this version expects.
+    RealTime { kernel: String },
     #[error(
-        "BUG: map {map} has {what} {actual}, not {expected}; the BPF object was built from another version"
+        "BUG: map {map} has {what} {actual}, expected {expected}; the eBPF object was built from a different version"
     )]
     Mismatch {
-        /// Its name.
         map: &'static str,
         /// What differs.
         what: &'static str,
-        /// What it is.
         actual: String,
-        /// What it should be.
         expected: String,
     },
     /// A map is too small for what the earlier one holds.
     #[error(
-        "map {map} has no room for {left_out} entries that the present one holds; raise its number in datapath.limits. \
-         Until then, the programs of the earlier agent go on"
+        "map {map} is too small for its existing entries ({left_out} would be lost); increase its size in \
+         datapath.limits. Until then, the previous agent's programs keep running"
     )]
-    NoRoom {
-        /// Its name.
+    MapTooSmall {
         map: &'static str,
-        /// Entries without room.
+        /// Entries that do not fit.
         left_out: usize,
     },
-    /// A program could not be pinned.
     #[error("could not pin {}", .path.display())]
-    Pin {
-        /// Where.
-        path: PathBuf,
-        /// What aya says.
-        source: PinError,
-    },
-    /// A link could not be used.
-    #[error("could not {operation} the link {}", .path.display())]
+    Pin { path: PathBuf, source: PinError },
+    #[error("could not {operation} link {}", .path.display())]
     Link {
         /// What was attempted, as a verb phrase.
         operation: &'static str,
         /// Where it is pinned.
         path: PathBuf,
-        /// What aya says.
         source: LinkError,
     },
-    /// A device is not there any more.
-    #[error("interface {ifindex} is gone")]
-    NoDevice {
-        /// Its index.
-        ifindex: u32,
-    },
+    #[error("interface {ifindex} no longer exists")]
+    NoDevice { ifindex: u32 },
     /// Filters or their discipline could not be listed or changed.
     #[error(transparent)]
-    TrafficControl(#[from] PortError),
+    TrafficControl(#[from] OperationError),
 }
 
 impl Error {
     /// How a caller may react.
-    pub fn kind(&self) -> PortErrorKind {
+    pub fn kind(&self) -> OperationErrorKind {
         let errno = match self {
-            Self::NoDevice { .. } => return PortErrorKind::Gone,
+            Self::NoDevice { .. } => return OperationErrorKind::Gone,
             Self::Program { source, .. } => program_errno(source),
             Self::Map { source, .. } => {
                 return match map_errno(source) {
-                    Some(libc::E2BIG | libc::ENOSPC) => PortErrorKind::Full,
-                    _ => PortErrorKind::Other,
+                    Some(libc::E2BIG | libc::ENOSPC) => OperationErrorKind::Full,
+                    _ => OperationErrorKind::Other,
                 };
             }
             Self::TrafficControl(error) => return error.kind,
-            Self::NoRoom { .. } => return PortErrorKind::Full,
+            Self::MapTooSmall { .. } => return OperationErrorKind::Full,
             Self::Unsupported { .. }
             | Self::RealTime { .. }
             | Self::File(_)
@@ -151,8 +113,8 @@ impl Error {
             | Self::Link { .. } => None,
         };
         match errno {
-            Some(libc::ENODEV) => PortErrorKind::Gone,
-            _ => PortErrorKind::Other,
+            Some(libc::ENODEV) => OperationErrorKind::Gone,
+            _ => OperationErrorKind::Other,
         }
     }
 }

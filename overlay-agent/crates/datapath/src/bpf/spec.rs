@@ -29,7 +29,6 @@ const FIRST: usize = 24;
 /// from one of the layout before it.
 pub(super) type Conversion = (u32, fn(&[u8]) -> Vec<u8>);
 
-/// The definition of a map.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct MapSpec {
     pub(super) name: &'static str,
@@ -113,7 +112,7 @@ impl MapSpec {
     /// Fails unless the map has this definition.
     pub(super) fn check(&self, info: &MapInfo) -> Result<(), Error> {
         let kind = info.map_type().map_err(|source| Error::Map {
-            operation: "look at",
+            operation: "inspect",
             map: self.name,
             source,
         })?;
@@ -154,7 +153,6 @@ impl MapSpec {
     }
 }
 
-/// The definitions of all maps.
 pub(super) fn maps(limits: &Limits) -> [MapSpec; map::ALL.len()] {
     let Limits {
         endpoints,
@@ -190,7 +188,7 @@ pub(super) fn maps(limits: &Limits) -> [MapSpec; map::ALL.len()] {
         table_spec(Table::OwnAddress),
         table_spec(Table::Namespace).sized(endpoints),
         MapSpec::new::<OriginalDestinationKey, OriginalDestination>(
-            map::BELIEVED,
+            map::ORIGINAL_DESTINATION,
             MapType::LruHash,
         ),
         MapSpec::new::<u32, Count>(map::REASON_COUNT, MapType::PerCpuArray)
@@ -207,7 +205,8 @@ pub(super) fn maps(limits: &Limits) -> [MapSpec; map::ALL.len()] {
         table_spec(Table::PortRange).sized(ports),
         table_spec(Table::Client).sized(ports),
         MapSpec::new::<SocketDestinationKey, SocketDestination>(map::SOCKET_END, MapType::LruHash),
-        table_spec(Table::Arrival).sized(peers.saturating_mul(UnderlayRoute::MAX_DEVICES as u32)),
+        table_spec(Table::PeerDevice)
+            .sized(peers.saturating_mul(UnderlayRoute::MAX_DEVICES as u32)),
     ]
 }
 
@@ -305,7 +304,7 @@ mod tests {
     }
 
     #[test]
-    fn generations_are_told_from_other_names() {
+    fn generations_are_distinguished_from_other_names() {
         let version = |name: &str| version_in(OsStr::new(name));
 
         assert_eq!(version(&generations(&LIMITS)[0]), Some(abi::VERSION));

@@ -117,7 +117,6 @@ impl ByteMap {
         Ok(if_exists(found)?.map(|()| value))
     }
 
-    /// Writes an entry.
     pub(super) fn put(&self, key: &[u8], value: &[u8], write: Write) -> io::Result<()> {
         let key = address(key, self.key_size)?;
         let value = address(value, self.value_size)?;
@@ -147,7 +146,7 @@ fn address(bytes: &[u8], size: usize) -> io::Result<u64> {
     if bytes.len() == size {
         return Ok(bytes.as_ptr() as u64);
     }
-    let problem = format!("{} bytes for a field of {size}", bytes.len());
+    let problem = format!("invalid field length {}: expected {size}", bytes.len());
     Err(io::Error::new(io::ErrorKind::InvalidInput, problem))
 }
 

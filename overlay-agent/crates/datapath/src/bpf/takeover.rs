@@ -1,4 +1,4 @@
-//! Takes over the entries of earlier generations of maps.
+//! Migrates the entries of earlier generations of maps.
 //!
 //! 1. [`fill`] copies all entries, while the earlier programs are still attached.
 //! 2. The agent compares the tables with what they should hold, and attaches the new programs.
@@ -30,9 +30,8 @@ use super::{
 /// The result of copying one map.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 struct Copied {
-    /// Entries that were new.
     new: usize,
-    /// Entries for which there was no room.
+    /// Entries that did not fit.
     left_out: usize,
 }
 
@@ -50,14 +49,14 @@ pub(super) fn earlier_flows(pins: &Pins, limits: &Limits) -> Result<Option<Pins>
 }
 
 /// Copies all entries of the earlier generations, but no flows if the programs find them there. Fails if a map has no
-/// room for them.
+/// space for them.
 pub(super) fn fill(pins: &Pins, limits: &Limits, are_flows_shared: bool) -> Result<(), Error> {
     let maps = spec::maps(limits).into_iter();
     for spec in maps.filter(|spec| !(are_flows_shared && is_flow(spec))) {
         for earlier in pins.earlier()? {
             let copied = copy_map(&spec, &earlier, pins)?;
             if copied.left_out > 0 && !spec.is_lru() {
-                return Err(Error::NoRoom {
+                return Err(Error::MapTooSmall {
                     map: spec.name,
                     left_out: copied.left_out,
                 });
@@ -72,11 +71,11 @@ pub(super) fn fill(pins: &Pins, limits: &Limits, are_flows_shared: bool) -> Resu
 /// generations. None of their programs may be attached any more.
 pub(super) fn complete(pins: &Pins, limits: &Limits) -> Result<(), Error> {
     if let Some(earlier) = earlier_flows(pins, limits)? {
-        let evicted = Flows::open(&earlier, limits.flows)?.make_room()?;
+        let evicted = Flows::open(&earlier, limits.flows)?.evict_excess()?;
         if evicted > 0 {
             warn!(
                 evicted,
-                "the oldest flows had to make room; see datapath.limits.flows"
+                "flow table is full, evicted the oldest flows; consider increasing datapath.limits.flows"
             );
         }
     }
@@ -100,10 +99,12 @@ fn report(spec: &MapSpec, copied: Copied) {
     if left_out > 0 {
         warn!(
             map = spec.name,
-            left_out, "a map is too small for all entries of the earlier one; see datapath.limits"
+            left_out,
+            "map is too small for all entries of the previous one; consider increasing its size in \
+                 datapath.limits"
         );
     } else if new > 0 {
-        info!(map = spec.name, entries = new, "taken over");
+        info!(map = spec.name, entries = new, "migrated map entries");
     }
 }
 
@@ -128,7 +129,7 @@ fn copy_map(spec: &MapSpec, from: &Pins, to: &Pins) -> Result<Copied, Error> {
         // The earlier release had no such map.
         Err(error) if map_errno(&error) == Some(libc::ENOENT) => Ok(Copied::default()),
         copied => copied.map_err(|source| Error::Map {
-            operation: "take over the entries of",
+            operation: "migrate the entries of",
             map: spec.name,
             source,
         }),
@@ -247,7 +248,7 @@ mod tests {
     }
 
     #[test]
-    fn entries_without_room_are_counted() {
+    fn omitted_entries_are_counted() {
         let (from, to) = (map(MapType::Hash, 4, 8), map(MapType::Hash, 4, 2));
         (0..5).for_each(|number| put(&from, &key(number), b"full"));
 

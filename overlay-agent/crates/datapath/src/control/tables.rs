@@ -9,12 +9,12 @@ use std::{
 
 use ipnet::IpNet;
 use overlay_model::{
-    Arrival, BackendEntry, BackendId, ClientKey, EndpointEntry, FIRST_LOCAL_NUMBER, InterfaceEntry,
-    NamespaceEntry, NetworkEntry, NodeEntry, PeerEntry, PeerId, Place, PortEntry, PortKey,
-    PortPrefix, RangeEntry, RouteEntry, Slots, VipEntry, Vni,
+    BackendEntry, BackendId, ClientKey, EndpointEntry, FIRST_LOCAL_NUMBER, InterfaceEntry,
+    NamespaceEntry, NetworkEntry, NodeEntry, PeerDevice, PeerEntry, PeerId, Place, PortEntry,
+    PortKey, PortPrefix, RangeEntry, RouteEntry, Slots, VipEntry, Vni,
 };
 
-use super::{Inspect, PortError, schema::define_tables};
+use super::{Inspect, OperationError, schema::define_tables};
 
 // Each table only refers to earlier ones: see `Table::ALL`.
 define_tables! {
@@ -23,8 +23,7 @@ define_tables! {
     /// Which peer an outer source is.
     PeerAddress(IpAddr, PeerId) in peer_addresses,
     /// The devices at which the programs decapsulate each peer's packets. Elsewhere the kernel does.
-    Arrival(Arrival, PeerId) in arrivals,
-    /// Networks.
+    PeerDevice(PeerDevice, PeerId) in peer_devices,
     Network(Vni, NetworkEntry) in networks,
     /// Exact routes.
     Route(Place, RouteEntry) in routes,
@@ -48,7 +47,6 @@ define_tables! {
     Port(PortKey, PortEntry) in ports,
     /// Which published range has a port.
     PortRange(PortPrefix, RangeEntry) in port_ranges,
-    /// Virtual addresses of services.
     Vip(Place, VipEntry) in vips,
     /// The endpoint behind each transit address.
     Transit(IpAddr, Place) in transit,
@@ -65,8 +63,8 @@ impl fmt::Display for Key {
             Self::PeerAddress(address) | Self::OwnAddress(address) | Self::Transit(address) => {
                 address.fmt(f)
             }
-            Self::Arrival(Arrival { address, ifindex }) => {
-                write!(f, "{address} at interface {ifindex}")
+            Self::PeerDevice(PeerDevice { address, ifindex }) => {
+                write!(f, "{address} on interface {ifindex}")
             }
             Self::OwnRange(range) => range.fmt(f),
             Self::Network(vni) => write!(f, "vni {vni}"),
@@ -94,7 +92,6 @@ impl fmt::Display for Key {
 /// What several services publish.
 #[derive(Clone, Debug, Default)]
 pub struct Published {
-    /// The ports.
     pub ports: BTreeMap<PortKey, PortEntry>,
     /// The clients of those that are not open to all.
     pub clients: BTreeSet<ClientKey>,
@@ -122,12 +119,10 @@ pub(super) fn range_rows(
 pub enum Change {
     /// Insert the entry, or overwrite the one with its key.
     Put(Row),
-    /// Remove the entry.
     Remove(Key),
 }
 
 impl Change {
-    /// The key of the entry.
     pub fn key(&self) -> Key {
         match self {
             Self::Put(row) => row.key(),
@@ -157,7 +152,7 @@ impl Tables {
     pub fn with_underlay_of(mut self, other: &Self) -> Self {
         self.peers = Arc::clone(&other.peers);
         self.peer_addresses = Arc::clone(&other.peer_addresses);
-        self.arrivals = Arc::clone(&other.arrivals);
+        self.peer_devices = Arc::clone(&other.peer_devices);
         self.networks = Arc::clone(&other.networks);
         self.own_addresses = Arc::clone(&other.own_addresses);
         self.own_ranges = Arc::clone(&other.own_ranges);
@@ -201,8 +196,7 @@ impl Tables {
         self
     }
 
-    /// Reads the tables back.
-    pub fn read(from: &impl Inspect) -> Result<Self, PortError> {
+    pub fn read(from: &impl Inspect) -> Result<Self, OperationError> {
         let mut tables = Self::default();
         for table in Table::ALL {
             from.rows(table, &mut |row| tables.insert(row))?;
@@ -235,7 +229,6 @@ impl Tables {
         self.port_ranges = Arc::new(rows.collect());
     }
 
-    /// Replaces this node's entry.
     pub(super) fn set_node(&mut self, entry: Option<NodeEntry>) {
         let entries = entry.map(|entry| ((), entry));
         self.node = Arc::new(entries.into_iter().collect());

@@ -13,11 +13,12 @@ use std::{
     fmt::Debug,
     io,
     net::{TcpStream, UdpSocket},
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::Arc,
     time::Duration,
 };
 
-use overlay_model::NamespaceId;
+use overlay_model::{NamespaceId, chain};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::{
     net,
     task::spawn_blocking,
@@ -63,7 +64,6 @@ struct Found {
 }
 
 impl Engines {
-    /// Asks by these sockets.
     pub(super) fn new(sockets: Arc<dyn EngineSockets>) -> Self {
         Self {
             sockets,
@@ -84,7 +84,10 @@ impl Engines {
         let entry = self.under_way.add(namespace, question);
         let asked = timeout(TIMEOUT, self.exchange(namespace, port, question, entry.id)).await;
         let reply = asked.ok()?.inspect_err(|error| {
-            debug!(%error, "a container engine's resolver does not answer");
+            debug!(
+                error = chain(&error),
+                "could not query the container engine's resolver"
+            );
         });
         reply.ok().filter(|reply| exchange::is_knowledge(reply))
     }
@@ -147,7 +150,7 @@ impl Engines {
     }
 
     fn found(&self) -> MutexGuard<'_, BTreeMap<NamespaceId, Found>> {
-        self.found.lock().unwrap_or_else(PoisonError::into_inner)
+        self.found.lock()
     }
 
     /// Runs a task that blocks.

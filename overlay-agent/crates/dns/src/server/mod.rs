@@ -20,6 +20,7 @@ use std::{
 };
 
 use nix::sys::socket::{setsockopt, sockopt};
+use overlay_model::chain;
 use tokio::{
     net::{TcpListener, UdpSocket},
     sync::watch,
@@ -29,7 +30,6 @@ use tracing::{info, warn};
 
 use super::Responder;
 
-/// Time between two attempts to listen.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Holds a burst of some ten thousand queries.
@@ -41,16 +41,16 @@ const SEND_BUFFER: usize = 2 << 20;
 /// For each address the error that keeps the server from listening there, or `None` if it listens.
 pub type ListenerErrors = BTreeMap<IpAddr, Option<String>>;
 
-/// Sockets of the standard library, bound to one place.
+/// Sockets of the standard library, bound to one address.
 pub type Sockets = (std::net::UdpSocket, std::net::TcpListener);
 
-/// Binds sockets to a place, perhaps in another network namespace.
+/// Binds sockets to an address, perhaps in another network namespace.
 pub type Bind = Arc<dyn Fn(SocketAddr) -> io::Result<Sockets> + Send + Sync>;
 
 /// Binds sockets in the calling thread's network namespace.
-pub fn bind(place: SocketAddr) -> io::Result<Sockets> {
-    let udp = std::net::UdpSocket::bind(place)?;
-    Ok((udp, std::net::TcpListener::bind(place)?))
+pub fn bind(socket_address: SocketAddr) -> io::Result<Sockets> {
+    let udp = std::net::UdpSocket::bind(socket_address)?;
+    Ok((udp, std::net::TcpListener::bind(socket_address)?))
 }
 
 /// Serves every address, as soon as the host has it. Runs until it is dropped.
@@ -75,8 +75,8 @@ pub async fn serve_with(
     let mut tasks = JoinSet::new();
     for address in addresses {
         let (responder, listeners) = (Arc::clone(&responder), Arc::clone(&listeners));
-        let (place, bind) = (SocketAddr::new(address, port), Arc::clone(&bind));
-        tasks.spawn(async move { serve_at(responder, place, &listeners, &bind).await });
+        let (socket_address, bind) = (SocketAddr::new(address, port), Arc::clone(&bind));
+        tasks.spawn(async move { serve_at(responder, socket_address, &listeners, &bind).await });
     }
     while tasks.join_next().await.is_some() {}
     // Without addresses there is nothing to serve.
@@ -85,28 +85,28 @@ pub async fn serve_with(
 
 async fn serve_at(
     responder: Arc<Responder>,
-    place: SocketAddr,
+    socket_address: SocketAddr,
     listeners: &watch::Sender<ListenerErrors>,
     bind: &Bind,
 ) {
-    let address = place.ip();
+    let address = socket_address.ip();
     let mut reported: Option<String> = None;
     loop {
-        match listen(place, bind) {
+        match listen(socket_address, bind) {
             Ok((udp, tcp)) => {
                 reported = None;
                 report(listeners, address, None);
-                info!(%place, "answers questions for names");
+                info!(address = %socket_address, "DNS server listening");
                 let ended = tokio::select! {
                     ended = udp::serve(Arc::clone(&responder), udp) => ended,
                     ended = tcp::serve(Arc::clone(&responder), tcp) => ended,
                 };
-                warn!(error = %ended, %place, "stopped answering; trying again");
+                warn!(error = chain(&ended), address = %socket_address, "DNS server stopped; retrying");
             }
             Err(error) => {
-                let reason = reason(place, &error);
+                let reason = reason(socket_address, &error);
                 if reported.as_ref() != Some(&reason) {
-                    warn!(reason, "nobody gets names there; trying again");
+                    warn!(reason, "could not start the DNS server; retrying");
                     report(listeners, address, Some(reason.clone()));
                     reported = Some(reason);
                 }
@@ -122,8 +122,8 @@ fn report(listeners: &watch::Sender<ListenerErrors>, address: IpAddr, reason: Op
     });
 }
 
-fn listen(place: SocketAddr, bind: &Bind) -> io::Result<(UdpSocket, TcpListener)> {
-    let (udp, tcp) = bind(place)?;
+fn listen(socket_address: SocketAddr, bind: &Bind) -> io::Result<(UdpSocket, TcpListener)> {
+    let (udp, tcp) = bind(socket_address)?;
     udp.set_nonblocking(true)?;
     tcp.set_nonblocking(true)?;
     // More than net.core.rmem_max needs a privilege; with a smaller buffer, bursts are lost sooner.
@@ -135,16 +135,18 @@ fn listen(place: SocketAddr, bind: &Bind) -> io::Result<(UdpSocket, TcpListener)
 }
 
 /// Why listening failed, and what to do about it.
-fn reason(place: SocketAddr, error: &io::Error) -> String {
-    let (address, port) = (place.ip(), place.port());
+fn reason(socket_address: SocketAddr, error: &io::Error) -> String {
+    let (address, port) = (socket_address.ip(), socket_address.port());
     if error.kind() == io::ErrorKind::AddrNotAvailable {
-        return format!("{address} is on no device; the gateway device brings the usual ones");
+        return format!(
+            "{address} is not assigned to any interface; the default addresses are assigned to the gateway device"
+        );
     }
     if error.kind() == io::ErrorKind::AddrInUse {
         return format!(
-            "port {port} of {address} is in use by another program, perhaps on all addresses; \
-             `ss -lntup sport = :{port}` names it"
+            "port {port} on {address} is in use by another program, which may be listening on all addresses; run `ss \
+             -lntup sport = :{port}` to find it"
         );
     }
-    format!("listen at {place}: {error}")
+    format!("could not listen on {socket_address}: {error}")
 }

@@ -5,25 +5,14 @@ use overlay_model::{NodeId, Vni};
 /// Bytes from the network were refused. Nothing has changed but a counter.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
 pub enum Refused {
-    /// The managers do not know the sender.
-    #[error("{node} is no node of this cluster")]
-    Stranger {
-        /// The sender.
-        node: NodeId,
-    },
-    /// Another version of the protocol.
-    #[error(
-        "version {version} of the gossip is not spoken here; run the same release on all nodes"
-    )]
-    Version {
-        /// What was sent.
-        version: u8,
-    },
-    /// Not a valid message.
-    #[error("the bytes are no message of the gossip")]
+    #[error("node {node} is not a member of this swarm")]
+    Stranger { node: NodeId },
+    #[error("unsupported gossip protocol version {version}; run the same release on all nodes")]
+    Version { version: u8 },
+    #[error("malformed gossip message")]
     Malformed,
     /// A well-formed frame at the wrong moment of an exchange.
-    #[error("the other side broke the order of an exchange")]
+    #[error("unexpected message during state exchange")]
     OutOfTurn,
 }
 
@@ -32,21 +21,14 @@ pub enum Refused {
 pub enum ClaimError {
     /// Too long for a datagram.
     #[error(
-        "name and identifier of an endpoint in network {vni} take {bytes} bytes, more than {limit}; \
-         choose a shorter name"
+        "endpoint name and ID in network {vni} are too long ({bytes} bytes, maximum {limit}); choose a shorter name"
     )]
     TooLong {
-        /// The network.
         vni: Vni,
-        /// Its size.
         bytes: usize,
-        /// The greatest size.
         limit: usize,
     },
     /// Another node holds the address with a claim that wins.
-    #[error("{winner} has this address")]
-    Taken {
-        /// The node that has it.
-        winner: NodeId,
-    },
+    #[error("address is in use by node {winner}")]
+    Taken { winner: NodeId },
 }

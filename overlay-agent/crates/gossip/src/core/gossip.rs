@@ -28,7 +28,6 @@ use super::{
 /// How often old withdrawn rows are removed.
 const REAP: Duration = Duration::from_secs(30);
 
-/// See the module's parent.
 #[derive(Debug)]
 pub struct Gossip {
     pub(super) settings: Settings,
@@ -174,7 +173,7 @@ impl Gossip {
                 let (outcomes, strangers) = self.membership.handle_packet(from, items, now)?;
                 self.counters.unknown_owners += strangers as u64;
                 self.handle_outcomes(outcomes, now, effects);
-                if self.membership.knows_later_life(items) {
+                if self.membership.knows_later_generation(items) {
                     self.correct(from, now, effects);
                 }
             }
@@ -211,7 +210,6 @@ impl Gossip {
         }
     }
 
-    /// A timer is due.
     pub fn handle_timer(&mut self, timer: Timer, now: Duration, effects: &mut Vec<Effect>) {
         if self.has_left {
             return;
@@ -222,9 +220,12 @@ impl Gossip {
                 self.handle_outcomes(outcomes, now, effects);
             }
             // The suspect has answered here since.
-            Alarm::Suspicion { life, .. } if self.watch.is_answering(life.node) => {}
-            Alarm::Suspicion { life, incarnation } => {
-                let outcomes = self.membership.confirm_failed(life, incarnation, now);
+            Alarm::Suspicion { member_id, .. } if self.watch.is_answering(member_id.node) => {}
+            Alarm::Suspicion {
+                member_id,
+                incarnation,
+            } => {
+                let outcomes = self.membership.confirm_failed(member_id, incarnation, now);
                 self.handle_outcomes(outcomes, now, effects);
             }
             Alarm::Own(duty) => {

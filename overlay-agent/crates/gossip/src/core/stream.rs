@@ -1,4 +1,4 @@
-//! One node's changes in one table, as far as they are known here.
+//! The local replica of one node's changes in one topic.
 //!
 //! Invariant: of the owner's rows as they were at `head`, exactly those are here that no later change has replaced.
 //! Rows of later changes may be here too, and until `base` is reached also rows of the owner's previous run.
@@ -7,7 +7,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use super::{
     topic::Key,
-    wire::{Head, Manner, Span, WireContent},
+    wire::{Head, Span, SpanMode, WireContent},
 };
 
 /// Maximum number of ranges remembered beyond a gap; more are requested again.
@@ -29,18 +29,15 @@ pub(super) struct Stream {
     unpacked: usize,
 }
 
-/// A row.
 #[derive(Debug)]
 pub(super) struct Row {
     /// Position of its last change.
     pub(super) seq: u64,
     /// Whether it is from an earlier epoch.
     pub(super) old: bool,
-    /// Its content.
     pub(super) content: Content,
 }
 
-/// Content of a row.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub(super) enum Content {
     /// See [`WireContent::Claimed`].
@@ -61,7 +58,6 @@ pub(super) enum Content {
     },
 }
 
-/// Result of applying a span.
 #[derive(Debug, Default, Eq, PartialEq)]
 pub(super) struct Applied {
     /// More is known than before.
@@ -169,7 +165,6 @@ impl Stream {
         self.head.seq >= self.base
     }
 
-    /// Applies a span.
     pub(super) fn apply(&mut self, span: &Span<'_>, now: Duration) -> Applied {
         let mut applied = Applied::default();
         if span.epoch < self.head.epoch {
@@ -182,10 +177,10 @@ impl Stream {
             }
             self.turn_to(span.epoch, span.base);
             applied.is_news = true;
-        } else if span.manner == Manner::Whole {
+        } else if span.mode == SpanMode::Whole {
             self.drop_unlisted(span, &mut applied.changed);
         }
-        if span.manner == Manner::Whole {
+        if span.mode == SpanMode::Whole {
             self.reaped = self.reaped.max(span.upto);
         }
         self.insert(span, now, &mut applied.changed);

@@ -88,7 +88,7 @@ pub(super) fn written(claim: &Claim) -> Result<Box<[u8]>, ClaimError> {
     Ok(bytes.into_boxed_slice())
 }
 
-/// How many of an endpoint's aliases its claims have room for: name and aliases may take about 450 bytes together.
+/// How many of an endpoint's aliases fit into its claims: name and aliases may take about 450 bytes together.
 pub fn announced_aliases(endpoint: &Attachment) -> usize {
     let digits = bytes_of(&endpoint.id);
     let without = wire::encoded(&Value {
@@ -99,10 +99,11 @@ pub fn announced_aliases(endpoint: &Attachment) -> usize {
         task: Some((u128::MAX, TaskState::Running)),
     });
     // The number of aliases may take a second byte.
-    let mut room = wire::VALUE.checked_sub(without.len() + 1);
+    let mut remaining = wire::VALUE.checked_sub(without.len() + 1);
     let fits = |alias: &&String| {
-        room = room.and_then(|room| room.checked_sub(wire::encoded(alias).len()));
-        room.is_some()
+        remaining =
+            remaining.and_then(|remaining| remaining.checked_sub(wire::encoded(alias).len()));
+        remaining.is_some()
     };
     endpoint.aliases.iter().take_while(fits).count()
 }

@@ -6,6 +6,7 @@ use std::{
 };
 
 use nix::sys::socket::{setsockopt, sockopt};
+use overlay_model::chain;
 use tokio::net::{TcpListener, TcpSocket, TcpStream, UdpSocket};
 use tracing::debug;
 
@@ -19,15 +20,13 @@ pub(crate) struct Sockets {
     pub(super) streams: TcpListener,
 }
 
-/// The port could not be opened.
 #[derive(Debug, thiserror::Error)]
 #[error(
-    "cannot listen for gossip on {address}, tcp and udp; Docker uses port 7946, `--gossip-port` chooses another"
+    "could not listen for gossip on {address} (TCP and UDP); Docker uses port 7946, choose another with \
+     `--gossip-port`"
 )]
 pub struct ListenError {
-    /// The requested address.
     pub address: SocketAddr,
-    /// The reason.
     pub source: io::Error,
 }
 
@@ -51,7 +50,6 @@ impl Sockets {
         }
     }
 
-    /// The address that it listens on.
     pub(crate) fn address(&self) -> io::Result<SocketAddr> {
         self.datagrams.local_addr()
     }
@@ -62,7 +60,10 @@ impl Sockets {
         if forced.is_err()
             && let Err(error) = setsockopt(&self.datagrams, sockopt::RcvBuf, &receive_buffer)
         {
-            debug!(%error, "the receive buffer of the gossip stays as it is");
+            debug!(
+                error = chain(&error),
+                "could not resize the gossip receive buffer"
+            );
         }
     }
 }

@@ -9,7 +9,7 @@ use nix::libc;
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// The kernel refused the request, or the socket failed.
-    #[error("could not {operation} {object}{}{}", in_brackets(.remark.as_deref()), way_out(.source))]
+    #[error("could not {operation} {object}{}{}", in_brackets(.remark.as_deref()), remedy(.source))]
     Refused {
         /// What was attempted, as a verb phrase.
         operation: &'static str,
@@ -17,50 +17,35 @@ pub enum Error {
         object: String,
         /// The kernel's own message (extended ACK), if there is one.
         remark: Option<String>,
-        /// The kernel's error number.
         source: io::Error,
     },
-    /// The kernel's answer is not as its interface documents.
-    #[error("could not {operation} {object}: the kernel's answer cannot be decoded")]
+    #[error("could not {operation} {object}: invalid response from the kernel")]
     Malformed {
         /// What was attempted, as a verb phrase.
         operation: &'static str,
         /// What it was attempted on.
         object: String,
-        /// What is wrong with the answer.
         source: DecodeError,
     },
     /// The table kept changing while it was listed; trying again later may succeed.
-    #[error("could not {operation} {object}: it kept changing meanwhile; try again")]
+    #[error("could not {operation} {object}: interrupted by concurrent changes; try again")]
     Inconsistent {
         /// What was attempted, as a verb phrase.
         operation: &'static str,
         /// What it was attempted on.
         object: String,
     },
-    /// No interface can have this name.
     #[error(
-        "`{name}` cannot name an interface: a name has 1 to 15 bytes, is not `.` or `..`, and has no \
-         white space, `/`, `:` or `%`"
+        "invalid interface name `{name}`: must be 1 to 15 bytes long, must not be `.` or `..`, and must not contain \
+         whitespace, `/`, `:` or `%`"
     )]
-    InvalidName {
-        /// The name as given.
-        name: String,
-    },
-    /// The key is not a relative path below `/proc/sys/net`.
-    #[error("`{key}` is not a network sysctl; write it like ipv4/ip_local_port_range")]
-    InvalidSysctl {
-        /// The key as given.
-        key: String,
-    },
-    /// The file exists but is not a network namespace.
+    InvalidName { name: String },
+    #[error("invalid network sysctl `{key}`: expected a path such as ipv4/ip_local_port_range")]
+    InvalidSysctl { key: String },
     #[error(
-        "{namespace} is not a network namespace; give a file like /run/netns/NAME or /proc/PID/ns/net"
+        "{namespace} is not a network namespace; specify a path such as /run/netns/NAME or /proc/PID/ns/net"
     )]
-    NotANamespace {
-        /// The path as given.
-        namespace: String,
-    },
+    NotANamespace { namespace: String },
 }
 
 impl Error {
@@ -106,9 +91,11 @@ fn in_brackets(text: Option<&str>) -> String {
     text.map(|text| format!(" ({text})")).unwrap_or_default()
 }
 
-fn way_out(source: &io::Error) -> &'static str {
+fn remedy(source: &io::Error) -> &'static str {
     match source.raw_os_error() {
-        Some(libc::EPERM | libc::EACCES) => "; it takes root, or CAP_NET_ADMIN and CAP_SYS_ADMIN",
+        Some(libc::EPERM | libc::EACCES) => {
+            "; this requires root, or CAP_NET_ADMIN and CAP_SYS_ADMIN"
+        }
         _ => "",
     }
 }

@@ -20,12 +20,10 @@ const HEADER_LENGTH: usize = 12;
 const NDA_DST: u16 = 1;
 const NDA_LLADDR: u16 = 2;
 
-/// An entry of the neighbour table.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Neighbour {
     /// Interface it is reached by.
     pub ifindex: u32,
-    /// Its address.
     pub address: IpAddr,
     /// Its Ethernet address, once known.
     pub mac: Option<MacAddress>,
@@ -63,7 +61,8 @@ impl Socket {
     pub fn neighbour(&mut self, ifindex: u32, address: IpAddr) -> Result<Neighbour, Error> {
         let message = request(ifindex, address);
         self.get(RouteNetlinkMessage::GetNeighbour(message), |payload| {
-            Neighbour::decode(payload)?.ok_or_else(|| DecodeError::from("it has no address"))
+            Neighbour::decode(payload)?
+                .ok_or_else(|| DecodeError::from("neighbour entry has no address"))
         })
         .map_err(|failure| {
             let interface = self.describe(ifindex);
@@ -81,7 +80,7 @@ impl Socket {
         })
         .map_err(|failure| {
             let interface = self.describe(ifindex);
-            failure.during("list", format!("the neighbours on {interface}"))
+            failure.during("list", format!("neighbours on {interface}"))
         })
     }
 
@@ -109,7 +108,6 @@ impl Socket {
             })
     }
 
-    /// Deletes an entry.
     pub fn delete_neighbour(&mut self, ifindex: u32, address: IpAddr) -> Result<(), Error> {
         let message = request(ifindex, address);
         self.change(RouteNetlinkMessage::DelNeighbour(message), 0)

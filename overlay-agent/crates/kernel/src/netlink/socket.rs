@@ -51,8 +51,7 @@ pub struct Socket {
 impl Socket {
     /// Opens a socket in the calling thread's network namespace.
     pub fn open() -> Result<Self, Error> {
-        let socket = Self::open_for(NETLINK_ROUTE);
-        socket.map_err(|failure| failure.during("open", "a netlink socket"))
+        Self::open_for(NETLINK_ROUTE).map_err(|failure| failure.during("open", "a netlink socket"))
     }
 
     /// Opens a socket of another netlink protocol in the calling thread's network namespace.
@@ -83,7 +82,7 @@ impl Socket {
         decode: impl Fn(&[u8]) -> Result<T, DecodeError>,
     ) -> Result<T, Failure> {
         self.find(message, 0, decode)?
-            .ok_or_else(|| DecodeError::from("it is empty").into())
+            .ok_or_else(|| DecodeError::from("empty response").into())
     }
 
     /// Requests one object for which the kernel may report success without sending it.
@@ -195,7 +194,7 @@ fn check(Outcome { code, remark }: Outcome) -> Result<(), Failure> {
         return Err(Failure::Refused { remark, source });
     }
     if let Some(remark) = remark {
-        debug!(remark, "the kernel obeyed and remarked");
+        debug!(remark, "netlink request succeeded with a warning");
     }
     Ok(())
 }
@@ -231,7 +230,7 @@ fn explain_timeout(error: io::Error) -> io::Error {
     }
     io::Error::new(
         io::ErrorKind::TimedOut,
-        format!("the kernel did not answer within {ANSWER_TIMEOUT_SECONDS} s"),
+        format!("the kernel did not respond within {ANSWER_TIMEOUT_SECONDS} s"),
     )
 }
 

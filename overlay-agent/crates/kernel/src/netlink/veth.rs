@@ -23,15 +23,12 @@ const HEADROOM: InfoNetkit = InfoNetkit::Headroom(70);
 /// The settings of a new pair. This end is created in the socket's namespace.
 #[derive(Clone, Copy, Debug)]
 pub struct VethPair<'a> {
-    /// Name of this end.
     pub name: &'a str,
     /// Ethernet address of this end; `None`: the kernel chooses one.
     pub mac: Option<MacAddress>,
-    /// Name of the other end.
     pub peer_name: &'a str,
     /// Ethernet address of the other end; `None`: the kernel chooses one.
     pub peer_mac: Option<MacAddress>,
-    /// Namespace of the other end.
     pub peer_namespace: &'a Namespace,
     /// Largest layer-3 packet of both ends, bytes.
     pub mtu: u32,
@@ -60,9 +57,10 @@ impl Socket {
             LinkInfo::Kind(InfoKind::Netkit),
             LinkInfo::Data(InfoData::Netkit(vec![ETHERNET])),
         ]));
-        let result = self.change(RouteNetlinkMessage::NewLink(invalid), CREATE);
-        let refusal = result.map_err(|failure| failure.during("ask for", "netkit pairs"));
-        refusal.is_err_and(|error| error.errno() == Some(libc::EADDRNOTAVAIL))
+        let result = self
+            .change(RouteNetlinkMessage::NewLink(invalid), CREATE)
+            .map_err(|failure| failure.during("probe for", "netkit support"));
+        result.is_err_and(|error| error.errno() == Some(libc::EADDRNOTAVAIL))
     }
 
     fn create_pair(
@@ -86,9 +84,9 @@ impl Socket {
         self.change(RouteNetlinkMessage::NewLink(message), CREATE)
             .map_err(|failure| {
                 failure.during(
-                    "make",
+                    "create",
                     format!(
-                        "interface pair {} with {} in {}",
+                        "interface {} with peer {} in {}",
                         pair.name,
                         pair.peer_name,
                         pair.peer_namespace.name()
@@ -117,7 +115,7 @@ mod tests {
     use crate::netlink::testing::namespace;
 
     #[test]
-    fn both_ends_are_made_in_their_places_at_once() {
+    fn both_ends_are_created_in_their_namespaces_at_once() {
         let (_here, mut socket) = namespace();
         let (there, mut inside) = namespace();
         let pair = VethPair {

@@ -12,7 +12,7 @@ use overlay_files::{FileError, if_exists};
 use super::{attach_error, attach_type, name_of};
 use crate::{
     bpf::{Error, error::program_errno},
-    control::{Filter, Hook, PortErrorKind, TrafficControl},
+    control::{Filter, Hook, OperationErrorKind, TrafficControl},
 };
 
 /// Runs before other filters, which usually have the kernel's default of 49152.
@@ -47,8 +47,9 @@ pub(in crate::bpf) fn attach(
         }
         replaced => replaced,
     };
-    let link = attached.and_then(|id| program.take_link(id));
-    let link = link.map_err(|source| attach_error(name, ifindex, source))?;
+    let link = attached
+        .and_then(|id| program.take_link(id))
+        .map_err(|source| attach_error(name, ifindex, source))?;
     // Dropping it would detach the program.
     mem::forget(link);
     Ok(())
@@ -100,13 +101,15 @@ fn ensure_qdisc(
     added: Option<&Path>,
 ) -> Result<(), Error> {
     let was_missing = match traffic.add_qdisc(ifindex) {
-        Err(error) if error.kind == PortErrorKind::Gone => return Err(Error::NoDevice { ifindex }),
+        Err(error) if error.kind == OperationErrorKind::Gone => {
+            return Err(Error::NoDevice { ifindex });
+        }
         added => added?,
     };
     let Some(added) = added.filter(|_| was_missing) else {
         return Ok(());
     };
-    fs::create_dir_all(added).map_err(FileError::of("make", added))?;
+    fs::create_dir_all(added).map_err(FileError::of("create", added))?;
     let record = added.join(ifindex.to_string());
     Ok(fs::write(&record, "").map_err(FileError::of("write", &record))?)
 }

@@ -47,7 +47,6 @@ where
     Ok(is_replaced)
 }
 
-/// Pins a new link.
 pub(super) fn pin_link(link: FdLink, pin: &Path) -> Result<(), Error> {
     link.pin(pin).map(drop).map_err(|source| Error::Pin {
         path: pin.to_owned(),
@@ -66,7 +65,7 @@ pub(super) fn replace_pin(
     let beside = pin.with_file_name(name);
     detach(&beside)?;
     pin_link(&beside)?;
-    Ok(fs::rename(&beside, pin).map_err(FileError::of("put in place", pin))?)
+    Ok(fs::rename(&beside, pin).map_err(FileError::of("replace", pin))?)
 }
 
 /// Detaches by removing the pin; it is no error if there is none.

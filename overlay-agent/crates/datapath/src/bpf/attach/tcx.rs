@@ -34,8 +34,9 @@ pub(in crate::bpf) fn attach(
     }
     let order = TcAttachOptions::TcxOrder(LinkOrder::first());
     let attached = program.attach_with_options(&device, kind, order);
-    let link = attached.and_then(|id| take(program, id));
-    let link = link.map_err(|source| attach_error(name, ifindex, source))?;
+    let link = attached
+        .and_then(|id| take(program, id))
+        .map_err(|source| attach_error(name, ifindex, source))?;
     pinned::pin_link(link, pin)
 }
 
@@ -52,8 +53,8 @@ pub(in crate::bpf) fn is_attached(
         Ok((_, programs)) => Ok(programs.iter().any(|info| info.id() == program_id)),
         Err(error) if is_gone(program_errno(&error)) => Ok(false),
         Err(source) => Err(Error::Program {
-            operation: "ask the kernel for",
-            program: "of a device",
+            operation: "query",
+            program: "attachments",
             source,
         }),
     }

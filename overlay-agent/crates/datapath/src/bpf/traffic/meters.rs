@@ -1,11 +1,7 @@
 //! `TRAFFIC` and `TRAFFIC_MORE`: the counters of endpoints. The programs count; here an endpoint gets its entry, and
 //! its network keeps what was counted when the endpoint goes.
 
-use std::{
-    collections::BTreeMap,
-    fmt,
-    sync::{Mutex, MutexGuard, PoisonError},
-};
+use std::{collections::BTreeMap, fmt};
 
 use aya::maps::{MapData, MapError, PerCpuArray, PerCpuHashMap, PerCpuValues};
 use overlay_common::{
@@ -13,6 +9,7 @@ use overlay_common::{
     traffic::{TRAFFIC_SLOTS, Traffic, gone, slot},
 };
 use overlay_model::Vni;
+use parking_lot::{Mutex, MutexGuard};
 use zerocopy::FromZeros as _;
 
 use crate::bpf::{Error, Pins, Total, maps::open, table_map::found};
@@ -20,13 +17,10 @@ use crate::bpf::{Error, Pins, Total, maps::open, table_map::found};
 /// What an endpoint has sent and received, or all former endpoints of a network.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub struct Metered {
-    /// What it has sent.
     pub sent: Total,
-    /// What it has received.
     pub received: Total,
 }
 
-/// The counters of endpoints and networks.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct Readings {
     /// Of the endpoints, in the order in which they were asked for.
@@ -38,7 +32,6 @@ pub struct Readings {
 /// Held while counters move from an endpoint to its network: a reader would miss them, or count them twice.
 static MOVE: Mutex<()> = Mutex::new(());
 
-/// The counters of all endpoints.
 pub struct Meters {
     slots: PerCpuArray<MapData, Traffic>,
     more: PerCpuHashMap<MapData, u32, Traffic>,
@@ -52,7 +45,6 @@ impl fmt::Debug for Meters {
 }
 
 impl Meters {
-    /// Opens the pinned maps.
     pub fn open(pins: &Pins) -> Result<Self, Error> {
         Ok(Self {
             slots: open(pins, map::TRAFFIC)?,
@@ -113,8 +105,9 @@ impl Meters {
             let set = self.slots.set(index, values, 0);
             return set.map_err(failed("write", map::TRAFFIC));
         }
-        let inserted = self.more.insert(ifindex, values, 0);
-        inserted.map_err(failed("write", map::TRAFFIC_MORE))
+        self.more
+            .insert(ifindex, values, 0)
+            .map_err(failed("write", map::TRAFFIC_MORE))
     }
 
     /// Frees the entry of an endpoint. Its network keeps what was counted.
@@ -134,16 +127,18 @@ impl Meters {
             total.received.packets += last.received.packets;
             total.received.bytes += last.received.bytes;
         }
-        let kept = self.more.insert(gone(vni), on_every_cpu(values)?, 0);
-        kept.map_err(failed("write", map::TRAFFIC_MORE))?;
+        self.more
+            .insert(gone(vni), on_every_cpu(values)?, 0)
+            .map_err(failed("write", map::TRAFFIC_MORE))?;
         let index = slot(ifindex);
         if self.owns(index, ifindex)? {
             let free = on_every_cpu(vec![Traffic::new_zeroed(); counted.len()])?;
             let set = self.slots.set(index, free, 0);
             return set.map_err(failed("clear", map::TRAFFIC));
         }
-        let removed = self.more.remove(&ifindex);
-        removed.map_err(failed("clear", map::TRAFFIC_MORE))
+        self.more
+            .remove(&ifindex)
+            .map_err(failed("clear", map::TRAFFIC_MORE))
     }
 
     fn find(&self, ifindex: u32) -> Result<Option<PerCpuValues<Traffic>>, Error> {
@@ -160,8 +155,9 @@ impl Meters {
     }
 
     fn slot(&self, index: u32) -> Result<PerCpuValues<Traffic>, Error> {
-        let values = self.slots.get(&index, 0);
-        values.map_err(failed("read", map::TRAFFIC))
+        self.slots
+            .get(&index, 0)
+            .map_err(failed("read", map::TRAFFIC))
     }
 
     fn elsewhere(&self, key: u32) -> Result<Option<PerCpuValues<Traffic>>, Error> {
@@ -170,12 +166,13 @@ impl Meters {
 }
 
 fn lock() -> MutexGuard<'static, ()> {
-    MOVE.lock().unwrap_or_else(PoisonError::into_inner)
+    MOVE.lock()
 }
 
 fn on_every_cpu(values: Vec<Traffic>) -> Result<PerCpuValues<Traffic>, Error> {
-    let values = PerCpuValues::try_from(values).map_err(MapError::from);
-    values.map_err(failed("write", map::TRAFFIC))
+    PerCpuValues::try_from(values)
+        .map_err(MapError::from)
+        .map_err(failed("write", map::TRAFFIC))
 }
 
 fn sum(counted: &[Traffic]) -> Metered {

@@ -42,7 +42,7 @@ pub struct Plan {
     pub desired: Desired,
     /// Single addresses whose block's route is wrong or incomplete for them.
     pub exact: Arc<BTreeMap<Place, Exact>>,
-    /// Services, where more is to be followed than their changes one by one.
+    /// The state of services, for callers that need more than their individual changes.
     pub services: Vec<ServiceChange>,
 }
 
@@ -65,7 +65,6 @@ impl Cluster {
         cluster
     }
 
-    /// This node's identifier.
     pub fn this(&self) -> NodeId {
         self.this
     }
@@ -85,7 +84,6 @@ impl Cluster {
         self.view.network(name)
     }
 
-    /// Whether a network exists here.
     pub fn has(&self, vni: Vni) -> bool {
         self.present.contains(&vni)
     }
@@ -330,8 +328,8 @@ fn addresses(
         let answers = !failed.contains(&member.id);
         (member.id == this, answers, member.joined, member.id)
     };
-    let placed = view.members.values();
-    for member in placed.filter(|member| !member.data_path.is_unspecified()) {
+    let installed = view.members.values();
+    for member in installed.filter(|member| !member.data_path.is_unspecified()) {
         let holder = holders.entry(member.data_path).or_insert(member);
         if rank(member) > rank(holder) {
             *holder = member;

@@ -46,11 +46,9 @@ pub struct Link {
     pub kind: Option<String>,
     /// Kind of the interface that it is a port of, such as `bridge`, `bond` or `vrf`.
     pub port_of: Option<String>,
-    /// Ethernet address.
     pub mac: Option<MacAddress>,
     /// Largest layer-3 packet, bytes.
     pub mtu: u32,
-    /// All flags.
     pub flags: LinkFlags,
     /// State by RFC 2863.
     pub operational_state: OperationalState,
@@ -69,26 +67,17 @@ pub struct Link {
 /// Packets and bytes since the interface was made.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub struct LinkStatistics {
-    /// Packets received.
     pub received_packets: u64,
-    /// Bytes received.
     pub received_bytes: u64,
-    /// Packets received and dropped.
     pub received_dropped: u64,
-    /// Bad packets received.
     pub received_errors: u64,
-    /// Packets sent.
     pub sent_packets: u64,
-    /// Bytes sent.
     pub sent_bytes: u64,
-    /// Packets dropped instead of sent.
     pub sent_dropped: u64,
-    /// Packets that could not be sent.
     pub sent_errors: u64,
 }
 
 impl Link {
-    /// Whether it is switched on.
     pub fn is_up(&self) -> bool {
         self.flags.contains(LinkFlags::Up)
     }
@@ -166,7 +155,6 @@ impl From<Stats64> for LinkStatistics {
 }
 
 impl Socket {
-    /// The interface with this index.
     pub fn link_by_index(&mut self, ifindex: u32) -> Result<Link, Error> {
         self.get(
             RouteNetlinkMessage::GetLink(request(ifindex, [])),
@@ -175,7 +163,6 @@ impl Socket {
         .map_err(|failure| failure.during("find", format!("the interface with index {ifindex}")))
     }
 
-    /// The interface with this name.
     pub fn link_by_name(&mut self, name: &str) -> Result<Link, Error> {
         check_name(name)?;
         let request = request(0, [LinkAttribute::IfName(name.to_owned())]);
@@ -196,15 +183,14 @@ impl Socket {
     pub fn links(&mut self) -> Result<Vec<Link>, Error> {
         let request = RouteNetlinkMessage::GetLink(LinkMessage::default());
         self.dump(&request, |payload| Link::decode(payload).map(Some))
-            .map_err(|failure| failure.during("list", "the interfaces"))
+            .map_err(|failure| failure.during("list", "interfaces"))
     }
 
-    /// Switches an interface on.
     pub fn set_up(&mut self, ifindex: u32) -> Result<(), Error> {
         let mut message = request(ifindex, []);
         message.header.flags = LinkFlags::Up;
         message.header.change_mask = LinkFlags::Up;
-        self.set_link(message, "switch on", "")
+        self.set_link(message, "bring up", "")
     }
 
     /// Switches ARP and neighbour discovery off: the interface delivers everything that it sends.
@@ -212,14 +198,14 @@ impl Socket {
         let mut message = request(ifindex, []);
         message.header.flags = LinkFlags::Noarp;
         message.header.change_mask = LinkFlags::Noarp;
-        self.set_link(message, "switch off ARP on", "")
+        self.set_link(message, "disable ARP on", "")
     }
 
     /// Switches an interface off, which removes its routes.
     pub fn set_down(&mut self, ifindex: u32) -> Result<(), Error> {
         let mut message = request(ifindex, []);
         message.header.change_mask = LinkFlags::Up;
-        self.set_link(message, "switch off", "")
+        self.set_link(message, "bring down", "")
     }
 
     /// Renames an interface. Kernels before 6.2 require it to be switched off.
@@ -241,14 +227,9 @@ impl Socket {
         self.set_link(message, "set the MTU of", &format!(" to {mtu}"))
     }
 
-    /// Sets the Ethernet address.
     pub fn set_mac(&mut self, ifindex: u32, mac: MacAddress) -> Result<(), Error> {
         let message = request(ifindex, [LinkAttribute::Address(mac.0.to_vec())]);
-        self.set_link(
-            message,
-            "set the Ethernet address of",
-            &format!(" to {mac}"),
-        )
+        self.set_link(message, "set the MAC address of", &format!(" to {mac}"))
     }
 
     /// Moves an interface into another namespace and gives it a name there. It is switched off then, and has lost its
@@ -260,8 +241,8 @@ impl Socket {
         name: &str,
     ) -> Result<(), Error> {
         check_name(name)?;
-        let place = LinkAttribute::NetNsFd(namespace.as_fd().as_raw_fd());
-        let message = request(ifindex, [place, LinkAttribute::IfName(name.to_owned())]);
+        let target = LinkAttribute::NetNsFd(namespace.as_fd().as_raw_fd());
+        let message = request(ifindex, [target, LinkAttribute::IfName(name.to_owned())]);
         self.set_link(message, "move", &format!(" to {}", namespace.name()))
     }
 

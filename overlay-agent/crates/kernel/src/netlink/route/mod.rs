@@ -47,14 +47,12 @@ const CACHE_EXPIRES: std::ops::Range<usize> = 8..12;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(1);
 
-/// A route.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Route {
     /// First address of the destination.
     pub destination: IpAddr,
     /// Length of the destination's prefix, bits; 0 makes a default route.
     pub prefix_length: u8,
-    /// The outgoing interface.
     pub ifindex: u32,
     /// Next hop; without one the destination is on the link itself. An IPv4 route may have an
     /// IPv6 gateway.
@@ -99,7 +97,6 @@ pub struct ListedRoute {
     pub ifindex: Option<u32>,
     /// Next hop, if there is a single one.
     pub gateway: Option<IpAddr>,
-    /// The table.
     pub table: u32,
 }
 
@@ -176,7 +173,6 @@ impl Route {
 }
 
 impl Socket {
-    /// Adds a route.
     pub fn add_route(&mut self, route: &Route) -> Result<(), Error> {
         self.change(RouteNetlinkMessage::NewRoute(route.message()), CREATE)
             .map_err(|failure| failure.during("add", self.describe_route(route)))
@@ -188,7 +184,6 @@ impl Socket {
             .map_err(|failure| failure.during("set", self.describe_route(route)))
     }
 
-    /// Deletes a route.
     pub fn delete_route(&mut self, route: &Route) -> Result<(), Error> {
         self.change(RouteNetlinkMessage::DelRoute(route.message()), 0)
             .map_err(|failure| failure.during("delete", self.describe_route(route)))
@@ -206,7 +201,7 @@ impl Socket {
         self.dump(&RouteNetlinkMessage::GetRoute(message), |payload| {
             decode_listed(payload, unspecified).map(Some)
         })
-        .map_err(|failure| failure.during("list", "the routes"))
+        .map_err(|failure| failure.during("list", "routes"))
     }
 
     /// Looks up the route to `destination` (`ip route get`), from `source` if that is given. Fails with
@@ -243,7 +238,7 @@ impl Socket {
                 Ok(found) => all.extend(found),
                 // Without any route there is no table.
                 Err(failure) => {
-                    let error = failure.during("list", "the addresses that are local");
+                    let error = failure.during("list", "local addresses");
                     if !error.is_not_found() {
                         return Err(error);
                     }
@@ -256,7 +251,7 @@ impl Socket {
     /// Waits until packets to this own address are delivered. For an IPv6 address that takes a moment after
     /// [`add_address`](Socket::add_address) or, on an interface that was off, after [`set_up`](Socket::set_up): the
     /// kernel adds the local route in the background.
-    pub fn wait_until_local(&mut self, address: IpAddr, patience: Duration) -> Result<(), Error> {
+    pub fn wait_until_local(&mut self, address: IpAddr, limit: Duration) -> Result<(), Error> {
         let start = Instant::now();
         loop {
             if self
@@ -265,9 +260,9 @@ impl Socket {
             {
                 return Ok(());
             }
-            if start.elapsed() >= patience {
+            if start.elapsed() >= limit {
                 let timeout = Failure::from(io::Error::from(io::ErrorKind::TimedOut));
-                return Err(timeout.during("wait for", format!("own address {address}")));
+                return Err(timeout.during("wait for", format!("local address {address}")));
             }
             thread::sleep(POLL_INTERVAL);
         }

@@ -39,12 +39,9 @@ pub enum Direction {
     Egress,
 }
 
-/// A BPF filter on an interface.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct BpfFilter {
-    /// Interface it is on.
     pub ifindex: u32,
-    /// Which packets it sees.
     pub direction: Direction,
     /// Place in the order; lower ones run first.
     pub priority: u16,
@@ -145,7 +142,7 @@ impl Socket {
         .map_err(|failure| {
             failure.during(
                 "add",
-                format!("{CLSACT} qdisc to {}", self.describe(ifindex)),
+                format!("a {CLSACT} qdisc to {}", self.describe(ifindex)),
             )
         })
     }
@@ -196,7 +193,7 @@ impl Socket {
                 let interface = self.describe(filter.ifindex);
                 failure.during(
                     "delete",
-                    format!("BPF filter {priority}/{handle} at {direction} of {interface}"),
+                    format!("{direction} BPF filter {priority}/{handle} from {interface}"),
                 )
             })
     }

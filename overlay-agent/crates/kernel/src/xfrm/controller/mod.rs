@@ -23,7 +23,6 @@ pub struct Identity {
     pub this: NodeId,
     /// Its address on the underlay.
     pub local: IpAddr,
-    /// UDP port of VXLAN.
     pub port: u16,
     /// Our part of packet marks.
     pub mark: u32,
@@ -45,11 +44,10 @@ pub struct EncryptionPeers {
 /// An operation failed; it is tried again.
 #[derive(Debug, thiserror::Error)]
 pub enum XfrmControllerError {
-    /// The kernel refused.
     #[error(transparent)]
     Kernel(#[from] Error),
     /// The state could not be saved. The kernel was not changed.
-    #[error("could not remember which keys are in use")]
+    #[error("could not save the key exchange state")]
     Disk(#[from] io::Error),
 }
 
@@ -61,7 +59,7 @@ pub struct XfrmStatus {
     /// Number of peers that need encrypted traffic.
     pub wanted: usize,
     /// Number of those with which both directions use the present generation.
-    pub settled: usize,
+    pub converged: usize,
     /// xfrm states in the kernel.
     pub states: usize,
     /// xfrm policies in the kernel.
@@ -115,7 +113,6 @@ impl<K: Kernel> XfrmController<K> {
         })
     }
 
-    /// Replaces the key ring.
     pub fn set_ring(&mut self, ring: KeyRing) {
         self.schedule.set_ring(ring);
     }
@@ -193,7 +190,10 @@ impl<K: Kernel> XfrmController<K> {
             &mut self.exchanges,
         )?;
         for error in refused {
-            warn!(error = chain(&error), "agrees on another key");
+            warn!(
+                error = chain(&error),
+                "could not install an encryption key; negotiating a new one"
+            );
         }
         // Replaces the states that were lost.
         self.update_exchanges(now);
@@ -277,16 +277,16 @@ impl<K: Kernel> XfrmController<K> {
             .values()
             .filter(|exchange| exchange.is_needed());
         let wanted = self.surroundings.wanted.iter();
-        let is_settled = |node: &&NodeId| {
+        let is_converged = |node: &&NodeId| {
             let exchange = self.exchanges.get(node);
             exchange
                 .zip(generation)
-                .is_some_and(|(exchange, number)| exchange.is_settled(number))
+                .is_some_and(|(exchange, number)| exchange.is_converged(number))
         };
         XfrmStatus {
             generation,
             wanted: wanted.clone().count().max(needed.count()),
-            settled: self.exchanges.keys().filter(is_settled).count(),
+            converged: self.exchanges.keys().filter(is_converged).count(),
             states: self.installed.states.len(),
             policies: self.installed.policies.len(),
         }

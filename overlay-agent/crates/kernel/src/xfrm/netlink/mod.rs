@@ -105,7 +105,7 @@ impl XfrmSocket {
             setsockopt(&socket, ReceiveTimeout, &timeout)?;
             Ok(socket)
         };
-        let socket = open().map_err(|failure| failure.during("open a socket to the xfrm"))?;
+        let socket = open().map_err(|failure| failure.during("open an xfrm netlink socket"))?;
         Ok(Self {
             socket,
             sequence: 0,
@@ -135,7 +135,7 @@ impl XfrmSocket {
         self.send(request, NLM_F_ACK)?;
         let received = self.receive(|payload| {
             let answer = payload.first_chunk();
-            defaults = *answer.ok_or(DecodeError::from("the defaults are cut short"))?;
+            defaults = *answer.ok_or(DecodeError::from("truncated default policies"))?;
             Ok(())
         });
         match received {
@@ -169,7 +169,7 @@ impl XfrmSocket {
                 return Ok(rows);
             }
         }
-        Err(io::Error::other("it kept changing meanwhile").into())
+        Err(io::Error::other("interrupted by concurrent changes").into())
     }
 
     fn send(&mut self, message: XfrmMessage, flags: u16) -> Result<(), Failure> {
@@ -228,7 +228,7 @@ fn check(payload: &[u8], has_quote: bool) -> Result<(), Failure> {
     const NLMSGERR_ATTR_MSG: u16 = 1;
     let code = payload
         .get(..4)
-        .ok_or(DecodeError::from("the verdict has no code"))?;
+        .ok_or(DecodeError::from("acknowledgement has no error code"))?;
     let code = parse_i32(code)?;
     if code == 0 {
         return Ok(());
@@ -276,29 +276,31 @@ impl Kernel for XfrmSocket {
         let only_esp = GetDumpMessage {
             nlas: vec![XfrmAttrs::Proto(constants::IPPROTO_ESP)],
         };
-        let rows = self.dump(&XfrmMessage::GetDumpSa(only_esp), decode_state);
-        let rows = rows.map_err(|failure| failure.during("list xfrm states"))?;
+        let rows = self
+            .dump(&XfrmMessage::GetDumpSa(only_esp), decode_state)
+            .map_err(|failure| failure.during("list xfrm states"))?;
         Ok(rows.into_iter().collect())
     }
 
     fn policies(&mut self) -> Result<BTreeMap<PolicyKey, PolicyAction>, Error> {
-        let rows = self.dump(&XfrmMessage::GetPolicy(PolicyId::default()), decode_policy);
-        let rows = rows.map_err(|failure| failure.during("list xfrm policies"))?;
+        let rows = self
+            .dump(&XfrmMessage::GetPolicy(PolicyId::default()), decode_policy)
+            .map_err(|failure| failure.during("list xfrm policies"))?;
         Ok(rows.into_iter().collect())
     }
 
     fn add(&mut self, spec: &StateSpec) -> Result<(), Error> {
-        let added = self.change(XfrmMessage::AddSa(state(spec)));
-        added.map_err(|failure| {
-            failure.during(format!("add an xfrm state {}", describe_state(spec.id)))
-        })
+        self.change(XfrmMessage::AddSa(state(spec)))
+            .map_err(|failure| {
+                failure.during(format!("add xfrm state {}", describe_state(spec.id)))
+            })
     }
 
     fn mark(&mut self, spec: &StateSpec) -> Result<(), Error> {
-        let marked = self.change(XfrmMessage::UpdateSa(state(spec)));
-        marked.map_err(|failure| {
-            failure.during(format!("mark the xfrm state {}", describe_state(spec.id)))
-        })
+        self.change(XfrmMessage::UpdateSa(state(spec)))
+            .map_err(|failure| {
+                failure.during(format!("mark xfrm state {}", describe_state(spec.id)))
+            })
     }
 
     fn remove(&mut self, id: StateId) -> Result<(), Error> {
@@ -310,17 +312,16 @@ impl Kernel for XfrmSocket {
         user_sa_id.destination(&id.destination);
         let nlas = Vec::new();
         let removed = self.change(XfrmMessage::DeleteSa(StateName { user_sa_id, nlas }));
-        let removed = removed.map_err(|failure| {
-            failure.during(format!("remove the xfrm state {}", describe_state(id)))
-        });
+        let removed = removed
+            .map_err(|failure| failure.during(format!("remove xfrm state {}", describe_state(id))));
         unless_gone(removed)
     }
 
     fn set_policy(&mut self, (key, action): Policy) -> Result<(), Error> {
-        let set = self.change(XfrmMessage::UpdatePolicy(policy(key, action)));
-        set.map_err(|failure| {
-            failure.during(format!("set an xfrm policy {}", describe_policy(&key)))
-        })
+        self.change(XfrmMessage::UpdatePolicy(policy(key, action)))
+            .map_err(|failure| {
+                failure.during(format!("set the xfrm policy {}", describe_policy(&key)))
+            })
     }
 
     fn remove_policy(&mut self, key: PolicyKey) -> Result<(), Error> {
@@ -351,7 +352,7 @@ fn describe_state(id: StateId) -> String {
 
 fn describe_policy(key: &PolicyKey) -> String {
     key.destination.map_or_else(
-        || "that stops what is not encrypted".to_owned(),
+        || "that blocks unencrypted traffic".to_owned(),
         |node| format!("to {node}"),
     )
 }

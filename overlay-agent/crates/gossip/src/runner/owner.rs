@@ -10,7 +10,7 @@ use std::{
     time::Duration,
 };
 
-use overlay_model::{ClusterView, NodeId};
+use overlay_model::{ClusterView, NodeId, chain};
 use tokio::{
     sync::{mpsc, oneshot, watch},
     task::{JoinError, JoinSet},
@@ -71,7 +71,6 @@ struct Running {
     lost: VecDeque<Update>,
 }
 
-/// The next input.
 enum Input {
     Cancelled,
     Command(Option<Command>),
@@ -79,11 +78,10 @@ enum Input {
     Link(Box<Link>),
     Exchange(Request),
     Due,
-    RoomForNews,
+    UpdateCapacity,
     TransportEnded(Result<(), JoinError>),
 }
 
-/// Whether to continue.
 enum Flow {
     On,
     Leave(oneshot::Sender<()>),
@@ -142,7 +140,7 @@ impl Running {
             Some(request) = self.exchanges.next_request() => Input::Exchange(request),
             () = self.timers.wait() => Input::Due,
             Some(ended) = owner.transport_tasks.join_next() => Input::TransportEnded(ended),
-            Ok(_room) = owner.updates.reserve(), if news => Input::RoomForNews,
+            Ok(_permit) = owner.updates.reserve(), if news => Input::UpdateCapacity,
         }
     }
 
@@ -154,9 +152,9 @@ impl Running {
             Input::Link(link) => self.exchanges.accept(*link, &mut self.owner.core),
             Input::Exchange(request) => self.exchange(request),
             Input::Due => {}
-            Input::RoomForNews => self.send_update(),
+            Input::UpdateCapacity => self.send_update(),
             Input::TransportEnded(ended) => {
-                error!(?ended, "BUG: a task of the gossip's transport has ended");
+                error!(?ended, "BUG: a gossip transport task exited unexpectedly");
                 return Flow::End;
             }
         }
@@ -244,7 +242,7 @@ impl Running {
             }
         };
         if !is_delivered {
-            trace!("whoever asked did not wait for the answer");
+            trace!("caller did not wait for the response");
         }
         Flow::On
     }
@@ -258,14 +256,14 @@ impl Running {
             states.retain(|node, _| members.contains_key(node));
             states.len() != before
         });
-        let is_settled = |node: &NodeId, address: &SocketAddr| {
+        let is_obsolete = |node: &NodeId, address: &SocketAddr| {
             members.get(node).is_none_or(|known| known == address)
         };
         self.owner
             .observed_addresses
             .send_if_modified(|observed_addresses| {
                 let before = observed_addresses.len();
-                observed_addresses.retain(|node, address| !is_settled(node, address));
+                observed_addresses.retain(|node, address| !is_obsolete(node, address));
                 observed_addresses.len() != before
             });
         self.owner
@@ -283,7 +281,7 @@ impl Running {
             &mut self.effects,
         );
         if let Err(refused) = result {
-            debug!(%refused, from = %received.from, "a datagram of a member was not understood");
+            debug!(error = chain(&refused), from = %received.from, "rejected a gossip datagram from a member");
         }
         self.perform();
     }
@@ -333,7 +331,7 @@ impl Running {
                 return;
             }
             Event::AddressObserved { node, address } => {
-                info!(%node, %address, "a node is elsewhere than the managers say");
+                info!(%node, %address, "node advertises a different address than the managers have on record");
                 self.owner
                     .observed_addresses
                     .send_modify(|observed_addresses| {
@@ -344,7 +342,7 @@ impl Running {
             Event::HostSuspect(node) => {
                 let suspect_hosts = self.owner.suspect_hosts.as_ref();
                 if suspect_hosts.is_some_and(|hosts| hosts.try_send(node).is_err()) {
-                    debug!(%node, "nobody had time to ask its host");
+                    debug!(%node, "queue is full or closed; skipping host probe");
                 }
                 return;
             }
@@ -353,7 +351,7 @@ impl Running {
                 let is_delivered =
                     asides.is_none_or(|asides| asides.try_send((from, message)).is_ok());
                 if !is_delivered {
-                    debug!(%from, "nobody had time for what a node said");
+                    debug!(%from, "queue is full or closed; dropping message from node");
                 }
                 return;
             }
@@ -373,7 +371,7 @@ impl Running {
         if !self.owner.members.contains_key(&node) {
             return;
         }
-        info!(%node, ?state, "a node of the cluster");
+        info!(%node, ?state, "node state changed");
         self.owner.states.send_modify(|states| {
             states.insert(node, state);
         });
@@ -388,7 +386,7 @@ impl Running {
         if let Some(update) = update
             && self.owner.updates.try_send(update).is_err()
         {
-            debug!("nobody listens to the gossip any more");
+            debug!("could not deliver a gossip update to its receiver");
         }
     }
 
@@ -403,10 +401,10 @@ impl Running {
         drop((transport, inbound, self.exchanges));
         let gone = async { while transport_tasks.join_next().await.is_some() {} };
         if timeout(LEAVE_TIMEOUT, gone).await.is_err() {
-            debug!("the node left before it could tell all others");
+            debug!("timed out notifying other nodes that this node is leaving");
         }
         if reply.send(()).is_err() {
-            trace!("whoever asked did not wait for the answer");
+            trace!("caller did not wait for the response");
         }
     }
 

@@ -1,34 +1,32 @@
-//! Reasons to refuse what has arrived.
+//! Why a received message could not be opened, and a counter for each reason.
 
 use serde::{Deserialize, Serialize};
 
-macro_rules! refusals {
+macro_rules! open_errors {
     ($($(#[$doc:meta])* $variant:ident $field:ident $text:literal,)+) => {
         /// Why a datagram or a piece of a stream was refused.
         #[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
-        pub(crate) enum Refusal {
+        pub(crate) enum OpenError {
             $($(#[$doc])* #[error($text)] $variant,)+
         }
 
         /// How much was refused, by reason.
         #[derive(Clone, Copy, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
-        pub struct Refusals {
+        pub struct OpenErrorCounts {
             $($(#[$doc])* pub $field: u64,)+
         }
 
-        impl Refusals {
-            pub(crate) fn count(&mut self, refusal: Refusal) {
-                match refusal {
-                    $(Refusal::$variant => self.$field += 1,)+
+        impl OpenErrorCounts {
+            pub(crate) fn count(&mut self, error: OpenError) {
+                match error {
+                    $(OpenError::$variant => self.$field += 1,)+
                 }
             }
 
-            /// Every reason with its counter.
             pub fn named(&self) -> impl Iterator<Item = (&'static str, u64)> + use<> {
                 [$((stringify!($field), self.$field)),+].into_iter()
             }
 
-            /// The sum over all reasons.
             pub fn total(&self) -> u64 {
                 self.named().map(|(_reason, times)| times).sum()
             }
@@ -36,23 +34,23 @@ macro_rules! refusals {
     };
 }
 
-refusals! {
+open_errors! {
     /// Too short, or of another version of the format.
-    Garbage garbage "no message of this format",
+    Garbage garbage "unrecognised message format",
     /// Longer than any message that a node sends.
-    TooBig too_big "longer than any message",
+    TooBig too_big "message too long",
     /// Sent under this node's own identifier.
-    Reflected reflected "claims to come from this very node",
+    Reflected reflected "message has this node's own ID as its sender",
     /// A stream that was opened to another node.
-    Misdirected misdirected "meant for another node",
+    Misdirected misdirected "message is addressed to another node",
     /// From a node that is not a member.
-    UnknownSender unknown_sender "its sender is no member of the cluster",
+    UnknownSender unknown_sender "sender is not a member of the swarm",
     /// Sealed under a generation of the secret that is not accepted.
-    UnknownKey unknown_key "sealed with a key that is not in the ring",
+    UnknownKey unknown_key "message is encrypted with an unknown key",
     /// From an earlier run of its sender.
-    OldEpoch old_epoch "from an earlier run of its sender",
+    OldEpoch old_epoch "message is from a previous run of its sender",
     /// Seen before, or too old to know.
-    Replay replay "seen before",
+    Replay replay "replayed message",
     /// Not sealed with the secret, or changed in transit.
-    BadTag bad_tag "its seal is broken",
+    BadTag bad_tag "message authentication failed",
 }
