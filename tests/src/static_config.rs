@@ -1,47 +1,39 @@
-//! The agent's configuration file for a static cluster, which differs between hosts only in the node's name.
+//! Builds the agent's configuration file for a static cluster. Hosts differ only in the key `node`.
 
 use std::{
-    collections::BTreeMap,
     net::{IpAddr, SocketAddr},
-    path::{Path, PathBuf},
+    path::Path,
 };
 
 use anyhow::{Context, Result};
 use serde::Serialize;
+use serde_json::{Value, json};
 
 use crate::Machine;
 
-/// The encapsulation of packets.
+/// The values of `datapath.encap`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Encap {
-    /// The BPF program.
     Native,
-    /// The kernel's collect-metadata vxlan device.
     Device,
-    /// The agent chooses.
     Auto,
 }
 
-/// How the agent attaches its programs.
+/// The values of `datapath.attach`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Attach {
-    /// TCX links (Linux 6.6).
     Tcx,
-    /// Filters of a clsact queueing discipline.
     Clsact,
 }
 
-/// The kind of containers' interfaces.
+/// The values of `datapath.interfaces`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Interfaces {
-    /// veth pairs.
     Veth,
-    /// netkit pairs (Linux 6.12).
     Netkit,
-    /// netkit pairs where the kernel has them.
     Auto,
 }
 
@@ -69,413 +61,196 @@ impl Default for Limits {
     }
 }
 
-/// A network of the cluster.
+/// An entry of `cluster.networks`.
 #[derive(Clone, Debug, Serialize)]
-pub struct Network {
-    name: String,
-    vni: u32,
-    subnets: Vec<String>,
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    gateway: Vec<IpAddr>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    mtu: Option<u32>,
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    internal: bool,
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    encrypted: bool,
-}
+pub struct Network(Value);
 
 impl Network {
-    /// A network with default gateway and MTU.
     pub fn new(name: &str, vni: u32, subnets: &[&str]) -> Self {
-        let subnets = subnets.iter().map(|&subnet| subnet.to_owned()).collect();
-        Self {
-            name: name.to_owned(),
-            vni,
-            subnets,
-            gateway: Vec::new(),
-            mtu: None,
-            internal: false,
-            encrypted: false,
-        }
+        Self(json!({ "name": name, "vni": vni, "subnets": subnets }))
     }
 
-    /// Makes it an internal network.
     #[must_use]
     pub fn internal(self) -> Self {
-        Self {
-            internal: true,
-            ..self
-        }
+        Self(set(self.0, "internal", true))
     }
 
-    /// Encrypts its traffic between nodes, with keys that the test adds: see [`StaticConfig::external_keys`].
+    /// The test must add the keys: see [`StaticConfig::external_keys`].
     #[must_use]
     pub fn encrypted(self) -> Self {
-        Self {
-            encrypted: true,
-            ..self
-        }
+        Self(set(self.0, "encrypted", true))
     }
 
-    /// Sets the inner MTU, in bytes.
     #[must_use]
     pub fn mtu(self, mtu: u32) -> Self {
-        Self {
-            mtu: Some(mtu),
-            ..self
-        }
+        Self(set(self.0, "mtu", mtu))
     }
 
-    /// Sets the gateway addresses, one for each subnet.
+    /// Takes one address for each subnet.
     #[must_use]
     pub fn gateway(self, gateway: &[IpAddr]) -> Self {
-        Self {
-            gateway: gateway.to_vec(),
-            ..self
-        }
+        Self(set(self.0, "gateway", gateway))
     }
 }
 
-/// A single address of a node outside its blocks.
+/// An entry of `cluster.nodes`.
 #[derive(Clone, Debug, Serialize)]
-pub struct ExactEndpoint {
-    /// Name of the network.
-    pub network: String,
-    /// The address.
-    pub address: IpAddr,
-    /// Its MAC, if that is not derived from the address.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub mac: Option<String>,
-}
-
-/// A node of the cluster.
-#[derive(Clone, Debug, Serialize)]
-pub struct Node {
-    name: String,
-    address: IpAddr,
-    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    blocks: BTreeMap<String, Vec<String>>,
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    endpoints: Vec<ExactEndpoint>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    endpoints_from: Option<PathBuf>,
-}
+pub struct Node(Value);
 
 impl Node {
-    /// A node at `address` without address blocks.
     pub fn new(name: &str, address: IpAddr) -> Self {
-        Self {
-            name: name.to_owned(),
-            address,
-            blocks: BTreeMap::new(),
-            endpoints: Vec::new(),
-            endpoints_from: None,
-        }
+        Self(json!({ "name": name, "address": address }))
     }
 
-    /// The node that runs on `machine`.
     pub fn on(machine: &Machine) -> Self {
         Self::new(&machine.name, machine.address())
     }
 
-    /// Adds address blocks for its endpoints on `network`.
+    /// Adds address blocks for the node's endpoints on `network`.
     #[must_use]
     pub fn blocks(mut self, network: &str, blocks: &[&str]) -> Self {
-        let blocks = blocks.iter().map(|&block| block.to_owned());
-        self.blocks
-            .entry(network.to_owned())
-            .or_default()
-            .extend(blocks);
+        for block in blocks {
+            push(&mut self.0["blocks"][network], json!(block));
+        }
         self
     }
 
     /// Adds a single address, which has priority over any block.
     #[must_use]
     pub fn endpoint(mut self, network: &str, address: IpAddr, mac: Option<&str>) -> Self {
-        let network = network.to_owned();
-        self.endpoints.push(ExactEndpoint {
-            network,
-            address,
-            mac: mac.map(str::to_owned),
-        });
+        let mut endpoint = json!({ "network": network, "address": address });
+        if let Some(mac) = mac {
+            endpoint["mac"] = json!(mac);
+        }
+        push(&mut self.0["endpoints"], endpoint);
         self
     }
 
     /// Reads more single addresses from a file of lines `NETWORK ADDRESS [MAC]`.
     #[must_use]
     pub fn endpoints_from(self, file: &Path) -> Self {
-        Self {
-            endpoints_from: Some(file.to_owned()),
-            ..self
-        }
+        Self(set(self.0, "endpoints_from", file))
     }
 }
 
-/// The whole file.
-#[derive(Clone, Debug, Serialize)]
-pub struct StaticConfig {
-    node: String,
-    datapath: Datapath,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    audit_interval: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    events: Option<Events>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    services: Option<Services>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    outside: Option<Outside>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    encryption: Option<Encryption>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    dns: Option<Dns>,
-    cluster: Cluster,
-}
-
-#[derive(Clone, Copy, Debug, Serialize)]
-struct Datapath {
-    encap: Encap,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    attach: Option<Attach>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    interfaces: Option<Interfaces>,
-    port: u16,
-    limits: Limits,
-}
-
-#[derive(Clone, Copy, Debug, Serialize)]
-struct Events {
-    sample: u32,
-}
-
-#[derive(Clone, Debug, Serialize)]
-struct Outside {
-    enabled: bool,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    transit_pools: Option<Vec<String>>,
-}
-
-#[derive(Clone, Copy, Debug, Serialize)]
-struct Encryption {
-    keys: &'static str,
-}
-
-#[derive(Clone, Debug, Serialize)]
-struct Dns {
-    enabled: bool,
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    upstream: Vec<SocketAddr>,
-}
-
-#[derive(Clone, Debug, Default, Serialize)]
-struct Services {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    socket_lb: Option<bool>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    xdp: Option<&'static str>,
-    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    timeouts: BTreeMap<String, String>,
-}
-
-#[derive(Clone, Debug, Serialize)]
-struct Cluster {
-    mode: &'static str,
-    nodes: Vec<Node>,
-    networks: Vec<Network>,
-}
+/// The whole file. docs/configuration.md describes its keys.
+#[derive(Clone, Debug)]
+pub struct StaticConfig(Value);
 
 impl StaticConfig {
-    /// A cluster of `nodes` with `networks`, port 4789, automatic encapsulation and default limits.
     pub fn new(nodes: Vec<Node>, networks: Vec<Network>) -> Self {
-        Self {
-            node: String::new(),
-            datapath: Datapath {
-                encap: Encap::Auto,
-                attach: None,
-                interfaces: None,
-                port: 4789,
-                limits: Limits::default(),
-            },
-            audit_interval: None,
-            events: None,
-            services: None,
-            outside: None,
-            encryption: None,
-            dns: None,
-            cluster: Cluster {
-                mode: "static",
-                nodes,
-                networks,
-            },
-        }
+        Self(json!({ "cluster": { "mode": "static" } }))
+            .set("cluster.nodes", nodes)
+            .networks(networks)
+            .encap(Encap::Auto)
+            .port(4789)
+            .limits(Limits::default())
     }
 
-    /// Sets the networks.
     #[must_use]
-    pub fn networks(mut self, networks: Vec<Network>) -> Self {
-        self.cluster.networks = networks;
-        self
+    pub fn networks(self, networks: Vec<Network>) -> Self {
+        self.set("cluster.networks", networks)
     }
 
-    /// Sets the encapsulation.
     #[must_use]
-    pub fn encap(mut self, encap: Encap) -> Self {
-        self.datapath.encap = encap;
-        self
+    pub fn encap(self, encap: Encap) -> Self {
+        self.set("datapath.encap", encap)
     }
 
-    /// Sets how programs are attached; the agent chooses otherwise.
     #[must_use]
-    pub fn attach(mut self, attach: Attach) -> Self {
-        self.datapath.attach = Some(attach);
-        self
+    pub fn attach(self, attach: Attach) -> Self {
+        self.set("datapath.attach", attach)
     }
 
-    /// Sets the kind of interfaces for new endpoints; the agent chooses otherwise.
     #[must_use]
-    pub fn interfaces(mut self, interfaces: Interfaces) -> Self {
-        self.datapath.interfaces = Some(interfaces);
-        self
+    pub fn interfaces(self, interfaces: Interfaces) -> Self {
+        self.set("datapath.interfaces", interfaces)
     }
 
-    /// Sets the VXLAN UDP port.
     #[must_use]
-    pub fn port(mut self, port: u16) -> Self {
-        self.datapath.port = port;
-        self
+    pub fn port(self, port: u16) -> Self {
+        self.set("datapath.port", port)
     }
 
-    /// Sets the sizes of the maps.
     #[must_use]
-    pub fn limits(mut self, limits: Limits) -> Self {
-        self.datapath.limits = limits;
-        self
+    pub fn limits(self, limits: Limits) -> Self {
+        self.set("datapath.limits", limits)
     }
 
-    /// Sets the audit interval, written like `1s`.
     #[must_use]
     pub fn audit_interval(self, interval: &str) -> Self {
-        Self {
-            audit_interval: Some(interval.to_owned()),
-            ..self
-        }
+        self.set("audit_interval", interval)
     }
 
-    /// Sets the timeouts of idle flows for some protocols, written like `1s`.
+    /// Sets the timeouts of idle flows by protocol, such as `("udp", "1s")`.
     #[must_use]
     pub fn timeouts(self, timeouts: &[(&str, &str)]) -> Self {
-        let timeouts = timeouts
-            .iter()
-            .map(|(protocol, time)| ((*protocol).to_owned(), (*time).to_owned()));
-        let timeouts = timeouts.collect();
-        Self {
-            services: Some(Services {
-                timeouts,
-                ..self.services.unwrap_or_default()
-            }),
-            ..self
-        }
+        self.set("services.timeouts", timeouts.iter().copied().collect::<Value>())
     }
 
-    /// Disables external access.
     #[must_use]
     pub fn without_outside(self) -> Self {
-        Self {
-            outside: Some(Outside {
-                enabled: false,
-                transit_pools: None,
-            }),
-            ..self
-        }
+        self.set("outside", json!({ "enabled": false }))
     }
 
-    /// Sets the ranges of transit addresses.
     #[must_use]
     pub fn transit_pools(self, pools: &[&str]) -> Self {
-        let pools = pools.iter().map(|&pool| pool.to_owned()).collect();
-        Self {
-            outside: Some(Outside {
-                enabled: true,
-                transit_pools: Some(pools),
-            }),
-            ..self
-        }
+        self.set("outside", json!({ "enabled": true, "transit_pools": pools }))
     }
 
     /// Leaves the xfrm states and policies of encrypted networks to the test.
     #[must_use]
     pub fn external_keys(self) -> Self {
-        Self {
-            encryption: Some(Encryption { keys: "external" }),
-            ..self
-        }
+        self.set("encryption.keys", "external")
     }
 
-    /// Disables the DNS server.
     #[must_use]
     pub fn without_dns(self) -> Self {
-        Self {
-            dns: Some(Dns {
-                enabled: false,
-                upstream: Vec::new(),
-            }),
-            ..self
-        }
+        self.set("dns", json!({ "enabled": false }))
     }
 
     /// Sets the resolver for names outside the cluster.
     #[must_use]
     pub fn upstream(self, resolver: SocketAddr) -> Self {
-        Self {
-            dns: Some(Dns {
-                enabled: true,
-                upstream: vec![resolver],
-            }),
-            ..self
-        }
+        self.set("dns", json!({ "enabled": true, "upstream": [resolver] }))
     }
 
-    /// Reports one of `sample` drops for the same reason as an event.
     #[must_use]
     pub fn event_sample(self, sample: u32) -> Self {
-        Self {
-            events: Some(Events { sample }),
-            ..self
-        }
+        self.set("events.sample", sample)
     }
 
-    /// Switches balancing by sockets on or off.
     #[must_use]
     pub fn socket_lb(self, socket_lb: bool) -> Self {
-        Self {
-            services: Some(Services {
-                socket_lb: Some(socket_lb),
-                ..self.services.unwrap_or_default()
-            }),
-            ..self
-        }
+        self.set("services.socket_lb", socket_lb)
     }
 
-    /// Sets whether XDP handles published ports in the driver of the underlay device: `auto`, `on` or `off`.
     #[must_use]
-    pub fn xdp(self, xdp: &'static str) -> Self {
-        Self {
-            services: Some(Services {
-                xdp: Some(xdp),
-                ..self.services.unwrap_or_default()
-            }),
-            ..self
-        }
+    pub fn xdp(self, xdp: &str) -> Self {
+        self.set("services.xdp", xdp)
     }
 
-    /// The YAML text for the node `name`.
+    /// The file's text for the node `name`.
     pub fn yaml_for(&self, name: &str) -> Result<String> {
-        let own = Self {
-            node: name.to_owned(),
-            ..self.clone()
-        };
-        serde_yaml::to_string(&own)
+        serde_yaml::to_string(&self.clone().set("node", name).0)
             .with_context(|| format!("writing the configuration of node {name}"))
+    }
+
+    fn set(self, path: &str, value: impl Serialize) -> Self {
+        Self(set(self.0, path, value))
+    }
+}
+
+/// Sets the key with this dotted path, and creates the maps above it.
+fn set(mut root: Value, path: &str, value: impl Serialize) -> Value {
+    *path.split('.').fold(&mut root, |map, key| &mut map[key]) = json!(value);
+    root
+}
+
+fn push(list: &mut Value, item: Value) {
+    match list.as_array_mut() {
+        Some(items) => items.push(item),
+        None => *list = Value::Array(vec![item]),
     }
 }
 
@@ -499,33 +274,18 @@ mod tests {
             .yaml_for("a")
             .expect("serializable");
 
-        let expected = "\
+        let expected = "
 node: a
 datapath:
   encap: native
   port: 4789
-  limits:
-    endpoints: 16384
-    routes: 65536
-    blocks: 16384
-    peers: 4096
-    networks: 4096
-    flows: 262144
+  limits: {endpoints: 16384, routes: 65536, blocks: 16384, peers: 4096, networks: 4096, flows: 262144}
 cluster:
   mode: static
-  nodes:
-  - name: a
-    address: 192.0.2.1
-    blocks:
-      blue:
-      - 10.1.0.0/26
-      - fd00:1::/120
-  networks:
-  - name: blue
-    vni: 4096
-    subnets:
-    - 10.1.0.0/24
+  nodes: [{name: a, address: 192.0.2.1, blocks: {blue: [10.1.0.0/26, 'fd00:1::/120']}}]
+  networks: [{name: blue, vni: 4096, subnets: [10.1.0.0/24]}]
 ";
-        assert_eq!(yaml, expected);
+        let parse = |text| serde_yaml::from_str::<Value>(text).expect("YAML");
+        assert_eq!(parse(&yaml), parse(expected));
     }
 }

@@ -26,13 +26,14 @@ fn agent(host: &Host, config: &Path, run_dir: &Path, data_dir: &Path) -> Command
     command
 }
 
-/// A configuration of one node with these further lines, and one network with these keys.
-fn yaml(lines: &str, node: &str, network: &str) -> String {
-    format!(
-        "node: a\n{lines}cluster:\n  mode: static\n  nodes: [{{name: a, address: 192.0.2.1{node}}}]\n  \
-         networks: [{{name: blue, vni: 4096, {network}}}]\n"
-    )
-}
+/// A valid configuration with one node and one network.
+const VALID: &str = "\
+node: a
+cluster:
+  mode: static
+  nodes: [{name: a, address: 192.0.2.1}]
+  networks: [{name: blue, vni: 4096, subnets: [10.1.0.0/24]}]
+";
 
 /// The agent with this configuration must refuse to start.
 fn refuses(idle: &Idle, yaml: &str, parts: &[&str]) {
@@ -43,74 +44,13 @@ fn refuses(idle: &Idle, yaml: &str, parts: &[&str]) {
     expect_refusal(&idle.host, &mut command, FAILURE, parts);
 }
 
+/// The unit tests of overlay-config have every invalid configuration. This one shows that the agent reports it.
 #[test]
 fn a_configuration_that_cannot_work_is_refused_by_its_key() {
-    let idle = Idle::new();
-    let fine = "subnets: [10.1.0.0/24]";
-    for (lines, node, network, parts) in [
-        ("datapth: {}\n", "", fine, &["bad.yaml", "`datapth`"][..]),
-        (
-            "",
-            "",
-            "subnet: [10.1.0.0/24]",
-            &["bad.yaml", "`subnet`", "line"],
-        ),
-        (
-            "",
-            "",
-            "subnets: [10.1.0.0/24, 10.1.0.128/25]",
-            &[
-                "networks[blue].subnets",
-                "10.1.0.128/25 overlaps 10.1.0.0/24",
-                "use subnets",
-            ],
-        ),
-        (
-            "",
-            ", blocks: {blue: [10.1.0.0/25, 10.1.0.64/26]}",
-            fine,
-            &[
-                "nodes[a].blocks",
-                "10.1.0.64/26 overlaps 10.1.0.0/25",
-                "give every address",
-            ],
-        ),
-        (
-            "",
-            "",
-            "subnets: [10.1.0.0/24], mtu: 67",
-            &["networks[blue].mtu", "67 is too small", "raise it"],
-        ),
-        (
-            "",
-            "",
-            "subnets: [\"fd00:1::/64\"], mtu: 1279",
-            &[
-                "networks[blue].mtu",
-                "1279 is too small",
-                "1280",
-                "raise it",
-            ],
-        ),
-        (
-            "",
-            ", endpoints_from: nowhere",
-            fine,
-            &["nowhere", "endpoints_from", "No such file"],
-        ),
-        (
-            "audit_interval: soon\n",
-            "",
-            fine,
-            &["audit_interval", "`soon`", "30s"],
-        ),
-    ] {
-        refuses(&idle, &yaml(lines, node, network), parts);
-    }
     refuses(
-        &idle,
-        &yaml("", "", fine).replace("node: a", "node: z"),
-        &["`z`", "cluster.nodes", "(a)"],
+        &Idle::new(),
+        &format!("{VALID}datapth: {{}}\n"),
+        &["bad.yaml", "`datapth`"],
     );
 }
 
@@ -139,7 +79,7 @@ fn a_port_that_another_vxlan_device_has_is_refused_by_the_devices_name() {
 
     refuses(
         &idle,
-        &yaml("", "", "subnets: [10.1.0.0/24]"),
+        VALID,
         &[
             "UDP port 4789",
             "vxlan device theirs",
@@ -162,7 +102,7 @@ fn a_port_that_a_process_has_is_refused_by_the_process() {
 
     refuses(
         &idle,
-        &yaml("", "", "subnets: [10.1.0.0/24]"),
+        VALID,
         &["UDP port 4789", &pid, "choose another datapath.port"],
     );
     drop(socket);
@@ -178,7 +118,7 @@ fn another_programs_device_with_our_name_is_left_alone() {
 
     refuses(
         &idle,
-        &yaml("", "", "subnets: [10.1.0.0/24]"),
+        VALID,
         &["ovl-vxlan", "rename it or delete it"],
     );
 }
