@@ -185,7 +185,10 @@ impl StaticConfig {
     /// Sets the timeouts of idle flows by protocol, such as `("udp", "1s")`.
     #[must_use]
     pub fn timeouts(self, timeouts: &[(&str, &str)]) -> Self {
-        self.set("services.timeouts", timeouts.iter().copied().collect::<Value>())
+        self.set(
+            "services.timeouts",
+            timeouts.iter().copied().collect::<Value>(),
+        )
     }
 
     #[must_use]
@@ -195,7 +198,10 @@ impl StaticConfig {
 
     #[must_use]
     pub fn transit_pools(self, pools: &[&str]) -> Self {
-        self.set("outside", json!({ "enabled": true, "transit_pools": pools }))
+        self.set(
+            "outside",
+            json!({ "enabled": true, "transit_pools": pools }),
+        )
     }
 
     /// Leaves the xfrm states and policies of encrypted networks to the test.

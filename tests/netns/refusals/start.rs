@@ -116,11 +116,7 @@ fn another_programs_device_with_our_name_is_left_alone() {
         .ip(&["link add ovl-vxlan type bridge"])
         .expect("a device");
 
-    refuses(
-        &idle,
-        VALID,
-        &["ovl-vxlan", "rename it or delete it"],
-    );
+    refuses(&idle, VALID, &["ovl-vxlan", "rename it or delete it"]);
 }
 
 #[test]

@@ -39,7 +39,7 @@ fn parse(stat: &str) -> Option<f64> {
     let fields: Vec<&str> = rest.split_whitespace().collect();
     let ticks = TIMES
         .iter()
-        .map(|place| fields.get(*place)?.parse::<f64>().ok());
+        .map(|index| fields.get(*index)?.parse::<f64>().ok());
     Some(ticks.sum::<Option<f64>>()? / TICKS_PER_SECOND)
 }
 

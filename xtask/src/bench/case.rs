@@ -4,7 +4,7 @@ use std::{fmt, str::FromStr};
 
 /// The location of the two ends of a measurement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Place {
+pub(crate) enum Location {
     /// On two hosts.
     Remote,
     /// On one host.
@@ -45,7 +45,7 @@ pub(crate) enum Kind {
 /// A case by its name, such as `tcp-1` or `local-rr-udp`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Case {
-    pub(crate) place: Place,
+    pub(crate) location: Location,
     pub(crate) kind: Kind,
 }
 
@@ -108,31 +108,18 @@ impl Kind {
 impl Case {
     /// Every case, those across hosts first.
     pub(crate) fn all() -> Vec<Self> {
-        let at = |place| KINDS.into_iter().map(move |kind| Self { place, kind });
-        at(Place::Remote).chain(at(Place::Local)).collect()
-    }
-
-    /// The metric that a plot shows for the case.
-    pub(crate) fn main_metric(self) -> Metric {
-        match self.kind {
-            Kind::Tcp1 | Kind::Tcp8 | Kind::Bbr1 | Kind::Bbr8 => Metric::Gbps,
-            Kind::Udp64 => Metric::Kpps,
-            Kind::RrUdp | Kind::RrTcp => Metric::P50,
-            Kind::RrUdp32 => Metric::Rate,
-            Kind::Cpu | Kind::CostTcp => Metric::CpuPerGbit,
-            Kind::CostUdp => Metric::CpuPerPacket,
-            Kind::BpfTcp | Kind::BpfUdp => Metric::FromContainer,
-        }
+        let at = |location| KINDS.into_iter().map(move |kind| Self { location, kind });
+        at(Location::Remote).chain(at(Location::Local)).collect()
     }
 }
 
 impl fmt::Display for Case {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let place = match self.place {
-            Place::Remote => "",
-            Place::Local => "local-",
+        let location = match self.location {
+            Location::Remote => "",
+            Location::Local => "local-",
         };
-        write!(formatter, "{place}{}", self.kind.name())
+        write!(formatter, "{location}{}", self.kind.name())
     }
 }
 
@@ -147,13 +134,12 @@ impl FromStr for Case {
             .find(|case| case.to_string() == text)
             .ok_or_else(|| {
                 let names: Vec<String> = known.iter().map(Self::to_string).collect();
-                format!("no such case; there are {}", names.join(", "))
+                format!("unknown case; expected one of {}", names.join(", "))
             })
     }
 }
 
 impl Metric {
-    /// Its name in JSON and tables.
     pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Gbps => "gbps",
@@ -168,7 +154,7 @@ impl Metric {
         }
     }
 
-    /// Its unit.
+    /// The report treats units that end in `/s` as rates, for which more is better.
     pub(crate) fn unit(self) -> &'static str {
         match self {
             Self::Gbps => "Gbit/s",
@@ -177,19 +163,6 @@ impl Metric {
             Self::FromContainer | Self::FromUnderlay => "ns",
             Self::Rate => "1/s",
             Self::CpuPerGbit => "s/Gbit",
-        }
-    }
-
-    /// Whether more is better.
-    pub(crate) fn more_is_better(self) -> bool {
-        match self {
-            Self::Gbps | Self::Kpps | Self::Rate => true,
-            Self::P50
-            | Self::P99
-            | Self::CpuPerGbit
-            | Self::CpuPerPacket
-            | Self::FromContainer
-            | Self::FromUnderlay => false,
         }
     }
 }

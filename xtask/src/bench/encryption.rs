@@ -4,11 +4,9 @@
 //! All three encrypt by the same cipher and send packets of at most 1500 bytes. The overlays' headers are part of what
 //! they encrypt, so that less of each packet is payload. An emulated processor is slow at other things than a real one.
 
-use std::path::PathBuf;
-
 use anyhow::Result;
 
-use super::{PACKAGES, effort::Effort, guest};
+use super::{PACKAGES, guest, sampling::Sampling};
 use crate::{build::Need, packages};
 
 /// As `bench --subjects` takes them.
@@ -38,11 +36,7 @@ pub(super) struct Options {
     gro: bool,
 
     #[command(flatten)]
-    effort: Effort,
-
-    /// Write the figures to this file.
-    #[arg(long)]
-    json: Option<PathBuf>,
+    sampling: Sampling,
 
     #[command(flatten)]
     need: Need,
@@ -63,7 +57,6 @@ pub(super) fn run(options: &Options) -> Result<()> {
         (&options.kernel, &modules),
         &binaries,
         &arguments,
-        options.effort,
-        options.json.as_deref(),
+        options.sampling,
     )
 }

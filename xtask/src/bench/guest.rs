@@ -1,13 +1,13 @@
 //! Runs benches that need a stock kernel in a virtual machine. The machine is emulated, so only ratios are
 //! meaningful.
 
-use std::{env, ffi::OsString, fs, path::Path, time::Duration};
+use std::{env, ffi::OsString, time::Duration};
 
 use anyhow::{Context as _, Result, ensure};
 use overlay_tests::{Binaries, binaries};
 
-use super::effort::Effort;
-use crate::{vm, workspace};
+use super::sampling::Sampling;
+use crate::vm;
 
 /// Longer than any sensible number of runs takes.
 const TIMEOUT: Duration = Duration::from_hours(2);
@@ -15,14 +15,12 @@ const TIMEOUT: Duration = Duration::from_hours(2);
 /// Loads kernel modules, then runs a command.
 const PREPARED: &str = r#"modprobe -a $0 && exec "$@""#;
 
-/// Runs `cargo xtask bench` with these arguments under Debian's kernel of this version, after loading `modules`, and
-/// writes the figures to `json`.
+/// Runs `cargo xtask bench` with these arguments under Debian's kernel of this version, after loading `modules`.
 pub(super) fn measure(
     (kernel, modules): (&str, &[&str]),
     binaries: &Binaries,
     arguments: &[&str],
-    effort: Effort,
-    json: Option<&Path>,
+    sampling: Sampling,
 ) -> Result<()> {
     let programs = binaries
         .agent
@@ -34,9 +32,6 @@ pub(super) fn measure(
     let mut variable = OsString::from(format!("{}=", binaries::VARIABLE));
     variable.push(programs);
     let this = env::current_exe().context("find this program")?;
-    let shared = workspace::made("bench");
-    fs::create_dir_all(&shared).with_context(|| format!("make {}", shared.display()))?;
-    let figures = shared.join("figures.json");
 
     let mut command: Vec<OsString> = ["sh", "-c", PREPARED, &modules.join(" "), "env"]
         .map(OsString::from)
@@ -44,22 +39,15 @@ pub(super) fn measure(
     command.extend([variable, this.into_os_string()]);
     command.extend(["bench"].iter().chain(arguments).map(OsString::from));
     for (option, value) in [
-        ("--rounds", effort.rounds),
-        ("--seconds", effort.seconds),
-        ("--patience", effort.patience),
+        ("--rounds", sampling.rounds),
+        ("--seconds", sampling.seconds),
+        ("--idle-timeout", sampling.idle_timeout),
     ] {
         command.extend([option.into(), value.to_string().into()]);
     }
-    command.extend(["--no-install".into(), "--json".into()]);
-    command.push(figures.clone().into_os_string());
-    let guest = vm::Guest::new(kernel, command)
-        .within(TIMEOUT)
-        .sharing(shared);
+    command.push("--no-install".into());
+    let guest = vm::Guest::new(kernel, command).within(TIMEOUT);
     let code = vm::boot(&guest, &mut |_| {})?;
     ensure!(code == 0, "the bench ended with exit code {code}");
-    if let Some(file) = json {
-        fs::copy(&figures, file).with_context(|| format!("write {}", file.display()))?;
-        println!("figures written to {}", file.display());
-    }
     Ok(())
 }

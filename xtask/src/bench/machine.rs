@@ -138,9 +138,9 @@ pub(crate) fn processors() -> usize {
     thread::available_parallelism().map_or(1, usize::from)
 }
 
-/// Waits until the machine was idle for a second, for `patience` seconds at most. Returns false if it never was.
-pub(crate) fn wait_until_idle(patience: u32) -> Result<bool> {
-    for _ in 0..patience {
+/// Waits until the machine was idle for a second, for `idle_timeout` seconds at most. Returns false if it never was.
+pub(crate) fn wait_until_idle(idle_timeout: u32) -> Result<bool> {
+    for _ in 0..idle_timeout {
         let before = CpuTime::now()?;
         interrupt::pause(IDLE_PERIOD)?;
         if CpuTime::now()?.idle_share_since(before) > IDLE {

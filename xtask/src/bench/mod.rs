@@ -4,7 +4,6 @@ mod agent_use;
 mod case;
 mod cluster;
 mod density;
-mod effort;
 mod encryption;
 mod guest;
 pub(crate) mod interruption;
@@ -12,9 +11,9 @@ mod machine;
 mod measure;
 mod programs;
 mod progress;
-pub(crate) mod report;
+mod report;
+mod sampling;
 mod service;
-mod sitting;
 mod statistics;
 mod subject;
 mod suite;
@@ -30,7 +29,10 @@ pub(crate) use self::{
     subject::{Name, Subject},
     suite::Suite,
 };
-use crate::build::{self, Need};
+use crate::{
+    build::{self, Need},
+    packages,
+};
 
 /// What `cargo xtask bench` is asked to do.
 #[derive(clap::Args)]
@@ -79,6 +81,17 @@ pub(crate) const PACKAGES: [&str; 6] = [
 ];
 
 /// The agent and its command line: newly built, or those that `OVERLAY_BINARIES` names.
-pub(crate) fn build(need: &Need) -> Result<Binaries> {
+fn build(need: &Need) -> Result<Binaries> {
     build::named_or(need, build::agent)
+}
+
+/// Installs `packages`, builds the agent, and runs a benchmark that Ctrl-C can interrupt.
+fn with_agent(
+    need: &Need,
+    packages: &[&str],
+    measure: impl FnOnce(&Binaries) -> Result<()>,
+) -> Result<()> {
+    packages::ensure(packages, need.install())?;
+    let binaries = build(need)?;
+    interruption::interruptible(|| measure(&binaries))
 }

@@ -18,43 +18,43 @@ const PROGRAMS: [(&str, Metric); 2] = [
 ];
 
 /// Fewer runs than this are those of other traffic.
-const LEAST_RUNS: f64 = 1000.0;
+const MIN_RUNS: f64 = 1000.0;
 
 /// Time and runs of a program.
-pub(super) type Taken = (f64, f64);
+pub(super) type Usage = (f64, f64);
 
 /// The nanoseconds per packet of each program that `traffic` passes.
 pub(super) fn times_during<T>(traffic: impl FnOnce() -> Result<T>) -> Result<Vec<(Metric, f64)>> {
     let _statistics = Statistics::on()?;
-    let before = taken()?;
+    let before = usage()?;
     traffic()?;
-    let after = taken()?;
+    let after = usage()?;
     let times = PROGRAMS.into_iter().filter_map(|(name, metric)| {
         let ((time, runs), (time_before, runs_before)) = (after.get(name)?, before.get(name)?);
         let runs = runs - runs_before;
-        (runs >= LEAST_RUNS).then(|| (metric, (time - time_before) / runs))
+        (runs >= MIN_RUNS).then(|| (metric, (time - time_before) / runs))
     });
     Ok(times.collect())
 }
 
 /// Time and runs of all programs of each name, on this machine.
-fn taken() -> Result<BTreeMap<String, Taken>> {
+fn usage() -> Result<BTreeMap<String, Usage>> {
     let printed = process::run(Command::new("bpftool").args(["-j", "prog", "show"]))?;
     let programs: Value =
         serde_json::from_str(&printed).context("reading what bpftool says of programs")?;
-    let mut taken: BTreeMap<String, Taken> = BTreeMap::new();
+    let mut usage: BTreeMap<String, Usage> = BTreeMap::new();
     for program in programs.as_array().into_iter().flatten() {
         let name = program["name"].as_str().unwrap_or_default();
         let (time, runs) = time_and_runs(program);
-        let sum = taken.entry(name.to_owned()).or_default();
+        let sum = usage.entry(name.to_owned()).or_default();
         sum.0 += time;
         sum.1 += runs;
     }
-    Ok(taken)
+    Ok(usage)
 }
 
 /// The time and runs of a program by bpftool, since the statistics were first enabled.
-pub(super) fn time_and_runs(program: &Value) -> Taken {
+pub(super) fn time_and_runs(program: &Value) -> Usage {
     let number = |key: &str| program[key].as_f64().unwrap_or_default();
     (number("run_time_ns"), number("run_cnt"))
 }

@@ -2,8 +2,8 @@
 
 use std::cmp::Ordering;
 
-/// With fewer runs, two series lie apart by chance too often.
-pub(crate) const LEAST_RUNS: usize = 7;
+/// With fewer runs, the ranges of two series are too often disjoint by chance.
+pub(crate) const MIN_RUNS: usize = 7;
 
 /// The values of several runs.
 #[derive(Clone, Debug, Default)]
@@ -17,9 +17,8 @@ impl Series {
         self.values.push(value);
     }
 
-    /// The values in the order of their runs.
-    pub(crate) fn values(&self) -> &[f64] {
-        &self.values
+    pub(crate) fn len(&self) -> usize {
+        self.values.len()
     }
 
     /// The median; `None` without a run.
@@ -41,7 +40,7 @@ impl Series {
 
     /// Whether all values are less or greater than all of another series; `None` with too few runs to say.
     pub(crate) fn compare(&self, other: &Self) -> Option<Ordering> {
-        if self.values.len().min(other.values.len()) < LEAST_RUNS {
+        if self.values.len().min(other.values.len()) < MIN_RUNS {
             return None;
         }
         let (own, other) = (self.spread()?, other.spread()?);
@@ -54,13 +53,6 @@ impl Series {
         })
     }
 
-    /// The value below which `thousandths` of all values are.
-    pub(crate) fn percentile(&self, thousandths: usize) -> Option<f64> {
-        let sorted = self.sorted();
-        let last = sorted.len().checked_sub(1)?;
-        Some(sorted[last * thousandths / 1000])
-    }
-
     fn sorted(&self) -> Vec<f64> {
         let mut sorted = self.values.clone();
         sorted.sort_by(f64::total_cmp);
@@ -68,17 +60,17 @@ impl Series {
     }
 }
 
-impl FromIterator<f64> for Series {
-    fn from_iter<T: IntoIterator<Item = f64>>(values: T) -> Self {
-        Self {
-            values: values.into_iter().collect(),
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    impl FromIterator<f64> for Series {
+        fn from_iter<T: IntoIterator<Item = f64>>(values: T) -> Self {
+            Self {
+                values: values.into_iter().collect(),
+            }
+        }
+    }
 
     #[test]
     fn series_differ_only_beyond_the_spread_of_seven_runs() {

@@ -1,9 +1,6 @@
 //! The comparison: every case for every subject, alternately and on an idle machine.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    path::{Path, PathBuf},
-};
+use std::{collections::BTreeSet, path::Path};
 
 use anyhow::{Context, Result};
 use overlay_tests::{
@@ -14,13 +11,12 @@ use overlay_tests::{
 
 use super::{
     PACKAGES,
-    case::{Case, Metric},
-    effort::Effort,
+    case::Case,
     guest, interruption,
     machine::{self, Placement},
     progress::Progress,
-    report,
-    statistics::Series,
+    report::Report,
+    sampling::Sampling,
     subject::{Name, Subject},
 };
 use crate::{build::Need, debian::Maker, packages};
@@ -28,10 +24,6 @@ use crate::{build::Need, debian::Maker, packages};
 /// What to compare, and how thoroughly.
 #[derive(clap::Args)]
 #[group(skip)]
-#[expect(
-    clippy::struct_excessive_bools,
-    reason = "switches of the command line"
-)]
 pub(crate) struct Options {
     /// Subjects to compare.
     #[arg(long, value_enum, value_delimiter = ',', default_values_t = [Name::Host, Name::Routed, Name::Kernel, Name::Overlay, Name::OverlayDevice])]
@@ -52,7 +44,7 @@ pub(crate) struct Options {
 
     /// Seconds to wait for an idle machine before each case, which is run and counted as busy otherwise.
     #[arg(long, default_value_t = 60)]
-    patience: u32,
+    idle_timeout: u32,
 
     /// Let sender and receiver run on any processor, instead of each on one of its own.
     #[arg(long)]
@@ -67,33 +59,22 @@ pub(crate) struct Options {
     gro: bool,
 
     /// Measure in a virtual machine with this kernel of Debian's: 6.1, 6.12, 6.18, … or `newest`.
-    #[arg(long, value_name = "VERSION", conflicts_with_all = ["svg", "with_docker"])]
+    #[arg(long, value_name = "VERSION")]
     kernel: Option<String>,
-
-    /// Write the figures to this file.
-    #[arg(long)]
-    json: Option<PathBuf>,
-
-    /// Plot the figures into this file.
-    #[arg(long)]
-    svg: Option<PathBuf>,
-
-    /// Measure Docker's own overlay network too.
-    #[arg(long)]
-    with_docker: bool,
 
     #[command(flatten)]
     need: Need,
 }
 
-/// The results of a suite.
-#[derive(Debug, Default)]
-pub(crate) struct Results {
-    /// By case and metric, then by subject.
-    pub(crate) series: BTreeMap<(Case, Metric), BTreeMap<Name, Series>>,
-    /// Number of runs on a busy machine.
-    pub(crate) busy_runs: u32,
-}
+/// Each subject is compared with those of these that come before it.
+const BASELINES: [Name; 6] = [
+    Name::Host,
+    Name::Routed,
+    Name::Kernel,
+    Name::Docker,
+    Name::HostEsp,
+    Name::KernelEsp,
+];
 
 /// The settings of a suite.
 #[derive(Clone, Debug)]
@@ -105,7 +86,7 @@ pub(crate) struct Suite {
     /// Length of a run in seconds.
     pub(crate) seconds: u32,
     /// Seconds to wait for an idle machine before each case.
-    pub(crate) patience: u32,
+    pub(crate) idle_timeout: u32,
     /// The processors for the two ends of a run.
     pub(crate) placement: Placement,
     /// Whether the processors are kept from going idle.
@@ -113,10 +94,7 @@ pub(crate) struct Suite {
 }
 
 pub(super) fn run(options: &Options) -> Result<()> {
-    let mut names: BTreeSet<Name> = options.subjects.iter().copied().collect();
-    if options.with_docker {
-        names.insert(Name::Docker);
-    }
+    let names: BTreeSet<Name> = options.subjects.iter().copied().collect();
     packages::ensure(&PACKAGES, options.need.install())?;
     if let Some(kernel) = &options.kernel {
         return run_in_guest(kernel, options);
@@ -136,21 +114,10 @@ pub(super) fn run(options: &Options) -> Result<()> {
     } else {
         None
     };
-
-    let results = interruption::interruptible(|| measure(options, &names, binaries.as_ref()))?;
-
-    println!("{}", report::table(&results));
-    report::warn_of_busy_runs(results.busy_runs);
-    if let Some(path) = &options.json {
-        report::write_json(path, &report::records(&results))?;
-    }
-    if let Some(path) = &options.svg {
-        report::write_plot(path, &results)?;
-    }
-    Ok(())
+    interruption::interruptible(|| measure(options, &names, binaries.as_ref()))
 }
 
-/// Has a virtual machine run the same comparison.
+/// Runs the same comparison in a virtual machine.
 fn run_in_guest(kernel: &str, options: &Options) -> Result<()> {
     let subjects = options.subjects.iter();
     let cases = options.cases.iter();
@@ -166,21 +133,16 @@ fn run_in_guest(kernel: &str, options: &Options) -> Result<()> {
         .chain(flags.map(|(flag, _)| flag.to_owned()))
         .collect();
     let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
-    let effort = Effort {
+    let sampling = Sampling {
         rounds: options.rounds,
         seconds: options.seconds,
-        patience: options.patience,
+        idle_timeout: options.idle_timeout,
     };
     let binaries = super::build(&options.need)?;
-    let json = options.json.as_deref();
-    guest::measure((kernel, &["tcp_bbr"]), &binaries, &arguments, effort, json)
+    guest::measure((kernel, &["tcp_bbr"]), &binaries, &arguments, sampling)
 }
 
-fn measure(
-    options: &Options,
-    names: &BTreeSet<Name>,
-    binaries: Option<&Binaries>,
-) -> Result<Results> {
+fn measure(options: &Options, names: &BTreeSet<Name>, binaries: Option<&Binaries>) -> Result<()> {
     let session = Session::open("bench")?;
     let subjects = names
         .iter()
@@ -192,7 +154,7 @@ fn measure(
         cases: if asked.is_empty() { all } else { asked },
         rounds: options.rounds,
         seconds: options.seconds,
-        patience: options.patience,
+        idle_timeout: options.idle_timeout,
         is_awake: options.awake,
         placement: if options.unpinned {
             Placement::Anywhere
@@ -238,15 +200,15 @@ fn bring_up(
 }
 
 impl Suite {
-    /// Makes all runs. In each round every case runs for every subject, one right after the other; the first subject
-    /// depends on the round's number.
-    pub(crate) fn run(&self, subjects: &[Subject], directory: &Path) -> Result<Results> {
+    /// Measures and prints the table. In each round every case runs for all subjects back to back, and each round
+    /// starts with a different subject.
+    pub(crate) fn run(&self, subjects: &[Subject], directory: &Path) -> Result<()> {
         let rounds = self.rounds as usize;
         let mut progress = Progress::new((self.cases.len() * subjects.len() * rounds) as u64);
-        let mut results = Results::default();
+        let mut report = Report::default();
         for round in 0..rounds {
             for &case in &self.cases {
-                let is_busy = !machine::wait_until_idle(self.patience)?;
+                let is_busy = !machine::wait_until_idle(self.idle_timeout)?;
                 let is_awake = self.is_awake && !case.kind.is_processor_time();
                 let _loops = is_awake
                     .then(|| machine::keep_awake(directory))
@@ -254,27 +216,29 @@ impl Suite {
                 for subject in subjects.iter().cycle().skip(round).take(subjects.len()) {
                     let (number, name) = (round + 1, subject.name);
                     progress.step(&format!("round {number} of {rounds}: {case} for {name}"));
-                    self.take(subject, case, directory, &mut results)?;
-                    results.busy_runs += u32::from(is_busy);
+                    interrupt::check()?;
+                    let route = self.placement.of(subject.route(case.location));
+                    for (metric, value) in route.measure(case.kind, self.seconds, directory)? {
+                        report.add(
+                            name.as_str(),
+                            &case.to_string(),
+                            metric.name(),
+                            metric.unit(),
+                            value,
+                        );
+                    }
+                    report.busy_runs += u32::from(is_busy);
                 }
             }
         }
-        Ok(results)
-    }
-
-    fn take(
-        &self,
-        subject: &Subject,
-        case: Case,
-        directory: &Path,
-        results: &mut Results,
-    ) -> Result<()> {
-        interrupt::check()?;
-        let route = self.placement.of(subject.route(case.place));
-        for (metric, value) in route.measure(case.kind, self.seconds, directory)? {
-            let row = results.series.entry((case, metric)).or_default();
-            row.entry(subject.name).or_default().add(value);
-        }
+        drop(progress);
+        let ratios = subjects.iter().flat_map(|subject| {
+            BASELINES
+                .into_iter()
+                .filter(|baseline| *baseline < subject.name)
+                .map(|baseline| (subject.name.as_str(), baseline.as_str()))
+        });
+        report.print(&ratios.collect::<Vec<_>>());
         Ok(())
     }
 }

@@ -4,16 +4,15 @@ use anyhow::Result;
 use overlay_tests::{Session, Wiring};
 
 use super::cluster::{BLUE, Cluster};
-use crate::bench::{Case, Name, Placement, Route, Subject, Suite, report};
+use crate::bench::{Case, Name, Placement, Route, Subject, Suite};
 
 /// Enough for a rough comparison; `cargo xtask bench` measures precisely.
 const CASES: [&str; 2] = ["tcp-1", "rr-udp"];
 const ROUNDS: u32 = 3;
 const SECONDS: u32 = 1;
-const IDLE_WAIT: u32 = 3;
+const IDLE_TIMEOUT: u32 = 3;
 
-/// Measures, and returns the figures as a table.
-pub(super) fn table(session: &Session, cluster: &Cluster) -> Result<String> {
+pub(super) fn show(session: &Session, cluster: &Cluster) -> Result<()> {
     let [one, two, far] = cluster.trio(BLUE)?;
     let route = |to: &super::cluster::Member| Route {
         client: one.container.namespace().clone(),
@@ -32,14 +31,13 @@ pub(super) fn table(session: &Session, cluster: &Cluster) -> Result<String> {
         cases: cases.collect(),
         rounds: ROUNDS,
         seconds: SECONDS,
-        patience: IDLE_WAIT,
+        idle_timeout: IDLE_TIMEOUT,
         is_awake: false,
         placement: Placement::usual(),
     };
-    let results = suite.run(&subjects, session.directory())?;
-    report::warn_of_busy_runs(results.busy_runs);
-    Ok(format!(
-        "{}\n{ROUNDS} short runs each; `cargo xtask bench` measures more cases, longer, and on an idle machine only.",
-        report::table(&results)
-    ))
+    suite.run(&subjects, session.directory())?;
+    println!(
+        "These are {ROUNDS} short runs each. For more cases and more accurate results, run `cargo xtask bench`."
+    );
+    Ok(())
 }

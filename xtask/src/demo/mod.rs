@@ -76,7 +76,8 @@ fn show(options: &Options, binaries: &Binaries) -> Result<u32> {
     checks.everyone_answers(&cluster)?;
     checks.networks_are_isolated(&session, &cluster)?;
     checks.bulk_data_flows(&session, &cluster)?;
-    println!("\n{}", comparison::table(&session, &cluster)?);
+    println!();
+    comparison::show(&session, &cluster)?;
     service::show(binaries, &mut checks)?;
     if options.keep {
         session.keep()?;

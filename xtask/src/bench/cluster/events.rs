@@ -9,30 +9,33 @@ use overlay_tests::{
 };
 
 use super::NETWORK;
-use crate::bench::{progress::Progress, report::Figures, statistics::Series};
+use crate::bench::{progress::Progress, report::Report};
 
 /// From the start of an attachment on one host until a ping from another host is answered.
 pub(super) fn first_packets(
     swarm: &Swarm,
     case: &str,
     rounds: u32,
-    figures: &mut Figures,
+    report: &mut Report,
 ) -> Result<()> {
     let (client, _) = swarm.guest(0, NETWORK, "asker")?;
-    let mut times = Series::default();
     let mut progress = Progress::new(rounds.into());
     for round in 0..rounds as usize {
         progress.step(&format!("{case}: a new endpoint answers another host"));
-        let place = 1 + round % (swarm.hosts().len() - 1);
+        let index = 1 + round % (swarm.hosts().len() - 1);
         let guest = Container::new(swarm.session(), &format!("late{round}"))?;
         let begun = Instant::now();
-        let eth0 = guest.attach(&swarm[place], NETWORK, &[])?;
+        let eth0 = guest.attach(&swarm[index], NETWORK, &[])?;
         await_reply(&client, eth0.need_v4()?.into(), AGREED)?;
-        times.add(begun.elapsed().as_secs_f64() * 1e3);
-        guest.detach(&swarm[place], NETWORK)?;
+        report.overlay(
+            case,
+            "first_packet",
+            "ms",
+            begun.elapsed().as_secs_f64() * 1e3,
+        );
+        guest.detach(&swarm[index], NETWORK)?;
     }
     drop(progress);
-    percentiles(case, "first_packet", &times, figures);
     client.detach(&swarm[0], NETWORK)
 }
 
@@ -41,9 +44,8 @@ pub(super) fn crashes(
     swarm: &mut Swarm,
     case: &str,
     rounds: u32,
-    figures: &mut Figures,
+    report: &mut Report,
 ) -> Result<()> {
-    let mut times = Series::default();
     let mut progress = Progress::new(rounds.into());
     let count = swarm.hosts().len();
     for round in 0..rounds as usize {
@@ -53,19 +55,23 @@ pub(super) fn crashes(
         let begun = Instant::now();
         let everybody = || {
             let mut others = swarm.hosts().iter().enumerate();
-            others.all(|(place, host)| place == victim || failed(host) == Some(1))
+            others.all(|(index, host)| index == victim || failed(host) == Some(1))
         };
         let noticed = interrupt::wait_until(Duration::from_mins(2), everybody)?;
         ensure!(
             noticed,
             "a crash was not noticed everywhere within two minutes"
         );
-        times.add(begun.elapsed().as_secs_f64() * 1e3);
+        report.overlay(
+            case,
+            "crash_known",
+            "ms",
+            begun.elapsed().as_secs_f64() * 1e3,
+        );
         swarm.host_mut(victim).start_agent()?;
         swarm.await_members(count)?;
     }
     drop(progress);
-    percentiles(case, "crash_known", &times, figures);
     Ok(())
 }
 
@@ -75,9 +81,8 @@ pub(super) fn failovers(
     case: &str,
     managers: usize,
     rounds: u32,
-    figures: &mut Figures,
+    report: &mut Report,
 ) -> Result<()> {
-    let mut times = Series::default();
     let mut progress = Progress::new(rounds.into());
     for round in 0..rounds {
         progress.step(&format!("{case}: the leader dies"));
@@ -95,24 +100,15 @@ pub(super) fn failovers(
             swarm[other].overlay(&["network", "create", &name]).is_ok()
         })?;
         ensure!(written, "no other manager took over within {AGREED:?}");
-        times.add(begun.elapsed().as_secs_f64() * 1e3);
+        report.overlay(case, "failover", "ms", begun.elapsed().as_secs_f64() * 1e3);
         swarm.host_mut(leader).start_agent()?;
         swarm.await_members(swarm.hosts().len())?;
     }
     drop(progress);
-    percentiles(case, "failover", &times, figures);
     Ok(())
 }
 
 fn failed(host: &overlay_tests::Host) -> Option<u64> {
     let status = host.api().get("/status").ok()?;
     status["cluster"]["gossip"]["failed"].as_u64()
-}
-
-/// The median with its runs, and the maximum.
-pub(super) fn percentiles(case: &str, metric: &str, times: &Series, figures: &mut Figures) {
-    figures.many(case, &format!("{metric}_p50_ms"), "ms", times);
-    if let Some(p99) = times.percentile(990) {
-        figures.one(case, &format!("{metric}_p99_ms"), "ms", p99);
-    }
 }

@@ -1,7 +1,7 @@
 //! `cargo xtask bench cluster`: a cluster of real agents, its reaction times and its use of the hosts.
 
 mod events;
-mod rest;
+mod idle;
 
 use std::time::Instant;
 
@@ -11,9 +11,9 @@ use overlay_tests::{Binaries, Session, Swarm, Wiring};
 use super::{
     PACKAGES,
     machine::{self, Placement},
-    report::Figures,
-    sitting::Sitting,
+    report::Report,
 };
+use crate::build::Need;
 
 /// The network of all measurements.
 const NETWORK: &str = "bench";
@@ -42,46 +42,45 @@ pub(crate) struct Options {
     seconds: u32,
 
     #[command(flatten)]
-    sitting: Sitting,
+    need: Need,
 }
 
 pub(crate) fn run(options: &Options) -> Result<()> {
-    options
-        .sitting
-        .hold(&PACKAGES, |binaries| show(options, binaries))
+    super::with_agent(&options.need, &PACKAGES, |binaries| show(options, binaries))
 }
 
-fn show(options: &Options, binaries: &Binaries) -> Result<Figures> {
+fn show(options: &Options, binaries: &Binaries) -> Result<()> {
     println!("{}", machine::description(Placement::Anywhere));
     let names: Vec<String> = (0..options.nodes)
         .map(|number| format!("n{number}"))
         .collect();
     let names: Vec<&str> = names.iter().map(String::as_str).collect();
     let case = format!("cluster-{}", options.nodes);
-    let mut figures = Figures::default();
+    let mut report = Report::default();
 
     println!("{case}: starting {} agents and joining them …", names.len());
     let session = Session::open("cluster")?;
     let begun = Instant::now();
     let mut swarm = Swarm::in_session(session, Wiring::default(), &names, MANAGERS, binaries)?;
-    figures.one(&case, "formed_s", "s", begun.elapsed().as_secs_f64());
+    report.overlay(&case, "formed_s", "s", begun.elapsed().as_secs_f64());
     swarm.network(NETWORK, &["--subnet", "10.64.0.0/16"])?;
 
-    events::first_packets(&swarm, &case, options.rounds, &mut figures)?;
-    rest::show(
+    events::first_packets(&swarm, &case, options.rounds, &mut report)?;
+    idle::show(
         &swarm,
         &case,
         options.endpoints,
         options.seconds,
-        &mut figures,
+        &mut report,
     )?;
-    events::crashes(&mut swarm, &case, options.rounds.min(5), &mut figures)?;
+    events::crashes(&mut swarm, &case, options.rounds.min(5), &mut report)?;
     events::failovers(
         &mut swarm,
         &case,
         MANAGERS,
         options.rounds.min(5),
-        &mut figures,
+        &mut report,
     )?;
-    Ok(figures)
+    report.print(&[]);
+    Ok(())
 }

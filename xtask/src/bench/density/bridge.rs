@@ -6,16 +6,11 @@ use anyhow::{Context, Result, ensure};
 use overlay_tests::Session;
 use serde_json::Value;
 
-use crate::bench::report::Figures;
-
-/// Name of the case.
-pub(super) const CASE: &str = "density-bridge";
-
 /// One more than a bridge accepts.
 const PORTS: u32 = 1024;
 
 /// Adds ports to a bridge until it refuses one, and prints which.
-pub(super) fn show(session: &Session, figures: &mut Figures) -> Result<()> {
+pub(super) fn show(session: &Session) -> Result<()> {
     eprintln!("giving a Linux bridge {PORTS} ports …");
     let namespace = session.namespace("bridge")?;
     let mut pairs = vec!["link add br0 type bridge".to_owned()];
@@ -44,6 +39,5 @@ pub(super) fn show(session: &Session, figures: &mut Figures) -> Result<()> {
             .context("quoting the kernel")?;
     }
     println!("The kernel's bridge took {accepted} ports{message}.");
-    figures.kernel(CASE, "ports", f64::from(accepted));
     Ok(())
 }

@@ -2,270 +2,180 @@
 
 use std::{net::Ipv4Addr, time::Instant};
 
-use anyhow::{Context, Result, ensure};
-use overlay_tests::{Container, Namespace, Session, neighbours::NeighbourLimit, traffic::sweep};
+use anyhow::{Context, Result, bail};
+use overlay_tests::{
+    Container, Host, Namespace, StaticConfig, Underlay, Wiring, interrupt,
+    neighbours::NeighbourLimit,
+    static_config::{Limits, Network, Node},
+    traffic::sweep,
+};
 use serde_json::json;
 
 use super::{
-    READY, Run,
-    cluster::Cluster,
+    Run,
     latency::{self, Side},
 };
 use crate::bench::{
-    agent_use::{processor_seconds, resident_megabytes},
-    measure::Route,
-    progress::Progress,
-    report::Figures,
-    statistics::Series,
+    agent_use::resident_megabytes, measure::Route, progress::Progress, report::Report,
 };
 
-/// The small number of endpoints for comparison.
-pub(super) const FEW: u32 = 16;
+/// The number of endpoints in the baseline.
+const FEW: u32 = 16;
 
-/// Number of endpoints that are attached by the command line instead of the socket.
-const BY_COMMAND: u32 = 16;
+const NETWORK: &str = "dense";
 
 /// A host with many endpoints, and one endpoint on another host.
-struct EndpointHost {
-    case: String,
+struct Hosts {
+    subject: String,
     members: Vec<(Namespace, Ipv4Addr)>,
     far: Container,
     far_address: Ipv4Addr,
-    cluster: Cluster,
+    near_host: Host,
+    _far_host: Host,
+    _underlay: Underlay,
 }
 
 /// Attaches `many` endpoints, pings all of them, and compares with a few.
-pub(super) fn show(run: &mut Run<'_>, many: u32) -> Result<()> {
-    let few = EndpointHost::gather(run, FEW)?;
-    let many = EndpointHost::gather(run, many)?;
+pub(super) fn show(run: &Run<'_>, many: u32) -> Result<()> {
+    let mut report = Report::default();
+    let few = Hosts::start(run, FEW, &mut report)?;
+    let many = Hosts::start(run, many, &mut report)?;
     let limit = raise_neighbour_limit(many.members.len())?;
-    few.reach(&mut run.figures)?;
-    many.reach(&mut run.figures)?;
+    few.ping_all()?;
+    many.ping_all()?;
     drop(limit);
-    latency::compare(run, &few.side()?, &many.side()?)
+    latency::compare(run, &few.side()?, &many.side()?, report)
 }
 
-impl EndpointHost {
-    fn gather(run: &mut Run<'_>, count: u32) -> Result<Self> {
-        let session = &run.session;
-        let case = format!("density-{count}");
+impl Hosts {
+    fn start(run: &Run<'_>, count: u32, report: &mut Report) -> Result<Self> {
         let label = format!("d{count}");
-        let cluster = Cluster::start(run, &label, count)?;
-        let far = Container::new(session, &format!("{label}-far"))?;
-        let far_address = far.attach(cluster.far(), "dense", &[])?.need_v4()?;
-        let mut endpoint_host = Self {
-            case,
-            members: Vec::new(),
-            far,
-            far_address,
-            cluster,
+        let underlay = Underlay::build(&run.session, &label, &["a", "b"], Wiring::direct())?;
+        let [a, b] = underlay.machines() else {
+            bail!("BUG: expected an underlay with two hosts")
         };
-        endpoint_host.attach_all(session, &label, count, &mut run.figures)?;
-        endpoint_host.operate(&mut run.figures)?;
-        Ok(endpoint_host)
+        let nodes = vec![
+            Node::on(a).blocks(NETWORK, &["10.2.0.0/17"]),
+            Node::on(b).blocks(NETWORK, &["10.2.128.0/24"]),
+        ];
+        let networks = vec![Network::new(NETWORK, 4096, &["10.2.0.0/16"])];
+        let mut limits = Limits::default();
+        limits.endpoints = limits.endpoints.max(count + 16);
+        let config = StaticConfig::new(nodes, networks).limits(limits);
+        let start = |machine| Host::start(&run.session, &label, machine, &config, run.binaries);
+        let (near_host, far_host) = (start(a)?, start(b)?);
+        let far = Container::new(&run.session, &format!("{label}-far"))?;
+        let mut hosts = Self {
+            subject: format!("{count} endpoints"),
+            members: Vec::new(),
+            far_address: far.attach(&far_host, NETWORK, &[])?.need_v4()?,
+            far,
+            near_host,
+            _far_host: far_host,
+            _underlay: underlay,
+        };
+        hosts.attach_all(run, &label, count, report)?;
+        Ok(hosts)
     }
 
     fn attach_all(
         &mut self,
-        session: &Session,
+        run: &Run<'_>,
         label: &str,
         count: u32,
-        figures: &mut Figures,
+        report: &mut Report,
     ) -> Result<()> {
+        let subject = &self.subject;
         let mut progress = Progress::new(u64::from(count.div_ceil(256) * 2));
         let mut namespaces = Vec::new();
         for number in 0..count {
             if number % 256 == 0 {
-                progress.step(&format!("{}: making namespace {number}", self.case));
+                progress.step(&format!("{subject}: creating namespace {number}"));
             }
-            namespaces.push(session.bare_namespace(&format!("{label}-{number}"))?);
+            namespaces.push(run.session.bare_namespace(&format!("{label}-{number}"))?);
         }
-        let agents = |cluster: &Cluster| {
-            anyhow::Ok(processor_seconds(cluster.near())? + processor_seconds(cluster.far())?)
-        };
-        let before = agents(&self.cluster)?;
-        let mut by_socket = Series::default();
-        let mut by_command = Series::default();
-        for (number, namespace) in (0..count).zip(namespaces) {
+        for (number, namespace) in namespaces.into_iter().enumerate() {
             if number % 256 == 0 {
-                progress.step(&format!("{}: attaching endpoint {number}", self.case));
+                progress.step(&format!("{subject}: attaching endpoint {number}"));
             }
-            overlay_tests::interrupt::check()?;
-            let name = format!("c{number}");
+            interrupt::check()?;
             let started = Instant::now();
-            let address = if number + BY_COMMAND >= count && count > FEW {
-                let address = self.attach_by_command(&namespace, &name)?;
-                by_command.add(started.elapsed().as_secs_f64() * 1e3);
-                address
-            } else {
-                let address = self.attach_by_socket(&namespace, &name, number)?;
-                by_socket.add(started.elapsed().as_secs_f64() * 1e3);
-                address
-            };
+            let address = self.attach(&namespace, &format!("c{number}"))?;
+            report.add(
+                subject,
+                "attach",
+                "time",
+                "ms",
+                started.elapsed().as_secs_f64() * 1e3,
+            );
             self.members.push((namespace, address));
         }
-        drop(progress);
-        let busy = (agents(&self.cluster)? - before) * 1e3 / f64::from(count);
-        figures.one(&self.case, "attach_agents_cpu_ms", "ms", busy);
-        figures.many(&self.case, "attach_p50_ms", "ms", &by_socket);
-        figures.one(
-            &self.case,
-            "attach_p99_ms",
-            "ms",
-            by_socket.percentile(990).context("nothing was attached")?,
-        );
-        figures.many(&self.case, "attach_command_p50_ms", "ms", &by_command);
-        figures.one(
-            &self.case,
-            "agent_rss_mb",
+        report.add(
+            subject,
+            "attach",
+            "agent_rss",
             "MB",
-            resident_megabytes(self.cluster.near())?,
+            resident_megabytes(&self.near_host)?,
         );
         Ok(())
     }
 
-    /// Times the commands that read all endpoints, and a restart of the agent.
-    fn operate(&mut self, figures: &mut Figures) -> Result<()> {
-        let services = self.cluster.service_of(0).map(|_| "service ls");
-        for command in ["status", "endpoint ls", "audit"]
-            .into_iter()
-            .chain(services)
-        {
-            let words: Vec<&str> = command.split(' ').collect();
-            let started = Instant::now();
-            self.cluster.near().overlay(&words)?;
-            let took = started.elapsed().as_secs_f64() * 1e3;
-            figures.one(&self.case, &format!("{}_ms", words.join("_")), "ms", took);
-        }
-        let host = self.cluster.near_mut();
-        host.kill_agent()?;
-        host.ready_within(READY);
-        let started = Instant::now();
-        host.start_agent()?;
-        figures.one(
-            &self.case,
-            "restart_ms",
-            "ms",
-            started.elapsed().as_secs_f64() * 1e3,
-        );
-        Ok(())
-    }
-
-    fn attach_by_socket(&self, namespace: &Namespace, name: &str, number: u32) -> Result<Ipv4Addr> {
-        let (netns, service) = (namespace.path(), self.cluster.service_of(number));
-        let request =
-            json!({ "netns": netns, "network": "dense", "name": name, "service": service });
-        let answer = self
-            .cluster
-            .near()
+    fn attach(&self, namespace: &Namespace, name: &str) -> Result<Ipv4Addr> {
+        let request = json!({ "netns": namespace.path(), "network": NETWORK, "name": name });
+        let response = self
+            .near_host
             .api()
             .post("/endpoints", &request)
             .with_context(|| {
-                format!(
-                    "attaching {name}; the agent's log ends:\n{}",
-                    self.cluster.near().log_tail()
-                )
+                let log = self.near_host.log_tail();
+                format!("could not attach {name}; last lines of the agent's log:\n{log}")
             })?;
-        address_in(&answer)
-            .with_context(|| format!("the agent's answer to attaching {name}: {answer}"))
+        ipv4_address(&response)
+            .with_context(|| format!("no IPv4 address in the response for {name}: {response}"))
     }
 
-    fn attach_by_command(&self, namespace: &Namespace, name: &str) -> Result<Ipv4Addr> {
-        let path = namespace.path().to_string_lossy();
-        let printed = self.cluster.near().overlay(&[
-            "attach",
-            "--netns",
-            &path,
-            "--network",
-            "dense",
-            "--name",
-            name,
-        ])?;
-        drop(printed);
-        let link = overlay_tests::link::find(namespace, "eth0")?;
-        let v4 = link
-            .addresses()
-            .into_iter()
-            .find_map(|address| match address {
-                std::net::IpAddr::V4(v4) => Some(v4),
-                std::net::IpAddr::V6(_) => None,
-            });
-        v4.with_context(|| format!("{name} was given no IPv4 address"))
-    }
-
-    /// Pings every endpoint from the first one and from the other host; all must answer.
-    fn reach(&self, figures: &mut Figures) -> Result<()> {
+    /// Pings every endpoint from the first one and from the other host. All must respond.
+    fn ping_all(&self) -> Result<()> {
         let addresses: Vec<Ipv4Addr> = self.members.iter().map(|(_, address)| *address).collect();
-        let (first, _) = self.members.first().context("nobody was attached")?;
-        let mut reached = addresses.len();
-        for (from, namespace) in [
-            ("one of them", first),
-            ("the other host", self.far.namespace()),
+        let (first, first_address) = self.members.first().context("BUG: no endpoints")?;
+        for (from, namespace, source) in [
+            ("the same host", first, *first_address),
+            ("another host", self.far.namespace(), self.far_address),
         ] {
             let started = Instant::now();
             let silent = sweep(namespace, &addresses)?;
-            let answered = addresses.len() - silent.len();
             println!(
-                "{}: {answered} of {} answered {from} within {:.2} s.",
-                self.case,
+                "{} of {} endpoints responded to pings from {from} in {:.2} s",
+                addresses.len() - silent.len(),
                 addresses.len(),
                 started.elapsed().as_secs_f64()
             );
-            if let Some(one) = silent.first() {
-                eprintln!(
-                    "{} did not answer; overlay explain says:\n{}",
-                    one,
-                    self.explain(*one)
-                );
+            if let Some(address) = silent.first() {
+                let explanation = self
+                    .near_host
+                    .overlay(&["explain", &source.to_string(), &address.to_string()])
+                    .unwrap_or_else(|error| format!("{error:#}"));
+                bail!("{address} did not respond; output of `overlay explain`:\n{explanation}");
             }
-            reached = reached.min(answered);
         }
-        figures.one(
-            &self.case,
-            "reached",
-            "",
-            f64::from(u32::try_from(reached).context("too many endpoints")?),
-        );
-        ensure!(
-            reached == addresses.len(),
-            "{} of {} endpoints were reached",
-            reached,
-            addresses.len()
-        );
         Ok(())
     }
 
-    fn explain(&self, silent: Ipv4Addr) -> String {
-        let source = self.members.first().map_or(silent, |(_, address)| *address);
-        let explained =
-            self.cluster
-                .near()
-                .overlay(&["explain", &source.to_string(), &silent.to_string()]);
-        explained.unwrap_or_else(|error| format!("{error:#}"))
-    }
-
-    fn side(&self) -> Result<Side<'static>> {
-        let (last, _) = self.members.last().context("nobody was attached")?;
-        let (_, first) = self.members.first().context("nobody was attached")?;
-        let remote = Route {
-            client: last.clone(),
-            server: self.far.namespace().clone(),
-            address: self.far_address.into(),
+    fn side(&self) -> Result<Side<'_>> {
+        let [(first, first_address), .., (last, _)] = &self.members[..] else {
+            bail!("BUG: fewer than two endpoints")
         };
-        let server = self
-            .members
-            .first()
-            .context("nobody was attached")?
-            .0
-            .clone();
-        let local = Route {
+        let route = |server: &Namespace, address: Ipv4Addr| Route {
             client: last.clone(),
-            server,
-            address: (*first).into(),
+            server: server.clone(),
+            address: address.into(),
         };
         Ok(Side {
-            case: self.case.clone(),
-            routes: vec![("", remote), ("local_", local)],
+            subject: &self.subject,
+            routes: vec![
+                ("rr-udp", route(self.far.namespace(), self.far_address)),
+                ("local-rr-udp", route(first, *first_address)),
+            ],
         })
     }
 }
@@ -274,26 +184,19 @@ impl EndpointHost {
 fn raise_neighbour_limit(endpoints: usize) -> Result<NeighbourLimit> {
     let entries = 8 * endpoints as u64;
     let limit = NeighbourLimit::raise(entries)?.context(
-        "the limit of the neighbour table, which all containers of a machine share, can be raised only from the \
-         machine's first network namespace: run this there",
+        "could not raise the size limit of the neighbour table: run this benchmark in the host's initial network \
+         namespace",
     )?;
     if limit.before() < entries {
         println!(
-            "The neighbour table, which all containers of a machine share, may hold {entries} entries for the \
-             sweeps; the limit was {} (net.ipv4.neigh.default.gc_thresh3).",
+            "temporarily raised net.ipv4.neigh.default.gc_thresh3 from {} to {entries}",
             limit.before()
         );
     }
     Ok(limit)
 }
 
-/// The address in an answer that contains `"ipv4": "10.2.0.2/16"`.
-fn address_in(answer: &serde_json::Value) -> Option<Ipv4Addr> {
-    answer
-        .get("ipv4")?
-        .as_str()?
-        .split('/')
-        .next()?
-        .parse()
-        .ok()
+/// The address in a response that contains `"ipv4": "10.2.0.2/16"`.
+fn ipv4_address(response: &serde_json::Value) -> Option<Ipv4Addr> {
+    response["ipv4"].as_str()?.split('/').next()?.parse().ok()
 }

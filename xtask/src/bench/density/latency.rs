@@ -8,58 +8,47 @@ use crate::bench::{
     machine::{self, Placement},
     measure::Route,
     progress::Progress,
-    report,
-    statistics::Series,
+    report::Report,
+    sampling::Sampling,
 };
 
 /// One side of the comparison.
 pub(super) struct Side<'a> {
-    /// Name of the case.
-    pub(super) case: String,
-    /// The beginning of the metrics' names, and the two ends to measure between.
-    pub(super) routes: Vec<(&'a str, Route)>,
+    pub(super) subject: &'a str,
+    /// The names of the cases, and their routes. Both sides have the same cases in the same order.
+    pub(super) routes: Vec<(&'static str, Route)>,
 }
 
-/// Measures both sides alternately; records p50 and p99 of each, and the ratio of their p50.
-pub(super) fn compare(run: &mut Run<'_>, few: &Side, many: &Side) -> Result<()> {
-    let (effort, figures) = (run.effort, &mut run.figures);
+/// Adds the latencies of both sides to `report`, and prints it.
+pub(super) fn compare(run: &Run<'_>, few: &Side, many: &Side, mut report: Report) -> Result<()> {
+    let Sampling {
+        rounds,
+        seconds,
+        idle_timeout,
+    } = run.sampling;
     let sides = [few, many];
-    let mut p50 = vec![vec![Series::default(); few.routes.len()]; sides.len()];
-    let mut p99 = p50.clone();
-    let steps = u64::from(effort.rounds) * (few.routes.len() * sides.len()) as u64;
-    let mut progress = Progress::new(steps);
-    let mut busy = 0;
-    for round in 0..effort.rounds as usize {
-        for route in 0..few.routes.len() {
-            for turn in 0..sides.len() {
-                let side = (turn + round) % sides.len();
-                let (name, ends) = &sides[side].routes[route];
+    let mut progress = Progress::new(u64::from(rounds) * (few.routes.len() * sides.len()) as u64);
+    for round in 0..rounds as usize {
+        for index in 0..few.routes.len() {
+            for side in sides.iter().cycle().skip(round).take(sides.len()) {
+                let (subject, (case, route)) = (side.subject, &side.routes[index]);
                 progress.step(&format!(
-                    "round {}: {name}latency of {}",
-                    round + 1,
-                    sides[side].case
+                    "round {} of {rounds}: {case} for {subject}",
+                    round + 1
                 ));
-                busy += u32::from(!machine::wait_until_idle(effort.patience)?);
-                let ends = Placement::usual().of(ends);
-                let outcome =
-                    ends.load(Protocol::Udp, 1, effort.seconds, run.session.directory())?;
-                p50[side][route].add(outcome.p50_us);
-                p99[side][route].add(outcome.p99_us);
+                report.busy_runs += u32::from(!machine::wait_until_idle(idle_timeout)?);
+                let outcome = Placement::usual().of(route).load(
+                    Protocol::Udp,
+                    1,
+                    seconds,
+                    run.session.directory(),
+                )?;
+                report.add(subject, case, "p50", "us", outcome.p50_us);
+                report.add(subject, case, "p99", "us", outcome.p99_us);
             }
         }
     }
     drop(progress);
-    for (side, (p50, p99)) in sides.iter().zip(p50.iter().zip(&p99)) {
-        for ((name, _), (p50, p99)) in side.routes.iter().zip(p50.iter().zip(p99)) {
-            figures.many(&side.case, &format!("{name}p50_us"), "us", p50);
-            figures.many(&side.case, &format!("{name}p99_us"), "us", p99);
-        }
-    }
-    for (route, (name, _)) in many.routes.iter().enumerate() {
-        if let (Some(few), Some(of_many)) = (p50[0][route].median(), p50[1][route].median()) {
-            figures.one(&many.case, &format!("{name}p50_ratio"), "", of_many / few);
-        }
-    }
-    report::warn_of_busy_runs(busy);
+    report.print(&[(many.subject, few.subject)]);
     Ok(())
 }

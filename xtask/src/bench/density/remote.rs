@@ -5,7 +5,7 @@ use std::{
     io::{BufWriter, Write},
     net::{IpAddr, Ipv4Addr},
     path::Path,
-    time::Instant,
+    time::{Duration, Instant},
 };
 
 use anyhow::{Context, Result, bail};
@@ -16,13 +16,16 @@ use overlay_tests::{
 use serde_json::Value;
 
 use super::{
-    READY, Run,
+    Run,
     latency::{self, Side},
 };
-use crate::bench::{agent_use::resident_megabytes, measure::Route, report::Figures};
+use crate::bench::{agent_use::resident_megabytes, measure::Route, report::Report};
 
-/// The small number of endpoints for comparison.
-pub(super) const FEW: u32 = 10;
+/// The number of endpoints in the baseline.
+const FEW: u32 = 10;
+
+/// How long an agent may take to start with so many routes.
+const START_TIMEOUT: Duration = Duration::from_mins(2);
 
 /// Number of nodes with the endpoints, which exist only in the configuration.
 const NODES: u8 = 100;
@@ -36,7 +39,7 @@ const FAR: Ipv4Addr = Ipv4Addr::new(10, 0, 1, 9);
 
 /// Two hosts, one of which knows very many endpoints.
 struct Hosts {
-    case: String,
+    subject: String,
     near: Container,
     far: Container,
     _both: [Host; 2],
@@ -44,18 +47,19 @@ struct Hosts {
 }
 
 /// Adds `many` remote endpoints and compares with a few.
-pub(super) fn show(run: &mut Run<'_>, many: u32) -> Result<()> {
-    let few = Hosts::learn(run, FEW)?;
-    let many = Hosts::learn(run, many)?;
-    latency::compare(run, &few.side(), &many.side())
+pub(super) fn show(run: &Run<'_>, many: u32) -> Result<()> {
+    let mut report = Report::default();
+    let few = Hosts::start(run, FEW, &mut report)?;
+    let many = Hosts::start(run, many, &mut report)?;
+    latency::compare(run, &few.side(), &many.side(), report)
 }
 
 impl Hosts {
-    fn learn(run: &mut Run<'_>, count: u32) -> Result<Self> {
-        let (session, binaries, figures) = (&run.session, run.binaries, &mut run.figures);
-        let case = format!("remote-{count}");
+    fn start(run: &Run<'_>, count: u32, report: &mut Report) -> Result<Self> {
+        let (session, binaries) = (&run.session, run.binaries);
+        let subject = format!("{count} remote endpoints");
         let label = format!("r{count}");
-        eprintln!("{case}: starting two hosts, one of which knows {count} remote endpoints …");
+        eprintln!("starting two hosts, one of them with {subject} …");
         let underlay = Underlay::build(session, &label, &["a", "b"], Wiring::direct())?;
         let [a, b] = underlay.machines() else {
             bail!("an underlay of two hosts has other hosts")
@@ -77,7 +81,7 @@ impl Hosts {
         let config = StaticConfig::new(all, networks.clone()).limits(limits);
 
         let mut host_a = Host::prepare(session, &label, a, &config, binaries)?;
-        host_a.ready_within(READY);
+        host_a.ready_within(START_TIMEOUT);
         let started = Instant::now();
         host_a.start_agent()?;
         let ready = started.elapsed();
@@ -94,11 +98,17 @@ impl Hosts {
         near.attach(&host_a, "wide", &[])?;
         far.attach(&host_b, "wide", &["--ip", &FAR.to_string()])?;
         let status = host_a.status()?;
-        report(&case, &status, count, figures)?;
-        figures.one(&case, "ready_ms", "ms", ready.as_secs_f64() * 1e3);
-        figures.one(&case, "agent_rss_mb", "MB", resident_megabytes(&host_a)?);
+        add_status(&subject, &status, count, report)?;
+        report.add(&subject, "start", "ready", "ms", ready.as_secs_f64() * 1e3);
+        report.add(
+            &subject,
+            "start",
+            "agent_rss",
+            "MB",
+            resident_megabytes(&host_a)?,
+        );
         Ok(Self {
-            case,
+            subject,
             near,
             far,
             _both: [host_a, host_b],
@@ -106,15 +116,15 @@ impl Hosts {
         })
     }
 
-    fn side(&self) -> Side<'static> {
+    fn side(&self) -> Side<'_> {
         let route = Route {
             client: self.near.namespace().clone(),
             server: self.far.namespace().clone(),
             address: FAR.into(),
         };
         Side {
-            case: self.case.clone(),
-            routes: vec![("", route)],
+            subject: &self.subject,
+            routes: vec![("rr-udp", route)],
         }
     }
 }
@@ -144,7 +154,7 @@ fn write_entries(path: &Path, entries: std::ops::Range<u32>) -> Result<()> {
     Ok(file.flush()?)
 }
 
-fn report(case: &str, status: &Value, expected: u32, figures: &mut Figures) -> Result<()> {
+fn add_status(subject: &str, status: &Value, expected: u32, report: &mut Report) -> Result<()> {
     let number = |key: &str| {
         status
             .get(key)
@@ -155,8 +165,13 @@ fn report(case: &str, status: &Value, expected: u32, figures: &mut Figures) -> R
     if (routes - f64::from(expected)).abs() > 0.5 {
         bail!("the agent has {routes} exact routes instead of {expected}");
     }
-    figures.one(case, "routes", "", routes);
-    figures.one(case, "programmed_ms", "ms", number("programmed_ms")?);
+    report.add(
+        subject,
+        "start",
+        "maps_written",
+        "ms",
+        number("programmed_ms")?,
+    );
     let maps = status
         .get("maps")
         .and_then(Value::as_array)
@@ -166,6 +181,6 @@ fn report(case: &str, status: &Value, expected: u32, figures: &mut Figures) -> R
         .map(|map| map.get("bytes").and_then(Value::as_f64))
         .sum();
     let bytes = bytes.context("`overlay status` shows no memory of a map")?;
-    figures.one(case, "map_memory_mb", "MB", bytes / 1e6);
+    report.add(subject, "start", "map_memory", "MB", bytes / 1e6);
     Ok(())
 }

@@ -84,29 +84,29 @@ impl Kube {
     }
 }
 
-fn gateway(place: u8) -> Ipv4Addr {
-    Ipv4Addr::new(10, 1, place, 1)
+fn gateway(index: u8) -> Ipv4Addr {
+    Ipv4Addr::new(10, 1, index, 1)
 }
 
-fn container(place: u8) -> Ipv4Addr {
-    Ipv4Addr::new(10, 1, place, 2)
+fn container(index: u8) -> Ipv4Addr {
+    Ipv4Addr::new(10, 1, index, 2)
 }
 
 /// The MAC of a vxlan device, so that the other host knows it in advance.
-fn mac(place: u8) -> String {
-    format!("02:56:58:00:00:{place:02x}")
+fn mac(index: u8) -> String {
+    format!("02:56:58:00:00:{index:02x}")
 }
 
 /// A bridge with one container behind it, and a vxlan device beside it.
 fn host(
     session: &Session,
     machine: &Machine,
-    place: u8,
+    index: u8,
     name: &str,
     mtu: u32,
 ) -> Result<Namespace> {
     let namespace = session.namespace(name)?;
-    let (gateway, address) = (gateway(place), container(place));
+    let (gateway, address) = (gateway(index), container(index));
     let local = machine.address();
     machine.namespace.sysctl("net.ipv4.ip_forward", "1")?;
     machine.namespace.ip(&[
@@ -120,9 +120,9 @@ fn host(
         "link set port master br0 up".to_owned(),
         format!(
             "link add vx0 mtu {mtu} address {} type vxlan id 1 local {local} dstport 8472 nolearning",
-            mac(place)
+            mac(index)
         ),
-        format!("address add 10.1.{place}.0/32 dev vx0"),
+        format!("address add 10.1.{index}.0/32 dev vx0"),
         "link set vx0 up".to_owned(),
     ])?;
     namespace.ip(&[
@@ -134,11 +134,11 @@ fn host(
 }
 
 /// Adds the route to the other host's containers.
-fn join(machine: &Machine, (place, other): (u8, &Machine)) -> Result<()> {
-    let mac = mac(place);
+fn join(machine: &Machine, (index, other): (u8, &Machine)) -> Result<()> {
+    let mac = mac(index);
     machine.namespace.ip(&[
-        format!("neighbour add 10.1.{place}.0 lladdr {mac} dev vx0 nud permanent"),
-        format!("route add 10.1.{place}.0/24 via 10.1.{place}.0 dev vx0 onlink"),
+        format!("neighbour add 10.1.{index}.0 lladdr {mac} dev vx0 nud permanent"),
+        format!("route add 10.1.{index}.0/24 via 10.1.{index}.0 dev vx0 onlink"),
     ])?;
     let entry = format!("fdb append {mac} dev vx0 dst {}", other.address());
     machine.namespace.bridge(&[entry]).map(drop)

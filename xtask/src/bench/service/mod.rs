@@ -3,7 +3,6 @@
 //!
 //! Each subject has its own two hosts. In each round, every run is made for every subject, alternately.
 
-mod crowd;
 mod ipvs;
 mod kube;
 mod names;
@@ -24,11 +23,10 @@ use self::{
     runs::{RUNS, Subject},
 };
 use super::{
-    effort::Effort,
     machine::{self, Placement},
-    report::Figures,
-    sitting::Sitting,
+    sampling::Sampling,
 };
+use crate::build::Need;
 
 /// Endpoints of each service in kube-proxy's rules: all of them are the one server.
 const BACKENDS: usize = 1;
@@ -56,10 +54,10 @@ pub(crate) struct Options {
     in_guest: bool,
 
     #[command(flatten)]
-    effort: Effort,
+    sampling: Sampling,
 
     #[command(flatten)]
-    sitting: Sitting,
+    need: Need,
 }
 
 pub(crate) fn run(options: &Options) -> Result<()> {
@@ -67,18 +65,17 @@ pub(crate) fn run(options: &Options) -> Result<()> {
         return stock::boot(kernel, options);
     }
     if options.in_guest {
-        let show = |binaries: &Binaries| stock::show(options.effort, binaries);
-        return options.sitting.hold(&stock::PACKAGES, show);
+        let show = |binaries: &Binaries| stock::show(options.sampling, binaries);
+        return super::with_agent(&options.need, &stock::PACKAGES, show);
     }
-    options
-        .sitting
-        .hold(&super::PACKAGES, |binaries| show(options, binaries))
+    super::with_agent(&options.need, &super::PACKAGES, |binaries| {
+        show(options, binaries)
+    })
 }
 
-fn show(options: &Options, binaries: &Binaries) -> Result<Figures> {
-    let programming = programming::program(&options.sitting.need)?;
+fn show(options: &Options, binaries: &Binaries) -> Result<()> {
+    let programming = programming::program(&options.need)?;
     println!("{}", machine::description(Placement::usual()));
-    let mut figures = Figures::default();
     let session = Session::open("service")?;
     let mut counts = options.services.clone();
     counts.sort_unstable();
@@ -86,30 +83,28 @@ fn show(options: &Options, binaries: &Binaries) -> Result<Figures> {
     let (fewest, most) = (counts.first(), counts.last());
     let (fewest, most) = fewest.zip(most).context("no number of services")?;
     if let Some(program) = &programming {
-        programming::show(&session, program, (*most, options.tasks), &mut figures)?;
+        programming::show(&session, program, (*most, options.tasks))?;
     }
-    ports::show(binaries, &counts, options.effort.seconds, &mut figures)?;
+    ports::show(binaries, &counts, options.sampling.seconds)?;
     // Two swarms, because balancing at sockets can only be switched off for a whole agent.
     let mut packets = Ours::start("packets", "services: {socket_lb: false}\n", binaries)?;
     let mut sockets = Ours::start("sockets", "", binaries)?;
     let mut kube = Kube::start(&session, Wiring::direct())?;
-    let mut few = None;
     for count in &counts {
         let case = format!("services-{count}");
-        crowd::add_services(&mut packets, &case, *count, &mut figures)?;
+        eprintln!("{case}: creating services …");
+        packets.add_services(*count)?;
         programs::show(
             &packets,
             &case,
-            options.effort.seconds,
+            options.sampling.seconds,
             session.directory(),
-            &mut figures,
         )?;
         if count == fewest {
-            names::show(&packets, &case, options.effort.seconds, &mut figures)?;
+            names::show(&packets, &case, options.sampling.seconds)?;
         } else if count != most {
             continue;
         }
-        eprintln!("{case}: as many services for the others …");
         sockets.add_services(*count)?;
         kube.add_services(*count)?;
         let both = [
@@ -117,30 +112,19 @@ fn show(options: &Options, binaries: &Binaries) -> Result<Figures> {
             sockets.balanced("vip-sockets"),
             sockets.beside_services("unused"),
         ];
-        turns::compare(
-            &both,
-            &case,
-            options.effort,
-            session.directory(),
-            &mut figures,
-        )?;
+        turns::compare(&both, &case, options.sampling, session.directory())?;
         let subjects = [
             Subject::behind("vip-packets", packets.vip(), packets.direct()),
             Subject::behind("vip-sockets", sockets.vip(), sockets.direct()),
             Subject::behind("kernel-nftables", kube.vip(), kube.direct()),
         ];
-        let medians = runs::compare(
+        runs::compare(
             &subjects,
             if count == fewest { &RUNS } else { &RUNS[1..] },
             &case,
-            options.effort,
+            options.sampling,
             session.directory(),
-            &mut figures,
         )?;
-        match &few {
-            None => few = Some(medians),
-            Some(few) => medians.enter_ratios_to(few, *fewest, &case, &mut figures),
-        }
     }
-    Ok(figures)
+    Ok(())
 }

@@ -12,7 +12,7 @@ use super::ours::Ours;
 use crate::bench::{
     agent_use::processor_seconds,
     machine::{Placement, processors},
-    report::Figures,
+    report::Report,
 };
 
 /// Queries per second.
@@ -22,7 +22,8 @@ const RATE: u32 = 10_000;
 const SERVER: &str = "169.254.53.53:53";
 
 /// Sends queries; records their rate, losses and latencies.
-pub(super) fn show(ours: &Ours, case: &str, seconds: u32, figures: &mut Figures) -> Result<()> {
+pub(super) fn show(ours: &Ours, case: &str, seconds: u32) -> Result<()> {
+    let mut report = Report::default();
     eprintln!("{case}: {RATE} questions for names in a second …");
     let host = ours.near();
     let pid = host.agent_pid().context("the agent does not run")?;
@@ -51,18 +52,19 @@ pub(super) fn show(ours: &Ours, case: &str, seconds: u32, figures: &mut Figures)
         ensure!(is_known, "asked for {name}, the agent answered {answers:?}");
     }
     let took = results.took.as_secs_f64();
-    figures.one(
+    report.overlay(
         case,
         "names_asked_per_s",
         "1/s",
         f64::from(results.sent) / took,
     );
-    figures.one(case, "names_lost", "", f64::from(results.lost()));
+    report.overlay(case, "names_lost", "", f64::from(results.lost()));
     for (metric, share) in [("names_p50_us", 500), ("names_p99_us", 990)] {
         let time = results.percentile(share).context("no query was answered")?;
-        figures.one(case, metric, "us", time.as_secs_f64() * 1e6);
+        report.overlay(case, metric, "us", time.as_secs_f64() * 1e6);
     }
-    figures.one(case, "names_agent_cpu", "%", busy / took * 100.0);
+    report.overlay(case, "names_agent_cpu", "%", busy / took * 100.0);
+    report.print(&[]);
     Ok(())
 }
 

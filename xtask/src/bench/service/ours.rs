@@ -131,17 +131,12 @@ impl Ours {
         self.await_services()
     }
 
-    /// How many services there are.
-    pub(super) fn services(&self) -> u32 {
-        self.services
-    }
-
     fn await_services(&self) -> Result<()> {
         let map = if self.is_published { "PORT" } else { "VIP" };
         for host in self.swarm.hosts() {
             let mut rows = 0.0;
             let programmed = interrupt::wait_until(PROGRAMMED, || {
-                rows = map_fact(host, map, "entries").unwrap_or_default();
+                rows = map_entries(host, map).unwrap_or_default();
                 rows >= f64::from(self.services)
             })?;
             ensure!(
@@ -242,10 +237,8 @@ fn is(error: &anyhow::Error, status: &str) -> bool {
     format!("{error:#}").contains(status)
 }
 
-/// A number of a map in the agent's status: `entries` or `bytes`.
-pub(super) fn map_fact(host: &Host, name: &str, fact: &str) -> Option<f64> {
+fn map_entries(host: &Host, name: &str) -> Option<f64> {
     let status = host.api().get("/status").ok()?;
     let maps = status["maps"].as_array()?;
-    let map = maps.iter().find(|map| map["name"] == name)?;
-    map[fact].as_f64()
+    maps.iter().find(|map| map["name"] == name)?["entries"].as_f64()
 }

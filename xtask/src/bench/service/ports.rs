@@ -14,15 +14,15 @@ use serde_json::Value;
 
 use super::ours::Ours;
 use crate::bench::{
-    programs::{Statistics, Taken, time_and_runs},
-    report::Figures,
+    programs::{Statistics, Usage, time_and_runs},
+    report::Report,
 };
 
 /// Subject, program and setting of `xdp`. Each has its own cluster: a veth whose driver has a program accepts no
 /// aggregates, which would affect all other figures.
 const HOOKS: [(&str, &str, &str); 2] = [
-    ("driver", "xdp_underlay", "on"),
-    ("kernel", "from_underlay", "off"),
+    ("xdp", "xdp_underlay", "on"),
+    ("tc", "from_underlay", "off"),
 ];
 
 /// Default number of published ports for which a node has room.
@@ -32,12 +32,8 @@ const MAX_PORTS: u32 = 4000;
 const DATAGRAMS: u32 = 64;
 
 /// Records the figures for each of these numbers of services, as far as there is room for their ports.
-pub(super) fn show(
-    binaries: &Binaries,
-    counts: &[u32],
-    seconds: u32,
-    figures: &mut Figures,
-) -> Result<()> {
+pub(super) fn show(binaries: &Binaries, counts: &[u32], seconds: u32) -> Result<()> {
+    let mut report = Report::default();
     let _statistics = Statistics::on()?;
     for (subject, program, xdp) in HOOKS {
         let lines = format!("services: {{socket_lb: false, xdp: {xdp}}}\n");
@@ -45,11 +41,11 @@ pub(super) fn show(
         for count in counts.iter().filter(|count| **count <= MAX_PORTS) {
             ours.add_services(*count)?;
             let each = flood(&ours, program, seconds)?;
-            let series = [each].into_iter().collect();
             let case = format!("services-{count}");
-            figures.of(subject, &case, &format!("{program}_ns"), "ns", &series);
+            report.add(subject, &case, "published_port", "ns", each);
         }
     }
+    report.print(&[]);
     Ok(())
 }
 
@@ -61,13 +57,13 @@ fn flood(ours: &Ours, program: &str, seconds: u32) -> Result<f64> {
     let (client, published) = ours.published_port();
     let socket = client.run(bind(0))??;
     let end = Instant::now() + Duration::from_secs(seconds.into());
-    let before = taken(ours.near(), program)?;
+    let before = usage(ours.near(), program)?;
     while Instant::now() < end {
         for _ in 0..DATAGRAMS {
             socket.send_to(&[0; 18], published)?;
         }
     }
-    let after = taken(ours.near(), program)?;
+    let after = usage(ours.near(), program)?;
     drop(silent);
     let runs = after.1 - before.1;
     ensure!(runs > 0.0, "{program} did not run");
@@ -75,7 +71,7 @@ fn flood(ours: &Ours, program: &str, seconds: u32) -> Result<f64> {
 }
 
 /// Time and runs of a program of one host; the other hosts have programs of the same name.
-fn taken(host: &Host, program: &str) -> Result<Taken> {
+fn usage(host: &Host, program: &str) -> Result<Usage> {
     let pins = host.run_dir().join("bpf");
     let generations = fs::read_dir(&pins).with_context(|| format!("listing {}", pins.display()))?;
     let mut pinned = generations

@@ -10,7 +10,7 @@ use overlay_tests::{Session, binaries, process};
 use serde_json::Value;
 
 use crate::{
-    bench::report::Figures,
+    bench::report::Report,
     build::{self, Need},
 };
 
@@ -39,8 +39,8 @@ pub(super) fn show(
     session: &Session,
     program: &PathBuf,
     (services, tasks): (u32, u32),
-    figures: &mut Figures,
 ) -> Result<()> {
+    let mut report = Report::default();
     eprintln!("{services} services with {tasks} tasks each: planning and writing …");
     let namespace = session.namespace("programming")?;
     let directory = session.directory().join(PROGRAM);
@@ -63,13 +63,14 @@ pub(super) fn show(
         ("changed_entries", ""),
         ("changed_ms", "ms"),
     ] {
-        figures.one(&case, key, unit, number(&measured[key])?);
+        report.overlay(&case, key, unit, number(&measured[key])?);
     }
-    figures.one(&case, "rss_mb", "MB", number(&measured["rss_bytes"])? / 1e6);
+    report.overlay(&case, "rss_mb", "MB", number(&measured["rss_bytes"])? / 1e6);
     for name in ["VIP", "BACKEND", "RING"] {
         let metric = format!("map_{}_mb", name.to_lowercase());
         let bytes = number(&measured["map_bytes"][name])?;
-        figures.one(&case, &metric, "MB", bytes / 1e6);
+        report.overlay(&case, &metric, "MB", bytes / 1e6);
     }
+    report.print(&[]);
     Ok(())
 }

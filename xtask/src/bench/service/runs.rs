@@ -1,18 +1,17 @@
 //! The runs: one TCP stream, new connections, requests and responses over TCP and UDP.
 
-use std::{collections::BTreeMap, net::IpAddr, path::Path};
+use std::{net::IpAddr, path::Path};
 
 use anyhow::Result;
 use overlay_load::Protocol;
 use overlay_tests::interrupt;
 
 use crate::bench::{
-    effort::Effort,
     machine::{self, Placement},
     measure::Route,
     progress::Progress,
-    report::{self, Figures},
-    statistics::Series,
+    report::Report,
+    sampling::Sampling,
 };
 
 /// A way to reach the server, with its name.
@@ -87,96 +86,42 @@ impl Subject {
 impl Run {
     fn metric(self) -> (&'static str, &'static str) {
         match self {
-            Self::Stream => ("tcp-1_gbps", "Gbit/s"),
-            Self::Connections => ("connections_per_s", "1/s"),
-            Self::RrTcp => ("rr-tcp_per_s", "1/s"),
-            Self::RrUdp => ("rr-udp_per_s", "1/s"),
+            Self::Stream => ("tcp-1", "Gbit/s"),
+            Self::Connections => ("connections", "1/s"),
+            Self::RrTcp => ("rr-tcp", "1/s"),
+            Self::RrUdp => ("rr-udp", "1/s"),
         }
     }
 }
 
-/// The medians of a kind of run, by metric and subject.
-#[derive(Default)]
-pub(super) struct Medians {
-    medians: BTreeMap<(&'static str, &'static str), f64>,
-}
-
-impl Medians {
-    /// Records a subject's results relative to those with fewer services.
-    pub(super) fn enter_ratios_to(
-        &self,
-        fewer: &Self,
-        count: u32,
-        case: &str,
-        figures: &mut Figures,
-    ) {
-        for ((metric, subject), median) in &self.medians {
-            if let Some(of) = fewer.medians.get(&(*metric, *subject)) {
-                let metric = format!("{metric}_of_services-{count}");
-                figures.of(
-                    subject,
-                    case,
-                    &metric,
-                    "",
-                    &[median / of].into_iter().collect(),
-                );
-            }
-        }
-    }
-}
-
-/// Makes all runs alternately; records medians and the ratios in [`RATIOS`].
+/// Measures the subjects in turn, and prints the table with the ratios in [`RATIOS`].
 pub(super) fn compare(
     subjects: &[Subject],
     runs: &[Run],
     case: &str,
-    effort: Effort,
+    sampling: Sampling,
     directory: &Path,
-    figures: &mut Figures,
-) -> Result<Medians> {
-    let mut series = vec![vec![Series::default(); subjects.len()]; runs.len()];
-    let steps = effort.rounds as usize * runs.len() * subjects.len();
-    let mut progress = Progress::new(steps as u64);
-    let mut busy = 0;
-    for round in 0..effort.rounds as usize {
-        for (run, series) in runs.iter().zip(&mut series) {
-            for turn in 0..subjects.len() {
+) -> Result<()> {
+    let mut progress =
+        Progress::new(u64::from(sampling.rounds) * (runs.len() * subjects.len()) as u64);
+    let mut report = Report::default();
+    for round in 0..sampling.rounds as usize {
+        for &run in runs {
+            let (metric, unit) = run.metric();
+            for subject in subjects.iter().cycle().skip(round).take(subjects.len()) {
                 interrupt::check()?;
-                let place = (turn + round) % subjects.len();
-                let subject = &subjects[place];
-                let metric = run.metric().0;
                 progress.step(&format!(
-                    "{case}, round {}: {metric} of {}",
+                    "{case}, round {}: {metric} for {}",
                     round + 1,
                     subject.name
                 ));
-                busy += u32::from(!machine::wait_until_idle(effort.patience)?);
-                series[place].add(subject.measure(*run, effort.seconds, directory)?);
+                report.busy_runs += u32::from(!machine::wait_until_idle(sampling.idle_timeout)?);
+                let value = subject.measure(run, sampling.seconds, directory)?;
+                report.add(subject.name, case, metric, unit, value);
             }
         }
     }
     drop(progress);
-    let mut medians = Medians::default();
-    for (run, series) in runs.iter().zip(&series) {
-        let (metric, unit) = run.metric();
-        for (subject, series) in subjects.iter().zip(series) {
-            figures.of(subject.name, case, metric, unit, series);
-            if let Some(median) = series.median() {
-                medians.medians.insert((metric, subject.name), median);
-            }
-        }
-        let median = |name: &str| {
-            let place = subjects.iter().position(|subject| subject.name == name)?;
-            series[place].median()
-        };
-        for (name, yardstick) in RATIOS {
-            if let (Some(value), Some(of)) = (median(name), median(yardstick)) {
-                let metric = format!("{metric}_of_{yardstick}");
-                let ratio = [value / of].into_iter().collect();
-                figures.of(name, case, &metric, "", &ratio);
-            }
-        }
-    }
-    report::warn_of_busy_runs(busy);
-    Ok(medians)
+    report.print(&RATIOS);
+    Ok(())
 }

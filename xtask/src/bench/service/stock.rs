@@ -12,11 +12,9 @@ use super::{
 };
 use crate::{
     bench::{
-        self,
-        effort::Effort,
-        guest,
+        self, guest,
         machine::{self, Placement},
-        report::Figures,
+        sampling::Sampling,
     },
     packages,
 };
@@ -28,7 +26,7 @@ const CASE: &str = "services-1";
 
 /// Runs the comparison under Debian's kernel of this version.
 pub(super) fn boot(kernel: &str, options: &Options) -> Result<()> {
-    let (need, json) = (&options.sitting.need, options.sitting.json.as_deref());
+    let need = &options.need;
     packages::ensure(&PACKAGES, need.install())?;
     let binaries = bench::build(need)?;
     let arguments = ["service", "--in-guest"];
@@ -36,15 +34,13 @@ pub(super) fn boot(kernel: &str, options: &Options) -> Result<()> {
         (kernel, &["ip_vs"]),
         &binaries,
         &arguments,
-        options.effort,
-        json,
+        options.sampling,
     )
 }
 
 /// The comparison itself.
-pub(super) fn show(effort: Effort, binaries: &Binaries) -> Result<Figures> {
+pub(super) fn show(sampling: Sampling, binaries: &Binaries) -> Result<()> {
     println!("{}", machine::description(Placement::usual()));
-    let mut figures = Figures::default();
     let session = Session::open("service")?;
     let packets = Ours::start("packets", "services: {socket_lb: false}\n", binaries)?;
     let sockets = Ours::start("sockets", "", binaries)?;
@@ -61,6 +57,5 @@ pub(super) fn show(effort: Effort, binaries: &Binaries) -> Result<Figures> {
         Subject::behind("kernel-ipvs", ipvs.vip(), ipvs.direct()),
     ];
     let directory = session.directory();
-    compare(&subjects, &RUNS[1..], CASE, effort, directory, &mut figures)?;
-    Ok(figures)
+    compare(&subjects, &RUNS[1..], CASE, sampling, directory)
 }

@@ -8,12 +8,11 @@ use overlay_load::Protocol;
 use overlay_tests::interrupt;
 
 use crate::bench::{
-    effort::Effort,
     machine::{self, Placement},
     measure::Route,
     progress::Progress,
-    report::{self, Figures},
-    statistics::Series,
+    report::Report,
+    sampling::Sampling,
 };
 
 /// Large transfers over one connection, new connections, and requests and responses.
@@ -32,45 +31,40 @@ pub(super) struct AddressPair {
     pub(super) other: (IpAddr, &'static str),
 }
 
-/// Records the results of the one address relative to the other's.
+/// Prints the rate through the first address of each pair, divided by the rate through the second.
 pub(super) fn compare(
     subjects: &[AddressPair],
     case: &str,
-    effort: Effort,
+    sampling: Sampling,
     directory: &Path,
-    figures: &mut Figures,
 ) -> Result<()> {
     let mut progress =
-        Progress::new(u64::from(effort.rounds) * (RUNS.len() * subjects.len()) as u64);
-    let mut series = vec![Series::default(); RUNS.len() * subjects.len()];
-    let mut busy = 0;
-    for round in 1..=effort.rounds {
-        let pairs = RUNS
-            .iter()
-            .flat_map(|run| subjects.iter().map(move |subject| (run, subject)));
-        for ((run, subject), series) in pairs.zip(&mut series) {
-            interrupt::check()?;
-            let (name, protocol) = *run;
-            progress.step(&format!(
-                "{case}, round {round}: {name} of {}",
-                subject.name
-            ));
-            busy += u32::from(!machine::wait_until_idle(effort.patience)?);
-            let route = Placement::usual().of(&subject.one);
-            let (other, _) = subject.other;
-            let [one, other] =
-                route.load_alternately(other, protocol, effort.seconds, directory)?;
-            series.add(one / other);
+        Progress::new(u64::from(sampling.rounds) * (RUNS.len() * subjects.len()) as u64);
+    let mut report = Report::default();
+    for round in 1..=sampling.rounds {
+        for (name, protocol) in RUNS {
+            for subject in subjects {
+                interrupt::check()?;
+                progress.step(&format!(
+                    "{case}, round {round}: {name} for {}",
+                    subject.name
+                ));
+                report.busy_runs += u32::from(!machine::wait_until_idle(sampling.idle_timeout)?);
+                let route = Placement::usual().of(&subject.one);
+                let (address, baseline) = subject.other;
+                let [one, other] =
+                    route.load_alternately(address, protocol, sampling.seconds, directory)?;
+                report.add(
+                    &format!("{} / {baseline}", subject.name),
+                    case,
+                    name,
+                    "",
+                    one / other,
+                );
+            }
         }
     }
     drop(progress);
-    let pairs = RUNS
-        .iter()
-        .flat_map(|run| subjects.iter().map(move |subject| (run, subject)));
-    for (((name, _), subject), series) in pairs.zip(&series) {
-        let metric = format!("{name}_of_{}", subject.other.1);
-        figures.of(subject.name, case, &metric, "", series);
-    }
-    report::warn_of_busy_runs(busy);
+    report.print(&[]);
     Ok(())
 }

@@ -63,17 +63,17 @@ pub(super) fn build(
 }
 
 /// Runs an idle container; returns its network namespace and address.
-fn container(hosts: &Hosts, place: usize, name: &str) -> Result<(Namespace, IpAddr)> {
+fn container(hosts: &Hosts, index: usize, name: &str) -> Result<(Namespace, IpAddr)> {
     let run = format!("docker run --detach --network {NETWORK} --name {name} {IMAGE}");
-    hosts.sh(place, &run)?;
+    hosts.sh(index, &run)?;
     let format = format!(
         "{{{{.NetworkSettings.SandboxKey}}}} {{{{.NetworkSettings.Networks.{NETWORK}.IPAddress}}}}"
     );
-    let found = hosts.sh(place, &format!("docker inspect --format '{format}' {name}"))?;
+    let found = hosts.sh(index, &format!("docker inspect --format '{format}' {name}"))?;
     let found = found.trim().split_once(' ');
     let (key, address) = found.context("Docker gives a container no address")?;
     let key = key.trim_start_matches("/var/run/");
-    let namespace = hosts[place].namespace(hosts.session(), name, key)?;
+    let namespace = hosts[index].namespace(hosts.session(), name, key)?;
     let address = address
         .parse()
         .with_context(|| format!("Docker gave container {name} address {address:?}"))?;

@@ -12,7 +12,7 @@ use std::fmt;
 use anyhow::Result;
 use overlay_tests::{Binaries, Session, StaticConfig, Underlay, Wiring, debian::Hosts, esp};
 
-use super::{case::Place, measure::Route};
+use super::{case::Location, measure::Route};
 use crate::debian::Maker;
 
 /// ESP overhead in an outer packet of 1500 bytes, as the agent calculates it.
@@ -47,9 +47,9 @@ pub(crate) enum Name {
     Encrypted,
 }
 
-impl fmt::Display for Name {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.write_str(match self {
+impl Name {
+    pub(super) fn as_str(self) -> &'static str {
+        match self {
             Self::Host => "host",
             Self::Routed => "routed",
             Self::Kernel => "kernel",
@@ -62,7 +62,13 @@ impl fmt::Display for Name {
             Self::HostEsp => "host-esp",
             Self::KernelEsp => "kernel-esp",
             Self::Encrypted => "encrypted",
-        })
+        }
+    }
+}
+
+impl fmt::Display for Name {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str(self.as_str())
     }
 }
 
@@ -187,11 +193,11 @@ impl Subject {
         }
     }
 
-    /// Its two ends at `place`.
-    pub(crate) fn route(&self, place: Place) -> &Route {
-        match place {
-            Place::Remote => &self.remote,
-            Place::Local => &self.local,
+    /// Its two ends at `location`.
+    pub(crate) fn route(&self, location: Location) -> &Route {
+        match location {
+            Location::Remote => &self.remote,
+            Location::Local => &self.local,
         }
     }
 }
