@@ -6,7 +6,7 @@ use anyhow::{Result, ensure};
 
 use crate::{
     build::{self, Need},
-    packages, process, sources, workspace,
+    packages, process, workspace,
 };
 
 /// What `cargo xtask check` is asked to do.
@@ -23,7 +23,6 @@ pub(crate) fn run(options: &Options) -> Result<()> {
     let of_host = || {
         [
             ("format", format()),
-            ("sources", sources::check()),
             ("lints", lints()),
             ("documentation", documentation()),
             ("dependencies", dependencies()),

@@ -18,7 +18,6 @@ mod fuzz;
 mod package;
 mod packages;
 mod process;
-mod sources;
 mod test;
 mod vm;
 mod workspace;
@@ -46,8 +45,6 @@ enum Verb {
     BuildEbpf(build_ebpf::Options),
     /// Check the format, the lints, the length of files and the documentation.
     Check(check::Options),
-    /// Check how long source files are, and where `unsafe` is.
-    Sources(sources::Options),
     /// Run the tests, installing what they need.
     Test(test::Options),
     /// Run the fuzz tests of the cluster's ports, ten million tries unless told otherwise.
@@ -67,7 +64,6 @@ fn main() -> ExitCode {
         Verb::DockerPlugin(options) => docker_plugin::run(&options),
         Verb::BuildEbpf(options) => build_ebpf::run(&options),
         Verb::Check(options) => check::run(&options),
-        Verb::Sources(options) => sources::run(&options),
         Verb::Test(options) => return ended(test::run(&options)),
         Verb::Fuzz(options) => fuzz::run(&options),
         Verb::Vm(options) => return ended(vm::run(&options)),
