@@ -29,6 +29,7 @@ macro_rules! shared {
         );
 
         #[cfg(feature = "user")]
+        #[expect(unsafe_code, reason = "aya's `Pod` is an unsafe trait")]
         // SAFETY: `repr(C)`, `Copy` and zerocopy's `FromBytes + IntoBytes` prove that the type holds
         // no padding, no reference and no invalid bit pattern, which is what aya asks of a `Pod`.
         unsafe impl aya::Pod for $name {}

@@ -1,4 +1,5 @@
 //! Bounds-checked views of headers at fixed offsets of a packet.
+#![expect(unsafe_code, reason = "packets are read through raw pointers")]
 
 use core::mem::size_of;
 

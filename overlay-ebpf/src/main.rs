@@ -228,6 +228,7 @@ fn carry_out(frame: &TcFrame, verdict: Verdict, place: Place, length: u32) -> Ac
 }
 
 /// Some helpers are for programs under a licence compatible with the GPL only.
+#[expect(unsafe_code, reason = "the loader finds the licence by its section")]
 #[unsafe(link_section = "license")]
 #[unsafe(no_mangle)]
 static LICENSE: [u8; 13] = *b"Dual MIT/GPL\0";

@@ -1,4 +1,5 @@
 //! The kernel's contexts of packets and sockets. Nothing else calls a helper of either.
+#![expect(unsafe_code, reason = "contexts and helpers use raw pointers")]
 
 mod fib;
 mod sock;

@@ -16,6 +16,7 @@
 //! It is always memory of the same map, so every value is valid, but it may be a wrong one for a packet that passes during
 //! a change. What that costs is said where the entry is read. Where the packet would reach another container, the value is
 //! copied and checked.
+#![expect(unsafe_code, reason = "map entries are raw pointers")]
 
 pub(crate) mod budget;
 pub(crate) mod config;
