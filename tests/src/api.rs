@@ -15,7 +15,6 @@ use serde_json::Value;
 /// Longer than any answer may take.
 const TIMEOUT: Duration = Duration::from_mins(1);
 
-/// A client of one agent's socket.
 #[derive(Clone, Debug)]
 pub struct Api {
     socket: PathBuf,
@@ -29,7 +28,6 @@ impl Api {
         }
     }
 
-    /// `GET path`.
     pub fn get(&self, path: &str) -> Result<Value> {
         self.request("GET", path, None)
     }
@@ -39,7 +37,6 @@ impl Api {
         self.request("POST", path, Some(body))
     }
 
-    /// `DELETE path`.
     pub fn delete(&self, path: &str) -> Result<Value> {
         self.request("DELETE", path, None)
     }

@@ -45,7 +45,7 @@ impl Binaries {
     /// The programs of an earlier release, in the directory that [`FORMER`] names.
     pub fn former() -> Result<Self> {
         let directory = std::env::var_os(FORMER);
-        let directory = directory.with_context(|| format!("{FORMER} names no directory"))?;
+        let directory = directory.with_context(|| format!("{FORMER} is not set"))?;
         Self::within(Path::new(&directory))
     }
 
@@ -58,7 +58,7 @@ impl Binaries {
         for program in [&found.agent, &found.cli] {
             ensure!(
                 program.is_file(),
-                "{} is not there: `cargo xtask test` and `cargo xtask demo` build it",
+                "{} not found: run `cargo xtask test` or `cargo xtask demo` to build it",
                 program.display()
             );
         }

@@ -1,4 +1,4 @@
-//! The cluster of most tests: one configuration, and two hosts with agents and a container on each.
+//! The static cluster that most tests use: two hosts, each with an agent and a container.
 
 use std::{
     io::{Write as _, stderr},
@@ -27,7 +27,6 @@ pub const BLUE_GATEWAY: Ipv4Addr = Ipv4Addr::new(10, 1, 0, 1);
 /// An unused address of [`BLUE`], outside all blocks.
 pub const BLUE_NOBODY: Ipv4Addr = Ipv4Addr::new(10, 1, 1, 250);
 
-/// The networks [`BLUE`] and [`RED`].
 pub fn networks() -> Vec<Network> {
     vec![
         Network::new(BLUE, 4096, &["10.1.0.0/23", "fd00:1::/64"]),
@@ -71,12 +70,10 @@ impl Guest {
         Ok(Self { container, eth0 })
     }
 
-    /// Its IPv4 address.
     pub fn v4(&self) -> Ipv4Addr {
         self.eth0.v4.unwrap_or(Ipv4Addr::UNSPECIFIED)
     }
 
-    /// Its IPv6 address.
     pub fn v6(&self) -> Ipv6Addr {
         self.eth0.v6.unwrap_or(Ipv6Addr::UNSPECIFIED)
     }
@@ -98,9 +95,7 @@ pub struct Pair {
     pub one: Guest,
     /// On host `b`.
     pub two: Guest,
-    /// The first host.
     pub a: Host,
-    /// The second host.
     pub b: Host,
     underlay: Underlay,
     session: Session,
@@ -140,7 +135,6 @@ impl Pair {
         })
     }
 
-    /// The session that owns it.
     pub fn session(&self) -> &Session {
         &self.session
     }
@@ -189,7 +183,6 @@ impl Drop for Pair {
 pub struct Single {
     /// On host `a`.
     pub one: Guest,
-    /// The host.
     pub a: Host,
     _underlay: Underlay,
     session: Session,
@@ -216,7 +209,6 @@ impl Single {
         })
     }
 
-    /// The session that owns it.
     pub fn session(&self) -> &Session {
         &self.session
     }

@@ -21,9 +21,7 @@ pub struct Container {
 pub struct Attached {
     /// The interface: `eth0` for the first network, and so on.
     pub link: Link,
-    /// Its IPv4 address.
     pub v4: Option<Ipv4Addr>,
-    /// Its IPv6 address.
     pub v6: Option<Ipv6Addr>,
 }
 
@@ -58,7 +56,6 @@ impl Container {
         &self.name
     }
 
-    /// Its namespace.
     pub fn namespace(&self) -> &Namespace {
         &self.namespace
     }
@@ -108,7 +105,6 @@ impl Container {
         Ok(attached)
     }
 
-    /// `overlay detach` on `host`.
     pub fn detach(&self, host: &Host, network: &str) -> Result<()> {
         host.overlay(&["detach", &self.name, "--network", network])
             .map(drop)

@@ -24,7 +24,6 @@ pub struct Counters {
 }
 
 impl Counters {
-    /// All counters of `host`.
     pub fn of(host: &Host) -> Result<Self> {
         let json = host.overlay_json(&["stats"])?;
         let stats: Stats = serde_json::from_value(json)
@@ -52,7 +51,6 @@ impl Counters {
         Ok(counted)
     }
 
-    /// The difference since `before`.
     #[must_use]
     pub fn since(&self, before: &Self) -> Self {
         Self {
@@ -61,12 +59,10 @@ impl Counters {
         }
     }
 
-    /// Packets that took `walk`.
     pub fn walk(&self, walk: &str) -> u64 {
         self.walks.get(walk).copied().unwrap_or(0)
     }
 
-    /// Packets dropped for `reason`.
     pub fn drop(&self, reason: &str) -> u64 {
         self.drops.get(reason).copied().unwrap_or(0)
     }

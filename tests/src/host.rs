@@ -118,7 +118,7 @@ impl Host {
     /// Starts the agent and waits until it answers.
     pub fn start_agent(&mut self) -> Result<()> {
         if self.agent.is_some() {
-            bail!("the agent of host {} runs already", self.name());
+            bail!("the agent on host {} is already running", self.name());
         }
         let mut command = self.machine.namespace.command(&self.binaries.agent);
         command.arg("--config").arg(self.config_file());
@@ -137,7 +137,7 @@ impl Host {
         })?;
         if let Some(status) = ended {
             bail!(
-                "the agent of host {} ended with {}:\n{}",
+                "the agent on host {} exited ({}):\n{}",
                 self.name(),
                 status?,
                 agent.log_tail(TAIL)
@@ -146,7 +146,7 @@ impl Host {
         if !answered {
             let waited = self.ready_within.as_secs();
             bail!(
-                "the agent of host {} gave no answer in {waited} s:\n{}",
+                "the agent on host {} did not respond within {waited} s:\n{}",
                 self.name(),
                 agent.log_tail(TAIL)
             );
@@ -161,7 +161,7 @@ impl Host {
         let status = agent.stop()?;
         if !status.success() {
             bail!(
-                "the agent of host {} ended with {status}:\n{}",
+                "the agent on host {} exited ({status}):\n{}",
                 self.name(),
                 agent.log_tail(TAIL)
             );
@@ -179,7 +179,6 @@ impl Host {
         self.binaries = binaries.clone();
     }
 
-    /// Stops the agent and starts it again.
     pub fn restart_agent(&mut self) -> Result<()> {
         self.stop_agent()?;
         self.start_agent()
@@ -195,7 +194,6 @@ impl Host {
         &self.machine.name
     }
 
-    /// Its machine on the underlay.
     pub fn machine(&self) -> &Machine {
         &self.machine
     }
@@ -210,12 +208,10 @@ impl Host {
         self.directory.join("run")
     }
 
-    /// The agent's data directory.
     pub fn data_dir(&self) -> PathBuf {
         self.directory.join("data")
     }
 
-    /// The agent's configuration file.
     pub fn config_file(&self) -> PathBuf {
         self.directory.join("agent.yaml")
     }
@@ -225,12 +221,10 @@ impl Host {
         self.directory.join("agent.log")
     }
 
-    /// The programs it runs.
     pub fn binaries(&self) -> &Binaries {
         &self.binaries
     }
 
-    /// A client of the agent's socket.
     pub fn api(&self) -> Api {
         Api::new(&self.run_dir().join("agent.sock"))
     }
@@ -269,7 +263,6 @@ impl Host {
         process::run(command.arg("uninstall"))
     }
 
-    /// The last lines of the agent's log.
     pub fn log_tail(&self) -> String {
         process::tail(&self.log_file(), TAIL)
     }

@@ -16,7 +16,6 @@ static RAISED: AtomicBool = AtomicBool::new(false);
 /// How often waiting code checks for an interruption.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// The run was interrupted before its end.
 #[derive(Debug)]
 pub struct Interrupted;
 

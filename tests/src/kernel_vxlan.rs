@@ -15,9 +15,7 @@ const OVERHEAD_V6: u32 = 70;
 /// The settings of a network for the kernel's devices.
 #[derive(Clone, Copy, Debug)]
 pub struct KernelNetwork {
-    /// VXLAN network identifier.
     pub vni: u32,
-    /// UDP port.
     pub port: u16,
     /// MTU of the underlay, in bytes; the inner MTU follows from it.
     pub underlay_mtu: u32,
@@ -45,9 +43,7 @@ pub struct KernelHost {
 pub struct KernelContainer {
     /// Its namespace; the interface is `eth0`.
     pub namespace: Namespace,
-    /// Its addresses.
     pub addresses: Vec<IpAddr>,
-    /// Its MAC.
     pub mac: String,
 }
 
@@ -102,7 +98,6 @@ impl KernelHost {
         })
     }
 
-    /// Its machine on the underlay.
     pub fn machine(&self) -> &Machine {
         &self.machine
     }

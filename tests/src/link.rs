@@ -10,10 +10,8 @@ use crate::namespace::Namespace;
 /// One interface, as `ip -json address show` reports it.
 #[derive(Clone, Debug, Deserialize)]
 pub struct Link {
-    /// Its name.
     #[serde(rename = "ifname")]
     pub name: String,
-    /// Its index.
     #[serde(rename = "ifindex")]
     pub index: u32,
     /// In bytes.
@@ -55,7 +53,6 @@ pub fn list(namespace: &Namespace) -> Result<Vec<Link>> {
         .with_context(|| format!("reading the interfaces of {}", namespace.name()))
 }
 
-/// The interface `name` of `namespace`.
 pub fn find(namespace: &Namespace, name: &str) -> Result<Link> {
     let links = list(namespace)?;
     links

@@ -21,7 +21,6 @@ use overlay_files::if_exists;
 
 use crate::process::{self, report_failure};
 
-/// The directory of named namespaces.
 pub const DIRECTORY: &str = "/run/netns";
 
 /// A network namespace that is removed when the last clone of this guard goes.

@@ -15,7 +15,6 @@ use crate::{
     process::{self, Daemon},
 };
 
-/// The package with nginx.
 pub const PACKAGE: &str = "nginx-light";
 
 /// How long a task may take to answer in its own container.
@@ -83,7 +82,6 @@ impl Nginx {
         &self.name
     }
 
-    /// Its process.
     pub fn pid(&self) -> Result<u32> {
         let path = self.directory.join("pid");
         let text =
@@ -125,7 +123,6 @@ impl Nginx {
         ended.transpose().map(drop)
     }
 
-    /// All requests in its log.
     pub fn requests(&self) -> Result<Vec<Request>> {
         let path = self.directory.join("access.log");
         let log =

@@ -27,7 +27,6 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 /// Longer than any command of the testbed.
 const FOREVER: Duration = Duration::from_hours(24);
 
-/// The output and exit status of a command.
 #[derive(Debug)]
 pub struct Finished {
     /// Exit status, or the signal that ended it.
@@ -57,7 +56,6 @@ pub fn feed(command: &mut Command, input: &str) -> Result<String> {
     succeeded(command, finished)
 }
 
-/// Sends `signal` to process `pid`.
 pub fn signal(pid: u32, signal: Signal) -> Result<()> {
     let raw = i32::try_from(pid).context("process id out of range")?;
     kill(Pid::from_raw(raw), signal).with_context(|| format!("sending {signal} to process {pid}"))
@@ -182,7 +180,6 @@ impl Daemon {
         })
     }
 
-    /// Its process id.
     pub fn pid(&self) -> u32 {
         self.child.id()
     }
@@ -194,7 +191,6 @@ impl Daemon {
             .with_context(|| format!("looking after {}", self.name))
     }
 
-    /// The last `lines` lines of its log.
     pub fn log_tail(&self, lines: usize) -> String {
         tail(&self.log, lines)
     }

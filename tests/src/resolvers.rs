@@ -22,7 +22,6 @@ pub enum Library {
 /// What a resolver found.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Found {
-    /// The number of addresses.
     pub count: usize,
     /// The first one, or `-`.
     pub first: String,

@@ -42,7 +42,6 @@ impl<'s> Service<'s> {
         })
     }
 
-    /// Its name.
     pub fn name(&self) -> &str {
         &self.name
     }
@@ -77,7 +76,6 @@ impl<'s> Service<'s> {
         self.tasks
     }
 
-    /// One of its tasks.
     pub fn task_mut(&mut self, place: usize) -> &mut Nginx {
         &mut self.tasks[place]
     }
@@ -140,9 +138,7 @@ impl<'s> Service<'s> {
 /// endpoint.
 #[derive(Debug)]
 pub struct UdpTask {
-    /// Its container.
     pub container: Container,
-    /// Its server.
     pub server: UdpServer,
 }
 

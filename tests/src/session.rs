@@ -62,7 +62,7 @@ impl Session {
         ensure!(plain, "session name {name:?} must be letters and digits");
         ensure!(
             geteuid().is_root(),
-            "the testbed makes network namespaces and loads BPF programs: run it as root"
+            "this command creates network namespaces and loads eBPF programs: run it as root"
         );
         fs::create_dir_all(ROOT).with_context(|| format!("creating {ROOT}"))?;
         // Another run would take the new lock file for that of a dead session.
@@ -165,7 +165,7 @@ pub fn remove(name: &str) -> Result<bool> {
     }
     let Some(lock) = take_lock(name)? else {
         bail!(
-            "session {name} is in use by a process that still runs; stop that one, it cleans up by itself"
+            "session {name} is in use by a running process; stop that process, and it will clean up"
         );
     };
     clear(name)?;
@@ -282,7 +282,7 @@ fn kill_inside(namespaces: &[String]) -> Result<()> {
         }
         ensure!(
             waited < REAPING,
-            "processes {pids:?} are still there {} s after SIGKILL",
+            "processes {pids:?} are still running {} s after SIGKILL",
             REAPING.as_secs()
         );
         for pid in pids {

@@ -19,12 +19,9 @@ use crate::{
 /// How long the cluster may take to agree on a change.
 pub const AGREED: Duration = Duration::from_secs(20);
 
-/// The role of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Role {
-    /// Runs containers.
     Worker,
-    /// Replicates the cluster's state too.
     Manager,
 }
 
@@ -247,12 +244,10 @@ impl Swarm {
         &mut self.hosts[place]
     }
 
-    /// The session that owns it.
     pub fn session(&self) -> &Session {
         &self.session
     }
 
-    /// The network between the hosts.
     pub fn underlay(&self) -> &Underlay {
         &self.underlay
     }

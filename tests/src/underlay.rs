@@ -19,14 +19,12 @@ pub const DEVICE: &str = "eth0";
 /// How long links may take until packets pass: the kernel may still be removing thousands of earlier ones.
 const READY: Duration = Duration::from_mins(1);
 
-/// Which address families the underlay carries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Families {
     /// 192.0.2.0/24 only.
     V4,
     /// `2001:db8:77::/64` only.
     V6,
-    /// Both.
     Dual,
 }
 
@@ -39,12 +37,9 @@ pub enum Shape {
     Switch,
 }
 
-/// The properties of an underlay.
 #[derive(Clone, Copy, Debug)]
 pub struct Wiring {
-    /// Address families.
     pub families: Families,
-    /// Shape.
     pub shape: Shape,
     /// MTU of every interface, in bytes.
     pub mtu: u32,
@@ -92,11 +87,8 @@ impl Wiring {
 pub struct Machine {
     /// Its name in the cluster's configuration.
     pub name: String,
-    /// Its namespace.
     pub namespace: Namespace,
-    /// Its IPv4 address on the underlay.
     pub v4: Option<Ipv4Addr>,
-    /// Its IPv6 address on the underlay.
     pub v6: Option<Ipv6Addr>,
 }
 

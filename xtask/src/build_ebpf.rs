@@ -2,15 +2,14 @@
 
 use anyhow::Result;
 
-use crate::build::{self, Need};
+use crate::build::{self, ToolOptions};
 
-/// What `cargo xtask build-ebpf` is asked to do.
 #[derive(clap::Args)]
 pub(crate) struct Options {
     #[command(flatten)]
-    need: Need,
+    tooling: ToolOptions,
 }
 
 pub(crate) fn run(options: &Options) -> Result<()> {
-    build::make_ebpf(&options.need)
+    build::make_ebpf(&options.tooling)
 }

@@ -5,15 +5,14 @@ use std::process::Command;
 use anyhow::{Result, ensure};
 
 use crate::{
-    build::{self, Need},
+    build::{self, ToolOptions},
     packages, process, workspace,
 };
 
-/// What `cargo xtask check` is asked to do.
 #[derive(clap::Args)]
 pub(crate) struct Options {
     #[command(flatten)]
-    need: Need,
+    tooling: ToolOptions,
 }
 
 /// Programs for this machine, without those of overlay-ebpf.
@@ -30,14 +29,11 @@ pub(crate) fn run(options: &Options) -> Result<()> {
     };
     let of_ebpf = || {
         [
-            ("eBPF object", build::check_ebpf(&options.need)),
-            (
-                "lints of the eBPF programs",
-                build::lint_ebpf(&options.need),
-            ),
+            ("eBPF object", build::check_ebpf(&options.tooling)),
+            ("eBPF lints", build::lint_ebpf(&options.tooling)),
         ]
     };
-    let (of_host, of_ebpf) = process::meanwhile(of_host, of_ebpf);
+    let (of_host, of_ebpf) = process::join(of_host, of_ebpf);
     let mut failed = Vec::new();
     for (name, outcome) in of_host.into_iter().chain(of_ebpf) {
         if let Err(error) = outcome {
@@ -45,7 +41,7 @@ pub(crate) fn run(options: &Options) -> Result<()> {
             failed.push(name);
         }
     }
-    ensure!(failed.is_empty(), "not in order: {}", failed.join(", "));
+    ensure!(failed.is_empty(), "failed checks: {}", failed.join(", "));
     println!("all checks passed");
     Ok(())
 }
@@ -59,7 +55,7 @@ fn format() -> Result<()> {
         cargo.env("RUSTFMT", rustfmt.trim());
     }
     cargo.args(["fmt", "--all", "--check"]);
-    process::follow("checking the format", cargo)
+    process::run("checking formatting", cargo)
 }
 
 fn lints() -> Result<()> {
@@ -68,7 +64,7 @@ fn lints() -> Result<()> {
         .args(["--lib", "--tests", "--examples"])
         .args(PROGRAMS.map(|program| format!("--bin={program}")))
         .args(["--", "--deny=warnings"]);
-    process::follow("checking the host's crates", cargo)
+    process::run("running clippy", cargo)
 }
 
 fn documentation() -> Result<()> {
@@ -77,16 +73,18 @@ fn documentation() -> Result<()> {
     cargo
         .args(["--no-deps", "--lib", "--examples", "--bin=xtask"])
         .env("RUSTDOCFLAGS", "--deny=warnings");
-    process::follow("checking the documentation", cargo)
+    process::run("checking the documentation", cargo)
 }
 
 /// Checks licences and sources according to deny.toml, if cargo-deny is installed.
 fn dependencies() -> Result<()> {
     if !packages::is_on_path("cargo-deny") {
-        eprintln!("not checked: cargo-deny is not installed (`cargo install cargo-deny --locked`)");
+        eprintln!(
+            "skipping the licence check: cargo-deny is not installed (run `cargo install cargo-deny --locked`)"
+        );
         return Ok(());
     }
     let mut cargo = workspace::cargo();
     cargo.args(["deny", "check", "bans", "licenses", "sources"]);
-    process::follow("checking licences and sources", cargo)
+    process::run("checking dependency licences and sources", cargo)
 }

@@ -1,4 +1,4 @@
-//! The files of hosts with Debian and systemd, and of containers. Each is made once, below `target/debian`.
+//! Root file systems for containers and for Debian hosts with systemd. Each is built once, in `target/debian`.
 
 use std::{fs, path::PathBuf, process::Command};
 
@@ -10,7 +10,7 @@ use crate::{
 };
 
 /// What the hosts need besides a minimal Debian: systemd, what the package depends on, and what tests call.
-const OF_HOSTS: [&str; 8] = [
+const HOST_PACKAGES: [&str; 8] = [
     "curl",
     "debconf",
     "dbus",
@@ -22,7 +22,7 @@ const OF_HOSTS: [&str; 8] = [
 ];
 
 /// What the containers of tests have, besides a Debian that cannot install anything.
-const OF_CONTAINERS: [&str; 5] = [
+const CONTAINER_PACKAGES: [&str; 5] = [
     "bind9-dnsutils",
     "curl",
     "iproute2",
@@ -31,15 +31,15 @@ const OF_CONTAINERS: [&str; 5] = [
 ];
 
 /// Containers read no documentation.
-const LEFT_OUT: [&str; 3] = ["doc", "locale", "man"];
+const EXCLUDED: [&str; 3] = ["doc", "locale", "man"];
 
 /// The version of Docker that a usual run has.
-pub(crate) const USUAL_ENGINE: &str = "28";
+pub(crate) const DEFAULT_ENGINE: &str = "28";
 
 /// The versions of Docker that the tests know, each with the release of Debian that has it, and its packages.
 const ENGINES: [(&str, &str, &[&str]); 3] = [
     (
-        USUAL_ENGINE,
+        DEFAULT_ENGINE,
         "sid",
         &["docker.io", "docker-cli", "iptables"],
     ),
@@ -51,14 +51,14 @@ const ENGINES: [(&str, &str, &[&str]); 3] = [
 pub(crate) fn engine(version: &str) -> Result<&'static str, String> {
     let versions = ENGINES.map(|(version, _, _)| version);
     let known = versions.into_iter().find(|known| *known == version);
-    known.ok_or_else(|| format!("the versions under test are {}", versions.join(", ")))
+    known.ok_or_else(|| format!("expected one of {}", versions.join(", ")))
 }
 
 /// Makes files with mmdebstrap, which it may install.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Maker(pub(super) Install);
+pub(crate) struct RootfsBuilder(pub(super) Install);
 
-impl Maker {
+impl RootfsBuilder {
     /// The directory of hosts for the Debian package.
     pub(crate) fn hosts(self) -> Result<PathBuf> {
         // The hosts' own nginx would take port 80.
@@ -68,7 +68,7 @@ impl Maker {
     /// The directory of hosts with this version of Docker, which does not start by itself.
     pub(crate) fn hosts_with_docker(self, version: &str) -> Result<PathBuf> {
         let known = ENGINES.into_iter().find(|engine| engine.0 == version);
-        let (_, release, packages) = known.context("no such version of Docker")?;
+        let (_, release, packages) = known.context("unsupported Docker version")?;
         let name = format!("docker-{version}");
         self.hosts_with(&name, release, packages, "docker.service docker.socket")
     }
@@ -76,9 +76,9 @@ impl Maker {
     /// The files of containers, for `docker import`.
     pub(crate) fn image(self) -> Result<PathBuf> {
         let mut options = vec!["--variant=essential".to_owned()];
-        let left_out = LEFT_OUT.iter();
+        let left_out = EXCLUDED.iter();
         options.extend(left_out.map(|part| format!("--dpkgopt=path-exclude=/usr/share/{part}/*")));
-        self.make("box.tar", "bookworm", &OF_CONTAINERS, &options)
+        self.make("box.tar", "bookworm", &CONTAINER_PACKAGES, &options)
     }
 
     fn hosts_with(
@@ -88,7 +88,7 @@ impl Maker {
         packages: &[&str],
         disabled: &str,
     ) -> Result<PathBuf> {
-        let packages = [&OF_HOSTS[..], packages].concat();
+        let packages = [&HOST_PACKAGES[..], packages].concat();
         let hook = |change: &str| format!("--customize-hook=chroot \"$1\" systemctl {change}");
         let options = [
             "--variant=minbase".to_owned(),
@@ -107,7 +107,7 @@ impl Maker {
         packages: &[&str],
         options: &[String],
     ) -> Result<PathBuf> {
-        let directory = workspace::made("debian");
+        let directory = workspace::target_dir("debian");
         let _lock = workspace::lock("debian")?;
         let made = directory.join(name);
         if made.exists() {
@@ -115,14 +115,15 @@ impl Maker {
         }
         ensure!(
             self.0 == Install::Allowed,
-            "{} is not there: run this without --no-install and --offline once",
-            workspace::shown(&made)
+            "{} not found: run this command once without --no-install and --offline",
+            workspace::relative(&made)
         );
         packages::ensure(&["mmdebstrap"], self.0)?;
         // Its ending tells mmdebstrap what to make.
         let fresh = directory.join(format!("new-{name}"));
         if fresh.is_dir() {
-            fs::remove_dir_all(&fresh).with_context(|| format!("remove {}", fresh.display()))?;
+            fs::remove_dir_all(&fresh)
+                .with_context(|| format!("could not remove {}", fresh.display()))?;
         }
         let mut mmdebstrap = Command::new("mmdebstrap");
         mmdebstrap
@@ -134,9 +135,10 @@ impl Maker {
             .args(["--include", &packages.join(",")])
             .arg(release)
             .arg(&fresh);
-        let title = format!("making {name} with Debian's {release}");
+        let title = format!("building {name} from Debian {release}");
         process::step(&title, mmdebstrap)?;
-        fs::rename(&fresh, &made).with_context(|| format!("make {}", made.display()))?;
+        fs::rename(&fresh, &made)
+            .with_context(|| format!("could not create {}", made.display()))?;
         Ok(made)
     }
 }

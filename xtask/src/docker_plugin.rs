@@ -1,4 +1,4 @@
-//! `cargo xtask docker-plugin`: the agent as a managed plugin of Docker, for the networks of Docker's swarm.
+//! `cargo xtask docker-plugin`: packages the agent as a managed plugin for Docker's swarm.
 
 use std::{
     collections::BTreeSet,
@@ -11,7 +11,7 @@ use std::{
 use anyhow::{Context as _, Result};
 use overlay_tests::{Binaries, binaries};
 
-use crate::{build::Need, package, packages, process, workspace};
+use crate::{build::ToolOptions, package, packages, process, workspace};
 
 /// The name of the plugin, and so of the driver.
 const NAME: &str = "overlay-ebpf";
@@ -41,11 +41,10 @@ const LINKS: [(&str, &str); 3] = [
     ("var/run", "/run"),
 ];
 
-/// What `cargo xtask docker-plugin` is asked to do.
 #[derive(clap::Args)]
 pub(crate) struct Options {
     #[command(flatten)]
-    need: Need,
+    tooling: ToolOptions,
 }
 
 pub(crate) fn run(options: &Options) -> Result<()> {
@@ -53,30 +52,31 @@ pub(crate) fn run(options: &Options) -> Result<()> {
     let binaries = if env::var_os(binaries::VARIABLE).is_some() {
         Binaries::find()?
     } else {
-        package::programs(&options.need)?
+        package::programs(&options.tooling)?
     };
-    let directory = make(&binaries, &options.need)?;
-    let shown = workspace::shown(&directory);
-    println!("{shown}; on each host:");
+    let directory = make(&binaries, &options.tooling)?;
+    let shown = workspace::relative(&directory);
+    println!("built {shown}; to install it, run this on each host:");
     println!("  docker plugin create {NAME} {shown} && docker plugin enable {NAME}");
     Ok(())
 }
 
 /// Makes the directory of which `docker plugin create` makes the plugin.
-pub(crate) fn make(binaries: &Binaries, need: &Need) -> Result<PathBuf> {
-    packages::ensure(&["binutils", "nftables"], need.install())?;
+pub(crate) fn make(binaries: &Binaries, tooling: &ToolOptions) -> Result<PathBuf> {
+    packages::ensure(&["binutils", "nftables"], tooling.install())?;
     let _lock = workspace::lock("docker-plugin")?;
-    let directory = workspace::made("docker-plugin").join("plugin");
+    let directory = workspace::target_dir("docker-plugin").join("plugin");
     if directory.exists() {
         fs::remove_dir_all(&directory)
-            .with_context(|| format!("remove {}", directory.display()))?;
+            .with_context(|| format!("could not remove {}", directory.display()))?;
     }
     let root = directory.join("rootfs");
     for path in MOUNT_POINTS {
         create(&root.join(path))?;
     }
     for (name, place) in LINKS {
-        symlink(place, root.join(name)).with_context(|| format!("make the link {name}"))?;
+        symlink(place, root.join(name))
+            .with_context(|| format!("could not create the link {name}"))?;
     }
     let sources = workspace::root().join(SOURCES);
     copy(&sources.join("config.json"), &directory.join("config.json"))?;
@@ -114,12 +114,18 @@ fn libraries(program: &Path) -> Result<BTreeSet<PathBuf>> {
 }
 
 fn create(directory: &Path) -> Result<()> {
-    fs::create_dir_all(directory).with_context(|| format!("make {}", directory.display()))
+    fs::create_dir_all(directory)
+        .with_context(|| format!("could not create {}", directory.display()))
 }
 
 fn copy(source: &Path, target: &Path) -> Result<()> {
     create(target.parent().unwrap_or(target))?;
-    fs::copy(source, target)
-        .with_context(|| format!("copy {} to {}", source.display(), target.display()))?;
+    fs::copy(source, target).with_context(|| {
+        format!(
+            "could not copy {} to {}",
+            source.display(),
+            target.display()
+        )
+    })?;
     Ok(())
 }

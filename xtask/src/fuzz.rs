@@ -1,36 +1,35 @@
-//! `cargo xtask fuzz`: the fuzz tests, with a chosen number of attempts.
+//! `cargo xtask fuzz`: runs the fuzz tests with a given number of inputs.
 
 use anyhow::{Result, ensure};
 
 use crate::{
-    build::{self, Need},
+    build::{self, ToolOptions},
     process, workspace,
 };
 
 /// Environment variable: the number of attempts.
 const TRIES: &str = "OVERLAY_FUZZ_TRIES";
 
-/// What `cargo xtask fuzz` is asked to do.
 #[derive(clap::Args)]
 pub(crate) struct Options {
-    /// How many forged datagrams, streams and messages to try in all.
+    /// Total number of forged datagrams, streams and messages to send
     #[arg(long, default_value_t = 10_000_000)]
     tries: u64,
 
-    /// Leave the running agents out: for machines without root.
+    /// Skip the tests against running agents, which require root
     #[arg(long)]
     no_agents: bool,
 
     #[command(flatten)]
-    need: Need,
+    tooling: ToolOptions,
 }
 
 pub(crate) fn run(options: &Options) -> Result<()> {
     ensure!(
         options.no_agents || nix::unistd::geteuid().is_root(),
-        "the agents run in network namespaces: be root, or add --no-agents"
+        "the agents need network namespaces: run this command as root, or add --no-agents"
     );
-    build::ebpf(&options.need)?;
+    build::ebpf(&options.tooling)?;
     if !options.no_agents {
         build::agent()?;
     }
@@ -41,7 +40,7 @@ pub(crate) fn run(options: &Options) -> Result<()> {
             .args(["test", "--release", "--no-fail-fast"])
             .args(what);
         cargo.args(["--", "fuzz"]).args(to_tests).env(TRIES, &tries);
-        process::follow("running fuzz tests", cargo)
+        process::run("running fuzz tests", cargo)
     };
     let decoders = test(
         &[

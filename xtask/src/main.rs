@@ -1,4 +1,4 @@
-//! Builds, tests, shows and measures overlay: `cargo xtask VERB`.
+//! Builds, tests, demonstrates and benchmarks overlay: `cargo xtask COMMAND`.
 
 #![forbid(unsafe_code)]
 #![expect(
@@ -35,25 +35,25 @@ struct Arguments {
 
 #[derive(Subcommand)]
 enum Verb {
-    /// Build all that an installation consists of: `overlay` and `overlay-agent`.
+    /// Build `overlay` and `overlay-agent`
     Build(build::Options),
-    /// Make a Debian package and an archive of programs that run on any distribution.
+    /// Build a Debian package and a tar archive with static binaries
     Package(package::Options),
-    /// Make a managed plugin of Docker, for the networks of Docker's swarm.
+    /// Build the managed plugin for Docker's swarm
     DockerPlugin(docker_plugin::Options),
-    /// Build the eBPF object, installing what that needs.
+    /// Build the eBPF object, installing missing tools
     BuildEbpf(build_ebpf::Options),
-    /// Check the format, the lints, the length of files and the documentation.
+    /// Check formatting, lints, the eBPF object, documentation and licences
     Check(check::Options),
-    /// Run the tests, installing what they need.
+    /// Run the tests, installing missing tools
     Test(test::Options),
-    /// Run the fuzz tests of the cluster's ports, ten million tries unless told otherwise.
+    /// Fuzz the cluster's network ports (ten million inputs by default)
     Fuzz(fuzz::Options),
-    /// Run a command on another Linux kernel, in a virtual machine over this machine's files.
+    /// Run a command on another Linux kernel, in a virtual machine that sees this machine's files
     Vm(vm::Options),
-    /// Show overlay at work on three hosts.
+    /// Run a demo on three hosts in network namespaces
     Demo(demo::Options),
-    /// Measure overlay beside the host and the kernel's own overlay.
+    /// Compare overlay's performance with host networking and the kernel's VXLAN
     Bench(bench::Options),
 }
 
@@ -64,16 +64,16 @@ fn main() -> ExitCode {
         Verb::DockerPlugin(options) => docker_plugin::run(&options),
         Verb::BuildEbpf(options) => build_ebpf::run(&options),
         Verb::Check(options) => check::run(&options),
-        Verb::Test(options) => return ended(test::run(&options)),
+        Verb::Test(options) => return exit_code(test::run(&options)),
         Verb::Fuzz(options) => fuzz::run(&options),
-        Verb::Vm(options) => return ended(vm::run(&options)),
+        Verb::Vm(options) => return exit_code(vm::run(&options)),
         Verb::Demo(options) => demo::run(&options),
         Verb::Bench(options) => bench::run(&options),
     };
-    ended(result.map(|()| ExitCode::SUCCESS))
+    exit_code(result.map(|()| ExitCode::SUCCESS))
 }
 
-fn ended(result: anyhow::Result<ExitCode>) -> ExitCode {
+fn exit_code(result: anyhow::Result<ExitCode>) -> ExitCode {
     result.unwrap_or_else(|error| {
         eprintln!("error: {error:#}");
         ExitCode::FAILURE

@@ -19,13 +19,11 @@ use crate::process;
 /// How long to wait for another apt.
 const LOCK_TIMEOUT: Duration = Duration::from_mins(5);
 
-/// Time between two attempts.
 const RETRY_INTERVAL: Duration = Duration::from_secs(3);
 
 /// Whether something missing may be installed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Install {
-    /// Install it.
     Allowed,
     /// Say what is missing, and stop.
     Forbidden,
@@ -44,7 +42,7 @@ pub(crate) fn ensure(wanted: &[&str], install: Install) -> Result<()> {
     match install {
         Install::Allowed => self::install(&missing),
         Install::Forbidden => bail!(
-            "not installed: {0}; install with `apt-get install {0}`",
+            "missing packages: {0}; install them with `apt-get install {0}`",
             missing.join(" ")
         ),
     }
@@ -58,9 +56,9 @@ pub(crate) fn missing<'a>(wanted: &[&'a str]) -> Result<Vec<&'a str>> {
         .args(wanted);
     // It fails if it does not know a package, but still reports the others.
     let answer = query.output().with_context(|| {
-        by_hand(
+        manual_install_hint(
             wanted,
-            "dpkg-query, which knows Debian's packages, did not run",
+            "could not run dpkg-query to check for Debian packages",
         )
     })?;
     let answer = String::from_utf8_lossy(&answer.stdout);
@@ -80,8 +78,8 @@ pub(crate) fn install(names: &[&str]) -> Result<()> {
         updated = true;
         if let Some(unknown) = first_unknown(names) {
             bail!(
-                "apt knows no package `{unknown}`: check that /etc/apt/sources.list and \
-                 /etc/apt/sources.list.d name Debian 12 (bookworm) with bookworm-security"
+                "package `{unknown}` not found: check that /etc/apt/sources.list or /etc/apt/sources.list.d lists \
+                 Debian 12 (bookworm) and bookworm-security"
             );
         }
     }
@@ -95,7 +93,7 @@ pub(crate) fn install(names: &[&str]) -> Result<()> {
         }
         result => result,
     }
-    .with_context(|| by_hand(names, "apt-get could not install packages"))
+    .with_context(|| manual_install_hint(names, "apt-get could not install packages"))
 }
 
 /// Downloads the package `name` and unpacks it into `directory`. Nothing is installed, so its services do not start.
@@ -105,27 +103,31 @@ pub(crate) fn unpack(name: &str, directory: &Path) -> Result<()> {
     }
     let fresh = directory.with_extension("new");
     let files = fresh.join("files");
-    fs::create_dir_all(&files).with_context(|| format!("make {}", files.display()))?;
+    fs::create_dir_all(&files).with_context(|| format!("could not create {}", files.display()))?;
     let mut download = Command::new("apt-get");
     download
         .args(["--option=APT::Sandbox::User=root", "download", name])
         .current_dir(&fresh);
     process::step(&format!("downloading {name}"), download)?;
-    for entry in fs::read_dir(&fresh).with_context(|| format!("list {}", fresh.display()))? {
-        let path = entry.context("list what apt-get has downloaded")?.path();
+    for entry in
+        fs::read_dir(&fresh).with_context(|| format!("could not list {}", fresh.display()))?
+    {
+        let path = entry
+            .context("could not list the downloaded packages")?
+            .path();
         if path.extension() == Some(OsStr::new("deb")) {
             let mut extract = Command::new("dpkg-deb");
             extract.arg("--extract").arg(&path).arg(&files);
             process::step(&format!("unpacking {name}"), extract)?;
         }
     }
-    fs::rename(&files, directory).with_context(|| format!("make {}", directory.display()))?;
-    fs::remove_dir_all(&fresh).with_context(|| format!("remove {}", fresh.display()))
+    fs::rename(&files, directory)
+        .with_context(|| format!("could not create {}", directory.display()))?;
+    fs::remove_dir_all(&fresh).with_context(|| format!("could not remove {}", fresh.display()))
 }
 
-/// Updates apt's package lists.
 pub(crate) fn update() -> Result<()> {
-    run_apt("updating apt's lists of packages", "update", &[])
+    run_apt("updating package lists", "update", &[])
 }
 
 /// Whether an executable file `name` is on the path.
@@ -159,7 +161,7 @@ fn run_apt(title: &str, verb: &str, names: &[&str]) -> Result<()> {
     loop {
         match process::step(title, apt_get(verb, names)?) {
             Err(error) if is_locked(&error) && begun.elapsed() < LOCK_TIMEOUT => {
-                eprintln!("another apt is at work: waiting for it");
+                eprintln!("waiting for another apt process to finish");
                 thread::sleep(RETRY_INTERVAL);
             }
             done => return done,
@@ -177,7 +179,7 @@ fn apt_get(verb: &str, names: &[&str]) -> Result<Command> {
     } else {
         ensure!(
             is_on_path("sudo"),
-            "installing packages needs root: run this as root, or first `apt-get {verb} {}`",
+            "installing packages requires root: run this command as root, or first run `apt-get {verb} {}`",
             names.join(" ")
         );
         let mut sudo = Command::new("sudo");
@@ -196,9 +198,9 @@ fn apt_get(verb: &str, names: &[&str]) -> Result<Command> {
     Ok(command)
 }
 
-fn by_hand(names: &[&str], what: &str) -> String {
+fn manual_install_hint(names: &[&str], what: &str) -> String {
     format!(
-        "{what}; install these by hand and start again: {}",
+        "{what}; install these packages manually and try again: {}",
         names.join(" ")
     )
 }

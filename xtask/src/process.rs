@@ -18,45 +18,53 @@ const LINES_SHOWN: usize = 40;
 /// error the end of the output.
 pub(crate) fn step(title: &str, mut command: Command) -> Result<()> {
     let started = Instant::now();
-    let shown = shown(&command);
-    let (reader, writer) = pipe().context("make a pipe")?;
+    let command_line = command_line(&command);
+    let (reader, writer) = pipe().context("could not create a pipe")?;
     let mut child = command
         .stdin(Stdio::null())
-        .stdout(writer.try_clone().context("share a pipe")?)
+        .stdout(writer.try_clone().context("could not duplicate a pipe")?)
         .stderr(writer)
         .spawn()
-        .with_context(|| format!("start `{shown}`"))?;
+        .with_context(|| format!("could not start `{command_line}`"))?;
     // Its copies of the pipe's writing end would block the reader.
     drop(command);
 
     let bar = bar(title);
     let mut lines = Vec::new();
     for line in BufReader::new(reader).split(b'\n') {
-        let line = line.with_context(|| format!("read the output of `{shown}`"))?;
+        let line =
+            line.with_context(|| format!("could not read the output of `{command_line}`"))?;
         let line = String::from_utf8_lossy(&line).trim_end().to_owned();
         bar.set_message(line.clone());
         lines.push(line);
     }
     let status = child
         .wait()
-        .with_context(|| format!("wait for `{shown}`"))?;
+        .with_context(|| format!("could not wait for `{command_line}`"))?;
 
     bar.finish_and_clear();
     if !status.success() {
         let end = &lines[lines.len().saturating_sub(LINES_SHOWN)..];
-        bail!("`{shown}` failed ({status}); it said:\n{}", end.join("\n"));
+        bail!(
+            "`{command_line}` failed ({status}); last lines of its output:\n{}",
+            end.join("\n")
+        );
     }
     eprintln!("{title}: done in {:.1} s", started.elapsed().as_secs_f64());
     Ok(())
 }
 
 /// Prints the title, then runs `command` with its output on ours.
-pub(crate) fn follow(title: &str, mut command: Command) -> Result<()> {
+pub(crate) fn run(title: &str, mut command: Command) -> Result<()> {
     eprintln!("{title}");
     let status = command
         .status()
-        .with_context(|| format!("start `{}`", shown(&command)))?;
-    ensure!(status.success(), "`{}` failed ({status})", shown(&command));
+        .with_context(|| format!("could not start `{}`", command_line(&command)))?;
+    ensure!(
+        status.success(),
+        "`{}` failed ({status})",
+        command_line(&command)
+    );
     Ok(())
 }
 
@@ -65,36 +73,42 @@ pub(crate) fn output(mut command: Command) -> Result<String> {
     let output = command
         .stdin(Stdio::null())
         .output()
-        .with_context(|| format!("start `{}`", shown(&command)))?;
+        .with_context(|| format!("could not start `{}`", command_line(&command)))?;
     ensure!(
         output.status.success(),
         "`{}` failed ({}): {}",
-        shown(&command),
+        command_line(&command),
         output.status,
         String::from_utf8_lossy(&output.stderr).trim()
     );
-    String::from_utf8(output.stdout)
-        .with_context(|| format!("`{}` wrote something else than text", shown(&command)))
+    String::from_utf8(output.stdout).with_context(|| {
+        format!(
+            "the output of `{}` is not valid UTF-8",
+            command_line(&command)
+        )
+    })
 }
 
 /// Does two jobs at the same time, and returns both results. Downloads and installations leave the processors idle, so
-/// they belong `beside` a build.
-pub(crate) fn meanwhile<A, B: Send>(
+/// they belong in the `background` of a build.
+pub(crate) fn join<A, B: Send>(
     main: impl FnOnce() -> A,
-    beside: impl FnOnce() -> B + Send,
+    background: impl FnOnce() -> B + Send,
 ) -> (A, B) {
     thread::scope(|scope| {
-        let beside = scope.spawn(beside);
+        let background = scope.spawn(background);
         let main = main();
         (
             main,
-            beside.join().unwrap_or_else(|cause| resume_unwind(cause)),
+            background
+                .join()
+                .unwrap_or_else(|cause| resume_unwind(cause)),
         )
     })
 }
 
 /// `command` as typed in a shell, without its environment.
-pub(crate) fn shown(command: &Command) -> String {
+pub(crate) fn command_line(command: &Command) -> String {
     let arguments = std::iter::once(command.get_program()).chain(command.get_args());
     arguments
         .map(|argument| argument.to_string_lossy())

@@ -18,29 +18,31 @@ pub(crate) fn root() -> &'static Path {
 
 /// The directory `target/NAME` for files that this program creates itself: `target/bpf-build`, `target/tools`,
 /// `target/vm`, …. `CARGO_TARGET_DIR` does not change it, since build scripts look there.
-pub(crate) fn made(name: &str) -> PathBuf {
+pub(crate) fn target_dir(name: &str) -> PathBuf {
     root().join("target").join(name)
 }
 
-/// Locks the files under [`made`] against other runs of this program, until the result is dropped. Prints a message
+/// Locks the files under [`target_dir`] against other runs of this program, until the result is dropped. Prints a message
 /// while it waits for one of them.
 pub(crate) fn lock(name: &str) -> Result<File> {
-    let directory = made(name);
-    fs::create_dir_all(&directory).with_context(|| format!("make {}", directory.display()))?;
+    let directory = target_dir(name);
+    fs::create_dir_all(&directory)
+        .with_context(|| format!("could not create {}", directory.display()))?;
     let path = directory.join("lock");
-    let file = File::create(&path).with_context(|| format!("make {}", path.display()))?;
+    let file =
+        File::create(&path).with_context(|| format!("could not create {}", path.display()))?;
     match file.try_lock() {
         Err(TryLockError::WouldBlock) => {
             eprintln!(
-                "another `cargo xtask` is at work in {}: waiting for it",
-                shown(&directory)
+                "waiting for another `cargo xtask` to release the lock on {}",
+                relative(&directory)
             );
             file.lock()
         }
         Err(TryLockError::Error(error)) => Err(error),
         Ok(()) => Ok(()),
     }
-    .with_context(|| format!("lock {}", path.display()))?;
+    .with_context(|| format!("could not lock {}", path.display()))?;
     Ok(file)
 }
 
@@ -53,14 +55,18 @@ pub(crate) fn cargo_target() -> PathBuf {
 }
 
 /// Prefixes of the variables by which cargo describes a package to its program.
-const OF_PACKAGE: [&str; 2] = ["CARGO_MANIFEST_", "CARGO_PKG_"];
+const PACKAGE_VARIABLES: [&str; 2] = ["CARGO_MANIFEST_", "CARGO_PKG_"];
 
 /// The cargo that started this program, run at the repository's top. It does not get the variables that describe this
 /// program's package: build scripts that read them would otherwise run again whenever cargo is called directly, and
 /// whenever it is called from here.
 pub(crate) fn cargo() -> Command {
     let mut command = Command::new(env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
-    let is_ours = |name: &str| OF_PACKAGE.iter().any(|prefix| name.starts_with(prefix));
+    let is_ours = |name: &str| {
+        PACKAGE_VARIABLES
+            .iter()
+            .any(|prefix| name.starts_with(prefix))
+    };
     for (name, _) in env::vars_os() {
         if name.to_str().is_some_and(is_ours) {
             command.env_remove(name);
@@ -79,7 +85,7 @@ pub(crate) fn cargo_for_all(verb: &str) -> Command {
 }
 
 /// `path` relative to the repository's top.
-pub(crate) fn shown(path: &Path) -> String {
+pub(crate) fn relative(path: &Path) -> String {
     path.strip_prefix(root())
         .unwrap_or(path)
         .display()

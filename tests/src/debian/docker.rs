@@ -1,4 +1,4 @@
-//! Docker on such hosts, and our agents beside it.
+//! Starts Docker and the agents on Debian hosts.
 
 use std::path::{Path, PathBuf};
 

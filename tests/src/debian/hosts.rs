@@ -18,7 +18,6 @@ pub const TREE: &str = "OVERLAY_TREE";
 /// How long agents may take to agree, on an emulated machine.
 const AGREED: Duration = Duration::from_mins(2);
 
-/// Running hosts.
 #[derive(Debug)]
 pub struct Hosts {
     debians: Vec<Debian>,
@@ -71,22 +70,18 @@ impl Hosts {
         })
     }
 
-    /// The session that the hosts belong to.
     pub fn session(&self) -> &Session {
         &self.session
     }
 
-    /// The network between them.
     pub fn underlay(&self) -> &Underlay {
         &self.underlay
     }
 
-    /// The number of hosts.
     pub fn count(&self) -> usize {
         self.debians.len()
     }
 
-    /// The address of the host at `place`.
     pub fn address(&self, place: usize) -> &str {
         &self.addresses[place]
     }

@@ -1,4 +1,4 @@
-//! Hosts with their own Debian and systemd, from a tree that all of them share.
+//! Hosts that run Debian with systemd, from a shared root file system.
 
 pub mod docker;
 mod hosts;
@@ -36,7 +36,6 @@ const JOIN: &str =
 const REMOVE: &str = "mount -t cgroup2 cgroup2 /mnt && \
     timeout 10 sh -c 'until find /mnt/$0 -depth -type d -exec rmdir {} + 2>/dev/null; do sleep 0.1; done' $0";
 
-/// A running host.
 #[derive(Debug)]
 pub struct Debian {
     name: String,

@@ -1,4 +1,4 @@
-//! Clients that come to a host by different devices, and the addresses that the host has.
+//! Clients that reach a host through different kinds of devices, and the host's addresses.
 
 use std::{fs, net::IpAddr, time::Duration};
 

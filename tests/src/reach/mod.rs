@@ -1,5 +1,5 @@
-//! Published ports answer wherever a plain server on the same host would: whichever device a client comes by, and
-//! whichever address of the host it asks.
+//! Checks that published ports are reachable wherever a plain server on the same host is: through any device, and at
+//! any of the host's addresses.
 
 mod clients;
 mod tags;

@@ -28,7 +28,6 @@ pub enum Form {
 pub struct Cleartext {
     /// Outer source and destination.
     pub hosts: (Ipv4Addr, Ipv4Addr),
-    /// The network.
     pub vni: u32,
     /// Inner source and destination, of one family.
     pub inner: (IpAddr, IpAddr),

@@ -4,10 +4,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     io::ErrorKind,
     net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket},
-    sync::{
-        Mutex, PoisonError,
-        atomic::{AtomicBool, Ordering},
-    },
+    sync::atomic::{AtomicBool, Ordering},
     thread,
     time::{Duration, Instant},
 };
@@ -17,6 +14,7 @@ use nix::{
     sched::{CpuSet, sched_setaffinity},
     unistd::Pid,
 };
+use parking_lot::Mutex;
 
 use crate::{Namespace, interrupt};
 
@@ -26,7 +24,6 @@ const LAST: Duration = Duration::from_millis(500);
 /// Time between two checks of the clock; several queries may be due then.
 const PAUSE: Duration = Duration::from_micros(100);
 
-/// Length of the DNS header.
 const HEADER: usize = 12;
 
 /// Type A and class IN.
@@ -35,19 +32,15 @@ const A_IN: [u8; 4] = [0, 1, 0, 1];
 /// DNS queries from one namespace to one server.
 #[derive(Clone, Debug)]
 pub struct DnsLoad<'a> {
-    /// The client's namespace.
     pub from: &'a Namespace,
-    /// The server.
     pub server: SocketAddr,
     /// The names to query for IPv4 addresses, in turn.
     pub names: &'a [&'a str],
-    /// Queries per second.
     pub per_second: u32,
     /// The only processor that the threads may use.
     pub processor: Option<usize>,
 }
 
-/// The answer to a query.
 #[derive(Clone, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub enum DnsAnswer {
     /// The name has these addresses.
@@ -58,12 +51,9 @@ pub enum DnsAnswer {
     Code(u8),
 }
 
-/// The results of all queries.
 #[derive(Clone, Debug, Default)]
 pub struct DnsResults {
-    /// Number of queries.
     pub sent: u32,
-    /// Latency of each reply.
     pub latencies: Vec<Duration>,
     /// All different answers for each name.
     pub by_name: BTreeMap<String, BTreeSet<DnsAnswer>>,
@@ -87,13 +77,11 @@ impl DnsResults {
 }
 
 impl DnsLoad<'_> {
-    /// Sends queries for this long.
     pub fn run_for(&self, time: Duration) -> Result<DnsResults> {
         let begun = Instant::now();
         self.run_while(|| begun.elapsed() < time)
     }
 
-    /// Sends queries as long as `goes_on` returns true.
     pub fn run_while(&self, goes_on: impl Fn() -> bool + Sync) -> Result<DnsResults> {
         ensure!(!self.names.is_empty(), "there is nothing to ask for");
         let messages = self.names.iter().map(|name| message(name));
@@ -163,7 +151,7 @@ impl DnsLoad<'_> {
                     place,
                     at: Instant::now(),
                 };
-                lock(open).insert(number, query);
+                open.lock().insert(number, query);
                 match socket.send(&message) {
                     Ok(_) => {}
                     // An ICMP error about an earlier query, which counts as lost.
@@ -203,7 +191,7 @@ impl DnsLoad<'_> {
             let answer = &buffer[..length];
             let number = answer.get(..2).context("an answer of no length")?;
             let number = u16::from_be_bytes([number[0], number[1]]);
-            let Some(query) = lock(open).remove(&number) else {
+            let Some(query) = open.lock().remove(&number) else {
                 bail!("an answer to nothing that was asked");
             };
             let answer =
@@ -215,24 +203,17 @@ impl DnsLoad<'_> {
                 Some(known) => drop(known.insert(answer)),
                 None => drop(results.by_name.insert(name.to_owned(), [answer].into())),
             }
-            if !is_sending.load(Ordering::Acquire) && lock(open).is_empty() {
+            if !is_sending.load(Ordering::Acquire) && open.lock().is_empty() {
                 return Ok(results);
             }
         }
     }
 }
 
-/// A query that waits for its reply.
 #[derive(Clone, Copy, Debug)]
 struct PendingQuery {
     place: usize,
     at: Instant,
-}
-
-fn lock(
-    open: &Mutex<BTreeMap<u16, PendingQuery>>,
-) -> std::sync::MutexGuard<'_, BTreeMap<u16, PendingQuery>> {
-    open.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// A query without its identifier.

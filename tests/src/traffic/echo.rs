@@ -21,7 +21,7 @@ const V6: (u8, u8) = (128, 129);
 /// Type, code, checksum, identifier, sequence number, and our own number in the payload.
 const LENGTH: usize = 16;
 
-/// Room for replies, bytes. The usual size loses replies of a flood if its reader waits a tenth of a second for a processor.
+/// Receive buffer in bytes. The default size loses replies of a flood if the reader waits 0.1 s for a CPU.
 const BUFFER: usize = 16 << 20;
 
 /// A raw socket that receives every reply in its namespace; an identifier marks its own.
@@ -42,7 +42,7 @@ impl Echo {
         let raw = namespace
             .run(|| socket(family, SockType::Raw, SockFlag::SOCK_CLOEXEC, protocol))?
             .context("opening a raw ICMP socket")?;
-        setsockopt(&raw, RcvBufForce, &BUFFER).context("making room for replies")?;
+        setsockopt(&raw, RcvBufForce, &BUFFER).context("enlarging the receive buffer")?;
         // Only its send_to and recv_from are used, which work for every kind of IP socket.
         let socket = UdpSocket::from(raw);
         socket

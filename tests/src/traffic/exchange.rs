@@ -27,11 +27,8 @@ const PERIOD: usize = 251;
 /// A client and an echo server.
 #[derive(Clone, Copy, Debug)]
 pub struct Exchange<'a> {
-    /// The client's namespace.
     pub client: &'a Namespace,
-    /// The server's namespace.
     pub server: &'a Namespace,
-    /// The server's address.
     pub address: IpAddr,
 }
 
@@ -184,9 +181,9 @@ fn write(stream: &mut impl Write, message: &[u8]) -> Result<()> {
 
 fn receive(socket: &UdpSocket, expected: &[u8]) -> Result<SocketAddr> {
     // One byte more than the longest datagram.
-    let mut room = vec![0; usize::from(u16::MAX) + 1];
-    let (length, from) = socket.recv_from(&mut room).context("receiving")?;
-    compare(&room[..length], expected)?;
+    let mut buffer = vec![0; usize::from(u16::MAX) + 1];
+    let (length, from) = socket.recv_from(&mut buffer).context("receiving")?;
+    compare(&buffer[..length], expected)?;
     Ok(from)
 }
 

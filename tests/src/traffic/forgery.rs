@@ -32,12 +32,10 @@ pub struct Forgery<'a> {
     pub source: SocketAddr,
     /// Its destination, of the same family.
     pub destination: SocketAddr,
-    /// Its payload.
     pub payload: &'a [u8],
 }
 
 impl Forgery<'_> {
-    /// Sends it from inside `namespace`.
     pub fn send(&self, namespace: &Namespace) -> Result<()> {
         self.send_all(namespace, &[self.packet()?])
     }

@@ -10,10 +10,8 @@ use anyhow::{Context as _, Result};
 
 use crate::Namespace;
 
-/// Timeout of a connection.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Maximum length of noise.
 const MAX_LENGTH: u64 = 1600;
 
 /// Endless invalid input made from recordings, the same for the same seed.
@@ -32,7 +30,6 @@ impl Garbage {
         }
     }
 
-    /// A number below `limit`.
     fn below(&mut self, limit: u64) -> u64 {
         // Marsaglia's xorshift.
         self.state ^= self.state << 13;

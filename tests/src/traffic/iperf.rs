@@ -25,14 +25,11 @@ const PORT: u16 = 5201;
 /// State of a listening socket in /proc/net/tcp.
 const LISTEN: &str = "0A";
 
-/// The parameters of a measurement.
 #[derive(Clone, Copy, Debug)]
 pub struct Iperf<'a> {
     /// Namespace of the client, which sends.
     pub client: &'a Namespace,
-    /// Namespace of the server.
     pub server: &'a Namespace,
-    /// The server's address.
     pub address: IpAddr,
     /// How long to send, in whole seconds as iperf3 takes them.
     pub seconds: u32,
@@ -40,7 +37,6 @@ pub struct Iperf<'a> {
     pub directory: &'a Path,
 }
 
-/// A TCP run.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct TcpResult {
     /// Received payload, in bits per second.
@@ -51,17 +47,13 @@ pub struct TcpResult {
     pub retransmits: u64,
 }
 
-/// A UDP run.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct UdpResult {
-    /// Datagrams received per second.
     pub received_per_second: f64,
-    /// Datagrams sent per second.
     pub sent_per_second: f64,
 }
 
 impl Iperf<'_> {
-    /// TCP with `streams` parallel streams.
     pub fn tcp(&self, streams: u32) -> Result<TcpResult> {
         self.tcp_by(&["-P", &streams.to_string()])
     }
@@ -152,7 +144,6 @@ impl Iperf<'_> {
         Ok(server)
     }
 
-    /// The client's command line.
     fn client(&self, port: u16, options: &[&str]) -> Command {
         let address = self.address.to_string();
         let seconds = self.seconds.to_string();

@@ -9,7 +9,6 @@ use crate::{Namespace, process};
 /// Echo requests and their replies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PingCount {
-    /// Requests sent.
     pub sent: u64,
     /// Replies received, duplicates not counted.
     pub received: u64,
@@ -36,23 +35,18 @@ pub enum Fragmentation {
 /// Echo requests with special parameters.
 #[derive(Clone, Copy, Debug)]
 pub struct Ping<'a> {
-    /// The sender's namespace.
     pub from: &'a Namespace,
-    /// Their destination.
     pub to: IpAddr,
     /// Their source address; `None`: the kernel chooses.
     pub source: Option<IpAddr>,
-    /// Their number.
     pub count: u32,
     /// Bytes behind the ICMP header of each.
     pub payload: u32,
-    /// Whether they may be fragmented.
     pub fragmentation: Fragmentation,
     /// How long the last reply may take.
     pub timeout: Duration,
 }
 
-/// The result of a [`Ping`].
 #[derive(Clone, Debug)]
 pub struct Pinged {
     /// Requests and replies. Requests that the sender's own kernel refused count as sent.

@@ -17,7 +17,6 @@ use anyhow::{Context as _, Result, anyhow};
 
 use crate::{Namespace, interrupt};
 
-/// The kind of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RequestKind {
     /// A GET over its own TCP connection; the body is the server's name.
@@ -28,20 +27,14 @@ pub enum RequestKind {
     UdpFlow,
 }
 
-/// The client, the destination and the kind of requests.
 #[derive(Clone, Debug)]
 pub struct Target {
-    /// The client's namespace.
     pub from: Namespace,
-    /// Destination address and port.
     pub to: SocketAddr,
-    /// The kind of the requests.
     pub kind: RequestKind,
-    /// How long a reply may take.
     pub timeout: Duration,
 }
 
-/// The result of a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Outcome {
     /// This server answered.
@@ -56,14 +49,11 @@ pub enum Outcome {
     NoRoute(String),
 }
 
-/// One request.
 #[derive(Clone, Debug)]
 pub struct Attempt {
-    /// Its start.
     pub begun: Instant,
     /// Its duration, whatever the result.
     pub took: Duration,
-    /// Its result.
     pub outcome: Outcome,
 }
 
@@ -101,7 +91,6 @@ impl Target {
         }
     }
 
-    /// Makes one request.
     pub fn request(&self) -> Result<Attempt> {
         let record = self.request_many(1)?;
         let mut attempts = record.attempts.into_iter();
@@ -281,12 +270,10 @@ fn is_unconnected(error: &std::io::Error) -> bool {
 }
 
 impl Attempt {
-    /// Whether a server answered.
     pub fn is_answered(&self) -> bool {
         matches!(self.outcome, Outcome::Answered(_))
     }
 
-    /// Its end.
     pub fn ended(&self) -> Instant {
         self.begun + self.took
     }
@@ -302,7 +289,6 @@ impl Record {
         Self { attempts }
     }
 
-    /// All requests.
     pub fn attempts(&self) -> &[Attempt] {
         &self.attempts
     }

@@ -4,7 +4,7 @@ use std::{
     io::ErrorKind,
     net::{Ipv6Addr, SocketAddr, UdpSocket},
     sync::{
-        Arc, Mutex, PoisonError,
+        Arc,
         atomic::{AtomicBool, Ordering},
     },
     thread::{self, JoinHandle},
@@ -12,6 +12,7 @@ use std::{
 };
 
 use anyhow::{Context as _, Result};
+use parking_lot::Mutex;
 
 use crate::Namespace;
 
@@ -30,7 +31,6 @@ pub struct UdpServer {
 }
 
 impl UdpServer {
-    /// Listens on `port` inside `namespace`.
     pub fn start(namespace: &Namespace, port: u16, name: &str) -> Result<Self> {
         let socket = namespace.run(|| UdpSocket::bind((Ipv6Addr::UNSPECIFIED, port)))?;
         let socket = socket.with_context(|| format!("listening on UDP port {port}"))?;
@@ -50,8 +50,7 @@ impl UdpServer {
 
     /// The sources of all datagrams so far, in their order.
     pub fn clients(&self) -> Vec<SocketAddr> {
-        let clients = self.clients.lock();
-        clients.unwrap_or_else(PoisonError::into_inner).clone()
+        self.clients.lock().clone()
     }
 }
 
@@ -69,9 +68,7 @@ fn answer(socket: &UdpSocket, name: &str, stop: &AtomicBool, clients: &Mutex<Vec
             Ok((length, from)) => {
                 let number = &datagram[..length.min(NUMBER)];
                 let from_client = SocketAddr::new(from.ip().to_canonical(), from.port());
-                let mut known = clients.lock().unwrap_or_else(PoisonError::into_inner);
-                known.push(from_client);
-                drop(known);
+                clients.lock().push(from_client);
                 // The client may have gone meanwhile.
                 drop(socket.send_to(&[number, name.as_bytes()].concat(), from));
             }

@@ -1,7 +1,7 @@
-//! Measures how long it takes to write very many services into the tables of an unused data plane, and how much
-//! memory: `overlay-crowd RUN-DIR SERVICES TASKS`, as root, in a network namespace without an agent.
+//! Measures the time and memory needed to write thousands of services into the eBPF maps of an unused data plane. Run
+//! `overlay-crowd RUN-DIR SERVICES TASKS` as root, in a network namespace without an agent.
 //!
-//! It uses the agent's own planner and tables; only the input from managers and other nodes is generated.
+//! It uses the agent's own planner and maps; only the input from managers and other nodes is generated.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -31,24 +31,25 @@ const FIRST_BACKEND: u32 = 1;
 fn main() -> Result<()> {
     let arguments: Vec<String> = env::args().skip(1).collect();
     let [run_dir, services, tasks] = arguments.as_slice() else {
-        bail!("overlay-crowd RUN-DIR SERVICES TASKS");
+        bail!("usage: overlay-crowd RUN-DIR SERVICES TASKS");
     };
     let run_dir = Path::new(run_dir);
-    let services: u32 = services.parse().context("reading the number of services")?;
-    let tasks: u32 = tasks.parse().context("reading the number of tasks")?;
+    let services: u32 = services.parse().context("invalid number of services")?;
+    let tasks: u32 = tasks.parse().context("invalid number of tasks")?;
     ensure!(
         services < 1 << 16 && (1..=16).contains(&tasks),
-        "up to 65535 services of 1 to 16 tasks"
+        "expected at most 65535 services with 1 to 16 tasks each"
     );
     let figures = measure(run_dir, services, tasks);
-    remove_pins(run_dir).context("taking the tables away")?;
-    writeln!(io::stdout(), "{}", figures?).context("printing the figures")
+    remove_pins(run_dir).context("could not remove the eBPF maps")?;
+    writeln!(io::stdout(), "{}", figures?).context("could not write the result")
 }
 
 fn measure(run_dir: &Path, services: u32, tasks: u32) -> Result<serde_json::Value> {
     let settings = settings(run_dir, services, tasks)?;
     let slots = settings.limits.slots;
-    let mut alone = StandaloneDatapath::load(settings).context("loading the programs")?;
+    let mut alone =
+        StandaloneDatapath::load(settings).context("could not load the eBPF programs")?;
     let empty = Tables::default();
     let specs = (0..services).map(|number| Ok((id(number), Some(service_spec(number, tasks)?))));
     let specs: Vec<ServiceChange> = specs.collect::<Result<_>>()?;
@@ -61,7 +62,7 @@ fn measure(run_dir: &Path, services: u32, tasks: u32) -> Result<serde_json::Valu
     let begun = Instant::now();
     balancer.want(&specs);
     let placing = balancer.place_all(&peers);
-    ensure!(!placing.is_undersized, "{slots} slots are too few");
+    ensure!(!placing.is_undersized, "{slots} slots are not enough");
     let desired = Tables::default().with_rows(placing.rows);
     let planned = begun.elapsed();
 
@@ -88,7 +89,9 @@ fn measure(run_dir: &Path, services: u32, tasks: u32) -> Result<serde_json::Valu
     }
     let one_less = begun.elapsed();
 
-    let uses = alone.uses().context("looking at the tables")?;
+    let uses = alone
+        .uses()
+        .context("could not read the sizes of the eBPF maps")?;
     let maps: BTreeMap<&str, u64> = uses.iter().map(|map| (map.name, map.bytes)).collect();
     Ok(json!({
         "entries": entries,
@@ -108,7 +111,8 @@ fn settings(run_dir: &Path, services: u32, tasks: u32) -> Result<Settings> {
         services.max(1)
     );
     let from = Path::new("(made up)");
-    Settings::parse(&text, from, run_dir.join("data"), run_dir).context("sizing the tables")
+    Settings::parse(&text, from, run_dir.join("data"), run_dir)
+        .context("could not configure the sizes of the eBPF maps")
 }
 
 fn id(number: u32) -> ServiceId {
@@ -117,7 +121,7 @@ fn id(number: u32) -> ServiceId {
 
 /// A service with one address and tasks on all nodes.
 fn service_spec(number: u32, tasks: u32) -> Result<Balanced> {
-    let vni = Vni::try_from(4096).context("numbering the network")?;
+    let vni = Vni::try_from(4096).context("invalid VNI")?;
     let place = |address| Place { vni, address };
     let task = |task: u32| {
         let lives_at = Task {
@@ -143,7 +147,7 @@ fn write(alone: &mut StandaloneDatapath, change: &Change) -> Result<()> {
         Change::Put(row) => alone.datapath.put(row),
         Change::Remove(key) => alone.datapath.remove(key),
     };
-    written.context("filling the tables")
+    written.context("could not write the eBPF maps")
 }
 
 fn milliseconds(time: Duration) -> f64 {
@@ -152,13 +156,14 @@ fn milliseconds(time: Duration) -> f64 {
 
 /// Memory of this process, bytes.
 fn resident() -> Result<u64> {
-    let status = fs::read_to_string("/proc/self/status").context("reading the memory in use")?;
+    let status =
+        fs::read_to_string("/proc/self/status").context("could not read the memory usage")?;
     let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"));
     let kibibytes = line.and_then(|line| line.trim().strip_suffix(" kB"));
     let kibibytes: u64 = kibibytes
-        .context("the memory in use is not in /proc")?
+        .context("could not find the memory usage in /proc")?
         .trim()
         .parse()
-        .context("reading the memory in use")?;
+        .context("could not parse the memory usage")?;
     Ok(kibibytes * 1024)
 }

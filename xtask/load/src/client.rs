@@ -1,4 +1,4 @@
-//! The client.
+//! Sends requests and measures their rate and latency.
 
 use std::{
     io::{ErrorKind, Read, Write},
@@ -22,17 +22,15 @@ const GIVE_UP: u32 = 5;
 /// How long a response may take before its datagram counts as lost.
 const TIMEOUT: Duration = Duration::from_millis(500);
 
-/// Whom to ask, and how long.
 #[derive(Debug, clap::Args)]
 pub(super) struct Options {
     #[command(flatten)]
     server: Server,
-    /// How long to ask.
+    /// Duration of the run in seconds
     #[arg(long, default_value_t = 3)]
     seconds: u32,
 }
 
-/// The results of a run.
 #[derive(Debug, Deserialize, Serialize)]
 pub struct Outcome {
     /// Completed round trips per second, of all flows together.
@@ -49,7 +47,7 @@ pub(super) fn run(options: &Options) -> Result<()> {
     let outcome = measure(options)?;
     println!(
         "{}",
-        serde_json::to_string(&outcome).context("writing the result")?
+        serde_json::to_string(&outcome).context("could not write the result")?
     );
     Ok(())
 }
@@ -84,15 +82,14 @@ fn measure(options: &Options) -> Result<Outcome> {
     let mut rt_per_s = 0.0;
     let mut lost = 0;
     for counts in results {
-        let trips =
-            u32::try_from(counts.latencies.count()).context("more round trips than can be")?;
+        let trips = u32::try_from(counts.latencies.count()).context("too many round trips")?;
         rt_per_s += f64::from(trips) / counts.elapsed.as_secs_f64();
         lost += counts.lost;
         latencies.merge(&counts.latencies);
     }
     let [p50_us, p99_us] = latencies
         .percentiles_us([500, 990])
-        .with_context(|| format!("{address} port {port} answered nothing"))?;
+        .with_context(|| format!("no response from {address} port {port}"))?;
     Ok(Outcome {
         rt_per_s,
         p50_us,
@@ -183,7 +180,7 @@ impl Flow {
                 exchange(stream, &self.message, &mut response)?;
                 ensure!(
                     response[..NUMBER] == number,
-                    "a response to another request came over TCP"
+                    "received the response to a different request"
                 );
                 Ok(true)
             }
@@ -195,12 +192,16 @@ impl Flow {
                 let mut stream = connect_tcp(*server)?;
                 exchange(&mut stream, &self.message, &mut response)?;
                 // The server closes first.
-                let rest = stream.read(&mut [0]).context("waiting for the end")?;
-                ensure!(rest == 0, "a response that does not end");
+                let rest = stream
+                    .read(&mut [0])
+                    .context("could not wait for the connection to close")?;
+                ensure!(rest == 0, "unexpected data after the response");
                 Ok(true)
             }
             Connection::Udp(socket) => {
-                socket.send(&self.message).context("sending a request")?;
+                socket
+                    .send(&self.message)
+                    .context("could not send a request")?;
                 loop {
                     match socket.recv(&mut response) {
                         Ok(MESSAGE) if response[..NUMBER] == number => return Ok(true),
@@ -214,7 +215,7 @@ impl Flow {
                         {
                             return Ok(false);
                         }
-                        Err(error) => return Err(error).context("receiving a response"),
+                        Err(error) => return Err(error).context("could not receive a response"),
                     }
                 }
             }
@@ -223,8 +224,12 @@ impl Flow {
 }
 
 fn exchange(stream: &mut TcpStream, request: &[u8], response: &mut [u8]) -> Result<()> {
-    stream.write_all(request).context("sending a request")?;
-    stream.read_exact(response).context("receiving a response")
+    stream
+        .write_all(request)
+        .context("could not send a request")?;
+    stream
+        .read_exact(response)
+        .context("could not receive a response")
 }
 
 fn connect_udp(server: SocketAddr) -> Result<UdpSocket> {
@@ -233,20 +238,21 @@ fn connect_udp(server: SocketAddr) -> Result<UdpSocket> {
     } else {
         ([0_u16; 8], 0).into()
     };
-    let socket = UdpSocket::bind(any).context("opening a UDP socket")?;
+    let socket = UdpSocket::bind(any).context("could not open a UDP socket")?;
     socket
         .connect(server)
-        .with_context(|| format!("aiming at {server}"))?;
+        .with_context(|| format!("could not connect to {server}"))?;
     socket
         .set_read_timeout(Some(TIMEOUT))
-        .context("setting a time limit")?;
+        .context("could not set the timeout")?;
     Ok(socket)
 }
 
 fn connect_tcp(server: SocketAddr) -> Result<TcpStream> {
-    let stream = TcpStream::connect(server).with_context(|| format!("connecting to {server}"))?;
+    let stream =
+        TcpStream::connect(server).with_context(|| format!("could not connect to {server}"))?;
     stream
         .set_nodelay(true)
-        .context("switching Nagle's algorithm off")?;
+        .context("could not set TCP_NODELAY")?;
     Ok(stream)
 }

@@ -15,12 +15,10 @@ impl Latencies {
             .push(u32::try_from(round_trip.as_nanos()).unwrap_or(u32::MAX));
     }
 
-    /// Adds all times of `other`.
     pub(super) fn merge(&mut self, other: &Self) {
         self.nanoseconds.extend_from_slice(&other.nanoseconds);
     }
 
-    /// The number of round trips.
     pub(super) fn count(&self) -> usize {
         self.nanoseconds.len()
     }

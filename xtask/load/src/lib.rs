@@ -26,7 +26,6 @@ const BULK: usize = 2 << 20;
 /// Length of the number at the beginning of a message.
 const NUMBER: usize = 8;
 
-/// Which end to play.
 #[derive(Debug, clap::Args)]
 pub struct Options {
     #[command(subcommand)]
@@ -35,38 +34,36 @@ pub struct Options {
 
 #[derive(Debug, clap::Subcommand)]
 enum Role {
-    /// Answer requests until killed.
+    /// Respond to requests until killed
     Server(Server),
-    /// Ask for a while and print what was measured, as JSON.
+    /// Send requests and print the results as JSON
     Client(client::Options),
-    /// Ask at two addresses in turns and print the rates of both, as JSON.
+    /// Send requests to two addresses alternately and print both rates as JSON
     Turns(turns::Options),
 }
 
-/// Where the server listens.
 #[derive(Debug, clap::Args)]
 struct Server {
     #[arg(value_enum)]
     protocol: Protocol,
-    /// The server's address.
+    /// Server address
     address: IpAddr,
-    /// The server's port, for UDP the first of as many as there are flows.
+    /// Server port; UDP uses one port per flow, starting at this one
     port: u16,
-    /// Flows side by side.
+    /// Number of parallel flows
     #[arg(long, default_value_t = 1)]
     flows: u16,
 }
 
-/// What carries the messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub enum Protocol {
-    /// One datagram each way.
+    /// One datagram each way
     Udp,
-    /// One segment each way, without Nagle's delay.
+    /// One segment each way, with `TCP_NODELAY`
     Tcp,
-    /// The same on a connection of its own for each request, which the server closes.
+    /// Like `tcp`, with a new connection for each request
     Connect,
-    /// Two mebibytes there, and one segment back.
+    /// A request of 2 MiB and a response of one segment
     Bulk,
 }
 
@@ -82,7 +79,6 @@ impl Protocol {
     }
 }
 
-/// Runs one end.
 pub fn run(options: &Options) -> Result<()> {
     match &options.role {
         Role::Server(server) => server::run(server),

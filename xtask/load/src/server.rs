@@ -1,4 +1,4 @@
-//! The server.
+//! Responds to the client's requests.
 
 use std::{
     io::{ErrorKind, Read, Write},
@@ -25,8 +25,9 @@ pub(super) fn run(server: &Server) -> Result<()> {
 fn udp(server: &Server) -> Result<()> {
     let mut sockets = Vec::new();
     for port in server.port..server.port + server.flows {
-        let socket = UdpSocket::bind((server.address, port))
-            .with_context(|| format!("listening on UDP port {port} of {}", server.address))?;
+        let socket = UdpSocket::bind((server.address, port)).with_context(|| {
+            format!("could not listen on UDP port {port} of {}", server.address)
+        })?;
         sockets.push(socket);
     }
     println!("{READY}");
@@ -52,11 +53,11 @@ fn echo(socket: &UdpSocket) -> Result<()> {
             Ok((length, from)) => {
                 socket
                     .send_to(&message[..length], from)
-                    .context("sending a response")?;
+                    .context("could not send a response")?;
             }
             // An ICMP error about an earlier response to a client that has gone.
             Err(error) if error.kind() == ErrorKind::ConnectionRefused => {}
-            Err(error) => return Err(error).context("receiving a request"),
+            Err(error) => return Err(error).context("could not receive a request"),
         }
     }
 }
@@ -64,11 +65,11 @@ fn echo(socket: &UdpSocket) -> Result<()> {
 fn tcp(server: &Server, serve: fn(TcpStream) -> Result<()>) -> Result<()> {
     let Server { address, port, .. } = server;
     let listener = TcpListener::bind((*address, *port))
-        .with_context(|| format!("listening on TCP port {port} of {address}"))?;
+        .with_context(|| format!("could not listen on TCP port {port} of {address}"))?;
     println!("{READY}");
     thread::scope(|scope| {
         loop {
-            let (stream, _from) = listener.accept().context("accepting a connection")?;
+            let (stream, _from) = listener.accept().context("could not accept a connection")?;
             // An error on one connection does not matter to the others.
             scope.spawn(|| drop(serve(stream)));
         }

@@ -12,18 +12,17 @@ use super::{Protocol, client::Flow};
 /// How long one address is used before the other one is.
 const TURN: Duration = Duration::from_millis(20);
 
-/// Whom to ask, and how long.
 #[derive(Debug, clap::Args)]
 pub(super) struct Options {
     #[arg(value_enum)]
     protocol: Protocol,
-    /// The one address.
+    /// First server address
     one: IpAddr,
-    /// The other.
+    /// Second server address
     other: IpAddr,
-    /// The server's port.
+    /// Server port
     port: u16,
-    /// How long to ask both together.
+    /// Total duration in seconds
     #[arg(long, default_value_t = 3)]
     seconds: u32,
 }
@@ -33,7 +32,7 @@ pub(super) fn run(options: &Options) -> Result<()> {
     let rates = measure(options)?;
     println!(
         "{}",
-        serde_json::to_string(&rates).context("writing the result")?
+        serde_json::to_string(&rates).context("could not write the result")?
     );
     Ok(())
 }

@@ -14,23 +14,23 @@ const TIMES: [usize; 2] = [11, 12];
 /// Resident memory of the agent's process, in units of 1 000 000 bytes.
 pub(super) fn resident_megabytes(host: &Host) -> Result<f64> {
     let pid = pid(host)?;
-    let status =
-        fs::read_to_string(format!("/proc/{pid}/status")).context("reading the agent's memory")?;
+    let status = fs::read_to_string(format!("/proc/{pid}/status"))
+        .context("could not read the agent's memory usage")?;
     let kibibytes = status
         .lines()
         .find_map(|line| line.strip_prefix("VmRSS:"))
         .and_then(|rest| rest.trim().strip_suffix(" kB"))
         .and_then(|number| number.trim().parse::<f64>().ok())
-        .context("the agent's memory is not in /proc")?;
+        .context("could not parse the agent's memory usage in /proc")?;
     Ok(kibibytes * 1024.0 / 1e6)
 }
 
 /// Processor time of the agent's process so far, in seconds.
 pub(super) fn processor_seconds(host: &Host) -> Result<f64> {
     let pid = pid(host)?;
-    let stat =
-        fs::read_to_string(format!("/proc/{pid}/stat")).context("reading the agent's times")?;
-    parse(&stat).context("the agent's times are not in /proc")
+    let stat = fs::read_to_string(format!("/proc/{pid}/stat"))
+        .context("could not read the agent's CPU time")?;
+    parse(&stat).context("could not parse the agent's CPU time in /proc")
 }
 
 fn parse(stat: &str) -> Option<f64> {
@@ -44,7 +44,7 @@ fn parse(stat: &str) -> Option<f64> {
 }
 
 fn pid(host: &Host) -> Result<u32> {
-    host.agent_pid().context("the agent does not run")
+    host.agent_pid().context("the agent is not running")
 }
 
 #[cfg(test)]

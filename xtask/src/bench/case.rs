@@ -1,4 +1,4 @@
-//! The cases of the bench, with their metrics.
+//! The benchmark cases and their metrics.
 
 use std::{fmt, str::FromStr};
 
@@ -11,7 +11,6 @@ pub(crate) enum Location {
     Local,
 }
 
-/// The kind of a case.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Kind {
     /// Throughput of one TCP stream with CUBIC.
@@ -49,7 +48,6 @@ pub(crate) struct Case {
     pub(crate) kind: Kind,
 }
 
-/// The unit and meaning of a figure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Metric {
     Gbps,

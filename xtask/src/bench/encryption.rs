@@ -1,13 +1,13 @@
-//! `cargo xtask bench encryption`: an encrypted network beside plain hosts with ESP between them, and beside the kernel's
-//! overlay with ESP, in a virtual machine: not every kernel has ESP.
+//! `cargo xtask bench encryption`: compares an encrypted network with plain hosts and with the kernel's overlay, both
+//! with ESP. It runs in a virtual machine, because not every kernel has ESP.
 //!
-//! All three encrypt by the same cipher and send packets of at most 1500 bytes. The overlays' headers are part of what
-//! they encrypt, so that less of each packet is payload. An emulated processor is slow at other things than a real one.
+//! All three use the same cipher and send packets of at most 1500 bytes. The overlays also encrypt their own headers,
+//! so less of each packet is payload. An emulated CPU has different bottlenecks from a real one.
 
 use anyhow::Result;
 
 use super::{PACKAGES, guest, sampling::Sampling};
-use crate::{build::Need, packages};
+use crate::{build::ToolOptions, packages};
 
 /// As `bench --subjects` takes them.
 const SUBJECTS: &str = "host-esp,kernel-esp,encrypted";
@@ -15,15 +15,14 @@ const SUBJECTS: &str = "host-esp,kernel-esp,encrypted";
 /// The cipher that the processor has, which any machine with udev loads.
 const CIPHER: &str = "aesni_intel";
 
-/// What is measured, where, and how thoroughly.
 #[derive(clap::Args)]
 #[group(skip)]
 pub(super) struct Options {
-    /// The kernel's version, of those Debian has: 6.1, 6.12, 6.18, … or `newest`.
+    /// Debian kernel version: 6.1, 6.12, 6.18, … or `newest`
     #[arg(long, value_name = "VERSION", default_value = "6.12")]
     kernel: String,
 
-    /// Cases to measure, as `bench` knows them.
+    /// Cases to measure (see `cargo xtask bench --help`)
     #[arg(
         long,
         value_delimiter = ',',
@@ -31,7 +30,7 @@ pub(super) struct Options {
     )]
     cases: Vec<super::Case>,
 
-    /// Let GRO decrypt, for all subjects: load `esp4_offload`, and let the underlay merge packets as network cards do.
+    /// Use GRO for ESP: load `esp4_offload` and merge packets on the underlay, as network cards do
     #[arg(long)]
     gro: bool,
 
@@ -39,12 +38,12 @@ pub(super) struct Options {
     sampling: Sampling,
 
     #[command(flatten)]
-    need: Need,
+    tooling: ToolOptions,
 }
 
 pub(super) fn run(options: &Options) -> Result<()> {
-    packages::ensure(&PACKAGES, options.need.install())?;
-    let binaries = super::build(&options.need)?;
+    packages::ensure(&PACKAGES, options.tooling.install())?;
+    let binaries = super::build(&options.tooling)?;
     let cases: Vec<String> = options.cases.iter().map(ToString::to_string).collect();
     let cases = cases.join(",");
     let mut arguments = vec!["--subjects", SUBJECTS, "--cases", &cases];

@@ -1,5 +1,4 @@
-//! Runs benches that need a stock kernel in a virtual machine. The machine is emulated, so only ratios are
-//! meaningful.
+//! Runs benchmarks that need a stock kernel in a virtual machine. The CPU is emulated, so only ratios are meaningful.
 
 use std::{env, ffi::OsString, time::Duration};
 
@@ -25,13 +24,13 @@ pub(super) fn measure(
     let programs = binaries
         .agent
         .parent()
-        .context("the agent has no directory")?;
+        .context("the agent's path has no parent directory")?;
     let programs = programs
         .canonicalize()
-        .with_context(|| format!("find {}", programs.display()))?;
+        .with_context(|| format!("could not find {}", programs.display()))?;
     let mut variable = OsString::from(format!("{}=", binaries::VARIABLE));
     variable.push(programs);
-    let this = env::current_exe().context("find this program")?;
+    let this = env::current_exe().context("could not find the xtask executable")?;
 
     let mut command: Vec<OsString> = ["sh", "-c", PREPARED, &modules.join(" "), "env"]
         .map(OsString::from)
@@ -48,6 +47,6 @@ pub(super) fn measure(
     command.push("--no-install".into());
     let guest = vm::Guest::new(kernel, command).within(TIMEOUT);
     let code = vm::boot(&guest, &mut |_| {})?;
-    ensure!(code == 0, "the bench ended with exit code {code}");
+    ensure!(code == 0, "the benchmark failed with exit code {code}");
     Ok(())
 }

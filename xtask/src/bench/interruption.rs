@@ -11,11 +11,11 @@ use overlay_tests::interrupt::{self, Interrupted};
 pub(crate) fn interruptible<T>(work: impl FnOnce() -> Result<T>) -> Result<T> {
     ctrlc::set_handler(|| {
         if !interrupt::is_raised() {
-            eprintln!("\ninterrupted: removing what was made …");
+            eprintln!("\ninterrupted; cleaning up …");
         }
         interrupt::raise();
     })
-    .context("installing a handler for Ctrl-C")?;
+    .context("could not install the Ctrl-C handler")?;
     work().map_err(|error| {
         if interrupt::is_raised() {
             Interrupted.into()

@@ -29,10 +29,9 @@ pub(crate) struct CpuTime {
 }
 
 impl CpuTime {
-    /// Reads the present values.
     pub(crate) fn now() -> Result<Self> {
-        let text = fs::read_to_string("/proc/stat").context("reading processor times")?;
-        Self::parse(&text).context("/proc/stat does not begin with processor times")
+        let text = fs::read_to_string("/proc/stat").context("could not read /proc/stat")?;
+        Self::parse(&text).context("could not parse /proc/stat")
     }
 
     fn parse(text: &str) -> Option<Self> {
@@ -110,13 +109,12 @@ pub(crate) fn keep_awake(directory: &Path) -> Result<Vec<Daemon>> {
 pub(crate) enum Placement {
     /// Each end on its own processor, like two machines; otherwise the scheduler's choice affects the results.
     Apart,
-    /// Any processor.
     Anywhere,
 }
 
 impl Placement {
     /// `Apart` if there are two processors.
-    pub(crate) fn usual() -> Self {
+    pub(crate) fn for_this_machine() -> Self {
         if processors() > 1 {
             Self::Apart
         } else {
@@ -133,7 +131,6 @@ impl Placement {
     }
 }
 
-/// Number of processors.
 pub(crate) fn processors() -> usize {
     thread::available_parallelism().map_or(1, usize::from)
 }
@@ -159,11 +156,11 @@ pub(crate) fn description(placement: Placement) -> String {
             .to_owned()
     };
     let placed = match placement {
-        Placement::Apart => "sender pinned to the first and receiver to the second",
-        Placement::Anywhere => "nothing pinned",
+        Placement::Apart => "sender pinned to CPU 0 and receiver to CPU 1",
+        Placement::Anywhere => "no CPU pinning",
     };
     format!(
-        "Linux {}, {} processors that also serve the soft interrupts, {placed}, TCP congestion control {} unless a case has its own",
+        "Linux {}, {} CPUs (which also handle softirqs), {placed}, default TCP congestion control {}",
         read("/proc/sys/kernel/osrelease"),
         processors(),
         read("/proc/sys/net/ipv4/tcp_congestion_control"),

@@ -41,11 +41,8 @@ const LISTENING: Duration = Duration::from_secs(5);
 /// Two ends that can reach each other.
 #[derive(Clone, Debug)]
 pub(crate) struct Route {
-    /// The sender or client.
     pub(crate) client: Namespace,
-    /// The receiver or server.
     pub(crate) server: Namespace,
-    /// The server's address.
     pub(crate) address: IpAddr,
 }
 
@@ -155,7 +152,7 @@ impl Route {
     ) -> Result<Daemon> {
         let log = directory.join(format!("load-{}.log", self.server.name()));
         // The message of an earlier run must not count for this one.
-        fs::write(&log, "").with_context(|| format!("emptying {}", log.display()))?;
+        fs::write(&log, "").with_context(|| format!("could not truncate {}", log.display()))?;
         let mut server = self.server.command(&this_program()?);
         server.args(["bench", "load", "server", protocol.name()]);
         server.args([&listens.to_string(), &PORT.to_string(), "--flows", flows]);
@@ -163,7 +160,7 @@ impl Route {
         let ready = interrupt::wait_until(LISTENING, || server.log_tail(1) == READY)?;
         ensure!(
             ready,
-            "the load server in {} does not listen: {}",
+            "the load server in {} did not start listening: {}",
             self.server.name(),
             tail(&log, 5)
         );
@@ -181,12 +178,12 @@ impl Route {
         client.args(["--seconds", &seconds.to_string()]);
         let printed = process::run(&mut client)?;
         serde_json::from_str(&printed)
-            .with_context(|| format!("reading the load client's result {printed:?}"))
+            .with_context(|| format!("could not parse the load client's output {printed:?}"))
     }
 }
 
 fn this_program() -> Result<PathBuf> {
-    env::current_exe().context("finding this program")
+    env::current_exe().context("could not find the xtask executable")
 }
 
 /// How several streams share two processors is decided at their start, and changes the result by a factor of two. So
@@ -202,12 +199,12 @@ fn throughput(iperf: Iperf<'_>, streams: u32, congestion: &str) -> Result<Vec<Fi
         let result = Iperf { seconds, ..iperf }.tcp_with(streams, congestion, 0)?;
         gbps += result.bits_per_second / 1e9 / f64::from(starts);
     }
-    ensure!(gbps > 0.0, "no byte arrived at {}", iperf.address);
+    ensure!(gbps > 0.0, "{} received no data", iperf.address);
     Ok(vec![(Metric::Gbps, gbps)])
 }
 
 fn cost_of_tcp((result, busy): (TcpResult, f64)) -> Result<Vec<Figure>> {
-    ensure!(result.bytes > 0.0, "no byte arrived");
+    ensure!(result.bytes > 0.0, "the server received no data");
     Ok(vec![(
         Metric::CpuPerGbit,
         busy / (result.bytes * 8.0 / 1e9),
@@ -218,7 +215,7 @@ fn cost_of_tcp((result, busy): (TcpResult, f64)) -> Result<Vec<Figure>> {
 fn cost_of_udp(iperf: Iperf<'_>) -> Result<Vec<Figure>> {
     let (result, busy) = machine::used_by(|| iperf.udp_at(SMALL, UDP_RATE))?;
     let packets = result.received_per_second * f64::from(iperf.seconds);
-    ensure!(packets > 0.0, "no datagram arrived at {}", iperf.address);
+    ensure!(packets > 0.0, "{} received no datagrams", iperf.address);
     Ok(vec![
         (Metric::CpuPerPacket, busy * 1e6 / packets),
         (Metric::Kpps, result.received_per_second / 1e3),

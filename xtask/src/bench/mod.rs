@@ -1,4 +1,4 @@
-//! `cargo xtask bench`: overlay beside plain hosts and beside the kernel's own overlay, in one run.
+//! `cargo xtask bench`: compares overlay with plain hosts and with the kernel's own overlay, in one run.
 
 mod agent_use;
 mod case;
@@ -30,11 +30,10 @@ pub(crate) use self::{
     suite::Suite,
 };
 use crate::{
-    build::{self, Need},
+    build::{self, ToolOptions},
     packages,
 };
 
-/// What `cargo xtask bench` is asked to do.
 #[derive(clap::Args)]
 #[command(args_conflicts_with_subcommands = true)]
 pub(crate) struct Options {
@@ -46,15 +45,15 @@ pub(crate) struct Options {
 
 #[derive(clap::Subcommand)]
 enum Part {
-    /// Measure thousands of endpoints on one host, and a million remote ones.
+    /// Benchmark thousands of endpoints on one host, and a million remote endpoints
     Density(density::Options),
-    /// Measure how fast a cluster of real agents learns, and what it takes of its hosts.
+    /// Benchmark a swarm's convergence times and its agents' resource usage
     Cluster(cluster::Options),
-    /// Measure services: a VIP beside a direct address, and beside kube-proxy's way.
+    /// Compare a virtual IP with a task's own address and with kube-proxy's nftables rules
     Service(service::Options),
-    /// Measure an encrypted network beside plain ESP, in a virtual machine.
+    /// Compare an encrypted network with plain ESP, in a virtual machine
     Encryption(encryption::Options),
-    /// Play one end of a request and response measurement.
+    /// Run the client or server of a request/response benchmark
     #[command(hide = true)]
     Load(overlay_load::Options),
 }
@@ -81,17 +80,17 @@ pub(crate) const PACKAGES: [&str; 6] = [
 ];
 
 /// The agent and its command line: newly built, or those that `OVERLAY_BINARIES` names.
-fn build(need: &Need) -> Result<Binaries> {
-    build::named_or(need, build::agent)
+fn build(tooling: &ToolOptions) -> Result<Binaries> {
+    build::prebuilt_or(tooling, build::agent)
 }
 
 /// Installs `packages`, builds the agent, and runs a benchmark that Ctrl-C can interrupt.
 fn with_agent(
-    need: &Need,
+    tooling: &ToolOptions,
     packages: &[&str],
     measure: impl FnOnce(&Binaries) -> Result<()>,
 ) -> Result<()> {
-    packages::ensure(packages, need.install())?;
-    let binaries = build(need)?;
+    packages::ensure(packages, tooling.install())?;
+    let binaries = build(tooling)?;
     interruption::interruptible(|| measure(&binaries))
 }

@@ -40,8 +40,8 @@ pub(super) fn times_during<T>(traffic: impl FnOnce() -> Result<T>) -> Result<Vec
 /// Time and runs of all programs of each name, on this machine.
 fn usage() -> Result<BTreeMap<String, Usage>> {
     let printed = process::run(Command::new("bpftool").args(["-j", "prog", "show"]))?;
-    let programs: Value =
-        serde_json::from_str(&printed).context("reading what bpftool says of programs")?;
+    let programs: Value = serde_json::from_str(&printed)
+        .context("could not parse the output of `bpftool prog show`")?;
     let mut usage: BTreeMap<String, Usage> = BTreeMap::new();
     for program in programs.as_array().into_iter().flatten() {
         let name = program["name"].as_str().unwrap_or_default();
@@ -66,8 +66,9 @@ pub(super) struct Statistics {
 
 impl Statistics {
     pub(super) fn on() -> Result<Self> {
-        let before = fs::read_to_string(SWITCH).with_context(|| format!("reading {SWITCH}"))?;
-        fs::write(SWITCH, "1").with_context(|| format!("writing {SWITCH}"))?;
+        let before =
+            fs::read_to_string(SWITCH).with_context(|| format!("could not read {SWITCH}"))?;
+        fs::write(SWITCH, "1").with_context(|| format!("could not write {SWITCH}"))?;
         Ok(Self { before })
     }
 }
@@ -75,7 +76,7 @@ impl Statistics {
 impl Drop for Statistics {
     fn drop(&mut self) {
         if let Err(error) = fs::write(SWITCH, &self.before) {
-            eprintln!("{SWITCH} stays on: {error}");
+            eprintln!("warning: could not restore {SWITCH}: {error}");
         }
     }
 }

@@ -16,7 +16,6 @@ pub(crate) struct Progress {
 }
 
 impl Progress {
-    /// Announces `steps` steps.
     pub(crate) fn new(steps: u64) -> Self {
         let bar = stderr().is_terminal().then(|| {
             let style =

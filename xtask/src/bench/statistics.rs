@@ -12,7 +12,6 @@ pub(crate) struct Series {
 }
 
 impl Series {
-    /// Adds the value of one run.
     pub(crate) fn add(&mut self, value: f64) {
         self.values.push(value);
     }
@@ -32,7 +31,6 @@ impl Series {
         Some(f64::midpoint(sorted[middle - 1], upper))
     }
 
-    /// The minimum and the maximum.
     pub(crate) fn spread(&self) -> Option<(f64, f64)> {
         let sorted = self.sorted();
         Some((*sorted.first()?, *sorted.last()?))

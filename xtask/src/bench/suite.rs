@@ -19,51 +19,51 @@ use super::{
     sampling::Sampling,
     subject::{Name, Subject},
 };
-use crate::{build::Need, debian::Maker, packages};
+use crate::{build::ToolOptions, debian::RootfsBuilder, packages};
 
-/// What to compare, and how thoroughly.
 #[derive(clap::Args)]
 #[group(skip)]
 pub(crate) struct Options {
-    /// Subjects to compare.
+    /// Kinds of network to compare
     #[arg(long, value_enum, value_delimiter = ',', default_values_t = [Name::Host, Name::Routed, Name::Kernel, Name::Overlay, Name::OverlayDevice])]
     subjects: Vec<Name>,
 
-    /// Cases to measure; all unless given: tcp-1, tcp-8 (with CUBIC), bbr-1, bbr-8, udp-64, rr-udp, rr-tcp, rr-udp-32,
-    /// cpu, cost-tcp, cost-udp (at fixed rates), bpf-tcp, bpf-udp (time per program), and the same on one host with `local-` before.
+    /// Cases to measure (default: all): tcp-1, tcp-8 (CUBIC), bbr-1, bbr-8, udp-64, rr-udp, rr-tcp, rr-udp-32, cpu,
+    /// cost-tcp, cost-udp (CPU time at fixed rates), bpf-tcp, bpf-udp (time per eBPF program). Prefix a case with
+    /// `local-` to measure on one host
     #[arg(long, value_delimiter = ',')]
     cases: Vec<Case>,
 
-    /// Runs of each case for each subject.
+    /// Number of runs for each case and subject
     #[arg(long, default_value_t = 7, value_parser = clap::value_parser!(u32).range(1..))]
     rounds: u32,
 
-    /// Length of a run in seconds.
+    /// Length of a run in seconds
     #[arg(long, default_value_t = 2, value_parser = clap::value_parser!(u32).range(1..=60))]
     seconds: u32,
 
-    /// Seconds to wait for an idle machine before each case, which is run and counted as busy otherwise.
+    /// Seconds to wait for the machine to become idle before each case
     #[arg(long, default_value_t = 60)]
     idle_timeout: u32,
 
-    /// Let sender and receiver run on any processor, instead of each on one of its own.
+    /// Do not pin sender and receiver to separate CPUs
     #[arg(long)]
     unpinned: bool,
 
-    /// Keep the processors from going idle, except where processor time is measured.
+    /// Prevent CPUs from going idle, except when measuring CPU time
     #[arg(long)]
     awake: bool,
 
-    /// Let the underlay split aggregates and merge packets (GRO), as network cards do.
+    /// Segment and merge packets on the underlay (GSO and GRO), as network cards do
     #[arg(long)]
     gro: bool,
 
-    /// Measure in a virtual machine with this kernel of Debian's: 6.1, 6.12, 6.18, … or `newest`.
+    /// Run in a virtual machine with this Debian kernel: 6.1, 6.12, 6.18, … or `newest`
     #[arg(long, value_name = "VERSION")]
     kernel: Option<String>,
 
     #[command(flatten)]
-    need: Need,
+    tooling: ToolOptions,
 }
 
 /// Each subject is compared with those of these that come before it.
@@ -76,10 +76,8 @@ const BASELINES: [Name; 6] = [
     Name::KernelEsp,
 ];
 
-/// The settings of a suite.
 #[derive(Clone, Debug)]
 pub(crate) struct Suite {
-    /// Cases to measure.
     pub(crate) cases: BTreeSet<Case>,
     /// Runs of each case for each subject.
     pub(crate) rounds: u32,
@@ -87,7 +85,6 @@ pub(crate) struct Suite {
     pub(crate) seconds: u32,
     /// Seconds to wait for an idle machine before each case.
     pub(crate) idle_timeout: u32,
-    /// The processors for the two ends of a run.
     pub(crate) placement: Placement,
     /// Whether the processors are kept from going idle.
     pub(crate) is_awake: bool,
@@ -95,7 +92,7 @@ pub(crate) struct Suite {
 
 pub(super) fn run(options: &Options) -> Result<()> {
     let names: BTreeSet<Name> = options.subjects.iter().copied().collect();
-    packages::ensure(&PACKAGES, options.need.install())?;
+    packages::ensure(&PACKAGES, options.tooling.install())?;
     if let Some(kernel) = &options.kernel {
         return run_in_guest(kernel, options);
     }
@@ -110,7 +107,7 @@ pub(super) fn run(options: &Options) -> Result<()> {
     .iter()
     .any(|name| names.contains(name));
     let binaries = if ours {
-        Some(super::build(&options.need)?)
+        Some(super::build(&options.tooling)?)
     } else {
         None
     };
@@ -138,7 +135,7 @@ fn run_in_guest(kernel: &str, options: &Options) -> Result<()> {
         seconds: options.seconds,
         idle_timeout: options.idle_timeout,
     };
-    let binaries = super::build(&options.need)?;
+    let binaries = super::build(&options.tooling)?;
     guest::measure((kernel, &["tcp_bbr"]), &binaries, &arguments, sampling)
 }
 
@@ -159,7 +156,7 @@ fn measure(options: &Options, names: &BTreeSet<Name>, binaries: Option<&Binaries
         placement: if options.unpinned {
             Placement::Anywhere
         } else {
-            Placement::usual()
+            Placement::for_this_machine()
         },
     };
     println!("{}", machine::description(suite.placement));
@@ -180,7 +177,7 @@ fn bring_up(
         },
         ..Wiring::direct()
     };
-    let maker = Maker(options.need.install());
+    let maker = RootfsBuilder(options.tooling.install());
     let binaries = || binaries.context("BUG: the agent was not built");
     let overlay = |configure| Subject::overlay(name, session, wiring, configure, binaries()?);
     match name {

@@ -1,20 +1,23 @@
-//! The agent and its command line.
+//! Builds the agent and its command line.
 
 use std::path::PathBuf;
 
 use anyhow::{Result, ensure};
 use overlay_tests::{Binaries, binaries};
 
-use super::{Need, ebpf};
+use super::{ToolOptions, ebpf};
 use crate::{process, workspace};
 
 /// The agent and its command line, and their requirements: those that `OVERLAY_BINARIES` names, else those that
 /// `build` builds.
-pub(crate) fn named_or(need: &Need, build: fn() -> Result<Binaries>) -> Result<Binaries> {
+pub(crate) fn prebuilt_or(
+    tooling: &ToolOptions,
+    build: fn() -> Result<Binaries>,
+) -> Result<Binaries> {
     if std::env::var_os(binaries::VARIABLE).is_some() {
         return Binaries::find();
     }
-    ebpf(need)?;
+    ebpf(tooling)?;
     build()
 }
 
@@ -22,30 +25,34 @@ pub(crate) fn named_or(need: &Need, build: fn() -> Result<Binaries>) -> Result<B
 pub(crate) fn agent() -> Result<Binaries> {
     let mut cargo = workspace::cargo();
     cargo.args(["build", "--release", "--package", "overlay-agent"]);
-    process::follow("building overlay and overlay-agent", cargo)?;
+    process::run("building overlay and overlay-agent", cargo)?;
     Binaries::within(&workspace::cargo_target().join("release"))
 }
 
 /// Builds the agent and the command line for tests: in half the time, and with debug assertions. The eBPF object,
 /// which processes the packets, must exist.
-pub(crate) fn quick() -> Result<Binaries> {
-    tested("--test=testbed")?;
+pub(crate) fn debug() -> Result<Binaries> {
+    with_tests("--test=testbed")?;
     Binaries::within(&workspace::cargo_target().join("debug"))
 }
 
-/// As [`quick`], with `tests`: `--tests`, or one `--test=NAME`.
-pub(crate) fn tested(tests: &str) -> Result<()> {
+/// As [`debug`], with `tests`: `--tests`, or one `--test=NAME`.
+pub(crate) fn with_tests(tests: &str) -> Result<()> {
     let mut cargo = workspace::cargo_for_all("build");
     cargo.args(["--bin=overlay", "--bin=overlay-agent", tests]);
-    process::follow("building overlay, overlay-agent and their tests", cargo)
+    process::run("building overlay, overlay-agent and their tests", cargo)
 }
 
 /// Builds another program that uses the agent's crates; the eBPF object must exist.
-pub(crate) fn companion(name: &str) -> Result<PathBuf> {
+pub(crate) fn helper(name: &str) -> Result<PathBuf> {
     let mut cargo = workspace::cargo();
     cargo.args(["build", "--release", "--package", name]);
-    process::follow(&format!("building {name}"), cargo)?;
+    process::run(&format!("building {name}"), cargo)?;
     let program = workspace::cargo_target().join("release").join(name);
-    ensure!(program.is_file(), "cargo left no {}", program.display());
+    ensure!(
+        program.is_file(),
+        "cargo did not build {}",
+        program.display()
+    );
     Ok(program)
 }

@@ -24,7 +24,6 @@ const CLIPPY: &str = "rust-web-clippy";
 /// The oldest release that our crates support.
 const OLDEST: &str = env!("CARGO_PKG_RUST_VERSION");
 
-/// A compiler on this machine.
 #[derive(Debug)]
 pub(super) struct Compiler {
     rustc: PathBuf,
@@ -70,7 +69,6 @@ impl Compiler {
         command
     }
 
-    /// `cargo clippy` with this compiler.
     pub(super) fn clippy(&self, install: Install) -> Result<Command> {
         let program = self.sysroot.join("bin/cargo-clippy");
         if !program.exists() && self.sysroot == Path::new("/usr") {
@@ -78,7 +76,7 @@ impl Compiler {
         }
         ensure!(
             program.exists(),
-            "{self} has no clippy: add it with `rustup component add clippy`"
+            "clippy is not installed for {self}: run `rustup component add clippy`"
         );
         let cargo = self.cargo();
         let mut command = Command::new(program);
@@ -119,9 +117,9 @@ impl Compiler {
     fn rejection(&self) -> Option<String> {
         let core = self.sysroot.join("lib/rustlib/src/rust/library/core");
         if !core.exists() {
-            Some("has no source of `core` (component rust-src)".to_owned())
+            Some("lacks the source of `core` (component rust-src)".to_owned())
         } else if numbers(&self.llvm)[0] > LLVM {
-            Some(format!("its LLVM is newer than the linker's {LLVM}"))
+            Some(format!("uses a newer LLVM than the linker (LLVM {LLVM})"))
         } else if numbers(&self.release) < numbers(OLDEST) {
             Some(format!("is older than {OLDEST}"))
         } else {
@@ -148,11 +146,11 @@ pub(super) fn compiler(install: Install) -> Result<Compiler> {
         Ok(compiler) => return Ok(compiler),
         Err(refused) => refused,
     };
-    eprintln!("missing: a Rust compiler for eBPF{}", listed(&refused));
+    eprintln!("no Rust compiler for eBPF found{}", listed(&refused));
     if install == Install::Forbidden {
         bail!(
-            "no Rust compiler for eBPF: install {}, or a nightly with `rustup toolchain install \
-             nightly --component rust-src`",
+            "no Rust compiler for eBPF found: install the packages {}, or run `rustup toolchain install nightly \
+             --component rust-src`",
             PACKAGES.join(" ")
         );
     }
@@ -165,7 +163,7 @@ pub(super) fn compiler(install: Install) -> Result<Compiler> {
     packages::install(&PACKAGES)?;
     choose().or_else(|refused| {
         bail!(
-            "{} are installed, but there is no Rust compiler for eBPF{}",
+            "{} are installed, but no compiler can build eBPF programs{}",
             PACKAGES.join(" and "),
             listed(&refused)
         )
@@ -181,7 +179,7 @@ fn choose() -> Result<Compiler, Vec<String>> {
                 None => return Ok(compiler),
                 Some(rejection) => refused.push(format!("{compiler} {rejection}")),
             },
-            Err(error) => refused.push(format!("{} does not run: {error:#}", rustc.display())),
+            Err(error) => refused.push(format!("could not run {}: {error:#}", rustc.display())),
         }
     }
     Err(refused)

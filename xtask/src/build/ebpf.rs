@@ -1,5 +1,5 @@
-//! The eBPF object. It is committed together with a note of its origin, so that only changes to the programs require
-//! a compiler.
+//! Builds the eBPF object. It is committed with a record of its sources and tools, so that only changes to the programs
+//! require an eBPF compiler.
 
 use std::{
     fs,
@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
 use super::{
-    Need,
+    ToolOptions,
     compiler::{Compiler, compiler},
     linker::{self, linker},
 };
@@ -20,16 +20,14 @@ use crate::{packages::Install, process, workspace};
 
 const TARGET: &str = "bpfel-unknown-none";
 
-/// Name of the lock.
 const LOCK: &str = "bpf";
 
 /// Path of the object in the repository. The agent embeds it.
 const OBJECT: &str = "overlay-agent/crates/datapath/bpf/overlay.o";
 
 /// Path of the note of its origin.
-const NOTE: &str = "overlay-agent/crates/datapath/bpf/overlay.json";
+const ORIGIN: &str = "overlay-agent/crates/datapath/bpf/overlay.json";
 
-/// The sources of the object.
 const SOURCES: [&str; 4] = [
     "overlay-common/Cargo.toml",
     "overlay-common/src",
@@ -51,14 +49,14 @@ struct Origin {
 /// # Errors
 ///
 /// When a tool is missing and may not or cannot be installed, and when the build fails.
-pub(crate) fn ebpf(need: &Need) -> Result<()> {
-    let noted = noted();
+pub(crate) fn ebpf(tooling: &ToolOptions) -> Result<()> {
+    let recorded = recorded();
     let sources = digest()?;
-    if noted.is_ok_and(|noted| noted.sources == sources) {
+    if recorded.is_ok_and(|recorded| recorded.sources == sources) {
         return Ok(());
     }
-    eprintln!("the eBPF programs have changed since {OBJECT} was made");
-    make_ebpf(need)
+    eprintln!("the eBPF sources have changed since {OBJECT} was built");
+    make_ebpf(tooling)
 }
 
 /// Builds the object in any case. The file is written only if its content changes, so that cargo does not rebuild the
@@ -67,67 +65,69 @@ pub(crate) fn ebpf(need: &Need) -> Result<()> {
 /// # Errors
 ///
 /// As [`ebpf`].
-pub(crate) fn make_ebpf(need: &Need) -> Result<()> {
+pub(crate) fn make_ebpf(tooling: &ToolOptions) -> Result<()> {
     let _lock = workspace::lock(LOCK)?;
-    let (origin, built) = build(need)?;
-    let note = serde_json::to_string_pretty(&origin).context("write JSON")? + "\n";
-    let news = keep(&built, &workspace::root().join(OBJECT))?;
-    keep(note.as_bytes(), &workspace::root().join(NOTE))?;
-    eprintln!("{OBJECT} {news}");
+    let (origin, built) = build(tooling)?;
+    let note = serde_json::to_string_pretty(&origin).context("could not encode JSON")? + "\n";
+    let outcome = write_if_changed(&built, &workspace::root().join(OBJECT))?;
+    write_if_changed(note.as_bytes(), &workspace::root().join(ORIGIN))?;
+    eprintln!("{OBJECT} {outcome}");
     Ok(())
 }
 
 /// Checks that the committed object matches its sources. Another compiler produces other bytes; then only the sources
 /// are compared.
-pub(crate) fn check_ebpf(need: &Need) -> Result<()> {
+pub(crate) fn check_ebpf(tooling: &ToolOptions) -> Result<()> {
     let _lock = workspace::lock(LOCK)?;
-    let noted = noted()?;
-    let (origin, built) = build(need)?;
+    let recorded = recorded()?;
+    let (origin, built) = build(tooling)?;
     ensure!(
-        noted.sources == origin.sources,
-        "{OBJECT} was made of other sources: run `cargo xtask build-ebpf`, and commit {OBJECT} and {NOTE}"
+        recorded.sources == origin.sources,
+        "{OBJECT} is out of date: run `cargo xtask build-ebpf`, and commit {OBJECT} and {ORIGIN}"
     );
-    if noted != origin {
+    if recorded != origin {
         eprintln!(
-            "not compared: {OBJECT} was made by {} and {}, and here are {} and {}",
-            noted.compiler, noted.linker, origin.compiler, origin.linker
+            "skipping the comparison: {OBJECT} was built with {} and {}, but this machine has {} and {}",
+            recorded.compiler, recorded.linker, origin.compiler, origin.linker
         );
         return Ok(());
     }
     let present = workspace::root().join(OBJECT);
-    let present = fs::read(&present).with_context(|| format!("read {}", present.display()))?;
+    let present =
+        fs::read(&present).with_context(|| format!("could not read {}", present.display()))?;
     ensure!(
         present == built,
-        "{OBJECT} is not what its sources make: run `cargo xtask build-ebpf`, and commit it"
+        "{OBJECT} differs from a fresh build: run `cargo xtask build-ebpf`, and commit the result"
     );
     Ok(())
 }
 
 /// Builds the object, and returns it with its origin.
-fn build(need: &Need) -> Result<(Origin, Vec<u8>)> {
-    let tools = Tools::ready(need.install())?;
+fn build(tooling: &ToolOptions) -> Result<(Origin, Vec<u8>)> {
+    let tools = Tools::ready(tooling.install())?;
     let origin = Origin {
         sources: digest()?,
         compiler: tools.compiler.name(),
         linker: linker::name(),
     };
     let mut cargo = tools.cargo("build");
-    if need.offline {
+    if tooling.offline {
         cargo.arg("--offline");
     }
-    process::follow(
+    process::run(
         &format!("building the eBPF object with {}", tools.compiler),
         cargo,
     )?;
     let built = target_directory().join(TARGET).join("ebpf/overlay-ebpf");
-    let built = fs::read(&built).with_context(|| format!("read {}", built.display()))?;
+    let built = fs::read(&built).with_context(|| format!("could not read {}", built.display()))?;
     Ok((origin, built))
 }
 
-fn noted() -> Result<Origin> {
-    let path = workspace::root().join(NOTE);
-    let text = fs::read_to_string(&path).with_context(|| format!("read {}", path.display()))?;
-    serde_json::from_str(&text).with_context(|| format!("read {}", path.display()))
+fn recorded() -> Result<Origin> {
+    let path = workspace::root().join(ORIGIN);
+    let text =
+        fs::read_to_string(&path).with_context(|| format!("could not read {}", path.display()))?;
+    serde_json::from_str(&text).with_context(|| format!("could not parse {}", path.display()))
 }
 
 /// SHA-256 of all sources with their names.
@@ -139,8 +139,9 @@ fn digest() -> Result<String> {
     files.sort();
     let mut digest = Sha256::new();
     for file in files {
-        let content = fs::read(&file).with_context(|| format!("read {}", file.display()))?;
-        let name = workspace::shown(&file);
+        let content =
+            fs::read(&file).with_context(|| format!("could not read {}", file.display()))?;
+        let name = workspace::relative(&file);
         for part in [name.as_bytes(), &content] {
             digest.update(part.len().to_le_bytes());
             digest.update(part);
@@ -164,21 +165,21 @@ fn list(path: &Path, files: &mut Vec<PathBuf>) -> Result<()> {
         }
         return Ok(());
     }
-    let entries = fs::read_dir(path).with_context(|| format!("list {}", path.display()))?;
+    let entries =
+        fs::read_dir(path).with_context(|| format!("could not list {}", path.display()))?;
     for entry in entries {
-        let entry = entry.with_context(|| format!("list {}", path.display()))?;
+        let entry = entry.with_context(|| format!("could not list {}", path.display()))?;
         list(&entry.path(), files)?;
     }
     Ok(())
 }
 
-/// Checks the eBPF programs with clippy.
-pub(crate) fn lint_ebpf(need: &Need) -> Result<()> {
+pub(crate) fn lint_ebpf(tooling: &ToolOptions) -> Result<()> {
     let _lock = workspace::lock(LOCK)?;
-    let tools = Tools::ready(need.install())?;
-    let mut clippy = tools.clippy(need.install())?;
+    let tools = Tools::ready(tooling.install())?;
+    let mut clippy = tools.clippy(tooling.install())?;
     clippy.args(["--", "--deny=warnings"]);
-    process::follow("checking the eBPF programs", clippy)
+    process::run("running clippy on the eBPF programs", clippy)
 }
 
 /// The tools to compile and link for eBPF.
@@ -242,16 +243,19 @@ impl Tools {
 
 /// Separate from that of the host's crates, which another compiler builds.
 fn target_directory() -> PathBuf {
-    workspace::made("bpf-build")
+    workspace::target_dir("bpf-build")
 }
 
 /// Writes the content to a file if it differs, and returns what happened.
-fn keep(content: &[u8], path: &Path) -> Result<String> {
+fn write_if_changed(content: &[u8], path: &Path) -> Result<String> {
     if fs::read(path).is_ok_and(|present| present == content) {
         return Ok("is up to date".to_owned());
     }
     let fresh = path.with_extension("new");
-    fs::write(&fresh, content).with_context(|| format!("write {}", fresh.display()))?;
-    fs::rename(&fresh, path).with_context(|| format!("write {}", path.display()))?;
-    Ok(format!("is new ({} KiB)", content.len().div_ceil(1024)))
+    fs::write(&fresh, content).with_context(|| format!("could not write {}", fresh.display()))?;
+    fs::rename(&fresh, path).with_context(|| format!("could not write {}", path.display()))?;
+    Ok(format!(
+        "was updated ({} KiB)",
+        content.len().div_ceil(1024)
+    ))
 }

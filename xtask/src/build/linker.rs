@@ -26,33 +26,33 @@ pub(super) fn name() -> String {
 
 /// Returns the linker's path, and builds the linker if necessary.
 pub(super) fn linker(install: Install) -> Result<PathBuf> {
-    let tools = workspace::made("tools");
+    let tools = workspace::target_dir("tools");
     let path = tools.join("bin/bpf-linker");
-    if is_right(&path) {
+    if has_version(&path) {
         return Ok(path);
     }
     eprintln!(
-        "missing: bpf-linker {VERSION} with LLVM {LLVM} in {}",
-        workspace::shown(&tools)
+        "bpf-linker {VERSION} (LLVM {LLVM}) not found in {}",
+        workspace::relative(&tools)
     );
     if install == Install::Forbidden {
         bail!(
-            "no bpf-linker {VERSION} in {}: `cargo xtask build-ebpf` builds it there (and installs {})",
-            workspace::shown(&tools),
+            "bpf-linker {VERSION} not found in {}: run `cargo xtask build-ebpf` to build it (this also installs {})",
+            workspace::relative(&tools),
             PACKAGES.join(" ")
         );
     }
     build(&tools)?;
-    if !is_right(&path) {
+    if !has_version(&path) {
         bail!(
-            "{} was built, but does not say it is version {VERSION}",
+            "{} was built, but does not report version {VERSION}",
             path.display()
         );
     }
     Ok(path)
 }
 
-fn is_right(path: &Path) -> bool {
+fn has_version(path: &Path) -> bool {
     let mut command = Command::new(path);
     command.arg("--version").env_remove("LD_LIBRARY_PATH");
     process::output(command).is_ok_and(|version| version.trim().ends_with(VERSION))
@@ -82,9 +82,10 @@ fn build(tools: &Path) -> Result<()> {
         cargo.env_remove(variable);
     }
     process::step(&format!("building bpf-linker {VERSION}"), cargo)
-        .context("build bpf-linker, which links eBPF programs")?;
+        .context("could not build bpf-linker")?;
     let leftover = tools.join("build");
-    std::fs::remove_dir_all(&leftover).with_context(|| format!("remove {}", leftover.display()))
+    std::fs::remove_dir_all(&leftover)
+        .with_context(|| format!("could not remove {}", leftover.display()))
 }
 
 /// The directory of LLVM's libraries and headers.

@@ -1,4 +1,4 @@
-//! `cargo xtask build`, and the builds for other verbs: the eBPF object, and the agent with its command line.
+//! `cargo xtask build`, and the builds that other commands need: the eBPF object, the agent and its command line.
 
 mod agent;
 mod compiler;
@@ -8,40 +8,39 @@ mod linker;
 use anyhow::Result;
 
 pub(crate) use self::{
-    agent::{agent, companion, named_or, quick, tested},
+    agent::{agent, debug, helper, prebuilt_or, with_tests},
     ebpf::{check_ebpf, ebpf, lint_ebpf, make_ebpf},
 };
 use crate::{packages::Install, workspace};
 
-/// What `cargo xtask build` is asked to do.
 #[derive(clap::Args)]
 pub(crate) struct Options {
     #[command(flatten)]
-    need: Need,
+    tooling: ToolOptions,
 }
 
 pub(crate) fn run(options: &Options) -> Result<()> {
-    ebpf(&options.need)?;
+    ebpf(&options.tooling)?;
     let binaries = agent()?;
     for program in [&binaries.agent, &binaries.cli] {
-        eprintln!("{} is built", workspace::shown(program));
+        eprintln!("built {}", workspace::relative(program));
     }
     Ok(())
 }
 
 /// What may be done about tools that a build needs and the machine lacks.
 #[derive(clap::Args, Clone, Debug, Default)]
-pub(crate) struct Need {
-    /// Only report what is missing: install nothing.
+pub(crate) struct ToolOptions {
+    /// Report missing tools instead of installing them
     #[arg(long)]
     no_install: bool,
 
-    /// Install nothing, and let cargo use no network either.
+    /// Like --no-install, and also run cargo without network access
     #[arg(long)]
     offline: bool,
 }
 
-impl Need {
+impl ToolOptions {
     /// Whether missing tools may be installed.
     pub(crate) fn install(&self) -> Install {
         if self.no_install || self.offline {

@@ -24,7 +24,6 @@ pub(super) struct Checks {
 }
 
 impl Checks {
-    /// Number of failed checks.
     pub(super) fn failed(&self) -> u32 {
         self.failed
     }
@@ -37,7 +36,10 @@ impl Checks {
             let mut progress = Progress::new(members.len() as u64);
             let mut silent = [Vec::new(), Vec::new()];
             for from in &members {
-                progress.step(&format!("{} pings all of {network}", from.container.name()));
+                progress.step(&format!(
+                    "pinging from {} to all containers on {network}",
+                    from.container.name()
+                ));
                 for to in members
                     .iter()
                     .filter(|to| to.container.name() != from.container.name())
@@ -58,11 +60,11 @@ impl Checks {
                 self.check(
                     silent.is_empty(),
                     &format!(
-                        "{network}: {answered} of {pairs} pairs of containers answer over {family}"
+                        "{network}: ping over {family} works for {answered} of {pairs} container pairs"
                     ),
                 );
                 for (from, to) in silent {
-                    println!("    no answer to {from} from {to}");
+                    println!("    {from} got no reply from {to}");
                 }
             }
         }
@@ -81,7 +83,7 @@ impl Checks {
         self.check(
             address == red_far.v4,
             &format!(
-                "{} and {} both have {address}",
+                "{} and {} have the same address, {address}",
                 blue_far.container.name(),
                 red_far.container.name()
             ),
@@ -94,17 +96,18 @@ impl Checks {
             self.check(
                 answered && packets[0] > 0 && packets[1] == 0,
                 &format!(
-                    "{} pings {address}: {} gets {} packets, {} of the other network none",
+                    "{} pings {address}: {} receives {} packets; {} on the other network receives {}",
                     from.container.name(),
                     to.container.name(),
                     packets[0],
                     other.container.name(),
+                    packets[1],
                 ),
             );
         }
         let only_red = Container::new(session, "red-only")?;
         only_red.attach(&cluster.hosts()[0], RED, &["--ip", ONLY_RED])?;
-        let address = ONLY_RED.parse().context("BUG: not an address")?;
+        let address = ONLY_RED.parse().context("BUG: invalid address")?;
         let in_red = answers(red_far.container.namespace(), address)?;
         let in_blue = [blue, blue_far]
             .iter()
@@ -112,7 +115,7 @@ impl Checks {
             .collect::<Result<Vec<bool>>>()?;
         self.check(
             in_red && !in_blue.contains(&true),
-            &format!("{ONLY_RED}, which only red has, answers in red and never in blue"),
+            &format!("{ONLY_RED} exists only on red: reachable from red, unreachable from blue"),
         );
         only_red.detach(&cluster.hosts()[0], RED)
     }
@@ -120,7 +123,7 @@ impl Checks {
     /// iperf3 across hosts and on one host.
     pub(super) fn bulk_data_flows(&mut self, session: &Session, cluster: &Cluster) -> Result<()> {
         let [one, two, far] = cluster.trio(BLUE)?;
-        for (to, place) in [(far, "across hosts"), (two, "on one host")] {
+        for (to, location) in [(far, "between hosts"), (two, "on one host")] {
             let iperf = Iperf {
                 client: one.container.namespace(),
                 server: to.container.namespace(),
@@ -134,10 +137,10 @@ impl Checks {
             );
             let line = match &result {
                 Ok(tcp) => format!(
-                    "iperf3 {place}, {names}: {:.2} Gbit/s",
+                    "iperf3 {location}, {names}: {:.2} Gbit/s",
                     tcp.bits_per_second / 1e9
                 ),
-                Err(error) => format!("iperf3 {place}, {names}: {error:#}"),
+                Err(error) => format!("iperf3 {location}, {names}: {error:#}"),
             };
             self.check(result.is_ok_and(|tcp| tcp.bytes > 0.0), &line);
         }
@@ -160,7 +163,7 @@ fn received(container: &Container) -> Result<u64> {
     let table = container
         .namespace()
         .run(|| fs::read_to_string("/proc/thread-self/net/dev"))?;
-    let table = table.context("reading a container's counters")?;
+    let table = table.context("could not read the container's interface counters")?;
     let row = table
         .lines()
         .find_map(|line| line.trim().strip_prefix("eth0:"));
@@ -168,5 +171,5 @@ fn received(container: &Container) -> Result<u64> {
     let packets = row
         .and_then(|row| row.split_whitespace().nth(1))
         .and_then(|number| number.parse().ok());
-    packets.with_context(|| format!("{} has no counters of eth0", container.name()))
+    packets.with_context(|| format!("no counters found for eth0 in {}", container.name()))
 }

@@ -14,10 +14,8 @@ use crate::bench::Progress;
 pub(super) const BLUE: &str = "blue";
 pub(super) const RED: &str = "red";
 
-/// Names of hosts.
 const NAMES: [&str; 8] = ["a", "b", "c", "d", "e", "f", "g", "h"];
 
-/// Containers of each network on each host.
 const PER_HOST: u8 = 2;
 
 /// A container and its only interface.
@@ -30,7 +28,6 @@ pub(super) struct Member {
     pub(super) v6: Ipv6Addr,
 }
 
-/// The running demo.
 pub(super) struct Cluster {
     members: Vec<Member>,
     hosts: Vec<Host>,
@@ -43,7 +40,9 @@ impl Cluster {
         let names = &NAMES[..usize::from(count)];
         let mut progress =
             Progress::new(1 + u64::from(count) + u64::from(count) * u64::from(PER_HOST) * 2);
-        progress.step(&format!("joining {count} hosts by an underlay"));
+        progress.step(&format!(
+            "creating {count} hosts and their underlay network"
+        ));
         let underlay = Underlay::build(session, "host", names, Wiring::default())?;
         let config = config(&underlay);
         let mut cluster = Self {
@@ -53,7 +52,7 @@ impl Cluster {
         };
         for machine in cluster.underlay.machines() {
             progress.step(&format!(
-                "starting the agent of host {} ({})",
+                "starting the agent on host {} ({})",
                 machine.name,
                 machine.address()
             ));
@@ -106,7 +105,6 @@ impl Cluster {
 }
 
 impl Member {
-    /// Attaches the new container `name` to `network` on `host`.
     fn attach(
         session: &Session,
         name: &str,
@@ -119,7 +117,7 @@ impl Member {
         let v4 = attached.need_v4()?;
         let v6 = attached
             .v6
-            .with_context(|| format!("{name} was given no IPv6 address"))?;
+            .with_context(|| format!("{name} has no IPv6 address"))?;
         Ok(Self {
             container,
             host: index,

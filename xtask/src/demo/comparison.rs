@@ -33,7 +33,7 @@ pub(super) fn show(session: &Session, cluster: &Cluster) -> Result<()> {
         seconds: SECONDS,
         idle_timeout: IDLE_TIMEOUT,
         is_awake: false,
-        placement: Placement::usual(),
+        placement: Placement::for_this_machine(),
     };
     suite.run(&subjects, session.directory())?;
     println!(

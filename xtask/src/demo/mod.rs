@@ -11,56 +11,55 @@ use overlay_tests::{Binaries, Session, nginx, session};
 use self::{checks::Checks, cluster::Cluster};
 use crate::{
     bench::{PACKAGES, interruption},
-    build::{self, Need},
+    build::{self, ToolOptions},
     packages, process, workspace,
 };
 
 /// Name of the session, and so of every namespace: `ovl-demo-…`.
 const SESSION: &str = "demo";
 
-/// What `cargo xtask demo` is asked to do.
 #[derive(clap::Args)]
 pub(crate) struct Options {
-    /// Leave everything up, and say how to enter and how to remove it.
+    /// Leave the demo running and print commands to explore and remove it
     #[arg(long)]
     keep: bool,
 
-    /// Remove what --keep left up, and do nothing else.
+    /// Remove a demo left running by --keep, then exit
     #[arg(long, conflicts_with_all = ["keep", "hosts"])]
     clean: bool,
 
-    /// How many hosts.
+    /// Number of hosts
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u8).range(2..=8))]
     hosts: u8,
 
     #[command(flatten)]
-    need: Need,
+    tooling: ToolOptions,
 }
 
 pub(crate) fn run(options: &Options) -> Result<()> {
     if options.clean {
-        let there = session::remove(SESSION)? | session::remove(service::SESSION)?;
+        let existed = session::remove(SESSION)? | session::remove(service::SESSION)?;
         println!(
             "{}",
-            if there {
-                "the demo is removed"
+            if existed {
+                "removed the demo"
             } else {
-                "no demo is up"
+                "no demo is running"
             }
         );
         return Ok(());
     }
     let mut wanted = PACKAGES.to_vec();
     wanted.push(nginx::PACKAGE);
-    let (binaries, installed) = process::meanwhile(
-        || build::named_or(&options.need, build::quick),
-        || packages::ensure(&wanted, options.need.install()),
+    let (binaries, installed) = process::join(
+        || build::prebuilt_or(&options.tooling, build::debug),
+        || packages::ensure(&wanted, options.tooling.install()),
     );
     let binaries = installed.and(binaries)?;
-    let broken = interruption::interruptible(|| show(options, &binaries))?;
+    let failed = interruption::interruptible(|| show(options, &binaries))?;
     ensure!(
-        broken == 0,
-        "{broken} of the things shown are not as promised; see the lines that begin with ✗"
+        failed == 0,
+        "{failed} of the demo's checks failed; see the lines marked ✗"
     );
     Ok(())
 }
@@ -68,7 +67,7 @@ pub(crate) fn run(options: &Options) -> Result<()> {
 /// Returns the number of failed checks.
 fn show(options: &Options, binaries: &Binaries) -> Result<u32> {
     if session::is_kept(SESSION) {
-        println!("removing the demo that an earlier --keep left up");
+        println!("removing the demo left running by an earlier --keep");
     }
     let mut session = Session::open(SESSION)?;
     let cluster = Cluster::start(&session, options.hosts, binaries)?;
@@ -81,15 +80,15 @@ fn show(options: &Options, binaries: &Binaries) -> Result<u32> {
     service::show(binaries, &mut checks)?;
     if options.keep {
         session.keep()?;
-        println!("{}", how_to_enter(&cluster));
+        println!("{}", usage_hints(&cluster));
         // Its drop would stop the agents and remove the namespaces.
         std::mem::forget(cluster);
     }
     Ok(checks.failed())
 }
 
-fn how_to_enter(cluster: &Cluster) -> String {
-    let mut text = "\nEverything stays up. Try, as root:\n".to_owned();
+fn usage_hints(cluster: &Cluster) -> String {
+    let mut text = "\nThe demo is still running. Try these commands as root:\n".to_owned();
     let mut add = |line: String| text = format!("{text}  {line}\n");
     if let [one, .., other] = cluster.members(cluster::BLUE).collect::<Vec<_>>()[..] {
         add(format!(
@@ -102,13 +101,13 @@ fn how_to_enter(cluster: &Cluster) -> String {
     }
     for host in cluster.hosts() {
         add(format!(
-            "{} --run-dir {} status    # host {}: or doctor, stats, endpoint ls, explain A B, …",
-            workspace::shown(&host.binaries().cli),
+            "{} --run-dir {} status    # host {}; also try doctor, stats, endpoint ls, explain A B",
+            workspace::relative(&host.binaries().cli),
             host.run_dir().display(),
             host.name(),
         ));
     }
-    add("ip netns list    # every host and container".to_owned());
-    add("cargo xtask demo --clean    # remove all of it".to_owned());
+    add("ip netns list    # list all hosts and containers".to_owned());
+    add("cargo xtask demo --clean    # remove the demo".to_owned());
     text
 }

@@ -24,7 +24,7 @@ const NAMES: [&str; 4] = ["a", "b", "c", "outside"];
 const OUTSIDE: usize = 3;
 
 /// Hosts of the tasks; the host of the last two fails.
-const PLACES: [usize; 5] = [0, 0, 1, 2, 2];
+const TASK_HOSTS: [usize; 5] = [0, 0, 1, 2, 2];
 const VICTIM: usize = 2;
 
 const PORT: u16 = 8080;
@@ -35,30 +35,30 @@ const BOUND: Duration = Duration::from_secs(3);
 
 /// Runs this part, and counts failed checks.
 pub(super) fn show(binaries: &Binaries, checks: &mut Checks) -> Result<()> {
-    println!("\nA service: five tasks on three hosts behind port {PORT} of each");
-    let mut progress = Progress::new(2 + PLACES.len() as u64);
-    progress.step("making a swarm of three hosts");
+    println!("\nA service with five tasks on three hosts, published on port {PORT}");
+    let mut progress = Progress::new(2 + TASK_HOSTS.len() as u64);
+    progress.step("creating a swarm of three hosts");
     let session = Session::open(SESSION)?;
     let swarm = Swarm::besides(session, Wiring::default(), &NAMES, OUTSIDE, binaries, "")?;
-    progress.step("creating network and service");
+    progress.step("creating the network and the service");
     swarm[0].overlay(&["network", "create", "web-net"])?;
     let publish = format!("published={PORT},target=80");
     let options = ["--network", "web-net", "--publish", &publish];
     let mut service = Service::create(&swarm, "web", &options)?;
-    for place in PLACES {
-        progress.step(&format!("starting a task on host {}", swarm[place].name()));
-        service.start_task(place)?;
+    for index in TASK_HOSTS {
+        progress.step(&format!("starting a task on host {}", swarm[index].name()));
+        service.start_task(index)?;
     }
-    service.await_running(PLACES.len())?;
+    service.await_running(TASK_HOSTS.len())?;
     drop(progress);
 
     let outside =
-        |place: usize| Target::http(swarm[OUTSIDE].namespace(), published(&swarm[place], PORT));
-    for place in 0..OUTSIDE {
-        await_service(&outside(place))?;
+        |index: usize| Target::http(swarm[OUTSIDE].namespace(), published(&swarm[index], PORT));
+    for index in 0..OUTSIDE {
+        await_service(&outside(index))?;
     }
     spread(&outside, &swarm, &service, checks)?;
-    death(&outside, &swarm, checks)
+    host_failure(&outside, &swarm, checks)
 }
 
 /// Every host balances requests over all tasks.
@@ -69,15 +69,15 @@ fn spread(
     checks: &mut Checks,
 ) -> Result<()> {
     let mut answers: BTreeMap<String, u32> = BTreeMap::new();
-    for place in 0..OUTSIDE {
-        let record = outside(place).request_concurrently(REQUESTS, 4)?;
+    for index in 0..OUTSIDE {
+        let record = outside(index).request_concurrently(REQUESTS, 4)?;
         let all = record.attempts().len();
         let failed = record.failures().count();
         checks.check(
-            failed == 0 && record.answers().len() == PLACES.len(),
+            failed == 0 && record.answers().len() == TASK_HOSTS.len(),
             &format!(
-                "port {PORT} of host {}: {} of {all} requests answered, by {} tasks",
-                swarm[place].name(),
+                "port {PORT} on host {}: {} of {all} requests answered by {} tasks",
+                swarm[index].name(),
                 all - failed,
                 record.answers().len()
             ),
@@ -87,12 +87,12 @@ fn spread(
         }
     }
     let whole: u32 = answers.values().sum();
-    for (task, place) in service.tasks().iter().zip(PLACES) {
+    for (task, index) in service.tasks().iter().zip(TASK_HOSTS) {
         let count = answers.get(task.name()).copied().unwrap_or_default();
         println!(
             "    {} on host {}: {count} requests, {:.1} %",
             task.name(),
-            swarm[place].name(),
+            swarm[index].name(),
             f64::from(count) * 100.0 / f64::from(whole.max(1))
         );
     }
@@ -107,13 +107,17 @@ fn spread(
     }
     checks.check(
         seen > 0 && seen == as_itself,
-        &format!("the tasks' logs have {own} as the client of {as_itself} of {seen} requests"),
+        &format!("the tasks see the real client address {own} in {as_itself} of {seen} requests"),
     );
     Ok(())
 }
 
 /// Cuts a host off during requests.
-fn death(outside: &impl Fn(usize) -> Target, swarm: &Swarm, checks: &mut Checks) -> Result<()> {
+fn host_failure(
+    outside: &impl Fn(usize) -> Target,
+    swarm: &Swarm,
+    checks: &mut Checks,
+) -> Result<()> {
     let mut target = outside(0);
     target.timeout = Duration::from_millis(500);
     let load = target.load(4, Duration::from_millis(5));
@@ -126,21 +130,22 @@ fn death(outside: &impl Fn(usize) -> Target, swarm: &Swarm, checks: &mut Checks)
     let outage = record.outage(begun);
     let later = record.since(begun + BOUND);
     checks.check(
-        outage <= BOUND && is_faultless(&later),
+        outage <= BOUND && all_succeeded(&later),
         &format!(
-            "host {} dies: requests fail for {} ms, and after {} s none of {}",
+            "host {} goes down: requests fail for {} ms; after {} s, {} of {} requests fail",
             swarm[VICTIM].name(),
             outage.as_millis(),
             BOUND.as_secs(),
+            later.failures().count(),
             later.attempts().len()
         ),
     );
     for (task, count) in later.answers() {
-        println!("    {task} goes on with {count} requests");
+        println!("    {task} served {count} of these requests");
     }
     Ok(())
 }
 
-fn is_faultless(record: &Record) -> bool {
+fn all_succeeded(record: &Record) -> bool {
     !record.attempts().is_empty() && record.failures().next().is_none()
 }

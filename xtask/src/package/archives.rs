@@ -38,7 +38,9 @@ impl Target {
         let (architecture, triple) = match ARCH {
             "x86_64" => ("amd64", "x86_64-unknown-linux-musl"),
             "aarch64" => ("arm64", "aarch64-unknown-linux-musl"),
-            other => bail!("packages are made on x86_64 and aarch64, not on {other}"),
+            other => bail!(
+                "unsupported architecture {other}: packages can be built on x86_64 and aarch64"
+            ),
         };
         Ok(Self {
             architecture,
@@ -88,7 +90,7 @@ pub(super) fn debian(
     }
     let control = sources.join("debian/control");
     let control = fs::read_to_string(&control)
-        .with_context(|| format!("read {}", control.display()))?
+        .with_context(|| format!("could not read {}", control.display()))?
         .replace("@VERSION@", tree.version())
         .replace("@ARCHITECTURE@", target.architecture)
         .replace("@SIZE@", &kibibytes(tree.root())?);

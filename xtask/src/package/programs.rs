@@ -1,4 +1,4 @@
-//! Programs that need no library of the machine on which they run.
+//! Builds statically linked binaries.
 
 use std::{path::Path, process::Command};
 
@@ -17,7 +17,7 @@ pub(super) fn build(target: Target, install: Install) -> Result<Binaries> {
         .args(["build", "--release", "--package=overlay-agent", "--target"])
         .arg(triple)
         .env("CARGO_PROFILE_RELEASE_STRIP", "symbols");
-    process::follow("building static programs", cargo)?;
+    process::run("building static binaries", cargo)?;
     Binaries::within(&workspace::cargo_target().join(triple).join("release"))
 }
 
@@ -41,7 +41,7 @@ fn ensure_library(triple: &str, install: Install) -> Result<()> {
         .current_dir(workspace::root())
         .args(["target", "add", triple]);
     process::step(
-        "installing Rust's standard library for static programs",
+        "installing Rust's standard library for static binaries",
         rustup,
     )
 }

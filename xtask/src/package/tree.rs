@@ -42,7 +42,6 @@ pub(super) struct Tree {
     root: PathBuf,
     /// The repository that the files come from.
     source: PathBuf,
-    /// The version of the programs.
     version: String,
 }
 
@@ -50,7 +49,8 @@ impl Tree {
     /// Lays out all files but the configuration in `/etc`, which an archive must not overwrite.
     pub(super) fn lay_out(root: &Path, source: &Path, binaries: &Binaries) -> Result<Self> {
         if root.exists() {
-            fs::remove_dir_all(root).with_context(|| format!("remove {}", root.display()))?;
+            fs::remove_dir_all(root)
+                .with_context(|| format!("could not remove {}", root.display()))?;
         }
         let mut agent = Command::new(&binaries.agent);
         agent.arg("--version");
@@ -59,7 +59,9 @@ impl Tree {
         let tree = Self {
             root: root.to_owned(),
             source: source.to_owned(),
-            version: version.context("the agent prints no version")?.to_owned(),
+            version: version
+                .context("could not get the agent's version")?
+                .to_owned(),
         };
         for (program, name) in [
             (&binaries.cli, "overlay"),
@@ -97,19 +99,22 @@ impl Tree {
         &self.version
     }
 
-    /// Copies a file to `path`.
     pub(super) fn copy(&self, source: &Path, path: &str, mode: u32) -> Result<()> {
         let target = self.place(path)?;
-        fs::copy(source, &target)
-            .with_context(|| format!("copy {} to {}", source.display(), target.display()))?;
+        fs::copy(source, &target).with_context(|| {
+            format!(
+                "could not copy {} to {}",
+                source.display(),
+                target.display()
+            )
+        })?;
         fs::set_permissions(&target, fs::Permissions::from_mode(mode))
-            .with_context(|| format!("set the mode of {}", target.display()))
+            .with_context(|| format!("could not set the permissions of {}", target.display()))
     }
 
-    /// Writes a text file to `path`.
     pub(super) fn write(&self, path: &str, text: &str) -> Result<()> {
         let target = self.place(path)?;
-        fs::write(&target, text).with_context(|| format!("write {}", target.display()))
+        fs::write(&target, text).with_context(|| format!("could not write {}", target.display()))
     }
 
     fn place(&self, path: &str) -> Result<PathBuf> {
@@ -121,7 +126,8 @@ impl Tree {
 
     fn directory(&self, path: &str) -> Result<PathBuf> {
         let directory = self.root.join(path);
-        fs::create_dir_all(&directory).with_context(|| format!("make {}", directory.display()))?;
+        fs::create_dir_all(&directory)
+            .with_context(|| format!("could not create {}", directory.display()))?;
         Ok(directory)
     }
 
@@ -148,10 +154,11 @@ impl Tree {
 
     fn write_documentation(&self) -> Result<()> {
         let pages = self.source.join("docs");
-        let listed = fs::read_dir(&pages).with_context(|| format!("list {}", pages.display()))?;
+        let listed =
+            fs::read_dir(&pages).with_context(|| format!("could not list {}", pages.display()))?;
         for page in listed {
             let page = page
-                .with_context(|| format!("list {}", pages.display()))?
+                .with_context(|| format!("could not list {}", pages.display()))?
                 .path();
             if page.extension().is_some_and(|extension| extension == "md") {
                 let name = page.file_name().unwrap_or_default().to_string_lossy();

@@ -1,4 +1,4 @@
-//! Test programs in virtual machines, with the kernels of Debian.
+//! Runs tests in virtual machines with Debian kernels.
 
 use std::{
     ffi::OsString,
@@ -18,7 +18,7 @@ use super::{
 use crate::{vm, workspace};
 
 /// The test for a kernel that is too old.
-const REFUSAL: &str = "a_kernel_that_is_too_old_is_refused_with_the_reason";
+const TOO_OLD_TEST: &str = "a_kernel_that_is_too_old_is_refused_with_the_reason";
 
 /// The test that writes the records.
 const RECORDING: &str = "the_verifier_has_no_more_work_than_was_recorded";
@@ -67,7 +67,7 @@ pub(super) fn every_kernel(
     }
     command.extend([program.into_os_string(), "--test-threads=1".into()]);
     let filter = match &records {
-        _ if kernel == TOO_OLD => Some(REFUSAL),
+        _ if kernel == TOO_OLD => Some(TOO_OLD_TEST),
         Some(_) => Some(RECORDING),
         None => run_options.filter,
     };
@@ -129,6 +129,6 @@ fn run(guest: vm::Guest, tally: &mut Tally) -> Result<()> {
         .in_directory(workspace::root().join("tests"))
         .within(TIMEOUT);
     let code = vm::boot(&guest, &mut |line| tally.add_line(line))?;
-    ensure!(code == 0, "the tests ended with exit code {code}");
+    ensure!(code == 0, "the tests failed with exit code {code}");
     Ok(())
 }

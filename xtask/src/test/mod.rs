@@ -1,4 +1,4 @@
-//! `cargo xtask test`: all tests; it installs everything but Rust.
+//! `cargo xtask test`: runs the test suites, and installs everything they need except Rust.
 
 mod guests;
 mod pool;
@@ -18,7 +18,7 @@ use self::{
     tally::Tally,
 };
 use crate::{
-    build::{self, Need},
+    build::{self, ToolOptions},
     debian,
     packages::{self, Install},
     process, workspace,
@@ -41,61 +41,59 @@ const PACKAGES: [&str; 13] = [
     "wireguard-tools",
 ];
 
-/// What `cargo xtask test` is asked to do.
 #[derive(clap::Args)]
 pub(crate) struct Options {
-    /// Which tests to run; without it unit, program, netns, engines, and vm with Debian's 6.1 and 6.12 only.
+    /// Test suite to run (default: unit, program, netns, engines, and vm on Linux 6.1 and 6.12)
     #[arg(value_enum)]
     which: Option<Which>,
 
-    /// Also services, the long tests, and every kernel; not upgrade and package.
+    /// Also run services, the long tests and all kernels (but not upgrade or package)
     #[arg(long, conflicts_with = "which")]
     all: bool,
 
-    /// With `vm`, the only kernel to run: one of those that are supported, as `6.12` or `newest`. With `engines`, only
-    /// tests Docker's swarm, on this kernel in a virtual machine.
+    /// For `vm`: test only this kernel, such as `6.12` or `newest`. For `engines`: test only Docker's swarm, in a
+    /// virtual machine with this kernel
     #[arg(long, value_name = "VERSION", value_parser = kernel)]
     kernel: Option<&'static str>,
 
-    /// With `vm`, only record what each kernel makes of the programs in tests/vm/kernels.json, with which all other
-    /// runs compare, and rewrite the table in docs/kernels.md.
+    /// For `vm`: instead of testing, update the verifier's results in tests/vm/kernels.json and the table in
+    /// docs/kernels.md
     #[arg(long)]
     record: bool,
 
-    /// With `engines`, the version of Docker.
-    #[arg(long, value_name = "VERSION", default_value = debian::USUAL_ENGINE, value_parser = debian::engine)]
+    /// For `engines`: the Docker version to test
+    #[arg(long, value_name = "VERSION", default_value = debian::DEFAULT_ENGINE, value_parser = debian::engine)]
     docker: &'static str,
 
-    /// With `upgrade` and `package`, the release that the swarm begins with; by default the first one that the test
-    /// can use.
+    /// For `upgrade` and `package`: the release to upgrade from (default: the oldest that the test supports)
     #[arg(long, value_name = "COMMIT")]
     from: Option<String>,
 
-    /// Run only tests whose names contain this.
+    /// Run only tests whose names contain this string
     #[arg(long)]
     filter: Option<String>,
 
     #[command(flatten)]
-    need: Need,
+    tooling: ToolOptions,
 }
 
 #[derive(clap::ValueEnum, Clone, Copy, PartialEq, Eq)]
 enum Which {
-    /// Tests that need neither a kernel nor root.
+    /// Unit tests, which do not require root
     Unit,
-    /// Every eBPF program, packet by packet.
+    /// Every eBPF program, with single packets
     Program,
-    /// Hosts in network namespaces.
+    /// Agents on hosts in network namespaces
     Netns,
-    /// Services on such hosts; long, and asked for by name only.
+    /// Services on hosts in network namespaces (slow; not run by default)
     Services,
-    /// A swarm of an earlier release that is upgraded node by node; asked for by name only.
+    /// A rolling upgrade of a swarm from an earlier release (not run by default)
     Upgrade,
-    /// The Debian package on hosts with systemd; asked for by name only.
+    /// The Debian package on hosts with systemd (not run by default)
     Package,
-    /// Containers of real Docker engines on hosts with systemd.
+    /// Containers of real Docker engines on hosts with systemd
     Engines,
-    /// All supported kernels of Debian's, and one that is refused, in virtual machines.
+    /// All supported Debian kernels and an unsupported one, in virtual machines
     Vm,
 }
 
@@ -104,14 +102,14 @@ pub(crate) fn run(options: &Options) -> Result<ExitCode> {
     let needs_root = suites.iter().any(|suite| suite.needs_root());
     ensure!(
         !needs_root || nix::unistd::geteuid().is_root(),
-        "these tests make network namespaces and load eBPF programs: run them as root, \
-         or run `cargo xtask test unit`"
+        "these tests create network namespaces and load eBPF programs: run them as root, or run `cargo xtask test \
+         unit`"
     );
-    let (built, fetched) = process::meanwhile(
-        || build(&suites, &options.need),
+    let (built, fetched) = process::join(
+        || build(&suites, &options.tooling),
         || {
             if needs_root {
-                fetch(&suites, options.need.install())?;
+                fetch(&suites, options.tooling.install())?;
             }
             anyhow::Ok(())
         },
@@ -132,22 +130,24 @@ pub(crate) fn run(options: &Options) -> Result<ExitCode> {
     let run_options = RunOptions {
         filter: options.filter.as_deref(),
         from,
-        need: &options.need,
+        tooling: &options.tooling,
         is_short,
         records: options.record,
     };
-    for group in suites.chunk_by(|one, next| is_short && one.runs_beside(*next)) {
-        tally.add(&side_by_side(group, &run_options));
+    for group in suites.chunk_by(|one, next| is_short && one.runs_with(*next)) {
+        tally.add(&in_parallel(group, &run_options));
     }
     if tally.ignored() > 0 {
         println!("{} ignored", tally.ignored());
     }
     if is_short {
         println!(
-            "not run: services (`cargo xtask test services`, about 15 minutes); an upgrade from the first release \
-             (`cargo xtask test upgrade`); the Debian package (`cargo xtask test package`); random steps with Docker, \
-             and its swarm (`cargo xtask test engines`); other kernels, and on all of them SCTP and long tests of \
-             encryption (`cargo xtask test vm`)"
+            "skipped in this run:\n  \
+             cargo xtask test services    services with real tasks (about 15 minutes)\n  \
+             cargo xtask test upgrade     an upgrade from the first release\n  \
+             cargo xtask test package     the Debian package\n  \
+             cargo xtask test engines     random sequences of Docker operations, and Docker's swarm\n  \
+             cargo xtask test vm          more kernels; SCTP and long encryption tests on all kernels"
         );
     }
     println!("{} passed, {} failed", tally.passed(), tally.failed());
@@ -159,13 +159,13 @@ pub(crate) fn run(options: &Options) -> Result<ExitCode> {
 }
 
 /// Builds what the suites run. Nothing is built during the tests of several suites, as it would slow them down.
-fn build(suites: &[Suite], need: &Need) -> Result<()> {
-    build::ebpf(need)?;
+fn build(suites: &[Suite], tooling: &ToolOptions) -> Result<()> {
+    build::ebpf(tooling)?;
     match suites {
         // The tests use the agent that the environment names, if any.
         [suite] if !suite.needs_agent() || env::var_os(binaries::VARIABLE).is_some() => Ok(()),
-        [_] => build::tested("--test=testbed"),
-        _ => build::tested("--tests"),
+        [_] => build::with_tests("--test=testbed"),
+        _ => build::with_tests("--tests"),
     }
 }
 
@@ -183,7 +183,7 @@ fn fetch(suites: &[Suite], install: Install) -> Result<()> {
     Ok(())
 }
 
-fn side_by_side(suites: &[Suite], run_options: &RunOptions<'_>) -> Tally {
+fn in_parallel(suites: &[Suite], run_options: &RunOptions<'_>) -> Tally {
     let mut tally = Tally::default();
     thread::scope(|scope| {
         let start = |&suite: &Suite| scope.spawn(move || suite.run(run_options));
@@ -204,8 +204,8 @@ fn unpack(package: &str, directory: &Path, install: Install) -> Result<()> {
     }
     ensure!(
         install == Install::Allowed,
-        "{} is not there: run this without --no-install and --offline once",
-        workspace::shown(directory)
+        "{} not found: run this command once without --no-install and --offline",
+        workspace::relative(directory)
     );
     packages::unpack(package, directory)
 }
@@ -214,11 +214,11 @@ fn unpack(package: &str, directory: &Path, install: Install) -> Result<()> {
 fn suites(options: &Options) -> Result<Vec<Suite>> {
     ensure!(
         options.which == Some(Which::Vm) || !options.record,
-        "--record is for `cargo xtask test vm`"
+        "--record can only be used with `cargo xtask test vm`"
     );
     ensure!(
         matches!(options.which, Some(Which::Vm | Which::Engines)) || options.kernel.is_none(),
-        "--kernel is for `cargo xtask test vm` and `cargo xtask test engines`"
+        "--kernel can only be used with `cargo xtask test vm` or `cargo xtask test engines`"
     );
     let vms = |kernels: &[&'static str]| kernels.iter().copied().map(Suite::Vm).collect::<Vec<_>>();
     Ok(match options.which {
@@ -243,7 +243,7 @@ fn suites(options: &Options) -> Result<Vec<Suite>> {
                 suites.push(Suite::Services);
                 suites.extend(vms(&suite::KERNELS));
             } else {
-                suites.extend(vms(&suite::USUAL_KERNELS));
+                suites.extend(vms(&suite::DEFAULT_KERNELS));
             }
             suites
         }
@@ -253,5 +253,5 @@ fn suites(options: &Options) -> Result<Vec<Suite>> {
 /// A kernel of [`suite::KERNELS`] by its version.
 fn kernel(version: &str) -> Result<&'static str, String> {
     let known = suite::KERNELS.into_iter().find(|known| *known == version);
-    known.ok_or_else(|| format!("the kernels under test are {}", suite::KERNELS.join(", ")))
+    known.ok_or_else(|| format!("expected one of {}", suite::KERNELS.join(", ")))
 }

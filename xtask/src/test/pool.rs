@@ -42,11 +42,11 @@ pub(super) fn run(
     let (timed, others): (Vec<_>, Vec<_>) = tests
         .into_iter()
         .partition(|(_, name)| name.contains(TIMED));
-    side_by_side(&others, width, tally)?;
-    side_by_side(&timed, 1, tally)
+    in_parallel(&others, width, tally)?;
+    in_parallel(&timed, 1, tally)
 }
 
-fn side_by_side(tests: &[(PathBuf, String)], width: usize, tally: &mut Tally) -> Result<()> {
+fn in_parallel(tests: &[(PathBuf, String)], width: usize, tally: &mut Tally) -> Result<()> {
     let next = AtomicUsize::new(0);
     let take = || tests.get(next.fetch_add(1, Ordering::Relaxed));
     let (sender, outcomes) = mpsc::channel();
@@ -71,7 +71,7 @@ fn run_one(program: &Path, name: &str) -> Result<Output> {
         .current_dir(workspace::root().join("tests"))
         .stdin(Stdio::null())
         .output()
-        .with_context(|| format!("start {}", program.display()))
+        .with_context(|| format!("could not start {}", program.display()))
 }
 
 /// Prints the result of a test, and all its output if it has failed.
@@ -85,7 +85,7 @@ fn report(name: &str, output: &Output) -> Tally {
         println!("test {name} ... {word}");
     } else {
         tally.add_failure();
-        println!("{stdout}{name} ended with {}", output.status);
+        println!("{stdout}{name} failed ({})", output.status);
     }
     tally
 }

@@ -26,21 +26,24 @@ pub(super) fn tests(what: &[&str], to_tests: &[&str], filter: Option<&str>) -> C
 
 /// Runs `command`, prints its output, and adds up the results in it.
 pub(super) fn tallied(mut command: Command, tally: &mut Tally) -> Result<()> {
-    let shown = process::shown(&command);
+    let shown = process::command_line(&command);
     let mut child = command
         .stdout(Stdio::piped())
         .spawn()
-        .with_context(|| format!("start `{shown}`"))?;
-    let stdout = child.stdout.take().context("the output has no pipe")?;
+        .with_context(|| format!("could not start `{shown}`"))?;
+    let stdout = child
+        .stdout
+        .take()
+        .context("could not read the command's output")?;
     for line in BufReader::new(stdout).split(b'\n') {
-        let line = line.with_context(|| format!("read the output of `{shown}`"))?;
+        let line = line.with_context(|| format!("could not read the output of `{shown}`"))?;
         let line = String::from_utf8_lossy(&line);
         println!("{line}");
         tally.add_line(&line);
     }
     let status = child
         .wait()
-        .with_context(|| format!("wait for `{shown}`"))?;
+        .with_context(|| format!("could not wait for `{shown}`"))?;
     ensure!(status.success(), "`{shown}` failed ({status})");
     Ok(())
 }
@@ -49,7 +52,7 @@ pub(super) fn tallied(mut command: Command, tally: &mut Tally) -> Result<()> {
 pub(super) fn must_exist(name: &str) -> Result<()> {
     ensure!(
         test_programs()?.iter().any(|program| program == name),
-        "overlay-tests has no test program `{name}` (a [[test]] in tests/Cargo.toml)"
+        "test target `{name}` not found in tests/Cargo.toml"
     );
     Ok(())
 }
@@ -59,7 +62,7 @@ pub(super) fn test_programs() -> Result<Vec<String>> {
     let mut cargo = workspace::cargo();
     cargo.args(["metadata", "--no-deps", "--format-version=1"]);
     let metadata: Value = serde_json::from_str(&process::output(cargo)?)
-        .context("read what `cargo metadata` wrote")?;
+        .context("could not parse the output of `cargo metadata`")?;
     let targets = list(&metadata["packages"])
         .filter(|package| package["name"] == "overlay-tests")
         .flat_map(|package| list(&package["targets"]));
@@ -83,7 +86,7 @@ pub(super) fn built(name: &str) -> Result<PathBuf> {
         .filter_map(|message| message["executable"].as_str().map(PathBuf::from));
     programs
         .next_back()
-        .with_context(|| format!("cargo built no test program `{name}`"))
+        .with_context(|| format!("cargo did not build the test target `{name}`"))
 }
 
 /// The names of the tests that a test program would run with these arguments.

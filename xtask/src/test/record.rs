@@ -1,5 +1,5 @@
-//! The record of each kernel's treatment of the programs: saved in tests/vm/kernels.json, and shown in the table of
-//! docs/kernels.md. The tests in the virtual machines write it, one kernel at a time.
+//! The verifier's results on each kernel, saved in tests/vm/kernels.json and shown as a table in docs/kernels.md. The
+//! tests in the virtual machines write them, one kernel at a time.
 
 use std::{
     collections::BTreeMap,
@@ -18,7 +18,6 @@ use crate::{vm, workspace};
 const BEGIN: &str = "<!-- made by `cargo xtask test vm --record` -->\n";
 const END: &str = "<!-- end of what it makes -->\n";
 
-/// The record of one kernel.
 #[derive(Debug, Deserialize, Serialize)]
 struct Kernel {
     release: String,
@@ -44,8 +43,9 @@ pub(super) struct Records {
 impl Records {
     /// Reads the records of earlier runs.
     pub(super) fn read() -> Result<Self> {
-        let directory = workspace::made("vm").join("record");
-        fs::create_dir_all(&directory).with_context(|| format!("make {}", directory.display()))?;
+        let directory = workspace::target_dir("vm").join("record");
+        fs::create_dir_all(&directory)
+            .with_context(|| format!("could not create {}", directory.display()))?;
         let file = file();
         let kernels = if file.exists() {
             parse(&read(&file)?)?
@@ -71,24 +71,25 @@ impl Records {
     pub(super) fn take(&mut self) -> Result<()> {
         let path = self.directory.join("kernel.json");
         let kernel: Kernel = serde_json::from_str(&read(&path)?)
-            .with_context(|| format!("read what a test wrote to {}", path.display()))?;
-        fs::remove_file(&path).with_context(|| format!("remove {}", path.display()))?;
+            .with_context(|| format!("could not parse {}", path.display()))?;
+        fs::remove_file(&path).with_context(|| format!("could not remove {}", path.display()))?;
         let mut numbers = kernel.release.splitn(3, '.');
         let numbers = numbers.next().zip(numbers.next());
         let (major, minor) =
-            numbers.with_context(|| format!("`{}` is no kernel's release", kernel.release))?;
+            numbers.with_context(|| format!("invalid kernel release `{}`", kernel.release))?;
         self.kernels.insert(format!("{major}.{minor}"), kernel);
         Ok(())
     }
 
     /// Writes the file and the table in the page.
     pub(super) fn write(&self) -> Result<()> {
-        let mut text = serde_json::to_string_pretty(&self.kernels).context("write JSON")?;
+        let mut text =
+            serde_json::to_string_pretty(&self.kernels).context("could not encode JSON")?;
         text.push('\n');
         write(&file(), &text)?;
         let page = workspace::root().join("docs/kernels.md");
         let with_table = replaced(&read(&page)?, &table(&self.kernels))
-            .with_context(|| format!("find the table in {}", page.display()))?;
+            .with_context(|| format!("could not find the table in {}", page.display()))?;
         write(&page, &with_table)
     }
 }
@@ -98,21 +99,23 @@ fn file() -> PathBuf {
 }
 
 fn read(path: &Path) -> Result<String> {
-    fs::read_to_string(path).with_context(|| format!("read {}", path.display()))
+    fs::read_to_string(path).with_context(|| format!("could not read {}", path.display()))
 }
 
 fn write(path: &Path, text: &str) -> Result<()> {
-    fs::write(path, text).with_context(|| format!("write {}", path.display()))
+    fs::write(path, text).with_context(|| format!("could not write {}", path.display()))
 }
 
 fn parse(text: &str) -> Result<BTreeMap<String, Kernel>> {
-    serde_json::from_str(text).with_context(|| format!("read {}", file().display()))
+    serde_json::from_str(text).with_context(|| format!("could not read {}", file().display()))
 }
 
 /// The page with another table.
 fn replaced(page: &str, table: &str) -> Result<String> {
-    let (before, rest) = page.split_once(BEGIN).context("no line begins it")?;
-    let (_, after) = rest.split_once(END).context("no line ends it")?;
+    let (before, rest) = page
+        .split_once(BEGIN)
+        .context("the start marker is missing")?;
+    let (_, after) = rest.split_once(END).context("the end marker is missing")?;
     Ok(format!("{before}{BEGIN}{table}{END}{after}"))
 }
 

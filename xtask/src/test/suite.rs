@@ -12,29 +12,30 @@ use super::{
     tally::Tally,
     upgrade,
 };
-use crate::{build::Need, debian::Maker, docker_plugin, package, packages::Install, vm, workspace};
+use crate::{
+    build::ToolOptions, debian::RootfsBuilder, docker_plugin, package, packages::Install, vm,
+    workspace,
+};
 
 /// Number of parallel tests that have their own hosts.
-const SIDE_BY_SIDE: usize = 4;
+const CONCURRENCY: usize = 4;
 
 /// The kernels for all tests, besides this machine's own. The first is too old, and is refused.
 pub(super) const KERNELS: [&str; 5] = [TOO_OLD, "6.1", "6.12", "6.18", vm::NEWEST];
 
 /// The kernels of a usual run.
-pub(super) const USUAL_KERNELS: [&str; 2] = ["6.1", "6.12"];
+pub(super) const DEFAULT_KERNELS: [&str; 2] = ["6.1", "6.12"];
 
 /// A kernel that lacks essential features.
 pub(super) const TOO_OLD: &str = "5.10";
 
-/// How suites are run.
 #[derive(Debug)]
 pub(super) struct RunOptions<'a> {
     /// Only tests whose names contain this.
     pub(super) filter: Option<&'a str>,
     /// The release that an upgrade begins with.
     pub(super) from: &'a str,
-    /// What may be installed.
-    pub(super) need: &'a Need,
+    pub(super) tooling: &'a ToolOptions,
     /// Skips tests that take minutes on an emulated machine.
     pub(super) is_short: bool,
     /// Records each kernel's treatment of the programs, instead of comparing it.
@@ -96,7 +97,7 @@ impl Suite {
     }
 
     /// Whether a usual run has both at the same time: each leaves a part of two processors idle.
-    pub(super) fn runs_beside(self, next: Self) -> bool {
+    pub(super) fn runs_with(self, next: Self) -> bool {
         matches!(
             (self, next),
             (Self::Unit, Self::Program)
@@ -131,14 +132,14 @@ impl Suite {
         let filter = run_options.filter;
         match self {
             Self::Unit => unit(filter, tally),
-            Self::Program => one_by_one("program", filter, tally),
+            Self::Program => serially("program", filter, tally),
             Self::Netns => netns(filter, tally),
-            Self::Services => one_by_one("services", filter, tally),
+            Self::Services => serially("services", filter, tally),
             Self::Upgrade => upgraded(run_options.from, filter, tally),
             Self::Package => packaged(run_options, tally),
             Self::Engines(version) => with_docker(version, run_options, tally),
             Self::DockerSwarm(version, kernel) => {
-                let environment = docker_swarm(version, run_options.need)?;
+                let environment = docker_swarm(version, run_options.tooling)?;
                 guests::docker_swarm(kernel, &environment, tally)
             }
             Self::Vm(kernel) => guests::every_kernel(kernel, run_options, tally),
@@ -157,7 +158,7 @@ impl fmt::Display for Suite {
             Self::Package => f.write_str("package"),
             Self::Engines(version) => write!(f, "engines with Docker {version}"),
             Self::DockerSwarm(version, kernel) => {
-                write!(f, "the swarm of Docker {version} with Linux {kernel}")
+                write!(f, "Docker {version} swarm with Linux {kernel}")
             }
             Self::Vm(kernel) => write!(f, "vm with Linux {kernel}"),
         }
@@ -173,7 +174,7 @@ fn unit(filter: Option<&str>, tally: &mut Tally) -> Result<()> {
 }
 
 /// Runs the tests of a test program of overlay-tests one after the other.
-fn one_by_one(name: &str, filter: Option<&str>, tally: &mut Tally) -> Result<()> {
+fn serially(name: &str, filter: Option<&str>, tally: &mut Tally) -> Result<()> {
     must_exist(name)?;
     tallied(
         tests(&["--test", name], &["--test-threads=1"], filter),
@@ -202,8 +203,8 @@ fn netns(filter: Option<&str>, tally: &mut Tally) -> Result<()> {
         // The attempt to run it reports that it does not exist.
         names.push("netns".to_owned());
     }
-    let testbed = one_by_one("testbed", filter, tally);
-    let hosts = pool::run(&names, SIDE_BY_SIDE, filter, tally);
+    let testbed = serially("testbed", filter, tally);
+    let hosts = pool::run(&names, CONCURRENCY, filter, tally);
     testbed.and(hosts)
 }
 
@@ -222,7 +223,10 @@ fn upgraded(from: &str, filter: Option<&str>, tally: &mut Tally) -> Result<()> {
 
 fn packaged(run_options: &RunOptions<'_>, tally: &mut Tally) -> Result<()> {
     let RunOptions {
-        need, filter, from, ..
+        tooling,
+        filter,
+        from,
+        ..
     } = *run_options;
     must_exist("package")?;
     let mut cargo = tests(
@@ -233,12 +237,12 @@ fn packaged(run_options: &RunOptions<'_>, tally: &mut Tally) -> Result<()> {
     let package = if env::var_os(binaries::VARIABLE).is_some() {
         package::of_programs("named", workspace::root(), &Binaries::find()?)?
     } else {
-        let [package, _archive] = package::make(need)?;
+        let [package, _archive] = package::make(tooling)?;
         package
     };
     cargo.env("OVERLAY_PACKAGE", package);
     cargo.env("OVERLAY_FORMER_PACKAGE", upgrade::package(from)?);
-    cargo.env(TREE, Maker(need.install()).hosts()?);
+    cargo.env(TREE, RootfsBuilder(tooling.install()).hosts()?);
     tallied(cargo, tally)
 }
 
@@ -251,19 +255,19 @@ fn with_docker(version: &str, run_options: &RunOptions<'_>, tally: &mut Tally) -
         &[]
     };
     let mut cargo = tests(&["--test=engines"], skipped, run_options.filter);
-    cargo.envs(engines(version, run_options.need.install())?);
+    cargo.envs(engines(version, run_options.tooling.install())?);
     let containers = tallied(cargo, tally);
     if run_options.is_short {
         return containers;
     }
     let mut cargo = tests(&["--test=docker_swarm"], &["--ignored"], run_options.filter);
-    cargo.envs(docker_swarm(version, run_options.need)?);
+    cargo.envs(docker_swarm(version, run_options.tooling)?);
     containers.and(tallied(cargo, tally))
 }
 
 /// Environment variables that name what hosts with Docker are made of.
 fn engines(version: &str, install: Install) -> Result<Vec<(&'static str, PathBuf)>> {
-    let debian = Maker(install);
+    let debian = RootfsBuilder(install);
     Ok(vec![
         (TREE, debian.hosts_with_docker(version)?),
         ("OVERLAY_IMAGE", debian.image()?),
@@ -271,9 +275,9 @@ fn engines(version: &str, install: Install) -> Result<Vec<(&'static str, PathBuf
 }
 
 /// As [`engines`], with the managed plugin.
-fn docker_swarm(version: &str, need: &Need) -> Result<Vec<(&'static str, PathBuf)>> {
-    let plugin = docker_plugin::make(&Binaries::find()?, need)?;
-    let mut environment = engines(version, need.install())?;
+fn docker_swarm(version: &str, tooling: &ToolOptions) -> Result<Vec<(&'static str, PathBuf)>> {
+    let plugin = docker_plugin::make(&Binaries::find()?, tooling)?;
+    let mut environment = engines(version, tooling.install())?;
     environment.push(("OVERLAY_PLUGIN", plugin));
     Ok(environment)
 }

@@ -1,6 +1,5 @@
 //! Adds up the results that test programs print.
 
-/// How many tests passed, failed, and were not run.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Tally {
     passed: u64,
@@ -32,7 +31,6 @@ impl Tally {
         }
     }
 
-    /// Adds the numbers of another tally.
     pub(super) fn add(&mut self, other: &Self) {
         self.passed += other.passed;
         self.failed += other.failed;

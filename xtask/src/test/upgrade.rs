@@ -1,4 +1,4 @@
-//! The programs of an earlier release, for the tests of upgrades.
+//! Builds an earlier release for the upgrade tests.
 
 use std::{
     env, fs,
@@ -17,7 +17,6 @@ pub(super) const FIRST: &str = "5d0eb7a";
 /// The first release that has a Debian package.
 pub(super) const FIRST_PACKAGED: &str = "880d4438";
 
-/// The directory of earlier releases.
 const RELEASES: &str = "releases";
 
 /// The linker for eBPF programs, below `target`. All releases share it, because it takes long to build.
@@ -41,7 +40,7 @@ pub(super) fn programs(commit: &str) -> Result<PathBuf> {
         .current_dir(&source)
         .args(["xtask", "build"])
         .env_remove("CARGO_TARGET_DIR");
-    process::follow(&format!("building the release of {commit}"), cargo)?;
+    process::run(&format!("building release {commit}"), cargo)?;
     Binaries::within(&built)?;
     Ok(built)
 }
@@ -60,7 +59,7 @@ pub(super) fn package(commit: &str) -> Result<PathBuf> {
 fn source(commit: &str) -> Result<PathBuf> {
     let _lock = workspace::lock(RELEASES)?;
     let name = full_name(commit)?;
-    let source = workspace::made(RELEASES).join(&name);
+    let source = workspace::target_dir(RELEASES).join(&name);
     if !source.exists() {
         check_out(&name, &source)?;
     }
@@ -77,7 +76,7 @@ fn full_name(commit: &str) -> Result<String> {
     let mut git = git();
     git.args(["rev-parse", "--verify", "--end-of-options"])
         .arg(format!("{commit}^{{commit}}"));
-    let name = process::output(git).context("find the earlier release")?;
+    let name = process::output(git).context("could not find the earlier release")?;
     Ok(name.trim().to_owned())
 }
 
@@ -87,17 +86,20 @@ fn check_out(name: &str, directory: &Path) -> Result<()> {
     git.args(["worktree", "add", "--force", "--detach"])
         .arg(directory)
         .arg(name);
-    process::step("checking the earlier release out", git)
+    process::step("checking out the earlier release", git)
 }
 
 fn share_linker(source: &Path) -> Result<()> {
-    let ours = workspace::made(LINKER);
+    let ours = workspace::target_dir(LINKER);
     let theirs = source.join("target").join(LINKER);
     if theirs.exists() || !ours.exists() {
         return Ok(());
     }
-    let directory = theirs.parent().context("the linker has no directory")?;
-    fs::create_dir_all(directory).with_context(|| format!("make {}", directory.display()))?;
-    fs::copy(&ours, &theirs).with_context(|| format!("write {}", theirs.display()))?;
+    let directory = theirs
+        .parent()
+        .context("the linker's path has no parent directory")?;
+    fs::create_dir_all(directory)
+        .with_context(|| format!("could not create {}", directory.display()))?;
+    fs::copy(&ours, &theirs).with_context(|| format!("could not write {}", theirs.display()))?;
     Ok(())
 }

@@ -1,5 +1,5 @@
-//! Debian's packages, fetched and unpacked beside the system: apt with its own lists, which
-//! changes nothing of the machine's.
+//! Downloads and unpacks Debian packages without installing them. apt gets its own package lists, so the system is not
+//! changed.
 
 use std::{
     ffi::OsStr,
@@ -87,7 +87,7 @@ impl Archive {
         let fetched = self.fetched();
         super::forget(&fetched)?;
         fs::create_dir_all(fetched.join("partial"))
-            .with_context(|| format!("make {}", fetched.display()))?;
+            .with_context(|| format!("could not create {}", fetched.display()))?;
         download.current_dir(&fetched);
         process::step(title, download)?;
 
@@ -111,16 +111,19 @@ impl Archive {
         }
         for folder in ["lists/partial", "cache"] {
             let folder = self.home.join(folder);
-            fs::create_dir_all(&folder).with_context(|| format!("make {}", folder.display()))?;
+            fs::create_dir_all(&folder)
+                .with_context(|| format!("could not create {}", folder.display()))?;
         }
         for (file, content) in [("sources.list", &sources), ("status", &String::new())] {
             let file = self.home.join(file);
-            fs::write(&file, content).with_context(|| format!("write {}", file.display()))?;
+            fs::write(&file, content)
+                .with_context(|| format!("could not write {}", file.display()))?;
         }
         let mut update = self.command("apt-get");
         update.arg("update");
-        process::step("fetching Debian's lists of packages", update)?;
-        fs::write(&complete, &sources).with_context(|| format!("write {}", complete.display()))
+        process::step("updating Debian's package lists", update)?;
+        fs::write(&complete, &sources)
+            .with_context(|| format!("could not write {}", complete.display()))
     }
 
     fn fetched(&self) -> PathBuf {
@@ -180,22 +183,24 @@ fn mirror<'t>(targets: &'t str, label: &str) -> Option<&'t str> {
 fn make_root(root: &Path) -> Result<()> {
     for folder in MERGED {
         let real = root.join("usr").join(folder);
-        fs::create_dir_all(&real).with_context(|| format!("make {}", real.display()))?;
+        fs::create_dir_all(&real)
+            .with_context(|| format!("could not create {}", real.display()))?;
         let link = root.join(folder);
         if !link.is_symlink() {
             std::os::unix::fs::symlink(Path::new("usr").join(folder), &link)
-                .with_context(|| format!("make {}", link.display()))?;
+                .with_context(|| format!("could not create {}", link.display()))?;
         }
     }
     Ok(())
 }
 
 fn listed(fetched: &Path) -> Result<Vec<PathBuf>> {
-    let entries = fs::read_dir(fetched).with_context(|| format!("list {}", fetched.display()))?;
+    let entries =
+        fs::read_dir(fetched).with_context(|| format!("could not list {}", fetched.display()))?;
     let mut packages = Vec::new();
     for entry in entries {
         let path = entry
-            .with_context(|| format!("list {}", fetched.display()))?
+            .with_context(|| format!("could not list {}", fetched.display()))?
             .path();
         let is_package = path.extension() == Some(OsStr::new("deb"));
         let name = path.file_name().unwrap_or_default().to_string_lossy();
@@ -213,19 +218,22 @@ fn extract(package: &Path, root: &Path) -> Result<()> {
         .arg(package)
         .stdout(Stdio::piped())
         .spawn()
-        .context("start dpkg-deb")?;
-    let files = unpack.stdout.take().context("dpkg-deb has no pipe")?;
+        .context("could not start dpkg-deb")?;
+    let files = unpack
+        .stdout
+        .take()
+        .context("could not read the output of dpkg-deb")?;
     let extracted = Command::new("tar")
         .args(["--extract", "--keep-directory-symlink", "--no-same-owner"])
         .arg("--directory")
         .arg(root)
         .stdin(files)
         .status()
-        .context("start tar")?;
-    let unpacked = unpack.wait().context("wait for dpkg-deb")?;
+        .context("could not start tar")?;
+    let unpacked = unpack.wait().context("could not wait for dpkg-deb")?;
     ensure!(
         extracted.success() && unpacked.success(),
-        "unpack {} into {}: dpkg-deb {unpacked}, tar {extracted}",
+        "could not unpack {} into {}: dpkg-deb {unpacked}, tar {extracted}",
         package.display(),
         root.display()
     );

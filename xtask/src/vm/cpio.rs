@@ -12,7 +12,6 @@ pub(super) struct Archive {
 }
 
 impl Archive {
-    /// Adds an empty directory.
     pub(super) fn directory(&mut self, path: &str) {
         self.entry(path, DIRECTORY, (0, 0), &[]);
     }
@@ -27,7 +26,6 @@ impl Archive {
         self.entry(path, CHARACTER_DEVICE, (major, minor), &[]);
     }
 
-    /// Ends the archive.
     pub(super) fn finish(mut self) -> Vec<u8> {
         self.entry("TRAILER!!!", 0, (0, 0), &[]);
         self.bytes

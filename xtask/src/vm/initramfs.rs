@@ -13,7 +13,8 @@ const MODULES: [&str; 4] = ["virtio_pci", "9p", "9pnet_virtio", "overlay"];
 /// Writes the archive for the kernel whose modules are in the directory `modules`.
 pub(super) fn make(modules: &Path, to: &Path, tools: &Tools) -> Result<()> {
     let busybox = tools.path("busybox");
-    let busybox = fs::read(&busybox).with_context(|| format!("read {}", busybox.display()))?;
+    let busybox =
+        fs::read(&busybox).with_context(|| format!("could not read {}", busybox.display()))?;
 
     let mut archive = cpio::Archive::default();
     for directory in ["bin", "dev", "modules", "proc", "sys", "root", "layers"] {
@@ -27,15 +28,17 @@ pub(super) fn make(modules: &Path, to: &Path, tools: &Tools) -> Result<()> {
         let module = unpacked(&modules.join(file), tools)?;
         archive.program(&format!("modules/{number:02}.ko"), &module);
     }
-    fs::write(to, archive.finish()).with_context(|| format!("write {}", to.display()))
+    fs::write(to, archive.finish()).with_context(|| format!("could not write {}", to.display()))
 }
 
 /// The files of `MODULES` and their dependencies, in the order of loading.
 fn needed(modules: &Path) -> Result<Vec<String>> {
     let path = kernel::dependencies(modules);
-    let list = fs::read_to_string(&path).with_context(|| format!("read {}", path.display()))?;
+    let list =
+        fs::read_to_string(&path).with_context(|| format!("could not read {}", path.display()))?;
     let path = modules.join("modules.builtin");
-    let builtin = fs::read_to_string(&path).with_context(|| format!("read {}", path.display()))?;
+    let builtin =
+        fs::read_to_string(&path).with_context(|| format!("could not read {}", path.display()))?;
     in_order(&MODULES, &list, &builtin)
 }
 
@@ -50,7 +53,7 @@ fn in_order(wanted: &[&str], list: &str, builtin: &str) -> Result<Vec<String>> {
         let Some((file, needs)) = files.get(*wanted) else {
             ensure!(
                 builtin.lines().any(|file| name(file) == *wanted),
-                "the kernel has no module {wanted}"
+                "kernel module {wanted} not found"
             );
             continue;
         };
@@ -74,7 +77,10 @@ fn unpacked(module: &Path, tools: &Tools) -> Result<Vec<u8>> {
     let program = match module.extension().and_then(|extension| extension.to_str()) {
         Some("xz") => "xz",
         Some("zst") => "zstd",
-        _ => return fs::read(module).with_context(|| format!("read {}", module.display())),
+        _ => {
+            return fs::read(module)
+                .with_context(|| format!("could not read {}", module.display()));
+        }
     };
     let output = tools
         .command(program)
@@ -82,7 +88,7 @@ fn unpacked(module: &Path, tools: &Tools) -> Result<Vec<u8>> {
         .arg(module)
         .stderr(Stdio::inherit())
         .output()
-        .with_context(|| format!("start {program}"))?;
+        .with_context(|| format!("could not start {program}"))?;
     ensure!(
         output.status.success(),
         "{program} could not unpack {} ({})",
@@ -124,6 +130,6 @@ mod tests {
     fn a_missing_module_is_named() {
         let error = in_order(&["9p"], "", "").expect_err("there is no such module");
 
-        assert_eq!(error.to_string(), "the kernel has no module 9p");
+        assert_eq!(error.to_string(), "kernel module 9p not found");
     }
 }

@@ -56,11 +56,11 @@ impl Kernel {
             modules.join("vmlinuz"),
         ];
         let image = places.iter().find(|image| image.exists());
-        let image = image.with_context(|| format!("Debian's kernel {release} has no image"))?;
+        let image = image.with_context(|| format!("no image found for Debian kernel {release}"))?;
         vmlinux::extract(image, &fresh.join("vmlinux"), tools)?;
         initramfs::make(&modules, &fresh.join("initramfs"), tools)?;
         fs::rename(&fresh, &kernel.home)
-            .with_context(|| format!("make {}", kernel.home.display()))?;
+            .with_context(|| format!("could not create {}", kernel.home.display()))?;
         Ok(kernel)
     }
 
@@ -79,7 +79,6 @@ impl Kernel {
         self.home.join("vmlinux")
     }
 
-    /// The kernel's initramfs.
     pub(super) fn initramfs(&self) -> PathBuf {
         self.home.join("initramfs")
     }
@@ -88,7 +87,7 @@ impl Kernel {
 fn home(version: &str) -> Result<PathBuf> {
     ensure!(
         version == NEWEST || is_version(version),
-        "`{version}` is not a kernel's version: two numbers are wanted, as in 6.12, or `{NEWEST}`"
+        "invalid kernel version `{version}`: expected MAJOR.MINOR, such as 6.12, or `{NEWEST}`"
     );
     // Without dots, as the last part would look like a file extension.
     Ok(directory().join(format!("linux-{}", version.replace('.', "-"))))
@@ -117,7 +116,7 @@ fn newest(version: &str, names: &[String]) -> Result<String> {
         .map(|release| (*release).to_owned())
         .with_context(|| {
             format!(
-                "Debian has no kernel {version}; it has: {}",
+                "Debian kernel {version} not found; available versions: {}",
                 versions(&releases).join(", ")
             )
         })
@@ -192,6 +191,9 @@ mod tests {
         let error = newest("5.4", &names()).expect_err("there is none");
 
         let error = error.to_string();
-        assert!(error.ends_with("it has: 6.1, 6.12, 7.3"), "{error}");
+        assert!(
+            error.ends_with("available versions: 6.1, 6.12, 7.3"),
+            "{error}"
+        );
     }
 }

@@ -29,34 +29,33 @@ use crate::workspace;
 /// The directory of kernels and tools.
 const VM_DIRECTORY: &str = "vm";
 
-/// What `cargo xtask vm` is asked to do.
 #[derive(clap::Args)]
 pub(crate) struct Options {
-    /// The kernel's version, of those Debian has: 5.10, 6.1, 6.12, 6.18, … or `newest`.
+    /// Debian kernel version: 5.10, 6.1, 6.12, 6.18, … or `newest`
     #[arg(long, value_name = "VERSION")]
     kernel: String,
 
-    /// Memory of the virtual machine, as QEMU writes sizes.
+    /// Memory size, in QEMU's format (such as 2G)
     #[arg(long, default_value = "2G")]
     memory: String,
 
-    /// Processors of the virtual machine.
+    /// Number of CPUs
     #[arg(long, default_value_t = 2)]
     cpus: u32,
 
-    /// Seconds after which the virtual machine is stopped.
+    /// Stop the virtual machine after this many seconds
     #[arg(long, value_name = "SECONDS", default_value_t = 600)]
     timeout: u64,
 
-    /// A directory in which the command's changes are kept. All other changes are lost.
+    /// Directory to share read-write; changes to other files are discarded
     #[arg(long, value_name = "DIR")]
     share: Vec<PathBuf>,
 
-    /// Look for a newer kernel and newer tools, even if there are some.
+    /// Download the latest kernel and tools instead of using cached ones
     #[arg(long)]
     update: bool,
 
-    /// The command. It runs as root, in the current directory.
+    /// Command to run, as root in the current directory
     #[arg(last = true, required = true)]
     command: Vec<OsString>,
 }
@@ -93,7 +92,6 @@ impl Guest {
         self
     }
 
-    /// Sets another timeout.
     pub(crate) fn within(self, timeout: Duration) -> Self {
         Self { timeout, ..self }
     }
@@ -104,7 +102,6 @@ impl Guest {
         self
     }
 
-    /// Runs the command in another directory.
     pub(crate) fn in_directory(self, directory: PathBuf) -> Self {
         Self { directory, ..self }
     }
@@ -124,7 +121,7 @@ pub(crate) fn run(options: &Options) -> Result<ExitCode> {
 pub(crate) fn boot(guest: &Guest, on_line: &mut dyn FnMut(&str)) -> Result<u8> {
     ensure!(
         env::consts::ARCH == "x86_64",
-        "the virtual machines are x86_64 and run this machine's programs, which are {}",
+        "virtual machines require an x86_64 host, but this host is {}",
         env::consts::ARCH
     );
     let (tools, kernel) = ready(&guest.kernel)?;
@@ -153,7 +150,7 @@ fn guest(options: &Options) -> Result<Guest> {
     }
     let absolute = |path: &PathBuf| {
         path.canonicalize()
-            .with_context(|| format!("find the directory {} to share", path.display()))
+            .with_context(|| format!("could not find the shared directory {}", path.display()))
     };
     Ok(Guest {
         kernel: options.kernel.clone(),
@@ -161,20 +158,21 @@ fn guest(options: &Options) -> Result<Guest> {
         cpus: options.cpus,
         timeout: Duration::from_secs(options.timeout),
         shares: options.share.iter().map(absolute).collect::<Result<_>>()?,
-        directory: env::current_dir().context("find the current directory")?,
+        directory: env::current_dir().context("could not get the current directory")?,
         command: options.command.clone(),
     })
 }
 
 /// The directory of kernels and tools.
 fn directory() -> PathBuf {
-    workspace::made(VM_DIRECTORY)
+    workspace::target_dir(VM_DIRECTORY)
 }
 
 /// Removes a directory if it exists.
 fn forget(directory: &Path) -> Result<()> {
     if directory.exists() {
-        fs::remove_dir_all(directory).with_context(|| format!("remove {}", directory.display()))?;
+        fs::remove_dir_all(directory)
+            .with_context(|| format!("could not remove {}", directory.display()))?;
     }
     Ok(())
 }

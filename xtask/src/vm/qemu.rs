@@ -46,30 +46,33 @@ pub(super) fn run(
         .stdin(Stdio::null())
         .stdout(Stdio::piped())
         .spawn()
-        .context("start QEMU")?;
-    let output = child.stdout.take().context("QEMU's output has no pipe")?;
+        .context("could not start QEMU")?;
+    let output = child
+        .stdout
+        .take()
+        .context("could not read QEMU's output")?;
     let (sender, chunks) = mpsc::sync_channel(16);
     let reader = thread::spawn(move || read(output, &sender));
 
-    let passed_on = pass_on(&chunks, Instant::now() + guest.timeout, on_line);
+    let passed_on = forward(&chunks, Instant::now() + guest.timeout, on_line);
     if !matches!(passed_on, Ok(true)) {
-        child.kill().context("stop QEMU")?;
+        child.kill().context("could not stop QEMU")?;
     }
-    let status = child.wait().context("wait for QEMU")?;
+    let status = child.wait().context("could not wait for QEMU")?;
     drop(chunks);
     if reader.join().is_err() {
-        bail!("BUG: reading QEMU's output panicked");
+        bail!("BUG: the thread that reads QEMU's output panicked");
     }
     if !passed_on? {
         let seconds = guest.timeout.as_secs();
         bail!(
-            "the command was not done in {seconds} s; {}",
+            "the command timed out after {seconds} s; {}",
             exchange.log()
         );
     }
     let Some(code) = exchange.code()? else {
         bail!(
-            "the virtual machine ended before its command did (QEMU: {status}); {}",
+            "the virtual machine stopped before the command finished (QEMU: {status}); {}",
             exchange.log()
         );
     };
@@ -85,20 +88,22 @@ impl Exchange {
         Self::sweep()?;
         let name = format!("{PREFIX}{}-{}", std::process::id(), guest.kernel);
         let path = directory().join(name);
-        fs::create_dir_all(&path).with_context(|| format!("make {}", path.display()))?;
+        fs::create_dir_all(&path)
+            .with_context(|| format!("could not create {}", path.display()))?;
         let script = path.join("script");
         fs::write(&script, script::script(guest))
-            .with_context(|| format!("write {}", script.display()))?;
+            .with_context(|| format!("could not write {}", script.display()))?;
         Ok(Self(path))
     }
 
     /// Removes the directories of machines that ended with a failure.
     fn sweep() -> Result<()> {
         let home = directory();
-        let entries = fs::read_dir(&home).with_context(|| format!("list {}", home.display()))?;
+        let entries =
+            fs::read_dir(&home).with_context(|| format!("could not list {}", home.display()))?;
         for entry in entries {
             let path = entry
-                .with_context(|| format!("list {}", home.display()))?
+                .with_context(|| format!("could not list {}", home.display()))?
                 .path();
             let name = path.file_name().unwrap_or_default().to_string_lossy();
             let owner = name.strip_prefix(PREFIX);
@@ -120,11 +125,11 @@ impl Exchange {
         if !path.exists() {
             return Ok(None);
         }
-        let status =
-            fs::read_to_string(&path).with_context(|| format!("read {}", path.display()))?;
+        let status = fs::read_to_string(&path)
+            .with_context(|| format!("could not read {}", path.display()))?;
         let code = status.trim().parse();
         code.map(Some)
-            .with_context(|| format!("read the exit code in {}", path.display()))
+            .with_context(|| format!("invalid exit code in {}", path.display()))
     }
 
     /// The path of the kernel's log, and its last lines.
@@ -135,7 +140,7 @@ impl Exchange {
         let lines: Vec<&str> = log.lines().map(str::trim_end).collect();
         let end = &lines[lines.len().saturating_sub(LOG_LINES)..];
         format!(
-            "its kernel's log is in {} and ends with:\n{}",
+            "last lines of the kernel log {}:\n{}",
             self.console().display(),
             end.join("\n")
         )
@@ -239,7 +244,7 @@ fn read(mut output: ChildStdout, chunks: &SyncSender<Vec<u8>>) {
 }
 
 /// Prints the output and returns whether it ended in time. It prints whole lines, as other guests may print as well.
-fn pass_on(
+fn forward(
     chunks: &Receiver<Vec<u8>>,
     deadline: Instant,
     on_line: &mut dyn FnMut(&str),
@@ -248,7 +253,7 @@ fn pass_on(
         on_line(String::from_utf8_lossy(line).trim_end_matches('\n'));
         let mut stdout = io::stdout().lock();
         let written = stdout.write_all(line).and_then(|()| stdout.flush());
-        written.context("write the command's output")
+        written.context("could not write the command's output")
     };
     let mut line = Vec::new();
     let is_in_time = loop {

@@ -12,7 +12,7 @@ const START: &[u8] = include_bytes!("start.sh");
 const END: &[u8] = include_bytes!("end.sh");
 
 /// Prefixes of environment variables that are passed to the command.
-const PASSED_ON: [&str; 3] = ["CARGO_TARGET_DIR", "OVERLAY_", "RUST_"];
+const INHERITED: [&str; 3] = ["CARGO_TARGET_DIR", "OVERLAY_", "RUST_"];
 
 /// The mount tag of a share.
 pub(super) fn tag(share: usize) -> String {
@@ -29,7 +29,7 @@ pub(super) fn script(guest: &Guest) -> Vec<u8> {
         );
     }
     for (name, value) in env::vars_os() {
-        if PASSED_ON
+        if INHERITED
             .iter()
             .any(|start| name.as_bytes().starts_with(start.as_bytes()))
         {

@@ -22,7 +22,6 @@ const PACKAGES: [&str; 5] = [
     "zstd",
 ];
 
-/// The unpacked tools.
 #[derive(Debug)]
 pub(super) struct Tools {
     root: PathBuf,
@@ -41,7 +40,7 @@ impl Tools {
         super::forget(&fresh)?;
         archive.unpack_with_dependencies(&PACKAGES, &fresh)?;
         fs::rename(&fresh, &tools.root)
-            .with_context(|| format!("make {}", tools.root.display()))?;
+            .with_context(|| format!("could not create {}", tools.root.display()))?;
         Ok(tools)
     }
 
@@ -63,7 +62,6 @@ impl Tools {
         command
     }
 
-    /// Where the program `name` is.
     pub(super) fn path(&self, name: &str) -> PathBuf {
         let file = match name {
             "depmod" => "kmod",

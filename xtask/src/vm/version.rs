@@ -5,7 +5,6 @@
 pub(crate) enum Piece {
     /// Anything but digits.
     Text(String),
-    /// Digits.
     Number(u64),
 }
 

@@ -28,14 +28,14 @@ enum Packing {
 
 /// Writes the ELF file inside of `image` to `to`.
 pub(super) fn extract(image: &Path, to: &Path, tools: &Tools) -> Result<()> {
-    let bytes = fs::read(image).with_context(|| format!("read {}", image.display()))?;
-    let (packing, packed) =
-        payload(&bytes).with_context(|| format!("find the kernel in {}", image.display()))?;
+    let bytes = fs::read(image).with_context(|| format!("could not read {}", image.display()))?;
+    let (packing, packed) = payload(&bytes)
+        .with_context(|| format!("could not find the kernel in {}", image.display()))?;
     let unpacked = unpack(packing, packed, to, tools)
-        .with_context(|| format!("unpack the kernel in {}", image.display()))?;
+        .with_context(|| format!("could not decompress the kernel in {}", image.display()))?;
     ensure!(
         unpacked.starts_with(b"\x7fELF"),
-        "what {} holds is not an ELF file",
+        "the kernel in {} is not an ELF file",
         image.display()
     );
     Ok(())
@@ -45,7 +45,7 @@ pub(super) fn extract(image: &Path, to: &Path, tools: &Tools) -> Result<()> {
 fn payload(image: &[u8]) -> Result<(Packing, &[u8])> {
     ensure!(
         image.get(MAGIC..MAGIC + 4) == Some(b"HdrS"),
-        "it is not a bzImage"
+        "not a bzImage"
     );
     let sectors = match image[SETUP_SECTORS] {
         0 => 4,
@@ -54,15 +54,15 @@ fn payload(image: &[u8]) -> Result<(Packing, &[u8])> {
     let start = (sectors + 1) * SECTOR + number(image, PAYLOAD_OFFSET)?;
     let packed = image
         .get(start..start + number(image, PAYLOAD_LENGTH)?)
-        .context("the kernel reaches past the end of the image")?;
+        .context("the image is truncated")?;
     let packing = match packed {
         [0x1f, 0x8b, ..] => Packing::Gzip,
         [0xfd, b'7', b'z', b'X', b'Z', 0, ..] => Packing::Xz,
         [0x28, 0xb5, 0x2f, 0xfd, ..] => Packing::Zstd,
         [a, b, c, d, ..] => {
-            bail!("it is packed in an unknown way ({a:02x} {b:02x} {c:02x} {d:02x})")
+            bail!("unknown compression format ({a:02x} {b:02x} {c:02x} {d:02x})")
         }
-        _ => bail!("it is empty"),
+        _ => bail!("the kernel is empty"),
     };
     let end = match packing {
         Packing::Gzip => packed.len(),
@@ -72,7 +72,7 @@ fn payload(image: &[u8]) -> Result<(Packing, &[u8])> {
 }
 
 fn number(image: &[u8], at: usize) -> Result<usize> {
-    let bytes = image.get(at..at + 4).context("the header is cut short")?;
+    let bytes = image.get(at..at + 4).context("the header is truncated")?;
     let number = u32::from_le_bytes(bytes.try_into()?);
     Ok(usize::try_from(number)?)
 }
@@ -84,9 +84,9 @@ fn unpack(packing: Packing, packed: &[u8], to: &Path, tools: &Tools) -> Result<V
         Packing::Zstd => "zstd",
     };
     let from = to.with_extension("packed");
-    fs::write(&from, packed).with_context(|| format!("write {}", from.display()))?;
-    let input = File::open(&from).with_context(|| format!("open {}", from.display()))?;
-    let output = File::create(to).with_context(|| format!("make {}", to.display()))?;
+    fs::write(&from, packed).with_context(|| format!("could not write {}", from.display()))?;
+    let input = File::open(&from).with_context(|| format!("could not open {}", from.display()))?;
+    let output = File::create(to).with_context(|| format!("could not create {}", to.display()))?;
     let result = tools
         .command(program)
         .args(["-d", "-c"])
@@ -94,15 +94,15 @@ fn unpack(packing: Packing, packed: &[u8], to: &Path, tools: &Tools) -> Result<V
         .stdout(output)
         .stderr(Stdio::piped())
         .output()
-        .with_context(|| format!("start {program}"))?;
+        .with_context(|| format!("could not start {program}"))?;
     ensure!(
         result.status.success(),
         "{program} failed ({}): {}",
         result.status,
         String::from_utf8_lossy(&result.stderr).trim()
     );
-    fs::remove_file(&from).with_context(|| format!("remove {}", from.display()))?;
-    fs::read(to).with_context(|| format!("read {}", to.display()))
+    fs::remove_file(&from).with_context(|| format!("could not remove {}", from.display()))?;
+    fs::read(to).with_context(|| format!("could not read {}", to.display()))
 }
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! Events, and how long the cluster takes to react.
+//! How long a swarm takes to react to a new endpoint, a crashed agent and a crashed leader.
 
 use std::time::{Duration, Instant};
 
@@ -21,7 +21,9 @@ pub(super) fn first_packets(
     let (client, _) = swarm.guest(0, NETWORK, "asker")?;
     let mut progress = Progress::new(rounds.into());
     for round in 0..rounds as usize {
-        progress.step(&format!("{case}: a new endpoint answers another host"));
+        progress.step(&format!(
+            "{case}: attaching an endpoint and pinging it from another host"
+        ));
         let index = 1 + round % (swarm.hosts().len() - 1);
         let guest = Container::new(swarm.session(), &format!("late{round}"))?;
         let begun = Instant::now();
@@ -49,7 +51,7 @@ pub(super) fn crashes(
     let mut progress = Progress::new(rounds.into());
     let count = swarm.hosts().len();
     for round in 0..rounds as usize {
-        progress.step(&format!("{case}: a crash is noticed everywhere"));
+        progress.step(&format!("{case}: killing an agent"));
         let victim = count - 1 - round % (count - super::MANAGERS);
         swarm.host_mut(victim).kill_agent()?;
         let begun = Instant::now();
@@ -60,7 +62,7 @@ pub(super) fn crashes(
         let noticed = interrupt::wait_until(Duration::from_mins(2), everybody)?;
         ensure!(
             noticed,
-            "a crash was not noticed everywhere within two minutes"
+            "not all nodes detected the crash within two minutes"
         );
         report.overlay(
             case,
@@ -85,7 +87,7 @@ pub(super) fn failovers(
 ) -> Result<()> {
     let mut progress = Progress::new(rounds.into());
     for round in 0..rounds {
-        progress.step(&format!("{case}: the leader dies"));
+        progress.step(&format!("{case}: killing the leader"));
         let mut leader = None;
         interrupt::wait_until(AGREED, || {
             leader = swarm.leader(0);

@@ -70,7 +70,7 @@ fn attach(host: &Host, namespace: &Namespace, name: &str) -> Result<()> {
     let attached = host.api().post("/endpoints", &request);
     attached.map(drop).with_context(|| {
         let log = host.log_tail();
-        format!("attaching {name}; the agent's log ends:\n{log}")
+        format!("could not attach {name}; last lines of the agent's log:\n{log}")
     })
 }
 
@@ -91,7 +91,7 @@ fn await_claims(swarm: &Swarm, endpoints: u32) -> Result<()> {
         })?;
         ensure!(
             all,
-            "host {} knows {known:?} of {others} endpoints",
+            "host {} has received only {known:?} of {others} remote endpoints",
             host.name()
         );
     }

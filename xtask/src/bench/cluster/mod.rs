@@ -1,4 +1,4 @@
-//! `cargo xtask bench cluster`: a cluster of real agents, its reaction times and its use of the hosts.
+//! `cargo xtask bench cluster`: the reaction times and resource usage of a swarm of real agents.
 
 mod events;
 mod idle;
@@ -13,40 +13,40 @@ use super::{
     machine::{self, Placement},
     report::Report,
 };
-use crate::build::Need;
+use crate::build::ToolOptions;
 
-/// The network of all measurements.
 const NETWORK: &str = "bench";
 
-/// Number of managers.
 const MANAGERS: usize = 3;
 
 /// How large the cluster is, and where the figures go.
 #[derive(clap::Args)]
 #[group(skip)]
 pub(crate) struct Options {
-    /// Hosts, three of which are managers.
+    /// Number of nodes, including three managers
     #[arg(long, default_value_t = 25, value_parser = clap::value_parser!(u8).range(5..=200))]
     nodes: u8,
 
-    /// Endpoints that everybody knows while the agents are at rest.
+    /// Number of endpoints in the swarm while idle agents are measured
     #[arg(long, default_value_t = 1000, value_parser = clap::value_parser!(u32).range(1..=20_000))]
     endpoints: u32,
 
-    /// How often each event is made to happen.
+    /// Number of times to repeat each event (at most five for crashes)
     #[arg(long, default_value_t = 20, value_parser = clap::value_parser!(u32).range(1..))]
     rounds: u32,
 
-    /// Length of the looks at agents at rest and under churn, in seconds.
+    /// How long to measure idle agents, in seconds
     #[arg(long, default_value_t = 20, value_parser = clap::value_parser!(u32).range(1..=600))]
     seconds: u32,
 
     #[command(flatten)]
-    need: Need,
+    tooling: ToolOptions,
 }
 
 pub(crate) fn run(options: &Options) -> Result<()> {
-    super::with_agent(&options.need, &PACKAGES, |binaries| show(options, binaries))
+    super::with_agent(&options.tooling, &PACKAGES, |binaries| {
+        show(options, binaries)
+    })
 }
 
 fn show(options: &Options, binaries: &Binaries) -> Result<()> {
@@ -58,7 +58,7 @@ fn show(options: &Options, binaries: &Binaries) -> Result<()> {
     let case = format!("cluster-{}", options.nodes);
     let mut report = Report::default();
 
-    println!("{case}: starting {} agents and joining them …", names.len());
+    println!("{case}: starting a swarm of {} nodes …", names.len());
     let session = Session::open("cluster")?;
     let begun = Instant::now();
     let mut swarm = Swarm::in_session(session, Wiring::default(), &names, MANAGERS, binaries)?;

@@ -11,7 +11,7 @@ const PORTS: u32 = 1024;
 
 /// Adds ports to a bridge until it refuses one, and prints which.
 pub(super) fn show(session: &Session) -> Result<()> {
-    eprintln!("giving a Linux bridge {PORTS} ports …");
+    eprintln!("adding {PORTS} ports to a Linux bridge …");
     let namespace = session.namespace("bridge")?;
     let mut pairs = vec!["link add br0 type bridge".to_owned()];
     pairs.extend((1..=PORTS).map(|port| format!("link add a{port} type veth peer name b{port}")));
@@ -19,25 +19,25 @@ pub(super) fn show(session: &Session) -> Result<()> {
     let joins: Vec<String> = (1..=PORTS)
         .map(|port| format!("link set a{port} master br0"))
         .collect();
-    let refusal = namespace.ip(&joins).err();
+    let rejection = namespace.ip(&joins).err();
     let members = namespace.exec("ip", &["-json", "link", "show", "master", "br0"])?;
     let members: Vec<Value> =
-        serde_json::from_str(&members).context("reading the bridge's ports")?;
-    let accepted = u32::try_from(members.len()).context("counting the bridge's ports")?;
+        serde_json::from_str(&members).context("could not parse the bridge's port list")?;
+    let accepted = u32::try_from(members.len()).context("too many bridge ports")?;
     ensure!(
-        (accepted < PORTS) == refusal.is_some(),
-        "the bridge has {accepted} ports, which does not fit how joining it ended: {refusal:?}"
+        (accepted < PORTS) == rejection.is_some(),
+        "unexpected result with {accepted} bridge ports: {rejection:?}"
     );
     let mut message = String::new();
-    if let Some(refusal) = refusal {
-        let root = format!("{:#}", refusal.root_cause());
+    if let Some(rejection) = rejection {
+        let root = format!("{:#}", rejection.root_cause());
         let line = root
             .lines()
             .find_map(|line| line.split_once("answers: "))
             .map_or(root.as_str(), |(_, error)| error);
-        write!(message, "; port {} was refused: {line}", accepted + 1)
-            .context("quoting the kernel")?;
+        write!(message, "; port {} was rejected: {line}", accepted + 1)
+            .context("could not format the kernel's error")?;
     }
-    println!("The kernel's bridge took {accepted} ports{message}.");
+    println!("the Linux bridge accepted {accepted} ports{message}");
     Ok(())
 }

@@ -37,7 +37,7 @@ pub(super) fn compare(run: &Run<'_>, few: &Side, many: &Side, mut report: Report
                     round + 1
                 ));
                 report.busy_runs += u32::from(!machine::wait_until_idle(idle_timeout)?);
-                let outcome = Placement::usual().of(route).load(
+                let outcome = Placement::for_this_machine().of(route).load(
                     Protocol::Udp,
                     1,
                     seconds,

@@ -13,17 +13,16 @@ use super::{
     machine::{self, Placement},
     sampling::Sampling,
 };
-use crate::build::Need;
+use crate::build::ToolOptions;
 
-/// How many, and where the figures go.
 #[derive(clap::Args)]
 #[group(skip)]
 pub(crate) struct Options {
-    /// Endpoints on one host; their figures are compared with those of 16.
+    /// Number of endpoints on one host, compared with 16
     #[arg(long, default_value_t = 4096, value_parser = clap::value_parser!(u32).range(64..=32_000))]
     endpoints: u32,
 
-    /// Endpoints on other hosts; their figures are compared with those of 10.
+    /// Number of endpoints on other hosts, compared with 10
     #[arg(long, default_value_t = 1_000_000, value_parser = clap::value_parser!(u32).range(1_000..=8_000_000))]
     remote: u32,
 
@@ -31,14 +30,15 @@ pub(crate) struct Options {
     sampling: Sampling,
 
     #[command(flatten)]
-    need: Need,
+    tooling: ToolOptions,
 }
 
 pub(crate) fn run(options: &Options) -> Result<()> {
-    super::with_agent(&options.need, &PACKAGES, |binaries| show(options, binaries))
+    super::with_agent(&options.tooling, &PACKAGES, |binaries| {
+        show(options, binaries)
+    })
 }
 
-/// One run of this bench.
 struct Run<'a> {
     session: Session,
     binaries: &'a Binaries,
@@ -51,7 +51,7 @@ fn show(options: &Options, binaries: &Binaries) -> Result<()> {
         binaries,
         sampling: options.sampling,
     };
-    println!("{}", machine::description(Placement::usual()));
+    println!("{}", machine::description(Placement::for_this_machine()));
     bridge::show(&run.session)?;
     remote::show(&run, options.remote)?;
     // Last: for minutes after so many namespaces are removed, the kernel is busy and new links may stay down.

@@ -62,7 +62,7 @@ impl Hosts {
         eprintln!("starting two hosts, one of them with {subject} …");
         let underlay = Underlay::build(session, &label, &["a", "b"], Wiring::direct())?;
         let [a, b] = underlay.machines() else {
-            bail!("an underlay of two hosts has other hosts")
+            bail!("BUG: expected an underlay with two hosts")
         };
         let real = vec![
             Node::on(a).blocks("wide", &["10.0.0.0/24"]),
@@ -138,7 +138,7 @@ fn generate_nodes(directory: &Path, label: &str, count: u32) -> Result<Vec<Node>
             count / u32::from(NODES) + u32::from(u32::from(number) < count % u32::from(NODES));
         let path = directory.join(format!("{label}-endpoints-{number}"));
         write_entries(&path, next..next + share)
-            .with_context(|| format!("writing {}", path.display()))?;
+            .with_context(|| format!("could not write {}", path.display()))?;
         next += share;
         let address = Ipv4Addr::new(192, 0, 2, 100 + number);
         nodes.push(Node::new(&format!("imagined{number}"), address.into()).endpoints_from(&path));
@@ -159,7 +159,7 @@ fn add_status(subject: &str, status: &Value, expected: u32, report: &mut Report)
         status
             .get(key)
             .and_then(Value::as_f64)
-            .with_context(|| format!("`overlay status` shows no {key}: {status}"))
+            .with_context(|| format!("`overlay status` has no field {key}: {status}"))
     };
     let routes = number("routes")?;
     if (routes - f64::from(expected)).abs() > 0.5 {
@@ -175,12 +175,12 @@ fn add_status(subject: &str, status: &Value, expected: u32, report: &mut Report)
     let maps = status
         .get("maps")
         .and_then(Value::as_array)
-        .context("`overlay status` shows no maps")?;
+        .context("`overlay status` lists no maps")?;
     let bytes: Option<f64> = maps
         .iter()
         .map(|map| map.get("bytes").and_then(Value::as_f64))
         .sum();
-    let bytes = bytes.context("`overlay status` shows no memory of a map")?;
+    let bytes = bytes.context("`overlay status` lists a map without its size")?;
     report.add(subject, "start", "map_memory", "MB", bytes / 1e6);
     Ok(())
 }

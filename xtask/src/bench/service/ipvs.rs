@@ -38,7 +38,7 @@ impl Ipvs {
     pub(super) fn start(session: &Session, wiring: Wiring) -> Result<Self> {
         let underlay = Underlay::build(session, "ipvs", &["a", "b"], wiring)?;
         let [a, b] = underlay.machines() else {
-            bail!("an underlay of two hosts has other hosts")
+            bail!("BUG: expected an underlay with two hosts")
         };
         let network = KernelNetwork {
             vni: 4096,
@@ -63,12 +63,10 @@ impl Ipvs {
         })
     }
 
-    /// The route to the server itself.
     pub(super) fn direct(&self) -> Route {
         self.route(SERVER)
     }
 
-    /// The route to the VIP.
     pub(super) fn vip(&self) -> Route {
         self.route(VIP)
     }

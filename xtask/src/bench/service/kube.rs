@@ -35,7 +35,7 @@ impl Kube {
     pub(super) fn start(session: &Session, wiring: Wiring) -> Result<Self> {
         let underlay = Underlay::build(session, "kube", &["a", "b"], wiring)?;
         let [a, b] = underlay.machines() else {
-            bail!("an underlay of two hosts has other hosts")
+            bail!("BUG: expected an underlay with two hosts")
         };
         let client = host(session, a, 1, "kube-client", wiring.mtu - OVERHEAD)?;
         let server = host(session, b, 2, "kube-server", wiring.mtu - OVERHEAD)?;
@@ -65,12 +65,10 @@ impl Kube {
         Ok(())
     }
 
-    /// The route to the server itself.
     pub(super) fn direct(&self) -> Route {
         self.route(container(2))
     }
 
-    /// The route to the VIP.
     pub(super) fn vip(&self) -> Route {
         self.route(VIP)
     }
@@ -195,7 +193,7 @@ fn load(namespace: &Namespace, rules: &str) -> Result<()> {
     let mut nft = namespace.command("nft");
     process::feed(nft.args(["-f", "-"]), rules)
         .map(drop)
-        .context("loading nftables rules")
+        .context("could not load the nftables rules")
 }
 
 #[cfg(test)]

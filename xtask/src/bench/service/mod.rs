@@ -26,30 +26,27 @@ use super::{
     machine::{self, Placement},
     sampling::Sampling,
 };
-use crate::build::Need;
+use crate::build::ToolOptions;
 
 /// Endpoints of each service in kube-proxy's rules: all of them are the one server.
 const BACKENDS: usize = 1;
 
-/// How much is measured, and where the figures go.
 #[derive(clap::Args)]
 #[group(skip)]
 pub(crate) struct Options {
-    /// Numbers of services that are there while one of them is measured; traffic is compared with the fewest and with
-    /// the most of them.
+    /// Numbers of services to create; throughput is measured with the smallest and the largest number
     #[arg(long, value_delimiter = ',', default_values_t = [1, 100, 10_000], value_parser = clap::value_parser!(u32).range(1..=16_000))]
     services: Vec<u32>,
 
-    /// Tasks of each service, where it is measured what the most services take of the kernel's tables.
+    /// Number of tasks per service when measuring the time and memory to write the eBPF maps
     #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u32).range(1..=16))]
     tasks: u32,
 
-    /// Compare one service with IPVS and over netkit interfaces instead, in a virtual machine with this kernel of
-    /// Debian's: 6.12, 6.18, … or `newest`.
+    /// Compare with IPVS and netkit instead, in a virtual machine with this Debian kernel: 6.12, 6.18, … or `newest`
     #[arg(long, value_name = "VERSION", conflicts_with_all = ["services", "tasks"])]
     kernel: Option<String>,
 
-    /// Do so under this very kernel.
+    /// Compare with IPVS and netkit on the running kernel
     #[arg(long, hide = true, conflicts_with = "kernel")]
     in_guest: bool,
 
@@ -57,7 +54,7 @@ pub(crate) struct Options {
     sampling: Sampling,
 
     #[command(flatten)]
-    need: Need,
+    tooling: ToolOptions,
 }
 
 pub(crate) fn run(options: &Options) -> Result<()> {
@@ -66,22 +63,22 @@ pub(crate) fn run(options: &Options) -> Result<()> {
     }
     if options.in_guest {
         let show = |binaries: &Binaries| stock::show(options.sampling, binaries);
-        return super::with_agent(&options.need, &stock::PACKAGES, show);
+        return super::with_agent(&options.tooling, &stock::PACKAGES, show);
     }
-    super::with_agent(&options.need, &super::PACKAGES, |binaries| {
+    super::with_agent(&options.tooling, &super::PACKAGES, |binaries| {
         show(options, binaries)
     })
 }
 
 fn show(options: &Options, binaries: &Binaries) -> Result<()> {
-    let programming = programming::program(&options.need)?;
-    println!("{}", machine::description(Placement::usual()));
+    let programming = programming::program(&options.tooling)?;
+    println!("{}", machine::description(Placement::for_this_machine()));
     let session = Session::open("service")?;
     let mut counts = options.services.clone();
     counts.sort_unstable();
     counts.dedup();
     let (fewest, most) = (counts.first(), counts.last());
-    let (fewest, most) = fewest.zip(most).context("no number of services")?;
+    let (fewest, most) = fewest.zip(most).context("--services must not be empty")?;
     if let Some(program) = &programming {
         programming::show(&session, program, (*most, options.tasks))?;
     }

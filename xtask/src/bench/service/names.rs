@@ -24,17 +24,17 @@ const SERVER: &str = "169.254.53.53:53";
 /// Sends queries; records their rate, losses and latencies.
 pub(super) fn show(ours: &Ours, case: &str, seconds: u32) -> Result<()> {
     let mut report = Report::default();
-    eprintln!("{case}: {RATE} questions for names in a second …");
+    eprintln!("{case}: sending {RATE} DNS queries per second …");
     let host = ours.near();
-    let pid = host.agent_pid().context("the agent does not run")?;
+    let pid = host.agent_pid().context("the agent is not running")?;
     let (client, names) = ours.names();
-    let processor = match Placement::usual() {
+    let processor = match Placement::for_this_machine() {
         Placement::Apart => Some(0),
         Placement::Anywhere => None,
     };
     let load = DnsLoad {
         from: client,
-        server: SERVER.parse().context("reading the server's address")?,
+        server: SERVER.parse().context("BUG: invalid DNS server address")?,
         names: &names,
         per_second: RATE,
         processor,
@@ -49,7 +49,7 @@ pub(super) fn show(ours: &Ours, case: &str, seconds: u32) -> Result<()> {
         let is_known = answers
             .iter()
             .all(|answer| matches!(answer, DnsAnswer::Addresses(known) if !known.is_empty()));
-        ensure!(is_known, "asked for {name}, the agent answered {answers:?}");
+        ensure!(is_known, "unexpected DNS responses for {name}: {answers:?}");
     }
     let took = results.took.as_secs_f64();
     report.overlay(
@@ -60,7 +60,9 @@ pub(super) fn show(ours: &Ours, case: &str, seconds: u32) -> Result<()> {
     );
     report.overlay(case, "names_lost", "", f64::from(results.lost()));
     for (metric, share) in [("names_p50_us", 500), ("names_p99_us", 990)] {
-        let time = results.percentile(share).context("no query was answered")?;
+        let time = results
+            .percentile(share)
+            .context("no DNS query was answered")?;
         report.overlay(case, metric, "us", time.as_secs_f64() * 1e6);
     }
     report.overlay(case, "names_agent_cpu", "%", busy / took * 100.0);
@@ -92,7 +94,7 @@ impl Drop for PinnedProcess {
     fn drop(&mut self) {
         let all = format!("0-{}", processors() - 1);
         if let Err(error) = self.allow(&all) {
-            eprintln!("the agent stays on one processor: {error:#}");
+            eprintln!("warning: could not restore the agent's CPU affinity: {error:#}");
         }
     }
 }

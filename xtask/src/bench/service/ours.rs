@@ -26,7 +26,7 @@ const CLIENT: &str = "client";
 const FIRST_PORT: u32 = 10_000;
 
 /// Number of concurrent requests for new services: the managers write what they agree on together at once.
-const SIDE_BY_SIDE: u32 = 16;
+const CONCURRENCY: u32 = 16;
 
 /// Number of requests for one service while the managers are too busy.
 const ATTEMPTS: u32 = 20;
@@ -83,7 +83,10 @@ impl Ours {
         bystander.attach(&swarm[0], PLAIN, &[])?;
         let eth1 = task.attach(&swarm[1], PLAIN, &[])?;
         let vips = service::resolve(&swarm[0], NETWORK, SERVICE)?;
-        let vip = vips.first().copied().context("the service has no VIP")?;
+        let vip = vips
+            .first()
+            .copied()
+            .context("the service has no virtual IP")?;
         Ok(Self {
             address: eth0.need_v4()?.into(),
             plain: eth1.need_v4()?.into(),
@@ -113,10 +116,10 @@ impl Ours {
         let (first, added) = (self.services, count.saturating_sub(self.services));
         let is_published = self.is_published;
         thread::scope(|scope| {
-            let makers: Vec<_> = (0..SIDE_BY_SIDE)
+            let makers: Vec<_> = (0..CONCURRENCY)
                 .map(|part| {
-                    let begin = first + added * part / SIDE_BY_SIDE;
-                    let end = first + added * (part + 1) / SIDE_BY_SIDE;
+                    let begin = first + added * part / CONCURRENCY;
+                    let end = first + added * (part + 1) / CONCURRENCY;
                     let api = &api;
                     scope.spawn(move || make_all(api, begin..end, is_published))
                 })
@@ -141,7 +144,7 @@ impl Ours {
             })?;
             ensure!(
                 programmed,
-                "{rows} of {} services are in {map} of host {}",
+                "only {rows} of {} services are in the map {map} on host {}",
                 self.services,
                 host.name()
             );
@@ -149,12 +152,10 @@ impl Ours {
         Ok(())
     }
 
-    /// The route to the task itself.
     pub(super) fn direct(&self) -> Route {
         self.route(self.address)
     }
 
-    /// The route to the VIP.
     pub(super) fn vip(&self) -> Route {
         self.route(self.vip)
     }
@@ -188,7 +189,6 @@ impl Ours {
         (self.swarm[1].namespace(), published)
     }
 
-    /// The task's namespace.
     pub(super) fn task(&self) -> &Namespace {
         self.task.namespace()
     }
@@ -230,7 +230,7 @@ fn make(api: &Api, name: &str, port: Option<u32>) -> Result<()> {
         };
     }
     made.map(drop)
-        .with_context(|| format!("making service {name}"))
+        .with_context(|| format!("could not create service {name}"))
 }
 
 fn is(error: &anyhow::Error, status: &str) -> bool {

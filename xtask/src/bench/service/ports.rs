@@ -25,13 +25,13 @@ const HOOKS: [(&str, &str, &str); 2] = [
     ("tc", "from_underlay", "off"),
 ];
 
-/// Default number of published ports for which a node has room.
+/// A node's default limit of published ports.
 const MAX_PORTS: u32 = 4000;
 
 /// Datagrams between two checks of the clock.
 const DATAGRAMS: u32 = 64;
 
-/// Records the figures for each of these numbers of services, as far as there is room for their ports.
+/// Measures with each of these numbers of services, up to the limit of published ports.
 pub(super) fn show(binaries: &Binaries, counts: &[u32], seconds: u32) -> Result<()> {
     let mut report = Report::default();
     let _statistics = Statistics::on()?;
@@ -73,15 +73,17 @@ fn flood(ours: &Ours, program: &str, seconds: u32) -> Result<f64> {
 /// Time and runs of a program of one host; the other hosts have programs of the same name.
 fn usage(host: &Host, program: &str) -> Result<Usage> {
     let pins = host.run_dir().join("bpf");
-    let generations = fs::read_dir(&pins).with_context(|| format!("listing {}", pins.display()))?;
+    let generations =
+        fs::read_dir(&pins).with_context(|| format!("could not list {}", pins.display()))?;
     let mut pinned = generations
         .flatten()
         .map(|generation| generation.path().join("programs").join(program));
     let pin = pinned.find(|pin| pin.exists());
-    let pin = pin.with_context(|| format!("host {} has no {program}", host.name()))?;
+    let pin = pin.with_context(|| format!("host {} has no program {program}", host.name()))?;
     let mut command = Command::new("bpftool");
     command.args(["-j", "prog", "show", "pinned"]).arg(pin);
     let printed = process::run(&mut command)?;
-    let shown: Value = serde_json::from_str(&printed).context("reading what bpftool says")?;
+    let shown: Value = serde_json::from_str(&printed)
+        .context("could not parse the output of `bpftool prog show`")?;
     Ok(time_and_runs(&shown))
 }

@@ -1,7 +1,6 @@
-//! The cost of very many services with several tasks each: planning them, and writing them into the kernel's tables.
+//! The cost of planning thousands of services with several tasks each, and of writing them into the eBPF maps.
 //!
-//! This machine has no room for a hundred thousand containers, so the tasks are generated; the agent's own planner
-//! and tables do the work (`xtask/crowd`).
+//! One machine cannot run a hundred thousand containers, so `xtask/crowd` feeds generated tasks to the agent's planner.
 
 use std::{env, fs, path::PathBuf};
 
@@ -11,24 +10,24 @@ use serde_json::Value;
 
 use crate::{
     bench::report::Report,
-    build::{self, Need},
+    build::{self, ToolOptions},
 };
 
 /// Its package and its name.
 const PROGRAM: &str = "overlay-crowd";
 
 /// The program: newly built, or beside those that `OVERLAY_BINARIES` names. `None` if it is not there.
-pub(super) fn program(need: &Need) -> Result<Option<PathBuf>> {
+pub(super) fn program(tooling: &ToolOptions) -> Result<Option<PathBuf>> {
     let Some(directory) = env::var_os(binaries::VARIABLE) else {
-        build::ebpf(need)?;
-        return build::companion(PROGRAM).map(Some);
+        build::ebpf(tooling)?;
+        return build::helper(PROGRAM).map(Some);
     };
     let program = PathBuf::from(directory).join(PROGRAM);
     if program.is_file() {
         return Ok(Some(program));
     }
     println!(
-        "{} is not there: what services with many tasks take is not measured",
+        "{} not found; skipping the benchmark of services with many tasks",
         program.display()
     );
     Ok(None)
@@ -41,19 +40,21 @@ pub(super) fn show(
     (services, tasks): (u32, u32),
 ) -> Result<()> {
     let mut report = Report::default();
-    eprintln!("{services} services with {tasks} tasks each: planning and writing …");
+    eprintln!("writing {services} services with {tasks} tasks each into the eBPF maps …");
     let namespace = session.namespace("programming")?;
     let directory = session.directory().join(PROGRAM);
-    fs::create_dir(&directory).with_context(|| format!("creating {}", directory.display()))?;
+    fs::create_dir(&directory)
+        .with_context(|| format!("could not create {}", directory.display()))?;
     let mut command = namespace.command(program);
     command.arg(&directory);
     command.args([services.to_string(), tasks.to_string()]);
     let printed = process::run(&mut command)?;
     let measured: Value = serde_json::from_str(&printed)
-        .with_context(|| format!("reading the figures of the tables: {printed:?}"))?;
+        .with_context(|| format!("could not parse the output of {PROGRAM}: {printed:?}"))?;
     let number = |value: &Value| {
         let number = value.as_f64();
-        number.with_context(|| format!("a figure of the tables is missing: {printed:?}"))
+        number
+            .with_context(|| format!("a field is missing in the output of {PROGRAM}: {printed:?}"))
     };
     let case = format!("tables-{services}x{tasks}");
     for (key, unit) in [

@@ -12,7 +12,7 @@ use crate::bench::{machine::Placement, programs, report::Report};
 pub(super) fn show(ours: &Ours, case: &str, seconds: u32, directory: &Path) -> Result<()> {
     let mut report = Report::default();
     for (subject, route) in [("direct", ours.direct()), ("vip-packets", ours.vip())] {
-        let route = Placement::usual().of(&route);
+        let route = Placement::for_this_machine().of(&route);
         let any = Ipv4Addr::UNSPECIFIED.into();
         let ask = || route.load_through(any, Protocol::Udp, 1, seconds, directory);
         for (metric, each) in programs::times_during(ask)? {

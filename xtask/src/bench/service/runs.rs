@@ -25,9 +25,7 @@ pub(super) struct Subject {
 /// One kind of traffic.
 #[derive(Clone, Copy)]
 pub(super) enum Run {
-    /// One TCP stream.
     Stream,
-    /// New TCP connections.
     Connections,
     /// Requests and responses on one TCP connection.
     RrTcp,
@@ -72,7 +70,7 @@ impl Subject {
     }
 
     fn measure(&self, run: Run, seconds: u32, directory: &Path) -> Result<f64> {
-        let route = Placement::usual().of(&self.route);
+        let route = Placement::for_this_machine().of(&self.route);
         let ask = |protocol| route.load_through(self.listens, protocol, 1, seconds, directory);
         Ok(match run {
             Run::Stream => route.iperf(seconds, directory).tcp(1)?.bits_per_second / 1e9,

@@ -26,9 +26,9 @@ const CASE: &str = "services-1";
 
 /// Runs the comparison under Debian's kernel of this version.
 pub(super) fn boot(kernel: &str, options: &Options) -> Result<()> {
-    let need = &options.need;
-    packages::ensure(&PACKAGES, need.install())?;
-    let binaries = bench::build(need)?;
+    let tooling = &options.tooling;
+    packages::ensure(&PACKAGES, tooling.install())?;
+    let binaries = bench::build(tooling)?;
     let arguments = ["service", "--in-guest"];
     guest::measure(
         (kernel, &["ip_vs"]),
@@ -38,9 +38,8 @@ pub(super) fn boot(kernel: &str, options: &Options) -> Result<()> {
     )
 }
 
-/// The comparison itself.
 pub(super) fn show(sampling: Sampling, binaries: &Binaries) -> Result<()> {
-    println!("{}", machine::description(Placement::usual()));
+    println!("{}", machine::description(Placement::for_this_machine()));
     let session = Session::open("service")?;
     let packets = Ours::start("packets", "services: {socket_lb: false}\n", binaries)?;
     let sockets = Ours::start("sockets", "", binaries)?;

@@ -50,7 +50,7 @@ pub(super) fn compare(
                     subject.name
                 ));
                 report.busy_runs += u32::from(!machine::wait_until_idle(sampling.idle_timeout)?);
-                let route = Placement::usual().of(&subject.one);
+                let route = Placement::for_this_machine().of(&subject.one);
                 let (address, baseline) = subject.other;
                 let [one, other] =
                     route.load_alternately(address, protocol, sampling.seconds, directory)?;

@@ -14,7 +14,7 @@ use overlay_tests::{
 };
 
 use super::Route;
-use crate::debian::{Maker, USUAL_ENGINE};
+use crate::debian::{DEFAULT_ENGINE, RootfsBuilder};
 
 const NETWORK: &str = "blue";
 
@@ -25,10 +25,10 @@ const CONVERGED: Duration = Duration::from_secs(30);
 pub(super) fn build(
     name: &str,
     wiring: Wiring,
-    maker: Maker,
+    maker: RootfsBuilder,
     binaries: Option<&Binaries>,
 ) -> Result<(Hosts, Route, Route)> {
-    let tree = maker.hosts_with_docker(USUAL_ENGINE)?;
+    let tree = maker.hosts_with_docker(DEFAULT_ENGINE)?;
     let files = files(maker.image()?, binaries.cloned());
     let hosts = Hosts::boot(Session::open(name)?, wiring, &tree, &["a", "b"], &files)?;
     let program = ["sleep", "infinity"];
@@ -55,7 +55,7 @@ pub(super) fn build(
         let answers = || ping(&route.client, route.address, 1).is_ok_and(PingCount::is_complete);
         ensure!(
             interrupt::wait_until(CONVERGED, answers)?,
-            "{} of {name} does not answer",
+            "{name}: no reply from {}",
             route.address
         );
     }
@@ -71,11 +71,11 @@ fn container(hosts: &Hosts, index: usize, name: &str) -> Result<(Namespace, IpAd
     );
     let found = hosts.sh(index, &format!("docker inspect --format '{format}' {name}"))?;
     let found = found.trim().split_once(' ');
-    let (key, address) = found.context("Docker gives a container no address")?;
+    let (key, address) = found.context("Docker assigned no address to a container")?;
     let key = key.trim_start_matches("/var/run/");
     let namespace = hosts[index].namespace(hosts.session(), name, key)?;
-    let address = address
-        .parse()
-        .with_context(|| format!("Docker gave container {name} address {address:?}"))?;
+    let address = address.parse().with_context(|| {
+        format!("Docker assigned the invalid address {address:?} to container {name}")
+    })?;
     Ok((namespace, address))
 }

@@ -13,7 +13,6 @@ pub(super) struct Resources {
 }
 
 impl Resources {
-    /// The two hosts.
     pub(super) fn machines(&self) -> &[Machine] {
         self.across.machines()
     }
@@ -37,7 +36,7 @@ pub(super) fn build(
 
 fn route(machines: &[Machine]) -> Result<Route> {
     let [client, server, ..] = machines else {
-        bail!("a route needs two machines")
+        bail!("BUG: expected an underlay with two hosts")
     };
     Ok(Route {
         client: client.namespace.clone(),

@@ -23,7 +23,6 @@ pub(super) struct Resources {
 }
 
 impl Resources {
-    /// The two hosts.
     pub(super) fn machines(&self) -> &[Machine] {
         self.underlay.machines()
     }
@@ -38,7 +37,7 @@ pub(super) fn build(
 ) -> Result<(Resources, Route, Route)> {
     let underlay = Underlay::build(session, label, &["a", "b"], wiring)?;
     let [a, b] = underlay.machines() else {
-        bail!("an underlay of two hosts has other hosts")
+        bail!("BUG: expected an underlay with two hosts")
     };
     let network = KernelNetwork {
         vni: 4096,

@@ -13,37 +13,36 @@ use anyhow::Result;
 use overlay_tests::{Binaries, Session, StaticConfig, Underlay, Wiring, debian::Hosts, esp};
 
 use super::{case::Location, measure::Route};
-use crate::debian::Maker;
+use crate::debian::RootfsBuilder;
 
 /// ESP overhead in an outer packet of 1500 bytes, as the agent calculates it.
 const ESP_OVERHEAD: u32 = 34;
 
-/// The subjects by name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, clap::ValueEnum)]
 pub(crate) enum Name {
-    /// Plain hosts, no overlay: the yardstick.
+    /// Plain host networking (the baseline)
     Host,
-    /// Containers whose hosts route their packets, without a tunnel.
+    /// Containers with routed traffic and no tunnel
     Routed,
-    /// The kernel's bridge and vxlan device.
+    /// A Linux bridge with a vxlan device
     Kernel,
-    /// Our agent with native encapsulation.
+    /// overlay with native encapsulation
     Overlay,
-    /// Our agent with the kernel's vxlan device.
+    /// overlay with the kernel's vxlan device
     OverlayDevice,
-    /// Our agent with netkit pairs instead of veth pairs (Linux 6.12).
+    /// overlay with netkit pairs instead of veth pairs (Linux 6.12)
     OverlayNetkit,
-    /// Our agents in a swarm, instead of with a file each.
+    /// overlay in a swarm instead of a static cluster
     Swarm,
-    /// Containers of Docker on its own overlay network.
+    /// Docker containers on Docker's own overlay network
     Docker,
-    /// Containers of Docker on a network of our agents.
+    /// Docker containers on a network of overlay's driver
     Driver,
-    /// Plain hosts with ESP between them: the yardstick of what is encrypted.
+    /// Plain host networking with ESP (the baseline for encryption)
     HostEsp,
-    /// The kernel's bridge and vxlan device, with ESP between the hosts.
+    /// A Linux bridge with a vxlan device and ESP
     KernelEsp,
-    /// An encrypted network of our agents in a swarm.
+    /// overlay with an encrypted network, in a swarm
     Encrypted,
 }
 
@@ -72,10 +71,8 @@ impl fmt::Display for Name {
     }
 }
 
-/// A running subject.
 #[derive(Debug)]
 pub(crate) struct Subject {
-    /// Its name.
     pub(crate) name: Name,
     remote: Route,
     local: Route,
@@ -83,7 +80,6 @@ pub(crate) struct Subject {
     _resources: Resources,
 }
 
-/// The resources of a subject.
 #[derive(Debug)]
 #[expect(dead_code, reason = "held for their Drop")]
 enum Resources {
@@ -111,32 +107,27 @@ impl Subject {
         }
     }
 
-    /// Plain hosts.
     pub(crate) fn host(session: &Session, wiring: Wiring) -> Result<Self> {
         let built = host::build(session, "plain", wiring)?;
         Ok(Self::new(Name::Host, built, Resources::Host))
     }
 
-    /// Plain hosts with ESP between them.
     pub(crate) fn host_esp(session: &Session, wiring: Wiring) -> Result<Self> {
         let built = host::build(session, "esp", wiring)?;
         esp::between(built.0.machines())?;
         Ok(Self::new(Name::HostEsp, built, Resources::Host))
     }
 
-    /// Routed containers.
     pub(crate) fn routed(session: &Session, wiring: Wiring) -> Result<Self> {
         let built = routed::build(session, wiring)?;
         Ok(Self::new(Name::Routed, built, Resources::Routed))
     }
 
-    /// The kernel's overlay.
     pub(crate) fn kernel(session: &Session, wiring: Wiring) -> Result<Self> {
         let built = kernel::build(session, "kernel", wiring, 0)?;
         Ok(Self::new(Name::Kernel, built, Resources::Kernel))
     }
 
-    /// The kernel's overlay with ESP between the hosts.
     pub(crate) fn kernel_esp(session: &Session, wiring: Wiring) -> Result<Self> {
         let built = kernel::build(session, "kernesp", wiring, ESP_OVERHEAD)?;
         esp::between(built.0.machines())?;
@@ -171,7 +162,7 @@ impl Subject {
     /// Containers of Docker: on a network of ours if there are programs for agents, else on Docker's own overlay.
     pub(crate) fn docker(
         wiring: Wiring,
-        maker: Maker,
+        maker: RootfsBuilder,
         binaries: Option<&Binaries>,
     ) -> Result<Self> {
         let name = if binaries.is_some() {

@@ -25,7 +25,7 @@ pub(super) fn build(
 ) -> Result<(Resources, Route, Route)> {
     let underlay = Underlay::build(session, label, &["a", "b"], wiring)?;
     let [a, b] = underlay.machines() else {
-        bail!("an underlay of two hosts has other hosts")
+        bail!("BUG: expected an underlay with two hosts")
     };
     let nodes = vec![
         Node::on(a).blocks("blue", &["10.1.0.0/26"]),

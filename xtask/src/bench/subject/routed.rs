@@ -8,7 +8,7 @@ use super::Route;
 pub(super) fn build(session: &Session, wiring: Wiring) -> Result<(Underlay, Route, Route)> {
     let underlay = Underlay::build(session, "routed", &["a", "b"], wiring)?;
     let [a, b] = underlay.machines() else {
-        bail!("an underlay of two hosts has other hosts")
+        bail!("BUG: expected an underlay with two hosts")
     };
     for (this, other) in [(a, b), (b, a)] {
         this.namespace.sysctl("net.ipv4.ip_forward", "1")?;
