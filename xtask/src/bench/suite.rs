@@ -1,9 +1,6 @@
 //! The comparison: every case for every subject, alternately and on an idle machine.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    path::{Path, PathBuf},
-};
+use std::{collections::BTreeSet, path::Path};
 
 use anyhow::{Context, Result};
 use overlay_tests::{
@@ -14,110 +11,88 @@ use overlay_tests::{
 
 use super::{
     PACKAGES,
-    case::{Case, Metric},
-    effort::Effort,
+    case::Case,
     guest, interruption,
     machine::{self, Placement},
     progress::Progress,
-    report,
-    statistics::Series,
+    report::Report,
+    sampling::Sampling,
     subject::{Name, Subject},
 };
-use crate::{build::Need, debian::Maker, packages};
+use crate::{build::ToolOptions, debian::RootfsBuilder, packages};
 
-/// What to compare, and how thoroughly.
 #[derive(clap::Args)]
 #[group(skip)]
-#[expect(
-    clippy::struct_excessive_bools,
-    reason = "switches of the command line"
-)]
 pub(crate) struct Options {
-    /// Subjects to compare.
+    /// Kinds of network to compare
     #[arg(long, value_enum, value_delimiter = ',', default_values_t = [Name::Host, Name::Routed, Name::Kernel, Name::Overlay, Name::OverlayDevice])]
     subjects: Vec<Name>,
 
-    /// Cases to measure; all unless given: tcp-1, tcp-8 (with CUBIC), bbr-1, bbr-8, udp-64, rr-udp, rr-tcp, rr-udp-32,
-    /// cpu, cost-tcp, cost-udp (at fixed rates), bpf-tcp, bpf-udp (time per program), and the same on one host with `local-` before.
+    /// Cases to measure (default: all): tcp-1, tcp-8 (CUBIC), bbr-1, bbr-8, udp-64, rr-udp, rr-tcp, rr-udp-32, cpu,
+    /// cost-tcp, cost-udp (CPU time at fixed rates), bpf-tcp, bpf-udp (time per eBPF program). Prefix a case with
+    /// `local-` to measure on one host
     #[arg(long, value_delimiter = ',')]
     cases: Vec<Case>,
 
-    /// Runs of each case for each subject.
+    /// Number of runs for each case and subject
     #[arg(long, default_value_t = 7, value_parser = clap::value_parser!(u32).range(1..))]
     rounds: u32,
 
-    /// Length of a run in seconds.
+    /// Length of a run in seconds
     #[arg(long, default_value_t = 2, value_parser = clap::value_parser!(u32).range(1..=60))]
     seconds: u32,
 
-    /// Seconds to wait for an idle machine before each case, which is run and counted as busy otherwise.
+    /// Seconds to wait for the machine to become idle before each case
     #[arg(long, default_value_t = 60)]
-    patience: u32,
+    idle_timeout: u32,
 
-    /// Let sender and receiver run on any processor, instead of each on one of its own.
+    /// Do not pin sender and receiver to separate CPUs
     #[arg(long)]
     unpinned: bool,
 
-    /// Keep the processors from going idle, except where processor time is measured.
+    /// Prevent CPUs from going idle, except when measuring CPU time
     #[arg(long)]
     awake: bool,
 
-    /// Let the underlay split aggregates and merge packets (GRO), as network cards do.
+    /// Segment and merge packets on the underlay (GSO and GRO), as network cards do
     #[arg(long)]
     gro: bool,
 
-    /// Measure in a virtual machine with this kernel of Debian's: 6.1, 6.12, 6.18, … or `newest`.
-    #[arg(long, value_name = "VERSION", conflicts_with_all = ["svg", "with_docker"])]
+    /// Run in a virtual machine with this Debian kernel: 6.1, 6.12, 6.18, … or `newest`
+    #[arg(long, value_name = "VERSION")]
     kernel: Option<String>,
 
-    /// Write the figures to this file.
-    #[arg(long)]
-    json: Option<PathBuf>,
-
-    /// Plot the figures into this file.
-    #[arg(long)]
-    svg: Option<PathBuf>,
-
-    /// Measure Docker's own overlay network too.
-    #[arg(long)]
-    with_docker: bool,
-
     #[command(flatten)]
-    need: Need,
+    tooling: ToolOptions,
 }
 
-/// The results of a suite.
-#[derive(Debug, Default)]
-pub(crate) struct Results {
-    /// By case and metric, then by subject.
-    pub(crate) series: BTreeMap<(Case, Metric), BTreeMap<Name, Series>>,
-    /// Number of runs on a busy machine.
-    pub(crate) busy_runs: u32,
-}
+/// Each subject is compared with those of these that come before it.
+const BASELINES: [Name; 6] = [
+    Name::Host,
+    Name::Routed,
+    Name::Kernel,
+    Name::Docker,
+    Name::HostEsp,
+    Name::KernelEsp,
+];
 
-/// The settings of a suite.
 #[derive(Clone, Debug)]
 pub(crate) struct Suite {
-    /// Cases to measure.
     pub(crate) cases: BTreeSet<Case>,
     /// Runs of each case for each subject.
     pub(crate) rounds: u32,
     /// Length of a run in seconds.
     pub(crate) seconds: u32,
     /// Seconds to wait for an idle machine before each case.
-    pub(crate) patience: u32,
-    /// The processors for the two ends of a run.
+    pub(crate) idle_timeout: u32,
     pub(crate) placement: Placement,
     /// Whether the processors are kept from going idle.
     pub(crate) is_awake: bool,
 }
 
 pub(super) fn run(options: &Options) -> Result<()> {
-    let mut names: BTreeSet<Name> = options.subjects.iter().copied().collect();
-    if options.with_docker {
-        names.insert(Name::Docker);
-    }
-    packages::ensure(&PACKAGES, options.need.install())?;
+    let names: BTreeSet<Name> = options.subjects.iter().copied().collect();
+    packages::ensure(&PACKAGES, options.tooling.install())?;
     if let Some(kernel) = &options.kernel {
         return run_in_guest(kernel, options);
     }
@@ -132,25 +107,14 @@ pub(super) fn run(options: &Options) -> Result<()> {
     .iter()
     .any(|name| names.contains(name));
     let binaries = if ours {
-        Some(super::build(&options.need)?)
+        Some(super::build(&options.tooling)?)
     } else {
         None
     };
-
-    let results = interruption::interruptible(|| measure(options, &names, binaries.as_ref()))?;
-
-    println!("{}", report::table(&results));
-    report::warn_of_busy_runs(results.busy_runs);
-    if let Some(path) = &options.json {
-        report::write_json(path, &report::records(&results))?;
-    }
-    if let Some(path) = &options.svg {
-        report::write_plot(path, &results)?;
-    }
-    Ok(())
+    interruption::interruptible(|| measure(options, &names, binaries.as_ref()))
 }
 
-/// Has a virtual machine run the same comparison.
+/// Runs the same comparison in a virtual machine.
 fn run_in_guest(kernel: &str, options: &Options) -> Result<()> {
     let subjects = options.subjects.iter();
     let cases = options.cases.iter();
@@ -166,21 +130,16 @@ fn run_in_guest(kernel: &str, options: &Options) -> Result<()> {
         .chain(flags.map(|(flag, _)| flag.to_owned()))
         .collect();
     let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
-    let effort = Effort {
+    let sampling = Sampling {
         rounds: options.rounds,
         seconds: options.seconds,
-        patience: options.patience,
+        idle_timeout: options.idle_timeout,
     };
-    let binaries = super::build(&options.need)?;
-    let json = options.json.as_deref();
-    guest::measure((kernel, &["tcp_bbr"]), &binaries, &arguments, effort, json)
+    let binaries = super::build(&options.tooling)?;
+    guest::measure((kernel, &["tcp_bbr"]), &binaries, &arguments, sampling)
 }
 
-fn measure(
-    options: &Options,
-    names: &BTreeSet<Name>,
-    binaries: Option<&Binaries>,
-) -> Result<Results> {
+fn measure(options: &Options, names: &BTreeSet<Name>, binaries: Option<&Binaries>) -> Result<()> {
     let session = Session::open("bench")?;
     let subjects = names
         .iter()
@@ -192,12 +151,12 @@ fn measure(
         cases: if asked.is_empty() { all } else { asked },
         rounds: options.rounds,
         seconds: options.seconds,
-        patience: options.patience,
+        idle_timeout: options.idle_timeout,
         is_awake: options.awake,
         placement: if options.unpinned {
             Placement::Anywhere
         } else {
-            Placement::usual()
+            Placement::for_this_machine()
         },
     };
     println!("{}", machine::description(suite.placement));
@@ -218,7 +177,7 @@ fn bring_up(
         },
         ..Wiring::direct()
     };
-    let maker = Maker(options.need.install());
+    let maker = RootfsBuilder(options.tooling.install());
     let binaries = || binaries.context("BUG: the agent was not built");
     let overlay = |configure| Subject::overlay(name, session, wiring, configure, binaries()?);
     match name {
@@ -238,15 +197,15 @@ fn bring_up(
 }
 
 impl Suite {
-    /// Makes all runs. In each round every case runs for every subject, one right after the other; the first subject
-    /// depends on the round's number.
-    pub(crate) fn run(&self, subjects: &[Subject], directory: &Path) -> Result<Results> {
+    /// Measures and prints the table. In each round every case runs for all subjects back to back, and each round
+    /// starts with a different subject.
+    pub(crate) fn run(&self, subjects: &[Subject], directory: &Path) -> Result<()> {
         let rounds = self.rounds as usize;
         let mut progress = Progress::new((self.cases.len() * subjects.len() * rounds) as u64);
-        let mut results = Results::default();
+        let mut report = Report::default();
         for round in 0..rounds {
             for &case in &self.cases {
-                let is_busy = !machine::wait_until_idle(self.patience)?;
+                let is_busy = !machine::wait_until_idle(self.idle_timeout)?;
                 let is_awake = self.is_awake && !case.kind.is_processor_time();
                 let _loops = is_awake
                     .then(|| machine::keep_awake(directory))
@@ -254,27 +213,29 @@ impl Suite {
                 for subject in subjects.iter().cycle().skip(round).take(subjects.len()) {
                     let (number, name) = (round + 1, subject.name);
                     progress.step(&format!("round {number} of {rounds}: {case} for {name}"));
-                    self.take(subject, case, directory, &mut results)?;
-                    results.busy_runs += u32::from(is_busy);
+                    interrupt::check()?;
+                    let route = self.placement.of(subject.route(case.location));
+                    for (metric, value) in route.measure(case.kind, self.seconds, directory)? {
+                        report.add(
+                            name.as_str(),
+                            &case.to_string(),
+                            metric.name(),
+                            metric.unit(),
+                            value,
+                        );
+                    }
+                    report.busy_runs += u32::from(is_busy);
                 }
             }
         }
-        Ok(results)
-    }
-
-    fn take(
-        &self,
-        subject: &Subject,
-        case: Case,
-        directory: &Path,
-        results: &mut Results,
-    ) -> Result<()> {
-        interrupt::check()?;
-        let route = self.placement.of(subject.route(case.place));
-        for (metric, value) in route.measure(case.kind, self.seconds, directory)? {
-            let row = results.series.entry((case, metric)).or_default();
-            row.entry(subject.name).or_default().add(value);
-        }
+        drop(progress);
+        let ratios = subjects.iter().flat_map(|subject| {
+            BASELINES
+                .into_iter()
+                .filter(|baseline| *baseline < subject.name)
+                .map(|baseline| (subject.name.as_str(), baseline.as_str()))
+        });
+        report.print(&ratios.collect::<Vec<_>>());
         Ok(())
     }
 }

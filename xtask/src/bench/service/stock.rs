@@ -12,11 +12,9 @@ use super::{
 };
 use crate::{
     bench::{
-        self,
-        effort::Effort,
-        guest,
+        self, guest,
         machine::{self, Placement},
-        report::Figures,
+        sampling::Sampling,
     },
     packages,
 };
@@ -28,23 +26,20 @@ const CASE: &str = "services-1";
 
 /// Runs the comparison under Debian's kernel of this version.
 pub(super) fn boot(kernel: &str, options: &Options) -> Result<()> {
-    let (need, json) = (&options.sitting.need, options.sitting.json.as_deref());
-    packages::ensure(&PACKAGES, need.install())?;
-    let binaries = bench::build(need)?;
+    let tooling = &options.tooling;
+    packages::ensure(&PACKAGES, tooling.install())?;
+    let binaries = bench::build(tooling)?;
     let arguments = ["service", "--in-guest"];
     guest::measure(
         (kernel, &["ip_vs"]),
         &binaries,
         &arguments,
-        options.effort,
-        json,
+        options.sampling,
     )
 }
 
-/// The comparison itself.
-pub(super) fn show(effort: Effort, binaries: &Binaries) -> Result<Figures> {
-    println!("{}", machine::description(Placement::usual()));
-    let mut figures = Figures::default();
+pub(super) fn show(sampling: Sampling, binaries: &Binaries) -> Result<()> {
+    println!("{}", machine::description(Placement::for_this_machine()));
     let session = Session::open("service")?;
     let packets = Ours::start("packets", "services: {socket_lb: false}\n", binaries)?;
     let sockets = Ours::start("sockets", "", binaries)?;
@@ -61,6 +56,5 @@ pub(super) fn show(effort: Effort, binaries: &Binaries) -> Result<Figures> {
         Subject::behind("kernel-ipvs", ipvs.vip(), ipvs.direct()),
     ];
     let directory = session.directory();
-    compare(&subjects, &RUNS[1..], CASE, effort, directory, &mut figures)?;
-    Ok(figures)
+    compare(&subjects, &RUNS[1..], CASE, sampling, directory)
 }
