@@ -26,7 +26,7 @@ use overlay_common::{
     interface::Interface,
     network::{NETWORK_INTERNAL, Network},
     node::Node,
-    peer::{ArrivalKey, ENCAP_DEVICE, ENCAP_NATIVE, Peer},
+    peer::{ENCAP_DEVICE, ENCAP_NATIVE, Peer, PeerDeviceKey},
     reason::Reason,
     route::{self, BlockKey, Route},
     walk::{Count, Walk},
@@ -299,11 +299,15 @@ impl Fixture {
 
     /// Lets the route to a peer leave by another device than the one at which test packets arrive.
     pub(crate) fn reroute(&mut self, peer: Address) {
-        let mut arrivals: HashMap<_, ArrivalKey, u32> = self.map(abi::map::ARRIVAL);
-        let id = arrivals.get(&ArrivalKey::new(peer, 1), 0).expect("a peer");
-        arrivals.remove(&ArrivalKey::new(peer, 1)).expect("remove");
-        arrivals
-            .insert(ArrivalKey::new(peer, 5), id, 0)
+        let mut peer_devices: HashMap<_, PeerDeviceKey, u32> = self.map(abi::map::PEER_DEVICE);
+        let id = peer_devices
+            .get(&PeerDeviceKey::new(peer, 1), 0)
+            .expect("a peer");
+        peer_devices
+            .remove(&PeerDeviceKey::new(peer, 1))
+            .expect("remove");
+        peer_devices
+            .insert(PeerDeviceKey::new(peer, 5), id, 0)
             .expect("insert");
     }
 
@@ -416,9 +420,9 @@ impl Fixture {
             by_id.insert(id, peer, 0).expect("insert");
             let mut by_address: HashMap<_, Address, u32> = self.map(abi::map::PEER_BY_ADDR);
             by_address.insert(peer.remote, id, 0).expect("insert");
-            let mut arrivals: HashMap<_, ArrivalKey, u32> = self.map(abi::map::ARRIVAL);
-            let at_loopback = ArrivalKey::new(peer.remote, 1);
-            arrivals.insert(at_loopback, id, 0).expect("insert");
+            let mut peer_devices: HashMap<_, PeerDeviceKey, u32> = self.map(abi::map::PEER_DEVICE);
+            let at_loopback = PeerDeviceKey::new(peer.remote, 1);
+            peer_devices.insert(at_loopback, id, 0).expect("insert");
         }
     }
 

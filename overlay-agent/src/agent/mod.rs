@@ -51,7 +51,7 @@ impl Agent {
     pub(crate) fn plane(&self) -> Result<Arc<Plane>, ApiError> {
         let plane = self.planes.borrow().clone();
         plane.ok_or_else(|| match &self.lifecycle {
-            Some(lifecycle) => lifecycle.absence(),
+            Some(lifecycle) => lifecycle.unavailable_error(),
             None => refusals::not_in_swarm(),
         })
     }

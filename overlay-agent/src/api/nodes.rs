@@ -11,8 +11,8 @@ use overlay_api::{
     },
 };
 use overlay_cluster::{
-    service::AUTOLOCK,
-    state::{Change, Refusal, Secret},
+    server::AUTOLOCK,
+    state::{Change, ChangeRefusal, Secret},
 };
 use overlay_model::{NodeId, Role};
 
@@ -121,7 +121,7 @@ fn find_node(access: &Access, name: &str) -> Result<NodeId, ApiError> {
 fn node_info(all: Vec<NodeInfo>, node: NodeId) -> Result<NodeInfo, ApiError> {
     let found = all.into_iter().find(|info| info.id == node);
     found.ok_or_else(|| {
-        refused(&Refusal::NoNode {
+        refused(&ChangeRefusal::NoNode {
             node: node.to_string(),
         })
     })

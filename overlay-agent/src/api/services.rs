@@ -11,7 +11,7 @@ use overlay_api::{
     },
 };
 use overlay_cluster::{
-    service::PORT_RANGES,
+    server::PORT_RANGES,
     state::{Change, CreateService, HealthEdit, PortPattern, Reply, ServiceEdit},
 };
 use overlay_model::{EndpointMode, NetworkId, PortSpec, Role, ServiceId};

@@ -6,15 +6,15 @@ use overlay_api::{
     ApiError, refusals,
     server::Routes,
     types::{
-        BackupFile, BackupOptions, GetGossipKeys, GetJoinToken, GetRootCa, GossipKeys, JoinToken,
-        JoinWay, NodeInfo, NodeState, RootCa, RotateGossipKeys, RotateJoinToken, RotateRootCa,
+        BackupFile, BackupOptions, GetGossipKeys, GetJoinToken, GetRootCa, GossipKeys, JoinInfo,
+        JoinToken, NodeInfo, NodeState, RootCa, RotateGossipKeys, RotateJoinToken, RotateRootCa,
         SwarmBackup, SwarmInit, SwarmInitialized, SwarmJoin, SwarmJoined, SwarmLeave, SwarmLeft,
         SwarmRelocate, SwarmRelocated, SwarmRestore, SwarmRestored, SwarmUpdate, parse_role,
     },
 };
 use overlay_cluster::{
     manager::rotated_token,
-    service::AUTOLOCK,
+    server::AUTOLOCK,
     state::{Change, Secret, Times},
 };
 use overlay_model::Role;
@@ -90,7 +90,7 @@ async fn leave(agent: Arc<Agent>, call: SwarmLeave) -> Result<Option<SwarmLeft>,
     Ok((!warnings.is_empty()).then_some(SwarmLeft { warnings }))
 }
 
-async fn join_token(agent: Arc<Agent>, call: GetJoinToken) -> Result<JoinWay, ApiError> {
+async fn join_token(agent: Arc<Agent>, call: GetJoinToken) -> Result<JoinInfo, ApiError> {
     let role = parse_role(&call.role)?;
     let access = agent.manager()?;
     let tokens = access.manager().and_then(|manager| manager.join_tokens());
@@ -99,7 +99,7 @@ async fn join_token(agent: Arc<Agent>, call: GetJoinToken) -> Result<JoinWay, Ap
         Role::Worker => &tokens.worker,
         Role::Manager => &tokens.manager,
     };
-    Ok(JoinWay {
+    Ok(JoinInfo {
         role,
         token: JoinToken::new(token.reveal().to_string()),
         address: access.local.control,
@@ -107,14 +107,14 @@ async fn join_token(agent: Arc<Agent>, call: GetJoinToken) -> Result<JoinWay, Ap
     })
 }
 
-async fn rotate_join_token(agent: Arc<Agent>, call: RotateJoinToken) -> Result<JoinWay, ApiError> {
+async fn rotate_join_token(agent: Arc<Agent>, call: RotateJoinToken) -> Result<JoinInfo, ApiError> {
     let role = parse_role(&call.role)?;
     let access = agent.manager()?;
     let tokens = access.manager().and_then(|manager| manager.join_tokens());
     let tokens = tokens.ok_or_else(refusals::no_leader)?;
     let (change, token) = rotated_token(role, &tokens.worker);
     access.managers.change(change).await?;
-    Ok(JoinWay {
+    Ok(JoinInfo {
         role,
         token: JoinToken::new(token.reveal().to_string()),
         address: access.local.control,
@@ -147,7 +147,7 @@ async fn rotate_root_ca(agent: Arc<Agent>, _: RotateRootCa) -> Result<RootCa, Ap
     let (change, name) = next.map_err(|error| ApiError::internal(&error))?;
     access.managers.change(change).await?;
     // Who joins with the new token by this manager finds it able to prove itself.
-    access.has_authority(&manager, &name).await;
+    access.wait_for_certificate(&manager, &name).await;
     root_ca(agent, GetRootCa {}).await
 }
 

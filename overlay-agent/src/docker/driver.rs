@@ -12,7 +12,7 @@ use overlay_docker::{
         EndpointCall, Interface, InterfaceName, Join, Joined, Pool, ProgramExternalConnectivity,
         ReleaseAddress, RequestAddress, RequestPool,
     },
-    plugin::{ADDRESS_SPACE, Driver, Refusal},
+    plugin::{ADDRESS_SPACE, Driver, DriverError},
 };
 use overlay_model::{ClusterNetwork, MacAddress, Place, SHORT_ID, subnet::first_host};
 use parking_lot::Mutex;
@@ -30,7 +30,7 @@ use crate::{
     },
     owner,
     owner::{Amendment, addresses::AddressRequest},
-    plumbing::waiting_interface,
+    plumbing::temporary_interface,
     swarm::{AttachPermit, Plane, host_routes},
 };
 
@@ -343,7 +343,7 @@ impl DockerDriver {
         for address in &record.addresses {
             self.forget_permit(&record.network, *address);
         }
-        let interface = waiting_interface(&call.id);
+        let interface = temporary_interface(&call.id);
         let moved = Move {
             endpoint: call.id,
             namespace: call.sandbox_key.into(),
@@ -380,13 +380,16 @@ impl DockerDriver {
 }
 
 impl Driver for DockerDriver {
-    async fn request_pool(self: Arc<Self>, call: RequestPool) -> Result<Pool, Refusal> {
+    async fn request_pool(self: Arc<Self>, call: RequestPool) -> Result<Pool, DriverError> {
         let pool = self.find_pool(call).await.map_err(driver_error)?;
         let id = pool.to_string();
         Ok(Pool { id, pool })
     }
 
-    async fn request_address(self: Arc<Self>, call: RequestAddress) -> Result<Address, Refusal> {
+    async fn request_address(
+        self: Arc<Self>,
+        call: RequestAddress,
+    ) -> Result<Address, DriverError> {
         let address = self.find_address(call).await.map_err(driver_error)?;
         Ok(Address { address })
     }
@@ -410,7 +413,7 @@ impl Driver for DockerDriver {
             .release(subnet, address, Instant::now());
     }
 
-    async fn create_network(self: Arc<Self>, call: CreateNetwork) -> Result<(), Refusal> {
+    async fn create_network(self: Arc<Self>, call: CreateNetwork) -> Result<(), DriverError> {
         self.plane().await.map_err(driver_error)?;
         self.save_network(&call).map_err(driver_error)?;
         self.new_network.notify_one();
@@ -444,15 +447,21 @@ impl Driver for DockerDriver {
         }
     }
 
-    async fn create_endpoint(self: Arc<Self>, call: CreateEndpoint) -> Result<Created, Refusal> {
+    async fn create_endpoint(
+        self: Arc<Self>,
+        call: CreateEndpoint,
+    ) -> Result<Created, DriverError> {
         self.prepare(call).await.map_err(driver_error)
     }
 
-    async fn join(self: Arc<Self>, call: Join) -> Result<Joined, Refusal> {
+    async fn join(self: Arc<Self>, call: Join) -> Result<Joined, DriverError> {
         self.connect(call).await.map_err(driver_error)
     }
 
-    async fn publish(self: Arc<Self>, call: ProgramExternalConnectivity) -> Result<(), Refusal> {
+    async fn publish(
+        self: Arc<Self>,
+        call: ProgramExternalConnectivity,
+    ) -> Result<(), DriverError> {
         let ports = call.ports();
         if ports.is_empty() {
             return Ok(());
@@ -515,9 +524,9 @@ fn subnet(pool: &str) -> Result<IpNet, ApiError> {
 }
 
 /// The error as Docker shows it to the user.
-pub(super) fn driver_error(error: ApiError) -> Refusal {
+pub(super) fn driver_error(error: ApiError) -> DriverError {
     let ApiError { error, help, .. } = error;
-    Refusal(match help {
+    DriverError(match help {
         Some(help) => format!("{error}; {help}"),
         None => error,
     })

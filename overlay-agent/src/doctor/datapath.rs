@@ -106,7 +106,7 @@ pub(super) fn tables(shared: &Shared) -> Check {
     const NAME: &str = "tables";
     let omitted: Vec<String> = shared
         .summary()
-        .entries_without_room
+        .omitted_entries
         .iter()
         .map(|(table, count)| format!("{count} in {}", map_name(*table)))
         .collect();

@@ -81,9 +81,9 @@ pub(super) fn packages() -> Check {
 pub(crate) fn data_directory(data_dir: &Path) -> Check {
     const NAME: &str = "data directory";
     let path = data_dir.display();
-    if data_directory::is_there(data_dir) {
+    if data_directory::exists(data_dir) {
         let remedy = "free up space or repair the disk; the agent then recovers automatically";
-        match data_directory::fault(data_dir) {
+        match data_directory::write_error(data_dir) {
             Some(fault) => fail(NAME, fault, remedy),
             None => ok(NAME, path.to_string()),
         }

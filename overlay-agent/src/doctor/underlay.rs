@@ -197,7 +197,7 @@ pub(super) fn ports(shared: &Shared) -> Check {
             "free the affected ports or publish different ones; the other nodes still serve them",
         );
     }
-    match &summary.early {
+    match &summary.xdp {
         XdpStatus::Driver(ifindex) => {
             let detail = format!("load balanced in the driver of interface {ifindex} (XDP)");
             ok(NAME, detail)

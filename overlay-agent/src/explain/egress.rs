@@ -3,7 +3,7 @@
 use overlay_config::Cluster;
 use overlay_datapath::{
     bpf::KernelInspector,
-    control::{Hook, Inspect as _, Key, PortError, Program, Row, planner},
+    control::{Hook, Inspect as _, Key, OperationError, Program, Row, planner},
 };
 use overlay_kernel::netlink::Socket;
 use overlay_model::{Encap, InterfaceEntry, PeerEntry, PeerId, Place, RouteEntry};
@@ -17,7 +17,7 @@ pub(super) fn walk(
     inspector: &KernelInspector,
     query: &Query,
     steps: &mut Steps,
-) -> Result<bool, PortError> {
+) -> Result<bool, OperationError> {
     let Some(interface) = may_send(inspector, query, steps)? else {
         return Ok(false);
     };
@@ -85,7 +85,7 @@ fn may_send(
     inspector: &KernelInspector,
     query: &Query,
     steps: &mut Steps,
-) -> Result<Option<InterfaceEntry>, PortError> {
+) -> Result<Option<InterfaceEntry>, OperationError> {
     let mut stop = |step: &str, detail: String| {
         steps.stop(step, detail);
         Ok(None)
@@ -152,7 +152,7 @@ fn may_send(
 }
 
 /// Whether no subnet of the network and no route has the destination.
-fn is_outside(inspector: &KernelInspector, query: &Query) -> Result<bool, PortError> {
+fn is_outside(inspector: &KernelInspector, query: &Query) -> Result<bool, OperationError> {
     let target = query.target();
     let is_inside = query.network.subnet_of(target.address).is_some()
         || inspector.get(&Key::Route(target))?.is_some()
@@ -167,7 +167,7 @@ fn find_route(
     inspector: &KernelInspector,
     query: &Query,
     steps: &mut Steps,
-) -> Result<Option<RouteEntry>, PortError> {
+) -> Result<Option<RouteEntry>, OperationError> {
     let target = query.target();
     if let Some(Row::Route(_, entry)) = inspector.get(&Key::Route(target))? {
         steps.pass("route", format!("{} has its own route", target.address));

@@ -2,7 +2,7 @@
 
 use overlay_datapath::{
     bpf::KernelInspector,
-    control::{Hook, Inspect as _, Key, PortError, Program, Row},
+    control::{Hook, Inspect as _, Key, OperationError, Program, Row},
 };
 use overlay_model::{Encap, PeerEntry, PeerId, Place};
 
@@ -15,7 +15,7 @@ pub(super) fn walk(
     inspector: &KernelInspector,
     query: &Query,
     steps: &mut Steps,
-) -> Result<bool, PortError> {
+) -> Result<bool, OperationError> {
     let Some((id, peer)) = sender(inspector, query)? else {
         return Ok(steps.stop(
             "sender",
@@ -76,7 +76,7 @@ pub(super) fn walk(
 fn sender(
     inspector: &KernelInspector,
     query: &Query,
-) -> Result<Option<(PeerId, PeerEntry)>, PortError> {
+) -> Result<Option<(PeerId, PeerEntry)>, OperationError> {
     let place = Place {
         vni: query.network.vni,
         address: query.source.address,
@@ -100,7 +100,7 @@ fn has_program(
     inspector: &KernelInspector,
     peer: &PeerEntry,
     steps: &mut Steps,
-) -> Result<bool, PortError> {
+) -> Result<bool, OperationError> {
     let underlay = Hook {
         program: Program::FromUnderlay,
         ifindex: peer.ifindex,
@@ -133,7 +133,7 @@ fn deliver(
     inspector: &KernelInspector,
     query: &Query,
     steps: &mut Steps,
-) -> Result<bool, PortError> {
+) -> Result<bool, OperationError> {
     let conflict = query
         .destination
         .endpoint

@@ -4,7 +4,7 @@ use std::net::IpAddr;
 
 use overlay_datapath::{
     bpf::KernelInspector,
-    control::{Inspect as _, Key, PortError, Row},
+    control::{Inspect as _, Key, OperationError, Row},
 };
 use overlay_model::InterfaceEntry;
 
@@ -22,7 +22,7 @@ pub(super) fn walk(
     query: &Query,
     interface: &InterfaceEntry,
     steps: &mut Steps,
-) -> Result<bool, PortError> {
+) -> Result<bool, OperationError> {
     let destination = query.destination.address;
     let network = &query.network.name;
     if inspector.get(&Key::Node(()))?.is_none() {
@@ -88,7 +88,7 @@ fn through_host(
     query: &Query,
     transit: IpAddr,
     steps: &mut Steps,
-) -> Result<bool, PortError> {
+) -> Result<bool, OperationError> {
     let destination = query.destination.address;
     let route = match HostRoute::find(destination, None) {
         Ok(route) => route,

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use overlay_api::{ApiError, types::Explanation};
 use overlay_datapath::{
     bpf::{KernelInspector, STAND_IN_IPV4, STAND_IN_IPV6, program_name},
-    control::{Hook, Inspect as _, PortError, Program, Row, Table},
+    control::{Hook, Inspect as _, OperationError, Program, Row, Table},
 };
 use overlay_model::{Place, PortEntry, PortKey};
 
@@ -66,7 +66,7 @@ fn walk(
     client: IpAddr,
     port: PortKey,
     steps: &mut Steps,
-) -> Result<Option<PortEntry>, PortError> {
+) -> Result<Option<PortEntry>, OperationError> {
     let address = port.address;
     if !host::is_own(address) {
         let detail = format!(
@@ -96,7 +96,7 @@ fn walk(
 pub(super) fn find(
     inspector: &KernelInspector,
     port: PortKey,
-) -> Result<Option<(PortKey, PortEntry)>, PortError> {
+) -> Result<Option<(PortKey, PortEntry)>, OperationError> {
     let mut published = Vec::new();
     inspector.rows(Table::Port, &mut |row| {
         if let Row::Port(key, entry) = row
@@ -116,7 +116,7 @@ pub(super) fn serve(
     port: PortKey,
     (key, entry): (PortKey, PortEntry),
     steps: &mut Steps,
-) -> Result<bool, PortError> {
+) -> Result<bool, OperationError> {
     steps.pass("port", format!("{key} is published"));
     if !entry.is_restricted {
         steps.pass("client", "all clients are allowed");
@@ -141,7 +141,7 @@ fn is_allowed(
     client: IpAddr,
     key: PortKey,
     steps: &mut Steps,
-) -> Result<bool, PortError> {
+) -> Result<bool, OperationError> {
     let mut allowed = Vec::new();
     inspector.rows(Table::Client, &mut |row| {
         if let Row::Client(row, ()) = row
@@ -196,7 +196,7 @@ fn has_return_route(
     client: IpAddr,
     address: IpAddr,
     steps: &mut Steps,
-) -> Result<bool, PortError> {
+) -> Result<bool, OperationError> {
     let route = match HostRoute::find(client, Some(address)) {
         Ok(route) if route.is_local => return Ok(true),
         Ok(route) => route,

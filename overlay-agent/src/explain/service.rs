@@ -2,7 +2,7 @@
 
 use overlay_datapath::{
     bpf::KernelInspector,
-    control::{Inspect as _, Key, PortError, Row, Table},
+    control::{Inspect as _, Key, OperationError, Row, Table},
 };
 use overlay_model::VipEntry;
 
@@ -15,7 +15,7 @@ pub(super) const NO_TASK: &str =
 pub(super) fn at(
     inspector: &KernelInspector,
     query: &Query,
-) -> Result<Option<VipEntry>, PortError> {
+) -> Result<Option<VipEntry>, OperationError> {
     let row = inspector.get(&Key::Vip(query.target()))?;
     Ok(match row {
         Some(Row::Vip(_, entry)) => Some(entry),
@@ -29,7 +29,7 @@ pub(super) fn walk(
     query: &Query,
     vip: &VipEntry,
     steps: &mut Steps,
-) -> Result<bool, PortError> {
+) -> Result<bool, OperationError> {
     let mut tasks = Vec::new();
     inspector.rows(Table::Backend, &mut |row| {
         if let Row::Backend(_, entry) = row

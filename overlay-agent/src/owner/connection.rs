@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use overlay_api::ApiError;
-use overlay_datapath::control::PortError;
+use overlay_datapath::control::OperationError;
 use overlay_dns::NetnsFile;
 use overlay_model::{Attachment, Place, chain};
 use tracing::{info, warn};
@@ -17,7 +17,7 @@ pub(super) enum DetachError {
     #[error("could not disconnect the endpoint")]
     Port {
         #[from]
-        source: PortError,
+        source: OperationError,
     },
     #[error("could not remove the endpoint's saved state")]
     Store {

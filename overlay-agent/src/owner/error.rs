@@ -1,6 +1,6 @@
 //! Why the data plane could not be started or removed.
 
-use overlay_datapath::{bpf, control::PortError};
+use overlay_datapath::{bpf, control::OperationError};
 use overlay_files::FileError;
 use overlay_kernel::{netlink, xfrm};
 
@@ -27,7 +27,7 @@ pub(crate) enum DataPlaneError {
     #[error("could not access the saved endpoints")]
     Store(#[from] StoreError),
     #[error("could not update the data plane")]
-    Sync(#[from] PortError),
+    Sync(#[from] OperationError),
     #[error(transparent)]
     File(#[from] FileError),
     #[error(transparent)]

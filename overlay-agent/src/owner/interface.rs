@@ -4,7 +4,7 @@ use std::{net::IpAddr, path::Path};
 
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 use overlay_api::{ApiError, refusals};
-use overlay_datapath::control::{PortError, PortErrorKind};
+use overlay_datapath::control::{OperationError, OperationErrorKind};
 use overlay_kernel::netlink::{self, Namespace};
 use overlay_model::{Attachment, chain};
 use tracing::warn;
@@ -12,7 +12,7 @@ use tracing::warn;
 use super::{Allocation, Owner, addresses::Chosen};
 use crate::plumbing::{
     DNS_V4, DNS_V6, InterfaceConfig, KernelPlumbing, Pair, PairSpec, host_interface,
-    waiting_interface,
+    temporary_interface,
 };
 
 /// Opens the network namespace of a container.
@@ -44,7 +44,7 @@ impl Owner {
             host_interface: host_interface(id),
             mac: allocation.mac,
             mtu: allocation.mtu,
-            interface: namespace.is_none().then(|| waiting_interface(id)),
+            interface: namespace.is_none().then(|| temporary_interface(id)),
         };
         let plumbing = self.reconciler.plumbing();
         let created = if let Some(namespace) = namespace {
@@ -108,7 +108,7 @@ impl Owner {
             ..present.clone()
         };
         self.reconciler
-            .settle(&moved)
+            .register_namespace(&moved)
             .map_err(|error| refused(&error))?;
         Ok(moved)
     }
@@ -169,11 +169,13 @@ fn with_gateway_routes(
     config
 }
 
-pub(super) fn refused(error: &PortError) -> ApiError {
+pub(super) fn refused(error: &OperationError) -> ApiError {
     match error.kind {
-        PortErrorKind::Full | PortErrorKind::Gone => ApiError::conflict(error.to_string()),
-        PortErrorKind::Taken => ApiError::conflict(error.source.to_string())
+        OperationErrorKind::Full | OperationErrorKind::Gone => {
+            ApiError::conflict(error.to_string())
+        }
+        OperationErrorKind::Taken => ApiError::conflict(error.source.to_string())
             .with_help("publish a different port, or stop whatever is using this one"),
-        PortErrorKind::Other => ApiError::internal(error),
+        OperationErrorKind::Other => ApiError::internal(error),
     }
 }

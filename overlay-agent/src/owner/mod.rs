@@ -23,7 +23,7 @@ use std::{
 use overlay_api::ApiError;
 use overlay_datapath::{
     bpf::KernelDatapath,
-    control::{BackendCleanup, Expected, PortError, Reconciler, Table, planner::Plan},
+    control::{BackendCleanup, Expected, OperationError, Reconciler, Table, planner::Plan},
 };
 use overlay_model::{Attachment, Exact, Place, Protocol, ServiceChange, chain};
 use tokio::sync::{mpsc, oneshot};
@@ -60,7 +60,7 @@ pub(crate) enum Command {
     Balance(Vec<ServiceChange>),
     /// Treat these ports as reserved for services: Docker's swarm listens on them and publishes them for the same
     /// tasks.
-    Lend(BTreeSet<(Protocol, u16)>),
+    SharePortsWithDocker(BTreeSet<(Protocol, u16)>),
     /// Drop the entries for other nodes that were inherited from a previous agent: those nodes have announced their
     /// endpoints by now.
     ForgetInherited,
@@ -182,7 +182,9 @@ impl Owner {
                 let written = self.reconciler.balance(&changes);
                 self.finish_balancing(written);
             }
-            Command::Lend(ports) => self.reconciler.plumbing().share_ports_with_docker(ports),
+            Command::SharePortsWithDocker(ports) => {
+                self.reconciler.plumbing().share_ports_with_docker(ports)
+            }
             Command::ForgetInherited => {
                 let written = self.reconciler.drop_unconfirmed();
                 self.finish_balancing(written);
@@ -201,7 +203,7 @@ impl Owner {
         let directory = self.shared.directory();
         let applied = self
             .reconciler
-            .follow(desired, plan.exact, directory.iter());
+            .apply_desired(desired, plan.exact, directory.iter());
         drop(directory);
         match applied {
             Ok(changes) => debug!(changes, "applied the cluster state"),
@@ -215,7 +217,7 @@ impl Owner {
         self.update_summary();
     }
 
-    fn finish_balancing(&mut self, written: Result<usize, PortError>) {
+    fn finish_balancing(&mut self, written: Result<usize, OperationError>) {
         match written {
             Ok(changes) => trace!(changes, "applied service changes"),
             Err(error) => {
@@ -276,7 +278,7 @@ impl Owner {
         summary.encrypted_mtu = self.reconciler.inner_mtu(true);
         summary.transit_pools = self.reconciler.transit_pools();
         summary.gateway_error = self.reconciler.gateway_error().map(str::to_owned);
-        summary.early = self.reconciler.xdp_status();
+        summary.xdp = self.reconciler.xdp_status();
         self.summarise_omissions(&mut summary);
         if let Some(tables) = self.reconciler.tables() {
             summary.update(
@@ -291,7 +293,7 @@ impl Owner {
     fn summarise_omissions(&self, summary: &mut Summary) {
         let refused = self.reconciler.refused_ports();
         summary.refused_ports = refused.map(|(_, reason)| reason.to_owned()).collect();
-        summary.entries_without_room = self.reconciler.entries_without_room();
+        summary.omitted_entries = self.reconciler.omitted_entries();
     }
 }
 

@@ -3,7 +3,7 @@
 use std::{net::IpAddr, ops::RangeInclusive};
 
 use overlay_api::ApiError;
-use overlay_datapath::control::{PortError, PortErrorKind, planner};
+use overlay_datapath::control::{OperationError, OperationErrorKind, planner};
 use overlay_model::{MASQUERADE_PORTS, PortKey, PortSpec, PublishedPort};
 
 use super::{Owner, addresses::Chosen};
@@ -102,11 +102,11 @@ enum PublishError {
     /// The host address is in a family that the network does not have.
     Family(PublishedPort),
     /// It is in use, or the system refuses it.
-    Port(PortError),
+    Port(OperationError),
 }
 
-fn is_taken(error: &PortError) -> bool {
-    error.kind == PortErrorKind::Taken
+fn is_taken(error: &OperationError) -> bool {
+    error.kind == OperationErrorKind::Taken
 }
 
 fn check(port: &PublishedPort) -> Result<(), ApiError> {

@@ -1,6 +1,8 @@
 //! Reacts to external changes: drift, removed interfaces and changes in the underlay.
 
-use overlay_datapath::control::{Action, DriftKind, DriftReport, PortError, PortErrorKind, Repair};
+use overlay_datapath::control::{
+    Action, DriftKind, DriftReport, OperationError, OperationErrorKind, Repair,
+};
 use overlay_model::{Attachment, chain};
 use tracing::{error, info, warn};
 
@@ -8,7 +10,7 @@ use super::Owner;
 use crate::clock::unix_time;
 
 impl Owner {
-    pub(crate) fn repair(&mut self, drift: &DriftReport) -> Result<Vec<Repair>, PortError> {
+    pub(crate) fn repair(&mut self, drift: &DriftReport) -> Result<Vec<Repair>, OperationError> {
         let mut repairs = self.forget_gone()?;
         repairs.extend(self.set_ends_up()?);
         self.relocate_pools()?;
@@ -26,13 +28,18 @@ impl Owner {
     }
 
     /// Assigns new transit addresses to endpoints if another route on the host conflicts with their pool.
-    fn relocate_pools(&mut self) -> Result<(), PortError> {
+    fn relocate_pools(&mut self) -> Result<(), OperationError> {
         let relocated = self
             .reconciler
             .plumbing()
             .relocate_pools()
             .map_err(|error| {
-                PortError::new("check", "the host's routes", PortErrorKind::Other, error)
+                OperationError::new(
+                    "check",
+                    "the host's routes",
+                    OperationErrorKind::Other,
+                    error,
+                )
             })?;
         let pools = relocated.unwrap_or_default();
         if pools != self.reconciler.transit_pools() {
@@ -52,7 +59,7 @@ impl Owner {
     }
 
     /// Removes every endpoint whose interface is gone.
-    fn forget_gone(&mut self) -> Result<Vec<Repair>, PortError> {
+    fn forget_gone(&mut self) -> Result<Vec<Repair>, OperationError> {
         let ends = self.reconciler.plumbing().host_ends()?;
         let mut gone = self.shared.directory().host_ends();
         for end in ends {
@@ -60,7 +67,7 @@ impl Owner {
         }
         let mut repairs = Vec::new();
         for ifindex in gone {
-            let Some(attachment) = self.shared.directory().behind(ifindex).cloned() else {
+            let Some(attachment) = self.shared.directory().by_ifindex(ifindex).cloned() else {
                 continue;
             };
             self.forget(&attachment);
@@ -74,11 +81,11 @@ impl Owner {
     }
 
     /// Brings up host ends that were set down.
-    fn set_ends_up(&mut self) -> Result<Vec<Repair>, PortError> {
+    fn set_ends_up(&mut self) -> Result<Vec<Repair>, OperationError> {
         let ends = self.reconciler.plumbing().host_ends()?;
         let mut repairs = Vec::new();
         for end in ends.iter().filter(|end| !end.is_up) {
-            let Some(attachment) = self.shared.directory().behind(end.ifindex).cloned() else {
+            let Some(attachment) = self.shared.directory().by_ifindex(end.ifindex).cloned() else {
                 continue;
             };
             match self.reconciler.plumbing().set_up(end) {
@@ -87,7 +94,7 @@ impl Owner {
                     object: format!("{} in {}", attachment.name, attachment.network),
                     action: Action::Changed,
                 }),
-                Err(error) if error.kind == PortErrorKind::Gone => {}
+                Err(error) if error.kind == OperationErrorKind::Gone => {}
                 Err(error) => return Err(error),
             }
         }
@@ -99,7 +106,7 @@ impl Owner {
             // The audit restores and counts it.
             return;
         }
-        let Some(attachment) = self.shared.directory().behind(ifindex).cloned() else {
+        let Some(attachment) = self.shared.directory().by_ifindex(ifindex).cloned() else {
             return;
         };
         let end = self.reconciler.plumbing().host_end(ifindex);

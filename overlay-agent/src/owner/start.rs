@@ -5,7 +5,9 @@ use std::{collections::BTreeMap, fs, net::IpAddr, sync::Arc, time::Instant};
 use overlay_config::{DnsSettings, Settings};
 use overlay_datapath::{
     bpf::{DatapathConfig, Features, KernelDatapath, Pins, is_mounted},
-    control::{BackendCleanup, Balancer, PortError, Ports, Reconciler, Sockets, planner::Plan},
+    control::{
+        BackendCleanup, Balancer, Dependencies, OperationError, Reconciler, Sockets, planner::Plan,
+    },
 };
 use overlay_kernel::netlink::Namespace;
 use overlay_model::{
@@ -124,20 +126,20 @@ fn take_over(
     let directory = restore(&store, &mut cooldown, &mut plumbing, &desired, pools)?;
 
     let underlay = KernelUnderlay::open(&settings)?;
-    let ports = Ports {
+    let dependencies = Dependencies {
         datapath,
         underlay,
         plumbing,
     };
     let mut reconciler: KernelReconciler =
-        Reconciler::new(ports, Arc::clone(&desired), settings.encap, tunnel)
+        Reconciler::new(dependencies, Arc::clone(&desired), settings.encap, tunnel)
             .with_balancer(Balancer::new(settings.limits.slots, first_backend()))
             .with_transit_pools(pools)
             .with_sockets(sockets)
             .with_xdp(xdp(&settings, &features));
     reconciler.balance(&plan.services)?;
     let started = Instant::now();
-    let written = reconciler.follow(Arc::clone(&desired), plan.exact, directory.iter())?;
+    let written = reconciler.apply_desired(Arc::clone(&desired), plan.exact, directory.iter())?;
     let programmed = started.elapsed();
     info!(changes = written, took = ?programmed, endpoints = directory.len(), "the data plane is in sync");
 
@@ -293,10 +295,11 @@ fn own_cookie() -> Option<u64> {
 fn remove_unfinished(
     reconciler: &mut KernelReconciler,
     directory: &Directory,
-) -> Result<(), PortError> {
+) -> Result<(), OperationError> {
     let plumbing = reconciler.plumbing();
     for end in plumbing.host_ends()? {
-        if directory.behind(end.ifindex).is_none() && plumbing.host_end(end.ifindex)?.is_some() {
+        if directory.by_ifindex(end.ifindex).is_none() && plumbing.host_end(end.ifindex)?.is_some()
+        {
             warn!(
                 interface = end.name,
                 "removing the interface of a partially created endpoint"

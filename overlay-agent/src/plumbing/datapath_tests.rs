@@ -264,7 +264,10 @@ fn a_full_table_is_reported() {
 
         let error = put(5).unwrap_err();
 
-        assert_eq!(error.kind, overlay_datapath::control::PortErrorKind::Full);
+        assert_eq!(
+            error.kind,
+            overlay_datapath::control::OperationErrorKind::Full
+        );
         assert!(error.to_string().contains("datapath.limits"), "{error}");
     });
 }
@@ -283,7 +286,7 @@ fn a_missing_device_is_distinguished_from_other_failures() {
 
             assert_eq!(
                 error.kind,
-                overlay_datapath::control::PortErrorKind::Gone,
+                overlay_datapath::control::OperationErrorKind::Gone,
                 "{error}"
             );
             assert!(!datapath.is_attached(gone).unwrap());

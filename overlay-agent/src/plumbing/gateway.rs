@@ -7,7 +7,9 @@ use std::{
 };
 
 use ipnet::IpNet;
-use overlay_datapath::control::{Action, DriftKind, Gateway, PortError, PortErrorKind, Repair};
+use overlay_datapath::control::{
+    Action, DriftKind, Gateway, OperationError, OperationErrorKind, Repair,
+};
 use overlay_kernel::netlink::{Error, Link, LinkFlags, Namespace, Socket, VethPair};
 use overlay_model::{MacAddress, TransitPools, chain};
 
@@ -69,9 +71,9 @@ pub(crate) enum GatewayError {
     },
 }
 
-impl From<GatewayError> for PortError {
+impl From<GatewayError> for OperationError {
     fn from(error: GatewayError) -> Self {
-        Self::new("set up", "outside access", PortErrorKind::Other, error)
+        Self::new("set up", "outside access", OperationErrorKind::Other, error)
     }
 }
 

@@ -32,7 +32,7 @@ pub(crate) use local_ports::local_ports;
 use overlay_api::types::EndpointState;
 use overlay_datapath::{
     bpf,
-    control::{Action, Gateway, Plumbing, PortError, PortErrorKind, Repair, TakenPort},
+    control::{Action, Gateway, OperationError, OperationErrorKind, Plumbing, Repair, TakenPort},
 };
 use overlay_kernel::netlink::{self, Interface, Link, Namespace, Socket};
 use overlay_model::{Attachment, Interfaces, MacAddress, PortKey, Protocol, TransitPools};
@@ -171,7 +171,7 @@ impl KernelPlumbing {
         &mut self,
         spec: &PairSpec,
         namespace: &Namespace,
-    ) -> Result<Pair, PortError> {
+    ) -> Result<Pair, OperationError> {
         pair::create(&mut self.socket, self.uses_netkit, spec, namespace)
             .map_err(|error| failed("create interface", &spec.host_interface, error))
     }
@@ -182,28 +182,28 @@ impl KernelPlumbing {
         pair: &mut Pair,
         namespace: &Namespace,
         config: &InterfaceConfig,
-    ) -> Result<(), PortError> {
+    ) -> Result<(), OperationError> {
         pair::enter(&mut self.socket, pair, namespace, config)
             .map_err(|error| failed("configure interface", &pair.host_interface, error))
     }
 
     /// Configures a container end that Docker has moved into `namespace`, and returns its name there. `pair` is the
-    /// name and index of the host end. Fails with [`PortErrorKind::Gone`] if it has not been moved yet.
+    /// name and index of the host end. Fails with [`OperationErrorKind::Gone`] if it has not been moved yet.
     pub(crate) fn configure_moved(
         pair: (&str, u32),
         mac: MacAddress,
         namespace: &Namespace,
         config: &InterfaceConfig,
-    ) -> Result<String, PortError> {
+    ) -> Result<String, OperationError> {
         let (host_interface, host_ifindex) = pair;
         pair::configure_moved(host_ifindex, mac, namespace, config)
             .map_err(|error| failed("configure interface", host_interface, error))?
             .ok_or_else(|| {
                 let reason = "Docker has not moved the interface into the container yet";
-                PortError::new(
+                OperationError::new(
                     "configure interface",
                     host_interface,
-                    PortErrorKind::Gone,
+                    OperationErrorKind::Gone,
                     reason,
                 )
             })
@@ -214,13 +214,13 @@ impl KernelPlumbing {
         &mut self,
         host_interface: &str,
         host_ifindex: u32,
-    ) -> Result<(), PortError> {
+    ) -> Result<(), OperationError> {
         pair::remove(&mut self.socket, host_interface, host_ifindex)
             .map_err(|error| failed("remove interface", host_interface, error))
     }
 
     /// The host end with this index, if there is one.
-    pub(crate) fn host_end(&mut self, ifindex: u32) -> Result<Option<Interface>, PortError> {
+    pub(crate) fn host_end(&mut self, ifindex: u32) -> Result<Option<Interface>, OperationError> {
         match self.socket.link_by_index(ifindex) {
             Ok(link) => Ok(Some(link).filter(is_host_end).map(Interface::from)),
             Err(error) if error.is_not_found() => Ok(None),
@@ -229,7 +229,7 @@ impl KernelPlumbing {
     }
 
     /// Every interface with the name of a host end. [`Self::host_end`] also checks the kind of one.
-    pub(crate) fn host_ends(&mut self) -> Result<Vec<Interface>, PortError> {
+    pub(crate) fn host_ends(&mut self) -> Result<Vec<Interface>, OperationError> {
         let mut ends = self
             .socket
             .interfaces()
@@ -238,7 +238,7 @@ impl KernelPlumbing {
         Ok(ends)
     }
 
-    pub(crate) fn set_up(&mut self, end: &Interface) -> Result<(), PortError> {
+    pub(crate) fn set_up(&mut self, end: &Interface) -> Result<(), OperationError> {
         self.socket
             .set_up(end.ifindex)
             .map_err(|error| failed("bring up interface", &end.name, error))
@@ -246,13 +246,17 @@ impl KernelPlumbing {
 }
 
 impl Plumbing for KernelPlumbing {
-    fn hold_port(&mut self, key: &PortKey) -> Result<Vec<TakenPort>, PortError> {
+    fn hold_port(&mut self, key: &PortKey) -> Result<Vec<TakenPort>, OperationError> {
         self.reserved.hold(key).map_err(|error| {
             let kind = match &error {
-                ReserveError::Taken { .. } | ReserveError::NoAddress { .. } => PortErrorKind::Taken,
-                ReserveError::TooMany { .. } | ReserveError::Refused { .. } => PortErrorKind::Other,
+                ReserveError::Taken { .. } | ReserveError::NoAddress { .. } => {
+                    OperationErrorKind::Taken
+                }
+                ReserveError::TooMany { .. } | ReserveError::Refused { .. } => {
+                    OperationErrorKind::Other
+                }
             };
-            PortError::new("publish", key, kind, error)
+            OperationError::new("publish", key, kind, error)
         })
     }
 
@@ -260,12 +264,16 @@ impl Plumbing for KernelPlumbing {
         self.reserved.release(key);
     }
 
-    fn ensure_tunnel(&mut self) -> Result<(u32, Option<Action>), PortError> {
-        self.tunnel()
-            .map_err(|error| PortError::new("restore", TUNNEL_NAME, PortErrorKind::Other, error))
+    fn ensure_tunnel(&mut self) -> Result<(u32, Option<Action>), OperationError> {
+        self.tunnel().map_err(|error| {
+            OperationError::new("restore", TUNNEL_NAME, OperationErrorKind::Other, error)
+        })
     }
 
-    fn ensure_gateway(&mut self, mtu: u32) -> Result<(Option<Gateway>, Vec<Repair>), PortError> {
+    fn ensure_gateway(
+        &mut self,
+        mtu: u32,
+    ) -> Result<(Option<Gateway>, Vec<Repair>), OperationError> {
         Ok(self.gateway.ensure(&mut self.socket, mtu)?)
     }
 }
@@ -290,7 +298,7 @@ pub(crate) fn host_interface(id: &str) -> String {
 }
 
 /// The container end's name on the host, until Docker moves it.
-pub(crate) fn waiting_interface(id: &str) -> String {
+pub(crate) fn temporary_interface(id: &str) -> String {
     let digits = id.get(..HOST_DIGITS).unwrap_or(id);
     format!("{WAITING_PREFIX}{digits}")
 }
@@ -331,11 +339,11 @@ fn is_end(name: &str, prefix: &str) -> bool {
     digits.len() == HOST_DIGITS && digits.bytes().all(|digit| digit.is_ascii_hexdigit())
 }
 
-fn failed(operation: &'static str, object: &str, error: netlink::Error) -> PortError {
+fn failed(operation: &'static str, object: &str, error: netlink::Error) -> OperationError {
     let kind = if error.is_not_found() {
-        PortErrorKind::Gone
+        OperationErrorKind::Gone
     } else {
-        PortErrorKind::Other
+        OperationErrorKind::Other
     };
-    PortError::new(operation, object, kind, error)
+    OperationError::new(operation, object, kind, error)
 }

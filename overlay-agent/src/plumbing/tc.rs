@@ -1,6 +1,6 @@
 //! Traffic control, over netlink.
 
-use overlay_datapath::control::{self, Filter, PortError, PortErrorKind, TrafficControl};
+use overlay_datapath::control::{self, Filter, OperationError, OperationErrorKind, TrafficControl};
 use overlay_kernel::netlink::{BpfFilter, Direction, Error, Socket};
 
 /// `ETH_P_ALL`: our filters see every packet.
@@ -14,7 +14,7 @@ pub(crate) struct KernelTraffic {
 
 impl KernelTraffic {
     /// Works in the calling thread's network namespace.
-    pub(crate) fn open() -> Result<Box<Self>, PortError> {
+    pub(crate) fn open() -> Result<Box<Self>, OperationError> {
         let socket = Socket::open()
             .map_err(|error| failed("open", "a netlink socket for traffic control", error))?;
         Ok(Box::new(Self { socket }))
@@ -22,7 +22,7 @@ impl KernelTraffic {
 }
 
 impl TrafficControl for KernelTraffic {
-    fn devices(&mut self) -> Result<Vec<u32>, PortError> {
+    fn devices(&mut self) -> Result<Vec<u32>, OperationError> {
         let links = self
             .socket
             .interfaces()
@@ -34,7 +34,7 @@ impl TrafficControl for KernelTraffic {
         &mut self,
         ifindex: u32,
         direction: control::Direction,
-    ) -> Result<Vec<Filter>, PortError> {
+    ) -> Result<Vec<Filter>, OperationError> {
         let filters = self
             .socket
             .bpf_filters(ifindex, netlink_direction(direction))
@@ -50,7 +50,7 @@ impl TrafficControl for KernelTraffic {
         Ok(filters.into_iter().map(filter).collect())
     }
 
-    fn delete_filter(&mut self, filter: &Filter) -> Result<(), PortError> {
+    fn delete_filter(&mut self, filter: &Filter) -> Result<(), OperationError> {
         let wanted = BpfFilter {
             ifindex: filter.ifindex,
             direction: netlink_direction(filter.direction),
@@ -68,7 +68,7 @@ impl TrafficControl for KernelTraffic {
         }
     }
 
-    fn add_qdisc(&mut self, ifindex: u32) -> Result<bool, PortError> {
+    fn add_qdisc(&mut self, ifindex: u32) -> Result<bool, OperationError> {
         match self.socket.add_clsact(ifindex) {
             Ok(()) => Ok(true),
             Err(error) if error.is_exists() => Ok(false),
@@ -76,7 +76,7 @@ impl TrafficControl for KernelTraffic {
         }
     }
 
-    fn remove_unused_qdisc(&mut self, ifindex: u32) -> Result<(), PortError> {
+    fn remove_unused_qdisc(&mut self, ifindex: u32) -> Result<(), OperationError> {
         for direction in [Direction::Ingress, Direction::Egress] {
             let filters = self
                 .socket
@@ -108,11 +108,11 @@ fn qdisc_of(ifindex: u32) -> String {
     format!("the clsact qdisc on interface {ifindex}")
 }
 
-fn failed(operation: &'static str, object: impl std::fmt::Display, error: Error) -> PortError {
+fn failed(operation: &'static str, object: impl std::fmt::Display, error: Error) -> OperationError {
     let kind = if error.is_not_found() {
-        PortErrorKind::Gone
+        OperationErrorKind::Gone
     } else {
-        PortErrorKind::Other
+        OperationErrorKind::Other
     };
-    PortError::new(operation, object, kind, error)
+    OperationError::new(operation, object, kind, error)
 }

@@ -8,7 +8,9 @@ use std::{
 
 use ipnet::IpNet;
 use overlay_config::Settings;
-use overlay_datapath::control::{PortError, PortErrorKind, Underlay, UnderlayDevice, planner};
+use overlay_datapath::control::{
+    OperationError, OperationErrorKind, Underlay, UnderlayDevice, planner,
+};
 use overlay_kernel::{
     netlink::{self, Link, LinkFlags, Resolved, Socket},
     xfrm::{self, HostPolicies, Treatment, XfrmSocket},
@@ -86,14 +88,14 @@ impl Underlay for KernelUnderlay {
         &mut self,
         source: IpAddr,
         destinations: &mut dyn Iterator<Item = IpAddr>,
-    ) -> Result<BTreeMap<IpAddr, UnderlayRoute>, PortError> {
+    ) -> Result<BTreeMap<IpAddr, UnderlayRoute>, OperationError> {
         let mut devices = BTreeMap::new();
         let mut underlay_routes = BTreeMap::new();
         let policies = host_policies(self.mark).map_err(|error| {
-            PortError::new(
+            OperationError::new(
                 "read",
                 "the host's IPsec policies",
-                PortErrorKind::Other,
+                OperationErrorKind::Other,
                 error,
             )
         })?;
@@ -107,7 +109,7 @@ impl Underlay for KernelUnderlay {
         Ok(underlay_routes)
     }
 
-    fn own_addresses(&mut self) -> Result<BTreeMap<IpAddr, u32>, PortError> {
+    fn own_addresses(&mut self) -> Result<BTreeMap<IpAddr, u32>, OperationError> {
         let listed = self.socket.all_addresses().map_err(failed_to_list)?;
         let mut devices: BTreeMap<u32, bool> = BTreeMap::new();
         let mut own = BTreeMap::new();
@@ -141,7 +143,10 @@ impl Underlay for KernelUnderlay {
             .collect())
     }
 
-    fn own_ranges(&mut self, listed: &BTreeMap<IpAddr, u32>) -> Result<BTreeSet<IpNet>, PortError> {
+    fn own_ranges(
+        &mut self,
+        listed: &BTreeMap<IpAddr, u32>,
+    ) -> Result<BTreeSet<IpNet>, OperationError> {
         let local = self.socket.local_destinations();
         let mut ranges: BTreeSet<IpNet> = local.map_err(failed_to_list)?.into_iter().collect();
         ranges.retain(|range| {
@@ -152,12 +157,17 @@ impl Underlay for KernelUnderlay {
         Ok(ranges)
     }
 
-    fn client_devices(&mut self) -> Result<BTreeMap<u32, bool>, PortError> {
+    fn client_devices(&mut self) -> Result<BTreeMap<u32, bool>, OperationError> {
         let links = self
             .socket
             .links_named(|name| !is_our_name(name))
             .map_err(|error| {
-                PortError::new("list", "network interfaces", PortErrorKind::Other, error)
+                OperationError::new(
+                    "list",
+                    "network interfaces",
+                    OperationErrorKind::Other,
+                    error,
+                )
             })?;
         let asked = links.iter().filter(|link| receives_client_traffic(link));
         Ok(asked
@@ -165,7 +175,7 @@ impl Underlay for KernelUnderlay {
             .collect())
     }
 
-    fn device_of(&mut self, address: IpAddr) -> Result<Option<UnderlayDevice>, PortError> {
+    fn device_of(&mut self, address: IpAddr) -> Result<Option<UnderlayDevice>, OperationError> {
         let mut find = || {
             let addresses = self.socket.all_addresses()?;
             let Some(found) = addresses.iter().find(|found| found.address == address) else {
@@ -225,13 +235,13 @@ fn is_ethernet(link: &Link) -> bool {
     link.mac.is_some() && !link.flags.contains(LinkFlags::Loopback)
 }
 
-fn failed_to_list(error: netlink::Error) -> PortError {
+fn failed_to_list(error: netlink::Error) -> OperationError {
     let object = "the host's addresses";
-    PortError::new("list", object, PortErrorKind::Other, error)
+    OperationError::new("list", object, OperationErrorKind::Other, error)
 }
 
-fn failed(operation: &'static str, address: IpAddr, error: netlink::Error) -> PortError {
-    PortError::new(operation, address, PortErrorKind::Other, error)
+fn failed(operation: &'static str, address: IpAddr, error: netlink::Error) -> OperationError {
+    OperationError::new(operation, address, OperationErrorKind::Other, error)
 }
 
 #[cfg(test)]

@@ -136,7 +136,7 @@ async fn start_swarm(
     let (lifecycle, mut failures) = Lifecycle::new(settings.clone(), swarm, planes, events.clone());
     let lifecycle = Arc::new(lifecycle);
     // Before the first request: the new agent continues where the last one stopped.
-    lifecycle.begin().await;
+    lifecycle.try_resume().await;
     let (running, stopping) = (Arc::clone(&lifecycle), Arc::clone(&lifecycle));
     tasks.spawn("swarm lifecycle", async move { running.run().await });
     tasks.spawn(
@@ -146,7 +146,7 @@ async fn start_swarm(
     let cancel = tasks.token();
     tasks.spawn_graceful("swarm shutdown", async move {
         cancel.cancelled().await;
-        stopping.end().await;
+        stopping.shut_down().await;
     });
     lifecycle
 }

@@ -114,7 +114,7 @@ impl Directory {
     }
 
     /// The one behind this host end.
-    pub(crate) fn behind(&self, ifindex: u32) -> Option<&Arc<Attachment>> {
+    pub(crate) fn by_ifindex(&self, ifindex: u32) -> Option<&Arc<Attachment>> {
         self.endpoints.get(self.interfaces.get(&ifindex)?)
     }
 

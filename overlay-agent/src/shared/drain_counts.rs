@@ -30,7 +30,7 @@ impl DrainCounts {
     /// Adds tasks that have been drained, and forgets services that are gone.
     pub(crate) fn add<'a>(
         &self,
-        tasks: impl Iterator<Item = (ServiceId, &'a Watch)>,
+        tasks: impl Iterator<Item = (ServiceId, &'a DrainingConnections)>,
         view: &ClusterView,
     ) {
         let mut counts = self.0.lock();
@@ -45,13 +45,13 @@ impl DrainCounts {
 
 /// What was seen of one task while it was draining.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Watch {
+pub(crate) struct DrainingConnections {
     seen: BTreeSet<Connection>,
     /// How many of them were open at the last check.
     open: usize,
 }
 
-impl Watch {
+impl DrainingConnections {
     /// Records the connections that are open now.
     pub(crate) fn note(&mut self, open: BTreeSet<Connection>) {
         self.open = open.len();
@@ -82,7 +82,7 @@ mod tests {
             ..ClusterView::default()
         };
         let counts = DrainCounts::default();
-        let mut watch = Watch::default();
+        let mut watch = DrainingConnections::default();
         for open in [&[1, 2, 3][..], &[2, 3, 4], &[3]] {
             watch.note(connections(open));
         }

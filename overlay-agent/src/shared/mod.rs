@@ -71,7 +71,7 @@ pub(crate) struct Summary {
     /// Entries of each table.
     pub(crate) entries: BTreeMap<Table, usize>,
     /// The number of entries that did not fit, per table.
-    pub(crate) entries_without_room: BTreeMap<Table, usize>,
+    pub(crate) omitted_entries: BTreeMap<Table, usize>,
     /// Largest layer-3 packet inside each network, bytes.
     pub(crate) mtus: BTreeMap<Vni, u32>,
     /// The MTU for networks without a configured one, also for networks that do not exist here.
@@ -81,7 +81,7 @@ pub(crate) struct Summary {
     /// The underlay routes to the other nodes, by underlay address.
     pub(crate) underlay_routes: BTreeMap<IpAddr, UnderlayRoute>,
     /// The numbers of the other nodes in the tables, by underlay address.
-    pub(crate) numbers: BTreeMap<IpAddr, PeerId>,
+    pub(crate) peer_ids: BTreeMap<IpAddr, PeerId>,
     /// The pools of transit addresses; empty without outside access.
     pub(crate) transit_pools: TransitPools,
     /// How packets to most peers are encapsulated.
@@ -93,7 +93,7 @@ pub(crate) struct Summary {
     /// Why each published port that this node does not serve was rejected.
     pub(crate) refused_ports: Vec<String>,
     /// Where packets for published ports are balanced first: driver (XDP) or kernel.
-    pub(crate) early: XdpStatus,
+    pub(crate) xdp: XdpStatus,
     pub(crate) audit: AuditSummary,
 }
 
@@ -217,7 +217,7 @@ impl Summary {
             .collect();
         self.underlay_routes.clone_from(underlay_routes);
         let peers = tables.peers.iter();
-        self.numbers = peers.map(|(number, peer)| (peer.remote, *number)).collect();
+        self.peer_ids = peers.map(|(number, peer)| (peer.remote, *number)).collect();
         let is_native = tables
             .peers
             .values()

@@ -64,15 +64,15 @@ impl Names {
             vni: claim.vni,
             address: claim.address,
         };
-        self.own(place, Some(Endpoint::from(claim)));
+        self.set_local(place, Some(Endpoint::from(claim)));
     }
 
     /// Removes the names of a freed local address.
     pub(crate) fn withdraw(&self, vni: Vni, address: IpAddr) {
-        self.own(Place { vni, address }, None);
+        self.set_local(Place { vni, address }, None);
     }
 
-    pub(crate) fn own(&self, place: Place, endpoint: Option<Endpoint>) {
+    pub(crate) fn set_local(&self, place: Place, endpoint: Option<Endpoint>) {
         self.change(|zone| zone.set_endpoint(place, Origin::Local, endpoint));
     }
 

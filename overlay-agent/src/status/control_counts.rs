@@ -1,8 +1,8 @@
 //! What came to the ports of the control plane, and what was turned away there.
 
 use overlay_api::types::{ControlCount, GossipStatus};
-use overlay_cluster::service::Counter;
-use overlay_gossip::{self, GossipCounters, Refusals};
+use overlay_cluster::server::Counter;
+use overlay_gossip::{self, GossipCounters, OpenErrorCounts};
 
 use crate::swarm::Access;
 
@@ -21,7 +21,7 @@ pub(super) fn counts(access: &Access) -> Vec<ControlCount> {
             count: *count,
         }));
     };
-    let refused = |refusals: Refusals| -> Vec<(&str, u64)> { refusals.named().collect() };
+    let refused = |refusals: OpenErrorCounts| -> Vec<(&str, u64)> { refusals.named().collect() };
     add(
         "gossip/udp",
         &[

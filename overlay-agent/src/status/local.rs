@@ -55,7 +55,7 @@ pub(crate) fn waiting(agent: &Agent, locked: bool) -> Status {
         encryption: None,
         resuming: agent.is_resuming(),
         locked,
-        disk_fault: data_directory::fault(&settings.data_dir),
+        disk_fault: data_directory::write_error(&settings.data_dir),
         cluster: None,
     }
 }
@@ -95,7 +95,7 @@ pub(crate) fn status(shared: &Shared, uses: &[bpf::MapUse]) -> Status {
         balancing: Balancing {
             sockets: shared.balances_sockets(),
             packets: settings.services.packet_lb,
-            driver: matches!(summary.early, XdpStatus::Driver(_)),
+            driver: matches!(summary.xdp, XdpStatus::Driver(_)),
         },
         encap: summary.encap,
         port: settings.port,
@@ -113,7 +113,7 @@ pub(crate) fn status(shared: &Shared, uses: &[bpf::MapUse]) -> Status {
         encryption: shared.encryption(),
         resuming: false,
         locked: false,
-        disk_fault: data_directory::fault(&shared.settings.data_dir),
+        disk_fault: data_directory::write_error(&shared.settings.data_dir),
         cluster: None,
     }
 }

@@ -4,7 +4,7 @@ use std::{net::SocketAddr, time::Duration};
 
 use futures_util::future::join_all;
 use overlay_api::types::{NodeInfo, Reachability};
-use overlay_cluster::{client::ClientError, service::Health};
+use overlay_cluster::{client::ClientError, server::Health};
 use overlay_model::{NodeId, chain};
 use tokio::time::timeout;
 

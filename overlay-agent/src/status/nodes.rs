@@ -1,7 +1,7 @@
 //! The nodes of the swarm.
 
 use overlay_api::types::{ManagerStatus, NodeInfo, NodeState, Reachability};
-use overlay_cluster::{manager::Manager, service::Managers as _};
+use overlay_cluster::{manager::Manager, server::Managers as _};
 use overlay_model::{Member, NodeId, Role};
 
 use crate::swarm::Access;

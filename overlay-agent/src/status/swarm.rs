@@ -46,7 +46,7 @@ pub(super) async fn status(
         state: NodeState::Ready,
         managers: managers.collect(),
         index: view.index,
-        heard_unix_s: access.heard(),
+        heard_unix_s: access.last_manager_contact(),
         gossip: control_counts::gossip(access).await,
         summary: Some(ClusterSummary {
             short_services,
@@ -71,6 +71,8 @@ fn summary(access: &Access) -> ClusterSummary {
         networks: view.networks.len() as u64,
         services: view.services.len() as u64,
         short_services: None,
-        silence_s: access.heard().map(|heard| now.saturating_sub(heard)),
+        silence_s: access
+            .last_manager_contact()
+            .map(|heard| now.saturating_sub(heard)),
     }
 }

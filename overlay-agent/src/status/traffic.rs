@@ -253,7 +253,7 @@ impl Names<'_> {
     /// The tasks of other nodes that got connections from here.
     fn other_tasks(&self, counted: &ServiceConnections) -> Vec<TaskTraffic> {
         let desired = self.shared.desired();
-        let numbers = self.shared.summary().numbers.clone();
+        let numbers = self.shared.summary().peer_ids.clone();
         let mut tasks: BTreeMap<(Vni, String), TaskTraffic> = BTreeMap::new();
         for (task, opened) in &counted.tasks {
             let Some(peer) = task.peer else { continue };

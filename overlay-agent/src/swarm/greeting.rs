@@ -8,7 +8,7 @@ use overlay_cluster::{
     manager::jitter,
     node::Disk,
     pki::{Clock, Credentials, tls::Tls},
-    service::Managers as _,
+    server::Managers as _,
 };
 use overlay_model::{Member, Role, chain};
 use tokio::sync::watch;

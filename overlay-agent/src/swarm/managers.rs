@@ -6,8 +6,8 @@ use overlay_api::{ApiError, ErrorKind, refusals};
 use overlay_cluster::{
     client::{Client, ClientError},
     manager::{ManagerReply, ManagerRequest},
-    service,
-    state::{Change, Family, Refusal, RefusalKind, Reply},
+    server,
+    state::{Change, ChangeRefusal, Family, RefusalKind, Reply},
 };
 use overlay_model::{ClusterView, Lease, NetworkId, RequestId, Vni};
 use tokio::{sync::watch, time::sleep};
@@ -131,7 +131,7 @@ impl Leases for ManagersClient {
 }
 
 /// Converts a rejection by the managers' state machine to an API error.
-pub(crate) fn refused(refusal: &Refusal) -> ApiError {
+pub(crate) fn refused(refusal: &ChangeRefusal) -> ApiError {
     let kind = match refusal.kind() {
         RefusalKind::BadRequest => ErrorKind::BadRequest,
         RefusalKind::Forbidden => ErrorKind::Forbidden,

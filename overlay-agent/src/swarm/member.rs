@@ -7,7 +7,7 @@ use overlay_cluster::{
     manager::Manager,
     node::{Begin, Disk, DiskError, LocalNode, Node, NodeError, RoleFault},
     pki::{Clock, Credentials, tls::Tls},
-    service::Counters,
+    server::Counters,
 };
 use overlay_config::Settings;
 use overlay_gossip::{self, GossipHandle};
@@ -140,7 +140,7 @@ impl Access {
     }
 
     /// When a manager last responded, in seconds since the Unix epoch.
-    pub(crate) fn heard(&self) -> Option<u64> {
+    pub(crate) fn last_manager_contact(&self) -> Option<u64> {
         self.node.client().heard()
     }
 
@@ -152,7 +152,7 @@ impl Access {
     }
 
     /// Waits until this node has a certificate of this authority, for [`CERTIFICATE_TIMEOUT`] at most.
-    pub(crate) async fn has_authority(&self, manager: &Manager, name: &str) {
+    pub(crate) async fn wait_for_certificate(&self, manager: &Manager, name: &str) {
         let mut tls = self.node.tls();
         let renewed = async {
             manager.wait_for_authority(name).await;

@@ -30,12 +30,12 @@ use overlay_cluster::{
     manager::{self, Occupancy},
     node::{self, Begin, LocalNode, Node, backup},
     pki::Credentials,
-    service::Limits,
+    server::Limits,
 };
 use overlay_config::Settings;
 use overlay_datapath::control::planner::Cluster;
 use overlay_gossip::{
-    self, GossipHandle, GossipService, GossipSettings, Known, Pace, Update, next_epoch,
+    self, GossipHandle, GossipRunner, GossipSettings, Known, Pace, Update, next_epoch,
 };
 use overlay_model::{Claim, ClusterId, ClusterView, NodeId, Place};
 use tokio::sync::{mpsc, watch};
@@ -75,7 +75,7 @@ fn environment(
     node::Environment {
         disk: context.disk.clone(),
         clock: context.clock.clone(),
-        way: ClientOptions {
+        client_options: ClientOptions {
             underlay: local.underlay(),
             ..ClientOptions::tcp(manager::jitter())
         },
@@ -227,7 +227,7 @@ async fn bind_gossip(
     cluster: ClusterId,
     view: &Arc<ClusterView>,
     claims: Vec<Claim>,
-) -> Result<(GossipService, GossipHandle, mpsc::Receiver<Update>), MemberError> {
+) -> Result<(GossipRunner, GossipHandle, mpsc::Receiver<Update>), MemberError> {
     let known = Known {
         keys: view.keys.clone(),
         members: watcher::gossip_addresses(view),
@@ -243,7 +243,7 @@ async fn bind_gossip(
         pace: Pace::default(),
         limits: overlay_gossip::Limits::default(),
     };
-    Ok(GossipService::bind(settings, known).await?)
+    Ok(GossipRunner::bind(settings, known).await?)
 }
 
 /// The cluster with the endpoints saved by the previous agent, and their claims.

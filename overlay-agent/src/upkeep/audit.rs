@@ -12,7 +12,7 @@ use overlay_api::{
 };
 use overlay_datapath::{
     bpf::{self, map_name, program_name},
-    control::{Action, DriftKind, DriftReport, Expected, PortError, Repair},
+    control::{Action, DriftKind, DriftReport, Expected, OperationError, Repair},
 };
 use overlay_model::chain;
 use tokio::{sync::mpsc, task};
@@ -33,7 +33,7 @@ pub(crate) enum AuditError {
     #[error("could not check or repair the data plane")]
     Port {
         #[from]
-        source: PortError,
+        source: OperationError,
     },
     #[error(transparent)]
     Stopping(#[from] Stopping),

@@ -15,12 +15,12 @@ use tracing::error;
 pub(crate) const DATA_LOCK: &str = "data.lock";
 
 /// Whether the directory still has the running agent's lock.
-pub(crate) fn is_there(data_dir: &Path) -> bool {
+pub(crate) fn exists(data_dir: &Path) -> bool {
     data_dir.join(DATA_LOCK).exists()
 }
 
 /// Why the directory is not writable, if it is not.
-pub(crate) fn fault(data_dir: &Path) -> Option<String> {
+pub(crate) fn write_error(data_dir: &Path) -> Option<String> {
     overlay_files::probe(data_dir)
         .err()
         .map(|error| chain(&error))
@@ -28,7 +28,7 @@ pub(crate) fn fault(data_dir: &Path) -> Option<String> {
 
 /// Checks once per interval, and logs an error when the directory is gone. Never returns.
 pub(crate) async fn watch(data_dir: PathBuf, interval: Duration) {
-    while is_there(&data_dir) {
+    while exists(&data_dir) {
         sleep(interval).await;
     }
     error!(

@@ -36,7 +36,7 @@ fn api_event(drop: &DropEvent, shared: &Shared) -> Event {
         .and_then(|name| name.into_string().ok());
     let endpoint = shared
         .directory()
-        .behind(drop.ifindex)
+        .by_ifindex(drop.ifindex)
         .map(|endpoint| endpoint.name.clone());
     let network = drop.vni.map(|vni| {
         let network = Vni::try_from(vni)

@@ -93,10 +93,12 @@ struct Reaction {
 
 fn read(change: Change, shared: &Shared) -> Reaction {
     match change {
-        Change::LinkGone { ifindex } if shared.directory().behind(ifindex).is_some() => Reaction {
-            command: Some(Command::LinkGone(ifindex)),
-            may_concern_the_underlay: false,
-        },
+        Change::LinkGone { ifindex } if shared.directory().by_ifindex(ifindex).is_some() => {
+            Reaction {
+                command: Some(Command::LinkGone(ifindex)),
+                may_concern_the_underlay: false,
+            }
+        }
         Change::LinkGone { ifindex } => Reaction {
             command: None,
             may_concern_the_underlay: underlay_devices(shared).contains(&ifindex),

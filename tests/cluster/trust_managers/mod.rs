@@ -16,7 +16,7 @@ use std::{
 
 use overlay_cluster::{
     pki::{Authority, LIFETIME, SecretKey, identity_in_pem},
-    service::Path,
+    server::Path,
 };
 use overlay_model::{NodeId, Role};
 use overlay_tests::{

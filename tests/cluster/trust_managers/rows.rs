@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use overlay_cluster::{consensus::RaftCall, service::Path};
+use overlay_cluster::{consensus::RaftCall, server::Path};
 use overlay_model::NodeId;
 use serde_json::{Value, json};
 

@@ -61,7 +61,7 @@ fn measure(run_dir: &Path, services: u32, tasks: u32) -> Result<serde_json::Valu
 
     let begun = Instant::now();
     balancer.want(&specs);
-    let placing = balancer.place_all(&peers);
+    let placing = balancer.plan_all(&peers);
     ensure!(!placing.is_undersized, "{slots} slots are not enough");
     let desired = Tables::default().with_rows(placing.rows);
     let planned = begun.elapsed();
@@ -78,7 +78,7 @@ fn measure(run_dir: &Path, services: u32, tasks: u32) -> Result<serde_json::Valu
     let one = services / 2;
     let begun = Instant::now();
     balancer.want(&[(id(one), Some(service_spec(one, tasks - 1)?))]);
-    let placing = balancer.place_one(id(one), &peers);
+    let placing = balancer.plan_one(id(one), &peers);
     let is_new = |row: &Row| desired.get(&row.key()).as_ref() != Some(row);
     let puts = placing.rows.into_iter().filter(is_new).map(Change::Put);
     let changed: Vec<Change> = puts

@@ -15,7 +15,7 @@ use tokio::{
 };
 use tracing::{debug, info};
 
-use crate::{shared::drain_counts::Watch, swarm::Plane};
+use crate::{shared::drain_counts::DrainingConnections, swarm::Plane};
 
 /// Time until the other nodes know, lost packets included, and until what they sent before has arrived.
 const PROPAGATION_TIME: Duration = Duration::from_millis(500);
@@ -54,7 +54,7 @@ pub(crate) async fn drain(
         .drain(tasks.iter().map(|task| task.id.clone()).collect())
         .await?;
     info!(tasks = tasks.len(), longest, "drains");
-    let mut watches = vec![Watch::default(); tasks.len()];
+    let mut watches = vec![DrainingConnections::default(); tasks.len()];
     poll(&tasks, &mut watches).await;
     sleep_until(until.min(Instant::now() + PROPAGATION_TIME)).await;
     // Twice, because a connection may just be handed over between two processes.
@@ -74,7 +74,7 @@ pub(crate) async fn drain(
 }
 
 /// Notes the connections of each task; returns whether no task has a flow.
-async fn poll(tasks: &[&Arc<Attachment>], watches: &mut [Watch]) -> bool {
+async fn poll(tasks: &[&Arc<Attachment>], watches: &mut [DrainingConnections]) -> bool {
     let mut is_quiet = true;
     for (task, watch) in tasks.iter().zip(watches) {
         let attachment = Arc::clone(task);

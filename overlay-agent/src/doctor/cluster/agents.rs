@@ -2,7 +2,7 @@
 //! that have contacted it, and every node has those of the managers.
 
 use overlay_api::types::Check;
-use overlay_cluster::service::DuplicateNode;
+use overlay_cluster::server::DuplicateNode;
 
 use super::{KnownNode, Report, duration, list};
 use crate::doctor::{fail, ok, warn};

@@ -18,7 +18,7 @@ use overlay_api::{
     ApiError,
     types::{Check, ManagerStatus, NodeState, Reachability, ServiceStatus},
 };
-use overlay_cluster::{consensus::Participant, pki::Validity, service::DuplicateNode};
+use overlay_cluster::{consensus::Participant, pki::Validity, server::DuplicateNode};
 use overlay_model::{NodeId, Role};
 pub(super) use own::certificate;
 

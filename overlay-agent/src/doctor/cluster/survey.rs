@@ -8,7 +8,7 @@ use overlay_cluster::{
     client::{Client, ClientError, Greeted},
     manager::Manager,
     pki::Clock,
-    service::{AgentInfo, ErrorKind, Managers as _},
+    server::{AgentInfo, ErrorKind, Managers as _},
 };
 use overlay_model::{Role, chain};
 
@@ -26,7 +26,11 @@ use crate::{
 /// The checks of a node that could not rejoin its swarm.
 pub(in crate::doctor) fn resuming(lifecycle: &Lifecycle) -> Vec<Check> {
     let certificate = credentials(lifecycle.disk()).map(|own| own.identity().validity);
-    doctor::resuming(lifecycle.absence(), certificate, Clock::system().now())
+    doctor::resuming(
+        lifecycle.unavailable_error(),
+        certificate,
+        Clock::system().now(),
+    )
 }
 
 pub(in crate::doctor) async fn survey(agent: &Agent, access: &Access) -> Report {

@@ -453,7 +453,7 @@ impl<L: Leases> Controller<L> {
             .collect();
         if ports != self.docker_ports.1 {
             self.commands
-                .send(Command::Lend(ports.clone()))
+                .send(Command::SharePortsWithDocker(ports.clone()))
                 .await
                 .map_err(|_closed| Stopping)?;
         }

@@ -258,7 +258,7 @@ impl Task {
         let inputs = &mut self.inputs;
         let view = Arc::clone(&inputs.view.borrow_and_update());
         let subscribed = inputs.subscribed.borrow_and_update().clone();
-        let numbers = inputs.plane.shared.summary().numbers.clone();
+        let numbers = inputs.plane.shared.summary().peer_ids.clone();
         let peers = encryption_peers(&view, inputs.this, &subscribed, &numbers);
         let is_unknown = |node: &NodeId| peers.peers[node].number.is_none();
         let is_waiting = peers.wanted.iter().any(is_unknown);

@@ -63,8 +63,8 @@ impl Lifecycle {
             .map(UnlockKey::new);
         let (warnings, setup) = (self.clear_leftovers()?, self.setup());
         let starting = async {
-            setup.found(&beginning).map_err(MemberError::from)?;
-            let begin = Begin::Found(Box::new(beginning));
+            setup.init(&beginning).map_err(MemberError::from)?;
+            let begin = Begin::Init(Box::new(beginning));
             Member::start(&self.context, local, credentials, begin).await
         };
         let started = starting.await.inspect_err(|_| setup.undo());
@@ -97,7 +97,9 @@ impl Lifecycle {
                     .unwrap_or_else(refusals::not_a_manager));
             }
             Ok(access) => Some(access.node.local()),
-            Err(absence) if self.disk().is_locked() => return Err(absence.clone()),
+            Err(unavailable_error) if self.disk().is_locked() => {
+                return Err(unavailable_error.clone());
+            }
             Err(_) => self
                 .disk()
                 .node()

@@ -84,9 +84,8 @@ impl Lifecycle {
             return Err(refusals::not_in_swarm());
         }
         if !request.force {
-            return Err(
-                ApiError::conflict(self.absence().error).with_help("use --force to leave anyway")
-            );
+            return Err(ApiError::conflict(self.unavailable_error().error)
+                .with_help("use --force to leave anyway"));
         }
         self.clear()
     }

@@ -16,7 +16,7 @@ use overlay_cluster::{
     manager,
     node::{Begin, Disk, LocalNode, Setup},
     pki::{Clock, Credentials},
-    service::Host,
+    server::Host,
 };
 use overlay_config::{Settings, SwarmSettings};
 use overlay_model::{Availability, NodeId, Role, chain};
@@ -91,7 +91,7 @@ impl Lifecycle {
 
     pub(crate) fn access(&self) -> Result<Arc<Access>, ApiError> {
         let access = self.access.borrow().clone();
-        access.ok_or_else(|| self.absence())
+        access.ok_or_else(|| self.unavailable_error())
     }
 
     /// Changes whenever this node starts or stops running as a member.
@@ -104,10 +104,10 @@ impl Lifecycle {
     }
 
     /// The error to return while no member is running.
-    pub(crate) fn absence(&self) -> ApiError {
+    pub(crate) fn unavailable_error(&self) -> ApiError {
         if self.disk().has_node() {
             let resume_error = self.resume_error.borrow().clone();
-            resume_error.unwrap_or_else(refusals::not_taken_up)
+            resume_error.unwrap_or_else(refusals::not_resumed)
         } else {
             refusals::not_in_swarm()
         }
@@ -126,7 +126,7 @@ impl Lifecycle {
     }
 
     /// Tries once to resume a saved membership.
-    pub(crate) async fn begin(&self) {
+    pub(crate) async fn try_resume(&self) {
         let resume_error = self
             .resume()
             .await
@@ -160,7 +160,7 @@ impl Lifecycle {
                 .to_owned()
         };
         let why = chain(error);
-        let what = refusals::not_taken_up().error;
+        let what = refusals::not_resumed().error;
         ApiError::unavailable(format!("{what}: {why}")).with_help(help)
     }
 
@@ -178,7 +178,7 @@ impl Lifecycle {
             }
             sleep(RETRY_INTERVAL).await;
             if self.context.disk.has_node() {
-                self.begin().await;
+                self.try_resume().await;
             }
         }
     }
@@ -219,7 +219,7 @@ impl Lifecycle {
             return Err(error);
         }
         if self.disk().has_node() {
-            let resume_error = self.absence();
+            let resume_error = self.unavailable_error();
             error.error = format!("{}; {}", error.error, resume_error.error);
             error.help = resume_error.help;
             return Err(error);
@@ -259,7 +259,7 @@ impl Lifecycle {
     }
 
     /// Stops. Everything in the kernel and on disk stays as it is.
-    pub(crate) async fn end(&self) {
+    pub(crate) async fn shut_down(&self) {
         let running = self.member.lock().await.take();
         if let Some(running) = running {
             self.stop(running).await;

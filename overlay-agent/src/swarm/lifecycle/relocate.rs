@@ -30,7 +30,7 @@ impl Lifecycle {
         let mut member = self.member.lock().await;
         let before = match self.access() {
             Ok(access) => access.node.local(),
-            Err(absence) => self.disk().node().ok().flatten().ok_or(absence)?,
+            Err(unavailable_error) => self.disk().node().ok().flatten().ok_or(unavailable_error)?,
         };
         known.extend(
             before

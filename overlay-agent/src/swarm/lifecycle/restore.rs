@@ -12,8 +12,8 @@ use overlay_cluster::{
     node::{
         Begin, DiskError, LocalNode, NodeError,
         backup::{
-            Backup, Heard, Successor, Survivors, Takeover, announce_address, find_live_manager,
-            kept,
+            Backup, CollectedBackups, Successor, Survivors, Takeover, announce_address,
+            find_live_manager, kept,
         },
     },
     pki::tls::Tls,
@@ -114,7 +114,7 @@ impl Lifecycle {
         &self,
         backup: Backup,
         successor: &Successor,
-    ) -> Result<Heard, ApiError> {
+    ) -> Result<CollectedBackups, ApiError> {
         let clock = self.context.clock.clone();
         let credentials = backup
             .credentials(successor.node, clock.now())
@@ -179,7 +179,7 @@ impl Lifecycle {
 
     fn restored(
         &self,
-        heard: &Heard,
+        heard: &CollectedBackups,
         takeover: Takeover,
         kept: Option<PathBuf>,
     ) -> Result<SwarmRestored, ApiError> {

@@ -19,7 +19,7 @@ impl Lifecycle {
         match self.disk().unlock(&key) {
             Ok(false) => return Err(ApiError::forbidden("invalid unlock key").with_help(HELP)),
             // Resuming hits the same error and reports it with a remedy.
-            Ok(true) | Err(_) => self.begin().await,
+            Ok(true) | Err(_) => self.try_resume().await,
         }
         self.access().map(drop)
     }

@@ -108,7 +108,7 @@ fn update(names: &Names, attachment: &Attachment, is_here: bool) {
         let vni = attachment.vni;
         let endpoint = is_here
             .then(|| Endpoint::new(&attachment.name, &attachment.id, &attachment.aliases, None));
-        names.own(Place { vni, address }, endpoint);
+        names.set_local(Place { vni, address }, endpoint);
     }
 }
 

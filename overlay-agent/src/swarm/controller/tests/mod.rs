@@ -116,7 +116,7 @@ impl FakeOwner {
                 answer.send(isolate).unwrap();
             }
             Command::Call(_)
-            | Command::Lend(_)
+            | Command::SharePortsWithDocker(_)
             | Command::LinkGone(..)
             | Command::Sweep
             | Command::Refresh => panic!("{command:?}"),
