@@ -69,7 +69,7 @@ impl Report {
             .flat_map(|row| &row.cells)
             .any(|(_, series)| series.len() > 1)
         {
-            println!("median (min–max) of all runs");
+            println!("cells show the median (min–max)");
         }
         if !ratios.is_empty() {
             println!(

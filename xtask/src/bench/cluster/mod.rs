@@ -19,7 +19,6 @@ const NETWORK: &str = "bench";
 
 const MANAGERS: usize = 3;
 
-/// How large the cluster is, and where the figures go.
 #[derive(clap::Args)]
 #[group(skip)]
 pub(crate) struct Options {
@@ -62,7 +61,7 @@ fn show(options: &Options, binaries: &Binaries) -> Result<()> {
     let session = Session::open("cluster")?;
     let begun = Instant::now();
     let mut swarm = Swarm::in_session(session, Wiring::default(), &names, MANAGERS, binaries)?;
-    report.overlay(&case, "formed_s", "s", begun.elapsed().as_secs_f64());
+    report.overlay(&case, "start_and_join", "s", begun.elapsed().as_secs_f64());
     swarm.network(NETWORK, &["--subnet", "10.64.0.0/16"])?;
 
     events::first_packets(&swarm, &case, options.rounds, &mut report)?;
