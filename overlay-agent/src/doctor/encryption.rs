@@ -37,12 +37,12 @@ pub(super) fn encryption(shared: &Shared) -> Vec<Check> {
         )
     } else if !error.is_empty() {
         fail(NAME, error, "fix the cause; the agent retries every second")
-    } else if status.settled < status.partners {
+    } else if status.converged < status.partners {
         warn(
             NAME,
             format!(
                 "the current keys are in use in both directions with {} of {}",
-                status.settled,
+                status.converged,
                 count(status.partners, "node")
             ),
             "check `overlay node ls`: nodes that are down cannot get the keys; the others get them within seconds",
@@ -66,7 +66,7 @@ pub(super) fn encryption(shared: &Shared) -> Vec<Check> {
             format!(
                 "ESP with AES-GCM; {}, key generation {generation} with {}, {} ({sharing}), {} {policies}; {}",
                 count(status.networks, "network"),
-                count(status.settled, "node"),
+                count(status.converged, "node"),
                 count(status.states, "state"),
                 status.policies,
                 devices(shared)

@@ -373,7 +373,7 @@ impl Task {
             networks: encrypted.count() as u64,
             generation: standing.generation,
             partners: standing.wanted as u64,
-            settled: standing.settled as u64,
+            converged: standing.converged as u64,
             states: standing.states as u64,
             policies: standing.policies as u64,
             repaired_total: self.repaired,

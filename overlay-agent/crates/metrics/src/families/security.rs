@@ -50,7 +50,7 @@ pub(super) fn encryption(status: &EncryptionStatus) -> Vec<Family> {
         Family::single(
             "overlay_encryption_settled_peers",
             "Encryption peers for which both sides use the latest keys",
-            status.settled,
+            status.converged,
         ),
         Family::single(
             "overlay_encryption_repairs_total",
