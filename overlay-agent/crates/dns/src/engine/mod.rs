@@ -85,7 +85,7 @@ impl Engines {
         let asked = timeout(TIMEOUT, self.exchange(namespace, port, question, entry.id)).await;
         let reply = asked.ok()?.inspect_err(|error| {
             debug!(
-                error = chain(&error),
+                error = chain(error),
                 "could not query the container engine's resolver"
             );
         });

@@ -91,7 +91,7 @@ impl Exchanges {
                 let is_accepted = match self.under_way.get_mut(&number) {
                     Some((from, exchange)) if members.contains_key(from) => core
                         .handle_frame(exchange, &frame, now, effects)
-                        .inspect_err(|refused| debug!(error = chain(&refused), %from, "aborting state exchange"))
+                        .inspect_err(|refused| debug!(error = chain(refused), %from, "aborting state exchange"))
                         .is_ok(),
                     Some(_) | None => false,
                 };
