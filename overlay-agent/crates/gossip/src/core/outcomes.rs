@@ -70,7 +70,7 @@ impl Gossip {
                             incarnation,
                         }),
                         after,
-                    })
+                    });
                 }
                 Outcome::Up(node) => self.node_up(node, effects),
                 Outcome::Down(node) => self.node_failed(node, effects),

@@ -237,7 +237,9 @@ mod tests {
         );
         assert!(absent.is_not_found(), "{absent:?}");
         assert!(
-            absent.to_string().contains("10.9.0.7/24 of interface left"),
+            absent
+                .to_string()
+                .contains("10.9.0.7/24 from interface left"),
             "{absent}"
         );
         assert_eq!(long.errno(), Some(nix::libc::EINVAL));

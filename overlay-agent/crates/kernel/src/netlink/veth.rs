@@ -176,7 +176,7 @@ mod tests {
         assert!(here_taken.is_exists(), "{here_taken:?}");
         assert!(there_taken.is_exists(), "{there_taken:?}");
         assert!(
-            there_taken.to_string().contains("ov2 with eth0 in"),
+            there_taken.to_string().contains("ov2 with peer eth0 in"),
             "{there_taken}"
         );
         assert!(

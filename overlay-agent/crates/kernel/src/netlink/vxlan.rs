@@ -253,6 +253,6 @@ mod tests {
             "{twin}"
         );
         assert_eq!(in_use.errno(), Some(libc::EADDRINUSE));
-        assert_eq!(in_use.to_string(), "could not switch on interface ovtunnel");
+        assert_eq!(in_use.to_string(), "could not bring up interface ovtunnel");
     }
 }

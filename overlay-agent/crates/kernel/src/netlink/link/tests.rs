@@ -104,7 +104,7 @@ fn an_error_names_the_interface_and_quotes_the_kernel() {
     assert!(gone.is_not_found());
     assert_eq!(
         gone.to_string(),
-        "could not switch on the interface with index 4000000"
+        "could not bring up the interface with index 4000000"
     );
     assert!(taken.is_exists());
     assert_eq!(taken.to_string(), "could not rename interface left to lo");

@@ -111,7 +111,7 @@ fn an_own_address_is_local() {
         .unwrap_err();
     assert_eq!(
         foreign.to_string(),
-        "could not wait for own address 10.9.0.7"
+        "could not wait for local address 10.9.0.7"
     );
 }
 

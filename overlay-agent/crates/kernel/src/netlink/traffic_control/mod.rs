@@ -193,7 +193,7 @@ impl Socket {
                 let interface = self.describe(filter.ifindex);
                 failure.during(
                     "delete",
-                    format!("{direction} BPF filter {priority}/{handle} from {interface}"),
+                    format!("BPF filter {priority}/{handle} from the {direction} of {interface}"),
                 )
             })
     }

@@ -103,7 +103,9 @@ fn one_filter_is_deleted_and_the_others_stay() {
     let error = left.socket.delete_bpf_filter(&before[0]).unwrap_err();
     assert!(error.is_not_found(), "{error:?}");
     assert!(
-        error.to_string().contains("at ingress of interface left"),
+        error
+            .to_string()
+            .contains("from the ingress of interface left"),
         "{error}"
     );
 }
