@@ -87,7 +87,7 @@ fn containers_go_on_and_the_removed_node_stays_out_when_a_new_host_restores_the_
         &address,
     ];
     let output = swarm[NEW].overlay(&restore).expect("a restored swarm");
-    assert!(output.contains("newer than the backup"), "{output}");
+    assert!(output.contains("a newer copy than the backup"), "{output}");
 
     let new = &swarm[NEW];
     let advice = output.lines().find(|line| line.contains("node rm"));

@@ -29,7 +29,9 @@ fn a_node_joins_an_encrypted_network_if_its_kernel_can_encrypt_and_is_refused_ot
             let refused = format!("{refused:#}");
             assert_eq!(status["available"], false, "{status}: {refused}");
             assert!(
-                refused.contains("this node cannot encrypt, and the network is encrypted"),
+                refused.contains(
+                    "the network is encrypted, but encryption is unavailable on this node"
+                ),
                 "{refused}"
             );
             assert!(refused.contains("modprobe"), "{refused}");

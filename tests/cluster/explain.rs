@@ -28,7 +28,12 @@ fn scene() -> (Swarm, [Container; 2], Ipv4Addr) {
     let (client, _) = swarm.guest(0, "blue", "client").expect("a container");
     let options = ["--network", "blue", "--publish", "8080:80"];
     Service::create(&swarm, "web", &options).expect("a service");
-    expect(&swarm[0], "client web", false, "no task takes new flows");
+    expect(
+        &swarm[0],
+        "client web",
+        false,
+        "no task is accepting connections",
+    );
     let far = Container::new(swarm.session(), "far").expect("a container");
     let eth0 = far.attach(&swarm[1], "blue", &["--service", "web", "--alias", "db"]);
     let address = eth0.expect("a task").need_v4().expect("an address");
@@ -49,12 +54,17 @@ fn names_free_addresses_and_dead_hosts_are_explained() {
             &format!("far has {far} there"),
         );
     }
-    expect(a, "client web", true, &format!("it goes to one of {far}"));
+    expect(a, "client web", true, &format!("load balanced to {far}"));
     expect(a, "far client", true, "is on node b");
-    expect(a, &format!("client {free}"), false, "is free: node b drops");
+    expect(
+        a,
+        &format!("client {free}"),
+        false,
+        "is not in use, so node b drops",
+    );
     let refused = refusal(a, &["explain", "client", "web:http"]).expect("refused");
     assert!(
-        refused.contains("`http` in web:http is no port"),
+        refused.contains("invalid port `http` in web:http"),
         "{refused}"
     );
 
@@ -64,7 +74,7 @@ fn names_free_addresses_and_dead_hosts_are_explained() {
         &swarm[0],
         &format!("client {far}"),
         false,
-        "node b, which does not answer",
+        "node b, which is unreachable",
     );
 }
 
@@ -86,7 +96,11 @@ fn routes_and_rules_of_the_host_are_explained() {
             true,
             "out of eth0 via 192.0.2.2",
         ),
-        ("198.51.100.9 192.0.2.77:8080", false, "not this host's"),
+        (
+            "198.51.100.9 192.0.2.77:8080",
+            false,
+            "not a local address of this host",
+        ),
         ("198.51.100.9 192.0.2.1:8080/udp", false, "is not published"),
         (
             "10.9.0.200 192.0.2.1:8080",

@@ -43,7 +43,7 @@ fn a_manager_with_a_damaged_log_is_shown_as_such_until_it_has_a_new_one() {
     swarm.host_mut(2).start_agent().expect("a start");
 
     let advice = failure(&swarm[2], "is damaged");
-    assert!(advice.contains("gets a new copy by itself"), "{advice}");
+    assert!(advice.contains("log is restored automatically"), "{advice}");
     failure(&swarm[0], "`overlay doctor` on c");
     failure(&swarm[3], "1 of 3 answers");
     let listed = overlay(
@@ -60,7 +60,7 @@ fn a_manager_with_a_damaged_log_is_shown_as_such_until_it_has_a_new_one() {
         eventually(|| {
             let status = overlay(&swarm[place], &["status"])?;
             let is_true =
-                status.starts_with("no majority: 1 of 3") && status.contains("manager c does not");
+                status.starts_with("no quorum: 1 of 3") && status.contains("manager c is not");
             is_true.then_some(()).ok_or(status)
         });
     }
@@ -104,7 +104,7 @@ fn the_only_manager_without_a_backup_begins_anew_as_advised_and_keeps_its_files(
     swarm.host_mut(0).start_agent().expect("a start");
     let advice = failure(&swarm[0], "is damaged");
     let status = overlay(&swarm[0], &["status"]).expect("a status");
-    assert!(status.starts_with("no manager works"), "{status}");
+    assert!(status.starts_with("no working manager"), "{status}");
 
     let left = [1, 0].map(|place| follow(&swarm, place, &advice, "overlay swarm leave"));
 
@@ -172,7 +172,7 @@ fn a_backup_from_before_a_new_root_is_refused_and_both_ways_on_work() {
             assert!(
                 restore(&swarm, &file)
                     .expect("restored")
-                    .contains("Workers come back")
+                    .contains("Workers will reconnect")
             );
         } else {
             follow(&swarm, 1, &refusal, "overlay swarm leave");
@@ -197,7 +197,7 @@ fn nodes_whose_data_directories_are_removed_come_back_as_advised() {
     swarm.network("blue", &[]).expect("a network");
     for (place, before) in [(1, "overlay swarm leave"), (0, "overlay swarm backup")] {
         fs::remove_dir_all(swarm[place].data_dir()).expect("removed");
-        let advice = failure(&swarm[place], "would not know its swarm");
+        let advice = failure(&swarm[place], "will lose its swarm membership");
 
         follow(&swarm, place, &advice, before);
         swarm.host_mut(place).restart_agent().expect("a restart");

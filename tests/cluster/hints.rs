@@ -122,10 +122,7 @@ fn a_rotation_that_waits_names_the_node_and_the_way_out() {
     let rotated = rotated.expect("an end");
 
     assert!(rotated.status.success(), "{}", rotated.stderr);
-    for message in [
-        "node b does not answer",
-        "`overlay node rm b` ends the wait",
-    ] {
+    for message in ["node b is unreachable", "run `overlay node rm b`"] {
         assert!(rotated.stderr.contains(message), "{}", rotated.stderr);
     }
     swarm[0].overlay(&["node", "rm", "b"]).expect("node rm");

@@ -47,11 +47,11 @@ fn the_doctor_warns_of_a_network_whose_addresses_cannot_rest() {
     let diagnosis = || swarm[0].overlay(&["doctor"]).expect("no fault");
 
     let _most = [1, 2, 3, 4].map(guest);
-    assert!(!diagnosis().contains("in small are in use"));
+    assert!(!diagnosis().contains("in use in network small"));
     let _last = guest(5);
 
     let said = diagnosis();
-    assert!(said.contains("5 of 5 in small are in use"), "{said}");
+    assert!(said.contains("5 of 5 in use in network small"), "{said}");
 }
 
 #[test]

@@ -63,7 +63,7 @@ fn monitor_follows_a_service() {
     let mut command = swarm[0].cli(&arguments);
     let monitor = Daemon::start("overlay monitor", &mut command, &log).expect("started");
     let printed = || fs::read_to_string(&log).expect("a log");
-    let waits = || printed().contains("waiting for packets with service=shop");
+    let waits = || printed().contains("waiting for dropped packets with service=shop");
     assert!(interrupt::wait_until(AGREED, waits).expect("no interruption"));
 
     for sender in [&db, &web] {

@@ -154,7 +154,7 @@ fn a_minority_refuses_writes_and_says_so() {
     let pruned = swarm[leader].overlay(&["network", "prune", "--force"]);
     let refusal = format!("{:#}", pruned.expect_err("nothing can be removed"));
     assert!(
-        refusal.contains("stopped at the network blue (0 removed)"),
+        refusal.contains("stopped at network blue (0 removed)"),
         "{refusal}"
     );
 

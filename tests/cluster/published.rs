@@ -107,7 +107,7 @@ fn the_clients_that_may_use_a_port_change_while_they_use_it() {
     let explain = ["explain", &client.to_string(), &format!("{node}:8080")];
     let explained = format!("{:#}", swarm[0].overlay(&explain).unwrap_err());
     assert!(
-        explained.contains("only 203.0.113.0/24 may use it"),
+        explained.contains("the port is restricted to 203.0.113.0/24"),
         "{explained}"
     );
 

@@ -96,7 +96,7 @@ fn nodes_go_on_when_their_hosts_get_other_addresses_and_names() {
     let moved = swarm[0].overlay(&["swarm", "relocate", "--advertise-addr", &address]);
     let moved = moved.expect("another place");
     assert!(
-        moved.contains(&format!("found at {address}:2377")),
+        moved.contains(&format!("now advertises {address}:2377")),
         "{moved}"
     );
     await_node(&swarm[1], "a", &address);

@@ -37,12 +37,12 @@ fn status_and_doctor_say_what_is_wrong_with_the_swarm() {
     await_messages(
         &swarm[0],
         "4 nodes · 3 managers, leader a · 1 network · 0 services",
-        "3 of 3 answer, led by a; 1 may be away",
+        "3 of 3 available, leader is a; can tolerate 1 failure",
     );
 
     let made = swarm[0].overlay(&["service", "create", "--name", "web"]);
     made.expect("a service");
-    await_messages(&swarm[0], "1 short of tasks", "web has no task");
+    await_messages(&swarm[0], "1 degraded", "web has no tasks");
     swarm[0]
         .overlay(&["service", "rm", "web"])
         .expect("no service");
@@ -53,22 +53,22 @@ fn status_and_doctor_say_what_is_wrong_with_the_swarm() {
     await_messages(
         &swarm[0],
         "2 managers",
-        "while one of them is away, nothing can be changed in the swarm",
+        "if either fails, the swarm cannot be changed",
     );
     swarm[0]
         .overlay(&["node", "promote", "c"])
         .expect("a manager");
-    await_messages(&swarm[0], "3 managers", "3 of 3 answer");
+    await_messages(&swarm[0], "3 managers", "3 of 3 available");
 
     let worker = swarm[3].namespace();
     worker.ip(&["link set eth0 down"]).expect("a cut");
-    await_messages(&swarm[0], "4 nodes, 1 down", "1 of 4 does not answer: w");
+    await_messages(&swarm[0], "4 nodes, 1 down", "1 of 4 unreachable: w");
 
     swarm.host_mut(1).kill_agent().expect("a kill");
     swarm.host_mut(2).kill_agent().expect("a kill");
     await_messages(
         &swarm[0],
-        "no majority: 1 of 3 managers answers",
-        "1 of 3 answers, and 2 must: networks, services and nodes cannot be changed",
+        "no quorum: 1 of 3 managers is reachable",
+        "(1 of 3 available, 2 required): networks, services and nodes cannot be changed",
     );
 }

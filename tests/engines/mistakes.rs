@@ -50,5 +50,5 @@ pub(crate) fn a_port_that_is_taken_is_refused(scene: &Scene) {
     let _first = scene.run(A, "first", options);
 
     let refusal = scene.refusal(A, &format!("docker run {options} box:1 true"));
-    assert_says(&refusal, &["8080", "publish another port"]);
+    assert_says(&refusal, &["8080", "publish a different port"]);
 }

@@ -25,7 +25,7 @@ fn follows_the_configuration(attach: Attach) {
     let mut pair = Pair::with(|config| config.attach(attach).xdp("auto")).expect("a pair");
     let report = pair.a.overlay(&["doctor"]).expect("a diagnosis");
     assert!(
-        report.contains("the underlay is no network card"),
+        report.contains("the underlay device is not a network card"),
         "{report}"
     );
     assert!(!is_attached(&pair.a) && !status(&pair.a));

@@ -54,10 +54,7 @@ fn programs_are_attached_where_that_is_configured() {
         let status = host.status().expect("a status");
         assert_eq!(status["balancing"]["sockets"], false, "{status}");
         let doctor = host.overlay(&["doctor"]).expect("a diagnosis");
-        assert!(
-            doctor.contains("switched off by services.socket_lb"),
-            "{doctor}"
-        );
+        assert!(doctor.contains("disabled (services.socket_lb)"), "{doctor}");
     };
     off(&pair.a);
 

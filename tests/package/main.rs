@@ -161,7 +161,11 @@ fn a_host_lives_with_the_package_from_its_installation_to_its_purge() {
     let new: Vec<_> = left.iter().filter(|file| !before.contains(file)).collect();
     assert!(new.is_empty(), "{new:?}");
     hosts.sh(last, INSTALL);
-    assert!(hosts.sh(last, "overlay status").contains("no swarm yet"));
+    assert!(
+        hosts
+            .sh(last, "overlay status")
+            .contains("not part of a swarm")
+    );
 
     purge_the_manager(&hosts);
 }

@@ -98,7 +98,7 @@ fn an_explanation_names_the_tasks_behind_a_virtual_address() {
     let explained = swarm[0].overlay(&["explain", client.name(), &vip]);
 
     let explained = explained.expect("it arrives");
-    assert!(explained.contains("it goes to one of 10."), "{explained}");
+    assert!(explained.contains("load balanced to 10."), "{explained}");
 }
 
 /// The client asks another node, which has to choose a task that is not on the client's host.

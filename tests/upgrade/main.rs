@@ -218,7 +218,8 @@ fn nodes_of_the_earlier_release_join_a_swarm_of_this_one() {
     match swarm[0].overlay(&["swarm", "update", "--autolock"]) {
         Ok(_) => assert!(knows_autolock),
         Err(error) => assert!(
-            format!("{error:#}").contains("managers of an earlier release"),
+            format!("{error:#}")
+                .contains("these managers run a version of overlay that does not support"),
             "{error:#}"
         ),
     }

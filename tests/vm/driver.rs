@@ -32,7 +32,10 @@ fn the_cards_driver_sends_clients_packets_to_other_nodes() {
     let checks = swarm[0].overlay_json(&["doctor"]).expect("no fault");
     let detail = &check(&checks, "published ports")[0]["detail"];
     let detail = detail.as_str().expect("text");
-    assert!(detail.starts_with("balanced by the driver"), "{checks}");
+    assert!(
+        detail.starts_with("load balanced in the driver"),
+        "{checks}"
+    );
 
     let to = SocketAddr::new(swarm[0].machine().address(), 5353);
     let target = Target::udp(swarm[2].namespace(), to, RequestKind::Udp);

@@ -87,7 +87,8 @@ fn a_kernel_that_is_too_old_is_refused_with_the_reason() {
     let started = Host::start(&session, "host", machine, &config, &binaries);
 
     let error = format!("{:#}", started.expect_err("refused"));
-    let reason = "lacks encapsulation of whole Ethernet frames; run Linux 5.13 or newer";
+    let reason =
+        "does not support encapsulation of whole Ethernet frames; upgrade to Linux 5.13 or newer";
     assert!(error.contains(reason), "{error}");
     let links = link::list(&machine.namespace).expect("links");
     assert_eq!(links.len(), 2, "nothing is left: {links:?}");

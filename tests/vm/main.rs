@@ -179,9 +179,9 @@ fn the_doctor_names_what_the_kernel_lacks(pair: &Pair) {
                 .is_some_and(|detail| detail.contains(feature))
         })
     };
-    assert_eq!(lacks("lacks TCX links"), !has_tcx(), "{checks}");
+    assert_eq!(lacks("does not support TCX links"), !has_tcx(), "{checks}");
     assert_eq!(
-        lacks("lacks decapsulation"),
+        lacks("does not support decapsulation"),
         !has_mixed_decapsulation(),
         "{checks}"
     );
@@ -207,7 +207,7 @@ fn what_the_kernel_lacks_is_refused_where_it_was_asked_for() {
 
     let error = format!("{:#}", started.expect_err("refused"));
     assert!(
-        error.contains("lacks attaching by TCX links; run Linux 6.6"),
+        error.contains("does not support TCX links; upgrade to Linux 6.6"),
         "{error}"
     );
     let links = link::list(&machine.namespace).expect("links");

@@ -27,7 +27,7 @@ fn pair() -> Option<Pair> {
     let started = Host::start(&session, "host", machine, &config, &binaries);
 
     let error = format!("{:#}", started.expect_err("refused"));
-    assert!(error.contains("run Linux 6.12 or newer"), "{error}");
+    assert!(error.contains("upgrade to Linux 6.12 or newer"), "{error}");
     let links = link::list(&machine.namespace).expect("links");
     assert_eq!(links.len(), 2, "nothing is left: {links:?}");
     None

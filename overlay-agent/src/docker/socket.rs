@@ -77,7 +77,7 @@ mod tests {
 
         let refused = listen(&settings).unwrap_err().to_string();
         assert!(
-            refused.contains("another agent already answers Docker"),
+            refused.contains("another agent is already listening for Docker"),
             "{refused}"
         );
     }

@@ -209,7 +209,7 @@ impl<'a> Reference<'a> {
             // A disconnected endpoint is not found by its address.
             Self::Endpoints(_, all) => endpoint = all.iter().find(|it| it.vni == vni).cloned(),
             Self::Name(name, _) => {
-                steps.pass("name", format!("{name} resolves to {address}{others}"))
+                steps.pass("name", format!("{name} resolves to {address}{others}"));
             }
             Self::Outside(name, _) => steps.pass(
                 "name",

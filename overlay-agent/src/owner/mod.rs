@@ -183,7 +183,7 @@ impl Owner {
                 self.finish_balancing(written);
             }
             Command::SharePortsWithDocker(ports) => {
-                self.reconciler.plumbing().share_ports_with_docker(ports)
+                self.reconciler.plumbing().share_ports_with_docker(ports);
             }
             Command::ForgetInherited => {
                 let written = self.reconciler.drop_unconfirmed();

@@ -181,7 +181,7 @@ impl Store {
             match format::read(&text, FORMAT) {
                 Ok(endpoint) => endpoints.push(endpoint),
                 Err(error) => {
-                    warn!(error = chain(&error), file = %path.display(), "removing an unreadable endpoint file")
+                    warn!(error = chain(&error), file = %path.display(), "removing an unreadable endpoint file");
                 }
             }
         }

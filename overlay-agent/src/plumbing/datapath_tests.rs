@@ -127,7 +127,7 @@ fn the_kernel_does_what_a_data_plane_must() {
             let mut datapath = host.load(mode, LIMITS);
 
             conformance::tables_hold_what_is_written(&mut datapath);
-            conformance::blocks_are_told_apart(&mut datapath);
+            conformance::blocks_are_distinguished(&mut datapath);
             conformance::hooks_come_and_go(&mut datapath, host.hook());
             let hook = Hook::of_sockets(SocketCall::Connect4);
             conformance::hooks_come_and_go(&mut datapath, hook);

@@ -233,7 +233,7 @@ mod tests {
         };
 
         assert_eq!(**directory.named("blue", "c2").unwrap(), second);
-        assert_eq!(**directory.behind(second.host_ifindex).unwrap(), second);
+        assert_eq!(**directory.by_ifindex(second.host_ifindex).unwrap(), second);
         assert_eq!(**directory.at(place).unwrap(), second);
         assert_eq!(
             **directory
@@ -253,7 +253,7 @@ mod tests {
 
         assert_eq!(directory.len(), 1);
         assert!(directory.named("blue", "c2").is_none());
-        assert!(directory.behind(gone.host_ifindex).is_none());
+        assert!(directory.by_ifindex(gone.host_ifindex).is_none());
         assert!(directory.find("c2", None).unwrap().is_empty());
         assert_eq!(directory.addresses(), 1);
     }

@@ -154,14 +154,14 @@ pub(crate) fn api_error(error: &ClientError) -> ApiError {
         );
     };
     let refused = match refusal.kind {
-        service::ErrorKind::NotLeader | service::ErrorKind::Unavailable => {
+        server::ErrorKind::NotLeader | server::ErrorKind::Unavailable => {
             return with_outcome(refusals::no_leader(), error);
         }
-        service::ErrorKind::Malformed | service::ErrorKind::TooLarge => ErrorKind::BadRequest,
-        service::ErrorKind::Unauthenticated | service::ErrorKind::Forbidden => ErrorKind::Forbidden,
-        service::ErrorKind::NotFound => ErrorKind::NotFound,
-        service::ErrorKind::Conflict => ErrorKind::Conflict,
-        service::ErrorKind::TooSlow | service::ErrorKind::Internal => ErrorKind::Internal,
+        server::ErrorKind::Malformed | server::ErrorKind::TooLarge => ErrorKind::BadRequest,
+        server::ErrorKind::Unauthenticated | server::ErrorKind::Forbidden => ErrorKind::Forbidden,
+        server::ErrorKind::NotFound => ErrorKind::NotFound,
+        server::ErrorKind::Conflict => ErrorKind::Conflict,
+        server::ErrorKind::TooSlow | server::ErrorKind::Internal => ErrorKind::Internal,
     };
     let refused = ApiError {
         kind: refused,

@@ -46,7 +46,7 @@ fn api_event(drop: &DropEvent, shared: &Shared) -> Event {
     });
     Event {
         unix_ns: drop.unix_ns,
-        place: drop.place.to_owned(),
+        place: drop.hook.to_owned(),
         reason: drop.reason.to_owned(),
         interface: name.unwrap_or_else(|| format!("#{}", drop.ifindex)),
         endpoint,

@@ -8,7 +8,7 @@ use overlay_datapath::control::DriftReport;
 use overlay_kernel::netlink::TableWatcher;
 use overlay_model::chain;
 use tokio::{sync::mpsc, time::sleep};
-use tracing::debug;
+use tracing::{debug, warn};
 
 use crate::{owner, owner::Command, plumbing::RULES_TABLE};
 
@@ -36,8 +36,13 @@ pub(super) async fn watch(commands: mpsc::Sender<Command>) {
         }
         sleep(DEBOUNCE).await;
         let repair = owner::call(&commands, |owner| owner.repair(&DriftReport::default()));
-        if repair.await.is_err() {
-            return;
+        match repair.await {
+            Ok(Ok(_)) => {}
+            Ok(Err(error)) => warn!(
+                error = chain(&error),
+                "could not restore the nftables rules; will retry at the next audit"
+            ),
+            Err(_stopping) => return,
         }
     }
 }

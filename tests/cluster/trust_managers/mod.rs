@@ -208,7 +208,7 @@ impl Scene {
             return *lease == json!(own);
         }
         if matches!(path, Path::Raft(_)) && status == 409 {
-            return answer.contains("claims to come from another manager");
+            return answer.contains("does not match its certificate");
         }
         !answer.contains("PRIVATE KEY") && !answer.contains("SWMTKN")
     }

@@ -107,7 +107,7 @@ const FAULTS: [Fault; 5] = [
     Fault {
         cause: |host| ip(host, "address del 192.0.2.1/24 dev eth0"),
         check: "address",
-        remedy: "give it",
+        remedy: "assign it",
     },
 ];
 
@@ -279,7 +279,9 @@ fn explain_follows_a_packet_to_its_end() {
     let explained = process::capture(&mut question).expect("it runs");
     assert!(explained.stdout.contains("no-route"), "{explained:?}");
     assert!(
-        explained.stdout.ends_with("the packet does not arrive\n"),
+        explained
+            .stdout
+            .ends_with("the packet would not be delivered\n"),
         "{explained:?}"
     );
 }

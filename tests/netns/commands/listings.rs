@@ -107,7 +107,10 @@ fn the_api_lists_the_endpoints_of_one_namespace() {
     assert_eq!(of(file.ino()), all);
     assert_eq!(of(1), serde_json::json!([]));
     let refusal = api.get("/endpoints?inode=1").expect_err("half a namespace");
-    assert!(format!("{refusal:#}").contains("needs both"), "{refusal:#}");
+    assert!(
+        format!("{refusal:#}").contains("requires both"),
+        "{refusal:#}"
+    );
 }
 
 #[test]

@@ -252,11 +252,11 @@ fn the_doctor_names_the_rule_that_stops_something() {
         ),
         (
             "output tcp dport 443 reject",
-            ["no way out", "tcp dport 443 reject"],
+            ["no outside access", "tcp dport 443 reject"],
         ),
         (
             "input udp dport 4789 drop",
-            ["other nodes are lost", "udp dport 4789 drop"],
+            ["other nodes is lost", "udp dport 4789 drop"],
         ),
     ] {
         let (hook, rule) = rule.split_once(' ').expect("a hook");

@@ -211,7 +211,7 @@ fn a_port_that_somebody_has_is_refused_with_the_holders_name() {
     let error = scene.attach(&["8080:80"]).unwrap_err();
 
     let error = format!("{error:#}");
-    let holder = format!("taken by process {}", std::process::id());
+    let holder = format!("in use by process {}", std::process::id());
     assert!(error.contains(&holder), "{error}");
     drop(listener);
     scene.attach(&["8080:80"]).expect("attached");

@@ -82,7 +82,7 @@ fn a_range_with_a_port_that_somebody_has_is_refused_with_the_holders_name() {
     let error = scene.attach(&[VOICE]).unwrap_err();
 
     let error = format!("{error:#}");
-    let holder = format!("taken by process {}", std::process::id());
+    let holder = format!("in use by process {}", std::process::id());
     assert!(
         error.contains("12345") && error.contains(&holder),
         "{error}"

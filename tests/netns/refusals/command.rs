@@ -86,7 +86,13 @@ fn an_attachment_that_cannot_be_made_leaves_nothing() {
         expect_refusal(&pair.a, command.args(options), FAILURE, parts);
     };
     let nowhere = "/run/netns/nowhere";
-    attach(nowhere, BLUE, "x", &[], &[nowhere, "give a file like"]);
+    attach(
+        nowhere,
+        BLUE,
+        "x",
+        &[],
+        &[nowhere, "specify a path such as"],
+    );
     attach(&file, BLUE, "x", &[], &[&file, "namespace"]);
     attach(
         &own,
@@ -100,26 +106,26 @@ fn an_attachment_that_cannot_be_made_leaves_nothing() {
         "green",
         "x",
         &[],
-        &["no network green", "there are: blue, red"],
+        &["network green not found", "available networks: blue, red"],
     );
     attach(
         &fresh,
         BLUE,
         "one",
         &[],
-        &["endpoint one exists already", "another name"],
+        &["endpoint one already exists", "another name"],
     );
     attach(
         &one,
         BLUE,
         "x",
         &[],
-        &[&one, "already, as endpoint one", "detach"],
+        &[&one, "already attached", "as endpoint one", "detach"],
     );
     for (address, parts) in [
         (
             taken.as_str(),
-            &["is taken by endpoint one", "detach that endpoint"][..],
+            &["is in use by endpoint one", "detach that endpoint"][..],
         ),
         (
             "10.1.0.1",
@@ -127,9 +133,15 @@ fn an_attachment_that_cannot_be_made_leaves_nothing() {
         ),
         ("10.1.0.0", &["is the network address", "another address"]),
         ("fd00:1::", &["is the network address", "another address"]),
-        ("10.9.0.1", &["in no subnet of network blue", "10.1.0.0/23"]),
-        ("10.1.0.70", &["belongs to node b", "attach there"]),
-        (&nobody, &["in no node's block", "this node's own blocks"]),
+        (
+            "10.9.0.1",
+            &["not in any subnet of network blue", "10.1.0.0/23"],
+        ),
+        ("10.1.0.70", &["belongs to node b", "attach on that node"]),
+        (
+            &nobody,
+            &["not in any node's address block", "this node's blocks"],
+        ),
     ] {
         attach(
             &fresh,
@@ -148,7 +160,7 @@ fn what_is_not_there_is_named() {
     for (arguments, parts) in [
         (
             &["detach", "nobody"][..],
-            &["no endpoint nobody", "endpoint ls"][..],
+            &["endpoint nobody not found", "endpoint ls"][..],
         ),
         (
             &["detach", "one", "--network", "red"],
@@ -161,15 +173,15 @@ fn what_is_not_there_is_named() {
         (&["network", "inspect", "green"], &["green", "network ls"]),
         (
             &["explain", "nobody", "one"],
-            &["no endpoint nobody", "give the address"],
+            &["nobody not found", "specify an IP address"],
         ),
         (
             &["explain", "10.1.0.64", "10.1.0.65"],
-            &["neither", "ask on the node"],
+            &["neither", "run this command on the node"],
         ),
         (
             &["run", "--network", "green", "--", "true"],
-            &["`green`", "there are: blue, red"],
+            &["`green`", "available networks: blue, red"],
         ),
     ] {
         let mut command = single.a.cli(arguments);
@@ -195,7 +207,11 @@ fn a_missing_agent_is_reported_with_its_run_directory() {
 
     let mut command = idle.host.cli(&["status"]);
 
-    let parts = ["no agent answers", run_dir.as_str(), "start it with"];
+    let parts = [
+        "could not connect to the agent",
+        run_dir.as_str(),
+        "start it with",
+    ];
     expect_refusal(&idle.host, &mut command, FAILURE, &parts);
 }
 
@@ -222,7 +238,7 @@ fn wrong_usage_has_a_status_of_its_own() {
                 "--",
                 "true",
             ],
-            "of one family",
+            "in the same address family",
         ),
         (
             &[
@@ -246,7 +262,7 @@ fn wrong_usage_has_a_status_of_its_own() {
                 "--",
                 "true",
             ],
-            "given twice",
+            "specified more than once",
         ),
         (
             &["run", "--network", BLUE, "--name", "a/b", "--", "true"],

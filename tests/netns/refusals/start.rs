@@ -83,7 +83,7 @@ fn a_port_that_another_vxlan_device_has_is_refused_by_the_devices_name() {
         &[
             "UDP port 4789",
             "vxlan device theirs",
-            "choose another datapath.port",
+            "set a different datapath.port",
         ],
     );
 }
@@ -103,7 +103,7 @@ fn a_port_that_a_process_has_is_refused_by_the_process() {
     refuses(
         &idle,
         VALID,
-        &["UDP port 4789", &pid, "choose another datapath.port"],
+        &["UDP port 4789", &pid, "set a different datapath.port"],
     );
     drop(socket);
 }
@@ -116,7 +116,7 @@ fn another_programs_device_with_our_name_is_left_alone() {
         .ip(&["link add ovl-vxlan type bridge"])
         .expect("a device");
 
-    refuses(&idle, VALID, &["ovl-vxlan", "rename it or delete it"]);
+    refuses(&idle, VALID, &["ovl-vxlan", "rename it, or delete it"]);
 }
 
 #[test]
@@ -126,12 +126,16 @@ fn a_second_agent_is_refused_whatever_it_shares_with_the_first() {
     let host = &idle.host;
     let other = |name: &str| idle.session.directory().join(name);
     for (run_dir, data_dir, parts) in [
-        (host.run_dir(), other("d1"), "another agent already answers"),
-        (other("r2"), host.data_dir(), "another agent uses"),
+        (
+            host.run_dir(),
+            other("d1"),
+            "another agent is already listening",
+        ),
+        (other("r2"), host.data_dir(), "another agent is using"),
         (
             other("r3"),
             other("d3"),
-            "another agent runs in this network namespace",
+            "another agent is running in this network namespace",
         ),
     ] {
         let mut command = agent(host, &host.config_file(), &run_dir, &data_dir);

@@ -11,7 +11,7 @@ use overlay_common::{
     },
     address::Address,
     reason::Reason,
-    service::{ClientKey, PORT_RESTRICTED, PortKey, PortRange, PortRangeKey, PublishedPort},
+    service::{ClientKey, PORT_RESTRICTED, Port, PortKey, PortRange, PortRangeKey},
     walk::Walk,
 };
 
@@ -29,7 +29,7 @@ use crate::{
 const FIRST: u16 = 20_000;
 
 fn publish_range(fixture: &mut Fixture, family: &Family, protocol: u8) -> PortKey {
-    let mut ports: HashMap<_, PortKey, PublishedPort> = fixture.map(abi::map::PORT);
+    let mut ports: HashMap<_, PortKey, Port> = fixture.map(abi::map::PORT);
     let single = PortKey::single(every(family), protocol, NEAR.to_be_bytes());
     let near = ports.get(&single, 0).expect("a port");
     let following = 7_u16.to_be_bytes();
@@ -38,7 +38,7 @@ fn publish_range(fixture: &mut Fixture, family: &Family, protocol: u8) -> PortKe
         following,
         ..single
     };
-    let range = PublishedPort {
+    let range = Port {
         first: key.port,
         following,
         ..near
@@ -102,7 +102,7 @@ fn a_client_is_dropped_as_soon_as_it_may_not_use_a_port_any_more() {
         for (key, port) in [(single, NEAR), (range, FIRST + 1)] {
             let begun = fixture.run(FROM_UNDERLAY, &from_client(&family, TCP, port, SYN));
             expect(&begun, Walk::Published);
-            let mut ports: HashMap<_, PortKey, PublishedPort> = fixture.map(abi::map::PORT);
+            let mut ports: HashMap<_, PortKey, Port> = fixture.map(abi::map::PORT);
             let mut entry = ports.get(&key, 0).expect("a port");
             entry.flags |= PORT_RESTRICTED;
             ports.insert(key, entry, 0).expect("insert");

@@ -20,8 +20,7 @@ use overlay_common::{
     node::Node,
     reason::Reason,
     service::{
-        EVERY_IPV4, EVERY_IPV6, PORT_DIRECT_RETURN, PORT_HOST, PortKey, PublishedPort, RING_SINGLE,
-        Ring,
+        EVERY_IPV4, EVERY_IPV6, PORT_DIRECT_RETURN, PORT_HOST, Port, PortKey, RING_SINGLE, Ring,
     },
     walk::Walk,
 };
@@ -151,7 +150,7 @@ pub(crate) fn published() -> Fixture {
 impl Fixture {
     /// Sets flags of every published port.
     pub(crate) fn mark_ports(&mut self, flags: u16) {
-        let mut ports: HashMap<_, PortKey, PublishedPort> = self.map(abi::map::PORT);
+        let mut ports: HashMap<_, PortKey, Port> = self.map(abi::map::PORT);
         let keys: Vec<PortKey> = ports.keys().map(|key| key.expect("a key")).collect();
         for key in keys {
             let mut port = ports.get(&key, 0).expect("a port");
@@ -168,9 +167,9 @@ impl Fixture {
         here: Ring,
         flags: u16,
     ) {
-        let mut ports: HashMap<_, PortKey, PublishedPort> = self.map(abi::map::PORT);
+        let mut ports: HashMap<_, PortKey, Port> = self.map(abi::map::PORT);
         let key = PortKey::single(every(family), protocol, port.to_be_bytes());
-        let value = PublishedPort {
+        let value = Port {
             everywhere,
             here,
             service: 1,

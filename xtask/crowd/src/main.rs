@@ -73,7 +73,7 @@ fn measure(run_dir: &Path, services: u32, tasks: u32) -> Result<serde_json::Valu
         entries += 1;
     }
     let written = begun.elapsed();
-    balancer.settle();
+    balancer.commit();
 
     let one = services / 2;
     let begun = Instant::now();
@@ -126,7 +126,7 @@ fn service_spec(number: u32, tasks: u32) -> Result<Balanced> {
     let task = |task: u32| {
         let lives_at = Task {
             node: Some(address(0xc000_0200, task % NODES)),
-            life: 1,
+            instance: 1,
             is_open: true,
         };
         (place(address(0x0b00_0000, number * 16 + task)), lives_at)

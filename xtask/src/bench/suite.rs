@@ -43,7 +43,7 @@ pub(crate) struct Options {
     seconds: u32,
 
     /// Seconds to wait for the machine to become idle before each case
-    #[arg(long, default_value_t = 60)]
+    #[arg(long, alias = "patience", default_value_t = 60)]
     idle_timeout: u32,
 
     /// Do not pin sender and receiver to separate CPUs

@@ -274,7 +274,10 @@ mod tests {
         for id in ["", "../a", "a/b", "a.b", &"a".repeat(65)] {
             let refused = records.endpoints.put(id, endpoint()).unwrap_err();
 
-            assert_eq!(refused.to_string(), format!("`{id}` is no identifier"));
+            assert_eq!(
+                refused.to_string(),
+                format!("`{id}` is not a valid Docker ID")
+            );
         }
     }
 }

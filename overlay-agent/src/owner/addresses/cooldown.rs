@@ -93,7 +93,7 @@ impl Cooldown {
     /// When an address was freed, if it is still in cooldown at `now`.
     pub(crate) fn since(&self, place: Place, now: u64) -> Option<u64> {
         let since = self.since.get(&place).copied();
-        since.filter(|since| now < since.saturating_add(policy::REST))
+        since.filter(|since| now < since.saturating_add(policy::COOLDOWN))
     }
 
     fn insert(&mut self, place: Place, since: u64) {
@@ -102,7 +102,8 @@ impl Cooldown {
         }
         self.by_age.insert((since, place));
         while let Some((oldest, place)) = self.by_age.first().copied()
-            && (self.since.len() > MAX_ADDRESSES || oldest.saturating_add(policy::REST) <= since)
+            && (self.since.len() > MAX_ADDRESSES
+                || oldest.saturating_add(policy::COOLDOWN) <= since)
         {
             self.by_age.pop_first();
             self.since.remove(&place);
@@ -193,7 +194,7 @@ mod tests {
 
         let cooldown = Cooldown::open(&path);
 
-        let later = now() + policy::REST - 5;
+        let later = now() + policy::COOLDOWN - 5;
         for (last, in_cooldown) in [(1, true), (2, true), (3, false), (4, true), (9, false)] {
             assert_eq!(
                 cooldown.since(place(last), later).is_some(),

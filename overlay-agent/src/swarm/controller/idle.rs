@@ -11,7 +11,7 @@ use overlay_model::{Lease, Vni};
 /// How long an unused block is kept: until no node remembers which endpoints had its addresses. A single address is
 /// released immediately: either it was requested explicitly and may be needed on another node next, or addresses are
 /// scarce. The managers delay its reuse.
-pub(super) const KEEP_UNUSED: Duration = Duration::from_secs(policy::REST);
+pub(super) const KEEP_UNUSED: Duration = Duration::from_secs(policy::COOLDOWN);
 
 /// The same when most of a network's addresses are leased. Long enough that replaced containers still get addresses
 /// while no manager is reachable.

@@ -31,7 +31,7 @@ fn remove(shared: &Shared) {
         let path = file.path().display();
         match file.take() {
             Ok(()) => {
-                info!(file = %path, "removed the resolv.conf of a namespace that has no endpoints")
+                info!(file = %path, "removed the resolv.conf of a namespace that has no endpoints");
             }
             Err(error) => {
                 warn!(

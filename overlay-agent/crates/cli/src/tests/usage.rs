@@ -37,7 +37,7 @@ fn wrong_usage_is_explained_by_clap() {
         ),
         (
             "overlay attach --netns x --network b --name c --mac zz",
-            "`zz` is no Ethernet address",
+            "invalid MAC address `zz`",
         ),
         (
             "overlay attach --netns x --network b --name a~b",

@@ -338,7 +338,7 @@ impl ChangeRefusal {
             Self::PoolsOverlap { .. } => "use pools that do not overlap",
             Self::NoNode { .. } => "run `overlay node ls` to list the nodes",
             Self::AmbiguousNode { .. } => "use the full ID shown by `overlay node ls`",
-            Self::Hostname { .. } => "use 1 to 253 letters, digits, `-`, `_` and `.`",
+            Self::Hostname { .. } => "use 1 to 255 letters, digits, `-`, `_` and `.`",
             Self::NodeRemoved { .. } => {
                 "run `overlay swarm leave --force` on that node, then join with a new token"
             }

@@ -39,7 +39,7 @@ fn every_error_is_found_with_its_line_and_none_that_only_follows() {
         "agent.yaml, line 2: datapath.port: 99999 is out of range",
         "agent.yaml, line 6: cluster.nodes[a].blocks.green: network `green` not found in",
         "agent.yaml, line 8: cluster.nodes[b].address: `192.0.2` is not a valid IP address",
-        "agent.yaml, line 12: cluster.networks[red].vni: 0 is no VNI",
+        "agent.yaml, line 12: cluster.networks[red].vni: invalid VNI 0",
         "agent.yaml, line 12: cluster.networks[red].subnets: 10.2.0.1/24 has host bits set",
         "agent.yaml, line 13: cluster.networks[2].vni: invalid type: string \"many\"",
         "k, line 2: invalid endpoint `blue`",

@@ -84,8 +84,8 @@ fn an_endpoint_at_an_address_that_is_taken() {
 fn a_bad_ethernet_address() {
     refused(
         &with("02:42:0a:01:00:c8", "02:42:0a:01:00"),
-        "agent.yaml: cluster.nodes[b].endpoints[0]: `02:42:0a:01:00` is no Ethernet address; write \
-         six hexadecimal bytes like 02:42:0a:01:00:05",
+        "agent.yaml: cluster.nodes[b].endpoints[0]: invalid MAC address `02:42:0a:01:00`: expected \
+         six hexadecimal bytes such as 02:42:0a:01:00:05",
     );
     refused(
         &with("02:42:0a:01:00:c8", "03:42:0a:01:00:c8"),

@@ -9,7 +9,7 @@ fn a_vni_out_of_range() {
     for vni in ["0", "16777216"] {
         refused(
             &with("4096", vni),
-            &format!("{key} {vni} is no VNI; choose one from 1 to 16777215"),
+            &format!("{key} invalid VNI {vni}: must be between 1 and 16777215"),
         );
     }
     refused(
@@ -68,7 +68,7 @@ fn a_subnet_without_room() {
 #[test]
 fn a_subnet_containers_cannot_use() {
     for (subnet, what) in [
-        ("0.0.0.0/0", "addresses that mean `this host` (0.0.0.0/8)"),
+        ("0.0.0.0/0", "`this host` addresses (0.0.0.0/8)"),
         ("127.0.0.0/24", "loopback addresses (127.0.0.0/8)"),
         ("224.0.0.0/24", "multicast addresses (224.0.0.0/4)"),
         ("255.0.0.0/24", "reserved addresses (240.0.0.0/4)"),

@@ -214,8 +214,8 @@ fn options() {
             (
                 with(VXLANID_LIST, "16777216"),
                 BadRequest,
-                "invalid option com.docker.network.driver.overlay.vxlanid_list=16777216: 16777216 is no VNI; \
-                 choose one from 1 to 16777215",
+                "invalid option com.docker.network.driver.overlay.vxlanid_list=16777216: invalid VNI 16777216: \
+                 must be between 1 and 16777215",
             ),
             (
                 with("encrypted", "perhaps"),
