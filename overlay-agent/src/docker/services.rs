@@ -294,7 +294,7 @@ mod tests {
     }
 
     #[test]
-    fn services_on_networks_of_other_drivers_and_unsettled_ones_are_left_alone() {
+    fn services_on_networks_of_other_drivers_and_pending_ones_are_left_alone() {
         let other = EngineService {
             networks: vec!["n2".to_owned()],
             ..web(80)

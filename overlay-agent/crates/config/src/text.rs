@@ -87,14 +87,14 @@ mod tests {
     }
 
     #[test]
-    fn common_mistakes_are_told_from_others() {
+    fn common_mistakes_are_recognised() {
         for (text, expected) in [
-            ("cluster:\n\tmode: static\n", Some((2, "the"))),
+            ("cluster:\n\tmode: static\n", Some((2, "tabs"))),
             (
                 "cluster:\n  mode: swarm\n  \tlisten: ::\n",
-                Some((3, "the")),
+                Some((3, "tabs")),
             ),
-            ("node:a\n", Some((1, "a"))),
+            ("node:a\n", Some((1, "missing"))),
             ("node: a\n---\nnode: b\n", Some((2, "`---`"))),
             ("node: [a\n", None),
             ("nod: a\n", None),

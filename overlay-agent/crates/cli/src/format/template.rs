@@ -220,7 +220,7 @@ mod tests {
     }
 
     #[test]
-    fn the_rest_is_refused_with_a_way_out() {
+    fn the_rest_is_refused_with_a_remedy() {
         let known = ".HostIfindex .Ipv4 .Ipv6 .Labels .Name .Namespace .Peers .Subnets .Up";
         for (template, message) in [
             (
@@ -264,7 +264,7 @@ mod tests {
             ),
             (
                 "{{join .Name}}",
-                "invalid function arguments; usage: {join .Subnets \", \"}}",
+                "invalid function arguments; usage: {{join .Subnets \", \"}}",
             ),
         ] {
             assert_eq!(render(template).unwrap_err().to_string(), message);

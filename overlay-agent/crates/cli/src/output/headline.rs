@@ -282,7 +282,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lost_majority_comes_first_with_what_goes_on_and_the_way_out() {
+    fn a_lost_majority_comes_first_with_what_goes_on_and_a_remedy() {
         assert_eq!(
             by_manager(&["a", "b", "c"], 2, None, 2),
             "\

@@ -465,7 +465,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_newer_release_wrote_is_refused_with_the_way_out_and_stays() {
+    fn what_a_newer_release_wrote_is_refused_with_a_remedy_and_stays() {
         let directory = tempfile::tempdir().unwrap();
         let disk = Disk::new(directory.path());
         disk.save_view(&ClusterView::default()).unwrap();

@@ -58,7 +58,7 @@ async fn from_one_to_three_to_one() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_is_settled_stays_as_it_is() {
+async fn what_has_converged_stays_as_it_is() {
     let cluster = Cluster::of_three().await;
     let (_, leader) = cluster.leader().await;
 

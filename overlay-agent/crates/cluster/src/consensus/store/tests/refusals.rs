@@ -92,7 +92,7 @@ fn a_file_in_use_or_of_another_node_is_refused() {
 }
 
 #[test]
-fn another_format_is_refused_with_the_way_out() {
+fn another_format_is_refused_with_a_remedy() {
     let directory = made();
     let database = builder()
         .open(directory.path().join("managers.redb"))
