@@ -138,7 +138,7 @@ fn the_last_manager_is_uninstalled_only_by_force_and_may_keep_its_data() {
     let refused = swarm[MANAGER].uninstall().expect_err("refused");
     let refused = format!("{refused:#}");
     assert!(
-        refused.contains("last manager") && refused.contains("2 nodes"),
+        refused.contains("last manager") && refused.contains("nodes: 2"),
         "{refused}"
     );
     uninstall(&swarm[MANAGER], "--keep-data").expect("out of the kernel");

@@ -51,7 +51,7 @@ fn names_free_addresses_and_dead_hosts_are_explained() {
             a,
             &format!("client {name}"),
             true,
-            &format!("far has {far} there"),
+            &format!("{far} belongs to far on that node"),
         );
     }
     expect(a, "client web", true, &format!("load balanced to {far}"));
@@ -91,11 +91,7 @@ fn routes_and_rules_of_the_host_are_explained() {
     a.namespace().exec("nft", &[rules]).expect("rules");
 
     for (query, arrives, words) in [
-        (
-            "198.51.100.9 192.0.2.1:8080",
-            true,
-            "out of eth0 via 192.0.2.2",
-        ),
+        ("198.51.100.9 192.0.2.1:8080", true, "on eth0 via 192.0.2.2"),
         (
             "198.51.100.9 192.0.2.77:8080",
             false,

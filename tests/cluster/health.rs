@@ -45,7 +45,7 @@ fn a_manager_with_a_damaged_log_is_shown_as_such_until_it_has_a_new_one() {
     let advice = failure(&swarm[2], "is damaged");
     assert!(advice.contains("log is restored automatically"), "{advice}");
     failure(&swarm[0], "`overlay doctor` on c");
-    failure(&swarm[3], "1 of 3 answers");
+    failure(&swarm[3], "1 of 3 available");
     let listed = overlay(
         &swarm[0],
         &[
@@ -86,7 +86,7 @@ fn the_last_intact_manager_goes_on_as_advised() {
     for place in [1, 2] {
         swarm.host_mut(place).start_agent().expect("a start");
     }
-    assert!(failure(&swarm[0], "1 of 3 answers").contains("--force-new-cluster"));
+    assert!(failure(&swarm[0], "1 of 3 available").contains("--force-new-cluster"));
 
     let advice = failure(&swarm[1], "is damaged");
     follow(&swarm, 0, &advice, "overlay swarm init --force-new-cluster");
@@ -167,7 +167,7 @@ fn a_backup_from_before_a_new_root_is_refused_and_both_ways_on_work() {
 
         let refusal = restore(&swarm, &old).expect_err("the worker rejects it");
 
-        assert!(refusal.contains("node w rejects"), "{refusal}");
+        assert!(refusal.contains("node w rejected"), "{refusal}");
         if has_later_backup {
             assert!(
                 restore(&swarm, &file)

@@ -31,7 +31,7 @@ fn a_duplicate_name_is_reported_to_its_creator() {
     let attached = attach("web");
 
     assert!(attached.status.success(), "{}", attached.stderr);
-    let message = "node a has an endpoint web in network blue, too";
+    let message = "node a also has an endpoint named web in network blue";
     assert!(attached.stderr.contains(message), "{}", attached.stderr);
     swarm[1].overlay(&["detach", "web"]).expect("detach");
     let attached = attach("another");

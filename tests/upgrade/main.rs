@@ -178,7 +178,7 @@ fn a_worker_learns_what_its_earlier_release_has_ignored() {
     let another = ["--network=blue", "--publish=8081:80,from=203.0.113.0/24"];
     match Service::create(&swarm, "shop", &another) {
         Ok(_) => assert!(knows_from),
-        Err(error) => assert!(format!("{error:#}").contains("nor `from`: w"), "{error:#}"),
+        Err(error) => assert!(format!("{error:#}").contains(" or `from`: w"), "{error:#}"),
     }
     swarm
         .host_mut(1)

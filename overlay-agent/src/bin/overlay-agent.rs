@@ -84,7 +84,7 @@ struct Arguments {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Remove everything that the agent has created on this node: endpoints, devices, eBPF programs, files
+    /// Remove all endpoints, devices, eBPF programs and files created by the agent
     Uninstall {
         /// Remove the node even if the swarm loses its last manager or its quorum, and delete a manager's log
         #[arg(short, long, conflicts_with = "keep_data")]

@@ -1,5 +1,6 @@
 //! The underlay: device, address and routes to the other nodes.
 
+use nix::net::if_::if_indextoname;
 use overlay_api::types::Check;
 use overlay_datapath::control::{Table, Underlay as _, XdpStatus, planner::overhead};
 use overlay_kernel::netlink::Socket;
@@ -53,10 +54,13 @@ pub(super) fn address(shared: &Shared) -> Check {
         .map_err(|error| chain(&error))
         .and_then(|mut underlay| underlay.device_of(this).map_err(|error| chain(&error)));
     match device {
-        Ok(Some(device)) => ok(
-            NAME,
-            format!("{this} is assigned to interface {}", device.ifindex),
-        ),
+        Ok(Some(device)) => {
+            let name = if_indextoname(device.ifindex).map_or_else(
+                |_gone| device.ifindex.to_string(),
+                |name| name.to_string_lossy().into_owned(),
+            );
+            ok(NAME, format!("{this} is assigned to interface {name}"))
+        }
         Ok(None) => fail(
             NAME,
             format!(

@@ -52,7 +52,7 @@ pub(super) fn explain(
     let network = found.and_then(|entry| desired.network_by_vni(entry.vni));
     Ok(Explanation {
         source: client.to_string(),
-        destination: format!("port {}/{} on {}", port.port, port.protocol, port.address),
+        destination: format!("port {}/{} at {}", port.port, port.protocol, port.address),
         network: network.map_or_else(String::new, |known| known.network.name.clone()),
         arrives: found.is_some(),
         steps: steps.into_vec(),

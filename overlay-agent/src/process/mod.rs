@@ -106,11 +106,11 @@ async fn run_agent(mut settings: Settings, cancel: CancellationToken) -> Result<
     );
     tasks.spawn("data directory", data_directory::watch(data_dir, interval));
 
-    info!("ready");
+    info!(target: "overlay_agent", "ready");
     systemd::ready();
     tasks.spawn_graceful("systemd", systemd::report(agent));
     let outcome = tasks.wait(cancel).await;
-    info!("stopped; traffic continues to flow");
+    info!(target: "overlay_agent", "stopped; traffic continues to flow");
     Ok(outcome?)
 }
 

@@ -97,7 +97,7 @@ const FAULTS: [Fault; 5] = [
     Fault {
         cause: |host| ip(host, &format!("link set {} down", host_end(host))),
         check: "endpoints",
-        remedy: "switch",
+        remedy: "bring the interface up",
     },
     Fault {
         cause: |host| ip(host, "route del 192.0.2.0/24"),
@@ -112,7 +112,7 @@ const FAULTS: [Fault; 5] = [
 ];
 
 #[test]
-fn the_doctor_finds_a_fault_and_the_way_out() {
+fn the_doctor_finds_a_fault_and_its_remedy() {
     let pair = Pair::start().expect("a pair");
     for fault in &FAULTS {
         (fault.cause)(&pair.a);
@@ -344,8 +344,8 @@ fn the_doctor_warns_before_something_hurts() {
 
     assert_eq!(code, Some(0), "{checks}");
     for words in [
-        "ENDPOINT has 2 of 2 entries (`endpoints`)",
-        "10.1.0.0/23 of blue overlaps the route to 10.1.0.0/16 by eth0",
+        "ENDPOINT uses 2 of 2 entries (`endpoints`)",
+        "10.1.0.0/23 of network blue overlaps the route to 10.1.0.0/16 on eth0",
         "line 2: datapath: unknown field `prot`",
     ] {
         assert!(checks.to_string().contains(words), "{words}: {checks}");

@@ -165,7 +165,10 @@ fn a_container_is_connected_to_and_disconnected_from_one_more_network() {
     assert_eq!(left.as_array().map(Vec::len), Some(1));
     assert_eq!(left[0]["network"], BLUE);
     assert_eq!(gone.status.code(), Some(1));
-    assert!(gone.stderr.contains("no endpoint nobody"), "{gone:?}");
+    assert!(
+        gone.stderr.contains("endpoint nobody not found"),
+        "{gone:?}"
+    );
 }
 
 #[test]

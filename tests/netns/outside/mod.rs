@@ -515,7 +515,10 @@ fn the_commands_show_the_external_access() {
         .host
         .overlay(&["explain", "one", &outside])
         .expect("an explanation");
-    assert!(explained.contains("250.111.0.1 stands for"), "{explained}");
+    assert!(
+        explained.contains("translated to transit address 250.111.0.1"),
+        "{explained}"
+    );
     let refused =
         overlay_tests::process::capture(&mut scene.host.cli(&["explain", "dark-one", &outside]));
     let refused = refused.expect("an explanation").stdout;

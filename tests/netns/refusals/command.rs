@@ -168,7 +168,7 @@ fn what_is_not_there_is_named() {
         ),
         (
             &["endpoint", "inspect", "nobody"],
-            &["`nobody`", "endpoint ls"],
+            &["endpoint nobody not found", "endpoint ls"],
         ),
         (&["network", "inspect", "green"], &["green", "network ls"]),
         (

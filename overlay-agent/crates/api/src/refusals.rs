@@ -92,6 +92,6 @@ pub fn not_active(availability: Availability) -> ApiError {
 }
 
 pub fn no_network(name: &str) -> ApiError {
-    ApiError::not_found(format!("network `{name}` not found"))
+    ApiError::not_found(format!("network {name} not found"))
         .with_help("run `overlay network ls` to list networks")
 }

@@ -131,7 +131,7 @@ pub(super) async fn inspect(
         let matching = named(&all, name);
         if matching.is_empty() {
             problems.push(format!(
-                "endpoint `{name}` not found on this node\n  → run `overlay endpoint ls` to list endpoints"
+                "endpoint {name} not found on this node\n  → run `overlay endpoint ls` to list endpoints"
             ));
         }
         let new = matching

@@ -113,10 +113,10 @@ pub(crate) struct CreateArguments {
     )]
     pub(crate) ipv6: bool,
     /// Subnet in CIDR format (one per address family) [default: allocated from the swarm's address pools]
-    #[arg(long, value_name = "SUBNET")]
+    #[arg(long, value_name = "SUBNET", value_parser = subnet)]
     pub(crate) subnet: Vec<IpNet>,
     /// Allocate container addresses from a sub-range of the subnet
-    #[arg(long, value_name = "SUBNET")]
+    #[arg(long, value_name = "SUBNET", value_parser = subnet)]
     pub(crate) ip_range: Vec<IpNet>,
     /// IPv4 or IPv6 gateway for the subnet [default: its first address]
     #[arg(long, value_name = "ADDRESS")]
@@ -212,4 +212,9 @@ impl TryFrom<ConnectArguments> for NetworkConnect {
             mac: interface.mac,
         })
     }
+}
+
+fn subnet(text: &str) -> Result<IpNet, &'static str> {
+    text.parse()
+        .map_err(|_syntax| "expected a subnet in CIDR format, such as 10.5.0.0/24")
 }

@@ -13,7 +13,13 @@ pub(crate) fn explanation(explanation: &Explanation) -> String {
     } = explanation;
     let width = steps.iter().map(|step| step.step.chars().count()).max();
     let width = width.unwrap_or_default();
-    let mut lines = vec![format!("{source} → {destination} on {network}")];
+    // A port that is not published belongs to no network.
+    let network = if network.is_empty() {
+        String::new()
+    } else {
+        format!(" on {network}")
+    };
+    let mut lines = vec![format!("{source} → {destination}{network}")];
     for step in steps {
         let (mark, name, detail) = (mark(step.verdict), &step.step, &step.detail);
         lines.push(format!("{mark} {name:<width$}  {detail}"));

@@ -47,7 +47,7 @@ pub(crate) fn stats(stats: &Stats, with_zeroes: bool) -> String {
             super::count(evicted, "flow")
         ),
     };
-    let walks = table(["WALK", "PACKETS", "BYTES"], walks);
+    let walks = table(["PATH", "PACKETS", "BYTES"], walks);
     let drops = table(["DROP REASON", "PACKETS", "BYTES", "HINT"], drops);
     let names = stats.names.map_or_else(String::new, |count| {
         format!("\n{}", names(count, with_zeroes))

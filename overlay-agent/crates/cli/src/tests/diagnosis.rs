@@ -118,7 +118,7 @@ async fn errors_keep_the_agents_advice() {
     for (error, printed) in [
         (
             refusals::no_network("red"),
-            "network `red` not found\n  → run `overlay network ls` to list networks",
+            "network red not found\n  → run `overlay network ls` to list networks",
         ),
         (
             refusals::not_attachable("tasks"),

@@ -131,9 +131,7 @@ async fn endpoint_inspect_finds_by_name_and_identifier() {
     );
     assert_eq!(
         found.problems,
-        [
-            "endpoint `nobody` not found on this node\n  → run `overlay endpoint ls` to list endpoints"
-        ]
+        ["endpoint nobody not found on this node\n  → run `overlay endpoint ls` to list endpoints"]
     );
 }
 

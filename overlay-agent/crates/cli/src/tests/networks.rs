@@ -184,7 +184,7 @@ async fn inspect_tells_of_one_node_or_all() {
     );
     assert_eq!(
         found.problems,
-        ["network `red` not found\n  → run `overlay network ls` to list networks"]
+        ["network red not found\n  → run `overlay network ls` to list networks"]
     );
 }
 
@@ -270,7 +270,7 @@ async fn network_rm_reports_each() {
 
     assert_eq!(removed.text, "tasks\n");
     let in_use = "network blue is in use\n  → detach web first";
-    let missing = "network `nothing` not found\n  → run `overlay network ls` to list networks";
+    let missing = "network nothing not found\n  → run `overlay network ls` to list networks";
     assert_eq!(removed.problems, [in_use, missing]);
     assert_eq!(forced.text, "");
     assert_eq!(forced.problems, [in_use]);

@@ -128,7 +128,7 @@ async fn stats_leave_out_what_never_struck() {
     });
     let agent = replying::<GetStats>(stats.clone());
 
-    let head = "WALK   PACKETS  BYTES\nlocal  1000     98000\n\n";
+    let head = "PATH   PACKETS  BYTES\nlocal  1000     98000\n\n";
     let lost = "\n2 events lost: not read in time\n";
     let drops = "\
 DROP REASON  PACKETS  BYTES  HINT

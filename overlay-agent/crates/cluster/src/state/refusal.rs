@@ -360,7 +360,9 @@ impl ChangeRefusal {
                 "bring the unreachable managers back or promote other nodes first; `overlay swarm leave --force` \
                  leaves anyway, and the remaining managers lose quorum"
             }
-            Self::IsManager { .. } => "demote it to worker before removal",
+            Self::IsManager { .. } => {
+                "demote it to worker before removal, with `overlay node demote`"
+            }
             Self::NotDown { .. } => {
                 "stop the node or have it leave the swarm first, or use `overlay node rm --force`"
             }
