@@ -217,14 +217,14 @@ async fn run_until_signalled(settings: Settings) -> anyhow::Result<()> {
     let cancel = CancellationToken::new();
     let mut running = pin!(overlay_agent::run(settings, cancel.clone()));
     tokio::select! {
-        ended = &mut running => return Ok(ended?),
+        ended = &mut running => return ended,
         _ = terminate.recv() => {}
         _ = interrupt.recv() => {}
     }
     tracing::info!("stopping; eBPF programs and maps stay loaded, so traffic continues to flow");
     cancel.cancel();
     tokio::select! {
-        ended = running => Ok(ended?),
+        ended = running => ended,
         _ = terminate.recv() => bail!("received a second signal; exiting without a clean shutdown"),
         _ = interrupt.recv() => bail!("received a second signal; exiting without a clean shutdown"),
     }
