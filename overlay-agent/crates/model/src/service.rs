@@ -45,6 +45,36 @@ impl ClusterService {
     /// The label with virtual addresses that somebody else has chosen, separated by commas: the managers of Docker's swarm.
     pub const ADDRESSES: &str = "overlay.docker.addresses";
 
+    /// The label with the other names of a service of Docker's swarm, by VNI: `4096=web www;4097=web`.
+    pub const ALIASES: &str = "overlay.docker.aliases";
+
+    /// The label that is `true` while Docker's managers know of no running task.
+    pub const IDLE: &str = "overlay.docker.idle";
+
+    /// The value of the label [`Self::ALIASES`]. Aliases with its separators are left out: no resolver asks for those.
+    pub fn aliases_label(aliases: &BTreeMap<Vni, Vec<String>>) -> String {
+        let of_network = |(vni, aliases): (&Vni, &Vec<String>)| {
+            let aliases = aliases.iter().map(String::as_str);
+            let aliases: Vec<&str> = aliases.filter(|it| !it.contains([' ', ';'])).collect();
+            (!aliases.is_empty()).then(|| format!("{vni}={}", aliases.join(" ")))
+        };
+        let networks: Vec<String> = aliases.iter().filter_map(of_network).collect();
+        networks.join(";")
+    }
+
+    /// Its other names in a network.
+    pub fn aliases(&self, vni: Vni) -> impl Iterator<Item = &str> {
+        let label = self.labels.get(Self::ALIASES).map_or("", String::as_str);
+        let key = format!("{vni}=");
+        let found = label.split(';').find_map(|part| part.strip_prefix(&key));
+        found.unwrap_or_default().split_whitespace()
+    }
+
+    /// See [`Self::IDLE`].
+    pub fn is_idle(&self) -> bool {
+        self.labels.get(Self::IDLE).is_some_and(|it| it == "true")
+    }
+
     /// Whether Docker's swarm has it.
     pub fn is_of_docker(&self) -> bool {
         self.labels.contains_key(Self::OF_DOCKER)

@@ -32,6 +32,10 @@ pub(super) fn behind(
     let all = directory.all_of_namespace(asking.namespace);
     let mut connected: Vec<_> = all.filter(|it| it.conflict.is_none()).collect();
     connected.sort_by_key(|it| (it.created, it.interface.len(), it.interface.clone()));
+    if connected.iter().all(|it| it.is_dockers) {
+        // Docker's order. It attaches a container's networks in a random one.
+        connected.sort_by_key(|it| &it.network);
+    }
     Some(DnsClient {
         namespace: asking.namespace,
         networks: connected.into_iter().map(|it| it.vni).collect(),

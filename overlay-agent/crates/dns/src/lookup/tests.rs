@@ -1,7 +1,8 @@
+use overlay_model::{ClusterService, TaskState};
 use proptest::prelude::*;
 
 use super::{
-    super::testing::{BLUE, INGRESS, RED, VAULT, claim, ip, on, put, service, view, zone},
+    super::testing::{BLUE, INGRESS, RED, VAULT, claim, ip, on, put, service, task, view, zone},
     *,
 };
 
@@ -234,4 +235,36 @@ proptest! {
 
         prop_assert_eq!(lookup(&whole, &client, &name, kind), lookup(&part, &client, &name, kind));
     }
+}
+
+#[test]
+fn services_of_docker_have_their_aliases_in_each_network_unless_they_are_idle() {
+    let labelled = |number, name, vips: [&str; 2], is_idle: bool| {
+        let mut service = service(number, name, &[(BLUE, &vips[..1]), (RED, &vips[1..])]);
+        let (aliases, idle) = (format!("{BLUE}=App shop;{RED}=back"), is_idle.to_string());
+        service.labels = [
+            (ClusterService::ALIASES.to_owned(), aliases),
+            (ClusterService::IDLE.to_owned(), idle),
+        ]
+        .into();
+        service
+    };
+    let mut zone = zone();
+    zone.set_view(&view(vec![
+        labelled(71, "stack_old", ["10.1.0.71", "10.2.0.71"], true),
+        labelled(72, "stack_new", ["10.1.0.72", "10.2.0.72"], false),
+    ]));
+    let running =
+        |name, address, service| task(claim(BLUE, name, address), service, TaskState::Running);
+    put(&mut zone, &running("new.1", "10.1.0.82", 72));
+    let ask = |zone: &Zone, network, name| line(&lookup(zone, &on(&[network]), name, Kind::A));
+
+    assert_eq!(ask(&zone, BLUE, "app"), "10.1.0.72");
+    assert_eq!(ask(&zone, BLUE, "tasks.shop"), "10.1.0.82");
+    assert_eq!(ask(&zone, RED, "back"), "10.2.0.72");
+    assert_eq!(ask(&zone, BLUE, "back"), "forward");
+    assert_eq!(ask(&zone, BLUE, "stack_old"), "forward");
+
+    put(&mut zone, &running("old.1", "10.1.0.81", 71));
+    assert_eq!(ask(&zone, BLUE, "app"), "10.1.0.71 10.1.0.72");
 }

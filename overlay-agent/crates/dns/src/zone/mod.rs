@@ -77,7 +77,10 @@ pub(crate) struct Service {
     pub(crate) id: ServiceId,
     /// Its name as given.
     pub(crate) name: Arc<str>,
-    key: Arc<str>,
+    /// Its name and its aliases there: lower case, each once.
+    keys: BTreeSet<Arc<str>>,
+    /// Whether its names exist only while it has a live task, as with Docker's resolver.
+    needs_task: bool,
     mode: EndpointMode,
     /// Its virtual addresses there.
     vips: Vec<IpAddr>,
@@ -89,12 +92,15 @@ pub(crate) struct Service {
 const MAX_LISTED: u16 = 64;
 
 impl Service {
-    fn new(service: &ClusterService, vips: &[IpAddr]) -> Self {
+    fn new(service: &ClusterService, vni: Vni, vips: &[IpAddr]) -> Self {
+        let names = service.aliases(vni).chain([service.name.as_str()]);
         let published = service.ports.iter();
         Self {
             id: service.id,
             name: service.name.as_str().into(),
-            key: service.name.to_ascii_lowercase().into(),
+            keys: names.map(|name| name.to_ascii_lowercase().into()).collect(),
+            // Docker's word is needed as well: an agent that has just started knows no tasks yet.
+            needs_task: service.is_idle(),
             mode: service.mode,
             vips: vips.to_vec(),
             ports: published
@@ -170,14 +176,15 @@ impl Zone {
         let removed = before.iter().filter(|(id, old)| after.get(id) != Some(old));
         for (_, old) in removed {
             for (vni, vips) in &old.networks {
-                self.network(*vni).remove_service(&Service::new(old, vips));
+                self.network(*vni)
+                    .remove_service(&Service::new(old, *vni, vips));
                 self.drop_if_empty(*vni);
             }
         }
         let added = after.iter().filter(|(id, new)| before.get(id) != Some(new));
         for (_, new) in added {
             for (vni, vips) in &new.networks {
-                let service = Arc::new(Service::new(new, vips));
+                let service = Arc::new(Service::new(new, *vni, vips));
                 self.network(*vni).add_service(&service);
             }
         }

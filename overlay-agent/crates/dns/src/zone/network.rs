@@ -64,7 +64,7 @@ pub(crate) struct NetworkNames {
     pub(super) names: Sharded<Arc<str>, Vec<IpAddr>>,
     /// Addresses of live tasks.
     tasks: Sharded<ServiceId, Vec<IpAddr>>,
-    /// By lower-case name; the names of two services may differ in case alone.
+    /// By lower-case name and alias, which several services may share.
     services: Sharded<Arc<str>, Vec<Arc<Service>>>,
     vips: Sharded<IpAddr, Arc<Service>>,
 }
@@ -153,19 +153,23 @@ impl NetworkNames {
 
     /// Adds a service. An earlier one with the same identifier must have been removed.
     pub(super) fn add_service(&mut self, service: &Arc<Service>) {
-        let mut same_name = self.services.get(&service.key).cloned().unwrap_or_default();
-        same_name.push(Arc::clone(service));
-        self.services.set(Arc::clone(&service.key), Some(same_name));
+        for key in &service.keys {
+            let mut same_name = self.services.get(key).cloned().unwrap_or_default();
+            same_name.push(Arc::clone(service));
+            self.services.set(Arc::clone(key), Some(same_name));
+        }
         for vip in &service.vips {
             self.vips.set(*vip, Some(Arc::clone(service)));
         }
     }
 
     pub(super) fn remove_service(&mut self, service: &Service) {
-        let mut same_name = self.services.get(&service.key).cloned().unwrap_or_default();
-        same_name.retain(|other| other.id != service.id);
-        let same_name = Some(same_name).filter(|same_name| !same_name.is_empty());
-        self.services.set(Arc::clone(&service.key), same_name);
+        for key in &service.keys {
+            let mut same_name = self.services.get(key).cloned().unwrap_or_default();
+            same_name.retain(|other| other.id != service.id);
+            let same_name = Some(same_name).filter(|same_name| !same_name.is_empty());
+            self.services.set(Arc::clone(key), same_name);
+        }
         for vip in &service.vips {
             let is_its = |other: &Arc<Service>| other.id == service.id;
             if self.vips.get(vip).is_some_and(is_its) {
@@ -208,6 +212,7 @@ impl NetworkNames {
             service,
             tasks: Some(self.tasks_of(service)),
         }));
+        targets.retain(|it| !it.service.needs_task || !self.tasks_of(it.service).is_empty());
         targets
     }
 
