@@ -42,10 +42,14 @@ impl Owner {
         let amended = match amendment {
             Amendment::Names { name, aliases } => self.named(&present, name, aliases),
             Amendment::Moved(namespace) => self.configure_moved(&present, &namespace)?,
-            Amendment::Task(service) => Attachment {
-                service,
-                ..(*present).clone()
-            },
+            Amendment::Task(service) => {
+                let task = Attachment {
+                    service,
+                    ..(*present).clone()
+                };
+                self.add_reply_routes(&task)?;
+                task
+            }
             Amendment::Publish(_) if !present.ports.is_empty() => return Ok(present),
             Amendment::Publish(ports) => self.published(&present, &ports)?,
             Amendment::Unpublish => self.unpublished(&present),

@@ -82,6 +82,42 @@ impl Owner {
         if namespace.id() == present.namespace {
             return Ok(present.clone());
         }
+        let interface = self.configure_inside(present, &namespace)?;
+        let moved = Attachment {
+            netns: path.to_owned(),
+            namespace: namespace.id(),
+            cookie: namespace.cookie().ok(),
+            interface,
+            ..present.clone()
+        };
+        self.reconciler
+            .register_namespace(&moved)
+            .map_err(|error| refused(&error))?;
+        Ok(moved)
+    }
+
+    /// Lets one of Docker's containers answer clients of published ports on an internal network. It becomes a task only
+    /// after its interface was configured.
+    pub(super) fn add_reply_routes(&self, task: &Attachment) -> Result<(), ApiError> {
+        let desired = self.shared.desired();
+        let network = desired.network_by_vni(task.vni);
+        if task.service.is_none() || !network.is_some_and(|network| network.internal) {
+            return Ok(());
+        }
+        let namespace = open_namespace(&task.netns)?;
+        // Otherwise Docker has yet to move the interface.
+        if namespace.id() == task.namespace {
+            self.configure_inside(task, &namespace)?;
+        }
+        Ok(())
+    }
+
+    /// Adds the addresses and routes that an interface lacks in its container. Returns its name there.
+    fn configure_inside(
+        &self,
+        present: &Attachment,
+        namespace: &Namespace,
+    ) -> Result<String, ApiError> {
         let desired = self.shared.desired();
         let network = desired
             .network_by_vni(present.vni)
@@ -98,19 +134,8 @@ impl Owner {
         };
         let config = config(&allocation, present.service.is_some());
         let pair = (present.host_interface.as_str(), present.host_ifindex);
-        let interface = KernelPlumbing::configure_moved(pair, present.mac, &namespace, &config)
-            .map_err(|error| refused(&error))?;
-        let moved = Attachment {
-            netns: path.to_owned(),
-            namespace: namespace.id(),
-            cookie: namespace.cookie().ok(),
-            interface,
-            ..present.clone()
-        };
-        self.reconciler
-            .register_namespace(&moved)
-            .map_err(|error| refused(&error))?;
-        Ok(moved)
+        KernelPlumbing::configure_moved(pair, present.mac, namespace, &config)
+            .map_err(|error| refused(&error))
     }
 
     pub(crate) fn remove_interface(&mut self, pair: &Pair) {

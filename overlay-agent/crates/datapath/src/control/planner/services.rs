@@ -132,7 +132,7 @@ impl Cluster {
         let networks = published.flat_map(|service| {
             // In networks that the service has left, its tasks are draining.
             let left = self.services.former.networks_of(service.id);
-            self.port_network(service).into_iter().chain(left)
+            self.port_networks(service).into_iter().chain(left)
         });
         networks
             .filter(|vni| self.view.networks.contains_key(vni))
@@ -186,7 +186,8 @@ impl Cluster {
     fn balanced(&self, id: ServiceId) -> Option<Balanced> {
         let service = self.view.services.get(&id)?;
         let fallback = self.fallback_network(service);
-        let port_network = fallback.or_else(|| self.port_network(service));
+        let port_networks = self.port_networks(service);
+        let port_network = fallback.or_else(|| self.serving_network(id, &port_networks));
         let takes_new = |vni: Vni, state: TaskState| match state {
             TaskState::Running => service.networks.contains_key(&vni) || fallback == Some(vni),
             TaskState::Draining => fallback == Some(vni),
@@ -201,7 +202,8 @@ impl Cluster {
             ports: BTreeSet::new(),
             port_network,
             is_direct_return: service.direct_return,
-            is_encrypted: self.is_mesh_encrypted(port_network),
+            // All nodes must agree on this, whichever network each of them uses.
+            is_encrypted: self.is_mesh_encrypted(fallback.or(port_networks.first().copied())),
             tasks: BTreeMap::new(),
         };
         let own = self.services.own_of(id);
@@ -220,8 +222,9 @@ impl Cluster {
             return None;
         }
         let has_vip = |vni| balanced.vips.iter().any(|vip| vip.vni == vni);
-        let is_published =
-            |vni| !balanced.ports.is_empty() && (port_network == Some(vni) || left.contains(&vni));
+        let is_published = |vni| {
+            !balanced.ports.is_empty() && (port_networks.contains(&vni) || left.contains(&vni))
+        };
         let all = |suspects| {
             let others = self.services.others.of(id);
             let others = others.filter_map(|place| {
@@ -256,13 +259,51 @@ impl Cluster {
         places.collect()
     }
 
-    /// The network of the tasks behind published ports, the same on every node: the ingress network only if the
-    /// service has no other.
-    fn port_network(&self, service: &ClusterService) -> Option<Vni> {
+    /// The networks through which published ports may reach the tasks, the best first; the same on every node.
+    fn port_networks(&self, service: &ClusterService) -> Vec<Vni> {
         let ingress = self.ingress();
-        let mut networks = service.networks.keys().copied();
-        let other = networks.find(|vni| Some(*vni) != ingress);
-        other.or_else(|| service.networks.keys().next().copied())
+        let mut networks: Vec<Vni> = service.networks.keys().copied().collect();
+        if service.is_of_docker() {
+            // Docker replaces tasks one by one when their networks change, so no single network need have them all.
+            // Hosts cannot reach their own tasks on internal networks.
+            networks.sort_by_key(|vni| self.view.networks.get(vni).is_some_and(|it| it.internal));
+        } else {
+            networks.sort_by_key(|vni| Some(*vni) == ingress);
+            networks.truncate(1);
+        }
+        networks
+    }
+
+    /// The one of these networks that this node uses: it has a running task, if possible one of this node. So nodes need
+    /// not agree: whichever task another node has chosen here, this node has one to answer.
+    fn serving_network(&self, id: ServiceId, networks: &[Vni]) -> Option<Vni> {
+        if networks.len() < 2 {
+            return networks.first().copied();
+        }
+        let own = self.services.own_of(id);
+        let own: BTreeSet<_> = own.map(|(place, task)| (place.vni, task.state)).collect();
+        let all = self.task_states(id);
+        let serving = networks.iter().copied();
+        let serving = serving.filter(|vni| all.contains(&(*vni, TaskState::Running)));
+        let lacks_own = |vni: &Vni| {
+            [TaskState::Running, TaskState::Draining].map(|state| !own.contains(&(*vni, state)))
+        };
+        serving.min_by_key(lacks_own).or(networks.first().copied())
+    }
+
+    /// The states that tasks of a service have in each network, on all nodes.
+    fn task_states(&self, id: ServiceId) -> BTreeSet<(Vni, TaskState)> {
+        let others = self.services.others.of(id).filter_map(|place| {
+            let (node, claim) = self.claimant(*place)?;
+            let task = claim
+                .task
+                .filter(|_| !self.observed.failed.contains(&node))?;
+            Some((place.vni, task.state))
+        });
+        let own = self.services.own_of(id);
+        own.map(|(place, task)| (place.vni, task.state))
+            .chain(others)
+            .collect()
     }
 
     /// A network that the service has left, if only its tasks there can serve its ports: until one runs in the next
@@ -270,17 +311,8 @@ impl Cluster {
     fn fallback_network(&self, service: &ClusterService) -> Option<Vni> {
         let mut left = self.services.former.networks_of(service.id).peekable();
         left.peek().filter(|_| !service.ports.is_empty())?;
-        let others = self.services.others.of(service.id);
-        let others = others.filter_map(|place| {
-            let (_, claim) = self.claimant(*place)?;
-            Some((place.vni, claim.task?.state))
-        });
-        let own = self.services.own_of(service.id);
-        let tasks: BTreeSet<(Vni, TaskState)> = own
-            .map(|(place, task)| (place.vni, task.state))
-            .chain(others)
-            .collect();
-        let next = self.port_network(service);
+        let tasks = self.task_states(service.id);
+        let next = self.port_networks(service).first().copied();
         if next.is_some_and(|vni| tasks.contains(&(vni, TaskState::Running))) {
             return None;
         }

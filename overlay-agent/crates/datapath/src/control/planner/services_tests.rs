@@ -321,3 +321,25 @@ fn a_node_is_a_server_until_its_last_task_that_matters_here_is_gone() {
     cluster.set_present(BTreeSet::new());
     assert!(servers(&mut cluster).is_empty());
 }
+
+#[test]
+fn ports_of_dockers_services_use_a_network_that_has_running_tasks() {
+    let mut view = view(1);
+    view.networks.get_mut(&vni(1)).unwrap().internal = true;
+    let service = service_of(&mut view, 1);
+    service.ports = [port(PublishMode::Ingress)].into();
+    service.networks.insert(vni(2), Vec::new());
+    service.labels = [(ClusterService::OF_DOCKER.to_owned(), "x".to_owned())].into();
+    let mut cluster = cluster(view);
+    assert_eq!(cluster.published(), [vni(1), vni(2)].into());
+
+    announce(&mut cluster, place(1, 8), 2, 1, TaskState::Running);
+    announce(&mut cluster, place(2, 9), 3, 1, TaskState::Starting);
+    assert_eq!(only(cluster.take_services()).port_network, Some(vni(1)));
+
+    announce(&mut cluster, place(2, 9), 3, 1, TaskState::Running);
+    let balanced = only(cluster.take_services());
+    assert_eq!(balanced.port_network, Some(vni(2)));
+    // Connections to the other task go on.
+    assert!(balanced.tasks.contains_key(&place(1, 8)));
+}
