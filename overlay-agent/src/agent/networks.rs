@@ -61,8 +61,9 @@ impl Agent {
         Ok(network)
     }
 
+    /// Has the managers remove a network if nobody uses it. A worker may only remove those that it has created.
     pub(crate) async fn remove_unused(&self, network: &ClusterNetwork) -> Result<(), ApiError> {
-        let (access, plane) = (self.manager()?, self.plane()?);
+        let (access, plane) = (self.access()?, self.plane()?);
         let claims = claims_in(&access, &plane.shared, &[network.network.vni].into()).await;
         let endpoints: BTreeSet<_> = claims
             .into_iter()

@@ -255,6 +255,7 @@ impl Scene {
                 200,
             ),
             ("Change", json!({"CreateNetwork": new_network(true)}), 409),
+            ("Promote", json!({"node": victim, "token": "x"}), 403),
             // Last, because the caller is no member afterwards.
             ("Leave", json!({"node": victim, "force": true}), 200),
         ];

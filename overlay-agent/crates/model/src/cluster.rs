@@ -40,6 +40,9 @@ pub struct ClusterNetwork {
 }
 
 impl ClusterNetwork {
+    /// How the labels begin by which Docker Compose recognises its networks.
+    pub const COMPOSE_LABELS: &str = "com.docker.compose.";
+
     /// A network of a configuration file. Any container may join it, and all its addresses are given away.
     pub fn configured(network: Network, internal: bool, encrypted: bool) -> Self {
         Self {

@@ -409,6 +409,9 @@ impl Managers for Manager {
         request: ManagerRequest,
     ) -> Result<ManagerReply, ServerError> {
         let id = identifiers::of_command(caller.node, id);
+        if let ManagerRequest::Promote { token } = &request {
+            self.check_manager_token(token.expose()).await?;
+        }
         let wanted = request.into_change(caller.node, self.down());
         // Without a majority, the entry would wait in the log, and take effect long after the request has failed.
         self.consensus
@@ -417,6 +420,8 @@ impl Managers for Manager {
             .map_err(|error| undecided(&error))?;
         let is_worker = caller.role == Role::Worker;
         if is_worker {
+            let check = |state: &State| worker_networks::check_removal(state, caller.node, &wanted);
+            self.consensus.with_state(check)?;
             self.check_unoccupied(&wanted).await?;
         }
         let (index, reply) = if matches!(wanted, Change::LeaseBlocks { .. }) {
@@ -446,6 +451,16 @@ impl Managers for Manager {
 }
 
 impl Manager {
+    async fn check_manager_token(&self, token: &str) -> Result<(), ServerError> {
+        let tokens = self.tokens().await?;
+        let role = token.parse().ok().map(|token| tokens.role_of(&token));
+        if role == Some(Ok(Role::Manager)) {
+            return Ok(());
+        }
+        let error = "the token is not the current join token for managers";
+        Err(ServerError::new(ErrorKind::Forbidden, error))
+    }
+
     /// Records which authority signed a new node's certificate.
     async fn report(&self, node: NodeId, authority: String) -> Result<(), ServerError> {
         let change = Change::ReportCertificate { node, authority };

@@ -3,12 +3,12 @@
 use std::{collections::BTreeSet, net::IpAddr};
 
 use ipnet::IpNet;
-use overlay_model::{NetworkId, NodeId};
+use overlay_model::{NetworkId, NodeId, Role};
 use serde::{Deserialize, Serialize};
 
 use crate::{
     server::Privilege,
-    state::{Change, Family, Reply},
+    state::{Change, Family, Reply, Secret},
 };
 
 /// A request. Requests about the node itself do not name it: the sender is meant.
@@ -36,7 +36,12 @@ pub enum ManagerRequest {
         /// Leave even if the managers lose their majority.
         force: bool,
     },
-    /// A change of the cluster. Managers only, except for a new attachable network.
+    /// Makes the node a manager. The token could add a new manager just as well.
+    Promote {
+        /// The managers' join token.
+        token: Secret<String>,
+    },
+    /// A change of the cluster. Managers only, except that a worker may create attachable networks, and remove those.
     Change(Box<Change>),
 }
 
@@ -54,9 +59,10 @@ impl ManagerRequest {
             | Self::LeaseAddress { .. }
             | Self::GiveBack { .. }
             | Self::ReportCertificate { .. }
-            | Self::Leave { .. } => Privilege::Node,
-            // Docker on a worker may make one, as on every host.
-            Self::Change(change) if is_open_network(change) => Privilege::Node,
+            | Self::Leave { .. }
+            | Self::Promote { .. } => Privilege::Node,
+            // Docker on a worker may create and remove networks, as on every host.
+            Self::Change(change) if is_for_docker(change) => Privilege::Node,
             Self::Change(_) => Privilege::Manager,
         }
     }
@@ -82,14 +88,20 @@ impl ManagerRequest {
             },
             Self::ReportCertificate { authority } => Change::ReportCertificate { node, authority },
             Self::Leave { force } => Change::Leave { node, force, down },
+            Self::Promote { .. } => Change::SetRole {
+                node,
+                role: Role::Manager,
+                down,
+            },
             Self::Change(change) => with_down(*change, down),
         }
     }
 }
 
-/// Whether a change creates a network that every node may use.
-fn is_open_network(change: &Change) -> bool {
+/// Whether a change creates a network that every node may use, or removes one. `worker_networks` has further limits.
+fn is_for_docker(change: &Change) -> bool {
     matches!(change, Change::CreateNetwork(network) if network.attachable && !network.ingress)
+        || matches!(change, Change::RemoveNetwork { .. })
 }
 
 fn with_down(mut change: Change, down: BTreeSet<NodeId>) -> Change {

@@ -1,11 +1,11 @@
-//! Limits on the networks that workers create. Docker's `network create` works on every host, so workers may use it.
+//! Limits on the networks that workers create and remove. Docker's commands for that work on every host.
 
 use ipnet::IpNet;
-use overlay_model::NodeId;
+use overlay_model::{ClusterNetwork, NodeId};
 
 use crate::{
     server::{ErrorKind, ServerError},
-    state::{CreateNetwork, State},
+    state::{Change, CreateNetwork, State},
 };
 
 /// All subnets of one family together may be as large as one with this prefix length. Docker's default pools give /16
@@ -14,7 +14,7 @@ const IPV4_PREFIX: u8 = 16;
 const IPV6_PREFIX: u8 = 56;
 
 /// Every node gets a network's definition, so its size is limited: subnets, ranges and addresses together, and bytes of
-/// all options.
+/// all options and labels.
 const MAX_ADDRESSES: usize = 256;
 const MAX_OPTIONS: usize = 4096;
 
@@ -48,6 +48,23 @@ pub(super) fn check(
     refuse(error, help)
 }
 
+/// Refuses the removal of a network that `worker` has not created.
+pub(super) fn check_removal(
+    state: &State,
+    worker: NodeId,
+    change: &Change,
+) -> Result<(), ServerError> {
+    let Change::RemoveNetwork { network, .. } = change else {
+        return Ok(());
+    };
+    if state.networks_of(worker).any(|id| id == *network) {
+        return Ok(());
+    }
+    let error = "a worker can only remove networks that it has created";
+    Err(ServerError::new(ErrorKind::Forbidden, error)
+        .with_help("remove it on a manager with `overlay network rm`"))
+}
+
 /// What a request has beyond that which Docker needs.
 fn excess(spec: &CreateNetwork) -> Option<String> {
     let size = |bits: u8, prefix: u8| {
@@ -65,9 +82,10 @@ fn excess(spec: &CreateNetwork) -> Option<String> {
         sizes.fold(0, u128::saturating_add) > size(bits, prefix)
     };
     let addresses = spec.subnets.len() + spec.ranges.len() + spec.gateways.len() + spec.kept.len();
-    let options = spec.options.iter();
-    if !spec.labels.is_empty() {
-        Some("labels".to_owned())
+    let options = spec.options.iter().chain(&spec.labels);
+    let mut labels = spec.labels.keys();
+    if !labels.all(|name| name.starts_with(ClusterNetwork::COMPOSE_LABELS)) {
+        Some("labels other than those of Docker Compose".to_owned())
     } else if is_larger(32, IPV4_PREFIX) {
         Some(format!("more IPv4 addresses than a /{IPV4_PREFIX}"))
     } else if is_larger(128, IPV6_PREFIX) {
@@ -81,7 +99,9 @@ fn excess(spec: &CreateNetwork) -> Option<String> {
         .sum::<usize>()
         > MAX_OPTIONS
     {
-        Some(format!("more than {MAX_OPTIONS} bytes of options"))
+        Some(format!(
+            "more than {MAX_OPTIONS} bytes of options and labels"
+        ))
     } else {
         None
     }

@@ -106,3 +106,31 @@ async fn a_remembered_reply_belongs_to_the_node_that_asked() {
     }
     manager.consensus().shutdown().await;
 }
+
+#[tokio::test]
+async fn only_the_manager_token_promotes_a_worker() {
+    let directory = tempfile::tempdir().unwrap();
+    let (manager, _) = founded(&directory).await;
+    let node = manager.join(joining(2, Role::Worker).0).await.unwrap().node;
+    let tokens = manager.tokens().await.unwrap();
+    let role_after = async |number, token: &str| {
+        let token = crate::state::Secret::new(token.to_owned());
+        let (role, id) = (Role::Worker, RequestId::from_random(number));
+        let asked = manager.request(Caller { node, role }, id, ManagerRequest::Promote { token });
+        (
+            asked.await.is_ok(),
+            view(&manager, None).await.members[&node].role,
+        )
+    };
+
+    assert_eq!(role_after(1, "").await, (false, Role::Worker));
+    assert_eq!(
+        role_after(2, &tokens.worker.reveal()).await,
+        (false, Role::Worker)
+    );
+    assert_eq!(
+        role_after(3, &tokens.manager.reveal()).await,
+        (true, Role::Manager)
+    );
+    manager.consensus().shutdown().await;
+}

@@ -93,7 +93,7 @@ async fn a_worker_gets_only_what_docker_needs() {
                 labels: pair(String::new()),
                 ..network(1)
             },
-            "labels",
+            "labels other than those of Docker Compose",
         ),
         (
             CreateNetwork {
@@ -119,5 +119,31 @@ async fn a_worker_gets_only_what_docker_needs() {
     create(&manager, worker, with(&["10.1.0.0/16", "fd00::/56"]))
         .await
         .unwrap();
+    manager.consensus().shutdown().await;
+}
+
+#[tokio::test]
+async fn a_worker_removes_only_its_own_networks() {
+    let directory = tempfile::tempdir().unwrap();
+    let (manager, _) = founded(&directory).await;
+    let one = manager.join(joining(2, Role::Worker).0).await.unwrap().node;
+    let other = manager.join(joining(3, Role::Worker).0).await.unwrap().node;
+    let of_compose = CreateNetwork {
+        labels: [("com.docker.compose.project".to_owned(), "app".to_owned())].into(),
+        ..network(1)
+    };
+    create(&manager, one, of_compose).await.unwrap();
+    let remove = async |node| {
+        let (network, endpoints) = (NetworkId::from_random(1), 0);
+        let request =
+            ManagerRequest::Change(Box::new(Change::RemoveNetwork { network, endpoints }));
+        let (role, id) = (Role::Worker, RequestId::from_random(7));
+        manager.request(Caller { node, role }, id, request).await
+    };
+
+    let refused = remove(other).await.unwrap_err();
+    remove(one).await.unwrap();
+
+    assert!(refused.error.contains("that it has created"), "{refused}");
     manager.consensus().shutdown().await;
 }
