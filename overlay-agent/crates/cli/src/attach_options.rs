@@ -2,12 +2,9 @@
 
 use std::net::IpAddr;
 
-use overlay_model::{MacAddress, PortSpec, PublishMode};
+use overlay_model::{MacAddress, PortSpec, PublishMode, publish};
 
-use super::{
-    arguments::{AddressArguments, check_endpoint_name},
-    publish,
-};
+use super::arguments::{AddressArguments, check_endpoint_name};
 
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub(super) struct InterfaceSpec {

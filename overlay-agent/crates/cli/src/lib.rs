@@ -15,7 +15,6 @@ mod output;
 mod pair;
 mod plain;
 mod private_file;
-mod publish;
 mod resolver;
 mod run;
 mod secret_input;

@@ -23,6 +23,7 @@ mod name;
 mod network;
 mod node;
 mod port_spec;
+pub mod publish;
 mod published;
 mod service;
 pub mod subnet;

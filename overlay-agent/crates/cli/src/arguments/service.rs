@@ -4,13 +4,12 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand, ValueEnum};
 use overlay_api::types::{ServiceCreate, ServiceInfo, ServiceUpdate};
-use overlay_model::{EndpointMode, HealthCheck, HealthProbe, PortSpec, PublishMode};
+use overlay_model::{EndpointMode, HealthCheck, HealthProbe, PortSpec, PublishMode, publish};
 
 use super::{inspect_format, invalid, swarm::duration};
 use crate::{
     filter::Term,
     pair::{self, Pair},
-    publish,
 };
 
 const INTERVAL: Duration = Duration::from_secs(5);

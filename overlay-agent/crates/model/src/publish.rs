@@ -1,4 +1,4 @@
-//! Parses `--publish`, in Docker's short and long syntax.
+//! Parses `--publish` and the label `overlay.publish`, in Docker's short and long syntax.
 //!
 //! | value | meaning |
 //! |---|---|
@@ -14,10 +14,11 @@
 use std::{collections::BTreeSet, net::IpAddr, ops::RangeInclusive};
 
 use ipnet::IpNet;
-use overlay_model::{PortSpec, Protocol, PublishMode};
+
+use super::{PortSpec, Protocol, PublishMode};
 
 /// Parses one value of `--publish`. `mode` is the default mode.
-pub(super) fn parse(text: &str, mode: PublishMode) -> Result<Vec<PortSpec>, String> {
+pub fn parse(text: &str, mode: PublishMode) -> Result<Vec<PortSpec>, String> {
     let (first, options) = text.split_once(',').unwrap_or((text, ""));
     if first.contains('=') {
         long(text, mode)
@@ -30,7 +31,7 @@ pub(super) fn parse(text: &str, mode: PublishMode) -> Result<Vec<PortSpec>, Stri
 }
 
 /// Parses all values of `--publish`, and rejects a port that is published twice.
-pub(super) fn several(texts: &[String], mode: PublishMode) -> Result<Vec<PortSpec>, String> {
+pub fn several(texts: &[String], mode: PublishMode) -> Result<Vec<PortSpec>, String> {
     let mut ports: Vec<PortSpec> = Vec::new();
     for text in texts {
         for spec in parse(text, mode)? {
