@@ -23,5 +23,5 @@ mod swarm;
 mod testing;
 mod upkeep;
 
-pub use process::{Extent, Uninstalled, log, run, uninstall};
+pub use process::{Extent, Uninstalled, enable_plugin, log, run, uninstall};
 pub use standalone::StandaloneDatapath;

@@ -7,6 +7,7 @@
 #![forbid(unsafe_code)]
 #![expect(clippy::print_stdout, reason = "the results are for a terminal")]
 
+mod labels;
 mod mistakes;
 mod names;
 mod networks;
@@ -47,6 +48,9 @@ const TESTS: &[Test] = tests![
     networks::a_network_made_by_docker_does_not_stand_for_a_later_one_of_its_name,
     networks::a_network_may_have_ipv6_first_or_alone,
     networks::pruning_takes_nothing_from_other_hosts,
+    networks::a_worker_makes_its_network_again_with_other_settings,
+    labels::a_label_publishes_ports_for_some_clients,
+    labels::labels_on_a_manager_define_a_service,
     restarts::a_container_is_found_again_after_each_restart,
     restarts::a_container_that_restarts_keeps_its_address,
     restarts::the_fixed_address_of_a_stopped_container_is_not_the_next_one,

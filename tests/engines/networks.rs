@@ -98,3 +98,19 @@ pub(crate) fn pruning_takes_nothing_from_other_hosts(scene: &Scene) {
     fresh.reaches(&used);
     used.reaches(&fresh);
 }
+
+pub(crate) fn a_worker_makes_its_network_again_with_other_settings(scene: &Scene) {
+    let create = format!("docker network create {DRIVERS} --label com.docker.compose.project=app");
+    for option in ["", "--internal"] {
+        scene.sh(
+            B,
+            &format!("{create} {option} app && docker run --rm --network app box:1 true"),
+        );
+        let inspect = "docker network inspect --format '{{.Internal}} {{.Labels}}' app";
+        let expected = format!("^{} .*compose.project:app", !option.is_empty());
+        scene.await_success(A, &format!("{inspect} | grep '{expected}'"));
+
+        scene.sh(B, "docker network rm app");
+        scene.await_success(A, "! docker network inspect app");
+    }
+}

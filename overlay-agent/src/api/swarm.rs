@@ -193,6 +193,9 @@ async fn update(agent: Arc<Agent>, call: SwarmUpdate) -> Result<(), ApiError> {
             return Err(ApiError::conflict(error).with_help("upgrade them first"));
         }
     }
+    if call.follow_docker {
+        agent.follow_docker().await?;
+    }
     let times = Times {
         certificates: call.cert_expiry_s,
         keys: call.key_rotation_s,

@@ -84,6 +84,8 @@ struct Arguments {
 
 #[derive(Debug, Subcommand)]
 enum Command {
+    /// Install and enable the plugin through which Docker's swarm uses this agent
+    EnablePlugin,
     /// Remove all endpoints, devices, eBPF programs and files created by the agent
     Uninstall {
         /// Remove the node even if the swarm loses its last manager or its quorum, and delete a manager's log
@@ -116,6 +118,7 @@ fn main() -> ExitCode {
     let format = arguments.log_format;
     log::start(filter, format);
     let done = match &arguments.command {
+        Some(Command::EnablePlugin) => enable_plugin(arguments),
         Some(Command::Uninstall { force, keep_data }) => {
             let extent = match (force, keep_data) {
                 (_, true) => Extent::Kernel,
@@ -228,6 +231,14 @@ async fn run_until_signalled(settings: Settings) -> anyhow::Result<()> {
         _ = terminate.recv() => bail!("received a second signal; exiting without a clean shutdown"),
         _ = interrupt.recv() => bail!("received a second signal; exiting without a clean shutdown"),
     }
+}
+
+fn enable_plugin(arguments: Arguments) -> anyhow::Result<()> {
+    require_root()?;
+    let file = arguments.config.as_deref();
+    let settings = Settings::load(file, arguments.data_dir, arguments.run_dir)?;
+    // The work goes on if standard output is closed.
+    overlay_agent::enable_plugin(&settings, &|step| drop(writeln!(io::stdout(), "{step}")))
 }
 
 fn uninstall(arguments: &Arguments, extent: Extent) -> anyhow::Result<()> {

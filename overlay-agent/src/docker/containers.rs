@@ -1,20 +1,37 @@
 //! Docker's containers on the networks of the cluster: their names, and the services of which they are tasks.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{collections::BTreeMap, convert::Infallible, sync::Arc, time::Duration};
 
-use overlay_docker::engine::{Container, Engine, EngineError};
-use overlay_model::{Attachment, ClusterView, ServiceId};
-use tokio::task::JoinSet;
+use overlay_api::ApiError;
+use overlay_docker::engine::{Container, Engine, EngineError, EngineEvent};
+use overlay_model::{Attachment, ClusterView, SHORT_ID, ServiceId, chain};
+use tokio::{
+    sync::mpsc,
+    task::{self, AbortHandle, JoinSet},
+    time::{sleep, timeout},
+};
 use tracing::{debug, warn};
 
-use super::{driver::DockerDriver, service_id, services::is_ending};
+use super::{
+    container_labels, driver::DockerDriver, labels::SERVICE, service_id, services::is_ending,
+    sync::ClusterChanges,
+};
 use crate::{
-    agent::{docker::attached::attach_again, drain},
+    agent::{
+        docker::{
+            attached::attach_again,
+            problems::{Kind, Problem},
+        },
+        drain,
+    },
     owner::Amendment,
 };
 
-/// The label that makes a container a task of a service of the cluster.
-const SERVICE: &str = "overlay.service";
+/// How long other containers wait while Docker does not describe one.
+const PATIENCE: Duration = Duration::from_secs(2);
+
+/// Time until a container with a problem is looked at again.
+const RETRY_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The label that Docker's swarm gives the tasks of a service: its identifier.
 const SWARM_SERVICE: &str = "com.docker.swarm.service.id";
@@ -35,6 +52,11 @@ pub(super) struct Containers<'a> {
     known: BTreeMap<String, Container>,
     /// Containers that end when their connections have.
     draining: JoinSet<()>,
+    /// Inspections that nothing waits for, and the container of each.
+    inspections: JoinSet<(String, Result<Container, EngineError>)>,
+    /// The newest inspection of each container. An event makes it obsolete.
+    inspecting: BTreeMap<String, AbortHandle>,
+    problems: BTreeMap<String, Vec<Problem>>,
 }
 
 impl<'a> Containers<'a> {
@@ -44,24 +66,145 @@ impl<'a> Containers<'a> {
             engine,
             known: BTreeMap::new(),
             draining: JoinSet::new(),
+            inspections: JoinSet::new(),
+            inspecting: BTreeMap::new(),
+            problems: BTreeMap::new(),
         }
     }
 
-    /// Takes over what Docker says of a container.
-    pub(super) async fn refresh(&mut self, id: &str) -> Result<(), EngineError> {
-        let mut container = match self.engine.container(id).await {
-            Ok(container) => container,
-            Err(error) if error.is_not_found() => return Ok(()),
-            Err(error) => return Err(error),
+    /// Looks at all running containers, then at those that change.
+    pub(super) async fn run(
+        mut self,
+        mut events: mpsc::UnboundedReceiver<EngineEvent>,
+    ) -> Infallible {
+        let mut cluster = ClusterChanges::new(&self.driver.agent);
+        for id in self.running().await {
+            self.refresh(&id).await;
+        }
+        loop {
+            tokio::select! {
+                Some(event) = events.recv() => self.handle(event).await,
+                Some(ended) = self.inspections.join_next_with_id() => {
+                    // Otherwise it was aborted.
+                    if let Ok((task, (id, found))) = ended {
+                        self.finish_inspection(task, &id, found).await;
+                    }
+                }
+                () = cluster.next() => self.assign_all().await,
+            }
+        }
+    }
+
+    async fn running(&self) -> Vec<String> {
+        let problems = &self.driver.records.problems;
+        loop {
+            match self.engine.running().await {
+                Ok(running) => {
+                    problems.set(Kind::Container, Vec::new());
+                    return running;
+                }
+                Err(error) => {
+                    let error = ApiError::internal(&error);
+                    let problem = Problem::failed("could not list Docker's containers", error);
+                    problems.set(Kind::Container, vec![problem]);
+                }
+            }
+            sleep(PATIENCE).await;
+        }
+    }
+
+    async fn handle(&mut self, event: EngineEvent) {
+        match event {
+            EngineEvent::Container(id) => self.refresh(&id).await,
+            EngineEvent::Signalled {
+                container,
+                signal,
+                at_ns,
+            } => self.signalled(&container, signal, at_ns).await,
+            EngineEvent::Ended(id) => self.forget(&id),
+            EngineEvent::Removed(id) => drop(self.driver.records.attached.take(&id)),
+            EngineEvent::Networks | EngineEvent::Services | EngineEvent::Nodes => {}
+        }
+    }
+
+    async fn refresh(&mut self, id: &str) {
+        self.abort_inspection(id);
+        match timeout(PATIENCE, self.engine.container(id)).await {
+            Ok(found) => self.inspected(id, found).await,
+            Err(_elapsed) => self.inspect_later(id, Duration::ZERO),
+        }
+    }
+
+    fn inspect_later(&mut self, id: &str, delay: Duration) {
+        let (engine, container) = (self.engine.clone(), id.to_owned());
+        let inspection = self.inspections.spawn(async move {
+            sleep(delay).await;
+            let found = engine.container(&container).await;
+            (container, found)
+        });
+        self.inspecting.insert(id.to_owned(), inspection);
+    }
+
+    fn abort_inspection(&mut self, id: &str) {
+        if let Some(inspection) = self.inspecting.remove(id) {
+            inspection.abort();
+        }
+    }
+
+    async fn finish_inspection(
+        &mut self,
+        task: task::Id,
+        id: &str,
+        found: Result<Container, EngineError>,
+    ) {
+        if self.inspecting.get(id).is_some_and(|it| it.id() == task) {
+            self.inspecting.remove(id);
+            self.inspected(id, found).await;
+        }
+    }
+
+    async fn inspected(&mut self, id: &str, found: Result<Container, EngineError>) {
+        let short = id.get(..SHORT_ID).unwrap_or(id).to_owned();
+        let (name, problems) = match found {
+            Ok(container) => (container.name.clone(), self.take_over(container).await),
+            Err(error) if error.is_not_found() => (short, Vec::new()),
+            Err(error) => {
+                let detail = format!("could not inspect it: {}", chain(&error));
+                let remedy = "restart or remove the container; until then it may lack its names";
+                (short, vec![Problem::new(detail, remedy)])
+            }
         };
+        if !problems.is_empty() {
+            self.inspect_later(id, RETRY_INTERVAL);
+        }
+        let named = problems.into_iter().map(|problem| Problem {
+            detail: format!("container {name}: {}", problem.detail),
+            ..problem
+        });
+        self.set_problems(id, named.collect());
+    }
+
+    fn set_problems(&mut self, id: &str, problems: Vec<Problem>) {
+        if self.problems.remove(id).is_none() && problems.is_empty() {
+            return;
+        }
+        if !problems.is_empty() {
+            self.problems.insert(id.to_owned(), problems);
+        }
+        let all = self.problems.values().flatten().cloned().collect();
+        self.driver.records.problems.set(Kind::Container, all);
+    }
+
+    /// Takes over what Docker says of a container. Returns what its labels ask for in vain.
+    async fn take_over(&mut self, mut container: Container) -> Vec<Problem> {
         attach_again(&self.driver.agent, &self.driver.records, &container).await;
         let records = &self.driver.records.endpoints;
         container
             .endpoints
             .retain(|endpoint| records.get(&endpoint.id).is_some());
         if container.endpoints.is_empty() {
-            self.known.remove(id);
-            return Ok(());
+            self.known.remove(&container.id);
+            return Vec::new();
         }
         for endpoint in &container.endpoints {
             let moved = Amendment::Moved(container.namespace.clone());
@@ -77,21 +220,28 @@ impl<'a> Containers<'a> {
             }
         }
         self.report(&container);
+        // Once: otherwise containers with different labels would change their service in turn.
+        let is_new =
+            !self.known.contains_key(&container.id) || self.problems.contains_key(&container.id);
+        let problems = if is_new && !container.labels.contains_key(SWARM_SERVICE) {
+            let endpoints = self.attachments(&container);
+            container_labels::apply(self.driver, self.engine, &container, &endpoints).await
+        } else {
+            Vec::new()
+        };
         self.assign(&container).await;
         self.known.insert(container.id.clone(), container);
-        Ok(())
+        problems
     }
 
-    pub(super) fn forget(&mut self, id: &str) {
+    fn forget(&mut self, id: &str) {
         self.known.remove(id);
-    }
-
-    pub(super) fn removed(&self, id: &str) {
-        drop(self.driver.records.attached.take(id));
+        self.abort_inspection(id);
+        self.set_problems(id, Vec::new());
     }
 
     /// The services of the cluster may have changed.
-    pub(super) async fn assign_all(&self) {
+    async fn assign_all(&self) {
         for container in self.known.values() {
             self.assign(container).await;
         }
@@ -165,7 +315,7 @@ impl<'a> Containers<'a> {
     }
 
     /// A container has got a signal. If it is about to end, it gets no new connections.
-    pub(super) async fn signalled(&mut self, id: &str, signal: u8, at_ns: i128) {
+    async fn signalled(&mut self, id: &str, signal: u8, at_ns: i128) {
         while self.draining.try_join_next().is_some() {}
         // Events wait in a queue: this one may be about an earlier run.
         let Some(container) = self.known.get(id).filter(|known| known.started_ns <= at_ns) else {

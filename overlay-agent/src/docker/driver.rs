@@ -22,7 +22,12 @@ use tokio::{
 };
 use tracing::{debug, info, warn};
 
-use super::{adoption::difference, moves::Move, restarts::Restarts};
+use super::{
+    adoption::difference,
+    membership::{Invitation, Invited},
+    moves::Move,
+    restarts::Restarts,
+};
 use crate::{
     agent::{
         Agent,
@@ -37,8 +42,8 @@ use crate::{
 /// How long a call waits for an agent that has just started. Docker itself waits longer.
 const START_TIMEOUT: Duration = Duration::from_mins(1);
 
-/// How long the first container of a network waits until Docker has sent the network's name.
-const NAME_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a container waits for its network, and a network for this host's swarm. Docker waits for 30 seconds.
+const SET_UP_TIMEOUT: Duration = Duration::from_secs(25);
 
 /// How long it may take until Docker lists a network that it has announced.
 const LISTED_WITHIN: Duration = Duration::from_secs(5);
@@ -52,6 +57,10 @@ pub(crate) struct DockerDriver {
     pub(super) moves: mpsc::UnboundedSender<Move>,
     /// Docker has announced a network whose name is not known yet.
     pub(super) new_network: Notify,
+    /// The nodes of Docker's swarm may have changed, or it may need a swarm of ours.
+    pub(super) nodes_changed: Notify,
+    /// Invitations into the swarm that Docker has delivered.
+    pub(super) invitations: mpsc::UnboundedSender<Invited>,
     /// Keep the networks of reserved addresses here until their endpoints come.
     pub(super) permits: Mutex<BTreeMap<(String, IpAddr), AttachPermit>>,
     /// Addresses that wait for containers that restart.
@@ -68,6 +77,27 @@ impl DockerDriver {
     /// From when on Docker lists every network that has a record.
     pub(super) fn all_listed_at(&self) -> Instant {
         *self.all_listed_at.lock()
+    }
+
+    pub(super) fn networks_changed(&self) {
+        self.new_network.notify_one();
+        self.nodes_changed.notify_one();
+    }
+
+    /// Docker may start tasks on a new node before that has joined our swarm.
+    async fn wait_for_swarm(&self) -> Result<(), ApiError> {
+        let Some(lifecycle) = &self.agent.lifecycle else {
+            return Ok(());
+        };
+        if !self.is_for_swarm() || self.agent.is_resuming() {
+            return Ok(());
+        }
+        let mut memberships = lifecycle.subscribe();
+        let joined = timeout(SET_UP_TIMEOUT, memberships.wait_for(Option::is_some)).await;
+        joined.map(drop).map_err(|_elapsed| {
+            ApiError::unavailable("this node has not joined the swarm of overlay yet")
+                .with_help("run `overlay doctor` on a manager")
+        })
     }
 
     /// The data plane. Waits for it while the agent rejoins its swarm.
@@ -126,14 +156,12 @@ impl DockerDriver {
                 }
             }
         };
-        timeout(NAME_TIMEOUT, known)
+        timeout(SET_UP_TIMEOUT, known)
             .await
             .unwrap_or_else(|_elapsed| {
                 Err(
-                    ApiError::unavailable("Docker has not reported the name of this network yet")
-                        .with_help(
-                            "try again, or run `overlay doctor` to check the connection to Docker",
-                        ),
+                    ApiError::unavailable("this network has not been set up in the cluster yet")
+                        .with_help("try again, or run `overlay doctor` here and on a manager"),
                 )
             })
     }
@@ -414,6 +442,11 @@ impl Driver for DockerDriver {
     }
 
     async fn create_network(self: Arc<Self>, call: CreateNetwork) -> Result<(), DriverError> {
+        if let Some(invitation) = Invitation::read(&call.options()).filter(|_| self.is_for_swarm())
+        {
+            return Err(invitation.answer(&self.invitations).await);
+        }
+        self.wait_for_swarm().await.map_err(driver_error)?;
         self.plane().await.map_err(driver_error)?;
         self.save_network(&call).map_err(driver_error)?;
         self.new_network.notify_one();
@@ -422,7 +455,7 @@ impl Driver for DockerDriver {
 
     async fn allocate_network(self: Arc<Self>, call: AllocateNetwork) {
         debug!(network = call.id, "network created in Docker's swarm");
-        self.new_network.notify_one();
+        self.networks_changed();
     }
 
     async fn free_network(self: Arc<Self>, call: DeleteNetwork) {
@@ -438,8 +471,9 @@ impl Driver for DockerDriver {
             return;
         };
         // It comes back in Docker if the cluster keeps it.
-        match self.agent.remove_network(&name).await {
-            Ok(_) => info!(
+        let removed = async { self.agent.remove_unused(&self.network(&name)?).await };
+        match removed.await {
+            Ok(()) => info!(
                 network = name,
                 "removed the network from the cluster as well"
             ),

@@ -8,12 +8,16 @@
 //! | `networks` | networks of both sides | a Docker network for each attachable one of the cluster, and the reverse |
 //! | `containers` | containers that start and exit | their names, and tasks of services |
 //! | `services` | services of Docker's swarm | the same services in the cluster |
+//! | `membership` | nodes of Docker's swarm | the same nodes in ours |
 //!
 //! Docker waits for the driver while it starts. So a call never waits for an answer of Docker.
 
 mod adoption;
+mod container_labels;
 mod containers;
 mod driver;
+mod labels;
+mod membership;
 mod moves;
 mod networks;
 mod plan;
@@ -25,7 +29,10 @@ mod sync;
 use std::{path::PathBuf, sync::Arc};
 
 use driver::DockerDriver;
-use overlay_docker::plugin::{self, Scope};
+use overlay_docker::{
+    engine::{Listing, Unreadable},
+    plugin::{self, Scope},
+};
 use overlay_model::{ClusterService, ServiceId};
 use parking_lot::Mutex;
 pub(crate) use socket::listen;
@@ -36,7 +43,10 @@ use tokio::{
 };
 
 use crate::{
-    agent::{Agent, docker::Records},
+    agent::{
+        Agent,
+        docker::{Records, problems::Problem},
+    },
     supervisor::Supervisor,
 };
 
@@ -49,6 +59,16 @@ fn service_id(id: &str) -> ServiceId {
     ServiceId::from_random(digits.fold(0_u128, |bits, digit| {
         bits.wrapping_mul(36).wrapping_add(digit.into())
     }))
+}
+
+/// The objects of a list that could not be read. `kind` is Docker's word for them.
+fn unreadable<T>(kind: &str, listing: &Listing<T>) -> Vec<Problem> {
+    let problem = |Unreadable { id, reason }: &Unreadable| {
+        let id = id.as_deref().unwrap_or("without an ID");
+        let detail = format!("could not read Docker's {kind} {id}: {reason}");
+        Problem::new(detail, format!("upgrade overlay, or recreate the {kind}"))
+    };
+    listing.unreadable.iter().map(problem).collect()
 }
 
 pub(crate) fn start(
@@ -65,6 +85,7 @@ pub(crate) fn start(
         Scope::Local
     };
     let (moves, waiting) = mpsc::unbounded_channel();
+    let (invitations, invited) = mpsc::unbounded_channel();
     let driver = Arc::new(DockerDriver {
         agent,
         records,
@@ -73,6 +94,8 @@ pub(crate) fn start(
         restarts: Mutex::default(),
         all_listed_at: Mutex::new(Instant::now()),
         new_network: Notify::new(),
+        nodes_changed: Notify::new(),
+        invitations,
     });
     let server = plugin::serve(listener, Arc::clone(&driver), scope, tasks.token());
     tasks.spawn_graceful("Docker driver", server);
@@ -80,6 +103,12 @@ pub(crate) fn start(
         "Docker interfaces",
         moves::configure(Arc::clone(&driver), waiting),
     );
+    if scope == Scope::Swarm {
+        tasks.spawn(
+            "Docker nodes",
+            membership::run(Arc::clone(&driver), invited),
+        );
+    }
     tasks.spawn("Docker sync", async move {
         sync::run(driver, &engine).await;
     });

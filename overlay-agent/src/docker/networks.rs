@@ -6,13 +6,12 @@ use std::{
     time::Duration,
 };
 
-use ipnet::IpNet;
 use overlay_api::{ApiError, ErrorKind};
 use overlay_docker::{
-    DRIVER,
     engine::{Engine, EngineError, EngineNetwork},
+    is_our_driver,
 };
-use overlay_model::{ClusterNetwork, chain, subnet::overlap};
+use overlay_model::{ClusterNetwork, chain};
 use tokio::time::{Instant, sleep};
 use tracing::{debug, info, warn};
 
@@ -20,19 +19,34 @@ use super::{
     ORIGIN,
     adoption::{conflict, record, request},
     driver::{DockerDriver, driver_error},
-    plan::{MANAGED, Plan, plan},
+    membership::INVITATIONS,
+    plan::{MANAGED, Plan, is_replaced, plan, predecessors},
+    unreadable,
 };
-use crate::agent::docker::records::NetworkRecord;
+use crate::agent::docker::{
+    problems::{Kind, Problem},
+    records::NetworkRecord,
+};
 
 /// Time until Docker is asked again for a network that it has just announced to the driver.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Time until networks are tried again that could not be used.
-const CONFLICT_RETRY_INTERVAL: Duration = Duration::from_secs(1);
+const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Time after which a network that Docker's swarm has no longer leaves the cluster, too. A manager of Docker's may hear of
-/// a new one later than the cluster does.
+/// Time after which a network that Docker's swarm has no longer leaves the cluster, too, unless it is in the way. Docker's
+/// list may have been incomplete.
 const GONE_AFTER: Duration = Duration::from_secs(10);
+
+/// What the cluster has for a network that Docker lists.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub(super) enum Counterpart {
+    Named(String),
+    /// Nothing that can be used yet.
+    Missing,
+    /// The network belongs to another driver.
+    Foreign,
+}
 
 /// Keeps the networks of both sides in sync.
 pub(super) struct Networks<'a> {
@@ -40,12 +54,14 @@ pub(super) struct Networks<'a> {
     engine: &'a Engine,
     /// The networks for which Docker was last synced.
     synced: Option<Vec<ClusterNetwork>>,
-    /// Names that other networks of Docker have.
-    taken: BTreeSet<String>,
+    /// By Docker's identifiers.
+    counterparts: BTreeMap<String, Counterpart>,
     /// Networks of the cluster that Docker's swarm has no longer, and since when.
     gone: BTreeMap<String, Instant>,
     /// When to look again, though nothing has happened.
     next: Option<Instant>,
+    /// Those of the sync that is under way.
+    problems: Vec<Problem>,
 }
 
 impl<'a> Networks<'a> {
@@ -54,10 +70,15 @@ impl<'a> Networks<'a> {
             driver,
             engine,
             synced: None,
-            taken: BTreeSet::new(),
+            counterparts: BTreeMap::new(),
             gone: BTreeMap::new(),
             next: None,
+            problems: Vec::new(),
         }
+    }
+
+    pub(super) fn counterparts(&self) -> BTreeMap<String, Counterpart> {
+        self.counterparts.clone()
     }
 
     /// Docker may have other networks than before.
@@ -76,22 +97,60 @@ impl<'a> Networks<'a> {
         }
     }
 
+    fn look_again(&mut self, after: Duration) {
+        let again = Instant::now() + after;
+        self.next = Some(self.next.map_or(again, |next| next.min(again)));
+    }
+
     /// Has Docker know the networks of the cluster, and the cluster those that were made with Docker.
-    pub(super) async fn sync(&mut self) -> Result<(), EngineError> {
+    pub(super) async fn sync(&mut self) {
         if self.driver.agent.plane().is_err() && self.driver.agent.is_resuming() {
-            return Ok(());
+            return;
         }
         let networks = self.driver.networks();
         if self.synced.as_ref() == Some(&networks) {
-            return Ok(());
+            return;
         }
         self.next = None;
+        if let Err(error) = self.compare(&networks).await {
+            let error = ApiError::internal(&error);
+            let problem = Problem::failed("could not sync Docker's networks", error);
+            self.problems.push(problem);
+            self.look_again(RETRY_INTERVAL);
+        }
+        if !self.driver.records.conflicts.borrow().is_empty() {
+            self.look_again(RETRY_INTERVAL);
+        }
+        let problems = std::mem::take(&mut self.problems);
+        self.driver.records.problems.set(Kind::Network, problems);
+        self.synced = Some(networks);
+    }
+
+    /// `networks` are the cluster's. They are read first, so that none is newer than Docker's list.
+    async fn compare(&mut self, networks: &[ClusterNetwork]) -> Result<(), EngineError> {
         let asked = Instant::now();
-        let mut present = self.engine.networks().await?;
+        let listing = self.engine.networks().await?;
+        self.problems.extend(unreadable("network", &listing));
         let records = &self.driver.records.networks;
-        present.retain(|found| is_ours(found) || records.get(&found.id).is_some());
-        for network in &present {
-            self.adopt(network).await;
+        let is_for_swarm = self.driver.is_for_swarm();
+        let is_ours = |found: &EngineNetwork| {
+            found.name != INVITATIONS && is_our_driver(&found.driver)
+                || records.get(&found.id).is_some()
+        };
+        let (ours, others): (Vec<_>, Vec<_>) = listing.objects.iter().cloned().partition(is_ours);
+        let mut present = ours.clone();
+        present.retain(|found| !is_for_swarm || !is_replaced(found, &ours));
+        // Docker's swarm lists a network without its driver until it has allocated it.
+        let others = others.into_iter().filter(|found| !found.driver.is_empty());
+        self.counterparts = others
+            .map(|found| (found.id, Counterpart::Foreign))
+            .collect();
+        for found in &present {
+            if self.make_room(found, &present, networks).await {
+                self.adopt(found).await;
+            }
+            self.counterparts
+                .insert(found.id.clone(), self.counterpart_of(&found.id));
         }
         let listed: BTreeSet<&String> = present.iter().map(|found| &found.id).collect();
         self.driver.records.conflicts.send_if_modified(|conflicts| {
@@ -99,29 +158,76 @@ impl<'a> Networks<'a> {
             conflicts.retain(|id, _| listed.contains(id));
             conflicts.len() < count
         });
-        let now = Instant::now();
         for (id, record) in records.all() {
-            if listed.contains(&id) {
+            if ours.iter().any(|found| found.id == id) || listing.may_hide(&id) {
                 continue;
             }
             if asked >= self.driver.all_listed_at() {
                 debug!(id, "Docker removed a network without calling the driver");
                 drop(records.take(&id));
             } else if record.network.is_none() {
-                self.next = Some(now + POLL_INTERVAL);
+                self.look_again(POLL_INTERVAL);
             }
         }
-        if self.driver.is_for_swarm() {
-            self.remove_gone(&present).await?;
+        if !listing.unreadable.is_empty() {
+            Ok(())
+        } else if is_for_swarm {
+            self.remove_gone(networks).await
         } else {
-            self.change_docker(&present).await?;
+            self.change_docker(&present).await
         }
-        if !self.driver.records.conflicts.borrow().is_empty() {
-            let again = Instant::now() + CONFLICT_RETRY_INTERVAL;
-            self.next = Some(self.next.map_or(again, |next| next.min(again)));
+    }
+
+    fn counterpart_of(&self, id: &str) -> Counterpart {
+        let has_conflict = self.driver.records.conflicts.borrow().contains_key(id);
+        let name = self
+            .driver
+            .records
+            .networks
+            .get(id)
+            .and_then(|it| it.network);
+        let name = name.filter(|name| !has_conflict && self.driver.network(name).is_ok());
+        name.map_or(Counterpart::Missing, Counterpart::Named)
+    }
+
+    /// Removes what is in the way of a new network of Docker's swarm. Returns whether that can be adopted now; on a worker,
+    /// only when a manager has created it. Its containers wait meanwhile.
+    async fn make_room(
+        &mut self,
+        found: &EngineNetwork,
+        present: &[EngineNetwork],
+        networks: &[ClusterNetwork],
+    ) -> bool {
+        if !self.driver.is_for_swarm() {
+            return true;
         }
-        self.synced = Some(self.driver.networks());
-        Ok(())
+        let record = self.driver.records.networks.get(&found.id);
+        let record = record.unwrap_or_else(|| super::adoption::record(found));
+        let in_the_way = match record.network {
+            Some(_) => Vec::new(),
+            None => predecessors((found, &record), present, networks),
+        };
+        if self.driver.agent.manager().is_err() {
+            let name = record.network.as_ref().unwrap_or(&found.name);
+            return in_the_way.is_empty() && networks.iter().any(|it| it.network.name == *name);
+        }
+        for old in in_the_way {
+            if let Err(error) = self.driver.agent.remove_unused(old).await
+                && error.kind != ErrorKind::NotFound
+            {
+                let (new, old) = (&found.name, &old.network.name);
+                self.problems.push(Problem::new(
+                    format!(
+                        "network {new} waits for the removal of the earlier network {old}: {}",
+                        error.error
+                    ),
+                    "wait for its containers to stop, or stop them",
+                ));
+                self.look_again(RETRY_INTERVAL);
+                return false;
+            }
+        }
+        true
     }
 
     /// Finds the network of the cluster for one that was made with Docker; makes it if there is none.
@@ -130,6 +236,8 @@ impl<'a> Networks<'a> {
         let known = records.get(&found.id);
         if let Some(record) = &known
             && let Some(name) = &record.network
+            // The cluster gets a network of Docker's swarm again if it has lost it.
+            && (!self.driver.is_for_swarm() || self.driver.network(name).is_ok())
         {
             // The agent replaces the networks that it has made itself.
             if !found.labels.contains_key(MANAGED) {
@@ -211,7 +319,10 @@ impl<'a> Networks<'a> {
                 let origin = (ORIGIN.to_owned(), found.id.clone());
                 request.labels.extend([origin]);
             }
-            self.remove_overlapping(&found.id, &record.subnets).await;
+            if self.driver.agent.manager().is_err() {
+                let is_allowed = |name: &str| name.starts_with(ClusterNetwork::COMPOSE_LABELS);
+                request.labels.retain(|name, _| is_allowed(name));
+            }
             match self.driver.agent.create_network(request).await {
                 // Another host was faster.
                 Err(error)
@@ -223,20 +334,6 @@ impl<'a> Networks<'a> {
         let known = self.driver.network(name).ok();
         let conflict = known.and_then(|known| conflict(record, &known));
         conflict.map_or(Ok(false), Err)
-    }
-
-    /// Docker's swarm uses a subnet again as soon as its network is removed. The cluster has that network a little longer.
-    async fn remove_overlapping(&self, id: &str, subnets: &[IpNet]) {
-        for known in self.driver.networks() {
-            let origin = known.labels.get(ORIGIN);
-            let mut taken = known.network.subnets.iter();
-            if origin.is_some_and(|origin| origin != id)
-                && taken.any(|taken| subnets.iter().any(|subnet| overlap(*subnet, *taken)))
-                && let Err(error) = self.driver.agent.remove_network(&known.network.name).await
-            {
-                debug!(network = known.network.name, %error, "could not remove an overlapping network yet");
-            }
-        }
     }
 
     /// Whether this node hears soon of a network that another one has made.
@@ -267,18 +364,14 @@ impl<'a> Networks<'a> {
         }
         for network in create {
             match self.engine.create_network(&network).await {
-                Ok(()) => {
-                    self.taken.remove(&network.name);
-                    info!(network = network.name, "created the network in Docker");
-                }
-                Err(EngineError::Refused { message, .. }) => {
-                    if self.taken.insert(network.name.clone()) {
-                        warn!(
-                            network = network.name,
-                            message, "could not create the network in Docker"
-                        );
-                    }
-                }
+                Ok(()) => info!(network = network.name, "created the network in Docker"),
+                Err(EngineError::Refused { message, .. }) => self.problems.push(Problem::new(
+                    format!(
+                        "could not create network {} in Docker: {message}",
+                        network.name
+                    ),
+                    "remove the Docker network that is in its way, or the cluster's",
+                )),
                 Err(error) => return Err(error),
             }
         }
@@ -287,27 +380,33 @@ impl<'a> Networks<'a> {
 
     /// Removes networks of the cluster that Docker's swarm has no longer, as soon as nobody uses them. Only managers of
     /// both swarms know and may do that.
-    async fn remove_gone(&mut self, present: &[EngineNetwork]) -> Result<(), EngineError> {
-        if self.engine.services().await?.is_none() {
-            return Ok(());
-        }
-        let is_present = |origin: &String| present.iter().any(|found| found.id == *origin);
-        let networks = self.driver.networks().into_iter();
-        let gone = networks.filter(|known| {
+    async fn remove_gone(&mut self, networks: &[ClusterNetwork]) -> Result<(), EngineError> {
+        let is_gone = |known: &&ClusterNetwork| {
+            let named = Counterpart::Named(known.network.name.clone());
             let origin = known.labels.get(ORIGIN);
-            origin.is_some_and(|origin| !is_present(origin))
-        });
-        let names: BTreeSet<String> = gone.map(|known| known.network.name).collect();
-        self.gone.retain(|name, _| names.contains(name));
-        let now = Instant::now();
-        for name in names {
-            let since = *self.gone.entry(name.clone()).or_insert(now);
-            self.next = Some(now + GONE_AFTER);
-            if now.duration_since(since) < GONE_AFTER {
+            origin.is_some_and(|origin| !self.counterparts.contains_key(origin))
+                && !self.counterparts.values().any(|it| *it == named)
+        };
+        let mut gone: Vec<&ClusterNetwork> = networks.iter().filter(is_gone).collect();
+        // Docker lists services only if it also lists all networks.
+        if !gone.is_empty()
+            && (self.driver.agent.manager().is_err()
+                || !self.engine.local_node().await?.is_manager
+                || self.engine.services().await.is_err())
+        {
+            gone.clear();
+        }
+        self.gone
+            .retain(|name, _| gone.iter().any(|it| it.network.name == *name));
+        for known in gone {
+            let name = &known.network.name;
+            let since = *self.gone.entry(name.clone()).or_insert_with(Instant::now);
+            self.look_again(GONE_AFTER);
+            if since.elapsed() < GONE_AFTER {
                 continue;
             }
-            match self.driver.agent.remove_network(&name).await {
-                Ok(_) => info!(
+            match self.driver.agent.remove_unused(known).await {
+                Ok(()) => info!(
                     network = name,
                     "removed a network that no longer exists in Docker's swarm"
                 ),
@@ -316,8 +415,4 @@ impl<'a> Networks<'a> {
         }
         Ok(())
     }
-}
-
-fn is_ours(found: &EngineNetwork) -> bool {
-    found.driver.split(':').next() == Some(DRIVER)
 }

@@ -1,9 +1,13 @@
-//! Which networks Docker lacks, and which it should no longer have. Pure.
+//! Which networks Docker and the cluster lack, and which they should no longer have. Pure.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
+use ipnet::IpNet;
 use overlay_docker::{DRIVER, engine::EngineNetwork};
-use overlay_model::ClusterNetwork;
+use overlay_model::{ClusterNetwork, subnet::overlap};
+
+use super::{ORIGIN, adoption::difference};
+use crate::agent::docker::records::NetworkRecord;
 
 /// Marks networks that the agent has made in Docker, and takes away again.
 pub(super) const MANAGED: &str = "overlay.managed";
@@ -52,19 +56,58 @@ fn in_docker(known: &ClusterNetwork) -> EngineNetwork {
     let mut labels = known.labels.clone();
     labels.insert(MANAGED.to_owned(), "true".to_owned());
     EngineNetwork {
-        id: String::new(),
         name: network.name.clone(),
         driver: DRIVER.to_owned(),
         network: Some(network.name.clone()),
         subnets: network.subnets.iter().copied().zip(gateways).collect(),
         is_internal: known.internal,
         labels,
-        options: BTreeMap::new(),
+        ..EngineNetwork::default()
     }
+}
+
+/// Whether Docker's swarm has replaced a network. A host lists the old one until its last container there has gone.
+pub(super) fn is_replaced(found: &EngineNetwork, all: &[EngineNetwork]) -> bool {
+    let subnets = |network: &EngineNetwork| -> Vec<IpNet> {
+        network.subnets.iter().map(|(subnet, _)| *subnet).collect()
+    };
+    let mut newer = all.iter().filter(|it| it.created_ns > found.created_ns);
+    newer.any(|it| it.name == found.name || meet(&subnets(it), &subnets(found)))
+}
+
+/// The networks of the cluster that are in the way of a new one of Docker's swarm, which uses names and subnets again at
+/// once. One that is just like the new one stays, and stands for that.
+pub(super) fn predecessors<'a>(
+    (found, record): (&EngineNetwork, &NetworkRecord),
+    present: &[EngineNetwork],
+    networks: &'a [ClusterNetwork],
+) -> Vec<&'a ClusterNetwork> {
+    let is_predecessor = |known: &&ClusterNetwork| {
+        let origin = known.labels.get(ORIGIN);
+        let is_gone = origin.is_some_and(|origin| present.iter().all(|it| it.id != *origin));
+        let is_same = known.network.subnets.len() == record.subnets.len()
+            && known.options == record.options
+            && difference(record, known).is_none();
+        let is_in_the_way = if known.network.name == found.name {
+            !is_same
+        } else {
+            let is_used = present.iter().any(|it| it.name == known.network.name);
+            !is_used && meet(&known.network.subnets, &record.subnets)
+        };
+        is_gone && is_in_the_way
+    };
+    networks.iter().filter(is_predecessor).collect()
+}
+
+fn meet(some: &[IpNet], others: &[IpNet]) -> bool {
+    some.iter()
+        .any(|one| others.iter().any(|other| overlap(*one, *other)))
 }
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeMap;
+
     use overlay_model::{Network, Vni};
 
     use super::*;
@@ -102,6 +145,45 @@ mod tests {
         assert_eq!(
             plan(&networks, &[red, in_docker(&networks[0])]),
             Plan::default()
+        );
+    }
+
+    #[test]
+    fn a_network_that_dockers_swarm_has_made_again_replaces_those_in_its_way() {
+        let of_swarm = |name: &str, third| ClusterNetwork {
+            labels: [(ORIGIN.to_owned(), format!("old-{name}"))].into(),
+            ..network(name, third)
+        };
+        let networks = [of_swarm("blue", 1), of_swarm("red", 2), network("own", 3)];
+        let replaced = |name, third| -> Vec<&str> {
+            let found = in_docker(&network(name, third));
+            let record = crate::docker::adoption::record(&found);
+            let present = std::slice::from_ref(&found);
+            let replaced = predecessors((&found, &record), present, &networks).into_iter();
+            replaced.map(|known| known.network.name.as_str()).collect()
+        };
+
+        assert_eq!(replaced("blue", 1), [""; 0]);
+        assert_eq!(replaced("blue", 2), ["blue", "red"]);
+        assert_eq!(replaced("green", 2), ["red"]);
+        assert_eq!(replaced("own", 3), [""; 0]);
+    }
+
+    #[test]
+    fn the_newer_of_two_listed_networks_counts() {
+        let created = |name, third, created_ns| EngineNetwork {
+            created_ns,
+            ..in_docker(&network(name, third))
+        };
+        let all = [
+            created("blue", 1, 1),
+            created("red", 2, 2),
+            created("blue", 2, 3),
+        ];
+
+        assert_eq!(
+            all.each_ref().map(|it| is_replaced(it, &all)),
+            [true, true, false]
         );
     }
 

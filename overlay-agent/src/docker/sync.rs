@@ -1,17 +1,22 @@
-//! Watches Docker's events and the managers' view, and keeps Docker and the cluster in sync.
+//! Watches Docker's events and the managers' view, and keeps Docker and the cluster in sync. Only the end of the event
+//! stream ends a connection: whatever else fails concerns one object, and is tried again.
 
 use std::{convert::Infallible, future::pending, path::Path, pin::pin, sync::Arc, time::Duration};
 
 use futures_util::StreamExt as _;
 use overlay_docker::engine::{Engine, EngineError, EngineEvent};
-use overlay_model::chain;
+use overlay_model::{ClusterView, chain};
 use tokio::{
-    sync::mpsc,
+    sync::{Notify, mpsc, watch},
     time::{Instant, sleep, sleep_until},
 };
 use tracing::info;
 
-use super::{containers::Containers, driver::DockerDriver, networks::Networks, services};
+use super::{containers::Containers, driver::DockerDriver, networks::Networks, services::Services};
+use crate::{
+    agent::Agent,
+    swarm::{Access, Plane},
+};
 
 const RETRY_INTERVAL: Duration = Duration::from_secs(3);
 
@@ -24,10 +29,7 @@ pub(super) async fn run(driver: Arc<DockerDriver>, socket: &Path) {
                 info!("connected; the agent follows Docker events");
                 driver.records.engine_error.send_replace(None);
                 was_connected = true;
-                match run_connected(&driver, &engine).await {
-                    Ok(never) => match never {},
-                    Err(ended) => ended,
-                }
+                run_connected(&driver, &engine).await
             }
             Err(error) => error,
         };
@@ -42,110 +44,101 @@ pub(super) async fn run(driver: Arc<DockerDriver>, socket: &Path) {
 }
 
 /// Runs until the connection fails.
-async fn run_connected(
-    driver: &Arc<DockerDriver>,
-    engine: &Engine,
-) -> Result<Infallible, EngineError> {
+async fn run_connected(driver: &Arc<DockerDriver>, engine: &Engine) -> EngineError {
     let mut stream = pin!(engine.events());
     // Looking at a thousand containers takes long, and no event may be lost meanwhile.
     let (queue, events) = mpsc::unbounded_channel();
-    let reading = async move {
-        while let Some(event) = stream.next().await {
-            let is_last = event.is_err();
-            if queue.send(event).is_err() || is_last {
-                break;
+    let services_changed = Notify::new();
+    let reading = async {
+        loop {
+            match stream.next().await {
+                Some(Ok(EngineEvent::Networks)) => driver.networks_changed(),
+                Some(Ok(EngineEvent::Services)) => services_changed.notify_one(),
+                Some(Ok(EngineEvent::Nodes)) => driver.nodes_changed.notify_one(),
+                // The receiver lives as long as this future.
+                Some(Ok(event)) => drop(queue.send(event)),
+                Some(Err(error)) => return error,
+                None => return EngineError::Ended,
             }
         }
-        Ok(())
     };
-    let ((), never) = tokio::try_join!(reading, handle_events(driver, engine, events))?;
-    Ok(never)
+    tokio::select! {
+        error = reading => error,
+        never = sync_definitions(driver, engine, &services_changed) => match never {},
+        never = Containers::new(driver, engine).run(events) => match never {},
+    }
 }
 
-/// Syncs everything once, then what changes.
-async fn handle_events(
-    driver: &Arc<DockerDriver>,
+/// Syncs networks and services.
+async fn sync_definitions(
+    driver: &DockerDriver,
     engine: &Engine,
-    mut events: mpsc::UnboundedReceiver<Result<EngineEvent, EngineError>>,
-) -> Result<Infallible, EngineError> {
+    services_changed: &Notify,
+) -> Infallible {
     let mut networks = Networks::new(driver, engine);
-    let mut containers = Containers::new(driver, engine);
-    networks.sync().await?;
-    let sync_services = async || {
-        let again = services::sync(driver, engine).await?;
-        Ok::<_, EngineError>(again.map(|interval| Instant::now() + interval))
-    };
-    let mut services_at = sync_services().await?;
-    for id in engine.running().await? {
-        containers.refresh(&id).await?;
-    }
-    let mut planes = driver.agent.planes.clone();
-    let mut view = None;
+    let mut services = Services::new(driver, engine);
+    let mut cluster = ClusterChanges::new(&driver.agent);
+    let mut services_at = Instant::now();
     loop {
-        if view.is_none() {
-            let access = driver.agent.access().ok();
-            view = access.map(|access| access.view.clone());
+        let before = networks.counterparts();
+        networks.sync().await;
+        if services_at <= Instant::now() || networks.counterparts() != before {
+            let interval = services.sync(&mut networks).await;
+            services_at = Instant::now() + interval;
         }
-        let is_new_view = async {
-            match &mut view {
-                Some(view) => view.changed().await.is_ok(),
-                None => pending().await,
-            }
-        };
-        let next_sync = networks.next_sync();
-        let next_services = async {
-            match services_at {
-                Some(time) => sleep_until(time).await,
-                None => pending().await,
-            }
-        };
         tokio::select! {
-            event = events.recv() => match event {
-                Some(Ok(EngineEvent::Container(id))) => containers.refresh(&id).await?,
-                Some(Ok(EngineEvent::Signalled { container, signal, at_ns })) => {
-                    containers.signalled(&container, signal, at_ns).await;
-                }
-                Some(Ok(EngineEvent::Ended(id))) => containers.forget(&id),
-                Some(Ok(EngineEvent::Removed(id))) => containers.removed(&id),
-                Some(Ok(EngineEvent::Networks)) => {
-                    networks.invalidate();
-                    networks.sync().await?;
-                }
-                Some(Ok(EngineEvent::Services)) => {
-                    services_at = sync_services().await?;
-                }
-                Some(Err(error)) => return Err(error),
-                None => return Err(EngineError::Ended),
-            },
-            is_there = is_new_view => {
-                if is_there {
-                    networks.sync().await?;
-                    containers.assign_all().await;
-                } else {
-                    // This node has left the swarm, or its agent begins anew.
-                    view = None;
-                    networks.sync().await?;
-                }
-            }
-            changed = planes.changed() => {
-                if changed.is_err() {
-                    return pending().await;
-                }
-                view = None;
-                networks.sync().await?;
-            }
-            () = driver.new_network.notified() => {
-                networks.invalidate();
-                networks.sync().await?;
-            }
-            () = next_sync => {
-                networks.invalidate();
-                networks.sync().await?;
-                services_at = sync_services().await?;
-            }
-            () = next_services => {
-                services_at = sync_services().await?;
-            }
+            () = cluster.next() => {}
+            () = driver.new_network.notified() => networks.invalidate(),
+            () = networks.next_sync() => networks.invalidate(),
+            () = services_changed.notified() => services_at = Instant::now(),
+            () = sleep_until(services_at) => {}
         }
     }
+}
+
+/// Reports every new view, and when this node enters or leaves its cluster.
+pub(super) struct ClusterChanges {
+    planes: watch::Receiver<Option<Arc<Plane>>>,
+    /// `None` in a static cluster.
+    memberships: Option<watch::Receiver<Option<Arc<Access>>>>,
+    view: Option<watch::Receiver<Arc<ClusterView>>>,
+}
+
+impl ClusterChanges {
+    pub(super) fn new(agent: &Agent) -> Self {
+        let mut changes = Self {
+            planes: agent.planes.clone(),
+            memberships: agent.lifecycle.as_ref().map(|it| it.subscribe()),
+            view: None,
+        };
+        changes.watch_view();
+        changes
+    }
+
+    pub(super) async fn next(&mut self) {
+        let is_new_membership = tokio::select! {
+            () = changed(Some(&mut self.planes)) => false,
+            () = changed(self.view.as_mut()) => false,
+            () = changed(self.memberships.as_mut()) => true,
+        };
+        if is_new_membership {
+            self.watch_view();
+        }
+    }
+
+    fn watch_view(&mut self) {
+        let memberships = self.memberships.as_ref();
+        let access = memberships.and_then(|memberships| memberships.borrow().clone());
+        self.view = access.map(|access| access.view.clone());
+    }
+}
+
+/// Waits for ever if there is no sender.
+async fn changed<T>(receiver: Option<&mut watch::Receiver<T>>) {
+    if let Some(receiver) = receiver
+        && receiver.changed().await.is_ok()
+    {
+        return;
+    }
+    pending::<()>().await;
 }

@@ -26,7 +26,7 @@ pub(crate) use rules::dropping_rule;
 
 use crate::{
     advice::restart_agent,
-    agent::Agent,
+    agent::{Agent, docker::Records},
     owner::{self, Owner},
     shared::Shared,
     status,
@@ -65,7 +65,7 @@ fn integrations(agent: &Agent) -> Vec<Check> {
     if let Some(records) = &agent.docker {
         // The package enables the Docker driver even on hosts without Docker.
         if agent.settings.docker.is_there() {
-            checks.extend(docker(records.engine_error(), records.conflicts()));
+            checks.extend(docker(records));
         }
         checks.extend(docker_records(&records.damaged()));
     }
@@ -164,23 +164,25 @@ fn metrics(address: Option<SocketAddr>, problem: Option<&str>) -> Option<Check> 
     })
 }
 
-/// Whether Docker can use the networks. `engine_error` is why the agent cannot watch Docker, and `conflicts` are the
-/// Docker networks that differ from the cluster's network of the same name.
-fn docker(engine_error: Option<String>, conflicts: Vec<String>) -> Vec<Check> {
+/// Whether Docker can use the networks, and gets all that it asks for.
+fn docker(records: &Records) -> Vec<Check> {
     const NAME: &str = "docker";
-    if let Some(why) = engine_error {
+    if let Some(why) = records.engine_error() {
         let remedy = "start Docker or correct docker.engine; running containers stay connected";
         return vec![warn(NAME, why, remedy)];
     }
-    if conflicts.is_empty() {
-        return vec![ok(NAME, "containers can use the networks")];
-    }
     let remedy =
         "remove one of the two networks; until then, containers cannot join the Docker network";
-    conflicts
-        .into_iter()
+    let conflicts = records.conflicts().into_iter();
+    let problems = records.problems.all().into_iter();
+    let checks: Vec<Check> = conflicts
         .map(|why| warn(NAME, why, remedy))
-        .collect()
+        .chain(problems.map(|problem| warn(NAME, problem.detail, problem.remedy)))
+        .collect();
+    if checks.is_empty() {
+        return vec![ok(NAME, "containers can use the networks")];
+    }
+    checks
 }
 
 /// Unreadable Docker records, if there are any.

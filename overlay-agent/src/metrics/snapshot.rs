@@ -33,6 +33,7 @@ impl Collector {
         let consensus = access
             .as_ref()
             .and_then(|access| consensus(access, &status));
+        let docker = self.agent.docker.as_ref();
         Ok(Snapshot {
             process: process.map_err(|error| ApiError::internal(&error))?,
             status,
@@ -41,6 +42,7 @@ impl Collector {
                 .as_ref()
                 .map(|access| certificates(access, manager.as_ref())),
             consensus,
+            docker_problems: docker.map_or_else(Vec::new, |docker| docker.problem_counts()),
         })
     }
 

@@ -6,6 +6,7 @@
 mod file_limit;
 mod lock;
 pub mod log;
+mod plugin;
 mod systemd;
 mod uninstall;
 
@@ -22,7 +23,10 @@ use tokio_util::sync::CancellationToken;
 use tracing::{error, info, trace};
 
 use self::lock::{LockFile, NamespaceLock};
-pub use self::uninstall::{Extent, Uninstalled, uninstall};
+pub use self::{
+    plugin::enable_plugin,
+    uninstall::{Extent, Uninstalled, uninstall},
+};
 use crate::{
     agent::{Agent, docker::Records, task_networks},
     docker, metrics,
@@ -59,6 +63,7 @@ async fn run_agent(mut settings: Settings, cancel: CancellationToken) -> Result<
         None
     });
     settings.docker.is_enabled |= docker_socket.is_some();
+    settings.docker.is_for_swarm |= plugin::is_enabled(&settings.data_dir);
     let docker_records = match docker_socket {
         Some(_) => Some(Arc::new(Records::open(&settings.data_dir)?)),
         None => None,

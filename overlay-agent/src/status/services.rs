@@ -33,7 +33,12 @@ pub(crate) async fn list(agent: &Agent) -> Result<Vec<ServiceInfo>, ApiError> {
         let claims = claims.remove(&service.id).unwrap_or_default();
         let mut tasks = from_claims(service, &view, &claims, |node| answers(&access, node));
         explain(&mut tasks, &claims, &failures);
-        with_tasks(service, &view, &tasks)
+        let problems = agent.docker.iter();
+        let problems = problems.flat_map(|docker| docker.problems.of_service(&service.name));
+        ServiceInfo {
+            problems: problems.collect(),
+            ..with_tasks(service, &view, &tasks)
+        }
     });
     Ok(infos.collect())
 }

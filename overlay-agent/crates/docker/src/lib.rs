@@ -12,3 +12,8 @@ pub const DRIVER: &str = "overlay-ebpf";
 
 /// The option of a Docker network, and of its address driver, that names the network of the cluster.
 pub const NETWORK_OPTION: &str = "overlay.network";
+
+/// Whether a network's driver is this one. Docker adds a tag to the name of a managed plugin.
+pub fn is_our_driver(name: &str) -> bool {
+    name.split(':').next() == Some(DRIVER)
+}

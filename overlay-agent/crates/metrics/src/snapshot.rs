@@ -19,6 +19,8 @@ pub struct Snapshot {
     pub certificates: Option<Certificates>,
     /// `None` unless this node is a manager.
     pub consensus: Option<Consensus>,
+    /// Problems with Docker's objects, by their kind. Empty unless the agent is a Docker driver.
+    pub docker_problems: Vec<(&'static str, u64)>,
 }
 
 /// The data plane.

@@ -70,3 +70,13 @@ pub struct Member {
     /// When it joined, seconds since 1970.
     pub joined: u64,
 }
+
+impl Member {
+    /// The label that links a node to one of Docker's swarm, whose role and availability it follows: Docker's identifier.
+    pub const OF_DOCKER: &str = "overlay.docker";
+
+    /// The node of Docker's swarm that it follows.
+    pub fn docker_node(&self) -> Option<&str> {
+        self.labels.get(Self::OF_DOCKER).map(String::as_str)
+    }
+}

@@ -153,7 +153,7 @@ async fn connect(
     agent.attach(request, membership).await
 }
 
-fn refused(error: &EngineError) -> ApiError {
+pub(super) fn refused(error: &EngineError) -> ApiError {
     if let EngineError::Refused { message, .. } = error {
         let error = ApiError::not_found(format!("error response from Docker: {message}"));
         return error.with_help("run `docker ps` to list the running containers");

@@ -1,6 +1,8 @@
 //! What the agent keeps about Docker's networks and containers. Both the API and Docker's driver use it.
 
 pub(crate) mod attached;
+mod follow;
+pub(crate) mod problems;
 pub(crate) mod records;
 
 pub(crate) use records::Records;

@@ -20,7 +20,10 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use tokio::sync::watch;
 use tracing::warn;
 
-use super::attached::AttachedRecord;
+use super::{
+    attached::AttachedRecord,
+    problems::{Kind, Problems},
+};
 
 /// The newest format of these files, and the one that is written.
 const FORMAT: u64 = 1;
@@ -69,6 +72,8 @@ pub(crate) struct Records {
     pub(crate) conflicts: watch::Sender<BTreeMap<String, String>>,
     /// Why the agent is not connected to Docker. Not on disk.
     pub(crate) engine_error: watch::Sender<Option<String>>,
+    /// Not on disk.
+    pub(crate) problems: Problems,
 }
 
 impl Records {
@@ -80,6 +85,7 @@ impl Records {
             attached: RecordSet::open(directory.join("attached"))?,
             conflicts: watch::Sender::default(),
             engine_error: watch::Sender::default(),
+            problems: Problems::default(),
         })
     }
 
@@ -92,6 +98,16 @@ impl Records {
     pub(crate) fn damaged(&self) -> Vec<String> {
         let files = self.endpoints.damaged().chain(self.attached.damaged());
         files.map(|path| path.display().to_string()).collect()
+    }
+
+    /// The number of problems of each kind, by its name. Conflicts are problems of networks.
+    pub(crate) fn problem_counts(&self) -> Vec<(&'static str, u64)> {
+        let conflicts = self.conflicts.borrow().len();
+        let count = |kind: Kind| {
+            let conflicts = if kind == Kind::Network { conflicts } else { 0 };
+            (kind.name(), (self.problems.count(kind) + conflicts) as u64)
+        };
+        Kind::ALL.map(count).into()
     }
 
     /// Why some of Docker's networks cannot be used.

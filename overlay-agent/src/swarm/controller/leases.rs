@@ -51,6 +51,8 @@ impl<L: Leases> Controller<L> {
         };
         match member.availability {
             Availability::Active => {}
+            // Docker decides what runs on its nodes, and may know of a change before this node does.
+            Availability::Pause | Availability::Drain if member.docker_node().is_some() => {}
             Availability::Pause | Availability::Drain => {
                 return Err(refusals::not_active(member.availability));
             }

@@ -31,6 +31,9 @@ pub struct ServiceInfo {
     /// Why tasks accept no new flows, where known.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub task_errors: Vec<TaskError>,
+    /// What Docker asks for this service that could not be done.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub problems: Vec<String>,
 }
 
 /// Why a task accepts no new flows.
@@ -207,6 +210,7 @@ impl ServiceInfo {
             },
             service_status,
             task_errors: Vec::new(),
+            problems: Vec::new(),
         }
     }
 }

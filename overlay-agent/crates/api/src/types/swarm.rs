@@ -297,6 +297,9 @@ pub struct SwarmUpdate {
     /// Whether managers encrypt their files.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub autolock: Option<bool>,
+    /// Whether nodes, roles and availability follow Docker's swarm from now on.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub follow_docker: bool,
 }
 
 impl Call for SwarmUpdate {

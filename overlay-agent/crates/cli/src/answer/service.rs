@@ -28,7 +28,12 @@ pub(super) async fn service(
             no_trunc,
         } => {
             let services = client.send(ListServices {}).await?;
-            Ok(filtered(services, &filter, List { quiet, no_trunc }, format)?.into())
+            let problems = services.iter().flat_map(|service| &service.problems);
+            Ok(Answer {
+                warnings: problems.cloned().collect(),
+                text: filtered(services, &filter, List { quiet, no_trunc }, format)?,
+                ..Answer::default()
+            })
         }
         ServiceCommand::Inspect { services, pretty } => {
             let format = if pretty { format } else { inspecting };

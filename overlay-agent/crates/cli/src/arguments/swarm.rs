@@ -215,6 +215,9 @@ pub(crate) struct SwarmUpdateArguments {
     /// Enable or disable manager autolocking (encrypts manager state and requires an unlock key after a restart)
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     autolock: Option<bool>,
+    /// Let nodes, roles and availability follow Docker's swarm from now on (run on a manager of both swarms)
+    #[arg(long)]
+    follow_docker: bool,
 }
 
 impl From<NodeAddressArguments> for Addresses {
@@ -263,6 +266,7 @@ impl TryFrom<SwarmUpdateArguments> for SwarmUpdate {
             cert_expiry_s: at_least("--cert-expiry", expiry, Self::LEAST_CERT_EXPIRY_S)?,
             key_rotation_s: at_least("--key-rotation", rotation, Self::LEAST_KEY_ROTATION_S)?,
             worker_networks: typed.worker_networks,
+            follow_docker: typed.follow_docker,
             autolock: typed.autolock,
         })
     }

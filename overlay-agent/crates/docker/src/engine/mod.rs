@@ -1,61 +1,65 @@
-//! A client for the Docker Engine API: networks, containers, services and events.
+//! A client for the Docker Engine API: networks, containers and events here, the objects of Docker's swarm in `swarm`.
+//!
+//! It reads only the fields that the agent uses, and lists object by object. So no value that a later Docker adds, and
+//! no single object, makes a reply unreadable.
 
+mod http;
 mod objects;
 mod replies;
+mod swarm;
 #[cfg(test)]
 mod tests;
 
 use std::{
-    collections::HashMap,
+    collections::BTreeMap,
+    io,
     path::{Path, PathBuf},
-    sync::{
-        Arc,
-        atomic::{AtomicBool, Ordering},
-    },
-    time::Duration,
+    time::{Duration, UNIX_EPOCH},
 };
 
-use bollard::{
-    API_DEFAULT_VERSION, Docker,
-    models::{Ipam, IpamConfig, NetworkCreateRequest, Task, TaskState as EngineTaskState},
-    query_parameters::{
-        EventsOptionsBuilder, InspectContainerOptions, KillContainerOptionsBuilder,
-        ListContainersOptions, ListNetworksOptions, ListServicesOptions, ListTasksOptionsBuilder,
-    },
-};
-use futures_util::{Stream, StreamExt as _};
+use futures_util::{Stream, TryStreamExt as _, future, stream};
+use hyper::Method;
+use serde::de::DeserializeOwned;
+use serde_json::{Value, json};
+use tokio::time::timeout;
 
-pub use self::objects::{Container, ContainerEndpoint, EngineEvent, EngineNetwork, EngineService};
-use self::replies::{container, event, network, service};
+use self::http::escaped;
+pub use self::objects::{
+    Container, ContainerEndpoint, EngineConfig, EngineEvent, EngineNetwork, EngineNode,
+    EngineService, EngineTask, Listing, LocalNode, Unreadable,
+};
 use super::NETWORK_OPTION;
 
 /// How long an answer may take. Docker does not answer while it waits for a driver.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
+/// The minor number of the API version that is requested: 1.48 is Docker 28's, the first with networks without IPv4.
+const API_VERSION: u16 = 48;
+
 /// Docker on this host.
 #[derive(Clone, Debug)]
 pub struct Engine {
-    docker: Docker,
-    /// Whether this host was a manager of Docker's swarm when it was asked last.
-    is_manager: Arc<AtomicBool>,
+    socket: PathBuf,
+    /// The minor number of the API version in use.
+    version: u16,
 }
 
 #[derive(Debug, thiserror::Error)]
 pub enum EngineError {
     #[error("could not connect to Docker at {}", .socket.display())]
-    Silent {
-        socket: PathBuf,
-        source: bollard::errors::Error,
-    },
+    Unreachable { socket: PathBuf, source: io::Error },
     #[error("Docker returned an error: {message}")]
     Refused { status: u16, message: String },
     #[error("Docker has stopped")]
     Ended,
+    #[error("Docker did not respond within {} seconds", TIMEOUT.as_secs())]
+    TimedOut,
     #[error("the request to Docker failed")]
-    Failed {
-        #[from]
-        source: bollard::errors::Error,
-    },
+    Failed(#[from] hyper::Error),
+    #[error("invalid request to Docker")]
+    Invalid(#[from] hyper::http::Error),
+    #[error("could not read Docker's response")]
+    Malformed(#[from] serde_json::Error),
 }
 
 impl EngineError {
@@ -66,185 +70,170 @@ impl EngineError {
 }
 
 impl Engine {
-    /// Connects to Docker, and agrees on a version of its API.
-    ///
-    /// # Errors
-    /// Docker is unreachable.
+    /// Connects to Docker. One that does not support the usual API version is asked for the nearest that it has.
     pub async fn connect(socket: &Path) -> Result<Self, EngineError> {
-        let silent = |source| EngineError::Silent {
-            socket: socket.to_owned(),
-            source,
-        };
-        let path = socket.display().to_string();
-        let docker = Docker::connect_with_unix(&path, TIMEOUT.as_secs(), API_DEFAULT_VERSION);
-        let docker = docker.map_err(silent)?.negotiate_version().await;
+        let reply = exchange(socket, Method::GET, "/version", None).await?;
+        let minor = |key: &str| reply[key].as_str()?.strip_prefix("1.")?.parse::<u16>().ok();
+        let newest = minor("ApiVersion").unwrap_or(API_VERSION);
+        let oldest = minor("MinAPIVersion").unwrap_or_default();
         Ok(Self {
-            docker: docker.map_err(silent)?,
-            is_manager: Arc::default(),
+            socket: socket.to_owned(),
+            version: API_VERSION.min(newest).max(oldest),
         })
     }
 
-    /// All networks, of every driver.
-    ///
-    /// # Errors
-    /// Docker does not answer.
-    pub async fn networks(&self) -> Result<Vec<EngineNetwork>, EngineError> {
-        let networks = self.docker.list_networks(None::<ListNetworksOptions>).await;
-        let networks = networks.map_err(refused)?;
-        Ok(networks.into_iter().map(network).collect())
+    /// The networks of every driver. While Docker's swarm has no leader, and on its workers, the list has only those that
+    /// containers of this host use, and nothing in the reply says so.
+    pub async fn networks(&self) -> Result<Listing<EngineNetwork>, EngineError> {
+        self.list("/networks", replies::network).await
     }
 
-    /// The services of Docker's swarm; `None` on a host that is no manager there.
-    ///
-    /// # Errors
-    /// Docker does not answer.
-    pub async fn services(&self) -> Result<Option<Vec<EngineService>>, EngineError> {
-        // Docker logs an error when it is asked for services elsewhere.
-        if !self.is_manager.load(Ordering::Relaxed) {
-            let swarm = self.docker.info().await.map_err(refused)?.swarm;
-            if swarm.and_then(|swarm| swarm.control_available) != Some(true) {
-                return Ok(None);
-            }
-        }
-        let services = self.docker.list_services(None::<ListServicesOptions>).await;
-        let services = match services.map_err(refused) {
-            Ok(services) => Some(services.into_iter().map(service).collect()),
-            Err(EngineError::Refused { .. }) => None,
-            Err(error) => return Err(error),
-        };
-        let is_manager = services.is_some();
-        self.is_manager.store(is_manager, Ordering::Relaxed);
-        Ok(services)
+    /// A network, by name or identifier.
+    pub async fn network(&self, name: &str) -> Result<Option<EngineNetwork>, EngineError> {
+        let path = format!("/networks/{}", escaped(name));
+        Ok(if_found(self.get(&path).await)?.map(replies::network))
     }
 
-    /// Running tasks that Docker's managers are about to stop, as (service ID, task ID). They are signalled three
-    /// seconds later.
-    ///
-    /// # Errors
-    /// This host is no manager there, or Docker does not answer.
-    pub async fn ending_tasks(&self) -> Result<Vec<(String, String)>, EngineError> {
-        let filters = HashMap::from([("desired-state", vec!["shutdown", "remove"])]);
-        let options = ListTasksOptionsBuilder::new().filters(&filters).build();
-        let tasks = self.docker.list_tasks(Some(options)).await;
-        let tasks = tasks.map_err(refused)?.into_iter();
-        let runs = |task: &Task| {
-            let status = task.status.as_ref();
-            status.is_some_and(|status| status.state == Some(EngineTaskState::RUNNING))
-        };
-        Ok(tasks
-            .filter(runs)
-            .filter_map(|task| Some((task.service_id?, task.id?)))
-            .collect())
-    }
-
-    /// Sends a signal to a container, unless it has been started again since it was looked at.
-    ///
-    /// # Errors
-    /// It does not run, or Docker does not answer.
-    pub async fn signal(&self, container: &Container, signal: &str) -> Result<(), EngineError> {
-        let id = &container.id;
-        // If Docker does not say, the signal is sent: otherwise the container would be killed at its timeout.
-        let now = self.container(id).await;
-        if now.is_ok_and(|now| now.started_ns != container.started_ns) {
-            return Ok(());
-        }
-        let options = KillContainerOptionsBuilder::new().signal(signal).build();
-        let sent = self.docker.kill_container(id, Some(options)).await;
-        sent.map_err(refused)
-    }
-
-    /// Creates the Docker network that represents a cluster network.
-    ///
-    /// # Errors
-    /// Docker has another network of this name, or does not answer.
+    /// Creates a network. One that stands for a network of the cluster gets its addresses from the same driver.
     pub async fn create_network(&self, wanted: &EngineNetwork) -> Result<(), EngineError> {
         let of_cluster = wanted.network.iter();
-        let options: HashMap<String, String> = of_cluster
+        let of_cluster: BTreeMap<String, String> = of_cluster
             .map(|name| (NETWORK_OPTION.to_owned(), name.clone()))
             .collect();
+        let mut options = wanted.options.clone();
+        options.extend(of_cluster.clone());
         let has = |is_ipv4| {
             let mut subnets = wanted.subnets.iter();
             subnets.any(|(subnet, _)| subnet.addr().is_ipv4() == is_ipv4)
         };
-        let config = wanted.subnets.iter().map(|(subnet, gateway)| IpamConfig {
-            subnet: Some(subnet.to_string()),
-            gateway: gateway.map(|gateway| gateway.to_string()),
-            ..IpamConfig::default()
-        });
-        let request = NetworkCreateRequest {
-            name: wanted.name.clone(),
-            driver: Some(wanted.driver.clone()),
-            internal: Some(wanted.is_internal),
+        let subnets = wanted.subnets.iter();
+        let subnets: Vec<Value> = subnets
+            .map(|(subnet, gateway)| json!({"Subnet": subnet, "Gateway": gateway}))
+            .collect();
+        let ipam_driver = wanted.network.as_ref().map(|_| &wanted.driver);
+        let request = json!({
+            "Name": wanted.name,
+            "Driver": wanted.driver,
+            "Internal": wanted.is_internal,
             // Docker before 28 ignores this, and asks for an IPv4 subnet.
-            enable_ipv4: Some(has(true)),
-            enable_ipv6: Some(has(false)),
-            ipam: Some(Ipam {
-                driver: Some(wanted.driver.clone()),
-                config: Some(config.collect()),
-                options: Some(options.clone()),
-            }),
-            options: Some(options),
-            labels: Some(wanted.labels.clone().into_iter().collect()),
-            ..NetworkCreateRequest::default()
-        };
-        let created = self.docker.create_network(request).await;
-        created.map(drop).map_err(refused)
+            "EnableIPv4": has(true),
+            "EnableIPv6": has(false),
+            "IPAM": {"Driver": ipam_driver, "Config": subnets, "Options": of_cluster},
+            "Options": options,
+            "Labels": wanted.labels,
+        });
+        self.post("/networks/create", Some(request)).await
     }
 
-    /// Removes a network.
-    ///
-    /// # Errors
-    /// It is used, or Docker does not answer.
     pub async fn remove_network(&self, id: &str) -> Result<(), EngineError> {
-        self.docker.remove_network(id).await.map_err(refused)
+        self.delete("networks", id).await
     }
 
     /// A container, by name or identifier.
-    ///
-    /// # Errors
-    /// There is none, or Docker does not answer.
     pub async fn container(&self, id: &str) -> Result<Container, EngineError> {
-        let found = self
-            .docker
-            .inspect_container(id, None::<InspectContainerOptions>);
-        found.await.map(container).map_err(refused)
+        let path = format!("/containers/{}/json", escaped(id));
+        self.get(&path).await.map(replies::container)
     }
 
     /// The identifiers of all running containers.
-    ///
-    /// # Errors
-    /// Docker does not answer.
     pub async fn running(&self) -> Result<Vec<String>, EngineError> {
-        let containers = self.docker.list_containers(None::<ListContainersOptions>);
-        let containers = containers.await.map_err(refused)?;
-        Ok(containers.into_iter().filter_map(|one| one.id).collect())
+        let containers: Vec<Value> = self.get("/containers/json").await?;
+        Ok(containers.iter().filter_map(replies::id).collect())
+    }
+
+    /// The labels that containers inherit from an image; none if it has been removed.
+    pub async fn image_labels(&self, id: &str) -> Result<BTreeMap<String, String>, EngineError> {
+        let path = format!("/images/{}/json", escaped(id));
+        let image = if_found(self.get(&path).await)?;
+        Ok(image.map(replies::image_labels).unwrap_or_default())
+    }
+
+    /// Sends a signal to a container, unless it has been started again since it was looked at.
+    pub async fn signal(&self, container: &Container, signal: &str) -> Result<(), EngineError> {
+        // If Docker does not say, the signal is sent: otherwise the container would be killed at its timeout.
+        let now = self.container(&container.id).await;
+        if now.is_ok_and(|now| now.started_ns != container.started_ns) {
+            return Ok(());
+        }
+        let (id, signal) = (escaped(&container.id), escaped(signal));
+        self.post(&format!("/containers/{id}/kill?signal={signal}"), None)
+            .await
     }
 
     /// What happens from now on. Ends with the connection. Read it without pause: Docker drops events for a slow reader.
     pub fn events(&self) -> impl Stream<Item = Result<EngineEvent, EngineError>> + use<> {
-        let kinds = HashMap::from([("type", vec!["container", "network", "service"])]);
+        let kinds = filters(&json!({"type": ["container", "network", "service", "node"]}));
         // The request is only sent when the stream is polled.
-        let now = std::time::UNIX_EPOCH.elapsed().unwrap_or_default();
-        let since = format!("{}.{:09}", now.as_secs(), now.subsec_nanos());
-        let options = EventsOptionsBuilder::new()
-            .since(&since)
-            .filters(&kinds)
-            .build();
-        let events = self.docker.events(Some(options));
-        events.filter_map(async |message| match message {
-            Ok(message) => event(message).map(Ok),
-            Err(error) => Some(Err(refused(error))),
-        })
+        let now = UNIX_EPOCH.elapsed().unwrap_or_default();
+        let (seconds, nanoseconds) = (now.as_secs(), now.subsec_nanos());
+        let target = self.target(&format!("/events?since={seconds}.{nanoseconds:09}&{kinds}"));
+        let socket = self.socket.clone();
+        let lines = stream::once(async move {
+            let response = http::send(&socket, Method::GET, &target, None).await;
+            response.map(http::Response::lines)
+        });
+        let lines = lines.try_flatten();
+        lines.try_filter_map(|line| future::ok(replies::event(&line)))
+    }
+
+    fn target(&self, path: &str) -> String {
+        format!("/v1.{}{path}", self.version)
+    }
+
+    async fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T, EngineError> {
+        let reply = exchange(&self.socket, Method::GET, &self.target(path), None).await?;
+        Ok(replies::read(reply)?)
+    }
+
+    async fn list<R: DeserializeOwned, T>(
+        &self,
+        path: &str,
+        convert: fn(R) -> T,
+    ) -> Result<Listing<T>, EngineError> {
+        Ok(replies::listing(self.get(path).await?, convert))
+    }
+
+    async fn post(&self, path: &str, body: Option<Value>) -> Result<(), EngineError> {
+        let reply = exchange(&self.socket, Method::POST, &self.target(path), body).await;
+        reply.map(drop)
+    }
+
+    /// Succeeds if the object is gone already.
+    async fn delete(&self, collection: &str, id: &str) -> Result<(), EngineError> {
+        let target = self.target(&format!("/{collection}/{}", escaped(id)));
+        if_found(exchange(&self.socket, Method::DELETE, &target, None).await).map(drop)
     }
 }
 
-fn refused(error: bollard::errors::Error) -> EngineError {
-    if let bollard::errors::Error::DockerResponseServerError {
-        status_code: status,
-        message,
-    } = error
-    {
-        return EngineError::Refused { status, message };
+/// Sends a request and reads the whole reply; `null` if it is empty.
+async fn exchange(
+    socket: &Path,
+    method: Method,
+    target: &str,
+    body: Option<Value>,
+) -> Result<Value, EngineError> {
+    let whole = async {
+        http::send(socket, method, target, body)
+            .await?
+            .bytes()
+            .await
+    };
+    let reply = timeout(TIMEOUT, whole).await;
+    let reply = reply.map_err(|_elapsed| EngineError::TimedOut)??;
+    if reply.trim_ascii().is_empty() {
+        return Ok(Value::Null);
     }
-    EngineError::Failed { source: error }
+    Ok(serde_json::from_slice(&reply)?)
+}
+
+/// The part of a query that selects objects.
+fn filters(values: &Value) -> String {
+    format!("filters={}", escaped(&values.to_string()))
+}
+
+fn if_found<T>(reply: Result<T, EngineError>) -> Result<Option<T>, EngineError> {
+    match reply {
+        Err(error) if error.is_not_found() => Ok(None),
+        reply => reply.map(Some),
+    }
 }

@@ -1,9 +1,32 @@
-//! Docker's networks, containers, services and events, as far as the agent needs them.
+//! Docker's objects and events, as far as the agent needs them.
 
 use std::{collections::BTreeMap, net::IpAddr, path::PathBuf};
 
 use ipnet::IpNet;
-use overlay_model::{PortSpec, TaskState};
+use overlay_model::{Availability, PortSpec, Role, TaskState};
+
+/// Docker's list of one kind of object.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub struct Listing<T> {
+    pub objects: Vec<T>,
+    /// These exist as well.
+    pub unreadable: Vec<Unreadable>,
+}
+
+/// An object whose description could not be read.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub struct Unreadable {
+    pub id: Option<String>,
+    pub reason: String,
+}
+
+impl<T> Listing<T> {
+    /// Whether the object with this identifier may be among the unreadable ones.
+    pub fn may_hide(&self, id: &str) -> bool {
+        let mut unreadable = self.unreadable.iter();
+        unreadable.any(|one| one.id.as_deref().is_none_or(|other| other == id))
+    }
+}
 
 /// A network as Docker knows it.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
@@ -11,7 +34,9 @@ pub struct EngineNetwork {
     /// Docker's ID; empty for a network that has not been created yet.
     pub id: String,
     pub name: String,
-    /// Its driver. Docker adds `:latest` to the name of a managed plugin.
+    /// When it was created, nanoseconds since 1970; 0 if Docker does not say.
+    pub created_ns: i128,
+    /// Its driver. Docker adds `:latest` to the name of a managed plugin. Empty until Docker's swarm has allocated it.
     pub driver: String,
     /// The network of the cluster that it stands for, if it was made for that one.
     pub network: Option<String>,
@@ -22,6 +47,10 @@ pub struct EngineNetwork {
     pub labels: BTreeMap<String, String>,
     /// Driver options by name, as typed.
     pub options: BTreeMap<String, String>,
+    /// The parts of its subnets from which Docker assigns addresses (`--ip-range`).
+    pub ranges: Vec<IpNet>,
+    /// Addresses that no container gets, by name (`--aux-address`).
+    pub reserved: BTreeMap<String, IpAddr>,
 }
 
 /// A container as Docker knows it.
@@ -30,6 +59,9 @@ pub struct Container {
     /// 64 hexadecimal digits.
     pub id: String,
     pub name: String,
+    /// The identifier of its image.
+    pub image: String,
+    /// Its own labels, and those of its image.
     pub labels: BTreeMap<String, String>,
     /// Path of its network namespace.
     pub namespace: PathBuf,
@@ -60,16 +92,63 @@ pub struct EngineService {
     /// Its identifier, 25 characters.
     pub id: String,
     pub name: String,
-    /// Its networks, by Docker's identifiers.
-    pub networks: Vec<String>,
-    /// Its virtual IPs in those networks and in Docker's ingress network.
-    pub addresses: Vec<IpAddr>,
+    /// Its own labels, and under other names those that it gives its containers.
+    pub labels: BTreeMap<String, String>,
+    /// Its aliases in each of its networks, by Docker's identifier of the network.
+    pub networks: BTreeMap<String, Vec<String>>,
+    /// Its virtual IPs, likewise. Docker allocates them shortly after it has accepted the service.
+    pub addresses: BTreeMap<String, IpAddr>,
     /// Whether its name resolves to the virtual IPs rather than to its tasks.
     pub is_virtual: bool,
     /// Ports that every node publishes.
     pub ports: Vec<PortSpec>,
-    /// Whether Docker has yet to allocate ports or addresses.
-    pub is_pending: bool,
+    /// Whether Docker knows of no running task.
+    pub is_idle: bool,
+}
+
+/// A task of a service of Docker's swarm. All identifiers are Docker's.
+#[derive(Clone, Debug, Default, Eq, PartialEq)]
+pub struct EngineTask {
+    pub id: String,
+    pub service: String,
+    /// Empty until it is scheduled.
+    pub node: String,
+    pub is_running: bool,
+    pub networks: Vec<String>,
+    /// Why it has failed, or cannot be scheduled. Only its node and the managers can set that.
+    pub error: String,
+}
+
+/// This host in Docker's swarm.
+#[derive(Clone, Debug, Default, Eq, PartialEq)]
+pub struct LocalNode {
+    /// `None` outside a swarm, and while Docker starts or is locked.
+    pub id: Option<String>,
+    /// The address that it advertises.
+    pub address: Option<IpAddr>,
+    pub is_manager: bool,
+}
+
+/// A node of Docker's swarm.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub struct EngineNode {
+    pub id: String,
+    pub hostname: String,
+    pub role: Role,
+    pub availability: Availability,
+    pub is_ready: bool,
+    pub address: Option<IpAddr>,
+    /// The full name of our plugin, if the node has it enabled.
+    pub plugin: Option<String>,
+}
+
+/// A config of Docker's swarm. Only its managers can read it.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub struct EngineConfig {
+    pub id: String,
+    pub name: String,
+    pub version: u64,
+    pub labels: BTreeMap<String, String>,
 }
 
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -92,4 +171,6 @@ pub enum EngineEvent {
     Networks,
     /// A service of Docker's swarm was made, changed or removed.
     Services,
+    /// A node of Docker's swarm has joined, changed or was removed.
+    Nodes,
 }

@@ -1,124 +1,253 @@
-//! Reads the replies of Docker's API.
+//! Reads the replies of Docker's API. Words such as states and modes are read as text, as Docker adds to them.
 
-use std::collections::BTreeSet;
-
-use bollard::models::{
-    ContainerInspectResponse, EndpointPortConfig, EndpointPortConfigProtocolEnum,
-    EndpointPortConfigPublishModeEnum, EndpointSettings, EndpointSpecModeEnum, EventMessage,
-    EventMessageTypeEnum, HealthStatusEnum, Network, Service,
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::{IpAddr, SocketAddr},
 };
+
 use ipnet::IpNet;
-use overlay_model::{PortSpec, Protocol, PublishMode, SHORT_ID, TaskState};
+use overlay_model::{Availability, PortSpec, Protocol, PublishMode, Role, SHORT_ID, TaskState};
+use serde::{Deserialize, de::DeserializeOwned};
+use serde_json::Value;
 use time::{OffsetDateTime, format_description::well_known::Rfc3339};
 
-use super::{Container, ContainerEndpoint, EngineEvent, EngineNetwork, EngineService};
-use crate::NETWORK_OPTION;
+use super::{
+    Container, ContainerEndpoint, EngineConfig, EngineEvent, EngineNetwork, EngineNode,
+    EngineService, EngineTask, Listing, LocalNode, Unreadable,
+};
+use crate::{NETWORK_OPTION, is_our_driver};
 
-pub(super) fn container(found: ContainerInspectResponse) -> Container {
-    let id = found.id.unwrap_or_default();
-    let name = found.name.unwrap_or_default();
-    let name = name.trim_start_matches('/').to_owned();
-    let config = found.config.unwrap_or_default();
-    let state = found.state.unwrap_or_default();
-    let health = state.health.and_then(|health| health.status);
-    let started = OffsetDateTime::parse(&state.started_at.unwrap_or_default(), &Rfc3339);
-    let settings = found.network_settings.unwrap_or_default();
-    let networks = settings.networks.unwrap_or_default().into_values();
+type Labels = BTreeMap<String, String>;
+
+/// Declares objects with Docker's keys. Every key may be missing.
+macro_rules! objects {
+    ($($name:ident { $($($key:literal =>)? $field:ident: $type:ty),+ $(,)? })+) => {$(
+        #[derive(Default, Deserialize)]
+        #[serde(default, rename_all = "PascalCase")]
+        pub(super) struct $name {
+            $($(#[serde(rename = $key)])? $field: $type),+
+        }
+    )+};
+}
+
+/// Docker sends `null` for empty lists and maps, which is the same as leaving them out.
+pub(super) fn read<T: DeserializeOwned>(mut reply: Value) -> Result<T, serde_json::Error> {
+    remove_nulls(&mut reply);
+    serde_json::from_value(reply)
+}
+
+fn remove_nulls(value: &mut Value) {
+    if let Value::Object(fields) = value {
+        fields.retain(|_, field| !field.is_null());
+        fields.values_mut().for_each(remove_nulls);
+    } else if let Value::Array(items) = value {
+        items.iter_mut().for_each(remove_nulls);
+    }
+}
+
+pub(super) fn listing<R: DeserializeOwned, T>(
+    items: Vec<Value>,
+    convert: fn(R) -> T,
+) -> Listing<T> {
+    let (mut objects, mut unreadable) = (Vec::new(), Vec::new());
+    for item in items {
+        let id = id(&item);
+        let reason = match serde_json::from_value(item) {
+            Ok(object) if id.is_some() => {
+                objects.push(convert(object));
+                continue;
+            }
+            Ok(_) => "it has no ID".to_owned(),
+            Err(error) => error.to_string(),
+        };
+        unreadable.push(Unreadable { id, reason });
+    }
+    Listing {
+        objects,
+        unreadable,
+    }
+}
+
+pub(super) fn id(object: &Value) -> Option<String> {
+    let id = object["Id"].as_str().or_else(|| object["ID"].as_str());
+    id.map(str::to_owned)
+}
+
+/// Nanoseconds since 1970; 0 if Docker does not say.
+fn time_ns(text: &str) -> i128 {
+    OffsetDateTime::parse(text, &Rfc3339).map_or(0, OffsetDateTime::unix_timestamp_nanos)
+}
+
+objects! {
+    ContainerReply {
+        id: String,
+        name: String,
+        image: String,
+        config: ContainerConfig,
+        state: ContainerState,
+        network_settings: NetworkSettings,
+    }
+    ContainerConfig { labels: Labels, stop_signal: String }
+    ContainerState { started_at: String, health: Health }
+    Health { status: String }
+    NetworkSettings { sandbox_key: String, networks: BTreeMap<String, EndpointSettings> }
+    EndpointSettings {
+        "EndpointID" => id: String,
+        "NetworkID" => network: String,
+        "DNSNames" => dns_names: Option<Vec<String>>,
+        aliases: Vec<String>,
+    }
+    ImageReply { config: ContainerConfig }
+}
+
+pub(super) fn container(found: ContainerReply) -> Container {
+    let (id, name) = (found.id, found.name.trim_start_matches('/').to_owned());
+    let networks = found.network_settings.networks.into_values();
     Container {
-        namespace: settings.sandbox_key.unwrap_or_default().into(),
-        labels: config.labels.unwrap_or_default().into_iter().collect(),
-        health: match health {
-            Some(HealthStatusEnum::STARTING) => TaskState::Starting,
-            Some(HealthStatusEnum::UNHEALTHY) => TaskState::Unhealthy,
+        namespace: found.network_settings.sandbox_key.into(),
+        image: found.image,
+        labels: found.config.labels,
+        health: match found.state.health.status.as_str() {
+            "starting" => TaskState::Starting,
+            "unhealthy" => TaskState::Unhealthy,
             _ => TaskState::Running,
         },
-        started_ns: started.map_or(0, OffsetDateTime::unix_timestamp_nanos),
-        stop_signal: config.stop_signal.unwrap_or_default(),
+        started_ns: time_ns(&found.state.started_at),
+        stop_signal: found.config.stop_signal,
         endpoints: networks.map(|found| endpoint(found, &name, &id)).collect(),
         id,
         name,
     }
 }
 
-pub(super) fn network(found: Network) -> EngineNetwork {
-    let mut options = found.options.unwrap_or_default();
-    let config = found.ipam.and_then(|ipam| ipam.config).unwrap_or_default();
-    let subnets = config.into_iter().filter_map(|range| {
-        let gateway = range.gateway.and_then(|gateway| gateway.parse().ok());
-        Some((range.subnet?.parse().ok()?, gateway))
-    });
-    EngineNetwork {
-        id: found.id.unwrap_or_default(),
-        name: found.name.unwrap_or_default(),
-        driver: found.driver.unwrap_or_default(),
-        network: options.remove(NETWORK_OPTION),
-        subnets: subnets.collect(),
-        is_internal: found.internal.unwrap_or_default(),
-        labels: found.labels.unwrap_or_default().into_iter().collect(),
-        options: options.into_iter().collect(),
-    }
-}
-
 /// The names are Docker's own list of them where it has one (26 and later).
 fn endpoint(found: EndpointSettings, container: &str, id: &str) -> ContainerEndpoint {
-    let names = found.dns_names.or(found.aliases).unwrap_or_default();
+    let names = found.dns_names.unwrap_or(found.aliases);
     let short = id.get(..SHORT_ID).unwrap_or(id).to_owned();
     let names = names.into_iter().chain([short]);
     let mut aliases: Vec<String> = names.filter(|name| name != container).collect();
     aliases.sort();
     aliases.dedup();
     ContainerEndpoint {
-        id: found.endpoint_id.unwrap_or_default(),
-        network: found.network_id.unwrap_or_default(),
+        id: found.id,
+        network: found.network,
         aliases,
     }
 }
 
-pub(super) fn service(found: Service) -> EngineService {
-    let spec = found.spec.unwrap_or_default();
-    let endpoint = found.endpoint.unwrap_or_default();
+pub(super) fn image_labels(found: ImageReply) -> Labels {
+    found.config.labels
+}
+
+objects! {
+    NetworkReply {
+        id: String,
+        name: String,
+        created: String,
+        driver: String,
+        internal: bool,
+        "IPAM" => ipam: Ipam,
+        labels: Labels,
+        options: Labels,
+    }
+    Ipam { config: Vec<IpamConfig> }
+    IpamConfig {
+        subnet: String,
+        gateway: String,
+        "IPRange" => range: String,
+        auxiliary_addresses: Labels,
+    }
+}
+
+pub(super) fn network(mut found: NetworkReply) -> EngineNetwork {
+    let pools = found.ipam.config.iter();
+    let subnets = pools
+        .clone()
+        .filter_map(|pool| Some((pool.subnet.parse().ok()?, pool.gateway.parse().ok())));
+    let reserved = pools.clone().flat_map(|pool| &pool.auxiliary_addresses);
+    let reserved =
+        reserved.filter_map(|(name, address)| Some((name.clone(), address.parse().ok()?)));
+    EngineNetwork {
+        id: found.id,
+        name: found.name,
+        created_ns: time_ns(&found.created),
+        driver: found.driver,
+        network: found.options.remove(NETWORK_OPTION),
+        subnets: subnets.collect(),
+        is_internal: found.internal,
+        labels: found.labels,
+        options: found.options,
+        ranges: pools.filter_map(|pool| pool.range.parse().ok()).collect(),
+        reserved: reserved.collect(),
+    }
+}
+
+objects! {
+    ServiceReply {
+        "ID" => id: String,
+        spec: ServiceSpec,
+        endpoint: Endpoint,
+        service_status: Option<ServiceStatus>,
+    }
+    ServiceSpec {
+        name: String,
+        labels: Labels,
+        task_template: TaskTemplate,
+        networks: Vec<NetworkTarget>,
+        endpoint_spec: EndpointSpec,
+    }
+    TaskTemplate { container_spec: ContainerConfig, networks: Option<Vec<NetworkTarget>> }
+    NetworkTarget { target: String, aliases: Vec<String> }
+    EndpointSpec { mode: String }
+    Endpoint { ports: Vec<Port>, "VirtualIPs" => virtual_ips: Vec<VirtualIp> }
+    Port {
+        protocol: String,
+        publish_mode: String,
+        "PublishedPort" => published: u16,
+        "TargetPort" => target: u16,
+    }
+    VirtualIp { "NetworkID" => network: String, addr: String }
+    ServiceStatus { running_tasks: u64 }
+}
+
+pub(super) fn service(found: ServiceReply) -> EngineService {
+    let (spec, endpoint) = (found.spec, found.endpoint);
     // Old clients of Docker's put them into the service itself.
-    let of_tasks = spec.task_template.and_then(|template| template.networks);
-    let networks = of_tasks.or(spec.networks).unwrap_or_default().into_iter();
-    let networks: Vec<String> = networks.filter_map(|network| network.target).collect();
-    let wanted = spec.endpoint_spec.unwrap_or_default();
-    let wanted_ports = wanted.ports.unwrap_or_default();
-    let ports = endpoint.ports.unwrap_or_default();
-    let given = endpoint.virtual_ips.unwrap_or_default();
-    let has_address = |network: &String| {
-        let mut given = given.iter();
-        given.any(|address| address.network_id.as_ref() == Some(network))
-    };
-    let is_virtual = wanted.mode != Some(EndpointSpecModeEnum::DNSRR);
-    let addresses = given.iter().filter_map(|address| address.addr.as_deref());
+    let networks = spec.task_template.networks.unwrap_or(spec.networks);
+    let networks = networks.into_iter().map(|one| (one.target, one.aliases));
+    let addresses = endpoint.virtual_ips.into_iter();
+    let addresses =
+        addresses.filter_map(|one| Some((one.network, one.addr.parse::<IpNet>().ok()?.addr())));
+    let mut labels = spec.task_template.container_spec.labels;
+    labels.extend(spec.labels);
     EngineService {
-        id: found.id.unwrap_or_default(),
-        name: spec.name.unwrap_or_default(),
-        is_virtual,
-        is_pending: wanted_ports.len() != ports.len()
-            || is_virtual && !networks.iter().all(has_address),
-        addresses: addresses
-            .filter_map(|address| Some(address.parse::<IpNet>().ok()?.addr()))
-            .collect(),
-        ports: PortSpec::joined(ports.iter().filter_map(mesh_port)),
-        networks,
+        id: found.id,
+        name: spec.name,
+        labels,
+        networks: networks.collect(),
+        addresses: addresses.collect(),
+        is_virtual: spec.endpoint_spec.mode != "dnsrr",
+        ports: PortSpec::joined(endpoint.ports.iter().filter_map(mesh_port)),
+        is_idle: found
+            .service_status
+            .is_some_and(|status| status.running_tasks == 0),
     }
 }
 
 /// A port that every node publishes. Docker itself publishes those of mode `host`, container by container.
-fn mesh_port(port: &EndpointPortConfig) -> Option<PortSpec> {
-    let number = |port: Option<i64>| u16::try_from(port?).ok().filter(|port| *port != 0);
-    if port.publish_mode == Some(EndpointPortConfigPublishModeEnum::HOST) {
+fn mesh_port(port: &Port) -> Option<PortSpec> {
+    if port.publish_mode == "host" || port.published == 0 || port.target == 0 {
         return None;
     }
     Some(PortSpec {
-        protocol: match port.protocol {
-            Some(EndpointPortConfigProtocolEnum::UDP) => Protocol::Udp,
-            Some(EndpointPortConfigProtocolEnum::SCTP) => Protocol::Sctp,
-            _ => Protocol::Tcp,
+        protocol: match port.protocol.as_str() {
+            "udp" => Protocol::Udp,
+            "sctp" => Protocol::Sctp,
+            "tcp" | "" => Protocol::Tcp,
+            _ => return None,
         },
-        published: Some(number(port.published_port)?),
-        target: number(port.target_port)?,
+        published: Some(port.published),
+        target: port.target,
         mode: PublishMode::Ingress,
         address: None,
         following: 0,
@@ -126,31 +255,127 @@ fn mesh_port(port: &EndpointPortConfig) -> Option<PortSpec> {
     })
 }
 
-pub(super) fn event(message: EventMessage) -> Option<EngineEvent> {
-    let action = message.action.unwrap_or_default();
-    let actor = message.actor.unwrap_or_default();
-    let id = actor.id.unwrap_or_default();
-    let mut attributes = actor.attributes.unwrap_or_default();
-    match (message.typ?, action.as_str()) {
-        (EventMessageTypeEnum::CONTAINER, "start" | "rename") => Some(EngineEvent::Container(id)),
-        (EventMessageTypeEnum::CONTAINER, "die") => Some(EngineEvent::Ended(id)),
-        (EventMessageTypeEnum::CONTAINER, "destroy") => Some(EngineEvent::Removed(id)),
-        (EventMessageTypeEnum::CONTAINER, "kill") => Some(EngineEvent::Signalled {
+objects! {
+    TaskReply {
+        "ID" => id: String,
+        "ServiceID" => service: String,
+        "NodeID" => node: String,
+        status: TaskStatus,
+        networks_attachments: Vec<NetworkAttachment>,
+    }
+    TaskStatus { state: String, err: String }
+    NetworkAttachment { network: Reference }
+    Reference { "ID" => id: String }
+}
+
+pub(super) fn task(found: TaskReply) -> EngineTask {
+    let networks = found.networks_attachments.into_iter();
+    EngineTask {
+        id: found.id,
+        service: found.service,
+        node: found.node,
+        is_running: found.status.state == "running",
+        networks: networks.map(|one| one.network.id).collect(),
+        error: found.status.err,
+    }
+}
+
+objects! {
+    InfoReply { swarm: SwarmInfo }
+    SwarmInfo { "NodeID" => id: String, node_addr: String, control_available: bool }
+    NodeReply {
+        "ID" => id: String,
+        spec: NodeSpec,
+        description: Description,
+        status: NodeStatus,
+        manager_status: NodeStatus,
+    }
+    NodeSpec { role: String, availability: String }
+    Description { hostname: String, engine: EngineDescription }
+    EngineDescription { plugins: Vec<Plugin> }
+    Plugin { name: String }
+    NodeStatus { state: String, addr: String }
+    ConfigReply { "ID" => id: String, version: Version, spec: ConfigSpec }
+    Version { index: u64 }
+    ConfigSpec { name: String, labels: Labels }
+}
+
+pub(super) fn local_node(InfoReply { swarm }: InfoReply) -> LocalNode {
+    LocalNode {
+        id: Some(swarm.id).filter(|id| !id.is_empty()),
+        address: swarm.node_addr.parse().ok(),
+        is_manager: swarm.control_available,
+    }
+}
+
+pub(super) fn node(found: NodeReply) -> EngineNode {
+    let advertised = found.manager_status.addr.parse::<SocketAddr>().ok();
+    let seen = found.status.addr.parse::<IpAddr>().ok();
+    let plugins = found.description.engine.plugins.into_iter();
+    // Docker lists a driver that is no managed plugin without a tag, and its swarm cannot use that one.
+    let mut managed = plugins
+        .map(|one| one.name)
+        .filter(|name| name.contains(':'));
+    EngineNode {
+        id: found.id,
+        hostname: found.description.hostname,
+        role: match found.spec.role.as_str() {
+            "manager" => Role::Manager,
+            _ => Role::Worker,
+        },
+        availability: match found.spec.availability.as_str() {
+            "pause" => Availability::Pause,
+            "drain" => Availability::Drain,
+            _ => Availability::Active,
+        },
+        is_ready: found.status.state == "ready",
+        address: advertised.map(|address| address.ip()).or(seen),
+        plugin: managed.find(|name| is_our_driver(name)),
+    }
+}
+
+pub(super) fn config(found: ConfigReply) -> EngineConfig {
+    EngineConfig {
+        id: found.id,
+        name: found.spec.name,
+        version: found.version.index,
+        labels: found.spec.labels,
+    }
+}
+
+objects! {
+    EventReply {
+        "Type" => kind: String,
+        action: String,
+        actor: Actor,
+        "timeNano" => at_ns: Option<i64>,
+    }
+    Actor { "ID" => id: String, attributes: Labels }
+}
+
+/// `None` for an event that does not concern the agent, or cannot be read.
+pub(super) fn event(line: &[u8]) -> Option<EngineEvent> {
+    let found: EventReply = serde_json::from_slice(line)
+        .and_then(read)
+        .inspect_err(|error| tracing::warn!(%error, "could not read a Docker event"))
+        .ok()?;
+    let Actor { id, mut attributes } = found.actor;
+    match (found.kind.as_str(), found.action.as_str()) {
+        ("container", "start" | "rename") => Some(EngineEvent::Container(id)),
+        ("container", "die") => Some(EngineEvent::Ended(id)),
+        ("container", "destroy") => Some(EngineEvent::Removed(id)),
+        ("container", "kill") => Some(EngineEvent::Signalled {
             container: id,
             signal: attributes.remove("signal")?.parse().ok()?,
-            at_ns: message.time_nano.map_or(i128::MAX, i128::from),
+            at_ns: found.at_ns.map_or(i128::MAX, i128::from),
         }),
-        (EventMessageTypeEnum::CONTAINER, action) => action
+        ("container", action) => action
             .starts_with("health_status")
             .then_some(EngineEvent::Container(id)),
-        (EventMessageTypeEnum::NETWORK, "connect") => {
-            let container = attributes.remove("container");
-            container.map(EngineEvent::Container)
-        }
-        (EventMessageTypeEnum::NETWORK, "create" | "remove" | "destroy") => {
-            Some(EngineEvent::Networks)
-        }
-        (EventMessageTypeEnum::SERVICE, _) => Some(EngineEvent::Services),
+        ("network", "connect") => attributes.remove("container").map(EngineEvent::Container),
+        ("network", "create" | "update" | "remove" | "destroy") => Some(EngineEvent::Networks),
+        ("service", _) => Some(EngineEvent::Services),
+        ("node", _) => Some(EngineEvent::Nodes),
         _ => None,
     }
 }

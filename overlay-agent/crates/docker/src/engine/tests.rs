@@ -1,13 +1,13 @@
 //! The client against a fake of Docker.
 
-use std::{collections::BTreeMap, io, pin::pin, time::UNIX_EPOCH};
+use std::pin::pin;
 
 use axum::{
     Router,
     extract::Query,
     http::{StatusCode, Uri},
 };
-use serde_json::json;
+use futures_util::StreamExt as _;
 use tokio::{net::UnixListener, task::JoinSet};
 
 use super::*;
@@ -23,6 +23,18 @@ async fn docker(uri: Uri, Query(query): Query<BTreeMap<String, String>>) -> (Sta
             "Actor": {"ID": "web", "Attributes": {"signal": "15"}},
             "timeNano": query["since"].replace('.', "").parse::<i64>().unwrap(),
         }),
+        Some("services") => json!([
+            {"ID": "later", "Spec": {"Name": "web", "Labels": null, "RollbackConfig": {"FailureAction": "rollback"},
+                "TaskTemplate": {"Networks": [{"Target": "n1", "Aliases": ["www"]}], "Runtime": {"New": 1}}},
+                "Endpoint": {"VirtualIPs": [{"NetworkID": "n1", "Addr": "10.0.1.2/24"}], "Ports": [
+                    {"Protocol": "quic", "PublishedPort": 443, "TargetPort": 443},
+                    {"Protocol": "tcp", "PublishedPort": 8080, "TargetPort": 80}]}},
+            {"ID": "odd", "Spec": {"Name": 7}},
+        ]),
+        Some("missing") => {
+            let reply = json!({"message": uri.path()});
+            return (StatusCode::INTERNAL_SERVER_ERROR, reply.to_string());
+        }
         Some("kill") => {
             let reply = json!({"message": format!("got {}", query["signal"])});
             return (StatusCode::CONFLICT, reply.to_string());
@@ -73,4 +85,32 @@ async fn events_begin_at_the_call_and_have_the_same_clock_as_starts() {
         matches!(event, EngineEvent::Signalled { at_ns, .. } if call.contains(&at_ns)),
         "{event:?}"
     );
+}
+
+#[tokio::test]
+async fn an_older_docker_is_asked_for_its_own_version() {
+    let directory = tempfile::tempdir().unwrap();
+    let (engine, _server) = connect(directory.path()).await;
+
+    let refused = engine.network("missing").await.unwrap_err();
+
+    let path = "/v1.41/networks/missing";
+    assert!(refused.to_string().ends_with(path), "{refused}");
+    assert_eq!(escaped("../a?b"), "..%2Fa%3Fb");
+}
+
+#[tokio::test]
+async fn unknown_values_and_one_unreadable_service_leave_the_others_readable() {
+    let directory = tempfile::tempdir().unwrap();
+    let (engine, _server) = connect(directory.path()).await;
+
+    let services = engine.services().await.unwrap();
+
+    let [web] = &services.objects[..] else {
+        panic!("{services:?}");
+    };
+    assert_eq!(web.networks["n1"], ["www"]);
+    assert_eq!(web.addresses["n1"].to_string(), "10.0.1.2");
+    assert_eq!((web.ports.len(), web.ports[0].published), (1, Some(8080)));
+    assert!(services.may_hide("odd") && !services.may_hide("removed"));
 }

@@ -31,6 +31,7 @@ fn families(snapshot: &Snapshot) -> Vec<Family> {
         plane,
         certificates,
         consensus,
+        docker_problems,
     } = snapshot;
     let mut families = agent::families(process, status);
     if let Some(plane) = plane {
@@ -47,6 +48,14 @@ fn families(snapshot: &Snapshot) -> Vec<Family> {
     }
     if let Some(certificates) = certificates {
         families.extend(security::certificates(certificates));
+    }
+    if !docker_problems.is_empty() {
+        families.push(Family::by(
+            "kind",
+            "overlay_docker_problems",
+            "Problems with Docker's objects that `overlay doctor` reports on this node",
+            docker_problems.iter().copied(),
+        ));
     }
     if let Some(encryption) = &status.encryption {
         families.extend(security::encryption(encryption));

@@ -161,6 +161,7 @@ fn snapshot(traffic: Traffic) -> Snapshot {
             lags: BTreeMap::from([("b".to_owned(), 3)]),
             ..Consensus::default()
         }),
+        docker_problems: vec![("service", 1)],
     }
 }
 
@@ -325,6 +326,7 @@ fn a_node_without_a_cluster_has_metrics_too() {
         plane: None,
         certificates: None,
         consensus: None,
+        docker_problems: Vec::new(),
     });
 
     let page = page.unwrap();

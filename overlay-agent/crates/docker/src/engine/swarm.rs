@@ -1,0 +1,104 @@
+//! Requests about Docker's swarm. All but [`Engine::local_node`] fail unless this host is one of its managers, and it has
+//! a leader.
+
+use std::collections::BTreeMap;
+
+use serde_json::json;
+
+use super::{
+    Engine, EngineConfig, EngineError, EngineNode, EngineService, EngineTask, Listing, LocalNode,
+    escaped, filters, if_found, replies,
+};
+
+/// The identifier of an image that cannot exist. Docker asks no registry for an image that is named so.
+const NO_IMAGE: &str = "sha256:0000000000000000000000000000000000000000000000000000000000000000";
+
+/// A config must have content: "overlay", in base64.
+const CONFIG_DATA: &str = "b3ZlcmxheQ==";
+
+impl Engine {
+    pub async fn local_node(&self) -> Result<LocalNode, EngineError> {
+        self.get("/info").await.map(replies::local_node)
+    }
+
+    pub async fn nodes(&self) -> Result<Listing<EngineNode>, EngineError> {
+        self.list("/nodes", replies::node).await
+    }
+
+    pub async fn services(&self) -> Result<Listing<EngineService>, EngineError> {
+        self.list("/services?status=true", replies::service).await
+    }
+
+    /// Running tasks that Docker's managers are about to stop. They are signalled three seconds later.
+    pub async fn ending_tasks(&self) -> Result<Vec<EngineTask>, EngineError> {
+        let filters = filters(&json!({"desired-state": ["shutdown", "remove"]}));
+        let mut tasks = self.tasks(&filters).await?;
+        tasks.retain(|task| task.is_running);
+        Ok(tasks)
+    }
+
+    /// The tasks of a service, with those that have ended.
+    pub async fn tasks_of(&self, service: &str) -> Result<Vec<EngineTask>, EngineError> {
+        self.tasks(&filters(&json!({"service": [service]}))).await
+    }
+
+    async fn tasks(&self, filters: &str) -> Result<Vec<EngineTask>, EngineError> {
+        let path = format!("/tasks?{filters}");
+        Ok(self.list(&path, replies::task).await?.objects)
+    }
+
+    /// Creates a service that runs nothing, but makes one node call the driver of a network, every second.
+    pub async fn create_empty_service(
+        &self,
+        name: &str,
+        node: &str,
+        network: &str,
+    ) -> Result<(), EngineError> {
+        let request = json!({
+            "Name": name,
+            "TaskTemplate": {
+                "ContainerSpec": {"Image": NO_IMAGE},
+                "Placement": {"Constraints": [format!("node.id=={node}")]},
+                "RestartPolicy": {"Condition": "any", "Delay": 1_000_000_000},
+                "Networks": [{"Target": network}],
+            },
+            "EndpointSpec": {"Mode": "dnsrr"},
+        });
+        self.post("/services/create", Some(request)).await
+    }
+
+    pub async fn remove_service(&self, id: &str) -> Result<(), EngineError> {
+        self.delete("services", id).await
+    }
+
+    pub async fn config(&self, name: &str) -> Result<Option<EngineConfig>, EngineError> {
+        let path = format!("/configs/{}", escaped(name));
+        Ok(if_found(self.get(&path).await)?.map(replies::config))
+    }
+
+    /// Creates a config that has only labels. Fails with the status 409 if one has this name.
+    pub async fn create_config(
+        &self,
+        name: &str,
+        labels: &BTreeMap<String, String>,
+    ) -> Result<(), EngineError> {
+        let request = json!({"Name": name, "Labels": labels, "Data": CONFIG_DATA});
+        self.post("/configs/create", Some(request)).await
+    }
+
+    /// Replaces the labels of a config. Fails if it has changed since it was read.
+    pub async fn relabel_config(
+        &self,
+        config: &EngineConfig,
+        labels: &BTreeMap<String, String>,
+    ) -> Result<(), EngineError> {
+        let (id, version) = (escaped(&config.id), config.version);
+        let request = json!({"Name": config.name, "Labels": labels});
+        let path = format!("/configs/{id}/update?version={version}");
+        self.post(&path, Some(request)).await
+    }
+
+    pub async fn remove_config(&self, id: &str) -> Result<(), EngineError> {
+        self.delete("configs", id).await
+    }
+}

@@ -1,0 +1,164 @@
+//! Does what the [labels](super::labels) of a container ask for that is no task of Docker's swarm. With `overlay.service`
+//! they describe that service; without it, the container's own ports.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use overlay_api::ApiError;
+use overlay_docker::engine::{Container, Engine};
+use overlay_model::{Attachment, ClusterView, EndpointMode, PortSpec, PublishMode, ServiceId};
+
+use super::{
+    driver::DockerDriver,
+    labels::{Labels, PUBLISH, SERVICE, option_of},
+    services::{Wanted, networks_of},
+};
+use crate::{agent::docker::problems::Problem, owner::Amendment};
+
+/// Returns what could not be done.
+pub(super) async fn apply(
+    driver: &DockerDriver,
+    engine: &Engine,
+    container: &Container,
+    endpoints: &[Arc<Attachment>],
+) -> Vec<Problem> {
+    let mut labels = container.labels.clone();
+    labels.retain(|label, _| option_of(label).is_some());
+    if labels.is_empty() {
+        return Vec::new();
+    }
+    let mut problems = match engine.image_labels(&container.image).await {
+        Ok(inherited) => remove_inherited(&mut labels, &inherited),
+        Err(error) => {
+            let error = ApiError::internal(&error);
+            return vec![Problem::failed("could not inspect its image", error)];
+        }
+    };
+    if let Some(service) = container.labels.get(SERVICE) {
+        let asked = Labels::read(&labels, PublishMode::Ingress);
+        problems.extend(define_service(driver, service, &asked, endpoints).await);
+        problems.extend(asked.problems);
+        return problems;
+    }
+    let asked = Labels::read(&labels, PublishMode::Host);
+    if asked.need_service() {
+        problems.push(Problem::new(
+            format!("only the label {PUBLISH} has an effect without {SERVICE}"),
+            format!("add the label {SERVICE}=NAME, or remove the others"),
+        ));
+    }
+    if let Some(ports) = asked.ports
+        && let Err(error) = publish(driver, ports, endpoints).await
+    {
+        problems.push(Problem::failed(
+            &format!("could not apply the label {PUBLISH}"),
+            error,
+        ));
+    }
+    problems.extend(asked.problems);
+    problems
+}
+
+/// The author of an image must not be able to open ports.
+fn remove_inherited(
+    labels: &mut BTreeMap<String, String>,
+    inherited: &BTreeMap<String, String>,
+) -> Vec<Problem> {
+    let removed = labels.extract_if(.., |label, value| inherited.get(label) == Some(value));
+    let problem = |(label, _)| {
+        let detail = format!("the label {label} is ignored, because it comes from the image");
+        Problem::new(
+            detail,
+            "remove it from the image, and set it on the container",
+        )
+    };
+    removed.map(problem).collect()
+}
+
+async fn publish(
+    driver: &DockerDriver,
+    ports: Vec<PortSpec>,
+    endpoints: &[Arc<Attachment>],
+) -> Result<(), ApiError> {
+    if ports.iter().any(|port| port.mode == PublishMode::Ingress) {
+        let error = ApiError::bad_request("mode=ingress is only supported for services");
+        return Err(error.with_help(format!("add the label {SERVICE}=NAME")));
+    }
+    let present: Vec<_> = endpoints
+        .iter()
+        .flat_map(|endpoint| &endpoint.ports)
+        .collect();
+    if ports.iter().all(|port| present.contains(&&port.at(0))) {
+        return Ok(());
+    }
+    if !present.is_empty() {
+        return Err(
+            ApiError::conflict("the container also has ports of `--publish`")
+                .with_help("move all ports into the label"),
+        );
+    }
+    let is_open = |endpoint: &&Arc<Attachment>| {
+        let network = driver.network(&endpoint.network);
+        network.is_ok_and(|network| !network.internal)
+    };
+    let Some(endpoint) = endpoints.iter().find(is_open) else {
+        return Err(
+            ApiError::conflict("the container is only on internal networks")
+                .with_help("connect it to another network"),
+        );
+    };
+    driver
+        .amend(endpoint.id.clone(), Amendment::Publish(ports))
+        .await
+}
+
+/// Creates or changes the service. On a worker that fails, unless the service is as wanted already.
+async fn define_service(
+    driver: &DockerDriver,
+    name: &str,
+    asked: &Labels,
+    endpoints: &[Arc<Attachment>],
+) -> Vec<Problem> {
+    if asked.ports.is_none() && !asked.need_service() {
+        return Vec::new();
+    }
+    let access = match driver.agent.access() {
+        Ok(access) => access,
+        Err(error) => return vec![Problem::failed("could not apply its labels", error)],
+    };
+    loop {
+        let view = access.view.borrow().clone();
+        let exists = view.service(name).is_some();
+        let mut problems = Vec::new();
+        for step in wanted(name, asked, endpoints, &view).steps(&view) {
+            let changed = if driver.agent.manager().is_ok() {
+                access.managers.change(step.change.clone()).await.map(drop)
+            } else {
+                Err(ApiError::conflict("only a manager can change services").with_help(
+                    "start a container with these labels on a manager, or use `overlay service` there",
+                ))
+            };
+            problems.extend(changed.err().map(|error| step.problem(error)));
+        }
+        // A service that was just created gets its ports and options next.
+        if exists || !problems.is_empty() {
+            return problems;
+        }
+    }
+}
+
+fn wanted(name: &str, asked: &Labels, endpoints: &[Arc<Attachment>], view: &ClusterView) -> Wanted {
+    let known = view.service(name);
+    let own = endpoints
+        .iter()
+        .filter_map(|it| Some(view.networks.get(&it.vni)?.id));
+    Wanted {
+        id: known.map_or_else(|| ServiceId::from_random(rand::random()), |known| known.id),
+        name: name.to_owned(),
+        networks: known.map_or_else(|| own.collect(), |known| networks_of(known, view)),
+        mode: known.map_or(EndpointMode::Vip, |known| known.mode),
+        ports: asked.ports.clone(),
+        drain_s: asked.drain_s,
+        labels: BTreeMap::new(),
+        options: asked.options.clone(),
+    }
+}

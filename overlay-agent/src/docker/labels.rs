@@ -1,0 +1,172 @@
+//! The labels by which Docker's services and containers ask for the options of `overlay service`. Pure.
+
+use std::{collections::BTreeMap, net::IpAddr};
+
+use overlay_config::parse_duration;
+use overlay_model::{PortSpec, PublishMode, publish};
+
+use crate::agent::docker::problems::Problem;
+
+const PREFIX: &str = "overlay.";
+
+/// The label that makes a container a task of a service of the cluster.
+pub(super) const SERVICE: &str = "overlay.service";
+
+pub(super) const PUBLISH: &str = "overlay.publish";
+
+/// Bytes of the longest value.
+const LONGEST: usize = 16_384;
+
+/// What labels ask for. Whatever they do not name, or name unreadably, is absent.
+#[derive(Clone, Debug, Default, Eq, PartialEq)]
+pub(super) struct Labels {
+    pub(super) ports: Option<Vec<PortSpec>>,
+    pub(super) drain_s: Option<u32>,
+    /// As the managers know them: `dsr`, `vip`, `balance`.
+    pub(super) options: BTreeMap<String, String>,
+    pub(super) problems: Vec<Problem>,
+}
+
+/// The name of the option that a label stands for, also of an unknown one.
+pub(super) fn option_of(label: &str) -> Option<&str> {
+    label.strip_prefix(PREFIX).filter(|_| label != SERVICE)
+}
+
+impl Labels {
+    /// `mode` is that of ports that name none.
+    pub(super) fn read(labels: &BTreeMap<String, String>, mode: PublishMode) -> Self {
+        let mut read = Self::default();
+        for (label, value) in labels {
+            if let Some(option) = option_of(label)
+                && let Err(problem) = read.set(option, value.trim(), mode)
+            {
+                let detail = format!("invalid label {label}: {problem}");
+                let remedy = "correct the label; until then it has no effect";
+                read.problems.push(Problem::new(detail, remedy));
+            }
+        }
+        read
+    }
+
+    /// Whether they ask for something that only a service has.
+    pub(super) fn need_service(&self) -> bool {
+        self.drain_s.is_some() || !self.options.is_empty()
+    }
+
+    fn set(&mut self, option: &str, value: &str, mode: PublishMode) -> Result<(), String> {
+        if value.len() > LONGEST {
+            return Err(format!("it is longer than {LONGEST} bytes"));
+        }
+        let expected = |what: &str| format!("expected {what}, not `{value}`");
+        let value = match (option, value) {
+            ("publish", _) => return ports(value, mode).map(|ports| self.ports = Some(ports)),
+            ("drain", _) => {
+                let time = parse_duration(value).filter(|time| time.subsec_nanos() == 0);
+                let seconds = time.and_then(|time| u32::try_from(time.as_secs()).ok());
+                let seconds =
+                    seconds.ok_or_else(|| expected("whole seconds, such as 30s or 2m"))?;
+                self.drain_s = Some(seconds);
+                return Ok(());
+            }
+            ("dsr", "" | "true" | "1") => "true".to_owned(),
+            ("dsr", "false" | "0") => "false".to_owned(),
+            ("dsr", _) => return Err(expected("`true` or `false`")),
+            ("balance", "local" | "client") => value.to_owned(),
+            ("balance", _) => return Err(expected("`local` or `client`")),
+            ("vip", _) => addresses(value).ok_or_else(|| expected("IP addresses"))?,
+            _ => {
+                let known =
+                    "overlay.publish, overlay.dsr, overlay.drain, overlay.vip and overlay.balance";
+                return Err(format!("the known labels are overlay.service, {known}"));
+            }
+        };
+        self.options.insert(option.to_owned(), value);
+        Ok(())
+    }
+}
+
+/// Values of `--publish`, separated by white space. All of them or none: in `80:80 from=10.0.0.0/8`, the first part
+/// alone would open the port to everybody.
+fn ports(text: &str, mode: PublishMode) -> Result<Vec<PortSpec>, String> {
+    let texts: Vec<String> = text.split_whitespace().map(str::to_owned).collect();
+    if let Some(cut) = texts.iter().find(|text| text.ends_with(',')) {
+        return Err(format!(
+            "`{cut}` ends with a comma; separate ports with spaces"
+        ));
+    }
+    let ports = publish::several(&texts, mode)?;
+    match ports.iter().find(|port| port.published.is_none()) {
+        Some(port) => Err(format!(
+            "specify the published port for port {0}, as in 8080:{0}",
+            port.target
+        )),
+        None => Ok(ports),
+    }
+}
+
+/// Addresses in the managers' form: separated by commas.
+fn addresses(text: &str) -> Option<String> {
+    let words = text.split([',', ' ']).filter(|word| !word.is_empty());
+    let addresses = words.map(|word| Some(word.parse::<IpAddr>().ok()?.to_string()));
+    let addresses: Vec<String> = addresses.collect::<Option<_>>()?;
+    (!addresses.is_empty()).then(|| addresses.join(","))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn read(labels: &[(&str, &str)]) -> Labels {
+        let labels = labels.iter();
+        let labels = labels.map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
+        Labels::read(&labels.collect(), PublishMode::Ingress)
+    }
+
+    #[test]
+    fn every_option_is_a_label() {
+        let labels = read(&[
+            (
+                "overlay.publish",
+                "192.0.2.1:80:80\n 53:53/udp,from=10.0.0.0/8",
+            ),
+            ("overlay.dsr", ""),
+            ("overlay.drain", "2m"),
+            ("overlay.vip", "10.0.1.200, fd00::0:1"),
+            ("overlay.balance", "local"),
+            ("overlay.service", "web"),
+            ("traefik.enable", "true"),
+        ]);
+
+        assert_eq!(labels.problems, []);
+        let ports = labels.ports.unwrap();
+        assert_eq!(ports[0].address, Some([192, 0, 2, 1].into()));
+        assert_eq!(ports[1].from, ["10.0.0.0/8".parse().unwrap()].into());
+        assert_eq!(labels.drain_s, Some(120));
+        let options: Vec<&String> = labels.options.values().collect();
+        assert_eq!(options, ["local", "true", "10.0.1.200,fd00::1"]);
+    }
+
+    #[test]
+    fn an_unreadable_label_is_named_and_asks_for_nothing() {
+        for (label, value) in [
+            ("overlay.publish", "80:80,from=10.0.0/8"),
+            ("overlay.publish", "80:80 from=10.0.0.0/8"),
+            ("overlay.publish", "80:80, from=10.0.0.0/8"),
+            ("overlay.publish", "80:80,"),
+            ("overlay.publish", "80:80,from="),
+            ("overlay.publish", "80"),
+            ("overlay.publish", &"80:80 ".repeat(3000)),
+            ("overlay.publsh", "80:80"),
+            ("overlay.dsr", "yes"),
+            ("overlay.drain", "1500ms"),
+            ("overlay.vip", ""),
+            ("overlay.balance", "random"),
+        ] {
+            let mut labels = read(&[(label, value)]);
+
+            let problem = labels.problems.pop().expect(value);
+            assert!(problem.detail.contains(label), "{problem:?}");
+            assert_eq!(labels, Labels::default(), "{value}");
+        }
+    }
+}

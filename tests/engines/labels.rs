@@ -1,0 +1,59 @@
+//! Labels by which containers ask for ports and services.
+
+use crate::scene::{A, B, Scene};
+
+fn request(scene: &Scene, host: usize, port: u16) -> String {
+    format!(
+        "curl --silent --max-time 2 http://{}:{port}",
+        scene.address(host)
+    )
+}
+
+pub(crate) fn a_label_publishes_ports_for_some_clients(scene: &Scene) {
+    scene.network("blue", "");
+    let ports = format!(
+        "8081:80,from={} 8082:80,from=198.51.100.0/24",
+        scene.address(A)
+    );
+    scene.run(
+        B,
+        "web",
+        &format!("--network blue --label 'overlay.publish={ports}'"),
+    );
+    scene.run(
+        B,
+        "odd",
+        "--network blue --label 'overlay.publish=8083:80 from=10.0.0.0/8'",
+    );
+
+    scene.await_success(A, &request(scene, B, 8081));
+    scene.await_success(
+        B,
+        "overlay doctor | grep 'container odd: invalid label overlay.publish'",
+    );
+    for port in [8082, 8083] {
+        scene.refusal(A, &request(scene, B, port));
+    }
+}
+
+pub(crate) fn labels_on_a_manager_define_a_service(scene: &Scene) {
+    scene.network("blue", "");
+    let options = "--network blue --label overlay.service=web --label overlay.publish=8080:80 \
+                   --label overlay.drain=3s --label overlay.balance=local";
+    let complaint = "overlay doctor | grep 'only a manager can change services'";
+    let second = scene.run(B, "second", options);
+    scene.await_success(B, complaint);
+
+    let first = scene.run(A, "first", options);
+
+    scene.await_success(
+        B,
+        &format!("{} | grep {}", request(scene, A, 8080), first.id),
+    );
+    scene.await_success(
+        A,
+        &format!("{} | grep {}", request(scene, B, 8080), second.id),
+    );
+    scene.await_success(B, &format!("! {complaint}"));
+    scene.sh(A, "overlay service rm web");
+}

@@ -1,0 +1,207 @@
+//! Hosts with the package and Docker's swarm, where our swarm forms itself and follows Docker's. `cargo xtask test
+//! engines` makes the package and the hosts' files, and runs this.
+
+#![forbid(unsafe_code)]
+
+use std::{env, net::IpAddr, time::Duration};
+
+use overlay_tests::{
+    Namespace,
+    debian::{Hosts, docker},
+    traffic::Target,
+};
+
+const NAMES: [&str; 4] = ["a", "b", "c", "d"];
+const A: usize = 0;
+const B: usize = 1;
+const C: usize = 2;
+const D: usize = 3;
+
+/// The program of every container.
+const ANSWER: &str = include_str!("../engines/answer.py");
+
+/// A client on the switch between the hosts.
+const CLIENT: &str = "192.0.2.200";
+
+/// Clients that make a request each `INTERVAL`: two hundred in a second.
+const CLIENTS: u32 = 4;
+const INTERVAL: Duration = Duration::from_millis(20);
+
+const AGREED: Duration = Duration::from_mins(2);
+
+/// All that the manual asks for on a host.
+const INSTALL: &str = "apt-get install --yes /share/overlay.deb && overlay-agent enable-plugin";
+
+const DEPLOY: &str = "docker stack deploy --detach --resolve-image never --compose-file - app <<END
+services:
+  web:
+    image: box:1
+    networks: [back]
+    ports: ['8080:80']
+    healthcheck: {test: 'curl -sf localhost', interval: 1m, start_period: 2m, start_interval: 500ms}
+    deploy:
+      replicas: 3
+      update_config: {monitor: 1ms}
+      labels:
+        overlay.publish: 8081:80,from=192.0.2.200 8082:80,from=198.51.100.0/24
+        overlay.vip: 10.0.1.250
+        overlay.drain: soon
+networks:
+  back: {driver: 'overlay-ebpf:latest', internal: true}
+END";
+
+/// Succeeds if three tasks run, and Docker wants no others.
+const SETTLED: &str = "test \"$(docker service ps app_web --format '{{.DesiredState}} {{.CurrentState}}' | \
+    cut -d' ' -f1,2 | grep Running | uniq -c | xargs)\" = '3 Running Running'";
+
+struct Scene(Hosts);
+
+impl Scene {
+    fn boot() -> Self {
+        let image = env::var_os("OVERLAY_IMAGE").expect("OVERLAY_IMAGE");
+        let package = env::var_os("OVERLAY_PACKAGE").expect("OVERLAY_PACKAGE");
+        let mut files = docker::files(image.into(), None);
+        files.push((package.into(), "overlay.deb"));
+        let hosts = Hosts::for_test(&NAMES, &files).expect("hosts");
+        let engines = hosts.start_docker(&["python3", "-c", ANSWER]);
+        engines.expect("engines");
+        let scene = Self(hosts);
+        let address = format!("address add {CLIENT}/24 dev switch");
+        scene.client().ip(&[address]).expect("an address");
+        for place in [A, B, C, D] {
+            scene.sh(place, INSTALL);
+        }
+        scene
+    }
+
+    fn sh(&self, place: usize, script: &str) -> String {
+        let printed = self.0.sh(place, script).expect("success");
+        printed.trim().to_owned()
+    }
+
+    fn await_success(&self, place: usize, script: &str) {
+        let done = self.0.await_success(place, script);
+        done.expect("success in time");
+    }
+
+    fn client(&self) -> &Namespace {
+        self.0.underlay().switch().expect("a switch")
+    }
+
+    fn port(&self, place: usize, port: u16) -> Target {
+        let address: IpAddr = self.0.address(place).parse().expect("an address");
+        Target::http(self.client(), (address, port).into())
+    }
+
+    fn join_docker(&self, place: usize) {
+        let token = self.sh(A, "docker swarm join-token --quiet worker");
+        let (own, manager) = (self.0.address(place), self.0.address(A));
+        let join = format!("docker swarm join --advertise-addr {own} --token {token} {manager}");
+        self.sh(place, &join);
+    }
+
+    /// Waits until our swarm has just these nodes, and `doctor` finds no difference to Docker's.
+    fn await_nodes(&self, manager: usize, nodes: &str) {
+        let listed =
+            "overlay node ls --format '{{.Hostname}}:{{.Availability}}:{{.ManagerStatus}}'";
+        self.await_success(
+            manager,
+            &format!("{listed} >&2; test \"$({listed} | xargs)\" = '{nodes}'"),
+        );
+        self.await_success(manager, "! overlay doctor | grep \"Docker's swarm\" >&2");
+    }
+}
+
+#[test]
+#[ignore = "`cargo xtask test engines` makes the package"]
+fn dockers_and_apts_commands_are_enough_and_no_request_fails() {
+    let scene = Scene::boot();
+    let address = scene.0.address(A);
+    scene.sh(A, &format!("docker swarm init --advertise-addr {address}"));
+    scene.join_docker(B);
+    scene.join_docker(C);
+
+    scene.sh(A, DEPLOY);
+    scene.await_success(A, SETTLED);
+    scene.await_nodes(A, "a:Active:Leader b:Active: c:Active:");
+    for place in [A, B, C] {
+        let port = scene.port(place, 8080);
+        port.await_answer(AGREED).expect("an answer");
+    }
+    labels_have_their_effect(&scene);
+    scene.sh(
+        C,
+        "ip netns add box; overlay attach --network app_back --name box --netns /run/netns/box",
+    );
+    let reaches_web = "ip netns exec box curl --silent --max-time 3 http://10.0.1.250";
+    scene.await_success(C, reaches_web);
+
+    let load = scene.port(B, 8080).load(CLIENTS, INTERVAL);
+    scene.join_docker(D);
+    scene.port(D, 8080).await_answer(AGREED).expect("an answer");
+
+    scene.sh(A, "docker node promote b");
+    scene.await_success(B, "docker node demote a");
+    scene.await_success(B, "docker node update --availability drain c");
+    scene.await_success(B, SETTLED);
+    scene.await_success(C, "test -z \"$(docker ps --quiet)\"");
+    scene.await_nodes(B, "a:Active: b:Active:Leader c:Drain: d:Active:");
+
+    scene.await_success(C, reaches_web);
+    scene.sh(C, "docker swarm leave");
+    scene.await_success(B, "docker node rm c");
+    scene.await_nodes(B, "a:Active: b:Active:Leader d:Active:");
+    scene.await_success(C, "overlay status | grep 'not part of a swarm'");
+    scene.sh(C, &format!("! {reaches_web}"));
+
+    for place in [A, B, D] {
+        scene.sh(
+            place,
+            "apt-get install --yes --reinstall /share/overlay.deb",
+        );
+    }
+    scene.sh(
+        B,
+        "docker network create --driver overlay-ebpf:latest front
+        docker service update --quiet --no-resolve-image --label-rm overlay.vip --network-add front \
+            --network-rm app_back app_web",
+    );
+    let record = load.stop().expect("requests");
+    record.assert_answered();
+    assert!(record.attempts().len() > 1000);
+
+    scene.await_success(B, "! docker network ls | grep overlay-ebpf-join");
+    scene.sh(
+        B,
+        "! docker network inspect $(docker network ls --quiet) | grep SWMTKN",
+    );
+    a_network_that_is_made_again_works_at_once(&scene);
+}
+
+fn labels_have_their_effect(scene: &Scene) {
+    let allowed = scene.port(B, 8081);
+    allowed.await_answer(AGREED).expect("an answer");
+    scene.await_success(A, "overlay service ls | grep 8082");
+    assert!(
+        !scene
+            .port(B, 8082)
+            .request()
+            .expect("a request")
+            .is_answered()
+    );
+    for command in ["doctor", "service ls 2>&1"] {
+        let named = "grep 'service app_web: invalid label overlay.drain'";
+        scene.await_success(A, &format!("overlay {command} | {named}"));
+    }
+}
+
+fn a_network_that_is_made_again_works_at_once(scene: &Scene) {
+    scene.await_success(B, "docker network rm app_back");
+    scene.await_success(B, "! docker network inspect app_back");
+    scene.sh(
+        B,
+        "docker network create --driver overlay-ebpf:latest --subnet 10.0.1.0/25 app_back
+        timeout 60 docker service create --quiet --no-resolve-image --name once --network app_back \
+            --restart-condition none --update-monitor 1ms box:1",
+    );
+}
