@@ -115,9 +115,13 @@ impl Outcome for () {
 
 impl<E: Error + Send + Sync + 'static> Outcome for Result<(), E> {
     fn exit(self, task: &'static str) -> Exit {
-        self.map(|()| task).map_err(|error| TaskError::Failed {
-            task,
-            source: error.into(),
+        self.map(|()| task).map_err(|error| {
+            let source: Box<dyn Error + Send + Sync> = error.into();
+            // The error of another set of tasks already names its task.
+            match source.downcast::<TaskError>() {
+                Ok(nested) => *nested,
+                Err(source) => TaskError::Failed { task, source },
+            }
         })
     }
 }
@@ -142,6 +146,18 @@ mod tests {
         tasks.spawn("dns", async { Err(io::Error::other("no socket")) });
 
         let error = tasks.wait(CancellationToken::new()).await.unwrap_err();
+
+        assert_eq!(chain(&error), "the dns task failed: no socket");
+    }
+
+    #[tokio::test]
+    async fn a_nested_failure_names_only_the_inner_task() {
+        let mut inner = with_endless_task();
+        inner.spawn("dns", async { Err(io::Error::other("no socket")) });
+        let mut outer = with_endless_task();
+        outer.spawn("swarm", inner.wait(CancellationToken::new()));
+
+        let error = outer.wait(CancellationToken::new()).await.unwrap_err();
 
         assert_eq!(chain(&error), "the dns task failed: no socket");
     }

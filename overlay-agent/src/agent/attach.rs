@@ -55,6 +55,26 @@ impl Agent {
         })
         .await
     }
+
+    /// Attaches another endpoint to the namespace of `sibling`. Fails if the request's path leads to another namespace
+    /// by now.
+    pub(crate) async fn attach_beside(
+        &self,
+        sibling: &Attachment,
+        request: AttachRequest,
+        membership: Option<Membership>,
+    ) -> Result<Arc<Attachment>, ApiError> {
+        let made = self.attach(request, membership).await?;
+        if made.namespace == sibling.namespace {
+            return Ok(made);
+        }
+        self.detach(made.id.clone(), None).await?;
+        Err(ApiError::conflict(format!(
+            "the network namespace of endpoint {} no longer exists",
+            sibling.name
+        ))
+        .with_help("attach the container's new namespace with `overlay attach`"))
+    }
 }
 
 /// All steps on this host, in order. They run on the owner's thread, so nothing else changes meanwhile.

@@ -249,21 +249,16 @@ impl TaskNetworks {
             joins_all_networks: true,
             index,
         };
-        let made = self.agent.attach(request, Some(membership)).await?;
-        if made.namespace == sibling.namespace {
-            info!(
-                endpoint = made.name,
-                network = made.network,
-                "attached the task to a new network of its service"
-            );
-            return Ok(());
-        }
-        // The path belongs to another namespace now.
-        self.agent.detach(made.id.clone(), None).await?;
-        Err(ApiError::conflict(format!(
-            "the network namespace of endpoint {} no longer exists",
-            sibling.name
-        )))
+        let made = self
+            .agent
+            .attach_beside(sibling, request, Some(membership))
+            .await?;
+        info!(
+            endpoint = made.name,
+            network = made.network,
+            "attached the task to a new network of its service"
+        );
+        Ok(())
     }
 }
 

@@ -36,13 +36,15 @@ async fn attach(agent: Arc<Agent>, mut call: AttachRequest) -> Result<EndpointIn
     call.network = agent.network_name(call.network);
     check_dns_names(call.aliases.iter().chain([&call.name]))?;
     let membership = agent.membership(&call).await?;
+    let shared = Arc::clone(&agent.plane()?.shared);
     let endpoint = agent.attach(call, membership).await?;
-    status::endpoints::attached(&agent, &endpoint).await
+    Ok(status::endpoints::attached(&agent, &shared, &endpoint).await)
 }
 
 async fn attach_docker(agent: Arc<Agent>, call: DockerAttach) -> Result<EndpointInfo, ApiError> {
+    let shared = Arc::clone(&agent.plane()?.shared);
     let endpoint = docker::attached::attach(&agent, call).await?;
-    status::endpoints::attached(&agent, &endpoint).await
+    Ok(status::endpoints::attached(&agent, &shared, &endpoint).await)
 }
 
 async fn attach_task(agent: Arc<Agent>, call: TaskAttach) -> Result<Vec<EndpointInfo>, ApiError> {
@@ -58,6 +60,7 @@ async fn attach_task(agent: Arc<Agent>, call: TaskAttach) -> Result<Vec<Endpoint
         joins_all_networks: true,
         index: view.index,
     };
+    let shared = Arc::clone(&agent.plane()?.shared);
     let mut made: Vec<EndpointInfo> = Vec::with_capacity(networks.len());
     for network in networks {
         let request = AttachRequest {
@@ -74,7 +77,9 @@ async fn attach_task(agent: Arc<Agent>, call: TaskAttach) -> Result<Vec<Endpoint
             ..AttachRequest::default()
         };
         match agent.attach(request, Some(membership)).await {
-            Ok(endpoint) => made.push(status::endpoints::attached(&agent, &endpoint).await?),
+            Ok(endpoint) => {
+                made.push(status::endpoints::attached(&agent, &shared, &endpoint).await);
+            }
             Err(error) => {
                 roll_back(&agent, &made).await;
                 return Err(error);
@@ -104,13 +109,9 @@ async fn connect(agent: Arc<Agent>, call: NetworkConnect) -> Result<EndpointInfo
         aliases: known.aliases.clone(),
         ..AttachRequest::default()
     };
-    let made = agent.attach(request, None).await?;
-    if made.namespace == known.namespace {
-        return status::endpoints::attached(&agent, &made).await;
-    }
-    // The path belongs to another namespace by now.
-    agent.detach(made.id.clone(), None).await?;
-    Err(gone(&known))
+    let shared = Arc::clone(&agent.plane()?.shared);
+    let made = agent.attach_beside(&known, request, None).await?;
+    Ok(status::endpoints::attached(&agent, &shared, &made).await)
 }
 
 /// The endpoint of this name or identifier; any one where a namespace has several of that name.
@@ -131,14 +132,6 @@ fn find_one(agent: &Agent, reference: &str) -> Result<Arc<Attachment>, ApiError>
         return Err(ambiguous());
     }
     Ok(Arc::clone(first))
-}
-
-fn gone(endpoint: &Attachment) -> ApiError {
-    ApiError::conflict(format!(
-        "the network namespace of endpoint {} no longer exists",
-        endpoint.name
-    ))
-    .with_help("attach the container's new namespace with `overlay attach`")
 }
 
 async fn list(agent: Arc<Agent>, call: ListEndpoints) -> Result<Vec<EndpointInfo>, ApiError> {

@@ -112,12 +112,17 @@ impl Owner {
         let found = find(&self.shared.directory(), reference, network)?;
         let mut outcome = Ok(());
         for attachment in &found {
-            outcome = outcome.and(self.disconnect(attachment));
-            info!(
-                endpoint = attachment.name,
-                network = attachment.network,
-                "detached"
-            );
+            let (endpoint, network) = (&attachment.name, &attachment.network);
+            match self.disconnect(attachment) {
+                Ok(()) => info!(endpoint, network, "detached"),
+                Err(error) => {
+                    warn!(
+                        error = chain(&error),
+                        endpoint, network, "could not fully detach the endpoint"
+                    );
+                    outcome = outcome.and(Err(error));
+                }
+            }
         }
         outcome.map_err(|error| ApiError::internal(&error))?;
         Ok(found)

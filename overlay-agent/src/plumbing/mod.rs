@@ -278,17 +278,20 @@ impl Plumbing for KernelPlumbing {
     }
 }
 
-/// Whether the kernel supports interfaces of this kind.
-pub(crate) fn supports(interfaces: Interfaces) -> Result<bool, netlink::Error> {
-    Ok(interfaces != Interfaces::Netkit || Socket::open()?.has_netkit())
-}
-
-pub(crate) fn no_netkit(kernel: &str) -> bpf::Error {
-    bpf::Error::Unsupported {
-        feature: "support for netkit interfaces with custom MAC addresses",
-        kernel: kernel.to_owned(),
-        since: "6.12",
+/// Fails if the kernel does not support interfaces of this kind.
+pub(crate) fn require(
+    socket: &mut Socket,
+    interfaces: Interfaces,
+    kernel: &str,
+) -> Result<(), bpf::Error> {
+    if interfaces == Interfaces::Netkit && !socket.has_netkit() {
+        return Err(bpf::Error::Unsupported {
+            feature: "netkit interfaces with custom MAC addresses",
+            kernel: kernel.to_owned(),
+            since: "6.12",
+        });
     }
+    Ok(())
 }
 
 /// The host end's name for an endpoint with this identifier.

@@ -16,6 +16,7 @@ use futures_util::{FutureExt as _, future::BoxFuture};
 use overlay_api::{Listener, server, types::Event};
 use overlay_config::{Cluster, Settings, StaticCluster, SwarmSettings};
 use overlay_datapath::{bpf::Features, control::planner::Plan};
+use overlay_kernel::netlink::Socket;
 use overlay_model::chain;
 use tokio::sync::{broadcast, mpsc, watch};
 use tokio_util::sync::CancellationToken;
@@ -114,14 +115,11 @@ async fn run_agent(mut settings: Settings, cancel: CancellationToken) -> Result<
     Ok(outcome?)
 }
 
-fn prepare_host(settings: &Settings) -> Result<Features> {
+fn prepare_host(settings: &Settings) -> Result<Features, DataPlaneError> {
     file_limit::raise();
     plumbing::make_sysctls_writable();
-    let features = Features::probe(settings.attach).map_err(DataPlaneError::from)?;
-    let supported = plumbing::supports(settings.interfaces).map_err(DataPlaneError::from)?;
-    if !supported {
-        return Err(DataPlaneError::from(plumbing::no_netkit(&features.kernel)).into());
-    }
+    let features = Features::probe(settings.attach)?;
+    plumbing::require(&mut Socket::open()?, settings.interfaces, &features.kernel)?;
     Ok(features)
 }
 

@@ -2,10 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use overlay_api::{
-    ApiError,
-    types::{EndpointInfo, EndpointState, NodeEndpoint},
-};
+use overlay_api::types::{EndpointInfo, EndpointState, NodeEndpoint};
 use overlay_model::{Attachment, Claim, ClusterView, MacAddress, NodeId, PublishedPort, Vni};
 
 use super::{local, nodes::hostname};
@@ -18,15 +15,15 @@ use crate::{
 /// An endpoint that has just been attached, with warnings about its names.
 pub(crate) async fn attached(
     agent: &Agent,
+    shared: &Shared,
     endpoint: &Attachment,
-) -> Result<EndpointInfo, ApiError> {
-    let shared = &agent.plane()?.shared;
+) -> EndpointInfo {
     let mut info = EndpointInfo::new(endpoint, EndpointState::Up, local::pools(shared));
     if let Ok(access) = agent.access() {
         info.warnings = duplicate_name_warnings(&access, shared, endpoint).await;
         info.warnings.extend(unannounced_aliases(endpoint));
     }
-    Ok(info)
+    info
 }
 
 /// The endpoints of one node, sorted by network and name.

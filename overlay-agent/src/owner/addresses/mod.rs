@@ -336,6 +336,13 @@ impl<'a> Addresses<'a> {
 
     fn no_blocks(&self) -> ApiError {
         let name = &self.network.name;
+        if self.origin != Origin::File {
+            // The managers lease blocks in every subnet.
+            return ApiError::conflict(format!(
+                "network {name} has no subnet in the requested IP family"
+            ))
+            .with_help("recreate the network with a --subnet in that family");
+        }
         ApiError::conflict(format!("this node has no address block in network {name}")).with_help(
             format!(
                 "add a block for {name} to the entry for {} under cluster.nodes, or request an address with --ip",

@@ -161,6 +161,20 @@ fn a_node_without_blocks_says_so() {
 }
 
 #[test]
+fn in_a_swarm_only_a_subnet_can_be_missing() {
+    let mut desired = desired();
+    desired.nodes[0].blocks.clear();
+    desired.networks[0].network.subnets.clear();
+    let (listed, directory) = (BTreeMap::new(), Directory::default());
+
+    let chosen = choose_from(Origin::Managers, &listed, &desired, &directory, &[]);
+
+    let error = ApiError::conflict("network blue has no subnet in the requested IP family")
+        .with_help("recreate the network with a --subnet in that family");
+    assert_eq!(chosen, Err(NoAddress::Refused(error)));
+}
+
+#[test]
 fn what_the_managers_may_still_lease_is_requested() {
     let choose = |desired: &Desired, directory: &Directory, requested: &[&str]| {
         choose_from(
