@@ -15,7 +15,7 @@ const LAYERS: &[&[&str]] = &[
     &["owner"],
     &["shared"],
     &["plumbing"],
-    &["advice", "clock", "supervisor", "testing"],
+    &["clock", "supervisor", "testing"],
 ];
 
 /// Files and folders of `src` that are not in a layer.

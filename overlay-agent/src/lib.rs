@@ -1,7 +1,6 @@
 //! The agent of a node. Its modules form layers, and each imports only those below it: ARCHITECTURE.md lists them, and
 //! the test in `layers` enforces it.
 
-mod advice;
 mod agent;
 mod api;
 mod clock;

@@ -24,14 +24,12 @@ use overlay_agent::{
 };
 use overlay_cli::write_manual;
 use overlay_config::{Cluster, DEFAULT_FILE, Settings};
+use overlay_model::chain;
 use tokio::{
     runtime,
     signal::unix::{SignalKind, signal},
 };
 use tokio_util::sync::CancellationToken;
-
-/// Exists while systemd runs the package's service.
-const SYSTEMD_UNIT: &str = "/run/systemd/units/invocation:overlay-agent.service";
 
 /// Run the overlay agent on this node
 ///
@@ -134,7 +132,7 @@ fn main() -> ExitCode {
     match done {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            log::fatal(&format!("overlay-agent: {error:#}"), format);
+            log::fatal(&format!("overlay-agent: {}", chain(&*error)), format);
             ExitCode::FAILURE
         }
     }
@@ -179,7 +177,7 @@ fn check(file: &Path, format: LogFormat) -> ExitCode {
         Err(errors) => errors,
     };
     for error in errors {
-        log::fatal(&format!("{:#}", anyhow::Error::from(error)), format);
+        log::fatal(&chain(&error), format);
     }
     ExitCode::FAILURE
 }
@@ -237,11 +235,7 @@ fn uninstall(arguments: &Arguments, extent: Extent) -> anyhow::Result<()> {
     require_root()?;
     let socket = overlay_api::socket_path(run_dir);
     if UnixStream::connect(&socket).is_ok() {
-        let stop = if Path::new(SYSTEMD_UNIT).is_symlink() {
-            "run `systemctl stop overlay-agent`"
-        } else {
-            "stop it"
-        };
+        let stop = overlay_api::advice::stop_agent(run_dir);
         bail!(
             "an agent is running on {} and would recreate everything; {stop} first",
             socket.display()

@@ -3,18 +3,17 @@
 use std::{fs, os::unix::fs::MetadataExt as _, path::Path};
 
 use nix::sys::stat::{major, minor};
-use overlay_api::types::{Check, EndpointState, MapUse};
+use overlay_api::{
+    advice::{check_log, restart_agent},
+    types::{Check, EndpointState, MapUse},
+};
 use overlay_datapath::{
     bpf::{is_mounted, map_name, program_name},
     control::{Expected, Inspect as _, Table},
 };
 
 use super::{chain, fail, is_nearly_full, ok, some_of, warn};
-use crate::{
-    advice::{read_log, restart_agent},
-    plumbing::endpoint_states,
-    shared::Shared,
-};
+use crate::{plumbing::endpoint_states, shared::Shared};
 
 /// The mounts of the host, `proc_pid_mountinfo(5)`.
 const HOST_MOUNTS: &str = "/proc/1/mountinfo";
@@ -186,7 +185,7 @@ pub(super) fn endpoints(shared: &Shared) -> Check {
     }
     let states = match endpoint_states(&directory) {
         Ok(states) => states,
-        Err(error) => return fail(NAME, chain(&error), read_log()),
+        Err(error) => return fail(NAME, chain(&error), check_log()),
     };
     let down: Vec<String> = directory
         .iter()

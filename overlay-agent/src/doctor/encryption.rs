@@ -4,8 +4,9 @@ use std::collections::BTreeSet;
 
 use overlay_api::types::Check;
 use overlay_kernel::netlink::{Feature, feature};
+use overlay_model::count;
 
-use super::{count, fail, ok, warn};
+use super::{fail, ok, warn};
 use crate::shared::Shared;
 
 const NAME: &str = "encryption";
@@ -53,22 +54,17 @@ pub(super) fn encryption(shared: &Shared) -> Vec<Check> {
         } else {
             "shared by all CPUs"
         };
-        let policies = if status.policies == 1 {
-            "policy"
-        } else {
-            "policies"
-        };
         let generation = status
             .generation
             .map_or_else(|| "none".to_owned(), |number| number.to_string());
         ok(
             NAME,
             format!(
-                "ESP with AES-GCM; {}, key generation {generation} with {}, {} ({sharing}), {} {policies}; {}",
+                "ESP with AES-GCM; {}, key generation {generation} with {}, {} ({sharing}), {}; {}",
                 count(status.networks, "network"),
                 count(status.converged, "node"),
                 count(status.states, "state"),
-                status.policies,
+                count(status.policies, "policy"),
                 devices(shared)
             ),
         )

@@ -2,12 +2,11 @@
 
 use std::{env, fs, path::Path};
 
-use overlay_api::types::Check;
+use overlay_api::{advice::restart_agent, types::Check};
 use overlay_config::Settings;
 
 use super::{fail, ok, warn};
 use crate::{
-    advice::restart_agent,
     plumbing::{NFT, local_ports, neighbour_limit},
     shared::Shared,
     upkeep::data_directory,

@@ -16,6 +16,7 @@ use std::net::SocketAddr;
 use cluster::survey;
 use overlay_api::{
     ApiError,
+    advice::restart_agent,
     types::{Check, CheckVerdict},
 };
 use overlay_cluster::pki::Validity;
@@ -25,7 +26,6 @@ use rules::ClusterPorts;
 pub(crate) use rules::dropping_rule;
 
 use crate::{
-    advice::restart_agent,
     agent::Agent,
     owner::{self, Owner},
     shared::Shared,
@@ -226,12 +226,6 @@ fn is_nearly_full(used: u64, size: u64) -> bool {
     used >= size - size / 10
 }
 
-/// `1 node`, `2 nodes`. Only for nouns with a regular plural.
-fn count(number: u64, noun: &str) -> String {
-    let suffix = if number == 1 { "" } else { "s" };
-    format!("{number} {noun}{suffix}")
-}
-
 /// Joins the first few items, and counts the rest.
 fn some_of(all: &[String]) -> String {
     const SHOWN: usize = 5;
@@ -249,15 +243,7 @@ fn some_of(all: &[String]) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::{count, some_of};
-
-    #[test]
-    fn only_one_is_singular() {
-        assert_eq!(
-            [0, 1, 2].map(|n| count(n, "node")),
-            ["0 nodes", "1 node", "2 nodes"]
-        );
-    }
+    use super::some_of;
 
     #[test]
     fn a_long_list_is_cut() {

@@ -1,10 +1,9 @@
 //! Outside access: traffic from containers to the host and beyond.
 
-use overlay_api::types::Check;
+use overlay_api::{advice::restart_agent, types::Check};
 
 use super::{fail, ok, warn};
 use crate::{
-    advice::restart_agent,
     plumbing::{GATEWAY_NAME, Overlap, overlap},
     shared::Shared,
 };

@@ -1,10 +1,11 @@
 //! Load balancing at sockets, and terminating sockets.
 
-use overlay_api::types::Check;
+use overlay_api::{advice::check_log, types::Check};
 use overlay_kernel::netlink::SocketDiagnosis;
+use overlay_model::count;
 
-use super::{chain, count, ok, warn};
-use crate::{advice::read_log, shared::Shared};
+use super::{chain, ok, warn};
+use crate::shared::Shared;
 
 /// Whether services are balanced once for each socket.
 pub(super) fn balancing(shared: &Shared) -> Check {
@@ -53,6 +54,6 @@ pub(super) fn termination() -> Check {
             "not supported by this kernel: a client of a stopped task waits until its own timeout expires",
             "use a kernel built with CONFIG_INET_DIAG_DESTROY",
         ),
-        Err(error) => warn(NAME, chain(&error), read_log()),
+        Err(error) => warn(NAME, chain(&error), check_log()),
     }
 }

@@ -1,14 +1,13 @@
 //! The underlay: device, address and routes to the other nodes.
 
 use nix::net::if_::if_indextoname;
-use overlay_api::types::Check;
+use overlay_api::{advice::check_log, types::Check};
 use overlay_datapath::control::{Table, Underlay as _, XdpStatus, planner::overhead};
 use overlay_kernel::netlink::Socket;
 use overlay_model::{Encap, HostPolicy, Network, UnderlayRoute, Xdp};
 
 use super::{chain, fail, ok, some_of, warn};
 use crate::{
-    advice::read_log,
     plumbing::{KernelUnderlay, TUNNEL_NAME, holder_of, host_policies},
     shared::Shared,
 };
@@ -42,7 +41,7 @@ pub(super) fn tunnel(shared: &Shared) -> Check {
             format!("{TUNNEL_NAME} is missing or down"),
             "run `overlay audit` to restore the device",
         ),
-        Err(error) => fail(NAME, chain(&error), read_log()),
+        Err(error) => fail(NAME, chain(&error), check_log()),
     }
 }
 
@@ -69,7 +68,7 @@ pub(super) fn address(shared: &Shared) -> Check {
             ),
             "assign it to an interface, or correct this node's data-path address",
         ),
-        Err(error) => fail(NAME, error, read_log()),
+        Err(error) => fail(NAME, error, check_log()),
     }
 }
 
@@ -138,7 +137,7 @@ pub(super) fn ipsec(shared: &Shared) -> Vec<Check> {
     const NAME: &str = "host's IPsec";
     let policies = match host_policies(shared.settings.encryption.mark) {
         Ok(policies) => policies,
-        Err(error) => return vec![fail(NAME, chain(&error), read_log())],
+        Err(error) => return vec![fail(NAME, chain(&error), check_log())],
     };
     let desired = shared.desired();
     let summary = shared.summary();

@@ -6,7 +6,7 @@ use overlay_datapath::{
     control::{Hook, Inspect as _, Key, OperationError, Program, Row, planner},
 };
 use overlay_kernel::netlink::Socket;
-use overlay_model::{Encap, InterfaceEntry, PeerEntry, PeerId, Place, RouteEntry};
+use overlay_model::{Encap, InterfaceEntry, PeerEntry, PeerId, Place, RouteEntry, chain};
 
 use super::{delivery, ipsec, outside, query::Query, service, steps::Steps};
 use crate::{plumbing::TUNNEL_NAME, shared::Shared};
@@ -223,7 +223,7 @@ fn send(
     }
     let mut socket = match Socket::open() {
         Ok(socket) => socket,
-        Err(error) => return steps.stop("underlay", error.to_string()),
+        Err(error) => return steps.stop("underlay", chain(&error)),
     };
     match socket.link_by_index(peer.ifindex) {
         Ok(link) if link.is_up() => {

@@ -6,7 +6,7 @@ use overlay_datapath::{
     bpf::KernelInspector,
     control::{Inspect as _, Key, OperationError, Row},
 };
-use overlay_model::InterfaceEntry;
+use overlay_model::{InterfaceEntry, chain};
 
 use super::{host::HostRoute, published, query::Query, steps::Steps};
 use crate::{
@@ -92,10 +92,7 @@ fn through_host(
     let destination = query.destination.address;
     let route = match HostRoute::find(destination, None) {
         Ok(route) => route,
-        Err(error) => {
-            let detail = format!("the host has no route to {destination}: {error}");
-            return Ok(steps.stop("host", detail));
-        }
+        Err(error) => return Ok(steps.stop("host", chain(&error))),
     };
     let detail = if route.is_local {
         format!("{destination} is a local address of this host")

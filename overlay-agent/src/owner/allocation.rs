@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 
 use ipnet::IpNet;
-use overlay_api::{ApiError, types::AttachRequest};
+use overlay_api::{ApiError, advice::restart_agent, types::AttachRequest};
 use overlay_config::Cluster;
 use overlay_kernel::netlink::Namespace;
 use overlay_model::{ClusterNetwork, Desired, MacAddress, Network, Place};
@@ -13,7 +13,7 @@ use super::{
     Owner,
     addresses::{AddressRequest, Addresses, Chosen, NoAddress, Origin, now},
 };
-use crate::{advice::restart_agent, shared::Directory};
+use crate::shared::Directory;
 
 /// What an endpoint gets in a network.
 #[derive(Debug)]

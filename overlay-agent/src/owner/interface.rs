@@ -175,7 +175,7 @@ pub(super) fn refused(error: &OperationError) -> ApiError {
             ApiError::conflict(error.to_string())
         }
         OperationErrorKind::Taken => ApiError::conflict(error.source.to_string())
-            .with_help("publish a different port, or stop whatever is using this one"),
+            .with_help("publish a different port, or free this one"),
         OperationErrorKind::Other => ApiError::internal(error),
     }
 }

@@ -135,7 +135,7 @@ fn refused(error: PublishError) -> ApiError {
         }
         PublishError::Port(error) if is_taken(&error) => {
             ApiError::conflict(error.source.to_string())
-                .with_help("publish a different port, or stop whatever is using this one")
+                .with_help("publish a different port, or free this one")
         }
         PublishError::Port(error) => ApiError::internal(&error),
     }

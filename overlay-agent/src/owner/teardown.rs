@@ -6,7 +6,7 @@ use overlay_datapath::bpf::{remove_filters, remove_pins};
 use overlay_dns::NetnsFile;
 use overlay_files::FileError;
 use overlay_kernel::xfrm::{self, XfrmSocket};
-use overlay_model::{Attachment, chain};
+use overlay_model::{Attachment, chain, count};
 
 use super::{DataPlaneError, Store};
 use crate::plumbing::{KernelPlumbing, KernelTraffic, TUNNEL_NAME, TunnelError};
@@ -27,15 +27,11 @@ pub(crate) fn remove_from_kernel(run_dir: &Path) -> Result<Vec<String>, DataPlan
         0
     };
     if filters > 0 {
-        removed.push(count(filters, "filter", "filters"));
+        removed.push(count(filters as u64, "filter"));
     }
     let pins = remove_pins(run_dir)?;
     if pins > 0 {
-        removed.push(count(
-            pins,
-            "pinned program, map or link",
-            "pinned programs, maps and links",
-        ));
+        removed.push(count(pins as u64, "pinned eBPF object"));
     }
     if is_ours {
         removed.extend(remove_devices(&mut plumbing)?);
@@ -43,17 +39,9 @@ pub(crate) fn remove_from_kernel(run_dir: &Path) -> Result<Vec<String>, DataPlan
     // A namespace has only one agent: if the device is ours, the xfrm states are as well.
     let xfrm_entries = if is_ours { remove_xfrm()? } else { 0 };
     if xfrm_entries > 0 {
-        removed.push(count(
-            xfrm_entries,
-            "xfrm state or policy",
-            "xfrm states and policies",
-        ));
+        removed.push(count(xfrm_entries as u64, "xfrm entry"));
     }
     Ok(removed)
-}
-
-fn count(number: usize, singular: &str, plural: &str) -> String {
-    format!("{number} {}", if number == 1 { singular } else { plural })
 }
 
 /// Removes the programs, maps, gateway and vxlan device. Endpoints must already have been removed.

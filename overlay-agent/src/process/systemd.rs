@@ -2,6 +2,7 @@
 
 use std::{future::pending, sync::Arc};
 
+use overlay_model::chain;
 use sd_notify::NotifyState;
 use tokio::time::interval;
 use tracing::warn;
@@ -43,6 +44,6 @@ async fn feed_watchdog(agent: &Agent) {
 
 fn notify(states: &[NotifyState<'_>]) {
     if let Err(error) = sd_notify::notify(states) {
-        warn!(%error, "could not notify systemd");
+        warn!(error = chain(&error), "could not notify systemd");
     }
 }

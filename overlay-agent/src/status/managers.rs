@@ -55,9 +55,10 @@ async fn ask(access: &Access, node: NodeId, address: SocketAddr) -> Answer {
     match access.node.client().health(node, address, TIMEOUT).await {
         Ok(health) => Answer::Health(health),
         Err(error) if error.is_unknown_call() => Answer::Older,
-        Err(ClientError::Connect { source, .. }) => {
-            Answer::Fault(format!("is not responding at {address}: {source}"))
-        }
+        Err(ClientError::Connect { source, .. }) => Answer::Fault(format!(
+            "is not responding at {address}: {}",
+            chain(&source)
+        )),
         Err(ClientError::TimedOut { .. } | ClientError::Unanswered { .. }) => {
             Answer::Fault(format!("is not responding at {address}"))
         }

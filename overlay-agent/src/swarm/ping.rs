@@ -16,7 +16,7 @@ use nix::sys::socket::{
     AddressFamily, SockFlag, SockProtocol, SockType, SockaddrStorage, bind, socket,
 };
 use overlay_gossip::{GossipHandle, Stopped};
-use overlay_model::{ClusterView, NodeId};
+use overlay_model::{ClusterView, NodeId, chain};
 use tokio::{
     net::UdpSocket,
     sync::{mpsc, watch},
@@ -54,7 +54,7 @@ pub(super) async fn run(
             Ok(pinger) => pinger.run(node, &mut suspects, address, &gossip).await,
             Err(error) => {
                 warn!(
-                    %error,
+                    error = chain(&error),
                     "could not open an ICMP socket; a host whose agent does not respond will be treated as down"
                 );
                 Ok(())

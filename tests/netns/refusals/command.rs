@@ -181,7 +181,7 @@ fn what_is_not_there_is_named() {
         ),
         (
             &["run", "--network", "green", "--", "true"],
-            &["`green`", "available networks: blue, red"],
+            &["network green not found", "available networks: blue, red"],
         ),
     ] {
         let mut command = single.a.cli(arguments);

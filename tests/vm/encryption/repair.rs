@@ -52,7 +52,7 @@ pub(super) fn others_states_stay_when_ours_are_taken_away(scene: &mut Scene) {
     scene.swarm.host_mut(1).stop_agent().expect("stopped");
     let removed = scene.swarm[1].uninstall().expect("uninstalled");
 
-    assert!(removed.contains("xfrm states and policies"), "{removed}");
+    assert!(removed.contains("xfrm entries"), "{removed}");
     assert_eq!(states(&scene.swarm[1]), ["0x00000777"]);
     let policies = scene.swarm[1].namespace().exec("ip", &["xfrm", "policy"]);
     assert_eq!(policies.expect("policies").trim(), "");

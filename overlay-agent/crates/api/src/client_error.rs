@@ -3,7 +3,7 @@
 use std::{io, path::PathBuf, time::Duration};
 
 use super::ApiError;
-use crate::supervisor::Supervisor;
+use crate::advice::Launcher;
 
 #[derive(Debug, thiserror::Error)]
 pub enum ClientError {
@@ -59,13 +59,11 @@ pub enum ClientError {
 impl ClientError {
     pub fn help(&self) -> Option<String> {
         match self {
-            Self::NotRunning { run_dir, .. } => {
-                Some(Supervisor::of_run_dir(run_dir).start(run_dir))
-            }
+            Self::NotRunning { run_dir, .. } => Some(Launcher::of_run_dir(run_dir).start(run_dir)),
             Self::NotAllowed { .. } => Some("run this command as root".to_owned()),
             Self::TimedOut { socket, .. } | Self::Broken { socket, .. } => {
                 let run_dir = socket.parent().unwrap_or(socket);
-                Some(Supervisor::of_run_dir(run_dir).check_log().to_owned())
+                Some(Launcher::of_run_dir(run_dir).check_log().to_owned())
             }
             Self::NotUnderstood { .. } => Some(crate::VERSION_HELP.to_owned()),
             Self::Refused(error) => error.help.clone(),

@@ -3,9 +3,10 @@
 //! `types` defines the requests and replies. Each request is a [`Call`] with its own path and reply type. A [`Client`]
 //! sends it; `server` passes it to the agent's [`Handler`].
 //!
-//! A new request needs four things: its type in `types`, a function that answers it in the agent's `handler`, and in the
+//! A new request needs four things: its type in `types`, a function that answers it in the agent's `api`, and in the
 //! command line its `arguments` and its `answer`.
 
+pub mod advice;
 mod call;
 pub mod client;
 mod client_error;
@@ -23,7 +24,6 @@ mod handler;
 mod listener;
 pub mod refusals;
 pub mod server;
-mod supervisor;
 #[cfg(test)]
 mod tests;
 pub mod types;

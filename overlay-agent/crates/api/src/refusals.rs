@@ -4,7 +4,7 @@
 use overlay_model::Availability;
 
 use super::ApiError;
-use crate::supervisor::Supervisor;
+use crate::advice::{check_log, restart_agent};
 
 pub fn not_in_swarm() -> ApiError {
     ApiError::conflict("This node is not part of a swarm")
@@ -15,7 +15,7 @@ pub fn not_in_swarm() -> ApiError {
 pub fn not_resumed() -> ApiError {
     ApiError::unavailable("this node has not rejoined its swarm yet").with_help(format!(
         "{} for the cause; the agent retries every few seconds, and traffic is unaffected",
-        Supervisor::of_this_process().check_log()
+        check_log()
     ))
 }
 
@@ -34,7 +34,7 @@ pub fn already_in_swarm() -> ApiError {
 pub fn is_static() -> ApiError {
     ApiError::conflict("this node is in a static cluster: its networks and peers are defined in its configuration file")
         .with_help(
-            format!("edit them in that file or, to use a swarm, remove its `cluster` section; then {}", Supervisor::of_this_process().restart()),
+            format!("edit them in that file or, to use a swarm, remove its `cluster` section; then {}", restart_agent()),
         )
 }
 

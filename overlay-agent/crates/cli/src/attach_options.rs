@@ -57,7 +57,8 @@ impl InterfaceSpec {
         let is_one = networks.len() == 1;
         if !is_one && (!typed.ip.is_empty() || typed.mac.is_some()) {
             return Err(
-                "--ip and --mac require exactly one --network; for multiple networks use --network name=N,ip=A"
+                "--ip and --mac require exactly one --network; for multiple networks use --network \
+                 name=NETWORK,ip=ADDRESS"
                     .to_owned(),
             );
         }
@@ -70,7 +71,7 @@ impl InterfaceSpec {
                 .any(|other| other.network == spec.network)
             {
                 return Err(format!(
-                    "network `{}` is specified more than once",
+                    "network {} is specified more than once",
                     spec.network
                 ));
             }
@@ -139,7 +140,7 @@ impl InterfaceSpec {
     fn named(self, text: &str) -> Result<Self, String> {
         if self.network.is_empty() {
             Err(format!(
-                "missing network name in `{text}`; use --network N or name=N"
+                "missing network name in `{text}`; use --network NETWORK or name=NETWORK"
             ))
         } else {
             Ok(self)
@@ -161,7 +162,7 @@ impl InterfaceSpec {
     fn set_mac(&mut self, mac: MacAddress) -> Result<(), String> {
         if !mac.is_unicast() {
             return Err(format!(
-                "{mac} is a multicast or zero address; use a unicast address (even second digit), such as 02:42:…"
+                "{mac} is a multicast or zero address; use a unicast address such as 02:42:0a:01:00:05"
             ));
         }
         self.mac = Some(mac);
@@ -233,22 +234,23 @@ mod tests {
             (
                 &["blue", "red"][..],
                 &["10.1.0.5"][..],
-                "--ip and --mac require exactly one --network; for multiple networks use --network name=N,ip=A",
+                "--ip and --mac require exactly one --network; for multiple networks use --network \
+                 name=NETWORK,ip=ADDRESS",
             ),
             (
                 &["blue", "blue"],
                 &[],
-                "network `blue` is specified more than once",
+                "network blue is specified more than once",
             ),
             (
                 &[""],
                 &[],
-                "missing network name in ``; use --network N or name=N",
+                "missing network name in ``; use --network NETWORK or name=NETWORK",
             ),
             (
                 &["ip=10.1.0.5"],
                 &[],
-                "missing network name in `ip=10.1.0.5`; use --network N or name=N",
+                "missing network name in `ip=10.1.0.5`; use --network NETWORK or name=NETWORK",
             ),
             (
                 &["name=blue,10.1.0.5"],
@@ -269,8 +271,8 @@ mod tests {
             (
                 &["name=blue,mac=03:00:00:00:00:05"],
                 &[],
-                "03:00:00:00:00:05 is a multicast or zero address; use a unicast address (even second digit), such \
-                 as 02:42:…",
+                "03:00:00:00:00:05 is a multicast or zero address; use a unicast address such \
+                 as 02:42:0a:01:00:05",
             ),
             (
                 &["name=blue,ip=10.1.0.6"],

@@ -6,6 +6,7 @@ use std::{
 };
 
 use overlay_api::ClientError;
+use overlay_model::chain;
 
 /// The exit status for a usage error.
 const USAGE: u8 = 2;
@@ -39,7 +40,7 @@ pub(super) fn warn(text: &str) {
 
 /// The error with its causes, and the remedy on a separate line.
 pub(super) fn message(error: &anyhow::Error) -> String {
-    let text = format!("{error:#}");
+    let text = chain(&**error);
     let mut causes = error.chain();
     let help = causes.find_map(|cause| cause.downcast_ref::<ClientError>()?.help());
     match help {

@@ -138,7 +138,8 @@ fn parse_address(text: &str) -> Result<IpAddr, String> {
         None => text.parse().map(IpAddr::V4),
     };
     parsed.map_err(|_no_address| {
-        format!("`{text}` is not a valid IP address: expected one such as 192.0.2.1 or [2001:db8::1] before the ports")
+        format!("`{text}` is not a valid IP address: expected an address such as 192.0.2.1 or [2001:db8::1] \
+             before the ports")
     })
 }
 
@@ -381,11 +382,12 @@ mod tests {
             ),
             (
                 "host:80:80",
-                "`host` is not a valid IP address: expected one such as 192.0.2.1 or [2001:db8::1] before the ports",
+                "`host` is not a valid IP address: expected an address such as 192.0.2.1 or [2001:db8::1] before \
+                 the ports",
             ),
             (
                 "2001:db8::1:80:80",
-                "`2001:db8::1` is not a valid IP address: expected one such as 192.0.2.1 or [2001:db8::1] before \
+                "`2001:db8::1` is not a valid IP address: expected an address such as 192.0.2.1 or [2001:db8::1] before \
                  the ports",
             ),
             (

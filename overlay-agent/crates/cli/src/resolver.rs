@@ -7,6 +7,7 @@ use overlay_api::{
     types::{EndpointInfo, GetStatus},
 };
 use overlay_dns::{NetnsFile, ResolvConf};
+use overlay_model::chain;
 
 const RESOLV_CONF: &str = "/etc/resolv.conf";
 
@@ -53,7 +54,7 @@ pub(super) async fn write(client: &Client, endpoints: &[EndpointInfo]) -> Option
         Ok(false) => Some(format!(
             "{path} was left unchanged; add `nameserver {first}` to it to resolve cluster names"
         )),
-        Err(error) => Some(format!("could not write {path}: {error}")),
+        Err(error) => Some(format!("could not write {path}: {}", chain(&error))),
     }
 }
 

@@ -3,6 +3,7 @@
 use std::io::{self, BufRead, IsTerminal as _, Write as _};
 
 use anyhow::Context as _;
+use overlay_model::chain;
 use rustix::termios::{LocalModes, OptionalActions, tcgetattr, tcsetattr};
 use zeroize::Zeroizing;
 
@@ -34,7 +35,7 @@ pub(crate) fn ask(what: &str) -> anyhow::Result<String> {
 pub(crate) fn first_line(input: impl BufRead, what: &str) -> Result<String, String> {
     let mut line = Zeroizing::new(Vec::new());
     let read = input.take(LONGEST_LINE).read_until(b'\n', &mut line);
-    read.map_err(|error| format!("could not read standard input: {error}"))?;
+    read.map_err(|error| format!("could not read standard input: {}", chain(&error)))?;
     line.pop_if(|byte| *byte == b'\n');
     if line.len() % 2 == 1 {
         // The other half of the line's end in UTF-16.

@@ -12,15 +12,19 @@ pub enum Problem {
         "invalid name `{name}`: must be 1 to 64 letters, digits, `-`, `_` or `.`, starting with a letter or digit"
     )]
     Name { name: String },
-    #[error("duplicate name `{name}`; rename or remove one of the entries")]
+    #[error("duplicate name {name}; rename or remove one of the entries")]
     NameTwice { name: String },
-    #[error("`{name}` not found in cluster.nodes ({known}); set `node:` to one of them, or add it")]
+    #[error(
+        "{name} is not listed in cluster.nodes ({known}); set `node:` to one of them, or add it"
+    )]
     NotANode { name: String, known: String },
-    #[error("`{text}` is not a valid IP address: expected one such as {example}")]
+    #[error("`{text}` is not a valid IP address: expected an address such as {example}")]
     NotAnAddress { text: String, example: &'static str },
     #[error("{} must be an absolute path", .path.display())]
     NotAbsolute { path: PathBuf },
-    #[error("`{text}` is not a valid subnet: expected one such as 10.1.0.0/24 or \"fd00:1::/64\"")]
+    #[error(
+        "`{text}` is not a valid subnet: expected CIDR format, such as 10.1.0.0/24 or \"fd00:1::/64\""
+    )]
     NotASubnet { text: String },
     #[error("{net} has host bits set; use {}", net.trunc())]
     HostBits { net: IpNet },
@@ -48,10 +52,10 @@ pub enum Problem {
         "{net} overlaps the gateway range {other}; use a different range such as 250.111.0.0/16"
     )]
     PoolOverlapsGateway { net: IpNet, other: IpNet },
-    #[error("{address} is already in use by node `{other}`; node addresses must be unique")]
+    #[error("{address} is already in use by node {other}; node addresses must be unique")]
     AddressTwice { address: IpAddr, other: String },
     #[error(
-        "{address} is {family}, but node `{other}` has {other_address}; all nodes must use the same address family"
+        "{address} is {family}, but node {other} has {other_address}; all nodes must use the same address family"
     )]
     MixedFamilies {
         address: IpAddr,
@@ -61,7 +65,7 @@ pub enum Problem {
     },
     #[error(transparent)]
     Vni(#[from] VniError),
-    #[error("VNI {vni} is already in use by network `{other}`; VNIs must be unique")]
+    #[error("VNI {vni} is already in use by network {other}; VNIs must be unique")]
     VniTwice { vni: u32, other: String },
     #[error("at least one subnet is required, such as 10.1.0.0/24")]
     NoSubnets,
@@ -100,14 +104,14 @@ pub enum Problem {
     )]
     MtuTooBig { mtu: u64, overhead: u32, most: u32 },
     #[error(
-        "network `{name}` not found in cluster.networks ({known}); correct the name or add the network"
+        "network {name} not found in cluster.networks ({known}); correct the name or add the network"
     )]
     NoNetwork { name: String, known: String },
     #[error(
         "{net} is outside the network's subnets ({subnets}); choose a range within one of them"
     )]
     BlockOutside { net: IpNet, subnets: String },
-    #[error("{net} overlaps {other} of node `{node}` in the same network; blocks must not overlap")]
+    #[error("{net} overlaps {other} of node {node} in the same network; blocks must not overlap")]
     BlocksOverlap {
         net: IpNet,
         other: IpNet,
@@ -116,13 +120,13 @@ pub enum Problem {
     #[error(transparent)]
     Mac(#[from] ParseMacError),
     #[error(
-        "{mac} is a multicast or zero address; use a unicast address (even second digit), such as 02:42:…"
+        "{mac} is a multicast or zero address; use a unicast address such as 02:42:0a:01:00:05"
     )]
     MacNotUnicast { mac: String },
     #[error("{address} is the gateway of {net}; choose another address or change `gateway`")]
     AtGateway { address: IpAddr, net: IpNet },
     #[error(
-        "duplicate address {address} in network `{network}`, also listed at {other}; remove one of the entries"
+        "duplicate address {address} in network {network}, also listed at {other}; remove one of the entries"
     )]
     EndpointTwice {
         address: IpAddr,

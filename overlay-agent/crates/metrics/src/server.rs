@@ -182,7 +182,7 @@ fn reason(address: SocketAddr, error: &io::Error) -> String {
             address.ip()
         );
     }
-    format!("could not listen on {address}: {error}")
+    format!("could not listen on {address}: {}", chain(error))
 }
 
 #[cfg(test)]

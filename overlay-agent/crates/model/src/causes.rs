@@ -1,8 +1,38 @@
 //! Formats an error and its causes as one line.
 
-/// An error with its causes, the outermost first.
+/// An error with its causes, the outermost first. System errors appear without their number.
 pub fn chain(error: &(dyn std::error::Error + 'static)) -> String {
     let causes = std::iter::successors(Some(error), |cause| cause.source());
-    let messages: Vec<String> = causes.map(ToString::to_string).collect();
-    messages.join(": ")
+    let messages = causes.map(|cause| without_errno(&cause.to_string()).to_owned());
+    messages.collect::<Vec<_>>().join(": ")
+}
+
+/// Works on the text, because some errors keep only the message of their cause.
+fn without_errno(message: &str) -> &str {
+    let parts = message
+        .strip_suffix(')')
+        .and_then(|rest| rest.rsplit_once(" (os error "));
+    match parts {
+        Some((text, number)) if number.parse::<i32>().is_ok() => text,
+        Some(_) | None => message,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io;
+
+    use super::*;
+
+    #[test]
+    fn system_errors_have_no_number() {
+        #[derive(Debug, thiserror::Error)]
+        #[error("could not read a file (os error in its name)")]
+        struct Outer(#[source] io::Error);
+
+        assert_eq!(
+            chain(&Outer(io::Error::from_raw_os_error(2))),
+            "could not read a file (os error in its name): No such file or directory"
+        );
+    }
 }

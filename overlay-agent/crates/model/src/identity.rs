@@ -16,7 +16,7 @@ const PART: usize = 12;
 const PART_RANGE: u128 = 36_u128.pow(12);
 
 #[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
-#[error("invalid ID `{text}`: expected 25 digits and lowercase letters")]
+#[error("invalid ID `{text}`: expected 25 digits and lower-case letters")]
 pub struct IdError {
     pub text: String,
 }

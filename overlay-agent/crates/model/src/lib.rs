@@ -22,6 +22,7 @@ mod member;
 mod name;
 mod network;
 mod node;
+mod plural;
 mod port_spec;
 mod published;
 mod service;
@@ -47,6 +48,7 @@ pub use member::{Availability, Member, Role};
 pub use name::is_name;
 pub use network::{Network, Vni, VniError};
 pub use node::{Attach, Encap, Interfaces, Node, Xdp};
+pub use plural::count;
 pub use port_spec::PortSpec;
 pub use published::{
     ClientKey, FIRST_LOCAL_NUMBER, MASQUERADE_PORTS, PortEntry, PortKey, PortPrefix, RangeEntry,

@@ -35,7 +35,7 @@ pub fn unfit_for_containers(net: IpNet) -> Option<&'static str> {
     let mapped = Ipv6Net::new_assert(Ipv4Addr::UNSPECIFIED.to_ipv6_mapped(), 96).into();
     let loopback = Ipv6Net::new_assert(Ipv6Addr::LOCALHOST, 128).into();
     let reserved: [(IpNet, &'static str); 8] = [
-        (v4(0, 0, 0, 0, 8), "`this host` addresses (0.0.0.0/8)"),
+        (v4(0, 0, 0, 0, 8), "reserved addresses (0.0.0.0/8)"),
         (v4(127, 0, 0, 0, 8), "loopback addresses (127.0.0.0/8)"),
         (v4(224, 0, 0, 0, 4), "multicast addresses (224.0.0.0/4)"),
         (v4(240, 0, 0, 0, 4), "reserved addresses (240.0.0.0/4)"),

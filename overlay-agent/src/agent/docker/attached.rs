@@ -4,7 +4,7 @@
 use std::{net::IpAddr, sync::Arc};
 
 use overlay_api::{
-    ApiError,
+    ApiError, advice,
     types::{AttachRequest, DockerAttach},
 };
 use overlay_docker::engine::{Container, Engine, EngineError};
@@ -13,10 +13,7 @@ use serde::{Deserialize, Serialize};
 use tracing::{info, warn};
 
 use super::records::Records;
-use crate::{
-    advice,
-    agent::{Agent, check_dns_names},
-};
+use crate::agent::{Agent, check_dns_names};
 
 /// The endpoints that a container is to have.
 #[derive(Clone, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]

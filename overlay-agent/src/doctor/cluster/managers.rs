@@ -1,16 +1,16 @@
 //! Managers: quorum, reachability from this node, and replication of the Raft log.
 
-use std::time::Duration;
+use std::{collections::BTreeSet, time::Duration};
 
-use overlay_api::types::{Check, NodeState};
+use overlay_api::{
+    advice::restart_agent,
+    types::{Check, NodeState},
+};
 use overlay_cluster::consensus::Participant;
-use overlay_model::{NodeId, Role};
+use overlay_model::{NodeId, Role, count};
 
 use super::{KnownNode, ManagerReport, PortState, Report, any_of, duration, list};
-use crate::{
-    advice::restart_agent,
-    doctor::{count, fail, failure, ok, warn},
-};
+use crate::doctor::{fail, failure, ok, warn};
 
 const NAME: &str = "managers";
 const LOG: &str = "manager log";
@@ -44,8 +44,11 @@ fn quorum(report: &Report, managing: &ManagerReport) -> Check {
             warn(
                 NAME,
                 format!("{present} of {total} available, but there is currently no leader"),
-                "wait a few seconds for an election; if no leader is elected, make sure the managers can reach each \
-                 other on TCP port 2377",
+                format!(
+                    "wait a few seconds for an election; if no leader is elected, make sure the managers can reach \
+                     each other on TCP port {}",
+                    port_numbers(report)
+                ),
             )
         });
     };
@@ -214,9 +217,18 @@ fn updates(report: &Report) -> Option<Check> {
     Some(fail(
         NAME,
         format!("no manager is sending updates to this node{why}"),
-        "start a manager, or allow this host to reach one on TCP port 2377; if one is running, run `overlay doctor` \
-         there for details; traffic and DNS keep working",
+        format!(
+            "start a manager, or allow this host to reach one on TCP port {}; if one is running, run `overlay doctor` \
+             there for details; traffic and DNS keep working",
+            port_numbers(report)
+        ),
     ))
+}
+
+/// The ports at which the managers listen; usually all use the same.
+fn port_numbers(report: &Report) -> String {
+    let numbers = report.managers().map(|manager| manager.control.port());
+    any_of(numbers.collect::<BTreeSet<u16>>())
 }
 
 /// Managers that are running, but unreachable from this node.
@@ -289,8 +301,9 @@ fn log(report: &Report) -> Vec<Check> {
             Some(heard) => format!("for {}", duration(heard.as_secs())),
             None => "yet".to_owned(),
         };
+        let port = voter.address.port();
         let remedy = format!(
-            "allow the leader to reach {name} on TCP port 2377; if it already can, check the agent's log on {name}"
+            "allow the leader to reach {name} on TCP port {port}; if it already can, check the agent's log on {name}"
         );
         checks.push(warn(
             LOG,

@@ -99,9 +99,17 @@ pub(crate) struct ManagerReport {
     /// Nodes that run on more than one machine.
     pub(crate) duplicates: Vec<DuplicateNode>,
     /// Services and their tasks, if they could be counted.
-    pub(crate) services: Vec<(String, ServiceStatus)>,
+    pub(crate) services: Vec<KnownService>,
     /// With autolock: files that were set aside, or why the setting could not be applied.
     pub(crate) autolock: Option<Result<Vec<PathBuf>, String>>,
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct KnownService {
+    pub(crate) name: String,
+    pub(crate) status: ServiceStatus,
+    /// Whether Docker's swarm starts its tasks.
+    pub(crate) is_of_docker: bool,
 }
 
 pub(crate) fn findings(report: &Report) -> Vec<Check> {

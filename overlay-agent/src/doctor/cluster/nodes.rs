@@ -1,10 +1,10 @@
 //! Nodes that are down, and services that have too few tasks.
 
 use overlay_api::types::{Check, ServiceStatus};
-use overlay_model::Role;
+use overlay_model::{Role, count};
 
-use super::{KnownNode, Report, duration, list};
-use crate::doctor::{count, ok, warn};
+use super::{KnownNode, KnownService, Report, duration, list};
+use crate::doctor::{ok, warn};
 
 pub(super) fn nodes(report: &Report) -> Check {
     const NAME: &str = "nodes";
@@ -90,11 +90,11 @@ fn remedy_for(report: &Report, away: &KnownNode) -> String {
 pub(super) fn services(report: &Report) -> Option<Check> {
     const NAME: &str = "services";
     let services = &report.managing.as_ref()?.services;
-    let short: Vec<&(String, ServiceStatus)> = services
+    let short: Vec<&KnownService> = services
         .iter()
-        .filter(|(_, status)| status.is_short())
+        .filter(|service| service.status.is_short())
         .collect();
-    let Some((first, _)) = short.first() else {
+    let Some(first) = short.first() else {
         let all = services.len();
         return (all > 0).then(|| {
             ok(
@@ -106,7 +106,7 @@ pub(super) fn services(report: &Report) -> Option<Check> {
             )
         });
     };
-    let details = short.iter().map(|(name, status)| {
+    let details = short.iter().map(|KnownService { name, status, .. }| {
         let ServiceStatus {
             running_tasks,
             desired_tasks,
@@ -116,9 +116,22 @@ pub(super) fn services(report: &Report) -> Option<Check> {
             _ => format!("{name} has {running_tasks}/{desired_tasks} tasks accepting connections"),
         }
     });
-    let remedy = match short.iter().find(|(_, status)| status.desired_tasks > 0) {
-        Some((some, _)) => format!("run `overlay service ps {some}` to see the state of its tasks"),
-        None => format!("run `overlay run --service {first} -- COMMAND` to start a task"),
+    let remedy = match short
+        .iter()
+        .find(|service| service.status.desired_tasks > 0)
+    {
+        Some(some) => format!(
+            "run `overlay service ps {}` to see the state of its tasks",
+            some.name
+        ),
+        None if first.is_of_docker => format!(
+            "run `docker service ps {}` to see why no task is running",
+            first.name
+        ),
+        None => format!(
+            "run `overlay run --service {} -- COMMAND` to start a task",
+            first.name
+        ),
     };
     Some(warn(NAME, list(details), remedy))
 }

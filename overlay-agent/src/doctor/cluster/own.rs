@@ -1,14 +1,14 @@
 //! This node's own membership in the cluster.
 
-use overlay_api::types::Check;
+use overlay_api::{
+    advice::{check_log, restart_agent},
+    types::Check,
+};
 use overlay_cluster::pki::Validity;
 use overlay_model::Role;
 
 use super::{PortState, Report, duration, list};
-use crate::{
-    advice::{read_log, restart_agent},
-    doctor::{fail, ok, warn},
-};
+use crate::doctor::{fail, ok, warn};
 
 const CERTIFICATE: &str = "certificate";
 
@@ -45,7 +45,7 @@ pub(super) fn membership(report: &Report) -> Vec<Check> {
     };
     let wait = format!(
         "wait a few seconds; if the role does not change, {}",
-        read_log()
+        check_log()
     );
     let detail = match wanted {
         Role::Manager => "this node was promoted to manager but is still a worker",
@@ -76,7 +76,7 @@ pub(in crate::doctor) fn certificate(validity: Option<Validity>, now: u64) -> Ch
         return fail(
             CERTIFICATE,
             format!(
-                "not valid for another {wait}: this node's clock is wrong, or the issuing manager's was"
+                "not valid for another {wait}: the clock of this node or of the issuing manager is wrong"
             ),
             "correct the clock, and run an NTP client to keep it synchronised",
         );

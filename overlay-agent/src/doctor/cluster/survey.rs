@@ -3,16 +3,16 @@
 use std::{collections::BTreeMap, path::PathBuf};
 
 use futures_util::future::join_all;
-use overlay_api::types::{Check, ServiceStatus};
+use overlay_api::types::Check;
 use overlay_cluster::{
     client::{Client, ClientError, Greeted},
     manager::Manager,
     pki::Clock,
     server::{AgentInfo, ErrorKind, Managers as _},
 };
-use overlay_model::{Role, chain};
+use overlay_model::{ClusterService, Role, chain};
 
-use super::{AgentReport, KnownNode, ManagerReport, PortState, Report};
+use super::{AgentReport, KnownNode, KnownService, ManagerReport, PortState, Report};
 use crate::{
     agent::Agent,
     doctor,
@@ -76,12 +76,16 @@ pub(in crate::doctor) async fn survey(agent: &Agent, access: &Access) -> Report 
     }
 }
 
-async fn counted_services(agent: &Agent) -> Vec<(String, ServiceStatus)> {
+async fn counted_services(agent: &Agent) -> Vec<KnownService> {
     status::services::list(agent)
         .await
         .unwrap_or_default()
         .into_iter()
-        .map(|service| (service.spec.name, service.service_status))
+        .map(|service| KnownService {
+            is_of_docker: service.spec.labels.contains_key(ClusterService::OF_DOCKER),
+            name: service.spec.name,
+            status: service.service_status,
+        })
         .collect()
 }
 
@@ -147,7 +151,7 @@ fn port_state(greeted: Result<Greeted, ClientError>) -> (PortState, Option<Agent
             };
             (port_state, Some(greeting))
         }
-        Err(ClientError::Connect { source, .. }) => (PortState::Closed(source.to_string()), None),
+        Err(ClientError::Connect { source, .. }) => (PortState::Closed(chain(&source)), None),
         Err(ClientError::TimedOut { .. }) => (PortState::Closed("timed out".to_owned()), None),
         Err(error) => (PortState::Closed(chain(&error)), None),
     }

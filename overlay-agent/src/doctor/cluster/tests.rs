@@ -226,13 +226,11 @@ fn a_manager_lags_or_is_not_reached() {
     let mut report = healthy();
     managing(&mut report).voters[1].behind = Some(5_210);
     managing(&mut report).voters[2].heard = Some(Duration::from_mins(4));
-    report.nodes[2].port = Some(PortState::Closed(
-        "Connection refused (os error 111)".to_owned(),
-    ));
+    report.nodes[2].port = Some(PortState::Closed("Connection refused".to_owned()));
     assert_eq!(
         problems(&report),
         "\
-! manager ports: could not reach c at 192.0.2.3:2377: Connection refused (os error 111)
+! manager ports: could not reach c at 192.0.2.3:2377: Connection refused
   → allow this host to reach 192.0.2.3:2377; if it already can, check the agent's log on c
 ! manager log: c has not responded to the leader for 4 min
   → allow the leader to reach c on TCP port 2377; if it already can, check the agent's log on c
@@ -351,7 +349,7 @@ fn a_certificate_expires() {
     assert_eq!(
         left(91),
         "\
-✗ certificate: not valid for another 24 h: this node's clock is wrong, or the issuing manager's was
+✗ certificate: not valid for another 24 h: the clock of this node or of the issuing manager is wrong
   → correct the clock, and run an NTP client to keep it synchronised
 "
     );
@@ -390,13 +388,65 @@ fn a_node_is_a_copy_or_was_removed_or_promoted() {
     );
 }
 
+fn service(name: &str, running_tasks: u64, desired_tasks: u64) -> KnownService {
+    KnownService {
+        name: name.to_owned(),
+        status: ServiceStatus {
+            running_tasks,
+            desired_tasks,
+        },
+        is_of_docker: false,
+    }
+}
+
+#[test]
+fn docker_starts_the_tasks_of_its_services() {
+    for (is_of_docker, command) in [
+        (false, "`overlay run --service api -- COMMAND`"),
+        (true, "`docker service ps api`"),
+    ] {
+        let mut report = healthy();
+        managing(&mut report).services = vec![KnownService {
+            is_of_docker,
+            ..service("api", 0, 0)
+        }];
+        let output = problems(&report);
+        assert!(output.contains(command), "{output}");
+    }
+}
+
+#[test]
+fn remedies_name_the_ports_of_the_managers() {
+    let mut report = healthy();
+    for node in &mut report.nodes {
+        node.control.set_port(2477);
+    }
+    report.nodes[1].control.set_port(2577);
+
+    let mut leader = report.clone();
+    let silent = &mut managing(&mut leader).voters[1];
+    silent.address.set_port(2577);
+    silent.heard = None;
+    let mut candidate = report.clone();
+    managing(&mut candidate).leader = None;
+    let mut worker = as_worker(report);
+    for node in &mut worker.nodes[..3] {
+        node.port = Some(PortState::Closed("timed out".to_owned()));
+    }
+
+    for (report, remedy) in [
+        (leader, "reach b on TCP port 2577;"),
+        (candidate, "reach each other on TCP port 2477 or 2577\n"),
+        (worker, "reach one on TCP port 2477 or 2577;"),
+    ] {
+        let output = problems(&report);
+        assert!(output.contains(remedy), "{output}");
+    }
+}
+
 #[test]
 fn a_manager_knows_of_copies_and_of_services_without_tasks() {
     let mut report = healthy();
-    let status = |running_tasks, desired_tasks| ServiceStatus {
-        running_tasks,
-        desired_tasks,
-    };
     let managing = managing(&mut report);
     managing.duplicates = vec![DuplicateNode {
         node: id(4),
@@ -404,9 +454,9 @@ fn a_manager_knows_of_copies_and_of_services_without_tasks() {
         copies: vec![[192, 0, 2, 9].into()],
     }];
     managing.services = vec![
-        ("api".to_owned(), status(0, 0)),
-        ("db".to_owned(), status(2, 2)),
-        ("web".to_owned(), status(1, 3)),
+        service("api", 0, 0),
+        service("db", 2, 2),
+        service("web", 1, 3),
     ];
     assert_eq!(
         problems(&report),

@@ -13,7 +13,7 @@ use http_body_util::Empty;
 use hyper::{Request, client::conn::http1, header};
 use hyper_util::rt::TokioIo;
 use overlay_kernel::netlink::Namespace;
-use overlay_model::HealthProbe;
+use overlay_model::{HealthProbe, chain};
 use tokio::{task, time};
 
 use super::Check;
@@ -41,7 +41,7 @@ async fn attempt(check: Arc<Check>, limit: Duration) -> Result<(), String> {
         HealthProbe::Http { path, .. } => {
             let status = get(stream, address, &path)
                 .await
-                .map_err(|error| error.to_string())?;
+                .map_err(|error| chain(&error))?;
             if (200..400).contains(&status) {
                 Ok(())
             } else {
@@ -53,18 +53,18 @@ async fn attempt(check: Arc<Check>, limit: Duration) -> Result<(), String> {
 
 fn connect(check: &Check, address: SocketAddr, limit: Duration) -> Result<TcpStream, String> {
     let namespace =
-        Namespace::find(&check.netns, check.namespace).map_err(|error| error.to_string())?;
+        Namespace::find(&check.netns, check.namespace).map_err(|error| chain(&error))?;
     let namespace = namespace.ok_or("network namespace not found")?;
     let connected = namespace
         .run(|| TcpStream::connect_timeout(&address, limit))
-        .map_err(|error| error.to_string())?;
+        .map_err(|error| chain(&error))?;
     connected.map_err(|error| {
         if error.kind() == io::ErrorKind::ConnectionRefused {
             "connection refused".to_owned()
         } else if error.kind() == io::ErrorKind::TimedOut {
             timeout_message(limit)
         } else {
-            error.to_string()
+            chain(&error)
         }
     })
 }

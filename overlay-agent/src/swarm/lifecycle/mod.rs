@@ -355,7 +355,7 @@ async fn resolve(remote: &str) -> Result<Vec<SocketAddr>, ApiError> {
     };
     let found: Vec<SocketAddr> = lookup_host(remote)
         .await
-        .map_err(|error| unknown(error.to_string()))?
+        .map_err(|error| unknown(chain(&error)))?
         .collect();
     if found.is_empty() {
         return Err(unknown("no addresses found".to_owned()));

@@ -30,7 +30,7 @@ pub struct HostPort {
 #[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
 pub enum AddressError {
     #[error(
-        "`{text}` is not a valid address or interface name: expected one such as 192.0.2.1 or eth0"
+        "`{text}` is not a valid address or interface name: expected a value such as 192.0.2.1 or eth0"
     )]
     Host { text: String },
     #[error("`{text}` is not a valid manager address: expected HOST:PORT, such as 192.0.2.1:2377")]

@@ -69,9 +69,15 @@ impl<T: Serialize> Answered<T> {
 }
 
 impl<R: Row + Clone> Answered<Vec<R>> {
+    /// If every name was rejected, there is no table, not even its header.
     pub(super) fn rows(self, list: List, format: &Format) -> Result<Answer, OutputError> {
+        let text = if self.answers.is_empty() && !matches!(format, Format::Json) {
+            String::new()
+        } else {
+            listed(&self.answers.concat(), list, format)?
+        };
         Ok(Answer {
-            text: listed(&self.answers.concat(), list, format)?,
+            text,
             problems: self.problems,
             ..Answer::default()
         })

@@ -8,8 +8,10 @@ pub(super) mod swarm;
 
 use std::{
     ffi::OsString,
+    fmt::Display,
     net::IpAddr,
     path::{Path, PathBuf},
+    str::FromStr,
 };
 
 use clap::{Arg, Args, CommandFactory as _, Parser, Subcommand, ValueEnum, error::ErrorKind};
@@ -304,6 +306,17 @@ pub(super) fn check_endpoint_name(name: &str) -> Result<(), String> {
     Err(format!(
         "`{name}` is not a valid DNS name; use at most 63 characters between dots, and no trailing dot"
     ))
+}
+
+/// Parses a number in a range. clap's own parser reports the range in Rust's syntax.
+fn number<T>(least: T, most: T) -> impl Fn(&str) -> Result<T, String> + Clone
+where
+    T: Copy + Display + FromStr + PartialOrd,
+{
+    move |text| match text.parse::<T>() {
+        Ok(number) if (least..=most).contains(&number) => Ok(number),
+        Ok(_) | Err(_) => Err(format!("expected a number from {least} to {most}")),
+    }
 }
 
 /// The agent has a different working directory.

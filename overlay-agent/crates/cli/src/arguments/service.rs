@@ -6,7 +6,7 @@ use clap::{Args, Subcommand, ValueEnum};
 use overlay_api::types::{ServiceCreate, ServiceInfo, ServiceUpdate};
 use overlay_model::{EndpointMode, HealthCheck, HealthProbe, PortSpec, PublishMode};
 
-use super::{inspect_format, invalid, swarm::duration};
+use super::{inspect_format, invalid, number, swarm::duration};
 use crate::{
     filter::Term,
     pair::{self, Pair},
@@ -137,7 +137,7 @@ pub(crate) struct ServiceUpdateArguments {
 #[derive(Debug, Args)]
 pub(crate) struct HealthArguments {
     /// Check health by connecting to this TCP port; only healthy tasks receive new connections
-    #[arg(long = "health-tcp", value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..))]
+    #[arg(long = "health-tcp", value_name = "PORT", value_parser = number(1, u16::MAX))]
     pub(crate) tcp: Option<u16>,
     /// Check health with an HTTP GET (e.g. "80/healthz"); only tasks that return 200 to 399 receive new connections
     #[arg(long = "health-http", value_name = "PORT/PATH", conflicts_with = "tcp")]
@@ -149,7 +149,7 @@ pub(crate) struct HealthArguments {
     #[arg(long = "health-timeout", value_name = "DURATION", value_parser = duration)]
     pub(crate) timeout: Option<Duration>,
     /// Consecutive failures needed to report unhealthy [default: 3]
-    #[arg(long = "health-retries", value_name = "NUMBER", value_parser = clap::value_parser!(u32).range(1..))]
+    #[arg(long = "health-retries", value_name = "NUMBER", value_parser = number(1, u32::MAX))]
     pub(crate) retries: Option<u32>,
 }
 

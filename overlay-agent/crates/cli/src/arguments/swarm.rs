@@ -16,7 +16,7 @@ use overlay_api::types::{
 use overlay_config::parse_duration;
 use overlay_model::{Availability, Role};
 
-use super::invalid;
+use super::{invalid, number};
 use crate::secret_input::first_line;
 
 /// The default manager port.
@@ -124,16 +124,16 @@ pub(crate) struct InitArguments {
     #[command(flatten)]
     pub(crate) addresses: MembershipArguments,
     /// UDP port to use for data path (VXLAN) traffic, 1024 to 49151 [default: 4789]
-    #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1024..=49151))]
+    #[arg(long, value_name = "PORT", value_parser = number::<u16>(1024, 49151))]
     pub(crate) data_path_port: Option<u16>,
     /// UDP and TCP port to use for gossip on this node [default: 7946]
-    #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..))]
+    #[arg(long, value_name = "PORT", value_parser = number(1, u16::MAX))]
     pub(crate) gossip_port: Option<u16>,
     /// Default address pool in CIDR format (repeatable) [default: 10.0.0.0/8 and a unique local /48]
     #[arg(long, value_name = "SUBNET")]
     pub(crate) default_addr_pool: Vec<IpNet>,
     /// Default address pool subnet mask length [default: 24 for IPv4, 64 for IPv6]
-    #[arg(long, value_name = "LENGTH", value_parser = clap::value_parser!(u8).range(1..=126))]
+    #[arg(long, value_name = "LENGTH", value_parser = number::<u8>(1, 126))]
     pub(crate) default_addr_pool_mask_length: Option<u8>,
     /// Enable manager autolocking (encrypts manager state and requires an unlock key after a restart)
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true", conflicts_with_all = ["force_new_cluster", "restore"])]
@@ -162,7 +162,7 @@ pub(crate) struct JoinArguments {
     #[command(flatten)]
     pub(crate) addresses: MembershipArguments,
     /// UDP and TCP port to use for gossip on this node [default: 7946]
-    #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..))]
+    #[arg(long, value_name = "PORT", value_parser = number(1, u16::MAX))]
     pub(crate) gossip_port: Option<u16>,
     /// Manager address (the port defaults to 2377)
     #[arg(value_name = "HOST:PORT", value_parser = remote)]
@@ -210,7 +210,7 @@ pub(crate) struct SwarmUpdateArguments {
     #[arg(long, value_name = "DURATION", value_parser = duration)]
     key_rotation: Option<Duration>,
     /// Maximum number of networks each worker can create through Docker (0 allows none) [default: 64]
-    #[arg(long, value_name = "COUNT")]
+    #[arg(long, value_name = "COUNT", value_parser = number(0, u32::MAX))]
     worker_networks: Option<u32>,
     /// Enable or disable manager autolocking (encrypts manager state and requires an unlock key after a restart)
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]

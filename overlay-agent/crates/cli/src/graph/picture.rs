@@ -3,8 +3,9 @@
 use std::{cmp::Reverse, collections::BTreeMap, net::IpAddr};
 
 use overlay_api::types::{NetworkContainer, NetworkInfo, Talk};
+use overlay_model::count;
 
-use crate::{output::count, plain::plain};
+use crate::plain::plain;
 
 /// More would not be legible.
 pub(super) const MOST_NODES: usize = 48;

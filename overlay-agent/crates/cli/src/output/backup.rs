@@ -3,9 +3,9 @@
 use std::path::Path;
 
 use overlay_api::types::{BackupContent, FormerManager, GOSSIP_PORT, SwarmRestored};
-use overlay_model::Role;
+use overlay_model::{Role, count};
 
-use super::{quantity::count, swarm::join_command, time};
+use super::{swarm::join_command, time};
 
 pub(crate) fn swarm_backed_up(content: &BackupContent, file: &Path) -> String {
     format!(

@@ -22,7 +22,7 @@ pub(crate) fn checks(checks: &[Check]) -> String {
     };
     let (ok, warn) = (count(CheckVerdict::Ok), count(CheckVerdict::Warn));
     let fail = count(CheckVerdict::Fail);
-    let warnings = super::count(warn as u64, "warning");
+    let warnings = overlay_model::count(warn as u64, "warning");
     lines.push(format!("\n{ok} passed, {warnings}, {fail} failed\n"));
     lines.join("\n")
 }

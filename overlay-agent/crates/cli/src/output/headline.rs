@@ -1,9 +1,9 @@
 //! The first lines of `status` and `top`: a one-line cluster summary, followed by remedies if something is wrong.
 
 use overlay_api::types::{ClusterStatus, ClusterSummary, ManagerInfo, Mode, Reachability, Status};
-use overlay_model::Role;
+use overlay_model::{Role, count};
 
-use super::quantity::{self, count};
+use super::quantity;
 
 /// Managers send a heartbeat every few seconds, and gossip is faster still.
 const SILENCE_S: u64 = 30;
@@ -329,7 +329,7 @@ no quorum: 1 of 3 managers is reachable · 5 nodes, 2 down · 7 networks · 4 se
         assert_eq!(
             headline_of(Role::Worker, &names, 3, None, silent),
             "\
-no contact with a manager for 10m 0s · 5 nodes, 1 down · 7 networks · 4 services (as seen by this worker)
+no contact with a manager for 10m · 5 nodes, 1 down · 7 networks · 4 services (as seen by this worker)
   Traffic, DNS and services are unaffected; new containers can start within this node's leases.
   → start a manager, or restore connectivity to one: 192.0.2.1:2377, 192.0.2.2:2377, 192.0.2.3:2377
 "

@@ -27,7 +27,7 @@ pub(super) use headline::headline;
 pub(super) use network::{networks, pruned};
 pub(super) use node::{manager, nodes, state};
 use overlay_model::SHORT_ID;
-pub(super) use quantity::{count, memory};
+pub(super) use quantity::memory;
 use serde::Serialize;
 use serde_json::Value;
 pub(super) use service::services;

@@ -1,21 +1,11 @@
-//! Human-readable counts, durations and sizes.
+//! Human-readable durations and sizes.
 
-/// `1 node`, `2 nodes`, `2 addresses`, `2 policies`.
-pub(crate) fn count(number: u64, noun: &str) -> String {
-    match noun.strip_suffix("cy") {
-        _ if number == 1 => format!("1 {noun}"),
-        Some(stem) => format!("{number} {stem}cies"),
-        None if noun.ends_with('s') => format!("{number} {noun}es"),
-        None => format!("{number} {noun}s"),
-    }
-}
-
-/// `1h 2m 5s`; leading zeroes are left out.
+/// `1h 2m 5s`, `12h`.
 pub(super) fn duration(seconds: u64) -> String {
     let (days, hours) = (seconds / 86_400, seconds / 3_600 % 24);
     let (minutes, rest) = (seconds / 60 % 60, seconds % 60);
     let parts = [(days, "d"), (hours, "h"), (minutes, "m"), (rest, "s")];
-    let shown = parts.iter().skip_while(|(number, _)| *number == 0);
+    let shown = parts.iter().filter(|(number, _)| *number != 0);
     let texts: Vec<String> = shown
         .map(|(number, unit)| format!("{number}{unit}"))
         .collect();
@@ -49,26 +39,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nouns_agree_with_their_number() {
-        for (number, noun, text) in [
-            (0, "node", "0 nodes"),
-            (1, "policy", "1 policy"),
-            (2, "policy", "2 policies"),
-            (2, "address", "2 addresses"),
-            (2, "key", "2 keys"),
-        ] {
-            assert_eq!(count(number, noun), text);
-        }
-    }
-
-    #[test]
-    fn durations_begin_with_the_largest_unit() {
+    fn durations_omit_units_that_are_zero() {
         for (seconds, text) in [
             (0, "0s"),
             (59, "59s"),
-            (60, "1m 0s"),
+            (60, "1m"),
             (3725, "1h 2m 5s"),
-            (86_400, "1d 0h 0m 0s"),
+            (43_200, "12h"),
+            (86_405, "1d 5s"),
         ] {
             assert_eq!(duration(seconds), text);
         }

@@ -1,7 +1,7 @@
 //! Output of `overlay stats`.
 
 use overlay_api::types::{ControlCount, DropCount, Stats};
-use overlay_model::DnsCounts;
+use overlay_model::{DnsCounts, count};
 
 use super::table;
 
@@ -25,7 +25,7 @@ pub(crate) fn stats(stats: &Stats, with_zeroes: bool) -> String {
     });
     let lost = match stats.events_lost {
         0 => String::new(),
-        lost => format!("\n{} lost: not read in time\n", super::count(lost, "event")),
+        lost => format!("\n{} lost: not read in time\n", count(lost, "event")),
     };
     let happened = |event: &&ControlCount| with_zeroes || event.count > 0;
     let control = stats.control.iter().filter(happened).map(|event| {
@@ -44,7 +44,7 @@ pub(crate) fn stats(stats: &Stats, with_zeroes: bool) -> String {
         0 => String::new(),
         evicted => format!(
             "\n{} evicted from the full flow table; increase datapath.limits.flows\n",
-            super::count(evicted, "flow")
+            count(evicted, "flow")
         ),
     };
     let walks = table(["PATH", "PACKETS", "BYTES"], walks);

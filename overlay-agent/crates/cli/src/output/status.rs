@@ -4,15 +4,38 @@ use overlay_api::types::{
     AttachKind, AuditSummary, Balancing, ClusterStatus, EncryptionStatus, GossipStatus,
     ManagerInfo, MapUse, MissingFeature, Mode, NamesStatus, Status,
 };
-use overlay_model::Encap;
+use overlay_model::{Encap, count};
 
 use super::{fact, headline::headline, node, quantity, table, time};
 
 /// The headline, one line per fact, then map usage.
 pub(crate) fn status(status: &Status) -> String {
+    let mut text = headline(status) + "\n" + &agent(status);
+    if status.mode != Mode::None {
+        text.push_str(&data_plane(status));
+    }
+    for MissingFeature { feature, costs } in &status.missing_features {
+        text.push_str(&fact("Missing", &format!("{feature}: {costs}")));
+    }
+    if let Some(status) = &status.cluster {
+        text.push('\n');
+        text.push_str(&cluster(status));
+    }
+    if !status.maps.is_empty() {
+        text.push('\n');
+        text.push_str(&maps(&status.maps));
+    }
+    text
+}
+
+fn agent(status: &Status) -> String {
+    let node = match status.mode {
+        Mode::None => status.node.clone(),
+        Mode::Static | Mode::Swarm => format!("{} ({})", status.node, status.address),
+    };
     let up = quantity::duration(status.uptime_s);
-    let facts = [
-        ("Node", format!("{} ({})", status.node, status.address)),
+    super::facts(&[
+        ("Node", node),
         ("Mode", mode(status.mode).to_owned()),
         (
             "Version",
@@ -27,6 +50,11 @@ pub(crate) fn status(status: &Status) -> String {
                 attach(status.attach)
             ),
         ),
+    ])
+}
+
+fn data_plane(status: &Status) -> String {
+    let facts = [
         (
             "Encapsulation",
             format!("{}, UDP port {}", encap(status.encap), status.port),
@@ -37,31 +65,18 @@ pub(crate) fn status(status: &Status) -> String {
         ("Peers", status.peers.to_string()),
         (
             "Routes",
-            format!(
-                "{} exact, {}",
-                status.routes,
-                quantity::count(status.blocks, "block")
-            ),
+            format!("{} exact, {}", status.routes, count(status.blocks, "block")),
         ),
         ("Programmed in", format!("{} ms", status.programmed_ms)),
         ("Audits", audits(status.audit)),
     ];
-    let mut text = headline(status) + "\n" + &super::facts(&facts);
+    let mut text = super::facts(&facts);
     if let Some(status) = &status.names {
         text.push_str(&names(status));
     }
     if let Some(status) = &status.encryption {
         text.push_str(&fact("Encryption", &encryption(status)));
     }
-    for MissingFeature { feature, costs } in &status.missing_features {
-        text.push_str(&fact("Missing", &format!("{feature}: {costs}")));
-    }
-    if let Some(status) = &status.cluster {
-        text.push('\n');
-        text.push_str(&cluster(status));
-    }
-    text.push('\n');
-    text.push_str(&maps(&status.maps));
     text
 }
 
@@ -75,7 +90,7 @@ fn names(status: &NamesStatus) -> String {
             "DNS",
             &format!(
                 "{}, served at {servers}",
-                quantity::count(status.addresses, "address")
+                count(status.addresses, "address")
             ),
         )
     };
@@ -92,11 +107,11 @@ fn encryption(status: &EncryptionStatus) -> String {
         (true, None) => "no key yet".to_owned(),
         (true, Some(generation)) => format!(
             "{}, key generation {generation} in use with {} of {}, {}, {}, {} repaired",
-            quantity::count(status.networks, "network"),
+            count(status.networks, "network"),
             status.converged,
-            quantity::count(status.partners, "peer"),
-            quantity::count(status.states, "state"),
-            quantity::count(status.policies, "policy"),
+            count(status.partners, "peer"),
+            count(status.states, "state"),
+            count(status.policies, "policy"),
             status.repaired_total,
         ),
     };
@@ -166,24 +181,24 @@ fn gossip(gossip: &GossipStatus) -> String {
             "Gossip",
             &format!(
                 "{} alive{suspected}, {failed} failed; {} known",
-                quantity::count(*alive, "node"),
-                quantity::count(*claims, "address")
+                count(*alive, "node"),
+                count(*claims, "address")
             ),
         ),
         fact(
             "Convergence",
             &format!(
                 "{} received, {queued} queued; {repaired} recovered in {}",
-                quantity::count(*received, "update"),
-                quantity::count(*exchanges, "state exchange")
+                count(*received, "update"),
+                count(*exchanges, "state exchange")
             ),
         ),
         fact(
             "Dropped",
             &format!(
                 "{} rejected, {} withdrawn",
-                quantity::count(*refused, "message"),
-                quantity::count(*withdrawn, "local address")
+                count(*refused, "message"),
+                count(*withdrawn, "local address")
             ),
         ),
     ]
@@ -213,7 +228,7 @@ fn audits(audit: AuditSummary) -> String {
         Some(last) => format!(
             "{runs}, last at {}; {}, {last_repaired} in the last audit",
             time::seconds(last),
-            quantity::count(repaired_total, "repair")
+            count(repaired_total, "repair")
         ),
         None => "none yet".to_owned(),
     }

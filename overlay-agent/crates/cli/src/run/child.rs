@@ -14,6 +14,7 @@ use nix::{
     sys::signal::{Signal, kill},
     unistd::Pid,
 };
+use overlay_model::chain;
 use tokio::process::{Child, Command};
 
 use super::signals::Signals;
@@ -75,8 +76,9 @@ fn not_started(program: &OsStr, error: &io::Error) -> ExitCode {
         ""
     };
     warn(&format!(
-        "could not run `{}`: {error}{help}",
-        program.display()
+        "could not run `{}`: {}{help}",
+        program.display(),
+        chain(error)
     ));
     ExitCode::from(if is_missing { NOT_FOUND } else { NOT_RUNNABLE })
 }

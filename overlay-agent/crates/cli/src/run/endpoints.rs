@@ -2,7 +2,6 @@
 
 use std::{net::IpAddr, path::PathBuf, time::Duration};
 
-use anyhow::Context as _;
 use nix::unistd;
 use overlay_api::{
     Client, ClientError, ErrorKind,
@@ -57,10 +56,7 @@ impl<'a> Endpoints<'a> {
                 ports: interface.ports.clone(),
                 id: None,
             };
-            let made =
-                self.client.send(request).await.with_context(|| {
-                    format!("could not attach to network `{}`", interface.network)
-                })?;
+            let made = self.client.send(request).await?;
             for warning in &made.warnings {
                 warn(&format!("warning: {warning}"));
             }
@@ -83,11 +79,7 @@ impl<'a> Endpoints<'a> {
             aliases: run.aliases.clone(),
             ports: run.ports.clone(),
         };
-        self.attached = self
-            .client
-            .send(request)
-            .await
-            .with_context(|| format!("could not attach to service `{service}`"))?;
+        self.attached = self.client.send(request).await?;
         for warning in self.attached.iter().flat_map(|made| &made.warnings) {
             warn(&format!("warning: {warning}"));
         }
@@ -155,8 +147,10 @@ impl<'a> Endpoints<'a> {
                 }
                 Err(error) if Instant::now() >= until => {
                     let error = anyhow::Error::from(error);
-                    let error =
-                        error.context(format!("could not drain `{}`, stopping it now", self.name));
+                    let error = error.context(format!(
+                        "could not drain task {} (stopping it now)",
+                        self.name
+                    ));
                     warn(&message(&error));
                     return;
                 }
@@ -177,7 +171,7 @@ impl<'a> Endpoints<'a> {
                 Err(ClientError::Refused(error)) if error.kind == ErrorKind::NotFound => {}
                 Err(error) => {
                     let error = anyhow::Error::from(error).context(format!(
-                        "could not detach `{}` from network `{}` (the agent will remove it at the next audit)",
+                        "could not detach {} from network {} (the agent will remove it at the next audit)",
                         self.name, endpoint.network
                     ));
                     warn(&message(&error));

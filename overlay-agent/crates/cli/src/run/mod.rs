@@ -137,7 +137,7 @@ async fn supervise(
         tokio::select! {
             ended = &mut command => return ended,
             () = endpoints.removed() => {
-                warn(&format!("service `{service}` was removed; stopping this task"));
+                warn(&format!("service {service} was removed; stopping this task"));
                 // As Docker does; the signal is forwarded like any other.
                 raise(Signal::SIGTERM).context("could not stop the command")?;
             }

@@ -281,7 +281,7 @@ async fn a_network_that_fails_takes_the_others_along() {
 
     assert_eq!(
         error,
-        "could not attach to network `red`: network red not found\n  → run `overlay network ls` to list networks"
+        "network red not found\n  → run `overlay network ls` to list networks"
     );
     assert!(!scene.path("ran").exists());
     scene.assert_nothing_is_left();

@@ -19,6 +19,7 @@ use nix::{
     sched::{CloneFlags, unshare},
     sys::statvfs::{FsFlags, Statvfs, statvfs},
 };
+use overlay_model::chain;
 use rustix::{
     fs::inotify::{self, CreateFlags, Reader, WatchFlags},
     io::Errno,
@@ -72,7 +73,8 @@ impl View {
             .context("could not disable mount propagation to the host")?;
         if let Err(error) = show_own_interfaces() {
             warn(&format!(
-                "could not remount {INTERFACES}, so it shows the host's interfaces: {error}"
+                "could not remount {INTERFACES}, so it shows the host's interfaces: {}",
+                chain(&error)
             ));
         }
         let own = own_files(lines, servers)?;
@@ -103,7 +105,8 @@ impl View {
         loop {
             if let Err(error) = self.sync().await {
                 warn(&format!(
-                    "/etc is no longer synchronised with the host: {error}"
+                    "/etc is no longer synchronised with the host: {}",
+                    chain(&error)
                 ));
                 return std::future::pending().await;
             }
@@ -200,6 +203,6 @@ fn hide(directory: &str) {
     let flags = MsFlags::MS_RDONLY;
     let hidden = mount(Some("tmpfs"), directory, Some("tmpfs"), flags, options);
     if let Err(error) = hidden {
-        warn(&format!("could not hide {directory}: {error}"));
+        warn(&format!("could not hide {directory}: {}", chain(&error)));
     }
 }

@@ -109,12 +109,15 @@ fn wrong_usage_of_swarm() {
         ),
         (
             "overlay swarm init --data-path-port 80",
-            "80 is not in 1024..=49151",
+            "expected a number from 1024 to 49151",
         ),
-        ("overlay swarm init --gossip-port 0", "0 is not in 1.."),
+        (
+            "overlay swarm init --gossip-port 0",
+            "expected a number from 1 to 65535",
+        ),
         (
             "overlay swarm join --token x --gossip-port 0 a",
-            "0 is not in 1..",
+            "expected a number from 1 to 65535",
         ),
         (
             "overlay swarm init --default-addr-pool ten",

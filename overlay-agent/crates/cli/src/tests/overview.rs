@@ -104,10 +104,16 @@ MAP "
 
     status["mode"] = json!("none");
     status["cluster"] = Value::Null;
+    status["address"] = json!("0.0.0.0");
+    status["maps"] = json!([]);
     let alone = replying::<GetStatus>(status);
     let output = text(&alone, "status").await;
     let first = "not part of a swarm: run `overlay swarm init` to create one, or `overlay swarm join` to join one\n\n";
     assert!(output.starts_with(first), "{output}");
+    assert!(output.contains("\nNode:           a\n"), "{output}");
+    for absent in ["Endpoints:", "MAP"] {
+        assert!(!output.contains(absent), "{output}");
+    }
     let alone = json(&alone, "status").await;
     assert_eq!(alone["mode"], "none");
     assert_eq!(alone["cluster"], Value::Null);

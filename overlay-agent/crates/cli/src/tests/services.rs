@@ -221,6 +221,17 @@ ID            NAME   NODE  NETWORK   ADDRESS            CURRENT STATE  ERROR    
     assert_printed(&agent, lines).await;
 }
 
+#[tokio::test]
+async fn service_ps_of_an_unknown_service_prints_no_table() {
+    let reply = |call: ListTasks| Err(refusals::no_service(&call.name));
+    let agent = Replies::none().on(reply).start();
+
+    let answer = ask(&agent, "service ps nope").await.unwrap();
+
+    assert_eq!(answer.text, "");
+    assert!(answer.problems[0].starts_with("service nope not found"));
+}
+
 #[test]
 fn options_become_a_request() {
     let line = "overlay service create --name web --network a --network b --endpoint-mode vip \

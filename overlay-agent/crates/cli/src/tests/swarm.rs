@@ -213,7 +213,7 @@ GENERATION  USE
 1           receive only
 2           send and receive
 
-last rotated 2025-11-22T15:00:00Z, rotation interval 1h 30m 0s
+last rotated 2025-11-22T15:00:00Z, rotation interval 1h 30m
 ";
     assert_printed(
         &agent,

@@ -24,7 +24,7 @@ fn wrong_usage_is_explained_by_clap() {
         ("overlay run --network blue", "<COMMAND>..."),
         (
             "overlay run --network blue --network blue -- true",
-            "network `blue` is specified more than once",
+            "network blue is specified more than once",
         ),
         (
             "overlay run --network a --network b --ip 10.0.0.1 -- true",

@@ -137,17 +137,17 @@ fn totals(history: &History) -> String {
         }
         counters
     });
-    let parts = [
-        (sample.traffic.is_ok(), "bit/s", "sent"),
-        (sample.traffic.is_ok(), "bit/s", "received"),
-        (sample.stats.is_ok(), "packets/s", "dropped"),
-    ];
-    let counted = parts.into_iter().filter(|(is_counted, ..)| *is_counted);
-    let texts = counted.map(|(_, unit, what)| {
-        let rate = short(rates.get(what).copied().unwrap_or_default());
-        format!("{rate} {unit} {what}")
-    });
-    let texts: Vec<String> = texts.collect();
+    let rate = |what: &str| rates.get(what).copied().unwrap_or_default();
+    let mut texts = Vec::new();
+    if sample.traffic.is_ok() {
+        texts
+            .extend(["sent", "received"].map(|what| format!("{} bit/s {what}", short(rate(what)))));
+    }
+    if sample.stats.is_ok() {
+        let dropped = rate("dropped");
+        let unit = if dropped == 1 { "packet" } else { "packets" };
+        texts.push(format!("{} {unit}/s dropped", short(dropped)));
+    }
     if texts.is_empty() {
         return String::new();
     }

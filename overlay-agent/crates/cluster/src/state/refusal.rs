@@ -76,7 +76,7 @@ pub enum ChangeRefusal {
     IsManager { node: NodeId },
     #[error("node {node} is not down and can't be removed")]
     NotDown { node: NodeId },
-    #[error("label `{label}` not found on node {node}")]
+    #[error("label {label} not found on node {node}")]
     NoLabel { node: NodeId, label: String },
     #[error("invalid {what}: the name before `=` is empty")]
     NoKey {

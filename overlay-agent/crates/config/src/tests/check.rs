@@ -37,7 +37,7 @@ fn every_error_is_found_with_its_line_and_none_that_only_follows() {
     let expected = [
         "agent.yaml, line 2: datapath: unknown field `prot`",
         "agent.yaml, line 2: datapath.port: 99999 is out of range",
-        "agent.yaml, line 6: cluster.nodes[a].blocks.green: network `green` not found in",
+        "agent.yaml, line 6: cluster.nodes[a].blocks.green: network green not found in",
         "agent.yaml, line 8: cluster.nodes[b].address: `192.0.2` is not a valid IP address",
         "agent.yaml, line 12: cluster.networks[red].vni: invalid VNI 0",
         "agent.yaml, line 12: cluster.networks[red].subnets: 10.2.0.1/24 has host bits set",

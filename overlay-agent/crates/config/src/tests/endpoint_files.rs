@@ -72,7 +72,7 @@ fn bad_lines_are_named_by_their_number() {
     );
     refused(
         "# one\ngreen 10.1.0.210",
-        "endpoints.txt, line 2: network `green` not found in cluster.networks (blue); correct the name or add the \
+        "endpoints.txt, line 2: network green not found in cluster.networks (blue); correct the name or add the \
          network",
     );
     refused(
@@ -85,12 +85,12 @@ fn bad_lines_are_named_by_their_number() {
 fn an_address_may_not_come_twice() {
     refused(
         "blue 10.1.0.210\nblue 10.1.0.211\nblue 10.1.0.210\n",
-        "endpoints.txt, line 3: duplicate address 10.1.0.210 in network `blue`, also listed at endpoints.txt, line \
+        "endpoints.txt, line 3: duplicate address 10.1.0.210 in network blue, also listed at endpoints.txt, line \
          1; remove one of the entries",
     );
     refused(
         "blue 10.1.0.200\n",
-        "endpoints.txt, line 1: duplicate address 10.1.0.200 in network `blue`, also listed at \
+        "endpoints.txt, line 1: duplicate address 10.1.0.200 in network blue, also listed at \
          cluster.nodes[b].endpoints[0]; remove one of the entries",
     );
 }
@@ -106,7 +106,7 @@ fn files_that_cannot_be_read_are_named() {
     assert_eq!(
         error,
         format!(
-            "could not read {} (set in cluster.nodes[b].endpoints_from): No such file or directory (os error 2)",
+            "could not read {} (set in cluster.nodes[b].endpoints_from): No such file or directory",
             path.display()
         )
     );
@@ -114,7 +114,7 @@ fn files_that_cannot_be_read_are_named() {
     let missing = message_of(&Settings::load(Some(Path::new("/no/such")), "/d", "/r").unwrap_err());
     assert_eq!(
         missing,
-        "could not read configuration file /no/such: No such file or directory (os error 2)"
+        "could not read configuration file /no/such: No such file or directory"
     );
 }
 

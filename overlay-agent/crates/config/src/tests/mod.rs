@@ -6,9 +6,9 @@ mod documentation;
 mod endpoint_files;
 mod refusals;
 
-use std::{error::Error, fmt::Write as _, path::Path};
+use std::path::Path;
 
-use overlay_model::Desired;
+use overlay_model::{Desired, chain};
 
 use super::{Cluster, Settings, SettingsError, StaticCluster};
 
@@ -48,13 +48,7 @@ fn desired(settings: &Settings) -> &Desired {
 
 /// An error with all its causes, as the agent prints it.
 fn message_of(error: &SettingsError) -> String {
-    let mut text = error.to_string();
-    let mut cause = error.source();
-    while let Some(source) = cause {
-        write!(text, ": {source}").unwrap();
-        cause = source.source();
-    }
-    text
+    chain(error)
 }
 
 /// `CLUSTER` with one part replaced.

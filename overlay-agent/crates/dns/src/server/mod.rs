@@ -148,5 +148,5 @@ fn reason(socket_address: SocketAddr, error: &io::Error) -> String {
              -lntup sport = :{port}` to find it"
         );
     }
-    format!("could not listen on {socket_address}: {error}")
+    format!("could not listen on {socket_address}: {}", chain(error))
 }

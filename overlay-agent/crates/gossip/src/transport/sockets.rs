@@ -22,8 +22,7 @@ pub(crate) struct Sockets {
 
 #[derive(Debug, thiserror::Error)]
 #[error(
-    "could not listen for gossip on {address} (TCP and UDP); Docker uses port 7946, choose another with \
-     `--gossip-port`"
+    "could not listen for gossip on {address} (choose another port with --gossip-port; Docker's swarm uses 7946)"
 )]
 pub struct ListenError {
     pub address: SocketAddr,

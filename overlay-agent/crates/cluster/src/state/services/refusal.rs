@@ -22,7 +22,7 @@ pub enum ServiceRefusal {
         /// The other service's name.
         other: String,
     },
-    #[error("label `{label}` not found on service {service}")]
+    #[error("label {label} not found on service {service}")]
     NoLabel { service: String, label: String },
     #[error("invalid option {option}={value}: {problem}")]
     Option {
@@ -74,7 +74,7 @@ pub enum ServiceRefusal {
     },
     #[error("all published ports from 30000 to 32767 are in use ({protocol})")]
     NoPortLeft { protocol: Protocol },
-    #[error("service {service} does not publish target port {port}/{protocol} in that mode")]
+    #[error("service {service} has no matching published port for target port {port}/{protocol}")]
     NotPublished {
         service: String,
         /// The tasks' port.
@@ -138,8 +138,9 @@ impl ServiceRefusal {
                  with mode=host"
             }
             Self::NetworkTwice { .. } => "specify each network only once",
-            Self::NotOnNetwork { .. } | Self::NotPublished { .. } => {
-                "run `overlay service inspect` to see its networks and ports"
+            Self::NotOnNetwork { .. } => "run `overlay service inspect` to see its networks",
+            Self::NotPublished { .. } => {
+                "run `overlay service inspect` to see its ports; specify mode=host to remove a port in host mode"
             }
             Self::PortZero | Self::PortRange => "choose a port from 1 to 60999",
             Self::PortMasqueraded { .. } => "choose a port below 61000",

@@ -7,12 +7,12 @@ use crate::tests::with;
 fn a_network_that_is_not_there() {
     refused(
         &with("{blue: [10.1.0.64/26]}", "{green: [10.1.0.64/26]}"),
-        "agent.yaml: cluster.nodes[b].blocks.green: network `green` not found in cluster.networks (blue); correct \
+        "agent.yaml: cluster.nodes[b].blocks.green: network green not found in cluster.networks (blue); correct \
          the name or add the network",
     );
     refused(
         &with("{network: blue", "{network: green"),
-        "agent.yaml: cluster.nodes[b].endpoints[0]: network `green` not found in cluster.networks (blue); correct \
+        "agent.yaml: cluster.nodes[b].endpoints[0]: network green not found in cluster.networks (blue); correct \
          the name or add the network",
     );
 }
@@ -34,7 +34,7 @@ fn a_block_outside_its_network() {
 #[test]
 fn blocks_that_overlap() {
     let of_a = "agent.yaml: cluster.nodes[b].blocks.blue:";
-    let end = "of node `a` in the same network; blocks must not overlap";
+    let end = "of node a in the same network; blocks must not overlap";
     refused(
         &with("10.1.0.64/26", "10.1.0.32/28"),
         &format!("{of_a} 10.1.0.32/28 overlaps 10.1.0.0/26 {end}"),
@@ -75,7 +75,7 @@ fn an_endpoint_at_an_address_that_is_taken() {
             "endpoints: [",
             "endpoints: [{network: blue, address: 10.1.0.200}, ",
         ),
-        "agent.yaml: cluster.nodes[b].endpoints[1]: duplicate address 10.1.0.200 in network `blue`, also listed at \
+        "agent.yaml: cluster.nodes[b].endpoints[1]: duplicate address 10.1.0.200 in network blue, also listed at \
          cluster.nodes[b].endpoints[0]; remove one of the entries",
     );
 }
@@ -90,6 +90,6 @@ fn a_bad_ethernet_address() {
     refused(
         &with("02:42:0a:01:00:c8", "03:42:0a:01:00:c8"),
         "agent.yaml: cluster.nodes[b].endpoints[0]: 03:42:0a:01:00:c8 is a multicast or zero address; use a \
-         unicast address (even second digit), such as 02:42:…",
+         unicast address such as 02:42:0a:01:00:05",
     );
 }

@@ -29,7 +29,7 @@ fn an_address_at_which_nobody_can_ask() {
         refused(
             &dns(&format!("addresses: [{text}]")),
             &format!(
-                "agent.yaml: dns.addresses: `{}` is not a valid IP address: expected one such as 169.254.53.53",
+                "agent.yaml: dns.addresses: `{}` is not a valid IP address: expected an address such as 169.254.53.53",
                 text.trim_matches('"')
             ),
         );

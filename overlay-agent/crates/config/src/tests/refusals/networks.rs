@@ -22,7 +22,7 @@ fn a_vni_out_of_range() {
 fn a_vni_of_two_networks() {
     refused(
         &format!("{CLUSTER}    - {{name: red, vni: 4096, subnets: [10.2.0.0/24]}}\n"),
-        "agent.yaml: cluster.networks[red].vni: VNI 4096 is already in use by network `blue`; VNIs must be unique",
+        "agent.yaml: cluster.networks[red].vni: VNI 4096 is already in use by network blue; VNIs must be unique",
     );
 }
 
@@ -30,7 +30,7 @@ fn a_vni_of_two_networks() {
 fn a_subnet_that_is_none() {
     refused(
         &with("10.1.0.0/24", "10.1.0.0"),
-        "agent.yaml: cluster.networks[blue].subnets: `10.1.0.0` is not a valid subnet: expected one such as \
+        "agent.yaml: cluster.networks[blue].subnets: `10.1.0.0` is not a valid subnet: expected CIDR format, such as \
          10.1.0.0/24 or \"fd00:1::/64\"",
     );
     refused(
@@ -68,7 +68,7 @@ fn a_subnet_without_room() {
 #[test]
 fn a_subnet_containers_cannot_use() {
     for (subnet, what) in [
-        ("0.0.0.0/0", "`this host` addresses (0.0.0.0/8)"),
+        ("0.0.0.0/0", "reserved addresses (0.0.0.0/8)"),
         ("127.0.0.0/24", "loopback addresses (127.0.0.0/8)"),
         ("224.0.0.0/24", "multicast addresses (224.0.0.0/4)"),
         ("255.0.0.0/24", "reserved addresses (240.0.0.0/4)"),

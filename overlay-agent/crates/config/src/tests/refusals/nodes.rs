@@ -21,21 +21,21 @@ fn a_bad_name() {
 fn a_name_twice() {
     refused(
         &with("name: b\n", "name: a\n"),
-        "agent.yaml: cluster.nodes[1].name: duplicate name `a`; rename or remove one of the entries",
+        "agent.yaml: cluster.nodes[1].name: duplicate name a; rename or remove one of the entries",
     );
     refused(
         &with(
             "  networks:",
             "  networks:\n    - {name: blue, vni: 7, subnets: [10.9.0.0/24]}",
         ),
-        "agent.yaml: cluster.networks[1].name: duplicate name `blue`; rename or remove one of the entries",
+        "agent.yaml: cluster.networks[1].name: duplicate name blue; rename or remove one of the entries",
     );
     refused(
         &with(
             "{blue: [10.1.0.64/26]}",
             "{blue: [10.1.0.64/26], blue: [10.1.0.128/26]}",
         ),
-        "agent.yaml: cluster.nodes[b].blocks.blue: duplicate name `blue`; rename or remove one of the entries",
+        "agent.yaml: cluster.nodes[b].blocks.blue: duplicate name blue; rename or remove one of the entries",
     );
 }
 
@@ -43,11 +43,11 @@ fn a_name_twice() {
 fn a_node_that_is_none_of_the_nodes() {
     refused(
         &with("node: a", "node: c"),
-        "agent.yaml: node: `c` not found in cluster.nodes (a, b); set `node:` to one of them, or add it",
+        "agent.yaml: node: c is not listed in cluster.nodes (a, b); set `node:` to one of them, or add it",
     );
     refused(
         "{node: a, cluster: {mode: static, nodes: []}}",
-        "agent.yaml: node: `a` not found in cluster.nodes (none defined); set `node:` to one of them, or add \
+        "agent.yaml: node: a is not listed in cluster.nodes (none defined); set `node:` to one of them, or add \
          it",
     );
 }
@@ -56,17 +56,17 @@ fn a_node_that_is_none_of_the_nodes() {
 fn an_address_that_is_none() {
     refused(
         &with("192.0.2.1", "192.0.2"),
-        "agent.yaml: cluster.nodes[a].address: `192.0.2` is not a valid IP address: expected one such as 192.0.2.1 \
+        "agent.yaml: cluster.nodes[a].address: `192.0.2` is not a valid IP address: expected an address such as 192.0.2.1 \
          or \"2001:db8::1\"",
     );
     refused(
         &with("address: 10.1.0.200", "address: ten"),
-        "agent.yaml: cluster.nodes[b].endpoints[0]: `ten` is not a valid IP address: expected one such as \
+        "agent.yaml: cluster.nodes[b].endpoints[0]: `ten` is not a valid IP address: expected an address such as \
          10.1.0.200 or \"fd00:1::200\"",
     );
     refused(
         &with("vni: 4096", "vni: 4096, gateway: [one]"),
-        "agent.yaml: cluster.networks[blue].gateway: `one` is not a valid IP address: expected one such as \
+        "agent.yaml: cluster.networks[blue].gateway: `one` is not a valid IP address: expected an address such as \
          10.1.0.1 or \"fd00:1::1\"",
     );
 }
@@ -98,7 +98,7 @@ fn an_address_no_node_can_have() {
 fn an_address_of_two_nodes() {
     refused(
         &with("192.0.2.2", "192.0.2.1"),
-        "agent.yaml: cluster.nodes[b].address: 192.0.2.1 is already in use by node `a`; node addresses must be \
+        "agent.yaml: cluster.nodes[b].address: 192.0.2.1 is already in use by node a; node addresses must be \
          unique",
     );
 }
@@ -107,7 +107,7 @@ fn an_address_of_two_nodes() {
 fn nodes_of_both_families() {
     refused(
         &with("192.0.2.2", "2001:db8::2"),
-        "agent.yaml: cluster.nodes[b].address: 2001:db8::2 is IPv6, but node `a` has 192.0.2.1; all nodes must use \
+        "agent.yaml: cluster.nodes[b].address: 2001:db8::2 is IPv6, but node a has 192.0.2.1; all nodes must use \
          the same address family",
     );
 }

@@ -119,7 +119,7 @@ fn a_node_that_cannot_change_or_go() {
                     remove: ["zone".to_owned()].into(),
                 },
                 NotFound,
-                "label `zone` not found on node 0000000000000000000000002",
+                "label zone not found on node 0000000000000000000000002",
             ),
             (
                 Change::SetLabels {

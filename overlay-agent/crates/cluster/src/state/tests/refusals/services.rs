@@ -250,7 +250,7 @@ fn ports() {
                     }];
                 }),
                 NotFound,
-                "service web does not publish target port 80/udp in that mode",
+                "service web has no matching published port for target port 80/udp",
             ),
         ],
     );
@@ -331,7 +331,7 @@ fn health_checks_and_options() {
             (
                 editing(|edit| edit.remove_labels = ["x".to_owned()].into()),
                 NotFound,
-                "label `x` not found on service web",
+                "label x not found on service web",
             ),
             (
                 Change::RemoveService {

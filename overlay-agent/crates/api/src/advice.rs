@@ -1,4 +1,4 @@
-//! Advice on starting the agent and reading its log, which depends on whether systemd runs it.
+//! Advice on starting and stopping the agent and on reading its log, which depends on whether systemd runs it.
 
 use std::{fs, path::Path};
 
@@ -15,21 +15,35 @@ const UNIT_DIRECTORIES: [&str; 5] = [
     "lib/systemd/system",
 ];
 
+/// For messages of the agent itself.
+pub fn restart_agent() -> &'static str {
+    Launcher::of_this_process().restart()
+}
+
+/// For messages of the agent itself.
+pub fn check_log() -> &'static str {
+    Launcher::of_this_process().check_log()
+}
+
+/// For messages of other processes about the agent of this run directory.
+pub fn stop_agent(run_dir: &Path) -> &'static str {
+    Launcher::of_run_dir(run_dir).stop()
+}
+
 /// What starts and stops an agent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Supervisor {
+pub(crate) enum Launcher {
     Systemd,
     Other,
 }
 
-impl Supervisor {
+impl Launcher {
     /// For clients, which cannot ask an agent that is not running. The unit only serves the default run directory.
     pub(crate) fn of_run_dir(run_dir: &Path) -> Self {
         Self::on_host(Path::new("/"), run_dir)
     }
 
-    /// For the agent itself.
-    pub(crate) fn of_this_process() -> Self {
+    fn of_this_process() -> Self {
         Self::of_cgroups(&fs::read_to_string("/proc/self/cgroup").unwrap_or_default())
     }
 
@@ -64,7 +78,14 @@ impl Supervisor {
         format!("start it with `{command}`, or use --run-dir to select a running agent")
     }
 
-    pub(crate) fn restart(self) -> &'static str {
+    fn stop(self) -> &'static str {
+        match self {
+            Self::Systemd => "run `systemctl stop overlay-agent`",
+            Self::Other => "stop it",
+        }
+    }
+
+    fn restart(self) -> &'static str {
         match self {
             Self::Systemd => "run `systemctl restart overlay-agent`",
             Self::Other => "restart the agent",
@@ -90,7 +111,7 @@ mod tests {
         let root = tempfile::tempdir().unwrap();
         let root = root.path();
         let advice =
-            |run_dir| Supervisor::on_host(root, Path::new(run_dir)).start(Path::new(run_dir));
+            |run_dir| Launcher::on_host(root, Path::new(run_dir)).start(Path::new(run_dir));
         let by_hand = "start it with `overlay-agent --run-dir /run/overlay`";
         let (packaged, local) = (
             root.join("usr/lib/systemd/system"),
@@ -123,15 +144,15 @@ mod tests {
         for (cgroups, expected) in [
             (
                 "0::/system.slice/overlay-agent.service\n",
-                Supervisor::Systemd,
+                Launcher::Systemd,
             ),
             (
                 "0::/user.slice/user-0.slice/session-1.scope\n",
-                Supervisor::Other,
+                Launcher::Other,
             ),
-            ("", Supervisor::Other),
+            ("", Launcher::Other),
         ] {
-            assert_eq!(Supervisor::of_cgroups(cgroups), expected, "{cgroups}");
+            assert_eq!(Launcher::of_cgroups(cgroups), expected, "{cgroups}");
         }
     }
 }
