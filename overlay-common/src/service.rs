@@ -28,8 +28,8 @@ shared! {
         pub ring: Ring,
         /// Number of the service, given by the agent, never 0.
         pub service: u32,
-        /// Zero.
-        pub _reserved: u32,
+        /// `VIP_` flags.
+        pub flags: u32,
     }
 
     /// Key: a published port of this node.
@@ -146,6 +146,26 @@ pub const PORT_HOST: u16 = 2;
 pub const PORT_ENCRYPTED: u16 = 4;
 /// [`Port::flags`]: only clients in `CLIENT` may use it.
 pub const PORT_RESTRICTED: u16 = 8;
+/// [`Port::flags`]: [`client_hash`] chooses the backend.
+pub const PORT_BY_CLIENT: u16 = 16;
+
+/// [`Vip::flags`]: [`client_hash`] chooses the backend.
+pub const VIP_BY_CLIENT: u32 = 1;
+
+/// The hash that keeps a client with one backend. It must be the same on every node and in every release.
+#[inline(always)]
+pub const fn client_hash(client: &Address) -> u32 {
+    let hash = mixed(0x9e37_79b9_7f4a_7c15, u64::from_be(client.words[0]));
+    let hash = mixed(hash, u64::from_be(client.words[1]));
+    (mixed(hash, 0) >> 32) as u32
+}
+
+/// One step of a hash: the multiplier and the shift are those of `MurmurHash3`'s last mix.
+#[inline(always)]
+pub const fn mixed(hash: u64, word: u64) -> u64 {
+    let product = (hash ^ word).wrapping_mul(0xff51_afd7_ed55_8ccd);
+    product ^ product >> 33
+}
 
 impl PortKey {
     /// The key of a single port.
@@ -256,6 +276,24 @@ mod tests {
     use zerocopy::FromZeros as _;
 
     use super::*;
+
+    #[test]
+    fn neighbouring_clients_are_spread_evenly_and_alike_in_every_release() {
+        let hash = |number: u16| {
+            let [high, low] = number.to_be_bytes();
+            client_hash(&Address::from_v4([10, 0, high, low]))
+        };
+        let mut slots = [0_u32; 5];
+        for number in 0..10_000 {
+            slots[hash(number) as usize % 5] += 1;
+        }
+
+        assert!(
+            slots.iter().all(|count| (1880..=2120).contains(count)),
+            "{slots:?}"
+        );
+        assert_eq!(hash(2), 0x368b_2b69);
+    }
 
     #[test]
     fn a_range_leads_port_by_port() {

@@ -4,6 +4,7 @@ use overlay_common::{
     address::Address,
     flow::{FlowKey, Fragment, FragmentKey},
     reason::Reason,
+    service::{client_hash, mixed},
 };
 
 use crate::{
@@ -100,11 +101,14 @@ pub fn hash(key: &FlowKey) -> u32 {
     (hash >> 32) as u32
 }
 
-/// One step: the multiplier and the shift are those of `MurmurHash3`'s last mix.
+/// The hash that chooses the backend of a new flow.
 #[inline(always)]
-fn mixed(hash: u64, word: u64) -> u64 {
-    let product = (hash ^ word).wrapping_mul(0xff51_afd7_ed55_8ccd);
-    product ^ product >> 33
+pub fn choice(key: &FlowKey, is_by_client: bool) -> u32 {
+    if is_by_client {
+        client_hash(&key.source)
+    } else {
+        hash(key)
+    }
 }
 
 #[cfg(test)]

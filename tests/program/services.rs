@@ -95,10 +95,17 @@ impl Fixture {
         let vip = Vip {
             ring: Ring { first, size },
             service: 1,
-            _reserved: 0,
+            flags: 0,
         };
         vips.insert(EndpointKey::new(VNI, address.into()), vip, 0)
             .expect("insert");
+    }
+
+    pub(crate) fn mark_vip(&mut self, address: IpAddr, flags: u32) {
+        let mut vips: HashMap<_, EndpointKey, Vip> = self.map(abi::map::VIP);
+        let key = EndpointKey::new(VNI, address.into());
+        let vip = vips.get(&key, 0).expect("a VIP");
+        vips.insert(key, Vip { flags, ..vip }, 0).expect("insert");
     }
 
     pub(crate) fn set_slots(&mut self, first: u32, backends: &[u32]) {

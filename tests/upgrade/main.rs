@@ -223,4 +223,14 @@ fn nodes_of_the_earlier_release_join_a_swarm_of_this_one() {
             "{error:#}"
         ),
     }
+
+    let help = swarm[1].overlay(&["service", "create", "--help"]);
+    let knows_balance = help.expect("help").contains("--balance");
+    // A reset passes the check of the API, and is left to the leader's.
+    for (name, option) in [("web", "--balance=local"), ("shop", "--balance=default")] {
+        match Service::create(&swarm, name, &[option]) {
+            Ok(_) => assert!(knows_balance),
+            Err(error) => assert!(format!("{error:#}").contains("balance: "), "{error:#}"),
+        }
+    }
 }

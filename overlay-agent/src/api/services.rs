@@ -1,6 +1,6 @@
 //! Requests about services.
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
 use overlay_api::{
     ApiError, refusals,
@@ -11,10 +11,10 @@ use overlay_api::{
     },
 };
 use overlay_cluster::{
-    server::PORT_RANGES,
+    server::{BALANCE, PORT_RANGES},
     state::{Change, CreateService, HealthEdit, PortPattern, Reply, ServiceEdit},
 };
-use overlay_model::{EndpointMode, NetworkId, PortSpec, Role, ServiceId};
+use overlay_model::{ClusterService, EndpointMode, NetworkId, PortSpec, Role, ServiceId};
 
 use super::capacity::{self, Entries};
 use crate::{
@@ -90,6 +90,27 @@ async fn check_versions(
     Err(ApiError::conflict(problem).with_help("upgrade them first"))
 }
 
+/// Fails if a node of an earlier release would refuse or ignore these options.
+async fn check_options(
+    access: &Access,
+    options: &BTreeMap<String, String>,
+) -> Result<(), ApiError> {
+    let new = [ClusterService::VIP, ClusterService::BALANCE].map(|name| options.get(name));
+    if new.iter().flatten().all(|value| value.is_empty()) {
+        return Ok(());
+    }
+    let older = older_nodes(access, BALANCE).await.into_iter();
+    let older: Vec<String> = older.map(|node| node.hostname).collect();
+    if older.is_empty() {
+        return Ok(());
+    }
+    let problem = format!(
+        "these nodes run a version of overlay that does not support --vip and --balance: {}",
+        older.join(", ")
+    );
+    Err(ApiError::conflict(problem).with_help("upgrade them first"))
+}
+
 /// A service as the managers announced it last, without its tasks.
 fn service_info(access: &Access, id: ServiceId) -> Result<ServiceInfo, ApiError> {
     let view = access.view.borrow();
@@ -121,6 +142,7 @@ async fn create(agent: Arc<Agent>, call: ServiceCreate) -> Result<ServiceCreated
     };
     check_capacity(&agent, &access, &call.ports, with_vips)?;
     check_versions(&access, &call.ports, &[]).await?;
+    check_options(&access, &call.options).await?;
     let request = CreateService {
         id: ServiceId::from_random(rand::random()),
         networks,
@@ -153,6 +175,7 @@ async fn update(agent: Arc<Agent>, call: ServiceUpdate) -> Result<ServiceInfo, A
     let add_networks = network_ids(&access, &call.add_networks)?;
     check_capacity(&agent, &access, &call.add_ports, &add_networks)?;
     check_versions(&access, &call.add_ports, &call.remove_ports).await?;
+    check_options(&access, &call.options).await?;
     let edit = ServiceEdit {
         add_networks,
         remove_networks: network_ids(&access, &call.remove_networks)?,

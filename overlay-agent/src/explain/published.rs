@@ -132,7 +132,11 @@ pub(super) fn serve(
         return Ok(steps.stop("task", service::NO_TASK));
     }
     let target = entry.target.wrapping_add(port.port.wrapping_sub(key.port));
-    steps.pass("task", format!("forwarded to port {target} of a task"));
+    let choice = service::choice(inspector, ring, entry.is_by_client)?;
+    steps.pass(
+        "task",
+        format!("forwarded to port {target} of a task, {choice}"),
+    );
     Ok(true)
 }
 

@@ -1,10 +1,12 @@
 //! A packet for a service's virtual IP.
 
+use std::collections::BTreeSet;
+
 use overlay_datapath::{
     bpf::KernelInspector,
-    control::{Inspect as _, Key, OperationError, Row, Table},
+    control::{Inspect as _, Key, OperationError, Row},
 };
-use overlay_model::VipEntry;
+use overlay_model::{BackendId, RingSpan, SLOTS, VipEntry};
 
 use super::{query::Query, steps::Steps};
 
@@ -30,15 +32,6 @@ pub(super) fn walk(
     vip: &VipEntry,
     steps: &mut Steps,
 ) -> Result<bool, OperationError> {
-    let mut tasks = Vec::new();
-    inspector.rows(Table::Backend, &mut |row| {
-        if let Row::Backend(_, entry) = row
-            && entry.service == vip.service
-            && entry.place.vni == query.network.vni
-        {
-            tasks.push(entry.place.address.to_string());
-        }
-    })?;
     let address = query.destination.address;
     if vip.ring.size == 0 {
         return Ok(steps.stop(
@@ -46,13 +39,50 @@ pub(super) fn walk(
             format!("{address} is a service's virtual IP, but {NO_TASK}"),
         ));
     }
-    tasks.sort_unstable();
+    let choice = choice(inspector, vip.ring, vip.is_by_client)?;
     steps.pass(
         "service",
-        format!(
-            "{address} is a service's virtual IP, load balanced to {}",
-            tasks.join(", ")
-        ),
+        format!("{address} is a service's virtual IP, {choice}"),
     );
     Ok(true)
+}
+
+/// Says which tasks of a ring get new flows, and how one is chosen.
+pub(super) fn choice(
+    inspector: &KernelInspector,
+    ring: RingSpan,
+    is_by_client: bool,
+) -> Result<String, OperationError> {
+    let mut tasks = Vec::new();
+    for number in numbers(inspector, ring)? {
+        if let Some(Row::Backend(_, entry)) = inspector.get(&Key::Backend(BackendId(number)))? {
+            tasks.push(entry);
+        }
+    }
+    tasks.sort_unstable_by_key(|task| task.place);
+    let addresses = tasks.iter().map(|task| task.place.address.to_string());
+    let addresses = addresses.collect::<Vec<_>>().join(", ");
+    let is_local = tasks.iter().all(|task| task.peer.is_none());
+    let place = if is_local { " on this node" } else { "" };
+    let how = if is_by_client {
+        "; each client address stays with one task"
+    } else {
+        ""
+    };
+    Ok(format!("load balanced to {addresses}{place}{how}"))
+}
+
+/// The numbers of the backends in a ring.
+fn numbers(inspector: &KernelInspector, ring: RingSpan) -> Result<BTreeSet<u32>, OperationError> {
+    if ring.size == RingSpan::SINGLE {
+        return Ok(BTreeSet::from([ring.first]));
+    }
+    let mut numbers = BTreeSet::new();
+    let (first, count) = (ring.first / SLOTS as u32, ring.size.div_ceil(SLOTS as u32));
+    for entry in first..first.saturating_add(count) {
+        if let Some(Row::Ring(_, slots)) = inspector.get(&Key::Ring(entry))? {
+            numbers.extend(slots.into_iter().filter(|number| *number != 0));
+        }
+    }
+    Ok(numbers)
 }

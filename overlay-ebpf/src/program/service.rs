@@ -5,7 +5,7 @@ use overlay_common::{
     endpoint::EndpointKey,
     flow::{FLOW_FORWARD, FLOW_REVERSE, STATE_CLOSING, STATE_NEW},
     reason::Reason,
-    service::{Backend, Vip},
+    service::{Backend, VIP_BY_CLIENT, Vip},
     walk::Walk,
 };
 use overlay_ebpf::{
@@ -200,7 +200,7 @@ fn live(vni: u32, number: u32) -> Option<&'static Backend> {
 /// through another VIP that looks the same to it.
 #[inline(never)]
 fn choose(vip: &Vip, work: &mut Work) -> u32 {
-    let hash = keys::hash(&work.key);
+    let hash = keys::choice(&work.key, vip.flags & VIP_BY_CLIENT != 0);
     let mut chosen = 0;
     let mut attempt = 0;
     while attempt < ATTEMPTS {

@@ -70,6 +70,7 @@ pub(crate) fn bind(sock: &Sock) -> Allowed {
         protocol: u8::try_from(sock.protocol()).unwrap_or(0),
         families: Families::Both,
         hash: 0,
+        namespace: 0,
     };
     if namespace.flags & NAMESPACE_HOST == 0
         || !is_reserved(&Maps, &request)
@@ -98,7 +99,8 @@ fn redirect(
     walk: Walk,
     hash: impl FnOnce(&Sock) -> u32,
 ) -> Allowed {
-    let Some(namespace) = map::socket::namespace(sock.namespace()) else {
+    let cookie = sock.namespace();
+    let Some(namespace) = map::socket::namespace(cookie) else {
         return ALLOW;
     };
     let request = Request {
@@ -107,6 +109,7 @@ fn redirect(
         protocol: u8::try_from(sock.protocol()).unwrap_or(0),
         families,
         hash: hash(sock),
+        namespace: cookie,
     };
     match decide(&Maps, namespace, &request) {
         Decision::Leave => ALLOW,
@@ -204,6 +207,15 @@ impl Tables for Maps {
     #[inline(always)]
     fn peer(&self, id: u32) -> Option<Address> {
         map::peer::get(id).map(|peer| peer.remote)
+    }
+
+    #[inline(always)]
+    fn data_path(&self, is_v4: bool) -> Address {
+        if is_v4 {
+            config::local_ipv4()
+        } else {
+            config::local_ipv6()
+        }
     }
 
     #[inline(always)]

@@ -9,8 +9,8 @@ use overlay_common::{
     endpoint::EndpointKey,
     node::{DNS_IPV4, DNS_IPV6, DNS_PORT},
     service::{
-        Backend, EVERY_IPV4, EVERY_IPV6, PORT_HOST, PORT_RESTRICTED, Port, PortKey, Ring, Vip,
-        every_like,
+        Backend, EVERY_IPV4, EVERY_IPV6, PORT_BY_CLIENT, PORT_HOST, PORT_RESTRICTED, Port, PortKey,
+        Ring, VIP_BY_CLIENT, Vip, client_hash, every_like,
     },
     socket::{NAMESPACE_HOST, NAMESPACE_NETWORKS, Namespace},
     walk::Walk,
@@ -45,6 +45,8 @@ pub trait Tables {
     fn transit(&self, backend: &Backend) -> Option<Address>;
     /// The underlay address of a peer.
     fn peer(&self, id: u32) -> Option<Address>;
+    /// This node's data-path address in a family; `::` if it has none.
+    fn data_path(&self, is_v4: bool) -> Address;
     /// Whether this node has the address.
     fn is_own(&self, address: &Address) -> bool;
     /// Whether packets to virtual addresses are balanced, too.
@@ -64,6 +66,8 @@ pub struct Request {
     pub families: Families,
     /// Chooses the backend.
     pub hash: u32,
+    /// The cookie of the socket's network namespace.
+    pub namespace: u64,
 }
 
 /// Which address families a system call on a socket takes.
@@ -188,7 +192,7 @@ fn to_published(
             service: published.service,
         };
     }
-    let Some(number) = tables.choose(ring, request.hash) else {
+    let Some(number) = tables.choose(ring, port_hash(tables, published, request)) else {
         return Decision::Leave;
     };
     let Some(backend) = tables.backend(number) else {
@@ -203,6 +207,15 @@ fn to_published(
         });
     }
     to_node_of_task(tables, backend, request)
+}
+
+/// The hash that chooses the backend of a published port. The client is this node, as other nodes see it.
+#[inline(always)]
+fn port_hash(tables: &impl Tables, published: &Port, request: &Request) -> u32 {
+    if published.flags & PORT_BY_CLIENT == 0 {
+        return request.hash;
+    }
+    client_hash(&tables.data_path(request.address.is_v4()))
 }
 
 /// The task's node may choose another task, so the socket does not end with this one.
@@ -248,8 +261,16 @@ fn to_backend(tables: &impl Tables, vip: &Vip, request: &Request) -> Decision {
             }
         };
     }
+    // A socket has no source address yet, but its packets do. If they are not balanced, its namespace is the client.
+    let hash = if vip.flags & VIP_BY_CLIENT == 0 {
+        request.hash
+    } else if tables.balances_packets() {
+        return Decision::Leave;
+    } else {
+        hash_of(request.namespace)
+    };
     // A missing entry is just being changed: the packets are balanced instead.
-    let Some(number) = tables.choose(vip.ring, request.hash) else {
+    let Some(number) = tables.choose(vip.ring, hash) else {
         return Decision::Leave;
     };
     let Some(backend) = tables.backend(number) else {
@@ -279,8 +300,14 @@ fn host(tables: &impl Tables, request: &Request) -> Decision {
             service: published.service,
         };
     }
-    let here = tables.choose(published.here, request.hash);
-    if let Some(number) = here
+    let hash = port_hash(tables, published, request);
+    // A client that stays with its task does not prefer those of this node.
+    let first = if published.flags & (PORT_BY_CLIENT | PORT_HOST) == PORT_BY_CLIENT {
+        published.everywhere
+    } else {
+        published.here
+    };
+    if let Some(number) = tables.choose(first, hash)
         && let Some(backend) = tables.backend(number)
         && let Some(address) = tables.transit(backend)
         && request.families.includes(&address)
@@ -295,7 +322,7 @@ fn host(tables: &impl Tables, request: &Request) -> Decision {
     if is_here_only {
         return Decision::Leave;
     }
-    let elsewhere = tables.choose(published.everywhere, request.hash);
+    let elsewhere = tables.choose(published.everywhere, hash);
     match elsewhere.and_then(|number| tables.backend(number)) {
         Some(backend) => to_node_of_task(tables, backend, request),
         None => Decision::Leave,

@@ -69,6 +69,10 @@ impl Tables for World {
         (id == 9).then_some(PEER)
     }
 
+    fn data_path(&self, _is_v4: bool) -> Address {
+        NODE
+    }
+
     fn is_own(&self, address: &Address) -> bool {
         [NODE, NODE_DNS].contains(address)
     }
@@ -105,7 +109,7 @@ fn world() -> World {
     let vip = Vip {
         ring: ring(0, 2),
         service: 1,
-        _reserved: 0,
+        flags: 0,
     };
     world.vips.insert(EndpointKey::new(BLUE, VIP), vip);
     publish(&mut world, ring(0, 2), ring(2, 1), 0);
@@ -153,6 +157,7 @@ fn request(address: Address, port: [u8; 2], hash: u32) -> Request {
         protocol: TCP,
         families: Families::V4,
         hash,
+        namespace: 0,
     }
 }
 
@@ -454,4 +459,54 @@ fn a_container_uses_a_port_as_its_node() {
     world.clients.push((key, NODE));
     let decided = decide(&world, &namespace(&[BLUE]), &request);
     assert!(matches!(decided, Decision::Redirect(_)), "{decided:?}");
+}
+
+#[test]
+fn a_vip_that_keeps_clients_is_left_to_the_packets_or_chosen_by_the_namespace() {
+    let mut world = world();
+    world
+        .vips
+        .values_mut()
+        .for_each(|vip| vip.flags = VIP_BY_CLIENT);
+    let blue = namespace(&[BLUE]);
+    assert_eq!(
+        decide(&world, &blue, &request(VIP, PORT, 0)),
+        Decision::Leave
+    );
+
+    world.leaves_packets = true;
+    let task = |namespace, hash| {
+        let request = Request {
+            namespace,
+            ..request(VIP, PORT, hash)
+        };
+        redirected(decide(&world, &blue, &request)).0
+    };
+
+    assert!((1..20).all(|cookie| task(cookie, 0) == task(cookie, 1)));
+    assert!((1..20).any(|cookie| task(cookie, 0) != task(1, 0)));
+}
+
+#[test]
+fn at_a_port_that_keeps_clients_the_sockets_of_a_node_go_to_the_task_of_its_address() {
+    let loopback = Address::from_v4([127, 0, 0, 1]);
+    for (number, of_host, of_container) in [
+        (NEAR, (TRANSIT, PORT), (TASK, PORT)),
+        (FAR, (PEER, PUBLISHED), (FAR_TASK, PORT)),
+    ] {
+        let mut world = world();
+        publish(&mut world, ring(0, 2), ring(2, 1), PORT_BY_CLIENT);
+        world.ring[..2].fill(NEAR + FAR - number);
+        world.ring[client_hash(&NODE) as usize % 2] = number;
+
+        for hash in 0..2 {
+            let ask = |namespace: Namespace, to| {
+                redirected(decide(&world, &namespace, &request(to, PUBLISHED, hash)))
+            };
+
+            assert_eq!(ask(host_namespace(), NODE), of_host);
+            assert_eq!(ask(host_namespace(), loopback), of_host);
+            assert_eq!(ask(namespace(&[BLUE]), NODE), of_container);
+        }
+    }
 }

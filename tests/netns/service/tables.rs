@@ -76,7 +76,7 @@ impl Service {
                     size: if number == 0 { 0 } else { RING_SINGLE },
                 },
                 service: 1,
-                _reserved: 0,
+                flags: 0,
             };
             let key = EndpointKey::new(VNI, address.into());
             vips.insert(key, vip, 0).expect("insert");

@@ -20,7 +20,8 @@ use overlay_common::{
     node::Node,
     reason::Reason,
     service::{
-        EVERY_IPV4, EVERY_IPV6, PORT_DIRECT_RETURN, PORT_HOST, Port, PortKey, RING_SINGLE, Ring,
+        EVERY_IPV4, EVERY_IPV6, PORT_BY_CLIENT, PORT_DIRECT_RETURN, PORT_HOST, Port, PortKey,
+        RING_SINGLE, Ring, client_hash,
     },
     walk::Walk,
 };
@@ -273,6 +274,26 @@ fn a_client_reaches_a_task_of_the_entry_node_and_is_answered_by_the_node() {
             assert_eq!(answered.packet, at_client);
             // One client, one port of its own, one task: the next connection is another one.
             fixture.forget_flows();
+        }
+    }
+}
+
+#[test]
+fn the_address_of_a_client_alone_chooses_its_task_if_the_port_says_so() {
+    let mut fixture = published();
+    for family in families() {
+        let (client, node) = outside(&family);
+        let mut slots = [family.backend + 1; 7];
+        slots[client_hash(&client.into()) as usize % 7] = family.backend;
+        fixture.set_slots(64, &slots);
+        let ring = Ring { first: 64, size: 7 };
+        fixture.publish(&family, (NEAR, TCP), ring, ring, PORT_BY_CLIENT);
+
+        for port in 4000..4020 {
+            let message = message(TCP, [port, NEAR], SYN);
+            let packet = between((ROUTER_MAC, HOST_MAC), client, node, TCP, &message);
+
+            expect(&fixture.run(FROM_UNDERLAY, &packet), Walk::Published);
         }
     }
 }

@@ -10,6 +10,7 @@ use overlay_common::{
     },
     flow::{STATE_CLOSING, STATE_NEW, STATE_OPEN},
     reason::Reason,
+    service::{VIP_BY_CLIENT, client_hash},
     walk::Walk,
 };
 
@@ -199,6 +200,30 @@ fn a_task_that_calls_itself_sees_the_vip() {
             .map(|key| (key.scope >> 24) as u8)
             .collect();
         assert_eq!(open, [17, 17, 132, 132], "both directions each");
+    }
+}
+
+#[test]
+fn the_address_of_a_client_alone_chooses_its_task_if_the_vip_says_so() {
+    for family in families() {
+        let mut fixture = Fixture::new();
+        let mut slots = [family.backend + 1; 7];
+        slots[client_hash(&family.client.into()) as usize % 7] = family.backend;
+        fixture.set_slots(64, &slots);
+        fixture.set_vip(family.near, 64, 7);
+        fixture.mark_vip(family.near, VIP_BY_CLIENT);
+
+        for port in 4000..4020 {
+            let transport = tcp([port, port + 1], SYN, &[]);
+            let packet = from_client(&family, family.near, 6, &transport);
+            let outcome = fixture.run(FROM_CONTAINER, &packet);
+
+            let macs = (CLIENT_MAC, SERVER_MAC);
+            assert_eq!(
+                outcome.packet,
+                between(macs, family.client, family.server, 6, &transport)
+            );
+        }
     }
 }
 

@@ -30,4 +30,7 @@ pub struct VipEntry {
     /// The backends for new flows.
     pub ring: RingSpan,
     pub service: u32,
+    /// Whether the client's address alone chooses the backend.
+    #[serde(default)]
+    pub is_by_client: bool,
 }

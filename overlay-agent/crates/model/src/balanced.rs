@@ -21,6 +21,8 @@ pub struct Balanced {
     pub is_direct_return: bool,
     /// Whether traffic from its published ports is encrypted between nodes, as the network of the tasks is.
     pub is_encrypted: bool,
+    /// Whether the client's address alone chooses the task.
+    pub is_by_client: bool,
     /// Its tasks, one for each address.
     pub tasks: BTreeMap<Place, Task>,
 }

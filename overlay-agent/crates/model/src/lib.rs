@@ -53,8 +53,8 @@ pub use published::{
     RingSpan,
 };
 pub use service::{
-    ClusterService, EndpointMode, HealthCheck, HealthProbe, Protocol, PublishMode, PublishedPort,
-    TaskClaim, TaskState,
+    Balance, ClusterService, EndpointMode, HealthCheck, HealthProbe, Protocol, PublishMode,
+    PublishedPort, TaskClaim, TaskState,
 };
 pub use tables::{
     EndpointEntry, InterfaceEntry, NAMESPACE_NETWORKS, NamespaceEntry, NetworkEntry, NodeEntry,

@@ -200,6 +200,9 @@ pub struct PortEntry {
     pub is_encrypted: bool,
     /// Whether only the clients of a [`ClientKey`] may use it.
     pub is_restricted: bool,
+    /// Whether the client's address alone chooses the backend.
+    #[serde(default)]
+    pub is_by_client: bool,
 }
 
 impl PortEntry {

@@ -45,6 +45,41 @@ impl ClusterService {
     /// The label with virtual addresses that somebody else has chosen, separated by commas: the managers of Docker's swarm.
     pub const ADDRESSES: &str = "overlay.docker.addresses";
 
+    /// The option with fixed virtual addresses, separated by commas.
+    pub const VIP: &str = "vip";
+
+    /// The option that names a [`Balance`].
+    pub const BALANCE: &str = "balance";
+
+    /// Whether these options set or reset [`Self::VIP`] or [`Self::BALANCE`], which earlier releases do not know.
+    pub fn has_vip_or_balance(options: &BTreeMap<String, String>) -> bool {
+        options.contains_key(Self::VIP) || options.contains_key(Self::BALANCE)
+    }
+
+    /// The addresses in a value of the option [`Self::VIP`].
+    ///
+    /// # Errors
+    /// The first part that is no address.
+    pub fn parse_vips(value: &str) -> Result<Vec<IpAddr>, &str> {
+        let parts = value.split(',').filter(|_| !value.is_empty());
+        parts
+            .map(|part| part.trim().parse().map_err(|_invalid| part))
+            .collect()
+    }
+
+    /// The virtual addresses that its user has chosen.
+    pub fn fixed_vips(&self) -> Vec<IpAddr> {
+        let value = self.options.get(Self::VIP);
+        let parsed = value.and_then(|value| Self::parse_vips(value).ok());
+        parsed.unwrap_or_default()
+    }
+
+    pub fn balance(&self) -> Balance {
+        let value = self.options.get(Self::BALANCE);
+        let parsed = value.and_then(|value| Balance::parse(value));
+        parsed.unwrap_or_default()
+    }
+
     /// Whether Docker's swarm has it.
     pub fn is_of_docker(&self) -> bool {
         self.labels.contains_key(Self::OF_DOCKER)
@@ -56,22 +91,49 @@ impl ClusterService {
         Some(chosen.filter_map(|address| address.parse().ok()).collect())
     }
 
-    /// The service with the addresses of that label instead of the managers', in the networks where it has one. `subnets`
-    /// are those of a network.
+    /// The service with the addresses of that label instead of the managers', in the networks where it has one. Fixed
+    /// addresses stay. `subnets` are those of a network.
     #[must_use]
     pub fn with_chosen_addresses(&self, subnets: impl Fn(Vni) -> Vec<IpNet>) -> Option<Self> {
         let chosen = Self::chosen_addresses(&self.labels)?;
+        let fixed = self.fixed_vips();
         let mut service = self.clone();
         for (vni, addresses) in &mut service.networks {
             let subnets = subnets(*vni);
             let is_there = |address: &&IpAddr| subnets.iter().any(|net| net.contains(*address));
             let mut there: Vec<IpAddr> = chosen.iter().filter(is_there).copied().collect();
             if !there.is_empty() {
+                there.extend(fixed.iter().filter(is_there));
                 there.sort_unstable();
+                there.dedup();
                 *addresses = there;
             }
         }
         Some(service)
+    }
+}
+
+/// How a node chooses the task for a new flow.
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
+pub enum Balance {
+    /// Any ready task.
+    #[default]
+    Even,
+    /// A ready task of this node, if there is one.
+    Local,
+    /// The same task for all flows from one address.
+    Client,
+}
+
+impl Balance {
+    /// Reads a value of the option [`ClusterService::BALANCE`].
+    pub fn parse(value: &str) -> Option<Self> {
+        match value {
+            "" => Some(Self::Even),
+            "local" => Some(Self::Local),
+            "client" => Some(Self::Client),
+            _ => None,
+        }
     }
 }
 

@@ -9,7 +9,7 @@ use overlay_common::{
         STATE_OPEN,
     },
     reason::Reason,
-    service::{PORT_DIRECT_RETURN, Port, Ring},
+    service::{PORT_BY_CLIENT, PORT_DIRECT_RETURN, Port, Ring},
 };
 use overlay_ebpf::{
     copy::copy,
@@ -85,7 +85,7 @@ pub(in crate::program) fn from_ring(
     ring: Ring,
     work: &mut Work,
 ) -> Result<u32, Reason> {
-    let hash = keys::hash(&work.key);
+    let hash = keys::choice(&work.key, port.flags & PORT_BY_CLIENT != 0);
     let mut attempt = 0;
     while attempt < ATTEMPTS {
         let number = map::service::choose(ring, hash.wrapping_add(attempt));

@@ -230,7 +230,7 @@ pub struct ServiceCreate {
     pub health: Option<HealthCheck>,
     #[serde(default)]
     pub labels: BTreeMap<String, String>,
-    /// Driver options by name, as typed.
+    /// Options by name: `dsr`, `vip` (fixed virtual addresses, separated by commas) and `balance` (`local` or `client`).
     #[serde(default)]
     pub options: BTreeMap<String, String>,
 }
@@ -294,7 +294,7 @@ pub struct ServiceUpdate {
     pub no_health: bool,
     /// How long flows to a stopping task may continue, seconds.
     pub drain_s: Option<u32>,
-    /// Driver options to add or update.
+    /// Options to add or update; an empty value removes `vip` or `balance`.
     pub options: BTreeMap<String, String>,
 }
 

@@ -1,10 +1,12 @@
 //! Arguments of `overlay service`.
 
-use std::time::Duration;
+use std::{collections::BTreeMap, net::IpAddr, time::Duration};
 
 use clap::{Args, Subcommand, ValueEnum};
 use overlay_api::types::{ServiceCreate, ServiceInfo, ServiceUpdate};
-use overlay_model::{EndpointMode, HealthCheck, HealthProbe, PortSpec, PublishMode};
+use overlay_model::{
+    ClusterService, EndpointMode, HealthCheck, HealthProbe, PortSpec, PublishMode,
+};
 
 use super::{inspect_format, invalid, swarm::duration};
 use crate::{
@@ -82,6 +84,12 @@ pub(crate) struct ServiceCreateArguments {
     /// Resolve the service name to a virtual IP ("vip") or to the task addresses ("dnsrr")
     #[arg(long, value_name = "MODE", default_value = "vip")]
     pub(crate) endpoint_mode: ModeArgument,
+    /// Use this virtual IP (repeatable: one for each network and address family) [default: any free address]
+    #[arg(long, value_name = "ADDRESS")]
+    pub(crate) vip: Vec<IpAddr>,
+    /// Prefer the tasks of the client's node ("local"), or keep each client address with one task ("client")
+    #[arg(long, value_name = "MODE")]
+    pub(crate) balance: Option<BalanceArgument>,
     /// Set a service label (repeatable)
     #[arg(short, long, value_name = "NAME[=VALUE]")]
     pub(crate) label: Vec<Pair>,
@@ -118,6 +126,12 @@ pub(crate) struct ServiceUpdateArguments {
     /// Resolve the service name to a virtual IP ("vip") or to the task addresses ("dnsrr")
     #[arg(long, value_name = "MODE")]
     pub(crate) endpoint_mode: Option<ModeArgument>,
+    /// Replace the fixed virtual IPs (repeatable: one for each network and address family); "auto" releases them
+    #[arg(long, value_name = "ADDRESS")]
+    pub(crate) vip: Vec<VipArgument>,
+    /// Prefer the tasks of the client's node ("local"), or keep each client address with one task ("client")
+    #[arg(long, value_name = "MODE")]
+    pub(crate) balance: Option<BalanceArgument>,
     /// Set a service option ("dsr" or "dsr=false")
     #[arg(long, value_name = "NAME[=VALUE]")]
     pub(crate) opt: Vec<Pair>,
@@ -193,11 +207,37 @@ impl From<ModeArgument> for EndpointMode {
     }
 }
 
+#[derive(Clone, Copy, Debug, ValueEnum)]
+pub(crate) enum BalanceArgument {
+    Default,
+    Local,
+    Client,
+}
+
+/// A fixed virtual address; `None`: `auto`.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct VipArgument(Option<IpAddr>);
+
+impl std::str::FromStr for VipArgument {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        if text == "auto" {
+            return Ok(Self(None));
+        }
+        let address = text
+            .parse()
+            .map_err(|_invalid| "expected an IP address or `auto`")?;
+        Ok(Self(Some(address)))
+    }
+}
+
 impl TryFrom<ServiceCreateArguments> for ServiceCreate {
     type Error = clap::Error;
 
     fn try_from(typed: ServiceCreateArguments) -> Result<Self, clap::Error> {
         let verb = &["service", "create"];
+        let vips = Some(typed.vip).filter(|vips| !vips.is_empty());
         Ok(Self {
             name: typed.name,
             networks: typed.network,
@@ -206,7 +246,7 @@ impl TryFrom<ServiceCreateArguments> for ServiceCreate {
             drain_s: seconds(typed.drain, verb)?,
             health: health(&typed.health, verb)?,
             labels: pair::by_name(typed.label),
-            options: pair::by_name(typed.opt),
+            options: options(typed.opt, vips.as_deref(), typed.balance, verb)?,
         })
     }
 }
@@ -216,6 +256,7 @@ impl TryFrom<ServiceUpdateArguments> for ServiceUpdate {
 
     fn try_from(typed: ServiceUpdateArguments) -> Result<Self, clap::Error> {
         let verb = &["service", "update"];
+        let vips = new_vips(&typed.vip, verb)?;
         let nothing = Self {
             name: typed.service,
             ..Self::default()
@@ -232,7 +273,7 @@ impl TryFrom<ServiceUpdateArguments> for ServiceUpdate {
             health: health(&typed.health, verb)?,
             no_health: typed.no_healthcheck,
             drain_s: typed.drain.map(|drain| seconds(drain, verb)).transpose()?,
-            options: pair::by_name(typed.opt),
+            options: options(typed.opt, vips.as_deref(), typed.balance, verb)?,
         };
         if request == nothing {
             let message = "nothing to update; specify --network-add, --network-rm, --publish-add, --publish-rm or another \
@@ -241,6 +282,51 @@ impl TryFrom<ServiceUpdateArguments> for ServiceUpdate {
         }
         Ok(request)
     }
+}
+
+/// The fixed addresses after an update; `None`: they stay.
+fn new_vips(typed: &[VipArgument], verb: &[&str]) -> Result<Option<Vec<IpAddr>>, clap::Error> {
+    let addresses: Vec<IpAddr> = typed.iter().filter_map(|vip| vip.0).collect();
+    if !addresses.is_empty() && addresses.len() < typed.len() {
+        let message = "--vip auto cannot be combined with addresses; specify only the addresses that stay fixed";
+        return Err(invalid(verb, message.to_owned()));
+    }
+    Ok((!typed.is_empty()).then_some(addresses))
+}
+
+/// The options of `--opt`, and those that have flags of their own.
+fn options(
+    typed: Vec<Pair>,
+    vips: Option<&[IpAddr]>,
+    balance: Option<BalanceArgument>,
+    verb: &[&str],
+) -> Result<BTreeMap<String, String>, clap::Error> {
+    let vips = vips.map(|vips| {
+        vips.iter()
+            .map(IpAddr::to_string)
+            .collect::<Vec<_>>()
+            .join(",")
+    });
+    let balance = balance.map(|balance| match balance {
+        BalanceArgument::Default => "",
+        BalanceArgument::Local => "local",
+        BalanceArgument::Client => "client",
+    });
+    let mut options = pair::by_name(typed);
+    for (name, value) in [
+        (ClusterService::VIP, vips.as_deref()),
+        (ClusterService::BALANCE, balance),
+    ] {
+        if let Some(value) = value
+            && options.insert(name.to_owned(), value.to_owned()).is_some()
+        {
+            return Err(invalid(
+                verb,
+                format!("--{name} cannot be combined with --opt {name}"),
+            ));
+        }
+    }
+    Ok(options)
 }
 
 fn ports(texts: &[String], verb: &[&str], option: &str) -> Result<Vec<PortSpec>, clap::Error> {

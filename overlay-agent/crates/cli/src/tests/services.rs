@@ -253,8 +253,40 @@ fn options_become_a_request() {
 }
 
 #[test]
+fn vip_and_balance_become_options() {
+    let line = "overlay service create --name web --vip 10.0.0.9 --vip fd00::9 --balance client";
+    let Verb::Service(ServiceCommand::Create(typed)) = verb(line) else {
+        panic!("not create: {line}");
+    };
+    let created = ServiceCreate::try_from(typed).unwrap();
+    let line = "overlay service update --vip auto --balance default web";
+    let Verb::Service(ServiceCommand::Update(typed)) = verb(line) else {
+        panic!("not update: {line}");
+    };
+    let updated = ServiceUpdate::try_from(typed).unwrap();
+
+    assert_eq!(
+        json!(created.options),
+        json!({"vip": "10.0.0.9,fd00::9", "balance": "client"})
+    );
+    assert_eq!(json!(updated.options), json!({"vip": "", "balance": ""}));
+}
+
+#[test]
 fn wrong_usage_is_explained() {
     for (line, part) in [
+        (
+            "overlay service update --vip 10.0.0.0/8 w",
+            "expected an IP address or `auto`",
+        ),
+        (
+            "overlay service update --vip auto --vip 10.0.0.9 w",
+            "--vip auto cannot be combined with addresses",
+        ),
+        (
+            "overlay service create --name w --balance local --opt balance=client",
+            "--balance cannot be combined with --opt balance",
+        ),
         ("overlay service create", "--name <NAME>"),
         (
             "overlay service create --name w --publish 65536:80",

@@ -78,8 +78,8 @@ struct Shared {
     written: Sender<Option<watch::Written>>,
     /// The address of the original machine, if this one is a copy of it.
     original: Mutex<Option<IpAddr>>,
-    /// Managers that know commands with preferred virtual addresses, by their last response.
-    know_vips: Mutex<BTreeSet<NodeId>>,
+    /// The newest generation of commands that each manager knows, by its last response.
+    commands: Mutex<BTreeMap<NodeId, u32>>,
 }
 
 #[derive(Clone, Copy)]
@@ -158,7 +158,7 @@ impl Client {
                 heard: AtomicU64::new(0),
                 written: Sender::default(),
                 original: Mutex::default(),
-                know_vips: Mutex::default(),
+                commands: Mutex::default(),
             }),
         }
     }
@@ -181,19 +181,15 @@ impl Client {
         }
     }
 
-    /// Whether a manager knows commands with preferred virtual addresses, by its last response to this client.
-    pub(crate) fn knows_vips(&self, manager: NodeId) -> bool {
-        self.shared.know_vips.lock().contains(&manager)
+    /// The newest generation of commands that a manager knows, by its last response to this client.
+    pub(crate) fn commands_of(&self, manager: NodeId) -> Option<u32> {
+        self.shared.commands.lock().get(&manager).copied()
     }
 
     fn note_commands(&self, exchange: &Exchange) {
+        let commands = headers::commands(exchange.response.headers());
         let manager = exchange.connection.node;
-        let mut known = self.shared.know_vips.lock();
-        if headers::knows_vips(exchange.response.headers()) {
-            known.insert(manager);
-        } else {
-            known.remove(&manager);
-        }
+        self.shared.commands.lock().insert(manager, commands);
     }
 
     fn note_heard(&self) {

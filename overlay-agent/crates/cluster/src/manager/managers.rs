@@ -23,9 +23,9 @@ use crate::{
     consensus::{MembershipError, RaftCall},
     pki::{JoinTokens, identity_in_pem, requested_key},
     server::{
-        AUTOLOCK, Caller, Changes, DuplicateNode, ErrorKind, Health, Host, Indexed, Joined,
-        Joining, KnownAgents, Managers, MemberStatus, Privilege, Released, Relocated, Renewed,
-        ServerError, removed,
+        AUTOLOCK, BALANCE, Caller, Changes, DuplicateNode, ErrorKind, Health, Host, Indexed,
+        Joined, Joining, KnownAgents, Managers, MemberStatus, PORT_RANGES, Privilege, Released,
+        Relocated, Renewed, ServerError, removed,
     },
     state::{Autolock, Change, Command, CreateNetwork, Reply, State, Times, Trust, ViewUpdate},
 };
@@ -48,6 +48,9 @@ impl Manager {
         id: u128,
         change: Change,
     ) -> Result<(u64, Reply), ServerError> {
+        if change.has_vip_or_balance() {
+            self.check_all_know_balance()?;
+        }
         let now = self.clock.now();
         let vips = self
             .consensus
@@ -118,9 +121,35 @@ impl Manager {
         managers.into_keys().filter(|id| *id != own).all(|id| {
             let client = self.peers.as_ref();
             let contact = self.consensus.last_contact(id);
-            client.is_some_and(|client| client.knows_vips(id))
+            client.is_some_and(|client| client.commands_of(id) >= Some(PORT_RANGES))
                 && contact.is_some_and(|since| since < RECENT)
         })
+    }
+
+    /// Fails if a manager, when it answered last, would have refused the options `vip` and `balance` of services: its
+    /// state would then differ from the others'.
+    fn check_all_know_balance(&self) -> Result<(), ServerError> {
+        let is_older = |node: NodeId| {
+            let commands = self
+                .peers
+                .as_ref()
+                .and_then(|client| client.commands_of(node));
+            commands.is_some_and(|commands| commands < BALANCE)
+        };
+        let older: Vec<String> = self.consensus.with_state(|state| {
+            let members = state.nodes().map(|node| &node.member);
+            let older =
+                members.filter(|member| member.role == Role::Manager && is_older(member.id));
+            older.map(|member| member.hostname.clone()).collect()
+        });
+        if older.is_empty() {
+            return Ok(());
+        }
+        let error = format!(
+            "these managers run a version of overlay that does not support the options vip and balance: {}",
+            older.join(", ")
+        );
+        Err(ServerError::new(ErrorKind::Conflict, error).with_help("upgrade them first"))
     }
 
     /// Proposes a change for this node itself. Only the leader can.

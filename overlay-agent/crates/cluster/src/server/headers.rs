@@ -37,13 +37,17 @@ const TIMEOUT: &str = "overlay-timeout-ms";
 /// | 1 | the first release |
 /// | 2 | published ranges of ports, clients that may use a port, removal of a port at one address, and preferred virtual addresses |
 /// | 3 | autolock, and the limit for networks of workers |
-pub const COMMANDS: u32 = AUTOLOCK;
+/// | 4 | the options `vip` and `balance` of services |
+pub const COMMANDS: u32 = BALANCE;
 
 /// Generation 2 of [`COMMANDS`].
 pub const PORT_RANGES: u32 = 2;
 
 /// Generation 3 of [`COMMANDS`].
 pub const AUTOLOCK: u32 = 3;
+
+/// Generation 4 of [`COMMANDS`].
+pub const BALANCE: u32 = 4;
 
 /// The longest version that is accepted.
 const MAX_VERSION: usize = 64;
@@ -114,9 +118,9 @@ pub(super) fn timeout(headers: &HeaderMap) -> Option<Duration> {
     read(headers, TIMEOUT).map(Duration::from_millis)
 }
 
-/// Whether a manager knows commands with preferred virtual addresses; others ignore these.
-pub(crate) fn knows_vips(headers: &HeaderMap) -> bool {
-    read::<u32>(headers, KNOWN).is_some_and(|known| known >= PORT_RANGES)
+/// The newest [`COMMANDS`] that the sender understands.
+pub(crate) fn commands(headers: &HeaderMap) -> u32 {
+    read(headers, KNOWN).unwrap_or(1)
 }
 
 /// The address of the original, if the manager reports that this client is a copy.
@@ -152,7 +156,7 @@ mod tests {
         assert_eq!(received.ahead(NOW + 5), Some(-5));
         assert_eq!(received.commands, Some(COMMANDS));
         assert!(received.run.is_some());
-        assert!(knows_vips(&headers) && !knows_vips(&HeaderMap::new()));
+        assert_eq!([&headers, &HeaderMap::new()].map(commands), [COMMANDS, 1]);
         assert_eq!(AgentInfo::read(&HeaderMap::new()), AgentInfo::default());
     }
 

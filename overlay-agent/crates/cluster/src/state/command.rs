@@ -6,7 +6,9 @@ use std::{
 };
 
 use ipnet::IpNet;
-use overlay_model::{Availability, ClusterId, NetworkId, NodeId, Role, ServiceId, Vni};
+use overlay_model::{
+    Availability, ClusterId, ClusterService, NetworkId, NodeId, Role, ServiceId, Vni,
+};
 use serde::{Deserialize, Serialize};
 
 use super::{CreateService, Family, Pool, Secret, ServiceEdit, Times};
@@ -30,6 +32,10 @@ pub struct Request {
     /// are any.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub vips: BTreeMap<Vni, Vec<IpAddr>>,
+    /// Whether the change has a service's option `vip` or `balance`, and the leader knew them. Earlier releases refused such
+    /// changes, and their entries must be refused again when they are replayed.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub knows_balance: bool,
 }
 
 impl Command {
@@ -43,9 +49,20 @@ impl Command {
         Self::V1(Request {
             id,
             at,
+            knows_balance: change.has_vip_or_balance(),
             change,
             vips,
         })
+    }
+}
+
+impl Change {
+    /// Whether it sets or resets a service's option `vip` or `balance`.
+    pub(crate) fn has_vip_or_balance(&self) -> bool {
+        if let Self::CreateService(spec) = self {
+            return ClusterService::has_vip_or_balance(&spec.options);
+        }
+        matches!(self, Self::UpdateService { edit, .. } if ClusterService::has_vip_or_balance(&edit.options))
     }
 }
 

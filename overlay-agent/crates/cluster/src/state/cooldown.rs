@@ -69,7 +69,7 @@ impl Cluster {
             && edit.mode.unwrap_or(before.mode) == EndpointMode::Vip
         {
             let mut networks = vnis(&edit.add_networks);
-            if before.mode != EndpointMode::Vip {
+            if before.mode != EndpointMode::Vip || edit.options.contains_key(ClusterService::VIP) {
                 networks.extend(before.networks.keys());
             }
             let leaves_all = edit.remove_networks.len() >= before.networks.len();

@@ -93,6 +93,7 @@ pub(super) fn rows() -> Vec<Row> {
     let vip = |first| VipEntry {
         ring: RingSpan { first, size: 31 },
         service: 4,
+        is_by_client: true,
     };
     let port = |address: &str, protocol| PortKey {
         address: ip(address),
@@ -182,6 +183,7 @@ fn published(is_host: bool) -> PortEntry {
         is_host,
         is_encrypted: !is_host,
         is_restricted: false,
+        is_by_client: !is_host,
     }
 }
 

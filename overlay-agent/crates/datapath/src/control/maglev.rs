@@ -35,13 +35,24 @@ pub(super) fn size_for(backends: usize) -> u32 {
     fitting.unwrap_or(SIZES[SIZES.len() - 1])
 }
 
+/// The same for a ring whose clients should stay with their backends. A ring of another size gives nearly every client
+/// another backend, so there are only two sizes.
+pub(super) fn steady_size_for(backends: usize) -> u32 {
+    match backends {
+        0 => 0,
+        // At least ten slots for each.
+        1..=400 => 4093,
+        _ => SIZES[SIZES.len() - 1],
+    }
+}
+
 /// The next smaller size that still has a slot for each of them.
 pub(super) fn smaller(size: u32, backends: usize) -> Option<u32> {
     let mut below = SIZES.into_iter().rev().filter(|other| *other < size);
     below.next().filter(|size| *size as usize >= backends)
 }
 
-/// The numbers in the slots of a ring of this size, which is one of [`size_for`]'s or [`smaller`]'s.
+/// The numbers in the slots of a ring of this size, which is one of [`SIZES`].
 /// Members beyond the slots get none.
 pub(super) fn fill(members: &[Member], size: u32) -> Vec<u32> {
     let mut slots = vec![0; size as usize];

@@ -4,14 +4,14 @@ use std::{collections::BTreeSet, net::IpAddr};
 
 use ipnet::IpNet;
 use overlay_model::{
-    Lease, NetworkId, NodeId, Place, Vni,
+    Lease, Network, NetworkId, NodeId, Place, Vni,
     subnet::{not_a_host, overlap},
 };
 
 use super::{
     super::{
         Change, ChangeRefusal, Cluster, Family, Reply, State, entry::Entry, family::is_single,
-        history::Touch,
+        history::Touch, services::Services,
     },
     Holding,
     table::Denial,
@@ -93,14 +93,14 @@ impl Cluster {
         let (vni, record) = self.networks.by_id_mut(network)?;
         let definition = &record.network.network;
         let network = || definition.name.clone();
-        let Some(subnet) = definition.subnet_of(address) else {
+        if definition.subnet_of(address).is_none() {
             let subnets: Vec<String> = definition.subnets.iter().map(IpNet::to_string).collect();
             return Err(ChangeRefusal::OutsideSubnets {
                 address,
                 network: network(),
                 subnets: subnets.join(", "),
             });
-        };
+        }
         let holding = record
             .leases
             .lease_address(node, address, entry.index)
@@ -110,23 +110,34 @@ impl Cluster {
                     network: network(),
                     node,
                 },
-                Denial::Reserved => ChangeRefusal::Reserved {
-                    address,
-                    what: match not_a_host(address, subnet) {
-                        Some(what) => format!("the {what} address"),
-                        None if definition.gateways.contains(&address) => "the gateway".to_owned(),
-                        None => match Self::holder_of_vip(&self.services, vni, address) {
-                            Some(service) => format!("the virtual IP of service {service}"),
-                            None => "a reserved address".to_owned(),
-                        },
-                    },
-                    network: network(),
-                },
+                Denial::Reserved => Self::reserved(&self.services, definition, address),
             })?;
         if holding.index == entry.index {
             entry.touch([Touch::Lease(vni, holding.block)]);
         }
         Ok(Reply::Leases(vec![holding.lease(vni)]))
+    }
+
+    /// The refusal of a reserved address, which says what it is reserved for.
+    pub(in super::super) fn reserved(
+        services: &Services,
+        network: &Network,
+        address: IpAddr,
+    ) -> ChangeRefusal {
+        let subnet = network.subnet_of(address);
+        let what = match subnet.and_then(|subnet| not_a_host(address, subnet)) {
+            Some(what) => format!("the {what} address"),
+            None if network.gateways.contains(&address) => "the gateway".to_owned(),
+            None => match Self::holder_of_vip(services, network.vni, address) {
+                Some(service) => format!("the virtual IP of service {service}"),
+                None => "a reserved address".to_owned(),
+            },
+        };
+        ChangeRefusal::Reserved {
+            address,
+            what,
+            network: network.name.clone(),
+        }
     }
 
     pub(in super::super) fn give_back(

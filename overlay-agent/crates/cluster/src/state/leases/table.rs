@@ -243,12 +243,19 @@ impl LeaseTable {
     }
 
     /// Reserves one address of each family, IPv4 first: a preferred one if nobody has it, also outside the ranges, or else
-    /// a free one. Reserves none if a family has no such address, and returns that family.
+    /// a free one. Reserves none if a family has no such address, and returns that family. The families of the addresses
+    /// `settled` are left out.
     pub(in super::super) fn reserve_in_each_family(
         &mut self,
         preferred: &[IpAddr],
+        settled: &[IpAddr],
     ) -> Result<Vec<IpAddr>, Family> {
-        let families: Vec<Family> = self.spaces.keys().copied().collect();
+        let mut families: Vec<Family> = self.spaces.keys().copied().collect();
+        families.retain(|family| {
+            settled
+                .iter()
+                .all(|other| Family::of_address(*other) != *family)
+        });
         let mut reserved: Vec<IpAddr> = Vec::with_capacity(families.len());
         for family in families {
             let preferred = preferred.iter().copied().find(|address| {
@@ -286,6 +293,16 @@ impl LeaseTable {
                 index,
             });
         }
+    }
+
+    pub(in super::super) fn is_reserved(&self, address: IpAddr) -> bool {
+        self.reserved.contains(&address)
+    }
+
+    /// Reserves an address that is not leased, also outside the ranges.
+    pub(in super::super) fn reserve(&mut self, address: IpAddr) {
+        self.carve(address);
+        self.reserved.insert(address);
     }
 
     /// Frees a reserved address.

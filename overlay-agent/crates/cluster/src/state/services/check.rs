@@ -1,12 +1,16 @@
 //! Validates requests about services, independent of the cluster's state.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, net::IpAddr};
 
 use overlay_model::{
-    EndpointMode, HealthCheck, HealthProbe, MASQUERADE_PORTS, PublishMode, PublishedPort,
+    Balance, ClusterService, EndpointMode, HealthCheck, HealthProbe, MASQUERADE_PORTS, PublishMode,
+    PublishedPort,
 };
 
-use super::{super::ChangeRefusal, ServiceRefusal};
+use super::{
+    super::{ChangeRefusal, entry::Entry},
+    ServiceRefusal,
+};
 
 /// The maximum length of a DNS label.
 const MAX_NAME: usize = 63;
@@ -51,28 +55,49 @@ pub(super) fn labels(labels: &BTreeMap<String, String>) -> Result<(), ChangeRefu
     Ok(())
 }
 
-/// Whether the options enable direct server return.
-pub(super) fn direct_return(options: &BTreeMap<String, String>) -> Result<bool, ServiceRefusal> {
-    let refuse = |option: &str, value: &str, problem: &str| ServiceRefusal::Option {
-        option: option.to_owned(),
-        value: value.to_owned(),
-        problem: problem.to_owned(),
+/// What the managers need of a service's options.
+#[derive(Debug, Default)]
+pub(super) struct Options {
+    pub(super) direct_return: bool,
+    pub(super) fixed_vips: Vec<IpAddr>,
+}
+
+/// Reads the options of a service in this mode, and removes those that only reset `vip` or `balance`: earlier releases
+/// can change a service without them.
+pub(super) fn options(
+    options: &mut BTreeMap<String, String>,
+    mode: EndpointMode,
+    entry: &Entry,
+) -> Result<Options, ServiceRefusal> {
+    let is_new = |option: &str| {
+        !entry.predates_balance && [ClusterService::VIP, ClusterService::BALANCE].contains(&option)
     };
-    let mut is_direct = false;
-    for (option, value) in options {
-        if option != DSR {
-            return Err(refuse(option, value, "not supported for services"));
-        }
-        is_direct = match value.as_str() {
-            "" | "true" | "1" => true,
-            "false" | "0" => false,
-            _ => {
-                let problem = "expected `true`, `false` or no value";
-                return Err(refuse(option, value, problem));
-            }
+    options.retain(|option, value| !is_new(option) || !value.is_empty());
+    let mut read = Options::default();
+    for (option, value) in &*options {
+        let refuse = |problem: &str| ServiceRefusal::Option {
+            option: option.clone(),
+            value: value.clone(),
+            problem: problem.to_owned(),
         };
+        if option == DSR {
+            read.direct_return = match value.as_str() {
+                "" | "true" | "1" => true,
+                "false" | "0" => false,
+                _ => return Err(refuse("expected `true`, `false` or no value")),
+            };
+        } else if !is_new(option) {
+            return Err(refuse("not supported for services"));
+        } else if mode == EndpointMode::Dnsrr {
+            return Err(refuse("cannot be used with endpoint mode dnsrr"));
+        } else if option == ClusterService::VIP {
+            read.fixed_vips = ClusterService::parse_vips(value)
+                .map_err(|part| refuse(&format!("`{part}` is not an IP address")))?;
+        } else if Balance::parse(value).is_none() {
+            return Err(refuse("expected `local`, `client` or no value"));
+        }
     }
-    Ok(is_direct)
+    Ok(read)
 }
 
 pub(super) fn health(check: &HealthCheck) -> Result<(), ServiceRefusal> {

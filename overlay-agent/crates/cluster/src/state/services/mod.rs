@@ -6,15 +6,11 @@ mod ports;
 mod refusal;
 mod requests;
 mod table;
+mod vips;
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    net::IpAddr,
-};
+use std::collections::{BTreeMap, BTreeSet};
 
-use overlay_model::{
-    ClusterService, EndpointMode, NetworkId, PublishMode, PublishedPort, ServiceId, Vni,
-};
+use overlay_model::{ClusterService, NetworkId, PublishMode, PublishedPort, ServiceId, Vni};
 
 pub(super) use self::table::Services;
 pub use self::{
@@ -27,7 +23,7 @@ impl Cluster {
     pub(super) fn create_service(
         &mut self,
         entry: &mut Entry,
-        spec: CreateService,
+        mut spec: CreateService,
     ) -> Result<Reply, ChangeRefusal> {
         check::name(&spec.name)?;
         if self.services.by_name(&spec.name).is_some() {
@@ -41,12 +37,18 @@ impl Cluster {
             .into());
         }
         check::labels(&spec.labels)?;
-        let direct_return = check::direct_return(&spec.options)?;
+        let options = check::options(&mut spec.options, spec.mode, entry)?;
         spec.health.as_ref().map(check::health).transpose()?;
         let networks = self.networks_of(&spec.networks)?;
         let ports = self.ports_of(spec.id, &BTreeSet::new(), &spec.ports, spec.mode)?;
         self.check_ingress(&ports)?;
-        let networks = self.allocate_vips(entry, networks, spec.mode)?;
+        let wanted = vips::Wanted {
+            networks: &networks,
+            mode: spec.mode,
+            fixed: &options.fixed_vips,
+            labels: &spec.labels,
+        };
+        let networks = self.assign_vips(entry, None, &wanted)?;
         let id = spec.id;
         self.services.insert(ClusterService {
             id,
@@ -54,7 +56,7 @@ impl Cluster {
             networks,
             mode: spec.mode,
             ports,
-            direct_return,
+            direct_return: options.direct_return,
             drain_s: spec.drain_s,
             health: spec.health,
             labels: spec.labels,
@@ -77,7 +79,9 @@ impl Cluster {
         let mut after = before.clone();
         edit_labels(&mut after, edit.add_labels, &edit.remove_labels)?;
         after.options.extend(edit.options);
-        after.direct_return = check::direct_return(&after.options)?;
+        after.mode = edit.mode.unwrap_or(after.mode);
+        let options = check::options(&mut after.options, after.mode, entry)?;
+        after.direct_return = options.direct_return;
         match edit.health {
             HealthEdit::Keep => {}
             HealthEdit::Remove => after.health = None,
@@ -87,14 +91,19 @@ impl Cluster {
             }
         }
         after.drain_s = edit.drain_s.unwrap_or(after.drain_s);
-        after.mode = edit.mode.unwrap_or(after.mode);
         for pattern in edit.remove_ports {
             ports::remove(&after.name, &mut after.ports, pattern)?;
         }
         after.ports = self.ports_of(id, &after.ports, &edit.add_ports, after.mode)?;
         self.check_ingress(&after.ports)?;
         let networks = self.networks_after(&before, &edit.add_networks, &edit.remove_networks)?;
-        after.networks = self.move_vips(entry, &before, &networks, after.mode)?;
+        let wanted = vips::Wanted {
+            networks: &networks,
+            mode: after.mode,
+            fixed: &options.fixed_vips,
+            labels: &after.labels,
+        };
+        after.networks = self.assign_vips(entry, Some(&before), &wanted)?;
         after.updated = entry.at;
         after.version += 1;
         self.services.insert(after);
@@ -196,97 +205,6 @@ impl Cluster {
             return Err(ServiceRefusal::NoIngress.into());
         }
         Ok(())
-    }
-
-    /// Reserves virtual addresses in networks, all of them or none.
-    fn allocate_vips(
-        &mut self,
-        entry: &Entry,
-        networks: impl IntoIterator<Item = Vni>,
-        mode: EndpointMode,
-    ) -> Result<BTreeMap<Vni, Vec<IpAddr>>, ChangeRefusal> {
-        let mut given: BTreeMap<Vni, Vec<IpAddr>> = BTreeMap::new();
-        for vni in networks {
-            let reserved = match (mode, self.networks.get_mut(vni)) {
-                (EndpointMode::Vip, Some(record)) => record
-                    .leases
-                    .reserve_in_each_family(entry.vips.get(&vni).map_or(&[], Vec::as_slice))
-                    .map_err(|family| ChangeRefusal::AddressesExhausted {
-                        network: record.network.network.name.clone(),
-                        family: family.name().to_owned(),
-                    }),
-                (EndpointMode::Dnsrr, _) | (_, None) => Ok(Vec::new()),
-            };
-            match reserved {
-                Ok(addresses) => {
-                    given.insert(vni, addresses);
-                }
-                Err(refusal) => {
-                    self.release_vips(&given);
-                    return Err(refusal);
-                }
-            }
-        }
-        Ok(given)
-    }
-
-    /// The virtual addresses of a service whose networks or endpoint mode change; it keeps those that it can.
-    fn move_vips(
-        &mut self,
-        entry: &Entry,
-        before: &ClusterService,
-        networks: &BTreeSet<Vni>,
-        mode: EndpointMode,
-    ) -> Result<BTreeMap<Vni, Vec<IpAddr>>, ChangeRefusal> {
-        let is_kept = |vni: &Vni| mode == before.mode && networks.contains(vni);
-        let (kept, lost): (BTreeMap<_, _>, BTreeMap<_, _>) = before
-            .networks
-            .clone()
-            .into_iter()
-            .partition(|(vni, _)| is_kept(vni));
-        let new: Vec<Vni> = networks
-            .iter()
-            .copied()
-            .filter(|vni| !kept.contains_key(vni))
-            .collect();
-        let mut all = self.allocate_vips(entry, new, mode)?;
-        self.release_vips(&lost);
-        self.start_vip_cooldown(&lost, entry.at);
-        all.extend(kept);
-        Ok(all)
-    }
-
-    fn release_vips(&mut self, networks: &BTreeMap<Vni, Vec<IpAddr>>) {
-        for (vni, addresses) in networks {
-            if let Some(record) = self.networks.get_mut(*vni) {
-                for address in addresses {
-                    record.leases.release(*address);
-                }
-            }
-        }
-    }
-
-    /// Clients may still know the addresses of a service: others should get them last.
-    fn start_vip_cooldown(&mut self, networks: &BTreeMap<Vni, Vec<IpAddr>>, at: u64) {
-        for (vni, addresses) in networks {
-            if let Some(record) = self.networks.get_mut(*vni) {
-                for address in addresses {
-                    record.leases.start_cooldown(*address, at);
-                }
-            }
-        }
-    }
-
-    /// The service that has this virtual address.
-    pub(super) fn holder_of_vip(services: &Services, vni: Vni, address: IpAddr) -> Option<&str> {
-        let has = |service: &&ClusterService| {
-            let vips = service.networks.get(&vni);
-            vips.is_some_and(|vips| vips.contains(&address))
-        };
-        services
-            .iter()
-            .find(has)
-            .map(|service| service.name.as_str())
     }
 }
 

@@ -1,6 +1,6 @@
 //! Reasons to refuse a request about a service.
 
-use overlay_model::{Protocol, PublishMode, ServiceId};
+use overlay_model::{ClusterService, Protocol, PublishMode, ServiceId};
 use serde::{Deserialize, Serialize};
 
 use super::super::RefusalKind;
@@ -123,9 +123,17 @@ impl ServiceRefusal {
             Self::Exists { .. } => "choose another name, or remove the existing service first",
             Self::IdTaken { .. } => "try again with a new ID",
             Self::NoLabel { .. } => "run `overlay service inspect` to see its labels",
-            Self::Option { .. } => {
-                "use `dsr`, the only supported option: the node that runs a task replies to clients directly"
-            }
+            Self::Option { option, .. } => match option.as_str() {
+                ClusterService::VIP => {
+                    "use endpoint mode vip and at most one address for each network and family, or remove the fixed \
+                     addresses with `overlay service update --vip auto`"
+                }
+                ClusterService::BALANCE => {
+                    "use `local` or `client` with endpoint mode vip, or remove the option with `overlay service \
+                     update --balance default`"
+                }
+                _ => "use `dsr`, `vip` or `balance`; see `overlay service create --help`",
+            },
             Self::HealthCheck { .. } => {
                 "use --health-tcp PORT or --health-http PORT/PATH, with --health-interval, \
                  --health-timeout and --health-retries"

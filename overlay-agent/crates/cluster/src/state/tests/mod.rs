@@ -12,4 +12,5 @@ mod services;
 mod sharing;
 mod takeover;
 mod views;
+mod vips;
 mod world;

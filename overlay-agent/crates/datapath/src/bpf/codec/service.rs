@@ -7,8 +7,8 @@ use aya::maps::lpm_trie::Key;
 use overlay_common::{
     endpoint::EndpointKey,
     service::{
-        self, Backend, PORT_DIRECT_RETURN, PORT_ENCRYPTED, PORT_HOST, PORT_RESTRICTED, Port,
-        PortRange, PortRangeKey, Vip,
+        self, Backend, PORT_BY_CLIENT, PORT_DIRECT_RETURN, PORT_ENCRYPTED, PORT_HOST,
+        PORT_RESTRICTED, Port, PortRange, PortRangeKey, VIP_BY_CLIENT, Vip,
     },
 };
 use overlay_model::{
@@ -59,7 +59,8 @@ impl Codec for PortEntry {
             flags: flag(self.is_direct_return, PORT_DIRECT_RETURN)
                 | flag(self.is_host, PORT_HOST)
                 | flag(self.is_encrypted, PORT_ENCRYPTED)
-                | flag(self.is_restricted, PORT_RESTRICTED),
+                | flag(self.is_restricted, PORT_RESTRICTED)
+                | flag(self.is_by_client, PORT_BY_CLIENT),
             first: self.first.to_be_bytes(),
             following: self.following.to_be_bytes(),
         }
@@ -78,6 +79,7 @@ impl Codec for PortEntry {
             is_host: value.flags & PORT_HOST != 0,
             is_encrypted: value.flags & PORT_ENCRYPTED != 0,
             is_restricted: value.flags & PORT_RESTRICTED != 0,
+            is_by_client: value.flags & PORT_BY_CLIENT != 0,
         })
     }
 }
@@ -169,7 +171,7 @@ impl Codec for VipEntry {
         Vip {
             ring: self.ring.encode(),
             service: self.service,
-            _reserved: 0,
+            flags: flag(self.is_by_client, VIP_BY_CLIENT),
         }
     }
 
@@ -177,6 +179,7 @@ impl Codec for VipEntry {
         Some(Self {
             ring: RingSpan::decode(value.ring)?,
             service: value.service,
+            is_by_client: value.flags & VIP_BY_CLIENT != 0,
         })
     }
 }

@@ -140,7 +140,9 @@ proptest! {
         let peer = peer.map(PeerId);
         survives(BackendId(backend))?;
         survives(BackendEntry { place: Place { vni, address }, peer, service })?;
-        survives(VipEntry { ring: RingSpan { first, size }, service })?;
+        for is_by_client in [false, true] {
+            survives(VipEntry { ring: RingSpan { first, size }, service, is_by_client })?;
+        }
     }
 
     #[test]
@@ -165,7 +167,7 @@ proptest! {
         (number, following, target, first) in (1_u16.., any::<u16>(), 1_u16.., any::<u16>()),
         (everywhere, here) in any::<((u32, u32), (u32, u32))>(),
         (service, vni) in (any::<u32>(), vni()),
-        (is_direct_return, is_host, is_encrypted, is_restricted) in any::<(bool, bool, bool, bool)>(),
+        (is_direct_return, is_host, is_encrypted, is_restricted, is_by_client) in any::<(bool, bool, bool, bool, bool)>(),
         clients in any::<([u8; 16], u8)>(),
     ) {
         let key = PortKey { address, protocol, port: number, following };
@@ -197,6 +199,7 @@ proptest! {
             is_host,
             is_encrypted,
             is_restricted,
+            is_by_client,
         })?;
     }
 

@@ -208,7 +208,11 @@ impl Step<'_> {
             })
             .collect();
         members.sort_unstable();
-        let size = maglev::size_for(members.len());
+        let size = if self.wanted.is_by_client {
+            maglev::steady_size_for(members.len())
+        } else {
+            maglev::size_for(members.len())
+        };
         let known = before.filter(|ring| rings::region(ring.span).1 > 0);
         if let Some(known) = known
             && known.span.size == size
@@ -303,7 +307,7 @@ impl Installed {
                 rows.extend(ring.rows());
             }
         }
-        rows.extend(self.vip_rows());
+        rows.extend(self.vip_rows(wanted.is_by_client));
         rows.extend(self.clients.iter().map(|key| Row::Client(*key, ())));
         rows.extend(
             self.port_entries(wanted)
@@ -334,11 +338,18 @@ impl Installed {
         self.backends.iter().filter_map(row).collect()
     }
 
-    fn vip_rows(&self) -> impl Iterator<Item = Row> + '_ {
-        self.vips.iter().map(|place| {
+    fn vip_rows(&self, is_by_client: bool) -> impl Iterator<Item = Row> + '_ {
+        self.vips.iter().map(move |place| {
             let ring = self.span(RingKey::of(*place, Scope::Everywhere));
             let service = self.number;
-            Row::Vip(*place, VipEntry { ring, service })
+            Row::Vip(
+                *place,
+                VipEntry {
+                    ring,
+                    service,
+                    is_by_client,
+                },
+            )
         })
     }
 
@@ -366,6 +377,7 @@ impl Installed {
                 is_host,
                 is_encrypted: wanted.is_encrypted,
                 is_restricted: !port.from.is_empty(),
+                is_by_client: wanted.is_by_client,
             };
             (key, entry)
         };

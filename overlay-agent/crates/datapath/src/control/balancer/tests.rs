@@ -470,3 +470,28 @@ fn ten_thousand_services_are_planned_quickly_and_one_change_touches_one() {
         "{planned:?}, {changed:?}"
     );
 }
+
+#[test]
+fn few_clients_move_between_the_other_tasks_when_one_is_added() {
+    let mut world = World::new();
+    let mut wanted = Balanced {
+        is_by_client: true,
+        ..balanced(&[("10.0.1.0", task(1, 1))])
+    };
+    world.want(service(7), Some(wanted.clone()));
+    assert!(world.tables.vips[&place("10.0.0.2")].is_by_client);
+
+    for count in 1..50 {
+        let before = world.vip_ring();
+        wanted
+            .tasks
+            .insert(place(&format!("10.0.1.{count}")), task(1, 1));
+        world.want(service(7), Some(wanted.clone()));
+
+        let after = world.vip_ring();
+        assert_eq!(after.len(), before.len());
+        let slots = before.iter().zip(&after);
+        let moved = slots.filter(|(was, is)| was != is && **is <= count).count();
+        assert!(moved * 100 <= 3 * after.len(), "{moved} with {count} tasks");
+    }
+}

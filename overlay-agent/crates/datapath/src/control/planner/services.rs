@@ -9,7 +9,7 @@ use std::{
 };
 
 use overlay_model::{
-    Attachment, Balanced, Claim, ClusterService, ClusterView, NodeId, Place, PublishMode,
+    Attachment, Balance, Balanced, Claim, ClusterService, ClusterView, NodeId, Place, PublishMode,
     PublishedPort, ServiceChange, ServiceId, Task, TaskState, Vni,
 };
 
@@ -66,9 +66,9 @@ enum SuspectPolicy {
 /// One address of a task of this node.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct OwnTask {
-    service: ServiceId,
-    instance: u64,
-    state: TaskState,
+    pub(super) service: ServiceId,
+    pub(super) instance: u64,
+    pub(super) state: TaskState,
 }
 
 impl OwnTask {
@@ -202,6 +202,7 @@ impl Cluster {
             port_network,
             is_direct_return: service.direct_return,
             is_encrypted: self.is_mesh_encrypted(port_network),
+            is_by_client: service.balance() == Balance::Client,
             tasks: BTreeMap::new(),
         };
         let own = self.services.own_of(id);
@@ -237,6 +238,9 @@ impl Cluster {
         if !tasks.values().any(|task| task.is_open) {
             // A node that may be failing is better than none.
             tasks = all(SuspectPolicy::Open);
+        }
+        if service.balance() == Balance::Local {
+            prefer_local(&mut tasks);
         }
         balanced.tasks = tasks;
         Some(balanced)
@@ -412,6 +416,20 @@ impl OwnTask {
             node: None,
             instance: self.instance,
             is_open,
+        }
+    }
+}
+
+/// Closes the tasks of other nodes in each network and family in which a task of this node is open. Their flows continue.
+fn prefer_local(tasks: &mut BTreeMap<Place, Task>) {
+    let group = |place: &Place| (place.vni, place.address.is_ipv4());
+    let local = tasks
+        .iter()
+        .filter(|(_, task)| task.node.is_none() && task.is_open);
+    let served: BTreeSet<(Vni, bool)> = local.map(|(place, _)| group(place)).collect();
+    for (place, task) in tasks {
+        if task.node.is_some() && served.contains(&group(place)) {
+            task.is_open = false;
         }
     }
 }

@@ -10,7 +10,7 @@ use overlay_model::{
 };
 
 use super::{
-    Cluster,
+    Cluster, OwnTask,
     testing::{claim, id, member, network, port, service},
 };
 
@@ -320,4 +320,47 @@ fn a_node_is_a_server_until_its_last_task_that_matters_here_is_gone() {
 
     cluster.set_present(BTreeSet::new());
     assert!(servers(&mut cluster).is_empty());
+}
+
+fn with_balance(balance: &str) -> Cluster {
+    let mut view = view(1);
+    let options = &mut service_of(&mut view, 1).options;
+    options.insert(ClusterService::BALANCE.to_owned(), balance.to_owned());
+    cluster(view)
+}
+
+#[test]
+fn with_balance_local_tasks_of_other_nodes_are_open_only_while_none_here_is() {
+    for (balance, state, is_other_open) in [
+        ("local", TaskState::Running, false),
+        ("local", TaskState::Starting, true),
+        ("local", TaskState::Unhealthy, true),
+        ("local", TaskState::Draining, true),
+        ("client", TaskState::Running, true),
+    ] {
+        let mut cluster = with_balance(balance);
+        let other_family = Place {
+            vni: vni(1),
+            address: "fd00::9".parse().unwrap(),
+        };
+        announce(&mut cluster, place(1, 9), 2, 1, TaskState::Running);
+        announce(&mut cluster, other_family, 2, 1, TaskState::Running);
+        let own = OwnTask {
+            service: id(1),
+            instance: 1,
+            state,
+        };
+        cluster.set_own_task(place(1, 8), Some(own));
+
+        let balanced = only(cluster.take_services());
+
+        let is_open =
+            [place(1, 8), place(1, 9), other_family].map(|place| balanced.tasks[&place].is_open);
+        assert_eq!(
+            is_open,
+            [state == TaskState::Running, is_other_open, true],
+            "{balance} {state}"
+        );
+        assert_eq!(balanced.is_by_client, balance == "client");
+    }
 }
