@@ -12,7 +12,7 @@ use overlay_api::{
 };
 use overlay_config::SwarmSettings;
 use overlay_kernel::netlink::{LinkFlags, Socket};
-use overlay_model::is_link_local;
+use overlay_model::{SHORT_ID, is_link_local};
 
 use crate::plumbing::TUNNEL_NAME;
 
@@ -35,6 +35,15 @@ struct LocalAddress {
     address: IpAddr,
     prefix_length: u8,
     interface: String,
+}
+
+impl LocalAddress {
+    /// Such an address is for this host's containers, and other hosts have the same.
+    fn is_on_docker_bridge(&self) -> bool {
+        let id = self.interface.strip_prefix("br-").unwrap_or_default();
+        ["docker0", "docker_gwbridge"].contains(&self.interface.as_str())
+            || id.len() == SHORT_ID && id.bytes().all(|digit| digit.is_ascii_hexdigit())
+    }
 }
 
 /// Selects the addresses for a request. If none is requested or configured, uses this host's source address towards
@@ -156,6 +165,7 @@ fn translated(
     }
     let mut usable = local
         .iter()
+        .filter(|local| !local.is_on_docker_bridge() || preferred.contains(&Some(local.address)))
         .map(|local| local.address)
         .filter(|address| address.is_ipv4() == outside.is_ipv4());
     let mut preferred = preferred.into_iter().flatten();
@@ -193,9 +203,9 @@ fn resolve(host: &HostAddress, local: &[LocalAddress]) -> Result<IpAddr, ApiErro
 }
 
 fn only_address(local: &[LocalAddress]) -> Result<IpAddr, ApiError> {
-    let is_ipv4 = local.iter().any(|local| local.address.is_ipv4());
+    let local = local.iter().filter(|local| !local.is_on_docker_bridge());
+    let is_ipv4 = local.clone().any(|local| local.address.is_ipv4());
     let usable: Vec<&LocalAddress> = local
-        .iter()
         .filter(|local| local.address.is_ipv4() == is_ipv4)
         .collect();
     match usable.as_slice() {
@@ -321,6 +331,32 @@ mod tests {
         assert_eq!(addresses.gossip, "192.0.2.1:7946".parse().unwrap());
         assert_eq!(addresses.listen, "0.0.0.0:2377".parse().unwrap());
         assert_eq!(addresses.data_path.to_string(), "192.0.2.1");
+    }
+
+    #[test]
+    fn dockers_bridges_are_only_advertised_on_request() {
+        let mut list = vec![
+            ("172.17.0.1", "docker0"),
+            ("172.18.0.1", "docker_gwbridge"),
+            ("172.19.0.1", "br-0123456789ab"),
+            ("10.50.0.2", "br-lan"),
+        ];
+        let select = |advertise, list: &[(&str, &str)]| {
+            let requested = requested(advertise, None, None);
+            select_from(&requested, &settings(), None, None, &local(list)).unwrap()
+        };
+
+        assert_eq!(select(None, &list).data_path.to_string(), "10.50.0.2");
+        assert_eq!(
+            select(Some("docker0"), &list).data_path.to_string(),
+            "172.17.0.1"
+        );
+        assert_eq!(
+            select(Some("192.0.2.2"), &list).behind,
+            "10.50.0.2".parse().ok()
+        );
+        list[3] = ("2001:db8::1", "eth0");
+        assert_eq!(select(None, &list).data_path.to_string(), "2001:db8::1");
     }
 
     #[test]

@@ -4,7 +4,7 @@
 use std::net::Ipv4Addr;
 
 use ipnet::Ipv4Net;
-use overlay_cluster::state::Pool;
+use overlay_cluster::{node::LocalNode, state::Pool};
 use overlay_config::SwarmSettings;
 
 /// Docker's ports for managers and for gossip.
@@ -24,6 +24,23 @@ pub(super) fn avoid_docker_ports(mut settings: SwarmSettings) -> SwarmSettings {
         settings.gossip_port = GOSSIP_PORT + 1;
     }
     settings
+}
+
+/// The settings for a node that gets other addresses: it goes on avoiding those of Docker's ports that it has avoided.
+pub(super) fn keep_avoiding(settings: &SwarmSettings, node: &LocalNode) -> SwarmSettings {
+    let (mut kept, avoiding) = (settings.clone(), avoid_docker_ports(settings.clone()));
+    let before = node.configured.as_ref();
+    if node.listen.port() == CONTROL_PORT + 1
+        && before.is_none_or(|before| before.listen.port() == CONTROL_PORT)
+    {
+        kept.listen = avoiding.listen;
+    }
+    if node.gossip.port() == GOSSIP_PORT + 1
+        && before.is_none_or(|before| before.gossip_port == GOSSIP_PORT)
+    {
+        kept.gossip_port = avoiding.gossip_port;
+    }
+    kept
 }
 
 /// The upper half of the default pool.

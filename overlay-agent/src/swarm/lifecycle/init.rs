@@ -113,7 +113,8 @@ impl Lifecycle {
             self.with_current_settings(local)
         } else {
             let port = request.gossip_port.or(Some(local.gossip.port()));
-            let node_addresses = addresses::select(&request.addresses, &self.swarm, port, None)?;
+            let settings = docker_defaults::keep_avoiding(&self.swarm, &local);
+            let node_addresses = addresses::select(&request.addresses, &settings, port, None)?;
             with_addresses(local, node_addresses)
         };
         if let Some(running) = member.take() {

@@ -11,7 +11,7 @@ use overlay_model::chain;
 use tokio::sync::MutexGuard;
 use tracing::{error, info, warn};
 
-use super::{Lifecycle, Running, resolve};
+use super::{Lifecycle, Running, docker_defaults::keep_avoiding, resolve};
 use crate::swarm::{
     addresses::{self, NodeAddresses},
     member::{Member, MemberError},
@@ -45,7 +45,8 @@ impl Lifecycle {
             .iter()
             .copied()
             .find(|manager| *manager != before.control);
-        let node_addresses = addresses::select(&request.addresses, &self.swarm, port, manager)?;
+        let settings = keep_avoiding(&self.swarm, &before);
+        let node_addresses = addresses::select(&request.addresses, &settings, port, manager)?;
         let now = LocalNode {
             managers: known,
             configured: Some(configured(&self.swarm)),
@@ -93,6 +94,7 @@ impl Lifecycle {
     pub(super) fn with_current_settings(&self, saved: LocalNode) -> LocalNode {
         let configured = configured(&self.swarm);
         let before = saved.configured.clone();
+        let settings = keep_avoiding(&self.swarm, &saved);
         let local = LocalNode {
             hostname: self.hostname(),
             configured: Some(configured.clone()),
@@ -106,7 +108,7 @@ impl Lifecycle {
             return moved_behind_nat(&local).unwrap_or(local);
         }
         let port = (!is_reconfigured).then(|| local.gossip.port());
-        match addresses::select_again(&self.swarm, port, &local.managers) {
+        match addresses::select_again(&settings, port, &local.managers) {
             Ok(Some(node_addresses)) => {
                 log_move(&local, node_addresses);
                 with_addresses(local, node_addresses)
@@ -135,8 +137,8 @@ impl Lifecycle {
             return moved_behind_nat(before);
         }
         let port = Some(before.gossip.port());
-        let node_addresses =
-            addresses::select_again(&self.swarm, port, &before.managers).ok()??;
+        let settings = keep_avoiding(&self.swarm, before);
+        let node_addresses = addresses::select_again(&settings, port, &before.managers).ok()??;
         let now = with_addresses(before.clone(), node_addresses);
         (now != *before).then(|| {
             log_move(before, node_addresses);

@@ -57,9 +57,7 @@ impl Lifecycle {
                 data_path: saved.data_path,
                 behind: saved.behind,
             },
-            Some(_) | None => {
-                addresses::select(&request.addresses, &self.swarm, request.gossip_port, None)?
-            }
+            Some(_) | None => self.successor_addresses(&request, &backup)?,
         };
         let successor = Successor {
             node: before.as_ref().map_or_else(new_node, |saved| saved.node),
@@ -77,6 +75,23 @@ impl Lifecycle {
         let (running, kept) = self.start_restored(&takeover, before.is_none()).await?;
         *member = Some(running);
         self.restored(&heard, takeover, kept)
+    }
+
+    /// Avoids Docker's ports, except the one at which the nodes look for a lost manager.
+    fn successor_addresses(
+        &self,
+        request: &SwarmRestore,
+        backup: &Backup,
+    ) -> Result<NodeAddresses, ApiError> {
+        let mut settings = self.effective_settings();
+        let avoiding = addresses::select(&request.addresses, &settings, request.gossip_port, None)?;
+        settings.listen = self.swarm.listen;
+        let usual = addresses::select(&request.addresses, &settings, request.gossip_port, None)?;
+        Ok(if backup.has_manager_at(usual.control) {
+            usual
+        } else {
+            avoiding
+        })
     }
 
     /// This node, if it is a member of the restored swarm: it keeps its identity and its endpoints.

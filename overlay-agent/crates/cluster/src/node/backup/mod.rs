@@ -13,6 +13,8 @@ mod takeover;
 #[cfg(test)]
 mod tests;
 
+use std::net::SocketAddr;
+
 use overlay_model::{ClusterId, NodeId};
 use serde::{Deserialize, Serialize};
 
@@ -76,6 +78,11 @@ impl Backup {
     /// Whether a node is a member of its swarm.
     pub fn has_node(&self, node: NodeId) -> bool {
         self.state.node(node).is_some_and(NodeRecord::is_present)
+    }
+
+    pub fn has_manager_at(&self, address: SocketAddr) -> bool {
+        let mut managers = self.state.managers();
+        managers.any(|manager| manager.member.control == address)
     }
 
     /// A node's host name, otherwise its identifier.

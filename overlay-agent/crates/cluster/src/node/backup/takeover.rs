@@ -95,11 +95,10 @@ impl Backup {
             .filter(|manager| manager.member.id != node)
             .map(|manager| manager.member.clone())
             .collect();
-        let mut addresses = self.state.managers().map(|manager| manager.member.control);
         let summary = RestoreSummary {
             swarm: self.about.swarm,
             made: self.about.made,
-            is_found: addresses.any(|address| address == host.control),
+            is_found: self.has_manager_at(host.control),
             managers,
         };
         Ok(Takeover {
