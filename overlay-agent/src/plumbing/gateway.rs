@@ -3,6 +3,7 @@
 
 use std::{
     net::{IpAddr, Ipv4Addr, Ipv6Addr},
+    ops::RangeInclusive,
     path::{Path, PathBuf},
 };
 
@@ -11,13 +12,13 @@ use overlay_datapath::control::{
     Action, DriftKind, Gateway, OperationError, OperationErrorKind, Repair,
 };
 use overlay_kernel::netlink::{Error, Link, LinkFlags, Namespace, Socket, VethPair};
-use overlay_model::{MacAddress, TransitPools, chain};
+use overlay_model::{MASQUERADE_PORTS, MacAddress, Protocol, TransitPools, chain};
 
 use super::{
     dns,
     dns::DnsPair,
     hops::{ensure_pool, remove_other_pools, remove_policy_rules},
-    pools,
+    masquerade, pools,
     pools::{Overlap, Pools},
     rules,
     rules::{Rules, RulesError},
@@ -59,6 +60,11 @@ pub(crate) enum GatewayError {
         route: IpNet,
         device: String,
     },
+    #[error(
+        "too many {protocol} ports are published: outgoing connections of containers need {} consecutive free ports",
+        masquerade::LEAST_PORTS
+    )]
+    NoSourcePorts { protocol: Protocol },
     #[error("could not install the nftables rules for outside access")]
     Rules {
         #[from]
@@ -199,6 +205,37 @@ impl HostGateway {
                 None
             }
         }
+    }
+
+    /// The source ports for masquerading.
+    pub(super) fn source_ports(&self, protocol: Protocol) -> RangeInclusive<u16> {
+        let ports = self.rules.source_ports.get(&protocol);
+        ports.cloned().unwrap_or(MASQUERADE_PORTS)
+    }
+
+    /// Has masquerading use none of the `published` ports for new connections. A failure changes nothing.
+    pub(super) fn avoid_ports(
+        &mut self,
+        protocol: Protocol,
+        mut published: Vec<RangeInclusive<u16>>,
+    ) -> Result<(), GatewayError> {
+        let Some(mut pools) = self.pools.map(|pools| pools.current) else {
+            return Ok(());
+        };
+        pools.ipv6 = pools.ipv6.filter(|_| has_ipv6());
+        published.push(self.port..=self.port);
+        let ports = masquerade::ports(published).ok_or(GatewayError::NoSourcePorts { protocol })?;
+        if ports == self.source_ports(protocol) {
+            return Ok(());
+        }
+        let mut rules = self.rules.clone();
+        rules.source_ports.insert(protocol, ports);
+        rules
+            .source_ports
+            .retain(|_, ports| *ports != MASQUERADE_PORTS);
+        rules.ensure(pools, self.port)?;
+        self.rules = rules;
+        Ok(())
     }
 
     /// Removes the interfaces and rules; returns the names of what was removed.

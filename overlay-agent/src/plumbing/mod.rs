@@ -6,6 +6,7 @@ mod dns;
 mod gateway;
 mod hops;
 mod local_ports;
+mod masquerade;
 pub(crate) mod neighbour_limit;
 mod pair;
 mod pools;
@@ -35,7 +36,9 @@ use overlay_datapath::{
     control::{Action, Gateway, OperationError, OperationErrorKind, Plumbing, Repair, TakenPort},
 };
 use overlay_kernel::netlink::{self, Interface, Link, Namespace, Socket};
-use overlay_model::{Attachment, Interfaces, MacAddress, PortKey, Protocol, TransitPools};
+use overlay_model::{
+    Attachment, Interfaces, MASQUERADE_PORTS, MacAddress, PortKey, Protocol, TransitPools, chain,
+};
 pub(crate) use pair::{InterfaceConfig, Pair, PairSpec};
 use pools::Pools;
 pub(crate) use pools::{Overlap, overlap, routes_into};
@@ -247,7 +250,7 @@ impl KernelPlumbing {
 
 impl Plumbing for KernelPlumbing {
     fn hold_port(&mut self, key: &PortKey) -> Result<Vec<TakenPort>, OperationError> {
-        self.reserved.hold(key).map_err(|error| {
+        let taken = self.reserved.hold(key).map_err(|error| {
             let kind = match &error {
                 ReserveError::Taken { .. } | ReserveError::NoAddress { .. } => {
                     OperationErrorKind::Taken
@@ -257,11 +260,38 @@ impl Plumbing for KernelPlumbing {
                 }
             };
             OperationError::new("publish", key, kind, error)
-        })
+        })?;
+        let (protocol, used) = (key.protocol, self.gateway.source_ports(key.protocol));
+        if (used.contains(&key.port) || key.ports().contains(used.start()))
+            && let Err(error) = self
+                .gateway
+                .avoid_ports(protocol, self.reserved.ports(protocol))
+        {
+            self.reserved.release(key);
+            let kind = if matches!(error, GatewayError::NoSourcePorts { .. }) {
+                OperationErrorKind::Taken
+            } else {
+                OperationErrorKind::Other
+            };
+            return Err(OperationError::new("publish", key, kind, error));
+        }
+        Ok(taken)
     }
 
     fn release_port(&mut self, key: &PortKey) {
         self.reserved.release(key);
+        let protocol = key.protocol;
+        if key.ports().end() >= MASQUERADE_PORTS.start()
+            && let Err(error) = self
+                .gateway
+                .avoid_ports(protocol, self.reserved.ports(protocol))
+        {
+            tracing::warn!(
+                error = chain(&error),
+                port = %key,
+                "could not return an unpublished port to masquerading"
+            );
+        }
     }
 
     fn ensure_tunnel(&mut self) -> Result<(u32, Option<Action>), OperationError> {

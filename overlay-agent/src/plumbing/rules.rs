@@ -21,12 +21,13 @@ use std::{
     hash::{Hash as _, Hasher as _},
     io::{self, Write as _},
     net::IpAddr,
+    ops::RangeInclusive,
     process::{Command, Output, Stdio},
 };
 
 use ipnet::IpNet;
 use overlay_datapath::{bpf::REASSEMBLE_MARK, control::Action};
-use overlay_model::{MASQUERADE_PORTS, TransitPools, chain};
+use overlay_model::{MASQUERADE_PORTS, Protocol, TransitPools, chain};
 use serde_json::Value;
 
 use super::gateway::{DNS_V4, DNS_V6, NEAR};
@@ -91,10 +92,14 @@ const IPV6: Family = Family {
     unreachable: "icmpv6 no-route",
 };
 
-/// A hash of the rules as listed last, to detect changes by others.
+/// The source ports for masquerading, of the protocols that do not use [`MASQUERADE_PORTS`].
+type SourcePorts = BTreeMap<Protocol, RangeInclusive<u16>>;
+
 #[derive(Clone, Debug, Default)]
 pub(super) struct Rules {
+    /// A hash of the rules as listed last, to detect changes by others.
     seen: BTreeMap<&'static str, u64>,
+    pub(super) source_ports: SourcePorts,
 }
 
 impl Rules {
@@ -121,7 +126,7 @@ impl Rules {
         pool: IpNet,
         port: u16,
     ) -> Result<Option<Action>, RulesError> {
-        let wanted = chains(family, pool, port);
+        let wanted = chains(family, pool, port, &self.source_ports);
         let comment = comment(&wanted);
         let listed = list(family)?;
         let is_right = listed.as_ref().is_some_and(|listed| {
@@ -177,7 +182,7 @@ type Chain = (&'static str, Option<String>, Vec<String>);
 /// out of order.
 ///
 /// Running hosts are compared with a hash of this text, so any change to it rewrites their tables.
-fn chains(family: &Family, pool: IpNet, port: u16) -> Vec<Chain> {
+fn chains(family: &Family, pool: IpNet, port: u16, source_ports: &SourcePorts) -> Vec<Chain> {
     let Family {
         name,
         header,
@@ -252,17 +257,12 @@ fn chains(family: &Family, pool: IpNet, port: u16) -> Vec<Chain> {
     // If the route is missing, packets for containers must not leave elsewhere.
     copies.push(format!("{header} daddr {pool} {outbound} drop"));
 
-    let (first_port, last_port) = MASQUERADE_PORTS.into_inner();
-    let hide = vec![
-        format!("meta l4proto {{ tcp, udp, sctp }} masquerade to :{first_port}-{last_port}"),
-        "masquerade".to_owned(),
-    ];
     vec![
         ("again", None, again),
         ("leave", None, leave),
         ("deliver", None, deliver),
         ("arrive", None, arrive),
-        ("hide", None, hide),
+        ("hide", None, hide(source_ports)),
         (
             "from_containers",
             hook("filter", "prerouting", -310),
@@ -286,6 +286,17 @@ fn chains(family: &Family, pool: IpNet, port: u16) -> Vec<Chain> {
             vec![format!("{header} saddr {pool} {outbound} drop")],
         ),
     ]
+}
+
+fn hide(source_ports: &SourcePorts) -> Vec<String> {
+    let rule = |protocols: &str, ports: &RangeInclusive<u16>| {
+        let (first, last) = (ports.start(), ports.end());
+        format!("meta l4proto {protocols} masquerade to :{first}-{last}")
+    };
+    let others = source_ports.iter();
+    let others = others.map(|(protocol, ports)| rule(&protocol.to_string(), ports));
+    let usual = rule("{ tcp, udp, sctp }", &MASQUERADE_PORTS);
+    others.chain([usual, "masquerade".to_owned()]).collect()
 }
 
 /// The table as one transaction that replaces an existing one.
@@ -435,6 +446,10 @@ mod tests {
 
     fn pool(text: &str) -> IpNet {
         text.parse().unwrap()
+    }
+
+    fn chains(family: &Family, pool: IpNet, port: u16) -> Vec<Chain> {
+        super::chains(family, pool, port, &SourcePorts::new())
     }
 
     #[test]

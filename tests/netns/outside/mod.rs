@@ -244,6 +244,60 @@ fn the_outside_sees_the_host_and_ports_that_nobody_publishes() {
 }
 
 #[test]
+fn masquerading_gives_way_to_published_ports_and_keeps_its_connections() {
+    let scene = Scene::new();
+    let guest = scene.guest("one");
+    let servers =
+        both(&scene.outside).map(|at| listen(&scene.outside.namespace, at).expect("a server"));
+    let connect_to = |server: &TcpListener| {
+        let client = connect(guest.namespace(), None, server.local_addr().unwrap());
+        let client = client.expect("connected");
+        (client, server.accept().expect("a client"))
+    };
+    let (mut old, (mut accepted, before)) = connect_to(&servers[0]);
+    // About half of the usual ports, so that the next connections would meet a published one.
+    let (first, last) = if before.port() < 63_000 {
+        (63_000, 65_535)
+    } else {
+        (61_000, 62_999)
+    };
+
+    let ports = format!("{first}-{last}:{first}-{last}");
+    let broker = scene.container("broker", BLUE, &["--publish", &ports]);
+
+    for server in servers.iter().cycle().take(40) {
+        let (_, (_, peer)) = connect_to(server);
+        assert!(!(first..=last).contains(&peer.port()), "{peer}");
+    }
+    old.write_all(b"word").expect("sent");
+    accepted
+        .set_read_timeout(Some(TIMEOUT))
+        .expect("a time limit");
+    accepted
+        .read_exact(&mut [0; 4])
+        .expect("the old connection goes on");
+    let server = broker.namespace().run(|| TcpListener::bind(("::", last)));
+    let _server = server.expect("inside").expect("a server");
+    for own in both(&scene.own) {
+        let client = connect(&scene.outside.namespace, None, SocketAddr::new(own, last));
+        client.expect("the published port answers");
+    }
+    assert_eq!(scene.audit(), [""; 0]);
+
+    let greedy = Container::new(&scene.session, "greedy").expect("a namespace");
+    let all = ["--publish", "1025-65535:1025-65535/udp"];
+    let refusal = format!("{:#}", greedy.attach(&scene.host, BLUE, &all).unwrap_err());
+    assert!(refusal.contains("too many udp ports"), "{refusal}");
+
+    broker.detach(&scene.host, BLUE).expect("detached");
+    let rules = scene
+        .own
+        .namespace
+        .exec("nft", &["list", "chain", "ip", "overlay", "hide"]);
+    assert_eq!(rules.expect("rules").matches("masquerade to").count(), 1);
+}
+
+#[test]
 fn two_tenants_with_one_address_and_port_talk_at_once() {
     let scene = Scene::new();
     let blue = scene.container("blue-one", BLUE, &["--ip", "10.1.0.9"]);
