@@ -1,4 +1,4 @@
-//! The agent's log on standard error: which events, and in which form.
+//! The agent's log: which events, and in which form.
 
 use std::{
     backtrace::{Backtrace, BacktraceStatus},
@@ -57,6 +57,9 @@ pub enum LogFormat {
     Text,
     /// One JSON object per event
     Json,
+    /// For Docker's managed plugin. dockerd logs standard error as errors and standard output as information, with the time
+    #[value(hide = true)]
+    Plugin,
 }
 
 /// Reads levels and filters like `info,aya=debug`. An empty text selects errors.
@@ -97,19 +100,20 @@ fn level(name: &str) -> Option<&'static str> {
     found.map(|(_, level)| *level)
 }
 
-/// Logs to standard error from now on, panics too.
+/// Logs from now on, panics too.
 pub fn start(filter: EnvFilter, format: LogFormat) {
     let is_journal = is_journal();
     let log = tracing_subscriber::fmt()
         .with_env_filter(filter)
         // They would be written to standard error too, which may be a closed terminal, and end the agent.
         .log_internal_errors(false)
-        .with_writer(Stderr { is_journal });
+        .with_writer(Output { is_journal, format });
     match format {
         LogFormat::Json => log.json().flatten_event(true).init(),
         LogFormat::Text if is_journal => {
             log.without_time().with_level(false).with_ansi(false).init();
         }
+        LogFormat::Plugin => log.without_time().with_ansi(false).init(),
         LogFormat::Text => log.with_ansi(io::stderr().is_terminal()).init(),
     }
     if is_journal || format == LogFormat::Json {
@@ -121,7 +125,7 @@ pub fn start(filter: EnvFilter, format: LogFormat) {
 pub fn fatal(message: &str, format: LogFormat) {
     let message = message.trim_end();
     let text = match format {
-        LogFormat::Text => format!("{message}\n"),
+        LogFormat::Text | LogFormat::Plugin => format!("{message}\n"),
         LogFormat::Json => {
             let mut timestamp = String::new();
             let _infallible = SystemTime.format_time(&mut Writer::new(&mut timestamp));
@@ -134,8 +138,9 @@ pub fn fatal(message: &str, format: LogFormat) {
             format!("{event}\n")
         }
     };
-    let mut lines = Stderr {
+    let mut lines = Output {
         is_journal: is_journal(),
+        format,
     }
     .at(Level::ERROR);
     // If standard error is closed, only the exit status reports the failure.
@@ -162,17 +167,21 @@ pub fn is_journal() -> bool {
 }
 
 #[derive(Clone, Copy)]
-struct Stderr {
+struct Output {
     is_journal: bool,
+    format: LogFormat,
 }
 
-impl Stderr {
+impl Output {
     fn at(self, level: Level) -> Lines {
-        Lines(self.is_journal.then(|| priority(level)))
+        Lines {
+            priority: self.is_journal.then(|| priority(level)),
+            is_stdout: self.format == LogFormat::Plugin && level != Level::ERROR,
+        }
     }
 }
 
-impl MakeWriter<'_> for Stderr {
+impl MakeWriter<'_> for Output {
     type Writer = Lines;
 
     fn make_writer(&self) -> Lines {
@@ -185,17 +194,24 @@ impl MakeWriter<'_> for Stderr {
 }
 
 /// Writes whole events. journald takes the priority from the beginning of every line, and removes it (sd-daemon(3)).
-struct Lines(Option<u8>);
+struct Lines {
+    priority: Option<u8>,
+    is_stdout: bool,
+}
 
 impl io::Write for Lines {
     fn write(&mut self, event: &[u8]) -> io::Result<usize> {
         let prefix = self
-            .0
+            .priority
             .map(|priority| format!("<{priority}>"))
             .unwrap_or_default();
         let lines = event.split_inclusive(|byte| *byte == b'\n');
         let parts: Vec<&[u8]> = lines.flat_map(|line| [prefix.as_bytes(), line]).collect();
-        io::stderr().lock().write_all(&parts.concat())?;
+        if self.is_stdout {
+            io::stdout().lock().write_all(&parts.concat())?;
+        } else {
+            io::stderr().lock().write_all(&parts.concat())?;
+        }
         Ok(event.len())
     }
 
@@ -261,6 +277,31 @@ mod tests {
         assert!(
             panic["message"].as_str().unwrap().ends_with("three\nfour"),
             "{json}"
+        );
+    }
+
+    #[test]
+    fn only_errors_of_the_plugin_are_errors_for_docker() {
+        const CHILD: &str = "OVERLAY_TEST_LOG_PLUGIN";
+        if env::var_os(CHILD).is_some() {
+            start(filter("info").unwrap(), LogFormat::Plugin);
+            tracing::info!(target: "t", "one");
+            tracing::warn!(target: "t", "two");
+            tracing::error!(target: "t", "three");
+            return fatal("four", LogFormat::Plugin);
+        }
+
+        let output = Command::new(env::current_exe().unwrap())
+            .args(["--exact", "--nocapture", thread::current().name().unwrap()])
+            .env(CHILD, "1")
+            .output()
+            .unwrap();
+
+        let stdout = String::from_utf8_lossy(&output.stdout);
+        assert!(stdout.contains(" INFO t: one\n WARN t: two\n"), "{stdout}");
+        assert_eq!(
+            String::from_utf8_lossy(&output.stderr),
+            "ERROR t: three\nfour\n"
         );
     }
 
