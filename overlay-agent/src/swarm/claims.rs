@@ -69,7 +69,7 @@ fn index(cluster: &Cluster, endpoint: &Attachment, place: Place, before: Option<
         (None, None) => {
             warn!(
                 endpoint = endpoint.name,
-                "the endpoint's address is no longer leased to this node"
+                "the endpoint's address is not leased to this node; other nodes cannot reach it until a manager grants it"
             );
             0
         }

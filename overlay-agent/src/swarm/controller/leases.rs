@@ -158,8 +158,7 @@ impl<L: Leases> Controller<L> {
     /// where addresses are scarce. The owner stops using them first.
     pub(super) fn clean_up(&mut self, now: Instant, may_share: bool) {
         let supplies = LazyCell::new(|| policy::supplies(self.cluster.view()));
-        // While no manager is reachable, the node could not lease them again.
-        let worst = if may_share && self.leases.is_reachable() {
+        let worst = if may_share {
             Supply::Scarce
         } else {
             Supply::Tight
@@ -183,7 +182,9 @@ impl<L: Leases> Controller<L> {
             .collect();
         let mut due = self.idle.due(now, &uses);
         due.extend(self.needed_parts(&uses));
-        if due.is_empty() {
+        // The node could not lease them again: after a power cut, containers ask for their addresses before a manager runs.
+        self.is_cleanup_deferred = !due.is_empty() && !self.leases.is_reachable();
+        if due.is_empty() || self.is_cleanup_deferred {
             return;
         }
         self.cluster.retire(&due);

@@ -120,6 +120,8 @@ pub(crate) struct Controller<L> {
     /// Requests that wait for a lease.
     waiting: Vec<(Vni, LeaseRequest, Answer)>,
     idle: Idle,
+    /// Whether the last cleanup kept unused leases because no manager answered.
+    is_cleanup_deferred: bool,
     /// Addresses of local endpoints that no lease covered at the last cleanup.
     unleased: BTreeSet<Place>,
     batch: Batch,
@@ -196,6 +198,7 @@ impl<L: Leases> Controller<L> {
             pending_requests: JoinSet::new(),
             waiting: Vec::new(),
             idle: Idle::default(),
+            is_cleanup_deferred: false,
             unleased: BTreeSet::new(),
             batch: Batch {
                 is_new_plan: true,
@@ -334,7 +337,8 @@ impl<L: Leases> Controller<L> {
 
     /// Sends the batch to the owner and the gossip, then responds to requests. Fails if the owner has stopped.
     async fn flush(&mut self) -> Result<(), Stopping> {
-        if self.batch.has_detached || self.batch.is_new_view {
+        let is_overdue = self.is_cleanup_deferred && self.leases.is_reachable();
+        if self.batch.has_detached || self.batch.is_new_view || is_overdue {
             // Keep leases for a while, so that a restarting container can reuse its address.
             self.clean_up(Instant::now(), self.batch.is_new_view);
         }

@@ -69,3 +69,24 @@ async fn endpoints_do_not_join_another_network_with_the_same_vni() {
 
     assert_eq!(world.owner.lock().isolated, ["network blue was removed"]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_fixed_address_stays_with_its_node_until_a_manager_answers() {
+    let fixed = lease("10.1.0.100/32", 1, 1);
+    let mut before = view(5);
+    before.leases = BTreeSet::from([fixed]);
+    let world = World::new(before.clone(), &[]);
+    world.leases.state().is_unreachable = true;
+    time::sleep(Duration::from_secs(20)).await;
+
+    let permit = world.handle.admit("blue", None).await.unwrap();
+    let exact = LeaseRequest::Exact(fixed.block.addr());
+    assert_eq!(world.handle.lease(blue(), exact).await, Ok(()));
+    drop(permit);
+    time::sleep(Duration::from_secs(15)).await;
+
+    world.leases.state().is_unreachable = false;
+    world.send(SwarmEvent::View(Arc::new(before)));
+    world.run_until_idle().await;
+    assert_eq!(world.leases.state().returned, [fixed]);
+}
