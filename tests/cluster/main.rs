@@ -3,6 +3,7 @@
 mod advice;
 mod autolock;
 mod backup;
+mod beside_docker;
 mod damage;
 mod encryption;
 mod explain;

@@ -4,6 +4,8 @@
 
 #![forbid(unsafe_code)]
 
+mod addresses;
+
 use std::{collections::BTreeSet, env, path::Path, process::Command, time::Duration};
 
 use anyhow::Result;

@@ -16,6 +16,7 @@ mod restarts;
 mod scene;
 mod services;
 mod several;
+mod subnets;
 
 use std::{
     env,
@@ -47,9 +48,13 @@ const TESTS: &[Test] = tests![
     networks::a_network_made_by_docker_does_not_stand_for_a_later_one_of_its_name,
     networks::a_network_may_have_ipv6_first_or_alone,
     networks::pruning_takes_nothing_from_other_hosts,
+    subnets::a_range_and_reserved_addresses_hold_on_every_host,
+    subnets::containers_fill_several_subnets_of_one_family,
+    subnets::free_subnets_have_the_requested_families_and_sizes,
     restarts::a_container_is_found_again_after_each_restart,
     restarts::a_container_that_restarts_keeps_its_address,
     restarts::the_fixed_address_of_a_stopped_container_is_not_the_next_one,
+    restarts::a_fixed_address_returns_before_its_manager,
     restarts::a_container_that_dies_comes_back,
     restarts::a_container_that_ends_leaves_its_address,
     several::a_container_has_the_addresses_that_it_was_given,
@@ -60,6 +65,9 @@ const TESTS: &[Test] = tests![
     several::a_network_carries_both_families,
     ports::published_ports_answer_other_hosts,
     ports::a_port_is_published_at_one_address_only,
+    ports::an_unspecified_address_keeps_its_family,
+    ports::a_range_gives_each_container_a_free_port,
+    ports::each_family_is_published_through_its_own_gateway,
     services::containers_talk_while_the_agent_is_away,
     services::a_container_that_starts_while_the_agent_is_away_waits_for_it,
     services::containers_that_end_while_the_agent_is_away_leave_nothing,

@@ -3,7 +3,7 @@
 use crate::scene::{A, B, Scene};
 
 /// Both drivers, which belong together.
-const DRIVERS: &str = "--driver overlay-ebpf --ipam-driver overlay-ebpf";
+pub(crate) const DRIVERS: &str = "--driver overlay-ebpf --ipam-driver overlay-ebpf";
 
 pub(crate) fn a_network_of_the_swarm_comes_to_every_engine_and_goes(scene: &Scene) {
     scene.network("blue", "--subnet 10.9.1.0/24");

@@ -41,3 +41,63 @@ pub(crate) fn a_port_is_published_at_one_address_only(scene: &Scene) {
     await_answer(scene, A, &web, "127.0.0.1", "tcp");
     assert_closed(scene);
 }
+
+/// Waits until a container answers its own host at this address and port.
+fn await_page(scene: &Scene, of: &Container<'_>, at: &str) {
+    scene.await_success(A, &format!("curl --max-time 5 '{at}' | grep {}", of.id));
+}
+
+pub(crate) fn an_unspecified_address_keeps_its_family(scene: &Scene) {
+    scene.network("six", "--ipv6");
+    scene.network("blue", "");
+    let ports = "--publish 0.0.0.0:8081:80 --publish [::]:8080:80";
+    let web = scene.run(A, "web", &format!("--network six {ports}"));
+
+    await_page(scene, &web, "127.0.0.1:8081");
+    await_page(scene, &web, "[::1]:8080");
+    assert_closed(scene);
+    let refusal = scene.refusal(A, "curl --silent --show-error '[::1]:8081'");
+    assert!(refusal.starts_with("curl: (7)"), "{refusal}");
+
+    let ports = "--publish 0.0.0.0:8080:80 --publish [::]:8080:80";
+    let shop = scene.run(A, "shop", &format!("--network blue {ports}"));
+    await_answer(scene, B, &shop, scene.address(A), "tcp");
+    await_page(scene, &web, "[::1]:8080");
+}
+
+pub(crate) fn a_range_gives_each_container_a_free_port(scene: &Scene) {
+    scene.network("blue", "");
+    let options = "--network blue --publish 8080-8082:80";
+    let web = scene.run(A, "web", &format!("{options} --publish 8080:81"));
+    let shop = scene.run(A, "shop", options);
+
+    await_page(scene, &web, "127.0.0.1:8081");
+    await_page(scene, &shop, "127.0.0.1:8082");
+    let refusal = scene.refusal(A, &format!("docker run {options} box:1 true"));
+    assert!(
+        refusal.contains("no free port in the range 8080-8082"),
+        "{refusal}"
+    );
+}
+
+pub(crate) fn each_family_is_published_through_its_own_gateway(scene: &Scene) {
+    // Before 28, a container has one gateway for both.
+    let version = scene.sh(A, "docker version --format {{.Server.Version}}");
+    let (run, connect) = if version.as_str() >= "28" {
+        ("name=blue,gw-priority=1", "--gw-priority 1 blue")
+    } else {
+        ("blue", "blue")
+    };
+    scene.network("blue", "");
+    scene.network("six", "--ipv6");
+    for (first, second) in [(run, "six"), ("six", connect)] {
+        let web = scene.run(A, "web", &format!("--network {first} --publish 8080:80"));
+        for change in [format!("connect {second}"), "disconnect blue".to_owned()] {
+            scene.sh(A, &format!("docker network {change} web"));
+
+            await_answer(scene, B, &web, scene.address(A), "tcp");
+            await_page(scene, &web, "[::1]:8080");
+        }
+        scene.sh(A, "docker rm --force web");
+    }
+}

@@ -42,6 +42,29 @@ pub(crate) fn the_fixed_address_of_a_stopped_container_is_not_the_next_one(scene
     assert_eq!(db.address("blue"), "10.9.1.77");
 }
 
+pub(crate) fn a_fixed_address_returns_before_its_manager(scene: &Scene) {
+    scene.network("blue", "--subnet 10.9.1.0/24");
+    let db = scene.run(B, "db", "--network blue --ip 10.9.1.77");
+    scene.sh(B, "docker stop db");
+    // Shows that the address is back with the managers.
+    let borrow = "docker run --rm --network blue --ip 10.9.1.77 box:1 true";
+    scene.await_success(A, borrow);
+    let web = scene.run(A, "web", "--network blue");
+    scene.sh(A, "systemctl stop overlay-docker.socket overlay-agent");
+
+    let started = scene.sh(B, "docker start db 2>&1 || true");
+    let other = scene.sh(
+        B,
+        "docker run --network blue --ip 10.9.1.78 box:1 true 2>&1 || true",
+    );
+    scene.sh(A, "systemctl start overlay-agent");
+
+    assert_eq!(started, "db");
+    assert!(other.contains("manager"), "{other}");
+    web.finds("10.9.1.77", &db);
+    db.reaches(&web);
+}
+
 pub(crate) fn a_container_that_dies_comes_back(scene: &Scene) {
     scene.network("blue", "");
     let web = scene.run(A, "web", "--network blue --restart always");

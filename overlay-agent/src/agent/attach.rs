@@ -75,7 +75,8 @@ fn set_up(
 
     let allocation = owner.allocate(&request.network, &request.addresses, request.mac)?;
     let addresses: Vec<_> = allocation.chosen.addresses().collect();
-    let ports = owner.reserve_ports(&request.ports, &allocation.chosen)?;
+    let ports = request.ports.iter().cloned().map(Into::into);
+    let ports = owner.reserve_ports(ports, &allocation.chosen)?;
 
     let mut pair = owner
         .create_interface(&id, &allocation, namespace)

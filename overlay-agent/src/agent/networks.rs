@@ -7,7 +7,7 @@ use overlay_api::{
     types::{NetworkCreate, NetworkCreated},
 };
 use overlay_cluster::state::{Change, CreateNetwork, Family, Reply, without_effect};
-use overlay_model::{ClusterNetwork, NetworkId, SHORT_ID};
+use overlay_model::{ClusterNetwork, ClusterService, NetworkId, SHORT_ID};
 
 use super::Agent;
 use crate::swarm::{Access, claims_in, host_routes};
@@ -23,6 +23,12 @@ impl Agent {
         let families = families.into_iter().filter(|(_, is_wanted)| *is_wanted);
         let families = families.map(|(family, _)| family).collect();
         let warning = without_effect(&call.options);
+        // Docker's swarm chooses subnets without a look at the hosts, and has already accepted this network.
+        let host_routes = if call.labels.contains_key(ClusterService::OF_DOCKER) {
+            Vec::new()
+        } else {
+            host_routes()?
+        };
         let request = CreateNetwork {
             id: NetworkId::from_random(rand::random()),
             name: call.name,
@@ -36,7 +42,7 @@ impl Agent {
             ingress: call.ingress,
             labels: call.labels,
             options: call.options,
-            host_routes: host_routes()?,
+            host_routes,
             creator: None,
         };
         match access

@@ -6,8 +6,9 @@ use ipnet::IpNet;
 use overlay_api::types::NetworkCreate;
 use overlay_cluster::state::encrypted;
 use overlay_docker::engine::EngineNetwork;
-use overlay_model::ClusterNetwork;
+use overlay_model::{ClusterNetwork, subnet::overlap};
 
+use super::ORIGIN;
 use crate::agent::docker::records::NetworkRecord;
 
 /// How a network of Docker differs from the one of the cluster that it is to stand for; `None`: not at all.
@@ -22,6 +23,14 @@ pub(super) fn difference(wanted: &NetworkRecord, known: &ClusterNetwork) -> Opti
     let mut gateways = wanted.gateways.iter();
     if let Some(other) = gateways.find(|gateway| !network.gateways.contains(gateway)) {
         return Some(format!("its gateway is not {other}"));
+    }
+    // On networks of Docker's swarm, the cluster has ranges of its own.
+    let mut ranges = wanted
+        .ranges
+        .iter()
+        .filter(|_| !known.labels.contains_key(ORIGIN));
+    if let Some(other) = ranges.find(|range| !known.ranges.contains(range)) {
+        return Some(format!("its IP range is not {other}"));
     }
     if wanted.is_internal != known.internal {
         let word = if known.internal { "" } else { "not " };
@@ -48,6 +57,8 @@ pub(super) fn record(found: &EngineNetwork) -> NetworkRecord {
     NetworkRecord {
         subnets: subnets.clone().map(|(subnet, _)| *subnet).collect(),
         gateways: subnets.filter_map(|(_, gateway)| *gateway).collect(),
+        ranges: found.ranges.clone(),
+        reserved: found.reserved.clone(),
         is_internal: found.is_internal,
         options: found.options.clone(),
         network: found.network.clone(),
@@ -55,8 +66,7 @@ pub(super) fn record(found: &EngineNetwork) -> NetworkRecord {
     }
 }
 
-/// The request for a network of the cluster like one of Docker's. In Docker's swarm, Docker's managers give its addresses
-/// away from the lowest up; the cluster's own endpoints and services get theirs from the last quarter.
+/// The request for a network of the cluster like one of Docker's.
 pub(super) fn request(record: &NetworkRecord, name: &str, is_for_swarm: bool) -> NetworkCreate {
     let has = |is_ipv4| {
         let mut subnets = record.subnets.iter();
@@ -66,9 +76,12 @@ pub(super) fn request(record: &NetworkRecord, name: &str, is_for_swarm: bool) ->
         name: name.to_owned(),
         subnets: record.subnets.clone(),
         ranges: if is_for_swarm {
-            record.subnets.iter().filter_map(last_quarter).collect()
+            let subnets = record.subnets.iter();
+            subnets
+                .filter_map(|subnet| own_quarter(*subnet, &record.ranges))
+                .collect()
         } else {
-            Vec::new()
+            record.ranges.clone()
         },
         gateways: record.gateways.clone(),
         reserved: record.reserved.clone(),
@@ -82,9 +95,11 @@ pub(super) fn request(record: &NetworkRecord, name: &str, is_for_swarm: bool) ->
     }
 }
 
-fn last_quarter(subnet: &IpNet) -> Option<IpNet> {
-    let quarters = subnet.subnets(subnet.prefix_len() + 2);
-    quarters.ok()?.nth(3)
+/// Where the cluster's own endpoints get their addresses on a network of Docker's swarm. Docker's managers give theirs away
+/// from the lowest up, within `ranges` if there are any. So it is the last quarter outside of these, or else the last one.
+fn own_quarter(subnet: IpNet, ranges: &[IpNet]) -> Option<IpNet> {
+    let quarters = subnet.subnets(subnet.prefix_len() + 2).ok()?;
+    quarters.max_by_key(|quarter| !ranges.iter().any(|range| overlap(*range, *quarter)))
 }
 
 #[cfg(test)]
@@ -152,6 +167,13 @@ mod tests {
             ),
             (
                 NetworkRecord {
+                    ranges: vec!["10.0.1.64/26".parse().unwrap()],
+                    ..record()
+                },
+                "its IP range is not 10.0.1.64/26",
+            ),
+            (
+                NetworkRecord {
                     is_internal: true,
                     ..record()
                 },
@@ -199,5 +221,24 @@ mod tests {
         let request = request(&record(), "red", true);
 
         assert_eq!(request.ranges, ["10.0.1.192/26".parse().unwrap()]);
+    }
+
+    #[test]
+    fn a_range_is_the_clusters_unless_dockers_swarm_uses_it() {
+        for (range, is_for_swarm, expected) in [
+            ("10.0.1.128/25", false, "10.0.1.128/25"),
+            ("10.0.1.128/25", true, "10.0.1.64/26"),
+            ("10.0.1.0/25", true, "10.0.1.192/26"),
+            ("10.0.1.0/24", true, "10.0.1.192/26"),
+        ] {
+            let record = NetworkRecord {
+                ranges: vec![range.parse().unwrap()],
+                ..record()
+            };
+
+            let request = request(&record, "red", is_for_swarm);
+
+            assert_eq!(request.ranges, [expected.parse().unwrap()], "{range}");
+        }
     }
 }

@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, net::IpAddr, sync::Arc, time::Duration};
 
 use ipnet::IpNet;
-use overlay_api::{ApiError, refusals, types::AttachRequest};
+use overlay_api::{ApiError, ErrorKind, refusals, types::AttachRequest};
 use overlay_cluster::state::Pool as AddressPool;
 use overlay_docker::{
     NETWORK_OPTION,
@@ -14,7 +14,7 @@ use overlay_docker::{
     },
     plugin::{ADDRESS_SPACE, Driver, DriverError},
 };
-use overlay_model::{ClusterNetwork, MacAddress, Place, SHORT_ID, subnet::first_host};
+use overlay_model::{ClusterNetwork, MacAddress, Place, SHORT_ID};
 use parking_lot::Mutex;
 use tokio::{
     sync::{Notify, mpsc},
@@ -22,7 +22,7 @@ use tokio::{
 };
 use tracing::{debug, info, warn};
 
-use super::{adoption::difference, moves::Move, restarts::Restarts};
+use super::{adoption::difference, moves::Move, pools::Offers, restarts::Restarts};
 use crate::{
     agent::{
         Agent,
@@ -43,6 +43,9 @@ const NAME_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long it may take until Docker lists a network that it has announced.
 const LISTED_WITHIN: Duration = Duration::from_secs(5);
 
+/// How many addresses of `--ip` a network's record remembers.
+const MAX_FIXED: usize = 1024;
+
 /// The network and address driver.
 #[derive(Debug)]
 pub(crate) struct DockerDriver {
@@ -56,6 +59,7 @@ pub(crate) struct DockerDriver {
     pub(super) permits: Mutex<BTreeMap<(String, IpAddr), AttachPermit>>,
     /// Addresses that wait for containers that restart.
     pub(super) restarts: Mutex<Restarts>,
+    pub(super) offers: Mutex<Offers>,
     /// From when on Docker lists every network that it has announced.
     pub(super) all_listed_at: Mutex<Instant>,
 }
@@ -138,33 +142,34 @@ impl DockerDriver {
             })
     }
 
-    /// A subnet that neither the cluster nor this host uses.
-    fn free_subnet(&self) -> Result<IpNet, ApiError> {
+    /// The requested subnet, or else one of the swarm's pools that neither the cluster nor this host uses.
+    fn offer_subnet(&self, call: &RequestPool) -> Result<IpNet, ApiError> {
+        let access = self.agent.access();
+        let mut pools = access.map_or_else(
+            |_none| Vec::new(),
+            |access| access.view.borrow().pools.clone(),
+        );
+        if pools.is_empty() {
+            pools.push(AddressPool::default_ipv4());
+        }
+        // Locked first: a subnet is either offered or in a record.
+        let mut offers = self.offers.lock();
         let networks = self.networks().into_iter();
         let of_cluster = networks.flat_map(|known| known.network.subnets);
         let records = self.records.networks.all().into_values();
         let of_docker = records.flat_map(|record| record.subnets);
-        let used: Vec<IpNet> = of_cluster.chain(of_docker).chain(host_routes()?).collect();
-        let free = AddressPool::default_ipv4().free_subnet(&used);
-        free.ok_or_else(|| {
-            ApiError::conflict("no free subnet is available")
-                .with_help("specify one with `--subnet`")
-        })
+        let used = of_cluster.chain(of_docker).chain(host_routes()?).collect();
+        offers.make(call, &pools, used, Instant::now())
     }
 
     async fn find_pool(&self, call: RequestPool) -> Result<IpNet, ApiError> {
         self.plane().await?;
         let Some(name) = call.options.get(NETWORK_OPTION) else {
-            return match call.pool {
-                Some(pool) => Ok(pool),
-                None if call.v6 => Err(ApiError::bad_request("no IPv6 subnet was specified")
-                    .with_help("specify one with `--subnet`")),
-                None => self.free_subnet(),
-            };
+            return self.offer_subnet(&call);
         };
         let network = self.network(name)?.network;
         let is_wanted = |subnet: &&IpNet| {
-            subnet.addr().is_ipv6() == call.v6 && call.pool.is_none_or(|pool| pool == **subnet)
+            subnet.addr().is_ipv6() == call.v6 && call.subnet().is_none_or(|pool| pool == **subnet)
         };
         let found = network.subnets.iter().find(is_wanted).copied();
         found.ok_or_else(|| {
@@ -190,20 +195,20 @@ impl DockerDriver {
                 gateways.find(|gateway| subnet.contains(gateway))
             });
             let gateway = call.address.or(gateway);
-            return with_length(gateway.unwrap_or_else(|| first_host(subnet)));
+            return with_length(gateway.unwrap_or_else(|| self.offers.lock().gateway(subnet)));
         }
-        let name = match (network, call.address) {
+        let is_created = self.is_for_swarm() || self.docker_network(subnet).is_ok();
+        let name = match (
+            network.filter(|_| is_created || call.address.is_none()),
+            call.address,
+        ) {
             (Some(network), _) => network.network.name,
-            // Docker asks for addresses that it keeps free before it makes the network.
+            // Docker asks for addresses that it keeps free (`--aux-address`) before it makes the network.
             (None, Some(address)) => return with_length(address),
             (None, None) => self.counterpart(&self.docker_network(subnet)?).await?,
         };
         let (address, permit) = match call.address {
-            Some(address) => {
-                self.agent
-                    .reserve_address(&name, AddressRequest::Exact(address))
-                    .await?
-            }
+            Some(address) => self.reserve_fixed(&name, address).await?,
             None => self.reserve_any(&name, subnet).await?,
         };
         if call.address.is_some() {
@@ -213,6 +218,39 @@ impl DockerDriver {
             self.permits.lock().insert((name, address.addr()), permit);
         }
         Ok(address)
+    }
+
+    /// Reserves the address of `--ip`. If no manager answers, a container that had it on this host starts without a lease:
+    /// Docker would not try again.
+    async fn reserve_fixed(
+        &self,
+        network: &str,
+        address: IpAddr,
+    ) -> Result<(IpNet, Option<AttachPermit>), ApiError> {
+        let was_here = || {
+            let mut records = self.records.networks.all().into_values();
+            records.any(|record| record.fixed.contains(&address))
+        };
+        let reserve = |request| self.agent.reserve_address(network, request);
+        match reserve(AddressRequest::Exact(address)).await {
+            Err(error) if error.kind == ErrorKind::Unavailable && was_here() => {
+                reserve(AddressRequest::Unleased(address)).await
+            }
+            reserved => reserved,
+        }
+    }
+
+    /// Notes that a container has these addresses of `--ip` in one of Docker's networks.
+    fn remember_fixed(&self, id: &str, fixed: &[IpAddr]) -> Result<(), ApiError> {
+        let remember = |record: &mut NetworkRecord| {
+            record.fixed.retain(|address| !fixed.contains(address));
+            record.fixed.extend(fixed);
+            record
+                .fixed
+                .drain(..record.fixed.len().saturating_sub(MAX_FIXED));
+        };
+        let kept = self.records.networks.update(id, remember);
+        kept.map_err(|error| ApiError::internal(&error))
     }
 
     /// Reserves the address of a container that may be restarting, otherwise any free one.
@@ -270,8 +308,14 @@ impl DockerDriver {
         let network = options.remove(NETWORK_OPTION);
         let gateways = call.ranges().filter_map(|range| range.gateway);
         let reserved = call.ranges().flat_map(|range| &range.aux_addresses);
+        let subnets: Vec<IpNet> = call.ranges().filter_map(|range| range.pool).collect();
+        let mut offers = self.offers.lock();
+        let ranges = subnets.iter().filter_map(|subnet| offers.range(*subnet));
+        let ranges = ranges.collect();
+        offers.end(&subnets);
         let record = NetworkRecord {
-            subnets: call.ranges().filter_map(|range| range.pool).collect(),
+            subnets,
+            ranges,
             gateways: gateways.map(|gateway| gateway.addr()).collect(),
             reserved: reserved
                 .map(|(name, address)| (name.clone(), address.addr()))
@@ -279,7 +323,7 @@ impl DockerDriver {
             is_internal: call.is_internal(),
             options,
             network,
-            is_origin: false,
+            ..NetworkRecord::default()
         };
         if let Some(name) = &record.network
             && let Some(difference) = difference(&record, &self.network(name)?)
@@ -313,6 +357,9 @@ impl DockerDriver {
             addresses,
             mac: mac_address,
         };
+        if !record.fixed.is_empty() {
+            self.remember_fixed(&call.network, &record.fixed)?;
+        }
         let kept = self.records.endpoints.put(&call.id, record);
         kept.map_err(|error| ApiError::internal(&error))?;
         Ok(Created {
@@ -501,10 +548,11 @@ impl Driver for DockerDriver {
 /// this network gives the container outside access.
 fn joined(network: &ClusterNetwork, addresses: &[IpAddr], interface: String) -> Joined {
     let gateway = |is_ipv4| {
+        let own = addresses.iter().find(|own| own.is_ipv4() == is_ipv4)?;
+        let subnet = network.network.subnet_of(*own)?;
         let mut gateways = network.network.gateways.iter().copied();
-        let has_family = addresses.iter().any(|own| own.is_ipv4() == is_ipv4);
-        let gateway = gateways.find(|gateway| gateway.is_ipv4() == is_ipv4);
-        gateway.filter(|_| has_family && !network.internal)
+        let gateway = gateways.find(|gateway| subnet.contains(gateway));
+        gateway.filter(|_| !network.internal)
     };
     Joined {
         interface_name: InterfaceName {

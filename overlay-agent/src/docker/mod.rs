@@ -17,9 +17,11 @@ mod driver;
 mod moves;
 mod networks;
 mod plan;
+mod pools;
 mod restarts;
 mod services;
 mod socket;
+mod standby;
 mod sync;
 
 use std::{path::PathBuf, sync::Arc};
@@ -29,6 +31,7 @@ use overlay_docker::plugin::{self, Scope};
 use overlay_model::{ClusterService, ServiceId};
 use parking_lot::Mutex;
 pub(crate) use socket::listen;
+pub(crate) use standby::wait_for_host;
 use tokio::{
     net::UnixListener,
     sync::{Notify, mpsc},
@@ -71,6 +74,7 @@ pub(crate) fn start(
         moves,
         permits: Mutex::default(),
         restarts: Mutex::default(),
+        offers: Mutex::default(),
         all_listed_at: Mutex::new(Instant::now()),
         new_network: Notify::new(),
     });

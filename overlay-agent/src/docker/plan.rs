@@ -1,6 +1,6 @@
 //! Which networks Docker lacks, and which it should no longer have. Pure.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use overlay_docker::{DRIVER, engine::EngineNetwork};
 use overlay_model::ClusterNetwork;
@@ -59,12 +59,14 @@ fn in_docker(known: &ClusterNetwork) -> EngineNetwork {
         subnets: network.subnets.iter().copied().zip(gateways).collect(),
         is_internal: known.internal,
         labels,
-        options: BTreeMap::new(),
+        ..EngineNetwork::default()
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeMap;
+
     use overlay_model::{Network, Vni};
 
     use super::*;

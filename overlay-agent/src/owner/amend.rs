@@ -1,9 +1,14 @@
 //! Updates a connected endpoint with what is only known after its container has started.
 
-use std::{path::PathBuf, sync::Arc};
+use std::{
+    net::{IpAddr, Ipv4Addr, Ipv6Addr},
+    path::PathBuf,
+    sync::Arc,
+};
 
 use overlay_api::ApiError;
-use overlay_model::{Attachment, PortSpec, ServiceId, chain};
+use overlay_datapath::control::planner;
+use overlay_model::{Attachment, PortRequest, ServiceId, chain};
 use tracing::warn;
 
 use super::{EndpointChange, Owner, addresses::Chosen};
@@ -20,8 +25,8 @@ pub(crate) enum Amendment {
     Moved(PathBuf),
     /// Sets or clears the service that it is a task of.
     Task(Option<ServiceId>),
-    /// Publishes these ports on this node, unless it already has published ports.
-    Publish(Vec<PortSpec>),
+    /// Publishes the ports of its container on this node, in the IP families in which the container has none yet.
+    Publish(Vec<PortRequest>),
     /// Removes its published ports.
     Unpublish,
 }
@@ -46,10 +51,17 @@ impl Owner {
                 service,
                 ..(*present).clone()
             },
-            Amendment::Publish(_) if !present.ports.is_empty() => return Ok(present),
-            Amendment::Publish(ports) => self.published(&present, &ports)?,
+            Amendment::Publish(ports) => return self.publish(&present, &ports),
             Amendment::Unpublish => self.unpublished(&present),
         };
+        self.save_amended(present, amended)
+    }
+
+    fn save_amended(
+        &mut self,
+        present: Arc<Attachment>,
+        amended: Attachment,
+    ) -> Result<Arc<Attachment>, ApiError> {
         if amended == *present {
             return Ok(present);
         }
@@ -78,24 +90,68 @@ impl Owner {
         }
     }
 
-    fn published(
+    /// From Docker 28 on, a container may have one gateway for IPv4 and another for IPv6. Both endpoints get all ports,
+    /// without a word about their family. One with a single family must be the gateway of that one.
+    fn publish(
         &mut self,
-        present: &Attachment,
-        ports: &[PortSpec],
-    ) -> Result<Attachment, ApiError> {
+        present: &Arc<Attachment>,
+        ports: &[PortRequest],
+    ) -> Result<Arc<Attachment>, ApiError> {
+        let mut displaced = self.of_container(present);
+        displaced.retain(|other| {
+            let has_both = |endpoint: &Attachment| endpoint.addresses().count() > 1;
+            present.ports.is_empty()
+                && !has_both(present)
+                && has_both(other)
+                && !other.ports.is_empty()
+        });
+        for other in &displaced {
+            self.amend(&other.id, Amendment::Unpublish)?;
+        }
+        let published = self.publish_remaining(present, ports);
+        for other in displaced {
+            self.amend(&other.id, Amendment::Publish(ports.to_vec()))?;
+        }
+        published
+    }
+
+    fn publish_remaining(
+        &mut self,
+        present: &Arc<Attachment>,
+        ports: &[PortRequest],
+    ) -> Result<Arc<Attachment>, ApiError> {
+        let mut served = Vec::new();
+        for endpoint in self.of_container(present) {
+            let ports = endpoint.ports.iter();
+            let keys = ports.flat_map(|port| planner::port_keys(port, endpoint.addresses()));
+            served.extend(keys.map(|key| key.address));
+        }
+        let own: Vec<IpAddr> = present.addresses().collect();
+        let ports = ports
+            .iter()
+            .filter_map(|port| remaining(port, &own, &served));
         let chosen = Chosen {
             ipv4: present.ipv4,
             ipv6: present.ipv6,
         };
-        let published = Attachment {
+        let mut published = Attachment {
             ports: self.reserve_ports(ports, &chosen)?,
-            ..present.clone()
+            ..Attachment::clone(present)
         };
         if let Err(error) = self.reconciler.publish(&published) {
             self.unpublished(&published);
             return Err(ApiError::internal(&error));
         }
-        Ok(published)
+        published.ports.extend(present.ports.iter().cloned());
+        published.ports.sort();
+        self.save_amended(Arc::clone(present), published)
+    }
+
+    /// The endpoints that Docker has made for the container of this one, which is among them.
+    fn of_container(&self, present: &Attachment) -> Vec<Arc<Attachment>> {
+        let mut all = self.shared.directory().list();
+        all.retain(|other| other.is_dockers && other.netns == present.netns);
+        all
     }
 
     fn unpublished(&mut self, present: &Attachment) -> Attachment {
@@ -112,4 +168,41 @@ impl Owner {
             ..present.clone()
         }
     }
+}
+
+/// What an endpoint with the addresses `own` publishes of a port, if its container has ports at the addresses `served`.
+fn remaining(port: &PortRequest, own: &[IpAddr], served: &[IpAddr]) -> Option<PortRequest> {
+    let has_family = |addresses: &[IpAddr], like: IpAddr| {
+        addresses
+            .iter()
+            .any(|other| other.is_ipv4() == like.is_ipv4())
+    };
+    let mut port = port.clone();
+    match port.spec.address {
+        Some(at) if has_family(served, at) => return None,
+        // Compose files often name both families, whichever the container has.
+        Some(at) if at.is_unspecified() && !has_family(own, at) => {
+            warn!(
+                address = %at,
+                port = port.spec.target,
+                "not publishing a port in an IP family that the container's network does not have"
+            );
+            return None;
+        }
+        Some(_) => {}
+        None => {
+            let open = own.iter().filter(|own| !has_family(served, **own));
+            match open.collect::<Vec<_>>()[..] {
+                [] => return None,
+                [IpAddr::V4(_)] if own.len() > 1 => {
+                    port.spec.address = Some(Ipv4Addr::UNSPECIFIED.into())
+                }
+                [IpAddr::V6(_)] if own.len() > 1 => {
+                    port.spec.address = Some(Ipv6Addr::UNSPECIFIED.into())
+                }
+                _ => {}
+            }
+        }
+    }
+    Some(port)
 }

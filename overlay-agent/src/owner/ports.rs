@@ -4,7 +4,7 @@ use std::{net::IpAddr, ops::RangeInclusive};
 
 use overlay_api::ApiError;
 use overlay_datapath::control::{OperationError, OperationErrorKind, planner};
-use overlay_model::{MASQUERADE_PORTS, PortKey, PortSpec, PublishedPort};
+use overlay_model::{PortKey, PortRequest, PublishedPort};
 
 use super::{Owner, addresses::Chosen};
 
@@ -18,13 +18,13 @@ impl Owner {
     /// Chooses and reserves the ports of an endpoint with these addresses. If one fails, none is reserved.
     pub(crate) fn reserve_ports(
         &mut self,
-        specs: &[PortSpec],
+        requests: impl IntoIterator<Item = PortRequest>,
         chosen: &Chosen,
     ) -> Result<Vec<PublishedPort>, ApiError> {
         let addresses: Vec<IpAddr> = chosen.addresses().collect();
-        let mut ports = Vec::with_capacity(specs.len());
-        for spec in specs {
-            match self.publish_one(spec, &addresses) {
+        let mut ports = Vec::new();
+        for request in requests {
+            match self.publish_one(&request, &addresses, &ports) {
                 Ok(port) => ports.push(port),
                 Err(error) => {
                     self.release_ports(&ports, &addresses);
@@ -42,37 +42,30 @@ impl Owner {
         self.reconciler.release(keys);
     }
 
+    /// `own`: the ports that this endpoint has reserved so far.
     fn publish_one(
         &mut self,
-        spec: &PortSpec,
+        request: &PortRequest,
         addresses: &[IpAddr],
+        own: &[PublishedPort],
     ) -> Result<PublishedPort, ApiError> {
+        let spec = &request.spec;
         if spec.is_too_long() {
             return Err(ApiError::bad_request(
                 "invalid port range: the last port exceeds 65535",
             ));
         }
-        let Some(published) = spec.published else {
-            return self.publish_any(spec, addresses);
+        if let Some(published) = spec.published {
+            let port = spec.at(published);
+            self.reserve(&port, addresses).map_err(refused)?;
+            return Ok(port);
+        }
+        let (range, candidates) = match request.among.clone() {
+            Some(among) => (among.clone(), among.collect()),
+            None => (DYNAMIC_PORTS, dynamic_ports(spec.following)),
         };
-        let port = spec.at(published);
-        check(&port)?;
-        self.reserve(&port, addresses).map_err(refused)?;
-        Ok(port)
-    }
-
-    fn publish_any(
-        &mut self,
-        spec: &PortSpec,
-        addresses: &[IpAddr],
-    ) -> Result<PublishedPort, ApiError> {
-        // All ports of a range must fit.
-        let count = DYNAMIC_PORTS.end() - DYNAMIC_PORTS.start() + 1;
-        let count = count.saturating_sub(spec.following);
-        let attempts = MAX_ATTEMPTS.min(count);
-        let first = rand::random::<u16>().checked_rem(count).unwrap_or_default();
-        for step in 0..attempts {
-            let port = spec.at(DYNAMIC_PORTS.start() + first.wrapping_add(step) % count);
+        let candidates = candidates.into_iter().map(|port| spec.at(port));
+        for port in candidates.filter(|port| !own.iter().any(|own| own.meets(port))) {
             match self.reserve(&port, addresses) {
                 Ok(()) => return Ok(port),
                 Err(PublishError::Port(error)) if is_taken(&error) => {}
@@ -81,10 +74,10 @@ impl Owner {
         }
         Err(ApiError::conflict(format!(
             "no free port in the range {}-{}",
-            DYNAMIC_PORTS.start(),
-            DYNAMIC_PORTS.end()
+            range.start(),
+            range.end()
         ))
-        .with_help("specify the port to publish"))
+        .with_help("specify another port to publish"))
     }
 
     fn reserve(&mut self, port: &PublishedPort, addresses: &[IpAddr]) -> Result<(), PublishError> {
@@ -109,18 +102,14 @@ fn is_taken(error: &OperationError) -> bool {
     error.kind == OperationErrorKind::Taken
 }
 
-fn check(port: &PublishedPort) -> Result<(), ApiError> {
-    if port.ports().end() < MASQUERADE_PORTS.start() {
-        return Ok(());
-    }
-    let published = port.published.max(*MASQUERADE_PORTS.start());
-    Err(
-        ApiError::bad_request(format!("port {published} cannot be published")).with_help(format!(
-            "ports {}-{} are reserved for outgoing connections from containers",
-            MASQUERADE_PORTS.start(),
-            MASQUERADE_PORTS.end()
-        )),
-    )
+/// Ports to try, from a random one on. After each, `following` more fit into the range.
+fn dynamic_ports(following: u16) -> Vec<u16> {
+    let count = DYNAMIC_PORTS.end() - DYNAMIC_PORTS.start() + 1;
+    let count = count.saturating_sub(following);
+    let first = rand::random::<u16>().checked_rem(count).unwrap_or_default();
+    (0..MAX_ATTEMPTS.min(count))
+        .map(|step| DYNAMIC_PORTS.start() + (first + step) % count)
+        .collect()
 }
 
 fn refused(error: PublishError) -> ApiError {

@@ -44,6 +44,10 @@ pub fn run(settings: Settings, cancel: CancellationToken) -> BoxFuture<'static, 
 }
 
 async fn run_agent(mut settings: Settings, cancel: CancellationToken) -> Result<()> {
+    docker::wait_for_host(&settings, &cancel).await?;
+    if cancel.is_cancelled() {
+        return Ok(());
+    }
     // First, because the listener also locks the run directory. Requests wait until the server runs.
     let listener = Listener::bind(&settings.run_dir).context("could not open the API socket")?;
     let _locks = (

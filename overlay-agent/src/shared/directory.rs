@@ -67,9 +67,13 @@ impl Directory {
         self.places.entry(place).or_default();
     }
 
+    pub(crate) fn is_reserved(&self, place: Place) -> bool {
+        self.places.get(&place).is_some_and(String::is_empty)
+    }
+
     /// Frees an address that no endpoint has.
     pub(crate) fn release(&mut self, place: Place) {
-        if self.places.get(&place).is_some_and(String::is_empty) {
+        if self.is_reserved(place) {
             self.places.remove(&place);
         }
     }

@@ -9,7 +9,7 @@ use std::{
 };
 
 use ipnet::IpNet;
-use overlay_model::{MacAddress, PortSpec, Protocol, PublishMode};
+use overlay_model::{MacAddress, PortRequest, PortSpec, Protocol, PublishMode};
 use serde::{Deserialize, Deserializer, Serialize, de::DeserializeOwned};
 use serde_json::Value;
 
@@ -23,13 +23,34 @@ const GATEWAY: &str = "com.docker.network.gateway";
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct RequestPool {
-    /// The subnet; `None`: any free one.
     #[serde(deserialize_with = "maybe")]
-    pub pool: Option<IpNet>,
+    pool: Option<IpNet>,
+    #[serde(deserialize_with = "maybe")]
+    sub_pool: Option<IpNet>,
     #[serde(deserialize_with = "nullable")]
     pub options: BTreeMap<String, String>,
     /// Whether the addresses are IPv6.
     pub v6: bool,
+}
+
+impl RequestPool {
+    /// The subnet; `None`: any free one.
+    pub fn subnet(&self) -> Option<IpNet> {
+        let given = self.pool.filter(|pool| !pool.addr().is_unspecified());
+        given.map(|pool| pool.trunc())
+    }
+
+    /// The prefix length of a free subnet, as in `--subnet 0.0.0.0/26`; `None`: the default.
+    pub fn prefix_length(&self) -> Option<u8> {
+        let length = self.pool.map(|pool| pool.prefix_len());
+        length.filter(|length| *length > 0)
+    }
+
+    /// `--ip-range`. Docker takes one that is larger than the subnet for all of it.
+    pub fn range(&self) -> Option<IpNet> {
+        let (subnet, range) = (self.subnet()?, self.sub_pool?.trunc());
+        (!range.contains(&subnet)).then_some(range)
+    }
 }
 
 /// A range of addresses.
@@ -249,10 +270,15 @@ pub struct ProgramExternalConnectivity {
 }
 
 impl ProgramExternalConnectivity {
-    /// The ports of `docker run --publish`.
-    pub fn ports(&self) -> Vec<PortSpec> {
+    /// The ports of `docker run --publish`. Those that choose from a range come last, so that they take no other's port.
+    pub fn ports(&self) -> Vec<PortRequest> {
         let bindings: Vec<PortBinding> = read(&self.options, PORTS);
-        PortSpec::joined(bindings.iter().filter_map(PortBinding::spec))
+        let requests = bindings.iter().filter_map(PortBinding::request);
+        let (choosing, others): (Vec<_>, Vec<_>) =
+            requests.partition(|request| request.among.is_some());
+        let others = PortSpec::joined(others.into_iter().map(|request| request.spec));
+        let others = others.into_iter().map(PortRequest::from);
+        others.chain(choosing).collect()
     }
 }
 
@@ -263,28 +289,36 @@ struct PortBinding {
     /// The protocol's number in IP headers.
     proto: u8,
     port: u16,
+    /// `0.0.0.0` and `::` stand for the addresses of their own family.
     #[serde(rename = "HostIP", deserialize_with = "maybe")]
     address: Option<IpAddr>,
     /// 0: any free one.
     host_port: u16,
+    /// If greater than `host_port`: any free one up to this.
+    host_port_end: u16,
 }
 
 impl PortBinding {
-    fn spec(&self) -> Option<PortSpec> {
-        Some(PortSpec {
+    fn request(&self) -> Option<PortRequest> {
+        let first = Some(self.host_port).filter(|port| *port != 0);
+        let among = first
+            .filter(|first| *first < self.host_port_end)
+            .map(|first| first..=self.host_port_end);
+        let spec = PortSpec {
             protocol: match self.proto {
                 6 => Protocol::Tcp,
                 17 => Protocol::Udp,
                 132 => Protocol::Sctp,
                 _ => return None,
             },
-            published: Some(self.host_port).filter(|port| *port != 0),
+            published: first.filter(|_| among.is_none()),
             target: self.port,
             mode: PublishMode::Host,
-            address: self.address.filter(|address| !address.is_unspecified()),
+            address: self.address,
             following: 0,
             from: BTreeSet::new(),
-        })
+        };
+        Some(PortRequest { spec, among })
     }
 }
 
@@ -322,7 +356,7 @@ where
 
 #[cfg(test)]
 mod tests {
-    use serde_json::{from_str, json, to_value};
+    use serde_json::{from_str, from_value, json, to_value};
 
     use super::*;
 
@@ -380,13 +414,83 @@ mod tests {
         let ports: Vec<String> = call
             .ports()
             .into_iter()
-            .map(|port| port.at(32768).to_string())
+            .map(|port| port.spec.at(32768).to_string())
             .collect();
 
         assert_eq!(
             ports,
-            ["*:9000->80/tcp", "192.0.2.1:32768->53/udp", "*:54->54/udp"]
+            [
+                "*:9000->80/tcp",
+                "0.0.0.0:54->54/udp",
+                "192.0.2.1:32768->53/udp"
+            ]
         );
+    }
+
+    fn ports(bindings: &[Value]) -> Vec<PortRequest> {
+        let call = json!({"Options": {PORTS: bindings}});
+        from_value::<ProgramExternalConnectivity>(call)
+            .unwrap()
+            .ports()
+    }
+
+    #[test]
+    fn a_range_for_one_port_is_a_choice() {
+        let ports = ports(&[
+            json!({"Proto": 6, "Port": 80, "HostPort": 8000, "HostPortEnd": 8010}),
+            json!({"Proto": 6, "Port": 81, "HostPort": 8000, "HostPortEnd": 8000}),
+        ]);
+
+        let read = ports
+            .into_iter()
+            .map(|port| (port.spec.published, port.among));
+        assert!(read.eq([(Some(8000), None), (None, Some(8000..=8010))]));
+    }
+
+    #[test]
+    fn a_long_range_is_one_request_for_each_family() {
+        let of_both = |port: u16| {
+            ["0.0.0.0", "::"]
+                .map(|at| json!({"Proto": 17, "Port": port, "HostIP": at, "HostPort": port}))
+        };
+
+        let ports = ports(&(100..=199).flat_map(of_both).collect::<Vec<_>>());
+
+        let shown: Vec<String> = ports
+            .iter()
+            .map(|port| port.spec.at(0).to_string())
+            .collect();
+        assert_eq!(
+            shown,
+            ["0.0.0.0:100-199->100-199/udp", "[::]:100-199->100-199/udp"]
+        );
+    }
+
+    #[test]
+    fn a_request_for_a_pool_names_a_subnet_or_only_its_size() {
+        let net = |text: &str| text.parse::<IpNet>().ok();
+        for (pool, sub_pool, subnet, range) in [
+            (
+                "10.9.0.0/24",
+                "10.9.0.130/25",
+                "10.9.0.0/24",
+                "10.9.0.128/25",
+            ),
+            ("10.9.0.5/24", "10.9.0.0/16", "10.9.0.0/24", ""),
+            ("0.0.0.0/26", "", "", ""),
+            ("::/80", "", "", ""),
+        ] {
+            let call: RequestPool = from_value(json!({"Pool": pool, "SubPool": sub_pool})).unwrap();
+
+            assert_eq!(
+                (call.subnet(), call.range()),
+                (net(subnet), net(range)),
+                "{pool}"
+            );
+            assert_eq!(call.prefix_length(), net(pool).map(|net| net.prefix_len()));
+        }
+        let any: RequestPool = from_value(json!({"Pool": "0.0.0.0/0"})).unwrap();
+        assert_eq!(any.prefix_length(), None);
     }
 
     #[test]

@@ -9,7 +9,7 @@ use axum::{
     Router,
     body::Bytes,
     extract::State,
-    http::header::CONTENT_TYPE,
+    http::{Uri, header::CONTENT_TYPE},
     response::{IntoResponse, Response},
     routing::post,
 };
@@ -122,20 +122,49 @@ pub async fn serve<D: Driver>(
         .await
 }
 
-fn router<D: Driver>(driver: Arc<D>, scope: Scope) -> Router {
+/// Stands in for the driver of Docker's swarm until `cancel`: Docker accepts the plugin, and shows `reason` for every
+/// container that needs it.
+///
+/// # Errors
+/// The socket failed.
+pub async fn refuse(
+    listener: UnixListener,
+    reason: String,
+    cancel: CancellationToken,
+) -> io::Result<()> {
+    let reply = move |uri: Uri, body: Bytes| async move {
+        answer(&match uri.path() {
+            "/NetworkDriver.GetCapabilities" => capabilities(Scope::Swarm),
+            "/NetworkDriver.AllocateNetwork" => {
+                let call = read::<AllocateNetwork>(&body).unwrap_or_default();
+                json!({ "Options": call.options })
+            }
+            "/NetworkDriver.CreateNetwork" | "/NetworkDriver.CreateEndpoint" => {
+                json!({ "Err": reason })
+            }
+            _ => json!({}),
+        })
+    };
+    axum::serve(listener, Router::new().fallback(reply))
+        .with_graceful_shutdown(cancel.cancelled_owned())
+        .await
+}
+
+fn capabilities(scope: Scope) -> Value {
     let scope = match scope {
         Scope::Local => "local",
         Scope::Swarm => "global",
     };
+    json!({"Scope": scope, "ConnectivityScope": "local"})
+}
+
+fn router<D: Driver>(driver: Arc<D>, scope: Scope) -> Router {
     let facts = [
         (
             "/Plugin.Activate",
             json!({"Implements": ["NetworkDriver", "IpamDriver"]}),
         ),
-        (
-            "/NetworkDriver.GetCapabilities",
-            json!({"Scope": scope, "ConnectivityScope": "local"}),
-        ),
+        ("/NetworkDriver.GetCapabilities", capabilities(scope)),
         ("/NetworkDriver.EndpointOperInfo", json!({"Value": {}})),
         ("/NetworkDriver.DiscoverNew", json!({})),
         ("/NetworkDriver.DiscoverDelete", json!({})),
@@ -284,7 +313,7 @@ mod tests {
     impl Driver for Fake {
         async fn request_pool(self: Arc<Self>, call: RequestPool) -> Result<Pool, DriverError> {
             let pool = call
-                .pool
+                .subnet()
                 .ok_or_else(|| DriverError("say which subnet".to_owned()))?;
             Ok(Pool {
                 id: pool.to_string(),

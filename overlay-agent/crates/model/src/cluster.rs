@@ -10,8 +10,8 @@ use ipnet::{IpNet, Ipv4Net};
 use serde::{Deserialize, Serialize};
 
 use super::{
-    ClusterService, KeyRing, MacAddress, Member, Network, NetworkId, NodeId, ServiceId, TaskClaim,
-    Vni,
+    ClusterService, KeyRing, MacAddress, Member, Network, NetworkId, NodeId, Pool, ServiceId,
+    TaskClaim, Vni,
 };
 
 /// A network with all settings of `network create`.
@@ -95,6 +95,9 @@ pub struct ClusterView {
     /// The certificate authorities for nodes.
     #[serde(default)]
     pub roots: Roots,
+    /// The default address pools, in the order in which they are used; empty if the manager's release does not send them.
+    #[serde(default)]
+    pub pools: Vec<Pool>,
 }
 
 /// Certificate authorities of the cluster.

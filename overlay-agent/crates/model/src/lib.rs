@@ -22,6 +22,7 @@ mod member;
 mod name;
 mod network;
 mod node;
+mod pool;
 mod port_spec;
 mod published;
 mod service;
@@ -47,7 +48,8 @@ pub use member::{Availability, Member, Role};
 pub use name::is_name;
 pub use network::{Network, Vni, VniError};
 pub use node::{Attach, Encap, Interfaces, Node, Xdp};
-pub use port_spec::PortSpec;
+pub use pool::Pool;
+pub use port_spec::{PortRequest, PortSpec};
 pub use published::{
     ClientKey, FIRST_LOCAL_NUMBER, MASQUERADE_PORTS, PortEntry, PortKey, PortPrefix, RangeEntry,
     RingSpan,

@@ -32,6 +32,20 @@ pub struct PortSpec {
     pub from: BTreeSet<IpNet>,
 }
 
+/// A port to publish for one endpoint.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub struct PortRequest {
+    pub spec: PortSpec,
+    /// If `spec` names no port, it gets the lowest free one of these; `None`: any free one.
+    pub among: Option<RangeInclusive<u16>>,
+}
+
+impl From<PortSpec> for PortRequest {
+    fn from(spec: PortSpec) -> Self {
+        Self { spec, among: None }
+    }
+}
+
 /// Releases without ranges and clients refuse unknown fields, so JSON has these only where they say something.
 impl Serialize for PortSpec {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
@@ -92,9 +106,9 @@ impl PortSpec {
     /// The same ports, with those that follow one another as ranges, unless these are short. Docker names each port of a
     /// range.
     pub fn joined(specs: impl IntoIterator<Item = Self>) -> Vec<Self> {
-        let specs: BTreeSet<Self> = specs.into_iter().collect();
+        let by_address = specs.into_iter().map(|spec| (spec.address, spec));
         let mut joined: Vec<Self> = Vec::new();
-        for spec in specs {
+        for (_, spec) in by_address.collect::<BTreeSet<_>>() {
             match joined.last_mut() {
                 Some(last) if last.is_before(&spec) => last.following += spec.following + 1,
                 Some(_) | None => joined.push(spec),

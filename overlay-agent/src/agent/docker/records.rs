@@ -33,6 +33,12 @@ const LONGEST_ID: usize = 64;
 pub(crate) struct NetworkRecord {
     pub(crate) subnets: Vec<IpNet>,
     pub(crate) gateways: Vec<IpAddr>,
+    /// `--ip-range`.
+    #[serde(default)]
+    pub(crate) ranges: Vec<IpNet>,
+    /// The addresses that containers of this host have asked for by name (`--ip`), the latest last.
+    #[serde(default)]
+    pub(crate) fixed: Vec<IpAddr>,
     /// Addresses that no container gets, by name.
     pub(crate) reserved: BTreeMap<String, IpAddr>,
     /// Whether it has no outside access.
@@ -155,6 +161,26 @@ impl<T: Clone + Serialize + DeserializeOwned> RecordSet<T> {
 
     /// Keeps an object. Nothing changes if it cannot be written.
     pub(crate) fn put(&self, id: &str, object: T) -> Result<(), RecordError> {
+        let mut objects = self.objects.lock();
+        self.save(id, &object)?;
+        objects.insert(id.to_owned(), object);
+        Ok(())
+    }
+
+    /// Changes an object, if there is one. Nothing changes if it cannot be written.
+    pub(crate) fn update(&self, id: &str, change: impl FnOnce(&mut T)) -> Result<(), RecordError> {
+        let mut objects = self.objects.lock();
+        let Some(object) = objects.get_mut(id) else {
+            return Ok(());
+        };
+        let mut changed = object.clone();
+        change(&mut changed);
+        self.save(id, &changed)?;
+        *object = changed;
+        Ok(())
+    }
+
+    fn save(&self, id: &str, object: &T) -> Result<(), RecordError> {
         // It becomes the name of a file.
         let is_plain = id.bytes().all(|byte| byte.is_ascii_alphanumeric());
         if !is_plain || !(1..=LONGEST_ID).contains(&id.len()) {
@@ -162,13 +188,11 @@ impl<T: Clone + Serialize + DeserializeOwned> RecordSet<T> {
         }
         let file = Formatted {
             format: FORMAT,
-            content: &object,
+            content: object,
         };
         let text = serde_json::to_vec_pretty(&file)?;
         let path = self.path(id);
-        let mut objects = self.objects.lock();
         overlay_files::replace(&path, &path.with_extension("new"), &text)?;
-        objects.insert(id.to_owned(), object);
         Ok(())
     }
 

@@ -75,7 +75,11 @@ impl From<ApiError> for NoAddress {
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum AddressRequest {
     Exact(IpAddr),
-    Any { is_ipv4: bool },
+    /// The same without waiting for a lease; the controller requests one for every endpoint that has none.
+    Unleased(IpAddr),
+    Any {
+        is_ipv4: bool,
+    },
 }
 
 /// The addresses of an endpoint, with the prefix lengths of their subnets.
@@ -139,18 +143,22 @@ impl<'a> Addresses<'a> {
     /// One address with the prefix length of its subnet.
     pub(super) fn choose_one(&self, requested: AddressRequest) -> Result<IpNet, NoAddress> {
         let address = match requested {
-            AddressRequest::Exact(address) => address,
+            AddressRequest::Exact(address) | AddressRequest::Unleased(address) => address,
             AddressRequest::Any { is_ipv4 } => {
                 self.free(is_ipv4)?.ok_or_else(|| self.no_blocks())?
             }
         };
-        let subnet = self.check(address)?;
+        let subnet = if requested == AddressRequest::Unleased(address) {
+            self.check_unused(address)?
+        } else {
+            self.check(address)?
+        };
         let chosen = IpNet::new(address, subnet.prefix_len());
         chosen.map_err(|error| ApiError::internal(&error).into())
     }
 
-    /// Checks that an endpoint of this node may use an address, and returns its subnet.
-    fn check(&self, address: IpAddr) -> Result<IpNet, NoAddress> {
+    /// Checks that an address is for endpoints and that none of this node has it, and returns its subnet.
+    fn check_unused(&self, address: IpAddr) -> Result<IpNet, NoAddress> {
         let Network { name, vni, .. } = self.network;
         let Some(subnet) = self.network.subnet_of(address) else {
             return Err(ApiError::bad_request(format!(
@@ -177,6 +185,16 @@ impl<'a> Addresses<'a> {
             ))
             .with_help("choose another address, or detach that endpoint first")
             .into());
+        }
+        Ok(subnet)
+    }
+
+    /// Checks that an endpoint of this node may use an address, and returns its subnet.
+    fn check(&self, address: IpAddr) -> Result<IpNet, NoAddress> {
+        let subnet = self.check_unused(address)?;
+        let (name, place) = (&self.network.name, self.place(address));
+        if self.directory.is_reserved(place) {
+            return Ok(subnet);
         }
         match (self.listed_at)(place).or_else(|| self.owner_of_block(address)) {
             Some(node) if self.desired.is_this(node) => Ok(subnet),

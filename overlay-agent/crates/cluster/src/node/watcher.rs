@@ -218,6 +218,7 @@ mod tests {
                 from: 0,
                 to,
                 changes,
+                pools: Vec::new(),
             })
         };
 
@@ -231,7 +232,12 @@ mod tests {
         let mut known = view(100);
         let change = |from, to| {
             let changes = Vec::new();
-            ViewUpdate::Changes(ViewDelta { from, to, changes })
+            ViewUpdate::Changes(ViewDelta {
+                from,
+                to,
+                changes,
+                pools: Vec::new(),
+            })
         };
 
         assert_eq!(apply(&mut known, change(98, 101)), Applied::Gap);

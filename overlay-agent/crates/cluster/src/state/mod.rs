@@ -31,6 +31,7 @@ mod view;
 
 use std::{collections::BTreeMap, net::IpAddr};
 
+pub use overlay_model::Pool;
 use overlay_model::{ClusterId, ClusterNetwork, ClusterService, NodeId};
 use serde::{Deserialize, Serialize};
 
@@ -50,7 +51,7 @@ pub use self::{
     maintenance::{Maintenance, Schedule},
     members::NodeRecord,
     options::{encrypted, without_effect},
-    pool::Pool,
+    pool::smallest_free,
     refusal::{ChangeRefusal, RefusalKind},
     reply::Reply,
     secret::Secret,

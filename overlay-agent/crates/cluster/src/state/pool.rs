@@ -1,70 +1,34 @@
 //! Default address pools, and which of their subnets are free.
 
-use std::net::{Ipv4Addr, Ipv6Addr};
-
-use ipnet::{IpNet, Ipv4Net, Ipv6Net};
+use ipnet::IpNet;
 use overlay_model::{
-    ClusterId,
+    ClusterId, Pool,
     subnet::{longest_prefix, overlap, unfit_for_containers},
 };
-use serde::{Deserialize, Serialize};
 
 use super::{
     ChangeRefusal, Family,
     family::{bits, size},
 };
 
-/// An address range that is divided into subnets of one size.
-#[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize, Deserialize)]
-pub struct Pool {
-    pub net: IpNet,
-    /// Prefix length of each subnet.
-    pub mask_length: u8,
-}
-
-impl Pool {
-    /// 10.0.0.0/8 in /24.
-    pub fn default_ipv4() -> Self {
-        Self {
-            net: Ipv4Net::new_assert(Ipv4Addr::new(10, 0, 0, 0), 8).into(),
-            mask_length: 24,
-        }
+fn check(pool: Pool) -> Result<(), ChangeRefusal> {
+    let Pool { net, mask_length } = pool;
+    if net != net.trunc() {
+        return Err(ChangeRefusal::HostBits { net });
     }
-
-    /// A unique local /48 (RFC 4193) in /64, with a global ID derived from the cluster's identifier.
-    pub fn default_ipv6(cluster: ClusterId) -> Self {
-        let global = cluster.bits() >> 88;
-        let first = (0xfd << 120) | (global << 80);
-        Self {
-            net: Ipv6Net::new_assert(Ipv6Addr::from_bits(first), 48).into(),
-            mask_length: 64,
-        }
+    if let Some(what) = unfit_for_containers(net) {
+        let what = what.to_owned();
+        return Err(ChangeRefusal::NotForContainers { net, what });
     }
-
-    /// Its lowest subnet that overlaps none of `used`.
-    pub fn free_subnet(self, used: &[IpNet]) -> Option<IpNet> {
-        smallest_free(&[self], Family::of(self.net), used)
+    if mask_length < net.prefix_len() || mask_length > longest_prefix(net) {
+        let longest = longest_prefix(net);
+        return Err(ChangeRefusal::MaskLength {
+            net,
+            mask_length,
+            longest,
+        });
     }
-
-    fn check(self) -> Result<(), ChangeRefusal> {
-        let Self { net, mask_length } = self;
-        if net != net.trunc() {
-            return Err(ChangeRefusal::HostBits { net });
-        }
-        if let Some(what) = unfit_for_containers(net) {
-            let what = what.to_owned();
-            return Err(ChangeRefusal::NotForContainers { net, what });
-        }
-        if mask_length < net.prefix_len() || mask_length > longest_prefix(net) {
-            let longest = longest_prefix(net);
-            return Err(ChangeRefusal::MaskLength {
-                net,
-                mask_length,
-                longest,
-            });
-        }
-        Ok(())
-    }
+    Ok(())
 }
 
 /// Checks the pools of a new cluster, and adds the default for each family without one.
@@ -73,7 +37,7 @@ pub(super) fn complete(
     cluster: ClusterId,
 ) -> Result<Vec<Pool>, ChangeRefusal> {
     for (position, pool) in pools.iter().enumerate() {
-        pool.check()?;
+        check(*pool)?;
         let before = pools.iter().take(position);
         if let Some(other) = before
             .map(|other| other.net)
@@ -95,7 +59,7 @@ pub(super) fn complete(
 }
 
 /// The lowest subnet, of the first pool that has one, that overlaps none of `used`.
-pub(super) fn smallest_free(pools: &[Pool], family: Family, used: &[IpNet]) -> Option<IpNet> {
+pub fn smallest_free(pools: &[Pool], family: Family, used: &[IpNet]) -> Option<IpNet> {
     let mut used: Vec<(u128, u128)> = used
         .iter()
         .filter(|net| Family::of(**net) == family)

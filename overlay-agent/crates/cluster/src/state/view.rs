@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use ipnet::IpNet;
 use overlay_model::{
-    ClusterNetwork, ClusterService, ClusterView, KeyRing, Lease, Member, NodeId, Roots, ServiceId,
-    Vni,
+    ClusterNetwork, ClusterService, ClusterView, KeyRing, Lease, Member, NodeId, Pool, Roots,
+    ServiceId, Vni,
 };
 use serde::{Deserialize, Serialize};
 
@@ -42,6 +42,9 @@ pub struct ViewDelta {
     pub to: u64,
     /// Every changed part once, in any order.
     pub changes: Vec<ViewChange>,
+    /// Only if `from` is 0, as they never change. Earlier releases ignore this, but would refuse a new kind of change.
+    #[serde(default)]
+    pub pools: Vec<Pool>,
 }
 
 /// An update for a watcher.
@@ -87,6 +90,9 @@ impl ViewDelta {
         }
         for change in self.changes {
             change.apply_to(view);
+        }
+        if self.from == 0 {
+            view.pools = self.pools;
         }
         view.index = self.to;
         Ok(())
@@ -177,6 +183,7 @@ impl State {
         view.data_path_port = cluster.data_path_port;
         view.keys = cluster.ring.keys().clone();
         view.roots = cluster.trust.roots();
+        view.pools.clone_from(&cluster.pools);
         view
     }
 
@@ -198,10 +205,12 @@ impl State {
                 .collect(),
             None => Vec::new(),
         };
+        let pools = if index == 0 { self.pools() } else { &[] };
         Some(ViewDelta {
             from: index,
             to: self.history.last(),
             changes,
+            pools: pools.to_vec(),
         })
     }
 }

@@ -22,6 +22,8 @@ pub struct EngineNetwork {
     pub labels: BTreeMap<String, String>,
     /// Driver options by name, as typed.
     pub options: BTreeMap<String, String>,
+    pub ranges: Vec<IpNet>,
+    pub reserved: BTreeMap<String, IpAddr>,
 }
 
 /// A container as Docker knows it.

@@ -56,6 +56,7 @@ pub(super) fn network(found: Network) -> EngineNetwork {
         is_internal: found.internal.unwrap_or_default(),
         labels: found.labels.unwrap_or_default().into_iter().collect(),
         options: options.into_iter().collect(),
+        ..EngineNetwork::default()
     }
 }
 

@@ -1,6 +1,6 @@
 //! Views, and the changes between them.
 
-use overlay_model::{Availability, ClusterView};
+use overlay_model::{Availability, ClusterView, Pool};
 
 use super::{
     super::{Change, ViewChange, ViewGap, ViewUpdate},
@@ -33,6 +33,7 @@ fn a_watcher_from_the_beginning_needs_no_whole_view() {
 
     update.apply_to(&mut view).unwrap();
     assert_eq!(view, world.state.view());
+    assert_eq!(view.pools[0], Pool::default_ipv4());
 }
 
 #[test]

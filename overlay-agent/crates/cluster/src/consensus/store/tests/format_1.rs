@@ -46,6 +46,14 @@ fn kept(name: &str) -> (node::LocalNode, ClusterView) {
     (disk.node().unwrap().unwrap(), disk.view().unwrap())
 }
 
+/// The first release sent no address pools to the nodes.
+fn view_of_then(state: &State) -> ClusterView {
+    ClusterView {
+        pools: Vec::new(),
+        ..state.view()
+    }
+}
+
 /// The managers' file, in memory.
 fn disk(name: &str) -> Disk {
     Disk::with_bytes(fs::read(fixture(name).join("swarm/managers.redb")).unwrap())
@@ -111,7 +119,7 @@ async fn a_log_from_the_first_release_gives_the_state_of_then() {
     let (_, expected) = kept("log");
     let opened = opened("log").await;
 
-    assert_eq!(opened.state.view(), expected);
+    assert_eq!(view_of_then(&opened.state), expected);
 
     assert_eq!(expected.members.len(), 4);
     assert_eq!(expected.networks.len(), 5);
@@ -143,7 +151,7 @@ async fn a_snapshot_of_the_first_release_opens_with_the_log_behind_it() {
     let (_, expected) = kept("snapshot");
     let mut opened = opened("snapshot").await;
 
-    assert_eq!(opened.state.view(), expected);
+    assert_eq!(view_of_then(&opened.state), expected);
 
     assert!(expected.network("late").is_some());
     assert_eq!(opened.voters, managers(&expected));
