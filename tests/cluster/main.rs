@@ -4,6 +4,7 @@ mod advice;
 mod autolock;
 mod backup;
 mod balance;
+mod beside_docker;
 mod damage;
 mod encryption;
 mod explain;

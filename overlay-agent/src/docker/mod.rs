@@ -21,9 +21,11 @@ mod membership;
 mod moves;
 mod networks;
 mod plan;
+mod pools;
 mod restarts;
 mod services;
 mod socket;
+mod standby;
 mod sync;
 
 use std::{path::PathBuf, sync::Arc};
@@ -36,6 +38,7 @@ use overlay_docker::{
 use overlay_model::{ClusterService, ServiceId};
 use parking_lot::Mutex;
 pub(crate) use socket::listen;
+pub(crate) use standby::wait_for_host;
 use tokio::{
     net::UnixListener,
     sync::{Notify, mpsc},
@@ -92,6 +95,7 @@ pub(crate) fn start(
         moves,
         permits: Mutex::default(),
         restarts: Mutex::default(),
+        offers: Mutex::default(),
         all_listed_at: Mutex::new(Instant::now()),
         new_network: Notify::new(),
         nodes_changed: Notify::new(),

@@ -23,6 +23,7 @@ mod name;
 mod network;
 mod node;
 mod plural;
+mod pool;
 mod port_spec;
 pub mod publish;
 mod published;
@@ -50,7 +51,8 @@ pub use name::is_name;
 pub use network::{Network, Vni, VniError};
 pub use node::{Attach, Encap, Interfaces, Node, Xdp};
 pub use plural::count;
-pub use port_spec::PortSpec;
+pub use pool::Pool;
+pub use port_spec::{PortRequest, PortSpec};
 pub use published::{
     ClientKey, FIRST_LOCAL_NUMBER, MASQUERADE_PORTS, PortEntry, PortKey, PortPrefix, RangeEntry,
     RingSpan,
