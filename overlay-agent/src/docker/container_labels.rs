@@ -106,6 +106,7 @@ async fn publish(
                 .with_help("connect it to another network"),
         );
     };
+    let ports = ports.into_iter().map(Into::into).collect();
     driver
         .amend(endpoint.id.clone(), Amendment::Publish(ports))
         .await

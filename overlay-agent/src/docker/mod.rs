@@ -38,7 +38,7 @@ use overlay_docker::{
 use overlay_model::{ClusterService, ServiceId};
 use parking_lot::Mutex;
 pub(crate) use socket::listen;
-pub(crate) use standby::wait_for_host;
+pub(crate) use standby::stand_by;
 use tokio::{
     net::UnixListener,
     sync::{Notify, mpsc},

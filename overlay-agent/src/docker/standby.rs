@@ -1,72 +1,50 @@
 //! The plugin on a host that has another agent, usually the package's.
 //!
-//! If the plugin exited, Docker would only report a missing socket, and disable it. So it stays, and tells the reason.
-
-use std::time::Duration;
+//! If the plugin exited, Docker would only report a missing socket, and disable it. So it stays, and tells the reason. It
+//! never takes the host over: the other agent may only be restarting.
 
 use anyhow::{Context as _, Result};
 use overlay_config::Settings;
 use overlay_docker::plugin;
-use tokio::{
-    net::UnixStream,
-    time::{Instant, sleep},
-};
+use tokio::net::UnixStream;
 use tokio_util::sync::CancellationToken;
-use tracing::{error, info};
+use tracing::error;
 
 use super::listen;
 
-const REASON: &str = "the overlay plugin cannot start because another overlay agent is running on this host; stop it with \
-                      `systemctl disable --now overlay-agent overlay-docker.socket`, and the plugin takes over";
+const REASON: &str = "this plugin cannot start its agent, because another agent is running on this host; run \
+                      `overlay-agent enable-plugin` to use that one";
 
-/// The other agent may only be restarting for this long.
-const RESTART_TIME: Duration = Duration::from_secs(10);
-
-const POLL_INTERVAL: Duration = Duration::from_millis(500);
-
-/// Returns as soon as the plugin has the host for itself, or on `cancel`.
-pub(crate) async fn wait_for_host(settings: &Settings, cancel: &CancellationToken) -> Result<()> {
+/// Returns at once if the plugin has the host for itself, otherwise on `cancel`.
+pub(crate) async fn stand_by(settings: &Settings, cancel: &CancellationToken) -> Result<()> {
     let socket = overlay_api::socket_path(&settings.run_dir);
-    let has_agent = async || UnixStream::connect(&socket).await.is_ok();
-    if !settings.docker.is_for_swarm || !has_agent().await {
+    if !settings.docker.is_for_swarm || UnixStream::connect(&socket).await.is_err() {
         return Ok(());
     }
     let Some(listener) = listen(&settings.docker)? else {
         return Ok(());
     };
     error!("{REASON}");
-    let done = cancel.child_token();
-    let waiting = async {
-        let mut seen = Instant::now();
-        while seen.elapsed() < RESTART_TIME {
-            sleep(POLL_INTERVAL).await;
-            if has_agent().await {
-                seen = Instant::now();
-            }
-        }
-        info!("the other agent has stopped; the plugin takes over");
-        done.cancel();
-    };
-    let refusing = plugin::refuse(listener, REASON.to_owned(), done.clone());
-    let (served, _) = tokio::join!(refusing, done.run_until_cancelled(waiting));
-    served.context("could not answer Docker")
+    let refusing = plugin::refuse(listener, REASON.to_owned(), cancel.clone());
+    refusing.await.context("could not answer Docker")
 }
 
 #[cfg(test)]
 mod tests {
-    use std::{fs, path::Path};
+    use std::{fs, path::Path, time::Duration};
 
     use serde_json::json;
     use tokio::{
         io::{AsyncReadExt as _, AsyncWriteExt as _},
         net::UnixListener,
+        time::sleep,
     };
 
     use super::*;
 
     async fn call(socket: &Path, method: &str) -> String {
         while !socket.exists() {
-            sleep(POLL_INTERVAL).await;
+            sleep(Duration::from_millis(10)).await;
         }
         let mut stream = UnixStream::connect(socket).await.unwrap();
         let request = format!("POST /NetworkDriver.{method} HTTP/1.0\r\n\r\n");
@@ -77,26 +55,24 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_plugin_tells_docker_of_another_agent_and_waits_until_that_stays_away() {
+    async fn the_plugin_tells_docker_of_another_agent() {
         let directory = tempfile::tempdir().unwrap();
         let [config, driver] =
             ["agent.yaml", "driver.sock"].map(|name| directory.path().join(name));
         let docker = json!({"enabled": true, "scope": "swarm", "driver": driver});
         fs::write(&config, format!("docker: {docker}")).unwrap();
         let run_dir = directory.path().to_owned();
-        let other = UnixListener::bind(overlay_api::socket_path(&run_dir)).unwrap();
+        let _other = UnixListener::bind(overlay_api::socket_path(&run_dir)).unwrap();
         let settings = Settings::load(Some(&config), run_dir.join("data"), run_dir).unwrap();
-        let (cancel, began) = (CancellationToken::new(), Instant::now());
+        let cancel = CancellationToken::new();
 
         let calling = async {
             assert!(call(&driver, "GetCapabilities").await.contains("global"));
             assert!(call(&driver, "CreateNetwork").await.contains(REASON));
-            drop(other);
+            cancel.cancel();
         };
-        let (waited, ()) = tokio::join!(wait_for_host(&settings, &cancel), calling);
+        let (waited, ()) = tokio::join!(stand_by(&settings, &cancel), calling);
 
         waited.unwrap();
-        assert!(began.elapsed() >= RESTART_TIME && !cancel.is_cancelled());
-        assert!(listen(&settings.docker).unwrap().is_some());
     }
 }

@@ -16,6 +16,7 @@ use std::net::SocketAddr;
 use cluster::survey;
 use overlay_api::{
     ApiError,
+    advice::restart_agent,
     types::{Check, CheckVerdict},
 };
 use overlay_cluster::pki::Validity;

@@ -49,7 +49,7 @@ pub fn run(settings: Settings, cancel: CancellationToken) -> BoxFuture<'static, 
 }
 
 async fn run_agent(mut settings: Settings, cancel: CancellationToken) -> Result<()> {
-    docker::wait_for_host(&settings, &cancel).await?;
+    docker::stand_by(&settings, &cancel).await?;
     if cancel.is_cancelled() {
         return Ok(());
     }

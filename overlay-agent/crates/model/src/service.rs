@@ -45,6 +45,9 @@ impl ClusterService {
     /// The label with virtual addresses that somebody else has chosen, separated by commas: the managers of Docker's swarm.
     pub const ADDRESSES: &str = "overlay.docker.addresses";
 
+    /// The label with which the managers reserve no virtual addresses of their own: Docker may give those to tasks.
+    pub const ONLY_CHOSEN: &str = "overlay.docker.addresses-only";
+
     /// The label with the other names of a service of Docker's swarm, by VNI: `4096=web www;4097=web`.
     pub const ALIASES: &str = "overlay.docker.aliases";
 

@@ -62,6 +62,13 @@ impl Wanted {
                 edits.push((format!("apply the label overlay.{name}"), edit));
             }
         }
+        // After the options: a fixed virtual IP may be on one of these networks.
+        let present = networks_of(known, view);
+        let left = ServiceEdit {
+            remove_networks: present.difference(&self.networks).copied().collect(),
+            ..ServiceEdit::default()
+        };
+        edits.push(("remove it from a network".to_owned(), left));
         for port in self.ports.iter().flatten() {
             let published = port.at(0);
             if !known.ports.contains(&published) {
@@ -71,6 +78,14 @@ impl Wanted {
                 };
                 edits.push((format!("publish {published}"), edit));
             }
+        }
+        // Managers of an earlier release prevent this, and nothing else should wait for their upgrade.
+        if known.is_of_docker() && !known.labels.contains_key(ClusterService::ONLY_CHOSEN) {
+            let edit = ServiceEdit {
+                add_labels: [(ClusterService::ONLY_CHOSEN.to_owned(), "true".to_owned())].into(),
+                ..ServiceEdit::default()
+            };
+            edits.push(("release its unused addresses".to_owned(), edit));
         }
         edits.retain(|(_, edit)| *edit != ServiceEdit::default());
         let step = |(action, edit)| Step {
@@ -115,7 +130,6 @@ impl Wanted {
         let removed = known.ports.iter().filter(|port| !stays(port));
         ServiceEdit {
             add_networks: self.networks.difference(&present).copied().collect(),
-            remove_networks: present.difference(&self.networks).copied().collect(),
             remove_ports: removed.map(pattern).collect(),
             add_labels: labels,
             mode: Some(self.mode).filter(|mode| *mode != known.mode),

@@ -41,7 +41,7 @@ async fn attempt(check: Arc<Check>, limit: Duration) -> Result<(), String> {
         HealthProbe::Http { path, .. } => {
             let status = get(stream, address, &path)
                 .await
-                .map_err(|error| chain(&error))?;
+                .map_err(|error| chain(&*error))?;
             if (200..400).contains(&status) {
                 Ok(())
             } else {

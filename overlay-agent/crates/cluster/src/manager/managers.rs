@@ -48,8 +48,8 @@ impl Manager {
         id: u128,
         change: Change,
     ) -> Result<(u64, Reply), ServerError> {
-        if change.has_vip_or_balance() {
-            self.check_all_know_balance()?;
+        if change.needs_new_rules() {
+            self.check_all_know_new_rules()?;
         }
         let now = self.clock.now();
         let vips = self
@@ -126,9 +126,9 @@ impl Manager {
         })
     }
 
-    /// Fails if a manager, when it answered last, would have refused the options `vip` and `balance` of services: its
-    /// state would then differ from the others'.
-    fn check_all_know_balance(&self) -> Result<(), ServerError> {
+    /// Fails if a manager, when it answered last, had the former rules for services: its state would then differ from
+    /// the others'.
+    fn check_all_know_new_rules(&self) -> Result<(), ServerError> {
         let is_older = |node: NodeId| {
             let commands = self
                 .peers
@@ -146,7 +146,7 @@ impl Manager {
             return Ok(());
         }
         let error = format!(
-            "these managers run a version of overlay that does not support the options vip and balance: {}",
+            "these managers run a version of overlay that does not support this change: {}",
             older.join(", ")
         );
         Err(ServerError::new(ErrorKind::Conflict, error).with_help("upgrade them first"))

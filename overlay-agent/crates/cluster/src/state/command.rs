@@ -7,7 +7,8 @@ use std::{
 
 use ipnet::IpNet;
 use overlay_model::{
-    Availability, ClusterId, ClusterService, NetworkId, NodeId, Role, ServiceId, Vni,
+    Availability, ClusterId, ClusterService, MASQUERADE_PORTS, NetworkId, NodeId, PortSpec, Role,
+    ServiceId, Vni,
 };
 use serde::{Deserialize, Serialize};
 
@@ -32,10 +33,10 @@ pub struct Request {
     /// are any.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub vips: BTreeMap<Vni, Vec<IpAddr>>,
-    /// Whether the change has a service's option `vip` or `balance`, and the leader knew them. Earlier releases refused such
-    /// changes, and their entries must be refused again when they are replayed.
+    /// Whether the change [needs the rules of 0.2.0](Change::needs_new_rules), and the leader knew them. What earlier
+    /// releases refused must be refused again when their entries are replayed.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub knows_balance: bool,
+    pub has_new_rules: bool,
 }
 
 impl Command {
@@ -49,7 +50,7 @@ impl Command {
         Self::V1(Request {
             id,
             at,
-            knows_balance: change.has_vip_or_balance(),
+            has_new_rules: change.needs_new_rules(),
             change,
             vips,
         })
@@ -57,13 +58,25 @@ impl Command {
 }
 
 impl Change {
-    /// Whether it sets or resets a service's option `vip` or `balance`.
-    pub(crate) fn has_vip_or_balance(&self) -> bool {
-        if let Self::CreateService(spec) = self {
-            return ClusterService::has_vip_or_balance(&spec.options);
-        }
-        matches!(self, Self::UpdateService { edit, .. } if ClusterService::has_vip_or_balance(&edit.options))
+    /// Whether it is a change of a service that managers before 0.2.0 would refuse, or make differently.
+    pub(crate) fn needs_new_rules(&self) -> bool {
+        let (options, ports, labels) = if let Self::CreateService(spec) = self {
+            (&spec.options, &spec.ports, &spec.labels)
+        } else if let Self::UpdateService { edit, .. } = self {
+            (&edit.options, &edit.add_ports, &edit.add_labels)
+        } else {
+            return false;
+        };
+        ClusterService::has_vip_or_balance(options)
+            || ports.iter().any(|port| high_port(port).is_some())
+            || labels.contains_key(ClusterService::ONLY_CHOSEN)
     }
+}
+
+/// The first of these ports that releases before 0.2.0 kept for masquerading.
+pub(super) fn high_port(port: &PortSpec) -> Option<u16> {
+    let (first, least) = (port.published?, *MASQUERADE_PORTS.start());
+    (first.saturating_add(port.following) >= least).then_some(first.max(least))
 }
 
 /// A change of the cluster's state.

@@ -15,8 +15,8 @@ pub(super) struct Entry {
     pub(super) at: u64,
     /// Preferred virtual addresses, by network.
     pub(super) vips: BTreeMap<Vni, Vec<IpAddr>>,
-    /// Whether the release that proposed it refused it for a service's option `vip` or `balance`.
-    pub(super) predates_balance: bool,
+    /// Whether an earlier release proposed it, whose rules for services refused it.
+    pub(super) has_former_rules: bool,
     pub(super) touched: Vec<Touch>,
     /// Whether earlier views can no longer be updated by changes.
     pub(super) breaks_history: bool,
@@ -28,7 +28,7 @@ impl Entry {
             index,
             at,
             vips: BTreeMap::new(),
-            predates_balance: false,
+            has_former_rules: false,
             touched: Vec::new(),
             breaks_history: false,
         }

@@ -122,14 +122,14 @@ impl State {
         }
         let mut entry = Entry {
             vips: request.vips,
-            predates_balance: !request.knows_balance && request.change.has_vip_or_balance(),
+            has_former_rules: !request.has_new_rules && request.change.needs_new_rules(),
             ..Entry::new(index, request.at)
         };
         let is_new = matches!(
             request.change,
             Change::SetWorkerNetworks { .. } | Change::SetAutolock { .. }
         );
-        if is_new || request.knows_balance || !entry.vips.is_empty() {
+        if is_new || request.has_new_rules || !entry.vips.is_empty() {
             self.last_incompatible = index;
         }
         let answer = self.change(&mut entry, request.change);

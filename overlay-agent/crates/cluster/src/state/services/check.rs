@@ -3,12 +3,12 @@
 use std::{collections::BTreeMap, net::IpAddr};
 
 use overlay_model::{
-    Balance, ClusterService, EndpointMode, HealthCheck, HealthProbe, MASQUERADE_PORTS, PublishMode,
+    Balance, ClusterService, EndpointMode, HealthCheck, HealthProbe, PortSpec, PublishMode,
     PublishedPort,
 };
 
 use super::{
-    super::{ChangeRefusal, entry::Entry},
+    super::{ChangeRefusal, command::high_port, entry::Entry},
     ServiceRefusal,
 };
 
@@ -70,7 +70,7 @@ pub(super) fn options(
     entry: &Entry,
 ) -> Result<Options, ServiceRefusal> {
     let is_new = |option: &str| {
-        !entry.predates_balance && [ClusterService::VIP, ClusterService::BALANCE].contains(&option)
+        !entry.has_former_rules && [ClusterService::VIP, ClusterService::BALANCE].contains(&option)
     };
     options.retain(|option, value| !is_new(option) || !value.is_empty());
     let mut read = Options::default();
@@ -131,16 +131,19 @@ pub(super) fn health(check: &HealthCheck) -> Result<(), ServiceRefusal> {
     Ok(())
 }
 
+/// Refuses again what an earlier release has refused.
+pub(super) fn former_ports(requested: &[PortSpec], entry: &Entry) -> Result<(), ServiceRefusal> {
+    match requested.iter().find_map(high_port) {
+        Some(port) if entry.has_former_rules => Err(ServiceRefusal::PortMasqueraded { port }),
+        Some(_) | None => Ok(()),
+    }
+}
+
 /// Checks that the ports fit each other and the endpoint mode, with Docker's error messages.
 pub(super) fn ports(ports: &[PublishedPort], mode: EndpointMode) -> Result<(), ServiceRefusal> {
     for (position, port) in ports.iter().enumerate() {
         if port.published == 0 || port.target == 0 {
             return Err(ServiceRefusal::PortZero);
-        }
-        if port.ports().end() >= MASQUERADE_PORTS.start() {
-            return Err(ServiceRefusal::PortMasqueraded {
-                port: port.published.max(*MASQUERADE_PORTS.start()),
-            });
         }
         if mode == EndpointMode::Dnsrr && port.mode == PublishMode::Ingress {
             return Err(ServiceRefusal::PortWithDnsrr {

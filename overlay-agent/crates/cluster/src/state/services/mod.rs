@@ -40,6 +40,7 @@ impl Cluster {
         let options = check::options(&mut spec.options, spec.mode, entry)?;
         spec.health.as_ref().map(check::health).transpose()?;
         let networks = self.networks_of(&spec.networks)?;
+        check::former_ports(&spec.ports, entry)?;
         let ports = self.ports_of(spec.id, &BTreeSet::new(), &spec.ports, spec.mode)?;
         self.check_ingress(&ports)?;
         let wanted = vips::Wanted {
@@ -94,6 +95,7 @@ impl Cluster {
         for pattern in edit.remove_ports {
             ports::remove(&after.name, &mut after.ports, pattern)?;
         }
+        check::former_ports(&edit.add_ports, entry)?;
         after.ports = self.ports_of(id, &after.ports, &edit.add_ports, after.mode)?;
         self.check_ingress(&after.ports)?;
         let networks = self.networks_after(&before, &edit.add_networks, &edit.remove_networks)?;

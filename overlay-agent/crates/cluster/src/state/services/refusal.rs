@@ -150,8 +150,8 @@ impl ServiceRefusal {
             Self::NotPublished { .. } => {
                 "run `overlay service inspect` to see its ports; specify mode=host to remove a port in host mode"
             }
-            Self::PortZero | Self::PortRange => "choose a port from 1 to 60999",
-            Self::PortMasqueraded { .. } => "choose a port below 61000",
+            Self::PortZero | Self::PortRange => "choose a port from 1 to 65535",
+            Self::PortMasqueraded { .. } => "upgrade the managers, or choose a port below 61000",
             Self::PortTwice { .. } => "publish each port only once per protocol",
             Self::PortWithDnsrr { .. } => {
                 "use --endpoint-mode vip, or publish the port with mode=host"

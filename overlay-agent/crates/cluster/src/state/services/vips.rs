@@ -36,7 +36,9 @@ impl Cluster {
         let were_fixed = before.map_or_else(Vec::new, ClusterService::fixed_vips);
         let fixed = self.fixed_by_network(wanted, &held, &were_fixed)?;
         let mut vips = fixed.clone();
-        if wanted.mode == EndpointMode::Vip {
+        if wanted.mode == EndpointMode::Vip
+            && !wanted.labels.contains_key(ClusterService::ONLY_CHOSEN)
+        {
             for (vni, addresses) in &mut vips {
                 for address in held.get(vni).into_iter().flatten() {
                     if !were_fixed.contains(address) && !has_family(addresses, *address) {

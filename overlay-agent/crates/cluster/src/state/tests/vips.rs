@@ -214,7 +214,7 @@ fn what_an_earlier_release_refused_is_refused_again_when_its_log_is_replayed() {
         let change = Change::CreateService(Box::new(spec(1, option, value)));
         let mut entry = serde_json::to_value(Command::new(1, 2, change)).unwrap();
         let request = entry["V1"].as_object_mut().unwrap();
-        request.remove("knows_balance").unwrap();
+        request.remove("has_new_rules").unwrap();
 
         let index = world.state.applied() + 1;
         let answer = world
@@ -226,4 +226,41 @@ fn what_an_earlier_release_refused_is_refused_again_when_its_log_is_replayed() {
             format!("invalid option {option}={value}: not supported for services")
         );
     }
+}
+
+#[test]
+fn a_service_of_dockers_swarm_gives_up_the_managers_addresses() {
+    let mut world = world();
+    assert_eq!(vips(&world.serve(spec(1, "vip", "10.1.0.150"))).len(), 3);
+
+    let edit = ServiceEdit {
+        add_labels: pair(ClusterService::ONLY_CHOSEN, "true"),
+        ..ServiceEdit::default()
+    };
+
+    assert_eq!(vips(&world.edit(1, edit).unwrap()), [address("10.1.0.150")]);
+    assert_eq!(world.state.last_incompatible(), world.state.applied());
+}
+
+#[test]
+fn a_high_port_is_only_refused_in_the_log_of_an_earlier_release() {
+    let mut world = world();
+    let ports = overlay_model::publish::parse("61616:80", overlay_model::PublishMode::Ingress);
+    let broker = CreateService {
+        ports: ports.unwrap(),
+        ..service_spec(1, "broker", &[1])
+    };
+    let change = Change::CreateService(Box::new(broker.clone()));
+    let Command::V1(mut former) = Command::new(u128::MAX, 2, change);
+    former.has_new_rules = false;
+
+    let index = world.state.applied() + 1;
+    let refused = world.state.apply(index, Command::V1(former)).unwrap_err();
+
+    assert!(
+        refused
+            .to_string()
+            .starts_with("port 61616 cannot be published")
+    );
+    assert_eq!(world.serve(broker).ports.len(), 1);
 }

@@ -193,10 +193,6 @@ fn ports() {
         following: 60_000,
         ..port(8000, 80)
     };
-    let too_high = PortSpec {
-        following: 1000,
-        ..port(60_500, 80)
-    };
     let in_use = "port '8080/tcp' is already in use by service 'web' \
                   (0000000000000000000000001) as an ingress port";
     check(
@@ -216,11 +212,6 @@ fn ports() {
                 with(&[too_long]),
                 BadRequest,
                 "invalid port range: must not extend beyond 65535",
-            ),
-            (
-                with(&[too_high]),
-                BadRequest,
-                "port 61000 cannot be published: ports 61000 to 65535 are reserved for outside access",
             ),
             (with(&[here]), Conflict, in_use),
             (
