@@ -199,10 +199,10 @@ fn remaining(port: &PortRequest, own: &[IpAddr], served: &[IpAddr]) -> Option<Po
             match open.collect::<Vec<_>>()[..] {
                 [] => return None,
                 [IpAddr::V4(_)] if own.len() > 1 => {
-                    port.spec.address = Some(Ipv4Addr::UNSPECIFIED.into())
+                    port.spec.address = Some(Ipv4Addr::UNSPECIFIED.into());
                 }
                 [IpAddr::V6(_)] if own.len() > 1 => {
-                    port.spec.address = Some(Ipv6Addr::UNSPECIFIED.into())
+                    port.spec.address = Some(Ipv6Addr::UNSPECIFIED.into());
                 }
                 _ => {}
             }

@@ -414,6 +414,7 @@ fn a_port_of_a_range_leads_to_its_own_port() {
         protocol: TCP,
         families: Families::Both,
         hash: 0,
+        namespace: 0,
     };
 
     for (port, target) in [(9000, 80_u16), (9099, 179)] {
@@ -448,6 +449,7 @@ fn a_container_uses_a_port_as_its_node() {
         protocol: TCP,
         families: Families::Both,
         hash: 0,
+        namespace: 0,
     };
 
     assert_eq!(

@@ -121,7 +121,7 @@ impl Coordinator<'_> {
             Some(config) => {
                 self.engine
                     .relabel_config(&config, &record.labels())
-                    .await?
+                    .await?;
             }
             None => self.engine.create_config(CONFIG, &record.labels()).await?,
         }
