@@ -1,12 +1,11 @@
 //! Containers of real Docker engines on the networks of a swarm. `cargo xtask test engines` makes the hosts' files, and
 //! runs this.
 //!
-//! All tests share two hosts, which take longer to start than most tests. Rust's own harness cannot end what tests
-//! share, so this program has its own, with the same output. After each test, nothing of it may be left.
+//! All tests share two hosts, which take longer to start than most tests. After each test, nothing of it may be left.
 
 #![forbid(unsafe_code)]
-#![expect(clippy::print_stdout, reason = "the results are for a terminal")]
 
+mod examples;
 mod mistakes;
 mod names;
 mod networks;
@@ -18,12 +17,11 @@ mod services;
 mod several;
 
 use std::{
-    env,
     panic::{AssertUnwindSafe, catch_unwind},
     process::ExitCode,
 };
 
-use overlay_tests::debian;
+use overlay_tests::harness;
 
 use self::scene::Scene;
 
@@ -69,39 +67,16 @@ const TESTS: &[Test] = tests![
     mistakes::an_address_that_is_taken_is_refused,
     mistakes::a_subnet_of_the_host_is_refused,
     mistakes::a_port_that_is_taken_is_refused,
+    examples::the_compose_file_connects_two_hosts,
     random::nothing_lasts_of_a_hundred_random_steps,
 ];
 
-/// Takes words that names of tests must contain, and after `--skip` one that they must not contain.
 fn main() -> ExitCode {
-    let (mut wanted, mut skipped) = (Vec::new(), Vec::new());
-    let mut words = env::args().skip(1);
-    while let Some(word) = words.next() {
-        if word == "--skip" {
-            skipped.extend(words.next());
-        } else {
-            wanted.push(word);
-        }
-    }
-    let is_chosen = |test: &&Test| {
-        let has = |word: &String| test.name.contains(word);
-        !skipped.iter().any(has) && (wanted.is_empty() || wanted.iter().any(has))
-    };
-    let chosen: Vec<&Test> = TESTS.iter().filter(is_chosen).collect();
-    let count = chosen.len();
-    if count == 0 || env::var_os(debian::TREE).is_none() {
-        println!("test result: ok. 0 passed; 0 failed; {count} ignored");
-        return ExitCode::SUCCESS;
-    }
-    println!("running {count} tests");
-    let scene = Scene::boot();
-    let failed = chosen.iter().filter(|test| !passes(test, &scene)).count();
-    let word = if failed == 0 { "ok" } else { "FAILED" };
-    println!(
-        "test result: {word}. {} passed; {failed} failed; 0 ignored",
-        count - failed
-    );
-    ExitCode::from(u8::from(failed > 0))
+    let chosen = TESTS.iter().filter(|test| harness::is_chosen(test.name));
+    harness::run(chosen.clone().count(), || {
+        let scene = Scene::boot();
+        chosen.filter(|test| passes(test, &scene)).count()
+    })
 }
 
 fn passes(test: &Test, scene: &Scene) -> bool {
@@ -109,7 +84,6 @@ fn passes(test: &Test, scene: &Scene) -> bool {
     let is_right = succeeds(&|| (test.run)(scene));
     // Also after a failure, for the sake of the next test.
     let is_clean = succeeds(&|| scene.clear());
-    let word = if is_right && is_clean { "ok" } else { "FAILED" };
-    println!("test {} ... {word}", test.name);
+    harness::report(test.name, is_right && is_clean);
     is_right && is_clean
 }

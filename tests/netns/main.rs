@@ -7,6 +7,7 @@ mod drift;
 mod driver;
 mod encryption;
 mod engine_names;
+mod examples;
 mod firewalls;
 mod fragments;
 mod host_ipsec;

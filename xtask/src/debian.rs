@@ -65,12 +65,13 @@ impl RootfsBuilder {
         self.hosts_with("bookworm", "bookworm", &["nginx-light"], "nginx.service")
     }
 
-    /// The directory of hosts with this version of Docker, which does not start by itself.
+    /// The directory of hosts with this version of Docker, which does not start by itself, and Compose.
     pub(crate) fn hosts_with_docker(self, version: &str) -> Result<PathBuf> {
         let known = ENGINES.into_iter().find(|engine| engine.0 == version);
         let (_, release, packages) = known.context("unsupported Docker version")?;
-        let name = format!("docker-{version}");
-        self.hosts_with(&name, release, packages, "docker.service docker.socket")
+        let name = format!("docker-{version}-compose");
+        let packages = [packages, &["docker-compose"]].concat();
+        self.hosts_with(&name, release, &packages, "docker.service docker.socket")
     }
 
     /// The files of containers, for `docker import`.
