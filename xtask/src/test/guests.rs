@@ -1,6 +1,7 @@
 //! Runs tests in virtual machines with Debian kernels.
 
 use std::{
+    env,
     ffi::OsString,
     path::{Path, PathBuf},
     time::Duration,
@@ -12,7 +13,7 @@ use overlay_tests::binaries;
 use super::{
     programs::{built, listed, must_exist},
     record::Records,
-    suite::{RunOptions, TOO_OLD},
+    suite::{RunOptions, Stacks, TOO_OLD},
     tally::Tally,
 };
 use crate::{vm, workspace};
@@ -45,6 +46,12 @@ const ONCE: [(&str, &str); 2] = [
 
 /// Timeout of all tests on one machine.
 const TIMEOUT: Duration = Duration::from_mins(45);
+
+/// Timeout of the written and generated stacks.
+const TIMEOUT_OF_STACKS: Duration = Duration::from_hours(48);
+
+/// The variables that choose the generated stacks.
+const GENERATOR: [&str; 2] = ["OVERLAY_SEED", "OVERLAY_STACKS"];
 
 /// The kernel for tests of an upgrade that need ESP.
 const WITH_ESP: &str = "6.12";
@@ -81,7 +88,7 @@ pub(super) fn every_kernel(
     if let Some(records) = &records {
         guest = guest.sharing(records.directory().to_owned());
     }
-    run(guest, tally)?;
+    run(guest, TIMEOUT, tally)?;
     if let Some(mut records) = records {
         records.take()?;
         records.write()?;
@@ -102,19 +109,39 @@ pub(super) fn upgrade(former: &Path, filter: Option<&str>, tally: &mut Tally) ->
     let mut command: Vec<OsString> = vec!["env".into(), former, program.into_os_string()];
     command.extend(["--ignored", "--exact", "--test-threads=1"].map(Into::into));
     command.extend(wanted.into_iter().map(Into::into));
-    run(vm::Guest::new(WITH_ESP, command), tally)
+    run(vm::Guest::new(WITH_ESP, command), TIMEOUT, tally)
 }
 
 /// Tests services of Docker's swarm on this kernel. `environment` names what the hosts are made of.
 pub(super) fn docker_swarm(
     kernel: &str,
     environment: &[(&str, PathBuf)],
+    stacks: Stacks,
+    filter: Option<&str>,
     tally: &mut Tally,
 ) -> Result<()> {
     let mut command: Vec<OsString> = vec!["env".into()];
     command.extend(environment.iter().map(|(name, path)| variable(name, path)));
-    command.extend([built("docker_swarm")?.into(), "--ignored".into()]);
-    run(vm::Guest::new(kernel, command).with_memory("6G"), tally)
+    let set = GENERATOR.map(|name| Some(variable(name, env::var_os(name)?.as_ref())));
+    command.extend(set.into_iter().flatten());
+    command.push(built("docker_swarm")?.into());
+    command.extend(
+        stacks
+            .arguments()
+            .iter()
+            .copied()
+            .chain(filter)
+            .map(Into::into),
+    );
+    let timeout = match stacks {
+        Stacks::Usual => TIMEOUT,
+        Stacks::Many => TIMEOUT_OF_STACKS,
+    };
+    run(
+        vm::Guest::new(kernel, command).with_memory("6G"),
+        timeout,
+        tally,
+    )
 }
 
 fn variable(name: &str, value: &Path) -> OsString {
@@ -124,10 +151,10 @@ fn variable(name: &str, value: &Path) -> OsString {
     variable
 }
 
-fn run(guest: vm::Guest, tally: &mut Tally) -> Result<()> {
+fn run(guest: vm::Guest, timeout: Duration, tally: &mut Tally) -> Result<()> {
     let guest = guest
         .in_directory(workspace::root().join("tests"))
-        .within(TIMEOUT);
+        .within(timeout);
     let code = vm::boot(&guest, &mut |line| tally.add_line(line))?;
     ensure!(code == 0, "the tests failed with exit code {code}");
     Ok(())

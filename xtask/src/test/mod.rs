@@ -14,7 +14,7 @@ use anyhow::{Result, ensure};
 use overlay_tests::{binaries, promtool, resolvers};
 
 use self::{
-    suite::{RunOptions, Suite},
+    suite::{RunOptions, Stacks, Suite},
     tally::Tally,
 };
 use crate::{
@@ -25,7 +25,7 @@ use crate::{
 };
 
 /// Packages with programs that the tests call.
-const PACKAGES: [&str; 13] = [
+const PACKAGES: [&str; 14] = [
     "bpftool",
     "curl",
     "ethtool",
@@ -36,6 +36,7 @@ const PACKAGES: [&str; 13] = [
     "nftables",
     "nginx-light",
     "procps",
+    "python3-minimal",
     "socat",
     "tcpdump",
     "wireguard-tools",
@@ -51,8 +52,8 @@ pub(crate) struct Options {
     #[arg(long, conflicts_with = "which")]
     all: bool,
 
-    /// For `vm`: test only this kernel, such as `6.12` or `newest`. For `engines`: test only Docker's swarm, in a
-    /// virtual machine with this kernel
+    /// For `vm`: test only this kernel, such as `6.12` or `newest`. For `engines` and `stacks`: test only Docker's
+    /// swarm, in a virtual machine with this kernel
     #[arg(long, value_name = "VERSION", value_parser = kernel)]
     kernel: Option<&'static str>,
 
@@ -61,7 +62,7 @@ pub(crate) struct Options {
     #[arg(long)]
     record: bool,
 
-    /// For `engines`: the Docker version to test
+    /// For `engines` and `stacks`: the Docker version to test
     #[arg(long, value_name = "VERSION", default_value = debian::DEFAULT_ENGINE, value_parser = debian::engine)]
     docker: &'static str,
 
@@ -93,6 +94,8 @@ enum Which {
     Package,
     /// Containers of real Docker engines on hosts with systemd
     Engines,
+    /// Written and generated stacks with Docker's overlay driver and with ours, compared (hours; not run by default)
+    Stacks,
     /// All supported Debian kernels and an unsupported one, in virtual machines
     Vm,
 }
@@ -146,7 +149,8 @@ pub(crate) fn run(options: &Options) -> Result<ExitCode> {
              cargo xtask test services    services with real tasks (about 15 minutes)\n  \
              cargo xtask test upgrade     an upgrade from the first release\n  \
              cargo xtask test package     the Debian package\n  \
-             cargo xtask test engines     random sequences of Docker operations, and Docker's swarm\n  \
+             cargo xtask test engines     random sequences of Docker operations\n  \
+             cargo xtask test stacks      many more stacks, compared with Docker's own driver\n  \
              cargo xtask test vm          more kernels; SCTP and long encryption tests on all kernels"
         );
     }
@@ -217,8 +221,11 @@ fn suites(options: &Options) -> Result<Vec<Suite>> {
         "--record can only be used with `cargo xtask test vm`"
     );
     ensure!(
-        matches!(options.which, Some(Which::Vm | Which::Engines)) || options.kernel.is_none(),
-        "--kernel can only be used with `cargo xtask test vm` or `cargo xtask test engines`"
+        matches!(
+            options.which,
+            Some(Which::Vm | Which::Engines | Which::Stacks)
+        ) || options.kernel.is_none(),
+        "--kernel can only be used with the suites `vm`, `engines` and `stacks`"
     );
     let vms = |kernels: &[&'static str]| kernels.iter().copied().map(Suite::Vm).collect::<Vec<_>>();
     Ok(match options.which {
@@ -229,9 +236,14 @@ fn suites(options: &Options) -> Result<Vec<Suite>> {
         Some(Which::Upgrade) => vec![Suite::Upgrade],
         Some(Which::Package) => vec![Suite::Package],
         Some(Which::Engines) => vec![match options.kernel {
-            Some(kernel) => Suite::DockerSwarm(options.docker, kernel),
+            Some(kernel) => Suite::DockerSwarm(options.docker, Some(kernel), Stacks::Usual),
             None => Suite::Engines(options.docker),
         }],
+        Some(Which::Stacks) => vec![Suite::DockerSwarm(
+            options.docker,
+            options.kernel,
+            Stacks::Many,
+        )],
         Some(Which::Vm) => match options.kernel {
             Some(kernel) => vms(&[kernel]),
             None => vms(&suite::KERNELS),

@@ -45,6 +45,25 @@ pub(super) struct RunOptions<'a> {
 /// The variable for the number of simulated swarms, and its value here: more than a usual `cargo test` simulates.
 const HISTORIES: (&str, &str) = ("OVERLAY_HISTORIES", "300");
 
+/// A part of the tests of Docker's swarm.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Stacks {
+    /// The few that every run has.
+    Usual,
+    /// The written and the generated stacks.
+    Many,
+}
+
+impl Stacks {
+    /// The arguments of the test program that leave out the other part.
+    pub(super) fn arguments(self) -> &'static [&'static str] {
+        match self {
+            Self::Usual => &["--skip", "written::", "--skip", "generated::"],
+            Self::Many => &["--skip", "usual::"],
+        }
+    }
+}
+
 /// Tests that run together.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Suite {
@@ -62,8 +81,8 @@ pub(super) enum Suite {
     Package,
     /// Containers of this version of Docker, on hosts with systemd.
     Engines(&'static str),
-    /// Services of Docker's swarm with this version of Docker, on the kernel of this version in a virtual machine.
-    DockerSwarm(&'static str, &'static str),
+    /// Docker's swarm with this version of Docker, here or on the kernel of this version in a virtual machine.
+    DockerSwarm(&'static str, Option<&'static str>, Stacks),
     /// The kernel of this version in a virtual machine.
     Vm(&'static str),
 }
@@ -138,9 +157,10 @@ impl Suite {
             Self::Upgrade => upgraded(run_options.from, filter, tally),
             Self::Package => packaged(run_options, tally),
             Self::Engines(version) => with_docker(version, run_options, tally),
-            Self::DockerSwarm(version, kernel) => {
+            Self::DockerSwarm(version, None, stacks) => swarm(version, stacks, run_options, tally),
+            Self::DockerSwarm(version, Some(kernel), stacks) => {
                 let environment = docker_swarm(version, run_options.tooling)?;
-                guests::docker_swarm(kernel, &environment, tally)
+                guests::docker_swarm(kernel, &environment, stacks, filter, tally)
             }
             Self::Vm(kernel) => guests::every_kernel(kernel, run_options, tally),
         }
@@ -157,7 +177,8 @@ impl fmt::Display for Suite {
             Self::Upgrade => f.write_str("upgrade"),
             Self::Package => f.write_str("package"),
             Self::Engines(version) => write!(f, "engines with Docker {version}"),
-            Self::DockerSwarm(version, kernel) => {
+            Self::DockerSwarm(version, None, _) => write!(f, "Docker {version} swarm"),
+            Self::DockerSwarm(version, Some(kernel), _) => {
                 write!(f, "Docker {version} swarm with Linux {kernel}")
             }
             Self::Vm(kernel) => write!(f, "vm with Linux {kernel}"),
@@ -246,7 +267,7 @@ fn packaged(run_options: &RunOptions<'_>, tally: &mut Tally) -> Result<()> {
     tallied(cargo, tally)
 }
 
-/// Containers of single hosts, and Docker's swarm except in short runs.
+/// Containers of single hosts, and Docker's swarm.
 fn with_docker(version: &str, run_options: &RunOptions<'_>, tally: &mut Tally) -> Result<()> {
     must_exist("engines")?;
     let skipped: &[&str] = if run_options.is_short {
@@ -257,12 +278,22 @@ fn with_docker(version: &str, run_options: &RunOptions<'_>, tally: &mut Tally) -
     let mut cargo = tests(&["--test=engines"], skipped, run_options.filter);
     cargo.envs(engines(version, run_options.tooling.install())?);
     let containers = tallied(cargo, tally);
-    if run_options.is_short {
-        return containers;
-    }
-    let mut cargo = tests(&["--test=docker_swarm"], &["--ignored"], run_options.filter);
+    containers.and(swarm(version, Stacks::Usual, run_options, tally))
+}
+
+fn swarm(
+    version: &str,
+    stacks: Stacks,
+    run_options: &RunOptions<'_>,
+    tally: &mut Tally,
+) -> Result<()> {
+    let mut cargo = tests(
+        &["--test=docker_swarm"],
+        stacks.arguments(),
+        run_options.filter,
+    );
     cargo.envs(docker_swarm(version, run_options.tooling)?);
-    containers.and(tallied(cargo, tally))
+    tallied(cargo, tally)
 }
 
 /// Environment variables that name what hosts with Docker are made of.

@@ -1,0 +1,447 @@
+//! What the containers of a variant and a client outside observe, in words that are the same for both variants: no
+//! addresses, IDs or places that Docker has chosen.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    thread,
+};
+
+use anyhow::{Context as _, Result, ensure};
+
+use crate::{
+    deployed::{Deployed, INGRESS, Member, Port, Service},
+    scene::{NODES, OTHER_RESOLVER, OUTSIDE, OUTSIDE_ADDRESS, Scene},
+    stack::{Driver, EXTRA_HOST, Key, Protocol, Story, Variant},
+};
+
+/// Stands for the name of the variant.
+const STACK: &str = "app";
+
+const WAY_OUT: &str = "tcp to the client outside";
+
+/// Addresses, names, or those who answer.
+type Findings = BTreeSet<String>;
+
+/// The findings by question and observer.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct Observation(BTreeMap<(String, String), Findings>);
+
+struct Question {
+    label: String,
+    means: Means,
+}
+
+enum Means {
+    /// A line for the probe.
+    Probe(String),
+    /// Docker would answer with IPVS, by these tasks. Each answer is implied if the question next to it has findings.
+    /// A client outside needs no way out.
+    Implied(Vec<(String, String)>),
+}
+
+impl Question {
+    fn probe(label: String, line: String) -> Self {
+        let means = Means::Probe(line);
+        Self { label, means }
+    }
+
+    /// `count`: how many should answer in turn.
+    fn request(label: String, protocol: Protocol, address: &str, port: u16, count: usize) -> Self {
+        Self::probe(
+            label,
+            format!("{} {address} {port} {count}", protocol.name()),
+        )
+    }
+}
+
+/// A variant at one moment.
+pub(crate) struct View<'v> {
+    pub(crate) scene: &'v Scene,
+    pub(crate) story: &'v Story,
+    pub(crate) variant: &'v Variant,
+    pub(crate) deployed: &'v Deployed,
+}
+
+impl View<'_> {
+    pub(crate) fn observe(&self) -> Result<Observation> {
+        let observers = self.deployed.members.iter().map(Some).chain([None]);
+        let found = thread::scope(|scope| {
+            let threads: Vec<_> = observers
+                .map(|observer| scope.spawn(move || self.observe_from(observer)))
+                .collect();
+            let found = threads
+                .into_iter()
+                .map(|thread| thread.join().expect("no panic"));
+            found.collect::<Result<Vec<_>>>()
+        })?;
+        let plain = |text: &str| text.replace(&self.variant.name, STACK);
+        let mut observation = BTreeMap::new();
+        for (observer, found) in found {
+            for (question, findings) in found {
+                let findings = findings.iter().map(|finding| plain(finding)).collect();
+                observation.insert((plain(&question), plain(observer)), findings);
+            }
+        }
+        Ok(Observation(observation))
+    }
+
+    /// The label of the observer and its findings by question. `None` is the client outside.
+    fn observe_from<'m>(
+        &self,
+        observer: Option<&'m Member>,
+    ) -> Result<(&'m str, BTreeMap<String, Findings>)> {
+        let (id, label) = observer.map_or((OUTSIDE, OUTSIDE), |member| (&member.id, &member.label));
+        let mut questions = self.ports(observer);
+        if observer.is_some() {
+            questions.extend(
+                self.names()
+                    .into_iter()
+                    .chain(self.members())
+                    .chain(self.vips()),
+            );
+        }
+        let probed = questions
+            .iter()
+            .filter_map(|question| match &question.means {
+                Means::Probe(line) => Some((question.label.clone(), line.as_str())),
+                Means::Implied(_) => None,
+            });
+        let (labels, lines): (Vec<_>, Vec<_>) = probed.unzip();
+        let findings = self
+            .scene
+            .probe(id, &lines)
+            .with_context(|| format!("could not ask {label}"))?;
+        let findings = findings
+            .iter()
+            .map(|raw| raw.iter().map(|raw| self.explain(raw)).collect());
+        let mut found: BTreeMap<String, Findings> = labels.into_iter().zip(findings).collect();
+        for question in questions {
+            if let Means::Implied(answers) = question.means {
+                let holds = |condition: &String| {
+                    found
+                        .get(condition)
+                        .is_none_or(|findings| !findings.is_empty())
+                };
+                let answers = answers
+                    .into_iter()
+                    .filter(|(_, condition)| holds(condition));
+                let answers = answers.map(|(answer, _)| answer).collect();
+                found.insert(question.label, answers);
+            }
+        }
+        // Two variants in which nothing works would agree.
+        if let Some(member) = observer.filter(|_| self.variant.driver == Driver::Docker) {
+            let own = found.get(&format!("name of {label}"));
+            ensure!(
+                own.is_some_and(|own| !own.is_empty()),
+                "with Docker's driver, {} does not resolve",
+                member.name
+            );
+        }
+        Ok((label, found))
+    }
+
+    /// Replaces what Docker has chosen in a finding.
+    fn explain(&self, raw: &str) -> String {
+        for member in &self.deployed.members {
+            let label = &member.label;
+            if let Some(address) = member.addresses.iter().find(|address| address.ip == raw) {
+                return format!("{label} on {}", address.network);
+            }
+            if member.hostname.as_deref() == Some(raw) {
+                return "a host name".to_owned();
+            }
+            for (text, meaning) in [
+                (&member.name, "name of "),
+                (&member.short_id, "ID of "),
+                (&member.id, ""),
+            ] {
+                if let Some(rest) = raw.strip_prefix(text) {
+                    return format!("{meaning}{label}{}", rest.replace(' ', ":"));
+                }
+            }
+        }
+        for service in &self.deployed.services {
+            if let Some(vip) = service.vips.iter().find(|vip| vip.ip == raw) {
+                return format!("virtual IP of {} on {}", service.name, vip.network);
+            }
+        }
+        match raw {
+            OUTSIDE_ADDRESS => "the client outside".to_owned(),
+            OTHER_RESOLVER => "the other resolver".to_owned(),
+            _ => raw.to_owned(),
+        }
+    }
+
+    /// The names of all files, so also those that should be gone or not there yet.
+    fn names(&self) -> Vec<Question> {
+        let mut names = BTreeSet::new();
+        for service in self.story.services() {
+            names.extend([
+                service.name.to_owned(),
+                format!("{}_{}", self.variant.name, service.name),
+            ]);
+            for key in &service.keys {
+                if let Key::Alias(_, alias) = key {
+                    names.insert((*alias).to_owned());
+                }
+            }
+        }
+        names.extend(
+            self.deployed
+                .services
+                .iter()
+                .map(|service| service.name.clone()),
+        );
+        names.extend(
+            self.story
+                .container
+                .map(|container| container.alias.to_owned()),
+        );
+        let tasks: Vec<_> = names.iter().map(|name| format!("tasks.{name}")).collect();
+        names.extend(tasks);
+        for network in self.story.networks() {
+            let network = network.full_name(self.variant);
+            names.extend(
+                self.story
+                    .services()
+                    .map(|service| format!("{}.{network}", service.name)),
+            );
+        }
+        names.extend([EXTRA_HOST, "outside", "outside.example"].map(str::to_owned));
+        let question = |name| Question::probe(format!("name {name}"), format!("name {name}"));
+        names.iter().map(question).collect()
+    }
+
+    /// The names and addresses of each container, also on networks that the observer is not on.
+    fn members(&self) -> Vec<Question> {
+        let mut questions = vec![Question::request(
+            WAY_OUT.to_owned(),
+            Protocol::Tcp,
+            OUTSIDE_ADDRESS,
+            80,
+            1,
+        )];
+        for member in &self.deployed.members {
+            let label = &member.label;
+            let names = [("name", &member.name), ("ID", &member.short_id)].into_iter();
+            for (kind, name) in names.chain(member.hostname.iter().map(|name| ("host name", name)))
+            {
+                questions.push(Question::probe(
+                    format!("{kind} of {label}"),
+                    format!("name {name}"),
+                ));
+            }
+            for address in member
+                .addresses
+                .iter()
+                .filter(|address| address.network != INGRESS)
+            {
+                let reverse = format!("name for the address of {label} on {}", address.network);
+                questions.push(Question::probe(reverse, format!("address {}", address.ip)));
+                for protocol in [Protocol::Tcp, Protocol::Udp] {
+                    let label = direct(protocol, member, &address.network);
+                    questions.push(Question::request(label, protocol, &address.ip, 80, 1));
+                }
+            }
+        }
+        questions
+    }
+
+    fn vips(&self) -> Vec<Question> {
+        let mut questions = Vec::new();
+        for service in &self.deployed.services {
+            let tasks = || self.deployed.tasks(service);
+            for vip in service.vips.iter().filter(|vip| vip.network != INGRESS) {
+                for protocol in [Protocol::Tcp, Protocol::Udp] {
+                    let label = format!(
+                        "{} to the virtual IP of {} on {}",
+                        protocol.name(),
+                        service.name,
+                        vip.network
+                    );
+                    questions.push(if self.is_balanced(&vip.network) {
+                        Question::request(label, protocol, &vip.ip, 80, tasks().count())
+                    } else {
+                        let answers = tasks().map(|task| {
+                            (
+                                format!("{}:80", task.label),
+                                direct(protocol, task, &vip.network),
+                            )
+                        });
+                        let means = Means::Implied(answers.collect());
+                        Question { label, means }
+                    });
+                }
+            }
+        }
+        questions
+    }
+
+    /// Whether virtual IPs of this network can answer on this kernel.
+    fn is_balanced(&self, network: &str) -> bool {
+        self.scene.kernel.has_ipvs || self.deployed.our_networks.contains(network)
+    }
+
+    /// The published ports, and those of all files that should be closed.
+    fn ports(&self, observer: Option<&Member>) -> Vec<Question> {
+        let keys = self.story.services().flat_map(|service| &service.keys);
+        let fixed: BTreeSet<_> = keys.flat_map(|key| key.fixed_ports()).collect();
+        let mut closed = fixed.clone();
+        let mut title = |service: &Service, port: Port| {
+            let is_same = |&&(number, protocol): &&(u16, Protocol)| {
+                (self.variant.port(number), protocol) == (port.published, port.protocol)
+            };
+            let protocol = port.protocol.name();
+            let Some(known) = fixed.iter().find(is_same) else {
+                return format!(
+                    "{protocol} to the port chosen for {}:{}",
+                    service.name, port.target
+                );
+            };
+            closed.remove(known);
+            format!("{protocol} to port {}", known.0)
+        };
+        let mut questions = Vec::new();
+        for service in &self.deployed.services {
+            for &port in &service.ingress_ports {
+                questions.extend(self.ingress_port(observer, service, port, &title(service, port)));
+            }
+            for &port in &service.host_ports {
+                questions.extend(self.host_port(observer, service, port, &title(service, port)));
+            }
+        }
+        for (number, protocol) in closed {
+            questions.extend((0..NODES.len()).map(|place| {
+                let label = format!(
+                    "{} to port {number} of {}",
+                    protocol.name(),
+                    node(observer, place)
+                );
+                Question::request(
+                    label,
+                    protocol,
+                    self.scene.hosts.address(place),
+                    self.variant.port(number),
+                    1,
+                )
+            }));
+        }
+        questions
+    }
+
+    fn ingress_port(
+        &self,
+        observer: Option<&Member>,
+        service: &Service,
+        port: Port,
+        title: &str,
+    ) -> Vec<Question> {
+        let tasks = || self.deployed.tasks(service);
+        let is_balanced = service
+            .vips
+            .iter()
+            .any(|vip| self.is_balanced(&vip.network));
+        let question = |place| {
+            let label = format!("{title} of {}", node(observer, place));
+            if is_balanced {
+                let address = self.scene.hosts.address(place);
+                return Question::request(
+                    label,
+                    port.protocol,
+                    address,
+                    port.published,
+                    tasks().count(),
+                );
+            }
+            let answers = tasks().map(|task| {
+                (
+                    format!("{}:{}", task.label, port.target),
+                    WAY_OUT.to_owned(),
+                )
+            });
+            let means = Means::Implied(answers.collect());
+            Question { label, means }
+        };
+        (0..NODES.len()).map(question).collect()
+    }
+
+    fn host_port(
+        &self,
+        observer: Option<&Member>,
+        service: &Service,
+        port: Port,
+        title: &str,
+    ) -> Vec<Question> {
+        let request = |node: &str, place, number| {
+            let address = self.scene.hosts.address(place);
+            Question::request(
+                format!("{title} of {node}"),
+                port.protocol,
+                address,
+                number,
+                1,
+            )
+        };
+        let mut questions = Vec::new();
+        for task in self.deployed.tasks(service) {
+            let mut reported = task.ports.iter();
+            let reported =
+                reported.find(|own| (own.target, own.protocol) == (port.target, port.protocol));
+            let number = Some(port.published).filter(|number| *number != 0);
+            let number = number.or(reported.map(|own| own.published));
+            let node = format!("the node of {}", task.label);
+            questions.extend(number.map(|number| request(&node, task.place, number)));
+        }
+        if observer.is_none() && port.published != 0 {
+            let idle = (0..NODES.len()).find(|place| {
+                self.deployed
+                    .tasks(service)
+                    .all(|task| task.place != *place)
+            });
+            questions
+                .extend(idle.map(|place| request("a node without a task", place, port.published)));
+        }
+        questions
+    }
+}
+
+fn direct(protocol: Protocol, member: &Member, network: &str) -> String {
+    format!("{} to {} on {network}", protocol.name(), member.label)
+}
+
+fn node(observer: Option<&Member>, place: usize) -> &'static str {
+    match observer {
+        None => NODES[place],
+        Some(member) if member.place == place => "its own node",
+        Some(_) => "the other node",
+    }
+}
+
+impl Observation {
+    /// The observers that see each difference from `ours`, by its description.
+    pub(crate) fn differences(&self, ours: &Self) -> BTreeMap<String, Vec<String>> {
+        let show = |findings: Option<&Findings>| match findings {
+            None => "cannot be asked".to_owned(),
+            Some(findings) if findings.is_empty() => "nothing".to_owned(),
+            Some(findings) => findings.iter().cloned().collect::<Vec<_>>().join(", "),
+        };
+        let mut differences: BTreeMap<_, Vec<_>> = BTreeMap::new();
+        for key in self.0.keys().chain(ours.0.keys()).collect::<BTreeSet<_>>() {
+            let (dockers, ours) = (self.0.get(key), ours.0.get(key));
+            if dockers != ours {
+                let (question, observer) = key;
+                let difference = format!(
+                    "{question}: with Docker's driver [{}], with ours [{}]",
+                    show(dockers),
+                    show(ours)
+                );
+                differences
+                    .entry(difference)
+                    .or_default()
+                    .push(observer.clone());
+            }
+        }
+        differences
+    }
+}

@@ -1,0 +1,207 @@
+//! Two hosts in Docker's swarm with our plugin, and a client outside.
+
+use std::{
+    env, fmt, fs,
+    io::{Read as _, Write as _},
+    net::{Ipv4Addr, Shutdown},
+    os::unix::net::UnixStream,
+    path::{Path, PathBuf},
+    process::Command,
+    time::{Duration, Instant},
+};
+
+use anyhow::{Context as _, Result, ensure};
+use overlay_tests::{
+    Binaries, Namespace,
+    debian::{Hosts, docker},
+    esp, interrupt,
+    process::{self, Daemon},
+};
+
+pub(crate) const NODES: [&str; 2] = ["a", "b"];
+
+/// The place of Docker's manager.
+pub(crate) const MANAGER: usize = 0;
+
+/// The client on the switch between the hosts: its `TASK` and its address, at which it is also the hosts' resolver.
+pub(crate) const OUTSIDE: &str = "outside";
+pub(crate) const OUTSIDE_ADDRESS: &str = "192.0.2.200";
+
+/// Its other address, a resolver for services with the key `dns`.
+pub(crate) const OTHER_RESOLVER: &str = "192.0.2.201";
+
+/// How long Docker may take to start or remove something, on an emulated machine.
+pub(crate) const LIMIT: Duration = Duration::from_mins(4);
+
+/// The time between two looks at the hosts.
+pub(crate) const PAUSE: Duration = Duration::from_millis(700);
+
+const PROGRAM: [&str; 4] = ["python3", "-S", "-c", include_str!("task.py")];
+
+const ENABLE_PLUGIN: &str = "ln -s /share/overlay /usr/bin
+    docker plugin create overlay-ebpf /share/plugin
+    docker plugin enable overlay-ebpf";
+
+/// What the kernel has of the features that Docker's own driver needs.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Kernel {
+    pub(crate) has_ipvs: bool,
+    pub(crate) has_esp: bool,
+}
+
+impl Kernel {
+    fn examine(namespace: &Namespace) -> Self {
+        let address = Ipv4Addr::LOCALHOST.into();
+        let is_loaded = Path::new("/proc/net/ip_vs").exists();
+        Self {
+            has_ipvs: is_loaded || process::run(Command::new("modprobe").arg("ip_vs")).is_ok(),
+            has_esp: namespace
+                .ip(&[esp::state(address, address, 0x1001, "")])
+                .is_ok(),
+        }
+    }
+}
+
+impl fmt::Display for Kernel {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(if self.has_ipvs {
+            "note: this kernel has IPVS: virtual IPs and ingress ports are compared with Docker's own\n"
+        } else {
+            "note: this kernel has no IPVS, so Docker's virtual IPs and ingress ports do not answer: ours are compared \
+             with what Docker's tasks imply; add `--kernel 6.12` to compare them directly\n"
+        })?;
+        if !self.has_esp {
+            f.write_str("note: this kernel has no ESP: stacks are deployed without the option `encrypted`\n")?;
+        }
+        Ok(())
+    }
+}
+
+pub(crate) struct Scene {
+    _outside: Daemon,
+    pub(crate) hosts: Hosts,
+    pub(crate) kernel: Kernel,
+}
+
+impl Scene {
+    pub(crate) fn boot() -> Result<Self> {
+        let image = env::var_os("OVERLAY_IMAGE").context("OVERLAY_IMAGE is not set")?;
+        let plugin = env::var_os("OVERLAY_PLUGIN").context("OVERLAY_PLUGIN is not set")?;
+        let mut files = docker::files(image.into(), None);
+        files.push((Binaries::find()?.cli, "overlay"));
+        let hosts = Hosts::for_test(&NODES, &files)?;
+        let copy = hosts.session().directory().join("share/plugin");
+        process::run(Command::new("cp").arg("-a").arg(plugin).arg(copy))?;
+        let kernel = Kernel::examine(&hosts.session().namespace("trial")?);
+        let outside = start_outside(&hosts)?;
+        hosts.start_docker(&PROGRAM)?;
+        for place in 0..NODES.len() {
+            let resolver = format!("echo nameserver {OUTSIDE_ADDRESS} >/etc/resolv.conf");
+            hosts.sh(place, &resolver)?;
+            hosts.sh(place, ENABLE_PLUGIN)?;
+        }
+        hosts.form_docker_swarm()?;
+        hosts.form_swarm()?;
+        Ok(Self {
+            _outside: outside,
+            hosts,
+            kernel,
+        })
+    }
+
+    /// Runs a script on the manager.
+    pub(crate) fn manage(&self, script: &str) -> Result<String> {
+        self.hosts[MANAGER].sh(script)
+    }
+
+    /// Runs a script outside the swarm.
+    pub(crate) fn outside(&self, script: &str) -> Result<String> {
+        switch(&self.hosts)?.exec("sh", &["-c", script])
+    }
+
+    /// Runs `docker stack deploy` with this file, and these assignments of variables.
+    pub(crate) fn deploy(&self, name: &str, file: &str, variables: &str) -> Result<()> {
+        let deploy = format!(
+            "{variables} docker stack deploy --prune --resolve-image never --compose-file - {name}"
+        );
+        process::feed(
+            &mut self.hosts[MANAGER].command(&["sh", "-c", &deploy]),
+            file,
+        )
+        .map(drop)
+    }
+
+    /// Waits until no host has a container or a network of the stack, whose services have been removed.
+    pub(crate) fn await_removal(&self, name: &str) -> Result<()> {
+        let filter = format!("--filter label=com.docker.stack.namespace={name}");
+        let containers = format!("docker ps --all {filter} --format '{{{{.Names}}}}'");
+        let networks = format!("docker network ls {filter} --format '{{{{.Name}}}}'");
+        self.await_nothing(&containers)?;
+        // `docker stack rm` leaves networks that are still in use.
+        self.manage(&format!("docker stack rm {name} || true"))?;
+        self.await_nothing(&networks)
+    }
+
+    /// Waits until a script prints nothing on any host.
+    pub(crate) fn await_nothing(&self, script: &str) -> Result<()> {
+        NODES.iter().enumerate().try_for_each(|(place, node)| {
+            eventually(|| {
+                let left = self.hosts[place].sh(script)?;
+                ensure!(
+                    left.is_empty(),
+                    "`{script}` on {node} still prints:\n{left}"
+                );
+                Ok(())
+            })
+        })
+    }
+
+    /// Puts questions to the program of a task, and returns its findings for each.
+    pub(crate) fn probe(&self, task: &str, questions: &[&str]) -> Result<Vec<Vec<String>>> {
+        let socket = probes(&self.hosts).join(task);
+        let mut stream = UnixStream::connect(socket).context("could not connect to its probe")?;
+        stream.set_read_timeout(Some(LIMIT))?;
+        stream.write_all(questions.join("\n").as_bytes())?;
+        stream.shutdown(Shutdown::Write)?;
+        let mut lines = String::new();
+        stream.read_to_string(&mut lines)?;
+        let findings = |line: &str| line.split_terminator(',').map(str::to_owned).collect();
+        let findings: Vec<_> = lines.lines().map(findings).collect();
+        ensure!(findings.len() == questions.len(), "its probe has failed");
+        Ok(findings)
+    }
+}
+
+/// Tries until it succeeds, or returns the last error after [`LIMIT`].
+pub(crate) fn eventually<T>(mut attempt: impl FnMut() -> Result<T>) -> Result<T> {
+    let started = Instant::now();
+    loop {
+        let outcome = attempt();
+        if outcome.is_ok() || started.elapsed() > LIMIT {
+            return outcome;
+        }
+        interrupt::pause(PAUSE)?;
+    }
+}
+
+fn switch(hosts: &Hosts) -> Result<&Namespace> {
+    hosts.underlay().switch().context("switch not found")
+}
+
+/// The directory that is `/share/probes` on the hosts.
+fn probes(hosts: &Hosts) -> PathBuf {
+    hosts.session().directory().join("share/probes")
+}
+
+fn start_outside(hosts: &Hosts) -> Result<Daemon> {
+    let switch = switch(hosts)?;
+    let addresses = [OUTSIDE_ADDRESS, OTHER_RESOLVER];
+    switch.ip(&addresses.map(|address| format!("address add {address}/24 dev switch")))?;
+    fs::create_dir(probes(hosts))?;
+    let mut command = switch.command(PROGRAM[0]);
+    command.args(&PROGRAM[1..]).env("TASK", OUTSIDE);
+    command.env("PROBES", probes(hosts));
+    command.env("RESOLVERS", addresses.join(" "));
+    let log = hosts.session().directory().join("outside.log");
+    Daemon::start("the client outside", &mut command, &log)
+}
