@@ -92,7 +92,7 @@ async fn publish(
     }
     if !present.is_empty() {
         return Err(
-            ApiError::conflict("the container also has ports of `--publish`")
+            ApiError::conflict("the container also uses --publish")
                 .with_help("move all ports into the label"),
         );
     }

@@ -100,7 +100,7 @@ impl DockerDriver {
         let mut memberships = lifecycle.subscribe();
         let joined = timeout(SET_UP_TIMEOUT, memberships.wait_for(Option::is_some)).await;
         joined.map(drop).map_err(|_elapsed| {
-            ApiError::unavailable("this node has not joined the swarm of overlay yet")
+            ApiError::unavailable("this node has not joined the overlay swarm yet")
                 .with_help("run `overlay doctor` on a manager")
         })
     }
@@ -149,7 +149,7 @@ impl DockerDriver {
                     return Err(ApiError::conflict(reason.clone()));
                 }
                 let record = self.records.networks.get(id).ok_or_else(|| {
-                    ApiError::not_found("this Docker network is unknown to overlay").with_help(
+                    ApiError::not_found("this Docker network was not found in the agent's records").with_help(
                         "remove it with `docker network rm`; it is recreated if it exists in the cluster",
                     )
                 })?;
@@ -403,7 +403,7 @@ impl DockerDriver {
         self.plane().await?;
         let record = self.records.endpoints.get(&call.id);
         let record =
-            record.ok_or_else(|| ApiError::not_found("this endpoint is unknown to overlay"))?;
+            record.ok_or_else(|| ApiError::not_found("endpoint not found"))?;
         let network = self.network(&record.network)?;
         let name = call.id.get(..SHORT_ID).unwrap_or(&call.id).to_owned();
         let request = AttachRequest {

@@ -218,7 +218,7 @@ impl<'a> Networks<'a> {
                 let (new, old) = (&found.name, &old.network.name);
                 self.problems.push(Problem::new(
                     format!(
-                        "network {new} waits for the removal of the earlier network {old}: {}",
+                        "network {new} cannot be created until the previous network {old} is removed: {}",
                         error.error
                     ),
                     "wait for its containers to stop, or stop them",
@@ -370,7 +370,7 @@ impl<'a> Networks<'a> {
                         "could not create network {} in Docker: {message}",
                         network.name
                     ),
-                    "remove the Docker network that is in its way, or the cluster's",
+                    "remove the conflicting network from Docker, or this one from the cluster",
                 )),
                 Err(error) => return Err(error),
             }

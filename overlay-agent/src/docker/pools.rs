@@ -79,7 +79,7 @@ fn free(call: &RequestPool, pools: &[Pool], used: &[IpNet]) -> Result<IpNet, Api
             family.name(),
             size.unwrap_or_default()
         ))
-        .with_help("specify one with `--subnet`")
+        .with_help("specify one with --subnet")
     })
 }
 

@@ -289,7 +289,7 @@ impl Plumbing for KernelPlumbing {
             tracing::warn!(
                 error = chain(&error),
                 port = %key,
-                "could not return an unpublished port to masquerading"
+                "could not release the port for outgoing connections"
             );
         }
     }

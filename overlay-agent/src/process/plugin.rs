@@ -32,7 +32,7 @@ pub(super) fn is_enabled(data_dir: &Path) -> bool {
 /// Installs the plugin, in place of one with an agent inside. Does nothing that is done already. Reports each step.
 pub fn enable_plugin(settings: &Settings, report: &dyn Fn(&str)) -> Result<()> {
     run("systemctl", &["cat", UNIT])
-        .context("the agent must be a service of systemd; install the package")?;
+        .context("the agent must be a systemd service; install the package")?;
     let host = format!("--host=unix://{}", settings.docker.engine.display());
     let docker = |arguments: &[&str]| run("docker", &[&[host.as_str()], arguments].concat());
     let name = format!("{DRIVER}:latest");
@@ -61,8 +61,8 @@ pub fn enable_plugin(settings: &Settings, report: &dyn Fn(&str)) -> Result<()> {
         ])?;
         ensure!(
             used.is_empty(),
-            "containers use the network {network}, which is not a network of Docker's swarm; a host can only have \
-             one of the two kinds, so remove them first"
+            "network {network} is local and in use by containers; a host cannot have both local and swarm-scoped \
+             networks of this driver, so remove the containers first"
         );
     }
 

@@ -62,11 +62,11 @@ impl Coordinator<'_> {
             let node = &member.hostname;
             match self.access.managers.change(change(member, action)).await {
                 Ok(_) => {
-                    info!(node, ?action, "applied a change of Docker's swarm");
+                    info!(node, ?action, "synced a node from Docker");
                     has_changed = true;
                 }
                 Err(error) => {
-                    let what = format!("could not update node {node} as in Docker's swarm");
+                    let what = format!("could not sync node {node} from Docker");
                     self.problems.push(Problem::failed(&what, error));
                 }
             }

@@ -18,7 +18,7 @@ use crate::docker::driver::driver_error;
 /// The name of the network. Each service's name begins with it.
 pub(in crate::docker) const INVITATIONS: &str = "overlay-ebpf-join";
 
-const JOINED: &str = "joined the swarm of overlay as node ";
+const JOINED: &str = "joined the overlay swarm as node ";
 
 /// With the token for workers.
 pub(in crate::docker) struct Invitation(pub(super) Admission);

@@ -128,7 +128,7 @@ impl Membership<'_> {
             Ok(is_busy) => return is_busy,
             // Another check reports that.
             Err(Failure::Docker(error @ EngineError::Unreachable { .. })) => {
-                debug!(%error, "could not look at Docker's swarm");
+                debug!(%error, "could not inspect Docker's swarm");
                 self.engine = None;
             }
             Err(failure) => {
@@ -195,7 +195,7 @@ impl Membership<'_> {
             }
         };
         drop(access);
-        info!("leaving the swarm, as this node has left Docker's");
+        info!("leaving the swarm because this node has left Docker's swarm");
         self.agent.lifecycle()?.leave(SwarmLeave { force }).await?;
         self.was_linked = false;
         Ok(())
@@ -237,7 +237,7 @@ impl Membership<'_> {
         if first.created_ns < started.as_nanos().cast_signed() {
             // A swarm that was formed by hand may have it.
             self.problems.push(Problem::new(
-                format!("Docker's swarm has the network {}, but this node is in no swarm of overlay", first.name),
+                format!("Docker's swarm has the network {}, but this node is not part of an overlay swarm", first.name),
                 "run `overlay swarm update --follow-docker` on a manager of both swarms; if there is none, join or \
                  create a swarm on this node first",
             ));
@@ -249,7 +249,7 @@ impl Membership<'_> {
         }
         info!(
             network = first.name,
-            "forming a swarm for the first network of Docker's"
+            "initialising a swarm for Docker's first network"
         );
         let request = SwarmInit {
             addresses: self.addresses(own),
@@ -267,10 +267,10 @@ impl Membership<'_> {
 
     async fn join(&self, admission: &Admission, own: &LocalNode) -> Result<(), ApiError> {
         let mut joined = Err(ApiError::bad_request(
-            "Docker's swarm names no manager of overlay",
+            "Docker's swarm lists no overlay manager",
         ));
         for manager in &admission.managers {
-            info!(%manager, "joining the swarm that follows Docker's");
+            info!(%manager, "joining the overlay swarm");
             let request = SwarmJoin {
                 token: JoinToken::new(admission.token.clone()),
                 remote: manager.to_string(),
@@ -376,7 +376,7 @@ fn check_same_swarm(admission: &Admission, access: &Access) -> Result<(), ApiErr
     if admission.swarm == swarm_id(access) {
         return Ok(());
     }
-    Err(ApiError::conflict("this node is part of a different swarm of overlay than Docker's managers")
+    Err(ApiError::conflict("this node is part of a different overlay swarm than Docker's managers")
         .with_help(format!(
             "run `overlay swarm leave --force` on this node; or, if the other swarm is gone, `docker config rm {CONFIG}`"
         )))

@@ -88,7 +88,7 @@ impl Nodes {
     pub(super) fn differences(&self, follows: bool) -> Vec<Problem> {
         let remedy = |by_hand: String| {
             if follows {
-                "wait a moment: the swarm follows Docker's".to_owned()
+                "wait for the change to be synced from Docker".to_owned()
             } else {
                 format!(
                     "{by_hand}, or run `overlay swarm update --follow-docker` on a manager of both swarms"

@@ -10,7 +10,7 @@ use std::{
         },
     },
     panic,
-    path::Path,
+    path::{Path, PathBuf},
     thread,
 };
 
@@ -49,6 +49,12 @@ nix::getsockopt_impl!(
 const NETNS_HEADER_LENGTH: usize = 4;
 const NETNSA_NSID: u16 = 1;
 
+/// A path as the host's first process sees it. A service with a mount namespace of its own gets no mounts below
+/// `/run/netns` if a newer `ip netns add` has set that directory up after the service started.
+fn on_host(path: &Path) -> PathBuf {
+    Path::new("/proc/1/root").join(path.strip_prefix("/").unwrap_or(path))
+}
+
 /// An open network namespace.
 /// As long as a handle is open, the namespace lives with all its interfaces, even after its last process has ended
 /// and its name is gone. So hold the handle of a container only as long as a task takes.
@@ -66,7 +72,13 @@ impl Namespace {
     /// [is not found](Error::is_not_found) if there is none.
     pub fn open(path: impl AsRef<Path>) -> Result<Self, Error> {
         let path = path.as_ref();
-        let namespace = Self::from_file(path, path.display().to_string())?;
+        let name = path.display().to_string();
+        let namespace = match Self::from_file(path, name.clone()) {
+            Err(error @ Error::NotANamespace { .. }) => {
+                Self::from_file(&on_host(path), name).or(Err(error))?
+            }
+            opened => opened?,
+        };
         match namespace.run(|| ()) {
             // A namespace of another kind, such as a mount namespace.
             Err(error) if error.errno() == Some(libc::EINVAL) => Err(Error::NotANamespace {
@@ -87,7 +99,9 @@ impl Namespace {
             let mut namespaces = processes.map(|process| process.path().join("ns/net"));
             namespaces.find(|path| leads_there(path))
         };
-        let known = leads_there(path).then(|| path.to_owned());
+        let known = [path.to_owned(), on_host(path)]
+            .into_iter()
+            .find(|path| leads_there(path));
         let Some(path) = known.or_else(by_process) else {
             return Ok(None);
         };
