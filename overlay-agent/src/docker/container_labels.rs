@@ -91,10 +91,8 @@ async fn publish(
         return Ok(());
     }
     if !present.is_empty() {
-        return Err(
-            ApiError::conflict("the container also uses --publish")
-                .with_help("move all ports into the label"),
-        );
+        return Err(ApiError::conflict("the container also uses --publish")
+            .with_help("move all ports into the label"));
     }
     let is_open = |endpoint: &&Arc<Attachment>| {
         let network = driver.network(&endpoint.network);

@@ -402,8 +402,7 @@ impl DockerDriver {
     async fn connect(&self, call: Join) -> Result<Joined, ApiError> {
         self.plane().await?;
         let record = self.records.endpoints.get(&call.id);
-        let record =
-            record.ok_or_else(|| ApiError::not_found("endpoint not found"))?;
+        let record = record.ok_or_else(|| ApiError::not_found("endpoint not found"))?;
         let network = self.network(&record.network)?;
         let name = call.id.get(..SHORT_ID).unwrap_or(&call.id).to_owned();
         let request = AttachRequest {

@@ -20,7 +20,7 @@ use overlay_docker::{
     engine::{Engine, EngineConfig, EngineError, LocalNode},
     is_our_driver,
 };
-use overlay_model::{Availability, NodeId, Role};
+use overlay_model::{Availability, Member, NodeId, Role};
 use tokio::{
     sync::mpsc,
     time::{Instant, sleep},
@@ -177,23 +177,19 @@ impl Membership<'_> {
         };
         let view = access.view.borrow().clone();
         let member = view.members.get(&access.local.node);
-        let force = match member {
-            None if self.was_linked => true,
-            None => return Ok(()),
-            Some(member) => {
-                let link = member.docker_node();
-                self.was_linked = link.is_some();
-                if link.is_none() || own.id.is_none() || link == own.id.as_deref() {
-                    return Ok(());
-                }
-                let managers = view.members.values().filter(|it| it.role == Role::Manager);
-                // The only manager goes on with a new swarm of Docker's, as after `docker swarm init`.
-                if own.is_manager && managers.map(|it| it.id).eq([member.id]) {
-                    return Ok(());
-                }
-                member.role == Role::Worker
-            }
-        };
+        if let Some(member) = member {
+            self.was_linked = member.docker_node().is_some();
+        }
+        // A manager's log may be newer than that of those who refuse it, so it is never deleted by force.
+        let force = access.role() == Role::Worker;
+        let link = member.and_then(Member::docker_node);
+        let is_other_node = own.id.is_some() && link != own.id.as_deref();
+        let managers = view.members.values().filter(|it| it.role == Role::Manager);
+        // The only manager goes on with a new swarm of Docker's, as after `docker swarm init`.
+        let goes_on = own.is_manager && managers.map(|it| it.id).eq([access.local.node]);
+        if !self.was_linked || goes_on || !(access.node.is_removed() || is_other_node) {
+            return Ok(());
+        }
         drop(access);
         info!("leaving the swarm because this node has left Docker's swarm");
         self.agent.lifecycle()?.leave(SwarmLeave { force }).await?;

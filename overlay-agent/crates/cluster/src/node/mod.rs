@@ -28,7 +28,10 @@ mod watcher;
 
 use std::{
     net::{IpAddr, SocketAddr},
-    sync::Arc,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
     time::Duration,
 };
 
@@ -111,6 +114,8 @@ struct Shared {
     view: watch::Sender<Arc<ClusterView>>,
     managing: watch::Sender<Option<Managing>>,
     role_fault: watch::Sender<Option<RoleFault>>,
+    /// Whether a manager has refused this node as removed, and none has accepted it since.
+    is_refused: AtomicBool,
     /// Position in the log of the autolock setting that was applied to the files, or why that failed.
     autolock: watch::Sender<Result<u64, String>>,
 }
@@ -170,6 +175,7 @@ impl Node {
             view: watch::Sender::default(),
             managing: watch::Sender::new(None),
             role_fault: watch::Sender::new(None),
+            is_refused: AtomicBool::new(false),
             autolock: watch::Sender::new(Ok(0)),
             environment,
         });
@@ -217,6 +223,11 @@ impl Node {
         self.shared
             .received
             .send_modify(|received| self.shared.show(received));
+    }
+
+    /// Whether the managers have removed it. Its last view may not say so.
+    pub fn is_removed(&self) -> bool {
+        !self.is_known() || self.shared.is_refused.load(Ordering::Relaxed)
     }
 
     /// Whether it is a member according to its view.

@@ -1,6 +1,6 @@
 //! Watches the managers' state, and sends the view to all receivers.
 
-use std::net::SocketAddr;
+use std::{net::SocketAddr, sync::atomic::Ordering};
 
 use futures_util::FutureExt as _;
 use overlay_model::{ClusterView, chain};
@@ -97,9 +97,13 @@ pub(super) async fn run(shared: &Shared) {
                 Watched::Connected { manager } => {
                     debug!(%manager, "receiving updates from a manager");
                     is_lost = false;
+                    shared.is_refused.store(false, Ordering::Relaxed);
                 }
                 Watched::Lost { error, .. } => {
                     report(&error, is_lost);
+                    shared
+                        .is_refused
+                        .fetch_or(is_final(&error), Ordering::Relaxed);
                     if is_lost {
                         client.guess(some_members(&copy));
                     }
