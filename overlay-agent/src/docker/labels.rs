@@ -95,6 +95,13 @@ fn ports(text: &str, mode: PublishMode) -> Result<Vec<PortSpec>, String> {
         ));
     }
     let ports = publish::several(&texts, mode)?;
+    let mut addresses = ports.iter().filter_map(|port| port.address);
+    // A service would get the port in both families.
+    if let Some(all) = addresses.find(|it| it.is_unspecified() && mode == PublishMode::Ingress) {
+        return Err(format!(
+            "a service cannot publish at {all}; omit the address, or specify one of a node"
+        ));
+    }
     match ports.iter().find(|port| port.published.is_none()) {
         Some(port) => Err(format!(
             "specify the published port for port {0}, as in 8080:{0}",
@@ -155,6 +162,7 @@ mod tests {
             ("overlay.publish", "80:80,"),
             ("overlay.publish", "80:80,from="),
             ("overlay.publish", "80"),
+            ("overlay.publish", "0.0.0.0:80:80"),
             ("overlay.publish", &"80:80 ".repeat(3000)),
             ("overlay.publsh", "80:80"),
             ("overlay.dsr", "yes"),

@@ -309,6 +309,8 @@ impl Membership<'_> {
         access: &Access,
     ) -> Result<bool, Failure> {
         let members = nodes::members(access).into_iter();
+        // A node that has left only matters as long as it is linked.
+        let members = members.filter(|(it, is_present)| *is_present || it.docker_node().is_some());
         let ours = members.map(|(member, is_present)| Ours {
             is_ready: is_present && nodes::state(access, member.id) == NodeState::Ready,
             member,

@@ -146,7 +146,9 @@ impl<'a> Services<'a> {
                     debug!(change = ?step.change, "syncing a Docker service");
                     let Err(error) = access.managers.change(step.change.clone()).await else {
                         // A new service gets its ports next.
-                        interval = Duration::ZERO;
+                        if !view.services.values().any(|it| it.name == step.service) {
+                            interval = Duration::ZERO;
+                        }
                         continue;
                     };
                     let (at, view) = (Instant::now(), Arc::clone(view));
