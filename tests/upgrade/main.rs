@@ -230,7 +230,10 @@ fn nodes_of_the_earlier_release_join_a_swarm_of_this_one() {
     for (name, option) in [("web", "--balance=local"), ("shop", "--balance=default")] {
         match Service::create(&swarm, name, &[option]) {
             Ok(_) => assert!(knows_balance),
-            Err(error) => assert!(format!("{error:#}").contains("balance: "), "{error:#}"),
+            Err(error) => assert!(
+                format!("{error:#}").contains("run a version of overlay that does not support"),
+                "{error:#}"
+            ),
         }
     }
 }
