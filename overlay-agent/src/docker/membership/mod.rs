@@ -20,7 +20,7 @@ use overlay_docker::{
     engine::{Engine, EngineConfig, EngineError, LocalNode},
     is_our_driver,
 };
-use overlay_model::{Availability, NodeId, Role};
+use overlay_model::{Availability, Member, NodeId, Role};
 use tokio::{
     sync::mpsc,
     time::{Instant, sleep},
@@ -128,7 +128,7 @@ impl Membership<'_> {
             Ok(is_busy) => return is_busy,
             // Another check reports that.
             Err(Failure::Docker(error @ EngineError::Unreachable { .. })) => {
-                debug!(%error, "could not look at Docker's swarm");
+                debug!(%error, "could not inspect Docker's swarm");
                 self.engine = None;
             }
             Err(failure) => {
@@ -177,25 +177,21 @@ impl Membership<'_> {
         };
         let view = access.view.borrow().clone();
         let member = view.members.get(&access.local.node);
-        let force = match member {
-            None if self.was_linked => true,
-            None => return Ok(()),
-            Some(member) => {
-                let link = member.docker_node();
-                self.was_linked = link.is_some();
-                if link.is_none() || own.id.is_none() || link == own.id.as_deref() {
-                    return Ok(());
-                }
-                let managers = view.members.values().filter(|it| it.role == Role::Manager);
-                // The only manager goes on with a new swarm of Docker's, as after `docker swarm init`.
-                if own.is_manager && managers.map(|it| it.id).eq([member.id]) {
-                    return Ok(());
-                }
-                member.role == Role::Worker
-            }
-        };
+        if let Some(member) = member {
+            self.was_linked = member.docker_node().is_some();
+        }
+        // A manager's log may be newer than that of those who refuse it, so it is never deleted by force.
+        let force = access.role() == Role::Worker;
+        let link = member.and_then(Member::docker_node);
+        let is_other_node = own.id.is_some() && link != own.id.as_deref();
+        let managers = view.members.values().filter(|it| it.role == Role::Manager);
+        // The only manager goes on with a new swarm of Docker's, as after `docker swarm init`.
+        let goes_on = own.is_manager && managers.map(|it| it.id).eq([access.local.node]);
+        if !self.was_linked || goes_on || !(access.node.is_removed() || is_other_node) {
+            return Ok(());
+        }
         drop(access);
-        info!("leaving the swarm, as this node has left Docker's");
+        info!("leaving the swarm because this node has left Docker's swarm");
         self.agent.lifecycle()?.leave(SwarmLeave { force }).await?;
         self.was_linked = false;
         Ok(())
@@ -237,7 +233,7 @@ impl Membership<'_> {
         if first.created_ns < started.as_nanos().cast_signed() {
             // A swarm that was formed by hand may have it.
             self.problems.push(Problem::new(
-                format!("Docker's swarm has the network {}, but this node is in no swarm of overlay", first.name),
+                format!("Docker's swarm has the network {}, but this node is not part of an overlay swarm", first.name),
                 "run `overlay swarm update --follow-docker` on a manager of both swarms; if there is none, join or \
                  create a swarm on this node first",
             ));
@@ -249,7 +245,7 @@ impl Membership<'_> {
         }
         info!(
             network = first.name,
-            "forming a swarm for the first network of Docker's"
+            "initialising a swarm for Docker's first network"
         );
         let request = SwarmInit {
             addresses: self.addresses(own),
@@ -267,10 +263,10 @@ impl Membership<'_> {
 
     async fn join(&self, admission: &Admission, own: &LocalNode) -> Result<(), ApiError> {
         let mut joined = Err(ApiError::bad_request(
-            "Docker's swarm names no manager of overlay",
+            "Docker's swarm lists no overlay manager",
         ));
         for manager in &admission.managers {
-            info!(%manager, "joining the swarm that follows Docker's");
+            info!(%manager, "joining the overlay swarm");
             let request = SwarmJoin {
                 token: JoinToken::new(admission.token.clone()),
                 remote: manager.to_string(),
@@ -376,7 +372,7 @@ fn check_same_swarm(admission: &Admission, access: &Access) -> Result<(), ApiErr
     if admission.swarm == swarm_id(access) {
         return Ok(());
     }
-    Err(ApiError::conflict("this node is part of a different swarm of overlay than Docker's managers")
+    Err(ApiError::conflict("this node is part of a different overlay swarm than Docker's managers")
         .with_help(format!(
             "run `overlay swarm leave --force` on this node; or, if the other swarm is gone, `docker config rm {CONFIG}`"
         )))
