@@ -42,6 +42,11 @@ const ENABLE_PLUGIN: &str = "ln -s /share/overlay /usr/bin
     docker plugin create overlay-ebpf /share/plugin
     docker plugin enable overlay-ebpf";
 
+/// It forms our swarm.
+const CREATE_FIRST_NETWORK: &str = "docker network create --driver overlay-ebpf:latest first";
+
+const HAVE_JOINED: &str = "test $(overlay node ls | grep --count Ready) = 2";
+
 /// What the kernel has of the features that Docker's own driver needs.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Kernel {
@@ -101,7 +106,8 @@ impl Scene {
             hosts.sh(place, ENABLE_PLUGIN)?;
         }
         hosts.form_docker_swarm()?;
-        hosts.form_swarm()?;
+        hosts.sh(MANAGER, CREATE_FIRST_NETWORK)?;
+        eventually(|| hosts.sh(MANAGER, HAVE_JOINED))?;
         Ok(Self {
             _outside: outside,
             hosts,
