@@ -2,7 +2,7 @@
 
 use std::{net::IpAddr, sync::Arc};
 
-use overlay_dns::{DnsClient, DnsClients};
+use overlay_dns::{DnsClient, DnsClients, Zone};
 use overlay_model::{TransitPools, transit_position};
 
 use crate::shared::{Directory, Shared};
@@ -14,7 +14,8 @@ pub(super) struct Containers(pub(super) Arc<Shared>);
 impl DnsClients for Containers {
     fn client_at(&self, source: IpAddr) -> Option<DnsClient> {
         let pools = self.0.transit_pools()?;
-        behind(&self.0.directory(), pools, source)
+        let zone = self.0.names.zone();
+        behind(&self.0.directory(), &zone, pools, source)
     }
 }
 
@@ -22,6 +23,7 @@ impl DnsClients for Containers {
 /// were created, except those from which it is isolated.
 pub(super) fn behind(
     directory: &Directory,
+    zone: &Zone,
     pools: TransitPools,
     source: IpAddr,
 ) -> Option<DnsClient> {
@@ -34,7 +36,7 @@ pub(super) fn behind(
     connected.sort_by_key(|it| (it.created, it.interface.len(), it.interface.clone()));
     if connected.iter().all(|it| it.is_dockers) {
         // Docker's order. It attaches a container's networks in a random one.
-        connected.sort_by_key(|it| &it.network);
+        connected.sort_by_key(|it| (zone.is_internal(it.vni), &it.network));
     }
     Some(DnsClient {
         namespace: asking.namespace,

@@ -197,6 +197,12 @@ impl Zone {
         self.drop_if_empty(place.vni);
     }
 
+    /// Whether a network is known, and has no external access.
+    pub fn is_internal(&self, vni: Vni) -> bool {
+        let facts = self.names(vni).and_then(NetworkNames::facts);
+        facts.is_some_and(|facts| facts.is_internal)
+    }
+
     /// The names of a network; `None` if there is no such network.
     pub(crate) fn names(&self, vni: Vni) -> Option<&NetworkNames> {
         let names = self.networks.get(&vni)?;

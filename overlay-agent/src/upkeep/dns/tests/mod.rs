@@ -2,7 +2,7 @@ mod glibc;
 
 use std::net::IpAddr;
 
-use overlay_dns::DnsClient;
+use overlay_dns::{DnsClient, Zone};
 use overlay_model::{Claim, NamespaceId, NodeId, TaskState, TransitPools};
 
 use super::*;
@@ -43,7 +43,7 @@ fn a_client_is_on_all_networks_of_its_namespace_in_the_order_in_which_it_joined_
     cut_off.conflict = Some("lost".to_owned());
     directory.insert(cut_off);
 
-    let behind = |text: &str| clients::behind(&directory, pools(), ip(text));
+    let behind = |text: &str| clients::behind(&directory, &Zone::default(), pools(), ip(text));
 
     let namespace = |inode| NamespaceId {
         inode,
@@ -82,7 +82,7 @@ fn a_detached_endpoint_asks_no_more() {
     directory.remove(&id);
 
     assert_eq!(
-        clients::behind(&directory, pools(), ip("100.127.0.1")),
+        clients::behind(&directory, &Zone::default(), pools(), ip("100.127.0.1")),
         None
     );
 }
