@@ -184,6 +184,11 @@ fn with_gateway_routes(
             IpAddr::V4(_) => (DNS_V4.into(), Ipv4Net::default().into()),
             IpAddr::V6(_) => (DNS_V6.into(), Ipv6Net::default().into()),
         };
+        // The programs answer ARP and neighbour discovery only for a network's first gateway of each family.
+        let mut gateways = network.gateways.iter();
+        if gateways.find(|first| first.is_ipv4() == own.is_ipv4()) != Some(gateway) {
+            config.silent_gateways.push(*gateway);
+        }
         config.via.push((dns.into(), *gateway));
         if !allocation.network.internal {
             config.via.push((everywhere, *gateway));

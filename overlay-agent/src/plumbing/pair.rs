@@ -6,6 +6,7 @@ use std::{
 };
 
 use ipnet::IpNet;
+use overlay_datapath::GATEWAY_MAC;
 use overlay_kernel::netlink::{Error, Link, Namespace, Route, Socket, VethPair};
 use overlay_model::{MacAddress, NamespaceId, chain};
 
@@ -59,6 +60,8 @@ pub(crate) struct InterfaceConfig {
     pub(crate) via: Vec<(IpNet, IpAddr)>,
     /// Like `via`, but only for packets with the interface's own source address, such as replies.
     pub(crate) reply_routes: Vec<(IpNet, IpAddr)>,
+    /// Gateways that need a permanent neighbour entry.
+    pub(crate) silent_gateways: Vec<IpAddr>,
 }
 
 impl InterfaceConfig {
@@ -227,6 +230,9 @@ fn configure(config: &InterfaceConfig, interface: &str) -> Result<(), Error> {
         if own.any(|(address, _)| address.is_ipv4() == subnet.is_ipv4()) {
             ignore_existing(socket.add_route(&Route::on_link(subnet, length, ifindex)))?;
         }
+    }
+    for gateway in &config.silent_gateways {
+        socket.set_permanent_neighbour(ifindex, *gateway, MacAddress(GATEWAY_MAC))?;
     }
     routes::add(&mut socket, config, interface, ifindex)?;
     if let Some((address, _)) = config.ipv6

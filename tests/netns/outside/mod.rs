@@ -298,6 +298,25 @@ fn masquerading_gives_way_to_published_ports_and_keeps_its_connections() {
 }
 
 #[test]
+fn containers_in_a_second_subnet_reach_the_outside() {
+    let scene = Scene::with(|config| {
+        config.networks(vec![
+            Network::new(
+                BLUE,
+                4096,
+                &["10.9.0.0/24", "10.1.0.0/24", "fd00:9::/64", "fd00:1::/64"],
+            ),
+            Network::new(RED, 4097, &["10.1.0.0/24"]),
+            Network::new(DARK, 4098, &["10.3.0.0/24", "fd00:3::/64"]),
+        ])
+    });
+
+    let guest = scene.guest("one");
+
+    scene.exchange_all(guest.namespace()).expect("answers");
+}
+
+#[test]
 fn two_tenants_with_one_address_and_port_talk_at_once() {
     let scene = Scene::new();
     let blue = scene.container("blue-one", BLUE, &["--ip", "10.1.0.9"]);

@@ -4,3 +4,5 @@
 
 pub mod bpf;
 pub mod control;
+
+pub use overlay_common::network::GATEWAY_MAC;
