@@ -120,6 +120,7 @@ impl Comparison<'_> {
         match step {
             Step::Deploy => {
                 for network in story.external_networks() {
+                    let _alone = scene.subnets.write();
                     scene.manage(&network.creation(variant))?;
                 }
                 if let Some(stack) = &story.neighbour {
@@ -156,7 +157,7 @@ impl Comparison<'_> {
             }
             Step::Removal => {
                 self.remove_container(variant)?;
-                self.remove_stack(name)
+                scene.remove_stack(name)
             }
             Step::SecondDeploy => {
                 deploy(&story.second)?;
@@ -180,19 +181,14 @@ impl Comparison<'_> {
         Ok(())
     }
 
-    fn remove_stack(&self, name: &str) -> Result<()> {
-        self.scene
-            .manage(&format!("docker stack rm {name} || true"))?;
-        self.scene.await_removal(name)
-    }
-
     /// Removes everything, and fails if Docker or the agents keep anything.
     fn clear(&self, variant: &Variant) -> Result<()> {
         self.remove_container(variant)?;
-        self.remove_stack(&variant.name)?;
+        self.scene.remove_stack(&variant.name)?;
         if self.story.neighbour.is_some() {
-            self.remove_stack(&variant.neighbour())?;
+            self.scene.remove_stack(&variant.neighbour())?;
         }
+        let shared = self.scene.subnets.read();
         for network in self.story.external_networks() {
             let remove = format!("docker network rm {}", network.full_name(variant));
             eventually(|| self.scene.manage(&remove))?;
@@ -200,6 +196,7 @@ impl Comparison<'_> {
         let name = &variant.name;
         self.scene
             .await_nothing(&format!("docker network ls --quiet --filter name={name}"))?;
+        drop(shared);
         let listed = format!(
             "{{ overlay network ls; overlay service ls; }} >/tmp/{name}; grep '{name}[-_]' /tmp/{name} || true"
         );

@@ -42,7 +42,7 @@ pub(crate) struct Member {
     pub(crate) short_id: String,
     pub(crate) hostname: Option<String>,
     pub(crate) addresses: Vec<Address>,
-    /// Those with `mode: host`, as Docker reports them.
+    /// Those with `mode: host`, as Docker or our agent reports them.
     pub(crate) ports: Vec<Port>,
 }
 
@@ -61,6 +61,8 @@ pub(crate) struct Deployed {
     pub(crate) services: Vec<Service>,
     /// The names of the networks with our driver.
     pub(crate) our_networks: BTreeSet<String>,
+    /// The names of the networks with Docker's driver and several subnets.
+    pub(crate) split_networks: BTreeSet<String>,
     /// The errors of tasks that have failed, by their IDs.
     pub(crate) failures: BTreeMap<String, String>,
 }
@@ -71,10 +73,17 @@ impl Deployed {
         let [nodes, networks, services, tasks] =
             get(scene, MANAGER, ["nodes", "networks", "services", "tasks"])?;
         let is_own = |name: &Value| text(name).starts_with(&variant.name);
-        let ours = list(&networks)
-            .filter(|network| is_own(&network["Name"]) && network["Driver"] == Driver::Ours.name());
+        let named = |driver: Driver, subnets: usize| {
+            let found = list(&networks).filter(|network| {
+                is_own(&network["Name"])
+                    && network["Driver"] == driver.name()
+                    && list(&network["IPAM"]["Config"]).count() >= subnets
+            });
+            found.map(|network| text(&network["Name"])).collect()
+        };
         let mut deployed = Self {
-            our_networks: ours.map(|network| text(&network["Name"])).collect(),
+            our_networks: named(Driver::Ours, 0),
+            split_networks: named(Driver::Docker, 2),
             ..Self::default()
         };
         let mut services: Vec<_> = list(&services)
@@ -106,9 +115,16 @@ impl Deployed {
                 .collect();
             running.sort_by_key(|(slot, place, _)| (*slot, *place));
             for (rank, (_, place, task)) in (1..).zip(running) {
-                deployed
-                    .members
-                    .push(Member::of_task(task, &name, rank, place));
+                let mut member = Member::of_task(task, &name, rank, place);
+                let mut asked = list(&service["Endpoint"]["Ports"]).map(Port::of);
+                let mut own = member.addresses.iter();
+                // Docker takes no report of ports from a plugin.
+                if asked.any(|port| port.published == 0)
+                    && own.any(|address| deployed.our_networks.contains(&address.network))
+                {
+                    member.ports.extend(ports_of_agent(scene, &member)?);
+                }
+                deployed.members.push(member);
             }
             deployed.services.push(Service::of(service, &networks));
         }
@@ -257,18 +273,37 @@ impl Address {
 }
 
 impl Port {
-    fn of(port: &Value) -> Self {
-        let number = |key: &str| port[key].as_u64().unwrap_or_default() as u16;
+    fn new(published: &Value, target: &Value, protocol: &Value) -> Self {
+        let number = |number: &Value| number.as_u64().unwrap_or_default() as u16;
         Self {
-            published: number("PublishedPort"),
-            target: number("TargetPort"),
-            protocol: if port["Protocol"] == "udp" {
+            published: number(published),
+            target: number(target),
+            protocol: if protocol == "udp" {
                 Protocol::Udp
             } else {
                 Protocol::Tcp
             },
         }
     }
+
+    fn of(port: &Value) -> Self {
+        Self::new(
+            &port["PublishedPort"],
+            &port["TargetPort"],
+            &port["Protocol"],
+        )
+    }
+}
+
+/// The ports that our agent publishes for a task alone.
+fn ports_of_agent(scene: &Scene, task: &Member) -> Result<Vec<Port>> {
+    let listed = scene.hosts[task.place].sh("overlay endpoint ls --format json")?;
+    let endpoints: Value = serde_json::from_str(&listed)?;
+    let own = list(&endpoints).filter(|endpoint| endpoint["name"] == task.name);
+    let ports = own.flat_map(|endpoint| list(&endpoint["ports"]));
+    Ok(ports
+        .map(|port| Port::new(&port["published"], &port["target"], &port["protocol"]))
+        .collect())
 }
 
 /// Asks the API of a host's Docker.

@@ -42,6 +42,5 @@ pub(crate) fn the_stack_runs(scene: &Scene) -> Result<()> {
         ask(&cache, OUTSIDE_ADDRESS).is_err(),
         "the internal network has a way out"
     );
-    scene.manage("docker stack rm shop || true")?;
-    scene.await_removal("shop")
+    scene.remove_stack("shop")
 }

@@ -3,6 +3,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    net::Ipv4Addr,
     thread,
 };
 
@@ -34,9 +35,8 @@ struct Question {
 enum Means {
     /// A line for the probe.
     Probe(String),
-    /// Docker would answer with IPVS, by these tasks. Each answer is implied if the question next to it has findings.
-    /// A client outside needs no way out.
-    Implied(Vec<(String, String)>),
+    /// The answers that Docker should give where it cannot be asked. Each may depend on findings for another question.
+    Implied(Vec<(String, Option<String>)>),
 }
 
 impl Question {
@@ -92,11 +92,11 @@ impl View<'_> {
     ) -> Result<(&'m str, BTreeMap<String, Findings>)> {
         let (id, label) = observer.map_or((OUTSIDE, OUTSIDE), |member| (&member.id, &member.label));
         let mut questions = self.ports(observer);
-        if observer.is_some() {
+        if let Some(observer) = observer {
             questions.extend(
                 self.names()
                     .into_iter()
-                    .chain(self.members())
+                    .chain(self.members(observer))
                     .chain(self.vips()),
             );
         }
@@ -111,16 +111,25 @@ impl View<'_> {
             .scene
             .probe(id, &lines)
             .with_context(|| format!("could not ask {label}"))?;
-        let findings = findings
-            .iter()
-            .map(|raw| raw.iter().map(|raw| self.explain(raw)).collect());
+        // Docker's resolver sometimes keeps the address of a task that is gone.
+        let counts = |finding: &String| {
+            self.variant.driver == Driver::Ours || finding.parse::<Ipv4Addr>().is_err()
+        };
+        let findings = findings.iter().map(|raw| {
+            raw.iter()
+                .map(|raw| self.explain(raw))
+                .filter(counts)
+                .collect()
+        });
         let mut found: BTreeMap<String, Findings> = labels.into_iter().zip(findings).collect();
         for question in questions {
             if let Means::Implied(answers) = question.means {
-                let holds = |condition: &String| {
-                    found
-                        .get(condition)
-                        .is_none_or(|findings| !findings.is_empty())
+                let holds = |condition: &Option<String>| {
+                    condition.as_ref().is_none_or(|question| {
+                        found
+                            .get(question)
+                            .is_some_and(|findings| !findings.is_empty())
+                    })
                 };
                 let answers = answers
                     .into_iter()
@@ -214,7 +223,7 @@ impl View<'_> {
     }
 
     /// The names and addresses of each container, also on networks that the observer is not on.
-    fn members(&self) -> Vec<Question> {
+    fn members(&self, observer: &Member) -> Vec<Question> {
         let mut questions = vec![Question::request(
             WAY_OUT.to_owned(),
             Protocol::Tcp,
@@ -239,9 +248,18 @@ impl View<'_> {
             {
                 let reverse = format!("name for the address of {label} on {}", address.network);
                 questions.push(Question::probe(reverse, format!("address {}", address.ip)));
+                // Docker's driver loses some of the packets between the subnets of a network.
+                let mut own = observer.addresses.iter();
+                let is_unreliable = self.deployed.split_networks.contains(&address.network)
+                    && own.any(|own| own.network == address.network);
                 for protocol in [Protocol::Tcp, Protocol::Udp] {
                     let label = direct(protocol, member, &address.network);
-                    questions.push(Question::request(label, protocol, &address.ip, 80, 1));
+                    questions.push(if is_unreliable {
+                        let means = Means::Implied(vec![(format!("{}:80", member.label), None)]);
+                        Question { label, means }
+                    } else {
+                        Question::request(label, protocol, &address.ip, 80, 1)
+                    });
                 }
             }
         }
@@ -266,7 +284,7 @@ impl View<'_> {
                         let answers = tasks().map(|task| {
                             (
                                 format!("{}:80", task.label),
-                                direct(protocol, task, &vip.network),
+                                Some(direct(protocol, task, &vip.network)),
                             )
                         });
                         let means = Means::Implied(answers.collect());
@@ -278,9 +296,10 @@ impl View<'_> {
         questions
     }
 
-    /// Whether virtual IPs of this network can answer on this kernel.
+    /// Whether virtual IPs of this network answer reliably on this kernel.
     fn is_balanced(&self, network: &str) -> bool {
-        self.scene.kernel.has_ipvs || self.deployed.our_networks.contains(network)
+        self.deployed.our_networks.contains(network)
+            || self.scene.kernel.has_ipvs && !self.deployed.split_networks.contains(network)
     }
 
     /// The published ports, and those of all files that should be closed.
@@ -357,7 +376,7 @@ impl View<'_> {
             let answers = tasks().map(|task| {
                 (
                     format!("{}:{}", task.label, port.target),
-                    WAY_OUT.to_owned(),
+                    observer.map(|_| WAY_OUT.to_owned()),
                 )
             });
             let means = Means::Implied(answers.collect());

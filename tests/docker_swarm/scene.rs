@@ -17,6 +17,7 @@ use overlay_tests::{
     esp, interrupt,
     process::{self, Daemon},
 };
+use parking_lot::RwLock;
 
 pub(crate) const NODES: [&str; 2] = ["a", "b"];
 
@@ -86,6 +87,9 @@ pub(crate) struct Scene {
     _outside: Daemon,
     pub(crate) hosts: Hosts,
     pub(crate) kernel: Kernel,
+    /// Removals share it, and creating networks needs it alone. Docker gives a subnet away again while nodes still have
+    /// its old network, and then rejects tasks, with any driver.
+    pub(crate) subnets: RwLock<()>,
 }
 
 impl Scene {
@@ -112,6 +116,7 @@ impl Scene {
             _outside: outside,
             hosts,
             kernel,
+            subnets: RwLock::new(()),
         })
     }
 
@@ -130,6 +135,7 @@ impl Scene {
         let deploy = format!(
             "{variables} docker stack deploy --prune --resolve-image never --compose-file - {name}"
         );
+        let _alone = self.subnets.write();
         process::feed(
             &mut self.hosts[MANAGER].command(&["sh", "-c", &deploy]),
             file,
@@ -137,14 +143,17 @@ impl Scene {
         .map(drop)
     }
 
-    /// Waits until no host has a container or a network of the stack, whose services have been removed.
-    pub(crate) fn await_removal(&self, name: &str) -> Result<()> {
+    /// Removes a stack, and waits until no host has a container or a network of it.
+    pub(crate) fn remove_stack(&self, name: &str) -> Result<()> {
+        let _shared = self.subnets.read();
+        // It fails for networks that are still in use.
+        let remove = format!("docker stack rm {name} || true");
+        self.manage(&remove)?;
         let filter = format!("--filter label=com.docker.stack.namespace={name}");
         let containers = format!("docker ps --all {filter} --format '{{{{.Names}}}}'");
         let networks = format!("docker network ls {filter} --format '{{{{.Name}}}}'");
         self.await_nothing(&containers)?;
-        // `docker stack rm` leaves networks that are still in use.
-        self.manage(&format!("docker stack rm {name} || true"))?;
+        self.manage(&remove)?;
         self.await_nothing(&networks)
     }
 

@@ -105,7 +105,7 @@ fn clustered_database() -> Story {
 fn jobs() -> Story {
     let stack = on_default()
         .service("db", &[])
-        .service("migrate", &[Job, Awaits("db")])
+        .service("migrate", &[Job, Awaits("tasks.db")])
         .service("backup", &[GlobalJob]);
     Story::new(stack, |stack| stack.with("migrate", &[Revised]), ("db", 2))
 }
