@@ -33,6 +33,7 @@ fn config() -> InterfaceConfig {
         on_link: vec!["10.9.0.0/24".parse().unwrap()],
         via: vec![("0.0.0.0/0".parse().unwrap(), [10, 1, 0, 1].into())],
         reply_routes: Vec::new(),
+        silent_gateways: Vec::new(),
     }
 }
 
