@@ -230,7 +230,7 @@ impl Comparison<'_> {
         loop {
             interrupt::pause(PAUSE)?;
             let now = self.both(|variant| self.look(variant))?;
-            let found = now[0].1.differences(&now[1].1);
+            let found = now[0].1.differences(&now[1].1, self.story);
             if now[0].0 != last[0].0 || now[1].0 != last[1].0 {
                 (settled, looks) = (Instant::now(), 0);
             }

@@ -12,7 +12,7 @@ use anyhow::{Context as _, Result, ensure};
 use crate::{
     deployed::{Deployed, INGRESS, Member, Port, Service},
     scene::{NODES, OTHER_RESOLVER, OUTSIDE, OUTSIDE_ADDRESS, Scene},
-    stack::{Driver, EXTRA_HOST, Key, Protocol, Story, Variant},
+    stack::{Driver, EXTRA_HOST, Key, NetworkKey, Protocol, Story, Variant},
 };
 
 /// Stands for the name of the variant.
@@ -437,9 +437,24 @@ fn node(observer: Option<&Member>, place: usize) -> &'static str {
     }
 }
 
+/// The difference that the manual names: a name that is on networks of both drivers leads to ours, whatever their order.
+fn prefers_our_network(story: &Story, dockers: Option<&Findings>, ours: Option<&Findings>) -> bool {
+    let networks = story.networks();
+    let are_on = |findings: Option<&Findings>, is_dockers: bool| {
+        let mut networks = networks
+            .iter()
+            .filter(|network| network.has(NetworkKey::OfDocker) == is_dockers);
+        networks.any(|network| {
+            let end = format!(" on {}", network.name_in(STACK));
+            findings.is_some_and(|all| !all.is_empty() && all.iter().all(|one| one.ends_with(&end)))
+        })
+    };
+    are_on(dockers, true) && are_on(ours, false)
+}
+
 impl Observation {
     /// The observers that see each difference from `ours`, by its description.
-    pub(crate) fn differences(&self, ours: &Self) -> BTreeMap<String, Vec<String>> {
+    pub(crate) fn differences(&self, ours: &Self, story: &Story) -> BTreeMap<String, Vec<String>> {
         let show = |findings: Option<&Findings>| match findings {
             None => "cannot be asked".to_owned(),
             Some(findings) if findings.is_empty() => "nothing".to_owned(),
@@ -448,7 +463,7 @@ impl Observation {
         let mut differences: BTreeMap<_, Vec<_>> = BTreeMap::new();
         for key in self.0.keys().chain(ours.0.keys()).collect::<BTreeSet<_>>() {
             let (dockers, ours) = (self.0.get(key), ours.0.get(key));
-            if dockers != ours {
+            if dockers != ours && !prefers_our_network(story, dockers, ours) {
                 let (question, observer) = key;
                 let difference = format!(
                     "{question}: with Docker's driver [{}], with ours [{}]",

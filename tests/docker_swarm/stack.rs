@@ -81,9 +81,13 @@ impl Network {
 
     /// Its name in Docker.
     pub(crate) fn full_name(&self, variant: &Variant) -> String {
+        self.name_in(&variant.name)
+    }
+
+    pub(crate) fn name_in(&self, stack: &str) -> String {
         let is_named = self.has(NetworkKey::Named) || self.has(NetworkKey::External);
         let joint = if is_named { '-' } else { '_' };
-        format!("{}{joint}{}", variant.name, self.name)
+        format!("{stack}{joint}{}", self.name)
     }
 
     fn settings(&self, variant: &Variant) -> Value {
