@@ -39,6 +39,7 @@ pub(crate) fn stories() -> Vec<(Name, Story)> {
         host_mode_ports,
         ports_that_docker_chooses,
         udp_ports,
+        udp_ports_on_several_networks,
         port_ranges,
         shared_alias,
         mixed_with_dockers_network,
@@ -150,6 +151,20 @@ fn udp_ports() -> Story {
         |stack| stack.service("syslog", &[Port(9015, Udp)]),
         ("dns", 1),
     )
+}
+
+/// Servers reply from a socket that is bound to no address.
+fn udp_ports_on_several_networks() -> Story {
+    let stack = Stack::default()
+        .network("front", &[])
+        .network("mesh", &[])
+        .network("back", &[Internal])
+        .service(
+            "dns",
+            &[On("front"), On("mesh"), Replicas(2), Port(9053, Udp)],
+        )
+        .service("time", &[On("mesh"), On("back"), Port(9023, Udp)]);
+    Story::new(stack, |stack| stack.with("dns", &[Revised]), ("time", 2))
 }
 
 fn port_ranges() -> Story {
