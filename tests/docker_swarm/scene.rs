@@ -17,6 +17,7 @@ use overlay_tests::{
     esp, interrupt,
     process::{self, Daemon},
 };
+use parking_lot::RwLock;
 
 pub(crate) const NODES: [&str; 2] = ["a", "b"];
 
@@ -41,6 +42,11 @@ const PROGRAM: [&str; 4] = ["python3", "-S", "-c", include_str!("task.py")];
 const ENABLE_PLUGIN: &str = "ln -s /share/overlay /usr/bin
     docker plugin create overlay-ebpf /share/plugin
     docker plugin enable overlay-ebpf";
+
+/// It forms our swarm.
+const CREATE_FIRST_NETWORK: &str = "docker network create --driver overlay-ebpf:latest first";
+
+const HAVE_JOINED: &str = "test $(overlay node ls | grep --count Ready) = 2";
 
 /// What the kernel has of the features that Docker's own driver needs.
 #[derive(Clone, Copy, Debug)]
@@ -81,6 +87,9 @@ pub(crate) struct Scene {
     _outside: Daemon,
     pub(crate) hosts: Hosts,
     pub(crate) kernel: Kernel,
+    /// Removals share it, and creating networks needs it alone. Docker gives a subnet away again while nodes still have
+    /// its old network, and then rejects tasks, with any driver.
+    pub(crate) subnets: RwLock<()>,
 }
 
 impl Scene {
@@ -101,11 +110,13 @@ impl Scene {
             hosts.sh(place, ENABLE_PLUGIN)?;
         }
         hosts.form_docker_swarm()?;
-        hosts.form_swarm()?;
+        hosts.sh(MANAGER, CREATE_FIRST_NETWORK)?;
+        eventually(|| hosts.sh(MANAGER, HAVE_JOINED))?;
         Ok(Self {
             _outside: outside,
             hosts,
             kernel,
+            subnets: RwLock::new(()),
         })
     }
 
@@ -124,6 +135,7 @@ impl Scene {
         let deploy = format!(
             "{variables} docker stack deploy --prune --resolve-image never --compose-file - {name}"
         );
+        let _alone = self.subnets.write();
         process::feed(
             &mut self.hosts[MANAGER].command(&["sh", "-c", &deploy]),
             file,
@@ -131,14 +143,17 @@ impl Scene {
         .map(drop)
     }
 
-    /// Waits until no host has a container or a network of the stack, whose services have been removed.
-    pub(crate) fn await_removal(&self, name: &str) -> Result<()> {
+    /// Removes a stack, and waits until no host has a container or a network of it.
+    pub(crate) fn remove_stack(&self, name: &str) -> Result<()> {
+        let _shared = self.subnets.read();
+        // It fails for networks that are still in use.
+        let remove = format!("docker stack rm {name} || true");
+        self.manage(&remove)?;
         let filter = format!("--filter label=com.docker.stack.namespace={name}");
         let containers = format!("docker ps --all {filter} --format '{{{{.Names}}}}'");
         let networks = format!("docker network ls {filter} --format '{{{{.Name}}}}'");
         self.await_nothing(&containers)?;
-        // `docker stack rm` leaves networks that are still in use.
-        self.manage(&format!("docker stack rm {name} || true"))?;
+        self.manage(&remove)?;
         self.await_nothing(&networks)
     }
 
