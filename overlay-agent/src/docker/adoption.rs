@@ -1,6 +1,6 @@
 //! Which network of the cluster a network of Docker stands for. Pure, except for the request to make one.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, net::IpAddr};
 
 use ipnet::IpNet;
 use overlay_api::types::NetworkCreate;
@@ -14,13 +14,15 @@ use crate::agent::docker::records::NetworkRecord;
 /// How a network of Docker differs from the one of the cluster that it is to stand for; `None`: not at all.
 pub(super) fn difference(wanted: &NetworkRecord, known: &ClusterNetwork) -> Option<String> {
     let network = &known.network;
-    let is_known = |subnet: &IpNet| network.subnets.contains(subnet);
+    let is_known =
+        |subnet: &IpNet| network.subnets.contains(subnet) || is_of_one_host(subnet.addr(), known);
     if let Some(other) = wanted.subnets.iter().find(|subnet| !is_known(subnet)) {
         let subnets: Vec<String> = network.subnets.iter().map(IpNet::to_string).collect();
         let subnets = subnets.join(" and ");
         return Some(format!("it uses {subnets}, not {other}"));
     }
-    let mut gateways = wanted.gateways.iter();
+    let gateways = wanted.gateways.iter();
+    let mut gateways = gateways.filter(|gateway| !is_of_one_host(**gateway, known));
     if let Some(other) = gateways.find(|gateway| !network.gateways.contains(gateway)) {
         return Some(format!("its gateway is not {other}"));
     }
@@ -40,6 +42,14 @@ pub(super) fn difference(wanted: &NetworkRecord, known: &ClusterNetwork) -> Opti
         return Some("it is not encrypted".to_owned());
     }
     None
+}
+
+/// With `--ipv6` and no such subnet, each host of Docker's swarm makes one up for itself. The cluster leaves these out.
+pub(super) fn is_of_one_host(address: IpAddr, known: &ClusterNetwork) -> bool {
+    let mut subnets = known.network.subnets.iter();
+    address.is_ipv6()
+        && known.labels.contains_key(ORIGIN)
+        && subnets.all(|subnet| subnet.addr().is_ipv4())
 }
 
 /// Why a network of Docker cannot stand for this one of the cluster, and what to do; `None`: it can.

@@ -23,7 +23,7 @@ use tokio::{
 use tracing::{debug, info, warn};
 
 use super::{
-    adoption::difference,
+    adoption::{difference, is_of_one_host},
     membership::{Invitation, Invited},
     moves::Move,
     pools::Offers,
@@ -372,6 +372,10 @@ impl DockerDriver {
             ipv6,
             mac_address,
         } = call.interface;
+        let network = self.counterpart(&call.network).await?;
+        let known = self.network(&network).ok();
+        let ipv6 =
+            ipv6.filter(|ipv6| !known.is_some_and(|known| is_of_one_host(ipv6.addr(), &known)));
         let addresses: Vec<IpAddr> = [address, ipv6]
             .into_iter()
             .flatten()
@@ -381,7 +385,7 @@ impl DockerDriver {
         let is_fixed = |address: &IpAddr| self.restarts.lock().is_fixed(*address);
         let fixed = addresses.iter().copied().filter(is_fixed).collect();
         let record = EndpointRecord {
-            network: self.counterpart(&call.network).await?,
+            network,
             fixed,
             addresses,
             mac: mac_address,

@@ -8,7 +8,7 @@ use std::{
 use ipnet::IpNet;
 use overlay_datapath::GATEWAY_MAC;
 use overlay_kernel::netlink::{Error, Link, Namespace, Route, Socket, VethPair};
-use overlay_model::{MacAddress, NamespaceId, chain};
+use overlay_model::{MacAddress, NamespaceId, chain, is_link_local};
 
 use super::{routes, sysctl::set_ipv6};
 
@@ -215,6 +215,8 @@ fn configure(config: &InterfaceConfig, interface: &str) -> Result<(), Error> {
 
     let settings: &[(&str, &str)] = match config.ipv6 {
         Some(_) => &[("disable_ipv6", "0"), ("accept_ra", "0")],
+        // Docker would fail to announce its address.
+        None if has_ipv6_address(&mut socket, ifindex)? => &[],
         None => &[("disable_ipv6", "1")],
     };
     for (key, value) in settings {
@@ -245,6 +247,13 @@ fn configure(config: &InterfaceConfig, interface: &str) -> Result<(), Error> {
         );
     }
     Ok(())
+}
+
+fn has_ipv6_address(socket: &mut Socket, ifindex: u32) -> Result<bool, Error> {
+    let mut all = socket.all_addresses()?.into_iter();
+    Ok(all.any(|found| {
+        found.ifindex == ifindex && found.address.is_ipv6() && !is_link_local(found.address)
+    }))
 }
 
 // Docker may already have added the same address or route.
