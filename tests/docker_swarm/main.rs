@@ -6,6 +6,7 @@
 #![forbid(unsafe_code)]
 #![expect(clippy::print_stdout, reason = "the results are for a terminal")]
 
+mod addresses;
 mod comparison;
 mod deployed;
 mod examples;
@@ -50,6 +51,7 @@ fn tests() -> Vec<(String, Test)> {
             Test::Plain(services::every_node_answers),
         ),
         ("the_example_runs", Test::Plain(examples::the_stack_runs)),
+        ("every_subnet", Test::Plain(addresses::every_subnet_works)),
     ];
     let usual = usual.map(|(name, test)| (format!("usual::{name}"), test));
     let written = written::stories().into_iter();
