@@ -269,8 +269,11 @@ impl Cluster {
         let mut networks: Vec<Vni> = service.networks.keys().copied().collect();
         if service.is_of_docker() {
             // Docker replaces tasks one by one when their networks change, so no single network need have them all.
-            // Hosts cannot reach their own tasks on internal networks.
-            networks.sort_by_key(|vni| self.view.networks.get(vni).is_some_and(|it| it.internal));
+            // In this order Docker chooses the default route, by which a UDP socket without an address answers.
+            networks.sort_by_key(|vni| {
+                let known = self.view.networks.get(vni);
+                known.map(|known| (known.internal, &known.network.name))
+            });
         } else {
             networks.sort_by_key(|vni| Some(*vni) == ingress);
             networks.truncate(1);
