@@ -1,4 +1,4 @@
-//! Does what the [labels](super::labels) of a container ask for that is no task of Docker's swarm. With `overlay.service`
+//! Does what the labels of a container ask for that is no task of Docker's swarm. With `overlay.service`
 //! they describe that service; without it, the container's own ports.
 
 use std::{collections::BTreeMap, sync::Arc};

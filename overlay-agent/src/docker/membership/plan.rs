@@ -162,7 +162,7 @@ fn obstacle(node: &EngineNode, follows: bool) -> Option<&'static str> {
     } else if node.plugin.is_none() {
         Some("install overlay there, and run `overlay-agent enable-plugin`")
     } else if follows && node.role == Role::Worker && node.availability != Availability::Active {
-        Some("make it active with `docker node update`: it joins through a task")
+        Some("run `docker node update --availability active` for it, so that it can join")
     } else {
         None
     }

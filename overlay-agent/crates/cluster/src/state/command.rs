@@ -33,7 +33,7 @@ pub struct Request {
     /// are any.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub vips: BTreeMap<Vni, Vec<IpAddr>>,
-    /// Whether the change [needs the rules of 0.2.0](Change::needs_new_rules), and the leader knew them. What earlier
+    /// Whether the change needs the rules of 0.2.0 (`needs_new_rules`), and the leader knew them. What earlier
     /// releases refused must be refused again when their entries are replayed.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_new_rules: bool,
