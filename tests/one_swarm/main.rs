@@ -3,7 +3,11 @@
 
 #![forbid(unsafe_code)]
 
-use std::{env, net::IpAddr, time::Duration};
+use std::{
+    env,
+    net::IpAddr,
+    time::{Duration, Instant},
+};
 
 use overlay_tests::{
     Namespace,
@@ -137,29 +141,37 @@ fn dockers_and_apts_commands_are_enough_and_no_request_fails() {
     scene.await_success(C, reaches_web);
 
     let load = scene.port(B, 8080).load(CLIENTS, INTERVAL);
+    let mut phases = vec![(Instant::now(), "a node joins")];
     scene.join_docker(D);
     scene.port(D, 8080).await_answer(AGREED).expect("an answer");
 
+    phases.push((Instant::now(), "the manager role moves"));
     scene.sh(A, "docker node promote b");
     scene.await_success(B, "docker node demote a");
+    scene.await_nodes(B, "a:Active: b:Active:Leader c:Active: d:Active:");
+
+    phases.push((Instant::now(), "a node is drained"));
     scene.await_success(B, "docker node update --availability drain c");
     scene.await_success(B, SETTLED);
     scene.await_success(C, "test -z \"$(docker ps --quiet)\"");
     scene.await_nodes(B, "a:Active: b:Active:Leader c:Drain: d:Active:");
 
     scene.await_success(C, reaches_web);
+    phases.push((Instant::now(), "a node is removed"));
     scene.sh(C, "docker swarm leave");
     scene.await_success(B, "docker node rm c");
     scene.await_nodes(B, "a:Active: b:Active:Leader d:Active:");
     scene.await_success(C, "overlay status | grep 'not part of a swarm'");
     scene.sh(C, &format!("! {reaches_web}"));
 
+    phases.push((Instant::now(), "the package is installed again"));
     for place in [A, B, D] {
         scene.sh(
             place,
             "apt-get install --yes --reinstall /share/overlay.deb",
         );
     }
+    phases.push((Instant::now(), "the service changes its network"));
     scene.sh(
         B,
         "docker network create --driver overlay-ebpf:latest front
@@ -167,7 +179,15 @@ fn dockers_and_apts_commands_are_enough_and_no_request_fails() {
             --network-rm app_back app_web",
     );
     let record = load.stop().expect("requests");
-    record.assert_answered();
+    let failures = record.failures().map(|attempt| {
+        let (began, phase) = phases
+            .iter()
+            .rfind(|(at, _)| *at <= attempt.ended())
+            .unwrap_or(&phases[0]);
+        let after = attempt.ended().saturating_duration_since(*began);
+        format!("{after:?} after {phase}: {attempt:?}")
+    });
+    assert_eq!(failures.collect::<Vec<_>>(), [""; 0]);
     assert!(record.attempts().len() > 1000);
 
     scene.await_success(B, "! docker network ls | grep overlay-ebpf-join");

@@ -64,16 +64,17 @@ impl<'a> Services<'a> {
 
     /// Returns how soon to look again.
     pub(super) async fn sync(&mut self, networks: &mut Networks<'_>) -> Duration {
-        let surveyed = match self.driver.agent.manager() {
-            Ok(access) if self.driver.is_for_swarm() => {
-                let view = access.view.borrow().clone();
-                let survey = self.survey(&view, networks).await;
-                survey.map(|survey| Some((access, view, survey?)))
-            }
-            Ok(_) | Err(_) => Ok(None),
+        if !self.driver.is_for_swarm() {
+            return IDLE_INTERVAL;
+        }
+        let Ok(access) = self.driver.agent.manager() else {
+            self.driver.records.problems.set(Kind::Service, Vec::new());
+            // Once it is promoted, it may be the only one to hear of tasks that are about to end.
+            return TASK_INTERVAL;
         };
-        let (problems, interval) = match surveyed {
-            Ok(Some((access, view, survey))) => self.apply(&access, &view, &survey).await,
+        let view = access.view.borrow().clone();
+        let (problems, interval) = match self.survey(&view, networks).await {
+            Ok(Some(survey)) => self.apply(&access, &view, &survey).await,
             Ok(None) => (Vec::new(), IDLE_INTERVAL),
             Err(error) => {
                 self.is_listing = false;

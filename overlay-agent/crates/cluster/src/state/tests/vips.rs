@@ -92,6 +92,9 @@ fn an_update_moves_fixes_and_releases_an_address_and_leaves_the_others() {
     let before = free(&world);
 
     let moved = world.edit(1, setting("vip", "10.2.0.81")).unwrap();
+    assert_eq!(free(&world), before);
+    world.serve(spec(3, "vip", "10.2.0.80"));
+    let before = free(&world);
     let unrelated = world.edit(1, setting("dsr", "")).unwrap();
     let both = format!("10.2.0.81,{}", first[2]);
     let pinned = world.edit(1, setting("vip", &both)).unwrap();
@@ -106,7 +109,6 @@ fn an_update_moves_fixes_and_releases_an_address_and_leaves_the_others() {
     assert_eq!((vips(&released).len(), vips(&released)[0]), (3, first[0]));
     assert_eq!(free(&world), before);
     world.serve(spec(2, "vip", &both));
-    world.serve(spec(3, "vip", "10.2.0.80"));
 }
 
 #[test]
