@@ -10,7 +10,8 @@ use std::{
 use overlay_tests::{
     Service, Swarm, interrupt,
     service::{BY_PACKETS, UdpTask, await_service, published},
-    traffic::Target,
+    swarm::AGREED,
+    traffic::{RequestKind, Target},
 };
 
 use crate::{
@@ -54,6 +55,30 @@ fn a_service_of_an_internal_network_answers_at_its_published_port() {
         .run(|| TcpStream::connect(to).map(drop));
     let refused = begun.expect("a namespace").expect_err("no way out");
     assert_eq!(refused.kind(), ErrorKind::NetworkUnreachable);
+}
+
+/// The server's socket is bound to no address, and its container has no default route.
+#[test]
+fn a_service_of_an_internal_network_answers_at_its_published_udp_port() {
+    let swarm = three_hosts();
+    let internal = swarm.network(GREEN, &["--internal", "--ipv6"]);
+    internal.expect("a network");
+    let service = Service::create(&swarm, "time", &["--network", GREEN]).expect("service create");
+    let task = UdpTask::start(&swarm, 1, GREEN, service.name(), "clock").expect("a task");
+
+    let added = service.update(&["--publish-add", "8080:80/udp"]);
+    added.expect("service update");
+
+    for address in (0..3).flat_map(|place| addresses(&swarm, place)) {
+        let to = SocketAddr::new(address, 8080);
+        let target = Target::udp(swarm[OUTSIDE].namespace(), to, RequestKind::Udp);
+        await_service(&target).expect("an answer");
+    }
+    let removed = service.update(&["--publish-rm", "80/udp"]);
+    removed.expect("service update");
+    let rules = || task.container.namespace().exec("ip", &["rule"]);
+    let are_gone = interrupt::wait_until(AGREED, || rules().is_ok_and(|it| !it.contains("sport")));
+    assert!(are_gone.expect("no interruption"), "{:?}", rules());
 }
 
 /// Connections from outside use the task's lowest network, and stay there while it drains.

@@ -2,17 +2,17 @@
 
 use std::{net::IpAddr, path::Path};
 
-use ipnet::{IpNet, Ipv4Net, Ipv6Net};
+use ipnet::IpNet;
 use overlay_api::{ApiError, refusals};
 use overlay_datapath::control::{OperationError, OperationErrorKind};
 use overlay_kernel::netlink::{self, Namespace};
-use overlay_model::{Attachment, chain};
+use overlay_model::{Attachment, Network, chain};
 use tracing::warn;
 
 use super::{Allocation, Owner, addresses::Chosen};
 use crate::plumbing::{
     DNS_V4, DNS_V6, InterfaceConfig, KernelPlumbing, Pair, PairSpec, host_interface,
-    temporary_interface,
+    routes::everywhere, temporary_interface,
 };
 
 /// Opens the network namespace of a container.
@@ -176,27 +176,33 @@ fn with_gateway_routes(
 ) -> InterfaceConfig {
     let network = &allocation.network.network;
     for own in allocation.chosen.addresses() {
-        let mut subnets = network.subnets.iter().zip(&network.gateways);
-        let Some((_, gateway)) = subnets.find(|(subnet, _)| subnet.contains(&own)) else {
+        let Some(gateway) = gateway_of(network, own) else {
             continue;
         };
-        let (dns, everywhere): (IpAddr, IpNet) = match own {
-            IpAddr::V4(_) => (DNS_V4.into(), Ipv4Net::default().into()),
-            IpAddr::V6(_) => (DNS_V6.into(), Ipv6Net::default().into()),
+        let dns: IpAddr = match own {
+            IpAddr::V4(_) => DNS_V4.into(),
+            IpAddr::V6(_) => DNS_V6.into(),
         };
         // The programs answer ARP and neighbour discovery only for a network's first gateway of each family.
         let mut gateways = network.gateways.iter();
-        if gateways.find(|first| first.is_ipv4() == own.is_ipv4()) != Some(gateway) {
-            config.silent_gateways.push(*gateway);
+        if gateways.find(|first| first.is_ipv4() == own.is_ipv4()) != Some(&gateway) {
+            config.silent_gateways.push(gateway);
         }
-        config.via.push((dns.into(), *gateway));
+        config.via.push((dns.into(), gateway));
         if !allocation.network.internal {
-            config.via.push((everywhere, *gateway));
+            config.via.push((everywhere(own), gateway));
         } else if is_task {
-            config.reply_routes.push((everywhere, *gateway));
+            config.reply_routes.push((everywhere(own), gateway));
         }
     }
     config
+}
+
+/// The gateway of the subnet that has an address.
+pub(super) fn gateway_of(network: &Network, address: IpAddr) -> Option<IpAddr> {
+    let mut subnets = network.subnets.iter().zip(&network.gateways);
+    let found = subnets.find(|(subnet, _)| subnet.contains(&address));
+    found.map(|(_, gateway)| *gateway)
 }
 
 pub(super) fn refused(error: &OperationError) -> ApiError {

@@ -12,6 +12,7 @@ mod repair;
 mod start;
 mod store;
 mod teardown;
+mod udp_replies;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -29,7 +30,7 @@ use overlay_model::{Attachment, Exact, Place, Protocol, ServiceChange, chain};
 use tokio::sync::{mpsc, oneshot};
 use tracing::{debug, error, trace};
 
-use self::addresses::Cooldown;
+use self::{addresses::Cooldown, udp_replies::UdpReplies};
 pub(crate) use self::{
     allocation::Allocation,
     amend::Amendment,
@@ -142,6 +143,7 @@ pub(crate) struct Owner {
     reconciler: KernelReconciler,
     store: Store,
     cooldown: Cooldown,
+    udp_replies: UdpReplies,
     shared: Arc<Shared>,
     /// Ends flows to backends that are gone.
     backend_cleanup: Box<dyn BackendCleanup>,
@@ -179,6 +181,9 @@ impl Owner {
                 reply(answer, ());
             }
             Command::Balance(changes) => {
+                for change in &changes {
+                    self.route_udp_replies(change);
+                }
                 let written = self.reconciler.balance(&changes);
                 self.finish_balancing(written);
             }

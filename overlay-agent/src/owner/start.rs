@@ -160,6 +160,7 @@ fn take_over(
     let mut owner = Owner {
         reconciler,
         cooldown,
+        udp_replies: super::UdpReplies::new(),
         store,
         shared,
         backend_cleanup: listeners.backend_cleanup,

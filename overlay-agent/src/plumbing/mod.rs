@@ -12,7 +12,7 @@ mod pair;
 mod pools;
 mod port_users;
 mod reserve;
-mod routes;
+pub(crate) mod routes;
 mod rules;
 pub(crate) mod socket_lists;
 mod sysctl;

@@ -1,11 +1,14 @@
 //! A container's routes out of its networks. New connections leave through its first network. Replies leave through the
 //! network of their source address, because any other network would drop them as spoofed.
 
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::{
+    net::{IpAddr, Ipv4Addr, Ipv6Addr},
+    ops::RangeInclusive,
+};
 
-use ipnet::IpNet;
+use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 use overlay_kernel::netlink::{Error, Route, Socket};
-use overlay_model::chain;
+use overlay_model::{Attachment, chain};
 
 use super::InterfaceConfig;
 
@@ -14,6 +17,9 @@ const METRIC: u32 = 8192;
 
 /// Number of the first routing table for a single network; the interface's number is added.
 const FIRST_TABLE: u32 = 53_000;
+
+/// Number of the first routing table for replies from UDP ports; the index of the host end is added.
+const FIRST_UDP_TABLE: u32 = 54_000;
 
 /// Adds the routes through one interface.
 pub(super) fn add(
@@ -66,6 +72,48 @@ pub(super) fn add(
         }
     }
     Ok(())
+}
+
+/// Sends UDP packets from these ports through an endpoint's interface, in each family in which the default route is on
+/// another one. A socket that is bound to no address has no source address by which a rule could select its replies.
+/// `socket` is in the endpoint's namespace.
+pub(crate) fn add_udp_replies(
+    socket: &mut Socket,
+    endpoint: &Attachment,
+    gateways: impl Iterator<Item = IpAddr>,
+    ports: &[RangeInclusive<u16>],
+) -> Result<(), Error> {
+    let ifindex = socket.link_by_name(&endpoint.interface)?.ifindex;
+    let table = FIRST_UDP_TABLE + endpoint.host_ifindex;
+    for gateway in gateways {
+        let everywhere = everywhere(gateway);
+        let default = socket.lookup(probe(everywhere), None);
+        if default.is_ok_and(|default| default.ifindex == ifindex) {
+            continue;
+        }
+        let route = Route {
+            table: Some(table),
+            ..Route::via(everywhere.addr(), 0, ifindex, gateway)
+        };
+        add_route(socket, &route)?;
+        socket.add_udp_port_rules(gateway, ports, table)?;
+    }
+    Ok(())
+}
+
+/// Undoes [`add_udp_replies`].
+pub(crate) fn remove_udp_replies(socket: &mut Socket, endpoint: &Attachment) -> Result<(), Error> {
+    let table = FIRST_UDP_TABLE + endpoint.host_ifindex;
+    let mut families = endpoint.addresses();
+    families.try_for_each(|like| socket.delete_rules(like, table))
+}
+
+/// All addresses of a family.
+pub(crate) fn everywhere(like: IpAddr) -> IpNet {
+    match like {
+        IpAddr::V4(_) => Ipv4Net::default().into(),
+        IpAddr::V6(_) => Ipv6Net::default().into(),
+    }
 }
 
 fn add_route(socket: &mut Socket, route: &Route) -> Result<(), Error> {

@@ -1,11 +1,11 @@
 //! Policy routing: rules that select a routing table.
 
-use std::net::IpAddr;
+use std::{net::IpAddr, ops::RangeInclusive};
 
 use netlink_packet_route::{
-    AddressFamily, RouteNetlinkMessage,
+    AddressFamily, IpProtocol, RouteNetlinkMessage,
     route::RouteHeader,
-    rule::{RuleAction, RuleAttribute, RuleMessage},
+    rule::{RuleAction, RuleAttribute, RuleMessage, RulePortRange},
 };
 
 use super::{
@@ -13,6 +13,9 @@ use super::{
     message::{family, host_prefix},
     socket::CREATE,
 };
+
+/// The last priority before the kernel's rule for the main table.
+const BEFORE_MAIN: u32 = 32_765;
 
 impl Socket {
     /// Adds a rule: packets from `source` look up their route in `table` first.
@@ -33,13 +36,38 @@ impl Socket {
         priority: u32,
     ) -> Result<(), Error> {
         let rule = to_destination(destination, prefix_length, priority);
-        let added = self
-            .change(RouteNetlinkMessage::NewRule(rule), CREATE)
-            .map_err(|failure| failure.during("add", format!("a routing rule for {destination}")));
-        match added {
-            Err(error) if !error.is_exists() => Err(error),
-            Ok(()) | Err(_) => Ok(()),
+        self.ensure_rule(rule, format!("a routing rule for {destination}"))
+    }
+
+    /// Adds rules: UDP packets from these source ports, in the address family of `like`, look up their route in `table`
+    /// unless the main table has one that is no default route. It is no error if there are such rules.
+    pub fn add_udp_port_rules(
+        &mut self,
+        like: IpAddr,
+        ports: &[RangeInclusive<u16>],
+        table: u32,
+    ) -> Result<(), Error> {
+        // Rules of one priority stay in the order in which they were added.
+        let mut specific = to_destination(like, 0, BEFORE_MAIN);
+        specific
+            .attributes
+            .push(RuleAttribute::SuppressPrefixLen(0));
+        self.ensure_rule(specific, "a routing rule for the main table".to_owned())?;
+        for range in ports {
+            // The kernel takes no rule for the last port.
+            let (start, end) = (*range.start(), (*range.end()).min(u16::MAX - 1));
+            if start > end {
+                continue;
+            }
+            let mut rule = to_table(family(like), table);
+            rule.attributes.extend([
+                RuleAttribute::Priority(BEFORE_MAIN),
+                RuleAttribute::IpProtocol(IpProtocol::Udp),
+                RuleAttribute::SourcePortRange(RulePortRange { start, end }),
+            ]);
+            self.ensure_rule(rule, format!("a routing rule for port {start}/udp"))?;
         }
+        Ok(())
     }
 
     /// Deletes all rules of that kind with this priority, in the address family of `like`.
@@ -57,6 +85,16 @@ impl Socket {
             &to_table(family(like), table),
             format!("routing rules for table {table}"),
         )
+    }
+
+    fn ensure_rule(&mut self, rule: RuleMessage, what: String) -> Result<(), Error> {
+        let added = self
+            .change(RouteNetlinkMessage::NewRule(rule), CREATE)
+            .map_err(|failure| failure.during("add", what));
+        match added {
+            Err(error) if !error.is_exists() => Err(error),
+            Ok(()) | Err(_) => Ok(()),
+        }
     }
 
     fn delete_all(&mut self, like: &RuleMessage, what: impl Into<String>) -> Result<(), Error> {
