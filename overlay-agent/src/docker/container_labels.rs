@@ -30,7 +30,8 @@ pub(super) async fn apply(
         Ok(inherited) => remove_inherited(&mut labels, &inherited),
         Err(error) => {
             let error = ApiError::internal(&error);
-            return vec![Problem::failed("could not inspect its image", error)];
+            let failed = "its labels are ignored: could not inspect its image";
+            return vec![Problem::failed(failed, error)];
         }
     };
     if let Some(service) = container.labels.get(SERVICE) {

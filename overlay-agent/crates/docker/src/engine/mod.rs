@@ -141,11 +141,10 @@ impl Engine {
         Ok(containers.iter().filter_map(replies::id).collect())
     }
 
-    /// The labels that containers inherit from an image; none if it has been removed.
+    /// The labels that containers inherit from an image.
     pub async fn image_labels(&self, id: &str) -> Result<BTreeMap<String, String>, EngineError> {
         let path = format!("/images/{}/json", escaped(id));
-        let image = if_found(self.get(&path).await)?;
-        Ok(image.map(replies::image_labels).unwrap_or_default())
+        Ok(replies::image_labels(self.get(&path).await?))
     }
 
     /// Sends a signal to a container, unless it has been started again since it was looked at.
