@@ -87,8 +87,9 @@ impl Survey {
         let mut plan = Plan::default();
         let mut kept: BTreeSet<ServiceId> = BTreeSet::new();
         let mut changes = Vec::new();
+        let fixed = fixed_vips(view);
         for service in &self.services.objects {
-            let wanted = self.wanted(service, view, &mut plan.problems);
+            let wanted = self.wanted(service, view, &fixed, &mut plan.problems);
             if wanted.is_some() || self.is_ours(service) {
                 kept.insert(service_id(&service.id));
             }
@@ -126,6 +127,7 @@ impl Survey {
         &self,
         service: &EngineService,
         view: &ClusterView,
+        fixed: &FixedVips<'_>,
         problems: &mut Vec<Problem>,
     ) -> Option<Wanted> {
         let id = service_id(&service.id);
@@ -143,9 +145,10 @@ impl Survey {
         }
         let mut asked = Labels::read(&service.labels, PublishMode::Ingress);
         let ports = ports(service, &mut asked);
+        let own = unclaimed_addresses(service, fixed, &mut asked.problems);
         let named = asked.problems.iter().cloned();
         problems.extend(named.map(|problem| problem.of_service(&service.name)));
-        let mut labels = self.names(service, &networks, known);
+        let mut labels = self.names(service, own, &networks, known);
         labels.extend(self.ending(service, known));
         let labelled: Vec<&str> = service
             .labels
@@ -182,10 +185,10 @@ impl Survey {
     fn names(
         &self,
         service: &EngineService,
+        mut addresses: BTreeSet<IpAddr>,
         networks: &BTreeMap<&String, &ClusterNetwork>,
         known: Option<&ClusterService>,
     ) -> BTreeMap<String, String> {
-        let mut addresses: BTreeSet<IpAddr> = service.addresses.values().copied().collect();
         let mut aliases: BTreeMap<Vni, Vec<String>> = BTreeMap::new();
         for (id, ClusterNetwork { network, .. }) in networks {
             if let Some(wanted) = service.networks.get(*id) {
@@ -230,6 +233,45 @@ impl Survey {
         let has_new = tasks.iter().any(is_new);
         has_new.then(|| (ENDING.to_owned(), tasks.join(",")))
     }
+}
+
+/// The services by their fixed virtual IPs.
+type FixedVips<'a> = BTreeMap<IpAddr, &'a ClusterService>;
+
+fn fixed_vips(view: &ClusterView) -> FixedVips<'_> {
+    let mut fixed = FixedVips::new();
+    for service in view.services.values() {
+        fixed.extend(
+            service
+                .fixed_vips()
+                .into_iter()
+                .map(|vip| (vip, &**service)),
+        );
+    }
+    fixed
+}
+
+/// The virtual IPs that Docker has given to a service. It does not know fixed ones, whose clients must not reach another
+/// service.
+fn unclaimed_addresses(
+    service: &EngineService,
+    fixed: &FixedVips<'_>,
+    problems: &mut Vec<Problem>,
+) -> BTreeSet<IpAddr> {
+    let mut addresses = BTreeSet::new();
+    for address in service.addresses.values() {
+        match fixed.get(address) {
+            Some(other) if other.id != service_id(&service.id) => problems.push(Problem::new(
+                format!(
+                    "its virtual IP {address} is the fixed one of service {}",
+                    other.name
+                ),
+                "remove the service and deploy it again, so that Docker assigns another address",
+            )),
+            Some(_) | None => addresses.extend([*address]),
+        }
+    }
+    addresses
 }
 
 /// The ports of the label, and those of Docker that the label does not speak of.

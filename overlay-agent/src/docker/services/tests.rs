@@ -147,6 +147,32 @@ fn a_service_comes_changes_and_goes_with_dockers() {
 }
 
 #[test]
+fn a_fixed_virtual_ip_stays_with_its_service_when_docker_assigns_it() {
+    let mut view = empty();
+    let fixed = web(1, "", &[("overlay.vip", "10.0.1.9")]);
+    settle(&survey(std::slice::from_ref(&fixed)), &mut view);
+    let later = EngineService {
+        id: "kazkdyiuet39ewzas9k94au7c".to_owned(),
+        name: "stack_db".to_owned(),
+        addresses: [("n1".to_owned(), [10, 0, 1, 9].into())].into(),
+        ..web(1, "8080:80", &[])
+    };
+    let survey = survey(&[fixed, later]);
+
+    settle(&survey, &mut view);
+
+    let later = view.service("stack_db").unwrap();
+    assert_eq!(later.labels[ClusterService::ADDRESSES], "");
+    assert_eq!(published(later), [8080]);
+    let problems = survey.plan(&view).problems;
+    assert!(
+        problems[0]
+            .detail
+            .contains("fixed one of service stack_web")
+    );
+}
+
+#[test]
 fn each_port_and_option_is_a_change_of_its_own() {
     let mut view = empty();
     settle(&survey(&[web(1, "", &[])]), &mut view);
