@@ -153,9 +153,9 @@ impl Owner {
 
     /// The endpoints that Docker has made for the container of this one, which is among them.
     fn of_container(&self, present: &Attachment) -> Vec<Arc<Attachment>> {
-        let mut all = self.shared.directory().list();
-        all.retain(|other| other.is_dockers && other.netns == present.netns);
-        all
+        let directory = self.shared.directory();
+        let all = directory.all_of_path(&present.netns);
+        all.filter(|other| other.is_dockers).cloned().collect()
     }
 
     fn unpublished(&mut self, present: &Attachment) -> Attachment {

@@ -3,6 +3,7 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     net::IpAddr,
+    path::{Path, PathBuf},
     sync::Arc,
 };
 
@@ -17,6 +18,7 @@ pub(crate) struct Directory {
     interfaces: BTreeMap<u32, String>,
     places: BTreeMap<Place, String>,
     namespaces: BTreeMap<(NamespaceId, Vni), String>,
+    paths: BTreeSet<(PathBuf, String)>,
     transits: BTreeMap<u32, String>,
 }
 
@@ -39,6 +41,7 @@ impl Directory {
         }
         self.namespaces
             .insert((attachment.namespace, attachment.vni), id.clone());
+        self.paths.insert((attachment.netns.clone(), id.clone()));
         if let Some(position) = attachment.transit {
             self.transits.insert(position, id.clone());
         }
@@ -56,6 +59,8 @@ impl Directory {
         }
         self.namespaces
             .remove(&(attachment.namespace, attachment.vni));
+        self.paths
+            .remove(&(attachment.netns.clone(), id.to_owned()));
         if let Some(position) = attachment.transit {
             self.transits.remove(&position);
         }
@@ -150,6 +155,14 @@ impl Directory {
         let from_there = self.namespaces.range(first..);
         from_there
             .take_while(move |((of, _), _)| *of == namespace)
+            .filter_map(|(_, id)| self.endpoints.get(id))
+    }
+
+    /// All that were attached with this path of a namespace, also those whose interfaces are not in it yet.
+    pub(crate) fn all_of_path(&self, path: &Path) -> impl Iterator<Item = &Arc<Attachment>> {
+        let from_there = self.paths.range((path.to_owned(), String::new())..);
+        from_there
+            .take_while(move |(of, _)| of == path)
             .filter_map(|(_, id)| self.endpoints.get(id))
     }
 
