@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, net::IpAddr};
 
 use overlay_config::parse_duration;
-use overlay_model::{PortSpec, PublishMode, publish};
+use overlay_model::{Balance, ClusterService, PortSpec, PublishMode, publish};
 
 use crate::agent::docker::problems::Problem;
 
@@ -58,9 +58,9 @@ impl Labels {
             return Err(format!("it is longer than {LONGEST} bytes"));
         }
         let expected = |what: &str| format!("expected {what}, not `{value}`");
-        let value = match (option, value) {
-            ("publish", _) => return ports(value, mode).map(|ports| self.ports = Some(ports)),
-            ("drain", _) => {
+        let value = match option {
+            "publish" => return ports(value, mode).map(|ports| self.ports = Some(ports)),
+            "drain" => {
                 let time = parse_duration(value).filter(|time| time.subsec_nanos() == 0);
                 let seconds = time.and_then(|time| u32::try_from(time.as_secs()).ok());
                 let seconds =
@@ -68,12 +68,14 @@ impl Labels {
                 self.drain_s = Some(seconds);
                 return Ok(());
             }
-            ("dsr", "" | "true" | "1") => "true".to_owned(),
-            ("dsr", "false" | "0") => "false".to_owned(),
-            ("dsr", _) => return Err(expected("`true` or `false`")),
-            ("balance", "local" | "client") => value.to_owned(),
-            ("balance", _) => return Err(expected("`local` or `client`")),
-            ("vip", _) => addresses(value).ok_or_else(|| expected("IP addresses"))?,
+            ClusterService::DSR => ClusterService::parse_dsr(value)
+                .ok_or_else(|| expected("`true` or `false`"))?
+                .to_string(),
+            ClusterService::BALANCE => match Balance::parse(value) {
+                Some(Balance::Local | Balance::Client) => value.to_owned(),
+                Some(Balance::Even) | None => return Err(expected("`local` or `client`")),
+            },
+            ClusterService::VIP => addresses(value).ok_or_else(|| expected("IP addresses"))?,
             _ => {
                 let known =
                     "overlay.publish, overlay.dsr, overlay.drain, overlay.vip and overlay.balance";

@@ -77,8 +77,8 @@ impl<'a> Networks<'a> {
         }
     }
 
-    pub(super) fn counterparts(&self) -> BTreeMap<String, Counterpart> {
-        self.counterparts.clone()
+    pub(super) fn counterparts(&self) -> &BTreeMap<String, Counterpart> {
+        &self.counterparts
     }
 
     /// Docker may have other networks than before.

@@ -80,9 +80,9 @@ async fn sync_definitions(
     let mut cluster = ClusterChanges::new(&driver.agent);
     let mut services_at = Instant::now();
     loop {
-        let before = networks.counterparts();
+        let before = networks.counterparts().clone();
         networks.sync().await;
-        if services_at <= Instant::now() || networks.counterparts() != before {
+        if services_at <= Instant::now() || *networks.counterparts() != before {
             let interval = services.sync(&mut networks).await;
             services_at = Instant::now() + interval;
         }

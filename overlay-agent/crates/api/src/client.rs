@@ -9,6 +9,7 @@ use bytes::Bytes;
 use futures_util::{Stream, future::BoxFuture};
 use http_body_util::{BodyExt, Full};
 use hyper::{Method, Request, StatusCode};
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Serialize;
 use serde_json::{Map, Value};
 
@@ -203,13 +204,10 @@ fn query(call: &impl Serialize) -> String {
 
 /// Percent-encodes everything but unreserved characters (RFC 3986, 2.3).
 fn escape(text: &str) -> String {
-    let one = |byte: u8| {
-        if byte.is_ascii_alphanumeric() || b"-._~".contains(&byte) {
-            char::from(byte).to_string()
-        } else {
-            format!("%{byte:02X}")
-        }
-    };
-    let escaped: Vec<String> = text.bytes().map(one).collect();
-    escaped.concat()
+    const RESERVED: &AsciiSet = &NON_ALPHANUMERIC
+        .remove(b'-')
+        .remove(b'.')
+        .remove(b'_')
+        .remove(b'~');
+    utf8_percent_encode(text, RESERVED).to_string()
 }

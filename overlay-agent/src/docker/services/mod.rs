@@ -99,7 +99,7 @@ impl<'a> Services<'a> {
         }
         let mut survey = Survey {
             services: self.engine.services().await?,
-            networks: networks.counterparts(),
+            networks: networks.counterparts().clone(),
             ending: Vec::new(),
             running: Vec::new(),
         };
@@ -107,7 +107,7 @@ impl<'a> Services<'a> {
         if !self.is_listing || survey.lacks_networks() {
             networks.invalidate();
             networks.sync().await;
-            survey.networks = networks.counterparts();
+            survey.networks.clone_from(networks.counterparts());
         }
         self.is_listing = true;
         if view.services.values().any(|known| known.is_of_docker()) {

@@ -21,9 +21,6 @@ const MAX_PATH: usize = 1024;
 /// More frequent checks would be more work than the tasks do themselves.
 const MIN_INTERVAL_MS: u32 = 100;
 
-/// The option for direct server return: nodes with tasks answer clients themselves.
-pub(super) const DSR: &str = "dsr";
-
 /// Checks that the name is a valid DNS label, with Docker's error messages.
 pub(super) fn name(name: &str) -> Result<(), ServiceRefusal> {
     let refuse = |problem: &str| ServiceRefusal::Name {
@@ -80,12 +77,9 @@ pub(super) fn options(
             value: value.clone(),
             problem: problem.to_owned(),
         };
-        if option == DSR {
-            read.direct_return = match value.as_str() {
-                "" | "true" | "1" => true,
-                "false" | "0" => false,
-                _ => return Err(refuse("expected `true`, `false` or no value")),
-            };
+        if option == ClusterService::DSR {
+            read.direct_return = ClusterService::parse_dsr(value)
+                .ok_or_else(|| refuse("expected `true`, `false` or no value"))?;
         } else if !is_new(option) {
             return Err(refuse("not supported for services"));
         } else if mode == EndpointMode::Dnsrr {
