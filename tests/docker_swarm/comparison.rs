@@ -8,11 +8,13 @@ use std::{
 
 use anyhow::{Context as _, Result, ensure};
 use overlay_tests::interrupt;
+use parking_lot::Mutex;
+use serde_json::json;
 
 use crate::{
     deployed::Deployed,
     observation::{Observation, View},
-    scene::{LIMIT, PAUSE, Scene, eventually},
+    scene::{LIMIT, NODES, PAUSE, Scene, eventually},
     stack::{Driver, Stack, Story, Variant},
 };
 
@@ -44,6 +46,8 @@ struct Comparison<'c> {
     story: &'c Story,
     /// Docker's, and ours.
     variants: [Variant; 2],
+    /// The short IDs of all containers that were seen.
+    containers: Mutex<BTreeSet<String>>,
 }
 
 /// `number` is unique, and `lane` among the tests that run at the same time.
@@ -62,13 +66,13 @@ pub(crate) fn run(scene: &Scene, story: &Story, number: usize, lane: u16) -> Res
         scene,
         story,
         variants,
+        containers: Mutex::default(),
     };
-    let mut report = Vec::new();
-    let told = comparison.tell(&mut report);
-    // Also after a failure, for the sake of the next test.
-    let cleared = comparison.both(|variant| comparison.clear(variant));
-    let errors = [told.err(), cleared.context("could not clear up").err()];
-    report.extend(errors.iter().flatten().map(|error| format!("{error:#}")));
+    let mut report = comparison.report();
+    if !report.is_empty() && comparison.has_lost_container()? {
+        println!("note: Docker has lost track of a container of story {number}; repeating it");
+        report = comparison.report();
+    }
     ensure!(
         report.is_empty(),
         "{}\n{}",
@@ -79,6 +83,26 @@ pub(crate) fn run(scene: &Scene, story: &Story, number: usize, lane: u16) -> Res
 }
 
 impl Comparison<'_> {
+    /// All differences and errors.
+    fn report(&self) -> Vec<String> {
+        let mut report = Vec::new();
+        let told = self.tell(&mut report);
+        // Also after a failure, for the sake of the next test.
+        let cleared = self.both(|variant| self.clear(variant));
+        let errors = [told.err(), cleared.context("could not clear up").err()];
+        report.extend(errors.iter().flatten().map(|error| format!("{error:#}")));
+        report
+    }
+
+    /// If the start of a task is cancelled too late, Docker 28 takes its networks away and lets it run, with any driver.
+    fn has_lost_container(&self) -> Result<bool> {
+        let search =
+            "journalctl --unit=docker | grep -o 'cannot delete running task [0-9a-f]*' || true";
+        let lost = (0..NODES.len()).map(|place| self.scene.hosts[place].sh(search));
+        let lost = lost.collect::<Result<String>>()?;
+        Ok(self.containers.lock().iter().any(|id| lost.contains(id)))
+    }
+
     fn both<T: Send>(&self, action: impl Fn(&Variant) -> Result<T> + Sync) -> Result<[T; 2]> {
         let action = |variant: &Variant| {
             action(variant).with_context(|| format!("with {}", variant.driver.name()))
@@ -194,8 +218,9 @@ impl Comparison<'_> {
             eventually(|| self.scene.manage(&remove))?;
         }
         let name = &variant.name;
+        let filter = json!({"name": [name]});
         self.scene
-            .await_nothing(&format!("docker network ls --quiet --filter name={name}"))?;
+            .await_none(&format!("networks?filters={filter}"))?;
         drop(shared);
         let listed = format!(
             "{{ overlay network ls; overlay service ls; }} >/tmp/{name}; grep '{name}[-_]' /tmp/{name} || true"
@@ -211,6 +236,8 @@ impl Comparison<'_> {
         let Self { scene, story, .. } = *self;
         eventually(|| {
             let deployed = Deployed::read(scene, story, variant)?;
+            let ids = deployed.members.iter().map(|it| it.short_id.clone());
+            self.containers.lock().extend(ids);
             let view = View {
                 scene,
                 story,

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Context as _, Result, ensure};
-use serde_json::{Deserializer, Value};
+use serde_json::{Value, json};
 
 use crate::{
     scene::{MANAGER, NODES, Scene},
@@ -70,8 +70,11 @@ pub(crate) struct Deployed {
 impl Deployed {
     /// Fails while Docker is still starting or stopping tasks.
     pub(crate) fn read(scene: &Scene, story: &Story, variant: &Variant) -> Result<Self> {
-        let [nodes, networks, services, tasks] =
-            get(scene, MANAGER, ["nodes", "networks", "services", "tasks"])?;
+        let own = json!({"name": [variant.name]});
+        let get = |kind| scene.get(MANAGER, &format!("{kind}?filters={own}"));
+        let nodes = scene.get(MANAGER, "nodes")?;
+        let networks = scene.get(MANAGER, "networks")?;
+        let (services, tasks) = (get("services")?, get("tasks")?);
         let is_own = |name: &Value| text(name).starts_with(&variant.name);
         let named = |driver: Driver, subnets: usize| {
             let found = list(&networks).filter(|network| {
@@ -130,7 +133,7 @@ impl Deployed {
         }
         if let Some(container) = story.container {
             let path = format!("containers/{}-plain/json", variant.name);
-            let [found] = get(scene, container.place, [&path])?;
+            let found = scene.get(container.place, &path)?;
             if found["State"]["Running"] == true {
                 deployed
                     .members
@@ -304,20 +307,6 @@ fn ports_of_agent(scene: &Scene, task: &Member) -> Result<Vec<Port>> {
     Ok(ports
         .map(|port| Port::new(&port["published"], &port["target"], &port["protocol"]))
         .collect())
-}
-
-/// Asks the API of a host's Docker.
-fn get<const N: usize>(scene: &Scene, place: usize, paths: [&str; N]) -> Result<[Value; N]> {
-    let urls = paths.map(|path| format!("http://docker/{path}")).join(" ");
-    let replies = scene.hosts[place].sh(&format!(
-        "curl --silent --show-error --unix-socket /run/docker.sock {urls}"
-    ))?;
-    let values = Deserializer::from_str(&replies).into_iter();
-    let values: Vec<Value> = values.collect::<Result<_, _>>()?;
-    values
-        .try_into()
-        .ok()
-        .context("too few replies from Docker")
 }
 
 fn place(task: &Value, nodes: &Value) -> usize {

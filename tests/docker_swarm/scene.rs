@@ -18,6 +18,7 @@ use overlay_tests::{
     process::{self, Daemon},
 };
 use parking_lot::RwLock;
+use serde_json::{Value, json};
 
 pub(crate) const NODES: [&str; 2] = ["a", "b"];
 
@@ -38,10 +39,6 @@ pub(crate) const LIMIT: Duration = Duration::from_mins(4);
 pub(crate) const PAUSE: Duration = Duration::from_millis(700);
 
 const PROGRAM: [&str; 4] = ["python3", "-S", "-c", include_str!("task.py")];
-
-const ENABLE_PLUGIN: &str = "ln -s /share/overlay /usr/bin
-    docker plugin create overlay-ebpf /share/plugin
-    docker plugin enable overlay-ebpf";
 
 /// It forms our swarm.
 const CREATE_FIRST_NETWORK: &str = "docker network create --driver overlay-ebpf:latest first";
@@ -99,15 +96,14 @@ impl Scene {
         let mut files = docker::files(image.into(), None);
         files.push((Binaries::find()?.cli, "overlay"));
         let hosts = Hosts::for_test(&NODES, &files)?;
-        let copy = hosts.session().directory().join("share/plugin");
-        process::run(Command::new("cp").arg("-a").arg(plugin).arg(copy))?;
+        hosts.share(plugin.as_ref(), "plugin")?;
         let kernel = Kernel::examine(&hosts.session().namespace("trial")?);
         let outside = start_outside(&hosts)?;
         hosts.start_docker(&PROGRAM)?;
         for place in 0..NODES.len() {
             let resolver = format!("echo nameserver {OUTSIDE_ADDRESS} >/etc/resolv.conf");
             hosts.sh(place, &resolver)?;
-            hosts.sh(place, ENABLE_PLUGIN)?;
+            hosts.sh(place, docker::ENABLE_PLUGIN)?;
         }
         hosts.form_docker_swarm()?;
         hosts.sh(MANAGER, CREATE_FIRST_NETWORK)?;
@@ -149,26 +145,37 @@ impl Scene {
         // It fails for networks that are still in use.
         let remove = format!("docker stack rm {name} || true");
         self.manage(&remove)?;
-        let filter = format!("--filter label=com.docker.stack.namespace={name}");
-        let containers = format!("docker ps --all {filter} --format '{{{{.Names}}}}'");
-        let networks = format!("docker network ls {filter} --format '{{{{.Name}}}}'");
-        self.await_nothing(&containers)?;
-        self.manage(&remove)?;
-        self.await_nothing(&networks)
+        let filter = json!({"label": [format!("com.docker.stack.namespace={name}")]});
+        self.await_none(&format!("containers/json?all=1&filters={filter}"))?;
+        let networks = format!("networks?filters={filter}");
+        if self.get(MANAGER, &networks)? != json!([]) {
+            self.manage(&remove)?;
+        }
+        self.await_none(&networks)
     }
 
-    /// Waits until a script prints nothing on any host.
-    pub(crate) fn await_nothing(&self, script: &str) -> Result<()> {
+    /// Waits until a list of Docker's API is empty on every host.
+    pub(crate) fn await_none(&self, path: &str) -> Result<()> {
         NODES.iter().enumerate().try_for_each(|(place, node)| {
             eventually(|| {
-                let left = self.hosts[place].sh(script)?;
-                ensure!(
-                    left.is_empty(),
-                    "`{script}` on {node} still prints:\n{left}"
-                );
+                let left = self.get(place, path)?;
+                ensure!(left == json!([]), "{path} on {node} still has {left}");
                 Ok(())
             })
         })
+    }
+
+    /// Asks the API of a host's Docker. Its command line would take more processor time than the tasks.
+    pub(crate) fn get(&self, place: usize, path: &str) -> Result<Value> {
+        let mut stream = UnixStream::connect(self.hosts[place].below_run("docker.sock"))?;
+        stream.set_read_timeout(Some(LIMIT))?;
+        stream.write_all(format!("GET /{path} HTTP/1.0\r\n\r\n").as_bytes())?;
+        let mut reply = String::new();
+        stream.read_to_string(&mut reply)?;
+        let (_head, body) = reply
+            .split_once("\r\n\r\n")
+            .context("no reply from Docker")?;
+        Ok(serde_json::from_str(body)?)
     }
 
     /// Puts questions to the program of a task, and returns its findings for each.

@@ -6,11 +6,12 @@
 use std::{
     env,
     net::IpAddr,
+    path::PathBuf,
     time::{Duration, Instant},
 };
 
 use overlay_tests::{
-    Namespace,
+    Binaries, Namespace,
     debian::{Hosts, docker},
     traffic::Target,
 };
@@ -58,23 +59,23 @@ END";
 const SETTLED: &str = "test \"$(docker service ps app_web --format '{{.DesiredState}} {{.CurrentState}}' | \
     cut -d' ' -f1,2 | grep Running | uniq -c | xargs)\" = '3 Running Running'";
 
+fn named(variable: &str) -> PathBuf {
+    env::var_os(variable).expect(variable).into()
+}
+
 struct Scene(Hosts);
 
 impl Scene {
-    fn boot() -> Self {
-        let image = env::var_os("OVERLAY_IMAGE").expect("OVERLAY_IMAGE");
-        let package = env::var_os("OVERLAY_PACKAGE").expect("OVERLAY_PACKAGE");
-        let mut files = docker::files(image.into(), None);
-        files.push((package.into(), "overlay.deb"));
-        let hosts = Hosts::for_test(&NAMES, &files).expect("hosts");
+    /// Hosts with Docker, and the package at `/share/overlay.deb`.
+    fn boot(names: &[&str]) -> Self {
+        let mut files = docker::files(named("OVERLAY_IMAGE"), None);
+        files.push((named("OVERLAY_PACKAGE"), "overlay.deb"));
+        let hosts = Hosts::for_test(names, &files).expect("hosts");
         let engines = hosts.start_docker(&["python3", "-c", ANSWER]);
         engines.expect("engines");
         let scene = Self(hosts);
         let address = format!("address add {CLIENT}/24 dev switch");
         scene.client().ip(&[address]).expect("an address");
-        for place in [A, B, C, D] {
-            scene.sh(place, INSTALL);
-        }
         scene
     }
 
@@ -97,9 +98,9 @@ impl Scene {
         Target::http(self.client(), (address, port).into())
     }
 
-    fn join_docker(&self, place: usize) {
-        let token = self.sh(A, "docker swarm join-token --quiet worker");
-        let (own, manager) = (self.0.address(place), self.0.address(A));
+    fn join_docker(&self, place: usize, manager: usize) {
+        let token = self.sh(manager, "docker swarm join-token --quiet worker");
+        let (own, manager) = (self.0.address(place), self.0.address(manager));
         let join = format!("docker swarm join --advertise-addr {own} --token {token} {manager}");
         self.sh(place, &join);
     }
@@ -119,11 +120,14 @@ impl Scene {
 #[test]
 #[ignore = "`cargo xtask test engines` makes the package"]
 fn dockers_and_apts_commands_are_enough_and_no_request_fails() {
-    let scene = Scene::boot();
+    let scene = Scene::boot(&NAMES);
+    for place in [A, B, C, D] {
+        scene.sh(place, INSTALL);
+    }
     let address = scene.0.address(A);
     scene.sh(A, &format!("docker swarm init --advertise-addr {address}"));
-    scene.join_docker(B);
-    scene.join_docker(C);
+    scene.join_docker(B, A);
+    scene.join_docker(C, A);
 
     scene.sh(A, DEPLOY);
     scene.await_success(A, SETTLED);
@@ -142,7 +146,7 @@ fn dockers_and_apts_commands_are_enough_and_no_request_fails() {
 
     let load = scene.port(B, 8080).load(CLIENTS, INTERVAL);
     let mut phases = vec![(Instant::now(), "a node joins")];
-    scene.join_docker(D);
+    scene.join_docker(D, A);
     scene.port(D, 8080).await_answer(AGREED).expect("an answer");
 
     phases.push((Instant::now(), "the manager role moves"));
@@ -196,6 +200,54 @@ fn dockers_and_apts_commands_are_enough_and_no_request_fails() {
         "! docker network inspect $(docker network ls --quiet) | grep SWMTKN",
     );
     a_network_that_is_made_again_works_at_once(&scene);
+
+    scene.join_docker(C, B);
+    scene.await_nodes(B, "a:Active: b:Active:Leader c:Active: d:Active:");
+    scene.port(C, 8080).await_answer(AGREED).expect("an answer");
+}
+
+/// The plugin has the agent inside. `cargo xtask test package` gives it that of an earlier release.
+#[test]
+#[ignore = "`cargo xtask test engines` makes the package"]
+fn a_swarm_that_was_formed_by_hand_moves_from_the_plugin_to_the_package_and_follows_docker() {
+    let scene = Scene::boot(&NAMES[..=B]);
+    let programs = Binaries::former().or_else(|_unset| Binaries::find());
+    let cli = programs.expect("programs").cli;
+    for (path, name) in [(cli, "overlay"), (named("OVERLAY_PLUGIN"), "plugin")] {
+        scene.0.share(&path, name).expect("a copy");
+    }
+    for place in [A, B] {
+        scene.sh(place, docker::ENABLE_PLUGIN);
+    }
+    scene.0.form_docker_swarm().expect("Docker's swarm");
+    scene.0.form_swarm().expect("our swarm");
+    scene.sh(
+        A,
+        "docker network create --driver overlay-ebpf:latest front
+        docker service create --quiet --no-resolve-image --name web --network front --replicas 2 \
+            --publish 8080:80 --update-monitor 1ms box:1",
+    );
+    scene.await_success(A, "overlay service ls | grep 2/2");
+    scene.port(B, 8080).await_answer(AGREED).expect("an answer");
+    let nodes = scene.sh(A, "overlay node ls --quiet");
+
+    let load = scene.port(B, 8080).load(CLIENTS, INTERVAL);
+    for place in [A, B] {
+        scene.sh(
+            place,
+            "rm /usr/bin/overlay; apt-get install --yes /share/overlay.deb",
+        );
+        scene.await_success(place, "overlay endpoint ls | grep web");
+    }
+    scene.sh(A, "docker service scale web=3");
+    scene.await_success(A, "overlay service ls | grep 3/3");
+    load.stop().expect("requests").assert_answered();
+    assert_eq!(scene.sh(A, "overlay node ls --quiet"), nodes);
+
+    scene.sh(A, "docker node update --availability pause b");
+    scene.await_success(A, "overlay doctor | grep 'node b has the availability'");
+    scene.sh(A, "overlay swarm update --follow-docker");
+    scene.await_nodes(A, "a:Active:Leader b:Pause:");
 }
 
 fn labels_have_their_effect(scene: &Scene) {

@@ -22,6 +22,11 @@ const INSTALL_AGENT: &str = "ln -s /share/overlay /share/overlay-agent /usr/bin
     cp /share/*.service /share/*.socket /share/*.mount /etc/systemd/system
     systemctl enable --now overlay-agent";
 
+/// Installs `/share/plugin`, which has the agent inside, and the command line.
+pub const ENABLE_PLUGIN: &str = "ln -s /share/overlay /usr/bin
+    docker plugin create overlay-ebpf /share/plugin
+    docker plugin enable overlay-ebpf";
+
 /// Sets up a Docker that may be restarted often. Nobody answers its questions for names.
 const SET_UP_DOCKER: &str = "mkdir -p /etc/systemd/system/docker.service.d
     printf '[Unit]\\nStartLimitIntervalSec=0\\n' >/etc/systemd/system/docker.service.d/often.conf

@@ -4,13 +4,14 @@ use std::{
     env, fs,
     ops::Index,
     path::{Path, PathBuf},
+    process::Command,
     time::Duration,
 };
 
 use anyhow::{Context as _, Result, anyhow};
 
 use super::Debian;
-use crate::{Session, Underlay, Wiring, interrupt};
+use crate::{Session, Underlay, Wiring, interrupt, process};
 
 /// Environment variable: the directory with the hosts' files.
 pub const TREE: &str = "OVERLAY_TREE";
@@ -68,6 +69,12 @@ impl Hosts {
             underlay,
             session,
         })
+    }
+
+    /// Copies a file or a directory to `/share`.
+    pub fn share(&self, path: &Path, name: &str) -> Result<()> {
+        let copy = self.session.directory().join("share").join(name);
+        process::run(Command::new("cp").arg("-a").arg(path).arg(copy)).map(drop)
     }
 
     pub fn session(&self) -> &Session {

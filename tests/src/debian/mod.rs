@@ -101,8 +101,12 @@ impl Debian {
 
     /// A network namespace that was made on the host, by its file below `/run`. It gets the name `label`.
     pub fn namespace(&self, session: &Session, label: &str, file: &str) -> Result<Namespace> {
-        let path = format!("/proc/{}/root/run/{file}", self.init);
-        session.adopt(&format!("{}-{label}", self.name), Path::new(&path))
+        session.adopt(&format!("{}-{label}", self.name), &self.below_run(file))
+    }
+
+    /// The path by which this process finds a file below the host's `/run`.
+    pub fn below_run(&self, file: &str) -> PathBuf {
+        format!("/proc/{}/root/run/{file}", self.init).into()
     }
 
     /// Every file that differs from the tree, without logs, caches and what dpkg writes for itself.

@@ -13,12 +13,18 @@ use super::{
     upgrade,
 };
 use crate::{
-    build::ToolOptions, debian::RootfsBuilder, docker_plugin, package, packages::Install, vm,
-    workspace,
+    build::ToolOptions,
+    debian::{self, RootfsBuilder},
+    docker_plugin, package,
+    packages::Install,
+    vm, workspace,
 };
 
 /// Number of parallel tests that have their own hosts.
 const CONCURRENCY: usize = 4;
+
+/// The test of `one_swarm` that has no use for an earlier release.
+const WITHOUT_EARLIER_RELEASE: &str = "dockers_and_apts_commands";
 
 /// The kernels for all tests, besides this machine's own. The first is too old, and is refused.
 pub(super) const KERNELS: [&str; 5] = [TOO_OLD, "6.1", "6.12", "6.18", vm::NEWEST];
@@ -262,10 +268,18 @@ fn packaged(run_options: &RunOptions<'_>, tally: &mut Tally) -> Result<()> {
         let [package, _archive] = package::make(tooling)?;
         package
     };
-    cargo.env("OVERLAY_PACKAGE", package);
+    cargo.env("OVERLAY_PACKAGE", &package);
     cargo.env("OVERLAY_FORMER_PACKAGE", upgrade::package(from)?);
     cargo.env(TREE, RootfsBuilder(tooling.install()).hosts()?);
-    tallied(cargo, tally)
+    let alone = tallied(cargo, tally);
+
+    let arguments = ["--ignored", "--skip", WITHOUT_EARLIER_RELEASE];
+    let mut cargo = tests(&["--test=one_swarm"], &arguments, filter);
+    cargo.envs(engines(debian::DEFAULT_ENGINE, tooling.install())?);
+    cargo.env("OVERLAY_PACKAGE", package);
+    cargo.env("OVERLAY_PLUGIN", upgrade::plugin(from, tooling)?);
+    cargo.env(binaries::FORMER, upgrade::programs(from)?);
+    alone.and(tallied(cargo, tally))
 }
 
 /// Containers of single hosts, and Docker's swarm.
@@ -287,8 +301,9 @@ fn with_docker(version: &str, run_options: &RunOptions<'_>, tally: &mut Tally) -
 
 /// Hosts with the package, whose swarm follows Docker's.
 fn one_swarm(version: &str, run_options: &RunOptions<'_>, tally: &mut Tally) -> Result<()> {
-    let mut cargo = tests(&["--test=one_swarm"], &["--ignored"], run_options.filter);
-    cargo.envs(engines(version, run_options.tooling.install())?);
+    let arguments = ["--ignored", "--test-threads=1"];
+    let mut cargo = tests(&["--test=one_swarm"], &arguments, run_options.filter);
+    cargo.envs(docker_swarm(version, run_options.tooling)?);
     let package = package::of_programs("named", workspace::root(), &Binaries::find()?)?;
     cargo.env("OVERLAY_PACKAGE", package);
     tallied(cargo, tally)
@@ -320,7 +335,7 @@ fn engines(version: &str, install: Install) -> Result<Vec<(&'static str, PathBuf
 
 /// As [`engines`], with the managed plugin.
 fn docker_swarm(version: &str, tooling: &ToolOptions) -> Result<Vec<(&'static str, PathBuf)>> {
-    let plugin = docker_plugin::make(&Binaries::find()?, tooling)?;
+    let plugin = docker_plugin::make(workspace::root(), &Binaries::find()?, tooling)?;
     let mut environment = engines(version, tooling.install())?;
     environment.push(("OVERLAY_PLUGIN", plugin));
     Ok(environment)

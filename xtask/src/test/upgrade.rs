@@ -9,7 +9,7 @@ use std::{
 use anyhow::{Context as _, Result, ensure};
 use overlay_tests::{Binaries, binaries};
 
-use crate::{package, process, workspace};
+use crate::{build::ToolOptions, docker_plugin, package, process, workspace};
 
 /// The first release: every later one can read its files.
 pub(super) const FIRST: &str = "5d0eb7a";
@@ -53,6 +53,12 @@ pub(super) fn package(commit: &str) -> Result<PathBuf> {
         "{commit} has no Debian package; the first release with one is {FIRST_PACKAGED}"
     );
     package::of_programs("former", &source, &Binaries::within(&programs(commit)?)?)
+}
+
+/// The managed plugin of `commit`, in place of this release's.
+pub(super) fn plugin(commit: &str, tooling: &ToolOptions) -> Result<PathBuf> {
+    let binaries = Binaries::within(&programs(commit)?)?;
+    docker_plugin::make(&source(commit)?, &binaries, tooling)
 }
 
 /// The directory with the files of `commit`.
