@@ -21,7 +21,7 @@ pub(crate) fn usual() -> Story {
             "web",
             &[On("front"), On("back"), Port(9000, Tcp), Replicas(2)],
         )
-        .service("db", &[Alias("back", "postgres")]);
+        .service("db", &[Alias("back", "postgres"), Port(9001, Udp)]);
     Story::new(stack, |stack| stack.with("web", &[Revised]), ("db", 2))
 }
 
