@@ -91,8 +91,7 @@ pub(super) fn predecessors<'a>(
         let is_in_the_way = if known.network.name == found.name {
             !is_same
         } else {
-            let is_used = present.iter().any(|it| it.name == known.network.name);
-            !is_used && meet(&known.network.subnets, &record.subnets)
+            meet(&known.network.subnets, &record.subnets)
         };
         is_gone && is_in_the_way
     };
@@ -167,6 +166,11 @@ mod tests {
         assert_eq!(replaced("blue", 2), ["blue", "red"]);
         assert_eq!(replaced("green", 2), ["red"]);
         assert_eq!(replaced("own", 3), [""; 0]);
+
+        let swapped = [network("blue", 2), network("red", 1)].map(|it| in_docker(&it));
+        let record = crate::docker::adoption::record(&swapped[0]);
+        let replaced = predecessors((&swapped[0], &record), &swapped, &networks);
+        assert_eq!(replaced, [&networks[0], &networks[1]]);
     }
 
     #[test]
