@@ -23,6 +23,7 @@ use tokio::{
 use tracing::{debug, info, warn};
 
 use super::{
+    ORIGIN,
     adoption::{difference, is_of_one_host},
     membership::{Invitation, Invited},
     moves::Move,
@@ -342,7 +343,7 @@ impl DockerDriver {
         let ranges = subnets.iter().filter_map(|subnet| offers.range(*subnet));
         let ranges = ranges.collect();
         offers.end(&subnets);
-        let record = NetworkRecord {
+        let mut record = NetworkRecord {
             subnets,
             ranges,
             gateways: gateways.map(|gateway| gateway.addr()).collect(),
@@ -360,6 +361,11 @@ impl DockerDriver {
             return Err(ApiError::conflict(format!(
                 "the cluster already has a different network named {name}: {difference}"
             )));
+        }
+        // Docker's swarm creates a network on a node again whenever a task needs it there. That task need not wait.
+        let mut networks = self.networks().into_iter();
+        if let Some(known) = networks.find(|known| known.labels.get(ORIGIN) == Some(&call.id)) {
+            record.network.get_or_insert(known.network.name);
         }
         *self.all_listed_at.lock() = Instant::now() + LISTED_WITHIN;
         let kept = self.records.networks.put(&call.id, record);
