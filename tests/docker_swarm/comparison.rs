@@ -22,6 +22,9 @@ use crate::{
 const PATIENCE: Duration = Duration::from_secs(15);
 const LOOKS: usize = 4;
 
+/// How often a story is told again that Docker itself has spoilt.
+const REPETITIONS: usize = 3;
+
 #[derive(Clone, Copy, Debug)]
 enum Step {
     Deploy,
@@ -69,8 +72,12 @@ pub(crate) fn run(scene: &Scene, story: &Story, number: usize, lane: u16) -> Res
         containers: Mutex::default(),
     };
     let mut report = comparison.report();
-    if !report.is_empty() && comparison.has_lost_container()? {
+    for _ in 0..REPETITIONS {
+        if report.is_empty() || !comparison.has_lost_container()? {
+            break;
+        }
         println!("note: Docker has lost track of a container of story {number}; repeating it");
+        comparison.containers.lock().clear();
         report = comparison.report();
     }
     ensure!(
@@ -94,7 +101,8 @@ impl Comparison<'_> {
         report
     }
 
-    /// If the start of a task is cancelled too late, Docker 28 takes its networks away and lets it run, with any driver.
+    /// Docker 28 starts a container again if a network was removed from its node just then. It may take the end of the
+    /// first attempt for that of the second, and then leaves the container running without networks, with any driver.
     fn has_lost_container(&self) -> Result<bool> {
         let search =
             "journalctl --unit=docker | grep -o 'cannot delete running task [0-9a-f]*' || true";
@@ -124,6 +132,10 @@ impl Comparison<'_> {
             let differences = self
                 .differences()
                 .with_context(|| format!("after {step:?}"))?;
+            ensure!(
+                differences.is_empty() || !self.has_lost_container()?,
+                "after {step:?}, Docker has lost track of a container"
+            );
             let new = differences
                 .into_iter()
                 .filter(|(difference, _)| known.insert(difference.clone()));
@@ -244,9 +256,12 @@ impl Comparison<'_> {
                 variant,
                 deployed: &deployed,
             };
-            let observation = view.observe()?;
-            Ok((deployed, observation))
-        })
+            match view.observe() {
+                // Waiting would not help.
+                Err(error) if self.has_lost_container()? => Ok(Err(error)),
+                observed => Ok(Ok((deployed, observed?))),
+            }
+        })?
     }
 
     /// Looks until the variants agree twice in a row, or for too long. Returns the differences with their observers.

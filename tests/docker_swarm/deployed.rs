@@ -61,6 +61,8 @@ pub(crate) struct Deployed {
     pub(crate) services: Vec<Service>,
     /// The names of the networks with our driver.
     pub(crate) our_networks: BTreeSet<String>,
+    /// The names of the internal networks.
+    pub(crate) internal_networks: BTreeSet<String>,
     /// The names of the networks with Docker's driver and several subnets.
     pub(crate) split_networks: BTreeSet<String>,
     /// The errors of tasks that have failed, by their IDs.
@@ -84,7 +86,9 @@ impl Deployed {
             });
             found.map(|network| text(&network["Name"])).collect()
         };
+        let internal = list(&networks).filter(|it| is_own(&it["Name"]) && it["Internal"] == true);
         let mut deployed = Self {
+            internal_networks: internal.map(|network| text(&network["Name"])).collect(),
             our_networks: named(Driver::Ours, 0),
             split_networks: named(Driver::Docker, 2),
             ..Self::default()
@@ -141,6 +145,18 @@ impl Deployed {
             }
         }
         Ok(deployed)
+    }
+
+    /// Whether a network of our driver leads this container outside.
+    pub(crate) fn has_our_way_out(&self, member: &Member) -> bool {
+        let mut networks = member.addresses.iter().map(|address| &address.network);
+        networks.any(|it| self.our_networks.contains(it) && !self.internal_networks.contains(it))
+    }
+
+    /// Whether a container is on internal networks of our driver alone.
+    pub(crate) fn is_enclosed(&self, member: &Member) -> bool {
+        let mut networks = member.addresses.iter().map(|address| &address.network);
+        networks.all(|it| self.our_networks.contains(it) && self.internal_networks.contains(it))
     }
 
     pub(crate) fn tasks<'d>(&'d self, service: &'d Service) -> impl Iterator<Item = &'d Member> {

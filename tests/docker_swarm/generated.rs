@@ -146,7 +146,13 @@ impl Generator {
             draft.networks = self.attachments(draft.name);
         }
         if self.chance(0.35) {
-            draft.endpoint = self.endpoint();
+            let endpoint = self.endpoint();
+            // With Docker's driver, other services lose names when their endpoint mode changes.
+            if matches!(draft.mode, Key::Replicas(_))
+                || endpoint.contains(&Key::Dnsrr) == draft.endpoint.contains(&Key::Dnsrr)
+            {
+                draft.endpoint = endpoint;
+            }
         }
         if self.chance(0.35) {
             draft.others = self.others(draft.mode);

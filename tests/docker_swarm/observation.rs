@@ -20,6 +20,9 @@ const STACK: &str = "app";
 
 const WAY_OUT: &str = "tcp to the client outside";
 
+/// Stands for our findings where docs/docker.md names a difference.
+const DOCUMENTED: &str = "a documented difference";
+
 /// Addresses, names, or those who answer.
 type Findings = BTreeSet<String>;
 
@@ -42,6 +45,11 @@ enum Means {
 impl Question {
     fn probe(label: String, line: String) -> Self {
         let means = Means::Probe(line);
+        Self { label, means }
+    }
+
+    fn documented(label: String) -> Self {
+        let means = Means::Implied(vec![(DOCUMENTED.to_owned(), None)]);
         Self { label, means }
     }
 
@@ -302,6 +310,13 @@ impl View<'_> {
             || self.scene.kernel.has_ipvs && !self.deployed.split_networks.contains(network)
     }
 
+    /// Whether a container of our variant has its default route on `docker_gwbridge`.
+    fn is_on_dockers_bridge(&self, member: &Member) -> bool {
+        self.variant.driver == Driver::Ours
+            && !self.deployed.has_our_way_out(member)
+            && !self.deployed.is_enclosed(member)
+    }
+
     /// The published ports, and those of all files that should be closed.
     fn ports(&self, observer: Option<&Member>) -> Vec<Question> {
         let keys = self.story.services().flat_map(|service| &service.keys);
@@ -361,8 +376,19 @@ impl View<'_> {
             .vips
             .iter()
             .any(|vip| self.is_balanced(&vip.network));
+        let differs_at_own_node = |observer: &Member| {
+            let is_on_bridge = |member: &Member| self.is_on_dockers_bridge(member);
+            self.deployed.is_enclosed(observer)
+                || port.protocol == Protocol::Udp
+                    && is_on_bridge(observer)
+                    && tasks().any(is_on_bridge)
+        };
         let question = |place| {
             let label = format!("{title} of {}", node(observer, place));
+            let is_near = |observer: &&Member| observer.place == place;
+            if observer.filter(is_near).is_some_and(differs_at_own_node) {
+                return Question::documented(label);
+            }
             if is_balanced {
                 let address = self.scene.hosts.address(place);
                 return Question::request(
@@ -410,7 +436,16 @@ impl View<'_> {
             let number = Some(port.published).filter(|number| *number != 0);
             let number = number.or(reported.map(|own| own.published));
             let node = format!("the node of {}", task.label);
-            questions.extend(number.map(|number| request(&node, task.place, number)));
+            let is_also_ingress = service
+                .ingress_ports
+                .iter()
+                .any(|other| (other.target, other.protocol) == (port.target, Protocol::Udp));
+            if port.protocol == Protocol::Udp && is_also_ingress && self.is_on_dockers_bridge(task)
+            {
+                questions.push(Question::documented(format!("{title} of {node}")));
+            } else {
+                questions.extend(number.map(|number| request(&node, task.place, number)));
+            }
         }
         if observer.is_none() && port.published != 0 {
             let idle = (0..NODES.len()).find(|place| {
@@ -463,7 +498,8 @@ impl Observation {
         let mut differences: BTreeMap<_, Vec<_>> = BTreeMap::new();
         for key in self.0.keys().chain(ours.0.keys()).collect::<BTreeSet<_>>() {
             let (dockers, ours) = (self.0.get(key), ours.0.get(key));
-            if dockers != ours && !prefers_our_network(story, dockers, ours) {
+            let is_documented = ours.is_some_and(|ours| ours.contains(DOCUMENTED));
+            if dockers != ours && !is_documented && !prefers_our_network(story, dockers, ours) {
                 let (question, observer) = key;
                 let difference = format!(
                     "{question}: with Docker's driver [{}], with ours [{}]",
