@@ -50,6 +50,8 @@ pub(crate) struct Member {
 pub(crate) struct Service {
     pub(crate) name: String,
     pub(crate) vips: Vec<Address>,
+    /// Each with the name of its network.
+    pub(crate) aliases: BTreeSet<(String, String)>,
     pub(crate) ingress_ports: Vec<Port>,
     /// Those that the file asks for; `published` is 0 if Docker chooses it.
     pub(crate) host_ports: Vec<Port>,
@@ -259,10 +261,16 @@ impl Member {
 
 impl Service {
     fn of(service: &Value, networks: &Value) -> Self {
-        let vips = list(&service["Endpoint"]["VirtualIPs"]).map(|vip| {
-            let network = list(networks).find(|network| network["Id"] == vip["NetworkID"]);
-            let name = network.map(|network| text(&network["Name"]));
-            Address::new(name.unwrap_or_default(), &vip["Addr"])
+        let name_of = |id: &Value| {
+            let network = list(networks).find(|network| network["Id"] == *id);
+            network
+                .map(|network| text(&network["Name"]))
+                .unwrap_or_default()
+        };
+        let vips = list(&service["Endpoint"]["VirtualIPs"]);
+        let vips = vips.map(|vip| Address::new(name_of(&vip["NetworkID"]), &vip["Addr"]));
+        let aliases = list(&service["Spec"]["TaskTemplate"]["Networks"]).flat_map(|network| {
+            list(&network["Aliases"]).map(|alias| (text(alias), name_of(&network["Target"])))
         });
         let ports = |mode: &str| {
             let ports = list(&service["Endpoint"]["Ports"]);
@@ -274,6 +282,7 @@ impl Service {
         Self {
             name: text(&service["Spec"]["Name"]),
             vips: vips.collect(),
+            aliases: aliases.collect(),
             ingress_ports: ports("ingress"),
             host_ports: ports("host"),
         }

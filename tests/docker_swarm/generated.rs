@@ -146,13 +146,7 @@ impl Generator {
             draft.networks = self.attachments(draft.name);
         }
         if self.chance(0.35) {
-            let endpoint = self.endpoint();
-            // With Docker's driver, other services lose names when their endpoint mode changes.
-            if matches!(draft.mode, Key::Replicas(_))
-                || endpoint.contains(&Key::Dnsrr) == draft.endpoint.contains(&Key::Dnsrr)
-            {
-                draft.endpoint = endpoint;
-            }
+            draft.endpoint = self.endpoint();
         }
         if self.chance(0.35) {
             draft.others = self.others(draft.mode);

@@ -26,9 +26,13 @@ const DOCUMENTED: &str = "a documented difference";
 /// Addresses, names, or those who answer.
 type Findings = BTreeSet<String>;
 
-/// The findings by question and observer.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Observation(BTreeMap<(String, String), Findings>);
+pub(crate) struct Observation {
+    /// By question and observer.
+    findings: BTreeMap<(String, String), Findings>,
+    /// Observers, and containers on their networks whose names they do not find.
+    unknown: BTreeSet<(String, String)>,
+}
 
 struct Question {
     label: String,
@@ -83,14 +87,70 @@ impl View<'_> {
             found.collect::<Result<Vec<_>>>()
         })?;
         let plain = |text: &str| text.replace(&self.variant.name, STACK);
-        let mut observation = BTreeMap::new();
-        for (observer, found) in found {
+        let mut observation = Observation {
+            findings: BTreeMap::new(),
+            unknown: BTreeSet::new(),
+        };
+        for (observer, mut found) in found {
+            if self.variant.driver == Driver::Docker {
+                self.remove_former_aliases(&mut found);
+            }
+            let unknown = self.neighbours(observer).filter(|other| {
+                let name = found.get(&format!("name of {}", other.label));
+                name.is_some_and(Findings::is_empty)
+            });
+            let unknown = unknown.map(|other| (plain(observer), plain(&other.label)));
+            observation.unknown.extend(unknown);
             for (question, findings) in found {
                 let findings = findings.iter().map(|finding| plain(finding)).collect();
-                observation.insert((plain(&question), plain(observer)), findings);
+                let key = (plain(&question), plain(observer));
+                observation.findings.insert(key, findings);
             }
         }
-        Ok(Observation(observation))
+        Ok(observation)
+    }
+
+    /// The containers that share a network with the one that has this label.
+    fn neighbours(&self, label: &str) -> impl Iterator<Item = &Member> {
+        let members = self.deployed.members.iter();
+        let own = members.clone().filter(|member| member.label == label);
+        let own = own.flat_map(|member| &member.addresses);
+        let mut own: BTreeSet<_> = own.map(|address| address.network.as_str()).collect();
+        own.remove(INGRESS);
+        members.filter(move |other| {
+            other
+                .addresses
+                .iter()
+                .any(|it| own.contains(it.network.as_str()))
+        })
+    }
+
+    /// Docker's resolver may keep an alias that a service no longer has.
+    fn remove_former_aliases(&self, found: &mut BTreeMap<String, Findings>) {
+        let keys = self.story.services().flat_map(|service| &service.keys);
+        for key in keys {
+            let Key::Alias(_, alias) = *key else {
+                continue;
+            };
+            let is_former = |finding: &String| {
+                let Some((holder, network)) = finding.rsplit_once(" on ") else {
+                    return false;
+                };
+                let name = holder
+                    .trim_start_matches("virtual IP of ")
+                    .split('#')
+                    .next();
+                let mut services = self.deployed.services.iter();
+                let service = services.find(|service| Some(service.name.as_str()) == name);
+                service
+                    .is_some_and(|it| !it.aliases.contains(&(alias.to_owned(), network.to_owned())))
+            };
+            for question in [format!("name {alias}"), format!("name tasks.{alias}")] {
+                if let Some(findings) = found.get_mut(&question) {
+                    findings.retain(|finding| !is_former(finding));
+                }
+            }
+        }
     }
 
     /// The label of the observer and its findings by question. `None` is the client outside.
@@ -488,6 +548,40 @@ fn prefers_our_network(story: &Story, dockers: Option<&Findings>, ours: Option<&
 }
 
 impl Observation {
+    /// Docker's resolver may never hear of a task on another node, or of the virtual IP of a service that had none.
+    /// Whether that is all that it lacks of our answer.
+    fn only_lacks_unknown(
+        &self,
+        story: &Story,
+        key: &(String, String),
+        ours: Option<&Findings>,
+    ) -> bool {
+        let (Some(dockers), Some(ours)) = (self.findings.get(key), ours) else {
+            return false;
+        };
+        let (question, observer) = key;
+        let is_of_unknown = |finding: &String| {
+            let unknown = self.unknown.iter().filter(|(by, _)| by == observer);
+            unknown.map(|(_, task)| task).any(|task| {
+                let service = task.split('#').next().unwrap_or_default();
+                finding.contains(task) || finding.starts_with(&format!("virtual IP of {service} "))
+            })
+        };
+        let is_new_vip = |finding: &String| {
+            let mut once_dnsrr = story.services().filter(|it| it.keys.contains(&Key::Dnsrr));
+            once_dnsrr.any(|it| finding.starts_with(&format!("virtual IP of {STACK}_{} ", it.name)))
+        };
+        let is_request = [Protocol::Tcp, Protocol::Udp]
+            .map(Protocol::name)
+            .iter()
+            .any(|name| question.starts_with(name));
+        !is_request
+            && dockers.is_subset(ours)
+            && ours
+                .difference(dockers)
+                .all(|it| is_of_unknown(it) || is_new_vip(it))
+    }
+
     /// The observers that see each difference from `ours`, by its description.
     pub(crate) fn differences(&self, ours: &Self, story: &Story) -> BTreeMap<String, Vec<String>> {
         let show = |findings: Option<&Findings>| match findings {
@@ -496,10 +590,15 @@ impl Observation {
             Some(findings) => findings.iter().cloned().collect::<Vec<_>>().join(", "),
         };
         let mut differences: BTreeMap<_, Vec<_>> = BTreeMap::new();
-        for key in self.0.keys().chain(ours.0.keys()).collect::<BTreeSet<_>>() {
-            let (dockers, ours) = (self.0.get(key), ours.0.get(key));
+        let keys = self.findings.keys().chain(ours.findings.keys());
+        for key in keys.collect::<BTreeSet<_>>() {
+            let (dockers, ours) = (self.findings.get(key), ours.findings.get(key));
             let is_documented = ours.is_some_and(|ours| ours.contains(DOCUMENTED));
-            if dockers != ours && !is_documented && !prefers_our_network(story, dockers, ours) {
+            if dockers != ours
+                && !is_documented
+                && !self.only_lacks_unknown(story, key, ours)
+                && !prefers_our_network(story, dockers, ours)
+            {
                 let (question, observer) = key;
                 let difference = format!(
                     "{question}: with Docker's driver [{}], with ours [{}]",
