@@ -239,14 +239,18 @@ fn a_swarm_that_was_formed_by_hand_moves_from_the_plugin_to_the_package_and_foll
         );
         scene.await_success(place, "overlay endpoint ls | grep web");
     }
-    scene.sh(A, "docker service scale web=3");
-    scene.await_success(A, "overlay service ls | grep 3/3");
+    scene.await_success(A, "overlay service ls | grep 2/2");
     load.stop().expect("requests").assert_answered();
+    scene.sh(A, "docker service scale --detach web=3");
+    scene.await_success(A, "overlay service ls | grep 3/3");
     assert_eq!(scene.sh(A, "overlay node ls --quiet"), nodes);
 
     scene.sh(A, "docker node update --availability pause b");
     scene.await_success(A, "overlay doctor | grep 'node b has the availability'");
+    scene.sh(A, "docker node update --availability active b");
     scene.sh(A, "overlay swarm update --follow-docker");
+    scene.await_success(A, "overlay node inspect b | grep overlay.docker");
+    scene.sh(A, "docker node update --availability pause b");
     scene.await_nodes(A, "a:Active:Leader b:Pause:");
 }
 

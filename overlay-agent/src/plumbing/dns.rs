@@ -14,8 +14,9 @@ use std::{
 use overlay_kernel::netlink::{Error, Namespace, Socket, VethPair};
 
 use super::{
+    alias::alias,
     gateway::{
-        DNS_V4, DNS_V6, FAR_MAC, GatewayError, MTU, NEAR_MAC, alias, configure_end, delete,
+        DNS_V4, DNS_V6, FAR_MAC, GatewayError, MTU, NEAR_MAC, configure_end, delete,
         ensure_address, find_own,
     },
     hops::{NextHop, ensure_route},

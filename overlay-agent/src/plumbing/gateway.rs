@@ -15,6 +15,7 @@ use overlay_kernel::netlink::{Error, Link, LinkFlags, Namespace, Socket, VethPai
 use overlay_model::{MASQUERADE_PORTS, MacAddress, Protocol, TransitPools, chain};
 
 use super::{
+    alias::{alias, other_owner},
     dns,
     dns::DnsPair,
     hops::{ensure_pool, remove_other_pools, remove_policy_rules},
@@ -41,9 +42,6 @@ pub(crate) const DNS_V4: Ipv4Addr = Ipv4Addr::new(169, 254, 53, 53);
 pub(crate) const DNS_V6: Ipv6Addr = Ipv6Addr::new(0xfd6f, 0x7665, 0x726c, 0x53, 0, 0, 0, 0x53);
 pub(crate) const DNS_ADDRESSES: [IpAddr; 2] = [IpAddr::V4(DNS_V4), IpAddr::V6(DNS_V6)];
 pub(crate) const DNS_PORT: u16 = 53;
-
-/// Prefix of the alias; the run directory follows.
-const ALIAS: &str = "overlay ";
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum GatewayError {
@@ -307,22 +305,13 @@ pub(super) fn find_own(
     let Some(link) = socket.find_link(name)? else {
         return Ok(None);
     };
-    let owner = link
-        .alias
-        .as_deref()
-        .and_then(|alias| alias.strip_prefix(ALIAS));
-    let is_ours = owner.is_none_or(|owner| Path::new(owner) == run_dir);
+    let is_ours = other_owner(&link, run_dir).is_none();
     let is_pair = link.kind.as_deref() == Some("veth") && link.mac == Some(mac);
     if is_ours && is_pair {
         Ok(Some(link))
     } else {
         Err(GatewayError::Foreign { name })
     }
-}
-
-/// The alias of interfaces that belong to the agent with this run directory.
-pub(super) fn alias(run_dir: &Path) -> String {
-    format!("{ALIAS}{}", run_dir.display())
 }
 
 fn create(socket: &mut Socket) -> Result<Link, GatewayError> {

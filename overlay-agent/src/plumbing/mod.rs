@@ -1,5 +1,6 @@
 //! The host's network: the devices, rules and settings that the agent creates, and the underlay that it reads.
 
+mod alias;
 #[cfg(test)]
 mod datapath_tests;
 mod dns;

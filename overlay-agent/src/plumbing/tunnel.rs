@@ -2,7 +2,7 @@
 //! port open: otherwise the kernel would not aggregate tunnelled packets (GRO). Its alias names the agent that owns
 //! this namespace.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use nix::libc;
 use overlay_datapath::control::Action;
@@ -10,6 +10,7 @@ use overlay_kernel::netlink::{Error, Link, Socket, VxlanDevice, VxlanSettings};
 use overlay_model::chain;
 
 use super::{
+    alias::{alias, other_owner},
     port_users::{PortHolder, holder},
     sysctl::{forward, set_ipv6},
 };
@@ -20,9 +21,6 @@ pub(crate) const NAME: &str = "ovl-vxlan";
 /// The kernel's maximum: a packet too big for the underlay is then fragmented on the outside instead of being
 /// refused.
 const MTU: u32 = 65_485;
-
-/// Prefix of the alias; the run directory follows.
-const ALIAS: &str = "overlay ";
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum TunnelError {
@@ -114,15 +112,11 @@ impl Tunnel {
         if !link.vxlan.is_some_and(|settings| settings.is_external) {
             return Err(TunnelError::Foreign);
         }
-        let owner = link
-            .alias
-            .as_deref()
-            .and_then(|alias| alias.strip_prefix(ALIAS));
-        match owner.map(Path::new) {
-            Some(owner) if owner != self.run_dir => Err(TunnelError::OtherAgent {
+        match other_owner(&link, &self.run_dir) {
+            Some(owner) => Err(TunnelError::OtherAgent {
                 run_dir: owner.to_owned(),
             }),
-            Some(_) | None => Ok(Some(link)),
+            None => Ok(Some(link)),
         }
     }
 
@@ -147,7 +141,7 @@ impl Tunnel {
 
     /// Returns whether anything changed.
     fn configure(&self, socket: &mut Socket, link: &Link) -> Result<bool, TunnelError> {
-        let alias = format!("{ALIAS}{}", self.run_dir.display());
+        let alias = alias(&self.run_dir);
         let has_alias = link.alias.as_ref() == Some(&alias);
         let has_mtu = link.mtu == MTU;
         if !has_alias {
