@@ -102,7 +102,7 @@ impl Comparison<'_> {
     }
 
     /// Docker 28 starts a container again if a network was removed from its node just then. It may take the end of the
-    /// first attempt for that of the second, and then leaves the container running without networks, with any driver.
+    /// first attempt for that of the second, and then leaves the container running without networks.
     fn has_lost_container(&self) -> Result<bool> {
         let search =
             "journalctl --unit=docker | grep -o 'cannot delete running task [0-9a-f]*' || true";
