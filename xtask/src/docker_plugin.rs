@@ -54,18 +54,28 @@ pub(crate) fn run(options: &Options) -> Result<()> {
     } else {
         package::programs(&options.tooling)?
     };
-    let directory = make(workspace::root(), &binaries, &options.tooling)?;
+    let directory = make(&binaries, &options.tooling)?;
     let shown = workspace::relative(&directory);
     println!("built {shown}; to install it, run this on each host:");
     println!("  docker plugin create {NAME} {shown} && docker plugin enable {NAME}");
     Ok(())
 }
 
-/// Makes the directory of which `docker plugin create` makes the plugin. `source` has the files of the programs' release.
-pub(crate) fn make(source: &Path, binaries: &Binaries, tooling: &ToolOptions) -> Result<PathBuf> {
+/// Makes the directory of which `docker plugin create` makes the plugin.
+pub(crate) fn make(binaries: &Binaries, tooling: &ToolOptions) -> Result<PathBuf> {
+    of_release("plugin", workspace::root(), binaries, tooling)
+}
+
+/// The same, in a directory of this name. `source` has the files of the programs' release.
+pub(crate) fn of_release(
+    name: &str,
+    source: &Path,
+    binaries: &Binaries,
+    tooling: &ToolOptions,
+) -> Result<PathBuf> {
     packages::ensure(&["binutils", "nftables"], tooling.install())?;
     let _lock = workspace::lock("docker-plugin")?;
-    let directory = workspace::target_dir("docker-plugin").join("plugin");
+    let directory = workspace::target_dir("docker-plugin").join(name);
     if directory.exists() {
         fs::remove_dir_all(&directory)
             .with_context(|| format!("could not remove {}", directory.display()))?;

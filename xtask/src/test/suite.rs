@@ -335,7 +335,7 @@ fn engines(version: &str, install: Install) -> Result<Vec<(&'static str, PathBuf
 
 /// As [`engines`], with the managed plugin.
 fn docker_swarm(version: &str, tooling: &ToolOptions) -> Result<Vec<(&'static str, PathBuf)>> {
-    let plugin = docker_plugin::make(workspace::root(), &Binaries::find()?, tooling)?;
+    let plugin = docker_plugin::make(&Binaries::find()?, tooling)?;
     let mut environment = engines(version, tooling.install())?;
     environment.push(("OVERLAY_PLUGIN", plugin));
     Ok(environment)

@@ -55,10 +55,10 @@ pub(super) fn package(commit: &str) -> Result<PathBuf> {
     package::of_programs("former", &source, &Binaries::within(&programs(commit)?)?)
 }
 
-/// The managed plugin of `commit`, in place of this release's.
+/// The managed plugin of `commit`.
 pub(super) fn plugin(commit: &str, tooling: &ToolOptions) -> Result<PathBuf> {
     let binaries = Binaries::within(&programs(commit)?)?;
-    docker_plugin::make(&source(commit)?, &binaries, tooling)
+    docker_plugin::of_release("former", &source(commit)?, &binaries, tooling)
 }
 
 /// The directory with the files of `commit`.
