@@ -76,7 +76,10 @@ pub(crate) fn run(scene: &Scene, story: &Story, number: usize, lane: u16) -> Res
         if report.is_empty() || !comparison.has_lost_container()? {
             break;
         }
-        println!("note: Docker has lost track of a container of story {number}; repeating it");
+        println!(
+            "note: Docker has lost track of a container of story {number}; repeating it after:\n{}",
+            report.join("\n")
+        );
         comparison.containers.lock().clear();
         report = comparison.report();
     }

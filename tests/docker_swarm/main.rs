@@ -31,7 +31,7 @@ use overlay_tests::harness;
 use self::{scene::Scene, stack::Story};
 
 /// Tests that run at the same time: each waits for Docker most of the time.
-const LANES: u16 = 3;
+const LANES: u16 = 4;
 
 enum Test {
     Plain(fn(&Scene) -> Result<()>),

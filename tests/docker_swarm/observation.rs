@@ -569,14 +569,20 @@ impl Observation {
         };
         let is_new_vip = |finding: &String| {
             let mut once_dnsrr = story.services().filter(|it| it.keys.contains(&Key::Dnsrr));
-            once_dnsrr.any(|it| finding.starts_with(&format!("virtual IP of {STACK}_{} ", it.name)))
+            let request = (format!("tcp to the {finding}"), observer.clone());
+            let is_reached = self.findings.get(&request).is_some_and(|it| !it.is_empty());
+            is_reached
+                && once_dnsrr
+                    .any(|it| finding.starts_with(&format!("virtual IP of {STACK}_{} ", it.name)))
         };
         let is_request = [Protocol::Tcp, Protocol::Udp]
             .map(Protocol::name)
             .iter()
             .any(|name| question.starts_with(name));
+        // If it lacks all, it answers from the next network that has the name.
+        let is_from_next_network = !ours.is_empty() && dockers.is_disjoint(ours);
         !is_request
-            && dockers.is_subset(ours)
+            && (dockers.is_subset(ours) || is_from_next_network)
             && ours
                 .difference(dockers)
                 .all(|it| is_of_unknown(it) || is_new_vip(it))

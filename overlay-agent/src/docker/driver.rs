@@ -18,7 +18,7 @@ use overlay_model::{ClusterNetwork, MacAddress, Place, SHORT_ID};
 use parking_lot::Mutex;
 use tokio::{
     sync::{Notify, mpsc},
-    time::{Instant, timeout},
+    time::{Instant, timeout, timeout_at},
 };
 use tracing::{debug, info, warn};
 
@@ -29,6 +29,7 @@ use super::{
     moves::Move,
     pools::Offers,
     restarts::Restarts,
+    sync::ClusterChanges,
 };
 use crate::{
     agent::{
@@ -133,6 +134,21 @@ impl DockerDriver {
         let mut networks = self.networks().into_iter();
         let found = networks.find(|known| known.network.name == name);
         found.ok_or_else(|| refusals::no_network(name))
+    }
+
+    /// A manager may have removed a network just when Docker's swarm got one of the same name. It creates it again then.
+    async fn wait_for_network(&self, name: &str) -> Result<ClusterNetwork, ApiError> {
+        let mut changes = ClusterChanges::new(&self.agent);
+        let deadline = Instant::now() + SET_UP_TIMEOUT;
+        loop {
+            let found = self.network(name);
+            if found.is_ok()
+                || !self.is_for_swarm()
+                || timeout_at(deadline, changes.next()).await.is_err()
+            {
+                return found;
+            }
+        }
     }
 
     fn network_with(&self, subnet: IpNet) -> Option<ClusterNetwork> {
@@ -413,7 +429,7 @@ impl DockerDriver {
         self.plane().await?;
         let record = self.records.endpoints.get(&call.id);
         let record = record.ok_or_else(|| ApiError::not_found("endpoint not found"))?;
-        let network = self.network(&record.network)?;
+        let network = self.wait_for_network(&record.network).await?;
         let name = call.id.get(..SHORT_ID).unwrap_or(&call.id).to_owned();
         let request = AttachRequest {
             netns: call.sandbox_key.clone().into(),

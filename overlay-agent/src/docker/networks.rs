@@ -378,6 +378,14 @@ impl<'a> Networks<'a> {
         Ok(())
     }
 
+    /// Whether Docker has a network of this name again. Other nodes may already take the old one for it.
+    async fn has_successor(&self, name: &str) -> Result<bool, EngineError> {
+        let mut listed = self.engine.networks().await?.objects.into_iter();
+        Ok(listed.any(|found| {
+            found.name == name && (found.driver.is_empty() || is_our_driver(&found.driver))
+        }))
+    }
+
     /// Removes networks of the cluster that Docker's swarm has no longer, as soon as nobody uses them. Only managers of
     /// both swarms know and may do that.
     async fn remove_gone(&mut self, networks: &[ClusterNetwork]) -> Result<(), EngineError> {
@@ -402,7 +410,7 @@ impl<'a> Networks<'a> {
             let name = &known.network.name;
             let since = *self.gone.entry(name.clone()).or_insert_with(Instant::now);
             self.look_again(GONE_AFTER);
-            if since.elapsed() < GONE_AFTER {
+            if since.elapsed() < GONE_AFTER || self.has_successor(name).await? {
                 continue;
             }
             match self.driver.agent.remove_unused(known).await {

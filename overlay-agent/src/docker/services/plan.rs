@@ -159,7 +159,9 @@ impl Survey {
             match option {
                 _ if labelled.contains(&option) => {}
                 "drain" => asked.drain_s = Some(DRAIN_S),
-                "dsr" => drop(asked.options.insert(option.to_owned(), "false".to_owned())),
+                ClusterService::DSR => {
+                    drop(asked.options.insert(option.to_owned(), "false".to_owned()))
+                }
                 "vip" | "balance" => drop(asked.options.insert(option.to_owned(), String::new())),
                 _ => {}
             }

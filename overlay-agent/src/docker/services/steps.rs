@@ -141,7 +141,7 @@ impl Wanted {
 
 fn has_option(known: &ClusterService, name: &str, value: &str) -> bool {
     match name {
-        "dsr" => known.direct_return == (value == "true"),
+        ClusterService::DSR => known.direct_return == (value == "true"),
         _ => known.options.get(name).map_or("", String::as_str) == value,
     }
 }
