@@ -547,6 +547,17 @@ fn prefers_our_network(story: &Story, dockers: Option<&Findings>, ours: Option<&
     are_on(dockers, true) && are_on(ours, false)
 }
 
+fn is_request(question: &str) -> bool {
+    let protocols = [Protocol::Tcp, Protocol::Udp].map(Protocol::name);
+    protocols.iter().any(|name| question.starts_with(name))
+}
+
+/// Whether a finding names a task, or the virtual IP of its service.
+fn concerns(finding: &str, task: &str) -> bool {
+    let service = task.split('#').next().unwrap_or_default();
+    finding.contains(task) || finding.starts_with(&format!("virtual IP of {service} "))
+}
+
 impl Observation {
     /// Docker's resolver may never hear of a task on another node, or of the virtual IP of a service that had none.
     /// Whether that is all that it lacks of our answer.
@@ -562,10 +573,9 @@ impl Observation {
         let (question, observer) = key;
         let is_of_unknown = |finding: &String| {
             let unknown = self.unknown.iter().filter(|(by, _)| by == observer);
-            unknown.map(|(_, task)| task).any(|task| {
-                let service = task.split('#').next().unwrap_or_default();
-                finding.contains(task) || finding.starts_with(&format!("virtual IP of {service} "))
-            })
+            unknown
+                .map(|(_, task)| task)
+                .any(|task| concerns(finding, task))
         };
         let is_new_vip = |finding: &String| {
             let mut once_dnsrr = story.services().filter(|it| it.keys.contains(&Key::Dnsrr));
@@ -575,33 +585,62 @@ impl Observation {
                 && once_dnsrr
                     .any(|it| finding.starts_with(&format!("virtual IP of {STACK}_{} ", it.name)))
         };
-        let is_request = [Protocol::Tcp, Protocol::Udp]
-            .map(Protocol::name)
-            .iter()
-            .any(|name| question.starts_with(name));
         // If it lacks all, it answers from the next network that has the name.
         let is_from_next_network = !ours.is_empty() && dockers.is_disjoint(ours);
-        !is_request
+        !is_request(question)
             && (dockers.is_subset(ours) || is_from_next_network)
             && ours
                 .difference(dockers)
                 .all(|it| is_of_unknown(it) || is_new_vip(it))
     }
 
-    /// The observers that see each difference from `ours`, by its description.
-    pub(crate) fn differences(&self, ours: &Self, story: &Story) -> BTreeMap<String, Vec<String>> {
+    /// Our variant asks Docker's resolver about networks of Docker's driver, so it may lack their tasks, too. Whether
+    /// that is all that it lacks of Docker's answer.
+    fn only_lacks_on_dockers_network(
+        &self,
+        story: &Story,
+        (question, observer): &(String, String),
+        dockers: Option<&Findings>,
+    ) -> bool {
+        let answer = |question: &str| self.findings.get(&(question.to_owned(), observer.clone()));
+        let (Some(dockers), Some(ours)) = (dockers, answer(question)) else {
+            return false;
+        };
+        let networks = story.networks();
+        let mut networks = networks.iter().filter(|it| it.has(NetworkKey::OfDocker));
+        networks.any(|network| {
+            let network = network.name_in(STACK);
+            let has_name = |task: &str| {
+                let name = answer(&format!("name for the address of {task} on {network}"));
+                name.map(|name| !name.is_empty())
+            };
+            let tasks = self.findings.keys().map(|(_, task)| task);
+            let unknown: BTreeSet<_> = tasks.filter(|it| has_name(it) == Some(false)).collect();
+            let is_of_unknown = |finding: &String| {
+                finding.ends_with(&network) && unknown.iter().any(|task| concerns(finding, task))
+            };
+            has_name(observer) == Some(true)
+                && !is_request(question)
+                && ours.is_subset(dockers)
+                && dockers.difference(ours).all(is_of_unknown)
+        })
+    }
+
+    /// The observers that see each difference from our variant, `other`, by its description.
+    pub(crate) fn differences(&self, other: &Self, story: &Story) -> BTreeMap<String, Vec<String>> {
         let show = |findings: Option<&Findings>| match findings {
             None => "cannot be asked".to_owned(),
             Some(findings) if findings.is_empty() => "nothing".to_owned(),
             Some(findings) => findings.iter().cloned().collect::<Vec<_>>().join(", "),
         };
         let mut differences: BTreeMap<_, Vec<_>> = BTreeMap::new();
-        let keys = self.findings.keys().chain(ours.findings.keys());
+        let keys = self.findings.keys().chain(other.findings.keys());
         for key in keys.collect::<BTreeSet<_>>() {
-            let (dockers, ours) = (self.findings.get(key), ours.findings.get(key));
+            let (dockers, ours) = (self.findings.get(key), other.findings.get(key));
             let is_documented = ours.is_some_and(|ours| ours.contains(DOCUMENTED));
             if dockers != ours
                 && !is_documented
+                && !other.only_lacks_on_dockers_network(story, key, dockers)
                 && !self.only_lacks_unknown(story, key, ours)
                 && !prefers_our_network(story, dockers, ours)
             {
