@@ -73,11 +73,14 @@ pub(crate) fn run(scene: &Scene, story: &Story, number: usize, lane: u16) -> Res
     };
     let mut report = comparison.report();
     for _ in 0..REPETITIONS {
-        if report.is_empty() || !comparison.has_lost_container()? {
+        if report.is_empty()
+            || !(report.iter().all(|line| may_be_dockers_race(line))
+                || comparison.has_lost_container()?)
+        {
             break;
         }
         println!(
-            "note: Docker has lost track of a container of story {number}; repeating it after:\n{}",
+            "note: repeating story {number}, which a race in Docker may have spoilt:\n{}",
             report.join("\n")
         );
         comparison.containers.lock().clear();
@@ -90,6 +93,15 @@ pub(crate) fn run(scene: &Scene, story: &Story, number: usize, lane: u16) -> Res
         report.join("\n")
     );
     Ok(())
+}
+
+/// Docker's resolver may lose a name when a service changes, and Docker's managers may give an address away that a
+/// node still holds, or miss an attachment to their own driver. Errors of our driver begin with `remote:`. A fault of ours would show in each repetition.
+fn may_be_dockers_race(difference: &str) -> bool {
+    difference.contains(", name ") && difference.contains("with Docker's driver [nothing]")
+        || difference.contains("container networking: Address already in use")
+        || difference.contains("with overlay: ")
+            && difference.contains("attaching to network failed")
 }
 
 impl Comparison<'_> {

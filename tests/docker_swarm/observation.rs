@@ -145,10 +145,18 @@ impl View<'_> {
                 service
                     .is_some_and(|it| !it.aliases.contains(&(alias.to_owned(), network.to_owned())))
             };
-            for question in [format!("name {alias}"), format!("name tasks.{alias}")] {
-                if let Some(findings) = found.get_mut(&question) {
-                    findings.retain(|finding| !is_former(finding));
-                }
+            let is_for_alias = |question: &str| {
+                let name = question
+                    .trim_start_matches("name ")
+                    .trim_start_matches("tasks.");
+                name.strip_prefix(alias)
+                    .is_some_and(|rest| rest.is_empty() || rest.starts_with('.'))
+            };
+            for (_, findings) in found
+                .iter_mut()
+                .filter(|(question, _)| is_for_alias(question))
+            {
+                findings.retain(|finding| !is_former(finding));
             }
         }
     }
