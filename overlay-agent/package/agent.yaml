@@ -59,7 +59,7 @@
 #  upstream: [192.0.2.53]        # example: resolvers for external names, by default the host's
 
 #services:
-#  socket_lb: true               # choose a task when a process connects
+#  socket_lb: null               # choose a task when a process connects; true: also for virtual IPs
 #  packet_lb: true               # choose a task on the first packet if socket_lb does not apply
 #  xdp: off                      # `auto` or `on`: forward published ports in the network card's driver
 #  timeouts:                     # idle timeouts for flows

@@ -40,6 +40,8 @@ pub(crate) fn attachment(number: u8) -> Attachment {
         ports: Vec::new(),
         encrypted: false,
         is_dockers: false,
+        is_unchecked: false,
+        groups: [].into(),
         transit: None,
     }
 }

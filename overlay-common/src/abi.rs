@@ -147,9 +147,20 @@ pub mod map {
     pub const CONNECTION: &str = "CONNECTION";
     /// `SocketDestinationKey` → `SocketDestination`: the entries of `BELIEVED` that end with a socket.
     pub const SOCKET_END: &str = "SOCKET_END";
+    /// `StationKey` → `u32` interface index: the Ethernet addresses of this node's endpoints.
+    pub const STATION: &str = "STATION";
+    /// `StationKey` → `Learned`: other Ethernet addresses that the programs have seen.
+    pub const LEARNED: &str = "LEARNED";
+    /// `u32` interface index → `u64` Ethernet address: where an endpoint without a source check has moved its own IP
+    /// addresses.
+    pub const ANNOUNCED_MAC: &str = "ANNOUNCED_MAC";
+    /// `ListenerKey` → `u32`: who gets copies of multicast and broadcast frames.
+    pub const LISTENER: &str = "LISTENER";
+    /// Ring buffer of `u32` interface indexes: endpoints that have joined or left a multicast group.
+    pub const MEMBERSHIP: &str = "MEMBERSHIP";
 
     /// Every map of the object that is pinned.
-    pub const ALL: [&str; 33] = [
+    pub const ALL: [&str; 38] = [
         ENDPOINT,
         INTERFACE,
         ROUTE,
@@ -183,6 +194,11 @@ pub mod map {
         CLIENT,
         SOCKET_END,
         PEER_DEVICE,
+        STATION,
+        LEARNED,
+        ANNOUNCED_MAC,
+        LISTENER,
+        MEMBERSHIP,
     ];
 }
 

@@ -31,7 +31,9 @@ shared! {
         pub earlier_flows: u16,
         /// 1 if VXLAN is left to the kernel's device, else 0.
         pub kernel_vxlan: u16,
+        /// 1 if containers' sockets are redirected from virtual addresses to tasks, else 0.
+        pub container_sockets: u16,
         /// Zero.
-        pub _reserved: [u8; 4],
+        pub _reserved: [u8; 2],
     }
 }

@@ -34,6 +34,12 @@ pub const ENDPOINT_BALANCED: u16 = 1;
 /// [`Endpoint::flags`]: its network is encrypted on the underlay.
 pub const ENDPOINT_ENCRYPTED: u16 = 2;
 
+/// [`Endpoint::flags`]: it has no source check, so it may have announced another Ethernet address.
+pub const ENDPOINT_UNCHECKED: u16 = 4;
+
+/// [`Endpoint::flags`]: a process captures at its host end, so its packets must pass there.
+pub const ENDPOINT_CAPTURED: u16 = 8;
+
 /// Bits of [`Endpoint::flags`] with a number that is made of the key.
 const KEY_BITS: u16 = 0xfff0;
 

@@ -29,3 +29,6 @@ shared! {
 
 /// [`Interface::flags`]: its network is encrypted on the underlay.
 pub const INTERFACE_ENCRYPTED: u16 = 1;
+
+/// [`Interface::flags`]: it may also send from addresses that belong to nobody else.
+pub const INTERFACE_UNCHECKED: u16 = 2;

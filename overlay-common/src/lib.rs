@@ -23,5 +23,6 @@ pub mod reason;
 pub mod route;
 pub mod service;
 pub mod socket;
+pub mod switch;
 pub mod traffic;
 pub mod walk;

@@ -33,13 +33,13 @@ reasons! {
     /// The host-side interface is not in `INTERFACE`.
     UnknownInterface = 2, "unknown-interface", "the endpoint is being attached or was removed; run `overlay audit` to repair the tables";
     /// The Ethernet source is not the endpoint's.
-    SpoofedMac = 3, "spoofed-mac", "the container used a source MAC address that is not its own";
+    SpoofedMac = 3, "spoofed-mac", "the container used a source MAC address that is not its own; source-check=off allows unused addresses";
     /// The IP source (or ARP sender) is not the endpoint's.
-    SpoofedAddress = 4, "spoofed-address", "the container used a source IP address that is not its own";
+    SpoofedAddress = 4, "spoofed-address", "the container used a source IP address that is not its own; source-check=off allows unused addresses";
     /// No endpoint and no route has the destination.
     NoRoute = 5, "no-route", "no endpoint in the network has this address; see `overlay explain`";
-    /// Broadcast and multicast are not forwarded.
-    Multicast = 6, "multicast", "broadcast and multicast are not forwarded";
+    /// Nobody listens to a multicast or broadcast frame, or it is a membership report.
+    Multicast = 6, "multicast", "no other endpoint listens to the group; listeners on other nodes need a network with --opt multicast";
     /// Neither IPv4, IPv6 nor ARP.
     UnsupportedProtocol = 7, "unsupported-protocol", "only IPv4, IPv6 and ARP are supported";
     /// VXLAN from an address that is no peer.
@@ -67,6 +67,18 @@ reasons! {
     ArpIgnored = 18, "arp-ignored", "an ARP reply or announcement, which the data plane ignores";
     /// A neighbour-discovery message that is not a solicitation.
     NeighbourIgnored = 19, "neighbour-ignored", "a neighbour discovery message that the data plane ignores";
+    /// The Ethernet destination is no endpoint's.
+    NoNextHop = 20, "no-next-hop", "a container sent a packet through a gateway that no endpoint in the network has";
+    /// A source address of an endpoint without a source check belongs to somebody else.
+    AddressTaken = 21, "address-taken", "a container used an address of another endpoint, a service, the gateway or another node's block; \
+         reserve floating addresses with --aux-address";
+    /// An endpoint has exceeded the rate of broadcasts.
+    BroadcastRate = 22, "broadcast-rate", "a container sent more than 1000 broadcasts a second; use a multicast group instead";
+    /// Some listeners got no copy of a frame, because there are too many.
+    TooManyListeners = 23, "too-many-listeners", "a multicast or broadcast packet reached only the first 512 endpoints of a node, or the first 64 nodes";
+    /// The kernel could not send a copy of a frame.
+    CopyFailed = 24, "copy-failed", "a listener missed a multicast or broadcast packet: its interface or node is down, or \
+         net.core.netdev_max_backlog is too small";
     /// The VIP has no backend, and the packet must not be refused with a reset or an ICMP error.
     NoBackend = 40, "no-backend", "the service has no live task; only ICMP errors, resets and fragments are dropped, other packets are rejected";
     /// The backend of a flow is gone, and the packet must not be refused with a reset or an ICMP error.

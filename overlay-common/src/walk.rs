@@ -24,9 +24,13 @@ pub enum Walk {
     NeighbourAnswered = 8,
     /// Fragmentation-needed or packet-too-big sent to a container.
     MtuReported = 9,
-    /// VXLAN for this node that the kernel has to decapsulate: outer fragments, IP options, and packets that must pass
-    /// the host's rules first.
+    /// VXLAN for this node that the kernel has to decapsulate: outer fragments, IP options, UDP aggregates, frames for
+    /// next hops and groups, and packets that must pass the host's rules first.
     LeftToKernel = 10,
+    /// To the container that has the frame's Ethernet destination, but not its IP destination.
+    Switched = 11,
+    /// One copy of a multicast or broadcast frame.
+    Copied = 12,
     /// From a container to a VIP, sent on to a task.
     Balanced = 20,
     /// A task's answer, delivered with the VIP as its source.
@@ -71,7 +75,7 @@ pub enum Walk {
 
 impl Walk {
     /// Every walk, in the order of its number.
-    pub const ALL: [Self; 30] = [
+    pub const ALL: [Self; 32] = [
         Self::Local,
         Self::Encapsulated,
         Self::Device,
@@ -82,6 +86,8 @@ impl Walk {
         Self::NeighbourAnswered,
         Self::MtuReported,
         Self::LeftToKernel,
+        Self::Switched,
+        Self::Copied,
         Self::Balanced,
         Self::BalancedAnswer,
         Self::Reset,
@@ -117,6 +123,8 @@ impl Walk {
             Self::NeighbourAnswered => "neighbour-answered",
             Self::MtuReported => "mtu-told",
             Self::LeftToKernel => "left-to-kernel",
+            Self::Switched => "switched",
+            Self::Copied => "copied",
             Self::Balanced => "balanced",
             Self::BalancedAnswer => "balanced-answer",
             Self::Reset => "reset",

@@ -1,10 +1,13 @@
 //! Limits how many errors, resets and aborts the programs send (RFC 4443, 2.4 f; RFC 1812, 4.3.2.8). Otherwise a flood of
-//! packets with forged senders would be reflected one for one.
+//! packets with forged senders would be reflected one for one. Broadcasts and membership reports are limited alike.
 
 /// Nanoseconds for which one answer counts: a thousand per second, as in the kernel (`icmp_msgs_per_sec`).
 const INTERVAL: u64 = 1_000_000;
 /// The most answers at once, as in the kernel (`icmp_msgs_burst`).
 const BURST: u64 = 50;
+
+/// The most broadcasts at once.
+const BROADCAST_BURST: u64 = 1000;
 
 /// Kinds of answers, each with limits of its own.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -15,11 +18,15 @@ pub enum Answer {
     /// An ICMP error with the MTU of a path.
     TooBig = 2,
     TimeExceeded = 3,
+    /// A note to the agent about a membership report.
+    Membership = 4,
+    /// The copies of a broadcast.
+    Broadcast = 5,
 }
 
 /// Devices are told apart by this many of their index's lowest values.
 const DEVICES: u32 = 256;
-pub const BUDGETS: u32 = 4 * DEVICES;
+pub const BUDGETS: u32 = 6 * DEVICES;
 
 /// The number of the budget for answers to packets from a device. So a flood from outside leaves the containers' errors
 /// alone, and one container those of another.
@@ -28,11 +35,13 @@ pub fn number(answer: Answer, ifindex: u32) -> u32 {
     answer as u32 * DEVICES + ifindex % DEVICES
 }
 
-/// Takes one answer from a budget, which is the time until which it is used up. Returns its new value, or `None` if
+/// Takes one answer from the budget `number`, which is the time until which it is used up. Returns its new value, or `None` if
 /// there is no answer left. Times are in nanoseconds.
 #[inline(always)]
-pub fn take(used: u64, now: u64) -> Option<u64> {
-    let full = now.saturating_sub((BURST - 1) * INTERVAL);
+pub fn take(number: u32, used: u64, now: u64) -> Option<u64> {
+    let is_broadcast = number / DEVICES == Answer::Broadcast as u32;
+    let burst = if is_broadcast { BROADCAST_BURST } else { BURST };
+    let full = now.saturating_sub((burst - 1) * INTERVAL);
     let used = if used > full { used } else { full };
     if used > now {
         None
@@ -47,7 +56,7 @@ mod tests {
 
     /// How many of `tries` answers are sent at `now`.
     fn sent(used: &mut u64, now: u64, tries: u64) -> u64 {
-        let taken = (0..tries).filter(|_| match take(*used, now) {
+        let taken = (0..tries).filter(|_| match take(0, *used, now) {
             Some(next) => {
                 *used = next;
                 true

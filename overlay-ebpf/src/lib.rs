@@ -27,6 +27,7 @@ pub mod refusal;
 pub mod sctp;
 pub mod side;
 pub mod socket;
+pub mod switch;
 pub mod time_exceeded;
 pub mod too_big;
 pub mod transport;

@@ -202,12 +202,12 @@ fn carry_out(frame: &TcFrame, verdict: Verdict, hook: Hook, length: u32) -> Acti
             context::redirect(ifindex)
         }
         Delivery::Receive => context::receive(ifindex),
-        Delivery::RedirectPeer => {
+        Delivery::RedirectPeer | Delivery::ThroughHostEnd => {
             if is_from_here {
                 traffic::count_sent(frame, length);
             }
             traffic::count_received(frame, ifindex, is_from_here);
-            if frame.0.was_received() {
+            if verdict.delivery == Delivery::RedirectPeer && frame.0.was_received() {
                 context::redirect_peer(ifindex)
             } else {
                 // A packet that is sent out of the host end arrives at the container's end.

@@ -7,7 +7,7 @@ use crate::{
     frame::{Bytes, Frame},
     header::{
         Arp, ETHERTYPE_ARP, ETHERTYPE_IPV4, ETHERTYPE_IPV6, Ethernet, Ipv4, Ipv6,
-        NeighbourSolicitation, PROTOCOL_ICMPV6, PROTOCOL_UDP, Udp, Vxlan,
+        NeighbourAdvertisement, NeighbourSolicitation, PROTOCOL_ICMPV6, PROTOCOL_UDP, Udp, Vxlan,
     },
 };
 
@@ -111,6 +111,10 @@ pub enum Inner {
         /// The address asked for.
         target: Address,
     },
+    /// "This address is here", by ARP or neighbour discovery.
+    Announcement,
+    /// A packet for a multicast group, or a broadcast.
+    Group(Packet),
     /// A packet for a container.
     Packet(Packet),
 }
@@ -129,15 +133,22 @@ pub fn inner<B: Bytes, const AT: usize>(frame: &Frame<B>) -> Result<Inner, Reaso
     };
     if !packet.is_v4 && packet.protocol == PROTOCOL_ICMPV6 {
         let icmp_at = ip_at + size_of::<Ipv6>();
-        if *frame.header::<u8>(icmp_at)? == NeighbourSolicitation::TYPE {
+        let kind = *frame.header::<u8>(icmp_at)?;
+        if kind == NeighbourSolicitation::TYPE {
             let request = frame.header::<NeighbourSolicitation>(icmp_at)?;
             return Ok(Inner::NeighbourSolicitation {
                 target: Address::from_v6(request.target),
             });
         }
+        if kind == NeighbourAdvertisement::TYPE {
+            return Ok(Inner::Announcement);
+        }
+        if admission::is_neighbour_discovery(kind) {
+            return Err(Reason::NeighbourIgnored);
+        }
     }
     if is_multicast || admission::is_multicast(&packet.destination) {
-        return Err(Reason::Multicast);
+        return Ok(Inner::Group(packet));
     }
     Ok(Inner::Packet(packet))
 }
@@ -147,6 +158,9 @@ fn arp_request<B: Bytes>(frame: &Frame<B>, at: usize) -> Result<Inner, Reason> {
     let arp = frame.header::<Arp>(at)?;
     if !arp.is_ipv4_over_ethernet() {
         return Err(Reason::UnsupportedProtocol);
+    }
+    if arp.is_announcement() {
+        return Ok(Inner::Announcement);
     }
     if arp.operation != Arp::REQUEST {
         return Err(Reason::ArpIgnored);

@@ -35,6 +35,8 @@ pub enum Delivery {
     Receive,
     /// Into the container behind the device.
     RedirectPeer,
+    /// The same, but out of the device, whose queue and captures see it.
+    ThroughHostEnd,
 }
 
 /// The verdict of the XDP program.
@@ -83,6 +85,12 @@ impl Verdict {
     #[inline(always)]
     pub fn to_container(ifindex: u32, walk: Walk) -> Self {
         Self::new(Delivery::RedirectPeer, ifindex, Some(walk))
+    }
+
+    /// The same, out of the host end.
+    #[inline(always)]
+    pub fn through_host_end(ifindex: u32, walk: Walk) -> Self {
+        Self::new(Delivery::ThroughHostEnd, ifindex, Some(walk))
     }
 
     /// Out of a device to a next hop.

@@ -5,6 +5,7 @@ mod autolock;
 mod backup;
 mod balance;
 mod beside_docker;
+mod bridge;
 mod damage;
 mod encryption;
 mod explain;

@@ -75,7 +75,7 @@ fn metrics_count_what_passes_two_busy_hosts() {
     assert!(gained("overlay_packets_total{path=\"local\"}") >= 6);
     assert!(gained("overlay_bytes_total{path=\"encapsulated\"}") >= 3 * 98);
     assert!(gained("overlay_dropped_packets_total{reason=\"no-neighbour\"}") >= 1);
-    assert!(gained("overlay_socket_redirects_total{call=\"connected\"}") >= 20);
+    assert!(gained("overlay_packets_total{path=\"balanced\"}") >= 20);
     assert!(gained("overlay_gossip_datagrams_total{direction=\"sent\"}") > 0);
     assert!(manager.contains("\nprocess_cpu_seconds_total "));
     for (page, series, expected) in [

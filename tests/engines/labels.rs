@@ -57,3 +57,27 @@ pub(crate) fn labels_on_a_manager_define_a_service(scene: &Scene) {
     scene.await_success(B, &format!("! {complaint}"));
     scene.sh(A, "overlay service rm web");
 }
+
+pub(crate) fn a_label_turns_the_source_check_off(scene: &Scene) {
+    scene.network("blue", "");
+    let is_off =
+        |name| format!("overlay endpoint inspect {name} | grep '\"source_check\": \"off\"'");
+
+    scene.run(
+        B,
+        "router",
+        "--network blue --label overlay.source-check=off",
+    );
+    scene.run(
+        B,
+        "odd",
+        "--network blue --label overlay.source-check=never",
+    );
+
+    scene.await_success(B, &is_off("router"));
+    scene.await_success(
+        B,
+        "overlay doctor | grep 'container odd: .*overlay.source-check'",
+    );
+    scene.refusal(B, &is_off("odd"));
+}

@@ -49,6 +49,7 @@ const TESTS: &[Test] = tests![
     networks::pruning_takes_nothing_from_other_hosts,
     networks::a_worker_makes_its_network_again_with_other_settings,
     labels::a_label_publishes_ports_for_some_clients,
+    labels::a_label_turns_the_source_check_off,
     labels::labels_on_a_manager_define_a_service,
     subnets::a_range_and_reserved_addresses_hold_on_every_host,
     subnets::containers_fill_several_subnets_of_one_family,

@@ -1,4 +1,5 @@
-//! The next audit repairs and counts changes that other programs made in the kernel.
+//! The agent repairs and counts changes that other programs made in the kernel: those of its devices at once, the others
+//! at the next audit.
 
 use std::{fs, time::Duration};
 
@@ -69,6 +70,14 @@ fn repaired_total(host: &Host) -> u64 {
     status["audit"]["repaired_total"]
         .as_u64()
         .expect("a number")
+}
+
+/// Waits for repairs that no audit has asked for, and checks that they are complete.
+fn await_repairs(host: &Host, total: u64) {
+    let is_repaired = || repaired_total(host) >= total;
+    assert!(interrupt::wait_until(TIMEOUT, is_repaired).expect("not interrupted"));
+    assert_eq!(audit(host), []);
+    assert_eq!(repaired_total(host), total);
 }
 
 /// The host end of the only container.
@@ -225,14 +234,9 @@ fn a_deleted_vxlan_device_is_made_again() {
         .namespace()
         .ip(&[format!("link delete {VXLAN}")])
         .expect("deleted");
-    assert!(pair.check_reach().is_err(), "it takes the device to reach");
 
-    let repaired = audit(&pair.a);
+    await_repairs(&pair.a, 2);
 
-    assert_eq!(
-        repaired,
-        [repair("vxlan", "added"), repair("link", "added")]
-    );
     let after = link::find(pair.a.namespace(), VXLAN)
         .expect("a device")
         .index;
@@ -252,9 +256,8 @@ fn a_deleted_vxlan_device_whose_index_is_taken_gets_another() {
     ];
     pair.a.namespace().ip(&taken).expect("taken");
 
-    let repaired = audit(&pair.a);
+    await_repairs(&pair.a, 1);
 
-    assert!(repaired.contains(&repair("vxlan", "added")), "{repaired:?}");
     pair.check_reach().expect("it reaches");
 }
 
@@ -262,15 +265,14 @@ fn a_deleted_vxlan_device_whose_index_is_taken_gets_another() {
 fn devices_that_were_set_down_are_up_again() {
     let pair = pair(|config| config.encap(Encap::Device));
     let container = host_end(&pair.a);
-    for (device, kind) in [(VXLAN, "vxlan"), (&container, "endpoint")] {
+    for (device, total) in [(VXLAN, 1), (&container, 2)] {
         pair.a
             .namespace()
             .ip(&[format!("link set {device} down")])
             .expect("down");
 
-        let repaired = audit(&pair.a);
+        await_repairs(&pair.a, total);
 
-        assert_eq!(repaired, [repair(kind, "changed")]);
         assert!(is_up(&pair.a, device), "{device}");
     }
     pair.check_reach().expect("it reaches");

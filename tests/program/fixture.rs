@@ -121,7 +121,8 @@ impl Fixture {
             packet_lb: 1,
             earlier_flows: 0,
             kernel_vxlan: 0,
-            _reserved: [0; 4],
+            container_sockets: 0,
+            _reserved: [0; 2],
         };
         let path = Path::new(env!("CARGO_MANIFEST_DIR"))
             .join("../overlay-agent/crates/datapath/bpf/overlay.o");
@@ -172,15 +173,6 @@ impl Fixture {
         };
         nodes.set(0, node, 0).expect("set");
 
-        let mut blocks: LpmTrie<_, BlockKey, Route> = fixture.map(abi::map::BLOCK);
-        let unused = Route {
-            peer: route::NOBODY,
-            mac: [0; 6],
-            _reserved: [0; 2],
-        };
-        let subnet = BlockKey::new(VNI, v4([10, 1, 0, 0]));
-        let subnet = Key::new(BlockKey::VNI_BITS + 96 + 24, subnet);
-        blocks.insert(&subnet, unused, 0).expect("insert");
         fixture
     }
 
@@ -443,6 +435,13 @@ impl Fixture {
             }),
         );
         let bits = BlockKey::VNI_BITS;
+        let v6_subnet = Address::from_v6((0xfd_u128 << 120).to_be_bytes());
+        for (subnet, length) in [(Address::from_v4([10, 1, 0, 0]), 96 + 24), (v6_subnet, 64)] {
+            let subnet = Key::new(bits + length, BlockKey::new(VNI, subnet));
+            blocks
+                .insert(&subnet, route(route::NOBODY, [0; 6]), 0)
+                .expect("insert");
+        }
         blocks
             .insert(&Key::new(bits + 96 + 26, v4_block), route(1, [0; 6]), 0)
             .expect("insert");

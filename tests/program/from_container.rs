@@ -56,6 +56,7 @@ fn every_drop_has_its_reason_and_nothing_else_is_counted() {
         ),
         ("no address", spoofed([0; 4]), Reason::SpoofedAddress),
         ("nobody's address", to(NOBODY), Reason::NoRoute),
+        ("nobody's gateway", to([198, 51, 100, 7]), Reason::NoNextHop),
         ("a route without a peer", to(PEERLESS), Reason::NoPeer),
         ("a peer without a way", to(UNREACHABLE), Reason::NoUnderlay),
         ("multicast", to([224, 0, 0, 251]), Reason::Multicast),

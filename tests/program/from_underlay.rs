@@ -203,10 +203,6 @@ fn unknown_and_stale_peers_are_dropped_with_their_reason() {
     };
     let mut no_vni = from_peer(VNI, &inner(0));
     no_vni[42] = 0;
-    let multicast = {
-        let ip = Ipv4::udp().around(REMOTE, [224, 0, 0, 1], &[0; 20]);
-        ethernet(REMOTE_MAC, [1, 0, 0x5e, 0, 0, 1], 0x0800, &ip)
-    };
     let cases = [
         ("a stranger", unknown_peer, Reason::UnknownPeer),
         (
@@ -225,16 +221,10 @@ fn unknown_and_stale_peers_are_dropped_with_their_reason() {
             from_peer(VNI, &inner(0)[..20]),
             Reason::Malformed,
         ),
-        ("multicast", from_peer(VNI, &multicast), Reason::Multicast),
         (
             "an unknown protocol",
             from_peer(VNI, &ethernet(REMOTE_MAC, HOST_MAC, 0x88cc, &[0; 40])),
             Reason::UnsupportedProtocol,
-        ),
-        (
-            "an ARP answer",
-            from_peer(VNI, &packet::arp(2, REMOTE_MAC, REMOTE, CLIENT)),
-            Reason::ArpIgnored,
         ),
         (
             "congestion that cannot be told",
@@ -328,16 +318,22 @@ fn a_foreign_hosts_neighbour_solicitation_is_answered_over_the_underlay() {
 }
 
 #[test]
-fn requests_for_what_is_not_here_are_not_answered() {
+fn groups_announcements_and_requests_for_other_addresses_go_to_the_vxlan_device() {
     let mut fixture = Fixture::new();
+    let multicast = {
+        let ip = Ipv4::udp().around(REMOTE, [224, 0, 0, 1], &[0; 20]);
+        ethernet(REMOTE_MAC, [1, 0, 0x5e, 0, 0, 1], 0x0800, &ip)
+    };
     let request = packet::arp(1, REMOTE_MAC, REMOTE, NOBODY);
+    let answer = packet::arp(2, REMOTE_MAC, REMOTE, CLIENT);
 
-    let outcome = fixture.run(FROM_UNDERLAY, &from_peer(VNI, &request));
+    for frame in [multicast, request, answer] {
+        let packet = from_peer(VNI, &frame);
+        let outcome = fixture.run(FROM_UNDERLAY, &packet);
 
-    assert_eq!(
-        (outcome.action, outcome.reasons),
-        (Action::Drop, vec![(Reason::NoEndpoint, 1)])
-    );
+        assert_eq!((outcome.action, outcome.packet), (Action::Pass, packet));
+        assert_eq!(outcome.walks, [(Walk::LeftToKernel, 1)]);
+    }
 }
 
 #[test]

@@ -8,7 +8,7 @@ use overlay_common::{
     endpoint::{ENDPOINT_BALANCED, Endpoint, EndpointKey},
     flow::{Flow, FlowKey},
     interface::Interface,
-    route::{BlockKey, Route},
+    route::{BlockKey, NOBODY, Route},
     service::{Backend, Ring, SLOTS, Slots, Vip},
 };
 
@@ -152,7 +152,9 @@ impl Fixture {
         let mut blocks: LpmTrie<_, BlockKey, Route> = self.map(abi::map::BLOCK);
         let keys: Vec<_> = blocks.keys().map(|key| key.expect("a key")).collect();
         for key in keys {
-            blocks.remove(&key).expect("remove");
+            if blocks.get(&key, 0).expect("a block").peer != NOBODY {
+                blocks.remove(&key).expect("remove");
+            }
         }
     }
 

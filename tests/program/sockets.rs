@@ -21,7 +21,8 @@ fn config(set_retval: u16) -> Config {
         packet_lb: 1,
         earlier_flows: 0,
         kernel_vxlan: 0,
-        _reserved: [0; 4],
+        container_sockets: 1,
+        _reserved: [0; 2],
         mark: overlay_common::encryption::MARK,
     }
 }

@@ -8,6 +8,7 @@
 #![forbid(unsafe_code)]
 
 pub mod api;
+pub mod beside_bridge;
 pub mod binaries;
 mod cards;
 pub mod cluster;

@@ -21,6 +21,9 @@ pub const PORT: u16 = 80;
 /// Lines of a configuration with which services are balanced packet by packet, and not at sockets.
 pub const BY_PACKETS: &str = "services:\n  socket_lb: false\n";
 
+/// Lines of a configuration with which containers' connections to virtual IPs are balanced at their sockets.
+pub const BY_SOCKETS: &str = "services:\n  socket_lb: true\n";
+
 /// A service and its task processes.
 #[derive(Debug)]
 pub struct Service<'s> {

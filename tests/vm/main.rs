@@ -1,6 +1,7 @@
 //! Tests for every kernel that overlay supports, run on Debian's kernels in virtual machines. They measure no speed,
 //! as the machines are emulated.
 
+mod bridge;
 mod clock;
 mod disturbance;
 mod driver;

@@ -83,7 +83,8 @@ fn usual() -> Config {
         packet_lb: 1,
         earlier_flows: 0,
         kernel_vxlan: 0,
-        _reserved: [0; 4],
+        container_sockets: 1,
+        _reserved: [0; 2],
         mark: 0xe500_0000,
     }
 }

@@ -1,11 +1,13 @@
 //! Attaching a container to a network. The API, Docker's driver and services all come through [`Agent::attach`].
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use ipnet::IpNet;
 use overlay_api::{ApiError, refusals, types::AttachRequest};
 use overlay_kernel::netlink::Namespace;
-use overlay_model::{Attachment, ClusterService, ClusterView, PublishedPort, ServiceId};
+use overlay_model::{
+    Attachment, ClusterService, ClusterView, PublishedPort, ServiceId, SourceCheck,
+};
 use tokio::time::timeout;
 
 use super::{Agent, names::check_names};
@@ -133,6 +135,9 @@ fn attachment(
     namespace: Option<&Namespace>,
 ) -> Attachment {
     let network = &allocation.network.network;
+    let source_check = request
+        .source_check
+        .unwrap_or_else(|| allocation.network.source_check());
     Attachment {
         id,
         name: request.name.clone(),
@@ -159,6 +164,8 @@ fn attachment(
         encrypted: allocation.network.encrypted,
         is_dockers: request.id.is_some(),
         transit: allocation.transit,
+        is_unchecked: source_check == SourceCheck::Off,
+        groups: BTreeSet::new(),
     }
 }
 

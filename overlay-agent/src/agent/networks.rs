@@ -6,7 +6,9 @@ use overlay_api::{
     ApiError, refusals,
     types::{NetworkCreate, NetworkCreated},
 };
-use overlay_cluster::state::{Change, CreateNetwork, Family, Reply, without_effect};
+use overlay_cluster::state::{
+    Change, CreateNetwork, Family, Reply, check_node_options, without_effect,
+};
 use overlay_model::{ClusterNetwork, ClusterService, NetworkId, SHORT_ID};
 
 use super::Agent;
@@ -22,6 +24,8 @@ impl Agent {
         let families = [(Family::Ipv4, call.ipv4), (Family::Ipv6, call.ipv6)];
         let families = families.into_iter().filter(|(_, is_wanted)| *is_wanted);
         let families = families.map(|(family, _)| family).collect();
+        check_node_options(&call.options)
+            .map_err(|refusal| ApiError::bad_request(refusal.to_string()))?;
         let warning = without_effect(&call.options);
         // Docker's swarm chooses subnets without a look at the hosts, and has already accepted this network.
         let host_routes = if call.labels.contains_key(ClusterService::OF_DOCKER) {

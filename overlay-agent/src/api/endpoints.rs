@@ -68,6 +68,7 @@ async fn attach_task(agent: Arc<Agent>, call: TaskAttach) -> Result<Vec<Endpoint
             network,
             name: call.name.clone(),
             aliases: call.aliases.clone(),
+            source_check: call.source_check,
             // Its node answers for it once, by its first endpoint.
             ports: if made.is_empty() {
                 call.ports.clone()

@@ -1,5 +1,5 @@
-//! Does what the labels of a container ask for that is no task of Docker's swarm. With `overlay.service`
-//! they describe that service; without it, the container's own ports.
+//! Does what the labels of a container ask for. With `overlay.service` they describe that service; without it, the
+//! container's own ports. A task of Docker's swarm only has `overlay.source-check`: its service has the others.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -9,7 +9,7 @@ use overlay_model::{Attachment, ClusterView, EndpointMode, PortSpec, PublishMode
 
 use super::{
     driver::DockerDriver,
-    labels::{Labels, PUBLISH, SERVICE, option_of},
+    labels::{Labels, PUBLISH, SERVICE, SOURCE_CHECK, option_of},
     services::{Wanted, networks_of},
 };
 use crate::{agent::docker::problems::Problem, owner::Amendment};
@@ -19,10 +19,11 @@ pub(super) async fn apply(
     driver: &DockerDriver,
     engine: &Engine,
     container: &Container,
+    is_task: bool,
     endpoints: &[Arc<Attachment>],
 ) -> Vec<Problem> {
     let mut labels = container.labels.clone();
-    labels.retain(|label, _| option_of(label).is_some());
+    labels.retain(|label, _| label == SOURCE_CHECK || !is_task && option_of(label).is_some());
     if labels.is_empty() {
         return Vec::new();
     }
@@ -34,6 +35,12 @@ pub(super) async fn apply(
             return vec![Problem::failed(failed, error)];
         }
     };
+    if let Some(value) = labels.remove(SOURCE_CHECK)
+        && let Err(error) = set_source_check(driver, &value, endpoints).await
+    {
+        let failed = format!("could not apply the label {SOURCE_CHECK}");
+        problems.push(Problem::failed(&failed, error));
+    }
     if let Some(service) = container.labels.get(SERVICE) {
         let asked = Labels::read(&labels, PublishMode::Ingress);
         problems.extend(define_service(driver, service, &asked, endpoints).await);
@@ -73,6 +80,22 @@ fn remove_inherited(
         )
     };
     removed.map(problem).collect()
+}
+
+async fn set_source_check(
+    driver: &DockerDriver,
+    value: &str,
+    endpoints: &[Arc<Attachment>],
+) -> Result<(), ApiError> {
+    let check = value.trim().parse().map_err(|problem: String| {
+        ApiError::bad_request(problem).with_help("correct the label; until then it has no effect")
+    })?;
+    for endpoint in endpoints {
+        driver
+            .amend(endpoint.id.clone(), Amendment::SourceCheck(check))
+            .await?;
+    }
+    Ok(())
 }
 
 async fn publish(

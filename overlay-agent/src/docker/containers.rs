@@ -13,7 +13,11 @@ use tokio::{
 use tracing::{debug, warn};
 
 use super::{
-    container_labels, driver::DockerDriver, labels::SERVICE, service_id, services::is_ending,
+    container_labels,
+    driver::DockerDriver,
+    labels::{SERVICE, SOURCE_CHECK},
+    service_id,
+    services::is_ending,
     sync::ClusterChanges,
 };
 use crate::{
@@ -221,11 +225,14 @@ impl<'a> Containers<'a> {
         }
         self.report(&container);
         // Once: otherwise containers with different labels would change their service in turn.
-        let is_new =
-            !self.known.contains_key(&container.id) || self.problems.contains_key(&container.id);
-        let problems = if is_new && !container.labels.contains_key(SWARM_SERVICE) {
+        let known = self.known.get(&container.id);
+        let is_new = known.is_none_or(|known| {
+            container.labels.contains_key(SOURCE_CHECK) && known.endpoints != container.endpoints
+        });
+        let problems = if is_new || self.problems.contains_key(&container.id) {
             let endpoints = self.attachments(&container);
-            container_labels::apply(self.driver, self.engine, &container, &endpoints).await
+            let is_task = container.labels.contains_key(SWARM_SERVICE);
+            container_labels::apply(self.driver, self.engine, &container, is_task, &endpoints).await
         } else {
             Vec::new()
         };

@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, net::IpAddr};
 
 use overlay_config::parse_duration;
-use overlay_model::{Balance, ClusterService, PortSpec, PublishMode, publish};
+use overlay_model::{Balance, ClusterService, PortSpec, PublishMode, SourceCheck, publish};
 
 use crate::agent::docker::problems::Problem;
 
@@ -13,6 +13,9 @@ const PREFIX: &str = "overlay.";
 pub(super) const SERVICE: &str = "overlay.service";
 
 pub(super) const PUBLISH: &str = "overlay.publish";
+
+/// The label of a container that sets the source check of its endpoints.
+pub(super) const SOURCE_CHECK: &str = "overlay.source-check";
 
 /// Bytes of the longest value.
 const LONGEST: usize = 16_384;
@@ -76,6 +79,9 @@ impl Labels {
                 Some(Balance::Even) | None => return Err(expected("`local` or `client`")),
             },
             ClusterService::VIP => addresses(value).ok_or_else(|| expected("IP addresses"))?,
+            SourceCheck::NAME => {
+                return Err("it is a label of containers, not of services".to_owned());
+            }
             _ => {
                 let known =
                     "overlay.publish, overlay.dsr, overlay.drain, overlay.vip and overlay.balance";

@@ -114,12 +114,9 @@ pub(super) fn tables(shared: &Shared) -> Check {
     }
     fail(
         NAME,
+        format!("entries do not fit in the eBPF maps: {}", some_of(&omitted)),
         format!(
-            "service entries do not fit in the eBPF maps: {}",
-            some_of(&omitted)
-        ),
-        format!(
-            "increase `vips` or `ports` in datapath.limits, then {}",
+            "increase `vips`, `ports` or (for LISTENER) `endpoints` in datapath.limits, then {}",
             restart_agent()
         ),
     )

@@ -1,5 +1,6 @@
 //! `overlay doctor`: checks for anything that could keep this node from working. Each check has a verdict and a remedy.
 
+mod bridge;
 mod cluster;
 mod datapath;
 mod encryption;
@@ -25,6 +26,7 @@ use overlay_model::chain;
 use rules::ClusterPorts;
 pub(crate) use rules::dropping_rule;
 
+pub(crate) use self::bridge::{SOURCE_CHECK_ADVICE, spoofed_packets};
 use crate::{
     agent::{Agent, docker::Records},
     owner::{self, Owner},
@@ -86,6 +88,9 @@ fn this_host(
     checks.push(datapath::hooks(shared, expected));
     checks.push(datapath::tables(shared));
     checks.push(datapath::endpoints(shared));
+    checks.extend(bridge::source_check(shared));
+    checks.extend(bridge::groups(shared));
+    checks.extend(bridge::traffic_control(shared, expected));
     checks.push(sockets::balancing(shared));
     checks.push(sockets::termination());
     checks.push(underlay::tunnel(shared));

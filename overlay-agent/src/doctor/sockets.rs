@@ -38,7 +38,13 @@ pub(super) fn balancing(shared: &Shared) -> Check {
             "detach and reattach the affected endpoints",
         );
     }
-    ok(NAME, "enabled")
+    if shared.settings.services.container_sockets {
+        return ok(NAME, "enabled");
+    }
+    ok(
+        NAME,
+        "enabled for published ports; virtual IPs use per-packet load balancing",
+    )
 }
 
 /// Whether sockets whose task is gone can be terminated.

@@ -8,8 +8,8 @@ use overlay_datapath::{
 use overlay_kernel::netlink::Socket;
 use overlay_model::{Encap, InterfaceEntry, PeerEntry, PeerId, Place, RouteEntry, chain};
 
-use super::{delivery, ipsec, outside, query::Query, service, steps::Steps};
-use crate::{plumbing::TUNNEL_NAME, shared::Shared};
+use super::{delivery, ipsec, outside, query::Query, service, steps::Steps, switch};
+use crate::{doctor, plumbing::TUNNEL_NAME, shared::Shared};
 
 /// Walks to the end or to the step that stops the packet; returns whether it arrives.
 pub(super) fn walk(
@@ -21,6 +21,15 @@ pub(super) fn walk(
     let Some(interface) = may_send(inspector, query, steps)? else {
         return Ok(false);
     };
+    if let Some(dropped) = doctor::spoofed_packets(shared) {
+        steps.note(
+            "source",
+            format!("this node has {dropped}; {}", doctor::SOURCE_CHECK_ADVICE),
+        );
+    }
+    if let Some(group) = switch::group(query) {
+        return switch::to_group(inspector, query, group, steps);
+    }
     if let Some(Row::Endpoint(_, entry)) = inspector.get(&Key::Endpoint(query.target()))? {
         return Ok(delivery::explain(&entry, "on this node, through", steps));
     }
@@ -180,6 +189,7 @@ fn find_route(
         steps.pass("route", format!("{} is in block {block}", target.address));
         return Ok(Some(entry));
     }
+    switch::note_unchecked(inspector, query, steps)?;
     let network = &query.network;
     let why = if network.gateways.contains(&target.address) {
         "it is the gateway address, which only responds to address resolution".to_owned()

@@ -12,6 +12,7 @@ mod published;
 mod query;
 mod service;
 mod steps;
+mod switch;
 
 use overlay_api::{ApiError, types::Explanation};
 use query::Query;

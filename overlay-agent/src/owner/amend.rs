@@ -1,6 +1,7 @@
 //! Updates a connected endpoint with what is only known after its container has started.
 
 use std::{
+    collections::BTreeSet,
     net::{IpAddr, Ipv4Addr, Ipv6Addr},
     path::PathBuf,
     sync::Arc,
@@ -8,10 +9,10 @@ use std::{
 
 use overlay_api::ApiError;
 use overlay_datapath::control::planner;
-use overlay_model::{Attachment, PortRequest, ServiceId, chain};
+use overlay_model::{Attachment, PortRequest, ServiceId, SourceCheck, chain};
 use tracing::warn;
 
-use super::{EndpointChange, Owner, addresses::Chosen};
+use super::{EndpointChange, Owner, addresses::Chosen, interface::refused};
 
 #[derive(Clone, Debug)]
 pub(crate) enum Amendment {
@@ -29,6 +30,9 @@ pub(crate) enum Amendment {
     Publish(Vec<PortRequest>),
     /// Removes its published ports.
     Unpublish,
+    SourceCheck(SourceCheck),
+    /// Sets the multicast groups that its interface has joined.
+    Groups(BTreeSet<IpAddr>),
 }
 
 impl Owner {
@@ -57,8 +61,21 @@ impl Owner {
             }
             Amendment::Publish(ports) => return self.publish(&present, &ports),
             Amendment::Unpublish => self.unpublished(&present),
+            Amendment::SourceCheck(check) => self.updated(Attachment {
+                is_unchecked: check == SourceCheck::Off,
+                ..(*present).clone()
+            })?,
+            Amendment::Groups(groups) => self.updated(Attachment {
+                groups,
+                ..(*present).clone()
+            })?,
         };
         self.save_amended(present, amended)
+    }
+
+    fn updated(&mut self, amended: Attachment) -> Result<Attachment, ApiError> {
+        let updated = self.reconciler.update(&amended);
+        updated.map_err(|error| refused(&error)).map(|()| amended)
     }
 
     fn save_amended(

@@ -24,7 +24,10 @@ use std::{
 use overlay_api::ApiError;
 use overlay_datapath::{
     bpf::KernelDatapath,
-    control::{BackendCleanup, Expected, OperationError, Reconciler, Table, planner::Plan},
+    control::{
+        BackendCleanup, Captures, Expected, OperationError, Reconciler, Table,
+        planner::{Plan, RemoteListeners},
+    },
 };
 use overlay_model::{Attachment, Exact, Place, Protocol, ServiceChange, chain};
 use tokio::sync::{mpsc, oneshot};
@@ -37,6 +40,7 @@ pub(crate) use self::{
     connection::find,
     error::DataPlaneError,
     interface::open_namespace,
+    repair::Suspects,
     start::{Listeners, datapath_config, start},
     store::Store,
     teardown::{
@@ -71,6 +75,12 @@ pub(crate) enum Command {
     Isolate(Place, String, Answer<Option<Arc<Attachment>>>),
     /// A device may be gone.
     LinkGone(u32),
+    /// Repair those of these devices that are ours and damaged.
+    CheckDevices(Suspects),
+    /// Lead packets through the host ends at which somebody captures.
+    Captures(Captures),
+    /// Copy multicast to these nodes.
+    RemoteListeners(RemoteListeners),
     /// Any device may be gone.
     Sweep,
     /// The underlay may have changed.
@@ -197,6 +207,23 @@ impl Owner {
             Command::Reroute(moved) => self.reroute(&moved),
             Command::Isolate(place, reason, answer) => reply(answer, self.isolate(place, reason)),
             Command::LinkGone(ifindex) => self.link_gone(ifindex),
+            Command::CheckDevices(suspects) => self.check_devices(&suspects),
+            Command::Captures(captures) => {
+                if let Err(error) = self.reconciler.set_captures(captures) {
+                    error!(
+                        error = chain(&error),
+                        "could not update the endpoints for a packet capture; will retry at the next audit"
+                    );
+                }
+            }
+            Command::RemoteListeners(nodes) => {
+                if let Err(error) = self.reconciler.set_remote_listeners(nodes) {
+                    error!(
+                        error = chain(&error),
+                        "could not update the nodes that get multicast; will retry at the next audit"
+                    );
+                }
+            }
             Command::Sweep => self.sweep(),
             Command::Refresh => self.refresh(),
         }

@@ -1,5 +1,7 @@
 //! Reacts to external changes: drift, removed interfaces and changes in the underlay.
 
+use std::collections::BTreeSet;
+
 use overlay_datapath::control::{
     Action, DriftKind, DriftReport, OperationError, OperationErrorKind, Repair,
 };
@@ -9,7 +11,32 @@ use tracing::{error, info, warn};
 use super::Owner;
 use crate::clock::unix_time;
 
+/// Devices that another program may have damaged, such as a network manager.
+#[derive(Debug, Default)]
+pub(crate) struct Suspects {
+    /// They may be down.
+    pub(crate) changed: BTreeSet<u32>,
+    /// They are gone, or have lost an address or a route.
+    pub(crate) cleared: BTreeSet<u32>,
+}
+
 impl Owner {
+    pub(super) fn check_devices(&mut self, suspects: &Suspects) {
+        let mut cleared = suspects.cleared.iter();
+        let is_damaged = cleared.any(|ifindex| self.reconciler.is_own_device(*ifindex))
+            || suspects.changed.iter().any(|ifindex| {
+                let is_ours = self.reconciler.is_own_device(*ifindex)
+                    || self.shared.directory().by_ifindex(*ifindex).is_some();
+                is_ours && self.reconciler.plumbing().is_down(*ifindex)
+            });
+        if is_damaged && let Err(error) = self.repair(&DriftReport::default()) {
+            error!(
+                error = chain(&error),
+                "could not repair the agent's interfaces; will retry at the next audit"
+            );
+        }
+    }
+
     pub(crate) fn repair(&mut self, drift: &DriftReport) -> Result<Vec<Repair>, OperationError> {
         let mut repairs = self.forget_gone()?;
         repairs.extend(self.set_ends_up()?);
@@ -102,10 +129,6 @@ impl Owner {
     }
 
     pub(super) fn link_gone(&mut self, ifindex: u32) {
-        if ifindex == self.reconciler.tunnel() {
-            // The audit restores and counts it.
-            return;
-        }
         let Some(attachment) = self.shared.directory().by_ifindex(ifindex).cloned() else {
             return;
         };

@@ -209,6 +209,7 @@ pub(crate) fn datapath_config(
         decap_l3: features.decap_l3,
         mark: settings.encryption.mark,
         sockets: features.sockets.filter(|_| settings.services.socket_lb),
+        container_sockets: settings.services.container_sockets,
         packet_lb: settings.services.packet_lb,
         xdp: xdp(settings, features) != Xdp::Off,
         limits: settings.limits,

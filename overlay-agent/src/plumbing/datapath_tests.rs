@@ -87,6 +87,7 @@ impl Host {
             source_ports: (32_768, 60_999),
             event_sample,
             kernel_vxlan: false,
+            container_sockets: true,
             decap_l3: features.decap_l3,
             mark: EncryptionMark::default(),
             sockets: features.sockets,

@@ -5,6 +5,7 @@ mod alias;
 mod datapath_tests;
 mod dns;
 mod gateway;
+pub(crate) mod groups;
 mod hops;
 mod local_ports;
 mod masquerade;
@@ -240,6 +241,13 @@ impl KernelPlumbing {
             .map_err(|error| failed("list", "network interfaces", error))?;
         ends.retain(|end| is_end(&end.name, HOST_PREFIX));
         Ok(ends)
+    }
+
+    /// Whether an interface exists, and was set down.
+    pub(crate) fn is_down(&mut self, ifindex: u32) -> bool {
+        self.socket
+            .link_by_index(ifindex)
+            .is_ok_and(|link| !link.is_up())
     }
 
     pub(crate) fn set_up(&mut self, end: &Interface) -> Result<(), OperationError> {

@@ -1,6 +1,11 @@
 //! Finds the process or device that uses a port.
 
-use std::{collections::BTreeMap, fmt, fs, ops::RangeInclusive, path::PathBuf};
+use std::{
+    collections::BTreeMap,
+    fmt, fs,
+    ops::RangeInclusive,
+    path::{Path, PathBuf},
+};
 
 use overlay_kernel::netlink::{Error, Socket};
 use overlay_model::Protocol;
@@ -97,6 +102,16 @@ impl PortUsers {
         })
     }
 
+    /// A process other than this one that uses a port.
+    pub(super) fn other_holder(protocol: Protocol, port: u16) -> Option<PortHolder> {
+        let own: Vec<PathBuf> = descriptors(Path::new("/proc/self")).collect();
+        let mut inodes = Self::read(protocol).inodes(port);
+        inodes.retain(|inode| !own.contains(&link_of(*inode)));
+        (!inodes.is_empty()).then(|| PortHolder::Process {
+            process: process_with(&inodes),
+        })
+    }
+
     /// The sockets of processes at a port.
     fn inodes(&self, port: u16) -> Vec<u64> {
         let inodes = self.0.get(&port).into_iter().flatten();
@@ -125,23 +140,28 @@ fn socket(line: &str) -> Option<(u16, u64)> {
     Some((port, fields.get(9)?.parse().ok()?))
 }
 
+/// What a descriptor of a socket links to.
+fn link_of(inode: u64) -> PathBuf {
+    format!("socket:[{inode}]").into()
+}
+
+/// What the descriptors of a process link to; nothing if it has ended.
+fn descriptors(process: &Path) -> impl Iterator<Item = PathBuf> + use<> {
+    let entries = fs::read_dir(process.join("fd"))
+        .into_iter()
+        .flatten()
+        .flatten();
+    entries.filter_map(|entry| fs::read_link(entry.path()).ok())
+}
+
 fn process_with(inodes: &[u64]) -> Option<(u32, String)> {
-    let targets: Vec<PathBuf> = inodes
-        .iter()
-        .map(|inode| PathBuf::from(format!("socket:[{inode}]")))
-        .collect();
+    let targets: Vec<PathBuf> = inodes.iter().copied().map(link_of).collect();
     for process in fs::read_dir("/proc").ok()?.flatten() {
         let name = process.file_name();
         let Some(pid) = name.to_str().and_then(|name| name.parse::<u32>().ok()) else {
             continue;
         };
-        let Ok(descriptors) = fs::read_dir(process.path().join("fd")) else {
-            continue;
-        };
-        let mut links = descriptors
-            .flatten()
-            .filter_map(|entry| fs::read_link(entry.path()).ok());
-        if links.any(|link| targets.contains(&link)) {
+        if descriptors(&process.path()).any(|link| targets.contains(&link)) {
             let command = fs::read_to_string(process.path().join("comm")).unwrap_or_default();
             return Some((pid, command.trim_end().to_owned()));
         }

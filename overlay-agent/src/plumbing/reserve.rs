@@ -139,13 +139,12 @@ impl Reserved {
         users: &PortUsers,
         names_holder: bool,
     ) -> Result<Option<OwnedFd>, ReserveError> {
-        // This also applies before the DNS server has opened its socket.
+        // The DNS server's sockets reserve the port, and no other could be bound beside them.
         if self.dns_port == Some(key.port) && key.address.is_unspecified() {
-            let this = (std::process::id(), "overlay-agent's DNS server".to_owned());
-            let holder = PortHolder::Process {
-                process: Some(this),
+            return match PortUsers::other_holder(key.protocol, key.port) {
+                Some(holder) => Err(ReserveError::Taken { key: *key, holder }),
+                None => Ok(None),
             };
-            return Err(ReserveError::Taken { key: *key, holder });
         }
         match reserve(key, users, names_holder) {
             Err(ReserveError::Taken { .. })

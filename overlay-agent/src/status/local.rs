@@ -73,7 +73,7 @@ pub(crate) fn status(shared: &Shared, uses: &[bpf::MapUse]) -> Status {
             entries: match table {
                 // The tables of endpoints change without being counted anew.
                 Some(Table::Endpoint) => shared.directory().addresses() as u64,
-                Some(Table::Interface) => shared.directory().len() as u64,
+                Some(Table::Interface | Table::Station) => shared.directory().len() as u64,
                 Some(table) => entries(table),
                 None => (shared.flows.entries(map.name))
                     .unwrap_or_else(|| map.entries.unwrap_or_default().into()),
@@ -94,6 +94,8 @@ pub(crate) fn status(shared: &Shared, uses: &[bpf::MapUse]) -> Status {
         attach: attach_kind(features.attach),
         balancing: Balancing {
             sockets: shared.balances_sockets(),
+            sockets_for_ports_only: shared.balances_sockets()
+                && !shared.settings.services.container_sockets,
             packets: settings.services.packet_lb,
             driver: matches!(summary.xdp, XdpStatus::Driver(_)),
         },

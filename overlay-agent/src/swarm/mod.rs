@@ -10,6 +10,7 @@ mod claims;
 mod controller;
 mod encryption;
 pub(crate) mod greeting;
+mod groups;
 mod handle;
 mod health;
 mod lifecycle;

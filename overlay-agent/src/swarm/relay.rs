@@ -11,7 +11,7 @@ use overlay_model::{Claim, NodeId, Place, Vni, chain};
 use tokio::sync::{mpsc, watch};
 use tracing::{debug, error, warn};
 
-use super::{SwarmEvent, controller::Announce};
+use super::{SwarmEvent, controller::Announce, groups::Listeners};
 use crate::shared::{Names, TaskStates};
 
 /// Queues announcements for the gossip; never blocks.
@@ -140,6 +140,7 @@ pub(super) async fn receive(
     mut updates: mpsc::Receiver<Update>,
     swarm_events: mpsc::UnboundedSender<SwarmEvent>,
     down: watch::Sender<BTreeSet<NodeId>>,
+    listeners: watch::Sender<Listeners>,
     names: Arc<Names>,
 ) {
     let (mut failed, mut silent) = (BTreeSet::new(), BTreeSet::new());
@@ -148,6 +149,14 @@ pub(super) async fn receive(
         let sent = match update {
             Update::Changed(changes) => {
                 let Changes { claims, .. } = changes;
+                listeners.send_if_modified(|all| {
+                    let is_changed = !changes.listeners.is_empty();
+                    for ((vni, address), nodes) in changes.listeners {
+                        all.insert(Place { vni, address }, nodes);
+                    }
+                    all.retain(|_, nodes| !nodes.is_empty());
+                    is_changed
+                });
                 let has_failed_changed = apply(&mut failed, changes.failed);
                 let has_silent_changed = apply(&mut silent, changes.silent);
                 apply(&mut suspected, changes.suspects);

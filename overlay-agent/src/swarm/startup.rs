@@ -11,6 +11,8 @@
 //! | `observed_addresses` | nodes that gossip from an unexpected address | more addresses at which to try managers |
 //! | `ping` | nodes that the gossip suspects, ICMP echo replies | hosts that are up although their agents do not respond |
 //! | `health` | the desired checks, time | [`SwarmEvent`]s, failure reasons |
+//! | `groups::announce` | the multicast groups of endpoints | claims, to the gossip |
+//! | `groups::follow` | the groups of other nodes, the view | commands to the owner |
 //! | `task_failures` | queries from other nodes, failure reasons | responses |
 //! | `occupancy` | queries from the local manager | the node that has an endpoint at an address |
 //! | `encryption` | the view, local networks, messages from peers, xfrm changes | xfrm states and policies, messages |
@@ -46,7 +48,7 @@ use super::{
     claims::claims,
     controller::{Controller, Environment},
     encryption::{self, Encryption},
-    health,
+    groups, health,
     managers::ManagersClient,
     member::{Access, Context, MemberError},
     occupancy, ping,
@@ -106,12 +108,16 @@ pub(super) async fn start(
     let mut views = node.view();
     let view = watcher::with_chosen_addresses(Arc::clone(&views.borrow_and_update()));
 
-    let (mut cluster, own_claims) = initial_cluster(context, local, view)?;
-    let claims = own_claims.values().cloned().collect();
+    let (mut cluster, own_claims, listening) = initial_cluster(context, local, view)?;
+    let joined = groups::wanted(&listening, cluster.view());
+    let group_claims = joined.iter().copied().map(groups::claim);
+    let claims = own_claims.values().cloned().chain(group_claims).collect();
+    let (listening, listening_now) = watch::channel(listening);
     let bound = bind_gossip(local, cluster_id, cluster.view(), claims).await?;
     let (gossip_runner, gossip, updates) = bound;
     let (swarm_events, event_queue) = mpsc::unbounded_channel();
-    let (shared, commands) = start_plane(context, &mut cluster, &swarm_events, tasks).await?;
+    let (shared, commands) =
+        start_plane(context, &mut cluster, &swarm_events, listening, tasks).await?;
 
     let (view, view_now) = watch::channel(Arc::clone(cluster.view()));
     let managers = ManagersClient::new(node.client().clone(), view_now.clone());
@@ -151,7 +157,7 @@ pub(super) async fn start(
 
     let (questions, asked) = mpsc::channel(QUEUED_MESSAGES);
     let states = Arc::clone(&plane.shared.task_states);
-    let answers = task_failures::exchange(asked, gossip.clone(), states);
+    let answers = task_failures::exchange(asked, gossip.clone(), Arc::clone(&states));
     tasks.spawn("task_failures", answers);
     let inputs = encryption::Inputs {
         this: local.node,
@@ -168,14 +174,14 @@ pub(super) async fn start(
     tasks.spawn("encryption", encryption::run(inputs));
     tasks.spawn_graceful("gossip", Box::pin(gossip_runner.run(tasks.token())));
     tasks.spawn("controller", controller.run(event_queue));
-    let task_states = Arc::clone(&plane.shared.task_states);
-    let health_checks = health::run(wanted, swarm_events.clone(), task_states);
-    tasks.spawn("health", health_checks);
+    tasks.spawn("health", health::run(wanted, swarm_events.clone(), states));
     let probes = ping::run(gossip.clone(), view_now.clone(), local.node);
     tasks.spawn("ping", probes);
     let outgoing = relay::send(announcements, gossip.clone(), swarm_events.clone());
     tasks.spawn("relay::send", outgoing);
-    let incoming = relay::receive(updates, swarm_events.clone(), down, Arc::clone(&names));
+    let listeners = share_groups(tasks, (listening_now, joined), &view_now, &gossip, &plane);
+    let events = swarm_events.clone();
+    let incoming = relay::receive(updates, events, down, listeners, Arc::clone(&names));
     tasks.spawn("relay::receive", incoming);
     let watcher = watcher::forward(views, view, gossip.clone(), swarm_events, names);
     tasks.spawn("watcher", watcher);
@@ -188,6 +194,26 @@ pub(super) async fn start(
         view: view_now,
         gossip,
     })
+}
+
+/// Runs the tasks for multicast groups. Returns the channel for those of other nodes.
+fn share_groups(
+    tasks: &mut Supervisor,
+    (own, claimed): (watch::Receiver<groups::Own>, BTreeSet<Place>),
+    view: &watch::Receiver<Arc<ClusterView>>,
+    gossip: &GossipHandle,
+    plane: &Plane,
+) -> watch::Sender<groups::Listeners> {
+    let (listeners, listeners_now) = watch::channel(groups::Listeners::new());
+    tasks.spawn(
+        "groups::announce",
+        groups::announce(own, claimed, view.clone(), gossip.clone()),
+    );
+    tasks.spawn(
+        "groups::follow",
+        groups::follow(listeners_now, view.clone(), plane.commands.clone()),
+    );
+    listeners
 }
 
 /// Runs the tasks that serve the managers.
@@ -246,12 +272,12 @@ async fn bind_gossip(
     Ok(GossipRunner::bind(settings, known).await?)
 }
 
-/// The cluster with the endpoints saved by the previous agent, and their claims.
+/// The cluster with the endpoints saved by the previous agent, their claims, and those that listen to groups.
 fn initial_cluster(
     context: &Context,
     local: &LocalNode,
     view: Arc<ClusterView>,
-) -> Result<(Cluster, BTreeMap<Place, Claim>), MemberError> {
+) -> Result<(Cluster, BTreeMap<Place, Claim>, groups::Own), MemberError> {
     let mut cluster = Cluster::new(local.node, view);
     let here = Store::open(&context.settings.data_dir)
         .and_then(|store| store.load())
@@ -262,13 +288,18 @@ fn initial_cluster(
     let resumed = tasks::Tasks::resumed(endpoints, cluster.this(), cluster.view());
     resumed.plan(here.iter(), &mut cluster);
     let claims = claims(&cluster, &resumed, here.iter(), &BTreeMap::new());
-    Ok((cluster, claims))
+    let mut listening = groups::Own::new();
+    for endpoint in here {
+        groups::note(&mut listening, &EndpointChange::Attached(endpoint));
+    }
+    Ok((cluster, claims, listening))
 }
 
 async fn start_plane(
     context: &Context,
     cluster: &mut Cluster,
     swarm_events: &mpsc::UnboundedSender<SwarmEvent>,
+    listening: watch::Sender<groups::Own>,
     tasks: &mut Supervisor,
 ) -> Result<(Arc<Shared>, mpsc::Sender<Command>), MemberError> {
     let mut plan = cluster.plan().ok_or(MemberError::Unknown)?;
@@ -279,6 +310,7 @@ async fn start_plane(
     };
     let swarm_events = swarm_events.clone();
     let on_change = Box::new(move |change| {
+        listening.send_if_modified(|own| groups::note(own, &change));
         let event = match change {
             EndpointChange::Attached(endpoint) => SwarmEvent::Attached(endpoint),
             EndpointChange::Detached(endpoint) => SwarmEvent::Detached(endpoint),

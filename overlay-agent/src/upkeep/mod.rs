@@ -7,15 +7,19 @@
 //! | `audit` | time | repairs |
 //! | `flows` | time | flow tables without expired flows |
 //! | `sockets` | backends that are gone | terminated sockets in containers |
+//! | `groups` | the ring buffer of membership reports | the multicast groups of endpoints |
+//! | `captures` | the host's packet sockets | packets that pass the host ends at which somebody captures |
 //! | `drops` | the ring buffer of sampled drops | events for `overlay monitor` |
 //! | `dns` | DNS queries of containers | replies |
 
 mod audit;
+mod captures;
 pub(crate) mod data_directory;
 pub(crate) mod dns;
 mod drops;
 mod firewall;
 mod flows;
+mod groups;
 mod netlink;
 mod sockets;
 
@@ -23,10 +27,13 @@ use std::sync::Arc;
 
 use overlay_api::types::Event;
 use overlay_config::Settings;
-use overlay_datapath::{bpf::DropEvents, control::planner::Plan};
+use overlay_datapath::{
+    bpf::{DropEvents, MembershipEvents},
+    control::planner::Plan,
+};
 use overlay_kernel::netlink::Watcher;
 use tokio::{
-    sync::{broadcast, mpsc},
+    sync::{Notify, broadcast, mpsc},
     task,
 };
 
@@ -64,13 +71,23 @@ pub(crate) async fn start(
     let state = Arc::clone(owner.shared());
     let ring = DropEvents::open(&state.pins)?;
 
+    let reports = MembershipEvents::open(&state.pins)?;
+    let device_changed = Arc::new(Notify::new());
     let (sender, queue) = mpsc::channel(QUEUED_COMMANDS);
     let (commands, shared) = (|| sender.clone(), || Arc::clone(&state));
     tasks.spawn_blocking("owner", move || owner.run(queue));
     tasks.spawn(
         "netlink",
-        netlink::watch(watcher, policies, commands(), shared()),
+        netlink::watch(
+            watcher,
+            policies,
+            Arc::clone(&device_changed),
+            commands(),
+            shared(),
+        ),
     );
+    tasks.spawn("captures", captures::watch(device_changed, commands()));
+    tasks.spawn("groups", groups::track(reports, commands(), shared()));
     tasks.spawn("firewall", firewall::watch(commands()));
     tasks.spawn(
         "audit",

@@ -2,7 +2,7 @@
 //!
 //! Input: netlink notifications. Output: commands to the owner. Ends when the owner does.
 
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use std::{collections::BTreeSet, mem, sync::Arc, time::Duration};
 
 use nix::net::if_::if_indextoname;
 use overlay_kernel::{
@@ -10,25 +10,41 @@ use overlay_kernel::{
     xfrm::Monitor,
 };
 use overlay_model::chain;
-use tokio::{sync::mpsc, time::Instant};
+use tokio::{
+    sync::{Notify, mpsc},
+    time::Instant,
+};
 use tracing::warn;
 
-use crate::{owner::Command, plumbing::is_our_name, shared::Shared};
+use crate::{
+    owner::{Command, Suspects},
+    plumbing::is_our_name,
+    shared::Shared,
+};
 
 /// Notifications come in bursts; one refresh after a burst is enough.
 const DEBOUNCE: Duration = Duration::from_millis(200);
 
-/// Reports to the owner which devices are gone, and when the underlay may have changed.
+/// Reports to the owner which of our devices are gone or may be damaged, and when the underlay may have changed.
 pub(super) async fn watch(
     mut watcher: Watcher,
     mut policies: Option<Monitor>,
+    device_changed: Arc<Notify>,
     commands: mpsc::Sender<Command>,
     shared: Arc<Shared>,
 ) -> Result<(), Error> {
     let mut refresh_at: Option<Instant> = None;
     let mut quiet_until = Instant::now();
+    let (mut suspects, mut check_at) = (Suspects::default(), None);
     loop {
         let change = tokio::select! {
+            () = until(check_at) => {
+                check_at = None;
+                if commands.send(Command::CheckDevices(mem::take(&mut suspects))).await.is_err() {
+                    return Ok(());
+                }
+                continue;
+            }
             change = watcher.next() => change?,
             () = changed(&mut policies) => {
                 // Packets bypass a new policy until the refresh, so the first one of a burst does not wait.
@@ -44,6 +60,12 @@ pub(super) async fn watch(
                 continue;
             }
         };
+        if let Change::LinkChanged { .. } = change {
+            device_changed.notify_one();
+        }
+        if note_suspect(change, &mut suspects) {
+            check_at.get_or_insert_with(|| Instant::now() + DEBOUNCE);
+        }
         let reaction = read(change, &shared);
         if reaction.may_concern_the_underlay {
             refresh_at.get_or_insert_with(|| Instant::now() + DEBOUNCE);
@@ -85,6 +107,20 @@ fn warn_unwatched(error: &(dyn std::error::Error + 'static)) {
     );
 }
 
+/// Returns whether the change adds a suspect.
+fn note_suspect(change: Change, suspects: &mut Suspects) -> bool {
+    match change {
+        Change::LinkChanged { ifindex } => suspects.changed.insert(ifindex),
+        Change::LinkGone { ifindex } | Change::Cleared { ifindex } => {
+            suspects.cleared.insert(ifindex)
+        }
+        Change::AddressChanged
+        | Change::RouteChanged
+        | Change::NeighbourChanged { .. }
+        | Change::Overrun => false,
+    }
+}
+
 #[derive(Default)]
 struct Reaction {
     command: Option<Command>,
@@ -107,7 +143,7 @@ fn read(change: Change, shared: &Shared) -> Reaction {
             command: None,
             may_concern_the_underlay: !is_ours(ifindex),
         },
-        Change::AddressChanged | Change::RouteChanged => Reaction {
+        Change::AddressChanged | Change::RouteChanged | Change::Cleared { .. } => Reaction {
             command: None,
             may_concern_the_underlay: true,
         },

@@ -1,12 +1,16 @@
 //! Checks the source addresses of a container's packets, and classifies the packets.
 
-use overlay_common::{address::Address, interface::Interface, reason::Reason};
+use overlay_common::{
+    address::Address,
+    interface::{INTERFACE_UNCHECKED, Interface},
+    reason::Reason,
+};
 
 use crate::{
     frame::{Bytes, Frame},
     header::{
         Arp, ETHERTYPE_ARP, ETHERTYPE_IPV4, ETHERTYPE_IPV6, Ethernet, Ipv4, Ipv6,
-        NeighbourSolicitation, PROTOCOL_ICMPV6,
+        NeighbourAdvertisement, NeighbourSolicitation, PROTOCOL_ICMPV6,
     },
 };
 
@@ -42,15 +46,26 @@ pub enum Admitted {
         /// The address asked for.
         target: Address,
     },
+    /// "This address is here", by ARP or neighbour discovery.
+    Announcement,
+    /// A packet for a multicast group, or a broadcast.
+    Group(Packet),
     /// Anything else that may be sent.
     Packet(Packet),
 }
 
-/// Checks and classifies a frame from a container.
+/// Whether a container may only send from its own addresses.
+#[inline(always)]
+pub fn is_checked(interface: &Interface) -> bool {
+    interface.flags & INTERFACE_UNCHECKED == 0
+}
+
+/// Checks and classifies a frame from a container. If it is not [checked](is_checked), the caller makes sure that its
+/// sources are nobody else's.
 #[inline(always)]
 pub fn admit<B: Bytes>(frame: &Frame<B>, interface: &Interface) -> Result<Admitted, Reason> {
     let ethernet = frame.header::<Ethernet>(0)?;
-    if ethernet.source != interface.mac {
+    if ethernet.source != interface.mac && is_checked(interface) {
         return Err(Reason::SpoofedMac);
     }
     match ethernet.ethertype {
@@ -64,11 +79,12 @@ pub fn admit<B: Bytes>(frame: &Frame<B>, interface: &Interface) -> Result<Admitt
 #[inline(always)]
 fn admit_ipv4<B: Bytes>(frame: &Frame<B>, interface: &Interface) -> Result<Admitted, Reason> {
     let packet = ipv4(frame, ETHERNET)?;
-    if Address::from_v4(frame.header::<Ipv4>(ETHERNET)?.source) != interface.ipv4 {
+    let source = Address::from_v4(frame.header::<Ipv4>(ETHERNET)?.source);
+    if source != interface.ipv4 && is_checked(interface) {
         return Err(Reason::SpoofedAddress);
     }
     if is_multicast(&packet.destination) || frame.header::<Ethernet>(0)?.is_multicast() {
-        return Err(Reason::Multicast);
+        return Ok(Admitted::Group(packet));
     }
     Ok(Admitted::Packet(packet))
 }
@@ -78,7 +94,11 @@ fn admit_ipv6<B: Bytes>(frame: &Frame<B>, interface: &Interface) -> Result<Admit
     let packet = ipv6(frame, ETHERNET)?;
     let source = Address::from_v6(frame.header::<Ipv6>(ETHERNET)?.source);
     let has_no_source = source.is_unspecified();
-    if source != interface.ipv6 && !is_link_local(&source) && !has_no_source {
+    if source != interface.ipv6
+        && !is_link_local(&source)
+        && !has_no_source
+        && is_checked(interface)
+    {
         return Err(Reason::SpoofedAddress);
     }
     if packet.protocol == PROTOCOL_ICMPV6 {
@@ -86,12 +106,15 @@ fn admit_ipv6<B: Bytes>(frame: &Frame<B>, interface: &Interface) -> Result<Admit
         if kind == NeighbourSolicitation::TYPE {
             return solicitation(frame, interface, has_no_source);
         }
+        if kind == NeighbourAdvertisement::TYPE && !is_checked(interface) {
+            return Ok(Admitted::Announcement);
+        }
         if is_neighbour_discovery(kind) {
             return Err(Reason::NeighbourIgnored);
         }
     }
     if is_multicast(&packet.destination) || frame.header::<Ethernet>(0)?.is_multicast() {
-        return Err(Reason::Multicast);
+        return Ok(Admitted::Group(packet));
     }
     if has_no_source {
         return Err(Reason::SpoofedAddress);
@@ -124,12 +147,16 @@ fn admit_arp<B: Bytes>(frame: &Frame<B>, interface: &Interface) -> Result<Admitt
     if !arp.is_ipv4_over_ethernet() {
         return Err(Reason::UnsupportedProtocol);
     }
-    if arp.sender_mac != interface.mac {
+    if arp.sender_mac != frame.header::<Ethernet>(0)?.source {
         return Err(Reason::SpoofedMac);
     }
     let sender = Address::from_v4(arp.sender);
-    if sender != interface.ipv4 && arp.sender != [0; 4] {
-        return Err(Reason::SpoofedAddress);
+    if is_checked(interface) {
+        if sender != interface.ipv4 && arp.sender != [0; 4] {
+            return Err(Reason::SpoofedAddress);
+        }
+    } else if arp.is_announcement() {
+        return Ok(Admitted::Announcement);
     }
     if arp.operation != Arp::REQUEST {
         return Err(Reason::ArpIgnored);
@@ -193,7 +220,7 @@ fn is_link_local(address: &Address) -> bool {
 
 /// Router and neighbour discovery (RFC 4861, 4): types 133 to 137.
 #[inline(always)]
-fn is_neighbour_discovery(kind: u8) -> bool {
+pub(crate) fn is_neighbour_discovery(kind: u8) -> bool {
     (133..=137).contains(&kind)
 }
 

@@ -175,19 +175,42 @@ fn requests_for_others_are_answered_and_own_address_checks_are_not() {
 }
 
 #[test]
-fn noise_of_the_link_stays_in_the_container() {
-    let mut broadcast = ipv4_packet([10, 0, 0, 1], [255; 4]);
+fn multicast_and_broadcast_are_for_a_group() {
+    let mut broadcast = ipv4_packet([10, 0, 0, 1], [10, 0, 0, 255]);
     broadcast[..6].fill(0xff);
 
-    assert_eq!(admit_bytes(&broadcast), Err(Reason::Multicast));
-    assert_eq!(
-        admit_bytes(&ipv4_packet([10, 0, 0, 1], [224, 0, 0, 251])),
-        Err(Reason::Multicast)
-    );
-    assert_eq!(
-        admit_bytes(&ipv6_packet(LINK_LOCAL, SOLICITED_NODE, 17, &[0; 8])),
-        Err(Reason::Multicast)
-    );
+    for bytes in [
+        broadcast,
+        ipv4_packet([10, 0, 0, 1], [224, 0, 0, 251]),
+        ipv6_packet(LINK_LOCAL, SOLICITED_NODE, 17, &[0; 8]),
+    ] {
+        let admitted = admit_bytes(&bytes);
+        assert!(matches!(admitted, Ok(Admitted::Group(_))), "{admitted:?}");
+    }
+}
+
+#[test]
+fn without_a_source_check_other_addresses_are_admitted_and_announced() {
+    let unchecked = Interface {
+        flags: INTERFACE_UNCHECKED,
+        ..interface()
+    };
+    let admit = |bytes: &[u8]| admit(&Frame(bytes), &unchecked);
+    let mut foreign = ipv4_packet([192, 0, 2, 9], [10, 0, 0, 2]);
+    foreign[6..12].copy_from_slice(&OTHER_MAC);
+
+    assert!(matches!(admit(&foreign), Ok(Admitted::Packet(_))));
+    for announcement in [
+        arp(MAC, [10, 0, 0, 9], [10, 0, 0, 9], 1),
+        arp(MAC, [10, 0, 0, 9], [10, 0, 0, 2], 2),
+        ipv6_packet(V6_OTHER, V6, 58, &[136, 0, 0, 0]),
+    ] {
+        assert_eq!(admit(&announcement), Ok(Admitted::Announcement));
+    }
+}
+
+#[test]
+fn noise_of_the_link_stays_in_the_container() {
     assert_eq!(
         admit_bytes(&arp(MAC, [10, 0, 0, 1], [10, 0, 0, 2], 2)),
         Err(Reason::ArpIgnored)
@@ -273,6 +296,8 @@ proptest! {
             Ok(Admitted::ArpRequest { target } | Admitted::NeighbourSolicitation { target }) => {
                 prop_assert!(target != interface().ipv4 && target != interface().ipv6);
             }
+            Ok(Admitted::Group(_)) => prop_assert_eq!(&bytes[6..12], &MAC),
+            Ok(Admitted::Announcement) => prop_assert!(false, "a checked endpoint announces nothing"),
             Err(_) => {}
         }
     }

@@ -274,6 +274,13 @@ impl Arp {
     pub const REQUEST: U16 = U16::new(1);
     pub const REPLY: U16 = U16::new(2);
 
+    /// Whether it tells where its sender is, and asks nothing: a reply, or gratuitous ARP (RFC 5227, 2.3).
+    #[inline(always)]
+    pub fn is_announcement(&self) -> bool {
+        self.operation == Self::REPLY
+            || self.operation == Self::REQUEST && self.sender == self.target
+    }
+
     /// Whether it is ARP for IPv4 over Ethernet.
     #[inline(always)]
     pub fn is_ipv4_over_ethernet(&self) -> bool {

@@ -27,7 +27,7 @@ fn is_taken(number: u32) -> bool {
     let now = unsafe { bpf_ktime_get_coarse_ns() };
     // SAFETY: a valid entry of this CPU, where programs do not interrupt one another.
     let used = unsafe { *place };
-    let Some(used) = budget::take(used, now) else {
+    let Some(used) = budget::take(number, used, now) else {
         return false;
     };
     // SAFETY: as above.

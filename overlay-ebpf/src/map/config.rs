@@ -18,7 +18,8 @@ static CONFIG: Config = Config {
     packet_lb: 0,
     earlier_flows: 0,
     kernel_vxlan: 0,
-    _reserved: [0; 4],
+    container_sockets: 0,
+    _reserved: [0; 2],
 };
 
 /// Declares a reader for each field. Volatile, because the compiler must not assume the zeros above.
@@ -60,4 +61,6 @@ settings! {
     earlier_flows: u16;
     /// Whether VXLAN is left to the kernel's device.
     kernel_vxlan: u16;
+    /// Whether containers' sockets are redirected from virtual addresses to tasks.
+    container_sockets: u16;
 }

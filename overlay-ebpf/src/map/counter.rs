@@ -24,6 +24,18 @@ pub(crate) fn count_walk(walk: Walk, length: u32) {
     count(&WALK_COUNT, walk as u32, length);
 }
 
+/// Counts the copies of one frame.
+#[inline(always)]
+pub(crate) fn count_copies(sent: u32, failed: u32, length: u32) {
+    count_many(&WALK_COUNT, Walk::Copied as u32, sent.into(), length);
+    count_many(
+        &REASON_COUNT,
+        Reason::CopyFailed as u32,
+        failed.into(),
+        length,
+    );
+}
+
 /// Counts a socket that was refused.
 #[inline(always)]
 pub(crate) fn count_refused_socket(reason: Reason) {
@@ -48,12 +60,17 @@ fn count_beside(counters: &PerCpuArray<Count>, index: u32) {
 
 #[inline(always)]
 fn count(counters: &PerCpuArray<Count>, index: u32, length: u32) -> u64 {
+    count_many(counters, index, 1, length)
+}
+
+#[inline(always)]
+fn count_many(counters: &PerCpuArray<Count>, index: u32, packets: u64, length: u32) -> u64 {
     let Some(counter) = counters.get_ptr_mut(index) else {
         return 0;
     };
     // SAFETY: the entry belongs to this CPU, and TC programs are not interrupted by one another there.
     let counter = unsafe { &mut *counter };
-    counter.packets += 1;
-    counter.bytes += u64::from(length);
+    counter.packets += packets;
+    counter.bytes += packets * u64::from(length);
     counter.packets
 }

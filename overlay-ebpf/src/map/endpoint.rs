@@ -4,10 +4,13 @@ use aya_ebpf::{
     macros::map,
     maps::{HashMap, PerCpuArray},
 };
-use overlay_common::endpoint::{Endpoint, EndpointKey};
+use overlay_common::{
+    endpoint::{ENDPOINT_UNCHECKED, Endpoint, EndpointKey},
+    switch::mac_bytes,
+};
 use overlay_ebpf::copy::copy;
 
-use super::work::barrier;
+use super::{switch::announced_mac, work::barrier};
 
 #[map]
 static ENDPOINT: HashMap<EndpointKey, Endpoint> = HashMap::pinned(16384, 0);
@@ -42,5 +45,15 @@ fn is_found(key: &EndpointKey) -> bool {
     let found = unsafe { &mut *found };
     copy(entry, found);
     barrier();
+    if found.flags & ENDPOINT_UNCHECKED != 0 {
+        follow_announcement(found);
+    }
     found.belongs_to(key)
+}
+
+#[inline(never)]
+fn follow_announcement(endpoint: &mut Endpoint) {
+    if let Some(mac) = announced_mac(endpoint.ifindex) {
+        endpoint.mac = mac_bytes(mac);
+    }
 }

@@ -1,5 +1,5 @@
 //! The maps: one file each, with its declaration and the only functions that access it. The programs write counters,
-//! events, flows and redirected sockets. The agent writes everything else.
+//! events, flows, redirected sockets and learned Ethernet addresses. The agent writes everything else.
 //!
 //! **Entries may change while they are read.** A program holds a reference to an entry while the agent removes or replaces
 //! it. The kernel then may give its memory to another key at once, and the program reads that key's value, or parts of
@@ -34,6 +34,7 @@ pub(crate) mod route;
 pub(crate) mod scratch;
 pub(crate) mod service;
 pub(crate) mod socket;
+pub(crate) mod switch;
 pub(crate) mod traffic;
 pub(crate) mod transit;
 pub(crate) mod work;

@@ -9,6 +9,7 @@ use overlay_common::{
     flow::{Flow, FlowKey, FragmentKey},
     reason::Reason,
     service::Port,
+    switch::ListenerKey,
 };
 use overlay_ebpf::{
     admission::Packet,
@@ -71,6 +72,13 @@ pub(crate) struct Work {
     pub(crate) protection: Protection,
     /// The next step for a packet of a published port.
     pub(crate) next: Option<Next>,
+    /// The device through which a frame for a next hop or a group leaves, or 0.
+    pub(crate) device: u32,
+    /// The group of a frame, and the listener whose turn it is.
+    pub(crate) listener: ListenerKey,
+    /// The copies of a group's frame, and those of them that a device has taken.
+    pub(crate) copies: u32,
+    pub(crate) sent_copies: u32,
     /// The result of a function that is not inlined.
     pub(crate) verdict: Verdict,
 }

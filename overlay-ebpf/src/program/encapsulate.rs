@@ -165,6 +165,17 @@ pub(super) fn through_device(
     if frame.header::<Ethernet>(0)?.destination != mac {
         frame.0.store(0, scratch::fill(|buffer| *buffer = mac)?)?;
     }
+    prepare_device(frame, tunnel, peer, walk)
+}
+
+/// The same for a frame that stays as it is.
+#[inline(always)]
+pub(super) fn prepare_device(
+    frame: &mut TcFrame,
+    tunnel: Tunnel,
+    peer: &Peer,
+    walk: Walk,
+) -> Result<Verdict, Reason> {
     frame.0.set_tunnel(tunnel.vni, peer)?;
     let walk = match tunnel.protection {
         Protection::Plain => {

@@ -6,6 +6,7 @@ use overlay_common::{
     interface::{INTERFACE_ENCRYPTED, Interface},
     reason::Reason,
     route::NOBODY,
+    switch::{GROUP_ANNOUNCEMENT, GROUP_UNCHECKED, mac_bytes, mac_number},
     walk::Walk,
 };
 use overlay_ebpf::{
@@ -13,16 +14,19 @@ use overlay_ebpf::{
     header::{ETHERTYPE_IPV6, Ethernet},
     next::Next,
     protection::Protection,
+    switch,
     verdict::Verdict,
 };
 
 use super::{
     TcFrame, answer, deliver,
     encapsulate::{self, Tunnel},
-    mesh, neighbour,
+    group, mesh, neighbour,
+    next_hop::{self, Holder, Receiver},
     outlined::outlined_verdict,
     outside,
     service::{self, Balanced},
+    sources,
 };
 use crate::map::{
     self,
@@ -47,6 +51,14 @@ enum Destination {
     Endpoint,
     /// An endpoint that uses services, so that the packet may be a task's answer.
     ServiceClient,
+    /// A next hop on this node, behind `work.device`.
+    LocalNextHop,
+    /// A next hop on the node `work.peer`.
+    RemoteNextHop,
+    /// Whoever has asked for the address that the frame announces.
+    Asker,
+    /// The listeners of `work.listener.group`.
+    Group,
     /// No endpoint: a service, an unused address, or an address outside of the network.
     Other,
 }
@@ -58,28 +70,41 @@ pub(crate) fn decide(frame: &mut TcFrame) -> Result<Verdict, Reason> {
         verdict: Verdict::PASS,
         destination: Destination::Endpoint,
     };
-    forward_directly(frame, &mut direct)?;
+    let interface = map::interface::get(frame.0.ifindex()).ok_or(Reason::UnknownInterface)?;
+    if !admission::is_checked(interface) {
+        check_other_sources(frame, interface)?;
+    }
+    forward_directly(frame, interface, &mut direct)?;
     if direct.destination == Destination::Endpoint {
         return Ok(direct.verdict);
     }
     let interface = map::interface::get(frame.0.ifindex()).ok_or(Reason::UnknownInterface)?;
     let work = map::work::get(interface.vni, protection(interface))?;
-    if direct.destination == Destination::ServiceClient {
-        return to_client(frame, work);
+    match direct.destination {
+        Destination::ServiceClient | Destination::LocalNextHop => {
+            to_client(frame, work, direct.destination)
+        }
+        Destination::RemoteNextHop => outlined_verdict(frame, work, |frame, work| {
+            next_hop::to_node(frame, work, true)
+        }),
+        Destination::Asker => outlined_verdict(frame, work, to_asker),
+        Destination::Group => outlined_verdict(frame, work, group::from_container),
+        Destination::Endpoint | Destination::Other => forward_elsewhere(frame, interface, work),
     }
-    forward_elsewhere(frame, interface, work)
 }
 
-// Not inlined, so that its stack is free again for the rest.
 #[inline(never)]
-fn forward_directly(frame: &mut TcFrame, direct: &mut Direct) -> Result<(), Reason> {
-    let ifindex = frame.0.ifindex();
-    let interface = map::interface::get(ifindex).ok_or(Reason::UnknownInterface)?;
-    // Read before the packet is admitted: if the entry is given to another endpoint meanwhile, that endpoint's addresses
-    // do not admit it.
-    let network = (interface.vni, protection(interface));
-    barrier();
-    frame.0.unmark();
+fn check_other_sources(frame: &mut TcFrame, interface: &Interface) -> Result<(), Reason> {
+    pull_headers(frame)?;
+    sources::check_endpoint(
+        frame,
+        interface,
+        map::work::get(interface.vni, protection(interface))?,
+    )
+}
+
+#[inline(always)]
+fn pull_headers(frame: &mut TcFrame) -> Result<(), Reason> {
     if !frame.0.remove_priority_tag() {
         return Err(Reason::UnsupportedProtocol);
     }
@@ -87,18 +112,56 @@ fn forward_directly(frame: &mut TcFrame, direct: &mut Direct) -> Result<(), Reas
     if frame.header::<Ethernet>(0)?.ethertype == ETHERTYPE_IPV6 {
         frame.0.pull(HEADERS_V6);
     }
+    Ok(())
+}
 
-    direct.verdict = match admission::admit(frame, interface)? {
+// Not inlined, so that its stack is free again for the rest.
+#[inline(never)]
+fn forward_directly(
+    frame: &mut TcFrame,
+    interface: &Interface,
+    direct: &mut Direct,
+) -> Result<(), Reason> {
+    // Read before the packet is admitted: if the entry is given to another endpoint meanwhile, that endpoint's addresses
+    // do not admit it.
+    let network = (interface.vni, protection(interface));
+    barrier();
+    frame.0.unmark();
+    pull_headers(frame)?;
+
+    let group = match admission::admit(frame, interface)? {
+        Admitted::Packet(packet) => {
+            direct.verdict = forward(frame, network, &packet, &mut direct.destination)?;
+            return Ok(());
+        }
         Admitted::ArpRequest { target } => {
-            let mac = neighbour::mac_of(interface.vni, target)?;
-            answer::arp_to_container(frame, mac)?
+            let mac = neighbour::mac_of(&target, map::work::get(network.0, network.1)?);
+            if mac != 0 {
+                direct.verdict = answer::arp_to_container(frame, mac_bytes(mac))?;
+                return Ok(());
+            }
+            GROUP_UNCHECKED
         }
         Admitted::NeighbourSolicitation { target } => {
-            let mac = neighbour::mac_of(interface.vni, target)?;
-            answer::neighbour_to_container(frame, target, mac)?
+            let mac = neighbour::mac_of(&target, map::work::get(network.0, network.1)?);
+            if mac != 0 {
+                direct.verdict = answer::neighbour_to_container(frame, target, mac_bytes(mac))?;
+                return Ok(());
+            }
+            GROUP_UNCHECKED
         }
-        Admitted::Packet(packet) => forward(frame, network, &packet, &mut direct.destination)?,
+        Admitted::Announcement if !frame.header::<Ethernet>(0)?.is_multicast() => {
+            direct.destination = Destination::Asker;
+            return Ok(());
+        }
+        Admitted::Announcement => GROUP_ANNOUNCEMENT,
+        Admitted::Group(packet) => {
+            group::note_membership(frame, &packet);
+            group::of_packet(frame, &packet)?
+        }
     };
+    map::work::current()?.listener.group = group;
+    direct.destination = Destination::Group;
     Ok(())
 }
 
@@ -110,10 +173,19 @@ fn forward(
     destination: &mut Destination,
 ) -> Result<Verdict, Reason> {
     let key = EndpointKey::new(vni, packet.destination);
+    let mac = switch::receiver::<_, 0>(frame)?;
+    let keep = |is_outside| {
+        let work = map::work::get(vni, protection)?;
+        (work.packet, work.is_outside) = (*packet, is_outside);
+        Ok(work)
+    };
     if let Some(endpoint) = map::endpoint::get(&key) {
+        if mac != mac_number(&endpoint.mac) && has_next_hop(mac, keep(false)?, destination)? {
+            return Ok(Verdict::PASS);
+        }
         if endpoint.flags & ENDPOINT_BALANCED != 0 {
             *destination = Destination::ServiceClient;
-            map::work::get(vni, protection)?.packet = *packet;
+            keep(false)?;
             return Ok(Verdict::PASS);
         }
         return deliver::into_container(frame, endpoint, Walk::Local);
@@ -122,16 +194,39 @@ fn forward(
         Some(route) if route.peer != NOBODY => route,
         other => {
             *destination = Destination::Other;
-            let work = map::work::get(vni, protection)?;
-            work.packet = *packet;
-            work.is_outside = other.is_none();
+            has_next_hop(mac, keep(other.is_none())?, destination)?;
             return Ok(Verdict::PASS);
         }
     };
+    let remote = neighbour::remote_mac(route, &packet.destination);
+    if mac != remote && has_next_hop(mac, keep(false)?, destination)? {
+        return Ok(Verdict::PASS);
+    }
     let peer = map::peer::get(route.peer).ok_or(Reason::NoPeer)?;
-    let mac = neighbour::remote_mac(route, &packet.destination);
-    let receiver = (mac, Walk::Encapsulated);
+    let receiver = (mac_bytes(remote), Walk::Encapsulated);
     encapsulate::to_peer(frame, Tunnel { vni, protection }, packet, receiver, peer)
+}
+
+/// Whether the packet in `work` names another endpoint than that of its IP destination. Sets `destination` if so.
+#[inline(always)]
+fn has_next_hop(mac: u64, work: &mut Work, destination: &mut Destination) -> Result<bool, Reason> {
+    *destination = match next_hop::receiver(mac, work) {
+        Receiver::Destination => return Ok(false),
+        Receiver::Local => Destination::LocalNextHop,
+        Receiver::Remote => Destination::RemoteNextHop,
+        Receiver::Nobody => return Err(Reason::NoNextHop),
+    };
+    Ok(true)
+}
+
+/// An ARP reply or a neighbour advertisement for one endpoint.
+#[inline(always)]
+fn to_asker(frame: &mut TcFrame, work: &mut Work) -> Result<Verdict, Reason> {
+    match next_hop::holder(switch::receiver::<_, 0>(frame)?, work) {
+        Holder::Local => next_hop::to_endpoint(frame, work),
+        Holder::Remote => next_hop::to_node(frame, work, false),
+        Holder::Gone | Holder::Unknown => Err(Reason::NoNextHop),
+    }
 }
 
 /// Whether a container's packets must be encrypted between nodes.
@@ -140,16 +235,23 @@ fn protection(interface: &Interface) -> Protection {
     Protection::from_flag(interface.flags & INTERFACE_ENCRYPTED != 0)
 }
 
-/// A packet for an endpoint of this node that uses services.
+/// A packet for an endpoint of this node that may be a task's answer.
 #[inline(always)]
-fn to_client(frame: &mut TcFrame, work: &mut Work) -> Result<Verdict, Reason> {
-    let key = EndpointKey::new(work.vni, work.packet.destination);
-    let endpoint = map::endpoint::get(&key).ok_or(Reason::NoEndpoint)?;
+fn to_client(
+    frame: &mut TcFrame,
+    work: &mut Work,
+    destination: Destination,
+) -> Result<Verdict, Reason> {
     let walk = if service::restore(frame, work)? {
         Walk::BalancedAnswer
     } else {
         Walk::Local
     };
+    if destination == Destination::LocalNextHop {
+        return next_hop::to_endpoint(frame, work);
+    }
+    let key = EndpointKey::new(work.vni, work.packet.destination);
+    let endpoint = map::endpoint::get(&key).ok_or(Reason::NoEndpoint)?;
     deliver::into_container(frame, endpoint, walk)
 }
 

@@ -102,5 +102,7 @@ fn hand_over(frame: &mut TcFrame, packet: &Packet, endpoint: &Endpoint) -> Resul
         };
     })?;
     frame.0.store(0, ethernet)?;
+    // The kernel's forwarding would do that, but a copy by nftables keeps a sum that is no longer right.
+    frame.0.forget_whole_checksum()?;
     Ok(Verdict::redirect(endpoint.ifindex, Walk::FromOutside))
 }

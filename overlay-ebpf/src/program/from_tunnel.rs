@@ -1,87 +1,171 @@
 //! TC ingress of the collect-metadata vxlan device: packets that the kernel decapsulated, and decrypted if needed.
 
 use overlay_common::{
-    address::Address,
     encryption,
     endpoint::{ENDPOINT_BALANCED, ENDPOINT_ENCRYPTED, Endpoint, EndpointKey},
+    network::NETWORK_ENCRYPTED,
     reason::Reason,
+    switch::{GROUP_ANNOUNCEMENT, GROUP_UNCHECKED},
     walk::Walk,
 };
 use overlay_ebpf::{
-    admission::Packet,
     header::{ETHERTYPE_IPV6, Ethernet},
-    outbound,
     protection::Protection,
+    switch,
     underlay::{self, Inner},
     verdict::Verdict,
 };
 
-use super::{TcFrame, answer, deliver, mesh, service};
-use crate::map::{self, config};
+use super::{
+    TcFrame, answer, deliver, group, mesh,
+    next_hop::{self, Holder},
+    outlined::{outlined, outlined_verdict},
+    service, sources,
+};
+use crate::map::{self, config, work::Work};
+
+/// What handles a frame next. It is as wide as a [`Reason`]: otherwise LLVM fills the rest of a result from any register,
+/// and the verifier refuses one that holds a pointer.
+#[repr(u32)]
+#[derive(Clone, Copy, Eq, PartialEq)]
+enum Handler {
+    /// Nothing: `work.verdict` is final.
+    Done,
+    /// Another node sent the packet in the ingress network.
+    Mesh,
+    /// The packet is for a container that uses services.
+    ServiceClient,
+    /// The packet is for the next hop behind `work.device`.
+    NextHop,
+    /// The frame is for the listeners of `work.listener.group`.
+    Group,
+}
 
 /// Decides about a packet from the vxlan device.
 #[inline(always)]
 pub(crate) fn decide(frame: &mut TcFrame) -> Result<Verdict, Reason> {
     let (source, vni) = frame.0.tunnel().ok_or(Reason::Malformed)?;
-    let peer_id = map::peer::id_of(&source).ok_or(Reason::UnknownPeer)?;
-    let received = received_protection(frame, peer_id)?;
+    let work = map::work::get(vni, Protection::Plain)?;
+    work.mesh_peer = map::peer::id_of(&source).ok_or(Reason::UnknownPeer)?;
+    work.received = received_protection(frame, work.mesh_peer)?;
+    match outlined(frame, work, Handler::Done, classify)? {
+        Handler::Done => Ok(work.verdict),
+        Handler::Mesh => mesh::peer::handle(frame, work),
+        Handler::Group => outlined_verdict(frame, work, group::from_peer),
+        handler @ (Handler::ServiceClient | Handler::NextHop) => to_client(frame, work, handler),
+    }
+}
 
+#[inline(always)]
+fn classify(frame: &mut TcFrame, work: &mut Work) -> Result<Handler, Reason> {
     // Ethernet and IPv4, or Ethernet and ARP.
     frame.0.pull(42);
     if frame.header::<Ethernet>(0)?.ethertype == ETHERTYPE_IPV6 {
         // Ethernet, IPv6 and a neighbour solicitation.
         frame.0.pull(78);
     }
-    match underlay::inner::<_, 0>(frame)? {
-        Inner::Packet(packet) if mesh::is_ingress(vni) => {
-            mesh::peer::serve(frame, vni, (peer_id, received), packet.is_v4)
+    let (vni, mac) = (work.vni, switch::receiver::<_, 0>(frame)?);
+    work.listener.group = match underlay::inner::<_, 0>(frame)? {
+        Inner::Packet(packet) => {
+            work.packet = packet;
+            if mesh::is_ingress(vni) {
+                return Ok(Handler::Mesh);
+            }
+            if !next_hop::is_local(mac, work) {
+                return to_container(frame, work);
+            }
+            admit_switched(frame, work)?;
+            next_hop::holder(mac, work);
+            return Ok(Handler::NextHop);
         }
-        Inner::Packet(packet) => to_container(frame, vni, (peer_id, received), &packet),
         Inner::ArpRequest { target } => {
-            let key = EndpointKey::new(vni, target);
-            let endpoint = deliver::endpoint(&key)?;
-            required_protection(endpoint, received)?;
-            let peer = map::peer::get(peer_id).ok_or(Reason::NoPeer)?;
-            answer::arp_through_device(frame, vni, peer, endpoint)
+            if let Some(endpoint) = map::endpoint::get(&EndpointKey::new(vni, target)) {
+                required_protection(endpoint, work.received)?;
+                let peer = map::peer::get(work.mesh_peer).ok_or(Reason::NoPeer)?;
+                work.verdict = answer::arp_through_device(frame, vni, peer, endpoint)?;
+                return Ok(Handler::Done);
+            }
+            GROUP_UNCHECKED
         }
         Inner::NeighbourSolicitation { target } => {
             let key = EndpointKey::new(vni, target);
-            let endpoint = deliver::endpoint(&key)?;
-            required_protection(endpoint, received)?;
-            let peer = map::peer::get(peer_id).ok_or(Reason::NoPeer)?;
-            answer::neighbour_through_device(frame, peer, &key, endpoint)
+            if let Some(endpoint) = map::endpoint::get(&key) {
+                required_protection(endpoint, work.received)?;
+                let peer = map::peer::get(work.mesh_peer).ok_or(Reason::NoPeer)?;
+                work.verdict = answer::neighbour_through_device(frame, peer, &key, endpoint)?;
+                return Ok(Handler::Done);
+            }
+            GROUP_UNCHECKED
         }
-    }
+        Inner::Announcement if !switch::is_group(mac) => {
+            admit_switched(frame, work)?;
+            if next_hop::holder(mac, work) != Holder::Local {
+                return Err(Reason::NoEndpoint);
+            }
+            work.verdict = next_hop::to_endpoint(frame, work)?;
+            return Ok(Handler::Done);
+        }
+        Inner::Announcement => GROUP_ANNOUNCEMENT,
+        Inner::Group(packet) => group::of_packet(frame, &packet)?,
+    };
+    admit_switched(frame, work)?;
+    Ok(Handler::Group)
 }
 
-/// A packet for a container of this node.
-#[inline(always)]
-fn to_container(
-    frame: &mut TcFrame,
-    vni: u32,
-    (peer_id, received): (u32, Protection),
-    packet: &Packet,
-) -> Result<Verdict, Reason> {
-    let endpoint = deliver::endpoint(&EndpointKey::new(vni, packet.destination))?;
-    if required_protection(endpoint, received)? == Protection::Encrypted {
-        let source = outbound::source(frame, packet.is_v4)?;
-        if !is_owner(vni, &source, peer_id) {
+/// Checks a frame that does not go to the endpoint of its IP destination. Overwrites `work.device`.
+#[inline(never)]
+fn admit_switched(frame: &TcFrame, work: &mut Work) -> Result<(), Reason> {
+    let network = map::network::get(work.vni).ok_or(Reason::UnknownNetwork)?;
+    if network.flags & NETWORK_ENCRYPTED != 0 {
+        if work.received == Protection::Plain {
+            return Err(Reason::Cleartext);
+        }
+        if !sources::is_of_peer(frame, work) {
             return Err(Reason::ForeignSender);
         }
     }
-    if endpoint.flags & ENDPOINT_BALANCED != 0 {
-        let work = map::work::get(vni, Protection::Plain)?;
-        work.packet.is_v4 = packet.is_v4;
-        if service::restore(frame, work)? {
-            return deliver::into_container(frame, endpoint, Walk::BalancedAnswer);
-        }
+    sources::check_peer(frame, work)
+}
+
+/// A packet for the container that has its destination.
+#[inline(always)]
+fn to_container(frame: &mut TcFrame, work: &mut Work) -> Result<Handler, Reason> {
+    // First, because it looks up another endpoint.
+    let is_of_peer = work.received == Protection::Encrypted && sources::is_of_peer(frame, work);
+    let endpoint = deliver::endpoint(&EndpointKey::new(work.vni, work.packet.destination))?;
+    if required_protection(endpoint, work.received)? == Protection::Encrypted && !is_of_peer {
+        return Err(Reason::ForeignSender);
     }
-    let walk = if endpoint.flags & ENDPOINT_ENCRYPTED != 0 {
+    if endpoint.flags & ENDPOINT_BALANCED != 0 {
+        return Ok(Handler::ServiceClient);
+    }
+    work.verdict = deliver::into_container(frame, endpoint, walk(endpoint))?;
+    Ok(Handler::Done)
+}
+
+/// A packet that may be a task's answer.
+#[inline(always)]
+fn to_client(frame: &mut TcFrame, work: &mut Work, handler: Handler) -> Result<Verdict, Reason> {
+    let is_answer = service::restore(frame, work)?;
+    if handler == Handler::NextHop {
+        return next_hop::to_endpoint(frame, work);
+    }
+    let endpoint = deliver::endpoint(&EndpointKey::new(work.vni, work.packet.destination))?;
+    let walk = if is_answer {
+        Walk::BalancedAnswer
+    } else {
+        walk(endpoint)
+    };
+    deliver::into_container(frame, endpoint, walk)
+}
+
+#[inline(always)]
+fn walk(endpoint: &Endpoint) -> Walk {
+    if endpoint.flags & ENDPOINT_ENCRYPTED != 0 {
         Walk::Decrypted
     } else {
         Walk::Tunnelled
-    };
-    deliver::into_container(frame, endpoint, walk)
+    }
 }
 
 /// Whether the packet was encrypted by the peer that its outer source names. The kernel chooses the state that
@@ -105,12 +189,4 @@ fn required_protection(endpoint: &Endpoint, received: Protection) -> Result<Prot
         return Err(Reason::Cleartext);
     }
     Ok(protection)
-}
-
-/// Whether a peer has the source address of its packet. Not inlined: its stack depends on where the route was found,
-/// and the verifier would check the following code once for each case.
-#[inline(never)]
-fn is_owner(vni: u32, source: &Address, peer_id: u32) -> bool {
-    let route = map::route::get(&EndpointKey::new(vni, *source));
-    route.is_some_and(|route| route.peer == peer_id)
 }

@@ -6,19 +6,21 @@ use overlay_common::{
     endpoint::{ENDPOINT_BALANCED, ENDPOINT_ENCRYPTED, Endpoint, EndpointKey},
     flow::SCOPE_HOST,
     reason::Reason,
+    switch::mac_number,
     walk::Walk,
 };
 use overlay_ebpf::{
     admission::{ETHERNET, Packet},
     ecn::{self, EcnAction},
-    header::{ETHERTYPE_IPV4, ETHERTYPE_IPV6, Ethernet, Ipv4, Ipv6},
+    header::{ETHERTYPE_IPV4, ETHERTYPE_IPV6, Ethernet, Ipv4, Ipv6, PROTOCOL_UDP},
     next::Next,
     protection::Protection,
+    switch,
     underlay::{self, INNER_V4, INNER_V6, Inner, Outer, OuterHeader},
     verdict::Verdict,
 };
 
-use super::{TcFrame, answer, deliver, mesh, path, service};
+use super::{TcFrame, answer, deliver, mesh, next_hop, path, service};
 use crate::{
     context::Headroom,
     map::{self, config, scratch, work::Work},
@@ -137,15 +139,21 @@ fn receive<const AT: usize>(
     }
     match underlay::inner::<_, AT>(frame)? {
         Inner::Packet(packet) => decapsulate::<AT>(frame, headroom, &header, &packet, handler),
+        Inner::Announcement | Inner::Group(_) => Ok(Verdict::leave(Walk::LeftToKernel)),
         Inner::ArpRequest { target } => {
-            let key = EndpointKey::new(header.vni, target);
-            let mac = unencrypted_endpoint(&key)?.mac;
+            let Some(endpoint) = map::endpoint::get(&EndpointKey::new(header.vni, target)) else {
+                return Ok(Verdict::leave(Walk::LeftToKernel));
+            };
+            let mac = unencrypted(endpoint)?.mac;
             let peer = map::peer::get(peer_id).ok_or(Reason::NoPeer)?;
             answer::arp_to_peer::<AT>(frame, header.vni, peer, mac)
         }
         Inner::NeighbourSolicitation { target } => {
             let key = EndpointKey::new(header.vni, target);
-            let mac = unencrypted_endpoint(&key)?.mac;
+            let Some(endpoint) = map::endpoint::get(&key) else {
+                return Ok(Verdict::leave(Walk::LeftToKernel));
+            };
+            let mac = unencrypted(endpoint)?.mac;
             let peer = map::peer::get(peer_id).ok_or(Reason::NoPeer)?;
             answer::neighbour_to_peer::<AT>(frame, peer, &key, mac)
         }
@@ -161,7 +169,14 @@ fn decapsulate<const AT: usize>(
     handler: &mut Handler,
 ) -> Result<Verdict, Reason> {
     let key = EndpointKey::new(header.vni, packet.destination);
-    let endpoint = unencrypted_endpoint(&key)?;
+    let mac = switch::receiver::<_, AT>(frame)?;
+    let found = deliver::endpoint(&key);
+    let is_addressed = found.is_ok_and(|endpoint| mac == mac_number(&endpoint.mac));
+    // `from_tunnel` serves next hops.
+    if !is_addressed && next_hop::may_be_here(header.vni, mac) {
+        return Ok(Verdict::leave(Walk::LeftToKernel));
+    }
+    let endpoint = unencrypted(found?)?;
     if !strip_outer::<AT>(frame, headroom, header, packet, Some(endpoint.mac))? {
         return Ok(Verdict::leave(Walk::LeftToKernel));
     }
@@ -173,10 +188,9 @@ fn decapsulate<const AT: usize>(
     Ok(deliver::hand_over(frame, endpoint, Walk::Decapsulated))
 }
 
-/// The container for which an unencrypted packet or request arrived; fails if it must be encrypted.
+/// Fails if packets and requests for a container must be encrypted.
 #[inline(always)]
-fn unencrypted_endpoint(key: &EndpointKey) -> Result<&'static Endpoint, Reason> {
-    let endpoint = deliver::endpoint(key)?;
+fn unencrypted(endpoint: &Endpoint) -> Result<&Endpoint, Reason> {
     if endpoint.flags & ENDPOINT_ENCRYPTED != 0 {
         return Err(Reason::Cleartext);
     }
@@ -238,6 +252,10 @@ fn strip_outer<const AT: usize>(
     }
     let is_mixed = matches!(headroom, Headroom::V4) != packet.is_v4;
     if is_mixed && config::decap_l3() == 0 {
+        return Ok(false);
+    }
+    // An aggregate would keep the mark of its tunnel, and be lost when UDP splits it for a socket.
+    if packet.protocol == PROTOCOL_UDP && frame.0.gso_size() != 0 {
         return Ok(false);
     }
     let inner = frame.header::<Ethernet>(AT)?;

@@ -1,48 +1,63 @@
 //! The Ethernet addresses of neighbours.
 
 use overlay_common::{
-    address::{Address, Mac, derived_mac},
+    address::Address,
     endpoint::EndpointKey,
-    network::GATEWAY_MAC,
-    reason::Reason,
     route::{NOBODY, Route},
+    switch::{Learned, StationKey, mac_number},
 };
+use overlay_ebpf::switch::{self, GATEWAY};
 
-use crate::map;
+use super::next_hop::{self, Holder};
+use crate::map::{self, work::Work};
 
-/// The Ethernet address with which ARP requests and neighbour solicitations for `target` are answered.
-#[inline(always)]
-pub(super) fn mac_of(vni: u32, target: Address) -> Result<Mac, Reason> {
-    let key = EndpointKey::new(vni, target);
+/// The [`mac_number`] with which ARP requests and neighbour solicitations for `target` are answered; 0 if only an
+/// endpoint without a source check may have it.
+#[inline(never)]
+pub(super) fn mac_of(target: &Address, work: &mut Work) -> u64 {
+    let key = EndpointKey::new(work.vni, *target);
     if let Some(endpoint) = map::endpoint::get(&key) {
-        return Ok(endpoint.mac);
+        return mac_number(&endpoint.mac);
     }
-    if is_gateway(vni, &target) {
-        return Ok(GATEWAY_MAC);
+    if is_gateway(work.vni, target) {
+        return GATEWAY;
     }
-    match map::route::get(&key) {
-        Some(route) if route.peer != NOBODY => return Ok(remote_mac(route, &target)),
-        Some(_) | None => {}
+    if let Some(route) = map::route::get(&key)
+        && route.peer != NOBODY
+    {
+        let mac = remote_mac(route, target);
+        if !target.is_v4() || mac != switch::derived(target) {
+            // The container may use it as a next hop.
+            let place = Learned {
+                address: *target,
+                ifindex: 0,
+                peer: 0,
+            };
+            map::switch::learn(&StationKey::new(work.vni, mac), &place);
+        }
+        return mac;
     }
-    match map::service::vip(&key) {
-        Some(_) => Ok(derived_mac(&target)),
-        None => Err(Reason::NoNeighbour),
+    if map::service::vip(&key).is_some() {
+        return switch::derived(target);
     }
+    let mac = switch::mac_of_link_local(target);
+    let is_in_use =
+        mac != 0 && matches!(next_hop::holder(mac, work), Holder::Local | Holder::Remote);
+    if is_in_use { mac } else { 0 }
 }
 
-/// The Ethernet address of a remote endpoint. The receiving node writes the real one, so the derived one is enough if
+/// The [`mac_number`] of a remote endpoint. The receiving node writes the real address, so the derived one is enough if
 /// our own program receives.
 #[inline(always)]
-pub(super) fn remote_mac(route: &Route, address: &Address) -> Mac {
-    if route.mac == [0; 6] {
-        derived_mac(address)
-    } else {
-        route.mac
+pub(super) fn remote_mac(route: &Route, address: &Address) -> u64 {
+    match mac_number(&route.mac) {
+        0 => switch::derived(address),
+        mac => mac,
     }
 }
 
 #[inline(always)]
-fn is_gateway(vni: u32, target: &Address) -> bool {
+pub(super) fn is_gateway(vni: u32, target: &Address) -> bool {
     map::network::get(vni)
         .is_some_and(|network| network.gateway_ipv4 == *target || network.gateway_ipv6 == *target)
 }

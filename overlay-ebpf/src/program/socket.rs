@@ -229,6 +229,11 @@ impl Tables for Maps {
     }
 
     #[inline(always)]
+    fn balances_containers(&self) -> bool {
+        config::container_sockets() != 0
+    }
+
+    #[inline(always)]
     fn has_gateway(&self) -> bool {
         map::node::get().is_some_and(|node| node.gateway_ifindex != 0)
     }

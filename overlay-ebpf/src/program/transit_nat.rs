@@ -31,10 +31,6 @@ pub(super) fn translate(
         } else {
             TRANSPORT_V6
         };
-    let is_known = transport.has_ports() || transport.is_icmp();
-    if !transport.is_v4 && !is_usual && transport.is_here() && !is_known {
-        return Err(Reason::ExtensionHeaders);
-    }
     if is_usual && transport.is_icmp() && transport.fragment != FragmentKind::Later {
         translate_quoted(frame, &transport, side.other(), from, to)?;
     }

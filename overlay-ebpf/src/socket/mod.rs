@@ -51,6 +51,10 @@ pub trait Tables {
     fn is_own(&self, address: &Address) -> bool;
     /// Whether packets to virtual addresses are balanced, too.
     fn balances_packets(&self) -> bool;
+    /// Whether containers' sockets are redirected from virtual addresses. Their firewalls and sidecars then see the
+    /// task's address.
+    fn balances_containers(&self) -> bool;
+
     /// Whether containers can reach the node's own addresses through the gateway.
     fn has_gateway(&self) -> bool;
 }
@@ -153,7 +157,7 @@ fn dns(tables: &impl Tables, request: &Request) -> Decision {
 #[inline(always)]
 fn container(tables: &impl Tables, namespace: &Namespace, request: &Request) -> Decision {
     for at in 0..NAMESPACE_NETWORKS {
-        if at >= namespace.count as usize {
+        if at >= namespace.count as usize || !tables.balances_containers() {
             break;
         }
         let key = EndpointKey::new(namespace.vnis[at], request.address);

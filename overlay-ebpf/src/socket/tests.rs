@@ -81,6 +81,10 @@ impl Tables for World {
         !self.leaves_packets
     }
 
+    fn balances_containers(&self) -> bool {
+        true
+    }
+
     fn has_gateway(&self) -> bool {
         !self.is_closed
     }

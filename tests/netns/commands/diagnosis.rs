@@ -1,7 +1,8 @@
 //! The commands for diagnosis: status, doctor, stats, monitor, explain.
 
-use std::{fs, path::Path, time::Duration};
+use std::{fs, path::Path, thread, time::Duration};
 
+use anyhow::Result;
 use overlay_tests::{
     Counters, Host, Pair, Single,
     cluster::BLUE_NOBODY,
@@ -78,7 +79,7 @@ fn the_doctor_finds_nothing_wrong_with_a_healthy_host() {
 
 /// A way to break a host, the check that finds it, and a part of its advice.
 struct Fault {
-    cause: fn(&Host),
+    cause: fn(&Host) -> Result<()>,
     check: &'static str,
     remedy: &'static str,
 }
@@ -115,10 +116,18 @@ const FAULTS: [Fault; 5] = [
 fn the_doctor_finds_a_fault_and_its_remedy() {
     let pair = Pair::start().expect("a pair");
     for fault in &FAULTS {
-        (fault.cause)(&pair.a);
+        (fault.cause)(&pair.a).expect(fault.check);
 
         let is_found = || {
-            let (_, checks) = answer(&pair.a, &["doctor"]);
+            let (_, checks) = thread::scope(|scope| {
+                let doctor = scope.spawn(|| answer(&pair.a, &["doctor"]));
+                // The agent soon repairs its devices. Until then, the same damage cannot be done again.
+                while !doctor.is_finished() {
+                    drop((fault.cause)(&pair.a));
+                    thread::sleep(Duration::from_millis(20));
+                }
+                doctor.join().expect("an answer")
+            });
             problems(&checks)
                 .iter()
                 .any(|(name, remedy)| name == fault.check && remedy.contains(fault.remedy))
@@ -130,13 +139,12 @@ fn the_doctor_finds_a_fault_and_its_remedy() {
     assert_eq!(code, Some(1), "{checks}");
 }
 
-fn detach_from_underlay(host: &Host) {
-    let links = Pinned::of(host).links("from_underlay").expect("links");
-    pinned::detach_link(&links[0]).expect("detached");
+fn detach_from_underlay(host: &Host) -> Result<()> {
+    pinned::detach_link(&Pinned::of(host).links("from_underlay")?[0])
 }
 
-fn ip(host: &Host, line: &str) {
-    host.namespace().ip(&[line]).expect(line);
+fn ip(host: &Host, line: &str) -> Result<()> {
+    host.namespace().ip(&[line]).map(drop)
 }
 
 fn host_end(host: &Host) -> String {
@@ -325,7 +333,7 @@ fn explain_finds_what_is_broken() {
         .expect("down");
     assert_eq!(explain(&pair.a, &two, "one"), stops_at("delivery"));
 
-    ip(&pair.a, "route del 192.0.2.0/24");
+    ip(&pair.a, "route del 192.0.2.0/24").expect("a route");
     let is_lost = || explain(&pair.a, "one", &two) == stops_at("underlay");
     assert!(interrupt::wait_until(TIMEOUT, is_lost).expect("not interrupted"));
 }
@@ -337,7 +345,7 @@ fn the_doctor_warns_before_something_hurts() {
         ..Limits::default()
     };
     let pair = Pair::with(|config| config.limits(limits)).expect("a pair");
-    ip(&pair.a, "route add 10.1.0.0/16 dev eth0 table 52");
+    ip(&pair.a, "route add 10.1.0.0/16 dev eth0 table 52").expect("a route");
     fs::write(pair.a.config_file(), "datapath:\n  prot: 4789\n").expect("written");
 
     let (code, checks) = answer(&pair.a, &["doctor"]);

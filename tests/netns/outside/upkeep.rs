@@ -1,4 +1,4 @@
-//! Audits repair the external access, and it works while no agent runs.
+//! The agent repairs the external access, which also works while no agent runs.
 
 use super::*;
 
@@ -6,63 +6,41 @@ use super::*;
 type Damage<'a> = &'a dyn Fn() -> Result<()>;
 
 #[test]
-fn what_others_remove_is_back_after_one_audit() {
+fn what_others_remove_is_back_without_an_audit() {
     let scene = Scene::new();
     let guest = scene.guest("one");
     let namespace = scene.host.namespace();
     let device = |line: &str| namespace.ip(&[line]).map(drop);
-    let cases: [(&str, Damage<'_>, &str); 8] = [
-        (
-            "an address",
-            &|| device("address del 169.254.53.53/32 dev ovgw"),
-            "gateway",
-        ),
-        (
-            "a route",
-            &|| device(&format!("route del {POOL}")),
-            "gateway",
-        ),
-        (
-            "the near end's state",
-            &|| device("link set ovgw down"),
-            "gateway",
-        ),
+    let cases: [(&str, Damage<'_>); 8] = [
+        ("an address", &|| {
+            device("address del 169.254.53.53/32 dev ovgw")
+        }),
+        ("a route", &|| device(&format!("route del {POOL}"))),
+        ("the near end's state", &|| device("link set ovgw down")),
         (
             "IPv6, as `net.ipv6.conf.all.disable_ipv6` removes it",
             &|| {
                 let setting = "net.ipv6.conf.ovgw.disable_ipv6=1";
                 namespace.exec("sysctl", &["-w", setting]).map(drop)
             },
-            "gateway",
         ),
-        ("the gateway", &|| device("link del ovgw"), "gateway"),
-        // These come last: the agent hears of deleted rules by itself, and then repairs everything.
-        (
-            "the table",
-            &|| nft(namespace, "delete table ip overlay"),
-            "nftables",
-        ),
-        (
-            "IPv6's table",
-            &|| nft(namespace, "delete table ip6 overlay"),
-            "nftables",
-        ),
-        (
-            "a chain's rules",
-            &|| nft(namespace, "flush chain ip overlay hide"),
-            "nftables",
-        ),
+        ("the gateway", &|| device("link del ovgw")),
+        ("the table", &|| nft(namespace, "delete table ip overlay")),
+        ("IPv6's table", &|| {
+            nft(namespace, "delete table ip6 overlay")
+        }),
+        ("a chain's rules", &|| {
+            nft(namespace, "flush chain ip overlay hide")
+        }),
     ];
-    for (what, take, kind) in cases {
+    let repairs = || scene.host.status().expect("a status")["audit"]["repaired_total"].as_u64();
+    for (what, take) in cases {
+        let before = repairs();
         take().unwrap_or_else(|error| panic!("{what}: {error:#}"));
 
-        let repaired = scene.audit();
+        let is_repaired = interrupt::wait_until(TIMEOUT, || repairs() > before);
 
-        // It may have been faster than the audit.
-        assert!(
-            kind == "nftables" || repaired.iter().any(|repair| repair == kind),
-            "{what}: {repaired:?}"
-        );
+        assert!(is_repaired.expect("not interrupted"), "{what}");
         scene
             .exchange_all(guest.namespace())
             .unwrap_or_else(|error| panic!("{what}: {error:#}"));

@@ -89,11 +89,12 @@ fn a_task_that_calls_itself_gets_its_own_errors() {
     for family in families() {
         let mut fixture = Fixture::new();
         let macs = (CLIENT_MAC, CLIENT_MAC);
-        let sent = datagram(macs, family.client, family.own, [4000, 80]);
+        let to_vip = (CLIENT_MAC, ANY_MAC);
+        let sent = datagram(to_vip, family.client, family.own, [4000, 80]);
         fixture.run(FROM_CONTAINER, &sent);
         let seen = datagram(macs, family.own, family.client, [4000, 80]);
 
-        let packet = error(family.client, family.own, macs, &seen);
+        let packet = error(family.client, family.own, to_vip, &seen);
         let outcome = fixture.run(FROM_CONTAINER, &packet);
 
         assert_eq!(outcome.walks, [(Walk::Balanced, 1)]);

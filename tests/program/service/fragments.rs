@@ -36,7 +36,12 @@ fn all_parts_go_to_one_task_and_come_back_from_the_vip() {
     for family in families() {
         let mut fixture = Fixture::new();
         let macs = (CLIENT_MAC, SERVER_MAC);
-        let sent = parts(macs, family.client, family.near, [4000, 80]);
+        let sent = parts(
+            (CLIENT_MAC, ANY_MAC),
+            family.client,
+            family.near,
+            [4000, 80],
+        );
         let expected = parts(macs, family.client, family.server, [4000, 80]);
         for (packet, expected) in sent.iter().zip(expected) {
             let outcome = fixture.run(FROM_CONTAINER, packet);
@@ -62,7 +67,7 @@ fn all_parts_go_to_one_task_and_come_back_from_the_vip() {
 fn a_later_fragment_without_its_first_is_dropped_to_the_vip_and_left_alone_from_a_task() {
     for family in families() {
         let mut fixture = Fixture::new();
-        let macs = (CLIENT_MAC, SERVER_MAC);
+        let macs = (CLIENT_MAC, ANY_MAC);
         let [_, later] = parts(macs, family.client, family.near, [4000, 80]);
         let expected = (vec![], vec![Reason::UnknownFragment]);
         assert_eq!(counted(&mut fixture, &later), expected);

@@ -160,14 +160,8 @@ fn ip_options_are_carried_along() {
     let mut fixture = Fixture::new();
     let [family, _] = families();
     let transport = sealed(family.client, family.near, 17, &udp(4000, 80, &[5; 8]));
-    let with_options = |destination: IpAddr, transport: &[u8]| {
-        let plain = between(
-            (CLIENT_MAC, SERVER_MAC),
-            family.client,
-            destination,
-            17,
-            &[0; 8],
-        );
+    let with_options = |mac, destination: IpAddr, transport: &[u8]| {
+        let plain = between((CLIENT_MAC, mac), family.client, destination, 17, &[0; 8]);
         let mut ip = [&plain[14..34], &[1; 4]].concat();
         (ip[0], ip[10], ip[11]) = (0x46, 0, 0);
         let sum = checksum(&ip);
@@ -175,11 +169,17 @@ fn ip_options_are_carried_along() {
         [&plain[..14], &ip, transport].concat()
     };
 
-    let outcome = fixture.run(FROM_CONTAINER, &with_options(family.near, &transport));
+    let outcome = fixture.run(
+        FROM_CONTAINER,
+        &with_options(ANY_MAC, family.near, &transport),
+    );
 
     let expected = sealed(family.client, family.server, 17, &udp(4000, 80, &[5; 8]));
     assert_eq!(outcome.walks, [(Walk::Balanced, 1)]);
-    assert_eq!(outcome.packet, with_options(family.server, &expected));
+    assert_eq!(
+        outcome.packet,
+        with_options(SERVER_MAC, family.server, &expected)
+    );
 }
 
 #[test]

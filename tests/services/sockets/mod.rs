@@ -7,11 +7,14 @@ use std::{
 };
 
 use overlay_tests::{
-    Counters, Host, Service, Swarm, container::Attached, interrupt, names, service::PORT,
+    Counters, Host, Service, Swarm,
+    container::Attached,
+    interrupt, names,
+    service::{BY_PACKETS, BY_SOCKETS, PORT},
     swarm::AGREED,
 };
 
-use crate::scene::{BLUE, addresses, client, three_hosts, three_hosts_with};
+use crate::scene::{BLUE, addresses, client, three_hosts_with};
 
 mod talk;
 
@@ -23,7 +26,6 @@ const AT_ONCE: Duration = Duration::from_millis(200);
 /// How soon the clients of an ended task get an error.
 const ENDED: Duration = Duration::from_secs(1);
 
-const PACKETS_ONLY: &str = "services:\n  socket_lb: false\n";
 const SOCKETS_ONLY: &str = "services:\n  packet_lb: false\n";
 
 /// A service with one task, whose sockets belong to the test.
@@ -60,7 +62,7 @@ fn own(attached: &Attached, to: SocketAddr) -> IpAddr {
 
 #[test]
 fn a_connection_to_a_service_lands_on_its_task_and_nobody_notices() {
-    let swarm = three_hosts();
+    let swarm = three_hosts_with(BY_SOCKETS);
     let (service, task) = echo(&swarm, 1, &[]);
     let (client, eth0) = client(&swarm, 0);
     let vips = vips(&service);
@@ -85,7 +87,7 @@ fn a_connection_to_a_service_lands_on_its_task_and_nobody_notices() {
 
 #[test]
 fn datagrams_go_to_the_task_and_come_from_the_service() {
-    let swarm = three_hosts();
+    let swarm = three_hosts_with(BY_SOCKETS);
     let (service, task) = echo(&swarm, 1, &[]);
     let (client, eth0) = client(&swarm, 0);
     let vips = vips(&service);
@@ -109,7 +111,7 @@ fn datagrams_go_to_the_task_and_come_from_the_service() {
 
 #[test]
 fn one_socket_talks_to_two_services_and_knows_who_answers() {
-    let swarm = three_hosts();
+    let swarm = three_hosts_with(BY_SOCKETS);
     let (one, first) = echo(&swarm, 1, &[]);
     let other = Service::create(&swarm, "other", &["--network", BLUE]).expect("service create");
     let second = Task::start(&swarm, 2, other.name(), "other.1").expect("a task");
@@ -139,7 +141,7 @@ fn one_socket_talks_to_two_services_and_knows_who_answers() {
 
 #[test]
 fn only_containers_of_the_network_are_balanced() {
-    let swarm = three_hosts();
+    let swarm = three_hosts_with(BY_SOCKETS);
     swarm.network("red", &[]).expect("a network");
     let (service, _task) = echo(&swarm, 1, &[]);
     let vip = service.vip(0, BLUE).expect("a VIP");
@@ -159,7 +161,7 @@ fn only_containers_of_the_network_are_balanced() {
 
 #[test]
 fn a_service_without_tasks_refuses_its_sockets() {
-    let swarm = three_hosts();
+    let swarm = three_hosts_with(BY_SOCKETS);
     let service = Service::create(&swarm, "none", &["--network", BLUE]).expect("service create");
     let (client, _) = client(&swarm, 0);
     let vip = service.vip(0, BLUE).expect("a VIP");
@@ -185,7 +187,7 @@ fn a_service_without_tasks_refuses_its_sockets() {
 /// Kills the client's agent, but not for so long that the other nodes declare its host dead.
 #[test]
 fn connections_outlive_the_agent_that_balanced_them() {
-    let mut swarm = three_hosts();
+    let mut swarm = three_hosts_with(BY_SOCKETS);
     let (client, _) = client(&swarm, 0);
     let (vip, task) = {
         let (service, task) = echo(&swarm, 1, &["--publish", "8080:80"]);
@@ -228,7 +230,7 @@ fn connections_outlive_the_agent_that_balanced_them() {
 /// Other agents of the kernel keep their programs when one stops and goes.
 #[test]
 fn agents_of_one_kernel_do_not_meet() {
-    let mut swarm = three_hosts();
+    let mut swarm = three_hosts_with(BY_SOCKETS);
     let (client, _) = client(&swarm, 0);
     let (vip, task) = {
         let (service, task) = echo(&swarm, 1, &[]);
@@ -307,12 +309,12 @@ fn clients_of_a_task_that_is_gone_end_by_their_sockets() {
 
 #[test]
 fn clients_of_a_task_that_is_gone_end_by_their_packets_flows() {
-    a_task_that_goes_ends_its_clients(PACKETS_ONLY, "balanced");
+    a_task_that_goes_ends_its_clients(BY_PACKETS, "balanced");
 }
 
 #[test]
 fn names_are_asked_at_the_usual_address() {
-    let swarm = three_hosts();
+    let swarm = three_hosts_with(BY_SOCKETS);
     let (service, _task) = echo(&swarm, 1, &[]);
     let vip = service.vip(0, BLUE).expect("a VIP");
     let (client, _) = client(&swarm, 0);
@@ -337,7 +339,7 @@ fn names_are_asked_at_the_usual_address() {
 /// Through loopback and own addresses, to local and remote tasks, with datagrams too.
 #[test]
 fn processes_of_the_host_get_replies_from_the_address_that_they_used() {
-    let swarm = three_hosts();
+    let swarm = three_hosts_with(BY_SOCKETS);
     let ports = ["--publish", "8080:80", "--publish", "8080:80/udp"];
     let (_service, task) = echo(&swarm, 1, &ports);
     let loopback: [IpAddr; 2] = [[127, 0, 0, 1].into(), Ipv6Addr::LOCALHOST.into()];
@@ -369,7 +371,7 @@ fn processes_of_the_host_get_replies_from_the_address_that_they_used() {
 /// On its own node, too, the task sees the container's address.
 #[test]
 fn containers_reach_published_ports_of_their_own_node_by_datagrams() {
-    let swarm = three_hosts();
+    let swarm = three_hosts_with(BY_SOCKETS);
     let ports = ["--publish", "8080:80", "--publish", "8080:80/udp"];
     let (_service, task) = echo(&swarm, 1, &ports);
     let (client, eth0) = client(&swarm, 0);

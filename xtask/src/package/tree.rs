@@ -36,6 +36,19 @@ const COPIED: [(&str, &str); 7] = [
     ("LICENSE-MIT", DOCUMENTATION),
 ];
 
+/// Like [`COPIED`], for the files that keep network managers off the agent's devices. The sources
+/// of earlier releases, which the upgrade tests package, lack them.
+const UNMANAGED: [(&str, &str); 2] = [
+    (
+        "overlay-agent/package/overlay.conf",
+        "usr/lib/NetworkManager/conf.d",
+    ),
+    (
+        "overlay-agent/package/10-overlay.network",
+        "usr/lib/systemd/network",
+    ),
+];
+
 /// The files below a directory that stands for `/`.
 #[derive(Debug)]
 pub(super) struct Tree {
@@ -69,7 +82,10 @@ impl Tree {
         ] {
             tree.copy(program, &format!("usr/bin/{name}"), 0o755)?;
         }
-        for (source, directory) in COPIED {
+        let unmanaged = UNMANAGED
+            .into_iter()
+            .filter(|(file, _)| source.join(file).exists());
+        for (source, directory) in COPIED.into_iter().chain(unmanaged) {
             let source = tree.source.join(source);
             let name = source.file_name().unwrap_or_default().to_string_lossy();
             tree.copy(&source, &format!("{directory}/{name}"), 0o644)?;

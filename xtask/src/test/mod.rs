@@ -25,20 +25,24 @@ use crate::{
 };
 
 /// Packages with programs that the tests call.
-const PACKAGES: [&str; 14] = [
+const PACKAGES: [&str; 18] = [
     "bpftool",
     "curl",
+    "cyclonedds-tools",
+    "dnsmasq-base",
     "ethtool",
     "iperf3",
     "iproute2",
     "iptables",
     "iputils-ping",
+    "keepalived",
     "nftables",
     "nginx-light",
     "procps",
     "python3-minimal",
     "socat",
     "tcpdump",
+    "wireguard-go",
     "wireguard-tools",
 ];
 

@@ -76,8 +76,10 @@ pub struct Settings {
 
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Services {
-    /// Whether to balance at sockets, once for each connection, if the kernel supports it.
+    /// Whether to run the socket programs, if the kernel supports them.
     pub socket_lb: bool,
+    /// Whether they also balance containers' connections to virtual IPs.
+    pub container_sockets: bool,
     /// Whether to balance packets that were not balanced at a socket.
     pub packet_lb: bool,
     /// Whether to handle published ports in the driver of the underlay device.

@@ -26,6 +26,7 @@ pub(super) fn check(typed: typed::Services, errors: &mut ValueErrors) -> Option<
     let other = keep("other", timeouts.other, MINUTE);
     Some(Services {
         socket_lb: typed.socket_lb.unwrap_or(true),
+        container_sockets: typed.socket_lb.unwrap_or(typed.packet_lb == Some(false)),
         packet_lb: typed.packet_lb.unwrap_or(true),
         xdp: typed.xdp,
         timeouts: FlowTimeouts {

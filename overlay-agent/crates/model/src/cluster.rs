@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     ClusterService, KeyRing, MacAddress, Member, Network, NetworkId, NodeId, Pool, ServiceId,
-    TaskClaim, Vni,
+    SourceCheck, TaskClaim, Vni,
 };
 
 /// A network with all settings of `network create`.
@@ -42,6 +42,31 @@ pub struct ClusterNetwork {
 impl ClusterNetwork {
     /// How the labels begin by which Docker Compose recognises its networks.
     pub const COMPOSE_LABELS: &str = "com.docker.compose.";
+
+    /// The option that lets multicast and broadcast reach other nodes.
+    pub const MULTICAST: &str = "multicast";
+
+    /// Reads the value of an option that is on or off.
+    pub fn is_on(value: &str) -> Option<bool> {
+        match value {
+            "" | "true" | "1" => Some(true),
+            "false" | "0" => Some(false),
+            _ => None,
+        }
+    }
+
+    /// Whether its multicast and broadcast reach other nodes.
+    pub fn has_multicast(&self) -> bool {
+        let value = self.options.get(Self::MULTICAST);
+        value.and_then(|value| Self::is_on(value)) == Some(true)
+    }
+
+    /// That of endpoints that ask for none.
+    pub fn source_check(&self) -> SourceCheck {
+        let value = self.options.get(SourceCheck::NAME);
+        let check = value.and_then(|value| value.parse().ok());
+        check.unwrap_or(SourceCheck::On)
+    }
 
     /// A network of a configuration file. Any container may join it, and all its addresses are given away.
     pub fn configured(network: Network, internal: bool, encrypted: bool) -> Self {

@@ -1,13 +1,14 @@
 //! Endpoints of this node.
 
 use std::{
+    collections::BTreeSet,
     net::{IpAddr, Ipv4Addr, Ipv6Addr},
     path::PathBuf,
 };
 
 use serde::{Deserialize, Serialize};
 
-use super::{MacAddress, PublishedPort, ServiceId, Vni};
+use super::{MacAddress, PublishedPort, ServiceId, Vni, switch::UNCHECKED};
 
 /// Identifies the namespace of an endpoint. A path can be reused; this is unique as long as the namespace lives.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Ord, PartialOrd, Serialize, Deserialize)]
@@ -19,6 +20,7 @@ pub struct NamespaceId {
 
 /// An endpoint of this node: one container's interface in one network. Saved on disk for a restarted agent.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
+#[expect(clippy::struct_excessive_bools, reason = "they are independent")]
 pub struct Attachment {
     /// 64 hexadecimal digits, unique.
     pub id: String,
@@ -77,9 +79,22 @@ pub struct Attachment {
     /// The position of its transit addresses in the pools, from 1 up; `None` if it has no external access.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub transit: Option<u32>,
+    /// Whether its source check is off.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_unchecked: bool,
+    /// The multicast groups that its interface has joined. Saved, so that a restarted agent never withdraws one.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub groups: BTreeSet<IpAddr>,
 }
 
 impl Attachment {
+    /// The groups whose frames it gets, besides broadcasts.
+    pub fn listens_to(&self) -> impl Iterator<Item = IpAddr> {
+        let unchecked = self.is_unchecked.then_some(UNCHECKED);
+        let all = self.groups.iter().copied().chain(unchecked);
+        all.filter(|_| self.conflict.is_none())
+    }
+
     /// Its addresses, IPv4 first.
     pub fn addresses(&self) -> impl Iterator<Item = IpAddr> {
         let v4 = self.ipv4.map(|(address, _)| IpAddr::V4(address));

@@ -1,6 +1,6 @@
 //! Networks.
 
-use std::{fmt, net::IpAddr};
+use std::{fmt, net::IpAddr, str::FromStr};
 
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
@@ -42,6 +42,32 @@ impl From<Vni> for u32 {
 impl fmt::Display for Vni {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.0.fmt(f)
+    }
+}
+
+/// Whether an endpoint may only send from its own addresses.
+#[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum SourceCheck {
+    On,
+    /// It may also use addresses that belong to nobody else.
+    Off,
+}
+
+impl SourceCheck {
+    /// The name of the network's option, the flag and the label.
+    pub const NAME: &str = "source-check";
+}
+
+impl FromStr for SourceCheck {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        match text {
+            "on" => Ok(Self::On),
+            "off" => Ok(Self::Off),
+            _ => Err("expected `on` or `off`".to_owned()),
+        }
     }
 }
 

@@ -73,6 +73,7 @@ pub struct NetworkEntry {
 
 /// How to deliver packets to a container of this node.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize, Deserialize)]
+#[expect(clippy::struct_excessive_bools, reason = "they are flags of the map")]
 pub struct EndpointEntry {
     /// Host end of the veth pair.
     pub ifindex: u32,
@@ -84,6 +85,10 @@ pub struct EndpointEntry {
     pub balanced: bool,
     /// Whether its network is encrypted between nodes.
     pub is_encrypted: bool,
+    /// Whether its source check is off.
+    pub is_unchecked: bool,
+    /// Whether a process captures at its host end.
+    pub is_captured: bool,
 }
 
 /// The source addresses that a container of this node may use.
@@ -100,6 +105,8 @@ pub struct InterfaceEntry {
     pub transit_ipv4: Option<IpAddr>,
     /// The same, IPv6.
     pub transit_ipv6: Option<IpAddr>,
+    /// Whether it may also use addresses that belong to nobody else.
+    pub is_unchecked: bool,
     /// Whether its network is encrypted between nodes.
     pub is_encrypted: bool,
 }

@@ -8,7 +8,7 @@ use overlay_api::{
     types::{AttachRequest, DockerAttach},
 };
 use overlay_docker::engine::{Container, Engine, EngineError};
-use overlay_model::{Attachment, MacAddress, PortSpec};
+use overlay_model::{Attachment, MacAddress, PortSpec, SourceCheck};
 use serde::{Deserialize, Serialize};
 use tracing::{info, warn};
 
@@ -31,6 +31,8 @@ struct Wanted {
     service: Option<String>,
     aliases: Vec<String>,
     ports: Vec<PortSpec>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    source_check: Option<SourceCheck>,
 }
 
 /// Attaches a running container, and remembers that.
@@ -58,6 +60,7 @@ pub(crate) async fn attach(agent: &Agent, call: DockerAttach) -> Result<Arc<Atta
         addresses: call.addresses,
         mac: call.mac,
         service: call.service,
+        source_check: call.source_check,
         aliases: call.aliases,
         ports: call.ports,
     };
@@ -144,6 +147,7 @@ async fn connect(
         service: wanted.service.clone(),
         aliases: wanted.aliases.clone(),
         ports: wanted.ports.clone(),
+        source_check: wanted.source_check,
         id: None,
     };
     let membership = agent.membership(&request).await?;

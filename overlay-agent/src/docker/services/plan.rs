@@ -160,7 +160,7 @@ impl Survey {
                 _ if labelled.contains(&option) => {}
                 "drain" => asked.drain_s = Some(DRAIN_S),
                 ClusterService::DSR => {
-                    drop(asked.options.insert(option.to_owned(), "false".to_owned()))
+                    drop(asked.options.insert(option.to_owned(), "false".to_owned()));
                 }
                 "vip" | "balance" => drop(asked.options.insert(option.to_owned(), String::new())),
                 _ => {}

@@ -11,10 +11,11 @@ use aya_ebpf::{
         TC_ACT_SHOT, bpf_adj_room_mode::BPF_ADJ_ROOM_MAC, bpf_redir_neigh, bpf_tunnel_key,
     },
     helpers::{
-        bpf_check_mtu, bpf_csum_level, bpf_get_hash_recalc, bpf_get_prandom_u32, bpf_redirect,
-        bpf_redirect_neigh, bpf_redirect_peer, bpf_skb_adjust_room, bpf_skb_change_head,
-        bpf_skb_change_tail, bpf_skb_change_type, bpf_skb_get_tunnel_key, bpf_skb_pull_data,
-        bpf_skb_set_tunnel_key, bpf_skb_store_bytes, bpf_skb_vlan_pop,
+        bpf_check_mtu, bpf_clone_redirect, bpf_csum_level, bpf_csum_update, bpf_get_hash_recalc,
+        bpf_get_prandom_u32, bpf_redirect, bpf_redirect_neigh, bpf_redirect_peer,
+        bpf_skb_adjust_room, bpf_skb_change_head, bpf_skb_change_tail, bpf_skb_change_type,
+        bpf_skb_get_tunnel_key, bpf_skb_pull_data, bpf_skb_set_tunnel_key, bpf_skb_store_bytes,
+        bpf_skb_vlan_pop,
     },
     programs::TcContext,
 };
@@ -218,6 +219,13 @@ impl Skb {
         unsafe { bpf_check_mtu(self.0.cast(), ifindex, &raw mut mtu, 0, 0) >= 0 }
     }
 
+    /// Sends a copy of the packet out of a device; returns 0 if the device took it. No device has the index 0.
+    #[inline(always)]
+    pub(crate) fn send_copy(&mut self, ifindex: u32) -> u32 {
+        // SAFETY: the context is valid; no reference into the packet is alive.
+        unsafe { bpf_clone_redirect(self.0, ifindex, 0).cast_unsigned() as u32 }
+    }
+
     /// Makes the first `length` bytes readable, or all if there are fewer. An aggregate of whole packets
     /// (`GSO_BY_FRAGS`) stays as it is: its headers are readable, and a pull would add data of the first part.
     #[inline(always)]
@@ -263,6 +271,19 @@ impl Skb {
         } else {
             Err(Reason::Torn)
         }
+    }
+
+    /// Discards the sum over the whole packet that a device or connection tracking has made, if there is one. Only a
+    /// change of the packet's length does that; it would spoil an aggregate, whose receiver ignores a wrong sum.
+    #[inline(always)]
+    pub(crate) fn forget_whole_checksum(&mut self) -> Result<(), Reason> {
+        // SAFETY: the context is valid, and adding zero changes nothing.
+        let has_sum = unsafe { bpf_csum_update(self.0, 0) } >= 0;
+        let length = self.length();
+        if has_sum && self.gso_size() == 0 && self.resize(length + 1).is_ok() {
+            return self.resize(length);
+        }
+        Ok(())
     }
 
     /// Makes the packet exactly `length` bytes long.

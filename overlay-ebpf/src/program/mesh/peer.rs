@@ -40,20 +40,6 @@ pub(in crate::program) fn is_answer(frame: &TcFrame, at: usize, is_v4: bool) -> 
     source.is_ok_and(|source| map::transit::is_own(&source))
 }
 
-/// Handles a decapsulated frame from the node `peer`, which encrypted it or not.
-#[inline(always)]
-pub(in crate::program) fn serve(
-    frame: &mut TcFrame,
-    vni: u32,
-    (peer, received): (u32, Protection),
-    is_v4: bool,
-) -> Result<Verdict, Reason> {
-    let work = map::work::get(vni, Protection::Plain)?;
-    (work.mesh_peer, work.received) = (peer, received);
-    work.packet.is_v4 = is_v4;
-    handle(frame, work)
-}
-
 /// Handles a decapsulated frame of the family `work.packet.is_v4` from the node `work.mesh_peer`.
 #[inline(always)]
 pub(in crate::program) fn handle(frame: &mut TcFrame, work: &mut Work) -> Result<Verdict, Reason> {

@@ -85,7 +85,7 @@ fn show(options: &Options, binaries: &Binaries) -> Result<()> {
     ports::show(binaries, &counts, options.sampling.seconds)?;
     // Two swarms, because balancing at sockets can only be switched off for a whole agent.
     let mut packets = Ours::start("packets", "services: {socket_lb: false}\n", binaries)?;
-    let mut sockets = Ours::start("sockets", "", binaries)?;
+    let mut sockets = Ours::start("sockets", "services: {socket_lb: true}\n", binaries)?;
     let mut kube = Kube::start(&session, Wiring::direct())?;
     for count in &counts {
         let case = format!("services-{count}");

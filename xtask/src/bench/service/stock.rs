@@ -42,7 +42,7 @@ pub(super) fn show(sampling: Sampling, binaries: &Binaries) -> Result<()> {
     println!("{}", machine::description(Placement::for_this_machine()));
     let session = Session::open("service")?;
     let packets = Ours::start("packets", "services: {socket_lb: false}\n", binaries)?;
-    let sockets = Ours::start("sockets", "", binaries)?;
+    let sockets = Ours::start("sockets", "services: {socket_lb: true}\n", binaries)?;
     let lines = "services: {socket_lb: false}\ndatapath: {interfaces: netkit}\n";
     let netkit = Ours::start("netkit", lines, binaries)?;
     let ipvs = Ipvs::start(&session, Wiring::direct())?;

@@ -104,6 +104,8 @@ pub fn endpoint(name: &str) -> EndpointInfo {
         service: None,
         ports: Vec::new(),
         transit: Vec::new(),
+        source_check: None,
+        groups: Vec::new(),
         warnings: Vec::new(),
     }
 }

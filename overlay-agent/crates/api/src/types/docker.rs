@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 
 use hyper::Method;
-use overlay_model::{MacAddress, PortSpec};
+use overlay_model::{MacAddress, PortSpec, SourceCheck};
 use serde::{Deserialize, Serialize};
 
 use super::EndpointInfo;
@@ -32,6 +32,9 @@ pub struct DockerAttach {
     /// Ports published on this node.
     #[serde(default)]
     pub ports: Vec<PortSpec>,
+    /// `None`: as the network's option says.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub source_check: Option<SourceCheck>,
 }
 
 impl Call for DockerAttach {

@@ -5,7 +5,8 @@ use std::{net::IpAddr, path::PathBuf};
 use hyper::Method;
 use ipnet::{Ipv4Net, Ipv6Net};
 use overlay_model::{
-    Attachment, MacAddress, NamespaceId, PortSpec, PublishedPort, ServiceId, TransitPools, Vni,
+    Attachment, MacAddress, NamespaceId, PortSpec, PublishedPort, ServiceId, SourceCheck,
+    TransitPools, Vni,
 };
 use serde::{Deserialize, Serialize};
 
@@ -36,6 +37,9 @@ pub struct AttachRequest {
     /// Ports published on this node.
     #[serde(default)]
     pub ports: Vec<PortSpec>,
+    /// `None`: as the network's option says.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub source_check: Option<SourceCheck>,
     /// Its identifier, 64 hexadecimal digits, if Docker has chosen it. Docker then also moves the interface into the
     /// container. Only within the agent.
     #[serde(skip)]
@@ -106,6 +110,12 @@ pub struct EndpointInfo {
     /// Its transit addresses, used for outside access; IPv4 first.
     #[serde(default)]
     pub transit: Vec<IpAddr>,
+    /// Only present if it is off.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub source_check: Option<SourceCheck>,
+    /// The multicast groups that it has joined.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub groups: Vec<IpAddr>,
     /// Only set in the reply to the attach request.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
@@ -144,6 +154,8 @@ impl EndpointInfo {
                 .addresses()
                 .filter_map(|address| pools.address_for(address, attachment.transit))
                 .collect(),
+            source_check: attachment.is_unchecked.then_some(SourceCheck::Off),
+            groups: attachment.groups.iter().copied().collect(),
             warnings: Vec::new(),
         }
     }

@@ -10,7 +10,7 @@ use hyper::Method;
 use ipnet::IpNet;
 use overlay_model::{
     ClusterService, ClusterView, EndpointMode, HealthCheck, NetworkId, PortSpec, Protocol,
-    PublishMode, PublishedPort, ServiceId, TaskState,
+    PublishMode, PublishedPort, ServiceId, SourceCheck, TaskState,
 };
 use serde::{Deserialize, Serialize};
 
@@ -354,6 +354,9 @@ pub struct TaskAttach {
     /// Ports published on this node.
     #[serde(default)]
     pub ports: Vec<PortSpec>,
+    /// `None`: as the network's option says.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub source_check: Option<SourceCheck>,
 }
 
 impl Call for TaskAttach {

@@ -88,9 +88,13 @@ pub struct Status {
 
 /// How services are balanced: as configured and as the kernel allows.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
+#[expect(clippy::struct_excessive_bools, reason = "they are keys of the API")]
 pub struct Balancing {
     /// Once for each socket.
     pub sockets: bool,
+    /// Whether that is only so for published ports, and not for virtual IPs.
+    #[serde(default)]
+    pub sockets_for_ports_only: bool,
     /// Packet by packet.
     pub packets: bool,
     /// Whether published ports are handled by XDP.

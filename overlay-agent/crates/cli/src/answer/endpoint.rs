@@ -42,6 +42,7 @@ pub(super) async fn attach(
             service: request.service,
             aliases: request.aliases,
             ports: request.ports,
+            source_check: request.source_check,
         };
         vec![client.send(request).await?]
     } else if is_task {
@@ -51,6 +52,7 @@ pub(super) async fn attach(
             name: request.name,
             aliases: request.aliases,
             ports: request.ports,
+            source_check: request.source_check,
         };
         client.send(request).await?
     } else {

@@ -1,5 +1,7 @@
 //! `overlay swarm …`.
 
+use std::time::Duration;
+
 use overlay_api::{
     Client,
     types::{
@@ -18,17 +20,21 @@ use crate::{
     secret_input,
 };
 
+/// A node that enters a swarm loads the eBPF programs, which a slow and busy machine may verify for more than a minute.
+const LONGEST_START: Duration = Duration::from_mins(3);
+
 pub(super) async fn swarm(
     client: &Client,
     verb: SwarmCommand,
     format: &Format,
 ) -> anyhow::Result<Answer> {
+    let patient = || client.clone().with_timeout(LONGEST_START);
     let text = match verb {
         SwarmCommand::Init(typed) if !typed.restore.is_empty() => {
             return backup::restore(client, typed, format).await;
         }
         SwarmCommand::Init(typed) => {
-            let made = client.send(SwarmInit::from(typed)).await?;
+            let made = patient().send(SwarmInit::from(typed)).await?;
             return Ok(Answer {
                 text: output::document(&made, format, output::swarm_initialized)?,
                 warnings: made.warnings,
@@ -41,7 +47,7 @@ pub(super) async fn swarm(
             file,
         } => return backup::backup(client, &file, force, replace, format).await,
         SwarmCommand::Join(typed) => {
-            let joined = client.send(SwarmJoin::from(typed)).await?;
+            let joined = patient().send(SwarmJoin::from(typed)).await?;
             return Ok(Answer {
                 text: output::document(&joined, format, output::swarm_joined)?,
                 warnings: joined.warnings,

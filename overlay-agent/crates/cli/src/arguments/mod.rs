@@ -20,7 +20,7 @@ use node::NodeCommand;
 use overlay_api::types::{AttachRequest, Event};
 use overlay_config::check_name;
 use overlay_dns::is_dns_name;
-use overlay_model::MacAddress;
+use overlay_model::{MacAddress, SourceCheck};
 use service::ServiceCommand;
 use swarm::SwarmCommand;
 
@@ -213,6 +213,9 @@ pub(super) struct TaskArguments {
     /// Add a DNS alias (repeatable)
     #[arg(long, visible_alias = "network-alias", value_name = "NAME")]
     pub(super) alias: Vec<String>,
+    /// Set to "off" to allow source addresses that belong to nobody else, as routers and floating addresses need
+    #[arg(long, value_name = "on|off")]
+    pub(super) source_check: Option<SourceCheck>,
 }
 
 #[derive(Debug, Args)]
@@ -280,6 +283,7 @@ impl TryFrom<AttachArguments> for AttachRequest {
             service: typed.task.service,
             aliases: typed.task.alias,
             ports: interface.ports,
+            source_check: typed.task.source_check,
             id: None,
         })
     }

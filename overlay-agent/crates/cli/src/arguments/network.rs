@@ -127,7 +127,7 @@ pub(crate) struct CreateArguments {
     /// Set metadata on the network (repeatable)
     #[arg(long, value_name = "NAME[=VALUE]")]
     pub(crate) label: Vec<Pair>,
-    /// Set a driver option, e.g. "encrypted" or "com.docker.network.driver.mtu=1400" (repeatable)
+    /// Set a driver option, e.g. "encrypted", "multicast", "source-check=off" or "com.docker.network.driver.mtu=1400" (repeatable)
     #[arg(short, long, value_name = "NAME[=VALUE]")]
     pub(crate) opt: Vec<Pair>,
     /// Network name

@@ -251,6 +251,9 @@ fn attach(attach: AttachKind) -> &'static str {
 
 fn balancing(balancing: Balancing) -> String {
     let inside = match (balancing.sockets, balancing.packets) {
+        (true, true) if balancing.sockets_for_ports_only => {
+            "per-packet load balancing; sockets for this node's ports"
+        }
         (true, true) => "socket load balancing with per-packet fallback",
         (true, false) => "socket load balancing only",
         (false, true) => "per-packet load balancing",

@@ -54,6 +54,7 @@ impl<'a> Endpoints<'a> {
                 service: run.service.clone(),
                 aliases: [run.aliases.as_slice(), &interface.aliases].concat(),
                 ports: interface.ports.clone(),
+                source_check: run.source_check,
                 id: None,
             };
             let made = self.client.send(request).await?;
@@ -73,6 +74,7 @@ impl<'a> Endpoints<'a> {
         netns: PathBuf,
     ) -> anyhow::Result<()> {
         let request = TaskAttach {
+            source_check: run.source_check,
             service: service.to_owned(),
             netns,
             name: self.name.clone(),

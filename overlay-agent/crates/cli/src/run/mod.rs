@@ -26,7 +26,7 @@ use nix::{
     unistd,
 };
 use overlay_api::{Client, types::ListNetworks};
-use overlay_model::PortSpec;
+use overlay_model::{PortSpec, SourceCheck};
 use signals::Signals;
 use view::View;
 
@@ -48,6 +48,7 @@ pub(super) struct Run {
     pub(super) aliases: Vec<String>,
     /// Ports published on this node, if the service's networks are used.
     pub(super) ports: Vec<PortSpec>,
+    pub(super) source_check: Option<SourceCheck>,
     /// `None`: generate one.
     pub(super) name: Option<String>,
     pub(super) program: OsString,
@@ -78,6 +79,7 @@ impl TryFrom<RunArguments> for Run {
             service: typed.task.service,
             aliases: typed.task.alias,
             ports: of_service.ports,
+            source_check: typed.task.source_check,
             name: typed.name,
             program: words.next().ok_or_else(missing)?,
             arguments: words.collect(),

@@ -44,6 +44,7 @@ fn shell(networks: &[&str], script: &str) -> Run {
         service: None,
         aliases: Vec::new(),
         ports: Vec::new(),
+        source_check: None,
         name: Some("web".to_owned()),
         program: "sh".into(),
         arguments: vec!["-c".into(), script.into()],

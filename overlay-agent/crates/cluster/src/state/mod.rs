@@ -50,7 +50,7 @@ pub use self::{
     leases::policy,
     maintenance::{Maintenance, Schedule},
     members::NodeRecord,
-    options::{encrypted, without_effect},
+    options::{check_node_options, encrypted, without_effect},
     pool::smallest_free,
     refusal::{ChangeRefusal, RefusalKind},
     reply::Reply,

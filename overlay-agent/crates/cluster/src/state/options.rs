@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use ipnet::IpNet;
-use overlay_model::{Vni, subnet::least_mtu};
+use overlay_model::{ClusterNetwork, SourceCheck, Vni, subnet::least_mtu};
 
 use super::ChangeRefusal;
 
@@ -21,7 +21,13 @@ type Typed = BTreeMap<String, String>;
 
 /// Warns of options without an effect, which are often misspelt.
 pub fn without_effect(options: &BTreeMap<String, String>) -> Option<String> {
-    let known = [ENCRYPTED, MTU, VNI];
+    let known = [
+        ENCRYPTED,
+        ClusterNetwork::MULTICAST,
+        SourceCheck::NAME,
+        MTU,
+        VNI,
+    ];
     let unknown = options
         .keys()
         .filter(|name| !known.contains(&name.as_str()));
@@ -33,6 +39,12 @@ pub fn without_effect(options: &BTreeMap<String, String>) -> Option<String> {
             known.join(", ")
         )
     })
+}
+
+/// Checks the options that only nodes read. The managers' log cannot refuse them: earlier releases took any value.
+pub fn check_node_options(options: &BTreeMap<String, String>) -> Result<(), ChangeRefusal> {
+    read(options, ClusterNetwork::MULTICAST, is_on)?;
+    read(options, SourceCheck::NAME, str::parse::<SourceCheck>).map(drop)
 }
 
 /// The requested VNI.
@@ -79,11 +91,7 @@ fn parse_vni(text: &str) -> Result<Vni, String> {
 }
 
 fn is_on(text: &str) -> Result<bool, String> {
-    match text {
-        "" | "true" | "1" => Ok(true),
-        "false" | "0" => Ok(false),
-        _ => Err("expected `true`, `false` or no value".to_owned()),
-    }
+    ClusterNetwork::is_on(text).ok_or_else(|| "expected `true`, `false` or no value".to_owned())
 }
 
 fn parse_mtu(text: &str, subnets: &[IpNet], overhead: u32) -> Result<u32, String> {
@@ -114,7 +122,8 @@ mod tests {
             let options = names.iter().map(|name| ((*name).to_owned(), String::new()));
             without_effect(&options.collect())
         };
-        let message = "unsupported options have no effect: bogus, mtu (supported options: encrypted, \
+        let message = "unsupported options have no effect: bogus, mtu (supported options: encrypted, multicast, \
+             source-check, \
              com.docker.network.driver.mtu, com.docker.network.driver.overlay.vxlanid_list)";
 
         assert_eq!(warning(&[]), None);

@@ -1,4 +1,4 @@
-//! Sampled drops, as they happen.
+//! What the programs report as it happens: sampled drops, and changes of multicast groups.
 
 use std::{
     io,
@@ -15,7 +15,7 @@ use overlay_common::{
 };
 use overlay_files::FileError;
 use tokio::io::unix::AsyncFd;
-use zerocopy::FromBytes as _;
+use zerocopy::FromBytes;
 
 use super::{Error, Pins, maps::open};
 
@@ -62,33 +62,64 @@ impl std::os::fd::AsRawFd for Ring {
     }
 }
 
+impl Ring {
+    fn open(pins: &Pins, name: &'static str) -> Result<AsyncFd<Self>, Error> {
+        #[expect(
+            deprecated,
+            reason = "its successor is unsafe, which this crate forbids; the ring keeps its descriptor as \
+                      long as it lives, which is all that is asked"
+        )]
+        let ring = AsyncFd::new(Self(open(pins, name)?));
+        Ok(ring.map_err(FileError::of("watch", &pins.map(name)))?)
+    }
+
+    /// Waits for the next record. Loses nothing if it is cancelled.
+    async fn next<T: FromBytes>(ring: &mut AsyncFd<Self>) -> io::Result<T> {
+        loop {
+            let mut ready = ring.readable_mut().await?;
+            while let Some(record) = ready.get_inner_mut().0.next() {
+                if let Ok(record) = T::read_from_bytes(&record) {
+                    return Ok(record);
+                }
+            }
+            ready.clear_ready();
+        }
+    }
+}
+
 impl DropEvents {
     /// Opens the pinned ring buffer.
     ///
     /// # Panics
     /// Outside of a tokio runtime.
     pub fn open(pins: &Pins) -> Result<Self, Error> {
-        let ring = Ring(open(pins, map::EVENT)?);
-        #[expect(
-            deprecated,
-            reason = "its successor is unsafe, which this crate forbids; the ring keeps its descriptor as \
-                      long as it lives, which is all that is asked"
-        )]
-        let ring = AsyncFd::new(ring).map_err(FileError::of("watch", &pins.map(map::EVENT)))?;
-        Ok(Self { ring })
+        Ring::open(pins, map::EVENT).map(|ring| Self { ring })
     }
 
     /// Waits for the next drop. Loses nothing if it is cancelled.
     pub async fn next(&mut self) -> io::Result<DropEvent> {
-        loop {
-            let mut ready = self.ring.readable_mut().await?;
-            while let Some(record) = ready.get_inner_mut().0.next() {
-                if let Ok(event) = Event::read_from_bytes(&record) {
-                    return Ok(drop_of(&event));
-                }
-            }
-            ready.clear_ready();
-        }
+        Ok(drop_of(&Ring::next(&mut self.ring).await?))
+    }
+}
+
+/// Yields the host ends of endpoints that have joined or left a multicast group. There must be one reader only.
+#[derive(Debug)]
+pub struct MembershipEvents {
+    ring: AsyncFd<Ring>,
+}
+
+impl MembershipEvents {
+    /// Opens the pinned ring buffer.
+    ///
+    /// # Panics
+    /// Outside of a tokio runtime.
+    pub fn open(pins: &Pins) -> Result<Self, Error> {
+        Ring::open(pins, map::MEMBERSHIP).map(|ring| Self { ring })
+    }
+
+    /// Waits for the next one. Loses nothing if it is cancelled.
+    pub async fn next(&mut self) -> io::Result<u32> {
+        Ring::next(&mut self.ring).await
     }
 }
 

@@ -43,6 +43,8 @@ pub struct DatapathConfig {
     pub mark: EncryptionMark,
     /// What the socket programs can do; `None`: they are not loaded.
     pub sockets: Option<SocketHooks>,
+    /// Whether containers' sockets are redirected from virtual addresses.
+    pub container_sockets: bool,
     /// Whether packets to virtual addresses are balanced.
     pub packet_lb: bool,
     /// Whether the XDP program is loaded.
@@ -72,7 +74,8 @@ impl DatapathConfig {
             packet_lb: u16::from(self.packet_lb),
             earlier_flows: u16::from(has_earlier_flows),
             kernel_vxlan: u16::from(self.kernel_vxlan),
-            _reserved: [0; 4],
+            container_sockets: u16::from(self.container_sockets),
+            _reserved: [0; 2],
         }
     }
 }

@@ -16,6 +16,7 @@ use overlay_common::{
     route::{BlockKey, Route},
     service::{Backend, ClientKey, Port, PortKey, PortRange, PortRangeKey, Slots, Vip},
     socket::Namespace,
+    switch::{ListenerKey, StationKey},
 };
 use overlay_model::Vni;
 
@@ -106,6 +107,8 @@ define_maps! {
     Ring => ring: Array<MapData, Slots> = map::RING,
     Interface => interface: HashMap<MapData, u32, Interface> = map::INTERFACE,
     Endpoint => endpoint: HashMap<MapData, EndpointKey, Endpoint> = map::ENDPOINT,
+    Station => station: HashMap<MapData, StationKey, u32> = map::STATION,
+    Listener => listener: HashMap<MapData, ListenerKey, u32> = map::LISTENER,
     OwnAddress => own_address: HashMap<MapData, Address, u32> = map::OWN_ADDRESS,
     OwnRange => own_range: LpmTrie<MapData, BlockKey, u32> = map::OWN_RANGE,
     Port => port: HashMap<MapData, PortKey, Port> = map::PORT,

@@ -27,7 +27,7 @@ mod uninstall;
 
 pub use counters::{Counters, MapUse, Total, map_uses};
 pub use error::Error;
-pub use events::{DropEvent, DropEvents};
+pub use events::{DropEvent, DropEvents, MembershipEvents};
 pub use features::{AttachMode, Features, Missing, SocketHooks};
 pub use flows::{ClientFlow, Flows, Sweep};
 pub use kernel::{KernelDatapath, KernelInspector};
@@ -36,6 +36,7 @@ pub use maps::map_name;
 pub use overlay_common::{
     abi::VERSION as ABI_VERSION,
     flow::{REASSEMBLE as REASSEMBLE_MARK, STAND_IN_IPV4, STAND_IN_IPV6},
+    reason::Reason,
     socket::RESERVATION_MARK,
 };
 pub use pins::{Pins, is_mounted};

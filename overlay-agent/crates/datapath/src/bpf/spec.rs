@@ -14,6 +14,7 @@ use overlay_common::{
     socket::{
         OriginalDestination, OriginalDestinationKey, SocketDestination, SocketDestinationKey,
     },
+    switch::{Learned, StationKey},
     traffic::{Connections, TRAFFIC_SLOTS, TalkKey, TaskKey, Traffic},
     walk::{Count, WALK_CAPACITY},
 };
@@ -24,6 +25,9 @@ use crate::control::Table;
 
 /// The number of maps that the first release had. They come first in [`maps`].
 const FIRST: usize = 24;
+
+/// Entries of `LISTENER` for each one of `ENDPOINT`.
+const LISTENERS: u32 = 4;
 
 /// A change of a map's values: the first [`abi::VERSION`] with the new layout, and what makes a value of the new layout
 /// from one of the layout before it.
@@ -207,6 +211,11 @@ pub(super) fn maps(limits: &Limits) -> [MapSpec; map::ALL.len()] {
         MapSpec::new::<SocketDestinationKey, SocketDestination>(map::SOCKET_END, MapType::LruHash),
         table_spec(Table::PeerDevice)
             .sized(peers.saturating_mul(UnderlayRoute::MAX_DEVICES as u32)),
+        table_spec(Table::Station).sized(endpoints),
+        MapSpec::new::<StationKey, Learned>(map::LEARNED, MapType::LruHash),
+        MapSpec::new::<u32, u64>(map::ANNOUNCED_MAC, MapType::LruHash),
+        table_spec(Table::Listener).sized(endpoints.saturating_mul(LISTENERS)),
+        MapSpec::new::<(), ()>(map::MEMBERSHIP, MapType::RingBuf),
     ]
 }
 

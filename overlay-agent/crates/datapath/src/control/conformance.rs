@@ -11,6 +11,7 @@ use overlay_model::{
     BackendEntry, BackendId, ClientKey, Encap, EndpointEntry, InterfaceEntry, MacAddress,
     NamespaceEntry, NetworkEntry, NodeEntry, PeerDevice, PeerEntry, PeerId, Place, PortEntry,
     PortKey, PortPrefix, Protocol, RangeEntry, RingSpan, RouteEntry, SLOTS, VipEntry, Vni,
+    switch::{List, ListenerKey, Station},
 };
 
 use super::{Datapath, Hook, Key, Row, Table, Tables};
@@ -69,6 +70,7 @@ pub(super) fn rows() -> Vec<Row> {
         transit_ipv4: Some(ip("100.127.0.1")),
         transit_ipv6: None,
         is_encrypted: last == 5,
+        is_unchecked: last != 5,
     };
     let node = NodeEntry {
         gateway_ifindex: 12,
@@ -84,6 +86,17 @@ pub(super) fn rows() -> Vec<Row> {
         mtu: 1450,
         balanced: ifindex % 2 == 0,
         is_encrypted: ifindex % 2 == 1,
+        is_unchecked: ifindex % 2 == 0,
+        is_captured: ifindex % 2 == 1,
+    };
+    let station = |last| Station {
+        vni: vni(1),
+        mac: mac(last),
+    };
+    let listener = |group, list| ListenerKey {
+        group: place(1, group),
+        list,
+        position: 3,
     };
     let backend = |peer: Option<PeerId>| BackendEntry {
         place: place(1, "10.1.0.200"),
@@ -142,6 +155,10 @@ pub(super) fn rows() -> Vec<Row> {
         Row::Ring(1, [4; SLOTS]),
         Row::Vip(place(1, "10.1.0.9"), vip(32)),
         Row::Vip(place(1, "fd00::9"), vip(0)),
+        Row::Station(station(5), 8),
+        Row::Station(station(6), 9),
+        Row::Listener(listener("239.1.1.1", List::Endpoints), 20),
+        Row::Listener(listener("ff02::fb", List::Nodes), 1),
         Row::OwnAddress(ip("192.0.2.1"), 7),
         Row::OwnAddress(ip("fe80::1"), 0),
         Row::OwnRange(net("198.51.100.0/24"), ()),

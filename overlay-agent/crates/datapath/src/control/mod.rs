@@ -28,7 +28,9 @@ mod traits;
 pub use balancer::{Balancer, usual_number};
 pub use drift::{Action, DriftKind, DriftReport, Expected, Repair};
 pub use order::changes;
-pub use reconciler::{BackendCleanup, Dependencies, Ended, Reconciler, Sockets, XdpStatus};
+pub use reconciler::{
+    BackendCleanup, Captures, Dependencies, Ended, Reconciler, Sockets, XdpStatus,
+};
 pub use tables::{Change, Key, Row, Table, Tables};
 pub use traits::{
     Datapath, Direction, Filter, Gateway, Hook, Inspect, OperationError, OperationErrorKind,

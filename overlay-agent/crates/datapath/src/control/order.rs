@@ -87,6 +87,8 @@ mod tests {
             Table::Vip,
             Table::OwnRange,
             Table::OwnAddress,
+            Table::Listener,
+            Table::Station,
             Table::Endpoint,
             Table::Interface,
             Table::Block,

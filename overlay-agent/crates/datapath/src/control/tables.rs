@@ -12,6 +12,7 @@ use overlay_model::{
     BackendEntry, BackendId, ClientKey, EndpointEntry, FIRST_LOCAL_NUMBER, InterfaceEntry,
     NamespaceEntry, NetworkEntry, NodeEntry, PeerDevice, PeerEntry, PeerId, Place, PortEntry,
     PortKey, PortPrefix, RangeEntry, RouteEntry, Slots, VipEntry, Vni,
+    switch::{ListenerKey, Station},
 };
 
 use super::{Inspect, OperationError, schema::define_tables};
@@ -37,6 +38,10 @@ define_tables! {
     Interface(u32, InterfaceEntry) in interfaces,
     /// How each container is reached.
     Endpoint(Place, EndpointEntry) in endpoints,
+    /// The host end of the container that has each Ethernet address.
+    Station(Station, u32) in stations,
+    /// Who gets copies of multicast and broadcast: host ends and peers, or 0 for a gap.
+    Listener(ListenerKey, u32) in listeners,
     /// This node's own addresses, each with the device from which its answers leave, or 0.
     OwnAddress(IpAddr, u32) in own_addresses,
     /// This node's own addresses that have no entry in [`Table::OwnAddress`].
@@ -83,6 +88,16 @@ impl fmt::Display for Key {
                 length,
             }) => write!(f, "ports {port}/{length} ({protocol}) at {address}"),
             Self::Client(ClientKey { port, clients }) => write!(f, "{clients} at {port}"),
+            Self::Station(Station { vni, mac }) => write!(f, "{mac} in vni {vni}"),
+            Self::Listener(ListenerKey {
+                group, position, ..
+            }) => {
+                write!(
+                    f,
+                    "listener {position} of {} in vni {}",
+                    group.address, group.vni
+                )
+            }
             Self::Node(()) => f.write_str("this node"),
             Self::Namespace(cookie) => write!(f, "cookie {cookie}"),
         }

@@ -1,7 +1,7 @@
 //! The core's output: effects for the caller to perform, and events.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     net::{IpAddr, SocketAddr},
     time::Duration,
 };
@@ -78,6 +78,8 @@ pub struct Changes {
     pub suspects: BTreeMap<NodeId, bool>,
     /// The winning claim now; `None`: there is none.
     pub claims: BTreeMap<(Vni, IpAddr), Option<(NodeId, Claim)>>,
+    /// The other nodes that claim a multicast address now: they have listeners.
+    pub listeners: BTreeMap<(Vni, IpAddr), BTreeSet<NodeId>>,
 }
 
 /// What arrived from the network, and what was not accepted of it.

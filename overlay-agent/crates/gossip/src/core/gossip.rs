@@ -413,6 +413,7 @@ impl Gossip {
             failed: std::mem::take(&mut self.failed),
             silent: self.silence.take_changed(),
             suspects: self.watch.take_changed(),
+            listeners: self.table.take_dirty_groups(),
             claims: self.table.take_dirty(),
         }
     }

@@ -53,7 +53,7 @@ pub use self::{
     route::{ListedRoute, Resolved, Route},
     sock_diag::{Conversation, SocketDiagnosis, Transport},
     socket::Socket,
-    traffic_control::{BpfFilter, Direction},
+    traffic_control::{BpfFilter, Direction, Discipline},
     veth::VethPair,
     vxlan::{VxlanDevice, VxlanSettings},
     watch::{Change, Watcher},

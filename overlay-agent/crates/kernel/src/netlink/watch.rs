@@ -2,8 +2,10 @@
 
 use std::{collections::VecDeque, io};
 
-use netlink_packet_core::DecodeError;
-use netlink_packet_route::{AddressFamily, link::LinkHeader, neighbour::NeighbourHeader};
+use netlink_packet_core::{DecodeError, parse_u32};
+use netlink_packet_route::{
+    AddressFamily, address::AddressHeader, link::LinkHeader, neighbour::NeighbourHeader,
+};
 use netlink_sys::{AsyncSocket, AsyncSocketExt, SocketAddr, TokioSocket, protocols::NETLINK_ROUTE};
 use nix::{
     libc,
@@ -14,11 +16,14 @@ use tokio::runtime::Handle;
 use super::{
     Error, Namespace,
     error::Failure,
-    message::{Message, Messages},
+    message::{Message, Messages, attributes},
 };
 
 /// Holds the notifications of some thousand interfaces that are created or deleted at once.
 const RECEIVE_BUFFER: usize = 8 << 20;
+
+/// Length of `struct rtmsg`.
+const ROUTE_HEADER: usize = 12;
 
 const GROUPS: [u32; 6] = [
     libc::RTNLGRP_LINK,
@@ -39,10 +44,12 @@ pub enum Change {
     },
     /// An interface is new or different.
     LinkChanged { ifindex: u32 },
-    /// An address was added or removed.
+    /// An address was added.
     AddressChanged,
-    /// A route was added, removed or changed.
+    /// A route was added or changed, or one without a single interface was removed.
     RouteChanged,
+    /// An address or a route of an interface was removed.
+    Cleared { ifindex: u32 },
     /// A neighbour was added, removed or changed.
     NeighbourChanged { ifindex: u32 },
     /// Notifications were lost; everything must be read again.
@@ -146,8 +153,20 @@ fn decode(message: &Message<'_>) -> Result<Option<Change>, DecodeError> {
                 Change::LinkChanged { ifindex }
             }
         }
-        libc::RTM_NEWADDR | libc::RTM_DELADDR => Change::AddressChanged,
-        libc::RTM_NEWROUTE | libc::RTM_DELROUTE => Change::RouteChanged,
+        libc::RTM_NEWADDR => Change::AddressChanged,
+        libc::RTM_DELADDR => Change::Cleared {
+            ifindex: AddressHeader::parse(message.payload)?.index,
+        },
+        libc::RTM_NEWROUTE => Change::RouteChanged,
+        libc::RTM_DELROUTE => {
+            let mut all = attributes(message.payload, ROUTE_HEADER).flatten();
+            match all.find(|(kind, _)| *kind == libc::RTA_OIF) {
+                Some((_, value)) => Change::Cleared {
+                    ifindex: parse_u32(value)?,
+                },
+                None => Change::RouteChanged,
+            }
+        }
         libc::RTM_NEWNEIGH | libc::RTM_DELNEIGH => Change::NeighbourChanged {
             ifindex: NeighbourHeader::parse(message.payload)?.ifindex,
         },

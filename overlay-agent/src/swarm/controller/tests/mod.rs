@@ -118,6 +118,9 @@ impl FakeOwner {
             Command::Call(_)
             | Command::SharePortsWithDocker(_)
             | Command::LinkGone(..)
+            | Command::CheckDevices(_)
+            | Command::Captures(_)
+            | Command::RemoteListeners(_)
             | Command::Sweep
             | Command::Refresh => panic!("{command:?}"),
         }

@@ -1,6 +1,9 @@
 //! `ENDPOINT`: how each container of this node is reached. Its key, an address in a network, is also that of others.
 
-use overlay_common::endpoint::{ENDPOINT_BALANCED, ENDPOINT_ENCRYPTED, Endpoint, EndpointKey};
+use overlay_common::endpoint::{
+    ENDPOINT_BALANCED, ENDPOINT_CAPTURED, ENDPOINT_ENCRYPTED, ENDPOINT_UNCHECKED, Endpoint,
+    EndpointKey,
+};
 use overlay_model::{EndpointEntry, MacAddress, Place, Vni};
 
 use super::{Codec, flag};
@@ -30,7 +33,9 @@ impl Codec for EndpointEntry {
             mtu: self.mtu,
             mac: self.mac.0,
             flags: flag(self.balanced, ENDPOINT_BALANCED)
-                | flag(self.is_encrypted, ENDPOINT_ENCRYPTED),
+                | flag(self.is_encrypted, ENDPOINT_ENCRYPTED)
+                | flag(self.is_unchecked, ENDPOINT_UNCHECKED)
+                | flag(self.is_captured, ENDPOINT_CAPTURED),
         }
     }
 
@@ -41,6 +46,8 @@ impl Codec for EndpointEntry {
             mtu: value.mtu,
             balanced: value.flags & ENDPOINT_BALANCED != 0,
             is_encrypted: value.flags & ENDPOINT_ENCRYPTED != 0,
+            is_unchecked: value.flags & ENDPOINT_UNCHECKED != 0,
+            is_captured: value.flags & ENDPOINT_CAPTURED != 0,
         })
     }
 }

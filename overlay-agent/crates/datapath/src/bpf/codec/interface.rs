@@ -1,6 +1,6 @@
 //! `INTERFACE`: the source addresses that each container of this node may use.
 
-use overlay_common::interface::{INTERFACE_ENCRYPTED, Interface};
+use overlay_common::interface::{INTERFACE_ENCRYPTED, INTERFACE_UNCHECKED, Interface};
 use overlay_model::{InterfaceEntry, MacAddress, Vni};
 
 use super::{Codec, flag};
@@ -16,7 +16,8 @@ impl Codec for InterfaceEntry {
             transit_ipv4: self.transit_ipv4.encode(),
             transit_ipv6: self.transit_ipv6.encode(),
             mac: self.mac.0,
-            flags: flag(self.is_encrypted, INTERFACE_ENCRYPTED),
+            flags: flag(self.is_encrypted, INTERFACE_ENCRYPTED)
+                | flag(self.is_unchecked, INTERFACE_UNCHECKED),
             _reserved: [0; 4],
         }
     }
@@ -30,6 +31,7 @@ impl Codec for InterfaceEntry {
             transit_ipv4: Codec::decode(value.transit_ipv4)?,
             transit_ipv6: Codec::decode(value.transit_ipv6)?,
             is_encrypted: value.flags & INTERFACE_ENCRYPTED != 0,
+            is_unchecked: value.flags & INTERFACE_UNCHECKED != 0,
         })
     }
 }

@@ -9,6 +9,7 @@ mod peer;
 mod route;
 mod service;
 mod socket;
+mod switch;
 #[cfg(test)]
 mod tests;
 

@@ -110,6 +110,7 @@ proptest! {
         is_encrypted: bool,
     ) {
         survives(InterfaceEntry {
+is_unchecked: false,
             vni,
             ipv4,
             ipv6,
@@ -125,10 +126,9 @@ proptest! {
         ifindex: u32,
         mtu: u32,
         mac in mac(),
-        balanced: bool,
-        is_encrypted: bool,
+        (balanced, is_encrypted, is_unchecked, is_captured) in any::<(bool, bool, bool, bool)>(),
     ) {
-        survives(EndpointEntry { ifindex, mac, mtu, balanced, is_encrypted })?;
+        survives(EndpointEntry { ifindex, mac, mtu, balanced, is_encrypted, is_unchecked, is_captured })?;
     }
 
     #[test]

@@ -8,6 +8,7 @@ use std::{
 use overlay_model::{
     Attachment, BackendEntry, BackendId, EndpointEntry, FIRST_LOCAL_NUMBER, InterfaceEntry,
     NamespaceEntry, Place, PortEntry, PortKey, PublishedPort, RingSpan, TransitPools, Vni,
+    switch::Station,
 };
 
 use crate::control::{Row, Tables, tables::range_rows};
@@ -24,6 +25,7 @@ pub fn interface_row(attachment: &Attachment, pools: TransitPools) -> Row {
         mac: attachment.mac,
         transit_ipv4: ipv4.and_then(transit),
         transit_ipv6: ipv6.and_then(transit),
+        is_unchecked: attachment.is_unchecked,
         is_encrypted: attachment.encrypted,
     };
     Row::Interface(attachment.host_ifindex, entry)
@@ -36,12 +38,20 @@ pub fn endpoint_rows(attachment: &Attachment) -> impl Iterator<Item = Row> + '_ 
         mac: attachment.mac,
         mtu: attachment.mtu,
         balanced: false,
+        is_unchecked: attachment.is_unchecked,
+        is_captured: false,
         is_encrypted: attachment.encrypted,
     };
     attachment.addresses().map(move |address| {
         let vni = attachment.vni;
         Row::Endpoint(Place { vni, address }, entry)
     })
+}
+
+/// How frames for the container's Ethernet address reach it.
+pub fn station_row(attachment: &Attachment) -> Row {
+    let (vni, mac) = (attachment.vni, attachment.mac);
+    Row::Station(Station { vni, mac }, attachment.host_ifindex)
 }
 
 /// The transit addresses of the container.
@@ -106,6 +116,7 @@ pub fn local_tables<'a>(
     for attachment in attachments.filter(|attachment| attachment.conflict.is_none()) {
         rows.push(interface_row(attachment, pools));
         rows.extend(endpoint_rows(attachment));
+        rows.push(station_row(attachment));
         rows.extend(transit_rows(attachment, pools));
         rows.extend(published_rows(attachment));
         if let Some(cookie) = attachment.cookie {

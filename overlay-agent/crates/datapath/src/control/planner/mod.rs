@@ -5,6 +5,7 @@ mod cluster;
 #[cfg(test)]
 mod cluster_tests;
 mod former_vips;
+mod listeners;
 mod local;
 mod remote;
 mod services;
@@ -21,8 +22,10 @@ pub mod testing;
 mod tests;
 
 pub use cluster::{Cluster, Plan};
+pub use listeners::{Listeners, RemoteListeners};
 pub use local::{
-    endpoint_rows, interface_row, local_tables, port_keys, published_rows, transit_rows,
+    endpoint_rows, interface_row, local_tables, port_keys, published_rows, station_row,
+    transit_rows,
 };
 pub use remote::{
     Facts, OVERHEAD_V4, OVERHEAD_V6, gateway_mtu, guard_hooks, overhead, remote_tables,

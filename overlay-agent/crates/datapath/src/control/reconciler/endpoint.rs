@@ -45,22 +45,38 @@ impl<D: Datapath, U: Underlay, P: Plumbing> Reconciler<D, U, P> {
         let hook = hook(attachment);
         self.datapath.attach(hook)?;
         self.hooks.insert(hook);
-        let is_balanced = self
-            .applied
-            .as_ref()
-            .is_some_and(|tables| tables.has_vips(attachment.vni));
-        for mut row in planner::endpoint_rows(attachment) {
-            if let Row::Endpoint(_, entry) = &mut row {
-                entry.balanced = is_balanced;
-            }
-            self.put(row)?;
-        }
+        self.put(planner::station_row(attachment))?;
+        self.put_endpoint_rows(attachment)?;
         let transit = planner::transit_rows(attachment, self.pools);
         for row in transit {
             self.put(row)?;
         }
         self.publish(attachment)?;
+        self.join_groups(attachment)?;
         self.register_namespace(attachment)
+    }
+
+    fn put_endpoint_rows(&mut self, attachment: &Attachment) -> Result<(), OperationError> {
+        let tables = self.applied.as_ref();
+        let is_balanced = tables.is_some_and(|tables| tables.has_vips(attachment.vni));
+        for mut row in planner::endpoint_rows(attachment) {
+            if let Row::Endpoint(_, entry) = &mut row {
+                entry.balanced = is_balanced;
+                entry.is_captured = self.captures.include(entry.ifindex);
+            }
+            self.put(row)?;
+        }
+        Ok(())
+    }
+
+    /// Takes over the source check and the groups of an endpoint, unless it is isolated.
+    pub fn update(&mut self, attachment: &Attachment) -> Result<(), OperationError> {
+        if attachment.conflict.is_some() {
+            return Ok(());
+        }
+        self.put(planner::interface_row(attachment, self.pools))?;
+        self.put_endpoint_rows(attachment)?;
+        self.join_groups(attachment)
     }
 
     /// Makes the endpoint's namespace known to the socket programs.
@@ -115,6 +131,11 @@ impl<D: Datapath, U: Underlay, P: Plumbing> Reconciler<D, U, P> {
             None => Ok(()),
         };
         outcome = outcome.and(self.unpublish(attachment));
+        outcome = outcome.and(self.leave_groups(attachment));
+        let station = planner::station_row(attachment);
+        if self.is_own(&station) {
+            outcome = outcome.and(self.take(station.key()));
+        }
         let transit = planner::transit_rows(attachment, self.pools);
         let keys = transit.map(|row| row.key());
         let keys = keys.chain(planner::endpoint_rows(attachment).map(|row| row.key()));

@@ -3,10 +3,12 @@
 //! The same code makes the first sync and repairs: it compares what the kernel holds with the plan, and
 //! writes the differences in a safe order.
 
+mod captures;
 mod desired;
 mod endpoint;
 mod gateway;
 mod guard;
+mod listeners;
 mod publish;
 mod repair;
 mod services;
@@ -20,6 +22,7 @@ use std::{
     sync::Arc,
 };
 
+pub use captures::Captures;
 use ipnet::IpNet;
 use overlay_model::{
     Attachment, Desired, Encap, Exact, NamespaceEntry, PeerId, Place, PortKey, TransitPools,
@@ -33,7 +36,7 @@ pub use xdp::XdpStatus;
 use super::{
     Balancer, Change, Datapath, Expected, Gateway, Hook, Key, OperationError, OperationErrorKind,
     Plumbing, Program, Row, SocketCall, Table, Tables, Underlay, UnderlayDevice, changes, numbers,
-    planner::{self, Facts},
+    planner::{self, Facts, Listeners},
 };
 
 /// What the reconciler works with.
@@ -70,6 +73,8 @@ pub struct Reconciler<D, U, P> {
     applied: Option<Tables>,
     /// Services, and what of them is in the tables.
     balancer: Balancer,
+    listeners: Listeners,
+    captures: Captures,
     /// Backends that were removed and are not reported yet.
     ended: Vec<Ended>,
     /// What is attached.
@@ -121,6 +126,8 @@ impl<D: Datapath, U: Underlay, P: Plumbing> Reconciler<D, U, P> {
             omitted_entries: BTreeSet::new(),
             applied: None,
             balancer: Balancer::default(),
+            listeners: Listeners::default(),
+            captures: Captures::default(),
             ended: Vec::new(),
             hooks: BTreeSet::new(),
             tunnel,
@@ -176,6 +183,14 @@ impl<D: Datapath, U: Underlay, P: Plumbing> Reconciler<D, U, P> {
         self.tunnel
     }
 
+    /// Whether this is the vxlan device, or a device of the gateway.
+    pub fn is_own_device(&self, ifindex: u32) -> bool {
+        let is_end = |gateway: Gateway| {
+            [gateway.near, gateway.far].contains(&ifindex) || gateway.dns == Some(ifindex)
+        };
+        ifindex == self.tunnel || self.gateway.is_some_and(is_end)
+    }
+
     /// What the kernel should hold now, to be compared elsewhere.
     pub fn expected(&self) -> Option<Expected> {
         let tables = self.applied.clone()?;
@@ -198,6 +213,7 @@ impl<D: Datapath, U: Underlay, P: Plumbing> Reconciler<D, U, P> {
         };
         self.number(&actual);
         self.read_underlay()?;
+        self.listeners.set_endpoints(attachments.clone());
         let host = self.sockets.host;
         let desired = planner::local_tables(attachments.clone(), self.pools)
             .with_rows(host.map(|cookie| Row::Namespace(cookie, NamespaceEntry::HOST)))
@@ -302,6 +318,8 @@ impl<D: Datapath, U: Underlay, P: Plumbing> Reconciler<D, U, P> {
         }
         desired.set_node(self.node_entry());
         desired.mark_balanced();
+        self.captures.mark(&mut desired);
+        self.plan_listeners(actual, &mut desired);
         count += self.guard(&desired)?;
         for change in changes(actual, &desired) {
             count += usize::from(self.write_unless_full(&change)?);
@@ -315,7 +333,7 @@ impl<D: Datapath, U: Underlay, P: Plumbing> Reconciler<D, U, P> {
         Ok(count)
     }
 
-    /// Writes a change, but leaves out a virtual address or what belongs to a port if its table is full; false if it did.
+    /// Writes a change, but leaves out a virtual address, a listener or what belongs to a port if its table is full; false if it did.
     /// Other services need not wait for these.
     fn write_unless_full(&mut self, change: &Change) -> Result<bool, OperationError> {
         let key = change.key();
@@ -324,13 +342,17 @@ impl<D: Datapath, U: Underlay, P: Plumbing> Reconciler<D, U, P> {
                 if error.kind == OperationErrorKind::Full
                     && matches!(
                         key,
-                        Key::Vip(_) | Key::Port(_) | Key::PortRange(_) | Key::Client(_)
+                        Key::Vip(_)
+                            | Key::Port(_)
+                            | Key::PortRange(_)
+                            | Key::Client(_)
+                            | Key::Listener(_)
                     ) =>
             {
                 if self.omitted_entries.is_empty() {
                     error!(
                         error = chain(&error),
-                        "a service is unavailable on this node"
+                        "a service or multicast group is unavailable on this node"
                     );
                 }
                 self.omitted_entries.insert(key);

@@ -109,6 +109,28 @@ impl Table {
         !self.dirty.is_empty()
     }
 
+    /// Multicast addresses whose claims have changed since the last call, with the other nodes that claim them. Any
+    /// number of nodes may, without a lease.
+    pub(in crate::core) fn take_dirty_groups(
+        &mut self,
+    ) -> BTreeMap<(Vni, IpAddr), BTreeSet<NodeId>> {
+        let groups: Vec<_> = self
+            .dirty
+            .extract_if(.., |(_, address)| address.is_multicast())
+            .collect();
+        let claimants = |(vni, address)| {
+            let ledger = self.ledger(Topic::Network(vni)).into_iter();
+            let nodes = ledger
+                .flat_map(|ledger| ledger.claims(address))
+                .map(|(_, node, _)| node);
+            (
+                (vni, address),
+                nodes.filter(|node| !self.is_hidden(*node)).collect(),
+            )
+        };
+        groups.into_iter().map(claimants).collect()
+    }
+
     /// Addresses whose owner may have changed since the last call, with the winners.
     pub(in crate::core) fn take_dirty(
         &mut self,

@@ -97,6 +97,7 @@ impl Table {
         let is_unleased = |key: &&Key| match (topic, **key) {
             (Topic::Network(vni), Key::Address(address)) => {
                 stream.is_some_and(|stream| stream.get(key).is_some())
+                    && !address.is_multicast()
                     && !self.leases.permit(node, vni, address)
             }
             _ => false,

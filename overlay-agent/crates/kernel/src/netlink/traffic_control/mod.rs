@@ -116,7 +116,49 @@ impl BpfFilter {
     }
 }
 
+/// A queueing discipline that somebody has added to an interface.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub struct Discipline {
+    pub ifindex: u32,
+    /// Such as `tbf` or `clsact`.
+    pub kind: String,
+    /// Whether it only holds filters, and queues nothing.
+    pub is_for_filters: bool,
+}
+
 impl Socket {
+    /// The disciplines of all interfaces, except for defaults and for children of others.
+    pub fn disciplines(&mut self) -> Result<Vec<Discipline>, Error> {
+        let decode = |payload: &[u8]| {
+            let header = TcHeader::parse(payload)?;
+            let is_for_filters = header.parent == TcHandle::CLSACT;
+            let is_added = header.parent == TcHandle::ROOT && header.handle.major != 0;
+            let kind = decode_kind(payload)?.filter(|_| is_for_filters || is_added);
+            let ifindex = header.index.cast_unsigned();
+            Ok(kind.map(|kind| Discipline {
+                ifindex,
+                kind,
+                is_for_filters,
+            }))
+        };
+        self.dump(
+            &RouteNetlinkMessage::GetQueueDiscipline(TcMessage::default()),
+            decode,
+        )
+        .map_err(|failure| failure.during("list", "the qdiscs"))
+    }
+
+    /// How many priorities with filters of any kind an interface has in one direction.
+    pub fn count_filters(&mut self, ifindex: u32, direction: Direction) -> Result<usize, Error> {
+        let message = RouteNetlinkMessage::GetTrafficFilter(request(ifindex, direction.parent()));
+        let priority = |payload: &[u8]| Ok(Some(split(TcHeader::parse(payload)?.info)[0]));
+        let mut priorities = self.dump(&message, priority).map_err(|failure| {
+            failure.during("list", format!("the filters of {}", self.describe(ifindex)))
+        })?;
+        priorities.dedup();
+        Ok(priorities.len())
+    }
+
     /// Whether an interface has the discipline that BPF filters need.
     pub fn has_clsact(&mut self, ifindex: u32) -> Result<bool, Error> {
         let message = request(ifindex, TcHandle::CLSACT);

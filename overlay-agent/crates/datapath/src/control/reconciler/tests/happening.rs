@@ -244,11 +244,13 @@ pub(super) fn spoil(row: &mut Row) {
         Row::Vip(_, entry) => entry.service += 1,
         Row::Port(_, entry) => entry.target += 1,
         Row::OwnAddress(_, ifindex) => *ifindex += 1,
+        Row::Listener(_, listener) => *listener += 1,
         Row::Node((), entry) => entry.gateway_mtu += 1,
         Row::PortRange(_, entry) => entry.first += 1,
         Row::PeerAddress(..)
         | Row::PeerDevice(..)
         | Row::Transit(..)
+        | Row::Station(..)
         | Row::Client(..)
         | Row::OwnRange(..) => {}
     }

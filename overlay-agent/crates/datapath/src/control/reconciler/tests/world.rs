@@ -89,6 +89,12 @@ impl World {
         let local = planner::local_tables(self.attachments.values(), pools());
         let mut planned = local.with_remote_of(&remote);
         planned.set_node(self.reconciler.node_entry());
+        // Their order depends on the history.
+        planned.listeners = Tables::read(&self.datapath).unwrap().listeners;
+        let listed = planned.listeners.values().filter(|end| **end != 0);
+        let mut listed: Vec<_> = listed.collect();
+        listed.sort();
+        assert!(listed.into_iter().eq(planned.interfaces.keys()));
         assert_eq!(Tables::read(&self.datapath).unwrap(), planned);
         assert_eq!(self.reconciler.tables(), Some(&planned));
 
@@ -182,6 +188,8 @@ pub(super) fn attachment(number: u32) -> Attachment {
         ports: Vec::new(),
         encrypted: false,
         is_dockers: false,
+        is_unchecked: false,
+        groups: [].into(),
         transit: Some(number + 1),
     }
 }

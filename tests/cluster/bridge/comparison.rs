@@ -1,0 +1,17 @@
+//! The same traffic on a bridge with a vxlan device and on the agent's network.
+
+use overlay_tests::beside_bridge::Comparison;
+
+#[test]
+fn generated_traffic_arrives_as_on_a_bridge() {
+    Comparison::default().run(8, 40).expect("no difference");
+}
+
+#[test]
+fn generated_traffic_arrives_as_on_a_bridge_through_the_vxlan_device() {
+    let comparison = Comparison {
+        config: "datapath: {encap: device}\n",
+        ..Comparison::default()
+    };
+    comparison.run(4, 40).expect("no difference");
+}

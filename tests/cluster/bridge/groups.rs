@@ -1,0 +1,151 @@
+//! Multicast and broadcast.
+
+use std::{
+    net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket},
+    time::Instant,
+};
+
+use overlay_tests::{link, service::refusal};
+
+use super::{Member, PORT, address, counted, eventually, senders, socket, swarm};
+
+const GROUPS: [&str; 2] = ["239.9.9.9", "ff05::9"];
+const BROADCASTS: [&str; 3] = ["10.1.0.255", "255.255.255.255", "ff02::1"];
+
+/// A socket that has joined [`GROUPS`].
+fn listener(member: &Member) -> UdpSocket {
+    let socket = socket(member.namespace(), PORT);
+    for group in GROUPS {
+        let joined = match address(group) {
+            IpAddr::V4(group) => socket.join_multicast_v4(&group, &Ipv4Addr::UNSPECIFIED),
+            IpAddr::V6(group) => socket.join_multicast_v6(&group, member.eth0.link.index),
+        };
+        joined.expect("a membership");
+    }
+    socket
+}
+
+fn send(member: &Member, to: &str, count: usize) {
+    let socket = socket(member.namespace(), 0);
+    socket.set_broadcast(true).expect("broadcasts");
+    for _ in 0..count {
+        socket
+            .send_to(b"?", SocketAddr::new(address(to), PORT))
+            .expect("a datagram");
+    }
+}
+
+fn await_delivery(sender: &Member, to: &str, listener: &UdpSocket) {
+    eventually(to, || {
+        send(sender, to, 1);
+        !senders(listener).is_empty()
+    });
+}
+
+#[test]
+fn by_default_multicast_and_broadcast_stay_on_their_node() {
+    let swarm = swarm(&["a", "b"], &[]);
+    let [sender, near, far] = [(0, "sender"), (0, "near"), (1, "far")]
+        .map(|(place, name)| Member::new(&swarm, place, name, &[]));
+    sender.await_reply(far.v4());
+    let [here, there] = [&near, &far].map(listener);
+
+    for to in GROUPS.into_iter().chain(BROADCASTS) {
+        await_delivery(&sender, to, &here);
+    }
+
+    assert_eq!(senders(&there), [] as [IpAddr; 0]);
+}
+
+#[test]
+fn with_the_option_each_listener_of_any_node_gets_one_copy_and_nobody_else() {
+    let swarm = swarm(&["a", "b", "c"], &["multicast"]);
+    let member = |place, name| Member::new(&swarm, place, name, &[]);
+    let sender = member(0, "sender");
+    let idle = [
+        member(0, "idle-a"),
+        member(1, "idle-b"),
+        member(2, "idle-c"),
+    ];
+    let members = [member(0, "near"), member(1, "far-1"), member(1, "far-2")];
+    let [near, far @ ..] = members.each_ref().map(listener);
+    let everybody = socket(idle[2].namespace(), PORT);
+    for to in BROADCASTS {
+        await_delivery(&sender, to, &everybody);
+    }
+    let listeners = [&near, &far[0], &far[1]];
+    let receive = || listeners.map(|listener| senders(listener).len());
+    let received_by_idle = || {
+        idle.each_ref()
+            .map(|it| link::received(it.namespace(), "eth0").expect("a count"))
+    };
+    receive();
+
+    for group in GROUPS {
+        eventually(group, || {
+            send(&sender, group, 1);
+            receive() == [1; 3]
+        });
+        let before = received_by_idle();
+        let copies = counted(&swarm, || {
+            send(&sender, group, 10);
+            assert_eq!(receive(), [10; 3], "{group}");
+        });
+
+        assert_eq!(
+            copies.map(|host| host.walk("copied")),
+            [20, 20, 0],
+            "{group}"
+        );
+        assert_eq!(received_by_idle(), before, "{group}");
+    }
+
+    let explained = swarm[0]
+        .overlay(&["explain", "sender", GROUPS[0]])
+        .expect("a way");
+    assert!(
+        explained.contains("1 endpoint of this node and 1 other node"),
+        "{explained}"
+    );
+
+    drop(far);
+    eventually("no copy for a node without listeners", || {
+        let [here] = counted(&swarm, || {
+            for to in GROUPS {
+                send(&sender, to, 1);
+            }
+        });
+        here.walk("copied") == 2
+    });
+}
+
+#[test]
+fn broadcasts_beyond_the_rate_are_counted() {
+    const SENT: u64 = 50_000;
+    let swarm = swarm(&["a"], &[]);
+    let [sender, _near] = ["sender", "near"].map(|name| Member::new(&swarm, 0, name, &[]));
+    let started = Instant::now();
+
+    let [host] = counted(&swarm, || send(&sender, BROADCASTS[0], SENT as usize));
+
+    let processors = std::thread::available_parallelism()
+        .expect("a number")
+        .get() as u64;
+    let allowed = (1001 + started.elapsed().as_millis() as u64) * processors;
+    assert!((1000..=allowed).contains(&host.walk("copied")), "{host:?}");
+    assert_eq!(host.walk("copied") + host.drop("broadcast-rate"), SENT);
+}
+
+#[test]
+fn wrong_values_of_the_options_are_refused() {
+    let swarm = swarm(&["a"], &[]);
+
+    for (option, expected) in [
+        ("multicast=all", "`true`, `false`"),
+        ("source-check=never", "`off`"),
+    ] {
+        let error =
+            refusal(&swarm[0], &["network", "create", "--opt", option, "red"]).expect("a refusal");
+        assert!(error.contains(expected), "{error}");
+    }
+}
