@@ -80,15 +80,6 @@ fn await_repairs(host: &Host, total: u64) {
     assert_eq!(repaired_total(host), total);
 }
 
-/// The host end of the only container.
-fn host_end(host: &Host) -> String {
-    let endpoints = host.overlay_json(&["endpoint", "ls"]).expect("a list");
-    endpoints[0]["host_interface"]
-        .as_str()
-        .expect("a name")
-        .to_owned()
-}
-
 fn is_up(host: &Host, interface: &str) -> bool {
     let flags = host
         .namespace()
@@ -207,7 +198,7 @@ fn a_link_whose_pin_was_removed_is_attached_and_pinned_again() {
 fn a_removed_filter_or_discipline_comes_back() {
     let pair = pair(|config| config.attach(Attach::Clsact));
     let before = Traces::of(&pair.a).expect("traces");
-    let container = host_end(&pair.a);
+    let container = pair.a.host_end().expect("a host end");
     for interface in [&container, "eth0", VXLAN] {
         for removal in [
             ["filter", "del", "dev", interface, "ingress"],
@@ -264,7 +255,7 @@ fn a_deleted_vxlan_device_whose_index_is_taken_gets_another() {
 #[test]
 fn devices_that_were_set_down_are_up_again() {
     let pair = pair(|config| config.encap(Encap::Device));
-    let container = host_end(&pair.a);
+    let container = pair.a.host_end().expect("a host end");
     for (device, total) in [(VXLAN, 1), (&container, 2)] {
         pair.a
             .namespace()
@@ -282,7 +273,7 @@ fn devices_that_were_set_down_are_up_again() {
 fn the_timer_repairs_what_nobody_asked_about() {
     let pair = pair(|config| config.encap(Encap::Device).audit_interval("1s"));
     let pinned = Pinned::of(&pair.a);
-    let container = host_end(&pair.a);
+    let container = pair.a.host_end().expect("a host end");
     let peer = pinned.entries("PEER").expect("entries").remove(0);
     let links = pinned.links("from_container").expect("links");
 

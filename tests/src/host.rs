@@ -15,6 +15,7 @@ use crate::{
     api::Api,
     interrupt,
     process::{self, Daemon, report_failure},
+    swarm::text,
 };
 
 /// How long an agent may take from its start to its first answer: on an emulated machine, the verifier takes seconds
@@ -252,6 +253,12 @@ impl Host {
     /// machine's time.
     pub fn status(&self) -> Result<Value> {
         self.api().get("/status")
+    }
+
+    /// The name of the host end of its first endpoint.
+    pub fn host_end(&self) -> Result<String> {
+        let endpoints = self.overlay_json(&["endpoint", "ls"])?;
+        text(&endpoints[0], &["host_interface"]).map(str::to_owned)
     }
 
     /// Runs `overlay-agent uninstall`; the agent must not be running.

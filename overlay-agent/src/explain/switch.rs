@@ -1,6 +1,6 @@
 //! A packet for a multicast group, a broadcast, or one for an address that only a container itself knows.
 
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::net::IpAddr;
 
 use overlay_datapath::{
     bpf::KernelInspector,
@@ -8,17 +8,10 @@ use overlay_datapath::{
 };
 use overlay_model::{
     Place, count,
-    switch::{BROADCAST, List, ListenerKey, UNCHECKED},
+    switch::{ALL_HOSTS, BROADCAST, List, ListenerKey, UNCHECKED},
 };
 
 use super::{query::Query, steps::Steps};
-
-/// The addresses to which every endpoint listens.
-const ALL: [IpAddr; 3] = [
-    BROADCAST,
-    IpAddr::V4(Ipv4Addr::new(224, 0, 0, 1)),
-    IpAddr::V6(Ipv6Addr::new(0xff02, 0, 0, 0, 0, 0, 0, 1)),
-];
 
 /// The group of the destination, if it is no single endpoint.
 pub(super) fn group(query: &Query) -> Option<IpAddr> {
@@ -27,7 +20,9 @@ pub(super) fn group(query: &Query) -> Option<IpAddr> {
         .network
         .subnet_of(address)
         .filter(|_| address.is_ipv4());
-    if ALL.contains(&address) || subnet.is_some_and(|subnet| subnet.broadcast() == address) {
+    let is_broadcast =
+        address == BROADCAST || subnet.is_some_and(|subnet| subnet.broadcast() == address);
+    if is_broadcast || ALL_HOSTS.contains(&address) {
         return Some(BROADCAST);
     }
     address.is_multicast().then_some(address)

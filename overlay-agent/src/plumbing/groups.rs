@@ -6,7 +6,10 @@ use std::{
 };
 
 use overlay_kernel::netlink::{Error, Namespace, Socket};
-use overlay_model::{Attachment, switch::UNCHECKED};
+use overlay_model::{
+    Attachment,
+    switch::{ALL_HOSTS, UNCHECKED},
+};
 
 use super::socket_lists::read;
 
@@ -69,15 +72,15 @@ fn ipv6(list: &str) -> impl Iterator<Item = (u32, IpAddr)> {
 
 /// Not the groups of every host, which get broadcasts, nor those of neighbour discovery or of one interface.
 fn is_chosen(group: IpAddr) -> bool {
-    match group {
-        IpAddr::V4(v4) => v4 != Ipv4Addr::new(224, 0, 0, 1) && group != UNCHECKED,
-        IpAddr::V6(v6) => !matches!(
+    let is_local = |v6: Ipv6Addr| {
+        matches!(
             v6.segments(),
-            [0xff02, 0, 0, 0, 0, 0, 0, 1]
-                | [0xff02, 0, 0, 0, 0, 1, 0xff00..=0xffff, _]
-                | [0xff01, ..]
-        ),
-    }
+            [0xff02, 0, 0, 0, 0, 1, 0xff00..=0xffff, _] | [0xff01, ..]
+        )
+    };
+    !ALL_HOSTS.contains(&group)
+        && group != UNCHECKED
+        && !matches!(group, IpAddr::V6(v6) if is_local(v6))
 }
 
 #[cfg(test)]

@@ -89,6 +89,7 @@ pub(super) async fn announce(
                 Err(ClaimRefused::Refused(refused)) => {
                     error!(
                         error = chain(&refused),
+                        group = %group.address,
                         "could not announce a multicast group to the other nodes"
                     );
                 }

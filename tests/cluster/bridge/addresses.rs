@@ -18,7 +18,7 @@ const DISTANT: [&str; 2] = ["198.51.100.7", "2001:db8:9::7"];
 const UNCHECKED: [&str; 2] = ["--source-check", "off"];
 
 #[test]
-fn a_default_route_through_a_container_leads_there_and_nowhere_else() {
+fn a_route_through_a_container_leads_there_and_nowhere_else() {
     let swarm = swarm(&["a", "b"], &[]);
     let client = Member::new(&swarm, 0, "client", &[]);
 
@@ -93,19 +93,19 @@ fn without_a_source_check_nobody_elses_address_can_be_used() {
     forger.await_reply(near.v4());
     forger.await_reply(far.v4());
     let inbox = socket(near.namespace(), PORT);
-    let send = |sender: &Member, source: IpAddr| {
+    let send = |source: IpAddr| {
         let forgery = Forgery {
             source: SocketAddr::new(source, PORT),
             destination: SocketAddr::new(near.v4(), PORT),
             payload: b"?",
         };
-        forgery.send(sender.namespace()).expect("a datagram");
+        forgery.send(forger.namespace()).expect("a datagram");
     };
     let free = address(FLOATING[0]);
 
     let [host] = counted(&swarm, || {
         for source in [near.v4(), far.v4(), vip, address("10.1.0.1"), free] {
-            send(&forger, source);
+            send(source);
         }
         assert_eq!(senders(&inbox), [free]);
     });
@@ -114,7 +114,7 @@ fn without_a_source_check_nobody_elses_address_can_be_used() {
     for mac in [&near.eth0.link.mac, &far.eth0.link.mac] {
         forger.ip(&format!("link set eth0 address {mac}"));
         let [host] = counted(&swarm, || {
-            send(&forger, free);
+            send(free);
             assert_eq!(senders(&inbox), [] as [IpAddr; 0]);
         });
         assert!(host.drop("address-taken") > 0, "{mac}: {host:?}");

@@ -1,24 +1,14 @@
 //! The host's tools at a container's interface.
 
-use overlay_tests::{
-    Swarm,
-    swarm::text,
-    traffic::{Capture, ping},
-};
+use overlay_tests::traffic::{Capture, ping};
 
 use super::{Member, eventually, finding, swarm};
-
-fn host_end(swarm: &Swarm) -> String {
-    let endpoints = swarm[0].overlay_json(&["endpoint", "ls"]).expect("a list");
-    let first = text(&endpoints[0], &["host_interface"]);
-    first.expect("a name").to_owned()
-}
 
 #[test]
 fn a_capture_at_the_host_end_shows_both_directions() {
     let swarm = swarm(&["a", "b"], &[]);
     let watched = Member::new(&swarm, 0, "watched", &[]);
-    let device = host_end(&swarm);
+    let device = swarm[0].host_end().expect("a host end");
     let others =
         [(0, "near"), (1, "far")].map(|(place, name)| Member::new(&swarm, place, name, &[]));
 
@@ -43,7 +33,7 @@ fn a_capture_at_the_host_end_shows_both_directions() {
 fn doctor_names_a_qdisc_that_packets_bypass() {
     let swarm = swarm(&["a"], &[]);
     let _shaped = Member::new(&swarm, 0, "shaped", &[]);
-    let device = host_end(&swarm);
+    let device = swarm[0].host_end().expect("a host end");
     assert_eq!(finding(&swarm, "traffic control"), "");
 
     let qdisc = ["qdisc", "add", "dev", &device, "root", "pfifo"];

@@ -96,7 +96,7 @@ const FAULTS: [Fault; 5] = [
         remedy: "overlay audit",
     },
     Fault {
-        cause: |host| ip(host, &format!("link set {} down", host_end(host))),
+        cause: |host| ip(host, &format!("link set {} down", host.host_end()?)),
         check: "endpoints",
         remedy: "bring the interface up",
     },
@@ -145,14 +145,6 @@ fn detach_from_underlay(host: &Host) -> Result<()> {
 
 fn ip(host: &Host, line: &str) -> Result<()> {
     host.namespace().ip(&[line]).map(drop)
-}
-
-fn host_end(host: &Host) -> String {
-    let (_, list) = answer(host, &["endpoint", "ls"]);
-    list[0]["host_interface"]
-        .as_str()
-        .expect("a name")
-        .to_owned()
 }
 
 #[test]

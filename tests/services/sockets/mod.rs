@@ -14,7 +14,7 @@ use overlay_tests::{
     swarm::AGREED,
 };
 
-use crate::scene::{BLUE, addresses, client, three_hosts_with};
+use crate::scene::{BLUE, addresses, client, three_hosts, three_hosts_with};
 
 mod talk;
 
@@ -314,7 +314,7 @@ fn clients_of_a_task_that_is_gone_end_by_their_packets_flows() {
 
 #[test]
 fn names_are_asked_at_the_usual_address() {
-    let swarm = three_hosts_with(BY_SOCKETS);
+    let swarm = three_hosts();
     let (service, _task) = echo(&swarm, 1, &[]);
     let vip = service.vip(0, BLUE).expect("a VIP");
     let (client, _) = client(&swarm, 0);
@@ -339,7 +339,7 @@ fn names_are_asked_at_the_usual_address() {
 /// Through loopback and own addresses, to local and remote tasks, with datagrams too.
 #[test]
 fn processes_of_the_host_get_replies_from_the_address_that_they_used() {
-    let swarm = three_hosts_with(BY_SOCKETS);
+    let swarm = three_hosts();
     let ports = ["--publish", "8080:80", "--publish", "8080:80/udp"];
     let (_service, task) = echo(&swarm, 1, &ports);
     let loopback: [IpAddr; 2] = [[127, 0, 0, 1].into(), Ipv6Addr::LOCALHOST.into()];
@@ -371,7 +371,7 @@ fn processes_of_the_host_get_replies_from_the_address_that_they_used() {
 /// On its own node, too, the task sees the container's address.
 #[test]
 fn containers_reach_published_ports_of_their_own_node_by_datagrams() {
-    let swarm = three_hosts_with(BY_SOCKETS);
+    let swarm = three_hosts();
     let ports = ["--publish", "8080:80", "--publish", "8080:80/udp"];
     let (_service, task) = echo(&swarm, 1, &ports);
     let (client, eth0) = client(&swarm, 0);

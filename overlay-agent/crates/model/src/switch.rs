@@ -1,11 +1,17 @@
 //! Who gets frames for Ethernet addresses and for groups.
 
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use super::{MacAddress, Place, Vni};
 
 /// The group of all endpoints.
 pub const BROADCAST: IpAddr = IpAddr::V4(Ipv4Addr::BROADCAST);
+
+/// The groups that every host joins. Their frames go to [`BROADCAST`].
+pub const ALL_HOSTS: [IpAddr; 2] = [
+    IpAddr::V4(Ipv4Addr::new(224, 0, 0, 1)),
+    IpAddr::V6(Ipv6Addr::new(0xff02, 0, 0, 0, 0, 0, 0, 1)),
+];
 
 /// The group of the endpoints without a source check. They are asked for addresses that no endpoint has.
 pub const UNCHECKED: IpAddr = IpAddr::V4(Ipv4Addr::new(224, 0, 0, 0));

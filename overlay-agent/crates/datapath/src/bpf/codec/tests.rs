@@ -108,9 +108,9 @@ proptest! {
         transit_ipv4 in prop::option::of(address()),
         transit_ipv6 in prop::option::of(address()),
         is_encrypted: bool,
+        is_unchecked: bool,
     ) {
         survives(InterfaceEntry {
-is_unchecked: false,
             vni,
             ipv4,
             ipv6,
@@ -118,6 +118,7 @@ is_unchecked: false,
             transit_ipv4,
             transit_ipv6,
             is_encrypted,
+            is_unchecked,
         })?;
     }
 
