@@ -82,7 +82,7 @@ fn main() -> ExitCode {
                     Test::Comparison(story) => comparison::run(&scene, story, number, lane),
                 }));
                 if let Ok(Err(error)) = &outcome {
-                    println!("---- {name} ----\n{error:#}");
+                    println!("---- {name} ----\n{error:#}\n{}", scene.task_errors());
                 }
                 let has_passed = matches!(outcome, Ok(Ok(())));
                 harness::report(name, has_passed);

@@ -121,6 +121,13 @@ impl Scene {
         self.hosts[MANAGER].sh(script)
     }
 
+    /// Why tasks of the services that exist have failed.
+    pub(crate) fn task_errors(&self) -> String {
+        let list = "docker service ps --no-trunc --format '{{if .Error}}{{.Name}} on {{.Node}}: {{.Error}}{{end}}' \
+            $(docker service ls --quiet) | grep . | sort --unique";
+        self.manage(list).unwrap_or_default()
+    }
+
     /// Runs a script outside the swarm.
     pub(crate) fn outside(&self, script: &str) -> Result<String> {
         switch(&self.hosts)?.exec("sh", &["-c", script])

@@ -76,6 +76,21 @@ pub(super) fn record(found: &EngineNetwork) -> NetworkRecord {
     }
 }
 
+/// The record of a network of Docker's swarm without the IPv6 subnet that this host has made up. The driver may hear of
+/// that before the cluster has the network; a manager's list does not have it.
+pub(super) fn of_all_hosts(record: &NetworkRecord, listed: &EngineNetwork) -> NetworkRecord {
+    let mut record = record.clone();
+    if listed
+        .subnets
+        .iter()
+        .all(|(subnet, _)| subnet.addr().is_ipv4())
+    {
+        record.subnets.retain(|subnet| subnet.addr().is_ipv4());
+        record.gateways.retain(IpAddr::is_ipv4);
+    }
+    record
+}
+
 /// The request for a network of the cluster like one of Docker's.
 pub(super) fn request(record: &NetworkRecord, name: &str, is_for_swarm: bool) -> NetworkCreate {
     let has = |is_ipv4| {
@@ -145,6 +160,28 @@ mod tests {
     #[test]
     fn a_network_of_docker_may_leave_out_a_family() {
         assert_eq!(difference(&record(), &known()), None);
+    }
+
+    #[test]
+    fn an_ipv6_subnet_that_only_this_host_knows_stays_out_of_the_cluster() {
+        let network = known().network;
+        let announced = NetworkRecord {
+            subnets: network.subnets.clone(),
+            gateways: network.gateways,
+            ..record()
+        };
+        let listed = |count| EngineNetwork {
+            subnets: network
+                .subnets
+                .iter()
+                .take(count)
+                .map(|it| (*it, None))
+                .collect(),
+            ..EngineNetwork::default()
+        };
+
+        assert_eq!(of_all_hosts(&announced, &listed(1)), record());
+        assert_eq!(of_all_hosts(&announced, &listed(2)), announced);
     }
 
     #[test]

@@ -17,7 +17,7 @@ use tracing::{debug, info, warn};
 
 use super::{
     ORIGIN,
-    adoption::{conflict, record, request},
+    adoption::{conflict, of_all_hosts, record, request},
     driver::{DockerDriver, driver_error},
     membership::INVITATIONS,
     plan::{MANAGED, Plan, is_replaced, plan, predecessors},
@@ -205,7 +205,7 @@ impl<'a> Networks<'a> {
         let record = record.unwrap_or_else(|| super::adoption::record(found));
         let in_the_way = match record.network {
             Some(_) => Vec::new(),
-            None => predecessors((found, &record), present, networks),
+            None => predecessors((found, &of_all_hosts(&record, found)), present, networks),
         };
         if self.driver.agent.manager().is_err() {
             let name = record.network.as_ref().unwrap_or(&found.name);
@@ -313,7 +313,11 @@ impl<'a> Networks<'a> {
     ) -> Result<bool, String> {
         if self.driver.network(name).is_err() {
             let is_for_swarm = self.driver.is_for_swarm();
-            let mut request = request(record, name, is_for_swarm);
+            let mut request = if is_for_swarm {
+                request(&of_all_hosts(record, found), name, true)
+            } else {
+                request(record, name, false)
+            };
             request.labels.clone_from(&found.labels);
             if is_for_swarm {
                 let origin = (ORIGIN.to_owned(), found.id.clone());
