@@ -4,26 +4,38 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use overlay_api::ApiError;
-use overlay_docker::engine::{Container, Engine};
+use overlay_docker::{
+    SOURCE_CHECK_LABEL,
+    engine::{Container, Engine},
+};
 use overlay_model::{Attachment, ClusterView, EndpointMode, PortSpec, PublishMode, ServiceId};
 
 use super::{
     driver::DockerDriver,
-    labels::{Labels, PUBLISH, SERVICE, SOURCE_CHECK, option_of},
+    labels::{Labels, PUBLISH, SERVICE, option_of},
     services::{Wanted, networks_of},
 };
 use crate::{agent::docker::problems::Problem, owner::Amendment};
+
+/// Which labels are applied.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(super) enum Scope {
+    All,
+    SourceCheck,
+}
 
 /// Returns what could not be done.
 pub(super) async fn apply(
     driver: &DockerDriver,
     engine: &Engine,
     container: &Container,
-    is_task: bool,
+    scope: Scope,
     endpoints: &[Arc<Attachment>],
 ) -> Vec<Problem> {
     let mut labels = container.labels.clone();
-    labels.retain(|label, _| label == SOURCE_CHECK || !is_task && option_of(label).is_some());
+    labels.retain(|label, _| {
+        label == SOURCE_CHECK_LABEL || scope == Scope::All && option_of(label).is_some()
+    });
     if labels.is_empty() {
         return Vec::new();
     }
@@ -35,10 +47,10 @@ pub(super) async fn apply(
             return vec![Problem::failed(failed, error)];
         }
     };
-    if let Some(value) = labels.remove(SOURCE_CHECK)
+    if let Some(value) = labels.remove(SOURCE_CHECK_LABEL)
         && let Err(error) = set_source_check(driver, &value, endpoints).await
     {
-        let failed = format!("could not apply the label {SOURCE_CHECK}");
+        let failed = format!("could not apply the label {SOURCE_CHECK_LABEL}");
         problems.push(Problem::failed(&failed, error));
     }
     if let Some(service) = container.labels.get(SERVICE) {

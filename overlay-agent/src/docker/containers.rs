@@ -3,7 +3,10 @@
 use std::{collections::BTreeMap, convert::Infallible, sync::Arc, time::Duration};
 
 use overlay_api::ApiError;
-use overlay_docker::engine::{Container, Engine, EngineError, EngineEvent};
+use overlay_docker::{
+    SOURCE_CHECK_LABEL,
+    engine::{Container, Engine, EngineError, EngineEvent},
+};
 use overlay_model::{Attachment, ClusterView, SHORT_ID, ServiceId, chain};
 use tokio::{
     sync::mpsc,
@@ -13,9 +16,9 @@ use tokio::{
 use tracing::{debug, warn};
 
 use super::{
-    container_labels,
+    container_labels::{self, Scope},
     driver::DockerDriver,
-    labels::{SERVICE, SOURCE_CHECK},
+    labels::SERVICE,
     service_id,
     services::is_ending,
     sync::ClusterChanges,
@@ -226,13 +229,17 @@ impl<'a> Containers<'a> {
         self.report(&container);
         // Once: otherwise containers with different labels would change their service in turn.
         let known = self.known.get(&container.id);
-        let is_new = known.is_none_or(|known| {
-            container.labels.contains_key(SOURCE_CHECK) && known.endpoints != container.endpoints
-        });
-        let problems = if is_new || self.problems.contains_key(&container.id) {
+        let is_due = known.is_none() || self.problems.contains_key(&container.id);
+        let needs_source_check = container.labels.contains_key(SOURCE_CHECK_LABEL)
+            && known.is_some_and(|known| known.endpoints != container.endpoints);
+        let problems = if is_due || needs_source_check {
             let endpoints = self.attachments(&container);
-            let is_task = container.labels.contains_key(SWARM_SERVICE);
-            container_labels::apply(self.driver, self.engine, &container, is_task, &endpoints).await
+            let scope = if is_due && !container.labels.contains_key(SWARM_SERVICE) {
+                Scope::All
+            } else {
+                Scope::SourceCheck
+            };
+            container_labels::apply(self.driver, self.engine, &container, scope, &endpoints).await
         } else {
             Vec::new()
         };

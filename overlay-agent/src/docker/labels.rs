@@ -14,9 +14,6 @@ pub(super) const SERVICE: &str = "overlay.service";
 
 pub(super) const PUBLISH: &str = "overlay.publish";
 
-/// The label of a container that sets the source check of its endpoints.
-pub(super) const SOURCE_CHECK: &str = "overlay.source-check";
-
 /// Bytes of the longest value.
 const LONGEST: usize = 16_384;
 

@@ -13,6 +13,9 @@ pub const DRIVER: &str = "overlay-ebpf";
 /// The option of a Docker network, and of its address driver, that names the network of the cluster.
 pub const NETWORK_OPTION: &str = "overlay.network";
 
+/// The label of a container that sets the source check of its endpoints.
+pub const SOURCE_CHECK_LABEL: &str = "overlay.source-check";
+
 /// Whether a network's driver is this one. Docker adds a tag to the name of a managed plugin.
 pub fn is_our_driver(name: &str) -> bool {
     name.split(':').next() == Some(DRIVER)

@@ -219,6 +219,8 @@ pub(super) fn service(found: ServiceReply) -> EngineService {
     let addresses =
         addresses.filter_map(|one| Some((one.network, one.addr.parse::<IpNet>().ok()?.addr())));
     let mut labels = spec.task_template.container_spec.labels;
+    // It is about each task, not about the service.
+    labels.remove(crate::SOURCE_CHECK_LABEL);
     labels.extend(spec.labels);
     EngineService {
         id: found.id,

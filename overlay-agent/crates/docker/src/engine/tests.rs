@@ -25,7 +25,8 @@ async fn docker(uri: Uri, Query(query): Query<BTreeMap<String, String>>) -> (Sta
         }),
         Some("services") => json!([
             {"ID": "later", "Spec": {"Name": "web", "Labels": null, "RollbackConfig": {"FailureAction": "rollback"},
-                "TaskTemplate": {"Networks": [{"Target": "n1", "Aliases": ["www"]}], "Runtime": {"New": 1}}},
+                "TaskTemplate": {"Networks": [{"Target": "n1", "Aliases": ["www"]}], "Runtime": {"New": 1},
+                    "ContainerSpec": {"Labels": {"overlay.drain": "5s", "overlay.source-check": "off"}}}},
                 "Endpoint": {"VirtualIPs": [{"NetworkID": "n1", "Addr": "10.0.1.2/24"}], "Ports": [
                     {"Protocol": "quic", "PublishedPort": 443, "TargetPort": 443},
                     {"Protocol": "tcp", "PublishedPort": 8080, "TargetPort": 80}]}},
@@ -110,6 +111,7 @@ async fn unknown_values_and_one_unreadable_service_leave_the_others_readable() {
         panic!("{services:?}");
     };
     assert_eq!(web.networks["n1"], ["www"]);
+    assert_eq!(web.labels.keys().collect::<Vec<_>>(), ["overlay.drain"]);
     assert_eq!(web.addresses["n1"].to_string(), "10.0.1.2");
     assert_eq!((web.ports.len(), web.ports[0].published), (1, Some(8080)));
     assert!(services.may_hide("odd") && !services.may_hide("removed"));
