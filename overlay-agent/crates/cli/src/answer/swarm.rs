@@ -31,7 +31,7 @@ pub(super) async fn swarm(
     let patient = || client.clone().with_timeout(LONGEST_START);
     let text = match verb {
         SwarmCommand::Init(typed) if !typed.restore.is_empty() => {
-            return backup::restore(client, typed, format).await;
+            return backup::restore(&patient(), typed, format).await;
         }
         SwarmCommand::Init(typed) => {
             let made = patient().send(SwarmInit::from(typed)).await?;
@@ -98,7 +98,7 @@ pub(super) async fn swarm(
         }
         SwarmCommand::Unlock => {
             let unlock_key = UnlockKey::new(secret_input::ask("unlock key")?);
-            client.send(SwarmUnlock { unlock_key }).await?;
+            patient().send(SwarmUnlock { unlock_key }).await?;
             output::document(&(), format, |()| String::new())?
         }
         SwarmCommand::UnlockKey { rotate, quiet } => {
