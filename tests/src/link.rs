@@ -14,6 +14,9 @@ pub struct Link {
     pub name: String,
     #[serde(rename = "ifindex")]
     pub index: u32,
+    /// The index of the other end of its pair, in the namespace of that.
+    #[serde(rename = "link_index")]
+    pub peer: Option<u32>,
     /// In bytes.
     pub mtu: u32,
     /// Its MAC, lower case with colons.

@@ -5,9 +5,9 @@ use std::{
     time::Instant,
 };
 
-use overlay_tests::{link, service::refusal};
+use overlay_tests::{Swarm, link, service::refusal};
 
-use super::{Member, PORT, address, counted, eventually, senders, socket, swarm};
+use super::{BLUE, Member, PORT, address, counted, eventually, senders, socket, swarm};
 
 const GROUPS: [&str; 2] = ["239.9.9.9", "ff05::9"];
 const BROADCASTS: [&str; 3] = ["10.1.0.255", "255.255.255.255", "ff02::1"];
@@ -134,6 +134,27 @@ fn broadcasts_beyond_the_rate_are_counted() {
     let allowed = (1001 + started.elapsed().as_millis() as u64) * processors;
     assert!((1000..=allowed).contains(&host.walk("copied")), "{host:?}");
     assert_eq!(host.walk("copied") + host.drop("broadcast-rate"), SENT);
+}
+
+#[test]
+fn listeners_beyond_the_limit_are_counted() {
+    const LIMIT: u64 = 512;
+    let swarm = Swarm::start(&["a"], 1).expect("a swarm");
+    swarm
+        .network(BLUE, &["--subnet", "10.1.0.0/22"])
+        .expect("a network");
+    let member = |number| Member::new(&swarm, 0, &format!("m{number}"), &[]);
+    let members: Vec<Member> = (0..LIMIT).map(member).collect();
+    let broadcast = || {
+        let [host] = counted(&swarm, || send(&members[0], BROADCASTS[1], 10));
+        (host.walk("copied"), host.drop("too-many-listeners"))
+    };
+    // The sender is on the list, but gets no copy.
+    assert_eq!(broadcast(), (10 * (LIMIT - 1), 0));
+
+    let _last = member(LIMIT);
+
+    assert_eq!(broadcast(), (10 * (LIMIT - 1), 10));
 }
 
 #[test]

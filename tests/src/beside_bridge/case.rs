@@ -44,6 +44,20 @@ pub(super) struct Case {
 }
 
 impl Case {
+    /// Datagrams in one call.
+    pub(super) fn segments(&self) -> usize {
+        if self.kind == Kind::UdpAggregate {
+            10
+        } else {
+            1
+        }
+    }
+
+    /// The packets of one message, if each has the least payload that IPv6 allows.
+    pub(super) fn most_packets(&self) -> u64 {
+        (self.size.div_ceil(1200) * self.segments()) as u64
+    }
+
     pub(super) fn choose(random: &mut StdRng, mtu: usize) -> Self {
         use Kind::{ConnectedUdp, Echo, OtherProtocol, Tcp, Udp, UdpAggregate};
         let way = one_of(random, &Way::ALL);
@@ -101,6 +115,8 @@ impl Case {
 pub(super) struct Offloads {
     /// The client, its neighbour, and the container on the other host.
     pub(super) containers: [bool; 3],
+    /// The other ends of their interfaces.
+    pub(super) host_ends: [bool; 3],
     /// Both nodes, and the host outside.
     pub(super) hosts: [bool; 3],
 }
@@ -109,6 +125,7 @@ impl Offloads {
     pub(super) fn choose(random: &mut StdRng) -> Self {
         Self {
             containers: random.random(),
+            host_ends: random.random(),
             hosts: random.random(),
         }
     }

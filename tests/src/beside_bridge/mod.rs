@@ -14,7 +14,7 @@ use self::{
     case::{Case, Offloads},
     side::Side,
 };
-use crate::{Binaries, Counters, Session, Swarm, Wiring, underlay::Families};
+use crate::{Binaries, Counters, Namespace, Session, Swarm, Wiring, underlay::Families};
 
 /// The variable that chooses other cases.
 const SEED: &str = "OVERLAY_SEED";
@@ -61,32 +61,21 @@ impl Comparison<'_> {
     }
 }
 
-/// Also checks that the programs count what is lost, and nothing else.
+/// Also checks that the nodes count each lost message, by at least one and at most all of its packets, and nothing else.
 fn differences(swarm: &Swarm, [bridge, ours]: [&Side; 2], cases: &[Case]) -> Result<Vec<String>> {
     let mut differences = Vec::new();
-    let mut counted = refused(swarm)?;
-    let mut newly_counted = || refused(swarm).map(|now| now - std::mem::replace(&mut counted, now));
+    let mut before = refused(swarm)?;
     for case in cases {
         let (expected, seen) = (probe::run(bridge, case)?, probe::run(ours, case)?);
-        if seen.arrival != expected.arrival {
+        let after = refused(swarm)?;
+        let counted = after - std::mem::replace(&mut before, after);
+        let lost = seen.lost as u64;
+        let is_accounted_for = (lost..=lost * case.most_packets()).contains(&counted);
+        if seen.arrival != expected.arrival || !is_accounted_for {
             differences.push(format!(
-                "{case:?}: on the bridge {expected:?}, here {seen:?}"
+                "{case:?}: on the bridge {expected:?}, here {seen:?} and {counted} packets counted as dropped"
             ));
         }
-        if seen.lost > 0 && newly_counted()? == 0 && seen.lost > expected.lost {
-            differences.push(format!(
-                "{case:?}: no drop was counted: on the bridge {expected:?}, here {seen:?}"
-            ));
-        }
-    }
-    if newly_counted()? > 0 {
-        let hosts = [
-            Counters::of(&swarm[0])?.drops,
-            Counters::of(&swarm[1])?.drops,
-        ];
-        differences.push(format!(
-            "drops were counted, but nothing was lost; all so far: {hosts:?}"
-        ));
     }
     Ok(differences)
 }
@@ -96,7 +85,7 @@ fn refused(swarm: &Swarm) -> Result<u64> {
     let mut total = 0;
     for host in &swarm.hosts()[..2] {
         let counters = Counters::of(host)?;
-        total += counters.walk("mtu-told");
+        total += counters.walk("mtu-told") + too_big_for_kernel(host.namespace())?;
         total += counters
             .losses()
             .iter()
@@ -104,6 +93,15 @@ fn refused(swarm: &Swarm) -> Result<u64> {
             .sum::<u64>();
     }
     Ok(total)
+}
+
+/// Answers from outside are refused by the host's kernel if they do not fit the container's network.
+fn too_big_for_kernel(host: &Namespace) -> Result<u64> {
+    let listed = host.exec("nstat", &["-asz", "IpFragFails", "Icmp6OutPktTooBigs"])?;
+    let counts = listed
+        .lines()
+        .filter_map(|line| line.split_whitespace().nth(1));
+    counts.map(|count| Ok(count.parse::<u64>()?)).sum()
 }
 
 fn number(variable: &str, default: u64) -> Result<u64> {

@@ -23,9 +23,6 @@ pub(super) const PORT: u16 = 7000;
 const OTHER_PROTOCOL: i32 = 253;
 const OTHER_PROTOCOL_TO_VIP: i32 = 254;
 
-/// Datagrams in an aggregate.
-const SEGMENTS: usize = 10;
-
 /// Each end may lose one message before it knows the path's MTU.
 const ATTEMPTS: usize = 3;
 
@@ -56,12 +53,7 @@ pub(super) fn run(side: &Side, case: &Case) -> Result<Outcome> {
         lost: 0,
     };
     while outcome.lost < ATTEMPTS {
-        let segments = if case.kind == Kind::UdpAggregate {
-            SEGMENTS
-        } else {
-            1
-        };
-        let message: Vec<u8> = (0..case.size * segments)
+        let message: Vec<u8> = (0..case.size * case.segments())
             .map(|at| (at % 251 + outcome.lost) as u8)
             .collect();
         outcome.arrival = match case.kind {

@@ -10,7 +10,7 @@ use super::{
 };
 use crate::{
     Container, KernelHost, Machine, Namespace, Service, Session, Swarm, Underlay, Wiring,
-    interrupt, kernel_vxlan::KernelNetwork, process, swarm::AGREED, underlay::DEVICE,
+    interrupt, kernel_vxlan::KernelNetwork, link, process, swarm::AGREED, underlay::DEVICE,
 };
 
 /// An IPv4 and an IPv6 address.
@@ -134,13 +134,20 @@ impl Side {
     }
 
     pub(super) fn set(&self, offloads: Offloads) -> Result<()> {
-        let containers = self
-            .containers
-            .iter()
-            .zip(offloads.containers)
-            .map(|it| (it, "eth0"));
-        let hosts = self.hosts.iter().zip(offloads.hosts).map(|it| (it, DEVICE));
-        for (((namespace, _), is_on), device) in containers.chain(hosts) {
+        let mut devices = Vec::new();
+        for (number, place) in [0, 0, 1].into_iter().enumerate() {
+            let (container, host) = (&self.containers[number].0, &self.hosts[place].0);
+            let eth0 = link::find(container, "eth0")?;
+            let mut links = link::list(host)?.into_iter();
+            let end = links
+                .find(|it| Some(it.index) == eth0.peer)
+                .context("host end not found")?;
+            devices.push((container, eth0.name, offloads.containers[number]));
+            devices.push((host, end.name, offloads.host_ends[number]));
+        }
+        let hosts = self.hosts.iter().zip(offloads.hosts);
+        devices.extend(hosts.map(|((host, _), is_on)| (host, DEVICE.to_owned(), is_on)));
+        for (namespace, device, is_on) in devices {
             let state = if is_on { "on" } else { "off" };
             let features = [
                 "tx",
@@ -154,7 +161,7 @@ impl Side {
             process::run(
                 namespace
                     .command("ethtool")
-                    .args(["-K", device])
+                    .args(["-K", &device])
                     .args(features),
             )?;
         }

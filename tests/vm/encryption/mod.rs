@@ -135,6 +135,7 @@ fn an_encrypted_network_is_sealed_repaired_and_given_new_keys() {
     let mut scene = Scene::on(swarm.expect("a swarm"));
     wire::an_encrypted_network_shows_esp_alone_and_another_one_stays_plain(&scene);
     wire::what_is_replayed_forged_or_sealed_with_another_key_is_refused(&scene);
+    wire::multicast_and_floating_addresses_are_sealed_too(&scene);
     wire::a_published_port_of_an_encrypted_network_is_reached_by_esp(&scene);
     repair::what_was_flushed_is_back_by_itself_and_nothing_leaves_readable_meanwhile(&scene);
     keys::a_node_that_was_away_for_three_rotations_has_new_keys_by_itself(&mut scene);

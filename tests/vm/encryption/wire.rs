@@ -1,9 +1,15 @@
 //! The packets between the hosts.
 
-use std::{collections::BTreeMap, net::SocketAddr, process::Command};
+use std::{
+    collections::BTreeMap,
+    iter,
+    net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket},
+    process::Command,
+    time::Duration,
+};
 
 use overlay_tests::{
-    Counters, Service, Swarm, Wiring, process,
+    Container, Counters, Service, Swarm, Wiring, interrupt, process,
     service::published,
     swarm::await_reply,
     traffic::{Target, raw},
@@ -87,6 +93,73 @@ pub(super) fn an_encrypted_network_shows_esp_alone_and_another_one_stays_plain(s
         .find(|check| check["name"] == "encryption")
         .expect("a check");
     assert_eq!(check["verdict"], "ok", "{check}");
+}
+
+pub(super) fn multicast_and_floating_addresses_are_sealed_too(scene: &Scene) {
+    const SHARED: &str = "shared";
+    const PORT: u16 = 7000;
+    let options = "--opt encrypted --opt multicast --opt source-check=off --ipv6 --subnet 10.7.0.0/24 \
+        --aux-address float=10.7.0.200";
+    let swarm = &scene.swarm;
+    swarm
+        .network(SHARED, &options.split(' ').collect::<Vec<_>>())
+        .expect("a network");
+    let (sender, _) = swarm.guest(0, SHARED, "sender").expect("a container");
+    let (listener, eth0) = swarm.guest(1, SHARED, "listener").expect("a container");
+    let open = |container: &Container| {
+        let socket = container.namespace().run(|| UdpSocket::bind(("::", PORT)));
+        socket.expect("the namespace").expect("a socket")
+    };
+    let (from, to) = (open(&sender), open(&listener));
+    let groups = (
+        Ipv4Addr::new(239, 9, 9, 9),
+        Ipv6Addr::new(0xff05, 0, 0, 0, 0, 0, 0, 9),
+    );
+    to.join_multicast_v4(&groups.0, &Ipv4Addr::UNSPECIFIED)
+        .expect("a membership");
+    to.join_multicast_v6(&groups.1, eth0.link.index)
+        .expect("a membership");
+    to.set_read_timeout(Some(Duration::from_secs(1)))
+        .expect("a timeout");
+    from.set_broadcast(true).expect("broadcasts");
+    listener
+        .namespace()
+        .ip(&["address add 10.7.0.200/24 dev eth0"])
+        .expect("an address");
+    let captures = [0, 1].map(|place| scene.catch_sent(place, TUNNELLED));
+
+    let [broadcast, floating] = [255, 200].map(|last| IpAddr::from([10, 7, 0, last]));
+    for address in [groups.0.into(), groups.1.into(), broadcast, floating] {
+        let message = [&KNOWN, address.to_string().as_bytes()].concat();
+        let arrives = interrupt::wait_until(AGREED, || {
+            from.send_to(&message, (address, PORT)).expect("a datagram");
+            let mut room = [0; 64];
+            iter::from_fn(|| {
+                to.recv(&mut room)
+                    .ok()
+                    .map(|length| room[..length] == message)
+            })
+            .any(|it| it)
+        });
+        assert!(arrives.expect("no interruption"), "{address}");
+    }
+
+    let sent = captures
+        .map(|capture| capture.packets().expect("packets"))
+        .concat();
+    assert!(sent.len() >= 4, "{}", sent.len());
+    for packet in &sent {
+        assert!(
+            carried(packet) == ESP && !holds(packet, &KNOWN),
+            "readable: {packet:02x?}"
+        );
+    }
+    sender.detach(&swarm[0], SHARED).expect("detached");
+    listener.detach(&swarm[1], SHARED).expect("detached");
+    let is_removed = interrupt::wait_until(AGREED, || {
+        swarm[0].overlay(&["network", "rm", SHARED]).is_ok()
+    });
+    assert!(is_removed.expect("no interruption"));
 }
 
 pub(super) fn what_is_replayed_forged_or_sealed_with_another_key_is_refused(scene: &Scene) {
