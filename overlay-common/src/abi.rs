@@ -158,9 +158,11 @@ pub mod map {
     pub const LISTENER: &str = "LISTENER";
     /// Ring buffer of `u32` interface indexes: endpoints that have joined or left a multicast group.
     pub const MEMBERSHIP: &str = "MEMBERSHIP";
+    /// Ring buffer of `u64` cookies: namespaces that have asked 127.0.0.11 while the agent did not listen there.
+    pub const DNS_WANTED: &str = "DNS_WANTED";
 
     /// Every map of the object that is pinned.
-    pub const ALL: [&str; 38] = [
+    pub const ALL: [&str; 39] = [
         ENDPOINT,
         INTERFACE,
         ROUTE,
@@ -199,6 +201,7 @@ pub mod map {
         ANNOUNCED_MAC,
         LISTENER,
         MEMBERSHIP,
+        DNS_WANTED,
     ];
 }
 

@@ -34,3 +34,10 @@ pub const DNS_IPV6: [u8; 16] = [
 ];
 /// The port of DNS, in network byte order.
 pub const DNS_PORT: [u8; 2] = [0, 53];
+
+/// The DNS server in containers of Docker and other engines.
+pub const ENGINE_DNS: [u8; 4] = [127, 0, 0, 11];
+
+/// The port of [`ENGINE_DNS`] at which the agent listens in a container, in host byte order. Port 53 stays free for a
+/// DNS server of the container. Servers avoid this one, because it is among the kernel's ephemeral ports.
+pub const LOOPBACK_DNS_PORT: u16 = 47_053;

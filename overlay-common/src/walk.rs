@@ -65,7 +65,7 @@ pub enum Walk {
     SocketSent = 45,
     /// A socket that was redirected from a published port to its task.
     SocketPublished = 46,
-    /// A DNS query to 127.0.0.11 that was redirected to the node's DNS server.
+    /// A DNS query to 127.0.0.11 that was redirected to the agent.
     SocketDns = 47,
     /// Sent through the vxlan device, to be encrypted.
     Encrypted = 50,

@@ -69,6 +69,7 @@ fn metrics_count_what_passes_two_busy_hosts() {
     let nobody = "10.9.0.100".parse().expect("an address");
     assert!(!ping(namespace, nobody, 1).expect("a ping").is_complete());
     target.request_many(20).expect("requests").assert_answered();
+    overlay_tests::names::query(namespace, "web", false).expect("a reply");
 
     let [manager, worker] = [0, 1].map(|place| page(&swarm[place]));
     let gained = |series: &str| value(&manager, series) - value(&before, series);
@@ -76,6 +77,7 @@ fn metrics_count_what_passes_two_busy_hosts() {
     assert!(gained("overlay_bytes_total{path=\"encapsulated\"}") >= 3 * 98);
     assert!(gained("overlay_dropped_packets_total{reason=\"no-neighbour\"}") >= 1);
     assert!(gained("overlay_packets_total{path=\"balanced\"}") >= 20);
+    assert_eq!(gained("overlay_socket_redirects_total{call=\"named\"}"), 1);
     assert!(gained("overlay_gossip_datagrams_total{direction=\"sent\"}") > 0);
     assert!(manager.contains("\nprocess_cpu_seconds_total "));
     for (page, series, expected) in [

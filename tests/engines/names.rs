@@ -1,5 +1,7 @@
 //! Names of containers, which Docker's own resolver asks the agent for.
 
+use overlay_tests::names::KILL_SWITCH;
+
 use crate::scene::{A, B, Scene};
 
 pub(crate) fn containers_of_two_hosts_reach_each_other_by_name(scene: &Scene) {
@@ -35,4 +37,30 @@ pub(crate) fn an_address_leads_back_to_the_name(scene: &Scene) {
     let found = shop.sh(&format!("dig +short -x {address}"));
 
     assert_eq!(found, "web.blue.");
+}
+
+/// From the first query on, as on a network of Docker's own.
+pub(crate) fn names_resolve_behind_a_containers_own_firewall(scene: &Scene) {
+    scene.network("blue", "");
+    scene.sh(A, "docker network create plain");
+
+    for network in ["plain", "blue"] {
+        let options = format!("--network {network}");
+        let web = scene.run(A, &format!("web-{network}"), &options);
+        let shop = scene.run(A, &format!("shop-{network}"), &options);
+        web.reaches(&web);
+        let process = format!(
+            "$(docker inspect --format '{{{{.State.Pid}}}}' {})",
+            shop.name
+        );
+        scene.sh(
+            A,
+            &format!("nsenter --net --target {process} nft '{KILL_SWITCH}'"),
+        );
+
+        for protocol in ["+notcp", "+tcp"] {
+            let found = shop.sh(&format!("dig +short +tries=1 {protocol} {}", web.name));
+            assert_eq!(found, web.address(network), "{network} {protocol}");
+        }
+    }
 }

@@ -1,7 +1,6 @@
 //! Containers that have a resolver of their own engine, as those of Docker do.
 
 use std::{
-    fs,
     io::{Read as _, Write as _},
     net::{Ipv4Addr, TcpListener, UdpSocket},
     thread,
@@ -109,13 +108,6 @@ fn a_container_finds_our_names_and_those_of_its_engine() {
         scope.spawn(|| engine.answer_datagram([0, SERVER_FAILURE]));
         assert_eq!(ask(guest, "example", false).0, NO_SUCH_NAME);
     });
-
-    // A socket of the agent would keep the namespace alive.
-    let list = guest
-        .namespace()
-        .run(|| fs::read_to_string("/proc/thread-self/net/udp"));
-    let list = list.expect("the namespace").expect("a list of sockets");
-    assert_eq!(list.lines().count(), 2, "{list}");
 
     // The engine restarts and listens elsewhere.
     drop(engine);

@@ -15,6 +15,7 @@ mod idle;
 mod interop;
 mod isolation;
 mod lifecycle;
+mod loopback_names;
 mod modes;
 mod mtu;
 mod outside;

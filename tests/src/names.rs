@@ -6,9 +6,9 @@ use std::{
     time::Duration,
 };
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, ensure};
 
-use crate::Namespace;
+use crate::{Namespace, interrupt, process};
 
 const SERVER: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::new(127, 0, 0, 11)), 53);
 
@@ -55,4 +55,29 @@ pub fn query_at(
     let mut answer = vec![0; u16::from_be_bytes(length).into()];
     stream.read_exact(&mut answer)?;
     Ok((answer, stream.peer_addr()?))
+}
+
+/// Rules by which a container talks only to itself, as one with a VPN that is down.
+pub const KILL_SWITCH: &str = "table inet own { \
+    chain out { type filter hook output priority 0; policy drop; oifname lo accept; }; \
+    chain in { type filter hook input priority 0; policy drop; iifname lo accept; }; }";
+
+/// Gives a container the rules of [`KILL_SWITCH`].
+pub fn shut_in(container: &Namespace) -> Result<()> {
+    process::feed(container.command("nft").args(["-f", "-"]), KILL_SWITCH).map(drop)
+}
+
+/// Waits until 127.0.0.11 answers with this address for a name, over UDP and TCP.
+pub fn await_address(from: &Namespace, name: &str, address: Ipv4Addr) -> Result<()> {
+    let is_answered = |is_tcp| {
+        let answered = query(from, name, is_tcp);
+        answered.is_ok_and(|(reply, sender)| sender == SERVER && reply.ends_with(&address.octets()))
+    };
+    let is_found = interrupt::wait_until(4 * TIMEOUT, || is_answered(false))?;
+    ensure!(
+        is_found && is_answered(true),
+        "{} does not find {name}",
+        from.name()
+    );
+    Ok(())
 }

@@ -18,7 +18,7 @@ use std::{fs, time::Duration};
 
 use overlay_common::abi;
 use overlay_tests::{
-    Binaries, Counters, Host, Pair, Session, Underlay, Wiring, cluster, interrupt, link,
+    Binaries, Counters, Host, Pair, Session, Underlay, Wiring, cluster, interrupt, link, names,
     static_config::{Attach, Encap, Interfaces},
     traffic::{Exchange, Flood},
 };
@@ -86,6 +86,17 @@ fn containers_of_two_hosts_talk(pair: &Pair) {
     }
 }
 
+fn names_resolve_behind_a_containers_firewall(pair: &Pair) {
+    let container = pair.one.namespace();
+    names::shut_in(container).expect("rules");
+
+    names::await_address(container, "one", pair.one.v4()).expect("its address");
+
+    container
+        .exec("nft", &["flush", "ruleset"])
+        .expect("no rules");
+}
+
 /// One after the other on the same two hosts, as an emulated machine takes long for an agent's first start.
 #[test]
 fn two_hosts_work_from_the_first_start_to_the_uninstallation() {
@@ -93,6 +104,7 @@ fn two_hosts_work_from_the_first_start_to_the_uninstallation() {
     programs_are_attached_as_the_kernel_supports(&pair);
     the_doctor_names_what_the_kernel_lacks(&pair);
     containers_of_two_hosts_talk(&pair);
+    names_resolve_behind_a_containers_firewall(&pair);
     a_removed_program_comes_back_with_an_audit(&pair);
     traffic_goes_on_while_agents_are_killed_stopped_and_started(&mut pair);
     host_ipsec::the_hosts_own_ipsec_carries_a_plain_network(&pair);

@@ -95,7 +95,7 @@ impl fmt::Debug for Call {
     }
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) enum EndpointChange {
     /// The endpoint is new, or has changed.
     Attached(Arc<Attachment>),

@@ -10,7 +10,7 @@
 //! | `groups` | the ring buffer of membership reports | the multicast groups of endpoints |
 //! | `captures` | the host's packet sockets | packets that pass the host ends at which somebody captures |
 //! | `drops` | the ring buffer of sampled drops | events for `overlay monitor` |
-//! | `dns` | DNS queries of containers | replies |
+//! | `dns` | DNS queries of containers; changes of endpoints | replies |
 
 mod audit;
 mod captures;
@@ -28,7 +28,7 @@ use std::sync::Arc;
 use overlay_api::types::Event;
 use overlay_config::Settings;
 use overlay_datapath::{
-    bpf::{DropEvents, MembershipEvents},
+    bpf::{DnsWantedEvents, DropEvents, MembershipEvents},
     control::planner::Plan,
 };
 use overlay_kernel::netlink::Watcher;
@@ -61,8 +61,13 @@ pub(crate) async fn start(
     let policies = netlink::policies();
     let interval = settings.audit_interval;
     let (gone, gone_backends) = mpsc::unbounded_channel();
+    let (to_dns, changes) = mpsc::unbounded_channel();
     let listeners = Listeners {
-        on_change,
+        on_change: Box::new(move |change| {
+            // Nobody listens if the DNS server is turned off.
+            drop(to_dns.send(change.clone()));
+            on_change(change);
+        }),
         backend_cleanup: Box::new(SocketTerminator::new(gone)),
     };
     let owner = task::spawn_blocking(move || owner::start(settings, plan, listeners))
@@ -72,6 +77,7 @@ pub(crate) async fn start(
     let ring = DropEvents::open(&state.pins)?;
 
     let reports = MembershipEvents::open(&state.pins)?;
+    let queries = DnsWantedEvents::open(&state.pins)?;
     let device_changed = Arc::new(Notify::new());
     let (sender, queue) = mpsc::channel(QUEUED_COMMANDS);
     let (commands, shared) = (|| sender.clone(), || Arc::clone(&state));
@@ -99,6 +105,9 @@ pub(crate) async fn start(
         sockets::terminate_sockets(gone_backends, shared()),
     );
     tasks.spawn("drops", drops::report(ring, events, shared()));
-    tasks.spawn("DNS", dns::run(shared()));
+    tasks.spawn(
+        "DNS",
+        dns::run(shared(), dns::LoopbackInputs { queries, changes }),
+    );
     Ok((state, sender))
 }

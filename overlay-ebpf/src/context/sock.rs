@@ -1,8 +1,11 @@
 //! The address in a system call on a socket (`struct bpf_sock_addr`), and the identity of the socket.
 
 use aya_ebpf::{
-    bindings::bpf_sock_addr,
-    helpers::{bpf_get_netns_cookie, bpf_get_socket_cookie, bpf_set_retval},
+    bindings::{BPF_F_CURRENT_NETNS, bpf_sock_addr},
+    helpers::{
+        bpf_get_netns_cookie, bpf_get_socket_cookie, bpf_set_retval, bpf_sk_lookup_udp,
+        bpf_sk_release,
+    },
     programs::{SockAddrContext, SockContext},
 };
 use overlay_common::address::Address;
@@ -127,6 +130,33 @@ impl Sock {
         let mark = unsafe { &raw const (*socket).mark };
         // SAFETY: as above; it may change meanwhile.
         unsafe { mark.read_volatile() }
+    }
+
+    /// Whether a UDP socket of this namespace is bound to this very address and port.
+    #[inline(always)]
+    pub(crate) fn has_udp_server(&self, address: [u8; 4], port: u16) -> bool {
+        let address = u32::from_ne_bytes(address);
+        let [high, low] = port.to_be_bytes();
+        // `bpf_sock_tuple.ipv4`: source and destination address, source and destination port.
+        let mut tuple = [address, address, u32::from_ne_bytes([0, 0, high, low])];
+        // SAFETY: the context is valid, and the tuple has the size that is passed.
+        let socket = unsafe {
+            bpf_sk_lookup_udp(
+                self.context.sock_addr.cast(),
+                tuple.as_mut_ptr().cast(),
+                size_of_val(&tuple) as u32,
+                i64::from(BPF_F_CURRENT_NETNS).cast_unsigned(),
+                0,
+            )
+        };
+        if socket.is_null() {
+            return false;
+        }
+        // SAFETY: the socket is valid until it is released.
+        let bound = read(unsafe { &(*socket).src_ip4 });
+        // SAFETY: it is released once, and not used afterwards.
+        unsafe { bpf_sk_release(socket.cast()) };
+        bound == address
     }
 
     /// The cookie of the socket.

@@ -3,7 +3,7 @@
 use aya_ebpf::{
     bindings::BPF_F_NO_PREALLOC,
     macros::map,
-    maps::{HashMap, LruHashMap},
+    maps::{HashMap, LruHashMap, RingBuf},
 };
 use overlay_common::socket::{
     Namespace, OriginalDestination, OriginalDestinationKey, SocketDestination, SocketDestinationKey,
@@ -23,6 +23,9 @@ static BELIEVED: LruHashMap<OriginalDestinationKey, OriginalDestination> =
 static SOCKET_END: LruHashMap<SocketDestinationKey, SocketDestination> =
     LruHashMap::pinned(131_072, 0);
 
+#[map]
+static DNS_WANTED: RingBuf = RingBuf::pinned(1 << 16, 0);
+
 /// The most destinations that are removed with a socket. Others stay until the kernel evicts them.
 const MAX_DESTINATIONS: u64 = 64;
 
@@ -32,6 +35,15 @@ pub(crate) fn namespace(cookie: u64) -> Option<&'static Namespace> {
     // SAFETY: plain data; see [`super`]. One socket may find the services of networks that its namespace is not in, but
     // its packets stay in its own.
     unsafe { NAMESPACE.get(cookie) }
+}
+
+/// Asks the agent to answer DNS inside a namespace. If the ring is full, the next query asks again.
+#[inline(always)]
+pub(crate) fn note_dns_wanted(cookie: u64) {
+    if let Some(mut record) = DNS_WANTED.reserve::<u64>(0) {
+        record.write(cookie);
+        record.submit(0);
+    }
 }
 
 /// The destination that the process asked for.

@@ -5,13 +5,14 @@ use aya_ebpf::programs::SockContext;
 use overlay_common::{
     address::Address,
     endpoint::EndpointKey,
+    node::{ENGINE_DNS, LOOPBACK_DNS_PORT},
     reason::Reason,
     service::{Backend, Port, PortKey, Ring, Vip},
     socket::{NAMESPACE_HOST, OriginalDestination, OriginalDestinationKey, RESERVATION_MARK},
     walk::Walk,
 };
 use overlay_ebpf::socket::{
-    Decision, Families, Redirect, Request, Tables, decide, hash_of, is_reserved, is_same,
+    Decision, Families, Redirect, Request, Tables, decide, hash_of, is_reserved, is_same, to_dns,
 };
 
 use super::traffic::{Outcome, count_outcome};
@@ -111,23 +112,30 @@ fn redirect(
         hash: hash(sock),
         namespace: cookie,
     };
-    match decide(&Maps, namespace, &request) {
-        Decision::Leave => ALLOW,
+    let redirect = match decide(&Maps, namespace, &request) {
+        Decision::Leave => return ALLOW,
         // Without an error number for the socket, its packets are answered with a reset.
-        Decision::Refuse { .. } if config::set_retval() == 0 => ALLOW,
+        Decision::Refuse { .. } if config::set_retval() == 0 => return ALLOW,
         Decision::Refuse { service } => {
             counter::count_refused_socket(Reason::SocketRefused);
             count_outcome(service, 0, Outcome::Refused);
-            context::refuse(CONNECTION_REFUSED)
+            return context::refuse(CONNECTION_REFUSED);
         }
-        Decision::Redirect(redirect) => {
-            if remember(sock, &request, &redirect) {
-                counter::count_socket(redirect.walk.unwrap_or(walk));
-                sock.set(redirect.address, redirect.port);
+        Decision::Dns => {
+            // The agent opens its TCP socket first.
+            let is_agent_inside = sock.has_udp_server(ENGINE_DNS, LOOPBACK_DNS_PORT);
+            if !is_agent_inside {
+                map::socket::note_dns_wanted(cookie);
             }
-            ALLOW
+            to_dns(is_agent_inside)
         }
+        Decision::Redirect(redirect) => redirect,
+    };
+    if remember(sock, &request, &redirect) {
+        counter::count_socket(redirect.walk.unwrap_or(walk));
+        sock.set(redirect.address, redirect.port);
     }
+    ALLOW
 }
 
 /// Without the original destination, the process would see an address that it does not know.

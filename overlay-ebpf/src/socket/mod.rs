@@ -7,7 +7,7 @@ mod tests;
 use overlay_common::{
     address::Address,
     endpoint::EndpointKey,
-    node::{DNS_IPV4, DNS_IPV6, DNS_PORT},
+    node::{self, DNS_IPV4, DNS_IPV6, DNS_PORT, LOOPBACK_DNS_PORT},
     service::{
         Backend, EVERY_IPV4, EVERY_IPV6, PORT_BY_CLIENT, PORT_HOST, PORT_RESTRICTED, Port, PortKey,
         Ring, VIP_BY_CLIENT, Vip, client_hash, every_like,
@@ -19,8 +19,7 @@ use overlay_common::{
 const TCP: u8 = 6;
 const UDP: u8 = 17;
 
-/// The DNS server in containers of Docker and other engines.
-const ENGINE_DNS: Address = Address::from_v4([127, 0, 0, 11]);
+const ENGINE_DNS: Address = Address::from_v4(node::ENGINE_DNS);
 /// The addresses of this node's DNS server.
 const NODE_DNS: Address = Address::from_v4(DNS_IPV4);
 const NODE_DNS_V6: Address = Address::from_v6(DNS_IPV6);
@@ -92,6 +91,8 @@ pub enum Families {
 pub enum Decision {
     /// Nothing: its destination is no service, or its packets are balanced.
     Leave,
+    /// It asks 127.0.0.11 for names; see [`to_dns`].
+    Dns,
     /// It is refused: the service has no backend.
     Refuse {
         service: u32,
@@ -146,12 +147,24 @@ fn dns(tables: &impl Tables, request: &Request) -> Decision {
     if request.port != DNS_PORT || !tables.has_gateway() {
         return Decision::Leave;
     }
-    Decision::Redirect(Redirect {
-        address: NODE_DNS,
-        port: DNS_PORT,
+    Decision::Dns
+}
+
+/// Queries stay on the container's loopback device if the agent listens there. Otherwise they leave the container, if its
+/// firewall and routes let them.
+#[inline(always)]
+pub fn to_dns(is_agent_inside: bool) -> Redirect {
+    let (address, port) = if is_agent_inside {
+        (ENGINE_DNS, LOOPBACK_DNS_PORT.to_be_bytes())
+    } else {
+        (NODE_DNS, DNS_PORT)
+    };
+    Redirect {
+        address,
+        port,
         backend: 0,
         walk: Some(Walk::SocketDns),
-    })
+    }
 }
 
 #[inline(always)]

@@ -168,7 +168,7 @@ fn request(address: Address, port: [u8; 2], hash: u32) -> Request {
 fn redirected(decision: Decision) -> (Address, [u8; 2]) {
     match decision {
         Decision::Redirect(redirect) => (redirect.address, redirect.port),
-        other @ (Decision::Leave | Decision::Refuse { .. }) => panic!("{other:?}"),
+        other @ (Decision::Leave | Decision::Dns | Decision::Refuse { .. }) => panic!("{other:?}"),
     }
 }
 
@@ -248,7 +248,9 @@ fn dns_is_redirected_to_the_node_if_there_is_a_gateway() {
     let dns_query = request(Address::from_v4([127, 0, 0, 11]), DNS_PORT, 0);
 
     let open = decide(&world, &namespace(&[BLUE]), &dns_query);
-    assert_eq!(redirected(open), (NODE_DNS, DNS_PORT));
+    assert_eq!(open, Decision::Dns);
+    assert_eq!(to_dns(false).address, NODE_DNS);
+    assert_eq!(to_dns(true).address, dns_query.address);
 
     let other_port = request(dns_query.address, PORT, 0);
     assert_eq!(

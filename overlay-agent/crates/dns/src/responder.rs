@@ -1,6 +1,10 @@
 //! Answers queries, whatever transport carries them.
 
-use std::{iter, net::IpAddr, sync::Arc};
+use std::{
+    iter,
+    net::{IpAddr, SocketAddr},
+    sync::Arc,
+};
 
 use futures_util::{StreamExt as _, stream::FuturesOrdered};
 use overlay_model::NamespaceId;
@@ -17,10 +21,25 @@ use super::{
     zone::Zone,
 };
 
-/// Finds the client behind a source address.
+/// Where a query comes from.
+#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
+pub enum Source {
+    Address(IpAddr),
+    /// The loopback device of a container.
+    Loopback(NamespaceId),
+}
+
+impl Source {
+    /// That of a packet for a socket, which may be on the loopback device of a container.
+    pub(super) fn of(sender: SocketAddr, container: Option<NamespaceId>) -> Self {
+        container.map_or(Self::Address(sender.ip()), Self::Loopback)
+    }
+}
+
+/// Finds the client behind a query.
 pub trait DnsClients: std::fmt::Debug + Send + Sync + 'static {
-    /// The container that sends from this address; `None` if no container does.
-    fn client_at(&self, source: IpAddr) -> Option<DnsClient>;
+    /// The container that sends from there; `None` if no container does.
+    fn client_at(&self, source: Source) -> Option<DnsClient>;
 }
 
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -42,7 +61,7 @@ pub(super) enum Step {
 #[derive(Debug)]
 pub(super) struct ForwardRequest {
     query: ParsedQuery,
-    source: IpAddr,
+    source: Source,
     namespace: NamespaceId,
     /// Whether the host's resolvers may be asked, or only the one in the client's namespace.
     has_external_access: bool,
@@ -81,7 +100,7 @@ impl Responder {
         }
     }
 
-    pub(super) fn handle(&self, message: &[u8], source: IpAddr, transport: Transport) -> Step {
+    pub(super) fn handle(&self, message: &[u8], source: Source, transport: Transport) -> Step {
         let counters = &self.counters;
         counters.queries.add();
         let query = match wire::parse(message) {
@@ -173,6 +192,12 @@ impl Responder {
         self.counters.forwarded.add();
         let reply = match by_engine {
             Some(reply) => Ok(reply),
+            // A firewall in the container that stops its traffic without a VPN must stop its queries, too.
+            None if matches!(source, Source::Loopback(_))
+                && !self.engines.can_leave(namespace).await =>
+            {
+                Err(Failure::Silence)
+            }
             None => self.ask_outside(&permit, &query, &question).await,
         };
         match reply {

@@ -15,11 +15,11 @@ use overlay_model::{
     Claim, ClusterNetwork, ClusterService, ClusterView, EndpointMode, NamespaceId, Network,
     NetworkId, Place, Protocol, PublishMode, PublishedPort, ServiceId, TaskClaim, TaskState, Vni,
 };
-use tokio::sync::watch;
+use tokio::{net::TcpSocket, sync::watch};
 
 use super::{
     Counters, DnsClient, DnsClients, Endpoint, EngineSockets, NetworkFacts, Origin, Responder,
-    Servers, Zone,
+    Servers, Source, Zone,
 };
 
 pub(super) const BLUE: u32 = 4096;
@@ -222,8 +222,11 @@ pub(super) fn zone() -> Zone {
 pub(super) struct FakeClients(pub(super) BTreeMap<IpAddr, DnsClient>);
 
 impl DnsClients for FakeClients {
-    fn client_at(&self, source: IpAddr) -> Option<DnsClient> {
-        self.0.get(&source).cloned()
+    fn client_at(&self, source: Source) -> Option<DnsClient> {
+        let Source::Address(address) = source else {
+            return None;
+        };
+        self.0.get(&address).cloned()
     }
 }
 
@@ -256,6 +259,10 @@ impl EngineSockets for FakeEngine {
 
     fn stream(&self, _namespace: NamespaceId) -> io::Result<TcpStream> {
         TcpStream::connect(Self::socket_address(self.port.load(Ordering::Relaxed)))
+    }
+
+    fn way_out(&self, _namespace: NamespaceId) -> io::Result<(TcpSocket, SocketAddr)> {
+        Err(io::ErrorKind::NetworkUnreachable.into())
     }
 }
 

@@ -1,9 +1,9 @@
-//! Finds the container behind a transit address.
+//! Finds the container behind a query.
 
 use std::{net::IpAddr, sync::Arc};
 
-use overlay_dns::{DnsClient, DnsClients, Zone};
-use overlay_model::{TransitPools, transit_position};
+use overlay_dns::{DnsClient, DnsClients, Source, Zone};
+use overlay_model::{NamespaceId, TransitPools, transit_position};
 
 use crate::shared::{Directory, Shared};
 
@@ -12,15 +12,17 @@ use crate::shared::{Directory, Shared};
 pub(super) struct Containers(pub(super) Arc<Shared>);
 
 impl DnsClients for Containers {
-    fn client_at(&self, source: IpAddr) -> Option<DnsClient> {
+    fn client_at(&self, source: Source) -> Option<DnsClient> {
         let pools = self.0.transit_pools()?;
-        let zone = self.0.names.zone();
-        behind(&self.0.directory(), &zone, pools, source)
+        let (zone, directory) = (self.0.names.zone(), self.0.directory());
+        match source {
+            Source::Address(address) => behind(&directory, &zone, pools, address),
+            Source::Loopback(namespace) => Some(inside(&directory, &zone, namespace)),
+        }
     }
 }
 
-/// The container behind a transit address. It is on all networks of its namespace, in the order in which its interfaces
-/// were created, except those from which it is isolated.
+/// The container behind a transit address.
 pub(super) fn behind(
     directory: &Directory,
     zone: &Zone,
@@ -31,15 +33,21 @@ pub(super) fn behind(
         .iter()
         .find_map(|pool| transit_position(pool, source))?;
     let asking = directory.at_transit(position)?;
-    let all = directory.all_of_namespace(asking.namespace);
+    Some(inside(directory, zone, asking.namespace))
+}
+
+/// A container is on all networks of its namespace, in the order in which its interfaces were created, except those from
+/// which it is isolated.
+fn inside(directory: &Directory, zone: &Zone, namespace: NamespaceId) -> DnsClient {
+    let all = directory.all_of_namespace(namespace);
     let mut connected: Vec<_> = all.filter(|it| it.conflict.is_none()).collect();
     connected.sort_by_key(|it| (it.created, it.interface.len(), it.interface.clone()));
     if connected.iter().all(|it| it.is_dockers) {
         // Docker's order. It attaches a container's networks in a random one.
         connected.sort_by_key(|it| (zone.is_internal(it.vni), &it.network));
     }
-    Some(DnsClient {
-        namespace: asking.namespace,
+    DnsClient {
+        namespace,
         networks: connected.into_iter().map(|it| it.vni).collect(),
-    })
+    }
 }

@@ -1,26 +1,29 @@
 //! Reaches the resolver that a container engine such as Docker runs in a container's own namespace.
 //!
 //! It listens on 127.0.0.11, however the container was attached to our networks. The engine redirects port 53 to the
-//! resolver's real port with firewall rules, but the socket programs redirect port 53 to this node's server first.
+//! resolver's real port with firewall rules, but the socket programs redirect port 53 to the agent first.
 
 use std::{
     io,
-    net::{IpAddr, Ipv4Addr, SocketAddr, TcpStream, UdpSocket},
+    net::{Ipv4Addr, SocketAddr, TcpStream, UdpSocket},
     time::Duration,
 };
 
+use overlay_datapath::bpf::DnsWantedEvents;
 use overlay_dns::EngineSockets;
 use overlay_kernel::netlink::Namespace;
 use overlay_model::{NamespaceId, chain};
+use tokio::net::TcpSocket;
 use tracing::debug;
 
 use super::clients::Containers;
-use crate::plumbing::socket_lists::{read, sockets};
+use crate::plumbing::{
+    DNS_ADDRESSES, DNS_PORT,
+    socket_lists::{read, sockets},
+};
 
-/// The address of Docker's resolver, which other engines have adopted.
-const ADDRESS: IpAddr = IpAddr::V4(Ipv4Addr::new(127, 0, 0, 11));
-
-const DNS_PORT: u16 = 53;
+/// The agent's own sockets in a container. Docker's resolver has the same address, which other engines have adopted.
+const OURS: SocketAddr = DnsWantedEvents::SERVER;
 
 /// `TCP_LISTEN` and `TCP_CLOSE` in `include/net/tcp_states.h`; UDP sockets without a peer have the latter.
 const LISTENING: &str = "0A";
@@ -30,26 +33,29 @@ const UNCONNECTED: &str = "07";
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl Containers {
+    /// Opens the namespace of a container.
+    pub(super) fn open(&self, id: NamespaceId) -> io::Result<Namespace> {
+        let directory = self.0.directory();
+        let path = directory
+            .all_of_namespace(id)
+            .next()
+            .map(|it| it.netns.clone());
+        drop(directory);
+        let namespace = match path {
+            Some(path) => Namespace::find(&path, id).map_err(io::Error::other)?,
+            None => None,
+        };
+        let gone = "the container's network namespace no longer exists";
+        namespace.ok_or_else(|| io::Error::new(io::ErrorKind::NotFound, gone))
+    }
+
     /// Runs a task in a namespace. The namespace is kept alive only by the task and the sockets that it creates.
     fn run<T: Send>(
         &self,
         id: NamespaceId,
         task: impl FnOnce() -> io::Result<T> + Send,
     ) -> io::Result<T> {
-        let path = self
-            .0
-            .directory()
-            .all_of_namespace(id)
-            .next()
-            .map(|it| it.netns.clone());
-        let namespace = match path {
-            Some(path) => Namespace::find(&path, id).map_err(io::Error::other)?,
-            None => None,
-        };
-        let namespace = namespace.ok_or_else(|| {
-            io::Error::other("the container's network namespace no longer exists")
-        })?;
-        namespace.run(task).map_err(io::Error::other)?
+        self.open(id)?.run(task).map_err(io::Error::other)?
     }
 }
 
@@ -68,7 +74,7 @@ impl EngineSockets for Containers {
     fn datagrams(&self, namespace: NamespaceId, port: u16) -> io::Result<UdpSocket> {
         self.run(namespace, || {
             let socket = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0))?;
-            socket.connect((ADDRESS, port))?;
+            socket.connect((OURS.ip(), port))?;
             Ok(socket)
         })
     }
@@ -76,16 +82,22 @@ impl EngineSockets for Containers {
     fn stream(&self, namespace: NamespaceId) -> io::Result<TcpStream> {
         self.run(namespace, || {
             let port = port(&read("tcp"), LISTENING).ok_or(io::ErrorKind::ConnectionRefused)?;
-            TcpStream::connect_timeout(&SocketAddr::new(ADDRESS, port), CONNECT_TIMEOUT)
+            TcpStream::connect_timeout(&SocketAddr::new(OURS.ip(), port), CONNECT_TIMEOUT)
         })
+    }
+
+    fn way_out(&self, namespace: NamespaceId) -> io::Result<(TcpSocket, SocketAddr)> {
+        let server = SocketAddr::new(DNS_ADDRESSES[0], DNS_PORT);
+        Ok((self.run(namespace, TcpSocket::new_v4)?, server))
     }
 }
 
-/// The resolver's port in a list of sockets. Port 53 would lead back to this node's server.
+/// The resolver's port in a list of sockets. Port 53 would lead back to the agent.
 fn port(list: &str, state: &str) -> Option<u16> {
     let mut listeners = sockets(list).filter(|socket| socket.state == state);
-    let found =
-        listeners.find(|socket| socket.local.ip() == ADDRESS && socket.local.port() != DNS_PORT)?;
+    let found = listeners.find(|socket| {
+        socket.local.ip() == OURS.ip() && ![DNS_PORT, OURS.port()].contains(&socket.local.port())
+    })?;
     Some(found.local.port())
 }
 
@@ -101,9 +113,10 @@ mod tests {
         let usual = "   2: 0B00007F:0035 00000000:0000 07 00000000:00000000\n";
         let connected = "   3: 0B00007F:C350 0100007F:1F90 01 00000000:00000000\n";
         let resolver = "   4: 0B00007F:9C40 00000000:0000 07 00000000:00000000\n";
+        let ours = "   5: 0B00007F:B7CD 00000000:0000 07 00000000:00000000\n";
         let port = |lines: &[&str]| port(&(HEAD.to_owned() + &lines.concat()), UNCONNECTED);
 
-        assert_eq!(port(&[wildcard, usual, connected]), None);
+        assert_eq!(port(&[wildcard, usual, connected, ours]), None);
         assert_eq!(port(&[wildcard, usual, connected, resolver]), Some(40_000));
     }
 }

@@ -4,13 +4,16 @@
 mod clients;
 mod engine;
 mod leftovers;
+mod loopback;
 #[cfg(test)]
 mod tests;
 
 use std::{collections::BTreeMap, io, path::Path, sync::Arc};
 
 use clients::Containers;
+use futures_util::FutureExt as _;
 use leftovers::remove_leftovers;
+pub(super) use loopback::Inputs as LoopbackInputs;
 use overlay_dns::{Endpoint, NetworkFacts, Responder, Servers, serve, serve_with};
 use overlay_model::{Attachment, Desired, Place, Vni};
 use tokio::sync::mpsc;
@@ -24,16 +27,15 @@ use crate::{
 const RESOLV_CONF: &str = "/etc/resolv.conf";
 
 /// Runs the DNS server and removes stale `resolv.conf` files, until the future is dropped.
-pub(super) async fn run(shared: Arc<Shared>) {
-    tokio::join!(
-        remove_leftovers(Arc::clone(&shared)),
-        answer_queries(shared)
-    );
+pub(super) async fn run(shared: Arc<Shared>, inputs: LoopbackInputs) -> io::Result<()> {
+    let leftovers = remove_leftovers(Arc::clone(&shared)).map(Ok);
+    tokio::try_join!(leftovers, answer_queries(shared, inputs)).map(drop)
 }
 
-async fn answer_queries(shared: Arc<Shared>) {
+async fn answer_queries(shared: Arc<Shared>, inputs: LoopbackInputs) -> io::Result<()> {
     let settings = &shared.settings.dns;
     if !settings.enabled {
+        drop(inputs);
         return std::future::pending().await;
     }
     let names = &shared.names;
@@ -44,19 +46,21 @@ async fn answer_queries(shared: Arc<Shared>) {
     let responder = Arc::new(Responder::new(
         names.zone.subscribe(),
         Arc::clone(&containers) as _,
-        containers,
+        Arc::clone(&containers) as _,
         servers,
         settings.ttl_s,
         Arc::clone(&names.counters),
     ));
     let for_containers = answer_inside(&shared, Arc::clone(&responder));
+    let on_loopback = loopback::run(containers, Arc::clone(&responder), inputs);
     let for_host = serve(
         responder,
         settings.addresses.clone(),
         settings.port,
         names.listeners.clone(),
     );
-    tokio::join!(for_containers, for_host, watcher.run());
+    let others = async { Ok(tokio::join!(for_containers, for_host, watcher.run())) };
+    tokio::try_join!(on_loopback, others).map(drop)
 }
 
 /// Answers containers in the DNS server's own namespace, if it has one.

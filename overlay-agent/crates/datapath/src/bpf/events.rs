@@ -1,8 +1,8 @@
-//! What the programs report as it happens: sampled drops, and changes of multicast groups.
+//! What the programs report as it happens: sampled drops, changes of multicast groups, and queries to 127.0.0.11.
 
 use std::{
     io,
-    net::IpAddr,
+    net::{IpAddr, Ipv4Addr, SocketAddr},
     time::{SystemTime, UNIX_EPOCH},
 };
 
@@ -11,6 +11,7 @@ use nix::time::{ClockId, clock_gettime};
 use overlay_common::{
     abi::map,
     event::{Event, Hook},
+    node::{ENGINE_DNS, LOOPBACK_DNS_PORT},
     reason::Reason,
 };
 use overlay_files::FileError;
@@ -119,6 +120,34 @@ impl MembershipEvents {
 
     /// Waits for the next one. Loses nothing if it is cancelled.
     pub async fn next(&mut self) -> io::Result<u32> {
+        Ring::next(&mut self.ring).await
+    }
+}
+
+/// Yields the cookies of namespaces that have asked 127.0.0.11 while nobody listened at [`Self::SERVER`]. There must be one
+/// reader only.
+#[derive(Debug)]
+pub struct DnsWantedEvents {
+    ring: AsyncFd<Ring>,
+}
+
+impl DnsWantedEvents {
+    /// Where the programs send these queries, in the client's own namespace, once a UDP socket is bound there.
+    pub const SERVER: SocketAddr = SocketAddr::new(
+        IpAddr::V4(Ipv4Addr::from_octets(ENGINE_DNS)),
+        LOOPBACK_DNS_PORT,
+    );
+
+    /// Opens the pinned ring buffer.
+    ///
+    /// # Panics
+    /// Outside of a tokio runtime.
+    pub fn open(pins: &Pins) -> Result<Self, Error> {
+        Ring::open(pins, map::DNS_WANTED).map(|ring| Self { ring })
+    }
+
+    /// Waits for the next one. Loses nothing if it is cancelled.
+    pub async fn next(&mut self) -> io::Result<u64> {
         Ring::next(&mut self.ring).await
     }
 }

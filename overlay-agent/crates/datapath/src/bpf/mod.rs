@@ -27,7 +27,7 @@ mod uninstall;
 
 pub use counters::{Counters, MapUse, Total, map_uses};
 pub use error::Error;
-pub use events::{DropEvent, DropEvents, MembershipEvents};
+pub use events::{DnsWantedEvents, DropEvent, DropEvents, MembershipEvents};
 pub use features::{AttachMode, Features, Missing, SocketHooks};
 pub use flows::{ClientFlow, Flows, Sweep};
 pub use kernel::{KernelDatapath, KernelInspector};

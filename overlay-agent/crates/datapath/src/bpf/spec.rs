@@ -216,6 +216,7 @@ pub(super) fn maps(limits: &Limits) -> [MapSpec; map::ALL.len()] {
         MapSpec::new::<u32, u64>(map::ANNOUNCED_MAC, MapType::LruHash),
         table_spec(Table::Listener).sized(endpoints.saturating_mul(LISTENERS)),
         MapSpec::new::<(), ()>(map::MEMBERSHIP, MapType::RingBuf),
+        MapSpec::new::<(), ()>(map::DNS_WANTED, MapType::RingBuf),
     ]
 }
 

@@ -12,7 +12,7 @@ use std::{
     collections::BTreeMap,
     fmt::Debug,
     io,
-    net::{TcpStream, UdpSocket},
+    net::{SocketAddr, TcpStream, UdpSocket},
     sync::Arc,
     time::Duration,
 };
@@ -35,6 +35,9 @@ use crate::{
 /// How long the engine may take; the host's resolvers have the rest of the time that a client waits.
 const TIMEOUT: Duration = Duration::from_secs(2);
 
+/// How long a connection from a container to this server may take.
+const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
+
 /// How long it is remembered where the resolver of a namespace listens, or that there is none.
 const MEMORY: Duration = Duration::from_secs(2);
 
@@ -46,6 +49,9 @@ pub trait EngineSockets: Debug + Send + Sync + 'static {
     fn datagrams(&self, namespace: NamespaceId, port: u16) -> io::Result<UdpSocket>;
     /// A TCP connection to the resolver.
     fn stream(&self, namespace: NamespaceId) -> io::Result<TcpStream>;
+
+    /// A socket in the namespace, and the address of this server outside of it.
+    fn way_out(&self, namespace: NamespaceId) -> io::Result<(net::TcpSocket, SocketAddr)>;
 }
 
 /// The engines' resolvers.
@@ -90,6 +96,18 @@ impl Engines {
             );
         });
         reply.ok().filter(|reply| exchange::is_knowledge(reply))
+    }
+
+    /// Whether the firewall and the routes of a namespace would let a query reach this server outside of it.
+    pub(super) async fn can_leave(&self, namespace: NamespaceId) -> bool {
+        let way_out = self.inside(move |sockets| sockets.way_out(namespace)).await;
+        let Ok((socket, server)) = way_out else {
+            return false;
+        };
+        matches!(
+            timeout(CONNECT_TIMEOUT, socket.connect(server)).await,
+            Ok(Ok(_))
+        )
     }
 
     async fn exchange(

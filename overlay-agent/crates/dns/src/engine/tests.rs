@@ -16,7 +16,7 @@ use tokio::{
 
 use super::*;
 use crate::{
-    Responder, Servers,
+    Responder, Servers, Source,
     responder::{Step, Transport},
     testing::{BLUE, FakeEngine, VAULT, ip, responder_beside, zone},
 };
@@ -126,7 +126,7 @@ fn reply(query: &[u8], code: u8, text: &str) -> Vec<u8> {
 }
 
 async fn reply_of(responder: &Responder, query: &[u8], transport: Transport) -> Vec<u8> {
-    match responder.handle(query, ip("127.0.0.1"), transport) {
+    match responder.handle(query, Source::Address(ip("127.0.0.1")), transport) {
         Step::Reply(reply) => reply,
         Step::Forward(request) => responder.forward(*request).await.unwrap(),
         Step::Nothing => panic!("no reply"),

@@ -20,7 +20,7 @@ use std::{
 };
 
 use nix::sys::socket::{setsockopt, sockopt};
-use overlay_model::chain;
+use overlay_model::{NamespaceId, chain};
 use tokio::{
     net::{TcpListener, UdpSocket},
     sync::watch,
@@ -97,10 +97,7 @@ async fn serve_at(
                 reported = None;
                 report(listeners, address, None);
                 info!(address = %socket_address, "DNS server listening");
-                let ended = tokio::select! {
-                    ended = udp::serve(Arc::clone(&responder), udp) => ended,
-                    ended = tcp::serve(Arc::clone(&responder), tcp) => ended,
-                };
+                let ended = answer(&responder, udp, tcp, None).await;
                 warn!(error = chain(&ended), address = %socket_address, "DNS server stopped; retrying");
             }
             Err(error) => {
@@ -116,6 +113,30 @@ async fn serve_at(
     }
 }
 
+/// Answers at sockets on the loopback device of a container, until they fail.
+pub async fn serve_loopback(
+    responder: &Arc<Responder>,
+    sockets: Sockets,
+    container: NamespaceId,
+) -> io::Error {
+    match register(sockets) {
+        Ok((udp, tcp)) => answer(responder, udp, tcp, Some(container)).await,
+        Err(error) => error,
+    }
+}
+
+async fn answer(
+    responder: &Arc<Responder>,
+    udp: UdpSocket,
+    tcp: TcpListener,
+    container: Option<NamespaceId>,
+) -> io::Error {
+    tokio::select! {
+        ended = udp::serve(Arc::clone(responder), udp, container) => ended,
+        ended = tcp::serve(Arc::clone(responder), tcp, container) => ended,
+    }
+}
+
 fn report(listeners: &watch::Sender<ListenerErrors>, address: IpAddr, reason: Option<String>) {
     listeners.send_modify(|listeners| {
         listeners.insert(address, reason);
@@ -124,13 +145,17 @@ fn report(listeners: &watch::Sender<ListenerErrors>, address: IpAddr, reason: Op
 
 fn listen(socket_address: SocketAddr, bind: &Bind) -> io::Result<(UdpSocket, TcpListener)> {
     let (udp, tcp) = bind(socket_address)?;
-    udp.set_nonblocking(true)?;
-    tcp.set_nonblocking(true)?;
     // More than net.core.rmem_max needs a privilege; with a smaller buffer, bursts are lost sooner.
     let forced = setsockopt(&udp, sockopt::RcvBufForce, &RECEIVE_BUFFER);
     forced.or_else(|_forbidden| setsockopt(&udp, sockopt::RcvBuf, &RECEIVE_BUFFER))?;
     let forced = setsockopt(&udp, sockopt::SndBufForce, &SEND_BUFFER);
     forced.or_else(|_forbidden| setsockopt(&udp, sockopt::SndBuf, &SEND_BUFFER))?;
+    register((udp, tcp))
+}
+
+fn register((udp, tcp): Sockets) -> io::Result<(UdpSocket, TcpListener)> {
+    udp.set_nonblocking(true)?;
+    tcp.set_nonblocking(true)?;
     Ok((UdpSocket::from_std(udp)?, TcpListener::from_std(tcp)?))
 }
 

@@ -1,8 +1,8 @@
 //! DNS over TCP (RFC 7766).
 
-use std::{collections::HashMap, io, net::IpAddr, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, io, sync::Arc, time::Duration};
 
-use overlay_model::chain;
+use overlay_model::{NamespaceId, chain};
 use parking_lot::Mutex;
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
@@ -14,7 +14,7 @@ use tracing::{debug, trace};
 
 use crate::{
     Responder,
-    responder::{Step, Transport},
+    responder::{Source, Step, Transport},
 };
 
 /// Connections at once.
@@ -29,17 +29,21 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Pause after a failed `accept`, as when no file descriptor is free.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
-/// The number of connections, by client address.
+/// The number of connections, by client.
 type ConnectionCounts = Arc<Mutex<Count>>;
 
 #[derive(Debug, Default)]
 struct Count {
     all: usize,
-    by_client: HashMap<IpAddr, usize>,
+    by_client: BTreeMap<Source, usize>,
 }
 
 /// Answers until the task is dropped; returns the error if it cannot.
-pub(super) async fn serve(responder: Arc<Responder>, listener: TcpListener) -> io::Error {
+pub(super) async fn serve(
+    responder: Arc<Responder>,
+    listener: TcpListener,
+    container: Option<NamespaceId>,
+) -> io::Error {
     let counts = ConnectionCounts::default();
     let mut connections = JoinSet::new();
     loop {
@@ -55,7 +59,7 @@ pub(super) async fn serve(responder: Arc<Responder>, listener: TcpListener) -> i
                 continue;
             }
         };
-        let Some(permit) = ConnectionPermit::acquire(&counts, source.ip()) else {
+        let Some(permit) = ConnectionPermit::acquire(&counts, Source::of(source, container)) else {
             responder.counters.dropped.add();
             continue;
         };
@@ -70,11 +74,11 @@ pub(super) async fn serve(responder: Arc<Responder>, listener: TcpListener) -> i
 
 struct ConnectionPermit {
     counts: ConnectionCounts,
-    client: IpAddr,
+    client: Source,
 }
 
 impl ConnectionPermit {
-    fn acquire(counts: &ConnectionCounts, client: IpAddr) -> Option<Self> {
+    fn acquire(counts: &ConnectionCounts, client: Source) -> Option<Self> {
         let mut count = counts.lock();
         let own = count.by_client.get(&client).copied().unwrap_or_default();
         if count.all >= MAX_CONNECTIONS || own >= MAX_CONNECTIONS_PER_CLIENT {

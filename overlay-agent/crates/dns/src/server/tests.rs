@@ -38,8 +38,8 @@ impl Running {
         };
         let socket_address = udp.local_addr().unwrap();
         let mut tasks = JoinSet::new();
-        tasks.spawn(udp::serve(Arc::clone(&responder), udp));
-        tasks.spawn(tcp::serve(Arc::clone(&responder), tcp));
+        tasks.spawn(udp::serve(Arc::clone(&responder), udp, None));
+        tasks.spawn(tcp::serve(Arc::clone(&responder), tcp, None));
         Self {
             responder,
             socket_address,

@@ -2,7 +2,7 @@
 
 use std::{io, net::SocketAddr, sync::Arc};
 
-use overlay_model::chain;
+use overlay_model::{NamespaceId, chain};
 use tokio::{
     net::UdpSocket,
     task::{JoinSet, coop::consume_budget},
@@ -11,23 +11,29 @@ use tracing::debug;
 
 use crate::{
     Responder,
-    responder::{Step, Transport},
+    responder::{Source, Step, Transport},
     wire::MAX_MESSAGE_SIZE,
 };
 
 /// Answers until the socket fails; returns the error.
-pub(super) async fn serve(responder: Arc<Responder>, socket: UdpSocket) -> io::Error {
+pub(super) async fn serve(
+    responder: Arc<Responder>,
+    socket: UdpSocket,
+    container: Option<NamespaceId>,
+) -> io::Error {
     let socket = Arc::new(socket);
     let mut forwarding = JoinSet::new();
-    let mut buffer = vec![0; MAX_MESSAGE_SIZE.into()];
+    // Not filled, so that the pages which no query reaches take no memory. Each of Docker's containers has one.
+    let mut buffer = Vec::with_capacity(MAX_MESSAGE_SIZE.into());
     loop {
         if let Err(error) = socket.readable().await {
             return error;
         }
-        match socket.try_recv_from(&mut buffer) {
-            Ok((length, source)) => {
-                let message = &buffer[..length];
-                handle(&responder, &socket, message, source, &mut forwarding);
+        buffer.clear();
+        match socket.try_recv_buf_from(&mut buffer) {
+            Ok((_, sender)) => {
+                let step = responder.handle(&buffer, Source::of(sender, container), Transport::Udp);
+                carry_out(step, &responder, &socket, sender, &mut forwarding);
             }
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
             // ICMP errors caused by earlier replies; the socket still works.
@@ -39,14 +45,14 @@ pub(super) async fn serve(responder: Arc<Responder>, socket: UdpSocket) -> io::E
     }
 }
 
-fn handle(
+fn carry_out(
+    step: Step,
     responder: &Arc<Responder>,
     socket: &Arc<UdpSocket>,
-    message: &[u8],
     source: SocketAddr,
     forwarding: &mut JoinSet<()>,
 ) {
-    match responder.handle(message, source.ip(), Transport::Udp) {
+    match step {
         Step::Nothing => {}
         Step::Reply(reply) => send(responder, socket, &reply, source),
         Step::Forward(request) => {

@@ -8,8 +8,8 @@ mod servers;
 mod tests;
 
 use std::{
-    collections::HashMap,
-    net::{IpAddr, SocketAddr},
+    collections::BTreeMap,
+    net::SocketAddr,
     sync::{
         Arc,
         atomic::{AtomicUsize, Ordering},
@@ -26,6 +26,7 @@ use tokio::{
 };
 
 use crate::{
+    Source,
     exchange::{self, Question},
     search::Search,
     wire::header,
@@ -68,7 +69,7 @@ pub(super) struct Upstream {
     preferred: AtomicUsize,
     slots: Semaphore,
     /// Waiting queries of each client.
-    clients: Mutex<HashMap<IpAddr, usize>>,
+    clients: Mutex<BTreeMap<Source, usize>>,
     /// When a query was last given up, unless a resolver has answered since.
     given_up: Mutex<Option<Instant>>,
 }
@@ -77,7 +78,7 @@ pub(super) struct Upstream {
 #[derive(Debug)]
 pub(super) struct Permit<'a> {
     upstream: &'a Upstream,
-    client: IpAddr,
+    client: Source,
     /// Until when the client waits.
     deadline: Instant,
     _slot: SemaphorePermit<'a>,
@@ -111,7 +112,7 @@ impl Upstream {
     }
 
     /// Permits one more query of this client, unless too many are waiting.
-    pub(super) fn admit(&self, client: IpAddr) -> Option<Permit<'_>> {
+    pub(super) fn admit(&self, client: Source) -> Option<Permit<'_>> {
         let slot = self.slots.try_acquire().ok()?;
         let mut clients = self.clients();
         let count = clients.entry(client).or_default();
@@ -128,7 +129,7 @@ impl Upstream {
         })
     }
 
-    fn clients(&self) -> MutexGuard<'_, HashMap<IpAddr, usize>> {
+    fn clients(&self) -> MutexGuard<'_, BTreeMap<Source, usize>> {
         self.clients.lock()
     }
 }

@@ -1,4 +1,4 @@
-use std::net::Ipv4Addr;
+use std::net::{IpAddr, Ipv4Addr};
 
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
@@ -111,13 +111,17 @@ async fn answer(behaviours: &[Behaviour], question: &Question) -> Result<Vec<u8>
         servers.push(resolver(&mut tasks, *behaviour).await);
     }
     let upstream = Upstream::new(Servers::fixed(&servers));
-    let permit = upstream.admit(Ipv4Addr::LOCALHOST.into()).unwrap();
+    let permit = upstream.admit(client(1)).unwrap();
     permit.ask(question).await
 }
 
 fn text(reply: &[u8]) -> &[u8] {
     assert_eq!(header::id(reply), Some([0xab, 0xcd]));
     &reply[question().end..]
+}
+
+fn client(number: u8) -> Source {
+    Source::Address([127, 0, 0, number].into())
 }
 
 #[tokio::test]
@@ -155,7 +159,7 @@ async fn the_next_resolver_is_asked_where_one_is_silent_refuses_or_is_gone() {
     drop(gone);
     let upstream = Upstream::new(Servers::fixed(&servers));
     let reply = upstream
-        .admit(Ipv4Addr::LOCALHOST.into())
+        .admit(client(1))
         .unwrap()
         .ask(&question())
         .await
@@ -183,7 +187,7 @@ async fn a_silent_resolver_times_out_before_the_client_and_sooner_the_next_time(
 
     for time_limit in [TIMEOUT, SHORT_TIMEOUT] {
         assert_eq!(upstream.time_limit(), time_limit);
-        let permit = upstream.admit(Ipv4Addr::LOCALHOST.into()).unwrap();
+        let permit = upstream.admit(client(1)).unwrap();
         let started = Instant::now();
         assert_eq!(permit.ask(&question()).await, Err(Failure::Silence));
         assert!(started.elapsed() >= time_limit);
@@ -200,7 +204,7 @@ async fn where_nobody_listens_there_is_no_wait() {
     let socket_address = gone.local_addr().unwrap();
     drop(gone);
     let upstream = Upstream::new(Servers::fixed(&[socket_address]));
-    let permit = upstream.admit(Ipv4Addr::LOCALHOST.into()).unwrap();
+    let permit = upstream.admit(client(1)).unwrap();
     assert_eq!(permit.ask(&question()).await, Err(Failure::Refused));
 }
 
@@ -222,7 +226,6 @@ async fn a_cut_answer_is_completed_for_those_who_can_take_it() {
 #[test]
 fn questions_on_their_way_are_bounded_for_all_and_for_each() {
     let upstream = Upstream::new(Servers::fixed(&[]));
-    let client = |number: u8| IpAddr::from([127, 0, 0, number]);
 
     let mut permits: Vec<_> = (0..300).filter_map(|_| upstream.admit(client(1))).collect();
     assert_eq!(permits.len(), MAX_IN_FLIGHT_PER_CLIENT);

@@ -3,7 +3,7 @@
 
 use std::{
     fs, io,
-    net::{IpAddr, TcpStream, UdpSocket},
+    net::{SocketAddr, TcpStream, UdpSocket},
     path::Path,
     sync::Arc,
     time::Duration,
@@ -11,11 +11,11 @@ use std::{
 
 use overlay_dns::{
     Counters, DnsClient, DnsClients, Endpoint, EngineSockets, ListenerErrors, NetworkFacts, Origin,
-    ResolvConf, Responder, Servers, Zone, serve,
+    ResolvConf, Responder, Servers, Source, Zone, serve,
 };
 use overlay_kernel::netlink::{Namespace, Socket};
 use overlay_model::{NamespaceId, Place};
-use tokio::{process::Command, runtime, sync::watch, task::JoinSet, time::timeout};
+use tokio::{net::TcpSocket, process::Command, runtime, sync::watch, task::JoinSet, time::timeout};
 
 use super::{ip, vni};
 
@@ -26,7 +26,7 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 struct AnyClient;
 
 impl DnsClients for AnyClient {
-    fn client_at(&self, _source: IpAddr) -> Option<DnsClient> {
+    fn client_at(&self, _source: Source) -> Option<DnsClient> {
         Some(DnsClient {
             namespace: Namespace::current().unwrap().id(),
             networks: vec![vni(4096)],
@@ -48,6 +48,10 @@ impl EngineSockets for NoEngine {
 
     fn stream(&self, _namespace: NamespaceId) -> io::Result<TcpStream> {
         Err(io::ErrorKind::ConnectionRefused.into())
+    }
+
+    fn way_out(&self, _namespace: NamespaceId) -> io::Result<(TcpSocket, SocketAddr)> {
+        Err(io::ErrorKind::NetworkUnreachable.into())
     }
 }
 

@@ -1,0 +1,226 @@
+//! Answers at 127.0.0.11 inside containers, as Docker's resolver does, so that their own firewalls and routes do not get
+//! in the way.
+//!
+//! A socket keeps its namespace alive, and with it the endpoints. So only Docker's containers get sockets at once, and
+//! others after their first query to that address.
+
+use std::{
+    collections::BTreeMap,
+    io,
+    net::UdpSocket,
+    os::unix::fs::MetadataExt as _,
+    path::{Path, PathBuf},
+    sync::Arc,
+    time::Duration,
+};
+
+use overlay_datapath::bpf::DnsWantedEvents;
+use overlay_dns::{Responder, Sockets, serve_loopback};
+use overlay_model::{Attachment, NamespaceId, chain};
+use socket2::{Domain, Socket, Type};
+use tokio::{
+    fs,
+    sync::mpsc,
+    task::{AbortHandle, JoinSet, coop::consume_budget, spawn_blocking},
+    time::sleep,
+};
+use tracing::{debug, warn};
+
+use super::clients::Containers;
+use crate::owner::EndpointChange;
+
+/// Time between two looks whether anything else still keeps a namespace. Its endpoints outlive it by that much.
+const LOOK_INTERVAL: Duration = Duration::from_millis(250);
+
+/// The same for Docker's containers, whose endpoints Docker removes itself.
+const DOCKERS_LOOK_INTERVAL: Duration = Duration::from_secs(30);
+
+const RETRY_INTERVAL: Duration = Duration::from_secs(5);
+
+/// Connections that wait to be accepted.
+const BACKLOG: i32 = 128;
+
+/// What tells that a container needs sockets, or no longer.
+#[derive(Debug)]
+pub(crate) struct Inputs {
+    pub(crate) queries: DnsWantedEvents,
+    pub(crate) changes: mpsc::UnboundedReceiver<EndpointChange>,
+}
+
+struct Servers {
+    containers: Arc<Containers>,
+    responder: Arc<Responder>,
+    /// By the namespace's cookie.
+    running: BTreeMap<u64, AbortHandle>,
+    tasks: JoinSet<()>,
+}
+
+/// Runs until the ring buffer fails.
+pub(super) async fn run(
+    containers: Arc<Containers>,
+    responder: Arc<Responder>,
+    mut inputs: Inputs,
+) -> io::Result<()> {
+    let shared = Arc::clone(&containers.0);
+    let mut servers = Servers {
+        containers,
+        responder,
+        running: BTreeMap::new(),
+        tasks: JoinSet::new(),
+    };
+    let present = shared.directory().list();
+    for endpoint in present.iter().filter(|it| it.is_dockers) {
+        servers.start(endpoint);
+    }
+    loop {
+        tokio::select! {
+            Some(_aborted) = servers.tasks.join_next() => {}
+            cookie = inputs.queries.next() => servers.start_for(cookie?),
+            Some(change) = inputs.changes.recv() => match change {
+                EndpointChange::Attached(endpoint) if endpoint.is_dockers => servers.start(&endpoint),
+                EndpointChange::Attached(_) => {}
+                EndpointChange::Detached(endpoint) => servers.stop_if_last(&endpoint),
+            },
+        }
+        consume_budget().await;
+    }
+}
+
+impl Servers {
+    fn start_for(&mut self, cookie: u64) {
+        if self.running.contains_key(&cookie) {
+            return;
+        }
+        let shared = Arc::clone(&self.containers.0);
+        if let Some(endpoint) = shared
+            .directory()
+            .iter()
+            .find(|it| it.cookie == Some(cookie))
+        {
+            self.start(endpoint);
+        }
+    }
+
+    /// An endpoint has no cookie until Docker has moved its interface into the container.
+    fn start(&mut self, endpoint: &Attachment) {
+        let Some(cookie) = endpoint.cookie else {
+            return;
+        };
+        self.running.entry(cookie).or_insert_with(|| {
+            let server = Server {
+                containers: Arc::clone(&self.containers),
+                namespace: endpoint.namespace,
+                cookie,
+            };
+            let interval = if endpoint.is_dockers {
+                DOCKERS_LOOK_INTERVAL
+            } else {
+                LOOK_INTERVAL
+            };
+            let run = server.run(Arc::clone(&self.responder), endpoint.name.clone(), interval);
+            self.tasks.spawn(run)
+        });
+    }
+
+    fn stop_if_last(&mut self, detached: &Attachment) {
+        let directory = self.containers.0.directory();
+        let mut others = directory.all_of_namespace(detached.namespace);
+        if let Some(cookie) = detached.cookie
+            && others.all(|other| other.cookie != detached.cookie)
+            && let Some(server) = self.running.remove(&cookie)
+        {
+            server.abort();
+        }
+    }
+}
+
+/// The server of one namespace.
+#[derive(Clone)]
+struct Server {
+    containers: Arc<Containers>,
+    namespace: NamespaceId,
+    cookie: u64,
+}
+
+impl Server {
+    async fn run(self, responder: Arc<Responder>, endpoint: String, interval: Duration) {
+        let mut has_warned = false;
+        loop {
+            let error = match self.blocking(Self::bind).await {
+                Ok(sockets) => tokio::select! {
+                    error = serve_loopback(&responder, sockets, self.namespace) => error,
+                    error = self.watch(interval) => error,
+                },
+                Err(error) => error,
+            };
+            if has_warned || error.kind() == io::ErrorKind::NotFound {
+                debug!(
+                    error = chain(&error),
+                    endpoint, "not listening for DNS queries in the container"
+                );
+            } else {
+                has_warned = true;
+                warn!(
+                    error = chain(&error),
+                    endpoint,
+                    address = %DnsWantedEvents::SERVER,
+                    "could not listen for DNS queries in the container; they must pass its firewall until this succeeds"
+                );
+            }
+            sleep(RETRY_INTERVAL).await;
+        }
+    }
+
+    fn bind(&self) -> io::Result<Sockets> {
+        let namespace = self.containers.open(self.namespace)?;
+        // The kernel gives the inode of a namespace that has ended to the next one.
+        if namespace.cookie().map_err(io::Error::other)? != self.cookie {
+            return Err(io::ErrorKind::NotFound.into());
+        }
+        namespace.run(bind).map_err(io::Error::other)?
+    }
+
+    /// Ends when neither a file nor a process leads to the namespace.
+    async fn watch(&self, interval: Duration) -> io::Error {
+        loop {
+            let path = match self.blocking(Self::path).await {
+                Ok(path) => path,
+                Err(error) => return error,
+            };
+            sleep(interval).await;
+            while self.is_at(&path).await {
+                sleep(interval).await;
+            }
+        }
+    }
+
+    fn path(&self) -> io::Result<PathBuf> {
+        Ok(self.containers.open(self.namespace)?.name().into())
+    }
+
+    async fn is_at(&self, path: &Path) -> bool {
+        let NamespaceId { device, inode } = self.namespace;
+        let found = fs::metadata(path).await;
+        found.is_ok_and(|found| (found.dev(), found.ino()) == (device, inode))
+    }
+
+    async fn blocking<T: Send + 'static>(&self, task: fn(&Self) -> io::Result<T>) -> io::Result<T> {
+        let server = self.clone();
+        spawn_blocking(move || task(&server)).await?
+    }
+}
+
+/// The programs redirect both protocols as soon as the UDP socket is bound.
+fn bind() -> io::Result<Sockets> {
+    let bound = |kind| {
+        let socket = Socket::new(Domain::IPV4, kind, None)?;
+        // The loopback device may still be down.
+        socket.set_freebind_v4(true)?;
+        socket.set_reuse_address(kind == Type::STREAM)?;
+        socket.bind(&DnsWantedEvents::SERVER.into())?;
+        io::Result::Ok(socket)
+    };
+    let tcp = bound(Type::STREAM)?;
+    tcp.listen(BACKLOG)?;
+    Ok((UdpSocket::from(bound(Type::DGRAM)?), tcp.into()))
+}

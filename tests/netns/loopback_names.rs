@@ -1,0 +1,89 @@
+//! Queries to 127.0.0.11 stay on the container's loopback device, as with Docker's resolver.
+
+use std::{
+    io,
+    net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket},
+    time::Duration,
+};
+
+use overlay_tests::{Pair, Single, cluster::Guest, interrupt, link, names, namespace};
+
+const UPSTREAM: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 5300);
+
+/// Where the agent listens in a container.
+const AGENTS_PORT: u16 = 47_053;
+
+const SERVER_FAILURE: u8 = 2;
+
+const TIMEOUT: Duration = Duration::from_secs(10);
+
+fn find_itself(guest: &Guest) {
+    names::await_address(guest.namespace(), "one", guest.v4()).expect("its address");
+}
+
+fn has_sockets(guest: &Guest) -> bool {
+    let listed = guest.namespace().exec("ss", &["-Htuln"]);
+    !listed.expect("a list").is_empty()
+}
+
+#[test]
+fn names_resolve_behind_a_containers_firewall_and_no_other_query_gets_past_it() {
+    let mut pair = Pair::with(|config| config.upstream(UPSTREAM)).expect("a pair");
+    let upstream = pair.a.namespace().run(|| UdpSocket::bind(UPSTREAM));
+    let upstream = upstream.expect("the namespace").expect("a socket");
+    upstream.set_nonblocking(true).expect("a socket");
+    names::shut_in(pair.one.namespace()).expect("rules");
+
+    find_itself(&pair.one);
+    let (reply, _) = names::query(pair.one.namespace(), "example", false).expect("a reply");
+    assert_eq!(reply[3] & 15, SERVER_FAILURE);
+    let leaked = upstream.recv(&mut [0; 512]).map_err(|error| error.kind());
+    assert_eq!(leaked, Err(io::ErrorKind::WouldBlock));
+
+    pair.a.restart_agent().expect("restarted");
+    find_itself(&pair.one);
+
+    pair.one
+        .namespace()
+        .exec("nft", &["flush", "ruleset"])
+        .expect("no rules");
+    names::query(pair.one.namespace(), "example", false).expect("a reply");
+    upstream.recv(&mut [0; 512]).expect("the query");
+}
+
+#[test]
+fn names_resolve_in_a_container_that_uses_the_agents_port_itself() {
+    let single = Single::start().expect("a host");
+    let own = single
+        .one
+        .namespace()
+        .run(|| UdpSocket::bind(("0.0.0.0", AGENTS_PORT)));
+    let _own = own.expect("the namespace").expect("a socket");
+
+    for _ in 0..3 {
+        find_itself(&single.one);
+    }
+}
+
+#[test]
+fn the_agents_sockets_neither_outlive_an_endpoint_nor_keep_a_namespace() {
+    let pair = Pair::start().expect("a pair");
+    let eventually = |what: &str, condition: &dyn Fn() -> bool| {
+        let is_true = interrupt::wait_until(TIMEOUT, condition).expect("no interruption");
+        assert!(is_true, "{what}");
+    };
+    for (guest, name) in [(&pair.one, "one"), (&pair.two, "two")] {
+        assert!(!has_sockets(guest));
+        names::query(guest.namespace(), name, false).expect("a reply");
+        eventually("sockets after a query", &|| has_sockets(guest));
+    }
+    let host_end = pair.b.host_end().expect("a host end");
+
+    pair.a.overlay(&["detach", "one"]).expect("detached");
+    namespace::remove(pair.two.namespace().name()).expect("removed");
+
+    eventually("no sockets", &|| !has_sockets(&pair.one));
+    eventually("no host end", &|| {
+        link::find(pair.b.namespace(), &host_end).is_err()
+    });
+}
