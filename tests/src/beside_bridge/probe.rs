@@ -8,7 +8,10 @@ use std::{
 };
 
 use anyhow::Result;
-use nix::sys::socket::{setsockopt, sockopt};
+use nix::{
+    errno::Errno,
+    sys::socket::{setsockopt, sockopt},
+};
 use socket2::{Domain, Protocol, Socket, Type};
 
 use super::{
@@ -36,13 +39,17 @@ pub(super) enum Arrival {
     /// Not all of it has come back unchanged.
     Received,
     Echoed,
+    /// Before Linux 6.11, a socket refuses aggregates if its device has no checksum offload.
+    NotSent,
+    /// It has reached the server, whose socket refuses the answer for that reason.
+    NotAnswered,
 }
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Outcome {
     /// That of the last attempt.
     pub(super) arrival: Arrival,
-    /// Attempts that have failed.
+    /// Attempts in which packets were lost.
     pub(super) lost: usize,
 }
 
@@ -63,7 +70,7 @@ pub(super) fn run(side: &Side, case: &Case) -> Result<Outcome> {
                 datagrams(case, [client, server], to, &message)?
             }
         };
-        if outcome.arrival == Arrival::Echoed {
+        if !matches!(outcome.arrival, Arrival::Lost | Arrival::Received) {
             break;
         }
         outcome.lost += 1;
@@ -134,15 +141,19 @@ fn datagrams(
     if case.kind == Kind::ConnectedUdp {
         near.connect(asked)?;
     }
-    let passes = |from: &UdpSocket, at, to: &UdpSocket| {
-        from.send_to(message, at).ok()?;
-        receive(case, to, message)
+    let is_refused = |from: &UdpSocket, at| {
+        let sent = from.send_to(message, at);
+        sent.is_err_and(|error| error.raw_os_error() == Some(Errno::EIO as i32))
     };
-    let Some(sender) = passes(&near, asked, &far) else {
+    if is_refused(&near, asked) {
+        return Ok(Arrival::NotSent);
+    }
+    let Some(sender) = receive(case, &far, message) else {
         return Ok(Arrival::Lost);
     };
-    let is_echoed = passes(&far, sender, &near) == Some(asked);
-    Ok(if is_echoed {
+    Ok(if is_refused(&far, sender) {
+        Arrival::NotAnswered
+    } else if receive(case, &near, message) == Some(asked) {
         Arrival::Echoed
     } else {
         Arrival::Received
