@@ -3,7 +3,7 @@
 use std::{fs, time::Duration};
 
 use overlay_tests::{
-    Swarm, interrupt,
+    Container, Swarm, interrupt,
     swarm::{AGREED, Role, await_reply},
     traffic::{Flood, ping},
 };
@@ -127,5 +127,28 @@ fn a_lease_is_on_disk_before_its_first_endpoint_is_attached() {
         let view: Value = serde_json::from_slice(&view).expect("JSON");
         let mut leases = view["leases"].as_array().expect("leases").iter();
         assert!(leases.any(|lease| lease["vni"] == 4097 + number), "{name}");
+    }
+}
+
+#[test]
+fn a_service_is_on_disk_before_its_first_task_is_attached() {
+    let swarm = Swarm::start(&["a"], 1).expect("a swarm");
+    swarm.network("blue", &[]).expect("a network");
+    // With it the node has a lease, whose arrival would save the services, too.
+    let _guest = swarm.guest(0, "blue", "client").expect("a container");
+    let file = swarm[0].data_dir().join("swarm/view.json");
+    for number in 0..8 {
+        let name = format!("web-{number}");
+        let task = Container::new(swarm.session(), &name).expect("a container");
+        for name in [&format!("other-{number}"), &name] {
+            let create = ["service", "create", "--network", "blue", "--name", name];
+            swarm[0].overlay(&create).expect("a service");
+        }
+
+        task.attach(&swarm[0], "blue", &["--service", &name])
+            .expect("a task");
+
+        let view = fs::read_to_string(&file).expect("a view");
+        assert!(view.contains(&name), "{name}");
     }
 }

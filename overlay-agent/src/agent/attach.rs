@@ -197,21 +197,22 @@ async fn with_leases<T: Send + 'static>(
     network: &str,
     attempt: impl FnOnce(&mut Owner) -> Result<T, NoAddress> + Clone + Send + 'static,
 ) -> Result<T, ApiError> {
-    let swarm = plane.swarm.as_ref().zip(permit.map(AttachPermit::vni));
+    let swarm = plane.swarm.as_ref().zip(permit);
     let mut requested = Vec::new();
     for _ in 0..LEASE_ATTEMPTS {
-        if let Some((swarm, _)) = swarm {
-            // An agent that is killed must not find the endpoint without its lease.
-            swarm.save_leases().await;
+        if let Some((swarm, permit)) = swarm {
+            // An agent that is killed must not find the endpoint without its lease or its service.
+            swarm.save_for(permit).await;
         }
         match (owner::call(&plane.commands, attempt.clone()).await?, swarm) {
             (Ok(done), _) => return Ok(done),
             (Err(NoAddress::Refused(error)), _) => return Err(error),
             (Err(_), None) => return Err(refusals::not_in_swarm()),
-            (Err(NoAddress::NeedsLease(request)), Some((swarm, vni))) => {
-                swarm.lease(vni, request).await?;
+            (Err(NoAddress::NeedsLease(request)), Some((swarm, permit))) => {
+                swarm.lease(permit.vni(), request).await?;
             }
-            (Err(NoAddress::WantsLease(request)), Some((swarm, vni))) => {
+            (Err(NoAddress::WantsLease(request)), Some((swarm, permit))) => {
+                let vni = permit.vni();
                 let is_first = !requested.contains(&request);
                 requested.push(request);
                 let lease = timeout(SPARE_LEASE_TIMEOUT, swarm.lease(vni, request));

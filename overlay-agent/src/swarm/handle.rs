@@ -29,6 +29,7 @@ pub(crate) struct Handle {
 #[derive(Debug)]
 pub(crate) struct AttachPermit {
     vni: Vni,
+    service: Option<ServiceId>,
     swarm_events: mpsc::UnboundedSender<SwarmEvent>,
 }
 
@@ -41,16 +42,16 @@ impl Handle {
         }
     }
 
-    /// Adds the node, which saves the leases to disk.
+    /// Adds the node, which saves leases and services to disk.
     pub(super) fn with_node(mut self, node: Node) -> Self {
         self.node = Some(node);
         self
     }
 
-    /// Returns once the current leases are saved.
-    pub(crate) async fn save_leases(&self) {
+    /// Returns once the current leases and the permit's service are saved.
+    pub(crate) async fn save_for(&self, permit: &AttachPermit) {
         if let Some(node) = &self.node {
-            node.save_leases().await;
+            node.save_for_endpoint(permit.service).await;
         }
     }
 
@@ -87,6 +88,7 @@ impl Handle {
         };
         let permit = AttachPermit {
             vni,
+            service,
             swarm_events: self.swarm_events.clone(),
         };
         match &self.encryption {

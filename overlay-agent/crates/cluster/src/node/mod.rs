@@ -38,7 +38,7 @@ use std::{
 pub use disk::{Configured, Disk, DiskError, LocalNode};
 pub use error::{NodeError, RenewError};
 use futures_util::future::BoxFuture;
-use overlay_model::{ClusterView, NodeId, Role, chain};
+use overlay_model::{ClusterView, NodeId, Role, ServiceId, chain};
 pub use role::RoleFault;
 pub use setup::{Prepared, Setup};
 use tokio::{
@@ -256,10 +256,11 @@ impl Node {
         self.shared.view.subscribe()
     }
 
-    /// Returns when the leases of the present view are on disk. A failure is only logged.
-    pub async fn save_leases(&self) {
+    /// Returns when the leases of the present view, and an endpoint's service, are on disk. A failure is only logged.
+    pub async fn save_for_endpoint(&self, service: Option<ServiceId>) {
         let shared = Arc::clone(&self.shared);
-        drop(tokio::task::spawn_blocking(move || shared.view_file.save_leases()).await);
+        let save = move || shared.view_file.save_for_endpoint(service);
+        drop(tokio::task::spawn_blocking(save).await);
     }
 
     pub fn tls(&self) -> watch::Receiver<Arc<Tls>> {

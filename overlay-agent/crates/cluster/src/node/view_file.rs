@@ -5,7 +5,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use overlay_model::{ClusterView, chain};
+use overlay_model::{ClusterView, ServiceId, chain};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::{
     sync::watch,
@@ -79,9 +79,12 @@ impl ViewFile {
         self.save_if(|_, _| true)
     }
 
-    /// Saves the view now, unless the file has its leases.
-    pub(super) fn save_leases(&self) {
-        self.save_if(|written, newest| written.leases != newest.leases);
+    /// Saves the view now, unless the file has its leases and this service.
+    pub(super) fn save_for_endpoint(&self, service: Option<ServiceId>) {
+        self.save_if(|written, newest| {
+            written.leases != newest.leases
+                || service.is_some_and(|id| !written.services.contains_key(&id))
+        });
     }
 
     /// Saves a view that is newer than the written one, if `is_needed(written, newest)`.
