@@ -98,6 +98,9 @@ pub const FLOW_ENCRYPTED: u8 = 1;
 /// [`Flow::flags`]: answers come back through the entry node, even if the service has direct server return.
 pub const FLOW_THROUGH_ENTRY_NODE: u8 = 2;
 
+/// [`Flow::flags`] of a [`FLOW_FORWARD`] flow to a VIP: the client has sent a TCP SYN, and has not acknowledged an answer.
+pub const FLOW_CONNECTING: u8 = 4;
+
 /// [`Flow::state`]: nothing came back yet.
 pub const STATE_NEW: u8 = 1;
 /// [`Flow::state`]: both sides have sent.

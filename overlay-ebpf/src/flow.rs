@@ -111,6 +111,14 @@ pub fn choice(key: &FlowKey, is_by_client: bool) -> u32 {
     }
 }
 
+/// A port in place of a client's own: unprivileged, and below those that Linux chooses by default.
+#[inline(always)]
+pub fn spare_port(random: u32) -> [u8; 2] {
+    const FIRST: u32 = 1024;
+    const END: u32 = 32_768;
+    ((FIRST + random % (END - FIRST)) as u16).to_be_bytes()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

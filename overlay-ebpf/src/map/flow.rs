@@ -19,7 +19,7 @@ static FLOW: HashMap<FlowKey, Flow> = HashMap::pinned(262_144, BPF_F_NO_PREALLOC
 #[map]
 static FLOW_NEW: LruHashMap<FlowKey, Flow> = LruHashMap::pinned(16384, 0);
 
-/// 1 once there was a flow. Most hosts balance sockets, not packets, and need no flow lookup for each packet.
+/// 1 once there was a flow. Until then, packets need no flow lookup.
 #[map]
 static FLOW_SEEN: Array<u32> = Array::pinned(1, 0);
 
@@ -45,8 +45,8 @@ pub(crate) struct Found {
 impl Found {
     #[inline(always)]
     pub(crate) fn flow(&self) -> &Flow {
-        // SAFETY: a valid entry. Programs on other CPUs may write `seen`, `state` and `peer` meanwhile, each in
-        // one piece; an entry of the LRU table may be given to another flow by then, which sends one
+        // SAFETY: a valid entry. Programs on other CPUs may write the fields that have a setter meanwhile,
+        // each in one piece; an entry of the LRU table may be given to another flow by then, which sends one
         // packet astray, as if it had been forgotten.
         unsafe { &*self.flow }
     }
@@ -77,6 +77,22 @@ impl Found {
         let place = unsafe { &raw mut (*self.flow).state };
         // SAFETY: as above; one byte.
         unsafe { place.write_volatile(state) };
+    }
+
+    #[inline(always)]
+    pub(crate) fn set_flags(&self, flags: u8) {
+        // SAFETY: as above.
+        let place = unsafe { &raw mut (*self.flow).flags };
+        // SAFETY: as above; one byte.
+        unsafe { place.write_volatile(flags) };
+    }
+
+    #[inline(always)]
+    pub(crate) fn set_partner_port(&self, port: [u8; 2]) {
+        // SAFETY: as above.
+        let place = unsafe { &raw mut (*self.flow).partner_port };
+        // SAFETY: as above. A reader may see half of it, which costs one SYN.
+        unsafe { place.write_volatile(port) };
     }
 }
 

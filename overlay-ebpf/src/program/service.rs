@@ -3,7 +3,7 @@
 
 use overlay_common::{
     endpoint::EndpointKey,
-    flow::{FLOW_FORWARD, FLOW_REVERSE, STATE_CLOSING, STATE_NEW},
+    flow::{FLOW_CONNECTING, FLOW_FORWARD, FLOW_REVERSE, STATE_CLOSING, STATE_NEW},
     reason::Reason,
     service::{Backend, VIP_BY_CLIENT, Vip},
     walk::Walk,
@@ -25,11 +25,14 @@ use super::{
     reassembly, refuse,
     traffic::{Outcome, count_outcome},
 };
-use crate::map::{
-    self,
-    flow::Found,
-    service::ATTEMPTS,
-    work::{Work, barrier},
+use crate::{
+    context,
+    map::{
+        self,
+        flow::Found,
+        service::ATTEMPTS,
+        work::{Work, barrier},
+    },
 };
 
 /// The next step for a packet to an address that no endpoint and no route has.
@@ -107,6 +110,10 @@ fn balance_here(frame: &mut TcFrame, work: &mut Work) -> Result<Balanced, Reason
     }
 
     // Point of no return.
+    let port = work.reverse_key.destination_port;
+    if port != work.key.source_port {
+        nat::port(frame, &work.transport, Side::Source, port)?;
+    }
     address_to_task(frame, work)
 }
 
@@ -249,7 +256,11 @@ fn reverse_flow(work: &mut Work) {
     if !work.flow.partner.is_unspecified() {
         work.flow.partner = work.key.source;
     }
+    if work.flow.partner_port != [0; 2] {
+        work.flow.partner_port = work.key.source_port;
+    }
     work.flow.port = work.key.destination_port;
+    work.flow.flags = 0;
     work.flow.kind = FLOW_REVERSE;
 }
 
@@ -258,7 +269,7 @@ fn reverse_flow(work: &mut Work) {
 fn is_taken(work: &Work) -> bool {
     map::flow::find(&work.reverse_key).is_some_and(|found| {
         let other = found.flow();
-        other.address != work.key.destination
+        (other.address != work.key.destination || other.partner_port != [0; 2])
             && other.state != STATE_CLOSING
             && live(work.vni, other.backend).is_some()
     })
@@ -269,6 +280,8 @@ fn is_taken(work: &Work) -> bool {
 fn remember(flags: u8, work: &mut Work) {
     if flags & (Tcp::FIN | Tcp::RST) != 0 {
         work.flow.state = STATE_CLOSING;
+    } else if transport::is_start(flags) {
+        work.flow.flags = FLOW_CONNECTING;
     }
     map::flow::remember(&work.key, &work.flow);
     // If a task calls itself with the same port at both ends, both directions have one key.
@@ -281,6 +294,10 @@ fn remember(flags: u8, work: &mut Work) {
 /// Updates a known flow with a packet.
 #[inline(never)]
 fn update_flow(found: Found, flags: u8, work: &mut Work) {
+    // The client refuses a packet of another connection, and goes on.
+    if flags & Tcp::RST != 0 && found.flow().partner_port != [0; 2] && is_connecting(&found) {
+        return;
+    }
     // A task that calls itself sends both directions to the virtual address.
     let direction = if found.flow().kind == FLOW_FORWARD {
         Direction::Forward
@@ -288,6 +305,9 @@ fn update_flow(found: Found, flags: u8, work: &mut Work) {
         Direction::Reverse
     };
     if found.is_new && direction == Direction::Forward && work.reverse_key != work.key {
+        if flags & Tcp::SYN == 0 {
+            found.set_flags(0);
+        }
         copy(found.flow(), &mut work.flow);
         reverse_flow(work);
         flow::remember_missing(&work.reverse_key, &work.flow);
@@ -414,20 +434,55 @@ fn restore_answer(frame: &mut TcFrame, work: &mut Work, answer: &mut Answer) -> 
         flow::forget_both(&work.key, &work.reverse_key);
         return Ok(());
     }
-    flow::expect_fragments(frame, &ports, work)?;
-    flow::progress(
-        &found,
-        Direction::Reverse,
-        flags,
-        &work.key,
-        &work.reverse_key,
-    );
+    if flags & (Tcp::SYN | Tcp::RST) == 0
+        && found.flow().state == STATE_NEW
+        && let Some(forward) = map::flow::find(&work.reverse_key)
+        && is_connecting(&forward)
+    {
+        // No answer to the SYN: it belongs to a direct connection from the same port. From the VIP, it makes the client
+        // send a reset and repeat its SYN at once. Both must have another port.
+        if !change_port(&forward, work) {
+            return Ok(());
+        }
+    } else {
+        flow::expect_fragments(frame, &ports, work)?;
+        flow::progress(
+            &found,
+            Direction::Reverse,
+            flags,
+            &work.key,
+            &work.reverse_key,
+        );
+    }
 
     // Point of no return.
     let address = &work.reverse_key.destination;
     nat::address(frame, &work.transport, Side::Source, address)?;
+    let port = work.reverse_key.source_port;
+    if port != work.key.destination_port {
+        nat::port(frame, &work.transport, Side::Destination, port)?;
+    }
     *answer = Answer::Restored;
     Ok(())
+}
+
+#[inline(always)]
+fn is_connecting(forward: &Found) -> bool {
+    forward.flow().flags & FLOW_CONNECTING != 0 && forward.flow().state == STATE_NEW
+}
+
+/// Gives a flow another client port, unless that is taken, too. `work.key` is that of its answers.
+#[inline(always)]
+fn change_port(forward: &Found, work: &mut Work) -> bool {
+    let former = work.key.destination_port;
+    map::flow::forget(&work.key);
+    work.key.destination_port = keys::spare_port(context::random());
+    let is_free = map::flow::find(&work.key).is_none();
+    if is_free {
+        forward.set_partner_port(work.key.destination_port);
+    }
+    work.key.destination_port = former;
+    is_free
 }
 
 /// Rewrites an ICMP error about a packet that the container sent to a virtual address, so that it quotes what the

@@ -1,8 +1,14 @@
 //! A container sees nothing of a service but its virtual IP.
 
-use overlay_tests::{Service, process, service::UdpTask, traffic::UdpServer};
+use std::{
+    io::{self, Read as _, Write as _},
+    net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener, TcpStream},
+};
 
-use super::{BLUE, Member, PORT, answer, answerer, eventually, socket, swarm};
+use overlay_tests::{Service, process, service::UdpTask, traffic::UdpServer};
+use socket2::{Domain, Socket, Type};
+
+use super::{BLUE, Member, PORT, TIMEOUT, answer, answerer, eventually, socket, swarm};
 
 #[test]
 fn a_connected_udp_socket_goes_on_with_the_next_task() {
@@ -43,4 +49,46 @@ fn a_containers_own_rules_see_the_virtual_ip() {
 
     eventually("an answer", || answerer(client.namespace(), vip).is_some());
     assert_eq!(answerer(client.namespace(), task.v4()), None);
+}
+
+fn connect_from(port: u16, to: IpAddr) -> io::Result<TcpStream> {
+    let socket = Socket::new(Domain::IPV4, Type::STREAM, None)?;
+    socket.set_reuse_address(true)?;
+    socket.bind(&SocketAddr::from((Ipv4Addr::UNSPECIFIED, port)).into())?;
+    socket.connect_timeout(&SocketAddr::new(to, PORT).into(), TIMEOUT)?;
+    Ok(socket.into())
+}
+
+#[test]
+fn a_connection_to_the_virtual_ip_leaves_a_direct_one_from_the_same_port_alone() {
+    let swarm = swarm(&["a", "b"], &[]);
+    let service = Service::create(&swarm, "web", &["--network", BLUE]).expect("a service");
+    let task = Member::new(&swarm, 0, "task", &["--service", "web"]);
+    let _server = UdpServer::start(task.namespace(), PORT, "task").expect("a server");
+    let listener = task.namespace().run(|| TcpListener::bind(("::", PORT)));
+    let listener = listener.expect("the namespace").expect("a listener");
+    let vip = service.vip(0, BLUE).expect("a VIP").ip();
+
+    for (place, name) in [(0, "near"), (1, "far")] {
+        let client = Member::new(&swarm, place, name, &[]);
+        eventually("an answer", || answerer(client.namespace(), vip).is_some());
+
+        let connections = [task.v4(), vip].map(|to| {
+            let near = client.namespace().run(|| connect_from(40_000, to));
+            let near = near.expect("the namespace").expect("a connection");
+            let (far, sender) = listener.accept().expect("its other end");
+            assert_eq!(sender.ip().to_canonical(), client.v4());
+            (near, far)
+        });
+
+        for (byte, (near, far)) in (0..).zip(&connections) {
+            for (mut from, mut to) in [(near, far), (far, near)] {
+                let mut received = [0xff];
+                to.set_read_timeout(Some(TIMEOUT)).expect("a timeout");
+                from.write_all(&[byte]).expect("sent");
+                to.read_exact(&mut received).expect("received");
+                assert_eq!(received, [byte], "{name}");
+            }
+        }
+    }
 }
