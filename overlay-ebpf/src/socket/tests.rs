@@ -249,8 +249,9 @@ fn dns_is_redirected_to_the_node_if_there_is_a_gateway() {
 
     let open = decide(&world, &namespace(&[BLUE]), &dns_query);
     assert_eq!(open, Decision::Dns);
-    assert_eq!(to_dns(false).address, NODE_DNS);
-    assert_eq!(to_dns(true).address, dns_query.address);
+    let server = |is_agent_inside| redirected(Decision::Redirect(to_dns(is_agent_inside)));
+    assert_eq!(server(false), (NODE_DNS, DNS_PORT));
+    assert_eq!(server(true), (dns_query.address, 47_053_u16.to_be_bytes()));
 
     let other_port = request(dns_query.address, PORT, 0);
     assert_eq!(
