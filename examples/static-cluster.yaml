@@ -1,7 +1,7 @@
 # A cluster without managers. Copy this file to /etc/overlay/agent.yaml on the hosts a and b, and restart their agents:
 #
-#   a# overlay run --network blue --ip 10.1.0.10 -- python3 -m http.server
-#   b# overlay run --network blue -- curl http://10.1.0.10:8000
+#   a# overlay run --network blue --ip 10.1.0.10 -- sleep 600
+#   b# overlay run --network blue -- ping -c 1 10.1.0.10
 #
 # Each host takes the addresses of its containers from its own blocks.
 cluster:

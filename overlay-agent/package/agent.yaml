@@ -16,7 +16,7 @@
 #datapath:
 #  encap: auto                   # `native`: in eBPF; `device`: with the kernel's VXLAN device
 #  attach: auto                  # `tcx` or `clsact`
-#  interfaces: veth              # `netkit`: faster, requires Linux 6.12; `auto`: netkit if supported
+#  interfaces: veth              # `netkit`: requires Linux 6.12; `auto`: netkit if supported
 #  port: 4789                    # VXLAN UDP port; a swarm uses its own setting
 #  limits:                       # eBPF map sizes, in entries
 #    endpoints: 16384
@@ -50,6 +50,7 @@
 #encryption:
 #  mark: 0xe5000000              # highest byte of packet marks, reserved for the agent
 #  keys: managed                 # `external`: another program creates xfrm states
+#  force_udp: false              # carry ESP in UDP, also without NAT
 
 #dns:
 #  enabled: true

@@ -24,3 +24,4 @@ mod upkeep;
 
 pub use process::{Extent, Uninstalled, enable_plugin, log, run, uninstall};
 pub use standalone::StandaloneDatapath;
+pub use swarm::{HOLD_ESP_PORT, hold_esp_port};

@@ -41,6 +41,7 @@ pub(crate) fn attachment(number: u8) -> Attachment {
         encrypted: false,
         is_dockers: false,
         is_unchecked: false,
+        policy: overlay_model::policy::EndpointPolicy::default(),
         groups: [].into(),
         transit: None,
     }

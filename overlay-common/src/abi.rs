@@ -16,10 +16,12 @@ pub mod program {
     pub const FROM_HOST: &str = "from_host";
     /// TC ingress of the host end of the pair to the DNS server's namespace.
     pub const FROM_DNS: &str = "from_dns";
-    /// TC egress of the underlay device, while anything is encrypted.
+    /// TC egress of the host's Ethernet devices.
     pub const TO_UNDERLAY: &str = "to_underlay";
     /// TC ingress of a device without Ethernet headers, such as a VPN's.
     pub const FROM_LAYER3: &str = "from_layer3";
+    /// TC egress of the host end of an endpoint that has a policy.
+    pub const TO_CONTAINER: &str = "to_container";
     /// XDP on the underlay device, where its driver can.
     pub const XDP_UNDERLAY: &str = "xdp_underlay";
 
@@ -47,7 +49,7 @@ pub mod program {
     pub const RELEASE: &str = "sock_release";
 
     /// The traffic control (TC) programs, in the order in which they are loaded.
-    pub const ALL: [&str; 7] = [
+    pub const ALL: [&str; 8] = [
         FROM_CONTAINER,
         FROM_UNDERLAY,
         FROM_TUNNEL,
@@ -55,6 +57,7 @@ pub mod program {
         FROM_DNS,
         TO_UNDERLAY,
         FROM_LAYER3,
+        TO_CONTAINER,
     ];
     /// The socket programs, which not every kernel supports.
     pub const SOCKET: [&str; 11] = [
@@ -160,9 +163,35 @@ pub mod map {
     pub const MEMBERSHIP: &str = "MEMBERSHIP";
     /// Ring buffer of `u64` cookies: namespaces that have asked 127.0.0.11 while the agent did not listen there.
     pub const DNS_WANTED: &str = "DNS_WANTED";
+    /// Index 0 → `u32`: changes after each write to a table, which empties the flow cache.
+    pub const CACHE_EPOCH: &str = "CACHE_EPOCH";
+    /// Hash of two ports → `u32`: changes when a flow with these ports begins or ends.
+    pub const FLOW_EPOCH: &str = "FLOW_EPOCH";
+    /// Index → `u64`: one bit for each port, which is set if the port may be published.
+    pub const PORT_BITS: &str = "PORT_BITS";
+    /// Hash of an outside address and port → `u32`: the second in which a container last talked to it.
+    pub const CONTACTED: &str = "CONTACTED";
+    /// `FlowKey` → `Liberal`: busy TCP connections to the outside. The agent removes those that have ended.
+    pub const LIBERAL: &str = "LIBERAL";
+    /// Ring buffer of `FlowKey`: entries of `LIBERAL` that wait for the agent.
+    pub const LIBERAL_WANTED: &str = "LIBERAL_WANTED";
+    /// `u32` interface index → `Policy`.
+    pub const POLICY: &str = "POLICY";
+    /// `EndpointKey` → `Identity`, in the networks in which an endpoint of this node has a policy.
+    pub const IDENTITY: &str = "IDENTITY";
+    /// `RuleKey` → `u64` set of ports.
+    pub const RULE: &str = "RULE";
+    /// `PortsKey` → 1.
+    pub const RULE_PORTS: &str = "RULE_PORTS";
+    /// `SessionKey` → `Session`: open connections of endpoints with a policy; the agent removes old ones.
+    pub const SESSION: &str = "SESSION";
+    /// `SessionKey` → `Session`: those that begin or end; new ones replace the oldest.
+    pub const SESSION_NEW: &str = "SESSION_NEW";
+    /// `LogKey` → `LogEntry`: the connections of endpoints with a policy, summed up.
+    pub const FLOW_LOG: &str = "FLOW_LOG";
 
     /// Every map of the object that is pinned.
-    pub const ALL: [&str; 39] = [
+    pub const ALL: [&str; 52] = [
         ENDPOINT,
         INTERFACE,
         ROUTE,
@@ -202,6 +231,19 @@ pub mod map {
         LISTENER,
         MEMBERSHIP,
         DNS_WANTED,
+        CACHE_EPOCH,
+        FLOW_EPOCH,
+        PORT_BITS,
+        CONTACTED,
+        LIBERAL,
+        LIBERAL_WANTED,
+        POLICY,
+        IDENTITY,
+        RULE,
+        RULE_PORTS,
+        SESSION,
+        SESSION_NEW,
+        FLOW_LOG,
     ];
 }
 

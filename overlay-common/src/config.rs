@@ -33,7 +33,7 @@ shared! {
         pub kernel_vxlan: u16,
         /// 1 if containers' sockets are redirected from virtual addresses to tasks, else 0.
         pub container_sockets: u16,
-        /// Zero.
-        pub _reserved: [u8; 2],
+        /// How long an entry of the flow cache is used, in the kernel's ticks (jiffies); 0: not at all.
+        pub cache_ticks: u16,
     }
 }

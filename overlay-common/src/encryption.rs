@@ -18,6 +18,11 @@ pub const ESP_BLOCK: u32 = 4;
 /// The pad length and next header fields, which ESP encrypts as well.
 pub const ESP_TRAILER: u32 = 2;
 
+/// The UDP port of ESP between nodes that cannot exchange it directly (RFC 3948).
+pub const ESP_PORT: u16 = 4500;
+/// Bytes that UDP adds to it.
+pub const UDP_OVERHEAD: u32 = 8;
+
 /// The mark that asks for encryption, where `ours` is our part.
 #[inline(always)]
 pub const fn outbound(ours: u32) -> u32 {

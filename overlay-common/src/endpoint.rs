@@ -37,8 +37,8 @@ pub const ENDPOINT_ENCRYPTED: u16 = 2;
 /// [`Endpoint::flags`]: it has no source check, so it may have announced another Ethernet address.
 pub const ENDPOINT_UNCHECKED: u16 = 4;
 
-/// [`Endpoint::flags`]: a process captures at its host end, so its packets must pass there.
-pub const ENDPOINT_CAPTURED: u16 = 8;
+/// [`Endpoint::flags`]: its packets must pass its host end, because it has a policy or a process captures there.
+pub const ENDPOINT_PASSES_HOST_END: u16 = 8;
 
 /// Bits of [`Endpoint::flags`] with a number that is made of the key.
 const KEY_BITS: u16 = 0xfff0;

@@ -44,6 +44,8 @@ pub enum Hook {
     XdpUnderlay = 6,
     /// `from_layer3`
     FromLayer3 = 7,
+    /// `to_container`
+    ToContainer = 8,
 }
 
 impl Hook {
@@ -58,6 +60,7 @@ impl Hook {
             5 => program::TO_UNDERLAY,
             6 => program::XDP_UNDERLAY,
             7 => program::FROM_LAYER3,
+            8 => program::TO_CONTAINER,
             _ => "unknown",
         }
     }

@@ -32,3 +32,9 @@ pub const INTERFACE_ENCRYPTED: u16 = 1;
 
 /// [`Interface::flags`]: it may also send from addresses that belong to nobody else.
 pub const INTERFACE_UNCHECKED: u16 = 2;
+
+/// [`Interface::flags`]: it has an entry in `POLICY`, or is about to get one.
+pub const INTERFACE_POLICY: u16 = 4;
+
+/// [`Interface::flags`]: only its policy needs its packets at the host end, so allowed flows may skip that.
+pub const INTERFACE_SHORTCUT: u16 = 8;

@@ -10,6 +10,7 @@ mod shared;
 
 pub mod abi;
 pub mod address;
+pub mod cache;
 pub mod config;
 pub mod encryption;
 pub mod endpoint;
@@ -19,6 +20,7 @@ pub mod interface;
 pub mod network;
 pub mod node;
 pub mod peer;
+pub mod policy;
 pub mod reason;
 pub mod route;
 pub mod service;

@@ -18,8 +18,8 @@ shared! {
         pub mtu: u32,
         /// One of the `ENCAP_` numbers.
         pub encap: u32,
-        /// Zero.
-        pub _reserved: u32,
+        /// Bytes between the outer IP header and ESP: those of a UDP header, or 0.
+        pub before_esp: u32,
     }
 
     /// Key: a peer's address, and a device on which the programs accept its packets.

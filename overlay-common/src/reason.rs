@@ -134,6 +134,11 @@ reasons! {
     /// A packet of an encrypted network was about to leave unencrypted.
     Unencrypted = 82, "unencrypted", "a packet in an encrypted network was about to be sent unencrypted because the kernel's xfrm policies are \
          missing; run `overlay audit` to restore them";
+    /// No rule allows the packet.
+    Forbidden = 90, "forbidden", "allow-from or allow-to does not allow the connection; run `overlay flows` to list these, and `overlay explain` \
+         for the reason";
+    /// The rules cannot be applied yet.
+    RulesPending = 91, "rules-pending", "a container has just started, and its name or its rules are not known yet; TCP tries again after a second";
 }
 
 /// Entries of the per-CPU counter array, with spare capacity for more reasons.

@@ -42,6 +42,11 @@ pub fn decapsulate(outer: u8, inner: u8) -> EcnAction {
     }
 }
 
+#[inline(always)]
+pub fn is_congested(class: u8) -> bool {
+    class & MASK == CE
+}
+
 /// A traffic class with congestion marked.
 #[inline(always)]
 pub fn marked(class: u8) -> u8 {

@@ -8,6 +8,7 @@
 pub mod admission;
 pub mod answer;
 pub mod budget;
+pub mod cache;
 pub mod checksum;
 pub mod copy;
 pub mod ecn;
@@ -28,6 +29,7 @@ pub mod sctp;
 pub mod side;
 pub mod socket;
 pub mod switch;
+pub mod ticket;
 pub mod time_exceeded;
 pub mod too_big;
 pub mod transport;

@@ -15,7 +15,7 @@ use aya_ebpf::{
     macros::{cgroup_sock, cgroup_sock_addr, classifier, xdp},
     programs::{SockAddrContext, SockContext, TcContext, XdpContext},
 };
-use overlay_common::{event::Hook, reason::Reason};
+use overlay_common::{event::Hook, policy::MARK_PUBLISHED, reason::Reason, walk::Walk};
 use overlay_ebpf::{
     frame::Frame,
     verdict::{Delivery, Early, Verdict},
@@ -24,7 +24,13 @@ use overlay_ebpf::{
 use crate::{
     context::{Action, Allowed, Buffer, Skb, Sock},
     map::counter,
-    program::{TcFrame, report, socket, traffic},
+    program::{
+        TcFrame,
+        cache::{self, Glance},
+        report, socket,
+        to_container::Outcome,
+        traffic,
+    },
 };
 
 /// The next program, then the kernel.
@@ -33,17 +39,36 @@ const TC_ACT_UNSPEC: Action = -1;
 /// What a container sends: TC ingress of the host end of its veth pair, or the far end of its netkit pair.
 #[classifier]
 fn from_container(context: TcContext) -> Action {
-    run(
-        context,
-        Hook::FromContainer,
-        program::from_container::decide,
-    )
+    run(context, Hook::FromContainer, |frame| {
+        let glance = cache::at_container(frame);
+        cache::or_else(frame, glance, program::from_container::decide)
+    })
+}
+
+/// TC egress of the host end of an endpoint that has a policy.
+#[classifier]
+fn to_container(context: TcContext) -> Action {
+    let mut frame = Frame(Skb::new(context));
+    match program::to_container::decide(&mut frame) {
+        Outcome::Deliver => TC_ACT_UNSPEC,
+        Outcome::Return => context::receive(frame.0.ifindex()),
+        Outcome::Drop => TC_ACT_SHOT,
+    }
 }
 
 /// TC ingress of the underlay device.
 #[classifier]
 fn from_underlay(context: TcContext) -> Action {
-    run(context, Hook::FromUnderlay, program::from_underlay::decide)
+    run(
+        context,
+        Hook::FromUnderlay,
+        |frame| match cache::at_underlay(frame) {
+            Glance::NotOurs => Ok(Verdict::PASS),
+            glance @ (Glance::Unusual | Glance::Plain | Glance::Tunnelled) => {
+                cache::or_else(frame, glance, program::from_underlay::decide)
+            }
+        },
+    )
 }
 
 /// TC ingress of the collect-metadata vxlan device.
@@ -64,7 +89,7 @@ fn from_dns(context: TcContext) -> Action {
     run(context, Hook::FromHost, program::from_host::decide::<true>)
 }
 
-/// TC egress of the underlay device, while anything is encrypted.
+/// TC egress of the host's Ethernet devices.
 #[classifier]
 fn to_underlay(context: TcContext) -> Action {
     run(context, Hook::ToUnderlay, program::to_underlay::decide)
@@ -174,7 +199,7 @@ fn run(
     let mut frame = Frame(Skb::new(context));
     let length = frame.0.length();
     match decide(&mut frame) {
-        Ok(verdict) => carry_out(&frame, verdict, hook, length),
+        Ok(verdict) => carry_out(&mut frame, verdict, hook, length),
         Err(reason) => {
             report::drop(&frame, reason, hook, length);
             TC_ACT_SHOT
@@ -183,7 +208,7 @@ fn run(
 }
 
 #[inline(always)]
-fn carry_out(frame: &TcFrame, verdict: Verdict, hook: Hook, length: u32) -> Action {
+fn carry_out(frame: &mut TcFrame, verdict: Verdict, hook: Hook, length: u32) -> Action {
     let is_from_here = hook == Hook::FromContainer;
     let ifindex = verdict.ifindex;
     if let Some(walk) = verdict.walk {
@@ -210,6 +235,9 @@ fn carry_out(frame: &TcFrame, verdict: Verdict, hook: Hook, length: u32) -> Acti
             if verdict.delivery == Delivery::RedirectPeer && frame.0.was_received() {
                 context::redirect_peer(ifindex)
             } else {
+                if matches!(verdict.walk, Some(Walk::Published | Walk::MeshDelivered)) {
+                    frame.0.set_mark(MARK_PUBLISHED);
+                }
                 // A packet that is sent out of the host end arrives at the container's end.
                 context::redirect(ifindex)
             }

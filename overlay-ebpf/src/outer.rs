@@ -49,6 +49,44 @@ pub struct Encapsulation {
     pub identification: u16,
 }
 
+/// What differs between the outer headers of two packets to one endpoint.
+#[derive(Clone, Copy, Debug)]
+pub struct Variation {
+    /// As in [`Encapsulation`].
+    pub length: u32,
+    pub class: u8,
+    pub source_port: u16,
+}
+
+impl Variation {
+    /// Turns the headers of an earlier packet into those of this one.
+    #[inline(always)]
+    pub fn apply_v4(self, identification: u16, outer: &mut OuterV4) {
+        outer.ip.tos = ecn::encapsulate(self.class);
+        outer.ip.total_length = length_field(self.length + 36);
+        outer.ip.identification = U16::new(identification);
+        outer.ip.checksum = U16::ZERO;
+        outer.ip.checksum = U16::new(Checksum::default().over(outer.ip.as_bytes()).finish());
+        self.apply_udp(&mut outer.udp);
+    }
+
+    /// The same on IPv6. The flow label contains `secret`.
+    #[inline(always)]
+    pub fn apply_v6(self, secret: u32, outer: &mut OuterV6) {
+        let class = u32::from(ecn::encapsulate(self.class));
+        let label = flow_label(secret, self.source_port);
+        outer.ip.version_class_label = U32::new(6 << 28 | class << 20 | label);
+        outer.ip.payload_length = length_field(self.length + 16);
+        self.apply_udp(&mut outer.udp);
+    }
+
+    #[inline(always)]
+    fn apply_udp(self, udp: &mut Udp) {
+        udp.source = U16::new(self.source_port);
+        udp.length = length_field(self.length + 16);
+    }
+}
+
 impl Encapsulation {
     /// Writes the headers for a peer on IPv4. `mac` replaces the inner destination.
     #[inline(always)]

@@ -19,7 +19,17 @@ pub const GSO_BY_FRAGS: u32 = 0xffff;
 /// What every path carries to a peer on IPv6: the largest inner layer-3 packet, bytes (RFC 8200, 5).
 #[inline(always)]
 pub fn least_inner_mtu(protection: Protection) -> u32 {
-    inner_mtu(false, 1280, protection)
+    inner_mtu(false, 1280 - encryption::UDP_OVERHEAD, protection)
+}
+
+/// Largest inner layer-3 packet for a peer, bytes. `outer`: MTU of the path.
+#[inline(always)]
+pub fn to_peer(peer: &peer::Peer, outer: u32, protection: Protection) -> u32 {
+    let outer = match protection {
+        Protection::Plain => outer,
+        Protection::Encrypted => outer.saturating_sub(peer.before_esp),
+    };
+    inner_mtu(peer.remote.is_v4(), outer, protection)
 }
 
 /// Largest inner layer-3 packet for a peer on IPv4 or IPv6, bytes. `outer`: MTU of the path.

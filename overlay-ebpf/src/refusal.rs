@@ -112,21 +112,31 @@ pub fn unreachable_v4(
     ethernet: &Ethernet,
     ip: &Ipv4,
     start: &[u8; 8],
+    is_forbidden: bool,
     answer: &mut DestinationUnreachable,
 ) {
     let code = match ip.protocol {
         PROTOCOL_UDP => 3,
         PROTOCOL_SCTP => 2,
+        _ if is_forbidden => 13,
         _ => 1,
     };
     error_v4(ethernet, ip, start, [3, code], 0, answer);
 }
 
-/// Refuses an IPv6 packet: "port unreachable" for UDP and SCTP, "address unreachable" for the rest.
+/// Refuses an IPv6 packet: "port unreachable" for UDP and SCTP, for the rest "administratively prohibited" or
+/// "address unreachable".
 #[inline(always)]
-pub fn unreachable_v6(ethernet: &Ethernet, ip: &Ipv6, start: &[u8; 8], answer: &mut PacketTooBig) {
+pub fn unreachable_v6(
+    ethernet: &Ethernet,
+    ip: &Ipv6,
+    start: &[u8; 8],
+    is_forbidden: bool,
+    answer: &mut PacketTooBig,
+) {
     let code = match ip.next_header {
         PROTOCOL_UDP | PROTOCOL_SCTP => 4,
+        _ if is_forbidden => 1,
         _ => 3,
     };
     error_v6(ethernet, ip, start, [1, code], 0, answer);
@@ -216,11 +226,31 @@ mod tests {
 
     #[test]
     fn every_protocol_gets_the_error_that_it_understands() {
-        for (protocol, v4_code, v6_code) in [(17, 3, 4), (132, 2, 4), (1, 1, 3), (47, 1, 3)] {
+        let cases = [
+            (17, false, 3, 4),
+            (132, false, 2, 4),
+            (1, false, 1, 3),
+            (47, false, 1, 3),
+            (17, true, 3, 4),
+            (1, true, 13, 1),
+        ];
+        for (protocol, is_forbidden, v4_code, v6_code) in cases {
             let mut v4 = DestinationUnreachable::new_zeroed();
-            unreachable_v4(&ETHERNET, &ipv4(protocol, 60), &[1; 8], &mut v4);
+            unreachable_v4(
+                &ETHERNET,
+                &ipv4(protocol, 60),
+                &[1; 8],
+                is_forbidden,
+                &mut v4,
+            );
             let mut v6 = PacketTooBig::new_zeroed();
-            unreachable_v6(&ETHERNET, &ipv6(protocol, 60), &[1; 8], &mut v6);
+            unreachable_v6(
+                &ETHERNET,
+                &ipv6(protocol, 60),
+                &[1; 8],
+                is_forbidden,
+                &mut v6,
+            );
 
             assert_eq!((v4.kind, v4.code, v4.mtu.get()), (3, v4_code, 0));
             assert_eq!((v6.kind, v6.code, v6.mtu.get()), (1, v6_code, 0));

@@ -4,7 +4,7 @@
 //! A report is accepted if it quotes a packet that this node has sent to a peer. The flow labels of these packets
 //! contain a secret number, so only who has seen one can make a report.
 
-use overlay_common::address::Address;
+use overlay_common::{address::Address, encryption::ESP_PORT};
 
 use crate::{
     frame::{Bytes, Frame},
@@ -53,6 +53,8 @@ pub fn read<B: Bytes>(
     let [high, low, to @ ..] = report.original_start;
     let source_port = match quoted.next_header {
         PROTOCOL_UDP if to[..2] == port.to_be_bytes() => u16::from_be_bytes([high, low]),
+        // Behind address translation, the peer may have any port.
+        PROTOCOL_UDP if [high, low] == ESP_PORT.to_be_bytes() => 0,
         PROTOCOL_ESP => 0,
         _ => return None,
     };
@@ -132,8 +134,9 @@ mod tests {
         let native = report(17, [40000, PORT], flow_label(SECRET, 40000));
         let by_the_kernel = report(17, [40000, PORT], flow_label(SECRET, 0));
         let encrypted = report(50, [0x1234, 0x5678], flow_label(SECRET, 0));
+        let in_udp = report(17, [ESP_PORT, 61000], flow_label(SECRET, 0));
 
-        for report in [native, by_the_kernel, encrypted] {
+        for report in [native, by_the_kernel, encrypted, in_udp] {
             assert_eq!(read_from(&report), expected);
         }
     }

@@ -60,7 +60,7 @@ pub fn outer_v4<B: Bytes>(frame: &Frame<B>, local: [u8; 4], port: u16) -> Result
     if ip.is_fragment() {
         return Ok(Outer::KernelOnly);
     }
-    vxlan_header::<B, { INNER_V4 - 8 }>(frame, Address::from_v4(ip.source), ip.tos)
+    vxlan_header::<B, { INNER_V4 - 8 }>(frame, udp, Address::from_v4(ip.source), ip.tos)
 }
 
 /// Reads the outer headers of an IPv6 packet. Packets with extension headers, also fragments, are left to the kernel.
@@ -78,16 +78,22 @@ pub fn outer_v6<B: Bytes>(frame: &Frame<B>, local: [u8; 16], port: u16) -> Resul
     if udp.destination.get() != port {
         return Ok(Outer::NotOurs);
     }
-    vxlan_header::<B, { INNER_V6 - 8 }>(frame, Address::from_v6(ip.source), ip.traffic_class())
+    vxlan_header::<B, { INNER_V6 - 8 }>(frame, udp, Address::from_v6(ip.source), ip.traffic_class())
 }
 
 #[inline(always)]
 fn vxlan_header<B: Bytes, const AT: usize>(
     frame: &Frame<B>,
+    udp: &Udp,
     source: Address,
     class: u8,
 ) -> Result<Outer, Reason> {
-    let vxlan = frame.header::<Vxlan>(AT)?;
+    let vxlan = match frame.header::<Vxlan>(AT) {
+        Ok(vxlan) => vxlan,
+        // With empty datagrams, the agents test whether ESP arrives.
+        Err(_) if udp.length.get() == size_of::<Udp>() as u16 => return Ok(Outer::NotOurs),
+        Err(reason) => return Err(reason),
+    };
     if vxlan.flags & Vxlan::VNI_VALID == 0 {
         return Err(Reason::Malformed);
     }

@@ -75,6 +75,12 @@ impl Verdict {
         Self::new(Delivery::Redirect, ifindex, Some(walk))
     }
 
+    /// Out of a device whose program counts it.
+    #[inline(always)]
+    pub fn uncounted(ifindex: u32) -> Self {
+        Self::new(Delivery::Redirect, ifindex, None)
+    }
+
     /// Back to the start, at a device. Not counted yet.
     #[inline(always)]
     pub fn receive(ifindex: u32) -> Self {

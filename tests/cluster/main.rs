@@ -20,6 +20,7 @@ mod maps;
 mod metrics;
 mod names;
 mod partition;
+mod policies;
 mod published;
 mod refusals;
 mod relocation;

@@ -53,6 +53,35 @@ fn await_interfaces(container: &Container, count: usize) {
 }
 
 #[test]
+fn a_port_of_mode_host_belongs_to_one_service_on_each_node() {
+    let swarm = Swarm::start(&["a", "b"], 1).expect("a swarm");
+    swarm.network("blue", &[]).expect("a network");
+    for name in ["old", "new"] {
+        let port = "published=8080,target=80,mode=host";
+        let create = [
+            "service",
+            "create",
+            "--name",
+            name,
+            "--network",
+            "blue",
+            "-p",
+            port,
+        ];
+        swarm[0].overlay(&create).expect("a service");
+    }
+    let first = task(&swarm, 0, "old", "first");
+
+    let run = ["run", "--service", "new", "--", "true"];
+    let message = "port 8080/tcp of this node is in use by task first of service old";
+    refused(&swarm, 0, &run, message);
+
+    swarm[1].overlay(&run).expect("a task on another node");
+    first.detach_at_once(&swarm[0], "blue").expect("detached");
+    swarm[0].overlay(&run).expect("a task at the free port");
+}
+
+#[test]
 fn the_ingress_network_is_there_and_nobody_s_to_join() {
     let swarm = Swarm::start(&["a", "b"], 1).expect("a swarm");
 

@@ -200,6 +200,7 @@ impl Scene {
             about: named(about, caller.host),
             is_down: about != caller.name,
             claim: Claim {
+                origin: overlay_model::policy::Origin::Plain,
                 vni: self.view.network("blue").expect("blue").network.vni,
                 address: self.containers[of].1,
                 endpoint: name.clone(),

@@ -12,6 +12,7 @@ mod deployed;
 mod examples;
 mod generated;
 mod observation;
+mod policies;
 mod scene;
 mod services;
 mod stack;
@@ -51,6 +52,14 @@ fn tests() -> Vec<(String, Test)> {
             Test::Plain(services::every_node_answers),
         ),
         ("the_example_runs", Test::Plain(examples::the_stack_runs)),
+        (
+            "policies_of_the_example",
+            Test::Plain(policies::the_example_isolates),
+        ),
+        (
+            "policies_as_suggested",
+            Test::Plain(policies::suggested_labels_leave_a_working_stack),
+        ),
         ("every_subnet", Test::Plain(addresses::every_subnet_works)),
     ];
     let usual = usual.map(|(name, test)| (format!("usual::{name}"), test));

@@ -1,5 +1,6 @@
 # The program of every container, and of the client outside. It answers at ports 80 to 82, HTTP and UDP, with its TASK
-# and the port. At the socket PROBES/TASK it takes questions, one a line, and returns a line of findings for each:
+# and the port; by HTTP also at the ports that the examples name.
+# At the socket PROBES/TASK it takes questions, one a line, and returns a line of findings for each:
 #   name NAME                        its IPv4 addresses
 #   address ADDRESS                  its name
 #   tcp|udp ADDRESS PORT COUNT       who answers there; it asks until COUNT different ones have
@@ -101,6 +102,8 @@ signal.signal(signal.SIGTERM, lambda *_: os._exit(0))
 for port in (80, 81, 82):
     start(accept, socket.create_server(("", port), backlog=512), answer_request)
     start(answer_packets, "", port, lambda _packet, _address, port: f"{TASK} {port}".encode())
+for port in (443, 587, 5432):
+    start(accept, socket.create_server(("", port)), answer_request)
 for address in os.environ.get("RESOLVERS", "").split():
     start(answer_packets, address, 53, resolve)
 if "PROBES" in os.environ:

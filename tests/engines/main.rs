@@ -10,6 +10,7 @@ mod labels;
 mod mistakes;
 mod names;
 mod networks;
+mod policies;
 mod ports;
 mod random;
 mod restarts;
@@ -52,6 +53,8 @@ const TESTS: &[Test] = tests![
     labels::a_label_publishes_ports_for_some_clients,
     labels::a_label_turns_the_source_check_off,
     labels::labels_on_a_manager_define_a_service,
+    policies::labels_say_who_may_talk_to_whom,
+    policies::a_container_is_closed_from_its_first_instruction,
     subnets::a_range_and_reserved_addresses_hold_on_every_host,
     subnets::containers_fill_several_subnets_of_one_family,
     subnets::free_subnets_have_the_requested_families_and_sizes,

@@ -208,7 +208,13 @@ fn a_removed_filter_or_discipline_comes_back() {
 
             let repaired = audit(&pair.a);
 
-            assert_eq!(repaired, [repair("link", "added")], "{removal:?}");
+            // The underlay has a filter for each direction.
+            let filters = 1 + usize::from(interface == "eth0" && removal[0] == "qdisc");
+            assert_eq!(
+                repaired,
+                vec![repair("link", "added"); filters],
+                "{removal:?}"
+            );
             assert_eq!(Traces::of(&pair.a).expect("traces"), before, "{removal:?}");
         }
     }
@@ -245,7 +251,12 @@ fn a_deleted_vxlan_device_whose_index_is_taken_gets_another() {
         format!("link delete {VXLAN}"),
         format!("link add squatter index {before} type bridge"),
     ];
+    // Otherwise the agent may be back at the index first.
+    let agent = pair.a.agent_pid().expect("an agent").to_string();
+    let signal = |name| pair.a.namespace().exec("kill", &[name, &agent]);
+    signal("-STOP").expect("stopped");
     pair.a.namespace().ip(&taken).expect("taken");
+    signal("-CONT").expect("continued");
 
     await_repairs(&pair.a, 1);
 

@@ -10,7 +10,7 @@ use overlay_tests::{
     traffic::{Capture, Cleartext, Form, ping},
 };
 
-use crate::scene::Inbox;
+use crate::{scene::Inbox, torrent::Torrent};
 
 const BLUE_VNI: u32 = 4096;
 const RED_VNI: u32 = 4097;
@@ -213,14 +213,26 @@ fn the_guard_stands_as_long_as_anything_is_encrypted() {
         let number = detail.split(' ').next().expect("a word");
         number.parse().expect("a number")
     };
-    let guarded = attached(&pair);
+    // Outside access needs the same program.
+    let plain = cluster::config(&pair.machines()[..2]).without_outside();
+    let encrypted = plain.clone().networks(networks()).external_keys();
+    let configure = |pair: &mut Pair, config: &StaticConfig| {
+        for host in [&mut pair.a, &mut pair.b] {
+            host.write_config(config).expect("written");
+            host.restart_agent().expect("restarted");
+        }
+    };
 
-    let plain = cluster::config(&pair.machines()[..2]);
-    for host in [&mut pair.a, &mut pair.b] {
-        host.write_config(&plain).expect("written");
-        host.restart_agent().expect("restarted");
-    }
+    configure(&mut pair, &plain);
+    let unguarded = attached(&pair);
+    let torrent = Torrent::start(
+        pair.one.namespace(),
+        pair.two.namespace(),
+        pair.targets()[0],
+        100,
+    );
+    configure(&mut pair, &encrypted);
 
-    assert_eq!(attached(&pair), guarded - 1);
-    pair.check_reach().expect("it is a plain network now");
+    assert_eq!(attached(&pair), unguarded + 1);
+    torrent.expect_stopped("its network is encrypted, and has no keys");
 }

@@ -1,6 +1,7 @@
 //! Real agents, real packets: hosts and containers made of network namespaces. Needs root.
 
 mod arrival;
+mod cache;
 mod commands;
 mod docker_addresses;
 mod drift;
@@ -29,6 +30,7 @@ mod service_manager;
 mod sockets;
 mod spoofing;
 mod sudden_end;
+mod torrent;
 mod traces;
 mod traffic;
 mod uninstall;

@@ -120,6 +120,19 @@ fn an_uninstalled_agent_can_be_started_again() {
 }
 
 #[test]
+fn a_data_directory_that_is_a_mount_point_stays() {
+    let idle = Idle::new();
+    let script = r#"mkdir -p "$1" && mount -t tmpfs none "$1" && "$0" --data-dir "$1" --run-dir "$2" uninstall && ls -A "$1""#;
+    let mut command = idle.host.namespace().command("unshare");
+    command
+        .args(["--mount", "sh", "-c", script])
+        .arg(&idle.host.binaries().agent);
+    command.args([idle.host.data_dir(), idle.host.run_dir()]);
+
+    assert_eq!(process::run(&mut command).expect("uninstalled"), "");
+}
+
+#[test]
 fn a_host_without_an_agent_has_nothing_to_uninstall() {
     let idle = Idle::with(|config| config.attach(Attach::Tcx));
     let before = Traces::of(&idle.host).expect("traces");

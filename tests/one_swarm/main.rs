@@ -3,6 +3,8 @@
 
 #![forbid(unsafe_code)]
 
+mod documents;
+
 use std::{
     env,
     net::IpAddr,

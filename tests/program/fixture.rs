@@ -21,6 +21,7 @@ use aya::{
 use overlay_common::{
     abi,
     address::Address,
+    cache::port_bit,
     config::Config,
     endpoint::{Endpoint, EndpointKey},
     interface::Interface,
@@ -29,6 +30,7 @@ use overlay_common::{
     peer::{ENCAP_DEVICE, ENCAP_NATIVE, Peer, PeerDeviceKey},
     reason::Reason,
     route::{self, BlockKey, Route},
+    service::{Port, PortKey},
     walk::{Count, Walk},
 };
 
@@ -106,6 +108,15 @@ impl Fixture {
 
     /// One whose table of established flows has `flows` entries.
     pub(crate) fn with_flows(flows: u32) -> Self {
+        Self::load(flows, u16::MAX)
+    }
+
+    /// One whose flow cache keeps nothing.
+    pub(crate) fn uncached() -> Self {
+        Self::load(1024, 0)
+    }
+
+    fn load(flows: u32, cache_ticks: u16) -> Self {
         let pins = pin_directory();
         let config = Config {
             local_ipv4: Address::from_v4(LOCAL_VTEP),
@@ -122,7 +133,7 @@ impl Fixture {
             earlier_flows: 0,
             kernel_vxlan: 0,
             container_sockets: 0,
-            _reserved: [0; 2],
+            cache_ticks,
         };
         let path = Path::new(env!("CARGO_MANIFEST_DIR"))
             .join("../overlay-agent/crates/datapath/bpf/overlay.o");
@@ -329,11 +340,35 @@ impl Fixture {
     where
         T: TryFrom<&'a mut aya::maps::Map, Error = aya::maps::MapError>,
     {
+        // As the agent does after a write.
+        let mut epochs: Array<_, u32> = self.map_unnoticed(abi::map::CACHE_EPOCH);
+        let epoch = epochs.get(&0, 0).expect("an epoch");
+        epochs.set(0, epoch.wrapping_add(1), 0).expect("set");
+        self.map_unnoticed(name)
+    }
+
+    /// A map whose changes leave the flow cache as it is.
+    pub(crate) fn map_unnoticed<'a, T>(&'a mut self, name: &str) -> T
+    where
+        T: TryFrom<&'a mut aya::maps::Map, Error = aya::maps::MapError>,
+    {
         self.object
             .map_mut(name)
             .expect(name)
             .try_into()
             .expect(name)
+    }
+
+    /// Adds an entry of `PORT`, as the agent does.
+    pub(crate) fn put_port(&mut self, key: PortKey, value: Port) {
+        let first = u16::from_be_bytes(key.port);
+        let mut words: Array<_, u64> = self.map(abi::map::PORT_BITS);
+        for (index, bit) in (first..=first + u16::from_be_bytes(key.following)).map(port_bit) {
+            let word = words.get(&index, 0).expect("a word");
+            words.set(index, word | bit, 0).expect("set");
+        }
+        let mut ports: HashMap<_, PortKey, Port> = self.map(abi::map::PORT);
+        ports.insert(key, value, 0).expect("insert");
     }
 
     fn fill(&mut self) {
@@ -393,7 +428,7 @@ impl Fixture {
             ifindex,
             mtu: 1500,
             encap,
-            _reserved: 0,
+            before_esp: 0,
         };
         let over_v6 = Peer {
             local: Address::from_v6(LOCAL_VTEP_V6),

@@ -1,7 +1,7 @@
 //! Packets from containers to the outside, and from the host to containers.
 
 use overlay_common::{
-    abi::program::{FROM_CONTAINER, FROM_HOST},
+    abi::program::{FROM_CONTAINER, FROM_DNS, FROM_HOST},
     network::GATEWAY_MAC,
     node::{DNS_IPV4, DNS_IPV6},
     reason::Reason,
@@ -324,8 +324,8 @@ fn every_drop_of_an_outgoing_packet_has_its_reason() {
         ("an extension header", routed, Reason::ExtensionHeaders),
         ("a link-local source", link_local, Reason::NoRoute),
         (
-            "a link-local address",
-            v4(CLIENT, [169, 254, 1, 1], (1, 2)),
+            "a link-local IPv6 address",
+            v6(CLIENT_V6, (0xfe80_u128 << 112 | 7).to_be_bytes(), (1, 2)),
             Reason::NoRoute,
         ),
         (
@@ -358,7 +358,7 @@ fn every_drop_of_an_incoming_packet_has_its_reason() {
         FROM_HOST,
         &from_host(&v4(OUTSIDE, [100, 127, 9, 9], (1, 2))),
     );
-    let large = fixture.run(FROM_HOST, &from_host(&large));
+    let large = fixture.run(FROM_DNS, &from_host(&large));
 
     assert_eq!(nobody.reasons, [(Reason::UnusedTransitAddress, 1)]);
     assert_eq!(large.reasons, [(Reason::TooBigInside, 1)]);

@@ -22,7 +22,7 @@ fn config(set_retval: u16) -> Config {
         earlier_flows: 0,
         kernel_vxlan: 0,
         container_sockets: 1,
-        _reserved: [0; 2],
+        cache_ticks: 25,
         mark: overlay_common::encryption::MARK,
     }
 }

@@ -1,4 +1,4 @@
-//! The two connected network cards of a guest of `cargo xtask vm`. They exist once the module `virtio_net` is loaded.
+//! The two pairs of connected network cards of a guest of `cargo xtask vm`. They exist once the module `virtio_net` is loaded.
 
 use std::{fs, process::Command};
 
@@ -9,11 +9,20 @@ use crate::{Namespace, process};
 const DEVICES: &str = "/sys/class/net";
 
 /// Their Ethernet addresses.
-const ADDRESSES: [&str; 2] = ["52:54:00:00:00:01", "52:54:00:00:00:02"];
+const PAIRS: [[&str; 2]; 2] = [
+    ["52:54:00:00:00:01", "52:54:00:00:00:02"],
+    ["52:54:00:00:00:03", "52:54:00:00:00:04"],
+];
 
-/// Moves the cards into these namespaces, under these names.
+/// Moves an unused pair into these namespaces, under these names.
 pub(crate) fn join(ends: [(&Namespace, &str); 2]) -> Result<()> {
-    for (address, (namespace, name)) in ADDRESSES.into_iter().zip(ends) {
+    let [first, second] = PAIRS;
+    let pair = if find(first[0]).is_ok() {
+        first
+    } else {
+        second
+    };
+    for (address, (namespace, name)) in pair.into_iter().zip(ends) {
         let card = find(address)?;
         let place = ["netns", namespace.name(), "name", name];
         process::run(

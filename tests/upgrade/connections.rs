@@ -12,7 +12,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use overlay_tests::{Container, Namespace};
+use overlay_tests::Namespace;
 
 /// Time between two attempts to accept a connection.
 const POLL_INTERVAL: Duration = Duration::from_micros(100);
@@ -33,7 +33,7 @@ pub(crate) struct Way {
     pub(crate) to: SocketAddr,
     /// How long each step may take.
     pub(crate) timeout: Duration,
-    pub(crate) servers: Vec<(Container, TcpListener)>,
+    pub(crate) servers: Vec<(Namespace, TcpListener)>,
 }
 
 /// Both ends of a connection.

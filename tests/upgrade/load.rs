@@ -8,7 +8,7 @@ use std::{
 
 use nix::sys::resource::{Resource, setrlimit};
 use overlay_tests::{
-    Binaries, Container, Session, Swarm, Wiring, interrupt,
+    Binaries, Container, Namespace, Session, Swarm, Wiring, interrupt,
     service::{BY_PACKETS, PORT, published, resolve},
     swarm::AGREED,
 };
@@ -68,20 +68,28 @@ fn server(
     place: usize,
     name: &str,
     options: &[&str],
-) -> (IpAddr, (Container, TcpListener)) {
+) -> (IpAddr, (Namespace, TcpListener)) {
     let container = Container::new(swarm.session(), name).expect("a container");
     let attached = container.attach(&swarm[place], NETWORK, options);
     let address = attached.expect("an interface").need_v4();
+    (
+        address.expect("an address").into(),
+        listen(container.namespace()),
+    )
+}
+
+fn listen(namespace: &Namespace) -> (Namespace, TcpListener) {
     let listen = || TcpListener::bind((std::net::Ipv4Addr::UNSPECIFIED, PORT));
-    let listener = container.namespace().run(listen).expect("its namespace");
-    let listener = listener.expect("a server");
+    let listener = namespace
+        .run(listen)
+        .expect("its namespace")
+        .expect("a server");
     listener.set_nonblocking(true).expect("a listener");
-    let address = address.expect("an address").into();
-    (address, (container, listener))
+    (namespace.clone(), listener)
 }
 
 /// A service with a task on each member.
-fn service(swarm: &Swarm, name: &str, options: &[&str]) -> Vec<(Container, TcpListener)> {
+fn service(swarm: &Swarm, name: &str, options: &[&str]) -> Vec<(Namespace, TcpListener)> {
     let mut arguments = vec!["service", "create", "--name", name, "--network", NETWORK];
     arguments.extend(options);
     swarm[0].overlay(&arguments).expect("a service");
@@ -99,8 +107,8 @@ fn service(swarm: &Swarm, name: &str, options: &[&str]) -> Vec<(Container, TcpLi
     tasks
 }
 
-/// One way to containers for each path that packets take.
-fn ways(swarm: &Swarm, timeout: Duration) -> [Way; 3] {
+/// One way for each path that packets take.
+fn ways(swarm: &Swarm, timeout: Duration) -> [Way; 4] {
     let client = |name| {
         let (client, _) = swarm.guest(0, NETWORK, name).expect("a client");
         client.namespace().clone()
@@ -130,6 +138,13 @@ fn ways(swarm: &Swarm, timeout: Duration) -> [Way; 3] {
             to: published(&swarm[0], 8080),
             timeout,
             servers: shop,
+        },
+        Way {
+            name: "outside",
+            client: client("asks-outside"),
+            to: SocketAddr::new(swarm[OUTSIDE].machine().address(), PORT),
+            timeout,
+            servers: vec![listen(swarm[OUTSIDE].namespace())],
         },
     ]
 }

@@ -237,3 +237,35 @@ fn nodes_of_the_earlier_release_join_a_swarm_of_this_one() {
         }
     }
 }
+
+#[test]
+#[ignore = "`cargo xtask test upgrade` has the programs of the earlier release"]
+fn rules_and_a_node_that_cannot_enforce_them_exclude_each_other() {
+    let former = Binaries::former().expect("the earlier release");
+    let mut swarm = Swarm::apart(&["a", "w", "late"]).expect("hosts");
+    for place in [1, 2] {
+        swarm.host_mut(place).use_binaries(&former);
+        swarm.host_mut(place).restart_agent().expect("it starts");
+    }
+    swarm.init(0).expect("a swarm");
+    swarm.join(1, Role::Worker).expect("it joins");
+    let rules = ["--opt", "allow-from=none"];
+
+    let refused = swarm.network("closed", &rules).expect_err("a refusal");
+    assert!(
+        format!("{refused:#}").contains("cannot enforce policies: w"),
+        "{refused:#}"
+    );
+
+    swarm
+        .host_mut(1)
+        .use_binaries(&Binaries::find().expect("this release"));
+    swarm.host_mut(1).restart_agent().expect("it starts");
+    swarm.await_members(2).expect("members");
+    swarm.network("closed", &rules).expect("a network");
+    let refused = swarm.join(2, Role::Worker).expect_err("a refusal");
+    assert!(
+        format!("{refused:#}").contains("cannot enforce them"),
+        "{refused:#}"
+    );
+}

@@ -59,7 +59,7 @@ fn programs_are_attached_as_the_kernel_supports(pair: &Pair) {
     assert_eq!(status["attach"], expected, "{status}");
     // External access needs features that some kernels lack.
     let links = pair.a.namespace().exec("ip", &["link"]).expect("links");
-    let of_devices = if links.contains("ovgw") { 6 } else { 3 };
+    let of_devices = if links.contains("ovgw") { 7 } else { 3 };
     let programs = of_devices + abi::program::SOCKET.len();
     assert_eq!(
         check(&checks, "programs")[0]["detail"],

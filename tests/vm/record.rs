@@ -84,7 +84,7 @@ fn usual() -> Config {
         earlier_flows: 0,
         kernel_vxlan: 0,
         container_sockets: 1,
-        _reserved: [0; 2],
+        cache_ticks: 25,
         mark: 0xe500_0000,
     }
 }
@@ -166,6 +166,15 @@ fn of_programs<T>(config: Config, read: impl Fn(&ProgramInfo) -> T) -> BTreeMap<
     drop(object);
     fs::remove_dir_all(pins).expect("removed");
     found
+}
+
+/// For machines of which nothing is recorded.
+#[test]
+fn every_program_loads_as_machine_code() {
+    let sizes = of_programs(usual(), ProgramInfo::size_jitted);
+
+    assert!(sizes.len() > abi::program::SOCKET.len(), "{sizes:?}");
+    assert!(sizes.values().all(|size| *size > 0), "{sizes:?}");
 }
 
 #[test]

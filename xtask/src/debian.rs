@@ -59,10 +59,11 @@ pub(crate) fn engine(version: &str) -> Result<&'static str, String> {
 pub(crate) struct RootfsBuilder(pub(super) Install);
 
 impl RootfsBuilder {
-    /// The directory of hosts for the Debian package.
+    /// The directory of hosts for the packages.
     pub(crate) fn hosts(self) -> Result<PathBuf> {
         // The hosts' own nginx would take port 80.
-        self.hosts_with("bookworm", "bookworm", &["nginx-light"], "nginx.service")
+        let packages = ["nginx-light", "rpm", "xz-utils"];
+        self.hosts_with("packages", "bookworm", &packages, "nginx.service")
     }
 
     /// The directory of hosts with this version of Docker, which does not start by itself, and Compose.

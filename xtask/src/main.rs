@@ -7,6 +7,8 @@
     reason = "a terminal is where this program reports"
 )]
 
+mod architecture;
+mod archive;
 mod bench;
 mod build;
 mod build_ebpf;
@@ -14,6 +16,7 @@ mod check;
 mod debian;
 mod demo;
 mod docker_plugin;
+mod files;
 mod fuzz;
 mod package;
 mod packages;
@@ -37,10 +40,10 @@ struct Arguments {
 enum Verb {
     /// Build `overlay` and `overlay-agent`
     Build(build::Options),
-    /// Build a Debian package and a tar archive with static binaries
+    /// Build a Debian package, an rpm, a tar archive and the plugin, with static binaries
     Package(package::Options),
     /// Build the managed plugin for Docker's swarm
-    DockerPlugin(docker_plugin::Options),
+    DockerPlugin(package::Options),
     /// Build the eBPF object, installing missing tools
     BuildEbpf(build_ebpf::Options),
     /// Check formatting, lints, the eBPF object, documentation and licences

@@ -7,6 +7,7 @@ use overlay_api::{ApiError, refusals, types::AttachRequest};
 use overlay_kernel::netlink::Namespace;
 use overlay_model::{
     Attachment, ClusterService, ClusterView, PublishedPort, ServiceId, SourceCheck,
+    policy::EndpointPolicy,
 };
 use tokio::time::timeout;
 
@@ -52,20 +53,26 @@ impl Agent {
         let network = request.network.clone();
         let service = membership.map(|membership| membership.service);
         let permit = admit(&plane, &network, service).await?;
+        let view = self.access().ok().map(|it| it.view.borrow().clone());
         with_leases(&plane, permit.as_ref(), &network, move |owner| {
+            if let (Some(view), Some(service)) = (&view, service) {
+                owner.check_host_ports(view, service)?;
+            }
             set_up(owner, &request, membership)
         })
         .await
     }
 
-    /// Attaches another endpoint to the namespace of `sibling`. Fails if the request's path leads to another namespace
-    /// by now.
+    /// Attaches another endpoint to the namespace of `sibling`, with the same rules. Fails if the request's path leads to
+    /// another namespace by now.
     pub(crate) async fn attach_beside(
         &self,
         sibling: &Attachment,
-        request: AttachRequest,
+        mut request: AttachRequest,
         membership: Option<Membership>,
     ) -> Result<Arc<Attachment>, ApiError> {
+        request.rules = sibling.policy.rules.clone();
+        request.inherited = sibling.policy.clone();
         let made = self.attach(request, membership).await?;
         if made.namespace == sibling.namespace {
             return Ok(made);
@@ -93,6 +100,7 @@ fn set_up(
     };
     let namespace = namespace.as_ref();
     check_names(request)?;
+    request.rules.check().map_err(ApiError::bad_request)?;
     owner.check_unique(request, namespace)?;
 
     let allocation = owner.allocate(&request.network, &request.addresses, request.mac)?;
@@ -166,6 +174,10 @@ fn attachment(
         transit: allocation.transit,
         is_unchecked: source_check == SourceCheck::Off,
         groups: BTreeSet::new(),
+        policy: EndpointPolicy {
+            rules: request.rules.clone(),
+            ..request.inherited.clone()
+        },
     }
 }
 

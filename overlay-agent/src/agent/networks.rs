@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use overlay_api::{
     ApiError, refusals,
-    types::{NetworkCreate, NetworkCreated},
+    types::{NetworkCreate, NetworkCreated, NetworkUpdate},
 };
 use overlay_cluster::state::{
     Change, CreateNetwork, Family, Reply, check_node_options, without_effect,
@@ -50,7 +50,6 @@ impl Agent {
             creator: None,
         };
         match access
-            .managers
             .change(Change::CreateNetwork(Box::new(request)))
             .await?
         {
@@ -62,6 +61,25 @@ impl Agent {
                 ApiError::unavailable("unexpected response from the managers: no network ID"),
             ),
         }
+    }
+
+    /// Has the managers change the policy of a network. Only on a manager.
+    pub(crate) async fn update_network(
+        &self,
+        call: NetworkUpdate,
+    ) -> Result<ClusterNetwork, ApiError> {
+        let access = self.manager()?;
+        let network = find_network(&access, &call.name)?.id;
+        let options = call.options;
+        let set = options
+            .iter()
+            .filter_map(|(name, value)| Some((name.clone(), value.clone()?)));
+        check_node_options(&set.collect())
+            .map_err(|refusal| ApiError::bad_request(refusal.to_string()))?;
+        access
+            .change(Change::UpdateNetwork { network, options })
+            .await?;
+        find_network(&access, &network.to_string())
     }
 
     /// Has the managers remove a network, by name or identifier, if nobody uses it. Only on a manager.
@@ -83,7 +101,7 @@ impl Agent {
             network: network.id,
             endpoints: endpoints.len() as u64,
         };
-        access.managers.change(change).await.map(drop)
+        access.change(change).await.map(drop)
     }
 
     /// The name of the network that a user gave by name or identifier. Other text stays as it is: the network of an

@@ -6,16 +6,16 @@ use overlay_api::{
     ApiError,
     server::Routes,
     types::{
-        AttachRequest, Detach, DockerAttach, Drain, EndpointInfo, EndpointState, ListAllEndpoints,
-        ListEndpoints, NetworkConnect, NodeEndpoint, TaskAttach,
+        AttachRequest, Detach, DockerAttach, Drain, EndpointInfo, EndpointState, EndpointUpdate,
+        ListAllEndpoints, ListEndpoints, NetworkConnect, NodeEndpoint, TaskAttach,
     },
 };
-use overlay_model::Attachment;
+use overlay_model::{Attachment, policy::Direction};
 use tracing::warn;
 
 use crate::{
     agent::{self, Agent, Membership, check_dns_names, docker},
-    owner,
+    owner::{self, Amendment, Owner},
     shared::Ambiguous,
     status::{self, local},
 };
@@ -28,6 +28,7 @@ pub(super) fn routes(routes: Routes<Agent>) -> Routes<Agent> {
         .on(connect)
         .on(list)
         .on(list_all)
+        .on(update)
         .on(drain)
         .on(detach)
 }
@@ -69,6 +70,7 @@ async fn attach_task(agent: Arc<Agent>, call: TaskAttach) -> Result<Vec<Endpoint
             name: call.name.clone(),
             aliases: call.aliases.clone(),
             source_check: call.source_check,
+            rules: call.rules.clone(),
             // Its node answers for it once, by its first endpoint.
             ports: if made.is_empty() {
                 call.ports.clone()
@@ -145,6 +147,44 @@ async fn list(agent: Arc<Agent>, call: ListEndpoints) -> Result<Vec<EndpointInfo
 async fn list_all(agent: Arc<Agent>, _: ListAllEndpoints) -> Result<Vec<NodeEndpoint>, ApiError> {
     let (access, plane) = (agent.access()?, agent.plane()?);
     Ok(status::endpoints::all(&access, &plane.shared).await)
+}
+
+async fn update(agent: Arc<Agent>, call: EndpointUpdate) -> Result<Vec<EndpointInfo>, ApiError> {
+    call.rules.check().map_err(ApiError::bad_request)?;
+    let plane = agent.plane()?;
+    let found = owner::find(&plane.shared.directory(), &call.name, None)?;
+    if let Some(endpoint) = found.iter().find(|endpoint| endpoint.is_dockers) {
+        return Err(ApiError::conflict(format!(
+            "endpoint {} gets its rules from Docker's labels",
+            endpoint.name
+        ))
+        .with_help("recreate the container with other labels, or update its service"));
+    }
+    let mut updated = Vec::new();
+    for endpoint in found {
+        let mut policy = endpoint.policy.clone();
+        for (direction, is_removed) in Direction::BOTH
+            .into_iter()
+            .zip([call.remove_allow_from, call.remove_allow_to])
+        {
+            let list = call.rules.get(direction);
+            if list.is_some() || is_removed {
+                policy.rules.set(direction, list.map(str::to_owned));
+            }
+        }
+        let amend =
+            move |owner: &mut Owner| owner.amend(&endpoint.id, Amendment::Policy(policy.into()));
+        let endpoint = owner::call(&plane.commands, amend).await??;
+        if let Some(records) = &agent.docker {
+            docker::attached::keep_rules(records, &endpoint)?;
+        }
+        updated.push(EndpointInfo::new(
+            &endpoint,
+            EndpointState::Up,
+            local::pools(&plane.shared),
+        ));
+    }
+    Ok(updated)
 }
 
 async fn drain(agent: Arc<Agent>, call: Drain) -> Result<Vec<EndpointInfo>, ApiError> {

@@ -6,12 +6,12 @@ use overlay_api::{
     ApiError,
     server::Routes,
     types::{
-        Audit, AuditReport, Check, Diagnose, Explain, Explanation, GetStats, GetStatus, GetTraffic,
-        Stats, Status, Traffic,
+        Audit, AuditReport, Check, Diagnose, Explain, Explanation, FlowLog, GetStats, GetStatus,
+        GetTraffic, ListFlows, Stats, Status, Traffic,
     },
 };
 
-use crate::{agent::Agent, doctor, status, upkeep};
+use crate::{agent::Agent, doctor, status, swarm::flow_log, upkeep};
 
 pub(super) fn routes(routes: Routes<Agent>) -> Routes<Agent> {
     routes
@@ -20,6 +20,7 @@ pub(super) fn routes(routes: Routes<Agent>) -> Routes<Agent> {
         .on(traffic)
         .on(diagnose)
         .on(explain)
+        .on(flows)
         .on(audit)
 }
 
@@ -40,16 +41,11 @@ async fn diagnose(agent: Arc<Agent>, _: Diagnose) -> Result<Vec<Check>, ApiError
 }
 
 async fn explain(agent: Arc<Agent>, call: Explain) -> Result<Explanation, ApiError> {
-    agent
-        .blocking(move |shared| {
-            crate::explain::explain(
-                shared,
-                &call.source,
-                &call.destination,
-                call.network.as_deref(),
-            )
-        })
-        .await
+    crate::explain::explain(&agent, call).await
+}
+
+async fn flows(agent: Arc<Agent>, _: ListFlows) -> Result<FlowLog, ApiError> {
+    flow_log::of_cluster(&*agent.plane()?, agent.access().ok().as_deref()).await
 }
 
 async fn audit(agent: Arc<Agent>, _: Audit) -> Result<AuditReport, ApiError> {

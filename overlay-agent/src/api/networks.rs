@@ -7,7 +7,7 @@ use overlay_api::{
     server::Routes,
     types::{
         GetNetwork, ListNetworks, NetworkCreate, NetworkCreated, NetworkInfo, NetworkPrune,
-        NetworkRemove,
+        NetworkRemove, NetworkUpdate,
     },
 };
 use overlay_model::{ClusterNetwork, is_name};
@@ -18,7 +18,13 @@ use crate::{
 };
 
 pub(super) fn routes(routes: Routes<Agent>) -> Routes<Agent> {
-    routes.on(list).on(inspect).on(create).on(remove).on(prune)
+    routes
+        .on(list)
+        .on(inspect)
+        .on(create)
+        .on(update)
+        .on(remove)
+        .on(prune)
 }
 
 async fn list(agent: Arc<Agent>, _: ListNetworks) -> Result<Vec<NetworkInfo>, ApiError> {
@@ -46,6 +52,11 @@ async fn create(agent: Arc<Agent>, call: NetworkCreate) -> Result<NetworkCreated
     // An invalid name gets the managers' answer.
     check_dns_names(iter::once(&call.name).filter(|name| is_name(name)))?;
     agent.create_network(call).await
+}
+
+async fn update(agent: Arc<Agent>, call: NetworkUpdate) -> Result<NetworkInfo, ApiError> {
+    let network = agent.update_network(call).await?;
+    Ok(networks::summary_of(&agent.plane()?.shared, &network))
 }
 
 async fn remove(agent: Arc<Agent>, call: NetworkRemove) -> Result<NetworkInfo, ApiError> {

@@ -14,7 +14,10 @@ use overlay_cluster::{
     server::{BALANCE, PORT_RANGES},
     state::{Change, CreateService, HealthEdit, PortPattern, Reply, ServiceEdit},
 };
-use overlay_model::{ClusterService, EndpointMode, NetworkId, PortSpec, Role, ServiceId};
+use overlay_model::{
+    ClusterService, EndpointMode, NetworkId, PortSpec, Role, ServiceId,
+    policy::{Direction, Rules},
+};
 
 use super::capacity::{self, Entries};
 use crate::{
@@ -143,6 +146,9 @@ async fn create(agent: Arc<Agent>, call: ServiceCreate) -> Result<ServiceCreated
     check_capacity(&agent, &access, &call.ports, with_vips)?;
     check_versions(&access, &call.ports, &[]).await?;
     check_options(&access, &call.options).await?;
+    Rules::of_labels(&call.labels)
+        .check()
+        .map_err(ApiError::bad_request)?;
     let request = CreateService {
         id: ServiceId::from_random(rand::random()),
         networks,
@@ -155,7 +161,6 @@ async fn create(agent: Arc<Agent>, call: ServiceCreate) -> Result<ServiceCreated
         options: call.options,
     };
     match access
-        .managers
         .change(Change::CreateService(Box::new(request)))
         .await?
     {
@@ -169,13 +174,26 @@ async fn create(agent: Arc<Agent>, call: ServiceCreate) -> Result<ServiceCreated
     }
 }
 
-async fn update(agent: Arc<Agent>, call: ServiceUpdate) -> Result<ServiceInfo, ApiError> {
+async fn update(agent: Arc<Agent>, mut call: ServiceUpdate) -> Result<ServiceInfo, ApiError> {
     let access = agent.manager()?;
     let service = find_service(&access, &call.name)?;
     let add_networks = network_ids(&access, &call.add_networks)?;
     check_capacity(&agent, &access, &call.add_ports, &add_networks)?;
     check_versions(&access, &call.add_ports, &call.remove_ports).await?;
     check_options(&access, &call.options).await?;
+    Rules::of_labels(&call.add_labels)
+        .check()
+        .map_err(ApiError::bad_request)?;
+    // As for networks and endpoints, removing rules that do not exist is no error.
+    let present = access.view.borrow().services.get(&service).cloned();
+    for label in Direction::BOTH.map(Direction::label) {
+        if present
+            .as_ref()
+            .is_some_and(|it| !it.labels.contains_key(label))
+        {
+            call.remove_labels.remove(label);
+        }
+    }
     let edit = ServiceEdit {
         add_networks,
         remove_networks: network_ids(&access, &call.remove_networks)?,
@@ -194,7 +212,6 @@ async fn update(agent: Arc<Agent>, call: ServiceUpdate) -> Result<ServiceInfo, A
     };
     let edit = Box::new(edit);
     access
-        .managers
         .change(Change::UpdateService { service, edit })
         .await?;
     service_info(&access, service)
@@ -204,10 +221,7 @@ async fn remove(agent: Arc<Agent>, call: ServiceRemove) -> Result<ServiceInfo, A
     let access = agent.manager()?;
     let service = find_service(&access, &call.name)?;
     let info = service_info(&access, service)?;
-    access
-        .managers
-        .change(Change::RemoveService { service })
-        .await?;
+    access.change(Change::RemoveService { service }).await?;
     Ok(info)
 }
 

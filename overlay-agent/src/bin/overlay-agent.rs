@@ -93,6 +93,9 @@ enum Command {
         #[arg(long)]
         keep_data: bool,
     },
+    /// Keep the port of ESP in UDP open; the agent starts this
+    #[command(hide = true, name = overlay_agent::HOLD_ESP_PORT)]
+    HoldEspPort,
     /// Write the manual pages
     #[command(hide = true)]
     Manual {
@@ -125,6 +128,7 @@ fn main() -> ExitCode {
             };
             uninstall(&arguments, extent)
         }
+        Some(Command::HoldEspPort) => hold_esp_port(),
         Some(Command::Manual { directory }) => write_manual(Arguments::command(), "8", directory)
             .with_context(|| format!("could not write to {}", directory.display())),
         None => match &arguments.check {
@@ -139,6 +143,17 @@ fn main() -> ExitCode {
             ExitCode::FAILURE
         }
     }
+}
+
+fn hold_esp_port() -> anyhow::Result<()> {
+    // The kernel's answers contain keys.
+    prctl::set_dumpable(false)?;
+    // Not `overlay-agent`: whoever ends the agent by its name does not mean this process.
+    prctl::set_name(c"overlay-esp")?;
+    let runtime = runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()?;
+    Ok(runtime.block_on(overlay_agent::hold_esp_port())?)
 }
 
 /// Prints clap's message, or help and version. Where standard error is a log, the message has the form of that.

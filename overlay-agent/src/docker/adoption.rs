@@ -6,7 +6,7 @@ use ipnet::IpNet;
 use overlay_api::types::NetworkCreate;
 use overlay_cluster::state::encrypted;
 use overlay_docker::engine::EngineNetwork;
-use overlay_model::{ClusterNetwork, subnet::overlap};
+use overlay_model::{ClusterNetwork, policy::Direction, subnet::overlap};
 
 use super::ORIGIN;
 use crate::agent::docker::records::NetworkRecord;
@@ -41,7 +41,17 @@ pub(super) fn difference(wanted: &NetworkRecord, known: &ClusterNetwork) -> Opti
     if encrypted(&wanted.options).unwrap_or(true) && !known.encrypted {
         return Some("it is not encrypted".to_owned());
     }
-    None
+    // Once a network of Docker stands for it, `overlay network update` may change the rules.
+    let is_new = wanted.network.is_none() && !known.labels.contains_key(ORIGIN);
+    let differs = |key: &&str| {
+        let list = wanted.options.get(*key);
+        is_new && list.is_some() && list != known.options.get(*key)
+    };
+    let key = Direction::BOTH
+        .map(Direction::key)
+        .into_iter()
+        .find(differs)?;
+    Some(format!("its {key} is not `{}`", wanted.options[key]))
 }
 
 /// With `--ipv6` and no such subnet, each host of Docker's swarm makes one up for itself. The cluster leaves these out.
@@ -192,6 +202,24 @@ mod tests {
         };
 
         assert_eq!(difference(&plain, &known()), None);
+    }
+
+    #[test]
+    fn rules_must_agree_only_until_the_networks_are_linked() {
+        let closed = NetworkRecord {
+            options: [("allow-from".to_owned(), "none".to_owned())].into(),
+            ..record()
+        };
+        let linked = NetworkRecord {
+            network: Some("blue".to_owned()),
+            ..closed.clone()
+        };
+
+        assert_eq!(
+            difference(&closed, &known()).as_deref(),
+            Some("its allow-from is not `none`")
+        );
+        assert_eq!(difference(&linked, &known()), None);
     }
 
     #[test]

@@ -1,7 +1,10 @@
 //! Does what the labels of a container ask for. With `overlay.service` they describe that service; without it, the
 //! container's own ports. A task of Docker's swarm only has `overlay.source-check`: its service has the others.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use overlay_api::ApiError;
 use overlay_docker::{
@@ -166,7 +169,7 @@ async fn define_service(
         let mut problems = Vec::new();
         for step in wanted(name, asked, endpoints, &view).steps(&view) {
             let changed = if driver.agent.manager().is_ok() {
-                access.managers.change(step.change.clone()).await.map(drop)
+                access.change(step.change.clone()).await.map(drop)
             } else {
                 Err(ApiError::conflict("only a manager can change services").with_help(
                     "start a container with these labels on a manager, or use `overlay service` there",
@@ -194,6 +197,7 @@ fn wanted(name: &str, asked: &Labels, endpoints: &[Arc<Attachment>], view: &Clus
         ports: asked.ports.clone(),
         drain_s: asked.drain_s,
         labels: BTreeMap::new(),
+        removed_labels: BTreeSet::new(),
         options: asked.options.clone(),
     }
 }

@@ -7,7 +7,10 @@ use overlay_docker::{
     SOURCE_CHECK_LABEL,
     engine::{Container, Engine, EngineError, EngineEvent},
 };
-use overlay_model::{Attachment, ClusterView, SHORT_ID, ServiceId, chain};
+use overlay_model::{
+    Attachment, ClusterView, SHORT_ID, ServiceId, chain,
+    policy::{EndpointPolicy, Origin},
+};
 use tokio::{
     sync::mpsc,
     task::{self, AbortHandle, JoinSet},
@@ -19,7 +22,7 @@ use super::{
     container_labels::{self, Scope},
     driver::DockerDriver,
     labels::SERVICE,
-    service_id,
+    policies, service_id,
     services::is_ending,
     sync::ClusterChanges,
 };
@@ -41,7 +44,7 @@ const PATIENCE: Duration = Duration::from_secs(2);
 const RETRY_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The label that Docker's swarm gives the tasks of a service: its identifier.
-const SWARM_SERVICE: &str = "com.docker.swarm.service.id";
+pub(super) const SWARM_SERVICE: &str = "com.docker.swarm.service.id";
 
 /// The same: the task's identifier.
 const SWARM_TASK: &str = "com.docker.swarm.task.id";
@@ -57,6 +60,8 @@ pub(super) struct Containers<'a> {
     engine: &'a Engine,
     /// Those that have endpoints here, by identifier.
     known: BTreeMap<String, Container>,
+    /// What their own labels say about their policies, once that is known.
+    policies: BTreeMap<String, EndpointPolicy>,
     /// Containers that end when their connections have.
     draining: JoinSet<()>,
     /// Inspections that nothing waits for, and the container of each.
@@ -72,6 +77,7 @@ impl<'a> Containers<'a> {
             driver,
             engine,
             known: BTreeMap::new(),
+            policies: BTreeMap::new(),
             draining: JoinSet::new(),
             inspections: JoinSet::new(),
             inspecting: BTreeMap::new(),
@@ -204,6 +210,7 @@ impl<'a> Containers<'a> {
 
     /// Takes over what Docker says of a container. Returns what its labels ask for in vain.
     async fn take_over(&mut self, mut container: Container) -> Vec<Problem> {
+        self.driver.labelled.note(&container);
         attach_again(&self.driver.agent, &self.driver.records, &container).await;
         let records = &self.driver.records.endpoints;
         container
@@ -232,7 +239,7 @@ impl<'a> Containers<'a> {
         let is_due = known.is_none() || self.problems.contains_key(&container.id);
         let needs_source_check = container.labels.contains_key(SOURCE_CHECK_LABEL)
             && known.is_some_and(|known| known.endpoints != container.endpoints);
-        let problems = if is_due || needs_source_check {
+        let mut problems = if is_due || needs_source_check {
             let endpoints = self.attachments(&container);
             let scope = if is_due && !container.labels.contains_key(SWARM_SERVICE) {
                 Scope::All
@@ -243,6 +250,15 @@ impl<'a> Containers<'a> {
         } else {
             Vec::new()
         };
+        if is_due {
+            match policies::read(self.engine, &container).await {
+                Ok((policy, ignored)) => {
+                    self.policies.insert(container.id.clone(), policy);
+                    problems.extend(ignored);
+                }
+                Err(problem) => problems.push(problem),
+            }
+        }
         self.assign(&container).await;
         self.known.insert(container.id.clone(), container);
         problems
@@ -250,6 +266,8 @@ impl<'a> Containers<'a> {
 
     fn forget(&mut self, id: &str) {
         self.known.remove(id);
+        self.policies.remove(id);
+        self.driver.labelled.forget(id);
         self.abort_inspection(id);
         self.set_problems(id, Vec::new());
     }
@@ -261,12 +279,13 @@ impl<'a> Containers<'a> {
         }
     }
 
-    /// Has the endpoints of a container be tasks of its service, in the networks of that one.
+    /// Has the endpoints of a container be tasks of its service, in the networks of that one, and gives them their rules.
     async fn assign(&self, container: &Container) {
-        let Ok(access) = self.driver.agent.access() else {
-            return;
-        };
-        let view = access.view.borrow().clone();
+        let access = self.driver.agent.access();
+        let view = access.map_or_else(
+            |_static| Arc::default(),
+            |access| access.view.borrow().clone(),
+        );
         let service = service(container, &view);
         let known = service.and_then(|id| view.services.get(&id));
         let task = container.labels.get(SWARM_TASK);
@@ -281,12 +300,24 @@ impl<'a> Containers<'a> {
                 service.is_some_and(|service| service.networks.contains_key(&endpoint.vni))
             };
             let wanted = service.filter(is_there);
-            if endpoint.service == wanted {
-                continue;
-            }
-            let task = Amendment::Task(wanted);
-            if let Err(error) = self.driver.amend(endpoint.id.clone(), task).await {
-                debug!(container = container.name, %error, "container exited before it became a task");
+            let task = (endpoint.service != wanted).then_some(Amendment::Task(wanted));
+            let policy = self.policies.get(&container.id).map(|own| EndpointPolicy {
+                service: known
+                    .map(|known| (&**known).into())
+                    .or_else(|| endpoint.policy.service.clone()),
+                ..own.clone()
+            });
+            let is_known = endpoint.policy.origin != Origin::Pending
+                || policies::is_service_known(container, &view, endpoint.vni);
+            let policy = policy.filter(|policy| is_known && *policy != endpoint.policy);
+            // The policy comes last: it tells other nodes that the names are complete.
+            for amendment in task
+                .into_iter()
+                .chain(policy.map(Box::new).map(Amendment::Policy))
+            {
+                if let Err(error) = self.driver.amend(endpoint.id.clone(), amendment).await {
+                    debug!(container = container.name, %error, "container exited before it got its service and rules");
+                }
             }
         }
     }

@@ -27,6 +27,7 @@ use super::{
     adoption::{difference, is_of_one_host},
     membership::{Invitation, Invited},
     moves::Move,
+    policies::{self, Labelled},
     pools::Offers,
     restarts::Restarts,
     sync::ClusterChanges,
@@ -72,6 +73,7 @@ pub(crate) struct DockerDriver {
     /// Addresses that wait for containers that restart.
     pub(super) restarts: Mutex<Restarts>,
     pub(super) offers: Mutex<Offers>,
+    pub(super) labelled: Labelled,
     /// From when on Docker lists every network that it has announced.
     pub(super) all_listed_at: Mutex<Instant>,
 }
@@ -438,6 +440,7 @@ impl DockerDriver {
             addresses: record.addresses.clone(),
             mac: record.mac,
             id: Some(call.id.clone()),
+            inherited: policies::pending(self, call.sandbox_key.as_ref()).await,
             ..AttachRequest::default()
         };
         self.agent.attach(request, None).await?;

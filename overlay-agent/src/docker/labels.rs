@@ -3,7 +3,9 @@
 use std::{collections::BTreeMap, net::IpAddr};
 
 use overlay_config::parse_duration;
-use overlay_model::{Balance, ClusterService, PortSpec, PublishMode, SourceCheck, publish};
+use overlay_model::{
+    Balance, ClusterService, PortSpec, PublishMode, SourceCheck, policy::Direction, publish,
+};
 
 use crate::agent::docker::problems::Problem;
 
@@ -27,9 +29,12 @@ pub(super) struct Labels {
     pub(super) problems: Vec<Problem>,
 }
 
-/// The name of the option that a label stands for, also of an unknown one.
+/// The name of the option that a label stands for, also of an unknown one. Rules are no options.
 pub(super) fn option_of(label: &str) -> Option<&str> {
-    label.strip_prefix(PREFIX).filter(|_| label != SERVICE)
+    let others = [SERVICE, Direction::From.label(), Direction::To.label()];
+    label
+        .strip_prefix(PREFIX)
+        .filter(|_| !others.contains(&label))
 }
 
 impl Labels {
@@ -82,7 +87,9 @@ impl Labels {
             _ => {
                 let known =
                     "overlay.publish, overlay.dsr, overlay.drain, overlay.vip and overlay.balance";
-                return Err(format!("the known labels are overlay.service, {known}"));
+                return Err(format!(
+                    "the known labels are overlay.service, overlay.allow-from, overlay.allow-to, {known}"
+                ));
             }
         };
         self.options.insert(option.to_owned(), value);

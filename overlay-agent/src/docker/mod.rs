@@ -21,6 +21,7 @@ mod membership;
 mod moves;
 mod networks;
 mod plan;
+mod policies;
 mod pools;
 mod restarts;
 mod services;
@@ -90,6 +91,7 @@ pub(crate) fn start(
     let (moves, waiting) = mpsc::unbounded_channel();
     let (invitations, invited) = mpsc::unbounded_channel();
     let driver = Arc::new(DockerDriver {
+        labelled: policies::Labelled::new(&settings.data_dir),
         agent,
         records,
         moves,

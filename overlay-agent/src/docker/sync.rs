@@ -1,7 +1,14 @@
 //! Watches Docker's events and the managers' view, and keeps Docker and the cluster in sync. Only the end of the event
 //! stream ends a connection: whatever else fails concerns one object, and is tried again.
 
-use std::{convert::Infallible, future::pending, path::Path, pin::pin, sync::Arc, time::Duration};
+use std::{
+    convert::Infallible,
+    future::pending,
+    path::Path,
+    pin::pin,
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
 
 use futures_util::StreamExt as _;
 use overlay_docker::engine::{Engine, EngineError, EngineEvent};
@@ -29,7 +36,10 @@ pub(super) async fn run(driver: Arc<DockerDriver>, socket: &Path) {
                 info!("connected; the agent follows Docker events");
                 driver.records.engine_error.send_replace(None);
                 was_connected = true;
-                run_connected(&driver, &engine).await
+                driver.labelled.is_connected.store(true, Ordering::Relaxed);
+                let ended = run_connected(&driver, &engine).await;
+                driver.labelled.is_connected.store(false, Ordering::Relaxed);
+                ended
             }
             Err(error) => error,
         };

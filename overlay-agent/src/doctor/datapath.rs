@@ -116,7 +116,7 @@ pub(super) fn tables(shared: &Shared) -> Check {
         NAME,
         format!("entries do not fit in the eBPF maps: {}", some_of(&omitted)),
         format!(
-            "increase `vips`, `ports` or (for LISTENER) `endpoints` in datapath.limits, then {}",
+            "increase `vips`, `ports`, `endpoints` (for LISTENER) or `routes` (for RULE and IDENTITY) in datapath.limits, then {}",
             restart_agent()
         ),
     )

@@ -1,12 +1,12 @@
 //! Encryption on the underlay.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, net::IpAddr, path::Path};
 
-use overlay_api::types::Check;
+use overlay_api::types::{Check, EspLoss, UnreachablePartner};
 use overlay_kernel::netlink::{Feature, feature};
 use overlay_model::count;
 
-use super::{fail, ok, warn};
+use super::{fail, ok, some_of, warn};
 use crate::shared::Shared;
 
 const NAME: &str = "encryption";
@@ -38,6 +38,8 @@ pub(super) fn encryption(shared: &Shared) -> Vec<Check> {
         )
     } else if !error.is_empty() {
         fail(NAME, error, "fix the cause; the agent retries every second")
+    } else if !status.unreachable.is_empty() {
+        return losses(&status.unreachable);
     } else if status.converged < status.partners {
         warn(
             NAME,
@@ -54,22 +56,79 @@ pub(super) fn encryption(shared: &Shared) -> Vec<Check> {
         } else {
             "shared by all CPUs"
         };
+        let in_udp = match status.in_udp {
+            0 => String::new(),
+            nodes => format!(" ({nodes} by ESP in UDP)"),
+        };
         let generation = status
             .generation
             .map_or_else(|| "none".to_owned(), |number| number.to_string());
         ok(
             NAME,
             format!(
-                "ESP with AES-GCM; {}, key generation {generation} with {}, {} ({sharing}), {}; {}",
+                "ESP with AES-GCM; {}, key generation {generation} with {}{in_udp}, {} ({sharing}), {}; {}; {}",
                 count(status.networks, "network"),
                 count(status.converged, "node"),
                 count(status.states, "state"),
                 count(status.policies, "policy"),
-                devices(shared)
+                devices(shared),
+                gro(shared)
             ),
         )
     };
     vec![check]
+}
+
+/// One check for each cause.
+fn losses(partners: &[UnreachablePartner]) -> Vec<Check> {
+    let named = |partner: &UnreachablePartner| {
+        let direction = match (partner.inbound, partner.outbound) {
+            (true, true) => "to and from",
+            (true, false) => "from",
+            (false, _) => "to",
+        };
+        format!("{direction} {}", partner.hostname)
+    };
+    let causes = [
+        (
+            EspLoss::EspBlocked,
+            "ESP does not get through",
+            "allow IP protocol 50 in all firewalls between the nodes, or set `encryption.force_udp: true` on one of them \
+             and open port 4500/udp",
+        ),
+        (
+            EspLoss::UdpBlocked,
+            "ESP in UDP does not get through",
+            "open port 4500/udp in all firewalls between the nodes, forward it at NAT devices, and check with \
+             `ss -lunp sport 4500` that no other program has it",
+        ),
+        (
+            EspLoss::OldRelease,
+            "this node needs ESP in UDP, which is not supported on the way",
+            "upgrade overlay on the other nodes",
+        ),
+    ];
+    let check = |(cause, problem, remedy)| {
+        let affected = partners.iter().filter(|partner| partner.cause == cause);
+        let affected: Vec<String> = affected.map(named).collect();
+        (!affected.is_empty())
+            .then(|| fail(NAME, format!("{problem} {}", some_of(&affected)), remedy))
+    };
+    causes.into_iter().filter_map(check).collect()
+}
+
+fn gro(shared: &Shared) -> String {
+    let is_v6 = shared.summary().underlay_routes.keys().any(IpAddr::is_ipv6);
+    let module = if is_v6 {
+        "esp6_offload"
+    } else {
+        "esp4_offload"
+    };
+    if Path::new("/sys/module").join(module).exists() {
+        format!("module {module} is loaded")
+    } else {
+        format!("`modprobe {module}` would make TCP faster")
+    }
 }
 
 /// Whether the devices on the routes to other nodes have ESP offload.

@@ -7,6 +7,7 @@ mod encryption;
 mod host;
 mod names;
 mod outside;
+mod policies;
 mod rules;
 mod sockets;
 mod subnets;
@@ -90,6 +91,7 @@ fn this_host(
     checks.push(datapath::endpoints(shared));
     checks.extend(bridge::source_check(shared));
     checks.extend(bridge::groups(shared));
+    checks.extend(policies::checks(shared));
     checks.extend(bridge::traffic_control(shared, expected));
     checks.push(sockets::balancing(shared));
     checks.push(sockets::termination());
@@ -105,6 +107,7 @@ fn this_host(
     checks.push(host::neighbours(shared));
     checks.push(host::source_ports());
     checks.extend(outside::access(shared));
+    checks.extend(outside::large_receive_offload());
     checks.extend(encryption::encryption(shared));
     checks.push(host::forwarding());
     checks.push(names::server(shared));

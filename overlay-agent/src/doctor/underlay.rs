@@ -197,7 +197,8 @@ pub(super) fn ports(shared: &Shared) -> Check {
                 "not served on this node: {}",
                 some_of(&summary.refused_ports)
             ),
-            "free the affected ports or publish different ones; the other nodes still serve them",
+            "free the affected ports or publish different ones; until then, connections to them fail at \
+             any node if they are balanced to a task on this one",
         );
     }
     match &summary.xdp {

@@ -297,7 +297,7 @@ fn note_mtu(
 ) {
     let overhead = planner::overhead(peer.remote);
     let outer = if is_encrypted {
-        planner::within_esp(peer.remote, peer.mtu)
+        planner::within_esp(peer.remote, peer.mtu, peer.is_esp_in_udp)
     } else {
         peer.mtu
     };

@@ -7,6 +7,7 @@ mod host;
 mod ingress;
 mod ipsec;
 mod outside;
+mod policy;
 mod port;
 mod published;
 mod query;
@@ -14,18 +15,40 @@ mod service;
 mod steps;
 mod switch;
 
-use overlay_api::{ApiError, types::Explanation};
+use overlay_api::{
+    ApiError,
+    types::{Explain, Explanation},
+};
 use query::Query;
 use steps::Steps;
 
-use crate::shared::Shared;
+use crate::{agent::Agent, shared::Shared};
 
-pub(crate) fn explain(
+pub(crate) async fn explain(agent: &Agent, call: Explain) -> Result<Explanation, ApiError> {
+    let follow = move |shared: &Shared| {
+        walk(
+            shared,
+            &call.source,
+            &call.destination,
+            call.network.as_deref(),
+        )
+    };
+    let (mut explanation, query) = agent.blocking(follow).await?;
+    if let Some(query) = query.filter(|_| explanation.arrives) {
+        let mut steps = Steps::default();
+        explanation.arrives = policy::walk(agent, query, &mut steps).await?;
+        explanation.steps.extend(steps.into_vec());
+    }
+    Ok(explanation)
+}
+
+/// Follows the packet through the maps. Also returns its query, unless it comes from a client of a published port.
+fn walk(
     shared: &Shared,
     source: &str,
     destination: &str,
     network: Option<&str>,
-) -> Result<Explanation, ApiError> {
+) -> Result<(Explanation, Option<Query>), ApiError> {
     let (destination, port) = port::split(destination)?;
     let inspector = shared
         .inspect()
@@ -34,7 +57,10 @@ pub(crate) fn explain(
         && network.is_none()
         && published::is_external(shared, client, address)
     {
-        return published::explain(shared, &inspector, client, port.at(address));
+        return Ok((
+            published::explain(shared, &inspector, client, port.at(address))?,
+            None,
+        ));
     }
     let mut steps = Steps::default();
     let query = Query::resolve(shared, (source, destination), port, network, &mut steps)?;
@@ -44,11 +70,12 @@ pub(crate) fn explain(
         (None, None) => return Err(query.not_on_this_node()),
     };
     let arrives = walked.map_err(|error| ApiError::internal(&error))?;
-    Ok(Explanation {
+    let explanation = Explanation {
         source: query.source.to_string(),
         destination: query.destination.to_string(),
         network: query.network.name.clone(),
         arrives,
         steps: steps.into_vec(),
-    })
+    };
+    Ok((explanation, Some(query)))
 }

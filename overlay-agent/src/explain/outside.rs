@@ -6,7 +6,7 @@ use overlay_datapath::{
     bpf::KernelInspector,
     control::{Inspect as _, Key, OperationError, Row},
 };
-use overlay_model::{InterfaceEntry, chain};
+use overlay_model::{InterfaceEntry, chain, is_link_local};
 
 use super::{host::HostRoute, published, query::Query, steps::Steps};
 use crate::{
@@ -52,6 +52,12 @@ pub(super) fn walk(
     {
         let detail = format!(
             "network {network} is internal, so only this node's DNS server is reachable (internal)"
+        );
+        return Ok(steps.stop("way out", detail));
+    }
+    if destination.is_ipv6() && is_link_local(destination) {
+        let detail = format!(
+            "{destination} is link-local, and IPv6 does not route such addresses (no-route)"
         );
         return Ok(steps.stop("way out", detail));
     }

@@ -9,7 +9,9 @@ use std::{
 
 use overlay_api::ApiError;
 use overlay_datapath::control::planner;
-use overlay_model::{Attachment, PortRequest, ServiceId, SourceCheck, chain};
+use overlay_model::{
+    Attachment, PortRequest, ServiceId, SourceCheck, chain, policy::EndpointPolicy,
+};
 use tracing::warn;
 
 use super::{EndpointChange, Owner, addresses::Chosen, interface::refused};
@@ -31,6 +33,7 @@ pub(crate) enum Amendment {
     /// Removes its published ports.
     Unpublish,
     SourceCheck(SourceCheck),
+    Policy(Box<EndpointPolicy>),
     /// Sets the multicast groups that its interface has joined.
     Groups(BTreeSet<IpAddr>),
 }
@@ -65,6 +68,10 @@ impl Owner {
                 is_unchecked: check == SourceCheck::Off,
                 ..(*present).clone()
             })?,
+            Amendment::Policy(policy) => Attachment {
+                policy: *policy,
+                ..(*present).clone()
+            },
             Amendment::Groups(groups) => self.updated(Attachment {
                 groups,
                 ..(*present).clone()
@@ -81,17 +88,22 @@ impl Owner {
     fn save_amended(
         &mut self,
         present: Arc<Attachment>,
-        amended: Attachment,
+        mut amended: Attachment,
     ) -> Result<Arc<Attachment>, ApiError> {
+        amended.policy = self.current_policy(&amended);
         if amended == *present {
             return Ok(present);
         }
         let amended = Arc::new(amended);
-        self.store
-            .save(&amended)
-            .map_err(|error| ApiError::internal(&error))?;
-        self.shared.directory_mut().insert(Arc::clone(&amended));
-        (self.on_change)(EndpointChange::Attached(Arc::clone(&amended)));
+        let saved = self.store.save(&amended);
+        // Rules take effect even if the disk is full.
+        if saved.is_ok() || amended.policy != present.policy {
+            let written = self.reconciler.update_policies([&*amended]);
+            self.finish_policies(written);
+            self.shared.directory_mut().insert(Arc::clone(&amended));
+            (self.on_change)(EndpointChange::Attached(Arc::clone(&amended)));
+        }
+        saved.map_err(|error| ApiError::internal(&error))?;
         Ok(amended)
     }
 

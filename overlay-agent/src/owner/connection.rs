@@ -52,7 +52,11 @@ pub(crate) fn find(
 
 impl Owner {
     /// Writes a new endpoint into the eBPF maps and to disk, and announces it. A failure changes nothing.
-    pub(crate) fn connect(&mut self, attachment: Attachment) -> Result<Arc<Attachment>, ApiError> {
+    pub(crate) fn connect(
+        &mut self,
+        mut attachment: Attachment,
+    ) -> Result<Arc<Attachment>, ApiError> {
+        attachment.policy = self.current_policy(&attachment);
         self.reconciler
             .add(&attachment)
             .map_err(|error| refused(&error))?;
@@ -71,6 +75,7 @@ impl Owner {
             interface = attachment.host_interface,
             "attached"
         );
+        self.summarise_policies();
         let attachment = Arc::new(attachment);
         self.shared.directory_mut().insert(Arc::clone(&attachment));
         (self.on_change)(EndpointChange::Attached(Arc::clone(&attachment)));
@@ -137,6 +142,7 @@ impl Owner {
             .plumbing()
             .remove(interface, attachment.host_ifindex);
         self.end_flows();
+        self.summarise_policies();
         let file = self.store.remove(&attachment.id);
         let gone = self.shared.directory_mut().remove(&attachment.id);
         if let Some(gone) = gone {

@@ -7,6 +7,8 @@ mod amend;
 mod connection;
 mod error;
 mod interface;
+mod open_connections;
+mod policies;
 mod ports;
 mod repair;
 mod start;
@@ -27,6 +29,7 @@ use overlay_datapath::{
     control::{
         BackendCleanup, Captures, Expected, OperationError, Reconciler, Table,
         planner::{Plan, RemoteListeners},
+        policy::IdentityChanges,
     },
 };
 use overlay_model::{Attachment, Exact, Place, Protocol, ServiceChange, chain};
@@ -69,6 +72,8 @@ pub(crate) enum Command {
     /// Drop the entries for other nodes that were inherited from a previous agent: those nodes have announced their
     /// endpoints by now.
     ForgetInherited,
+    /// Apply the changed names and rules of services and of other nodes' endpoints.
+    Identify(IdentityChanges),
     /// Apply changed routes of single addresses.
     Reroute(Vec<(Place, Option<Exact>)>),
     /// Isolate the endpoint with this address, for this reason.
@@ -166,7 +171,7 @@ impl Owner {
         let mut next = None;
         while let Some(mut command) = next.take().or_else(|| commands.blocking_recv()) {
             if let Command::Balance(changes) = &mut command {
-                next = merge_queued(changes, &mut commands);
+                next = merge_queued(changes, &mut commands, |more| self.identify(more));
             }
             let started = Instant::now();
             self.execute(command);
@@ -200,7 +205,10 @@ impl Owner {
             Command::SharePortsWithDocker(ports) => {
                 self.reconciler.plumbing().share_ports_with_docker(ports);
             }
+            Command::Identify(changes) => self.identify(changes),
             Command::ForgetInherited => {
+                let written = self.reconciler.forget_inherited_names();
+                self.finish_policies(written);
                 let written = self.reconciler.drop_unconfirmed();
                 self.finish_balancing(written);
             }
@@ -329,17 +337,19 @@ impl Owner {
     }
 }
 
-/// Merges the service changes at the head of the queue, so that each service is written once. Returns the first other
-/// command.
+/// Merges the service changes at the head of the queue, so that each service is written once. The changes of names
+/// that come with them are applied meanwhile. Returns the first other command.
 fn merge_queued(
     changes: &mut Vec<ServiceChange>,
     queue: &mut mpsc::Receiver<Command>,
+    mut identify: impl FnMut(IdentityChanges),
 ) -> Option<Command> {
     let mut latest: BTreeMap<_, _> = changes.drain(..).collect();
     let mut next = None;
     for _ in 0..queue.len() {
         match queue.try_recv().ok() {
             Some(Command::Balance(later)) => latest.extend(later),
+            Some(Command::Identify(changes)) => identify(changes),
             other => {
                 next = other;
                 break;
@@ -369,7 +379,7 @@ mod tests {
         }
         let mut changes = vec![removed(1)];
 
-        let next = merge_queued(&mut changes, &mut queue);
+        let next = merge_queued(&mut changes, &mut queue, drop);
 
         assert_eq!(changes, [removed(1), removed(2)]);
         assert!(matches!(next, Some(Command::Sweep)));

@@ -4,7 +4,7 @@ use std::{net::IpAddr, ops::RangeInclusive};
 
 use overlay_api::ApiError;
 use overlay_datapath::control::{OperationError, OperationErrorKind, planner};
-use overlay_model::{PortKey, PortRequest, PublishedPort};
+use overlay_model::{ClusterView, PortKey, PortRequest, PublishMode, PublishedPort, ServiceId};
 
 use super::{Owner, addresses::Chosen};
 
@@ -33,6 +33,35 @@ impl Owner {
             }
         }
         Ok(ports)
+    }
+
+    /// Checks that no task of another service on this node has a `mode=host` port of this one. For its own services,
+    /// Docker's scheduler does that.
+    pub(crate) fn check_host_ports(
+        &self,
+        view: &ClusterView,
+        id: ServiceId,
+    ) -> Result<(), ApiError> {
+        let Some(service) = view.services.get(&id).filter(|it| !it.is_of_docker()) else {
+            return Ok(());
+        };
+        let ports = service.ports.iter();
+        for port in ports.filter(|port| port.mode == PublishMode::Host) {
+            let rival = |other: ServiceId| {
+                let other = view.services.get(&other).filter(|other| other.id != id)?;
+                other.ports.iter().any(|it| it.meets(port)).then_some(other)
+            };
+            let directory = self.shared.directory();
+            let mut tasks = directory.iter();
+            if let Some((task, other)) = tasks.find_map(|it| Some((it, rival(it.service?)?))) {
+                return Err(ApiError::conflict(format!(
+                    "port {}/{} of this node is in use by task {} of service {}",
+                    port.published, port.protocol, task.name, other.name
+                ))
+                .with_help("start the task on another node, or stop that one"));
+            }
+        }
+        Ok(())
     }
 
     pub(crate) fn release_ports(&mut self, ports: &[PublishedPort], addresses: &[IpAddr]) {

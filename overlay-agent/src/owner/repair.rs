@@ -9,7 +9,7 @@ use overlay_model::{Attachment, chain};
 use tracing::{error, info, warn};
 
 use super::Owner;
-use crate::clock::unix_time;
+use crate::{clock::unix_time, plumbing::lro};
 
 /// Devices that another program may have damaged, such as a network manager.
 #[derive(Debug, Default)]
@@ -167,6 +167,7 @@ impl Owner {
     }
 
     pub(super) fn refresh(&mut self) {
+        lro::disable();
         match self
             .relocate_pools()
             .and_then(|()| self.reconciler.refresh())

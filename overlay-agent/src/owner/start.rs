@@ -2,9 +2,9 @@
 
 use std::{collections::BTreeMap, fs, net::IpAddr, sync::Arc, time::Instant};
 
-use overlay_config::{DnsSettings, Settings};
+use overlay_config::{Cluster, DnsSettings, Settings};
 use overlay_datapath::{
-    bpf::{DatapathConfig, Features, KernelDatapath, Pins, is_mounted},
+    bpf::{DatapathConfig, Features, KernelDatapath, Pins, Sessions, is_mounted},
     control::{
         BackendCleanup, Balancer, Dependencies, OperationError, Reconciler, Sockets, planner::Plan,
     },
@@ -16,12 +16,13 @@ use overlay_model::{
 use tracing::{info, warn};
 
 use super::{
-    DataPlaneError, KernelReconciler, OnChange, Owner, Store, addresses::Cooldown, remove_datapath,
+    DataPlaneError, KernelReconciler, OnChange, Owner, Store, addresses::Cooldown,
+    open_connections::SocketLists, remove_datapath,
 };
 use crate::{
     plumbing::{
         DNS_ADDRESSES, DNS_PORT, KernelPlumbing, KernelTraffic, KernelUnderlay,
-        create_dns_namespace, local_ports, neighbour_limit,
+        create_dns_namespace, local_ports, lro, neighbour_limit,
     },
     shared::{Directory, Shared},
 };
@@ -42,10 +43,14 @@ pub(crate) fn start(
     listeners: Listeners,
 ) -> Result<Owner, DataPlaneError> {
     neighbour_limit::raise();
+    lro::disable();
     let mut plumbing = KernelPlumbing::open(settings.port, &settings.run_dir)?;
     plumbing.set_interface_kind(settings.interfaces);
     if settings.dns.enabled {
         plumbing.reserve_dns_port(settings.dns.port);
+    }
+    if let Cluster::Swarm(swarm) = &settings.cluster {
+        plumbing.reserve_gossip_port(swarm.gossip_port);
     }
     let mut pools = TransitPools::default();
     let mut dns_namespace = None;
@@ -114,7 +119,9 @@ fn take_over(
     let config = datapath_config(&settings, desired.this, &features, tunnel);
     let traffic = KernelTraffic::open()?;
     let mode = features.attach;
-    let datapath = KernelDatapath::load(pins.clone(), config, mode, traffic, &settings.run_dir)?;
+    let mut datapath =
+        KernelDatapath::load(pins.clone(), config, mode, traffic, &settings.run_dir)?;
+    datapath.defer_clearing();
     let sockets = Sockets {
         are_balanced: config.sockets.is_some(),
         host: own_cookie(),
@@ -136,10 +143,12 @@ fn take_over(
             .with_balancer(Balancer::new(settings.limits.slots, first_backend()))
             .with_transit_pools(pools)
             .with_sockets(sockets)
+            .with_open_connections(Box::new(SocketLists(Sessions::open(&pins)?)))
             .with_xdp(xdp(&settings, &features));
     reconciler.balance(&plan.services)?;
     let started = Instant::now();
     let written = reconciler.apply_desired(Arc::clone(&desired), plan.exact, directory.iter())?;
+    reconciler.datapath().resume_clearing()?;
     let programmed = started.elapsed();
     info!(changes = written, took = ?programmed, endpoints = directory.len(), "the data plane is in sync");
 

@@ -9,7 +9,7 @@ use overlay_kernel::xfrm::{self, XfrmSocket};
 use overlay_model::{Attachment, chain, count};
 
 use super::{DataPlaneError, Store};
-use crate::plumbing::{KernelPlumbing, KernelTraffic, TUNNEL_NAME, TunnelError};
+use crate::plumbing::{KernelPlumbing, KernelTraffic, TunnelError};
 
 /// Removes all kernel state and returns what was removed. The devices of another agent are left in place.
 pub(crate) fn remove_from_kernel(run_dir: &Path) -> Result<Vec<String>, DataPlaneError> {
@@ -111,9 +111,12 @@ fn remove_interfaces(plumbing: &mut KernelPlumbing) -> Result<Vec<String>, DataP
 fn remove_devices(plumbing: &mut KernelPlumbing) -> Result<Vec<String>, DataPlaneError> {
     let mut removed = remove_interfaces(plumbing)?;
     removed.extend(plumbing.remove_gateway()?);
-    if plumbing.remove_tunnel()? {
-        removed.push(format!("interface {TUNNEL_NAME}"));
-    }
+    removed.extend(
+        plumbing
+            .remove_tunnel()?
+            .iter()
+            .map(|name| format!("interface {name}")),
+    );
     plumbing.release_local_ports();
     Ok(removed)
 }

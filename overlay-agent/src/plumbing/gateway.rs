@@ -3,7 +3,6 @@
 
 use std::{
     net::{IpAddr, Ipv4Addr, Ipv6Addr},
-    ops::RangeInclusive,
     path::{Path, PathBuf},
 };
 
@@ -12,14 +11,14 @@ use overlay_datapath::control::{
     Action, DriftKind, Gateway, OperationError, OperationErrorKind, Repair,
 };
 use overlay_kernel::netlink::{Error, Link, LinkFlags, Namespace, Socket, VethPair};
-use overlay_model::{MASQUERADE_PORTS, MacAddress, Protocol, TransitPools, chain};
+use overlay_model::{MacAddress, TransitPools, chain};
 
 use super::{
     alias::{alias, other_owner},
     dns,
     dns::DnsPair,
     hops::{ensure_pool, remove_other_pools, remove_policy_rules},
-    masquerade, pools,
+    pools,
     pools::{Overlap, Pools},
     rules,
     rules::{Rules, RulesError},
@@ -58,11 +57,6 @@ pub(crate) enum GatewayError {
         route: IpNet,
         device: String,
     },
-    #[error(
-        "too many {protocol} ports are published: outgoing connections of containers need {} consecutive free ports",
-        masquerade::LEAST_PORTS
-    )]
-    NoSourcePorts { protocol: Protocol },
     #[error("could not install the nftables rules for outside access")]
     Rules {
         #[from]
@@ -92,8 +86,6 @@ pub(super) struct HostGateway {
     pub(super) dns: Option<DnsPair>,
     /// The last logged error from setting up that pair.
     pub(super) dns_error: Option<String>,
-    /// UDP port of VXLAN.
-    pub(super) port: u16,
     /// Run directory of the agent that owns it.
     pub(super) run_dir: PathBuf,
     pub(super) rules: Rules,
@@ -130,7 +122,7 @@ impl HostGateway {
             return Err(overlap.into());
         }
         let mut repairs = Vec::new();
-        repairs.extend(self.rules.ensure(pools, self.port)?.map(|action| Repair {
+        repairs.extend(self.rules.ensure(pools)?.map(|action| Repair {
             kind: DriftKind::Rules,
             object: "table overlay".to_owned(),
             action,
@@ -203,37 +195,6 @@ impl HostGateway {
                 None
             }
         }
-    }
-
-    /// The source ports for masquerading.
-    pub(super) fn source_ports(&self, protocol: Protocol) -> RangeInclusive<u16> {
-        let ports = self.rules.source_ports.get(&protocol);
-        ports.cloned().unwrap_or(MASQUERADE_PORTS)
-    }
-
-    /// Has masquerading use none of the `published` ports for new connections. A failure changes nothing.
-    pub(super) fn avoid_ports(
-        &mut self,
-        protocol: Protocol,
-        mut published: Vec<RangeInclusive<u16>>,
-    ) -> Result<(), GatewayError> {
-        let Some(mut pools) = self.pools.map(|pools| pools.current) else {
-            return Ok(());
-        };
-        pools.ipv6 = pools.ipv6.filter(|_| has_ipv6());
-        published.push(self.port..=self.port);
-        let ports = masquerade::ports(published).ok_or(GatewayError::NoSourcePorts { protocol })?;
-        if ports == self.source_ports(protocol) {
-            return Ok(());
-        }
-        let mut rules = self.rules.clone();
-        rules.source_ports.insert(protocol, ports);
-        rules
-            .source_ports
-            .retain(|_, ports| *ports != MASQUERADE_PORTS);
-        rules.ensure(pools, self.port)?;
-        self.rules = rules;
-        Ok(())
     }
 
     /// Removes the interfaces and rules; returns the names of what was removed.

@@ -4,7 +4,7 @@
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use ipnet::IpNet;
-use overlay_kernel::netlink::{Error, Route, Socket};
+use overlay_kernel::netlink::{Error, Resolved, Route, Socket};
 use overlay_model::{TransitPools, transit_address};
 
 use super::{
@@ -56,7 +56,13 @@ pub(super) fn is_next_hop(address: IpAddr) -> bool {
     address == NEXT_HOP_V4 || address == NEXT_HOP_V6
 }
 
-/// The route from the host to its containers.
+/// The rules send copies by this route that the kernel must not refuse for their size. A pool's network address is
+/// never assigned.
+fn wide_route(pool: IpNet, ifindex: u32) -> Route {
+    Route::on_link(pool.network(), pool.max_prefix_len(), ifindex)
+}
+
+/// The routes from the host to its containers.
 pub(super) fn ensure_pool(
     socket: &mut Socket,
     ifindex: u32,
@@ -65,7 +71,11 @@ pub(super) fn ensure_pool(
 ) -> Result<bool, Error> {
     let destination = (pool.network(), pool.prefix_len());
     let hop = NextHop::new(pool.addr().is_ipv4(), mtu);
-    if !ensure_route(socket, ifindex, destination, hop)? {
+    let was_added = ensure_route(socket, ifindex, destination, hop)?;
+    let is_wide = |found: Resolved| found.ifindex == ifindex && found.gateway.is_none();
+    if !socket.lookup(pool.network(), None).is_ok_and(is_wide) {
+        socket.replace_route(&wide_route(pool, ifindex))?;
+    } else if !was_added {
         return Ok(false);
     }
     if !has_route(socket, ifindex, destination, hop) {
@@ -134,9 +144,11 @@ pub(super) fn remove_other_pools(
     for other in &others {
         let hop = NextHop::new(other.addr().is_ipv4(), MTU).address;
         let route = Route::via(other.network(), other.prefix_len(), ifindex, hop);
-        match socket.delete_route(&route) {
-            Err(error) if !error.is_not_found() => return Err(error),
-            Ok(()) | Err(_) => {}
+        for route in [route, wide_route(*other, ifindex)] {
+            match socket.delete_route(&route) {
+                Err(error) if !error.is_not_found() => return Err(error),
+                Ok(()) | Err(_) => {}
+            }
         }
     }
     if others.is_empty() {

@@ -1,37 +1,34 @@
-//! Chooses the source ports for masquerading. The kernel does not look at sockets for them, and an answer to a published
-//! port would be mistaken for a client. Pure.
+//! The rules for masquerading. A container keeps its source port if that is free, unless it is one of the agent's UDP
+//! ports: the kernel does not look at sockets, and would take the packets of other nodes for answers. Pure.
 
-use std::ops::RangeInclusive;
+use std::{collections::BTreeSet, ops::RangeInclusive};
 
-use overlay_model::MASQUERADE_PORTS;
-
-/// Each connection to the same address and port needs one.
-pub(super) const LEAST_PORTS: usize = 1024;
-
-/// Servers may refuse clients with lower ports.
+/// The kernel replaces lower ports by lower ones.
 const FIRST_UNPRIVILEGED: u16 = 1024;
 
-/// The longest range without `taken` ports: of the usual ones, or else of all. `None` if it is too short.
-pub(super) fn ports(mut taken: Vec<RangeInclusive<u16>>) -> Option<RangeInclusive<u16>> {
-    taken.sort_unstable_by_key(|ports| *ports.start());
-    let firsts = [*MASQUERADE_PORTS.start(), FIRST_UNPRIVILEGED].into_iter();
-    let mut longest = firsts.filter_map(|first| longest_gap(first, &taken));
-    longest.find(|ports| ports.len() >= LEAST_PORTS)
+pub(super) fn rules(own_ports: &BTreeSet<u16>) -> Vec<String> {
+    let text = |ports: &RangeInclusive<u16>| format!("{}-{}", ports.start(), ports.end());
+    let gaps = gaps(own_ports);
+    let longest = gaps.iter().max_by_key(|gap| gap.len()).map(text);
+    let moved = own_ports.iter().flat_map(|port| {
+        (longest.iter()).map(move |ports| format!("udp sport {port} masquerade to :{ports}"))
+    });
+    let kept = gaps.iter().map(text);
+    let kept = kept.map(|ports| format!("udp sport {ports} masquerade to :{ports}"));
+    moved.chain(kept).chain(["masquerade".to_owned()]).collect()
 }
 
-/// From `first` on. `taken` is sorted.
-fn longest_gap(first: u16, taken: &[RangeInclusive<u16>]) -> Option<RangeInclusive<u16>> {
-    let mut gaps = Vec::new();
-    let mut next = Some(first);
-    for ports in taken {
-        let Some(free) = next else { break };
-        if free < *ports.start() {
-            gaps.push(free..=ports.start() - 1);
-        }
-        next = ports.end().checked_add(1).map(|after| after.max(free));
-    }
-    gaps.extend(next.map(|free| free..=u16::MAX));
-    gaps.into_iter().max_by_key(ExactSizeIterator::len)
+/// The unprivileged ports between these.
+fn gaps(taken: &BTreeSet<u16>) -> Vec<RangeInclusive<u16>> {
+    let taken = || taken.range(FIRST_UNPRIVILEGED..);
+    let firsts = [Some(FIRST_UNPRIVILEGED)]
+        .into_iter()
+        .chain(taken().map(|port| port.checked_add(1)));
+    let lasts = taken().map(|port| port - 1).chain([u16::MAX]);
+    let gaps = firsts
+        .zip(lasts)
+        .filter_map(|(first, last)| Some(first?..=last));
+    gaps.filter(|gap| !gap.is_empty()).collect()
 }
 
 #[cfg(test)]
@@ -39,25 +36,24 @@ mod tests {
     use super::*;
 
     #[test]
-    fn masquerading_gives_way_to_published_ports() {
-        for (taken, expected) in [
-            (vec![], Some(MASQUERADE_PORTS)),
-            (vec![80..=80, 30_000..=60_999], Some(MASQUERADE_PORTS)),
-            (
-                vec![61_616..=61_616, 61_613..=61_613],
-                Some(61_617..=65_535),
-            ),
-            (
-                vec![65_535..=65_535, 65_535..=65_535],
-                Some(61_000..=65_534),
-            ),
-            (
-                vec![49_152..=65_535, 8080..=8080, 50_000..=50_000],
-                Some(8081..=49_151),
-            ),
-            (vec![2000..=65_000], None),
-        ] {
-            assert_eq!(ports(taken.clone()), expected, "{taken:?}");
-        }
+    fn no_rule_chooses_a_port_of_the_agent() {
+        assert_eq!(
+            rules(&BTreeSet::from([4789, 7946])),
+            [
+                "udp sport 4789 masquerade to :7947-65535",
+                "udp sport 7946 masquerade to :7947-65535",
+                "udp sport 1024-4788 masquerade to :1024-4788",
+                "udp sport 4790-7945 masquerade to :4790-7945",
+                "udp sport 7947-65535 masquerade to :7947-65535",
+                "masquerade",
+            ]
+        );
+    }
+
+    #[test]
+    fn ports_at_the_ends_and_next_to_each_other_leave_no_empty_range() {
+        let taken = BTreeSet::from([53, 1024, 2000, 2001, 65_535]);
+
+        assert_eq!(gaps(&taken), [1025..=1999, 2002..=65_534]);
     }
 }

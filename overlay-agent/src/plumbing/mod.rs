@@ -6,8 +6,10 @@ mod datapath_tests;
 mod dns;
 mod gateway;
 pub(crate) mod groups;
+mod headroom;
 mod hops;
 mod local_ports;
+pub(crate) mod lro;
 mod masquerade;
 pub(crate) mod neighbour_limit;
 mod pair;
@@ -38,9 +40,7 @@ use overlay_datapath::{
     control::{Action, Gateway, OperationError, OperationErrorKind, Plumbing, Repair, TakenPort},
 };
 use overlay_kernel::netlink::{self, Interface, Link, Namespace, Socket};
-use overlay_model::{
-    Attachment, Interfaces, MASQUERADE_PORTS, MacAddress, PortKey, Protocol, TransitPools, chain,
-};
+use overlay_model::{Attachment, Interfaces, MacAddress, PortKey, Protocol, TransitPools};
 pub(crate) use pair::{InterfaceConfig, Pair, PairSpec};
 use pools::Pools;
 pub(crate) use pools::{Overlap, overlap, routes_into};
@@ -58,6 +58,9 @@ const HOST_PREFIX: &str = "ov";
 /// Name prefix of container ends that Docker has not moved yet.
 const WAITING_PREFIX: &str = "oc";
 const HOST_DIGITS: usize = 12;
+
+/// `GSO_LEGACY_MAX_SIZE`, bytes.
+const USUAL_AGGREGATE: u32 = 65_536;
 
 /// Creates devices over netlink.
 #[derive(Debug)]
@@ -82,9 +85,8 @@ impl KernelPlumbing {
             is_clean: false,
             dns: None,
             dns_error: None,
-            port,
             run_dir: run_dir.to_owned(),
-            rules: rules::Rules::default(),
+            rules: rules::Rules::new(port),
         };
         Ok(Self {
             socket: Socket::open()?,
@@ -106,6 +108,11 @@ impl KernelPlumbing {
 
     pub(crate) fn reserve_dns_port(&mut self, port: u16) {
         self.reserved.dns_port = Some(port);
+    }
+
+    /// Keeps masquerading from using the gossip's UDP port.
+    pub(crate) fn reserve_gossip_port(&mut self, port: u16) {
+        self.gateway.rules.gossip_port = Some(port);
     }
 
     /// Relies on the eBPF programs to stop host processes from binding to ports in published ranges.
@@ -156,7 +163,11 @@ impl KernelPlumbing {
 
     /// Ensures that the vxlan device exists and is up; returns its index and what had to be done.
     pub(crate) fn tunnel(&mut self) -> Result<(u32, Option<Action>), TunnelError> {
-        self.tunnel.ensure(&mut self.socket)
+        let (ifindex, action) = self.tunnel.ensure(&mut self.socket)?;
+        if !self.uses_netkit {
+            headroom::ensure(&mut self.socket);
+        }
+        Ok((ifindex, action))
     }
 
     /// Whether the vxlan device exists. Fails if the namespace belongs to another agent.
@@ -164,9 +175,13 @@ impl KernelPlumbing {
         Ok(self.tunnel.find(&mut self.socket)?.is_some())
     }
 
-    /// Removes the vxlan device; returns whether there was one.
-    pub(crate) fn remove_tunnel(&mut self) -> Result<bool, TunnelError> {
-        self.tunnel.remove(&mut self.socket)
+    /// Removes the vxlan device and the devices for headroom; returns the names of those that were there.
+    pub(crate) fn remove_tunnel(&mut self) -> Result<Vec<&'static str>, TunnelError> {
+        let tunnel = self.tunnel.remove(&mut self.socket)?.then_some(TUNNEL_NAME);
+        Ok(tunnel
+            .into_iter()
+            .chain(headroom::remove(&mut self.socket)?)
+            .collect())
     }
 }
 
@@ -179,6 +194,20 @@ impl KernelPlumbing {
     ) -> Result<Pair, OperationError> {
         pair::create(&mut self.socket, self.uses_netkit, spec, namespace)
             .map_err(|error| failed("create interface", &spec.host_interface, error))
+    }
+
+    /// The largest IPv4 aggregate that all of these devices send, bytes, if that is more than usual (BIG TCP).
+    pub(crate) fn big_aggregate(&mut self, devices: &BTreeSet<u32>) -> Option<u32> {
+        let of = |ifindex: &u32| {
+            self.socket
+                .link_by_index(*ifindex)
+                .map_or(0, |link| link.ipv4_aggregate)
+        };
+        devices
+            .iter()
+            .map(of)
+            .min()
+            .filter(|bytes| *bytes > USUAL_AGGREGATE)
     }
 
     /// Configures the container end of a pair in `namespace`, and moves it there first if it is still on the host.
@@ -259,7 +288,7 @@ impl KernelPlumbing {
 
 impl Plumbing for KernelPlumbing {
     fn hold_port(&mut self, key: &PortKey) -> Result<Vec<TakenPort>, OperationError> {
-        let taken = self.reserved.hold(key).map_err(|error| {
+        self.reserved.hold(key).map_err(|error| {
             let kind = match &error {
                 ReserveError::Taken { .. } | ReserveError::NoAddress { .. } => {
                     OperationErrorKind::Taken
@@ -269,38 +298,11 @@ impl Plumbing for KernelPlumbing {
                 }
             };
             OperationError::new("publish", key, kind, error)
-        })?;
-        let (protocol, used) = (key.protocol, self.gateway.source_ports(key.protocol));
-        if (used.contains(&key.port) || key.ports().contains(used.start()))
-            && let Err(error) = self
-                .gateway
-                .avoid_ports(protocol, self.reserved.ports(protocol))
-        {
-            self.reserved.release(key);
-            let kind = if matches!(error, GatewayError::NoSourcePorts { .. }) {
-                OperationErrorKind::Taken
-            } else {
-                OperationErrorKind::Other
-            };
-            return Err(OperationError::new("publish", key, kind, error));
-        }
-        Ok(taken)
+        })
     }
 
     fn release_port(&mut self, key: &PortKey) {
         self.reserved.release(key);
-        let protocol = key.protocol;
-        if key.ports().end() >= MASQUERADE_PORTS.start()
-            && let Err(error) = self
-                .gateway
-                .avoid_ports(protocol, self.reserved.ports(protocol))
-        {
-            tracing::warn!(
-                error = chain(&error),
-                port = %key,
-                "could not release the port for outgoing connections"
-            );
-        }
     }
 
     fn ensure_tunnel(&mut self) -> Result<(u32, Option<Action>), OperationError> {
@@ -372,6 +374,7 @@ fn is_host_end(link: &Link) -> bool {
 /// Whether this is the name of an interface that an agent creates.
 pub(crate) fn is_our_name(name: &str) -> bool {
     [GATEWAY_NAME, gateway::FAR, TUNNEL_NAME, dns::NAME].contains(&name)
+        || headroom::NAMES.contains(&name)
         || is_end(name, HOST_PREFIX)
         || is_end(name, WAITING_PREFIX)
 }

@@ -10,7 +10,7 @@ use overlay_datapath::GATEWAY_MAC;
 use overlay_kernel::netlink::{Error, Link, Namespace, Route, Socket, VethPair};
 use overlay_model::{MacAddress, NamespaceId, chain, is_link_local};
 
-use super::{routes, sysctl::set_ipv6};
+use super::{headroom, routes, sysctl::set_ipv6};
 
 /// Timeout for a new IPv6 address. The kernel sets it up in the background, which takes about a millisecond, and
 /// longer during other changes of the network.
@@ -31,6 +31,8 @@ pub(crate) struct PairSpec {
     pub(crate) mac: MacAddress,
     /// Largest layer-3 packet, bytes.
     pub(crate) mtu: u32,
+    /// Largest IPv4 aggregate that the container builds, bytes, if that is more than usual.
+    pub(crate) big_aggregate: Option<u32>,
     /// Name of the container end; `None`: the first of `eth0`, `eth1`, … that is free.
     pub(crate) interface: Option<String>,
 }
@@ -100,7 +102,14 @@ pub(super) fn create(
         Some(name) => (create_as(name)?, name.clone()),
         None => with_free_name(namespace, create_as)?,
     };
-    if let Err(error) = set_host_end_up(socket, &link) {
+    if !is_netkit {
+        headroom::give(socket, link.ifindex);
+    }
+    let configured = set_host_end_up(socket, &link).and_then(|()| match spec.big_aggregate {
+        Some(bytes) => allow_aggregates(socket, &link, namespace, bytes),
+        None => Ok(()),
+    });
+    if let Err(error) = configured {
         if let Err(leftover) = remove(socket, &link.name, link.ifindex) {
             tracing::warn!(
                 error = chain(&leftover),
@@ -202,6 +211,19 @@ fn set_host_end_up(socket: &mut Socket, link: &Link) -> Result<(), Error> {
     set_ipv6(&link.name, "disable_ipv6", "1")?;
     socket.set_mtu(link.ifindex, HOST_MTU)?;
     socket.set_up(link.ifindex)
+}
+
+/// Lets both ends of a new pair send IPv4 aggregates of this size.
+fn allow_aggregates(
+    socket: &mut Socket,
+    host_end: &Link,
+    namespace: &Namespace,
+    bytes: u32,
+) -> Result<(), Error> {
+    socket.set_ipv4_aggregate(host_end.ifindex, bytes)?;
+    host_end.peer_ifindex.map_or(Ok(()), |end| {
+        Socket::open_in(namespace)?.set_ipv4_aggregate(end, bytes)
+    })
 }
 
 /// Runs on a thread in the container's namespace.

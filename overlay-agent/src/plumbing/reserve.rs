@@ -7,7 +7,6 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     net::{IpAddr, SocketAddr},
-    ops::RangeInclusive,
     os::fd::{AsRawFd as _, OwnedFd},
     path::Path,
 };
@@ -161,12 +160,6 @@ impl Reserved {
         if self.ranges.remove(key).is_some() {
             self.reserve_local_ports();
         }
-    }
-
-    pub(super) fn ports(&self, protocol: Protocol) -> Vec<RangeInclusive<u16>> {
-        let keys = self.sockets.keys().chain(self.ranges.keys());
-        let keys = keys.filter(|key| key.protocol == protocol);
-        keys.map(PortKey::ports).collect()
     }
 
     /// Syncs the sysctl with the current ranges, dropping those of a previous agent.

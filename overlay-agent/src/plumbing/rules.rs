@@ -9,11 +9,15 @@
 //! passes output and postrouting. The original is dropped. The kernel marks copies as untracked; `ct zone set 0` in the
 //! output hook, before tracking, replaces that mark, and the copy is tracked and masqueraded like any packet of the
 //! host. The answer is translated back in prerouting, and a copy of it goes into the gateway. `dup` counts the hop and
-//! forbids fragments: packets that may be fragmented are marked before it and allowed again behind it. Each packet
-//! costs a copy of its headers; the data is shared.
+//! forbids fragments. So answers that may be fragmented take a route without a limit, and reach their container whole.
+//! Outgoing packets are marked before `dup` and allowed again behind it. Newer kernels refuse this write; then
+//! `to_underlay` does it, after the host's own route has been applied.
 //!
-//! Alternatives: a namespace for the NAT, whose packets the host has to forward all the same; NAT in BPF, which needs
-//! a share of the host's ports and has no helpers; NFQUEUE, which needs a running agent; flowtables, whose first
+//! The programs watch what becomes of these packets, and carry most packets of a busy connection themselves. All of the
+//! host's own packets pass the base chains, so those only have cheap tests.
+//!
+//! Alternatives: a namespace for the NAT, whose packets the host has to forward all the same; NAT in BPF alone, which
+//! knows neither the host's rules nor its connections; NFQUEUE, which needs a running agent; flowtables, whose first
 //! packets pass the forward hook; VRF devices, which not every kernel has.
 
 use std::{
@@ -21,16 +25,21 @@ use std::{
     hash::{Hash as _, Hasher as _},
     io::{self, Write as _},
     net::IpAddr,
-    ops::RangeInclusive,
     process::{Command, Output, Stdio},
 };
 
 use ipnet::IpNet;
-use overlay_datapath::{bpf::REASSEMBLE_MARK, control::Action};
-use overlay_model::{MASQUERADE_PORTS, Protocol, TransitPools, chain};
+use overlay_datapath::{
+    bpf::{REASSEMBLE_MARK, TRACKED_PRIORITY},
+    control::Action,
+};
+use overlay_model::{TransitPools, chain};
 use serde_json::Value;
 
-use super::gateway::{DNS_V4, DNS_V6, NEAR};
+use super::{
+    gateway::{DNS_V4, DNS_V6, NEAR},
+    masquerade,
+};
 
 pub(crate) const NFT: &str = "nft";
 
@@ -42,6 +51,11 @@ const COMMENT: &str = "overlay:";
 
 /// Mark of a copy until it is routed: the packet may be fragmented.
 const FRAGMENTABLE: &str = "0x6f76";
+
+const MAY_BE_FRAGMENTED: &str = "ip frag-off & 0x4000 == 0x0";
+
+/// Matches every helper. For a connection without one, nft ends the rule.
+const HAS_HELPER: &str = "ct helper != \"none\"";
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum RulesError {
@@ -78,6 +92,12 @@ struct Family {
     unreachable: &'static str,
 }
 
+impl Family {
+    fn is_v4(&self) -> bool {
+        self.dns.is_ipv4()
+    }
+}
+
 const IPV4: Family = Family {
     name: "ip",
     header: "ip",
@@ -92,27 +112,29 @@ const IPV6: Family = Family {
     unreachable: "icmpv6 no-route",
 };
 
-/// The source ports for masquerading, of the protocols that do not use [`MASQUERADE_PORTS`].
-type SourcePorts = BTreeMap<Protocol, RangeInclusive<u16>>;
-
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug)]
 pub(super) struct Rules {
     /// A hash of the rules as listed last, to detect changes by others.
     seen: BTreeMap<&'static str, u64>,
-    pub(super) source_ports: SourcePorts,
+    vxlan_port: u16,
+    pub(super) gossip_port: Option<u16>,
 }
 
 impl Rules {
-    /// Writes the rules of both families if they differ; returns what was done. `port` is that of VXLAN.
-    pub(super) fn ensure(
-        &mut self,
-        pools: TransitPools,
-        port: u16,
-    ) -> Result<Option<Action>, RulesError> {
+    pub(super) fn new(vxlan_port: u16) -> Self {
+        Self {
+            seen: BTreeMap::new(),
+            vxlan_port,
+            gossip_port: None,
+        }
+    }
+
+    /// Writes the rules of both families if they differ; returns what was done.
+    pub(super) fn ensure(&mut self, pools: TransitPools) -> Result<Option<Action>, RulesError> {
         let mut done = None;
         for (family, pool) in [(&IPV4, pools.ipv4), (&IPV6, pools.ipv6)] {
             let action = match pool {
-                Some(pool) => self.ensure_family(family, pool, port)?,
+                Some(pool) => self.ensure_family(family, pool)?,
                 None => None,
             };
             done = done.or(action);
@@ -124,9 +146,8 @@ impl Rules {
         &mut self,
         family: &Family,
         pool: IpNet,
-        port: u16,
     ) -> Result<Option<Action>, RulesError> {
-        let wanted = chains(family, pool, port, &self.source_ports);
+        let wanted = chains(family, pool, self.vxlan_port, self.gossip_port);
         let comment = comment(&wanted);
         let listed = list(family)?;
         let is_right = listed.as_ref().is_some_and(|listed| {
@@ -176,127 +197,172 @@ pub(super) fn remove() -> Result<Vec<String>, RulesError> {
 /// A chain: its name, its hook if it is a base chain, and its rules.
 type Chain = (&'static str, Option<String>, Vec<String>);
 
-/// All chains of one family. Packets from containers and replies to them are copied past the forward hook: the kernel
-/// sends the copy as its own packet, and the original is dropped here. In the same way, the chain `again` returns
-/// datagrams for published ports to the eBPF programs, which left them to the kernel because their fragments arrived
-/// out of order.
+/// All chains of one family. `port` is that of VXLAN.
 ///
 /// Running hosts are compared with a hash of this text, so any change to it rewrites their tables.
-fn chains(family: &Family, pool: IpNet, port: u16, source_ports: &SourcePorts) -> Vec<Chain> {
+fn chains(family: &Family, pool: IpNet, port: u16, gossip_port: Option<u16>) -> Vec<Chain> {
+    let own_ports = gossip_port.into_iter().chain([port]).collect();
+    let mut chains = vec![("hide", None, masquerade::rules(&own_ports))];
+    chains.extend(returning(pool));
+    chains.extend(leaving(family, pool, port));
+    chains.extend(arriving(family, pool));
+    chains.extend(copies(family, pool));
+    chains
+}
+
+fn hook(kind: &str, hook: &str, priority: i32) -> String {
+    format!("type {kind} hook {hook} priority {priority}; policy accept;")
+}
+
+/// Packets for published ports that the programs have left to the kernel, and get back: datagrams whose fragments
+/// arrived out of order, and packets that could have been answers to containers.
+fn returning(pool: IpNet) -> [Chain; 2] {
+    let again = vec![
+        // The route to this address leads to the programs.
+        format!(
+            "meta mark set {REASSEMBLE_MARK:#x} dup to {}",
+            pool.network()
+        ),
+        "drop".to_owned(),
+    ];
+    // Only packets of unknown connections pass a NAT chain. Docker's comes later, and may have the same port.
+    let unknown = vec![format!("{} goto again", is_tracked())];
+    [
+        ("again", None, again),
+        ("clients", Some(hook("nat", "prerouting", -110)), unknown),
+    ]
+}
+
+/// Packets from containers, after reassembly and before connection tracking.
+fn leaving(family: &Family, pool: IpNet, port: u16) -> [Chain; 3] {
     let Family {
-        name,
         header,
         dns,
         unreachable,
+        ..
     } = family;
-    let outbound = format!("oifname != {{ \"{NEAR}\", \"lo\" }}");
-    // A copy may not be fragmented unless the mark allows it. IPv6 has no such bit.
-    let is_v4 = *name == IPV4.name;
-    let mark_fragmentable =
-        is_v4.then(|| format!("ip frag-off & 0x4000 == 0x0 meta mark set {FRAGMENTABLE}"));
-    let restore = |address: &str| {
-        is_v4.then(|| {
-            format!(
-                "meta mark {FRAGMENTABLE} ip {address} {pool} ip frag-off set 0 meta mark set 0x0"
-            )
-        })
-    };
-    let hook = |kind: &str, hook: &str, priority: i32| {
-        Some(format!(
-            "type {kind} hook {hook} priority {priority}; policy accept;"
-        ))
-    };
-
-    // After reassembly, before connection tracking.
-    let mut from_containers = vec![
-        format!("meta mark {REASSEMBLE_MARK:#x} goto again"),
-        format!("iifname \"{NEAR}\" goto leave"),
-    ];
-    from_containers.push(format!("iifname != \"lo\" {header} daddr {dns} drop"));
+    let reassembled = format!("meta mark {REASSEMBLE_MARK:#x} goto again");
     let mut leave = vec![
-        format!("{header} saddr != {pool} drop"),
+        format!("iifname != \"{NEAR}\" drop"),
+        reassembled.clone(),
         format!("udp dport {port} drop"),
-        "fib daddr type local accept".to_owned(),
+        "fib daddr type != unicast goto stay".to_owned(),
         format!("{header} daddr {pool} drop"),
-        "fib daddr type != unicast drop".to_owned(),
         format!("fib daddr oif missing reject with {unreachable}"),
-        format!("fib daddr oifname \"{NEAR}\" drop"),
     ];
-    leave.extend(mark_fragmentable.clone());
-    leave.extend([format!("dup to {header} daddr"), "drop".to_owned()]);
-
-    let again = vec![
-        // The route to the pool leads to the programs; its network address is never assigned.
-        format!("dup to {}", pool.network()),
-        "drop".to_owned(),
-    ];
-
-    let to_containers = vec![format!(
-        "iifname != \"{NEAR}\" {header} daddr {pool} goto arrive"
-    )];
-    let arrive = vec![
-        "ct state established,related ct status & (snat | dnat) == snat goto deliver".to_owned(),
-        // If others have translated the connection as well, they must translate it back; a copy would miss that.
-        "ct state established,related accept".to_owned(),
-        "drop".to_owned(),
-    ];
-    let mut deliver: Vec<String> = mark_fragmentable.into_iter().collect();
-    deliver.extend([format!("dup to {header} daddr"), "drop".to_owned()]);
-
-    // The kernel does not track its copies unless they get a zone, even the default one.
-    let mut copies = vec![format!(
-        "{header} saddr {pool} oifname != \"{NEAR}\" ct zone set 0"
-    )];
-    copies.extend(
-        is_v4.then(|| {
-            format!("meta mark {REASSEMBLE_MARK:#x} oifname \"{NEAR}\" ip frag-off set 0")
-        }),
+    leave.extend(
+        family
+            .is_v4()
+            .then(|| format!("{MAY_BE_FRAGMENTED} meta mark set {FRAGMENTABLE}")),
     );
-    copies.extend(restore("saddr"));
-    copies.extend(restore("daddr"));
-    // If the route is missing, packets for containers must not leave elsewhere.
-    copies.push(format!("{header} daddr {pool} {outbound} drop"));
-
-    vec![
-        ("again", None, again),
+    leave.extend([format!("dup to {header} daddr"), "drop".to_owned()]);
+    let all = vec![
+        format!("{header} saddr {pool} goto leave"),
+        reassembled,
+        format!("{header} daddr {dns} iifname != \"lo\" drop"),
+    ];
+    [
+        (
+            "stay",
+            None,
+            vec!["fib daddr type != local drop".to_owned()],
+        ),
         ("leave", None, leave),
-        ("deliver", None, deliver),
-        ("arrive", None, arrive),
-        ("hide", None, hide(source_ports)),
         (
             "from_containers",
-            hook("filter", "prerouting", -310),
-            from_containers,
-        ),
-        (
-            "to_containers",
-            hook("filter", "prerouting", -90),
-            to_containers,
-        ),
-        ("copies", hook("filter", "output", -310), copies),
-        (
-            "outside",
-            hook("nat", "postrouting", 99),
-            vec![format!("{header} saddr {pool} {outbound} goto hide")],
-        ),
-        // Drops what could not be masqueraded.
-        (
-            "guard",
-            hook("filter", "postrouting", 110),
-            vec![format!("{header} saddr {pool} {outbound} drop")],
+            Some(hook("filter", "prerouting", -310)),
+            all,
         ),
     ]
 }
 
-fn hide(source_ports: &SourcePorts) -> Vec<String> {
-    let rule = |protocols: &str, ports: &RangeInclusive<u16>| {
-        let (first, last) = (ports.start(), ports.end());
-        format!("meta l4proto {protocols} masquerade to :{first}-{last}")
-    };
-    let others = source_ports.iter();
-    let others = others.map(|(protocol, ports)| rule(&protocol.to_string(), ports));
-    let usual = rule("{ tcp, udp, sctp }", &MASQUERADE_PORTS);
-    others.chain([usual, "masquerade".to_owned()]).collect()
+/// Answers, after NAT.
+fn arriving(family: &Family, pool: IpNet) -> [Chain; 3] {
+    let header = family.header;
+    let mut deliver = vec![
+        format!("{} meta priority set 0", is_tracked()),
+        format!("{HAS_HELPER} {}", keep_tracked()),
+    ];
+    let whole = format!("dup to {} drop", pool.network());
+    deliver.extend(
+        family
+            .is_v4()
+            .then(|| format!("{MAY_BE_FRAGMENTED} {whole}")),
+    );
+    // The card has merged segments (LRO), so the sender cannot make them smaller.
+    deliver.push(format!("meta l4proto tcp meta length > 1500 {whole}"));
+    deliver.extend([format!("dup to {header} daddr"), "drop".to_owned()]);
+    let arrive = vec![
+        "ct state established,related ct status & (snat | dnat) == snat goto deliver".to_owned(),
+        "ct status expected goto deliver".to_owned(),
+        // If others have translated the connection as well, they must translate it back; a copy would miss that.
+        "ct state established,related accept".to_owned(),
+        "drop".to_owned(),
+    ];
+    let all = vec![
+        format!("{header} daddr {pool} goto arrive"),
+        format!("{} goto again", is_tracked()),
+    ];
+    [
+        ("deliver", None, deliver),
+        ("arrive", None, arrive),
+        (
+            "to_containers",
+            Some(hook("filter", "prerouting", -90)),
+            all,
+        ),
+    ]
+}
+
+/// The copies of both directions.
+fn copies(family: &Family, pool: IpNet) -> [Chain; 4] {
+    let header = family.header;
+    let outbound = format!("oifname != \"{NEAR}\" oifname != \"lo\"");
+    // The kernel does not track its copies unless they get a zone, even the default one.
+    let mut outward = vec![format!("oifname != \"{NEAR}\" ct zone set 0")];
+    if family.is_v4() {
+        outward.push(format!(
+            "meta mark {FRAGMENTABLE} meta mark set 0x0 ip frag-off set 0"
+        ));
+    }
+    let all = vec![
+        // If the route is missing, packets for containers must not leave elsewhere.
+        format!("{header} daddr {pool} {outbound} drop"),
+        format!("{header} saddr {pool} goto outward"),
+    ];
+    let hidden = vec![format!("{header} saddr {pool} {outbound} goto hide")];
+    let guard = vec![
+        // What could not be masqueraded.
+        format!("{header} saddr {pool} {outbound} drop"),
+        format!(
+            "{HAS_HELPER} ct original {header} saddr {pool} {}",
+            keep_tracked()
+        ),
+    ];
+    [
+        ("outward", None, outward),
+        ("copies", Some(hook("filter", "output", -310)), all),
+        ("outside", Some(hook("nat", "postrouting", 99)), hidden),
+        ("guard", Some(hook("filter", "postrouting", 110)), guard),
+    ]
+}
+
+/// [`TRACKED_PRIORITY`] as nft writes it: a class of traffic control.
+fn tracked_class() -> String {
+    format!(
+        "{:x}:{:x}",
+        TRACKED_PRIORITY >> 16,
+        TRACKED_PRIORITY & 0xffff
+    )
+}
+
+fn is_tracked() -> String {
+    format!("meta priority {}", tracked_class())
+}
+
+/// Keeps the programs from caching a connection.
+fn keep_tracked() -> String {
+    format!("meta priority set {}", tracked_class())
 }
 
 /// The table as one transaction that replaces an existing one.
@@ -449,7 +515,7 @@ mod tests {
     }
 
     fn chains(family: &Family, pool: IpNet, port: u16) -> Vec<Chain> {
-        super::chains(family, pool, port, &SourcePorts::new())
+        super::chains(family, pool, port, None)
     }
 
     #[test]
@@ -462,15 +528,14 @@ mod tests {
     }
 
     #[test]
-    fn dns_addresses_and_masquerade_ports_keep_their_text() {
+    fn dns_addresses_keep_their_text() {
         for (family, net, dns) in [
             (&IPV4, "100.127.0.0/16", "169.254.53.53"),
             (&IPV6, "fd6f:7665:726c::/64", "fd6f:7665:726c:53::53"),
         ] {
             let text = script(family, &chains(family, pool(net), 4789), "c");
 
-            assert!(text.contains(&format!(" daddr {dns} drop ")), "{text}");
-            assert!(text.contains(" masquerade to :61000-65535 "), "{text}");
+            assert!(text.contains(&format!(" daddr {dns} iifname ")), "{text}");
         }
     }
 

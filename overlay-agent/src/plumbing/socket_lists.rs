@@ -16,6 +16,7 @@ pub(crate) fn read(name: &str) -> String {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ListedSocket<'a> {
     pub(crate) local: SocketAddr,
+    pub(crate) peer: SocketAddr,
     /// The local and remote address, as the kernel formats them.
     pub(crate) ends: [&'a str; 2],
     /// Two hexadecimal digits.
@@ -28,14 +29,21 @@ pub(crate) fn sockets(list: &str) -> impl Iterator<Item = ListedSocket<'_>> {
         let mut words = line.split_whitespace();
         let (_number, local, remote, state) =
             (words.next()?, words.next()?, words.next()?, words.next()?);
-        let (address, port) = local.split_once(':')?;
-        let port = u16::from_str_radix(port, 16).ok()?;
         Some(ListedSocket {
-            local: SocketAddr::new(read_address(address)?, port),
+            local: read_end(local)?,
+            peer: read_end(remote)?,
             ends: [local, remote],
             state,
         })
     })
+}
+
+fn read_end(text: &str) -> Option<SocketAddr> {
+    let (address, port) = text.split_once(':')?;
+    Some(SocketAddr::new(
+        read_address(address)?,
+        u16::from_str_radix(port, 16).ok()?,
+    ))
 }
 
 /// Words of 32 bits in the machine's byte order, each as a number.

@@ -22,6 +22,7 @@ fn spec() -> PairSpec {
         host_interface: host_interface("0123456789abcdef"),
         mac: "02:42:0a:01:00:05".parse().unwrap(),
         mtu: 1400,
+        big_aggregate: None,
         interface: None,
     }
 }
@@ -193,8 +194,11 @@ fn the_tunnel_is_created_once_and_restored_with_its_index() {
     assert_eq!(kept, (created.0, None));
     assert_eq!(restored, created);
     assert_eq!(raised, (created.0, Some(Action::Changed)));
-    assert!(plumbing.remove_tunnel().unwrap());
-    assert!(!plumbing.remove_tunnel().unwrap());
+    assert_eq!(
+        plumbing.remove_tunnel().unwrap(),
+        [TUNNEL_NAME, "ovl-headroom", "ovl-headroom-vx"]
+    );
+    assert!(plumbing.remove_tunnel().unwrap().is_empty());
 }
 
 #[test]

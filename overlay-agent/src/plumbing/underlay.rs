@@ -7,7 +7,7 @@ use std::{
 };
 
 use ipnet::IpNet;
-use overlay_config::Settings;
+use overlay_config::{EncryptionSettings, Settings};
 use overlay_datapath::control::{
     OperationError, OperationErrorKind, Underlay, UnderlayDevice, planner,
 };
@@ -31,7 +31,7 @@ pub(crate) struct KernelUnderlay {
     socket: Socket,
     /// UDP port of VXLAN.
     port: u16,
-    mark: EncryptionMark,
+    encryption: EncryptionSettings,
 }
 
 impl KernelUnderlay {
@@ -40,7 +40,7 @@ impl KernelUnderlay {
         Ok(Self {
             socket: Socket::open()?,
             port: settings.port,
-            mark: settings.encryption.mark,
+            encryption: settings.encryption,
         })
     }
 
@@ -79,6 +79,7 @@ impl KernelUnderlay {
             other_devices: array::from_fn(|_| others.next().unwrap_or(0)),
             outbound: treatment.outbound,
             inbound: treatment.inbound,
+            is_esp_in_udp: self.encryption.force_udp,
         }))
     }
 }
@@ -91,19 +92,20 @@ impl Underlay for KernelUnderlay {
     ) -> Result<BTreeMap<IpAddr, UnderlayRoute>, OperationError> {
         let mut devices = BTreeMap::new();
         let mut underlay_routes = BTreeMap::new();
-        let policies = host_policies(self.mark).map_err(|error| {
-            OperationError::new(
-                "read",
-                "the host's IPsec policies",
-                OperationErrorKind::Other,
-                error,
-            )
-        })?;
+        let unreadable = |object| {
+            move |error| OperationError::new("read", object, OperationErrorKind::Other, error)
+        };
+        let policies = host_policies(self.encryption.mark);
+        let policies = policies.map_err(unreadable("the host's IPsec policies"))?;
+        let in_udp = udp_destinations().map_err(unreadable("the xfrm states"))?;
         for destination in destinations {
             let treatment = policies.treatment(source, destination, self.port);
-            let route = self
+            let mut route = self
                 .route(source, destination, treatment, &mut devices)
                 .map_err(|error| failed("look up the route to", destination, error))?;
+            if let Some(route) = &mut route {
+                route.is_esp_in_udp |= in_udp.contains(&destination);
+            }
             underlay_routes.extend(route.map(|route| (destination, route)));
         }
         Ok(underlay_routes)
@@ -202,6 +204,13 @@ pub(crate) fn host_policies(ours: EncryptionMark) -> Result<HostPolicies, xfrm::
     match XfrmSocket::open() {
         Err(error) if error.is_unsupported() => Ok(HostPolicies::default()),
         socket => socket?.host_policies(ours),
+    }
+}
+
+fn udp_destinations() -> Result<BTreeSet<IpAddr>, xfrm::Error> {
+    match XfrmSocket::open() {
+        Err(error) if error.is_unsupported() => Ok(BTreeSet::new()),
+        socket => xfrm::udp_destinations(&mut socket?),
     }
 }
 

@@ -152,12 +152,14 @@ fn lock(directory: &Path, name: &str) -> Result<Option<LockFile>> {
     Ok(Some(LockFile::take(directory, name)?))
 }
 
-/// Keeps a directory that has files of others.
+/// Keeps a directory that has files of others, or is a mount point.
 fn remove_if_empty(path: &Path) -> Result<(), FileError> {
+    let kept = [
+        io::ErrorKind::DirectoryNotEmpty,
+        io::ErrorKind::ResourceBusy,
+    ];
     match if_exists(fs::remove_dir(path)) {
-        Err(error) if error.kind() != io::ErrorKind::DirectoryNotEmpty => {
-            Err(FileError::of("remove", path)(error))
-        }
+        Err(error) if !kept.contains(&error.kind()) => Err(FileError::of("remove", path)(error)),
         Ok(_) | Err(_) => Ok(()),
     }
 }

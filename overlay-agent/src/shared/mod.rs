@@ -7,6 +7,7 @@ pub(crate) mod drain_counts;
 mod flow_counts;
 mod names;
 mod task_states;
+mod tracking_drops;
 
 use std::{
     collections::BTreeMap,
@@ -25,13 +26,13 @@ use overlay_kernel::netlink::Namespace;
 use overlay_model::{Desired, Encap, PeerId, TransitPools, UnderlayRoute, Vni};
 use parking_lot::{Mutex, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
-use self::drain_counts::DrainCounts;
 pub(crate) use self::{
     directory::{Ambiguous, Directory},
     flow_counts::FlowCounts,
     names::Names,
     task_states::TaskStates,
 };
+use self::{drain_counts::DrainCounts, tracking_drops::TrackingDrops};
 use crate::plumbing::KernelTraffic;
 
 /// How long this node stops asking for spare addresses after the managers had none.
@@ -53,6 +54,7 @@ pub(crate) struct Shared {
     pub(crate) task_states: Arc<TaskStates>,
     /// Number of flows. Written by the task that sweeps them.
     pub(crate) flows: FlowCounts,
+    pub(crate) tracking: TrackingDrops,
     /// How the connections of draining tasks ended.
     pub(crate) drained: DrainCounts,
     /// Networks for which the managers had no addresses to spare, and when.
@@ -119,6 +121,7 @@ impl Shared {
             dns_namespace: None,
             task_states: Arc::default(),
             flows: FlowCounts::default(),
+            tracking: TrackingDrops::default(),
             drained: DrainCounts::default(),
             scarce_leases: Mutex::default(),
             desired: RwLock::new(desired),

@@ -141,6 +141,7 @@ mod tests {
             address: task.addresses().next().unwrap(),
         };
         let claim = |state| Claim {
+            origin: overlay_model::policy::Origin::Plain,
             vni: blue(),
             address: place.address,
             name: task.name.clone(),
@@ -204,6 +205,7 @@ mod tests {
 
     fn claim_of(endpoint: &str) -> Claim {
         Claim {
+            origin: overlay_model::policy::Origin::Plain,
             vni: blue(),
             address: [10, 1, 0, 2].into(),
             name: endpoint.to_owned(),

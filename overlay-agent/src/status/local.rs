@@ -216,6 +216,8 @@ pub(crate) fn stats(shared: &Shared, counters: &Counters) -> Stats {
         names: names_count(shared),
         control: Vec::new(),
         flows_evicted: shared.flows.evicted(),
+        conntrack_drops: (shared.transit_pools().and_then(|_| shared.tracking.look()))
+            .map_or(0, |drops| drops.packets),
     }
 }
 

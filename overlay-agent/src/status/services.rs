@@ -236,6 +236,7 @@ mod tests {
 
     fn claim(name: &str, address: &str, vni: u32, state: TaskState) -> Claim {
         Claim {
+            origin: overlay_model::policy::Origin::Plain,
             vni: vni.try_into().unwrap(),
             address: address.parse().unwrap(),
             name: name.to_owned(),

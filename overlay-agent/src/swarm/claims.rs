@@ -32,6 +32,7 @@ pub(super) fn claims<'a>(
             let index = index(cluster, endpoint, place, before.get(&place));
             let derived = MacAddress::derived(place.address);
             let claim = Claim {
+                origin: endpoint.policy.origin.clone(),
                 aliases: endpoint.aliases[..announced_aliases(endpoint)].to_vec(),
                 task: tasks.claim(endpoint, cluster.view()),
                 vni: place.vni,

@@ -13,7 +13,8 @@ use std::{
 use overlay_datapath::control::planner::RemoteListeners;
 use overlay_gossip::{ClaimRefused, GossipHandle};
 use overlay_model::{
-    Attachment, Claim, ClusterNetwork, ClusterView, NodeId, Place, chain, switch::UNCHECKED,
+    Attachment, Claim, ClusterNetwork, ClusterView, NodeId, Place, chain, policy::Origin,
+    switch::UNCHECKED,
 };
 use tokio::{
     sync::{mpsc, watch},
@@ -63,6 +64,7 @@ pub(super) fn wanted(own: &Own, view: &ClusterView) -> BTreeSet<Place> {
 
 pub(super) fn claim(group: Place) -> Claim {
     Claim {
+        origin: Origin::Plain,
         vni: group.vni,
         address: group.address,
         name: String::new(),

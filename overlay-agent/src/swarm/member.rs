@@ -8,6 +8,7 @@ use overlay_cluster::{
     node::{Begin, Disk, DiskError, LocalNode, Node, NodeError, RoleFault},
     pki::{Clock, Credentials, tls::Tls},
     server::Counters,
+    state::{Change, Reply},
 };
 use overlay_config::Settings;
 use overlay_gossip::{self, GossipHandle};
@@ -19,7 +20,7 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
-use super::{Planes, advice, managers::ManagersClient, startup};
+use super::{Planes, advice, managers::ManagersClient, questions::Questions, startup};
 use crate::{
     owner::{self, DataPlaneError},
     supervisor::Supervisor,
@@ -68,6 +69,15 @@ pub(crate) struct Access {
     pub(crate) managers: ManagersClient,
     pub(crate) view: watch::Receiver<Arc<ClusterView>>,
     pub(crate) gossip: GossipHandle,
+    pub(crate) questions: Arc<Questions>,
+}
+
+impl Access {
+    /// Has the managers make a change, unless it has a policy that some node might ignore.
+    pub(crate) async fn change(&self, change: Change) -> Result<Reply, ApiError> {
+        super::policies::check_enforceable(self, &change).await?;
+        self.managers.change(change).await
+    }
 }
 
 /// A running node.

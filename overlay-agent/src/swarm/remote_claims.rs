@@ -44,6 +44,7 @@ pub(crate) async fn known_claims(access: &Access, shared: &Shared) -> Vec<(NodeI
         let vni = endpoint.vni;
         claims.extend(endpoint.addresses().map(|address| {
             let claim = Claim {
+                origin: endpoint.policy.origin.clone(),
                 aliases: endpoint.aliases.clone(),
                 task: shared.task_states.of(endpoint, Place { vni, address }),
                 vni,

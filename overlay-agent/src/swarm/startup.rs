@@ -13,6 +13,8 @@
 //! | `health` | the desired checks, time | [`SwarmEvent`]s, failure reasons |
 //! | `groups::announce` | the multicast groups of endpoints | claims, to the gossip |
 //! | `groups::follow` | the groups of other nodes, the view | commands to the owner |
+//! | `messages` | messages from other agents | the same, to the next two tasks or to whoever has asked |
+//! | `questions` | queries about policies and flows | responses |
 //! | `task_failures` | queries from other nodes, failure reasons | responses |
 //! | `occupancy` | queries from the local manager | the node that has an endpoint at an address |
 //! | `encryption` | the view, local networks, messages from peers, xfrm changes | xfrm states and policies, messages |
@@ -37,7 +39,7 @@ use overlay_cluster::{
 use overlay_config::Settings;
 use overlay_datapath::control::planner::Cluster;
 use overlay_gossip::{
-    self, GossipHandle, GossipRunner, GossipSettings, Known, Pace, Update, next_epoch,
+    self, GossipHandle, GossipRunner, GossipSettings, Known, Pace, Update, UserMessage, next_epoch,
 };
 use overlay_model::{Claim, ClusterId, ClusterView, NodeId, Place};
 use tokio::sync::{mpsc, watch};
@@ -52,6 +54,7 @@ use super::{
     managers::ManagersClient,
     member::{Access, Context, MemberError},
     occupancy, ping,
+    questions::{self, Questions},
     relay::{self, Announcer},
     task_failures, tasks, watcher,
 };
@@ -64,7 +67,7 @@ use crate::{
 
 const QUEUED_REQUESTS: usize = 16;
 
-/// Queue length for `task_failures` messages from other nodes.
+/// Queue length for messages from other nodes.
 const QUEUED_MESSAGES: usize = 64;
 
 /// `down` holds the nodes that do not respond.
@@ -115,9 +118,10 @@ pub(super) async fn start(
     let (listening, listening_now) = watch::channel(listening);
     let bound = bind_gossip(local, cluster_id, cluster.view(), claims).await?;
     let (gossip_runner, gossip, updates) = bound;
-    let (swarm_events, event_queue) = mpsc::unbounded_channel();
+    let (events, event_queue) = mpsc::unbounded_channel();
+    let settings = plane_settings(context, local, cluster.view());
     let (shared, commands) =
-        start_plane(context, &mut cluster, &swarm_events, listening, tasks).await?;
+        start_plane(context, settings, &mut cluster, &events, listening, tasks).await?;
 
     let (view, view_now) = watch::channel(Arc::clone(cluster.view()));
     let managers = ManagersClient::new(node.client().clone(), view_now.clone());
@@ -126,7 +130,6 @@ pub(super) async fn start(
     let subscribed = announcer.subscribed();
     let (requests, queue) = mpsc::channel(QUEUED_REQUESTS);
     let encryption = Encryption {
-        is_translated: local.behind.is_some(),
         requests,
         view: view_now.clone(),
     };
@@ -147,7 +150,7 @@ pub(super) async fn start(
             checks,
         },
     );
-    let handle = Handle::new(swarm_events.clone()).with_node(node.clone());
+    let handle = Handle::new(events.clone()).with_node(node.clone());
     let plane = Arc::new(Plane {
         shared,
         commands,
@@ -155,10 +158,8 @@ pub(super) async fn start(
     });
     context.planes.send_replace(Some(Arc::clone(&plane)));
 
-    let (questions, asked) = mpsc::channel(QUEUED_MESSAGES);
+    let (others, questions) = exchange_messages(tasks, &gossip, &plane);
     let states = Arc::clone(&plane.shared.task_states);
-    let answers = task_failures::exchange(asked, gossip.clone(), Arc::clone(&states));
-    tasks.spawn("task_failures", answers);
     let inputs = encryption::Inputs {
         this: local.node,
         cluster: cluster_id.to_string(),
@@ -169,21 +170,20 @@ pub(super) async fn start(
         view: view_now.clone(),
         subscribed,
         requests: queue,
-        others: questions,
+        others,
     };
     tasks.spawn("encryption", encryption::run(inputs));
     tasks.spawn_graceful("gossip", Box::pin(gossip_runner.run(tasks.token())));
     tasks.spawn("controller", controller.run(event_queue));
-    tasks.spawn("health", health::run(wanted, swarm_events.clone(), states));
+    tasks.spawn("health", health::run(wanted, events.clone(), states));
     let probes = ping::run(gossip.clone(), view_now.clone(), local.node);
     tasks.spawn("ping", probes);
-    let outgoing = relay::send(announcements, gossip.clone(), swarm_events.clone());
+    let outgoing = relay::send(announcements, gossip.clone(), events.clone());
     tasks.spawn("relay::send", outgoing);
     let listeners = share_groups(tasks, (listening_now, joined), &view_now, &gossip, &plane);
-    let events = swarm_events.clone();
-    let incoming = relay::receive(updates, events, down, listeners, Arc::clone(&names));
+    let incoming = relay::receive(updates, events.clone(), down, listeners, Arc::clone(&names));
     tasks.spawn("relay::receive", incoming);
-    let watcher = watcher::forward(views, view, gossip.clone(), swarm_events, names);
+    let watcher = watcher::forward(views, view, gossip.clone(), events, names);
     tasks.spawn("watcher", watcher);
     serve_node(tasks, &node, &gossip, &plane, addresses);
     info!(node = %local.node, manager = local.is_manager, "running as a swarm member");
@@ -193,7 +193,40 @@ pub(super) async fn start(
         managers,
         view: view_now,
         gossip,
+        questions,
     })
+}
+
+/// Runs the tasks that talk to other agents. Returns the channel for their messages.
+fn exchange_messages(
+    tasks: &mut Supervisor,
+    gossip: &GossipHandle,
+    plane: &Arc<Plane>,
+) -> (mpsc::Sender<UserMessage>, Arc<Questions>) {
+    let (others, mut messages) = mpsc::channel(QUEUED_MESSAGES);
+    let (ask, asked) = mpsc::channel(QUEUED_MESSAGES);
+    let (report, failures) = mpsc::channel(QUEUED_MESSAGES);
+    let questions = Arc::new(Questions::new(gossip.clone()));
+    let states = Arc::clone(&plane.shared.task_states);
+    tasks.spawn(
+        "task_failures",
+        task_failures::exchange(failures, gossip.clone(), states),
+    );
+    tasks.spawn(
+        "questions",
+        questions::answer(asked, gossip.clone(), Arc::clone(plane)),
+    );
+    let taker = Arc::clone(&questions);
+    tasks.spawn("messages", async move {
+        while let Some(message) = messages.recv().await {
+            if let Some(other) = taker.take(message, &ask)
+                && report.send(other).await.is_err()
+            {
+                return;
+            }
+        }
+    });
+    (others, questions)
 }
 
 /// Runs the tasks for multicast groups. Returns the channel for those of other nodes.
@@ -295,8 +328,17 @@ fn initial_cluster(
     Ok((cluster, claims, listening))
 }
 
+/// The agent's settings, with what follows from its membership.
+fn plane_settings(context: &Context, local: &LocalNode, view: &ClusterView) -> Settings {
+    let mut settings = context.settings.clone();
+    settings.port = view.data_path_port;
+    settings.encryption.force_udp |= local.behind.is_some();
+    settings
+}
+
 async fn start_plane(
     context: &Context,
+    settings: Settings,
     cluster: &mut Cluster,
     swarm_events: &mpsc::UnboundedSender<SwarmEvent>,
     listening: watch::Sender<groups::Own>,
@@ -304,10 +346,6 @@ async fn start_plane(
 ) -> Result<(Arc<Shared>, mpsc::Sender<Command>), MemberError> {
     let mut plan = cluster.plan().ok_or(MemberError::Unknown)?;
     plan.services = cluster.take_services();
-    let settings = Settings {
-        port: cluster.view().data_path_port,
-        ..context.settings.clone()
-    };
     let swarm_events = swarm_events.clone();
     let on_change = Box::new(move |change| {
         listening.send_if_modified(|own| groups::note(own, &change));

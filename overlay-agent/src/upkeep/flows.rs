@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use overlay_datapath::bpf::{self, Flows, Sweep};
+use overlay_datapath::bpf::{self, Flows, Sessions, Sweep};
 use overlay_model::chain;
 use tokio::task;
 use tracing::{error, warn};
@@ -19,14 +19,15 @@ pub(super) async fn sweep_periodically(shared: Arc<Shared>) -> Result<(), DataPl
     let timeouts = shared.settings.services.timeouts;
     let interval = (timeouts.shortest() / 2).clamp(MIN_INTERVAL, MAX_INTERVAL);
     let mut flows = Flows::open(&shared.pins, shared.settings.limits.flows)?;
+    let mut sessions = Sessions::open(&shared.pins)?;
     loop {
         tokio::time::sleep(interval).await;
         let swept = task::spawn_blocking(move || {
-            let sweep = flows.sweep(&timeouts);
-            (flows, sweep)
+            let sweep = sessions.sweep(&timeouts).and(flows.sweep(&timeouts));
+            ((flows, sessions), sweep)
         });
         let (returned, sweep) = swept.await.map_err(|_panicked| TaskError::Panicked)?;
-        flows = returned;
+        (flows, sessions) = returned;
         record(&shared, sweep);
     }
 }

@@ -6,6 +6,7 @@
 //! | `firewall` | notifications about nftables | repairs |
 //! | `audit` | time | repairs |
 //! | `flows` | time | flow tables without expired flows |
+//! | `tracking` | the ring buffer of busy connections; time | connection tracking that lets the programs carry them |
 //! | `sockets` | backends that are gone | terminated sockets in containers |
 //! | `groups` | the ring buffer of membership reports | the multicast groups of endpoints |
 //! | `captures` | the host's packet sockets | packets that pass the host ends at which somebody captures |
@@ -22,13 +23,14 @@ mod flows;
 mod groups;
 mod netlink;
 mod sockets;
+mod tracking;
 
 use std::sync::Arc;
 
 use overlay_api::types::Event;
 use overlay_config::Settings;
 use overlay_datapath::{
-    bpf::{DnsWantedEvents, DropEvents, MembershipEvents},
+    bpf::{BusyEvents, DnsWantedEvents, DropEvents, MembershipEvents},
     control::planner::Plan,
 };
 use overlay_kernel::netlink::Watcher;
@@ -100,6 +102,11 @@ pub(crate) async fn start(
         audit::audit_periodically(interval, commands(), shared()),
     );
     tasks.spawn("flows", flows::sweep_periodically(shared()));
+    if state.settings.outside.enabled {
+        let wanted = BusyEvents::open(&state.pins)?;
+        tasks.spawn("busy connections", tracking::grant(wanted, shared()));
+        tasks.spawn("tracking", tracking::sweep_periodically(shared()));
+    }
     tasks.spawn(
         "sockets",
         sockets::terminate_sockets(gone_backends, shared()),

@@ -5,6 +5,7 @@
 use std::{collections::BTreeSet, mem, sync::Arc, time::Duration};
 
 use nix::net::if_::if_indextoname;
+use overlay_datapath::bpf;
 use overlay_kernel::{
     netlink::{Change, Error, Watcher},
     xfrm::Monitor,
@@ -14,7 +15,7 @@ use tokio::{
     sync::{Notify, mpsc},
     time::Instant,
 };
-use tracing::warn;
+use tracing::{debug, warn};
 
 use crate::{
     owner::{Command, Suspects},
@@ -47,6 +48,7 @@ pub(super) async fn watch(
             }
             change = watcher.next() => change?,
             () = changed(&mut policies) => {
+                clear_cache(&shared);
                 // Packets bypass a new policy until the refresh, so the first one of a burst does not wait.
                 refresh_at = Some(quiet_until);
                 continue;
@@ -60,6 +62,7 @@ pub(super) async fn watch(
                 continue;
             }
         };
+        clear_cache(&shared);
         if let Change::LinkChanged { .. } = change {
             device_changed.notify_one();
         }
@@ -75,6 +78,13 @@ pub(super) async fn watch(
         {
             return Ok(());
         }
+    }
+}
+
+/// The flow cache holds next hops, and what the host has done to packets for the outside.
+fn clear_cache(shared: &Shared) {
+    if let Err(error) = bpf::clear_cache(&shared.pins) {
+        debug!(error = chain(&error), "could not clear the flow cache");
     }
 }
 

@@ -47,6 +47,16 @@ impl Headroom {
         }
     }
 
+    /// Those of this length, bytes.
+    #[inline(always)]
+    pub(crate) fn of_length(bytes: u8) -> Self {
+        if i32::from(bytes) == Self::V4.bytes() {
+            Self::V4
+        } else {
+            Self::V6
+        }
+    }
+
     /// Their length, bytes.
     #[inline(always)]
     const fn bytes(self) -> i32 {

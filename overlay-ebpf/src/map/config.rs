@@ -19,7 +19,7 @@ static CONFIG: Config = Config {
     earlier_flows: 0,
     kernel_vxlan: 0,
     container_sockets: 0,
-    _reserved: [0; 2],
+    cache_ticks: 0,
 };
 
 /// Declares a reader for each field. Volatile, because the compiler must not assume the zeros above.
@@ -63,4 +63,6 @@ settings! {
     kernel_vxlan: u16;
     /// Whether containers' sockets are redirected from virtual addresses to tasks.
     container_sockets: u16;
+    /// How long an entry of the flow cache is used.
+    cache_ticks: u16;
 }

@@ -11,7 +11,7 @@ use aya_ebpf::{
 };
 use overlay_common::flow::{FRAGMENT_LEFT, Flow, FlowKey, Fragment, FragmentKey};
 
-use super::config::earlier_flows;
+use super::{cache, config::earlier_flows};
 
 #[map]
 static FLOW: HashMap<FlowKey, Flow> = HashMap::pinned(262_144, BPF_F_NO_PREALLOC);
@@ -149,6 +149,7 @@ pub(crate) fn remember(key: &FlowKey, flow: &Flow) {
     if earlier_flows() != 0 {
         ignore(EARLIER_NEW.insert(key, flow, 0));
     }
+    cache::end_flow(key);
 }
 
 /// Moves both directions of a flow to `FLOW`, from which only the agent removes entries. They stay in `FLOW_NEW` if
@@ -182,6 +183,7 @@ pub(crate) fn forget(key: &FlowKey) {
         ignore(EARLIER_FLOW.remove(key));
         ignore(EARLIER_NEW.remove(key));
     }
+    cache::end_flow(key);
 }
 
 /// The ports of the packet that a later fragment belongs to.

@@ -19,6 +19,7 @@
 #![expect(unsafe_code, reason = "map entries are raw pointers")]
 
 pub(crate) mod budget;
+pub(crate) mod cache;
 pub(crate) mod config;
 pub(crate) mod counter;
 pub(crate) mod endpoint;
@@ -27,12 +28,15 @@ pub(crate) mod flow;
 pub(crate) mod interface;
 pub(crate) mod network;
 pub(crate) mod node;
+pub(crate) mod outside;
 pub(crate) mod path;
 pub(crate) mod peer;
+pub(crate) mod policy;
 mod prefix;
 pub(crate) mod route;
 pub(crate) mod scratch;
 pub(crate) mod service;
+pub(crate) mod session;
 pub(crate) mod socket;
 pub(crate) mod switch;
 pub(crate) mod traffic;

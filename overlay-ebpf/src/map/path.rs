@@ -8,7 +8,7 @@ use aya_ebpf::{
 use overlay_common::{address::Address, peer::Peer};
 use overlay_ebpf::too_big::{Narrow, Report};
 
-use super::flow::now;
+use super::{cache, flow::now};
 use crate::context;
 
 #[map]
@@ -74,6 +74,7 @@ fn note(kind: u32) {
         // SAFETY: a valid entry, which is never set back.
         unsafe { seen.write_volatile(1) };
     }
+    cache::end_all();
 }
 
 #[inline(always)]

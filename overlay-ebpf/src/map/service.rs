@@ -7,6 +7,7 @@ use aya_ebpf::{
 };
 use overlay_common::{
     address::Address,
+    cache::{PORT_WORDS, port_bit},
     endpoint::EndpointKey,
     service::{
         Backend, ClientKey, Port, PortKey, PortRange, PortRangeKey, RING_SINGLE, Ring, Slots, Vip,
@@ -25,6 +26,9 @@ static PORT: HashMap<PortKey, Port> = HashMap::pinned(16384, BPF_F_NO_PREALLOC);
 static PORT_RANGE: LpmTrie<PortRangeKey, PortRange> = LpmTrie::pinned(16384, BPF_F_NO_PREALLOC);
 
 #[map]
+static PORT_BITS: Array<u64> = Array::pinned(PORT_WORDS, 0);
+
+#[map]
 static CLIENT: LpmTrie<ClientKey, u32> = LpmTrie::pinned(16384, BPF_F_NO_PREALLOC);
 
 #[map]
@@ -38,6 +42,13 @@ static RING: Array<Slots> = Array::pinned(1 << 15, 0);
 pub(crate) fn vip(key: &EndpointKey) -> Option<&'static Vip> {
     // SAFETY: plain data; see [`super`]. One new connection may go to another service of the same network.
     unsafe { VIP.get(key) }
+}
+
+/// False if no protocol has this port published at any address. It is much faster than a look-up.
+#[inline(always)]
+pub(crate) fn may_be_published(port: [u8; 2]) -> bool {
+    let (index, bit) = port_bit(u16::from_be_bytes(port));
+    PORT_BITS.get(index).is_some_and(|word| word & bit != 0)
 }
 
 /// What answers at a published port.

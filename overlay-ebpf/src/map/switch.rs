@@ -8,6 +8,8 @@ use aya_ebpf::{
 use overlay_common::switch::{Learned, ListenerKey, StationKey};
 use overlay_ebpf::socket::is_same;
 
+use super::cache;
+
 #[map]
 static STATION: HashMap<StationKey, u32> = HashMap::pinned(16384, BPF_F_NO_PREALLOC);
 
@@ -48,6 +50,7 @@ pub(crate) fn learn(key: &StationKey, place: &Learned) {
     });
     if !is_known {
         ignore(LEARNED.insert(key, place, 0));
+        cache::end_all();
     }
 }
 
@@ -61,7 +64,10 @@ pub(crate) fn announced_mac(ifindex: u32) -> Option<u64> {
 /// Stores it. After a failure, frames are addressed to the interface itself.
 #[inline(always)]
 pub(crate) fn announce_mac(ifindex: u32, mac: u64) {
-    ignore(ANNOUNCED_MAC.insert(ifindex, mac, 0));
+    if announced_mac(ifindex) != Some(mac) {
+        ignore(ANNOUNCED_MAC.insert(ifindex, mac, 0));
+        cache::end_all();
+    }
 }
 
 /// The host end or peer at a place of a list; 0 for a gap.

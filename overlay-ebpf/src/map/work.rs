@@ -13,6 +13,7 @@ use overlay_common::{
 };
 use overlay_ebpf::{
     admission::Packet,
+    cache::{Moment, Scope, Seen},
     next::Next,
     protection::Protection,
     quote::Quote,
@@ -21,8 +22,27 @@ use overlay_ebpf::{
     verdict::Verdict,
 };
 
+/// A packet that has no entry in the flow cache.
+#[derive(Clone, Copy)]
+pub(crate) struct Miss {
+    pub(crate) seen: Seen,
+    pub(crate) moment: Moment,
+    /// The kernel's hash of its flow, by which it is recognised after NAT; only set if the host's kernel gets it.
+    pub(crate) hash: u32,
+}
+
 /// Everything that one packet may need.
 pub(crate) struct Work {
+    /// The result of a function that is not inlined.
+    pub(crate) verdict: Verdict,
+    /// The packet as it has arrived.
+    pub(crate) miss: Miss,
+    /// Whether `miss` is that of this packet.
+    pub(crate) is_cacheable: bool,
+    /// What the decision about it has depended on.
+    pub(crate) scope: Scope,
+    /// The packet as it leaves.
+    pub(crate) result: Seen,
     /// The network of the packet.
     pub(crate) vni: u32,
     pub(crate) packet: Packet,
@@ -79,8 +99,6 @@ pub(crate) struct Work {
     /// The copies of a group's frame, and those of them that a device has taken.
     pub(crate) copies: u32,
     pub(crate) sent_copies: u32,
-    /// The result of a function that is not inlined.
-    pub(crate) verdict: Verdict,
 }
 
 #[map]

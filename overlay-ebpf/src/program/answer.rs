@@ -81,7 +81,7 @@ pub(super) fn back_to_container<T: Header>(
 
 /// Replaces the frame by `reply`.
 #[inline(always)]
-pub(super) fn turn_into<T: Header>(frame: &mut TcFrame, reply: &T) -> Result<(), Reason> {
+fn turn_into<T: Header>(frame: &mut TcFrame, reply: &T) -> Result<(), Reason> {
     frame.0.resize(size_of::<T>() as u32)?;
     frame.0.store(0, reply)
 }

@@ -1,7 +1,7 @@
 //! Delivers packets to containers of this node.
 
 use overlay_common::{
-    endpoint::{ENDPOINT_CAPTURED, Endpoint, EndpointKey},
+    endpoint::{ENDPOINT_PASSES_HOST_END, Endpoint, EndpointKey},
     reason::Reason,
     walk::Walk,
 };
@@ -39,7 +39,7 @@ pub(super) fn into_container(
 #[inline(always)]
 pub(super) fn hand_over(frame: &mut TcFrame, endpoint: &Endpoint, walk: Walk) -> Verdict {
     frame.0.set_packet_host();
-    if endpoint.flags & ENDPOINT_CAPTURED == 0 {
+    if endpoint.flags & ENDPOINT_PASSES_HOST_END == 0 {
         Verdict::to_container(endpoint.ifindex, walk)
     } else {
         Verdict::through_host_end(endpoint.ifindex, walk)

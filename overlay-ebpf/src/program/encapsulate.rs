@@ -76,15 +76,14 @@ fn limit(frame: &TcFrame, length: u32, peer: &Peer, protection: Protection) -> u
 /// By the agent's entry. Not inlined, so that the verifier checks the following code only once for all kinds of peers.
 #[inline(never)]
 fn known_limit(peer: &Peer, protection: Protection) -> u32 {
-    path_mtu::inner_mtu(peer.remote.is_v4(), peer.mtu, protection)
+    path_mtu::to_peer(peer, peer.mtu, protection)
 }
 
 /// Also by what routers have reported.
 #[inline(never)]
 fn learned_limit(frame: &TcFrame, length: u32, peer: &Peer, protection: Protection) -> u32 {
-    let is_v4 = peer.remote.is_v4();
-    if is_v4 || length <= path_mtu::least_inner_mtu(protection) {
-        return path_mtu::inner_mtu(is_v4, peer.mtu, protection);
+    if peer.remote.is_v4() || length <= path_mtu::least_inner_mtu(protection) {
+        return path_mtu::to_peer(peer, peer.mtu, protection);
     }
     let mut mtu = map::path::mtu(peer);
     // The vxlan device drops what is larger than the host's routing table says, which also knows reports about the host's
@@ -93,7 +92,7 @@ fn learned_limit(frame: &TcFrame, length: u32, peer: &Peer, protection: Protecti
     if is_by_device || map::path::is_left_to_host() {
         mtu = mtu.min(frame.0.route_mtu(peer));
     }
-    path_mtu::inner_mtu(is_v4, mtu, protection)
+    path_mtu::to_peer(peer, mtu, protection)
 }
 
 /// Adds the outer headers. `false`: the packet is unchanged.

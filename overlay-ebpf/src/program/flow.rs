@@ -5,6 +5,7 @@ use overlay_common::{
     reason::Reason,
 };
 use overlay_ebpf::{
+    cache::Scope,
     flow,
     header::Tcp,
     transport::{self, FragmentKind, Ports},
@@ -16,9 +17,11 @@ use crate::map::{
     work::Work,
 };
 
-/// The ports of a packet; for a later fragment those of the first one, if that was seen.
+/// The ports of a packet; for a later fragment those of the first one, if that was seen. The decision about
+/// the packet then only holds for its flow.
 #[inline(always)]
 pub(super) fn ports(frame: &TcFrame, work: &mut Work) -> Result<Option<Ports>, Reason> {
+    work.scope = Scope::Flow;
     if work.transport.fragment != FragmentKind::Later {
         return transport::ports(frame, &work.transport).map(Some);
     }

@@ -3,7 +3,8 @@
 use overlay_common::{
     address::derived_mac,
     endpoint::{ENDPOINT_BALANCED, EndpointKey},
-    interface::{INTERFACE_ENCRYPTED, Interface},
+    interface::{INTERFACE_ENCRYPTED, INTERFACE_POLICY, Interface},
+    policy::{MARK_FORBIDDEN, MARK_REFUSAL},
     reason::Reason,
     route::NOBODY,
     switch::{GROUP_ANNOUNCEMENT, GROUP_UNCHECKED, mac_bytes, mac_number},
@@ -11,6 +12,7 @@ use overlay_common::{
 };
 use overlay_ebpf::{
     admission::{self, Admitted, Packet},
+    cache::Scope,
     header::{ETHERTYPE_IPV6, Ethernet},
     next::Next,
     protection::Protection,
@@ -19,12 +21,13 @@ use overlay_ebpf::{
 };
 
 use super::{
-    TcFrame, answer, deliver,
+    TcFrame, answer, cache, deliver,
     encapsulate::{self, Tunnel},
     group, mesh, neighbour,
     next_hop::{self, Holder, Receiver},
-    outlined::outlined_verdict,
+    outlined::{outlined, outlined_verdict},
     outside,
+    policy::{self, Ruling},
     service::{self, Balanced},
     sources,
 };
@@ -55,6 +58,8 @@ enum Destination {
     LocalNextHop,
     /// A next hop on the node `work.peer`.
     RemoteNextHop,
+    /// Whoever has the address `work.partner`, for which the frame asks.
+    Neighbour,
     /// Whoever has asked for the address that the frame announces.
     Asker,
     /// The listeners of `work.listener.group`.
@@ -71,6 +76,13 @@ pub(crate) fn decide(frame: &mut TcFrame) -> Result<Verdict, Reason> {
         destination: Destination::Endpoint,
     };
     let interface = map::interface::get(frame.0.ifindex()).ok_or(Reason::UnknownInterface)?;
+    if interface.flags & INTERFACE_POLICY != 0 {
+        let mut is_forbidden = false;
+        apply_policy(frame, &mut is_forbidden)?;
+        if is_forbidden {
+            return Ok(Verdict::uncounted(frame.0.ifindex()));
+        }
+    }
     if !admission::is_checked(interface) {
         check_other_sources(frame, interface)?;
     }
@@ -87,10 +99,40 @@ pub(crate) fn decide(frame: &mut TcFrame) -> Result<Verdict, Reason> {
         Destination::RemoteNextHop => outlined_verdict(frame, work, |frame, work| {
             next_hop::to_node(frame, work, true)
         }),
+        Destination::Neighbour | Destination::Group => {
+            if direct.destination == Destination::Neighbour {
+                if outlined(frame, work, false, answer_for_neighbour)? {
+                    return Ok(work.verdict);
+                }
+                work.listener.group = GROUP_UNCHECKED;
+            }
+            outlined_verdict(frame, work, group::from_container)
+        }
         Destination::Asker => outlined_verdict(frame, work, to_asker),
-        Destination::Group => outlined_verdict(frame, work, group::from_container),
         Destination::Endpoint | Destination::Other => forward_elsewhere(frame, interface, work),
     }
+}
+
+/// Marks a packet that `to_container` has to refuse. The cache keeps what is decided only for the packet's own flow.
+#[inline(never)]
+fn apply_policy(frame: &mut TcFrame, is_forbidden: &mut bool) -> Result<(), Reason> {
+    let work = map::work::current()?;
+    work.scope = Scope::Flow;
+    if frame.0.mark() == MARK_REFUSAL {
+        frame.0.set_mark(0);
+        return Ok(());
+    }
+    pull_headers(frame)?;
+    match policy::apply(frame, false)? {
+        Ruling::Pass => {}
+        Ruling::Refuse => {
+            frame.0.set_mark(MARK_FORBIDDEN);
+            (work.is_cacheable, *is_forbidden) = (false, true);
+        }
+        Ruling::Drop => return Err(Reason::Forbidden),
+        Ruling::Wait => return Err(Reason::RulesPending),
+    }
+    Ok(())
 }
 
 #[inline(never)]
@@ -134,21 +176,10 @@ fn forward_directly(
             direct.verdict = forward(frame, network, &packet, &mut direct.destination)?;
             return Ok(());
         }
-        Admitted::ArpRequest { target } => {
-            let mac = neighbour::mac_of(&target, map::work::get(network.0, network.1)?);
-            if mac != 0 {
-                direct.verdict = answer::arp_to_container(frame, mac_bytes(mac))?;
-                return Ok(());
-            }
-            GROUP_UNCHECKED
-        }
-        Admitted::NeighbourSolicitation { target } => {
-            let mac = neighbour::mac_of(&target, map::work::get(network.0, network.1)?);
-            if mac != 0 {
-                direct.verdict = answer::neighbour_to_container(frame, target, mac_bytes(mac))?;
-                return Ok(());
-            }
-            GROUP_UNCHECKED
+        Admitted::ArpRequest { target } | Admitted::NeighbourSolicitation { target } => {
+            map::work::current()?.partner = target;
+            direct.destination = Destination::Neighbour;
+            return Ok(());
         }
         Admitted::Announcement if !frame.header::<Ethernet>(0)?.is_multicast() => {
             direct.destination = Destination::Asker;
@@ -215,6 +246,22 @@ fn has_next_hop(mac: u64, work: &mut Work, destination: &mut Destination) -> Res
         Receiver::Local => Destination::LocalNextHop,
         Receiver::Remote => Destination::RemoteNextHop,
         Receiver::Nobody => return Err(Reason::NoNextHop),
+    };
+    Ok(true)
+}
+
+/// Answers an ARP request or a neighbour solicitation, and puts the verdict into `work`. `false`: no table has the address.
+#[inline(always)]
+fn answer_for_neighbour(frame: &mut TcFrame, work: &mut Work) -> Result<bool, Reason> {
+    let target = work.partner;
+    let mac = neighbour::mac_of(&target, work);
+    if mac == 0 {
+        return Ok(false);
+    }
+    work.verdict = if frame.header::<Ethernet>(0)?.ethertype == ETHERTYPE_IPV6 {
+        answer::neighbour_to_container(frame, target, mac_bytes(mac))?
+    } else {
+        answer::arp_to_container(frame, mac_bytes(mac))?
     };
     Ok(true)
 }
@@ -317,6 +364,12 @@ fn to_outside(
         next = mesh::answer::report(frame, work)?;
     }
     if next == Next::NotOurs || next == Next::Error {
+        let transit = if work.packet.is_v4 {
+            &interface.transit_ipv4
+        } else {
+            &interface.transit_ipv6
+        };
+        cache::outside::depart(frame, work, transit);
         return outside::leave(frame, interface, work);
     }
     mesh::carry_out(frame, work, next, Reason::NoRoute)

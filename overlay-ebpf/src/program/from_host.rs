@@ -16,7 +16,7 @@ use overlay_ebpf::{
     verdict::Verdict,
 };
 
-use super::{TcFrame, reassembly, transit_nat};
+use super::{TcFrame, cache, oversize, reassembly, transit_nat};
 use crate::map::{self, scratch};
 
 /// Offset of an Ethernet header's source.
@@ -56,7 +56,8 @@ pub(crate) fn decide<const IS_DNS: bool>(frame: &mut TcFrame) -> Result<Verdict,
         return Err(Reason::Internal);
     }
     let (length, gso_size) = (frame.0.length(), frame.0.gso_size());
-    if path_mtu::segment_length(frame, &packet, length, gso_size)? > endpoint.mtu {
+    let is_oversize = path_mtu::segment_length(frame, &packet, length, gso_size)? > endpoint.mtu;
+    if IS_DNS && is_oversize {
         return Err(Reason::TooBigInside);
     }
 
@@ -67,7 +68,14 @@ pub(crate) fn decide<const IS_DNS: bool>(frame: &mut TcFrame) -> Result<Verdict,
         &packet.destination,
         &place.address,
     )?;
-    hand_over(frame, &packet, endpoint)
+    let verdict = hand_over(frame, &packet, endpoint)?;
+    if is_oversize {
+        return Ok(oversize::send(frame, verdict.ifindex));
+    }
+    if !IS_DNS {
+        cache::outside::arrive(frame, &packet.destination, verdict.ifindex);
+    }
+    Ok(verdict)
 }
 
 /// Sends a packet that the kernel has put together back to where its fragments came from: to the host end of a

@@ -13,7 +13,7 @@ use overlay_ebpf::{
     protection::Protection,
     switch,
     underlay::{self, Inner},
-    verdict::Verdict,
+    verdict::{Delivery, Verdict},
 };
 
 use super::{
@@ -22,7 +22,10 @@ use super::{
     outlined::{outlined, outlined_verdict},
     service, sources,
 };
-use crate::map::{self, config, work::Work};
+use crate::map::{
+    self, config,
+    work::{Work, barrier},
+};
 
 /// What handles a frame next. It is as wide as a [`Reason`]: otherwise LLVM fills the rest of a result from any register,
 /// and the verifier refuses one that holds a pointer.
@@ -54,6 +57,26 @@ pub(crate) fn decide(frame: &mut TcFrame) -> Result<Verdict, Reason> {
         Handler::Group => outlined_verdict(frame, work, group::from_peer),
         handler @ (Handler::ServiceClient | Handler::NextHop) => to_client(frame, work, handler),
     }
+}
+
+/// Decides about a decrypted packet for a container, which `from_underlay` has decapsulated in place of the device.
+#[inline(always)]
+pub(super) fn decrypted(frame: &mut TcFrame, work: &mut Work) -> Result<Verdict, Reason> {
+    frame.0.unmark();
+    work.received = Protection::Encrypted;
+    let handler = outlined(frame, work, Handler::Done, |frame, work| {
+        to_container(frame, work)
+    })?;
+    let verdict = if handler == Handler::Done {
+        work.verdict
+    } else {
+        to_client(frame, work, Handler::ServiceClient)?
+    };
+    // Before Linux 6.15, `redirect_peer` keeps the packet's xfrm states, and the container's kernel would refuse it.
+    Ok(Verdict {
+        delivery: Delivery::ThroughHostEnd,
+        ..verdict
+    })
 }
 
 #[inline(always)]
@@ -146,16 +169,14 @@ fn to_container(frame: &mut TcFrame, work: &mut Work) -> Result<Handler, Reason>
 /// A packet that may be a task's answer.
 #[inline(always)]
 fn to_client(frame: &mut TcFrame, work: &mut Work, handler: Handler) -> Result<Verdict, Reason> {
-    let is_answer = service::restore(frame, work)?;
+    // In the map, where the verifier of Linux 6.1 does not lose one of its values.
+    work.verdict.walk = service::restore(frame, work)?.then_some(Walk::BalancedAnswer);
+    barrier();
     if handler == Handler::NextHop {
         return next_hop::to_endpoint(frame, work);
     }
     let endpoint = deliver::endpoint(&EndpointKey::new(work.vni, work.packet.destination))?;
-    let walk = if is_answer {
-        Walk::BalancedAnswer
-    } else {
-        walk(endpoint)
-    };
+    let walk = work.verdict.walk.unwrap_or(walk(endpoint));
     deliver::into_container(frame, endpoint, walk)
 }
 

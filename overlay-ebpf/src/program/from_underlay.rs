@@ -20,7 +20,7 @@ use overlay_ebpf::{
     verdict::Verdict,
 };
 
-use super::{TcFrame, answer, deliver, mesh, next_hop, path, service};
+use super::{TcFrame, answer, deliver, from_tunnel, mesh, next_hop, oversize, path, service};
 use crate::{
     context::Headroom,
     map::{self, config, scratch, work::Work},
@@ -33,6 +33,8 @@ enum Handler {
     Done,
     /// The packet is for a container that uses services, and is decapsulated.
     ServiceClient,
+    /// The packet was encrypted by its peer, and is decapsulated.
+    Decrypted,
     /// Another node sent the packet in the ingress network, and it is decapsulated.
     Mesh,
     /// The packet is no VXLAN for this node: a client's, or the host's own.
@@ -48,6 +50,7 @@ pub(crate) fn decide(frame: &mut TcFrame) -> Result<Verdict, Reason> {
     let next = match handler {
         Handler::Done => return Ok(work.verdict),
         Handler::ServiceClient => return to_client(frame, work),
+        Handler::Decrypted => return from_tunnel::decrypted(frame, work),
         Handler::Mesh => mesh::peer::next(frame, work)?,
         Handler::NotVxlan => {
             path::learn(frame);
@@ -72,6 +75,9 @@ fn classify(frame: &mut TcFrame, handler: &mut Handler) -> Result<(), Reason> {
 
 #[inline(always)]
 fn parse_outer(frame: &mut TcFrame, handler: &mut Handler) -> Result<Verdict, Reason> {
+    if let Some(verdict) = oversize::receive(frame) {
+        return Ok(verdict);
+    }
     // A packet with a VLAN tag is for the device of that VLAN, where this program sees it again.
     if frame.0.is_for_another_host() || !frame.0.remove_priority_tag() {
         return Ok(Verdict::PASS);
@@ -118,10 +124,6 @@ fn receive<const AT: usize>(
         Outer::KernelOnly => return Ok(Verdict::leave(Walk::LeftToKernel)),
         Outer::Vxlan(header) => header,
     };
-    // Some devices decrypt before this program runs: `from_tunnel` sees the mark again.
-    if encryption::sender(config::mark(), frame.0.mark()).is_some() {
-        return Ok(Verdict::leave(Walk::LeftToKernel));
-    }
     let Some(peer_id) = map::peer::id_at(&header.source, frame.0.ifindex()) else {
         // The host's firewall, `rp_filter` and xfrm policies decide; `from_tunnel` gets what they let pass.
         map::peer::id_of(&header.source).ok_or(Reason::UnknownPeer)?;
@@ -133,6 +135,13 @@ fn receive<const AT: usize>(
     if frame.header::<Ethernet>(AT)?.ethertype == ETHERTYPE_IPV6 {
         // Inner Ethernet, IPv6 and a neighbour solicitation.
         frame.0.pull(AT as u32 + 78);
+    }
+    // GRO decrypts before this program runs, if the kernel has the module for that.
+    if let Some(sender) = encryption::sender(config::mark(), frame.0.mark()) {
+        if sender != peer_id || mesh::is_ingress(header.vni) {
+            return Ok(Verdict::leave(Walk::LeftToKernel));
+        }
+        return decapsulate_decrypted::<AT>(frame, headroom, &header, peer_id, handler);
     }
     if mesh::is_ingress(header.vni) {
         return from_ingress::<AT>(frame, headroom, &header, peer_id, handler);
@@ -177,7 +186,7 @@ fn decapsulate<const AT: usize>(
         return Ok(Verdict::leave(Walk::LeftToKernel));
     }
     let endpoint = unencrypted(found?)?;
-    if !strip_outer::<AT>(frame, headroom, header, packet, Some(endpoint.mac))? {
+    if !strip_outer::<AT>(frame, headroom, header, packet, Some(endpoint.mac), false)? {
         return Ok(Verdict::leave(Walk::LeftToKernel));
     }
     if endpoint.flags & ENDPOINT_BALANCED != 0 {
@@ -186,6 +195,32 @@ fn decapsulate<const AT: usize>(
         return Ok(Verdict::PASS);
     }
     Ok(deliver::hand_over(frame, endpoint, Walk::Decapsulated))
+}
+
+/// Only takes packets for the container that has their destination. `from_tunnel` sees the mark of all others again.
+#[inline(always)]
+fn decapsulate_decrypted<const AT: usize>(
+    frame: &mut TcFrame,
+    headroom: Headroom,
+    header: &OuterHeader,
+    peer_id: u32,
+    handler: &mut Handler,
+) -> Result<Verdict, Reason> {
+    let left = Ok(Verdict::leave(Walk::LeftToKernel));
+    let Inner::Packet(packet) = underlay::inner::<_, AT>(frame)? else {
+        return left;
+    };
+    let mac = switch::receiver::<_, AT>(frame)?;
+    let found = map::endpoint::get(&EndpointKey::new(header.vni, packet.destination));
+    if found.is_none_or(|endpoint| mac != mac_number(&endpoint.mac))
+        || !strip_outer::<AT>(frame, headroom, header, &packet, None, false)?
+    {
+        return left;
+    }
+    *handler = Handler::Decrypted;
+    let work = map::work::get(header.vni, Protection::Plain)?;
+    (work.packet, work.mesh_peer) = (packet, peer_id);
+    Ok(Verdict::PASS)
 }
 
 /// Fails if packets and requests for a container must be encrypted.
@@ -222,11 +257,9 @@ fn from_ingress<const AT: usize>(
     let Inner::Packet(packet) = underlay::inner::<_, AT>(frame)? else {
         return Err(Reason::UnexpectedMeshFrame);
     };
-    // An aggregate keeps the mark of its tunnel. If it leaves this node again, the kernel has to decapsulate it.
-    if frame.0.gso_size() != 0 && mesh::peer::is_answer(frame, AT + ETHERNET, packet.is_v4) {
-        return Ok(Verdict::leave(Walk::LeftToKernel));
-    }
-    if !strip_outer::<AT>(frame, headroom, header, &packet, None)? {
+    let leaves_again =
+        frame.0.gso_size() != 0 && mesh::peer::is_answer(frame, AT + ETHERNET, packet.is_v4);
+    if !strip_outer::<AT>(frame, headroom, header, &packet, None, leaves_again)? {
         return Ok(Verdict::leave(Walk::LeftToKernel));
     }
     *handler = Handler::Mesh;
@@ -245,6 +278,7 @@ fn strip_outer<const AT: usize>(
     header: &OuterHeader,
     packet: &Packet,
     receiver: Option<Mac>,
+    leaves_again: bool,
 ) -> Result<bool, Reason> {
     let congestion = ecn::decapsulate(header.class, packet.class);
     if congestion == EcnAction::Drop {
@@ -254,10 +288,6 @@ fn strip_outer<const AT: usize>(
     if is_mixed && config::decap_l3() == 0 {
         return Ok(false);
     }
-    // An aggregate would keep the mark of its tunnel, and be lost when UDP splits it for a socket.
-    if packet.protocol == PROTOCOL_UDP && frame.0.gso_size() != 0 {
-        return Ok(false);
-    }
     let inner = frame.header::<Ethernet>(AT)?;
     let ethernet = scratch::fill(|ethernet: &mut Ethernet| {
         *ethernet = *inner;
@@ -265,7 +295,13 @@ fn strip_outer<const AT: usize>(
             ethernet.destination = receiver;
         }
     })?;
-    if frame.0.decapsulate(headroom, packet.is_v4).is_err() {
+    // UDP splits aggregates for its sockets.
+    let may_be_split = leaves_again || packet.protocol == PROTOCOL_UDP;
+    if frame
+        .0
+        .decapsulate(headroom, packet.is_v4, may_be_split)
+        .is_err()
+    {
         return Ok(false);
     }
 

@@ -1,6 +1,7 @@
-//! One file per hook: what happens to a packet there, in the order in which it happens.
+//! What happens to a packet. `from_*`, `to_*`, `xdp_underlay` and `socket` are the hooks; the others are their steps.
 
 mod answer;
+pub(crate) mod cache;
 mod deliver;
 mod encapsulate;
 mod flow;
@@ -16,13 +17,16 @@ mod neighbour;
 mod next_hop;
 mod outlined;
 mod outside;
+mod oversize;
 mod path;
+mod policy;
 mod reassembly;
 mod refuse;
 pub(crate) mod report;
 mod service;
 pub(crate) mod socket;
 mod sources;
+pub(crate) mod to_container;
 pub(crate) mod to_underlay;
 pub(crate) mod traffic;
 mod transit_nat;

@@ -2,6 +2,7 @@
 
 use overlay_common::{
     address::Address,
+    flow::STAND_IN_IPV4,
     interface::Interface,
     network::{NETWORK_INTERNAL, Network},
     node::Node,
@@ -14,6 +15,8 @@ use overlay_ebpf::{
     header::{Ipv4, Ipv6},
     outbound, path_mtu,
     side::Side,
+    socket::is_same,
+    ticket::FRAGMENTABLE,
     time_exceeded,
     verdict::Verdict,
 };
@@ -64,6 +67,9 @@ fn send(frame: &mut TcFrame, interface: &Interface, packet: &Packet) -> Result<V
     // Point of no return.
     transit_nat::translate(frame, Side::Source, own, transit)?;
     frame.0.store(0, &node.gateway_mac)?;
+    if !packet.dont_fragment {
+        frame.0.set_ticket(frame.0.ticket() | FRAGMENTABLE);
+    }
     Ok(Verdict::redirect(ifindex, Walk::Outside))
 }
 
@@ -115,7 +121,9 @@ fn may_leave(frame: &TcFrame, network: &Network, packet: &Packet) -> Result<(), 
     if network.flags & NETWORK_INTERNAL != 0 {
         return Err(Reason::Internal);
     }
-    if outbound::is_link_local(&packet.destination) && !outbound::is_dns(&packet.destination) {
+    // Clouds have services at link-local IPv4 addresses. IPv6 has them on every link, and never routes them.
+    let is_link_local = !packet.is_v4 && outbound::is_link_local(&packet.destination);
+    if is_link_local || is_same(&packet.destination, &STAND_IN_IPV4) {
         return Err(Reason::NoRoute);
     }
     if map::transit::behind(&packet.destination).is_some() {

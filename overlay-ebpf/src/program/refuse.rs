@@ -1,18 +1,17 @@
-//! Refuses a container's packets at once if no task takes them.
+//! Refuses packets at once if no task takes them, or no rule allows them.
 
 use overlay_common::{reason::Reason, walk::Walk};
 use overlay_ebpf::{
     admission::{ETHERNET, Packet},
     budget::Answer,
-    header::{Ipv4, Ipv6, PROTOCOL_SCTP, PROTOCOL_TCP, Tcp},
+    header::{Header, Ipv4, Ipv6, PROTOCOL_SCTP, PROTOCOL_TCP, Tcp},
     path_mtu, refusal,
     sctp::abort::{self, Sctp},
     transport::{self, FragmentKind, Transport},
 };
 
 use super::{
-    TcFrame, answer,
-    outlined::outlined,
+    TcFrame,
     traffic::{Outcome, count_outcome},
 };
 use crate::map::{budget, scratch, work::Work};
@@ -24,9 +23,8 @@ pub(super) fn to_container(
     work: &mut Work,
     reason: Reason,
 ) -> Result<Walk, Reason> {
-    let walk = outlined(frame, work, Walk::Reset, |frame, work| {
-        refuse(frame, &work.packet, &work.transport, reason)
-    })?;
+    let mut walk = Walk::Reset;
+    turn_into_refusal(frame, &work.packet, &work.transport, reason, &mut walk)?;
     let outcome = if reason == Reason::DeadBackend {
         Outcome::Failed
     } else {
@@ -34,6 +32,19 @@ pub(super) fn to_container(
     };
     count_outcome(work.service, 0, outcome);
     Ok(walk)
+}
+
+/// Fails with `reason` if no refusal may be sent.
+#[inline(never)]
+pub(super) fn turn_into_refusal(
+    frame: &mut TcFrame,
+    packet: &Packet,
+    transport: &Transport,
+    reason: Reason,
+    walk: &mut Walk,
+) -> Result<(), Reason> {
+    *walk = refuse(frame, packet, transport, reason)?;
+    Ok(())
 }
 
 #[inline(always)]
@@ -65,7 +76,7 @@ fn refuse(
         return Err(reason);
     }
     budget::take(Answer::Unreachable, frame.0.ifindex())?;
-    unreachable(frame, packet.is_v4)
+    unreachable(frame, packet.is_v4, reason == Reason::Forbidden)
 }
 
 /// Ends an association of SCTP, whose header is at `AT`.
@@ -85,11 +96,11 @@ fn end<const AT: usize>(frame: &mut TcFrame, reason: Reason) -> Result<Walk, Rea
     if AT == ETHERNET + size_of::<Ipv4>() {
         let ip = frame.header(ETHERNET)?;
         let reply = scratch::fill(|reply| abort::end_v4(ethernet, ip, sctp, tag, reply))?;
-        answer::turn_into(frame, reply)?;
+        replace(frame, reply)?;
     } else {
         let ip = frame.header(ETHERNET)?;
         let reply = scratch::fill(|reply| abort::end_v6(ethernet, ip, sctp, tag, reply))?;
-        answer::turn_into(frame, reply)?;
+        replace(frame, reply)?;
     }
     Ok(Walk::Unreachable)
 }
@@ -101,29 +112,45 @@ fn reset(frame: &mut TcFrame, is_v4: bool) -> Result<Walk, Reason> {
         let ip = frame.header(ETHERNET)?;
         let tcp = frame.header(ETHERNET + size_of::<Ipv4>())?;
         let reply = scratch::fill(|reply| refusal::reset_v4(ethernet, ip, tcp, reply))?;
-        answer::turn_into(frame, reply)?;
+        replace(frame, reply)?;
     } else {
         let ip = frame.header(ETHERNET)?;
         let tcp = frame.header(ETHERNET + size_of::<Ipv6>())?;
         let reply = scratch::fill(|reply| refusal::reset_v6(ethernet, ip, tcp, reply))?;
-        answer::turn_into(frame, reply)?;
+        replace(frame, reply)?;
     }
     Ok(Walk::Reset)
 }
 
 #[inline(always)]
-fn unreachable(frame: &mut TcFrame, is_v4: bool) -> Result<Walk, Reason> {
+fn unreachable(frame: &mut TcFrame, is_v4: bool, is_forbidden: bool) -> Result<Walk, Reason> {
     let ethernet = frame.header(0)?;
     if is_v4 {
         let ip = frame.header(ETHERNET)?;
         let start = frame.header(ETHERNET + size_of::<Ipv4>())?;
-        let reply = scratch::fill(|reply| refusal::unreachable_v4(ethernet, ip, start, reply))?;
-        answer::turn_into(frame, reply)?;
+        let reply = scratch::fill(|reply| {
+            refusal::unreachable_v4(ethernet, ip, start, is_forbidden, reply);
+        })?;
+        replace(frame, reply)?;
     } else {
         let ip = frame.header(ETHERNET)?;
         let start = frame.header(ETHERNET + size_of::<Ipv6>())?;
-        let reply = scratch::fill(|reply| refusal::unreachable_v6(ethernet, ip, start, reply))?;
-        answer::turn_into(frame, reply)?;
+        let reply = scratch::fill(|reply| {
+            refusal::unreachable_v6(ethernet, ip, start, is_forbidden, reply);
+        })?;
+        replace(frame, reply)?;
     }
     Ok(Walk::Unreachable)
+}
+
+/// The receiver ignores what follows the IP packet.
+#[inline(always)]
+fn replace<T: Header>(frame: &mut TcFrame, refusal: &T) -> Result<(), Reason> {
+    make_room(frame, size_of::<T>() as u32)?;
+    frame.0.store(0, refusal)
+}
+
+#[inline(never)]
+fn make_room(frame: &mut TcFrame, length: u32) -> Result<(), Reason> {
+    frame.0.make_room(length)
 }

@@ -26,7 +26,7 @@ pub(crate) fn drop(frame: &TcFrame, reason: Reason, hook: Hook, length: u32) {
         (frame.0.ifindex(), length),
         |event| match hook {
             Hook::FromHost | Hook::FromLayer3 => read_addresses::<_, 0>(frame, event),
-            Hook::FromContainer => {
+            Hook::FromContainer | Hook::ToContainer => {
                 event.vni = map::interface::get(event.ifindex).map_or(0, |interface| interface.vni);
                 read_addresses::<_, 0>(frame, event);
             }

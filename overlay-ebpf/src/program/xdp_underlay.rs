@@ -26,9 +26,12 @@ use overlay_ebpf::{
 };
 use zerocopy::network_endian::U16;
 
-use super::mesh::{
-    self,
-    choice::{self, Remembered},
+use super::{
+    cache,
+    mesh::{
+        self,
+        choice::{self, Remembered},
+    },
 };
 use crate::{
     context::{self, Buffer, FibLookup, Headroom},
@@ -174,10 +177,12 @@ fn path_to_task(
     work.packet = packet;
     work.transport = transport;
     work.key = keys::key(frame, SCOPE_HOST, &transport, &ports).ok()?;
+    work.flags = flags;
     mesh::clients::check(port, work).ok()?;
     let found = match choice::remembered(port, flags, work) {
         Remembered::Task(found) => Some(found),
         Remembered::Ended => return None,
+        Remembered::Nothing if cache::outside::may_be_answer(work) => return None,
         Remembered::Nothing => {
             let number = choice::from_ring(port, port.everywhere, work).ok()?;
             choice::begin_flow(port, number, flags, work);

@@ -232,6 +232,11 @@ impl Scene {
             ("RemoveService", json!({"service": nothing}), 404),
             ("SetWorkerNetworks", json!({"limit": 64}), 200),
             ("SetAutolock", json!({"key": null}), 200),
+            (
+                "UpdateNetwork",
+                json!({"network": nothing, "options": {}}),
+                404,
+            ),
         ];
         let own = [
             (

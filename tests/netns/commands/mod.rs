@@ -7,6 +7,8 @@ mod run;
 use overlay_tests::{Host, process};
 use serde_json::Value;
 
+use crate::idle::Idle;
+
 /// Runs the command line, which may fail; returns its exit status and the JSON that it printed.
 fn answer(host: &Host, arguments: &[&str]) -> (Option<i32>, Value) {
     let mut command = host.cli(&["--format", "json"]);
@@ -24,4 +26,15 @@ fn names(host: &Host) -> Vec<String> {
         .lines()
         .map(str::to_owned)
         .collect()
+}
+
+#[test]
+fn an_endpoint_may_have_the_name_of_a_route() {
+    let mut idle = Idle::new();
+    idle.host.start_agent().expect("started");
+    let _guest = idle.guest("all");
+
+    idle.host.overlay(&["detach", "all"]).expect("detached");
+
+    assert_eq!(names(&idle.host), [""; 0]);
 }

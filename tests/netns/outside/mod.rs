@@ -1,11 +1,14 @@
 //! External access: traffic between containers and the outside, and between containers and their own host.
 
+mod answers;
+mod busy;
 mod host;
+mod ports;
 mod upkeep;
 
 use std::{
     io::{Read as _, Write as _},
-    net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener, TcpStream, UdpSocket},
+    net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, TcpStream, UdpSocket},
     thread,
     time::Duration,
 };
@@ -228,73 +231,22 @@ fn large_packets_are_fragmented_and_put_together() {
 }
 
 #[test]
-fn the_outside_sees_the_host_and_ports_that_nobody_publishes() {
+fn link_local_ipv4_addresses_are_reached_on_the_host_and_beyond() {
     let scene = Scene::new();
     let guest = scene.guest("one");
+    let (host, outside) = (scene.host.namespace(), &scene.outside.namespace);
+    host.ip(&[
+        "address add 169.254.77.7/32 dev lo",
+        "route add 169.254.77.8 dev eth0",
+    ])
+    .expect("a service of the host");
+    outside
+        .ip(&["address add 169.254.77.8/32 dev eth0"])
+        .expect("one beyond");
 
-    for (own, outside) in both(&scene.own).into_iter().zip(both(&scene.outside)) {
-        let server = listen(&scene.outside.namespace, outside).expect("a server");
-        let client = connect(guest.namespace(), None, server.local_addr().unwrap());
-        let (_accepted, peer) = server.accept().expect("a client");
-
-        client.expect("connected");
-        assert_eq!(peer.ip(), own);
-        assert!((61_000..).contains(&peer.port()), "{peer}");
+    for (server, last) in [(host, 7), (outside, 8)] {
+        exchange_messages(guest.namespace(), server, [169, 254, 77, last].into()).expect("reached");
     }
-}
-
-#[test]
-fn masquerading_gives_way_to_published_ports_and_keeps_its_connections() {
-    let scene = Scene::new();
-    let guest = scene.guest("one");
-    let servers =
-        both(&scene.outside).map(|at| listen(&scene.outside.namespace, at).expect("a server"));
-    let connect_to = |server: &TcpListener| {
-        let client = connect(guest.namespace(), None, server.local_addr().unwrap());
-        let client = client.expect("connected");
-        (client, server.accept().expect("a client"))
-    };
-    let (mut old, (mut accepted, before)) = connect_to(&servers[0]);
-    // About half of the usual ports, so that the next connections would meet a published one.
-    let (first, last) = if before.port() < 63_000 {
-        (63_000, 65_535)
-    } else {
-        (61_000, 62_999)
-    };
-
-    let ports = format!("{first}-{last}:{first}-{last}");
-    let broker = scene.container("broker", BLUE, &["--publish", &ports]);
-
-    for server in servers.iter().cycle().take(40) {
-        let (_, (_, peer)) = connect_to(server);
-        assert!(!(first..=last).contains(&peer.port()), "{peer}");
-    }
-    old.write_all(b"word").expect("sent");
-    accepted
-        .set_read_timeout(Some(TIMEOUT))
-        .expect("a time limit");
-    accepted
-        .read_exact(&mut [0; 4])
-        .expect("the old connection goes on");
-    let server = broker.namespace().run(|| TcpListener::bind(("::", last)));
-    let _server = server.expect("inside").expect("a server");
-    for own in both(&scene.own) {
-        let client = connect(&scene.outside.namespace, None, SocketAddr::new(own, last));
-        client.expect("the published port answers");
-    }
-    assert_eq!(scene.audit(), [""; 0]);
-
-    let greedy = Container::new(&scene.session, "greedy").expect("a namespace");
-    let all = ["--publish", "1025-65535:1025-65535/udp"];
-    let refusal = format!("{:#}", greedy.attach(&scene.host, BLUE, &all).unwrap_err());
-    assert!(refusal.contains("too many udp ports"), "{refusal}");
-
-    broker.detach(&scene.host, BLUE).expect("detached");
-    let rules = scene
-        .own
-        .namespace
-        .exec("nft", &["list", "chain", "ip", "overlay", "hide"]);
-    assert_eq!(rules.expect("rules").matches("masquerade to").count(), 1);
 }
 
 #[test]
@@ -632,13 +584,72 @@ fn listen(namespace: &Namespace, address: IpAddr) -> Result<TcpListener> {
         .context("listening")
 }
 
+/// Whether the kernel has a feature that not all have. Says so if it has not.
+fn is_supported<T, E: std::fmt::Display>(feature: &str, tried: Result<T, E>) -> bool {
+    let say = |error: &E| {
+        drop(writeln!(
+            std::io::stderr(),
+            "skipped, as this kernel lacks {feature}: {error}"
+        ));
+    };
+    tried.inspect_err(say).is_ok()
+}
+
+fn has_conntrack_netlink() -> bool {
+    let drops = overlay_kernel::netlink::Conntrack::open().and_then(|mut table| table.drops());
+    is_supported("nf_conntrack_netlink", drops)
+}
+
+fn any(family_of: IpAddr, port: u16) -> SocketAddr {
+    match family_of {
+        IpAddr::V4(_) => (Ipv4Addr::UNSPECIFIED, port).into(),
+        IpAddr::V6(_) => (Ipv6Addr::UNSPECIFIED, port).into(),
+    }
+}
+
+fn udp(namespace: &Namespace, at: SocketAddr) -> UdpSocket {
+    let socket = namespace.run(|| UdpSocket::bind(at));
+    let socket = socket.expect("the namespace").expect("a socket");
+    socket.set_read_timeout(Some(TIMEOUT)).expect("a limit");
+    socket
+}
+
+/// Both ends of a TCP connection.
+struct Connection {
+    client: TcpStream,
+    server: TcpStream,
+}
+
+impl Connection {
+    fn open(client: &Namespace, port: Option<u16>, listener: &TcpListener) -> Self {
+        let client =
+            connect(client, port, listener.local_addr().expect("an address")).expect("connected");
+        let (server, _) = listener.accept().expect("a client");
+        server.set_read_timeout(Some(TIMEOUT)).expect("a limit");
+        Self { client, server }
+    }
+
+    /// The client, as the server sees it.
+    fn source(&self) -> SocketAddr {
+        self.server.peer_addr().expect("a client")
+    }
+
+    /// The server speaks first: only a connection that is still tracked lets it.
+    fn exchange(&self) {
+        for (mut from, mut to) in [(&self.server, &self.client), (&self.client, &self.server)] {
+            from.write_all(b"word").expect("sent");
+            to.read_exact(&mut [0; 4]).expect("received");
+        }
+    }
+}
+
 /// A connection with any source address and, if given, a source port.
 fn connect(namespace: &Namespace, port: Option<u16>, to: SocketAddr) -> Result<TcpStream> {
     use std::os::fd::AsRawFd as _;
 
     use nix::sys::socket::{
         AddressFamily, SockFlag, SockType, SockaddrStorage, bind, connect, setsockopt, socket,
-        sockopt::SendTimeout,
+        sockopt::{ReuseAddr, SendTimeout},
     };
 
     let family = if to.is_ipv4() {
@@ -651,8 +662,8 @@ fn connect(namespace: &Namespace, port: Option<u16>, to: SocketAddr) -> Result<T
         let limit = nix::sys::time::TimeVal::new(TIMEOUT.as_secs().cast_signed(), 0);
         setsockopt(&made, SendTimeout, &limit)?;
         if let Some(port) = port {
-            let own: SocketAddr = (Ipv4Addr::UNSPECIFIED, port).into();
-            bind(made.as_raw_fd(), &SockaddrStorage::from(own))?;
+            setsockopt(&made, ReuseAddr, &true)?;
+            bind(made.as_raw_fd(), &SockaddrStorage::from(any(to.ip(), port)))?;
         }
         connect(made.as_raw_fd(), &SockaddrStorage::from(to))?;
         Ok(TcpStream::from(made))

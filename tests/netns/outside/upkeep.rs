@@ -56,7 +56,8 @@ fn deleted_rules_are_back_by_themselves() {
     // As `systemctl restart nftables` does.
     nft(namespace, "flush ruleset").expect("flushed");
 
-    let is_back = || nft(namespace, "list chain ip overlay hide").is_ok();
+    // This table is written last.
+    let is_back = || nft(namespace, "list chain ip6 overlay hide").is_ok();
     assert!(interrupt::wait_until(TIMEOUT, is_back).expect("not interrupted"));
     scene.exchange_all(guest.namespace()).expect("reached");
 }

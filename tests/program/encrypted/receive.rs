@@ -3,7 +3,10 @@
 use overlay_common::abi::program::FROM_UNDERLAY;
 
 use super::*;
-use crate::fixture::{LOCAL_VTEP, LOCAL_VTEP_V6, PEER_VTEP, PEER_VTEP_V6, PORT, REMOTE, REMOTE_V6};
+use crate::fixture::{
+    FAR, LOCAL_VTEP, LOCAL_VTEP_V6, PEER_VTEP, PEER_VTEP_V6, PORT, REMOTE, REMOTE_V6,
+    can_mix_families,
+};
 
 const REMOTE_MAC: [u8; 6] = [2, 0x42, 10, 1, 0, 70];
 const NEXT_MAC: [u8; 6] = [2, 5, 5, 5, 5, 5];
@@ -82,12 +85,40 @@ fn what_hides_its_network_is_left_to_the_device_behind_which_it_is_dropped() {
 }
 
 #[test]
-fn what_was_decrypted_before_goes_the_kernels_way_with_its_mark() {
+fn decrypted_packets_are_delivered_without_their_mark() {
     let mut fixture = encrypted();
-    for frame in inner() {
-        for packet in [over_v4(Ipv4::udp(), &frame), over_v6(&frame)] {
-            let given = inbound(MARK, 1);
+    for frame in [&inner()[0], &inner()[2]] {
+        let packet = over_v4(Ipv4::udp(), frame);
 
+        let (outcome, mark) = fixture.run_marked(FROM_UNDERLAY, &packet, inbound(MARK, 1));
+
+        if frame[12] == 8 || can_mix_families() {
+            expect(&outcome, Action::Redirect, Walk::Decrypted);
+            assert_eq!((&outcome.packet, mark), (frame, 0));
+        } else {
+            expect(&outcome, Action::Pass, Walk::LeftToKernel);
+        }
+    }
+}
+
+#[test]
+fn a_peer_cannot_encrypt_for_the_containers_of_another() {
+    let mut fixture = encrypted();
+    let ip = Ipv4::udp().around(FAR, CLIENT, &packet::udp(1, 2, &[7; 20]));
+    let packet = over_v4(Ipv4::udp(), &ethernet(REMOTE_MAC, CLIENT_MAC, 0x0800, &ip));
+
+    let (outcome, _) = fixture.run_marked(FROM_UNDERLAY, &packet, inbound(MARK, 1));
+
+    expect_drop(&outcome, Reason::ForeignSender);
+}
+
+#[test]
+fn other_decrypted_frames_go_the_kernels_way_with_their_mark() {
+    let mut fixture = encrypted();
+    for (number, frame) in inner().iter().enumerate() {
+        // The packets for the client come from another peer than their mark says.
+        let given = inbound(MARK, if matches!(number, 0 | 2) { 3 } else { 1 });
+        for packet in [over_v4(Ipv4::udp(), frame), over_v6(frame)] {
             let (outcome, mark) = fixture.run_marked(FROM_UNDERLAY, &packet, given);
 
             expect(&outcome, Action::Pass, Walk::LeftToKernel);

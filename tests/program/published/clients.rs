@@ -29,7 +29,7 @@ use crate::{
 const FIRST: u16 = 20_000;
 
 fn publish_range(fixture: &mut Fixture, family: &Family, protocol: u8) -> PortKey {
-    let mut ports: HashMap<_, PortKey, Port> = fixture.map(abi::map::PORT);
+    let ports: HashMap<_, PortKey, Port> = fixture.map(abi::map::PORT);
     let single = PortKey::single(every(family), protocol, NEAR.to_be_bytes());
     let near = ports.get(&single, 0).expect("a port");
     let following = 7_u16.to_be_bytes();
@@ -43,7 +43,7 @@ fn publish_range(fixture: &mut Fixture, family: &Family, protocol: u8) -> PortKe
         following,
         ..near
     };
-    ports.insert(key, range, 0).expect("insert");
+    fixture.put_port(key, range);
     let mut ranges: LpmTrie<_, PortRangeKey, PortRange> = fixture.map(abi::map::PORT_RANGE);
     let prefix = Key::new(PortRangeKey::BITS - 3, PortRangeKey::new(&key));
     let range = PortRange {

@@ -168,7 +168,6 @@ impl Fixture {
         here: Ring,
         flags: u16,
     ) {
-        let mut ports: HashMap<_, PortKey, Port> = self.map(abi::map::PORT);
         let key = PortKey::single(every(family), protocol, port.to_be_bytes());
         let value = Port {
             everywhere,
@@ -180,7 +179,7 @@ impl Fixture {
             first: [0; 2],
             following: [0; 2],
         };
-        ports.insert(key, value, 0).expect("insert");
+        self.put_port(key, value);
     }
 }
 

@@ -158,7 +158,8 @@ fn fragments_reach_their_task_in_any_order() {
     for packet in [start, rest] {
         let (back, mark) = fixture.run_marked(FROM_UNDERLAY, &packet, REASSEMBLED);
         expect(&back, Walk::Published);
-        assert_eq!(mark, 0);
+        // A packet that no device has received goes through the host end, which clears this mark.
+        assert_eq!(mark, overlay_common::policy::MARK_PUBLISHED);
     }
 }
 

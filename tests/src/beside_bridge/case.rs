@@ -41,6 +41,8 @@ pub(super) struct Case {
     pub(super) is_v4: bool,
     /// Bytes of one message. Datagrams beyond the MTU are sent in fragments.
     pub(super) size: usize,
+    /// Messages between the same sockets: the flow cache carries the later ones.
+    pub(super) messages: usize,
 }
 
 impl Case {
@@ -101,11 +103,18 @@ impl Case {
             },
         );
         let size = boundary - headers + random.random_range(0..3) - 1;
+        // The host forwards the first 32 packets of each direction to the outside.
+        let messages = if way == Way::Outside && size < mtu {
+            80
+        } else {
+            3
+        };
         Self {
             kind,
             way,
             is_v4,
             size,
+            messages,
         }
     }
 }

@@ -64,7 +64,7 @@ pub(super) fn run(side: &Side, case: &Case) -> Result<Outcome> {
             .map(|at| (at % 251 + outcome.lost) as u8)
             .collect();
         outcome.arrival = match case.kind {
-            Kind::Tcp => stream(client, server, to, &message)?,
+            Kind::Tcp => stream(case, [client, server], to, &message)?,
             Kind::Echo => echo(client, to, case.size)?,
             Kind::Udp | Kind::ConnectedUdp | Kind::UdpAggregate | Kind::OtherProtocol => {
                 datagrams(case, [client, server], to, &message)?
@@ -85,7 +85,12 @@ fn any(family_of: IpAddr, port: u16) -> SocketAddr {
     }
 }
 
-fn stream(client: &Namespace, server: &Namespace, to: IpAddr, message: &[u8]) -> Result<Arrival> {
+fn stream(
+    case: &Case,
+    [client, server]: [&Namespace; 2],
+    to: IpAddr,
+    message: &[u8],
+) -> Result<Arrival> {
     let listener = server.run(|| TcpListener::bind(any(to, PORT)))??;
     let Ok(near) = client.run(|| TcpStream::connect_timeout(&(to, PORT).into(), 3 * TIMEOUT))?
     else {
@@ -104,11 +109,20 @@ fn stream(client: &Namespace, server: &Namespace, to: IpAddr, message: &[u8]) ->
             Ok(to.read_exact(&mut received).is_ok() && received == message)
         })
     };
-    Ok(match (passes(&near, &far)?, passes(&far, &near)?) {
-        (false, _) => Arrival::Lost,
-        (true, false) => Arrival::Received,
-        (true, true) => Arrival::Echoed,
+    repeat(case, || {
+        Ok(match (passes(&near, &far)?, passes(&far, &near)?) {
+            (false, _) => Arrival::Lost,
+            (true, false) => Arrival::Received,
+            (true, true) => Arrival::Echoed,
+        })
     })
+}
+
+/// Exchanges all messages of a case, up to the first one that is not echoed.
+fn repeat(case: &Case, mut exchange: impl FnMut() -> Result<Arrival>) -> Result<Arrival> {
+    let mut arrivals = (0..case.messages).map(|_| exchange());
+    let failed = arrivals.find(|arrival| !matches!(arrival, Ok(Arrival::Echoed)));
+    failed.unwrap_or(Ok(Arrival::Echoed))
 }
 
 fn echo(client: &Namespace, to: IpAddr, size: usize) -> Result<Arrival> {
@@ -145,18 +159,20 @@ fn datagrams(
         let sent = from.send_to(message, at);
         sent.is_err_and(|error| error.raw_os_error() == Some(Errno::EIO as i32))
     };
-    if is_refused(&near, asked) {
-        return Ok(Arrival::NotSent);
-    }
-    let Some(sender) = receive(case, &far, message) else {
-        return Ok(Arrival::Lost);
-    };
-    Ok(if is_refused(&far, sender) {
-        Arrival::NotAnswered
-    } else if receive(case, &near, message) == Some(asked) {
-        Arrival::Echoed
-    } else {
-        Arrival::Received
+    repeat(case, || {
+        if is_refused(&near, asked) {
+            return Ok(Arrival::NotSent);
+        }
+        let Some(sender) = receive(case, &far, message) else {
+            return Ok(Arrival::Lost);
+        };
+        Ok(if is_refused(&far, sender) {
+            Arrival::NotAnswered
+        } else if receive(case, &near, message) == Some(asked) {
+            Arrival::Echoed
+        } else {
+            Arrival::Received
+        })
     })
 }
 

@@ -126,6 +126,7 @@ impl Side {
                 way,
                 is_v4,
                 size: 1,
+                messages: 1,
             };
             let works = || probe::run(&self, &case).is_ok_and(|it| it.arrival == Arrival::Echoed);
             ensure!(interrupt::wait_until(AGREED, works)?, "no answer: {case:?}");

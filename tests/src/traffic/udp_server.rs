@@ -32,8 +32,13 @@ pub struct UdpServer {
 
 impl UdpServer {
     pub fn start(namespace: &Namespace, port: u16, name: &str) -> Result<Self> {
-        let socket = namespace.run(|| UdpSocket::bind((Ipv6Addr::UNSPECIFIED, port)))?;
-        let socket = socket.with_context(|| format!("listening on UDP port {port}"))?;
+        Self::start_at(namespace, (Ipv6Addr::UNSPECIFIED, port).into(), name)
+    }
+
+    /// The same at one address, which its answers then have.
+    pub fn start_at(namespace: &Namespace, address: SocketAddr, name: &str) -> Result<Self> {
+        let socket = namespace.run(|| UdpSocket::bind(address))?;
+        let socket = socket.with_context(|| format!("listening on UDP at {address}"))?;
         socket.set_read_timeout(Some(POLL_INTERVAL))?;
         let stop = Arc::new(AtomicBool::new(false));
         let clients = Arc::new(Mutex::new(Vec::new()));

@@ -2,6 +2,7 @@
 
 mod keys;
 mod repair;
+mod udp;
 mod wire;
 
 use std::{collections::BTreeMap, net::IpAddr, time::Duration};

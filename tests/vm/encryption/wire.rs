@@ -9,24 +9,24 @@ use std::{
 };
 
 use overlay_tests::{
-    Container, Counters, Service, Swarm, Wiring, interrupt, process,
+    Container, Counters, Service, Swarm, Wiring, interrupt, names, process,
     service::published,
     swarm::await_reply,
-    traffic::{Target, raw},
+    traffic::{Exchange, Target, raw},
     underlay::{Families, Offloads},
 };
 
 use super::{AGREED, SECRET, Scene, failures, repair};
 
 const ESP: u8 = 50;
-const UDP: u8 = 17;
+pub(super) const UDP: u8 = 17;
 
 /// The filter for all packets between containers.
 const TUNNELLED: &str = "esp or udp port 4789";
 
 /// The payload of pings.
-const PATTERN: &str = "feedc0ffee";
-const KNOWN: [u8; 10] = [0xfe, 0xed, 0xc0, 0xff, 0xee, 0xfe, 0xed, 0xc0, 0xff, 0xee];
+pub(super) const PATTERN: &str = "feedc0ffee";
+pub(super) const KNOWN: [u8; 10] = [0xfe, 0xed, 0xc0, 0xff, 0xee, 0xfe, 0xed, 0xc0, 0xff, 0xee];
 
 /// Behind an Ethernet header without tags.
 const ETHERNET: usize = 14;
@@ -36,12 +36,12 @@ const SPI: usize = 20;
 const NUMBER: usize = 24;
 
 /// The protocol of an IP packet, Ethernet header included.
-fn carried(packet: &[u8]) -> u8 {
+pub(super) fn carried(packet: &[u8]) -> u8 {
     let is_ipv6 = packet[12..14] == [0x86, 0xdd];
     packet[ETHERNET + if is_ipv6 { 6 } else { 9 }]
 }
 
-fn holds(packet: &[u8], known: &[u8]) -> bool {
+pub(super) fn holds(packet: &[u8], known: &[u8]) -> bool {
     packet.windows(known.len()).any(|window| window == known)
 }
 
@@ -61,6 +61,32 @@ fn assert_sealed(scene: &Scene) {
         assert_eq!(carried(packet), ESP, "no ESP: {packet:02x?}");
         assert!(!holds(packet, &KNOWN), "readable: {packet:02x?}");
     }
+}
+
+/// What a user does first, for machines on which few other tests run.
+#[test]
+fn a_swarm_serves_names_and_a_virtual_ip_on_an_encrypted_network() {
+    let scene = Scene::start();
+    let (swarm, client) = (&scene.swarm, scene.one.namespace());
+    let web = Service::create(swarm, "web", &["--network", SECRET, "--vip", "10.9.0.250"]);
+    let web = web.expect("a service");
+    let vip = Ipv4Addr::new(10, 9, 0, 250);
+    let task = Container::new(swarm.session(), "task").expect("a container");
+    let eth0 = task.attach(&swarm[1], SECRET, &["--service", "web"]);
+    let address = eth0.and_then(|eth0| eth0.need_v4()).expect("a task");
+    web.await_running(1).expect("it runs");
+
+    names::await_address(client, "task", address).expect("the container's name");
+    names::await_address(client, "web", vip).expect("the service's name");
+    let exchange = Exchange {
+        client,
+        server: task.namespace(),
+        address: address.into(),
+    };
+    let is_served = interrupt::wait_until(AGREED, || exchange.udp_by(vip.into(), &[1]).is_ok());
+    assert!(is_served.expect("no interruption"));
+    exchange.tcp_by(vip.into(), &[1, 300_000]).expect("TCP");
+    assert_sealed(&scene);
 }
 
 pub(super) fn an_encrypted_network_shows_esp_alone_and_another_one_stays_plain(scene: &Scene) {
@@ -241,8 +267,14 @@ fn with_gro_of_esp_a_network_is_sealed_too() {
         for host in scene.swarm.hosts() {
             assert_eq!(failures(host), BTreeMap::new());
             let counters = Counters::of(host).expect("counters");
-            // `from_underlay` has seen decrypted packets.
-            assert!(counters.walk("left-to-kernel") > 0, "{counters:?}");
+            let by_device =
+                overlay_tests::link::received(host.namespace(), "ovl-vxlan").expect("a device");
+            // Before Linux 6.3, `from_underlay` leaves packets of the other family to the device.
+            let is_left = families == Families::V6 && counters.walk("left-to-kernel") > 0;
+            assert!(
+                is_left || by_device < counters.walk("decrypted"),
+                "{by_device}, {counters:?}"
+            );
         }
         repair::what_was_flushed_is_back_by_itself_and_nothing_leaves_readable_meanwhile(&scene);
     }

@@ -1,7 +1,8 @@
-//! `cargo xtask bench load`: request and response over UDP or TCP, as the bench starts it inside namespaces.
+//! `cargo xtask bench load`: the traffic that the bench starts inside namespaces. This is a separate crate so that it is
+//! always optimised.
 //!
-//! Each flow sends a request, waits for the response, and repeats. Flows run in parallel, each with its own thread
-//! and its own port (UDP) or connection (TCP). This is a separate crate so that it is always optimised.
+//! Each flow of `client` sends a request, waits for the response, and repeats. Flows run in parallel, each with its own
+//! thread and its own port (UDP) or connection (TCP).
 
 #![forbid(unsafe_code)]
 #![expect(clippy::print_stdout, reason = "the bench reads it there")]
@@ -9,13 +10,14 @@
 mod client;
 mod latency;
 mod server;
+mod slices;
 mod turns;
 
 use std::net::IpAddr;
 
 use anyhow::Result;
 
-pub use self::{client::Outcome, server::READY};
+pub use self::{client::Outcome, server::READY, slices::Traffic};
 
 /// Bytes of a request, and of its response.
 const MESSAGE: usize = 64;
@@ -40,6 +42,8 @@ enum Role {
     Client(client::Options),
     /// Send requests to two addresses alternately and print both rates as JSON
     Turns(turns::Options),
+    /// Be both ends of several networks, which take turns, and print a figure for each as JSON
+    Slices(slices::Options),
 }
 
 #[derive(Debug, clap::Args)]
@@ -84,5 +88,6 @@ pub fn run(options: &Options) -> Result<()> {
         Role::Server(server) => server::run(server),
         Role::Client(options) => client::run(options),
         Role::Turns(options) => turns::run(options),
+        Role::Slices(options) => slices::run(options),
     }
 }

@@ -2,17 +2,48 @@
 
 use std::{fmt, str::FromStr};
 
+use clap::ValueEnum as _;
+use overlay_load::Traffic;
+
 /// The location of the two ends of a measurement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Location {
-    /// On two hosts.
+    /// Containers on two hosts.
     Remote,
-    /// On one host.
+    /// Containers on one host.
     Local,
+    /// A container, and a server outside.
+    Out,
+    /// A client outside, and a container behind a published port.
+    In,
+    /// The same, with the container on another node than the port.
+    Mesh,
+    /// Two hosts that have containers.
+    Own,
+}
+
+impl Location {
+    /// Each with the prefix of its cases.
+    const ALL: [(Self, &str); 6] = [
+        (Self::Remote, ""),
+        (Self::Local, "local-"),
+        (Self::Out, "out-"),
+        (Self::In, "in-"),
+        (Self::Mesh, "mesh-"),
+        (Self::Own, "own-"),
+    ];
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Kind {
+    /// All subjects take turns in short slices.
+    Sliced(Traffic),
+    /// One subject after the other.
+    Whole(Run),
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Run {
     /// Throughput of one TCP stream with CUBIC.
     Tcp1,
     /// Throughput of eight TCP streams with CUBIC.
@@ -52,6 +83,7 @@ pub(crate) struct Case {
 pub(crate) enum Metric {
     Gbps,
     Kpps,
+    Connections,
     P50,
     P99,
     Rate,
@@ -62,23 +94,23 @@ pub(crate) enum Metric {
 }
 
 /// In the order of reports.
-const KINDS: [Kind; 13] = [
-    Kind::Tcp1,
-    Kind::Tcp8,
-    Kind::Bbr1,
-    Kind::Bbr8,
-    Kind::Udp64,
-    Kind::RrUdp,
-    Kind::RrTcp,
-    Kind::RrUdp32,
-    Kind::Cpu,
-    Kind::CostTcp,
-    Kind::CostUdp,
-    Kind::BpfTcp,
-    Kind::BpfUdp,
+const RUNS: [Run; 13] = [
+    Run::Tcp1,
+    Run::Tcp8,
+    Run::Bbr1,
+    Run::Bbr8,
+    Run::Udp64,
+    Run::RrUdp,
+    Run::RrTcp,
+    Run::RrUdp32,
+    Run::Cpu,
+    Run::CostTcp,
+    Run::CostUdp,
+    Run::BpfTcp,
+    Run::BpfUdp,
 ];
 
-impl Kind {
+impl Run {
     fn name(self) -> &'static str {
         match self {
             Self::Tcp1 => "tcp-1",
@@ -106,18 +138,34 @@ impl Kind {
 impl Case {
     /// Every case, those across hosts first.
     pub(crate) fn all() -> Vec<Self> {
-        let at = |location| KINDS.into_iter().map(move |kind| Self { location, kind });
-        at(Location::Remote).chain(at(Location::Local)).collect()
+        let at = |(location, _)| {
+            let sliced = Traffic::value_variants().iter().copied().map(Kind::Sliced);
+            // The port of iperf3 is not published.
+            let runs = RUNS
+                .into_iter()
+                .filter(move |_| !matches!(location, Location::In | Location::Mesh));
+            sliced
+                .chain(runs.map(Kind::Whole))
+                .map(move |kind| Self { location, kind })
+        };
+        Location::ALL.into_iter().flat_map(at).collect()
     }
 }
 
 impl fmt::Display for Case {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let location = match self.location {
-            Location::Remote => "",
-            Location::Local => "local-",
+        let found = Location::ALL
+            .into_iter()
+            .find(|(location, _)| *location == self.location);
+        let name = match self.kind {
+            Kind::Sliced(traffic) => traffic.name(),
+            Kind::Whole(run) => run.name(),
         };
-        write!(formatter, "{location}{}", self.kind.name())
+        write!(
+            formatter,
+            "{}{name}",
+            found.map_or("", |(_, prefix)| prefix)
+        )
     }
 }
 
@@ -138,10 +186,22 @@ impl FromStr for Case {
 }
 
 impl Metric {
+    pub(crate) fn of(traffic: Traffic) -> Self {
+        match traffic {
+            Traffic::Packets | Traffic::Flows => Self::Kpps,
+            Traffic::RoundTrip => Self::P50,
+            Traffic::Stream64k | Traffic::Stream128k | Traffic::Stream1m | Traffic::Download => {
+                Self::Gbps
+            }
+            Traffic::Connections => Self::Connections,
+        }
+    }
+
     pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Gbps => "gbps",
             Self::Kpps => "kpps",
+            Self::Connections => "connections",
             Self::P50 => "p50_us",
             Self::P99 => "p99_us",
             Self::Rate => "rt_per_s",
@@ -156,7 +216,7 @@ impl Metric {
     pub(crate) fn unit(self) -> &'static str {
         match self {
             Self::Gbps => "Gbit/s",
-            Self::Kpps => "1000/s",
+            Self::Kpps | Self::Connections => "1000/s",
             Self::P50 | Self::P99 | Self::CpuPerPacket => "us",
             Self::FromContainer | Self::FromUnderlay => "ns",
             Self::Rate => "1/s",

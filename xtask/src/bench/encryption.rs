@@ -6,7 +6,7 @@
 
 use anyhow::Result;
 
-use super::{PACKAGES, guest, sampling::Sampling};
+use super::{PACKAGES, guest, sampling::Sampling, slices::Slices};
 use crate::{build::ToolOptions, packages};
 
 /// As `bench --subjects` takes them.
@@ -26,13 +26,16 @@ pub(super) struct Options {
     #[arg(
         long,
         value_delimiter = ',',
-        default_value = "tcp-1,tcp-8,udp-64,rr-udp"
+        default_value = "stream128k,packets,round-trip"
     )]
     cases: Vec<super::Case>,
 
     /// Use GRO for ESP: load `esp4_offload` and merge packets on the underlay, as network cards do
     #[arg(long)]
     gro: bool,
+
+    #[command(flatten)]
+    slices: Slices,
 
     #[command(flatten)]
     sampling: Sampling,
@@ -46,7 +49,8 @@ pub(super) fn run(options: &Options) -> Result<()> {
     let binaries = super::build(&options.tooling)?;
     let cases: Vec<String> = options.cases.iter().map(ToString::to_string).collect();
     let cases = cases.join(",");
-    let mut arguments = vec!["--subjects", SUBJECTS, "--cases", &cases];
+    let [count, length] = options.slices.emulated();
+    let mut arguments = vec!["--subjects", SUBJECTS, "--cases", &cases, &count, &length];
     let mut modules = vec![CIPHER];
     if options.gro {
         arguments.push("--gro");

@@ -17,7 +17,7 @@ use overlay_tests::{
 use serde::de::DeserializeOwned;
 
 use super::{
-    case::{Kind, Metric},
+    case::{Metric, Run},
     machine, programs,
 };
 
@@ -61,34 +61,29 @@ impl Route {
     }
 
     /// Measures a case for `seconds`; `directory` is for the servers' output.
-    pub(crate) fn measure(
-        &self,
-        kind: Kind,
-        seconds: u32,
-        directory: &Path,
-    ) -> Result<Vec<Figure>> {
+    pub(crate) fn measure(&self, run: Run, seconds: u32, directory: &Path) -> Result<Vec<Figure>> {
         let iperf = self.iperf(seconds, directory);
         let round_trips = |protocol, flows| {
             let outcome = self.load(protocol, flows, seconds, directory)?;
             Ok(figures(&outcome))
         };
-        match kind {
-            Kind::Tcp1 => throughput(iperf, 1, CUBIC),
-            Kind::Tcp8 => throughput(iperf, 8, CUBIC),
-            Kind::Bbr1 => throughput(iperf, 1, BBR),
-            Kind::Bbr8 => throughput(iperf, 8, BBR),
-            Kind::Udp64 => Ok(vec![(
+        match run {
+            Run::Tcp1 => throughput(iperf, 1, CUBIC),
+            Run::Tcp8 => throughput(iperf, 8, CUBIC),
+            Run::Bbr1 => throughput(iperf, 1, BBR),
+            Run::Bbr8 => throughput(iperf, 8, BBR),
+            Run::Udp64 => Ok(vec![(
                 Metric::Kpps,
                 iperf.udp(SMALL)?.received_per_second / 1e3,
             )]),
-            Kind::RrUdp => round_trips(Protocol::Udp, 1),
-            Kind::RrUdp32 => round_trips(Protocol::Udp, 32),
-            Kind::RrTcp => round_trips(Protocol::Tcp, 1),
-            Kind::Cpu => cost_of_tcp(machine::busy_during(|| iperf.tcp_with(1, CUBIC, 0))?),
-            Kind::CostTcp => cost_of_tcp(machine::used_by(|| iperf.tcp_with(1, CUBIC, TCP_RATE))?),
-            Kind::CostUdp => cost_of_udp(iperf),
-            Kind::BpfTcp => programs::times_during(|| iperf.tcp_with(1, CUBIC, 0)),
-            Kind::BpfUdp => programs::times_during(|| iperf.udp(SMALL)),
+            Run::RrUdp => round_trips(Protocol::Udp, 1),
+            Run::RrUdp32 => round_trips(Protocol::Udp, 32),
+            Run::RrTcp => round_trips(Protocol::Tcp, 1),
+            Run::Cpu => cost_of_tcp(machine::busy_during(|| iperf.tcp_with(1, CUBIC, 0))?),
+            Run::CostTcp => cost_of_tcp(machine::used_by(|| iperf.tcp_with(1, CUBIC, TCP_RATE))?),
+            Run::CostUdp => cost_of_udp(iperf),
+            Run::BpfTcp => programs::times_during(|| iperf.tcp_with(1, CUBIC, 0)),
+            Run::BpfUdp => programs::times_during(|| iperf.udp(SMALL)),
         }
     }
 
@@ -182,7 +177,7 @@ impl Route {
     }
 }
 
-fn this_program() -> Result<PathBuf> {
+pub(super) fn this_program() -> Result<PathBuf> {
     env::current_exe().context("could not find the xtask executable")
 }
 

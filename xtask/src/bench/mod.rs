@@ -14,6 +14,7 @@ mod progress;
 mod report;
 mod sampling;
 mod service;
+mod slices;
 mod statistics;
 mod subject;
 mod suite;
@@ -26,6 +27,7 @@ pub(crate) use self::{
     machine::Placement,
     measure::Route,
     progress::Progress,
+    slices::Slices,
     subject::{Name, Subject},
     suite::Suite,
 };

@@ -73,8 +73,7 @@ impl Report {
         }
         if !ratios.is_empty() {
             println!(
-                "ratios compare medians; with {MIN_RUNS} or more runs, \"ahead\" and \"behind\" mean that the ranges \
-                 do not overlap"
+                "ratios are taken run by run; with {MIN_RUNS} or more runs, \"ahead\" and \"behind\" mean that all agree"
             );
         }
         if self.busy_runs > 0 {
@@ -124,19 +123,23 @@ impl Row {
             format!("{} ({}–{})", short(median), short(min), short(max))
         }];
         for (_, baseline) in ratios.iter().filter(|(name, _)| *name == subject) {
-            if let Some(other) = self.series(baseline)
-                && let Some(divisor) = other.median().filter(|median| *median > 0.0)
-            {
-                let verdict = self.verdict(series, other);
-                lines.push(format!("{:.2} × {baseline}{verdict}", median / divisor));
+            let ratios = self
+                .series(baseline)
+                .map(|other| series.ratios(other))
+                .unwrap_or_default();
+            if let Some((median, (min, max))) = ratios.median().zip(ratios.spread()) {
+                let verdict = self.verdict(&ratios);
+                lines.push(format!(
+                    "{median:.2} ({min:.2}–{max:.2}) × {baseline}{verdict}"
+                ));
             }
         }
         Some(lines.join("\n"))
     }
 
     /// More is better for rates, and less for everything else.
-    fn verdict(&self, series: &Series, baseline: &Series) -> &'static str {
-        match (series.compare(baseline), self.unit.ends_with("/s")) {
+    fn verdict(&self, ratios: &Series) -> &'static str {
+        match (ratios.direction(), self.unit.ends_with("/s")) {
             (None, _) => "",
             (Some(Ordering::Equal), _) => ": level",
             (Some(Ordering::Greater), true) | (Some(Ordering::Less), false) => ": ahead",
@@ -187,11 +190,11 @@ mod tests {
         assert_eq!(cell(0, "kernel").as_deref(), Some("10.0 (7.00–13.0)"));
         assert_eq!(
             cell(0, "overlay").as_deref(),
-            Some("20.0 (17.0–23.0)\n2.00 × kernel: ahead")
+            Some("20.0 (17.0–23.0)\n2.00 (1.77–2.43) × kernel: ahead")
         );
         assert_eq!(
             cell(1, "overlay").as_deref(),
-            Some("20.0 (17.0–23.0)\n2.00 × kernel: behind")
+            Some("20.0 (17.0–23.0)\n2.00 (1.77–2.43) × kernel: behind")
         );
         assert_eq!(cell(2, "overlay").as_deref(), Some("0.250"));
         assert_eq!(cell(2, "kernel"), None);

@@ -2,7 +2,7 @@
 
 use std::cmp::Ordering;
 
-/// With fewer runs, the ranges of two series are too often disjoint by chance.
+/// With fewer runs, all of them too often agree by chance.
 pub(crate) const MIN_RUNS: usize = 7;
 
 /// The values of several runs.
@@ -36,15 +36,23 @@ impl Series {
         Some((*sorted.first()?, *sorted.last()?))
     }
 
-    /// Whether all values are less or greater than all of another series; `None` with too few runs to say.
-    pub(crate) fn compare(&self, other: &Self) -> Option<Ordering> {
-        if self.values.len().min(other.values.len()) < MIN_RUNS {
-            return None;
+    /// Each run divided by the same run of another series.
+    pub(crate) fn ratios(&self, other: &Self) -> Self {
+        let pairs = self.values.iter().zip(&other.values);
+        Self {
+            values: pairs
+                .map(|(own, other)| own / other)
+                .filter(|ratio| ratio.is_finite())
+                .collect(),
         }
-        let (own, other) = (self.spread()?, other.spread()?);
-        Some(if own.0 > other.1 {
+    }
+
+    /// Whether all of these ratios are less or greater than 1; `None` with too few runs to say.
+    pub(crate) fn direction(&self) -> Option<Ordering> {
+        let (least, greatest) = self.spread().filter(|_| self.len() >= MIN_RUNS)?;
+        Some(if least > 1.0 {
             Ordering::Greater
-        } else if own.1 < other.0 {
+        } else if greatest < 1.0 {
             Ordering::Less
         } else {
             Ordering::Equal
@@ -71,13 +79,15 @@ mod tests {
     }
 
     #[test]
-    fn series_differ_only_beyond_the_spread_of_seven_runs() {
+    fn series_differ_only_if_seven_runs_agree() {
         let of = |values: std::ops::Range<u8>| values.map(f64::from).collect::<Series>();
+        let direction = |one, other| of(one).ratios(&of(other)).direction();
+        let mixed: Series = [2.0, 3.0, 4.0, 3.5, 6.0, 7.0, 8.0].into_iter().collect();
 
-        assert_eq!(of(7..14).compare(&of(0..7)), Some(Ordering::Greater));
-        assert_eq!(of(0..7).compare(&of(7..14)), Some(Ordering::Less));
-        assert_eq!(of(6..13).compare(&of(0..7)), Some(Ordering::Equal));
-        assert_eq!(of(50..56).compare(&of(0..7)), None);
+        assert_eq!(direction(2..9, 1..8), Some(Ordering::Greater));
+        assert_eq!(direction(1..8, 2..9), Some(Ordering::Less));
+        assert_eq!(mixed.ratios(&of(1..8)).direction(), Some(Ordering::Equal));
+        assert_eq!(direction(50..56, 1..8), None);
     }
 
     #[test]

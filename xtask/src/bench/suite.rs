@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, path::Path};
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use overlay_tests::{
     Binaries, Session, Wiring, interrupt,
     static_config::{Encap, Interfaces},
@@ -11,12 +11,14 @@ use overlay_tests::{
 
 use super::{
     PACKAGES,
-    case::Case,
+    case::{Case, Kind, Metric},
     guest, interruption,
     machine::{self, Placement},
+    measure::Figure,
     progress::Progress,
     report::Report,
     sampling::Sampling,
+    slices::Slices,
     subject::{Name, Subject},
 };
 use crate::{build::ToolOptions, debian::RootfsBuilder, packages};
@@ -25,12 +27,14 @@ use crate::{build::ToolOptions, debian::RootfsBuilder, packages};
 #[group(skip)]
 pub(crate) struct Options {
     /// Kinds of network to compare
-    #[arg(long, value_enum, value_delimiter = ',', default_values_t = [Name::Host, Name::Routed, Name::Kernel, Name::Overlay, Name::OverlayDevice])]
+    #[arg(long, value_enum, value_delimiter = ',', default_values_t = [Name::Host, Name::Routed, Name::Kernel, Name::Bridge, Name::Overlay])]
     subjects: Vec<Name>,
 
-    /// Cases to measure (default: all): tcp-1, tcp-8 (CUBIC), bbr-1, bbr-8, udp-64, rr-udp, rr-tcp, rr-udp-32, cpu,
-    /// cost-tcp, cost-udp (CPU time at fixed rates), bpf-tcp, bpf-udp (time per eBPF program). Prefix a case with
-    /// `local-` to measure on one host
+    /// Cases to measure. In slices (the default): packets, flows, round-trip, stream64k, stream128k, stream1m, download,
+    /// connections. In whole runs, mostly of iperf3: tcp-1, tcp-8 (CUBIC), bbr-1, bbr-8, udp-64, rr-udp, rr-tcp,
+    /// rr-udp-32, cpu, cost-tcp, cost-udp (CPU time at fixed rates), bpf-tcp, bpf-udp (time per eBPF program). They are
+    /// between containers on two hosts, unless they have a prefix: `local-` (on one host), `out-` (to the outside), `in-`
+    /// (at a published port), `mesh-` (the same through another node), `own-` (the hosts' own traffic)
     #[arg(long, value_delimiter = ',')]
     cases: Vec<Case>,
 
@@ -38,7 +42,10 @@ pub(crate) struct Options {
     #[arg(long, default_value_t = 7, value_parser = clap::value_parser!(u32).range(1..))]
     rounds: u32,
 
-    /// Length of a run in seconds
+    #[command(flatten)]
+    slices: Slices,
+
+    /// Length of a whole run in seconds
     #[arg(long, default_value_t = 2, value_parser = clap::value_parser!(u32).range(1..=60))]
     seconds: u32,
 
@@ -50,7 +57,7 @@ pub(crate) struct Options {
     #[arg(long)]
     unpinned: bool,
 
-    /// Prevent CPUs from going idle, except when measuring CPU time
+    /// Prevent CPUs from going idle in whole runs, too, except when measuring CPU time
     #[arg(long)]
     awake: bool,
 
@@ -67,10 +74,13 @@ pub(crate) struct Options {
 }
 
 /// Each subject is compared with those of these that come before it.
-const BASELINES: [Name; 6] = [
+const BASELINES: [Name; 9] = [
     Name::Host,
     Name::Routed,
     Name::Kernel,
+    Name::Bridge,
+    Name::Overlay,
+    Name::CardTc,
     Name::Docker,
     Name::HostEsp,
     Name::KernelEsp,
@@ -81,12 +91,13 @@ pub(crate) struct Suite {
     pub(crate) cases: BTreeSet<Case>,
     /// Runs of each case for each subject.
     pub(crate) rounds: u32,
-    /// Length of a run in seconds.
+    /// Length of a whole run in seconds.
     pub(crate) seconds: u32,
+    pub(crate) slices: Slices,
     /// Seconds to wait for an idle machine before each case.
     pub(crate) idle_timeout: u32,
     pub(crate) placement: Placement,
-    /// Whether the processors are kept from going idle.
+    /// Whether the processors are kept from going idle in whole runs.
     pub(crate) is_awake: bool,
 }
 
@@ -101,6 +112,10 @@ pub(super) fn run(options: &Options) -> Result<()> {
         Name::OverlayDevice,
         Name::OverlayNetkit,
         Name::Swarm,
+        Name::Rules,
+        Name::ManyRules,
+        Name::CardTc,
+        Name::CardXdp,
         Name::Encrypted,
         Name::Driver,
     ]
@@ -127,6 +142,7 @@ fn run_in_guest(kernel: &str, options: &Options) -> Result<()> {
     let arguments: Vec<String> = subjects
         .map(|name| format!("--subjects={name}"))
         .chain(cases.map(|case| format!("--cases={case}")))
+        .chain(options.slices.emulated())
         .chain(flags.map(|(flag, _)| flag.to_owned()))
         .collect();
     let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
@@ -136,7 +152,12 @@ fn run_in_guest(kernel: &str, options: &Options) -> Result<()> {
         idle_timeout: options.idle_timeout,
     };
     let binaries = super::build(&options.tooling)?;
-    guest::measure((kernel, &["tcp_bbr"]), &binaries, &arguments, sampling)
+    guest::measure(
+        (kernel, &["tcp_bbr", "virtio_net"]),
+        &binaries,
+        &arguments,
+        sampling,
+    )
 }
 
 fn measure(options: &Options, names: &BTreeSet<Name>, binaries: Option<&Binaries>) -> Result<()> {
@@ -145,12 +166,19 @@ fn measure(options: &Options, names: &BTreeSet<Name>, binaries: Option<&Binaries
         .iter()
         .map(|name| bring_up(*name, &session, options, binaries))
         .collect::<Result<Vec<Subject>>>()?;
-    let all: BTreeSet<Case> = Case::all().into_iter().collect();
+    let sliced = Case::all()
+        .into_iter()
+        .filter(|case| matches!(case.kind, Kind::Sliced(_)));
     let asked: BTreeSet<Case> = options.cases.iter().copied().collect();
     let suite = Suite {
-        cases: if asked.is_empty() { all } else { asked },
+        cases: if asked.is_empty() {
+            sliced.collect()
+        } else {
+            asked
+        },
         rounds: options.rounds,
         seconds: options.seconds,
+        slices: options.slices,
         idle_timeout: options.idle_timeout,
         is_awake: options.awake,
         placement: if options.unpinned {
@@ -184,10 +212,15 @@ fn bring_up(
         Name::Host => Subject::host(session, wiring),
         Name::Routed => Subject::routed(session, wiring),
         Name::Kernel => Subject::kernel(session, wiring),
+        Name::Bridge => Subject::bridge(session, wiring),
+        Name::CardTc => Subject::card(name, "off", binaries()?),
+        Name::CardXdp => Subject::card(name, "auto", binaries()?),
         Name::Overlay => overlay(|config| config.encap(Encap::Native)),
         Name::OverlayDevice => overlay(|config| config.encap(Encap::Device)),
         Name::OverlayNetkit => overlay(|config| config.interfaces(Interfaces::Netkit)),
         Name::Swarm => Subject::swarm(wiring, binaries()?),
+        Name::Rules => Subject::with_rules(name, 10, wiring, binaries()?),
+        Name::ManyRules => Subject::with_rules(name, 10_000, wiring, binaries()?),
         Name::Docker => Subject::docker(wiring, maker, None),
         Name::Driver => Subject::docker(wiring, maker, Some(binaries()?)),
         Name::HostEsp => Subject::host_esp(session, wiring),
@@ -197,34 +230,33 @@ fn bring_up(
 }
 
 impl Suite {
-    /// Measures and prints the table. In each round every case runs for all subjects back to back, and each round
-    /// starts with a different subject.
+    /// Measures and prints the table. Each round has one run of every case.
     pub(crate) fn run(&self, subjects: &[Subject], directory: &Path) -> Result<()> {
         let rounds = self.rounds as usize;
-        let mut progress = Progress::new((self.cases.len() * subjects.len() * rounds) as u64);
+        let has_subject = |case: &&Case| {
+            subjects
+                .iter()
+                .any(|subject| subject.route(case.location).is_some())
+        };
+        let cases: Vec<Case> = self.cases.iter().filter(has_subject).copied().collect();
+        ensure!(
+            !cases.is_empty(),
+            "none of these subjects has any of these cases"
+        );
+        let mut progress = Progress::new((cases.len() * rounds) as u64);
         let mut report = Report::default();
         for round in 0..rounds {
-            for &case in &self.cases {
-                let is_busy = !machine::wait_until_idle(self.idle_timeout)?;
-                let is_awake = self.is_awake && !case.kind.is_processor_time();
-                let _loops = is_awake
-                    .then(|| machine::keep_awake(directory))
-                    .transpose()?;
-                for subject in subjects.iter().cycle().skip(round).take(subjects.len()) {
-                    let (number, name) = (round + 1, subject.name);
-                    progress.step(&format!("round {number} of {rounds}: {case} for {name}"));
-                    interrupt::check()?;
-                    let route = self.placement.of(subject.route(case.location));
-                    for (metric, value) in route.measure(case.kind, self.seconds, directory)? {
-                        report.add(
-                            name.as_str(),
-                            &case.to_string(),
-                            metric.name(),
-                            metric.unit(),
-                            value,
-                        );
-                    }
-                    report.busy_runs += u32::from(is_busy);
+            for &case in &cases {
+                progress.step(&format!("round {} of {rounds}: {case}", round + 1));
+                report.busy_runs += u32::from(!machine::wait_until_idle(self.idle_timeout)?);
+                for (name, (metric, value)) in self.run_case(case, subjects, round, directory)? {
+                    report.add(
+                        name.as_str(),
+                        &case.to_string(),
+                        metric.name(),
+                        metric.unit(),
+                        value,
+                    );
                 }
             }
         }
@@ -237,5 +269,43 @@ impl Suite {
         });
         report.print(&ratios.collect::<Vec<_>>());
         Ok(())
+    }
+
+    /// Each round starts with a different subject.
+    fn run_case(
+        &self,
+        case: Case,
+        subjects: &[Subject],
+        round: usize,
+        directory: &Path,
+    ) -> Result<Vec<(Name, Figure)>> {
+        let in_turn = subjects.iter().cycle().skip(round).take(subjects.len());
+        let (names, routes): (Vec<_>, Vec<_>) = in_turn
+            .filter_map(|subject| Some((subject.name, subject.route(case.location)?)))
+            .unzip();
+        match case.kind {
+            Kind::Sliced(traffic) => {
+                let _loops = machine::keep_awake(directory)?;
+                let values = self.slices.measure(traffic, &routes, self.placement)?;
+                let figures = values.into_iter().map(|value| (Metric::of(traffic), value));
+                Ok(names.into_iter().zip(figures).collect())
+            }
+            Kind::Whole(run) => {
+                let is_awake = self.is_awake && !run.is_processor_time();
+                let _loops = is_awake
+                    .then(|| machine::keep_awake(directory))
+                    .transpose()?;
+                let mut figures = Vec::new();
+                for (name, route) in names.into_iter().zip(routes) {
+                    interrupt::check()?;
+                    let measured =
+                        self.placement
+                            .of(route)
+                            .measure(run, self.seconds, directory)?;
+                    figures.extend(measured.into_iter().map(|figure| (name, figure)));
+                }
+                Ok(figures)
+            }
+        }
     }
 }

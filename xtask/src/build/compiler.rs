@@ -1,5 +1,5 @@
-//! Finds or installs a Rust compiler for eBPF: it must have the source of `core`, and an LLVM that is no newer than
-//! the linker's.
+//! Finds or installs a Rust compiler for eBPF and for static programs: it must have the source of the standard library,
+//! and an LLVM that is no newer than bpf-linker's.
 
 use std::{
     fmt,

@@ -4,12 +4,14 @@ mod agent;
 mod compiler;
 mod ebpf;
 mod linker;
+mod musl;
 
 use anyhow::Result;
 
 pub(crate) use self::{
     agent::{agent, debug, helper, prebuilt_or, with_tests},
     ebpf::{check_ebpf, ebpf, lint_ebpf, make_ebpf},
+    musl::Musl,
 };
 use crate::{packages::Install, workspace};
 

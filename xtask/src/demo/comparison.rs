@@ -4,7 +4,7 @@ use anyhow::Result;
 use overlay_tests::{Session, Wiring};
 
 use super::cluster::{BLUE, Cluster};
-use crate::bench::{Case, Name, Placement, Route, Subject, Suite};
+use crate::bench::{Case, Name, Placement, Route, Slices, Subject, Suite};
 
 /// Enough for a rough comparison; `cargo xtask bench` measures precisely.
 const CASES: [&str; 2] = ["tcp-1", "rr-udp"];
@@ -31,6 +31,7 @@ pub(super) fn show(session: &Session, cluster: &Cluster) -> Result<()> {
         cases: cases.collect(),
         rounds: ROUNDS,
         seconds: SECONDS,
+        slices: Slices::NONE,
         idle_timeout: IDLE_TIMEOUT,
         is_awake: false,
         placement: Placement::for_this_machine(),

@@ -1,73 +1,181 @@
-//! `cargo xtask package`: the agent and its command line for machines without a compiler, as a Debian package and as
-//! an archive.
+//! `cargo xtask package`: the agent and its command line for machines without a compiler, as a Debian package, an rpm,
+//! an archive, and a plugin for Docker.
 
-mod archives;
-mod programs;
+mod deb;
+mod licences;
+mod rpm;
 mod tree;
 
 use std::{
     fs,
     path::{Path, PathBuf},
+    process::Command,
 };
 
 use anyhow::{Context as _, Result};
 use overlay_tests::Binaries;
 
-use self::{archives::Target, tree::Tree};
+use self::tree::Tree;
 use crate::{
-    build::{self, ToolOptions},
-    packages, workspace,
+    architecture::Architecture,
+    build::{self, Musl, ToolOptions},
+    docker_plugin, files, packages, process, workspace,
 };
 
-/// The linker for static programs; the tools that write archives are on every Debian.
-const PACKAGES: [&str; 1] = ["musl-tools"];
+/// Where the parts of the packages are in the repository.
+const SOURCES: &str = "overlay-agent/package";
+
+/// The configuration of a host.
+const CONFIGURATION: &str = "etc/overlay/agent.yaml";
 
 #[derive(clap::Args)]
 pub(crate) struct Options {
+    /// Architecture of the hosts (default: that of this machine)
+    #[arg(long, value_enum)]
+    arch: Option<Architecture>,
+
     #[command(flatten)]
-    tooling: ToolOptions,
+    pub(crate) tooling: ToolOptions,
+}
+
+impl Options {
+    pub(crate) fn architecture(&self) -> Result<Architecture> {
+        self.arch.map_or_else(Architecture::of_this_machine, Ok)
+    }
+}
+
+/// Programs that need no library of the machine on which they run.
+#[derive(Debug)]
+pub(crate) struct Programs {
+    pub(crate) architecture: Architecture,
+    pub(crate) binaries: Binaries,
+    /// The licences of all that they contain.
+    pub(crate) licences: String,
+}
+
+impl Programs {
+    pub(crate) fn build(architecture: Architecture, tooling: &ToolOptions) -> Result<Self> {
+        build::ebpf(tooling)?;
+        let musl = Musl::ready(architecture, tooling)?;
+        Ok(Self {
+            architecture,
+            binaries: musl.agent()?,
+            licences: licences::of_programs(&musl)?,
+        })
+    }
+}
+
+/// The files that package managers install.
+#[derive(Debug)]
+pub(crate) struct Packages {
+    pub(crate) deb: PathBuf,
+    pub(crate) rpm: PathBuf,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Compression {
+    /// For tests, whose programs are large.
+    None,
+    Xz,
 }
 
 pub(crate) fn run(options: &Options) -> Result<()> {
-    for archive in make(&options.tooling)? {
-        let size = fs::metadata(&archive)
-            .with_context(|| format!("could not get the size of {}", archive.display()))?
+    let programs = Programs::build(options.architecture()?, &options.tooling)?;
+    let (Packages { deb, rpm }, archive) = make(&programs, &options.tooling)?;
+    let plugin = docker_plugin::of_static(&programs, &options.tooling)?;
+    let name = archive.file_name().unwrap_or_default().to_string_lossy();
+    let plugin_archive = archive.with_file_name(name.replacen('_', "-plugin_", 1));
+    tar(&plugin, &["config.json", "rootfs"], &plugin_archive)?;
+    for file in [deb, rpm, archive, plugin_archive] {
+        let size = fs::metadata(&file)
+            .with_context(|| format!("could not get the size of {}", file.display()))?
             .len();
         let (megabytes, tenths) = (size / 1_000_000, size / 100_000 % 10);
-        println!(
-            "{} ({megabytes}.{tenths} MB)",
-            workspace::relative(&archive)
-        );
+        println!("{} ({megabytes}.{tenths} MB)", workspace::relative(&file));
     }
     Ok(())
 }
 
-/// Builds programs that need no library of the machine on which they run.
-pub(crate) fn programs(tooling: &ToolOptions) -> Result<Binaries> {
-    packages::ensure(&PACKAGES, tooling.install())?;
-    build::ebpf(tooling)?;
-    programs::build(Target::of_this_machine()?, tooling.install())
-}
-
-/// Makes the Debian package and the archive; returns their paths.
-pub(crate) fn make(tooling: &ToolOptions) -> Result<[PathBuf; 2]> {
-    let target = Target::of_this_machine()?;
-    let binaries = programs(tooling)?;
-
+/// Makes both packages, and the archive to unpack in `/`.
+pub(crate) fn make(programs: &Programs, tooling: &ToolOptions) -> Result<(Packages, PathBuf)> {
+    if !programs.architecture.is_this_machine() {
+        packages::ensure(&["qemu-user"], tooling.install())?;
+    }
     let directory = workspace::target_dir("package");
     let _lock = workspace::lock("package")?;
-    let tree = Tree::lay_out(&directory.join("tree"), workspace::root(), &binaries)?;
-    Ok([
-        archives::debian(&tree, target, "xz", &directory)?,
-        archives::tar(&tree, target, &directory)?,
-    ])
+    let tree = Tree::lay_out(
+        &directory.join("tree"),
+        workspace::root(),
+        programs.architecture,
+        &programs.binaries,
+    )?;
+    tree.write(licences::FILE, &programs.licences)?;
+    // Before the configuration is there, which an archive must not overwrite.
+    let archive = directory.join(tree.name() + ".tar.xz");
+    tar(tree.root(), &["etc", "usr"], &archive)?;
+    let packages = pack(&tree, Compression::Xz, &directory, tooling)?;
+    Ok((packages, archive))
 }
 
-/// Makes an uncompressed Debian package for a test, of given programs and the scripts and units of the repository at
-/// `source`; returns its path below `target/package/NAME`.
-pub(crate) fn of_programs(name: &str, source: &Path, binaries: &Binaries) -> Result<PathBuf> {
+/// Makes packages for a test below `target/package/NAME`, of given programs and the scripts and units of the repository
+/// at `source`.
+pub(crate) fn of_programs(
+    name: &str,
+    source: &Path,
+    binaries: &Binaries,
+    tooling: &ToolOptions,
+) -> Result<Packages> {
     let directory = workspace::target_dir("package").join(name);
     let _lock = workspace::lock("package")?;
-    let tree = Tree::lay_out(&directory.join("tree"), source, binaries)?;
-    archives::debian(&tree, Target::of_this_machine()?, "none", &directory)
+    let architecture = Architecture::of_this_machine()?;
+    let tree = Tree::lay_out(&directory.join("tree"), source, architecture, binaries)?;
+    pack(&tree, Compression::None, &directory, tooling)
+}
+
+fn pack(
+    tree: &Tree,
+    compression: Compression,
+    directory: &Path,
+    tooling: &ToolOptions,
+) -> Result<Packages> {
+    packages::ensure(&["rpm"], tooling.install())?;
+    let configuration = tree.source().join(SOURCES).join("agent.yaml");
+    tree.copy(&configuration, CONFIGURATION, 0o644)?;
+    // The Debian package adds its own files to the tree.
+    let rpm = rpm::write(tree, compression, directory)?;
+    let deb = deb::write(tree, compression, directory)?;
+    Ok(Packages { deb, rpm })
+}
+
+/// The text of `template` with the values of its `@NAMES@`.
+fn fill_in(template: &Path, tree: &Tree) -> Result<String> {
+    let functions = files::read(&workspace::root().join(SOURCES).join("functions.sh"))?;
+    Ok(files::read(template)?
+        .replace("# @FUNCTIONS@\n", &functions)
+        .replace("@VERSION@", tree.version())
+        .replace("@ARCHITECTURE@", &tree.architecture().to_string()))
+}
+
+/// The time of the last commit, in a format of strftime(3). Packages carry it instead of the time of their build.
+fn date(format: &str) -> Result<String> {
+    let mut git = Command::new("git");
+    git.current_dir(workspace::root())
+        .args(["log", "--max-count=1", "--format=@%ct"]);
+    // A source archive has no commits.
+    let time = process::output(git).unwrap_or_else(|_| "now".to_owned());
+    let mut date = Command::new("date");
+    date.env("LC_ALL", "C")
+        .args(["--utc", "--date", time.trim(), &format!("+{format}")]);
+    Ok(process::output(date)?.trim().to_owned())
+}
+
+fn tar(root: &Path, names: &[&str], archive: &Path) -> Result<()> {
+    let mut tar = Command::new("tar");
+    tar.args(["--create", "--xz", "--sort=name", "--owner=0", "--group=0"])
+        .arg("--file")
+        .arg(archive)
+        .arg("--directory")
+        .arg(root)
+        .args(names);
+    process::step(&format!("writing {}", workspace::relative(archive)), tar)
 }

@@ -10,12 +10,9 @@ use std::{
 use anyhow::{Context as _, Result};
 use overlay_tests::Binaries;
 
-use crate::{process, workspace};
+use crate::{architecture::Architecture, files, process, workspace};
 
-/// Where the parts of the packages are in the repository.
-pub(super) const SOURCES: &str = "overlay-agent/package";
-
-const DOCUMENTATION: &str = "usr/share/doc/overlay";
+pub(super) const DOCUMENTATION: &str = "usr/share/doc/overlay";
 const UNITS: &str = "usr/lib/systemd/system";
 
 /// Completion scripts by shell.
@@ -36,9 +33,8 @@ const COPIED: [(&str, &str); 7] = [
     ("LICENSE-MIT", DOCUMENTATION),
 ];
 
-/// Like [`COPIED`], for the files that keep network managers off the agent's devices. The sources
-/// of earlier releases, which the upgrade tests package, lack them.
-const UNMANAGED: [(&str, &str); 2] = [
+/// Like [`COPIED`]. The sources of 0.1.0, which the upgrade tests package, lack them.
+const COPIED_SINCE_0_2: [(&str, &str); 5] = [
     (
         "overlay-agent/package/overlay.conf",
         "usr/lib/NetworkManager/conf.d",
@@ -47,6 +43,9 @@ const UNMANAGED: [(&str, &str); 2] = [
         "overlay-agent/package/10-overlay.network",
         "usr/lib/systemd/network",
     ),
+    ("overlay-agent/package/copyright", DOCUMENTATION),
+    ("CHANGELOG.md", DOCUMENTATION),
+    ("SECURITY.md", DOCUMENTATION),
 ];
 
 /// The files below a directory that stands for `/`.
@@ -55,23 +54,27 @@ pub(super) struct Tree {
     root: PathBuf,
     /// The repository that the files come from.
     source: PathBuf,
+    architecture: Architecture,
     version: String,
 }
 
 impl Tree {
     /// Lays out all files but the configuration in `/etc`, which an archive must not overwrite.
-    pub(super) fn lay_out(root: &Path, source: &Path, binaries: &Binaries) -> Result<Self> {
-        if root.exists() {
-            fs::remove_dir_all(root)
-                .with_context(|| format!("could not remove {}", root.display()))?;
-        }
-        let mut agent = Command::new(&binaries.agent);
+    pub(super) fn lay_out(
+        root: &Path,
+        source: &Path,
+        architecture: Architecture,
+        binaries: &Binaries,
+    ) -> Result<Self> {
+        files::remove_directory(root)?;
+        let mut agent = command(architecture, &binaries.agent);
         agent.arg("--version");
         let printed = process::output(agent)?;
         let version = printed.split_whitespace().nth(1);
         let tree = Self {
             root: root.to_owned(),
             source: source.to_owned(),
+            architecture,
             version: version
                 .context("could not get the agent's version")?
                 .to_owned(),
@@ -82,24 +85,21 @@ impl Tree {
         ] {
             tree.copy(program, &format!("usr/bin/{name}"), 0o755)?;
         }
-        let unmanaged = UNMANAGED
+        let later = COPIED_SINCE_0_2
             .into_iter()
-            .filter(|(file, _)| source.join(file).exists());
-        for (source, directory) in COPIED.into_iter().chain(unmanaged) {
-            let source = tree.source.join(source);
-            let name = source.file_name().unwrap_or_default().to_string_lossy();
-            tree.copy(&source, &format!("{directory}/{name}"), 0o644)?;
+            .filter(|(file, _)| source == workspace::root() || source.join(file).exists());
+        for (file, directory) in COPIED.into_iter().chain(later) {
+            tree.copy_into(&source.join(file), directory)?;
         }
         for (shell, path) in COMPLETIONS {
-            let mut overlay = Command::new(&binaries.cli);
+            let mut overlay = command(architecture, &binaries.cli);
             overlay.args(["completions", shell]);
             tree.write(path, &process::output(overlay)?)?;
         }
-        tree.write_licences()?;
         tree.write_documentation()?;
         tree.write_manual(binaries)?;
         // The unit may only write to a directory that exists.
-        tree.directory("etc/netns")?;
+        files::create_directory(&root.join("etc/netns"))?;
         Ok(tree)
     }
 
@@ -115,70 +115,48 @@ impl Tree {
         &self.version
     }
 
+    pub(super) fn architecture(&self) -> Architecture {
+        self.architecture
+    }
+
+    /// The name of the Debian package and of the archive, without their endings.
+    pub(super) fn name(&self) -> String {
+        format!("overlay_{}_{}", self.version, self.architecture)
+    }
+
     pub(super) fn copy(&self, source: &Path, path: &str, mode: u32) -> Result<()> {
-        let target = self.place(path)?;
-        fs::copy(source, &target).with_context(|| {
-            format!(
-                "could not copy {} to {}",
-                source.display(),
-                target.display()
-            )
-        })?;
+        files::copy(source, &self.root.join(path))?;
+        self.set_mode(path, mode)
+    }
+
+    pub(super) fn write(&self, path: &str, text: &str) -> Result<()> {
+        files::write(&self.root.join(path), text)?;
+        self.set_mode(path, 0o644)
+    }
+
+    pub(super) fn set_mode(&self, path: &str, mode: u32) -> Result<()> {
+        let target = self.root.join(path);
         fs::set_permissions(&target, fs::Permissions::from_mode(mode))
             .with_context(|| format!("could not set the permissions of {}", target.display()))
     }
 
-    pub(super) fn write(&self, path: &str, text: &str) -> Result<()> {
-        let target = self.place(path)?;
-        fs::write(&target, text).with_context(|| format!("could not write {}", target.display()))
+    /// Replaces a file, or all files in a directory, by their `.gz`.
+    pub(super) fn compress(&self, path: &str) -> Result<()> {
+        let mut gzip = Command::new("gzip");
+        gzip.args(["--best", "--no-name", "--recursive"])
+            .arg(self.root.join(path));
+        process::output(gzip).map(drop)
     }
 
-    fn place(&self, path: &str) -> Result<PathBuf> {
-        if let Some((directory, _name)) = path.rsplit_once('/') {
-            self.directory(directory)?;
-        }
-        Ok(self.root.join(path))
-    }
-
-    fn directory(&self, path: &str) -> Result<PathBuf> {
-        let directory = self.root.join(path);
-        fs::create_dir_all(&directory)
-            .with_context(|| format!("could not create {}", directory.display()))?;
-        Ok(directory)
-    }
-
-    /// The licences of the crates that the programs contain.
-    fn write_licences(&self) -> Result<()> {
-        let mut cargo = workspace::cargo();
-        cargo.args([
-            "tree",
-            "--package=overlay-agent",
-            "--edges=normal",
-            "--prefix=none",
-        ]);
-        cargo.args(["--no-dedupe", "--format={p}: {l} ({r})"]);
-        let listed = process::output(cargo)?;
-        let outside = listed.lines().filter(|line| !line.contains("(/"));
-        let mut crates: Vec<&str> = outside.collect();
-        crates.sort_unstable();
-        crates.dedup();
-        self.write(
-            &format!("{DOCUMENTATION}/crates.txt"),
-            &(crates.join("\n") + "\n"),
-        )
+    fn copy_into(&self, source: &Path, directory: &str) -> Result<()> {
+        let name = source.file_name().unwrap_or_default().to_string_lossy();
+        self.copy(source, &format!("{directory}/{name}"), 0o644)
     }
 
     fn write_documentation(&self) -> Result<()> {
-        let pages = self.source.join("docs");
-        let listed =
-            fs::read_dir(&pages).with_context(|| format!("could not list {}", pages.display()))?;
-        for page in listed {
-            let page = page
-                .with_context(|| format!("could not list {}", pages.display()))?
-                .path();
+        for page in files::list(&self.source.join("docs"))? {
             if page.extension().is_some_and(|extension| extension == "md") {
-                let name = page.file_name().unwrap_or_default().to_string_lossy();
-                self.copy(&page, &format!("{DOCUMENTATION}/{name}"), 0o644)?;
+                self.copy_into(&page, DOCUMENTATION)?;
             }
         }
         Ok(())
@@ -186,15 +164,24 @@ impl Tree {
 
     fn write_manual(&self, binaries: &Binaries) -> Result<()> {
         for (program, section) in [(&binaries.cli, "man1"), (&binaries.agent, "man8")] {
-            let directory = self.directory(&format!("usr/share/man/{section}"))?;
-            let mut writing = Command::new(program);
+            let path = format!("usr/share/man/{section}");
+            let directory = self.root.join(&path);
+            files::create_directory(&directory)?;
+            let mut writing = command(self.architecture, program);
             writing.arg("manual").arg(&directory);
             process::output(writing)?;
-            let mut gzip = Command::new("gzip");
-            gzip.args(["--best", "--no-name", "--recursive"])
-                .arg(&directory);
-            process::output(gzip)?;
+            self.compress(&path)?;
         }
         Ok(())
     }
+}
+
+/// Runs a static program, with an emulator if it is for other machines.
+fn command(architecture: Architecture, program: &Path) -> Command {
+    if architecture.is_this_machine() {
+        return Command::new(program);
+    }
+    let mut qemu = Command::new(format!("qemu-{}", architecture.cpu()));
+    qemu.arg(program);
+    qemu
 }

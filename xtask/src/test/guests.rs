@@ -4,6 +4,7 @@ use std::{
     env,
     ffi::OsString,
     path::{Path, PathBuf},
+    process::Command,
     time::Duration,
 };
 
@@ -11,12 +12,18 @@ use anyhow::{Result, ensure};
 use overlay_tests::binaries;
 
 use super::{
-    programs::{built, listed, must_exist},
+    programs::{built, built_by, listed, must_exist},
     record::Records,
     suite::{RunOptions, Stacks, TOO_OLD},
     tally::Tally,
 };
-use crate::{vm, workspace};
+use crate::{
+    architecture::Architecture,
+    build::Musl,
+    files,
+    package::{self, Programs},
+    process, vm, workspace,
+};
 
 /// The test for a kernel that is too old.
 const TOO_OLD_TEST: &str = "a_kernel_that_is_too_old_is_refused_with_the_reason";
@@ -25,7 +32,11 @@ const TOO_OLD_TEST: &str = "a_kernel_that_is_too_old_is_refused_with_the_reason"
 const RECORDING: &str = "the_verifier_has_no_more_work_than_was_recorded";
 
 /// Parts of the names of tests that take long on an emulated machine, or that only rare changes break.
-const LONG: [&str; 9] = [
+const LONG: [&str; 13] = [
+    "every_program_loads",
+    "a_swarm_serves",
+    "both_nodes_behind_nat",
+    "a_firewall_that_drops_esp",
     "to_its_new_address",
     "with_gro_of_esp",
     "sctp::",
@@ -39,9 +50,17 @@ const LONG: [&str; 9] = [
 
 /// Parts of the names of tests that a usual run has on one kernel only, with that kernel: what they test is the same on
 /// all. They are dealt so that the machines end at about the same time.
-const ONCE: [(&str, &str); 2] = [
+const ONCE: [(&str, &str); 3] = [
+    ("one_node_behind_nat", "6.1"),
     ("external_keys::", "6.1"),
     ("an_underlay_of_ipv6_carries_esp", "6.12"),
+];
+
+/// Parts of the names of the tests for arm64.
+const ON_ARM64: [&str; 3] = [
+    "every_program_loads",
+    "a_swarm_serves",
+    "two_hosts_work_from_the_first_start",
 ];
 
 /// Timeout of all tests on one machine.
@@ -94,6 +113,32 @@ pub(super) fn every_kernel(
         records.write()?;
     }
     Ok(())
+}
+
+/// Tests the programs of the Debian package for arm64.
+pub(super) fn arm64(kernel: &str, run_options: &RunOptions<'_>, tally: &mut Tally) -> Result<()> {
+    let tooling = run_options.tooling;
+    let (packages, _) = package::make(&Programs::build(Architecture::Arm64, tooling)?, tooling)?;
+    let unpacked = workspace::target_dir("package").join("arm64");
+    files::remove_directory(&unpacked)?;
+    let mut dpkg = Command::new("dpkg-deb");
+    dpkg.arg("--extract").args([&packages.deb, &unpacked]);
+    process::output(dpkg)?;
+
+    let mut cargo = Musl::ready(Architecture::Arm64, tooling)?.cargo("test")?;
+    cargo.arg("--package=overlay-tests");
+    let mut command: Vec<OsString> = vec![
+        "env".into(),
+        variable(binaries::VARIABLE, &unpacked.join("usr/bin")),
+        built_by(cargo, "vm")?.into(),
+        "--test-threads=1".into(),
+    ];
+    match run_options.filter {
+        Some(filter) => command.push(filter.into()),
+        None => command.extend(ON_ARM64.map(Into::into)),
+    }
+    let guest = vm::Guest::new(kernel, command).on_arm64();
+    run(guest.sharing(workspace::root().to_owned()), TIMEOUT, tally)
 }
 
 /// Tests the upgrade of encrypted networks, from the release whose programs are in `former`.

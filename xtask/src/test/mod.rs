@@ -25,7 +25,7 @@ use crate::{
 };
 
 /// Packages with programs that the tests call.
-const PACKAGES: [&str; 18] = [
+const PACKAGES: [&str; 19] = [
     "bpftool",
     "curl",
     "cyclonedds-tools",
@@ -40,6 +40,7 @@ const PACKAGES: [&str; 18] = [
     "nginx-light",
     "procps",
     "python3-minimal",
+    "rpm",
     "socat",
     "tcpdump",
     "wireguard-go",
@@ -52,11 +53,11 @@ pub(crate) struct Options {
     #[arg(value_enum)]
     which: Option<Which>,
 
-    /// Also run services, the long tests and all kernels (but not upgrade or package)
+    /// Also run services, the long tests and all kernels (but not upgrade, package, arm64 or stacks)
     #[arg(long, conflicts_with = "which")]
     all: bool,
 
-    /// For `vm`: test only this kernel, such as `6.12` or `newest`. For `engines` and `stacks`: test only Docker's
+    /// For `vm` and `arm64`: test only this kernel, such as `6.12` or `newest`. For `engines` and `stacks`: test only Docker's
     /// swarm, in a virtual machine with this kernel
     #[arg(long, value_name = "VERSION", value_parser = kernel)]
     kernel: Option<&'static str>,
@@ -94,8 +95,10 @@ enum Which {
     Services,
     /// A rolling upgrade of a swarm from an earlier release (not run by default)
     Upgrade,
-    /// The Debian package on hosts with systemd (not run by default)
+    /// The Debian package and the rpm on hosts with systemd (not run by default)
     Package,
+    /// The package for arm64 in virtual machines with Linux 6.1 and 6.12 (not run by default)
+    Arm64,
     /// Containers of real Docker engines on hosts with systemd
     Engines,
     /// Written and generated stacks with Docker's overlay driver and with ours, compared (hours; not run by default)
@@ -151,8 +154,9 @@ pub(crate) fn run(options: &Options) -> Result<ExitCode> {
         println!(
             "skipped in this run:\n  \
              cargo xtask test services    services with real tasks (about 15 minutes)\n  \
-             cargo xtask test upgrade     an upgrade from the first release\n  \
-             cargo xtask test package     the Debian package\n  \
+             cargo xtask test upgrade     an upgrade from 0.1.0\n  \
+             cargo xtask test package     the Debian package and the rpm\n  \
+             cargo xtask test arm64       the package for arm64\n  \
              cargo xtask test engines     random sequences of Docker operations\n  \
              cargo xtask test stacks      many more stacks, compared with Docker's own driver\n  \
              cargo xtask test vm          more kernels; SCTP and long encryption tests on all kernels"
@@ -227,9 +231,9 @@ fn suites(options: &Options) -> Result<Vec<Suite>> {
     ensure!(
         matches!(
             options.which,
-            Some(Which::Vm | Which::Engines | Which::Stacks)
+            Some(Which::Vm | Which::Arm64 | Which::Engines | Which::Stacks)
         ) || options.kernel.is_none(),
-        "--kernel can only be used with the suites `vm`, `engines` and `stacks`"
+        "--kernel can only be used with the suites `vm`, `arm64`, `engines` and `stacks`"
     );
     let vms = |kernels: &[&'static str]| kernels.iter().copied().map(Suite::Vm).collect::<Vec<_>>();
     Ok(match options.which {
@@ -239,6 +243,10 @@ fn suites(options: &Options) -> Result<Vec<Suite>> {
         Some(Which::Services) => vec![Suite::Services],
         Some(Which::Upgrade) => vec![Suite::Upgrade],
         Some(Which::Package) => vec![Suite::Package],
+        Some(Which::Arm64) => match options.kernel {
+            Some(kernel) => vec![Suite::Arm64(kernel)],
+            None => suite::DEFAULT_KERNELS.map(Suite::Arm64).to_vec(),
+        },
         Some(Which::Engines) => vec![match options.kernel {
             Some(kernel) => Suite::DockerSwarm(options.docker, Some(kernel), Stacks::Usual),
             None => Suite::Engines(options.docker),

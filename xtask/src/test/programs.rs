@@ -73,7 +73,11 @@ pub(super) fn test_programs() -> Result<Vec<String>> {
 
 /// Builds the test program `name` of overlay-tests and returns its path.
 pub(super) fn built(name: &str) -> Result<PathBuf> {
-    let mut cargo = workspace::cargo_for_all("test");
+    built_by(workspace::cargo_for_all("test"), name)
+}
+
+/// The same, with this `cargo test`.
+pub(super) fn built_by(mut cargo: Command, name: &str) -> Result<PathBuf> {
     cargo
         .args(["--no-run", "--test", name])
         .arg("--message-format=json-render-diagnostics")

@@ -13,10 +13,12 @@ use super::{
     upgrade,
 };
 use crate::{
+    architecture::Architecture,
     build::ToolOptions,
     debian::{self, RootfsBuilder},
-    docker_plugin, package,
-    packages::Install,
+    docker_plugin,
+    package::{self, Programs},
+    packages::{self, Install},
     vm, workspace,
 };
 
@@ -83,8 +85,10 @@ pub(super) enum Suite {
     Services,
     /// A swarm that is upgraded from an earlier release to this one.
     Upgrade,
-    /// The Debian package on hosts with systemd.
+    /// The Debian package and the rpm on hosts with systemd.
     Package,
+    /// The package for arm64, on the kernel of this version in a virtual machine.
+    Arm64(&'static str),
     /// Containers of this version of Docker, on hosts with systemd.
     Engines(&'static str),
     /// Docker's swarm with this version of Docker, here or on the kernel of this version in a virtual machine.
@@ -162,6 +166,7 @@ impl Suite {
             Self::Services => serially("services", filter, tally),
             Self::Upgrade => upgraded(run_options.from, filter, tally),
             Self::Package => packaged(run_options, tally),
+            Self::Arm64(kernel) => guests::arm64(kernel, run_options, tally),
             Self::Engines(version) => with_docker(version, run_options, tally),
             Self::DockerSwarm(version, None, stacks) => swarm(version, stacks, run_options, tally),
             Self::DockerSwarm(version, Some(kernel), stacks) => {
@@ -182,6 +187,7 @@ impl fmt::Display for Suite {
             Self::Services => f.write_str("services"),
             Self::Upgrade => f.write_str("upgrade"),
             Self::Package => f.write_str("package"),
+            Self::Arm64(kernel) => write!(f, "arm64 with Linux {kernel}"),
             Self::Engines(version) => write!(f, "engines with Docker {version}"),
             Self::DockerSwarm(version, None, _) => write!(f, "Docker {version} swarm"),
             Self::DockerSwarm(version, Some(kernel), _) => {
@@ -262,21 +268,29 @@ fn packaged(run_options: &RunOptions<'_>, tally: &mut Tally) -> Result<()> {
         &["--ignored", "--test-threads=1"],
         filter,
     );
-    let package = if env::var_os(binaries::VARIABLE).is_some() {
-        package::of_programs("named", workspace::root(), &Binaries::find()?)?
-    } else {
-        let [package, _archive] = package::make(tooling)?;
-        package
-    };
-    cargo.env("OVERLAY_PACKAGE", &package);
-    cargo.env("OVERLAY_FORMER_PACKAGE", upgrade::package(from)?);
-    cargo.env(TREE, RootfsBuilder(tooling.install()).hosts()?);
+    packages::ensure(&["lintian", "rpmlint"], tooling.install())?;
+    let programs = Programs::build(Architecture::of_this_machine()?, tooling)?;
+    let (packages, archive) = package::make(&programs, tooling)?;
+    let former = upgrade::packages(from, tooling)?;
+    cargo.envs([
+        ("OVERLAY_PACKAGE", &packages.deb),
+        ("OVERLAY_RPM", &packages.rpm),
+        ("OVERLAY_ARCHIVE", &archive),
+        ("OVERLAY_FORMER_PACKAGE", &former.deb),
+        ("OVERLAY_FORMER_RPM", &former.rpm),
+        (TREE, &RootfsBuilder(tooling.install()).hosts()?),
+    ]);
     let alone = tallied(cargo, tally);
 
-    let arguments = ["--ignored", "--skip", WITHOUT_EARLIER_RELEASE];
+    let arguments = [
+        "--ignored",
+        "--test-threads=1",
+        "--skip",
+        WITHOUT_EARLIER_RELEASE,
+    ];
     let mut cargo = tests(&["--test=one_swarm"], &arguments, filter);
     cargo.envs(engines(debian::DEFAULT_ENGINE, tooling.install())?);
-    cargo.env("OVERLAY_PACKAGE", package);
+    cargo.env("OVERLAY_PACKAGE", packages.deb);
     cargo.env("OVERLAY_PLUGIN", upgrade::plugin(from, tooling)?);
     cargo.env(binaries::FORMER, upgrade::programs(from)?);
     alone.and(tallied(cargo, tally))
@@ -299,14 +313,23 @@ fn with_docker(version: &str, run_options: &RunOptions<'_>, tally: &mut Tally) -
         .and(one_swarm(version, run_options, tally))
 }
 
-/// Hosts with the package, whose swarm follows Docker's.
+/// Hosts with the package, whose swarm follows Docker's; and the contents of both packages.
 fn one_swarm(version: &str, run_options: &RunOptions<'_>, tally: &mut Tally) -> Result<()> {
-    let arguments = ["--ignored", "--test-threads=1"];
+    let arguments = ["--ignored", "--test-threads=1", "--skip", "documents::"];
     let mut cargo = tests(&["--test=one_swarm"], &arguments, run_options.filter);
     cargo.envs(docker_swarm(version, run_options.tooling)?);
-    let package = package::of_programs("named", workspace::root(), &Binaries::find()?)?;
-    cargo.env("OVERLAY_PACKAGE", package);
-    tallied(cargo, tally)
+    let (binaries, tooling) = (Binaries::find()?, run_options.tooling);
+    let packages = package::of_programs("named", workspace::root(), &binaries, tooling)?;
+    cargo.env("OVERLAY_PACKAGE", &packages.deb);
+    let followed = tallied(cargo, tally);
+
+    let arguments = ["--ignored", "--skip", "hosts::", "--skip", "lints::"];
+    let mut cargo = tests(&["--test=package"], &arguments, run_options.filter);
+    cargo.envs([
+        ("OVERLAY_PACKAGE", packages.deb),
+        ("OVERLAY_RPM", packages.rpm),
+    ]);
+    followed.and(tallied(cargo, tally))
 }
 
 fn swarm(

@@ -9,7 +9,12 @@ use std::{
 use anyhow::{Context as _, Result, ensure};
 use overlay_tests::{Binaries, binaries};
 
-use crate::{build::ToolOptions, docker_plugin, package, process, workspace};
+use crate::{
+    build::ToolOptions,
+    docker_plugin,
+    package::{self, Packages},
+    process, workspace,
+};
 
 /// The first release: every later one can read its files.
 pub(super) const FIRST: &str = "5d0eb7a";
@@ -45,14 +50,15 @@ pub(super) fn programs(commit: &str) -> Result<PathBuf> {
     Ok(built)
 }
 
-/// The Debian package of `commit`: its [`programs`], scripts and units.
-pub(super) fn package(commit: &str) -> Result<PathBuf> {
+/// The packages of `commit`: its [`programs`], scripts and units.
+pub(super) fn packages(commit: &str, tooling: &ToolOptions) -> Result<Packages> {
     let source = source(commit)?;
     ensure!(
         source.join("overlay-agent/package/debian").is_dir(),
         "{commit} has no Debian package; the first release with one is {FIRST_PACKAGED}"
     );
-    package::of_programs("former", &source, &Binaries::within(&programs(commit)?)?)
+    let binaries = Binaries::within(&programs(commit)?)?;
+    package::of_programs("former", &source, &binaries, tooling)
 }
 
 /// The managed plugin of `commit`.

@@ -12,7 +12,7 @@ const MODULES: [&str; 4] = ["virtio_pci", "9p", "9pnet_virtio", "overlay"];
 
 /// Writes the archive for the kernel whose modules are in the directory `modules`.
 pub(super) fn make(modules: &Path, to: &Path, tools: &Tools) -> Result<()> {
-    let busybox = tools.path("busybox");
+    let busybox = tools.busybox();
     let busybox =
         fs::read(&busybox).with_context(|| format!("could not read {}", busybox.display()))?;
 

@@ -1,14 +1,11 @@
 //! Debian kernels with their modules, ready to boot.
 
-use std::{
-    fs,
-    path::{Path, PathBuf},
-};
+use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, ensure};
 
-use super::{archive::Archive, directory, initramfs, tools::Tools, version, vmlinux};
-use crate::process;
+use super::{directory, initramfs, tools::Tools, version, vmlinux};
+use crate::{architecture::Architecture, archive::Archive, files, process};
 
 /// Stands for the newest version there is.
 pub(crate) const NEWEST: &str = "newest";
@@ -29,44 +26,15 @@ pub(super) struct Kernel {
 
 impl Kernel {
     /// Downloads Debian's newest kernel of `version` (two numbers, as in `6.1`, or [`NEWEST`]), unless one is there.
-    pub(super) fn ready(version: &str, archive: &Archive, tools: &Tools) -> Result<Self> {
-        let kernel = Self {
-            home: home(version)?,
-        };
-        if kernel.home.exists() {
-            return Ok(kernel);
-        }
-        let names = archive.search(&format!(
-            r"^({})[0-9]+\.[0-9]+\.[^-]+(-[0-9]+)?-amd64$",
-            PACKAGES.join("|")
-        ))?;
-        let release = newest(version, &names)?;
-        let fresh = kernel.home.with_extension("new");
-        super::forget(&fresh)?;
-        let root = fresh.join("root");
-        archive.unpack(&packages(&release, &names), &root)?;
-
-        let mut depmod = tools.command("depmod");
-        depmod.arg("--basedir").arg(&root).arg(&release);
-        process::step(&format!("indexing the modules of {release}"), depmod)?;
-
-        let modules = root.join("usr/lib/modules").join(&release);
-        let places = [
-            root.join("boot").join(format!("vmlinuz-{release}")),
-            modules.join("vmlinuz"),
-        ];
-        let image = places.iter().find(|image| image.exists());
-        let image = image.with_context(|| format!("no image found for Debian kernel {release}"))?;
-        vmlinux::extract(image, &fresh.join("vmlinux"), tools)?;
-        initramfs::make(&modules, &fresh.join("initramfs"), tools)?;
-        fs::rename(&fresh, &kernel.home)
-            .with_context(|| format!("could not create {}", kernel.home.display()))?;
-        Ok(kernel)
+    pub(super) fn ready(architecture: Architecture, version: &str, tools: &Tools) -> Result<Self> {
+        let home = home(architecture, version)?;
+        files::make_once(&home, |fresh| download(architecture, version, tools, fresh))?;
+        Ok(Self { home })
     }
 
     /// Makes the next use download the kernel again.
     pub(super) fn forget(version: &str) -> Result<()> {
-        super::forget(&home(version)?)
+        files::remove_directory(&home(Architecture::Amd64, version)?)
     }
 
     /// The directory that corresponds to `/`, with the modules.
@@ -74,7 +42,7 @@ impl Kernel {
         self.home.join("root")
     }
 
-    /// The kernel as an ELF file, which boots faster because it is not compressed.
+    /// The kernel itself. It boots faster because it is not compressed.
     pub(super) fn vmlinux(&self) -> PathBuf {
         self.home.join("vmlinux")
     }
@@ -84,13 +52,44 @@ impl Kernel {
     }
 }
 
-fn home(version: &str) -> Result<PathBuf> {
+fn download(architecture: Architecture, version: &str, tools: &Tools, home: &Path) -> Result<()> {
+    let archive = Archive::of(architecture);
+    let names = archive.search(&format!(
+        r"^({})[0-9]+\.[0-9]+\.[^-]+(-[0-9]+)?-{architecture}$",
+        PACKAGES.join("|")
+    ))?;
+    let release = newest(version, &names)?;
+    let root = home.join("root");
+    archive.unpack(&packages(&release, &names), &root)?;
+
+    let mut depmod = tools.command("depmod");
+    depmod.arg("--basedir").arg(&root).arg(&release);
+    process::step(&format!("indexing the modules of {release}"), depmod)?;
+
+    let modules = root.join("usr/lib/modules").join(&release);
+    let places = [
+        root.join("boot").join(format!("vmlinuz-{release}")),
+        modules.join("vmlinuz"),
+    ];
+    let image = places.iter().find(|image| image.exists());
+    let image = image.with_context(|| format!("no image found for Debian kernel {release}"))?;
+    match architecture {
+        Architecture::Amd64 => vmlinux::extract(image, &home.join("vmlinux"), tools)?,
+        Architecture::Arm64 => files::copy(image, &home.join("vmlinux"))?,
+    }
+    initramfs::make(&modules, &home.join("initramfs"), tools)
+}
+
+fn home(architecture: Architecture, version: &str) -> Result<PathBuf> {
     ensure!(
         version == NEWEST || is_version(version),
         "invalid kernel version `{version}`: expected MAJOR.MINOR, such as 6.12, or `{NEWEST}`"
     );
-    // Without dots, as the last part would look like a file extension.
-    Ok(directory().join(format!("linux-{}", version.replace('.', "-"))))
+    let version = version.replace('.', "-");
+    Ok(directory().join(match architecture {
+        Architecture::Amd64 => format!("linux-{version}"),
+        Architecture::Arm64 => format!("linux-{version}-arm64"),
+    }))
 }
 
 fn is_version(version: &str) -> bool {
@@ -123,9 +122,9 @@ fn newest(version: &str, names: &[String]) -> Result<String> {
 }
 
 /// The packages of one release.
-fn packages(release: &str, names: &[String]) -> Vec<String> {
+fn packages<'n>(release: &str, names: &'n [String]) -> Vec<&'n str> {
     let is_of = |name: &&String| self::release(name) == Some(release);
-    names.iter().filter(is_of).cloned().collect()
+    names.iter().filter(is_of).map(String::as_str).collect()
 }
 
 /// The release that a package is of.

@@ -1,7 +1,6 @@
 //! `cargo xtask vm`: runs a command under another kernel, in a virtual machine with access to this machine's files.
 //! QEMU emulates the processor, so it works without KVM.
 
-mod archive;
 mod cpio;
 mod initramfs;
 mod kernel;
@@ -11,20 +10,13 @@ mod tools;
 mod version;
 mod vmlinux;
 
-use std::{
-    env,
-    ffi::OsString,
-    fs,
-    path::{Path, PathBuf},
-    process::ExitCode,
-    time::Duration,
-};
+use std::{env, ffi::OsString, path::PathBuf, process::ExitCode, time::Duration};
 
 use anyhow::{Context as _, Result, ensure};
 
-use self::{archive::Archive, kernel::Kernel, tools::Tools};
+use self::{kernel::Kernel, tools::Tools};
 pub(crate) use self::{kernel::NEWEST, version::pieces as version_pieces};
-use crate::workspace;
+use crate::{architecture::Architecture, archive::Archive, workspace};
 
 /// The directory of kernels and tools.
 const VM_DIRECTORY: &str = "vm";
@@ -63,6 +55,7 @@ pub(crate) struct Options {
 /// A virtual machine and its command.
 #[derive(Debug)]
 pub(crate) struct Guest {
+    architecture: Architecture,
     kernel: String,
     memory: String,
     cpus: u32,
@@ -76,6 +69,7 @@ impl Guest {
     /// Runs `command` under the kernel of this version, in the repository's top directory.
     pub(crate) fn new(kernel: &str, command: Vec<OsString>) -> Self {
         Self {
+            architecture: Architecture::Amd64,
             kernel: kernel.to_owned(),
             memory: "2G".to_owned(),
             cpus: 2,
@@ -83,6 +77,14 @@ impl Guest {
             shares: Vec::new(),
             directory: workspace::root().to_owned(),
             command,
+        }
+    }
+
+    /// Makes it an arm64 machine. It has a small Debian of its own, and of this machine's files only those it shares.
+    pub(crate) fn on_arm64(self) -> Self {
+        Self {
+            architecture: Architecture::Arm64,
+            ..self
         }
     }
 
@@ -124,27 +126,26 @@ pub(crate) fn boot(guest: &Guest, on_line: &mut dyn FnMut(&str)) -> Result<u8> {
         "virtual machines require an x86_64 host, but this host is {}",
         env::consts::ARCH
     );
-    let (tools, kernel) = ready(&guest.kernel)?;
+    let (tools, kernel) = ready(guest.architecture, &guest.kernel)?;
     qemu::run(guest, &kernel, &tools, on_line)
 }
 
 /// Downloads the kernel of this version and the tools, unless they are there.
 pub(crate) fn fetch(kernel: &str) -> Result<()> {
-    ready(kernel).map(drop)
+    ready(Architecture::Amd64, kernel).map(drop)
 }
 
-fn ready(kernel: &str) -> Result<(Tools, Kernel)> {
+fn ready(architecture: Architecture, kernel: &str) -> Result<(Tools, Kernel)> {
     let _lock = workspace::lock(VM_DIRECTORY)?;
-    let archive = Archive::default();
-    let tools = Tools::ready(&archive)?;
-    let kernel = Kernel::ready(kernel, &archive, &tools)?;
+    let tools = Tools::ready(architecture)?;
+    let kernel = Kernel::ready(architecture, kernel, &tools)?;
     Ok((tools, kernel))
 }
 
 fn guest(options: &Options) -> Result<Guest> {
     if options.update {
         let _lock = workspace::lock(VM_DIRECTORY)?;
-        Archive::default().forget()?;
+        Archive::of(Architecture::Amd64).forget()?;
         Tools::forget()?;
         Kernel::forget(&options.kernel)?;
     }
@@ -153,6 +154,7 @@ fn guest(options: &Options) -> Result<Guest> {
             .with_context(|| format!("could not find the shared directory {}", path.display()))
     };
     Ok(Guest {
+        architecture: Architecture::Amd64,
         kernel: options.kernel.clone(),
         memory: options.memory.clone(),
         cpus: options.cpus,
@@ -166,13 +168,4 @@ fn guest(options: &Options) -> Result<Guest> {
 /// The directory of kernels and tools.
 fn directory() -> PathBuf {
     workspace::target_dir(VM_DIRECTORY)
-}
-
-/// Removes a directory if it exists.
-fn forget(directory: &Path) -> Result<()> {
-    if directory.exists() {
-        fs::remove_dir_all(directory)
-            .with_context(|| format!("could not remove {}", directory.display()))?;
-    }
-    Ok(())
 }

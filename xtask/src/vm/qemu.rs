@@ -14,21 +14,35 @@ use std::{
 use anyhow::{Context as _, Result, bail};
 
 use super::{Guest, directory, kernel::Kernel, script, tools::Tools};
+use crate::{architecture::Architecture, files};
 
-/// The kernel's log goes to the first serial port; the other options make it start faster.
-const KERNEL_ARGUMENTS: &str = "console=ttyS0 quiet panic=-1 mitigations=off nokaslr \
-                                no_timer_check tsc=reliable cryptomgr.notests";
+/// They make the kernel start faster.
+const KERNEL_ARGUMENTS: &str =
+    "quiet panic=-1 mitigations=off nokaslr no_timer_check tsc=reliable cryptomgr.notests";
 
 /// The emulator copies strings byte by byte, so the guest must not take that for fast (`erms`, `fsrm`).
-const CPU: &str = "max,-la57,-erms,-fsrm";
+const AMD64: &str =
+    "-machine pc -cpu max,-la57,-erms,-fsrm -device isa-debug-exit,iobase=0xf4,iosize=4";
+
+/// The processor of a Raspberry Pi 4, which has none of the later additions to the instruction set.
+const ARM64: &str = "-machine virt -cpu cortex-a72";
 
 /// Prefix of the names of directories for guests. The id of the process that created it follows, then the kernel's
 /// version, because one process may have several guests.
 const PREFIX: &str = "guest-";
 
-/// Two connected network cards: the name of each end of the connection, and the card's Ethernet address, by which
+/// Pairs of connected network cards: the name of each end of the connection, and the card's Ethernet address, by which
 /// `tests/src/cards.rs` finds it.
-const CARDS: [(&str, &str); 2] = [("near", "52:54:00:00:00:01"), ("far", "52:54:00:00:00:02")];
+const CARDS: [[(&str, &str); 2]; 2] = [
+    [
+        ("near0", "52:54:00:00:00:01"),
+        ("far0", "52:54:00:00:00:02"),
+    ],
+    [
+        ("near1", "52:54:00:00:00:03"),
+        ("far1", "52:54:00:00:00:04"),
+    ],
+];
 
 /// How much of the kernel's log an error shows.
 const LOG_LINES: usize = 30;
@@ -109,7 +123,7 @@ impl Exchange {
             let owner = name.strip_prefix(PREFIX);
             let owner = owner.and_then(|owner| owner.split('-').next());
             if owner.is_some_and(|owner| !Path::new("/proc").join(owner).exists()) {
-                super::forget(&path)?;
+                files::remove_directory(&path)?;
             }
         }
         Ok(())
@@ -147,16 +161,20 @@ impl Exchange {
     }
 
     fn remove(self) -> Result<()> {
-        super::forget(&self.0)
+        files::remove_directory(&self.0)
     }
 }
 
 fn command(guest: &Guest, kernel: &Kernel, tools: &Tools, exchange: &Exchange) -> Command {
+    let (machine, console) = match guest.architecture {
+        Architecture::Amd64 => (AMD64, "ttyS0"),
+        Architecture::Arm64 => (ARM64, "ttyAMA0"),
+    };
     // The machine ends with this program, however that ends.
     let mut command = Command::new("setpriv");
     command
         .args(["--pdeathsig", "KILL", "--"])
-        .arg(tools.path("qemu-system-x86_64"))
+        .arg(tools.path(&format!("qemu-system-{}", guest.architecture.cpu())))
         .env("LD_LIBRARY_PATH", tools.libraries());
     for firmware in [tools.root(), Path::new("/")] {
         for folder in ["usr/share/qemu", "usr/share/seabios"] {
@@ -165,15 +183,15 @@ fn command(guest: &Guest, kernel: &Kernel, tools: &Tools, exchange: &Exchange) -
     }
     command
         .args(["-nodefaults", "-no-reboot", "-display", "none"])
-        .args(["-machine", "pc", "-accel", "tcg,thread=multi,tb-size=512"])
-        .args(["-cpu", CPU, "-smp", &guest.cpus.to_string()])
+        .args(machine.split(' '))
+        .args(["-accel", "tcg,thread=multi,tb-size=512"])
+        .args(["-smp", &guest.cpus.to_string()])
         .args(["-m", &guest.memory])
         .arg("-kernel")
         .arg(kernel.vmlinux())
         .arg("-initrd")
         .arg(kernel.initramfs())
-        .args(["-append", KERNEL_ARGUMENTS])
-        .args(["-device", "isa-debug-exit,iobase=0xf4,iosize=4"])
+        .args(["-append", &format!("console={console} {KERNEL_ARGUMENTS}")])
         .arg("-chardev")
         .arg(value("file,id=console,path=", &exchange.console(), ""))
         .args(["-serial", "chardev:console"])
@@ -181,10 +199,11 @@ fn command(guest: &Guest, kernel: &Kernel, tools: &Tools, exchange: &Exchange) -
         .args(["-serial", "chardev:output"]);
     // QEMU connects the cards by Unix sockets, whose paths have to be short.
     command.current_dir(&exchange.0);
-    let [near, far] = CARDS;
-    add_card(&mut command, near, far.0);
-    add_card(&mut command, far, near.0);
-    add_share(&mut command, "host", Path::new("/"), Access::Read);
+    for [near, far] in CARDS {
+        add_card(&mut command, near, far.0);
+        add_card(&mut command, far, near.0);
+    }
+    add_share(&mut command, "host", tools.system(), Access::Read);
     add_share(&mut command, "kernel", &kernel.root(), Access::Read);
     add_share(&mut command, "tools", tools.root(), Access::Read);
     add_share(&mut command, "guest", &exchange.0, Access::Write);

@@ -2,6 +2,7 @@
 export HOME=/root TERM=dumb
 export PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin
 output=/dev/ttyS1
+[ ! -e /dev/ttyAMA1 ] || output=/dev/ttyAMA1
 stty -F $output raw -echo
 
 mount -t cgroup2 cgroup2 /sys/fs/cgroup

@@ -3,50 +3,85 @@
 
 use std::{
     ffi::OsString,
-    fs,
     os::unix::process::CommandExt,
     path::{Path, PathBuf},
     process::Command,
 };
 
-use anyhow::{Context as _, Result};
+use anyhow::Result;
 
-use super::{archive::Archive, directory};
+use super::directory;
+use crate::{architecture::Architecture, archive::Archive, files};
 
-/// QEMU, a shell and a module loader for the guest, and tools to unpack kernels.
-const PACKAGES: [&str; 5] = [
+/// A shell and a module loader for the guest, and tools to unpack kernels.
+const PACKAGES: [&str; 4] = ["busybox-static", "kmod", "xz-utils", "zstd"];
+
+/// What the tests call in a guest that cannot run this machine's programs.
+const SYSTEM: [&str; 17] = [
+    "base-files",
+    "base-passwd",
+    "bash",
+    "bpftool",
     "busybox-static",
+    "coreutils",
+    "dash",
+    "ethtool",
+    "grep",
+    "iproute2",
+    "iputils-ping",
     "kmod",
-    "qemu-system-x86",
-    "xz-utils",
-    "zstd",
+    "mount",
+    "nftables",
+    "procps",
+    "tcpdump",
+    "util-linux",
 ];
 
 #[derive(Debug)]
 pub(super) struct Tools {
     root: PathBuf,
+    /// The guest's own files, if it cannot use those of this machine.
+    system: Option<PathBuf>,
 }
 
 impl Tools {
-    /// Unpacks the tools unless they are there.
-    pub(super) fn ready(archive: &Archive) -> Result<Self> {
-        let tools = Self {
-            root: directory().join("tools"),
+    /// Unpacks the tools for a guest of this architecture, unless they are there.
+    pub(super) fn ready(architecture: Architecture) -> Result<Self> {
+        let (name, qemu, system) = match architecture {
+            Architecture::Amd64 => ("tools", "qemu-system-x86", None),
+            Architecture::Arm64 => ("tools-arm64", "qemu-system-arm", Some("system-arm64")),
         };
-        if tools.root.exists() {
-            return Ok(tools);
+        let root = directory().join(name);
+        files::make_once(&root, |fresh| {
+            let packages = [&PACKAGES[..], &[qemu]].concat();
+            Archive::of(Architecture::Amd64).unpack_tools(&packages, fresh)
+        })?;
+        let system = system.map(|name| directory().join(name));
+        if let Some(system) = &system {
+            files::make_once(system, |fresh| {
+                Archive::of(architecture).unpack_system(&SYSTEM, fresh)?;
+                // The scripts of the packages, which do this, have not run.
+                let users = fresh.join("usr/share/base-passwd/passwd.master");
+                files::copy(&users, &fresh.join("etc/passwd"))
+            })?;
         }
-        let fresh = directory().join("tools.new");
-        super::forget(&fresh)?;
-        archive.unpack_with_dependencies(&PACKAGES, &fresh)?;
-        fs::rename(&fresh, &tools.root)
-            .with_context(|| format!("could not create {}", tools.root.display()))?;
-        Ok(tools)
+        Ok(Self { root, system })
     }
 
     /// Makes the next use download the tools again.
     pub(super) fn forget() -> Result<()> {
-        super::forget(&directory().join("tools"))
+        files::remove_directory(&directory().join("tools"))
+    }
+
+    /// The directory that the guest sees as `/`.
+    pub(super) fn system(&self) -> &Path {
+        self.system.as_deref().unwrap_or(Path::new("/"))
+    }
+
+    /// The guest's first shell.
+    pub(super) fn busybox(&self) -> PathBuf {
+        let root = self.system.as_ref().unwrap_or(&self.root);
+        root.join("usr/bin/busybox")
     }
 
     /// The directory that corresponds to `/`.

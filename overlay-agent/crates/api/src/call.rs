@@ -3,11 +3,13 @@
 use hyper::Method;
 use serde::{Serialize, de::DeserializeOwned};
 
+use super::list::Listed;
+
 /// A request with its HTTP method, path and reply type.
 ///
 /// Without a body, the fields are the query. The object that the request is about, if there is one, stands in the path:
 /// serde skips that field, and [`Self::name`] returns it.
-pub trait Call: Serialize + DeserializeOwned + Send + 'static {
+pub trait Call: Listed + Serialize + DeserializeOwned + Send + 'static {
     /// GET, POST or DELETE.
     const METHOD: Method;
     /// The path, with `{name}` for the object.

@@ -174,7 +174,7 @@ fn error_response(status: StatusCode, body: &[u8]) -> ApiError {
 
 /// The path and the query of a request.
 pub(super) fn target<C: Call>(call: &mut C) -> String {
-    let name = call.name().map(|name| escape(name)).unwrap_or_default();
+    let name = call.name().map(|name| segment(name)).unwrap_or_default();
     let path = C::PATH.replace("{name}", &name);
     match C::BODY {
         Some(_) => path,
@@ -199,6 +199,15 @@ fn query(call: &impl Serialize) -> String {
         String::new()
     } else {
         format!("?{}", parts.join("&"))
+    }
+}
+
+/// A name as a part of a path. `/endpoints/all` is a route of its own, and routes are chosen before decoding.
+fn segment(name: &str) -> String {
+    if name == "all" {
+        "%61ll".to_owned()
+    } else {
+        escape(name)
     }
 }
 

@@ -94,8 +94,11 @@ impl ApiError {
 
 /// The body of an error response.
 #[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub(super) struct ErrorBody {
+    /// What failed, and for which object.
     pub(super) error: String,
+    /// The remedy, if there is one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) help: Option<String>,
 }

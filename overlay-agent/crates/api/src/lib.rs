@@ -3,8 +3,8 @@
 //! `types` defines the requests and replies. Each request is a [`Call`] with its own path and reply type. A [`Client`]
 //! sends it; `server` passes it to the agent's [`Handler`].
 //!
-//! A new request needs four things: its type in `types`, a function that answers it in the agent's `api`, and in the
-//! command line its `arguments` and its `answer`.
+//! A new request needs five things: its type in `types`, its name in `list`, a function that answers it in the agent's
+//! `api`, and in the command line its `arguments` and its `answer`.
 
 pub mod advice;
 mod call;
@@ -21,6 +21,7 @@ mod event_lines;
 )]
 pub mod fake;
 mod handler;
+mod list;
 mod listener;
 pub mod refusals;
 pub mod server;

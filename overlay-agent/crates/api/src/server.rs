@@ -178,3 +178,24 @@ impl IntoResponse for ApiError {
         (status.unwrap_or(StatusCode::INTERNAL_SERVER_ERROR), body).into_response()
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{fake::Asked, tests::reference::Reference};
+
+    #[test]
+    fn the_routes_that_are_no_calls_are_in_the_reference() {
+        let router = Routes::<Asked>::new().router(Server {
+            handler: Arc::default(),
+            cancel: CancellationToken::new(),
+        });
+        // Only this output lists the paths of a router. Its fallback has `/` and a wildcard.
+        let debug = format!("{router:?}");
+        let is_ours = |text: &&str| text.starts_with('/') && *text != "/" && !text.contains('*');
+        let mut paths: Vec<&str> = debug.split('"').filter(is_ours).collect();
+        paths.sort_unstable();
+
+        assert_eq!(paths, Reference::new().stream_paths());
+    }
+}

@@ -19,6 +19,7 @@ mod resolver;
 mod run;
 mod secret_input;
 mod stdout;
+mod suggestion;
 #[cfg(test)]
 mod tests;
 mod top;

@@ -10,6 +10,7 @@ use super::{
 
 const MARK: &str = "encryption.mark";
 const KEYS: &str = "encryption.keys";
+const FORCE_UDP: &str = "encryption.force_udp";
 
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub struct EncryptionSettings {
@@ -17,6 +18,8 @@ pub struct EncryptionSettings {
     pub mark: EncryptionMark,
     /// What program adds the kernel's xfrm states and policies.
     pub keys: Keys,
+    /// Whether ESP to and from this node travels in UDP, even without address translation.
+    pub force_udp: bool,
 }
 
 /// The program that adds the kernel's xfrm states and policies.
@@ -35,8 +38,15 @@ pub(super) fn check(typed: &typed::Encryption) -> Result<EncryptionSettings, Val
         None => EncryptionMark::default(),
         Some(number) => mark(number).ok_or_else(|| Problem::NotAMark { number }.at_key(MARK))?,
     };
-    let keys = typed.keys;
-    Ok(EncryptionSettings { mark, keys })
+    let (keys, force_udp) = (typed.keys, typed.force_udp);
+    if force_udp && keys == Keys::External {
+        return Err(Problem::OtherMode { mode: "swarm" }.at_key(FORCE_UDP));
+    }
+    Ok(EncryptionSettings {
+        mark,
+        keys,
+        force_udp,
+    })
 }
 
 /// Rejects encrypted networks in a static cluster with managed keys, as only managers have keys, and external keys in a
@@ -68,8 +78,10 @@ mod tests {
     use super::*;
 
     fn checked(mark: Option<u64>) -> Result<u32, String> {
-        let keys = Keys::Managed;
-        let settings = check(&typed::Encryption { mark, keys });
+        let settings = check(&typed::Encryption {
+            mark,
+            ..typed::Encryption::default()
+        });
         let settings = settings.map_err(|error| error.problem.to_string())?;
         Ok(settings.mark.outbound())
     }

@@ -81,6 +81,7 @@ pub(super) struct Outside {
 pub(super) struct Encryption {
     pub(super) mark: Option<u64>,
     pub(super) keys: Keys,
+    pub(super) force_udp: bool,
 }
 
 #[derive(Debug, Default, Deserialize)]

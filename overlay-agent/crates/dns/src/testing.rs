@@ -64,6 +64,7 @@ pub(super) fn claim(network: u32, name: &str, address: &str) -> Claim {
         .bytes()
         .fold(String::new(), |digits, byte| format!("{digits}{byte:02x}"));
     Claim {
+        origin: overlay_model::policy::Origin::Plain,
         vni: vni(network),
         address: ip(address),
         name: name.to_owned(),

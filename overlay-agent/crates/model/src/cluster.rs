@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     ClusterService, KeyRing, MacAddress, Member, Network, NetworkId, NodeId, Pool, ServiceId,
-    SourceCheck, TaskClaim, Vni,
+    SourceCheck, TaskClaim, Vni, policy::Origin,
 };
 
 /// A network with all settings of `network create`.
@@ -194,6 +194,8 @@ pub struct Claim {
     pub aliases: Vec<String>,
     /// Its task, if it belongs to a service.
     pub task: Option<TaskClaim>,
+    #[serde(default)]
+    pub origin: Origin,
     /// Position of its lease in the managers' log. Nodes of release 0.1 let the claim with the greatest one win.
     pub index: u64,
 }

@@ -4,6 +4,7 @@ use serde::{Deserialize, Serialize};
 
 /// Numbers of DNS queries since the agent started.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct DnsCounts {
     /// Queries from containers, over UDP and TCP.
     pub queries: u64,

@@ -8,13 +8,19 @@ use std::{
 
 use serde::{Deserialize, Serialize};
 
-use super::{MacAddress, PublishedPort, ServiceId, Vni, switch::UNCHECKED};
+use super::{
+    MacAddress, PublishedPort, ServiceId, Vni,
+    policy::{EndpointPolicy, Names},
+    switch::UNCHECKED,
+};
 
 /// Identifies the namespace of an endpoint. A path can be reused; this is unique as long as the namespace lives.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Ord, PartialOrd, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct NamespaceId {
-    /// Device of nsfs.
+    /// Device number of the namespace's file.
     pub device: u64,
+    /// Inode number of that file.
     pub inode: u64,
 }
 
@@ -85,9 +91,18 @@ pub struct Attachment {
     /// The multicast groups that its interface has joined. Saved, so that a restarted agent never withdraws one.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub groups: BTreeSet<IpAddr>,
+    #[serde(default, skip_serializing_if = "EndpointPolicy::is_default")]
+    pub policy: EndpointPolicy,
 }
 
 impl Attachment {
+    /// The names by which rules know it; `None` while Docker has not told them.
+    pub fn names(&self) -> Option<Names> {
+        let service = self.policy.service.as_ref();
+        let service = service.filter(|_| self.service.is_some());
+        Names::of(&self.name, service, &self.policy.origin)
+    }
+
     /// The groups whose frames it gets, besides broadcasts.
     pub fn listens_to(&self) -> impl Iterator<Item = IpAddr> {
         let unchecked = self.is_unchecked.then_some(UNCHECKED);

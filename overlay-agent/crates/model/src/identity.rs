@@ -25,6 +25,7 @@ macro_rules! identifier {
     ($(#[$doc:meta])* $name:ident) => {
         $(#[$doc])*
         #[derive(Clone, Copy, Eq, PartialEq, Ord, PartialOrd, Hash, Serialize, Deserialize)]
+        #[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(example = &"d05k8m2p9q1r4s6t7u0v2w4x6"))]
         #[serde(try_from = "String", into = "String")]
         pub struct $name(u128);
 
@@ -87,10 +88,12 @@ identifier! {
 }
 
 identifier! {
+    /// A network of a swarm.
     NetworkId
 }
 
 identifier! {
+    /// A service of a swarm.
     ServiceId
 }
 

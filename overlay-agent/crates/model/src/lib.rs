@@ -23,10 +23,12 @@ mod name;
 mod network;
 mod node;
 mod plural;
+pub mod policy;
 mod pool;
 mod port_spec;
 pub mod publish;
 mod published;
+pub mod rule;
 mod service;
 pub mod subnet;
 pub mod switch;
@@ -55,16 +57,16 @@ pub use plural::count;
 pub use pool::Pool;
 pub use port_spec::{PortRequest, PortSpec};
 pub use published::{
-    ClientKey, FIRST_LOCAL_NUMBER, MASQUERADE_PORTS, PortEntry, PortKey, PortPrefix, RangeEntry,
-    RingSpan,
+    ClientKey, FIRST_LOCAL_NUMBER, PortEntry, PortKey, PortPrefix, RangeEntry, RingSpan,
 };
 pub use service::{
     Balance, ClusterService, EndpointMode, HealthCheck, HealthProbe, Protocol, PublishMode,
     PublishedPort, TaskClaim, TaskState,
 };
 pub use tables::{
-    EndpointEntry, InterfaceEntry, NAMESPACE_NETWORKS, NamespaceEntry, NetworkEntry, NodeEntry,
-    PeerDevice, PeerEntry, PeerId, Place, RouteEntry,
+    EndpointEntry, IdentityEntry, InterfaceEntry, NAMESPACE_NETWORKS, NamespaceEntry, NetworkEntry,
+    NodeEntry, PeerDevice, PeerEntry, PeerId, Place, PolicyEntry, PortsKey, RouteEntry, RuleKey,
+    Target,
 };
 pub use transit::{
     TransitPools, free_transit_pool, last_transit_position, transit_address, transit_conflict,

@@ -4,8 +4,9 @@ use std::{fmt, net::IpAddr, str::FromStr};
 
 use serde::{Deserialize, Serialize, de};
 
-/// An Ethernet address, written `02:42:0a:01:00:05`.
+/// An Ethernet address.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Ord, PartialOrd, Hash)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(with = "String", example = &"02:42:0a:01:00:05"))]
 pub struct MacAddress(pub [u8; 6]);
 
 /// The text is not six hexadecimal bytes with colons between them.

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 /// A VXLAN network identifier, 1 to 16 777 215 (RFC 7348: 24 bits).
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Ord, PartialOrd, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(try_from = "u32", into = "u32")]
 pub struct Vni(u32);
 
@@ -47,6 +48,7 @@ impl fmt::Display for Vni {
 
 /// Whether an endpoint may only send from its own addresses.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "lowercase")]
 pub enum SourceCheck {
     On,

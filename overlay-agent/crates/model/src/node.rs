@@ -9,6 +9,7 @@ use super::Vni;
 
 /// How packets to peers are encapsulated.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "lowercase")]
 pub enum Encap {
     /// By the eBPF program.

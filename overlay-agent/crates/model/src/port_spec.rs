@@ -9,6 +9,7 @@ use super::{Protocol, PublishMode, PublishedPort};
 
 /// A port or a range of ports to publish, of which some parts may still be open.
 #[derive(Clone, Debug, Eq, PartialEq, Ord, PartialOrd, Hash, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct PortSpec {
     #[serde(default)]

@@ -10,9 +10,6 @@ use super::{Protocol, Vni};
 /// Backends and services from this number on belong to endpoints of this node that publish ports without a service.
 pub const FIRST_LOCAL_NUMBER: u32 = 0x8000_0000;
 
-/// Source ports for masquerading of containers' connections, as long as none of them is published.
-pub const MASQUERADE_PORTS: std::ops::RangeInclusive<u16> = 61_000..=65_535;
-
 /// A published port of this node, or a range of ports.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Ord, PartialOrd, Hash, Serialize, Deserialize)]
 pub struct PortKey {

@@ -186,6 +186,7 @@ impl Balance {
 #[derive(
     Clone, Copy, Debug, Default, Eq, PartialEq, Ord, PartialOrd, Hash, Serialize, Deserialize,
 )]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "lowercase")]
 pub enum EndpointMode {
     /// One virtual address in each network, load-balanced in the data plane.
@@ -199,6 +200,7 @@ pub enum EndpointMode {
 #[derive(
     Clone, Copy, Debug, Default, Eq, PartialEq, Ord, PartialOrd, Hash, Serialize, Deserialize,
 )]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "lowercase")]
 pub enum Protocol {
     /// IP protocol 6.
@@ -244,6 +246,7 @@ impl fmt::Display for EndpointMode {
 #[derive(
     Clone, Copy, Debug, Default, Eq, PartialEq, Ord, PartialOrd, Hash, Serialize, Deserialize,
 )]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "lowercase")]
 pub enum PublishMode {
     /// Every node, for the tasks of all nodes.
@@ -255,6 +258,7 @@ pub enum PublishMode {
 
 /// A port that nodes publish for a service or for one endpoint, or a range of ports.
 #[derive(Clone, Debug, Eq, PartialEq, Ord, PartialOrd, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct PublishedPort {
     pub protocol: Protocol,
     /// The port of the nodes, never 0; of a range the first one.
@@ -345,6 +349,7 @@ impl PublishedPort {
 
 /// How a node tests whether a task of its own can take new flows.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct HealthCheck {
     pub probe: HealthProbe,
     /// Milliseconds from one test to the next.
@@ -357,6 +362,7 @@ pub struct HealthCheck {
 
 /// The test of a health check.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub enum HealthProbe {
     /// Connects to this port.
     Tcp {
@@ -402,6 +408,7 @@ pub struct TaskClaim {
 
 /// Whether a task gets flows.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Ord, PartialOrd, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "lowercase")]
 pub enum TaskState {
     /// Not yet known to be healthy: gets no flows.

@@ -2,6 +2,7 @@
 
 use std::{collections::BTreeSet, net::IpAddr};
 
+use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
 use super::{Encap, MacAddress, Vni};
@@ -37,6 +38,9 @@ pub struct PeerEntry {
     pub mtu: u32,
     /// `Native` or `Device`; `Auto` is resolved before.
     pub encap: Encap,
+    /// Whether ESP to it travels in UDP.
+    #[serde(default)]
+    pub is_esp_in_udp: bool,
 }
 
 /// A peer's address, and a device at which the programs decapsulate its packets.
@@ -87,12 +91,13 @@ pub struct EndpointEntry {
     pub is_encrypted: bool,
     /// Whether its source check is off.
     pub is_unchecked: bool,
-    /// Whether a process captures at its host end.
-    pub is_captured: bool,
+    /// Whether its packets must pass its host end, because it has a policy or a process captures there.
+    pub passes_host_end: bool,
 }
 
 /// The source addresses that a container of this node may use.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize, Deserialize)]
+#[expect(clippy::struct_excessive_bools, reason = "they are flags of the map")]
 pub struct InterfaceEntry {
     pub vni: Vni,
     /// IPv4 source.
@@ -109,6 +114,57 @@ pub struct InterfaceEntry {
     pub is_unchecked: bool,
     /// Whether its network is encrypted between nodes.
     pub is_encrypted: bool,
+    pub has_policy: bool,
+    /// Whether it has one, and nothing else needs its packets at its host end.
+    pub has_shortcut: bool,
+}
+
+/// The rules of a container of this node. Names, lists and sets of ports are hashes here, and 0 is none.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub struct PolicyEntry {
+    /// The lists `allow-from` of its network and of its own.
+    pub from: [u64; 2],
+    /// The same of `allow-to`.
+    pub to: [u64; 2],
+    /// Its [`IdentityEntry::name`].
+    pub name: u64,
+    pub vni: Vni,
+    pub is_audited: bool,
+    /// Whether its rules are not known yet.
+    pub is_pending: bool,
+}
+
+/// The names by which rules know an address.
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
+pub struct IdentityEntry {
+    /// Its service, or else its container.
+    pub name: u64,
+    pub container: u64,
+    pub stack: u64,
+}
+
+/// Whom a rule is about.
+#[derive(Clone, Copy, Debug, Eq, PartialEq, Ord, PartialOrd)]
+pub enum Target {
+    Name(u64),
+    Addresses(IpNet),
+}
+
+#[derive(Clone, Copy, Debug, Eq, PartialEq, Ord, PartialOrd)]
+pub struct RuleKey {
+    pub list: u64,
+    pub target: Target,
+}
+
+/// Those ports of a set that begin with the same bits.
+#[derive(Clone, Copy, Debug, Eq, PartialEq, Ord, PartialOrd)]
+pub struct PortsKey {
+    pub set: u64,
+    /// IP protocol number.
+    pub protocol: u8,
+    pub port: u16,
+    /// The number of bits.
+    pub length: u8,
 }
 
 /// This node's own settings in the data plane.

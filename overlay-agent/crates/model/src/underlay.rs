@@ -21,6 +21,9 @@ pub struct UnderlayRoute {
     pub outbound: HostPolicy,
     /// What they do with VXLAN from the peer.
     pub inbound: HostPolicy,
+    /// Whether the agent's ESP to the peer travels in UDP.
+    #[serde(default)]
+    pub is_esp_in_udp: bool,
 }
 
 impl UnderlayRoute {

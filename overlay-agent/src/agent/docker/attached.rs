@@ -8,7 +8,7 @@ use overlay_api::{
     types::{AttachRequest, DockerAttach},
 };
 use overlay_docker::engine::{Container, Engine, EngineError};
-use overlay_model::{Attachment, MacAddress, PortSpec, SourceCheck};
+use overlay_model::{Attachment, MacAddress, PortSpec, SourceCheck, policy::Rules};
 use serde::{Deserialize, Serialize};
 use tracing::{info, warn};
 
@@ -33,6 +33,8 @@ struct Wanted {
     ports: Vec<PortSpec>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     source_check: Option<SourceCheck>,
+    #[serde(default, skip_serializing_if = "Rules::is_empty")]
+    rules: Rules,
 }
 
 /// Attaches a running container, and remembers that.
@@ -61,6 +63,7 @@ pub(crate) async fn attach(agent: &Agent, call: DockerAttach) -> Result<Arc<Atta
         mac: call.mac,
         service: call.service,
         source_check: call.source_check,
+        rules: call.rules,
         aliases: call.aliases,
         ports: call.ports,
     };
@@ -133,6 +136,22 @@ pub(crate) fn forget(records: &Records, endpoint: &str) {
     }
 }
 
+/// Remembers the new rules of an endpoint, if it is one of these.
+pub(crate) fn keep_rules(records: &Records, endpoint: &Attachment) -> Result<(), ApiError> {
+    for (container, mut all) in records.attached.all() {
+        if let Some(one) = all
+            .endpoints
+            .iter_mut()
+            .find(|one| one.endpoint == endpoint.id)
+        {
+            one.rules = endpoint.policy.rules.clone();
+            let kept = records.attached.put(&container, all);
+            return kept.map_err(|error| ApiError::internal(&error));
+        }
+    }
+    Ok(())
+}
+
 async fn connect(
     agent: &Agent,
     container: &Container,
@@ -148,7 +167,8 @@ async fn connect(
         aliases: wanted.aliases.clone(),
         ports: wanted.ports.clone(),
         source_check: wanted.source_check,
-        id: None,
+        rules: wanted.rules.clone(),
+        ..AttachRequest::default()
     };
     let membership = agent.membership(&request).await?;
     agent.attach(request, membership).await

@@ -145,7 +145,7 @@ impl<'a> Services<'a> {
                 Some(refusal) if refusal.holds(view) => refusal.clone(),
                 Some(_) | None => {
                     debug!(change = ?step.change, "syncing a Docker service");
-                    let Err(error) = access.managers.change(step.change.clone()).await else {
+                    let Err(error) = access.change(step.change.clone()).await else {
                         // A new service gets its ports next.
                         if !view.services.values().any(|it| it.name == step.service) {
                             interval = Duration::ZERO;

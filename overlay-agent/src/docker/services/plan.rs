@@ -10,6 +10,7 @@ use overlay_docker::engine::{EngineService, EngineTask, Listing};
 use overlay_model::{
     ClusterNetwork, ClusterService, ClusterView, EndpointMode, PortSpec, PublishMode, ServiceId,
     Vni,
+    policy::{Direction, Rules, STACK},
 };
 
 use super::steps::{DRAIN_S, Step, Wanted};
@@ -150,11 +151,23 @@ impl Survey {
         problems.extend(named.map(|problem| problem.of_service(&service.name)));
         let mut labels = self.names(service, own, &networks, known);
         labels.extend(self.ending(service, known));
-        let labelled: Vec<&str> = service
-            .labels
-            .keys()
-            .filter_map(|it| option_of(it))
+        // Also if they cannot be read: nodes close then.
+        let rules = Rules::of_labels(&service.labels);
+        labels.extend(rules.labels());
+        labels.extend(
+            service
+                .labels
+                .get(STACK)
+                .map(|stack| (STACK.to_owned(), stack.clone())),
+        );
+        let with_rules = Direction::BOTH
+            .into_iter()
+            .filter(|it| rules.get(*it).is_some());
+        let labelled = service.labels.keys().filter_map(|it| option_of(it));
+        let labelled: Vec<&str> = labelled
+            .chain(with_rules.map(|it| -> &str { it.key() }))
             .collect();
+        let mut removed_labels = BTreeSet::new();
         for option in known.into_iter().flat_map(|known| listed(known, LABELLED)) {
             match option {
                 _ if labelled.contains(&option) => {}
@@ -163,7 +176,10 @@ impl Survey {
                     drop(asked.options.insert(option.to_owned(), "false".to_owned()));
                 }
                 "vip" | "balance" => drop(asked.options.insert(option.to_owned(), String::new())),
-                _ => {}
+                _ => {
+                    let rules = Direction::BOTH.into_iter().filter(|it| it.key() == option);
+                    removed_labels.extend(rules.map(|it| it.label().to_owned()));
+                }
             }
         }
         labels.insert(LABELLED.to_owned(), labelled.join(","));
@@ -179,6 +195,7 @@ impl Survey {
             ports: Some(ports),
             drain_s: asked.drain_s,
             labels,
+            removed_labels,
             options: asked.options,
         })
     }

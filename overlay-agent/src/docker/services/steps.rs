@@ -23,6 +23,7 @@ pub(in crate::docker) struct Wanted {
     pub(in crate::docker) ports: Option<Vec<PortSpec>>,
     pub(in crate::docker) drain_s: Option<u32>,
     pub(in crate::docker) labels: BTreeMap<String, String>,
+    pub(in crate::docker) removed_labels: BTreeSet<String>,
     /// An empty value is the default.
     pub(in crate::docker) options: BTreeMap<String, String>,
 }
@@ -132,6 +133,12 @@ impl Wanted {
             add_networks: self.networks.difference(&present).copied().collect(),
             remove_ports: removed.map(pattern).collect(),
             add_labels: labels,
+            remove_labels: self
+                .removed_labels
+                .iter()
+                .filter(|it| known.labels.contains_key(*it))
+                .cloned()
+                .collect(),
             mode: Some(self.mode).filter(|mode| *mode != known.mode),
             drain_s: self.drain_s.filter(|drain_s| *drain_s != known.drain_s),
             ..ServiceEdit::default()

@@ -13,7 +13,7 @@ use std::{
 use evaluate::{Dropped, Packet, dropped};
 use listing::Ruleset;
 use overlay_api::types::Check;
-use overlay_kernel::netlink::Socket;
+use overlay_kernel::{netlink::Socket, xfrm::ESP_PORT};
 use overlay_model::{PortKey, TransitPools, transit_address};
 
 use super::{ok, warn};
@@ -263,15 +263,15 @@ impl Underlay {
             "udp",
             Some(shared.settings.port),
         )];
-        let has_encrypted = shared
-            .encryption()
-            .is_some_and(|status| status.networks > 0);
-        if has_encrypted {
-            requirements.push(requirement(
-                "encrypted networks do not work on this node",
-                "esp",
-                None,
-            ));
+        if let Some(status) = shared.encryption().filter(|status| status.networks > 0) {
+            let impact = "encrypted networks do not work on this node";
+            let needs_udp = shared.settings.encryption.force_udp;
+            if needs_udp || status.in_udp > 0 {
+                requirements.push(requirement(impact, "udp", Some(ESP_PORT)));
+            }
+            if !needs_udp && (status.in_udp == 0 || status.in_udp < status.partners) {
+                requirements.push(requirement(impact, "esp", None));
+            }
         }
         if let Some(ClusterPorts { gossip, manager }) = cluster {
             let impact = "other nodes consider this node's agent stopped";

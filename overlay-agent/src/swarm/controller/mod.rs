@@ -23,10 +23,10 @@ use std::{
 };
 
 use overlay_api::{ApiError, types::Event};
-use overlay_datapath::control::planner::Cluster;
+use overlay_datapath::control::{planner::Cluster, policy::IdentityChanges};
 use overlay_model::{
-    Attachment, Claim, ClusterView, Exact, Lease, NodeId, Place, Protocol, ServiceChange,
-    ServiceId, TaskState, Vni,
+    Attachment, Claim, ClusterService, ClusterView, Exact, Lease, NodeId, Place, Protocol,
+    ServiceChange, ServiceId, TaskState, Vni,
 };
 use tokio::{
     sync::{broadcast, mpsc, oneshot, watch},
@@ -137,6 +137,7 @@ struct Batch {
     /// Whether an endpoint is gone, so that a lease may be unused.
     has_detached: bool,
     moved: Vec<(Place, Option<Exact>)>,
+    identities: IdentityChanges,
     /// Endpoints to isolate, with the reason.
     lost: Vec<(Place, String)>,
     /// Answers to send afterwards.
@@ -181,6 +182,10 @@ impl<L: Leases> Controller<L> {
         for claim in announced.values() {
             announce.claim(claim.clone());
         }
+        let identities = IdentityChanges {
+            services: changed_services(&ClusterView::default(), cluster.view()),
+            claims: Vec::new(),
+        };
         Self {
             cluster,
             commands,
@@ -202,6 +207,7 @@ impl<L: Leases> Controller<L> {
             unleased: BTreeSet::new(),
             batch: Batch {
                 is_new_plan: true,
+                identities,
                 ..Batch::default()
             },
             in_use,
@@ -251,7 +257,10 @@ impl<L: Leases> Controller<L> {
                 self.tasks.assume_running(self.endpoints.iter(), before);
                 let replaced = leases::replaced_networks(before, &view);
                 let is_takeover = before.is_taken_over_by(view.index);
+                let before = Arc::clone(before);
                 let is_new = self.cluster.set_view(view);
+                let services = changed_services(&before, self.cluster.view());
+                self.batch.identities.services.extend(services);
                 self.tasks
                     .update_availability(self.cluster.this(), self.cluster.view());
                 self.batch.is_new_plan |= is_new;
@@ -287,6 +296,10 @@ impl<L: Leases> Controller<L> {
                 self.answer(answer, Ok(()));
             }
             SwarmEvent::Claims(claims) => {
+                let named = claims.iter().map(|(place, winner)| {
+                    (*place, winner.as_ref().map(|(_, claim)| claim.into()))
+                });
+                self.batch.identities.claims.extend(named);
                 let moved = claims
                     .into_iter()
                     .filter_map(|(place, winner)| self.cluster.claim(place, winner));
@@ -347,6 +360,11 @@ impl<L: Leases> Controller<L> {
         let batch = mem::take(&mut self.batch);
         if batch.is_new_plan {
             self.endpoints.touch_all();
+        }
+        // Before a task gets its first connection, rules must know it.
+        if !batch.identities.is_empty() {
+            let identify = self.commands.send(Command::Identify(batch.identities));
+            identify.await.map_err(|_closed| Stopping)?;
         }
         // Withdrawals first: flows to these endpoints lead nowhere.
         let mut touched = self.apply_endpoint_changes();
@@ -519,6 +537,23 @@ impl<L: Leases> Controller<L> {
         self.endpoints.insert(attachment);
         Ok(())
     }
+}
+
+/// Successive views share the services that have not changed.
+fn changed_services(
+    before: &ClusterView,
+    after: &ClusterView,
+) -> Vec<(ServiceId, Option<Arc<ClusterService>>)> {
+    let gone = before
+        .services
+        .keys()
+        .filter(|id| !after.services.contains_key(id));
+    let changed = after.services.iter().filter(|(id, service)| {
+        let former = before.services.get(id);
+        former.is_none_or(|former| !Arc::ptr_eq(former, service))
+    });
+    let changed = changed.map(|(id, service)| (*id, Some(Arc::clone(service))));
+    gone.map(|id| (*id, None)).chain(changed).collect()
 }
 
 /// The event that `overlay monitor` shows for a lost address.

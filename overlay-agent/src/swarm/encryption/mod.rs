@@ -1,12 +1,14 @@
 //! Encryption between this node and the others: which nodes are peers, the messages between them, and the task that
 //! maintains the kernel's xfrm.
 
+mod esp_port;
 mod peers;
 mod state_file;
 mod task;
 
 use std::sync::Arc;
 
+pub use esp_port::{HOLD_ESP_PORT, hold_esp_port};
 use overlay_api::{ApiError, types::Repair};
 use overlay_kernel::{netlink::Namespace, xfrm};
 use overlay_model::{ClusterView, Vni, chain};
@@ -16,8 +18,6 @@ use tokio::sync::{mpsc, oneshot, watch};
 /// Sends requests to the encryption task.
 #[derive(Clone, Debug)]
 pub(crate) struct Encryption {
-    /// Whether this node is behind NAT.
-    pub(super) is_translated: bool,
     pub(super) requests: mpsc::Sender<Request>,
     pub(super) view: watch::Receiver<Arc<ClusterView>>,
 }
@@ -41,13 +41,6 @@ impl Encryption {
         };
         if !is_encrypted {
             return Ok(());
-        }
-        if self.is_translated {
-            let error =
-                "encrypted networks are not supported on this node because it is behind NAT";
-            return Err(ApiError::conflict(error).with_help(
-                "use an unencrypted network, or a host that the other nodes can reach without NAT",
-            ));
         }
         let (answer, answered) = oneshot::channel();
         self.requests

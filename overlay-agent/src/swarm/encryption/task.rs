@@ -6,20 +6,22 @@
 use std::{
     collections::BTreeSet,
     future::pending,
+    net::SocketAddr,
     sync::Arc,
     time::{Duration, Instant},
 };
 
 use overlay_api::{
     ApiError,
-    types::{EncryptionStatus, Repair},
+    types::{EncryptionStatus, EspLoss, Repair, UnreachablePartner},
 };
 use overlay_cluster::node::Disk;
 use overlay_gossip::{GossipHandle, UserMessage};
 use overlay_kernel::xfrm::{
-    Drift, Identity, KeyMessage, Monitor, Schedule, XfrmController, XfrmControllerError, XfrmSocket,
+    self, Drift, Identity, KeyMessage, Monitor, Obstacle, Outgoing, PortMonitor, Schedule,
+    TransportMessage, XfrmController, XfrmSocket,
 };
-use overlay_model::{ClusterView, NodeId, Vni, chain};
+use overlay_model::{ClusterView, Member, NodeId, Vni, chain};
 use tokio::{
     sync::{mpsc, watch},
     task::spawn_blocking,
@@ -27,7 +29,7 @@ use tokio::{
 };
 use tracing::{debug, error, info, warn};
 
-use super::{Request, peers::encryption_peers, probe, state_file};
+use super::{Request, esp_port, peers::encryption_peers, probe, state_file};
 use crate::swarm::Plane;
 
 /// Time from an xfrm notification to the audit: notifications come in bursts.
@@ -65,6 +67,7 @@ struct Task {
     started: Instant,
     xfrm: Option<XfrmController<XfrmSocket>>,
     monitor: Option<Monitor>,
+    ports: Option<PortMonitor>,
     /// Why encryption does not work.
     failure: Option<String>,
     repaired: u64,
@@ -80,6 +83,8 @@ enum Input {
     UserMessage(UserMessage),
     Request(Request),
     Kernel,
+    /// A peer's ESP in UDP comes from here.
+    Port(SocketAddr),
     Due,
     Stopped,
 }
@@ -97,6 +102,7 @@ pub(in crate::swarm) async fn run(inputs: Inputs) {
         started: Instant::now(),
         xfrm: None,
         monitor: None,
+        ports: None,
         failure: None,
         repaired: 0,
         audit_at: Instant::now() + interval,
@@ -139,6 +145,7 @@ impl Task {
     fn open_xfrm(&mut self) -> Result<XfrmController<XfrmSocket>, String> {
         // Subscribe first, then read the present state.
         self.monitor = Some(Monitor::open().map_err(|error| chain(&error))?);
+        self.ports = Some(PortMonitor::open().map_err(|error| chain(&error))?);
         let Inputs {
             this,
             cluster,
@@ -156,6 +163,7 @@ impl Task {
             port: view.data_path_port,
             mark: settings.encryption.mark.outbound(),
             run: *run,
+            needs_udp: settings.encryption.force_udp,
         };
         let schedule = Schedule::new(cluster, view.keys.clone());
         let saved = state_file::load(disk);
@@ -169,7 +177,10 @@ impl Task {
     async fn next(&mut self) -> Input {
         let next_deadline = self.next_deadline();
         let Self {
-            inputs, monitor, ..
+            inputs,
+            monitor,
+            ports,
+            ..
         } = self;
         tokio::select! {
             changed = inputs.view.changed() => match changed {
@@ -183,6 +194,7 @@ impl Task {
             Some(message) = self.messages.recv() => Input::UserMessage(message),
             Some(request) = inputs.requests.recv() => Input::Request(request),
             () = xfrm_changed(monitor.as_mut()) => Input::Kernel,
+            source = port_changed(ports.as_mut()) => Input::Port(source),
             () = sleep(next_deadline) => Input::Due,
         }
     }
@@ -228,6 +240,16 @@ impl Task {
                 self.audit_at = self.audit_at.min(Instant::now() + DEBOUNCE);
                 return;
             }
+            Input::Port(source) => {
+                if !self
+                    .xfrm
+                    .as_mut()
+                    .is_some_and(|xfrm| xfrm.learn_port(source))
+                {
+                    return;
+                }
+                info!(%source, "a node's ESP in UDP arrives from a new port");
+            }
             Input::Stopped => {
                 self.is_stopped = true;
                 return;
@@ -240,6 +262,12 @@ impl Task {
     }
 
     fn receive(&mut self, (from, message): UserMessage) {
+        if let Some(transport) = TransportMessage::decoded(&message) {
+            if let Some(xfrm) = &mut self.xfrm {
+                xfrm.hear_transport(from, transport, self.started.elapsed());
+            }
+            return;
+        }
         let Some(key_message) = KeyMessage::decoded(&message) else {
             if self.inputs.others.try_send((from, message)).is_err() {
                 debug!(%from, "could not queue a message from another node; dropping it");
@@ -277,23 +305,31 @@ impl Task {
             self.publish_status();
             return;
         };
-        match xfrm.turn(now, |rows| state_file::save(disk, rows)) {
+        let turned = xfrm.turn(now, |rows| state_file::save(disk, rows));
+        let identity = *xfrm.identity();
+        let opened = if xfrm.uses_udp() {
+            esp_port::open(identity.local)
+        } else {
+            Ok(())
+        };
+        match turned {
             Ok(messages) => {
-                for (to, key_message) in messages {
-                    if self
-                        .inputs
-                        .gossip
-                        .say(to, key_message.encoded())
-                        .await
-                        .is_err()
-                    {
-                        self.is_stopped = true;
+                for message in messages {
+                    self.send(&identity, message).await;
+                }
+                match opened {
+                    Ok(()) => self.failure = None,
+                    Err(error) => {
+                        self.log_failure(format!(
+                            "could not open UDP port {}: {error}",
+                            xfrm::ESP_PORT
+                        ));
+                        self.retry_at = Some(Instant::now() + RETRY_INTERVAL);
                     }
                 }
-                self.failure = None;
             }
             Err(error) => {
-                self.log_failure(&error);
+                self.log_failure(chain(&error));
                 self.retry_at = Some(Instant::now() + RETRY_INTERVAL);
                 self.audit_at = self.audit_at.min(Instant::now() + RETRY_INTERVAL);
             }
@@ -301,8 +337,18 @@ impl Task {
         self.publish_status();
     }
 
-    fn log_failure(&mut self, error: &XfrmControllerError) {
-        let failure = chain(error);
+    async fn send(&mut self, identity: &Identity, outgoing: Outgoing) {
+        if let Some(address) = outgoing.probe
+            && let Err(error) = xfrm::send_probe(identity, address)
+        {
+            debug!(%error, %address, "could not send an encrypted probe");
+        }
+        for message in [outgoing.transport.encoded(), outgoing.keys.encoded()] {
+            self.is_stopped |= self.inputs.gossip.say(outgoing.to, message).await.is_err();
+        }
+    }
+
+    fn log_failure(&mut self, failure: String) {
         if self.failure.as_ref() != Some(&failure) {
             error!(
                 error = failure,
@@ -367,6 +413,9 @@ impl Task {
             .unwrap_or_default();
         let view = self.inputs.view.borrow();
         let encrypted = view.networks.values().filter(|network| network.encrypted);
+        let obstacles = self.xfrm.iter().flat_map(XfrmController::obstacles);
+        let unreachable = obstacles
+            .filter_map(|(node, obstacle)| Some(api_partner(view.members.get(&node)?, obstacle)));
         self.inputs.plane.shared.set_encryption(EncryptionStatus {
             available: self.xfrm.is_some(),
             trouble: self.failure.clone(),
@@ -377,6 +426,8 @@ impl Task {
             states: standing.states as u64,
             policies: standing.policies as u64,
             repaired_total: self.repaired,
+            in_udp: standing.in_udp as u64,
+            unreachable: unreachable.collect(),
         });
     }
 }
@@ -391,6 +442,42 @@ async fn xfrm_changed(monitor: Option<&mut Monitor>) {
             "could not monitor xfrm changes; only audits will detect them"
         );
         sleep(RETRY_INTERVAL).await;
+    }
+}
+
+async fn port_changed(monitor: Option<&mut PortMonitor>) -> SocketAddr {
+    let Some(monitor) = monitor else {
+        return pending().await;
+    };
+    loop {
+        match monitor.next().await {
+            Ok(source) => return source,
+            Err(error) => warn!(
+                error = chain(&error),
+                "could not monitor the ports of ESP in UDP"
+            ),
+        }
+        sleep(RETRY_INTERVAL).await;
+    }
+}
+
+fn api_partner(member: &Member, obstacle: Obstacle) -> UnreachablePartner {
+    let (cause, inbound, outbound) = match obstacle {
+        Obstacle::Blocked {
+            is_in_udp: true,
+            inbound,
+            outbound,
+        } => (EspLoss::UdpBlocked, inbound, outbound),
+        Obstacle::Blocked {
+            inbound, outbound, ..
+        } => (EspLoss::EspBlocked, inbound, outbound),
+        Obstacle::OldRelease => (EspLoss::OldRelease, true, true),
+    };
+    UnreachablePartner {
+        hostname: member.hostname.clone(),
+        cause,
+        inbound,
+        outbound,
     }
 }
 

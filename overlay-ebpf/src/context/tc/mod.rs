@@ -8,7 +8,8 @@ use aya_ebpf::{
         BPF_F_ADJ_ROOM_ENCAP_L2_ETH, BPF_F_ADJ_ROOM_ENCAP_L3_IPV4, BPF_F_ADJ_ROOM_ENCAP_L3_IPV6,
         BPF_F_ADJ_ROOM_ENCAP_L4_UDP, BPF_F_ADJ_ROOM_FIXED_GSO, BPF_F_ADJ_ROOM_NO_CSUM_RESET,
         BPF_F_INGRESS, BPF_F_RECOMPUTE_CSUM, BPF_F_TUNINFO_IPV6, BPF_FIB_LKUP_RET_FRAG_NEEDED,
-        TC_ACT_SHOT, bpf_adj_room_mode::BPF_ADJ_ROOM_MAC, bpf_redir_neigh, bpf_tunnel_key,
+        BPF_FIB_LKUP_RET_SUCCESS, TC_ACT_SHOT, bpf_adj_room_mode::BPF_ADJ_ROOM_MAC,
+        bpf_redir_neigh, bpf_tunnel_key,
     },
     helpers::{
         bpf_check_mtu, bpf_clone_redirect, bpf_csum_level, bpf_csum_update, bpf_get_hash_recalc,
@@ -28,7 +29,7 @@ use overlay_ebpf::{
     too_big::flow_label,
 };
 
-use super::{AF_INET, AF_INET6, Headroom, fib, padded};
+use super::{AF_INET, AF_INET6, FibLookup, Headroom, fib, padded};
 use crate::map::{self, config, scratch};
 
 mod rewrite;
@@ -44,6 +45,9 @@ const PACKET_OTHERHOST: u32 = 3;
 
 /// `BPF_F_ADJ_ROOM_ENCAP_L2(14)`: the inner frame starts with an Ethernet header.
 const ENCAP_L2_ETHERNET: u64 = 14 << 56;
+
+/// `BPF_F_ADJ_ROOM_DECAP_L4_UDP`.
+const DECAP_L4_UDP: u64 = 1 << 10;
 
 /// The VLAN's number in the tag of a frame (IEEE 802.1Q).
 const VLAN_ID: u32 = 0xfff;
@@ -166,6 +170,18 @@ impl Skb {
         fib::route(self.0.cast(), source, destination)
     }
 
+    /// The same with the Ethernet addresses, if the kernel knows that of the next hop.
+    #[inline(always)]
+    pub(crate) fn resolved_route(
+        &self,
+        source: &Address,
+        destination: &Address,
+    ) -> Option<&'static FibLookup> {
+        // With a length, the packet's own is not compared with the MTU.
+        let (result, hop) = fib::look_up(self.0.cast(), source, destination, 1).ok()?;
+        (result == i64::from(BPF_FIB_LKUP_RET_SUCCESS)).then_some(hop)
+    }
+
     /// Puts room for an Ethernet header before a packet that has none. On an error the packet is unchanged.
     #[inline(always)]
     pub(crate) fn add_ethernet(&mut self) -> Result<(), Reason> {
@@ -195,6 +211,35 @@ impl Skb {
         unsafe { (*self.0).mark = mark };
     }
 
+    #[inline(always)]
+    pub(crate) fn priority(&self) -> u32 {
+        self.get().priority
+    }
+
+    #[inline(always)]
+    pub(crate) fn set_priority(&mut self, priority: u32) {
+        // SAFETY: the kernel passes a valid context, of which programs may write this field.
+        unsafe { (*self.0).priority = priority };
+    }
+
+    /// A number that stays with the packet and its copies (`tc_index`). No route or firewall rule looks at it.
+    #[inline(always)]
+    pub(crate) fn ticket(&self) -> u16 {
+        self.get().tc_index as u16
+    }
+
+    #[inline(always)]
+    pub(crate) fn set_ticket(&mut self, ticket: u16) {
+        // SAFETY: the kernel passes a valid context, of which programs may write this field.
+        unsafe { (*self.0).tc_index = ticket.into() };
+    }
+
+    /// Whether the packet has a mark or a VLAN tag, which the flow cache does not look at.
+    #[inline(always)]
+    pub(crate) fn is_tagged(&self) -> bool {
+        self.mark() | self.get().vlan_present != 0
+    }
+
     /// Clears the mark if it is ours: it is only valid if the kernel or a program has just set it.
     #[inline(always)]
     pub(crate) fn unmark(&mut self) {
@@ -217,6 +262,14 @@ impl Skb {
         // SAFETY: the context is valid; the helper reads and writes one word. Negative results are error numbers, and a
         // packet that is too large is a positive one.
         unsafe { bpf_check_mtu(self.0.cast(), ifindex, &raw mut mtu, 0, 0) >= 0 }
+    }
+
+    /// Whether the packet is no aggregate, and yet longer than its device's MTU: the card has merged segments (LRO).
+    #[inline(always)]
+    pub(crate) fn exceeds_mtu(&self) -> bool {
+        let mut mtu = 0_u32;
+        // SAFETY: as above; device 0 is the packet's own.
+        unsafe { bpf_check_mtu(self.0.cast(), 0, &raw mut mtu, 0, 0) > 0 }
     }
 
     /// Sends a copy of the packet out of a device; returns 0 if the device took it. No device has the index 0.
@@ -301,6 +354,19 @@ impl Skb {
         }
     }
 
+    /// Makes the packet at least `length` bytes long, and leaves its contents undefined. The kernel does not let one be
+    /// [resized](Self::resize) that it still takes for a tunnel's, as after GRO or an underlay of veth pairs.
+    #[inline(always)]
+    pub(crate) fn make_room(&mut self, length: u32) -> Result<(), Reason> {
+        if self.resize(length).is_ok() {
+            return Ok(());
+        }
+        let missing = length.saturating_sub(self.length());
+        let is_done =
+            self.gso_size() == 0 && (missing == 0 || self.adjust(missing.cast_signed(), 0).is_ok());
+        is_done.then_some(()).ok_or(Reason::Torn)
+    }
+
     /// Makes room for outer headers behind the Ethernet header, and tells the kernel what they are so
     /// that it can segment. On an error the packet is as it was.
     #[inline(always)]
@@ -319,9 +385,20 @@ impl Skb {
     }
 
     /// Removes the outer headers. `is_inner_v4` matters if the families differ. On an error the packet is unchanged.
+    ///
+    /// `may_be_split`: the kernel may have to split the packet later, if it is an aggregate. It must then forget the
+    /// tunnel, which fails before Linux 7.3.
     #[inline(always)]
-    pub(crate) fn decapsulate(&mut self, headroom: Headroom, is_inner_v4: bool) -> Result<(), i64> {
-        let common = u64::from(BPF_F_ADJ_ROOM_FIXED_GSO | BPF_F_ADJ_ROOM_NO_CSUM_RESET);
+    pub(crate) fn decapsulate(
+        &mut self,
+        headroom: Headroom,
+        is_inner_v4: bool,
+        may_be_split: bool,
+    ) -> Result<(), i64> {
+        let mut common = u64::from(BPF_F_ADJ_ROOM_FIXED_GSO | BPF_F_ADJ_ROOM_NO_CSUM_RESET);
+        if may_be_split && self.gso_size() != 0 {
+            common |= DECAP_L4_UDP;
+        }
         let (bytes, family) = match (headroom, is_inner_v4) {
             (Headroom::V4, true) => (-50, 0),
             (Headroom::V4, false) => (-50, BPF_F_ADJ_ROOM_DECAP_L3_IPV6),

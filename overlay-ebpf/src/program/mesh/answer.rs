@@ -31,6 +31,7 @@ use crate::map::{
 };
 
 /// Rewrites a container's packet if it is an answer to an outside client; `work` has the packet and its network.
+/// Afterwards `work.key` is the packet's flow, or has the scope 0.
 #[inline(always)]
 pub(in crate::program) fn decide(frame: &mut TcFrame, work: &mut Work) -> Result<Next, Reason> {
     outlined(frame, work, Next::NotOurs, decide_here)
@@ -39,6 +40,7 @@ pub(in crate::program) fn decide(frame: &mut TcFrame, work: &mut Work) -> Result
 #[inline(always)]
 fn decide_here(frame: &mut TcFrame, work: &mut Work) -> Result<Next, Reason> {
     work.mesh_peer = 0;
+    work.key.scope = 0;
     let is_v4 = work.packet.is_v4;
     let Some(transport) = transport::find(frame, is_v4)? else {
         return Ok(Next::NotOurs);

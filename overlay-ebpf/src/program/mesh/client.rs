@@ -2,6 +2,7 @@
 //! mostly the host's own traffic, which is left alone.
 
 use overlay_common::{
+    cache::TRACKED,
     flow::{FLOW_ENCRYPTED, FLOW_FORWARD, SCOPE_HOST},
     reason::Reason,
 };
@@ -17,7 +18,7 @@ use overlay_ebpf::{
 };
 
 use super::{
-    super::{TcFrame, flow, outlined::outlined, reassembly},
+    super::{TcFrame, cache, flow, outlined::outlined, reassembly},
     clients, published, read, serve,
 };
 use crate::map::{self, work::Work};
@@ -77,17 +78,38 @@ fn decide_here(frame: &mut TcFrame, work: &mut Work) -> Result<Next, Reason> {
     if outbound::is_dns(&packet.destination) || !map::transit::is_own(&packet.destination) {
         return Ok(Next::NotOurs);
     }
-    if !is_reassembled && reassembly::is_awaited(frame, work)? {
+    work.packet = packet;
+    let next = serve::prepare(frame, work, port, &ports)?;
+    if !is_reassembled && (is_left_to_tracking(frame, work) || reassembly::is_awaited(frame, work)?)
+    {
         return Ok(Next::NotOurs);
     }
-    work.packet = packet;
-    if !is_v4 && transport.protocol == PROTOCOL_UDP && frame.0.length() > USUAL_FRAME {
-        // A bridge has put the client's fragments together (`br_netfilter`). The client cannot make smaller ones.
+    if is_reassembled && is_v4 || frame.0.length() > USUAL_FRAME && is_put_together(frame, work) {
+        // The agent's rules have set the bit, or the client cannot make smaller packets.
         work.packet.dont_fragment = false;
     }
-    let next = serve::prepare(frame, work, port, &ports)?;
     clients::check(port, work)?;
     Ok(next)
+}
+
+/// Whether a bridge has put the client's fragments together (`br_netfilter`), or the card its segments (LRO).
+#[inline(always)]
+fn is_put_together(frame: &TcFrame, work: &Work) -> bool {
+    !work.packet.is_v4 && work.packet.protocol == PROTOCOL_UDP || frame.0.exceeds_mtu()
+}
+
+/// Whether the packet `work.key` may be an answer to a container whose connection has this port, too. Only connection
+/// tracking knows. The agent's rules send the packet back through the gateway if it is none.
+#[inline(never)]
+fn is_left_to_tracking(frame: &mut TcFrame, work: &Work) -> bool {
+    let has_gateway = map::node::get()
+        .is_some_and(|node| node.gateway_near != 0 && node.gateway_near != frame.0.ifindex());
+    let is_left =
+        has_gateway && cache::outside::may_be_answer(work) && map::flow::find(&work.key).is_none();
+    if is_left {
+        frame.0.set_priority(TRACKED);
+    }
+    is_left
 }
 
 /// Sends an ICMP error about an answer to the task that sent it. Called after [`decide`] returned [`Next::Error`].

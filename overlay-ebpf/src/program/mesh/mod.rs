@@ -139,6 +139,9 @@ pub(super) fn ingress() -> u32 {
 /// What answers at a port. Not inlined: the verifier checks what follows once, and not for each entry that may be found.
 #[inline(never)]
 pub(super) fn published(address: Address, protocol: u8, port: [u8; 2]) -> Option<&'static Port> {
+    if !map::service::may_be_published(port) {
+        return None;
+    }
     let mut key = PortKey::single(every_like(&address), protocol, port);
     if let Some(published) = map::service::port(&key) {
         return Some(published);

@@ -34,7 +34,8 @@ pub(super) fn build(
     Ok((bed, remote, local))
 }
 
-fn route(machines: &[Machine]) -> Result<Route> {
+/// From the first host to the second.
+pub(super) fn route(machines: &[Machine]) -> Result<Route> {
     let [client, server, ..] = machines else {
         bail!("BUG: expected an underlay with two hosts")
     };

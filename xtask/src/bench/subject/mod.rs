@@ -1,5 +1,7 @@
 //! The subjects of the comparison: each has its own two hosts on the same kind of underlay.
 
+mod bridge;
+mod card;
 mod docker;
 mod host;
 mod kernel;
@@ -7,10 +9,10 @@ mod overlay;
 mod routed;
 mod swarm;
 
-use std::fmt;
+use std::{any::Any, collections::BTreeMap, fmt};
 
 use anyhow::Result;
-use overlay_tests::{Binaries, Session, StaticConfig, Underlay, Wiring, debian::Hosts, esp};
+use overlay_tests::{Binaries, Session, StaticConfig, Wiring, esp};
 
 use super::{case::Location, measure::Route};
 use crate::debian::RootfsBuilder;
@@ -26,6 +28,8 @@ pub(crate) enum Name {
     Routed,
     /// A Linux bridge with a vxlan device
     Kernel,
+    /// A Linux bridge with masquerading and published ports, as Docker makes it
+    Bridge,
     /// overlay with native encapsulation
     Overlay,
     /// overlay with the kernel's vxlan device
@@ -34,6 +38,14 @@ pub(crate) enum Name {
     OverlayNetkit,
     /// overlay in a swarm instead of a static cluster
     Swarm,
+    /// The same with ten rules on each host
+    Rules,
+    /// The same with 10 000 rules on each host
+    ManyRules,
+    /// overlay on a host with a virtio-net card (with `--kernel`)
+    CardTc,
+    /// The same with XDP in the card's driver
+    CardXdp,
     /// Docker containers on Docker's own overlay network
     Docker,
     /// Docker containers on a network of overlay's driver
@@ -52,10 +64,15 @@ impl Name {
             Self::Host => "host",
             Self::Routed => "routed",
             Self::Kernel => "kernel",
+            Self::Bridge => "bridge",
+            Self::CardTc => "card-tc",
+            Self::CardXdp => "card-xdp",
             Self::Overlay => "overlay",
             Self::OverlayDevice => "overlay-device",
             Self::OverlayNetkit => "overlay-netkit",
             Self::Swarm => "swarm",
+            Self::Rules => "rules",
+            Self::ManyRules => "many-rules",
             Self::Docker => "docker",
             Self::Driver => "driver",
             Self::HostEsp => "host-esp",
@@ -74,64 +91,74 @@ impl fmt::Display for Name {
 #[derive(Debug)]
 pub(crate) struct Subject {
     pub(crate) name: Name,
-    remote: Route,
-    local: Route,
+    routes: BTreeMap<Location, Route>,
     /// Agents and devices, which live as long as the subject.
-    _resources: Resources,
+    resources: Vec<Box<dyn Any>>,
 }
 
-#[derive(Debug)]
-#[expect(dead_code, reason = "held for their Drop")]
-enum Resources {
-    Host(host::Resources),
-    Routed(Underlay),
-    Kernel(kernel::Resources),
-    Overlay(overlay::Resources),
-    Swarm(swarm::Resources),
-    Docker(Hosts),
-    /// The caller keeps them.
-    Elsewhere,
-}
+/// Routes with the hosts that they need.
+type Part<T> = (T, Vec<(Location, Route)>);
 
 impl Subject {
-    fn new<T>(
-        name: Name,
-        (bed, remote, local): (T, Route, Route),
-        keep: fn(T) -> Resources,
-    ) -> Self {
+    fn empty(name: Name) -> Self {
         Self {
             name,
-            remote,
-            local,
-            _resources: keep(bed),
+            routes: BTreeMap::new(),
+            resources: Vec::new(),
         }
+    }
+
+    /// One with containers on two hosts and on one.
+    fn new<T: Any>(name: Name, (resources, remote, local): (T, Route, Route)) -> Self {
+        Self::empty(name).with((
+            resources,
+            vec![(Location::Remote, remote), (Location::Local, local)],
+        ))
+    }
+
+    fn with<T: Any>(mut self, (resources, routes): Part<T>) -> Self {
+        self.routes.extend(routes);
+        self.resources.push(Box::new(resources));
+        self
     }
 
     pub(crate) fn host(session: &Session, wiring: Wiring) -> Result<Self> {
         let built = host::build(session, "plain", wiring)?;
-        Ok(Self::new(Name::Host, built, Resources::Host))
+        let same = [Location::Out, Location::In, Location::Own]
+            .map(|location| (location, built.1.clone()));
+        Ok(Self::new(Name::Host, built).with(((), same.into())))
+    }
+
+    pub(crate) fn bridge(session: &Session, wiring: Wiring) -> Result<Self> {
+        let edge = Self::empty(Name::Bridge).with(bridge::edge(session, wiring)?);
+        Ok(edge.with(bridge::own(session, wiring)?))
+    }
+
+    /// `xdp`: the value of the agent's setting.
+    pub(crate) fn card(name: Name, xdp: &str, binaries: &Binaries) -> Result<Self> {
+        Ok(Self::empty(name).with(card::build(&name.as_str().replace('-', ""), xdp, binaries)?))
     }
 
     pub(crate) fn host_esp(session: &Session, wiring: Wiring) -> Result<Self> {
         let built = host::build(session, "esp", wiring)?;
         esp::between(built.0.machines())?;
-        Ok(Self::new(Name::HostEsp, built, Resources::Host))
+        Ok(Self::new(Name::HostEsp, built))
     }
 
     pub(crate) fn routed(session: &Session, wiring: Wiring) -> Result<Self> {
         let built = routed::build(session, wiring)?;
-        Ok(Self::new(Name::Routed, built, Resources::Routed))
+        Ok(Self::new(Name::Routed, built))
     }
 
     pub(crate) fn kernel(session: &Session, wiring: Wiring) -> Result<Self> {
         let built = kernel::build(session, "kernel", wiring, 0)?;
-        Ok(Self::new(Name::Kernel, built, Resources::Kernel))
+        Ok(Self::new(Name::Kernel, built))
     }
 
     pub(crate) fn kernel_esp(session: &Session, wiring: Wiring) -> Result<Self> {
         let built = kernel::build(session, "kernesp", wiring, ESP_OVERHEAD)?;
         esp::between(built.0.machines())?;
-        Ok(Self::new(Name::KernelEsp, built, Resources::Kernel))
+        Ok(Self::new(Name::KernelEsp, built))
     }
 
     /// Our overlay; `configure` makes it the subject of this name.
@@ -142,21 +169,37 @@ impl Subject {
         configure: fn(StaticConfig) -> StaticConfig,
         binaries: &Binaries,
     ) -> Result<Self> {
-        let built = overlay::build(session, &name.to_string(), wiring, configure, binaries)?;
-        Ok(Self::new(name, built, Resources::Overlay))
+        let built = overlay::build(session, name.as_str(), wiring, configure, binaries)?;
+        let own = host::route(built.0.machines())?;
+        let edge = overlay::edge(session, name.as_str(), wiring, configure, binaries)?;
+        Ok(Self::new(name, built)
+            .with(((), vec![(Location::Own, own)]))
+            .with(edge))
     }
 
     /// Our overlay in its own swarm.
     pub(crate) fn swarm(wiring: Wiring, binaries: &Binaries) -> Result<Self> {
         let built = swarm::build("swarm", wiring, &[], binaries)?;
-        Ok(Self::new(Name::Swarm, built, Resources::Swarm))
+        Ok(Self::new(Name::Swarm, built))
+    }
+
+    /// The same with this many rules on each host, which every packet must pass at both ends.
+    pub(crate) fn with_rules(
+        name: Name,
+        count: usize,
+        wiring: Wiring,
+        binaries: &Binaries,
+    ) -> Result<Self> {
+        let mut built = swarm::build(&name.as_str().replace('-', ""), wiring, &[], binaries)?;
+        built.0.add_rules(count)?;
+        Ok(Self::new(name, built))
     }
 
     /// An encrypted network of ours in its own swarm.
     pub(crate) fn encrypted(wiring: Wiring, binaries: &Binaries) -> Result<Self> {
         let options = ["--opt", "encrypted"];
         let built = swarm::build("encrypted", wiring, &options, binaries)?;
-        Ok(Self::new(Name::Encrypted, built, Resources::Swarm))
+        Ok(Self::new(Name::Encrypted, built))
     }
 
     /// Containers of Docker: on a network of ours if there are programs for agents, else on Docker's own overlay.
@@ -171,24 +214,16 @@ impl Subject {
             Name::Docker
         };
         let built = docker::build(&name.to_string(), wiring, maker, binaries)?;
-        Ok(Self::new(name, built, Resources::Docker))
+        Ok(Self::new(name, built))
     }
 
     /// A subject whose resources the caller keeps.
     pub(crate) fn running(name: Name, remote: Route, local: Route) -> Self {
-        Self {
-            name,
-            remote,
-            local,
-            _resources: Resources::Elsewhere,
-        }
+        Self::new(name, ((), remote, local))
     }
 
-    /// Its two ends at `location`.
-    pub(crate) fn route(&self, location: Location) -> &Route {
-        match location {
-            Location::Remote => &self.remote,
-            Location::Local => &self.local,
-        }
+    /// Its two ends at `location`, if it has that.
+    pub(crate) fn route(&self, location: Location) -> Option<&Route> {
+        self.routes.get(&location)
     }
 }

@@ -2,11 +2,12 @@
 
 use anyhow::{Result, bail};
 use overlay_tests::{
-    Binaries, Container, Host, Session, StaticConfig, Underlay, Wiring,
+    Binaries, Container, Host, Machine, Session, StaticConfig, Underlay, Wiring,
     static_config::{Network, Node},
 };
 
-use super::Route;
+use super::{Part, Route, bridge};
+use crate::bench::measure::PORT;
 
 #[derive(Debug)]
 #[expect(dead_code, reason = "held for their Drop")]
@@ -14,6 +15,44 @@ pub(super) struct Resources {
     containers: Vec<Container>,
     hosts: Vec<Host>,
     underlay: Underlay,
+}
+
+impl Resources {
+    pub(super) fn machines(&self) -> &[Machine] {
+        self.underlay.machines()
+    }
+}
+
+/// A host with an agent and a container, and a plain host outside.
+pub(super) fn edge(
+    session: &Session,
+    label: &str,
+    wiring: Wiring,
+    configure: fn(StaticConfig) -> StaticConfig,
+    binaries: &Binaries,
+) -> Result<Part<Resources>> {
+    let label = format!("{label}-edge");
+    let underlay = Underlay::build(session, &label, &["a", "x"], wiring)?;
+    let a = &underlay.machines()[0];
+    let nodes = vec![Node::on(a).blocks("blue", &["10.1.0.0/26"])];
+    let networks = vec![Network::new("blue", 4096, &["10.1.0.0/24"])];
+    let host = Host::start(
+        session,
+        &label,
+        a,
+        &configure(StaticConfig::new(nodes, networks)),
+        binaries,
+    )?;
+    let container = Container::new(session, &format!("{label}-one"))?;
+    let ports = ["tcp", "udp"].map(|protocol| format!("--publish={PORT}:{PORT}/{protocol}"));
+    container.attach(&host, "blue", &[&ports[0], &ports[1]])?;
+    let routes = bridge::out_and_in(container.namespace(), &underlay)?;
+    let resources = Resources {
+        containers: vec![container],
+        hosts: vec![host],
+        underlay,
+    };
+    Ok((resources, routes))
 }
 
 pub(super) fn build(

@@ -6,10 +6,42 @@ use overlay_tests::{Binaries, Container, Session, Swarm, Wiring};
 use super::Route;
 
 #[derive(Debug)]
-#[expect(dead_code, reason = "held for their Drop")]
 pub(super) struct Resources {
     containers: Vec<Container>,
     swarm: Swarm,
+}
+
+/// The most rules in one list.
+const MAX_RULES: usize = 1000;
+
+impl Resources {
+    /// Gives the measured containers their share of the rules, and the rest to further containers.
+    pub(super) fn add_rules(&mut self, count: usize) -> Result<()> {
+        let length = MAX_RULES.min(count / 2);
+        for (place, measured) in [(0, &["one", "two"][..]), (1, &["far"])] {
+            let mut names: Vec<String> = measured.iter().map(|name| (*name).to_owned()).collect();
+            while names.len() * 2 * length < count {
+                let name = format!("idle-{place}-{}", names.len());
+                self.containers
+                    .push(self.swarm.guest(place, "blue", &name)?.0);
+                names.push(name);
+            }
+            for name in &names {
+                let flag = |key: &str| {
+                    let others = (3..length).map(|number| format!(" {key}-{name}-{number}:80"));
+                    format!("--allow-{key}=one two far{}", others.collect::<String>())
+                };
+                self.swarm[place].overlay(&[
+                    "endpoint",
+                    "update",
+                    &flag("from"),
+                    &flag("to"),
+                    name,
+                ])?;
+            }
+        }
+        Ok(())
+    }
 }
 
 /// `options` are those of the network.

@@ -105,6 +105,7 @@ pub fn endpoint(name: &str) -> EndpointInfo {
         ports: Vec::new(),
         transit: Vec::new(),
         source_check: None,
+        rules: overlay_model::policy::Rules::default(),
         groups: Vec::new(),
         warnings: Vec::new(),
     }

@@ -1,6 +1,7 @@
 //! Requests from client to server and back, and what goes wrong between them.
 
 mod paths;
+pub(crate) mod reference;
 
 use std::{io::Write as _, path::PathBuf, time::Duration};
 

@@ -7,9 +7,9 @@ use serde::{Deserialize, Serialize};
 /// Longest name of an interface, bytes (`IFNAMSIZ` without the final zero).
 const LONGEST_INTERFACE: usize = 15;
 
-/// An address, or the interface whose address is meant. Written like `192.0.2.1`, `2001:db8::1` or
-/// `eth0`.
+/// An IPv4 or IPv6 address, or the name of the interface whose address is meant.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(example = &"eth0"))]
 #[serde(try_from = "String", into = "String")]
 pub enum HostAddress {
     Address(IpAddr),
@@ -17,9 +17,9 @@ pub enum HostAddress {
     Interface(String),
 }
 
-/// The same with a port. Written like `192.0.2.1:2377`, `[2001:db8::1]:2377`, `eth0:2377`, or without
-/// the port.
+/// An address or an interface, with or without a port. With a port, an IPv6 address is in brackets.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(example = &"192.0.2.1:2377"))]
 #[serde(try_from = "String", into = "String")]
 pub struct HostPort {
     pub host: HostAddress,

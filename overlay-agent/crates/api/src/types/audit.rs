@@ -7,6 +7,7 @@ use crate::Call;
 
 /// One comparison of the kernel with the desired state.
 #[derive(Clone, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct AuditReport {
     /// Objects compared: map entries, links, programs.
     pub checked: u64,
@@ -17,6 +18,7 @@ pub struct AuditReport {
 }
 
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct Repair {
     /// What it was: a map's name, `link`, `program`, `vxlan`, ….
     pub kind: String,
@@ -27,6 +29,7 @@ pub struct Repair {
 
 /// Compares kernel and desired state now, and repairs.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct Audit {}
 
 impl Call for Audit {

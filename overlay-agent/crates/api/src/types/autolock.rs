@@ -8,6 +8,7 @@ use crate::Call;
 
 /// Unlocks this manager.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct SwarmUnlock {
     pub unlock_key: UnlockKey,
@@ -22,6 +23,7 @@ impl Call for SwarmUnlock {
 
 /// Asks for the unlock key. Managers only.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct GetUnlockKey {}
 
 impl Call for GetUnlockKey {
@@ -32,6 +34,7 @@ impl Call for GetUnlockKey {
 
 /// Replaces the unlock key. Managers only.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct RotateUnlockKey {}
 
 impl Call for RotateUnlockKey {
@@ -41,6 +44,7 @@ impl Call for RotateUnlockKey {
 }
 
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct SwarmUnlockKey {
     pub unlock_key: UnlockKey,
 }

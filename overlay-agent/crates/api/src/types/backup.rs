@@ -11,8 +11,9 @@ use zeroize::Zeroizing;
 use super::{Addresses, JoinToken};
 use crate::Call;
 
-/// A backup in transit, Base64 in JSON. It is secret, so `Debug` omits it.
+/// The content of a backup file, in Base64. It is secret.
 #[derive(Clone, Eq, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(example = &"AAEC"))]
 #[serde(try_from = "String", into = "String")]
 pub struct BackupFile(Zeroizing<Vec<u8>>);
 
@@ -41,6 +42,7 @@ impl From<BackupFile> for String {
     }
 }
 
+/// Omits the secret.
 impl fmt::Debug for BackupFile {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "BackupFile({} bytes)", self.0.len())
@@ -49,6 +51,7 @@ impl fmt::Debug for BackupFile {
 
 /// Creates a backup of the swarm state. Managers only.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct BackupOptions {
     /// Use this manager's local state if there is no leader.
@@ -63,26 +66,33 @@ impl Call for BackupOptions {
 }
 
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct SwarmBackup {
     pub file: BackupFile,
     #[serde(flatten)]
     pub content: BackupContent,
 }
 
+/// What a backup holds.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct BackupContent {
     pub swarm: ClusterId,
     /// When the state was captured, seconds since 1970.
     pub made: u64,
     /// Whether a quorum confirmed the state; otherwise recent changes may be missing.
     pub is_current: bool,
+    /// The number of nodes.
     pub nodes: u64,
+    /// The number of networks.
     pub networks: u64,
+    /// The number of services.
     pub services: u64,
 }
 
 /// Restores a swarm that has lost its managers, with this node as the only manager.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct SwarmRestore {
     /// The newest backup is used. A worker's sealed backup also requires a regular one.
@@ -103,9 +113,11 @@ impl Call for SwarmRestore {
 }
 
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct SwarmRestored {
     pub node_id: NodeId,
     pub worker_token: JoinToken,
+    /// Address and port of this manager.
     pub address: SocketAddr,
     pub content: BackupContent,
     /// The host name of the worker that had a newer copy than the backup.
@@ -124,10 +136,12 @@ pub struct SwarmRestored {
 
 /// A manager in the backup, demoted by the restore.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct FormerManager {
     /// Needed because the new manager may have the same host name.
     pub id: NodeId,
     pub hostname: String,
+    /// Its address and port as a manager.
     pub address: SocketAddr,
 }
 

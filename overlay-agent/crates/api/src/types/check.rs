@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 use crate::Call;
 
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "lowercase")]
 pub enum CheckVerdict {
     Ok,
@@ -16,16 +17,20 @@ pub enum CheckVerdict {
 }
 
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct Check {
+    /// What was checked.
     pub name: String,
     pub verdict: CheckVerdict,
+    /// What was found.
     pub detail: String,
-    /// The remedy, unless the verdict is `Ok`.
+    /// The remedy, unless the verdict is `ok`.
     pub remedy: Option<String>,
 }
 
 /// Checks everything that could keep this node from working.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct Diagnose {}
 
 impl Call for Diagnose {

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::{NodeState, Reachability};
 
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct ClusterStatus {
     pub node_id: NodeId,
     pub role: Role,
@@ -28,6 +29,7 @@ pub struct ClusterStatus {
 
 /// Object counts, as far as this node knows them.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct ClusterSummary {
     /// Excludes nodes that have left.
     pub nodes: u64,
@@ -47,10 +49,11 @@ pub struct ClusterSummary {
 
 /// A manager as another node sees it.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct ManagerInfo {
     pub node_id: NodeId,
     pub hostname: String,
-    /// Where it listens (2377/tcp).
+    /// The address and TCP port at which it listens.
     pub addr: SocketAddr,
     pub leader: bool,
     /// Whether it takes part in Raft. A worker only checks this for a verbose status, and otherwise reports whether the
@@ -63,6 +66,7 @@ pub struct ManagerInfo {
 
 /// The gossip between the nodes, counted since the agent started.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct GossipStatus {
     /// Reachable peers.
     pub alive: u64,

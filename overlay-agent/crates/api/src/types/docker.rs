@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 
 use hyper::Method;
-use overlay_model::{MacAddress, PortSpec, SourceCheck};
+use overlay_model::{MacAddress, PortSpec, SourceCheck, policy::Rules};
 use serde::{Deserialize, Serialize};
 
 use super::EndpointInfo;
@@ -12,10 +12,12 @@ use crate::Call;
 /// Attaches a running Docker container to another network, and again whenever it starts, until it is detached or
 /// removed.
 #[derive(Clone, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct DockerAttach {
     /// The container's name or identifier.
     pub container: String,
+    /// Name or identifier of the network.
     pub network: String,
     /// Requested addresses, at most one per family.
     #[serde(default)]
@@ -35,6 +37,9 @@ pub struct DockerAttach {
     /// `None`: as the network's option says.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub source_check: Option<SourceCheck>,
+    /// Who may connect to it, and to whom it may connect.
+    #[serde(default, skip_serializing_if = "Rules::is_empty")]
+    pub rules: Rules,
 }
 
 impl Call for DockerAttach {

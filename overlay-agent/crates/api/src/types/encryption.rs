@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 #[derive(Clone, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct EncryptionStatus {
     /// Whether this kernel can encrypt.
     pub available: bool,
@@ -23,4 +24,34 @@ pub struct EncryptionStatus {
     pub policies: u64,
     /// States and policies that were repaired since the agent started.
     pub repaired_total: u64,
+    /// Peers with which ESP travels in UDP.
+    #[serde(default)]
+    pub in_udp: u64,
+    /// Peers with which keys are agreed, and yet encrypted packets are lost.
+    #[serde(default)]
+    pub unreachable: Vec<UnreachablePartner>,
+}
+
+#[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct UnreachablePartner {
+    pub hostname: String,
+    pub cause: EspLoss,
+    /// Whether its packets do not arrive at this node.
+    pub inbound: bool,
+    /// Whether this node's packets do not arrive there.
+    pub outbound: bool,
+}
+
+/// Why encrypted packets are lost.
+#[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(rename_all = "kebab-case")]
+pub enum EspLoss {
+    /// Something drops IP protocol 50.
+    EspBlocked,
+    /// Something drops ESP in UDP.
+    UdpBlocked,
+    /// The peer's release does not know ESP in UDP.
+    OldRelease,
 }

@@ -7,20 +7,23 @@ use ipnet::{Ipv4Net, Ipv6Net};
 use overlay_model::{
     Attachment, MacAddress, NamespaceId, PortSpec, PublishedPort, ServiceId, SourceCheck,
     TransitPools, Vni,
+    policy::{EndpointPolicy, Rules},
 };
 use serde::{Deserialize, Serialize};
 
 use crate::{ApiError, Call};
 
-/// Creates an endpoint, atomically. A swarm network that is not attachable only accepts tasks
-/// (`refusals::not_attachable`).
+/// Creates an endpoint, atomically. A swarm network that is not attachable only accepts tasks.
 #[derive(Clone, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct AttachRequest {
     /// Path of the network namespace, absolute, as the agent sees it. Its loopback device is brought
     /// up as well.
     pub netns: PathBuf,
+    /// Name or identifier of the network.
     pub network: String,
+    /// The name of the endpoint, also in DNS.
     pub name: String,
     /// Requested addresses, at most one per family; the agent allocates the others from this node's blocks.
     #[serde(default)]
@@ -40,6 +43,12 @@ pub struct AttachRequest {
     /// `None`: as the network's option says.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub source_check: Option<SourceCheck>,
+    /// Who may connect to it, and to whom it may connect.
+    #[serde(default, skip_serializing_if = "Rules::is_empty")]
+    pub rules: Rules,
+    /// The rest of its policy, as Docker or another endpoint of its container has it. Only within the agent.
+    #[serde(skip)]
+    pub inherited: EndpointPolicy,
     /// Its identifier, 64 hexadecimal digits, if Docker has chosen it. Docker then also moves the interface into the
     /// container. Only within the agent.
     #[serde(skip)]
@@ -55,6 +64,7 @@ impl Call for AttachRequest {
 
 /// Whether an endpoint can be reached.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "lowercase")]
 pub enum EndpointState {
     /// Both ends of its link are up.
@@ -69,6 +79,7 @@ pub enum EndpointState {
 
 /// An endpoint of this node.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct EndpointInfo {
     /// 64 hexadecimal digits, unique.
     pub id: String,
@@ -95,7 +106,7 @@ pub struct EndpointInfo {
     /// When it was attached, seconds since 1970.
     pub created: u64,
     pub state: EndpointState,
-    /// The reason for the state `Conflict`.
+    /// The reason for the state `conflict`.
     #[serde(default)]
     pub conflict: Option<String>,
     /// Additional DNS names in this network.
@@ -113,6 +124,9 @@ pub struct EndpointInfo {
     /// Only present if it is off.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub source_check: Option<SourceCheck>,
+    /// Its own rules, without those of its service and its network.
+    #[serde(default, skip_serializing_if = "Rules::is_empty")]
+    pub rules: Rules,
     /// The multicast groups that it has joined.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub groups: Vec<IpAddr>,
@@ -155,6 +169,7 @@ impl EndpointInfo {
                 .filter_map(|address| pools.address_for(address, attachment.transit))
                 .collect(),
             source_check: attachment.is_unchecked.then_some(SourceCheck::Off),
+            rules: attachment.policy.rules.clone(),
             groups: attachment.groups.iter().copied().collect(),
             warnings: Vec::new(),
         }
@@ -170,8 +185,11 @@ impl EndpointInfo {
 
 /// Asks for the endpoints of this node, sorted by network and name.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct ListEndpoints {
+    /// Only those in the network namespace whose file has this device number; requires `inode`.
     device: Option<u64>,
+    /// The inode number of that file; requires `device`.
     inode: Option<u64>,
 }
 
@@ -202,8 +220,9 @@ impl Call for ListEndpoints {
     type Reply = Vec<EndpointInfo>;
 }
 
-/// Removes endpoints and returns them. Fails with `NotFound` if none matches.
+/// Removes endpoints and returns them. Fails with status 404 if none matches.
 #[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct Detach {
     /// Name, ID or unique ID prefix.
     #[serde(skip)]
@@ -222,9 +241,40 @@ impl Call for Detach {
     }
 }
 
-/// Stops new flows to the matching tasks, and returns them once their flows have ended or the drain time has expired.
-/// They stay attached. Fails with `NotFound` if none matches.
+/// Changes the rules of the matching endpoints, and returns them. Fails with status 404 if none matches.
 #[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct EndpointUpdate {
+    /// Name, ID or unique ID prefix.
+    #[serde(skip)]
+    pub name: String,
+    /// The lists that are replaced.
+    #[serde(default)]
+    pub rules: Rules,
+    /// Remove the list `allow_from`, unless `rules` has one.
+    #[serde(default)]
+    pub remove_allow_from: bool,
+    /// Remove the list `allow_to`, unless `rules` has one.
+    #[serde(default)]
+    pub remove_allow_to: bool,
+}
+
+impl Call for EndpointUpdate {
+    const METHOD: Method = Method::POST;
+    const PATH: &str = "/endpoints/{name}/update";
+    const BODY: Option<&str> = Some("to update an endpoint");
+    type Reply = Vec<EndpointInfo>;
+
+    fn name(&mut self) -> Option<&mut String> {
+        Some(&mut self.name)
+    }
+}
+
+/// Stops new flows to the matching tasks, and returns them once their flows have ended or the drain time has expired.
+/// They stay attached. Fails with status 404 if none matches.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct Drain {
     /// Name, ID or unique ID prefix.
     #[serde(skip)]

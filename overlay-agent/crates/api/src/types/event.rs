@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 
 /// One sampled drop.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct Event {
     /// When, nanoseconds since 1970.
     pub unix_ns: u64,

@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 use crate::Call;
 
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "lowercase")]
 pub enum StepVerdict {
     /// The packet passes.
@@ -18,16 +19,18 @@ pub enum StepVerdict {
 
 /// One decision of the data plane.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct Step {
     /// What is decided, a few words.
     pub step: String,
     pub verdict: StepVerdict,
-    /// What was found and, for `Stop`, the remedy.
+    /// What was found and, for `stop`, the remedy.
     pub detail: String,
 }
 
 /// A packet's path, read from the eBPF maps.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct Explanation {
     /// The sender: `name (address)`, or the address alone.
     pub source: String,
@@ -42,6 +45,7 @@ pub struct Explanation {
 
 /// Asks whether a packet would arrive.
 #[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct Explain {
     /// Address or name of the sender.
     pub source: String,

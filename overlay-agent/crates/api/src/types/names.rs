@@ -5,15 +5,17 @@ use std::net::{IpAddr, SocketAddr};
 use serde::{Deserialize, Serialize};
 
 #[derive(Clone, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct NamesStatus {
     pub servers: Vec<NameServer>,
     /// The number of addresses that have a name.
     pub addresses: u64,
-    /// Resolvers for names outside the cluster.
+    /// Addresses and ports of the resolvers for names outside the cluster.
     pub upstream: Vec<SocketAddr>,
 }
 
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct NameServer {
     pub address: IpAddr,
     /// Why the server is not listening on this address; `None` if it is.

@@ -14,6 +14,7 @@ use crate::Call;
 pub const DRIVER: &str = "overlay";
 
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[expect(clippy::struct_excessive_bools, reason = "they are Docker's keys")]
 pub struct NetworkInfo {
     /// `None` in a static cluster.
@@ -22,7 +23,7 @@ pub struct NetworkInfo {
     /// Seconds since 1970; `None` in a static cluster.
     pub created: Option<u64>,
     pub scope: NetworkScope,
-    /// [`DRIVER`].
+    /// Always `overlay`.
     pub driver: String,
     pub vni: Vni,
     pub subnets: Vec<IpNet>,
@@ -58,6 +59,7 @@ pub struct NetworkInfo {
 }
 
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "lowercase")]
 pub enum NetworkScope {
     /// Defined in this node's configuration file.
@@ -112,6 +114,7 @@ impl NetworkInfo {
 
 /// An endpoint as its network lists it.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct NetworkContainer {
     pub id: String,
     pub name: String,
@@ -140,6 +143,7 @@ impl From<&EndpointInfo> for NetworkContainer {
 
 /// A service as one of its networks lists it, with Docker's keys.
 #[derive(Clone, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct NetworkService {
     /// Its virtual IPs in this network, IPv4 first.
     pub vip: Vec<IpAddr>,
@@ -151,6 +155,7 @@ pub struct NetworkService {
 
 /// A task as one of its networks lists it.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct NetworkTask {
     pub name: String,
     pub endpoint_id: String,
@@ -163,6 +168,7 @@ pub struct NetworkTask {
 
 /// Another node of a network.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct NetworkPeer {
     pub name: String,
     /// Its data-path address.
@@ -175,6 +181,7 @@ pub struct NetworkPeer {
 
 /// Asks for every network, sorted by name, without containers and peers.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct ListNetworks {}
 
 impl Call for ListNetworks {
@@ -185,6 +192,7 @@ impl Call for ListNetworks {
 
 /// Asks for one network with its containers and peers.
 #[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct GetNetwork {
     /// Name, ID or unique ID prefix.
     #[serde(skip)]
@@ -206,6 +214,7 @@ impl Call for GetNetwork {
 
 /// Removes an unused network and returns it, without containers and peers. Managers only.
 #[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct NetworkRemove {
     /// Name, ID or unique ID prefix.
     #[serde(skip)]
@@ -222,8 +231,32 @@ impl Call for NetworkRemove {
     }
 }
 
+/// Changes the policy of a network. Managers only.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct NetworkUpdate {
+    /// Name, ID or unique ID prefix.
+    #[serde(skip)]
+    pub name: String,
+    /// `allow-from`, `allow-to` and `policy`; `null` removes an option.
+    pub options: BTreeMap<String, Option<String>>,
+}
+
+impl Call for NetworkUpdate {
+    const METHOD: Method = Method::POST;
+    const PATH: &str = "/networks/{name}/update";
+    const BODY: Option<&str> = Some("to update a network");
+    type Reply = NetworkInfo;
+
+    fn name(&mut self) -> Option<&mut String> {
+        Some(&mut self.name)
+    }
+}
+
 /// Removes all unused networks and returns them. Managers only.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct NetworkPrune {}
 
 impl Call for NetworkPrune {
@@ -234,6 +267,7 @@ impl Call for NetworkPrune {
 
 /// Creates a network. Managers only.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 #[expect(
     clippy::struct_excessive_bools,
@@ -253,8 +287,10 @@ pub struct NetworkCreate {
     /// Addresses that are never allocated, by name.
     #[serde(default)]
     pub reserved: BTreeMap<String, IpAddr>,
+    /// Whether it has IPv4 addresses.
     #[serde(default = "yes")]
     pub ipv4: bool,
+    /// Whether it has IPv6 addresses.
     #[serde(default)]
     pub ipv6: bool,
     /// Whether standalone containers can attach.
@@ -268,7 +304,7 @@ pub struct NetworkCreate {
     pub internal: bool,
     #[serde(default)]
     pub labels: BTreeMap<String, String>,
-    /// Driver options by name, as typed.
+    /// Driver options by name, as for `overlay network create --opt`.
     #[serde(default)]
     pub options: BTreeMap<String, String>,
 }
@@ -305,6 +341,7 @@ impl NetworkCreate {
 }
 
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct NetworkCreated {
     pub id: NetworkId,
     #[serde(default)]
@@ -313,12 +350,13 @@ pub struct NetworkCreated {
 
 /// Connects a container on this node to another network, under the same name.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct NetworkConnect {
     /// Name, ID or unique ID prefix.
     #[serde(skip)]
     pub network: String,
-    /// Name, ID or unique ID prefix.
+    /// Name, ID or unique ID prefix of one of the container's endpoints.
     pub endpoint: String,
     /// Requested addresses, at most one per family.
     #[serde(default)]

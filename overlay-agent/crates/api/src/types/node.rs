@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 use crate::Call;
 
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct NodeInfo {
     pub id: NodeId,
     /// Whether it is the one that was asked.
@@ -27,6 +28,7 @@ pub struct NodeInfo {
 }
 
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct NodeSpec {
     pub role: Role,
     pub availability: Availability,
@@ -34,6 +36,7 @@ pub struct NodeSpec {
 }
 
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct NodeDescription {
     /// The host's name; need not be unique.
     pub hostname: String,
@@ -41,17 +44,20 @@ pub struct NodeDescription {
     pub engine_version: Option<String>,
     /// Outer source of its packets.
     pub data_path: IpAddr,
-    /// Where it gossips, UDP and TCP.
+    /// The address and port of its gossip, UDP and TCP.
     pub gossip: SocketAddr,
 }
 
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct NodeStatus {
     pub state: NodeState,
+    /// Its advertised address.
     pub addr: IpAddr,
 }
 
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "lowercase")]
 pub enum NodeState {
     Ready,
@@ -73,11 +79,12 @@ impl NodeState {
 }
 
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct ManagerStatus {
     pub leader: bool,
     /// Whether it takes part in the log.
     pub reachability: Reachability,
-    /// Where it listens (2377/tcp).
+    /// The address and TCP port at which it listens.
     pub addr: SocketAddr,
     /// What is wrong with it, although its agent runs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -86,6 +93,7 @@ pub struct ManagerStatus {
 
 /// Whether a manager answers, votes and follows the log.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "lowercase")]
 pub enum Reachability {
     Reachable,
@@ -123,7 +131,9 @@ impl NodeInfo {
 
 /// An endpoint of any node, as its node announced it.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct NodeEndpoint {
+    /// 64 hexadecimal digits.
     pub id: String,
     pub name: String,
     pub network: String,
@@ -139,6 +149,7 @@ pub struct NodeEndpoint {
 
 /// Asks for the endpoints of all nodes, sorted by network and name.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct ListAllEndpoints {}
 
 impl Call for ListAllEndpoints {
@@ -150,6 +161,7 @@ impl Call for ListAllEndpoints {
 /// Updates a node; fields that are `None` or empty are left unchanged. Managers only. A demotion fails if it would
 /// remove the last manager or lose the quorum.
 #[derive(Clone, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct NodeUpdate {
     /// `self`, a host name, an ID or a unique ID prefix.
@@ -179,6 +191,7 @@ impl Call for NodeUpdate {
 }
 
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct NodeUpdated {
     pub node: NodeInfo,
     /// Whether it was different before.
@@ -188,6 +201,7 @@ pub struct NodeUpdated {
 /// Removes a node, revokes its certificate and keys, and returns it. Managers only. Always fails for a manager, and for
 /// a reachable node unless forced.
 #[derive(Clone, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct NodeRemove {
     /// `self`, a host name, an ID or a unique ID prefix.
@@ -210,6 +224,7 @@ impl Call for NodeRemove {
 
 /// Asks for every node, sorted by host name and identifier. Managers only.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct ListNodes {}
 
 impl Call for ListNodes {
@@ -220,6 +235,7 @@ impl Call for ListNodes {
 
 /// Asks for one node. Managers only.
 #[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct GetNode {
     /// `self`, a host name, an ID or a unique ID prefix.
     #[serde(skip)]
@@ -238,6 +254,7 @@ impl Call for GetNode {
 
 /// Asks for the endpoints of one node, sorted by network and name.
 #[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct ListNodeEndpoints {
     /// `self`, a host name, an ID or a unique ID prefix.
     #[serde(skip)]

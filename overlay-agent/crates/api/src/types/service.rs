@@ -10,7 +10,7 @@ use hyper::Method;
 use ipnet::IpNet;
 use overlay_model::{
     ClusterService, ClusterView, EndpointMode, HealthCheck, NetworkId, PortSpec, Protocol,
-    PublishMode, PublishedPort, ServiceId, SourceCheck, TaskState,
+    PublishMode, PublishedPort, ServiceId, SourceCheck, TaskState, policy::Rules,
 };
 use serde::{Deserialize, Serialize};
 
@@ -18,6 +18,7 @@ use super::EndpointInfo;
 use crate::Call;
 
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct ServiceInfo {
     pub id: ServiceId,
     pub version: ServiceVersion,
@@ -38,6 +39,7 @@ pub struct ServiceInfo {
 
 /// Why a task accepts no new flows.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct TaskError {
     pub task: String,
     /// Host name of its node.
@@ -48,12 +50,14 @@ pub struct TaskError {
 }
 
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct ServiceVersion {
     /// Greater than that of every version before.
     pub index: u64,
 }
 
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct ServiceSpec {
     pub name: String,
     pub labels: BTreeMap<String, String>,
@@ -67,18 +71,22 @@ pub struct ServiceSpec {
 }
 
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct ServiceNetwork {
+    /// The network's identifier.
     pub target: NetworkId,
     pub name: String,
 }
 
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct EndpointSpec {
     pub mode: EndpointMode,
     pub ports: Vec<ServicePort>,
 }
 
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct ServiceEndpoint {
     pub spec: EndpointSpec,
     pub ports: Vec<ServicePort>,
@@ -88,6 +96,7 @@ pub struct ServiceEndpoint {
 
 /// A published port, or a range of ports.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct ServicePort {
     pub protocol: Protocol,
     /// The port of the tasks; of a range the first one.
@@ -107,6 +116,7 @@ pub struct ServicePort {
 }
 
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct VirtualIp {
     pub network_id: NetworkId,
     /// The address, with the prefix length of its subnet.
@@ -114,6 +124,7 @@ pub struct VirtualIp {
 }
 
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct ServiceStatus {
     /// Tasks that accept new flows.
     pub running_tasks: u64,
@@ -217,6 +228,7 @@ impl ServiceInfo {
 
 /// Creates a service. Managers only.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct ServiceCreate {
     pub name: String,
@@ -270,6 +282,7 @@ impl ServiceCreate {
 }
 
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct ServiceCreated {
     pub id: ServiceId,
     #[serde(default)]
@@ -278,12 +291,15 @@ pub struct ServiceCreated {
 
 /// Updates a service and returns it; fields that are `None` or empty are left unchanged. Managers only.
 #[derive(Clone, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default, deny_unknown_fields)]
 pub struct ServiceUpdate {
     /// Name, ID or unique ID prefix.
     #[serde(skip)]
     pub name: String,
+    /// Names or identifiers of networks to join.
     pub add_networks: Vec<String>,
+    /// Names or identifiers of networks to leave.
     pub remove_networks: Vec<String>,
     /// For a port that is already published, only the allowed sources change.
     pub add_ports: Vec<PortSpec>,
@@ -295,6 +311,7 @@ pub struct ServiceUpdate {
     pub remove_labels: BTreeSet<String>,
     pub mode: Option<EndpointMode>,
     pub health: Option<HealthCheck>,
+    /// Remove the health check.
     pub no_health: bool,
     /// How long flows to a stopping task may continue, seconds.
     pub drain_s: Option<u32>,
@@ -315,6 +332,7 @@ impl Call for ServiceUpdate {
 
 /// A task: a container's endpoints that are part of one service.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct ServiceTask {
     /// The identifier of its first endpoint.
     pub id: String,
@@ -340,6 +358,7 @@ pub struct ServiceTask {
 /// Creates a task on this node, atomically: an endpoint in each of its service's networks, including those added later.
 /// Works on any node.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct TaskAttach {
     /// Name, ID or unique ID prefix.
@@ -347,6 +366,7 @@ pub struct TaskAttach {
     pub service: String,
     /// Path of the network namespace, absolute, as the agent sees it.
     pub netns: PathBuf,
+    /// The name of its endpoints, also in DNS.
     pub name: String,
     /// Additional DNS names.
     #[serde(default)]
@@ -357,6 +377,9 @@ pub struct TaskAttach {
     /// `None`: as the network's option says.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub source_check: Option<SourceCheck>,
+    /// Who may connect to it, and to whom it may connect.
+    #[serde(default, skip_serializing_if = "Rules::is_empty")]
+    pub rules: Rules,
 }
 
 impl Call for TaskAttach {
@@ -372,6 +395,7 @@ impl Call for TaskAttach {
 
 /// Asks for every service, sorted by name. Managers only.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct ListServices {}
 
 impl Call for ListServices {
@@ -382,6 +406,7 @@ impl Call for ListServices {
 
 /// Asks for one service. Managers only.
 #[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct GetService {
     /// Name, ID or unique ID prefix.
     #[serde(skip)]
@@ -400,6 +425,7 @@ impl Call for GetService {
 
 /// Removes a service, detaches its tasks, and returns it. Managers only.
 #[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct ServiceRemove {
     /// Name, ID or unique ID prefix.
     #[serde(skip)]
@@ -418,6 +444,7 @@ impl Call for ServiceRemove {
 
 /// Asks for the tasks of a service, sorted by name and node. Managers only.
 #[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct ListTasks {
     /// The service's name, ID or unique ID prefix.
     #[serde(skip)]

@@ -8,8 +8,9 @@ use crate::Call;
 
 /// Every counter, summed over the CPUs, since the maps were made.
 #[derive(Clone, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct Stats {
-    /// Forwarded packets, by walk.
+    /// Forwarded packets, by their path through the data plane.
     pub walks: Vec<WalkCount>,
     /// Dropped packets by reason, ordered by reason number; includes zero counts.
     pub drops: Vec<DropCount>,
@@ -25,10 +26,16 @@ pub struct Stats {
     /// Flows evicted from the full table since the agent started.
     #[serde(default)]
     pub flows_evicted: u64,
+    /// Packets of new connections that the host's connection tracking has dropped since the agent started, because it
+    /// had no free source port or its table was full.
+    #[serde(default)]
+    pub conntrack_drops: u64,
 }
 
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct WalkCount {
+    /// The path, as `overlay stats` calls it.
     pub walk: String,
     /// Packets; an aggregate of several segments counts once.
     pub packets: u64,
@@ -37,8 +44,11 @@ pub struct WalkCount {
 }
 
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct DropCount {
+    /// Why, as `overlay stats` calls it.
     pub reason: String,
+    /// The reason's number.
     pub number: u32,
     pub packets: u64,
     /// Bytes, Ethernet header included.
@@ -49,6 +59,7 @@ pub struct DropCount {
 
 /// Something that happened on a port of the control plane.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct ControlCount {
     /// The port by what it is for: `gossip/udp`, `gossip/tcp`, `managers/tcp`.
     pub port: String,
@@ -56,8 +67,9 @@ pub struct ControlCount {
     pub count: u64,
 }
 
-/// Asks for packets by walk and drops by reason since the maps were made.
+/// Asks for forwarded packets by path and drops by reason, since the eBPF maps were made.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct GetStats {}
 
 impl Call for GetStats {

@@ -11,6 +11,7 @@ use crate::Call;
 
 /// Where networks and peers come from.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "lowercase")]
 pub enum Mode {
     /// The configuration file.
@@ -23,6 +24,7 @@ pub enum Mode {
 
 /// How programs are attached.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "lowercase")]
 pub enum AttachKind {
     /// TCX links (Linux 6.6).
@@ -33,10 +35,14 @@ pub enum AttachKind {
 
 /// The agent and its data plane.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct Status {
+    /// This node's name.
     pub node: String,
     pub mode: Mode,
+    /// The agent's version.
     pub version: String,
+    /// The agent's process ID.
     pub pid: u32,
     /// How long it has run, seconds.
     pub uptime_s: u64,
@@ -47,12 +53,13 @@ pub struct Status {
     pub attach: AttachKind,
     #[serde(default)]
     pub balancing: Balancing,
-    /// How packets are encapsulated here: `Native` or `Device`.
+    /// How packets are encapsulated here: `native` or `device`.
     pub encap: Encap,
     /// UDP port of VXLAN.
     pub port: u16,
     /// This node's data-path address.
     pub address: IpAddr,
+    /// The number of endpoints on this node.
     pub endpoints: u64,
     pub networks: u64,
     /// Other nodes.
@@ -88,6 +95,7 @@ pub struct Status {
 
 /// How services are balanced: as configured and as the kernel allows.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[expect(clippy::struct_excessive_bools, reason = "they are keys of the API")]
 pub struct Balancing {
     /// Once for each socket.
@@ -102,7 +110,9 @@ pub struct Balancing {
     pub driver: bool,
 }
 
+/// How full an eBPF map is.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct MapUse {
     pub name: String,
     pub entries: u64,
@@ -113,6 +123,7 @@ pub struct MapUse {
 
 /// All audits since the agent started.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct AuditSummary {
     pub runs: u64,
     /// When the last one ended, seconds since 1970; `None` before the first.
@@ -124,6 +135,7 @@ pub struct AuditSummary {
 }
 
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct MissingFeature {
     /// Its name, with the release that brought it.
     pub feature: String,
@@ -133,6 +145,7 @@ pub struct MissingFeature {
 
 /// Requests the status of the agent, its data plane and its cluster.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct GetStatus {
     /// Also query other nodes, which may take half a second.
     #[serde(default)]

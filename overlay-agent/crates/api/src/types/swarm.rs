@@ -11,6 +11,7 @@ use super::{HostAddress, HostPort, JoinToken, UnlockKey};
 use crate::{ApiError, Call};
 
 #[derive(Clone, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct Addresses {
     /// The address advertised to other nodes; the port defaults to that of `listen`. `None`: this host's address, if it
@@ -27,6 +28,7 @@ pub const GOSSIP_PORT: u16 = 7946;
 
 /// Creates a swarm with this node as its manager. With `force_new_cluster`, an existing manager becomes the only one.
 #[derive(Clone, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct SwarmInit {
     pub addresses: Addresses,
@@ -37,7 +39,7 @@ pub struct SwarmInit {
     /// Where networks without a subnet get theirs from; a family without one: 10.0.0.0/8, or a
     /// unique local /48.
     pub address_pools: Vec<IpNet>,
-    /// Prefix length of those subnets. `None`: 24, and 64 of IPv6.
+    /// Prefix length of the subnets from `address_pools`. `None`: 24, and 64 of IPv6.
     pub pool_mask_length: Option<u8>,
     /// Continue from this manager's state alone, after the other managers are permanently lost.
     pub force_new_cluster: bool,
@@ -55,10 +57,11 @@ impl Call for SwarmInit {
 }
 
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct SwarmInitialized {
     pub node_id: NodeId,
     pub worker_token: JoinToken,
-    /// Where they find this manager.
+    /// The address and port at which other nodes find this manager.
     pub address: SocketAddr,
     /// UDP and TCP port of this node's gossip, which new nodes use as well.
     #[serde(default = "gossip_port")]
@@ -77,6 +80,7 @@ fn gossip_port() -> u16 {
 
 /// Joins a swarm. A failed join leaves nothing behind.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct SwarmJoin {
     pub token: JoinToken,
@@ -97,6 +101,7 @@ impl Call for SwarmJoin {
 }
 
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct SwarmJoined {
     pub node_id: NodeId,
     pub role: Role,
@@ -107,6 +112,7 @@ pub struct SwarmJoined {
 
 /// Changes this node's addresses without interrupting its endpoints.
 #[derive(Clone, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct SwarmRelocate {
     /// Omitted addresses come from the configuration and the host.
@@ -126,15 +132,18 @@ impl Call for SwarmRelocate {
 
 /// A node's new addresses.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct SwarmRelocated {
-    /// The advertised manager address; gossip uses the same IP address.
+    /// The advertised manager address and port; gossip uses the same IP address.
     pub address: SocketAddr,
     /// Outer source of its packets.
     pub data_path: IpAddr,
 }
 
-/// Leaves the cluster: its networks, endpoints and secrets are gone from this node.
+/// Leaves the cluster: its networks, endpoints and secrets are gone from this node. The reply is `None` unless there
+/// are warnings.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct SwarmLeave {
     /// Even if the cluster then has no manager, or too few to decide anything.
@@ -149,6 +158,7 @@ impl Call for SwarmLeave {
 }
 
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct SwarmLeft {
     /// Where a manager's files were moved.
     pub warnings: Vec<String>,
@@ -156,6 +166,7 @@ pub struct SwarmLeft {
 
 /// Requests the join token for a role. Managers only.
 #[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct GetJoinToken {
     /// `worker` or `manager`; see [`parse_role`].
     #[serde(skip)]
@@ -174,6 +185,7 @@ impl Call for GetJoinToken {
 
 /// Replaces the join token for a role, invalidating the old one. Managers only.
 #[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct RotateJoinToken {
     /// `worker` or `manager`; see [`parse_role`].
     #[serde(skip)]
@@ -203,10 +215,11 @@ pub fn parse_role(name: &str) -> Result<Role, ApiError> {
 
 /// What a node needs to join in one role.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct JoinInfo {
     pub role: Role,
     pub token: JoinToken,
-    /// A manager, this one if it is one.
+    /// Address and port of a manager, this one if it is one.
     pub address: SocketAddr,
     /// UDP and TCP port of this node's gossip, which new nodes use as well.
     #[serde(default = "gossip_port")]
@@ -215,6 +228,7 @@ pub struct JoinInfo {
 
 /// Asks for the certificate that every node trusts. Managers only.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct GetRootCa {}
 
 impl Call for GetRootCa {
@@ -225,6 +239,7 @@ impl Call for GetRootCa {
 
 /// Starts rotating the root CA and all node certificates. Managers only.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct RotateRootCa {}
 
 impl Call for RotateRootCa {
@@ -235,6 +250,7 @@ impl Call for RotateRootCa {
 
 /// The certificate that every node trusts.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct RootCa {
     /// The certificate, PEM with a newline at its end; during a rotation the new one.
     pub pem: String,
@@ -250,6 +266,7 @@ pub struct RootCa {
 
 /// Asks for the generations of the gossip's secret. Managers only.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct GetGossipKeys {}
 
 impl Call for GetGossipKeys {
@@ -260,6 +277,7 @@ impl Call for GetGossipKeys {
 
 /// Adds a generation, which is used as soon as the nodes have it. Managers only.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct RotateGossipKeys {}
 
 impl Call for RotateGossipKeys {
@@ -270,6 +288,7 @@ impl Call for RotateGossipKeys {
 
 /// The generations of the secret that protects the gossip, without the secrets.
 #[derive(Clone, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct GossipKeys {
     /// The generation that senders use.
     pub primary: u32,
@@ -283,6 +302,7 @@ pub struct GossipKeys {
 
 /// Updates the swarm's settings; fields that are `None` are left unchanged. Managers only.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct SwarmUpdate {
     /// How long nodes' certificates are valid, seconds.

@@ -1,4 +1,4 @@
-//! Secrets that users enter. `Debug` omits them, and there is no `Display`.
+//! Secrets that users enter, not yet checked. `Debug` omits them, and there is no `Display`.
 
 use std::{convert::Infallible, fmt, str::FromStr};
 
@@ -9,6 +9,7 @@ macro_rules! secret {
     ($(#[$doc:meta])* $name:ident) => {
         $(#[$doc])*
         #[derive(Clone, Eq, PartialEq, Serialize, Deserialize)]
+        #[cfg_attr(test, derive(schemars::JsonSchema))]
         #[serde(transparent)]
         pub struct $name(String);
 
@@ -46,12 +47,12 @@ macro_rules! secret {
 }
 
 secret! {
-    /// A join token as it is typed, `SWMTKN-1-…`, not yet checked.
+    /// A join token, `SWMTKN-1-…`.
     JoinToken
 }
 
 secret! {
-    /// An unlock key as it is typed, `SWMKEY-1-…`, not yet checked.
+    /// An unlock key, `SWMKEY-1-…`.
     UnlockKey
 }
 

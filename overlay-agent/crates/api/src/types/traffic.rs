@@ -11,6 +11,7 @@ use crate::Call;
 /// The traffic of this node's endpoints since the maps were made. Counters only grow, unless a field says otherwise.
 /// Dropped packets do not count, nor do ARP and neighbour discovery, which the node answers itself.
 #[derive(Clone, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct Traffic {
     /// Every network of this node, sorted by name.
     #[serde(default)]
@@ -21,18 +22,19 @@ pub struct Traffic {
     /// Services that have a task on this node, or to which this node has sent a connection, sorted by name.
     #[serde(default)]
     pub services: Vec<ServiceTraffic>,
-    /// The busiest pairs of addresses, most bytes first; at most [`Traffic::TALKS`].
+    /// The busiest pairs of addresses, most bytes first; at most 200.
     #[serde(default)]
     pub talks: Vec<Talk>,
 }
 
 impl Traffic {
-    /// The most pairs in one reply.
+    /// The most pairs in one reply. The comment of [`Self::talks`] repeats the number.
     pub const TALKS: usize = 200;
 }
 
 /// Packets and their bytes. Exact, unless a field says otherwise.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq, Ord, PartialOrd, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct Volume {
     /// Packets; an aggregate of several segments counts once.
     pub packets: u64,
@@ -41,6 +43,7 @@ pub struct Volume {
 }
 
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct NetworkTraffic {
     /// `None` in a static cluster.
     pub id: Option<NetworkId>,
@@ -53,6 +56,7 @@ pub struct NetworkTraffic {
 }
 
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct EndpointTraffic {
     /// Its identifier, 64 hexadecimal digits.
     pub id: String,
@@ -71,6 +75,7 @@ pub struct EndpointTraffic {
 /// connections that this node has to give to a task: those of its own containers, and those of outside clients at its
 /// published ports. For UDP, what one socket sends to one address counts as a connection.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct ServiceTraffic {
     pub id: ServiceId,
     pub name: String,
@@ -96,6 +101,7 @@ pub struct ServiceTraffic {
 
 /// The traffic of one endpoint of a task.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct TaskTraffic {
     /// The container's name; `None` while this node has not heard it.
     pub name: Option<String>,
@@ -116,6 +122,7 @@ pub struct TaskTraffic {
 /// What one address has sent to another. All of it is an estimate from a sample of packets. A pair that has been quiet
 /// for long may be forgotten, and then begins again at zero.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct Talk {
     pub network: String,
     /// The sender; at least one of both is an endpoint of this node.
@@ -134,6 +141,7 @@ pub struct Talk {
 
 /// Asks who has sent how much since the maps were made.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct GetTraffic {}
 
 impl Call for GetTraffic {

@@ -43,6 +43,7 @@ pub(super) async fn attach(
             aliases: request.aliases,
             ports: request.ports,
             source_check: request.source_check,
+            rules: request.rules,
         };
         vec![client.send(request).await?]
     } else if is_task {
@@ -53,6 +54,7 @@ pub(super) async fn attach(
             aliases: request.aliases,
             ports: request.ports,
             source_check: request.source_check,
+            rules: request.rules,
         };
         client.send(request).await?
     } else {

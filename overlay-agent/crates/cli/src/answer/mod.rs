@@ -3,6 +3,7 @@
 mod backup;
 mod each;
 mod endpoint;
+mod flows;
 mod monitor;
 mod network;
 mod node;
@@ -16,13 +17,13 @@ use clap::CommandFactory as _;
 use overlay_api::{
     Client, ClientError,
     types::{
-        Audit, Check, CheckVerdict, Diagnose, Explain, GetStats, GetStatus, ListAllEndpoints,
-        ListEndpoints,
+        Audit, Check, CheckVerdict, Diagnose, EndpointUpdate, Explain, GetStats, GetStatus,
+        ListAllEndpoints, ListEndpoints,
     },
 };
 
 use super::{
-    arguments::{Arguments, ListOrInspect, Shell, Verb, invalid},
+    arguments::{Arguments, EndpointCommand, Shell, Verb, invalid},
     filter::{self, Filtered, Term},
     format::Format,
     graph::graph,
@@ -89,23 +90,7 @@ pub(super) async fn answer(
             network,
             force,
         } => endpoint::detach(client, endpoints, network, force, &format).await?,
-        Verb::Endpoint(ListOrInspect::Ls {
-            all,
-            quiet,
-            no_trunc,
-        }) => {
-            let list = List { quiet, no_trunc };
-            if all {
-                let endpoints = client.send(ListAllEndpoints {}).await?;
-                listed(&endpoints, list, &format)?.into()
-            } else {
-                let endpoints = client.send(ListEndpoints::default()).await?;
-                listed(&endpoints, list, &format)?.into()
-            }
-        }
-        Verb::Endpoint(ListOrInspect::Inspect { names }) => {
-            endpoint::inspect(client, &names, &inspecting).await?
-        }
+        Verb::Endpoint(verb) => endpoints(client, verb, &format, &inspecting).await?,
         Verb::Network(verb) => network::network(client, verb, &format, &inspecting).await?,
         Verb::Service(verb) => service::service(client, verb, &format, &inspecting).await?,
         Verb::Node(verb) => node::node(client, verb, &format, &inspecting).await?,
@@ -139,6 +124,7 @@ pub(super) async fn answer(
                 ..Answer::default()
             }
         }
+        Verb::Flows { network, suggest } => flows::flows(client, network, suggest, &format).await?,
         Verb::Audit => {
             let report = client.send(Audit {}).await?;
             output::document(&report, &format, output::audit)?.into()
@@ -148,6 +134,41 @@ pub(super) async fn answer(
             write_manual(Arguments::command(), "1", &directory)
                 .with_context(|| format!("could not write to {}", directory.display()))?;
             Answer::default()
+        }
+    })
+}
+
+async fn endpoints(
+    client: &Client,
+    verb: EndpointCommand,
+    format: &Format,
+    inspecting: &Format,
+) -> anyhow::Result<Answer> {
+    Ok(match verb {
+        EndpointCommand::Ls {
+            all,
+            quiet,
+            no_trunc,
+        } => {
+            let list = List { quiet, no_trunc };
+            if all {
+                let endpoints = client.send(ListAllEndpoints {}).await?;
+                listed(&endpoints, list, format)?.into()
+            } else {
+                let endpoints = client.send(ListEndpoints::default()).await?;
+                listed(&endpoints, list, format)?.into()
+            }
+        }
+        EndpointCommand::Inspect { names } => endpoint::inspect(client, &names, inspecting).await?,
+        EndpointCommand::Update { rules, name } => {
+            let request = EndpointUpdate {
+                name: name.clone(),
+                rules: rules.replaced.read(&["endpoint", "update"])?,
+                remove_allow_from: rules.allow_from_rm,
+                remove_allow_to: rules.allow_to_rm,
+            };
+            let updated = client.send(request).await?;
+            output::list(&updated, format, |_| format!("{name}\n"))?.into()
         }
     })
 }

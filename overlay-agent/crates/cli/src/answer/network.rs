@@ -4,7 +4,7 @@ use overlay_api::{
     Client,
     types::{
         GetNetwork, ListNetworks, NetworkConnect, NetworkCreate, NetworkCreated, NetworkPrune,
-        NetworkRemove,
+        NetworkRemove, NetworkUpdate,
     },
 };
 
@@ -13,7 +13,7 @@ use super::{
     each::{each, remove},
     endpoint, filtered,
 };
-use crate::{arguments::network::NetworkCommand, consent, format::Format, output};
+use crate::{arguments::network::NetworkCommand, consent, format::Format, output, pair};
 
 pub(super) async fn network(
     client: &Client,
@@ -50,6 +50,24 @@ pub(super) async fn network(
                 warnings: created.warnings,
                 ..Answer::default()
             })
+        }
+        NetworkCommand::Update {
+            opt,
+            opt_rm,
+            network,
+        } => {
+            let removed = opt_rm.into_iter().map(|name| (name, None));
+            let set = pair::by_name(opt)
+                .into_iter()
+                .map(|(name, value)| (name, Some(value)));
+            let options = removed.chain(set).collect();
+            let updated = client
+                .send(NetworkUpdate {
+                    name: network,
+                    options,
+                })
+                .await?;
+            Ok(output::document(&updated, format, |updated| format!("{}\n", updated.name))?.into())
         }
         NetworkCommand::Rm { force, networks } => {
             let ask = async |name| client.send(NetworkRemove { name }).await;

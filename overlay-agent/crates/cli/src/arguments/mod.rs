@@ -3,6 +3,7 @@
 mod docker;
 pub(super) mod network;
 pub(super) mod node;
+mod rules;
 pub(super) mod service;
 pub(super) mod swarm;
 
@@ -14,13 +15,16 @@ use std::{
     str::FromStr,
 };
 
-use clap::{Arg, Args, CommandFactory as _, Parser, Subcommand, ValueEnum, error::ErrorKind};
+use clap::{
+    Arg, ArgGroup, Args, CommandFactory as _, Parser, Subcommand, ValueEnum, error::ErrorKind,
+};
 use network::NetworkCommand;
 use node::NodeCommand;
 use overlay_api::types::{AttachRequest, Event};
 use overlay_config::check_name;
 use overlay_dns::is_dns_name;
 use overlay_model::{MacAddress, SourceCheck};
+use rules::{RuleArguments, RuleUpdateArguments};
 use service::ServiceCommand;
 use swarm::SwarmCommand;
 
@@ -28,6 +32,8 @@ use super::{attach_options::InterfaceSpec, filter::Term};
 
 /// Help heading for the options that every command accepts.
 const GLOBAL: &str = "Global Options";
+
+const CHANGES: [&str; 4] = ["allow_from", "allow_to", "allow_from_rm", "allow_to_rm"];
 
 const FORMAT: &str = "Output format: table, json, a Go template such as '{{.Name}}', or 'table {{.Name}}\\t{{.IPv4}}'";
 
@@ -82,9 +88,9 @@ pub(super) enum Verb {
         #[arg(short, long, alias = "now")]
         force: bool,
     },
-    /// List and inspect endpoints
+    /// Manage endpoints
     #[command(subcommand)]
-    Endpoint(ListOrInspect),
+    Endpoint(EndpointCommand),
     /// Manage networks
     #[command(subcommand)]
     Network(NetworkCommand),
@@ -136,6 +142,15 @@ pub(super) enum Verb {
         /// Network to use if the source and destination share more than one
         #[arg(long, value_name = "NETWORK")]
         network: Option<String>,
+    },
+    /// List who has connected to whom, on audited networks and wherever rules apply
+    Flows {
+        /// Only show the flows of this network
+        #[arg(long, value_name = "NETWORK", conflicts_with = "suggest")]
+        network: Option<String>,
+        /// Print the labels that allow exactly the connections that have passed
+        #[arg(long)]
+        suggest: bool,
     },
     /// Repair eBPF maps, programs and devices modified by other software
     Audit,
@@ -216,6 +231,8 @@ pub(super) struct TaskArguments {
     /// Set to "off" to allow source addresses that belong to nobody else, as routers and floating addresses need
     #[arg(long, value_name = "on|off")]
     pub(super) source_check: Option<SourceCheck>,
+    #[command(flatten)]
+    pub(super) rules: RuleArguments,
 }
 
 #[derive(Debug, Args)]
@@ -229,7 +246,7 @@ pub(super) struct AddressArguments {
 }
 
 #[derive(Debug, Subcommand)]
-pub(super) enum ListOrInspect {
+pub(super) enum EndpointCommand {
     /// List endpoints
     #[command(visible_alias = "list")]
     Ls {
@@ -249,6 +266,15 @@ pub(super) enum ListOrInspect {
         /// Endpoint names, IDs or ID prefixes
         #[arg(required = true, value_name = "NAME")]
         names: Vec<String>,
+    },
+    /// Change the rules of an endpoint on this node
+    #[command(group(ArgGroup::new("change").required(true).multiple(true).args(CHANGES)))]
+    Update {
+        #[command(flatten)]
+        rules: RuleUpdateArguments,
+        /// Endpoint name, ID or ID prefix
+        #[arg(value_name = "NAME")]
+        name: String,
     },
 }
 
@@ -284,7 +310,8 @@ impl TryFrom<AttachArguments> for AttachRequest {
             aliases: typed.task.alias,
             ports: interface.ports,
             source_check: typed.task.source_check,
-            id: None,
+            rules: typed.task.rules.read(verb)?,
+            ..Self::default()
         })
     }
 }

@@ -40,6 +40,23 @@ pub(crate) enum NetworkCommand {
     },
     /// Create a network
     Create(CreateArguments),
+    /// Change the policy of a network
+    Update {
+        /// Set the option allow-from, allow-to or policy (repeatable), e.g. "policy=audit"
+        #[arg(
+            short,
+            long,
+            value_name = "NAME=VALUE",
+            required_unless_present = "opt_rm"
+        )]
+        opt: Vec<Pair>,
+        /// Remove one of these options (repeatable)
+        #[arg(long, value_name = "NAME")]
+        opt_rm: Vec<String>,
+        /// Network name, ID or ID prefix
+        #[arg(value_name = "NETWORK")]
+        network: String,
+    },
     /// Remove one or more networks
     #[command(visible_alias = "remove")]
     Rm {
@@ -170,6 +187,7 @@ impl NetworkCommand {
             Self::Ls { .. }
             | Self::Inspect { .. }
             | Self::Create(_)
+            | Self::Update { .. }
             | Self::Rm { .. }
             | Self::Prune { .. }
             | Self::Connect(_)

@@ -8,7 +8,7 @@ use overlay_model::{
     ClusterService, EndpointMode, HealthCheck, HealthProbe, PortSpec, PublishMode, publish,
 };
 
-use super::{inspect_format, invalid, number, swarm::duration};
+use super::{RuleArguments, RuleUpdateArguments, inspect_format, invalid, number, swarm::duration};
 use crate::{
     filter::Term,
     pair::{self, Pair},
@@ -99,6 +99,8 @@ pub(crate) struct ServiceCreateArguments {
     #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = duration)]
     pub(crate) drain: Duration,
     #[command(flatten)]
+    pub(crate) rules: RuleArguments,
+    #[command(flatten)]
     pub(crate) health: HealthArguments,
 }
 
@@ -137,6 +139,8 @@ pub(crate) struct ServiceUpdateArguments {
     /// Time to wait for connections to finish when a task stops
     #[arg(long, value_name = "DURATION", value_parser = duration)]
     pub(crate) drain: Option<Duration>,
+    #[command(flatten)]
+    pub(crate) rules: RuleUpdateArguments,
     #[command(flatten)]
     pub(crate) health: HealthArguments,
     /// Disable the health check
@@ -244,7 +248,10 @@ impl TryFrom<ServiceCreateArguments> for ServiceCreate {
             ports: ports(&typed.publish, verb, "--publish")?,
             drain_s: seconds(typed.drain, verb)?,
             health: health(&typed.health, verb)?,
-            labels: pair::by_name(typed.label),
+            labels: pair::by_name(typed.label)
+                .into_iter()
+                .chain(typed.rules.read(verb)?.labels())
+                .collect(),
             options: options(typed.opt, vips.as_deref(), typed.balance, verb)?,
         })
     }
@@ -266,8 +273,15 @@ impl TryFrom<ServiceUpdateArguments> for ServiceUpdate {
             remove_networks: typed.network_rm,
             add_ports: ports(&typed.publish_add, verb, "--publish-add")?,
             remove_ports: patterns(&typed.publish_rm, verb)?,
-            add_labels: pair::by_name(typed.label_add),
-            remove_labels: typed.label_rm.into_iter().collect(),
+            add_labels: pair::by_name(typed.label_add)
+                .into_iter()
+                .chain(typed.rules.replaced.read(verb)?.labels())
+                .collect(),
+            remove_labels: typed
+                .label_rm
+                .into_iter()
+                .chain(typed.rules.removed_labels())
+                .collect(),
             mode: typed.endpoint_mode.map(Into::into),
             health: health(&typed.health, verb)?,
             no_health: typed.no_healthcheck,

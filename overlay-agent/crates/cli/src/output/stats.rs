@@ -52,7 +52,14 @@ pub(crate) fn stats(stats: &Stats, with_zeroes: bool) -> String {
     let names = stats.names.map_or_else(String::new, |count| {
         format!("\n{}", names(count, with_zeroes))
     });
-    format!("{walks}\n{drops}{control}{lost}{evicted}{names}")
+    let untracked = match stats.conntrack_drops {
+        0 => String::new(),
+        drops => format!(
+            "\n{} dropped by the host's connection tracking; run `overlay doctor`\n",
+            count(drops, "packet")
+        ),
+    };
+    format!("{walks}\n{drops}{control}{lost}{evicted}{untracked}{names}")
 }
 
 /// DNS queries by outcome.

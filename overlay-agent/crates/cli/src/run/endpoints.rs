@@ -55,7 +55,8 @@ impl<'a> Endpoints<'a> {
                 aliases: [run.aliases.as_slice(), &interface.aliases].concat(),
                 ports: interface.ports.clone(),
                 source_check: run.source_check,
-                id: None,
+                rules: run.rules.clone(),
+                ..AttachRequest::default()
             };
             let made = self.client.send(request).await?;
             for warning in &made.warnings {
@@ -75,6 +76,7 @@ impl<'a> Endpoints<'a> {
     ) -> anyhow::Result<()> {
         let request = TaskAttach {
             source_check: run.source_check,
+            rules: run.rules.clone(),
             service: service.to_owned(),
             netns,
             name: self.name.clone(),

@@ -26,7 +26,7 @@ use nix::{
     unistd,
 };
 use overlay_api::{Client, types::ListNetworks};
-use overlay_model::{PortSpec, SourceCheck};
+use overlay_model::{PortSpec, SourceCheck, policy::Rules};
 use signals::Signals;
 use view::View;
 
@@ -49,6 +49,7 @@ pub(super) struct Run {
     /// Ports published on this node, if the service's networks are used.
     pub(super) ports: Vec<PortSpec>,
     pub(super) source_check: Option<SourceCheck>,
+    pub(super) rules: Rules,
     /// `None`: generate one.
     pub(super) name: Option<String>,
     pub(super) program: OsString,
@@ -80,6 +81,7 @@ impl TryFrom<RunArguments> for Run {
             aliases: typed.task.alias,
             ports: of_service.ports,
             source_check: typed.task.source_check,
+            rules: typed.task.rules.read(verb)?,
             name: typed.name,
             program: words.next().ok_or_else(missing)?,
             arguments: words.collect(),

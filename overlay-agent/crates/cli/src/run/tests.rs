@@ -45,6 +45,7 @@ fn shell(networks: &[&str], script: &str) -> Run {
         aliases: Vec::new(),
         ports: Vec::new(),
         source_check: None,
+        rules: overlay_model::policy::Rules::default(),
         name: Some("web".to_owned()),
         program: "sh".into(),
         arguments: vec!["-c".into(), script.into()],

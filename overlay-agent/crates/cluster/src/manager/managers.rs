@@ -9,7 +9,7 @@ use std::{
 
 use bytes::Bytes;
 use futures_util::{StreamExt as _, stream};
-use overlay_model::{NodeId, RequestId, Role, chain};
+use overlay_model::{NodeId, RequestId, Role, chain, policy};
 use tokio::time::{sleep, timeout};
 
 use super::{
@@ -24,8 +24,8 @@ use crate::{
     pki::{JoinTokens, identity_in_pem, requested_key},
     server::{
         AUTOLOCK, BALANCE, Caller, Changes, DuplicateNode, ErrorKind, Health, Host, Indexed,
-        Joined, Joining, KnownAgents, Managers, MemberStatus, PORT_RANGES, Privilege, Released,
-        Relocated, Renewed, ServerError, removed,
+        Joined, Joining, KnownAgents, Managers, MemberStatus, POLICIES, PORT_RANGES, Privilege,
+        Released, Relocated, Renewed, ServerError, removed,
     },
     state::{Autolock, Change, Command, CreateNetwork, Reply, State, Times, Trust, ViewUpdate},
 };
@@ -328,6 +328,12 @@ impl Managers for Manager {
             return Err(ServerError::new(ErrorKind::Conflict, error)
                 .with_help("upgrade overlay on this host first"));
         }
+        if commands < POLICIES && self.consensus.with_state(has_policies) {
+            let error =
+                "this swarm has policies, but this host's version of overlay cannot enforce them";
+            return Err(ServerError::new(ErrorKind::Conflict, error)
+                .with_help("upgrade overlay on this host first"));
+        }
         let key = requested_key(&csr).map_err(|error| unusable(&error.into()))?;
         let node = identifiers::of_node(id, &key, role);
         let role = self.admit(node, id, role, host, from).await?;
@@ -496,6 +502,13 @@ impl Manager {
         self.propose(super::random_bits(), change).await?;
         Ok(())
     }
+}
+
+fn has_policies(state: &State) -> bool {
+    state
+        .networks()
+        .any(|it| policy::is_in_options(&it.options))
+        || state.services().any(|it| policy::is_in_labels(&it.labels))
 }
 
 fn denied(denial: &Denial) -> ServerError {

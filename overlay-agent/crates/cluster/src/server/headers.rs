@@ -38,7 +38,8 @@ const TIMEOUT: &str = "overlay-timeout-ms";
 /// | 2 | published ranges of ports, clients that may use a port, removal of a port at one address, and preferred virtual addresses |
 /// | 3 | autolock, and the limit for networks of workers |
 /// | 4 | the options `vip` and `balance` of services |
-pub const COMMANDS: u32 = BALANCE;
+/// | 5 | policies, and changes of networks |
+pub const COMMANDS: u32 = POLICIES;
 
 /// Generation 2 of [`COMMANDS`].
 pub const PORT_RANGES: u32 = 2;
@@ -48,6 +49,9 @@ pub const AUTOLOCK: u32 = 3;
 
 /// Generation 4 of [`COMMANDS`].
 pub const BALANCE: u32 = 4;
+
+/// Generation 5 of [`COMMANDS`].
+pub const POLICIES: u32 = 5;
 
 /// The longest version that is accepted.
 const MAX_VERSION: usize = 64;

@@ -7,8 +7,8 @@ use std::{
 
 use ipnet::IpNet;
 use overlay_model::{
-    Availability, ClusterId, ClusterService, MASQUERADE_PORTS, NetworkId, NodeId, PortSpec, Role,
-    ServiceId, Vni,
+    Availability, ClusterId, ClusterService, NetworkId, NodeId, PortSpec, Role, ServiceId, Vni,
+    policy,
 };
 use serde::{Deserialize, Serialize};
 
@@ -58,6 +58,14 @@ impl Command {
 }
 
 impl Change {
+    /// Whether it sets or changes a policy, which every node must be able to enforce.
+    pub fn has_policy(&self) -> bool {
+        matches!(self, Self::UpdateNetwork { .. })
+            || matches!(self, Self::CreateNetwork(spec) if policy::is_in_options(&spec.options))
+            || matches!(self, Self::CreateService(spec) if policy::is_in_labels(&spec.labels))
+            || matches!(self, Self::UpdateService { edit, .. } if policy::is_in_labels(&edit.add_labels))
+    }
+
     /// Whether it is a change of a service that managers before 0.2.0 would refuse, or make differently.
     pub(crate) fn needs_new_rules(&self) -> bool {
         let (options, ports, labels) = if let Self::CreateService(spec) = self {
@@ -75,8 +83,9 @@ impl Change {
 
 /// The first of these ports that releases before 0.2.0 kept for masquerading.
 pub(super) fn high_port(port: &PortSpec) -> Option<u16> {
-    let (first, least) = (port.published?, *MASQUERADE_PORTS.start());
-    (first.saturating_add(port.following) >= least).then_some(first.max(least))
+    const LEAST: u16 = 61_000;
+    let first = port.published?;
+    (first.saturating_add(port.following) >= LEAST).then_some(first.max(LEAST))
 }
 
 /// A change of the cluster's state.
@@ -208,6 +217,12 @@ pub enum Change {
     SetAutolock {
         /// The unlock key, 256 random bits; `None`: off.
         key: Option<Secret<[u8; 32]>>,
+    },
+    /// Changes options of a network that only nodes read.
+    UpdateNetwork {
+        network: NetworkId,
+        /// `None` removes an option.
+        options: BTreeMap<String, Option<String>>,
     },
 }
 

@@ -127,7 +127,9 @@ impl State {
         };
         let is_new = matches!(
             request.change,
-            Change::SetWorkerNetworks { .. } | Change::SetAutolock { .. }
+            Change::SetWorkerNetworks { .. }
+                | Change::SetAutolock { .. }
+                | Change::UpdateNetwork { .. }
         );
         if is_new || request.has_new_rules || !entry.vips.is_empty() {
             self.last_incompatible = index;
@@ -349,6 +351,9 @@ impl Cluster {
             }
             Change::RemoveNetwork { network, endpoints } => {
                 self.remove_network(entry, network, endpoints)
+            }
+            Change::UpdateNetwork { network, options } => {
+                self.update_network(entry, network, options)
             }
             Change::UpdateService { service, edit } => self.update_service(entry, service, *edit),
             Change::RemoveService { service } => self.remove_service(entry, service),

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use ipnet::IpNet;
-use overlay_model::{ClusterNetwork, NetworkId, NodeId, Vni, is_name};
+use overlay_model::{ClusterNetwork, NetworkId, NodeId, Vni, is_name, policy};
 use serde::{Deserialize, Serialize};
 
 use super::{
@@ -171,6 +171,36 @@ impl Cluster {
         });
         entry.touch([Touch::Network(vni)]);
         Ok(Reply::Network { id, vni })
+    }
+
+    pub(super) fn update_network(
+        &mut self,
+        entry: &mut Entry,
+        id: NetworkId,
+        options: BTreeMap<String, Option<String>>,
+    ) -> Result<(), ChangeRefusal> {
+        let (vni, record) = self.networks.by_id_mut(id)?;
+        if let Some((option, value)) = options
+            .iter()
+            .find(|(it, _)| !policy::OPTIONS.contains(&it.as_str()))
+        {
+            return Err(ChangeRefusal::NetworkOption {
+                option: option.clone(),
+                value: value.clone().unwrap_or_default(),
+                problem: format!(
+                    "only these options can be changed: {}",
+                    policy::OPTIONS.join(", ")
+                ),
+            });
+        }
+        for (option, value) in options {
+            match value {
+                Some(value) => record.network.options.insert(option, value),
+                None => record.network.options.remove(&option),
+            };
+        }
+        entry.touch([Touch::Network(vni)]);
+        Ok(())
     }
 
     pub(super) fn remove_network(

@@ -3,7 +3,12 @@
 use std::collections::BTreeMap;
 
 use ipnet::IpNet;
-use overlay_model::{ClusterNetwork, SourceCheck, Vni, subnet::least_mtu};
+use overlay_model::{
+    ClusterNetwork, SourceCheck, Vni,
+    policy::{self, Direction},
+    rule,
+    subnet::least_mtu,
+};
 
 use super::ChangeRefusal;
 
@@ -16,6 +21,9 @@ const MTU: &str = "com.docker.network.driver.mtu";
 /// The VNI. Only one: all subnets of a network share it.
 const VNI: &str = "com.docker.network.driver.overlay.vxlanid_list";
 
+/// Characters of a value that an error repeats.
+const SHOWN: usize = 200;
+
 /// Options by name, as typed.
 type Typed = BTreeMap<String, String>;
 
@@ -25,6 +33,9 @@ pub fn without_effect(options: &BTreeMap<String, String>) -> Option<String> {
         ENCRYPTED,
         ClusterNetwork::MULTICAST,
         SourceCheck::NAME,
+        Direction::From.key(),
+        Direction::To.key(),
+        policy::MODE,
         MTU,
         VNI,
     ];
@@ -44,6 +55,13 @@ pub fn without_effect(options: &BTreeMap<String, String>) -> Option<String> {
 /// Checks the options that only nodes read. The managers' log cannot refuse them: earlier releases took any value.
 pub fn check_node_options(options: &BTreeMap<String, String>) -> Result<(), ChangeRefusal> {
     read(options, ClusterNetwork::MULTICAST, is_on)?;
+    for direction in Direction::BOTH {
+        read(options, direction.key(), rule::parse)?;
+    }
+    read(options, policy::MODE, |mode| match mode {
+        policy::AUDIT | policy::ENFORCE => Ok(()),
+        _ => Err("expected `audit` or `enforce`".to_owned()),
+    })?;
     read(options, SourceCheck::NAME, str::parse::<SourceCheck>).map(drop)
 }
 
@@ -77,7 +95,7 @@ fn read<T>(
         .map(Some)
         .map_err(|problem| ChangeRefusal::NetworkOption {
             option: option.to_owned(),
-            value: value.clone(),
+            value: value.chars().take(SHOWN).collect(),
             problem,
         })
 }
@@ -123,7 +141,7 @@ mod tests {
             without_effect(&options.collect())
         };
         let message = "unsupported options have no effect: bogus, mtu (supported options: encrypted, multicast, \
-             source-check, \
+             source-check, allow-from, allow-to, policy, \
              com.docker.network.driver.mtu, com.docker.network.driver.overlay.vxlanid_list)";
 
         assert_eq!(warning(&[]), None);

@@ -1,4 +1,5 @@
-//! What the programs report as it happens: sampled drops, changes of multicast groups, and queries to 127.0.0.11.
+//! What the programs report as it happens: sampled drops, changes of multicast groups, busy connections, and queries to
+//! 127.0.0.11.
 
 use std::{
     io,
@@ -18,7 +19,7 @@ use overlay_files::FileError;
 use tokio::io::unix::AsyncFd;
 use zerocopy::FromBytes;
 
-use super::{Error, Pins, maps::open};
+use super::{BusyConnection, Error, Pins, maps::open};
 
 /// One sampled drop.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -121,6 +122,27 @@ impl MembershipEvents {
     /// Waits for the next one. Loses nothing if it is cancelled.
     pub async fn next(&mut self) -> io::Result<u32> {
         Ring::next(&mut self.ring).await
+    }
+}
+
+/// Yields the connections that wait in [`super::BusyConnections`]. There must be one reader only.
+#[derive(Debug)]
+pub struct BusyEvents {
+    ring: AsyncFd<Ring>,
+}
+
+impl BusyEvents {
+    /// Opens the pinned ring buffer.
+    ///
+    /// # Panics
+    /// Outside of a tokio runtime.
+    pub fn open(pins: &Pins) -> Result<Self, Error> {
+        Ring::open(pins, map::LIBERAL_WANTED).map(|ring| Self { ring })
+    }
+
+    /// Waits for the next one. Loses nothing if it is cancelled.
+    pub async fn next(&mut self) -> io::Result<BusyConnection> {
+        Ring::next(&mut self.ring).await.map(BusyConnection)
     }
 }
 

@@ -13,6 +13,7 @@ use tracing::{debug, warn};
 use super::{
     AttachMode, DatapathConfig, Error, Meters, Pins,
     attach::{cgroup, clsact, netkit, pinned, tcx, xdp},
+    cache::Cache,
     map_name,
     maps::Maps,
     program_name,
@@ -106,6 +107,7 @@ pub struct KernelDatapath {
     /// both generations share the tables that did not change, and these must fit the others.
     earlier: Option<Maps>,
     meters: Meters,
+    cache: Cache,
     added_qdiscs: PathBuf,
     run_dir: PathBuf,
 }
@@ -133,17 +135,35 @@ impl KernelDatapath {
         })?;
         let mut meters = Meters::open(&pins)?;
         meters.adopt(&endpoints)?;
+        let mut published = Vec::new();
+        inspector.maps.rows(Table::Port, &mut |row| {
+            if let Row::Port(key, _) = row {
+                published.push(key.ports());
+            }
+        })?;
         Ok(Self {
             // Tables with another layout cannot be opened. Their programs see the state before this start.
             earlier: earlier.first().and_then(|pins| Maps::open(pins).ok()),
             inspector,
             programs,
             meters,
+            cache: Cache::open(&pins, published)?,
             pins,
             config,
             added_qdiscs: uninstall::added_qdiscs(run_dir),
             run_dir: run_dir.to_owned(),
         })
+    }
+
+    /// Clears the flow cache only at [`Self::resume_clearing`], instead of after each write. That halves the time of a
+    /// first sync with a million routes.
+    pub fn defer_clearing(&mut self) {
+        self.cache.is_deferred = true;
+    }
+
+    pub fn resume_clearing(&mut self) -> Result<(), Error> {
+        self.cache.is_deferred = false;
+        self.cache.clear()
     }
 
     /// Ends the takeover from an earlier agent with other maps, once all hooks have the new programs: copies the flows
@@ -242,10 +262,14 @@ impl Datapath for KernelDatapath {
     fn put(&mut self, row: &Row) -> Result<(), OperationError> {
         // If the earlier table is full, its programs do without the entry until they are replaced.
         self.write_earlier(|earlier| earlier.put(row));
-        self.inspector
-            .maps
-            .put(row)
-            .map_err(|error| failed("write", entry(&row.key()), error))?;
+        let mut write = || {
+            if let Row::Port(key, _) = row {
+                self.cache.expect(key.ports())?;
+            }
+            self.inspector.maps.put(row)?;
+            self.cache.clear()
+        };
+        write().map_err(|error| failed("write", entry(&row.key()), error))?;
         if let Row::Interface(ifindex, entry) = row {
             warn_uncounted(*ifindex, self.meters.begin(*ifindex, entry.vni));
         }
@@ -257,6 +281,7 @@ impl Datapath for KernelDatapath {
         self.inspector
             .maps
             .remove(key)
+            .and_then(|()| self.cache.clear())
             .map_err(|error| failed("remove", entry(key), error))?;
         if let Key::Interface(ifindex) = key {
             warn_uncounted(*ifindex, self.meters.end(*ifindex));
@@ -268,6 +293,7 @@ impl Datapath for KernelDatapath {
         self.inspector
             .maps
             .purge(table)
+            .and_then(|count| self.cache.clear().map(|()| count))
             .map_err(|error| failed("purge", map_name(table), error))
     }
 
@@ -286,6 +312,7 @@ impl Datapath for KernelDatapath {
             | Program::FromHost
             | Program::FromDns
             | Program::ToUnderlay
+            | Program::ToContainer
             | Program::FromLayer3 => self.attach_to_device(hook),
         };
         attached.map_err(|error| failed("attach", attachment(hook), error))

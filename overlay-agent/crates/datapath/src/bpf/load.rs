@@ -17,7 +17,7 @@ use overlay_common::{
 };
 use overlay_model::{EncryptionMark, Limits};
 
-use super::{Error, Pins, SocketHooks, object::OBJECT, spec};
+use super::{Error, Pins, SocketHooks, cache, object::OBJECT, spec};
 use crate::control::{Program, SocketCall};
 
 /// What the programs are loaded with.
@@ -75,13 +75,13 @@ impl DatapathConfig {
             earlier_flows: u16::from(has_earlier_flows),
             kernel_vxlan: u16::from(self.kernel_vxlan),
             container_sockets: u16::from(self.container_sockets),
-            _reserved: [0; 2],
+            cache_ticks: cache::lifetime_ticks(),
         }
     }
 }
 
-/// The program that is only loaded for the first device that needs it: most hosts have none, and it is large.
-pub(super) const ON_DEMAND: Program = Program::FromLayer3;
+/// The programs that are only loaded for the first device that needs them: most hosts have none.
+pub(super) const ON_DEMAND: [Program; 2] = [Program::FromLayer3, Program::ToContainer];
 
 /// Loads the programs and replaces the pins of their older versions. Maps that are pinned are used again, the others are
 /// created. With `earlier_flows`, the programs also use the flow tables of that generation.
@@ -93,7 +93,7 @@ pub(super) fn load(
     let is_wanted = |program: &Program| match *program {
         Program::Socket(_) => config.sockets.is_some(),
         Program::XdpUnderlay => config.xdp,
-        ON_DEMAND => pins.program(program_name(ON_DEMAND)).exists(),
+        Program::FromLayer3 | Program::ToContainer => pins.program(program_name(*program)).exists(),
         Program::FromContainer
         | Program::FromUnderlay
         | Program::FromTunnel
@@ -246,6 +246,7 @@ pub fn program_name(program: Program) -> &'static str {
         Program::FromDns => program::FROM_DNS,
         Program::ToUnderlay => program::TO_UNDERLAY,
         Program::FromLayer3 => program::FROM_LAYER3,
+        Program::ToContainer => program::TO_CONTAINER,
         Program::XdpUnderlay => program::XDP_UNDERLAY,
         Program::Socket(call) => match call {
             SocketCall::Connect4 => program::CONNECT4,

@@ -5,11 +5,14 @@
 //! should be is decided there.
 
 mod attach;
+mod busy;
+mod cache;
 mod codec;
 mod counters;
 mod error;
 mod events;
 mod features;
+mod flow_log;
 mod flows;
 mod kernel;
 mod load;
@@ -17,6 +20,7 @@ mod maps;
 mod object;
 mod pins;
 mod programs;
+mod sessions;
 mod sockets;
 mod spec;
 mod syscall;
@@ -25,21 +29,27 @@ mod takeover;
 mod traffic;
 mod uninstall;
 
+pub use busy::{BusyConnection, BusyConnections};
+pub use cache::clear_cache;
 pub use counters::{Counters, MapUse, Total, map_uses};
 pub use error::Error;
-pub use events::{DnsWantedEvents, DropEvent, DropEvents, MembershipEvents};
+pub use events::{BusyEvents, DnsWantedEvents, DropEvent, DropEvents, MembershipEvents};
 pub use features::{AttachMode, Features, Missing, SocketHooks};
+pub use flow_log::{LoggedEnd, LoggedFlow, logged_flows};
 pub use flows::{ClientFlow, Flows, Sweep};
 pub use kernel::{KernelDatapath, KernelInspector};
 pub use load::{DatapathConfig, program_name};
 pub use maps::map_name;
 pub use overlay_common::{
     abi::VERSION as ABI_VERSION,
+    cache::TRACKED as TRACKED_PRIORITY,
     flow::{REASSEMBLE as REASSEMBLE_MARK, STAND_IN_IPV4, STAND_IN_IPV6},
+    policy::Judgement,
     reason::Reason,
     socket::RESERVATION_MARK,
 };
 pub use pins::{Pins, is_mounted};
+pub use sessions::{Opener, Sessions};
 pub use sockets::{RedirectedSocket, RedirectedSockets};
 pub use traffic::{
     Metered, Meters, Readings, ServiceConnections, TalkEstimate, busiest_talks, connections,

@@ -144,7 +144,7 @@ fn of_device(pins: &Pins, program: Program) -> Result<SchedClassifier, Error> {
 
 /// Whether a program is pinned, or every host needs it.
 fn is_expected(pins: &Pins, program: Program) -> bool {
-    let is_essential = Program::OF_DEVICES.contains(&program) && program != ON_DEMAND;
+    let is_essential = Program::OF_DEVICES.contains(&program) && !ON_DEMAND.contains(&program);
     is_essential || pins.program(program_name(program)).exists()
 }
 

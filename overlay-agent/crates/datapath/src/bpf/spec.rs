@@ -8,7 +8,9 @@ use std::{ffi::OsStr, mem::size_of};
 use aya::maps::{MapInfo, MapType};
 use overlay_common::{
     abi::{self, map},
+    cache::{Liberal, PORT_WORDS},
     flow::{Flow, FlowKey, Fragment, FragmentKey},
+    policy::{LogEntry, LogKey, Session, SessionKey},
     reason::REASON_CAPACITY,
     service::SLOTS,
     socket::{
@@ -217,6 +219,19 @@ pub(super) fn maps(limits: &Limits) -> [MapSpec; map::ALL.len()] {
         table_spec(Table::Listener).sized(endpoints.saturating_mul(LISTENERS)),
         MapSpec::new::<(), ()>(map::MEMBERSHIP, MapType::RingBuf),
         MapSpec::new::<(), ()>(map::DNS_WANTED, MapType::RingBuf),
+        MapSpec::new::<u32, u32>(map::CACHE_EPOCH, MapType::Array).declared(1),
+        MapSpec::new::<u32, u32>(map::FLOW_EPOCH, MapType::Array),
+        MapSpec::new::<u32, u64>(map::PORT_BITS, MapType::Array).declared(PORT_WORDS),
+        MapSpec::new::<u32, u32>(map::CONTACTED, MapType::Array),
+        MapSpec::new::<FlowKey, Liberal>(map::LIBERAL, MapType::Hash),
+        MapSpec::new::<(), ()>(map::LIBERAL_WANTED, MapType::RingBuf),
+        table_spec(Table::Policy).sized(endpoints),
+        table_spec(Table::Identity).sized(routes.saturating_add(endpoints).saturating_add(vips)),
+        table_spec(Table::Rule).sized(routes),
+        table_spec(Table::Ports).sized(routes),
+        MapSpec::new::<SessionKey, Session>(map::SESSION, MapType::Hash).sized(flows),
+        MapSpec::new::<SessionKey, Session>(map::SESSION_NEW, MapType::LruHash).sized(new_flows),
+        MapSpec::new::<LogKey, LogEntry>(map::FLOW_LOG, MapType::LruHash),
     ]
 }
 

@@ -8,9 +8,10 @@ use std::{
 
 use ipnet::IpNet;
 use overlay_model::{
-    BackendEntry, BackendId, ClientKey, Encap, EndpointEntry, InterfaceEntry, MacAddress,
-    NamespaceEntry, NetworkEntry, NodeEntry, PeerDevice, PeerEntry, PeerId, Place, PortEntry,
-    PortKey, PortPrefix, Protocol, RangeEntry, RingSpan, RouteEntry, SLOTS, VipEntry, Vni,
+    BackendEntry, BackendId, ClientKey, Encap, EndpointEntry, IdentityEntry, InterfaceEntry,
+    MacAddress, NamespaceEntry, NetworkEntry, NodeEntry, PeerDevice, PeerEntry, PeerId, Place,
+    PolicyEntry, PortEntry, PortKey, PortPrefix, PortsKey, Protocol, RangeEntry, RingSpan,
+    RouteEntry, RuleKey, SLOTS, Target, VipEntry, Vni,
     switch::{List, ListenerKey, Station},
 };
 
@@ -36,6 +37,7 @@ fn mac(last: u8) -> MacAddress {
 #[expect(clippy::too_many_lines, reason = "some entries of each table")]
 pub(super) fn rows() -> Vec<Row> {
     let peer = |remote: &str, encap| PeerEntry {
+        is_esp_in_udp: encap == Encap::Device,
         local: ip("192.0.2.1"),
         remote: ip(remote),
         next_hop: Some(ip("192.0.2.254")),
@@ -71,6 +73,8 @@ pub(super) fn rows() -> Vec<Row> {
         transit_ipv6: None,
         is_encrypted: last == 5,
         is_unchecked: last != 5,
+        has_policy: last == 5,
+        has_shortcut: last == 5,
     };
     let node = NodeEntry {
         gateway_ifindex: 12,
@@ -87,7 +91,7 @@ pub(super) fn rows() -> Vec<Row> {
         balanced: ifindex % 2 == 0,
         is_encrypted: ifindex % 2 == 1,
         is_unchecked: ifindex % 2 == 0,
-        is_captured: ifindex % 2 == 1,
+        passes_host_end: ifindex % 2 == 1,
     };
     let station = |last| Station {
         vni: vni(1),
@@ -184,6 +188,52 @@ pub(super) fn rows() -> Vec<Row> {
         Row::Node((), node),
         Row::Namespace(4711, NamespaceEntry::new([vni(1), vni(2)])),
         Row::Namespace(1, NamespaceEntry::HOST),
+    ]
+    .into_iter()
+    .chain(policy_rows())
+    .collect()
+}
+
+fn policy_rows() -> [Row; 7] {
+    let rule = |target, set| Row::Rule(RuleKey { list: 21, target }, set);
+    let ports = |port, length| {
+        Row::Ports(
+            PortsKey {
+                set: 22,
+                protocol: 6,
+                port,
+                length,
+            },
+            (),
+        )
+    };
+    let policy = PolicyEntry {
+        from: [21, 0],
+        to: [0, 21],
+        name: 23,
+        vni: vni(1),
+        is_audited: true,
+        is_pending: false,
+    };
+    let identity = IdentityEntry {
+        name: 23,
+        container: 24,
+        stack: 25,
+    };
+    [
+        ports(80, 16),
+        ports(8000, 10),
+        rule(Target::Name(23), 22),
+        rule(Target::Addresses(net("0.0.0.0/0")), 0),
+        rule(Target::Addresses(net("::/0")), 22),
+        Row::Identity(
+            Place {
+                vni: vni(1),
+                address: ip("10.1.0.5"),
+            },
+            identity,
+        ),
+        Row::Policy(8, policy),
     ]
 }
 

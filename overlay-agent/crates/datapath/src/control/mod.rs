@@ -19,6 +19,7 @@ mod maglev;
 pub mod numbers;
 mod order;
 pub mod planner;
+pub mod policy;
 mod reconciler;
 mod rings;
 mod schema;
@@ -29,7 +30,7 @@ pub use balancer::{Balancer, usual_number};
 pub use drift::{Action, DriftKind, DriftReport, Expected, Repair};
 pub use order::changes;
 pub use reconciler::{
-    BackendCleanup, Captures, Dependencies, Ended, Reconciler, Sockets, XdpStatus,
+    BackendCleanup, Captures, Dependencies, Ended, OpenConnections, Reconciler, Sockets, XdpStatus,
 };
 pub use tables::{Change, Key, Row, Table, Tables};
 pub use traits::{

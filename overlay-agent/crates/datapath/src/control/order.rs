@@ -3,12 +3,14 @@
 use super::{Change, Key, Row, Table, Tables};
 
 /// Tables whose entries are named by others.
-const REFERRED: [Table; 8] = [
+const REFERRED: [Table; 10] = [
     Table::Peer,
     Table::PeerAddress,
     Table::Network,
     Table::Backend,
     Table::Ring,
+    Table::Ports,
+    Table::Rule,
     // A port stays published while it moves from one entry to another.
     Table::Client,
     Table::Port,
@@ -91,12 +93,16 @@ mod tests {
             Table::Station,
             Table::Endpoint,
             Table::Interface,
+            Table::Policy,
+            Table::Identity,
             Table::Block,
             Table::Route,
             Table::PeerDevice,
             Table::PortRange,
             Table::Port,
             Table::Client,
+            Table::Rule,
+            Table::Ports,
             Table::Ring,
             Table::Backend,
             Table::Network,

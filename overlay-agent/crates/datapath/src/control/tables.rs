@@ -9,9 +9,10 @@ use std::{
 
 use ipnet::IpNet;
 use overlay_model::{
-    BackendEntry, BackendId, ClientKey, EndpointEntry, FIRST_LOCAL_NUMBER, InterfaceEntry,
-    NamespaceEntry, NetworkEntry, NodeEntry, PeerDevice, PeerEntry, PeerId, Place, PortEntry,
-    PortKey, PortPrefix, RangeEntry, RouteEntry, Slots, VipEntry, Vni,
+    BackendEntry, BackendId, ClientKey, EndpointEntry, FIRST_LOCAL_NUMBER, IdentityEntry,
+    InterfaceEntry, NamespaceEntry, NetworkEntry, NodeEntry, PeerDevice, PeerEntry, PeerId, Place,
+    PolicyEntry, PortEntry, PortKey, PortPrefix, PortsKey, RangeEntry, RouteEntry, RuleKey, Slots,
+    Target, VipEntry, Vni,
     switch::{ListenerKey, Station},
 };
 
@@ -34,6 +35,14 @@ define_tables! {
     Backend(BackendId, BackendEntry) in backends,
     /// The backends in the slots of the services' rings. An entry has several [`Slots`].
     Ring(u32, Slots) in slots,
+    /// The ports of the rules' sets.
+    Ports(PortsKey, ()) in rule_ports,
+    /// The set of ports that a list allows for a peer.
+    Rule(RuleKey, u64) in rules,
+    /// The names by which rules know each address.
+    Identity(Place, IdentityEntry) in identities,
+    /// The lists of each container that has any, by the host's end of its pair.
+    Policy(u32, PolicyEntry) in policies,
     /// The source addresses that each container may use, by the host's end of its pair.
     Interface(u32, InterfaceEntry) in interfaces,
     /// How each container is reached.
@@ -73,13 +82,31 @@ impl fmt::Display for Key {
             }
             Self::OwnRange(range) => range.fmt(f),
             Self::Network(vni) => write!(f, "vni {vni}"),
-            Self::Route(place) | Self::Endpoint(place) | Self::Vip(place) => {
+            Self::Route(place)
+            | Self::Endpoint(place)
+            | Self::Vip(place)
+            | Self::Identity(place) => {
                 write!(f, "{} in vni {}", place.address, place.vni)
             }
             Self::Block((vni, block)) => write!(f, "{block} in vni {vni}"),
             Self::Backend(BackendId(number)) => write!(f, "backend {number}"),
             Self::Ring(entry) => write!(f, "slots {entry}"),
-            Self::Interface(ifindex) => write!(f, "interface {ifindex}"),
+            Self::Ports(PortsKey {
+                set,
+                protocol,
+                port,
+                length,
+            }) => {
+                write!(
+                    f,
+                    "ports {port}/{length} (protocol {protocol}) of set {set:x}"
+                )
+            }
+            Self::Rule(RuleKey { list, target }) => match target {
+                Target::Name(name) => write!(f, "name {name:x} in list {list:x}"),
+                Target::Addresses(range) => write!(f, "{range} in list {list:x}"),
+            },
+            Self::Interface(ifindex) | Self::Policy(ifindex) => write!(f, "interface {ifindex}"),
             Self::Port(port) => port.fmt(f),
             Self::PortRange(PortPrefix {
                 address,
@@ -171,6 +198,16 @@ impl Tables {
         self.networks = Arc::clone(&other.networks);
         self.own_addresses = Arc::clone(&other.own_addresses);
         self.own_ranges = Arc::clone(&other.own_ranges);
+        self
+    }
+
+    /// The same tables with the policies of others.
+    #[must_use]
+    pub(super) fn with_policies_of(mut self, other: &Self) -> Self {
+        self.rule_ports = Arc::clone(&other.rule_ports);
+        self.rules = Arc::clone(&other.rules);
+        self.identities = Arc::clone(&other.identities);
+        self.policies = Arc::clone(&other.policies);
         self
     }
 

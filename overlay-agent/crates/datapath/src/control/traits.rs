@@ -27,10 +27,12 @@ pub enum Program {
     FromHost,
     /// Ingress of the host end of the pair to the DNS server's namespace.
     FromDns,
-    /// Egress of an underlay device, while anything is encrypted.
+    /// Egress of an Ethernet device of the host.
     ToUnderlay,
     /// Ingress of a device without Ethernet headers, such as a VPN's.
     FromLayer3,
+    /// Egress of the host end of an endpoint that has a policy.
+    ToContainer,
     /// Receipt by the driver of the underlay device, before the kernel makes a packet of it.
     XdpUnderlay,
     /// A system call of sockets, at the root of the cgroups.
@@ -48,7 +50,7 @@ pub enum Direction {
 
 impl Program {
     /// Every TC program of devices.
-    pub const OF_DEVICES: [Self; 7] = [
+    pub const OF_DEVICES: [Self; 8] = [
         Self::FromContainer,
         Self::FromUnderlay,
         Self::FromTunnel,
@@ -56,6 +58,7 @@ impl Program {
         Self::FromDns,
         Self::ToUnderlay,
         Self::FromLayer3,
+        Self::ToContainer,
     ];
 
     pub fn all() -> impl Iterator<Item = Self> {
@@ -73,7 +76,9 @@ impl Program {
             | Self::FromLayer3
             | Self::FromDns
             | Self::XdpUnderlay => Direction::Ingress,
-            Self::FromHost | Self::ToUnderlay | Self::Socket(_) => Direction::Egress,
+            Self::FromHost | Self::ToUnderlay | Self::ToContainer | Self::Socket(_) => {
+                Direction::Egress
+            }
         }
     }
 }
@@ -151,6 +156,7 @@ impl Hook {
             | Program::FromDns
             | Program::ToUnderlay
             | Program::FromLayer3
+            | Program::ToContainer
             | Program::XdpUnderlay => format!("interface {}", self.ifindex),
         }
     }

@@ -26,7 +26,7 @@ use tokio::time::timeout;
 use self::http::escaped;
 pub use self::objects::{
     Container, ContainerEndpoint, EngineConfig, EngineEvent, EngineNetwork, EngineNode,
-    EngineService, EngineTask, Listing, LocalNode, Unreadable,
+    EngineService, EngineTask, ListedContainer, Listing, LocalNode, Unreadable,
 };
 use super::NETWORK_OPTION;
 
@@ -139,6 +139,24 @@ impl Engine {
     pub async fn running(&self) -> Result<Vec<String>, EngineError> {
         let containers: Vec<Value> = self.get("/containers/json").await?;
         Ok(containers.iter().filter_map(replies::id).collect())
+    }
+
+    /// The containers that have a label, whether they run or not. Unlike an inspection, this does not wait for a container
+    /// that is starting.
+    pub async fn labelled(&self, label: &str) -> Result<Vec<ListedContainer>, EngineError> {
+        let filters = filters(&json!({"label": [label]}));
+        let listed: Vec<Value> = self
+            .get(&format!("/containers/json?all=1&{filters}"))
+            .await?;
+        let read = |found: &Value| ListedContainer {
+            id: replies::id(found).unwrap_or_default(),
+            value: found["Labels"][label]
+                .as_str()
+                .unwrap_or_default()
+                .to_owned(),
+            state: found["State"].as_str().unwrap_or_default().to_owned(),
+        };
+        Ok(listed.iter().map(read).collect())
     }
 
     /// The labels that containers inherit from an image.

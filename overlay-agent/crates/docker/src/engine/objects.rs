@@ -174,3 +174,13 @@ pub enum EngineEvent {
     /// A node of Docker's swarm has joined, changed or was removed.
     Nodes,
 }
+
+/// A container that was found by a label.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub struct ListedContainer {
+    pub id: String,
+    /// The label's.
+    pub value: String,
+    /// Such as `created` or `running`.
+    pub state: String,
+}

@@ -2,10 +2,34 @@
 
 use std::net::IpAddr;
 
-use overlay_model::{Attachment, Claim, MacAddress, ServiceId, TaskClaim, TaskState, Vni};
+use overlay_model::{
+    Attachment, Claim, MacAddress, ServiceId, TaskClaim, TaskState, Vni, policy::Origin,
+};
 use serde::{Deserialize, Serialize};
 
 use super::{ClaimError, wire};
+
+/// Begins an alias that stands for the [`Origin`]. Earlier releases read no further field, and relay it as a name that
+/// nobody asks for.
+const ORIGIN: char = ' ';
+
+fn origin_alias(origin: &Origin) -> Option<String> {
+    match origin {
+        Origin::Plain => None,
+        Origin::Pending => Some(ORIGIN.to_string()),
+        Origin::Compose { project, service } => Some(format!("{ORIGIN}{project} {service}")),
+    }
+}
+
+fn read_origin(alias: &str) -> Option<Origin> {
+    Some(match alias.strip_prefix(ORIGIN)?.split_once(' ') {
+        None => Origin::Pending,
+        Some((project, service)) => Origin::Compose {
+            project: project.to_owned(),
+            service: service.to_owned(),
+        },
+    })
+}
 
 /// Name, identifier and Ethernet address of an endpoint.
 #[derive(Debug, Eq, PartialEq, Serialize, Deserialize)]
@@ -45,10 +69,18 @@ impl<'a> Value<'a> {
 
     /// The claim that this value is part of.
     pub(super) fn into_claim(self, vni: Vni, address: IpAddr, index: u64) -> Claim {
+        let origin = self.aliases.last().and_then(|alias| read_origin(alias));
+        let count = self.aliases.len() - usize::from(origin.is_some());
         Claim {
             vni,
             address,
-            aliases: self.aliases.into_iter().map(str::to_owned).collect(),
+            aliases: self
+                .aliases
+                .into_iter()
+                .take(count)
+                .map(str::to_owned)
+                .collect(),
+            origin: origin.unwrap_or_default(),
             task: self.task.map(|(service, state)| TaskClaim {
                 service: ServiceId::from_random(service),
                 state,
@@ -71,11 +103,14 @@ impl<'a> Value<'a> {
 /// The value of a claim.
 pub(super) fn written(claim: &Claim) -> Result<Box<[u8]>, ClaimError> {
     let digits = bytes_of(&claim.endpoint);
+    let origin = origin_alias(&claim.origin);
+    // A container must not pose as a member of a project.
+    let aliases = claim.aliases.iter().filter(|it| !it.starts_with(ORIGIN));
     let bytes = wire::encoded(&Value {
         name: &claim.name,
         endpoint: Endpoint::new(&claim.endpoint, digits.as_deref()),
         mac: claim.mac.map(|mac| mac.0),
-        aliases: claim.aliases.iter().map(String::as_str).collect(),
+        aliases: aliases.chain(&origin).map(String::as_str).collect(),
         task: claim.task.map(|task| (task.service.bits(), task.state)),
     });
     if bytes.len() > wire::VALUE {
@@ -91,11 +126,12 @@ pub(super) fn written(claim: &Claim) -> Result<Box<[u8]>, ClaimError> {
 /// How many of an endpoint's aliases fit into its claims: name and aliases may take about 450 bytes together.
 pub fn announced_aliases(endpoint: &Attachment) -> usize {
     let digits = bytes_of(&endpoint.id);
+    let origin = origin_alias(&endpoint.policy.origin);
     let without = wire::encoded(&Value {
         name: &endpoint.name,
         endpoint: Endpoint::new(&endpoint.id, digits.as_deref()),
         mac: Some(endpoint.mac.0),
-        aliases: Vec::new(),
+        aliases: origin.as_deref().into_iter().collect(),
         task: Some((u128::MAX, TaskState::Running)),
     });
     // The number of aliases may take a second byte.
@@ -131,6 +167,7 @@ mod tests {
         Claim {
             aliases: Vec::new(),
             task: None,
+            origin: Origin::Plain,
             vni: 4096.try_into().unwrap(),
             address: "10.0.0.5".parse().unwrap(),
             name: name.to_owned(),
@@ -149,6 +186,27 @@ mod tests {
             let value = Value::read(&bytes).unwrap();
 
             assert_eq!(value.into_claim(claim.vni, claim.address, 7), claim);
+        }
+    }
+
+    #[test]
+    fn an_origin_is_read_again_and_no_alias_poses_as_one() {
+        let (project, service) = ("shop".to_owned(), "db".to_owned());
+        for origin in [
+            Origin::Plain,
+            Origin::Pending,
+            Origin::Compose { project, service },
+        ] {
+            let mut claim = claim("web", "");
+            (claim.origin, claim.aliases) = (origin, vec!["www".to_owned(), " bank db".to_owned()]);
+
+            let bytes = written(&claim).unwrap();
+            let read = Value::read(&bytes)
+                .unwrap()
+                .into_claim(claim.vni, claim.address, 7);
+
+            claim.aliases.pop();
+            assert_eq!(read, claim);
         }
     }
 

@@ -1,14 +1,12 @@
 //! Features of a device, as `ethtool -k` shows them (`include/uapi/linux/ethtool_netlink.h`, `genetlink.h`).
 
-use netlink_packet_core::{
-    DecodeError, NLA_F_NESTED, NetlinkPayload, NetlinkSerializable, parse_u16,
-};
+use netlink_packet_core::{DecodeError, parse_u16};
 use netlink_sys::protocols::NETLINK_GENERIC;
 
 use super::{
     Error, Socket,
     error::Failure,
-    message::{attributes, text},
+    message::{Encoded, attribute, attributes, find, nested, text},
 };
 
 /// The generic netlink controller, which knows the numbers of all families: its number, command and attributes.
@@ -17,16 +15,22 @@ const GET_FAMILY: u8 = 3;
 const FAMILY_ID: u16 = 1;
 const FAMILY_NAME: u16 = 2;
 
-/// `ETHTOOL_MSG_FEATURES_GET`, and the attributes of request and answer.
+/// Of both families.
+const VERSION: u8 = 1;
+
+/// `ETHTOOL_MSG_FEATURES_GET` and `_SET`, and the attributes of request and answer.
 const GET_FEATURES: u8 = 11;
+const SET_FEATURES: u8 = 12;
 const HEADER: u16 = 1;
 const DEVICE_INDEX: u16 = 1;
 const CHANGEABLE: u16 = 2;
+const WANTED: u16 = 3;
 const ACTIVE: u16 = 4;
 
 /// Attributes of a bit set, of its list of bits, and of each bit.
 const IS_LIST: u16 = 1;
 const MEMBERS: u16 = 3;
+const MEMBER: u16 = 1;
 const NAME: u16 = 2;
 const IS_SET: u16 = 3;
 
@@ -46,18 +50,7 @@ pub enum Feature {
 pub fn feature(ifindex: u32, name: &str) -> Result<Feature, Error> {
     let look = || -> Result<Feature, Failure> {
         let mut socket = Socket::open_for(NETLINK_GENERIC)?;
-        let question = Message {
-            family: CONTROLLER,
-            command: GET_FAMILY,
-            attributes: attribute(FAMILY_NAME, b"ethtool\0"),
-        };
-        let family = socket.find(question, 0, family)?;
-        let device = attribute(DEVICE_INDEX, &ifindex.to_ne_bytes());
-        let question = Message {
-            family: family.ok_or(DecodeError::from("ethtool netlink family not found"))?,
-            command: GET_FEATURES,
-            attributes: attribute(HEADER | NLA_F_NESTED, &device),
-        };
+        let question = request(&mut socket, GET_FEATURES, ifindex, &[])?;
         let found = socket.find(question, 0, |answer| decode(answer, name))?;
         Ok(found.unwrap_or(Feature::Absent))
     };
@@ -65,41 +58,39 @@ pub fn feature(ifindex: u32, name: &str) -> Result<Feature, Error> {
         .map_err(|failure| failure.during("query the features of", format!("interface {ifindex}")))
 }
 
-/// A request to a generic netlink family.
-struct Message {
-    family: u16,
+/// Asks a device to switch a feature off. It may stay on if its driver needs it.
+pub fn disable_feature(ifindex: u32, name: &str) -> Result<(), Error> {
+    let change = || -> Result<(), Failure> {
+        let mut socket = Socket::open_for(NETLINK_GENERIC)?;
+        let member = nested(
+            MEMBER,
+            &[attribute(NAME, &[name.as_bytes(), &[0]].concat())],
+        );
+        let wanted = nested(WANTED, &[nested(MEMBERS, &[member])]);
+        let message = request(&mut socket, SET_FEATURES, ifindex, &wanted)?;
+        socket.change(message, 0)
+    };
+    change().map_err(|failure| failure.during("disable", format!("{name} on interface {ifindex}")))
+}
+
+fn request(
+    socket: &mut Socket,
     command: u8,
-    attributes: Vec<u8>,
-}
-
-impl NetlinkSerializable for Message {
-    fn message_type(&self) -> u16 {
-        self.family
-    }
-
-    fn buffer_len(&self) -> usize {
-        GENERIC_HEADER + self.attributes.len()
-    }
-
-    fn serialize(&self, buffer: &mut [u8]) {
-        let (header, attributes) = buffer.split_at_mut(GENERIC_HEADER);
-        header.copy_from_slice(&[self.command, 1, 0, 0]);
-        attributes.copy_from_slice(&self.attributes);
-    }
-}
-
-impl From<Message> for NetlinkPayload<Message> {
-    fn from(message: Message) -> Self {
-        Self::InnerMessage(message)
-    }
-}
-
-fn attribute(kind: u16, value: &[u8]) -> Vec<u8> {
-    let length = (4 + value.len()) as u16;
-    let mut bytes = [length.to_ne_bytes(), kind.to_ne_bytes()].concat();
-    bytes.extend(value);
-    bytes.resize(bytes.len().next_multiple_of(4), 0);
-    bytes
+    ifindex: u32,
+    more: &[u8],
+) -> Result<Encoded, Failure> {
+    let question = Encoded {
+        kind: CONTROLLER,
+        header: [GET_FAMILY, VERSION, 0, 0],
+        attributes: attribute(FAMILY_NAME, b"ethtool\0"),
+    };
+    let family = socket.find(question, 0, family)?;
+    let device = nested(HEADER, &[attribute(DEVICE_INDEX, &ifindex.to_ne_bytes())]);
+    Ok(Encoded {
+        kind: family.ok_or(DecodeError::from("ethtool netlink family not found"))?,
+        header: [command, VERSION, 0, 0],
+        attributes: [&device, more].concat(),
+    })
 }
 
 fn family(answer: &[u8]) -> Result<u16, DecodeError> {
@@ -133,17 +124,6 @@ fn contains(set: &[u8], name: &str) -> Result<bool, DecodeError> {
         }
     }
     Ok(false)
-}
-
-/// The value of the first attribute of this kind behind a header of `header` bytes.
-fn find(payload: &[u8], header: usize, wanted: u16) -> Result<Option<&[u8]>, DecodeError> {
-    for attribute in attributes(payload, header) {
-        let (kind, value) = attribute?;
-        if kind == wanted {
-            return Ok(Some(value));
-        }
-    }
-    Ok(None)
 }
 
 #[cfg(test)]

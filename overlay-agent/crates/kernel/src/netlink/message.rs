@@ -6,8 +6,9 @@
 use std::net::IpAddr;
 
 use netlink_packet_core::{
-    DecodeError, NLA_HEADER_SIZE, NLM_F_ACK_TLVS, NLM_F_CAPPED, NLMSG_ERROR, NetlinkBuffer,
-    NetlinkHeader, NlasIterator, Parseable, parse_i32, parse_u32,
+    DecodeError, NLA_F_NESTED, NLA_HEADER_SIZE, NLM_F_ACK_TLVS, NLM_F_CAPPED, NLMSG_ERROR,
+    NetlinkBuffer, NetlinkHeader, NetlinkPayload, NetlinkSerializable, NlasIterator, Parseable,
+    parse_i32, parse_u32,
 };
 use netlink_packet_route::AddressFamily;
 use overlay_model::MacAddress;
@@ -111,6 +112,63 @@ pub(super) fn attributes(
             &attribute.into_inner()[NLA_HEADER_SIZE..end],
         ))
     })
+}
+
+/// The value of the first attribute of this kind behind a header of `header` bytes.
+pub(super) fn find(
+    payload: &[u8],
+    header: usize,
+    wanted: u16,
+) -> Result<Option<&[u8]>, DecodeError> {
+    for attribute in attributes(payload, header) {
+        let (kind, value) = attribute?;
+        if kind == wanted {
+            return Ok(Some(value));
+        }
+    }
+    Ok(None)
+}
+
+/// A request of generic netlink or netfilter, for which there are no typed messages.
+#[derive(Clone)]
+pub(super) struct Encoded {
+    pub(super) kind: u16,
+    pub(super) header: [u8; 4],
+    pub(super) attributes: Vec<u8>,
+}
+
+impl NetlinkSerializable for Encoded {
+    fn message_type(&self) -> u16 {
+        self.kind
+    }
+
+    fn buffer_len(&self) -> usize {
+        self.header.len() + self.attributes.len()
+    }
+
+    fn serialize(&self, buffer: &mut [u8]) {
+        let (header, attributes) = buffer.split_at_mut(self.header.len());
+        header.copy_from_slice(&self.header);
+        attributes.copy_from_slice(&self.attributes);
+    }
+}
+
+impl From<Encoded> for NetlinkPayload<Encoded> {
+    fn from(message: Encoded) -> Self {
+        Self::InnerMessage(message)
+    }
+}
+
+pub(super) fn attribute(kind: u16, value: &[u8]) -> Vec<u8> {
+    let length = (NLA_HEADER_SIZE + value.len()) as u16;
+    let mut bytes = [length.to_ne_bytes(), kind.to_ne_bytes()].concat();
+    bytes.extend(value);
+    bytes.resize(bytes.len().next_multiple_of(4), 0);
+    bytes
+}
+
+pub(super) fn nested(kind: u16, attributes: &[Vec<u8>]) -> Vec<u8> {
+    attribute(kind | NLA_F_NESTED, &attributes.concat())
 }
 
 /// A string with or without its terminator. The kernel does not promise UTF-8.

@@ -19,6 +19,7 @@
 //! Not here: what should exist, and loading and attaching programs.
 
 mod address;
+mod conntrack;
 mod error;
 mod features;
 mod firewall;
@@ -42,8 +43,9 @@ mod watch;
 
 pub use self::{
     address::InterfaceAddress,
+    conntrack::{Conntrack, TcpConnection, TcpPhase, Tracked},
     error::Error,
-    features::{Feature, feature},
+    features::{Feature, disable_feature, feature},
     firewall::TableWatcher,
     interfaces::Interface,
     link::{Link, LinkFlags, LinkStatistics, OperationalState},

@@ -13,6 +13,7 @@ use super::{Error, Kernel, Policy, PolicyAction, PolicyKey, StateId, StateInfo, 
 pub(crate) struct FakeKernel {
     pub(crate) states: BTreeMap<StateId, StateInfo>,
     pub(crate) policies: BTreeMap<PolicyKey, PolicyAction>,
+    pub(crate) packets: BTreeMap<StateId, u64>,
     /// All keys of states, each with whether it encrypts.
     pub(crate) used: BTreeSet<(bool, Vec<u8>)>,
     /// How many states were added with a key that had been used before.
@@ -41,14 +42,20 @@ impl Kernel for FakeKernel {
         let row = StateInfo {
             source: spec.source,
             mark: spec.mark,
+            udp: spec.udp,
         };
         self.states.insert(spec.id, row);
         Ok(())
     }
 
-    fn mark(&mut self, spec: &StateSpec) -> Result<(), Error> {
-        let row = self.states.get_mut(&spec.id);
-        row.expect("only what is there is marked").mark = spec.mark;
+    fn packets(&mut self) -> Result<BTreeMap<StateId, u64>, Error> {
+        Ok(self.packets.clone())
+    }
+
+    fn update(&mut self, spec: &StateSpec) -> Result<(), Error> {
+        let row = self.states.get_mut(&spec.id).expect("the state exists");
+        assert_eq!(row.udp.is_some(), spec.udp.is_some());
+        (row.mark, row.udp) = (spec.mark, spec.udp);
         Ok(())
     }
 

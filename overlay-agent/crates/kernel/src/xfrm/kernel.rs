@@ -29,6 +29,8 @@ pub struct StateSpec {
     pub source: IpAddr,
     /// The mark of decrypted packets; `None` for an outbound state.
     pub mark: Option<u32>,
+    /// The ports, if ESP travels in UDP.
+    pub udp: Option<UdpPorts>,
     pub material: KeyMaterial,
 }
 
@@ -39,6 +41,14 @@ pub struct StateInfo {
     pub source: IpAddr,
     /// The mark of decrypted packets.
     pub mark: Option<u32>,
+    pub udp: Option<UdpPorts>,
+}
+
+/// The ports of ESP in UDP, as this host sees them.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub struct UdpPorts {
+    pub source: u16,
+    pub destination: u16,
 }
 
 /// The selector of a policy: marked packets of the data path, to one node or to any.
@@ -73,8 +83,11 @@ pub trait Kernel {
     /// Adds a state. Fails if one with the same identity exists, also if it is not ours.
     fn add(&mut self, spec: &StateSpec) -> Result<(), Error>;
 
-    /// Changes the mark of a state.
-    fn mark(&mut self, spec: &StateSpec) -> Result<(), Error>;
+    /// How many packets each state has encrypted or decrypted.
+    fn packets(&mut self) -> Result<BTreeMap<StateId, u64>, Error>;
+
+    /// Changes the mark and the ports of a state. It cannot begin or cease to have ports.
+    fn update(&mut self, spec: &StateSpec) -> Result<(), Error>;
 
     /// Removes a state; does nothing if there is none.
     fn remove(&mut self, id: StateId) -> Result<(), Error>;

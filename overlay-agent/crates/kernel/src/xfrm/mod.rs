@@ -16,19 +16,24 @@ mod netlink;
 mod probe;
 mod reconcile;
 mod schedule;
+mod transport;
+mod udp;
 
 pub use controller::{
-    EncryptionPeers, Identity, XfrmController, XfrmControllerError, XfrmStatus, clear,
+    EncryptionPeers, Identity, Obstacle, Outgoing, XfrmController, XfrmControllerError, XfrmStatus,
+    clear,
 };
 pub use error::Error;
 pub use host::{HostPolicies, Treatment};
 pub use kernel::{
-    Direction, Kernel, Policy, PolicyAction, PolicyKey, StateId, StateInfo, StateSpec,
+    Direction, Kernel, Policy, PolicyAction, PolicyKey, StateId, StateInfo, StateSpec, UdpPorts,
 };
 pub use key_exchange::{Inputs, KeyExchange, SavedExchange};
 pub use message::{KeyMessage, SequenceNumber};
-pub use monitor::Monitor;
+pub use monitor::{Monitor, PortMonitor};
 pub use netlink::XfrmSocket;
 pub use probe::probe;
 pub use reconcile::{Drift, InstalledState, Peer, ReconcileContext, reconcile};
 pub use schedule::{Epoch, KeyId, KeyMaterial, Schedule};
+pub use transport::{ESP_PORT, SavedTransport, Transport, TransportMessage};
+pub use udp::{open_esp_port, send_probe, udp_destinations};

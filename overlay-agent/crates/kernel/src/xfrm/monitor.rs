@@ -1,15 +1,18 @@
 //! Notifications of changes to the kernel's xfrm.
 
-use std::io;
+use std::{io, net};
 
-use netlink_packet_xfrm::constants::{XFRMNLGRP_POLICY, XFRMNLGRP_SA};
+use netlink_packet_xfrm::constants::{XFRMNLGRP_MAPPING, XFRMNLGRP_POLICY, XFRMNLGRP_SA};
 use netlink_sys::{
     AsyncSocket as _, AsyncSocketExt as _, SocketAddr, TokioSocket, protocols::NETLINK_XFRM,
 };
 use nix::libc;
 use zeroize::Zeroizing;
 
-use super::Error;
+use super::{
+    Error,
+    netlink::{HEADER_LENGTH, decode_mapping},
+};
 
 /// Holds every notification of interest; longer ones are truncated.
 const DATAGRAM_LENGTH: usize = 32 << 10;
@@ -57,12 +60,39 @@ impl Monitor {
     /// Waits for the next change. Loses nothing if it is cancelled.
     pub async fn changed(&mut self) -> Result<(), Error> {
         // Notifications contain keys too.
-        let mut buffer = Zeroizing::new(vec![0; DATAGRAM_LENGTH]);
-        match self.socket.recv(&mut &mut buffer[..]).await {
+        self.receive(&mut Zeroizing::new(vec![0; DATAGRAM_LENGTH]))
+            .await
+    }
+
+    async fn receive(&mut self, mut buffer: &mut [u8]) -> Result<(), Error> {
+        match self.socket.recv(&mut buffer).await {
             Ok(()) => Ok(()),
             Err(error) if error.raw_os_error() == Some(libc::ENOBUFS) => Ok(()),
             Err(error) if error.kind() == io::ErrorKind::Interrupted => Ok(()),
             Err(error) => Err(failed(error)),
+        }
+    }
+}
+
+/// Reports the ports that address translation gives to the peers' ESP in UDP.
+#[derive(Debug)]
+pub struct PortMonitor(Monitor);
+
+impl PortMonitor {
+    /// # Panics
+    /// Outside of a tokio runtime.
+    pub fn open() -> Result<Self, Error> {
+        Monitor::of(&[XFRMNLGRP_MAPPING]).map(Self)
+    }
+
+    /// Waits for an authentic packet from another port than its state has. May be cancelled.
+    pub async fn next(&mut self) -> Result<net::SocketAddr, Error> {
+        loop {
+            let mut buffer = [0; 256];
+            self.0.receive(&mut buffer).await?;
+            if let Some(source) = decode_mapping(&buffer[HEADER_LENGTH..]) {
+                return Ok(source);
+            }
         }
     }
 }

@@ -17,6 +17,7 @@ pub fn probe() -> Result<(), Error> {
         },
         source: IpAddr::V4(Ipv4Addr::LOCALHOST),
         mark: Some(1),
+        udp: None,
         material: KeyMaterial {
             key: Zeroizing::new(rand::random()),
             spi,

@@ -11,7 +11,7 @@ use overlay_model::NodeId;
 
 use super::{
     Direction, Error, Kernel, KeyExchange, KeyId, PolicyAction, PolicyKey, Schedule, StateId,
-    StateInfo, StateSpec,
+    StateInfo, StateSpec, Transport,
 };
 
 /// A peer on the underlay.
@@ -32,6 +32,8 @@ pub struct ReconcileContext<'a> {
     pub port: u16,
     /// Our part of packet marks.
     pub mark: u32,
+    /// Whether this node needs ESP in UDP.
+    pub needs_udp: bool,
     /// Whether marked packets without a state must be blocked.
     pub guards: bool,
     /// Derives the keys.
@@ -130,7 +132,9 @@ pub fn reconcile(
             continue;
         };
         for (direction, key_id) in exchange.key_ids() {
-            let Some(spec) = context.state_spec(*node, *peer, direction, key_id) else {
+            let Some(spec) =
+                context.state_spec((*node, *peer), &exchange.transport, direction, key_id)
+            else {
                 exchange.lost(direction, key_id, context.now);
                 continue;
             };
@@ -146,8 +150,9 @@ pub fn reconcile(
             }
         }
         let current = exchange.current();
-        let spec =
-            current.and_then(|key_id| context.state_spec(*node, *peer, Direction::Out, key_id));
+        let spec = current.and_then(|key_id| {
+            context.state_spec((*node, *peer), &exchange.transport, Direction::Out, key_id)
+        });
         if let Some(spec) = spec {
             let key = context.policy_key(peer.address.is_ipv6(), Some(peer.address));
             put_policy(kernel, installed, key, PolicyAction::Encrypt(spec.id.spi))?;
@@ -182,7 +187,7 @@ fn remove_others(
     Ok(())
 }
 
-/// Adds or marks a state; returns whether the kernel has it now.
+/// Adds or updates a state; returns whether the kernel has it now.
 fn install(
     kernel: &mut impl Kernel,
     installed: &mut InstalledState,
@@ -193,6 +198,7 @@ fn install(
     let row = StateInfo {
         source: spec.source,
         mark: spec.mark,
+        udp: spec.udp,
     };
     let is_unmarked = direction == Direction::In && spec.mark.is_none();
     if exchange.is_pending(direction, key_id) {
@@ -208,10 +214,11 @@ fn install(
         None => Ok(false),
         // The sender has another address now, and the kernel cannot change that of a state.
         Some(present) if present.source != spec.source => Ok(false),
+        Some(present) if present.udp.is_some() != spec.udp.is_some() => Ok(false),
         // After a start the peer's number is not known yet: the present mark is right.
         Some(present) if is_unmarked || *present == row => Ok(true),
         Some(_) => {
-            kernel.mark(spec)?;
+            kernel.update(spec)?;
             installed.states.insert(spec.id, row);
             Ok(true)
         }
@@ -244,8 +251,8 @@ impl ReconcileContext<'_> {
     /// The state of a key; `None` if its generation has been dropped.
     fn state_spec(
         &self,
-        node: NodeId,
-        peer: Peer,
+        (node, peer): (NodeId, Peer),
+        transport: &Transport,
         direction: Direction,
         key_id: KeyId,
     ) -> Option<StateSpec> {
@@ -265,6 +272,7 @@ impl ReconcileContext<'_> {
             },
             source: sender.1,
             mark,
+            udp: transport.ports(self.needs_udp, direction),
             material,
         })
     }

@@ -64,6 +64,11 @@ pub(super) fn families(stats: &Stats) -> Vec<Family> {
             "Service flows evicted because the flow table was full",
             stats.flows_evicted,
         ),
+        Family::single(
+            "overlay_conntrack_drops_total",
+            "Packets dropped by the host's connection tracking because it had no free source port or its table was full",
+            stats.conntrack_drops,
+        ),
     ];
     if let Some(names) = &stats.names {
         families.extend(dns(names));

@@ -106,6 +106,7 @@ fn stats() -> Stats {
             event("managers/tcp", "too-slow", 5),
         ],
         flows_evicted: 0,
+        conntrack_drops: 0,
     }
 }
 

@@ -103,6 +103,7 @@ impl FakeOwner {
             }
             Command::Reroute(moved) => self.moved.extend(moved),
             Command::Balance(changes) => self.balanced.extend(changes),
+            Command::Identify(_) => {}
             Command::ForgetInherited => self.has_forgotten_inherited = true,
             Command::Isolate(place, reason, answer) => {
                 let found = self.directory.at(place).cloned();
@@ -351,6 +352,7 @@ async fn an_address_in_use_is_rejected_and_its_endpoint_named() {
     let world = World::new(view(5), &[]);
     let _permit = world.handle.admit("blue", None).await.unwrap();
     let web = Claim {
+        origin: overlay_model::policy::Origin::Plain,
         aliases: Vec::new(),
         task: None,
         vni: blue(),
@@ -383,6 +385,7 @@ async fn one_claim_is_one_change() {
     world.run_until_idle().await;
     let plans = world.owner.lock().plans.len();
     let claim = |address: &str| Claim {
+        origin: overlay_model::policy::Origin::Plain,
         aliases: Vec::new(),
         task: None,
         vni: blue(),

@@ -29,6 +29,7 @@ async fn an_address_that_the_managers_have_lost_is_requested_again() {
 async fn an_address_that_another_node_has_is_left_to_the_gossip() {
     let world = World::new(view(5), &[attachment(1)]);
     let claim = Claim {
+        origin: overlay_model::policy::Origin::Plain,
         vni: blue(),
         address: ip("10.1.0.2"),
         name: "other".to_owned(),

@@ -91,6 +91,7 @@ fn a_detached_endpoint_asks_no_more() {
 fn what_is_claimed_has_names_until_it_is_withdrawn() {
     let names = Names::default();
     let claim = Claim {
+        origin: overlay_model::policy::Origin::Plain,
         vni: vni(4096),
         address: ip("10.1.0.2"),
         name: "box".to_owned(),

@@ -1,7 +1,7 @@
 //! `ENDPOINT`: how each container of this node is reached. Its key, an address in a network, is also that of others.
 
 use overlay_common::endpoint::{
-    ENDPOINT_BALANCED, ENDPOINT_CAPTURED, ENDPOINT_ENCRYPTED, ENDPOINT_UNCHECKED, Endpoint,
+    ENDPOINT_BALANCED, ENDPOINT_ENCRYPTED, ENDPOINT_PASSES_HOST_END, ENDPOINT_UNCHECKED, Endpoint,
     EndpointKey,
 };
 use overlay_model::{EndpointEntry, MacAddress, Place, Vni};
@@ -35,7 +35,7 @@ impl Codec for EndpointEntry {
             flags: flag(self.balanced, ENDPOINT_BALANCED)
                 | flag(self.is_encrypted, ENDPOINT_ENCRYPTED)
                 | flag(self.is_unchecked, ENDPOINT_UNCHECKED)
-                | flag(self.is_captured, ENDPOINT_CAPTURED),
+                | flag(self.passes_host_end, ENDPOINT_PASSES_HOST_END),
         }
     }
 
@@ -47,7 +47,7 @@ impl Codec for EndpointEntry {
             balanced: value.flags & ENDPOINT_BALANCED != 0,
             is_encrypted: value.flags & ENDPOINT_ENCRYPTED != 0,
             is_unchecked: value.flags & ENDPOINT_UNCHECKED != 0,
-            is_captured: value.flags & ENDPOINT_CAPTURED != 0,
+            passes_host_end: value.flags & ENDPOINT_PASSES_HOST_END != 0,
         })
     }
 }

@@ -1,6 +1,8 @@
 //! `INTERFACE`: the source addresses that each container of this node may use.
 
-use overlay_common::interface::{INTERFACE_ENCRYPTED, INTERFACE_UNCHECKED, Interface};
+use overlay_common::interface::{
+    INTERFACE_ENCRYPTED, INTERFACE_POLICY, INTERFACE_SHORTCUT, INTERFACE_UNCHECKED, Interface,
+};
 use overlay_model::{InterfaceEntry, MacAddress, Vni};
 
 use super::{Codec, flag};
@@ -17,7 +19,9 @@ impl Codec for InterfaceEntry {
             transit_ipv6: self.transit_ipv6.encode(),
             mac: self.mac.0,
             flags: flag(self.is_encrypted, INTERFACE_ENCRYPTED)
-                | flag(self.is_unchecked, INTERFACE_UNCHECKED),
+                | flag(self.is_unchecked, INTERFACE_UNCHECKED)
+                | flag(self.has_policy, INTERFACE_POLICY)
+                | flag(self.has_shortcut, INTERFACE_SHORTCUT),
             _reserved: [0; 4],
         }
     }
@@ -32,6 +36,8 @@ impl Codec for InterfaceEntry {
             transit_ipv6: Codec::decode(value.transit_ipv6)?,
             is_encrypted: value.flags & INTERFACE_ENCRYPTED != 0,
             is_unchecked: value.flags & INTERFACE_UNCHECKED != 0,
+            has_policy: value.flags & INTERFACE_POLICY != 0,
+            has_shortcut: value.flags & INTERFACE_SHORTCUT != 0,
         })
     }
 }

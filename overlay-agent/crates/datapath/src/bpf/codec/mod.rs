@@ -6,6 +6,7 @@ mod interface;
 mod network;
 mod node;
 mod peer;
+mod policy;
 mod route;
 mod service;
 mod socket;

@@ -1,6 +1,9 @@
 //! `PEER` and `ARRIVAL`: how each peer is reached, and on which devices its packets are accepted.
 
-use overlay_common::peer::{ENCAP_DEVICE, ENCAP_NATIVE, Peer, PeerDeviceKey};
+use overlay_common::{
+    encryption::UDP_OVERHEAD,
+    peer::{ENCAP_DEVICE, ENCAP_NATIVE, Peer, PeerDeviceKey},
+};
 use overlay_model::{Encap, PeerDevice, PeerEntry};
 
 use super::Codec;
@@ -20,7 +23,7 @@ impl Codec for PeerEntry {
                 Encap::Device => ENCAP_DEVICE,
                 Encap::Auto => 0,
             },
-            _reserved: 0,
+            before_esp: if self.is_esp_in_udp { UDP_OVERHEAD } else { 0 },
         }
     }
 
@@ -37,6 +40,7 @@ impl Codec for PeerEntry {
                 ENCAP_DEVICE => Encap::Device,
                 _ => Encap::Auto,
             },
+            is_esp_in_udp: value.before_esp != 0,
         })
     }
 }

@@ -63,8 +63,9 @@ proptest! {
         ifindex: u32,
         mtu: u32,
         encap in prop_oneof![Just(Encap::Native), Just(Encap::Device)],
+        is_esp_in_udp: bool,
     ) {
-        survives(PeerEntry { local, remote, next_hop, ifindex, mtu, encap })?;
+        survives(PeerEntry { local, remote, next_hop, ifindex, mtu, encap, is_esp_in_udp })?;
     }
 
     #[test]
@@ -109,6 +110,8 @@ proptest! {
         transit_ipv6 in prop::option::of(address()),
         is_encrypted: bool,
         is_unchecked: bool,
+        has_policy: bool,
+        has_shortcut: bool,
     ) {
         survives(InterfaceEntry {
             vni,
@@ -119,6 +122,8 @@ proptest! {
             transit_ipv6,
             is_encrypted,
             is_unchecked,
+            has_policy,
+            has_shortcut,
         })?;
     }
 
@@ -127,9 +132,9 @@ proptest! {
         ifindex: u32,
         mtu: u32,
         mac in mac(),
-        (balanced, is_encrypted, is_unchecked, is_captured) in any::<(bool, bool, bool, bool)>(),
+        (balanced, is_encrypted, is_unchecked, passes_host_end) in any::<(bool, bool, bool, bool)>(),
     ) {
-        survives(EndpointEntry { ifindex, mac, mtu, balanced, is_encrypted, is_unchecked, is_captured })?;
+        survives(EndpointEntry { ifindex, mac, mtu, balanced, is_encrypted, is_unchecked, passes_host_end })?;
     }
 
     #[test]

@@ -8,7 +8,10 @@ use std::{
     path::Path,
 };
 
-use aya::maps::{self, MapData, MapError};
+use aya::{
+    Pod,
+    maps::{self, MapData, MapError},
+};
 use nix::{
     libc,
     time::{ClockId, clock_gettime},
@@ -31,9 +34,15 @@ const UDP_LITE: u8 = 136;
 
 /// For how many seconds a flow is kept while it is idle.
 fn lifetime(timeouts: &FlowTimeouts, key: &FlowKey, flow: &Flow) -> u64 {
-    let timeout = match (key.scope >> 24) as u8 {
-        TCP if matches!(flow.state, STATE_CLOSING | STATE_NEW) => timeouts.tcp_closing,
-        TCP => timeouts.tcp,
+    let is_open = !matches!(flow.state, STATE_CLOSING | STATE_NEW);
+    timeout(timeouts, (key.scope >> 24) as u8, is_open)
+}
+
+/// The same by protocol. Of TCP, `is_open` says that it is neither new nor closing.
+pub(super) fn timeout(timeouts: &FlowTimeouts, protocol: u8, is_open: bool) -> u64 {
+    let timeout = match protocol {
+        TCP if is_open => timeouts.tcp,
+        TCP => timeouts.tcp_closing,
         UDP | UDP_LITE => timeouts.udp,
         SCTP | DCCP => timeouts.sctp,
         _ => timeouts.other,
@@ -227,7 +236,7 @@ fn age(flow: &Flow, now: u32) -> u64 {
 }
 
 /// Seconds of the clock that the programs read.
-fn now() -> Result<u32, Error> {
+pub(super) fn now() -> Result<u32, Error> {
     let time = clock_gettime(ClockId::CLOCK_MONOTONIC)
         .map_err(|errno| FileError::of("read", Path::new("CLOCK_MONOTONIC"))(errno.into()))?;
     Ok(u32::try_from(time.tv_sec()).unwrap_or(u32::MAX))
@@ -235,10 +244,10 @@ fn now() -> Result<u32, Error> {
 
 /// Visits every entry. The programs write meanwhile: an entry may be missed until the next time. If they remove the
 /// entry that was visited last, the kernel begins again at the first one.
-fn visit(
-    table: &Entries,
+pub(super) fn visit<K: Pod, V: Pod>(
+    table: &maps::HashMap<MapData, K, V>,
     name: &'static str,
-    mut look: impl FnMut(&FlowKey, &Flow),
+    mut look: impl FnMut(&K, &V),
 ) -> Result<(), Error> {
     for key in table.keys() {
         let key = key.map_err(failed("list", name))?;
@@ -249,7 +258,11 @@ fn visit(
     Ok(())
 }
 
-fn get(table: &Entries, name: &'static str, key: &FlowKey) -> Result<Option<Flow>, Error> {
+pub(super) fn get<K: Pod, V: Pod>(
+    table: &maps::HashMap<MapData, K, V>,
+    name: &'static str,
+    key: &K,
+) -> Result<Option<V>, Error> {
     match table.get(key, 0) {
         Ok(flow) => Ok(Some(flow)),
         Err(MapError::KeyNotFound) => Ok(None),
@@ -258,7 +271,11 @@ fn get(table: &Entries, name: &'static str, key: &FlowKey) -> Result<Option<Flow
 }
 
 /// Whether there was such an entry.
-fn remove(table: &mut Entries, name: &'static str, key: &FlowKey) -> Result<bool, Error> {
+pub(super) fn remove<K: Pod, V: Pod>(
+    table: &mut maps::HashMap<MapData, K, V>,
+    name: &'static str,
+    key: &K,
+) -> Result<bool, Error> {
     match table.remove(key) {
         Ok(()) => Ok(true),
         Err(MapError::KeyNotFound) => Ok(false),
@@ -267,7 +284,7 @@ fn remove(table: &mut Entries, name: &'static str, key: &FlowKey) -> Result<bool
     }
 }
 
-fn failed(operation: &'static str, map: &'static str) -> impl FnOnce(MapError) -> Error {
+pub(super) fn failed(operation: &'static str, map: &'static str) -> impl FnOnce(MapError) -> Error {
     move |source| Error::Map {
         operation,
         map,

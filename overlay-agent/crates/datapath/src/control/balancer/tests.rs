@@ -330,6 +330,7 @@ fn tasks_of_other_nodes_are_kept_after_a_restart_until_they_are_announced() {
 fn with_peers(tables: Tables) -> Tables {
     let row = |(remote, id)| {
         let entry = overlay_model::PeerEntry {
+            is_esp_in_udp: false,
             local: ip("192.0.2.100"),
             remote,
             next_hop: None,

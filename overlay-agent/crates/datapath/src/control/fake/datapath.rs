@@ -64,6 +64,10 @@ impl State {
                 | Row::Backend(..)
                 | Row::Namespace(..)
                 | Row::Listener(..)
+                | Row::Ports(..)
+                | Row::Rule(..)
+                | Row::Identity(..)
+                | Row::Policy(..)
                 | Row::Node(..) => return false,
                 Row::Ring(_, slots) => {
                     let is_there = |number: &u32| {

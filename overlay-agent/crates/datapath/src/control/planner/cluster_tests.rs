@@ -42,6 +42,7 @@ fn lease(network: u32, block: &str, node: u8, index: u64) -> Lease {
 
 fn claim(address: &str, mac: Option<MacAddress>, index: u64) -> Claim {
     Claim {
+        origin: overlay_model::policy::Origin::Plain,
         aliases: Vec::new(),
         task: None,
         vni: vni(0),

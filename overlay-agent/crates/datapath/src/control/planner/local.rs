@@ -27,6 +27,8 @@ pub fn interface_row(attachment: &Attachment, pools: TransitPools) -> Row {
         transit_ipv6: ipv6.and_then(transit),
         is_unchecked: attachment.is_unchecked,
         is_encrypted: attachment.encrypted,
+        has_policy: false,
+        has_shortcut: false,
     };
     Row::Interface(attachment.host_ifindex, entry)
 }
@@ -39,7 +41,7 @@ pub fn endpoint_rows(attachment: &Attachment) -> impl Iterator<Item = Row> + '_ 
         mtu: attachment.mtu,
         balanced: false,
         is_unchecked: attachment.is_unchecked,
-        is_captured: false,
+        passes_host_end: false,
         is_encrypted: attachment.encrypted,
     };
     attachment.addresses().map(move |address| {

@@ -55,9 +55,9 @@ impl<'a> Facts<'a> {
 
     /// The largest packet that the underlay can carry inside encrypted networks, or inside the others, bytes.
     pub fn inner_mtu(self, is_encrypted: bool) -> u32 {
-        let inner = |address: IpAddr, mtu: u32| {
+        let inner = |address: IpAddr, mtu: u32, is_in_udp: bool| {
             let mtu = if is_encrypted {
-                within_esp(address, mtu)
+                within_esp(address, mtu, is_in_udp)
             } else {
                 mtu
             };
@@ -65,11 +65,11 @@ impl<'a> Facts<'a> {
         };
         let underlay_routes = self.peers().filter_map(|(_, node)| {
             let way = self.underlay_routes.get(&node.address)?;
-            Some(inner(node.address, way.mtu))
+            Some(inner(node.address, way.mtu, way.is_esp_in_udp))
         });
         underlay_routes.min().unwrap_or_else(|| {
             let outer = self.own_device.map_or(USUAL_MTU, |device| device.mtu);
-            inner(self.desired.this, outer)
+            inner(self.desired.this, outer, false)
         })
     }
 }
@@ -110,6 +110,7 @@ fn peers(facts: Facts<'_>) -> BTreeMap<PeerId, PeerEntry> {
             ifindex: way.map_or(0, |way| way.ifindex),
             mtu: way.map_or(fallback_mtu, |way| way.mtu),
             encap: encap(facts.encap, way),
+            is_esp_in_udp: way.is_some_and(|way| way.is_esp_in_udp),
         };
         (id, entry)
     };
@@ -223,6 +224,17 @@ pub fn guard_hooks(facts: Facts<'_>) -> BTreeSet<Hook> {
     on_underlay(facts, Program::ToUnderlay)
 }
 
+/// Where containers' packets for the outside may leave.
+pub fn outside_hooks(facts: Facts<'_>) -> impl Iterator<Item = Hook> {
+    let devices = facts.client_devices.iter();
+    devices
+        .filter(|(_, is_ethernet)| **is_ethernet)
+        .map(|(ifindex, _)| Hook {
+            program: Program::ToUnderlay,
+            ifindex: *ifindex,
+        })
+}
+
 /// The XDP program for clients of published ports, at the device that has this node's address. On a virtual device
 /// only if that is requested: a veth with XDP takes no aggregates.
 pub fn xdp_hook(facts: Facts<'_>, mode: Xdp) -> Option<Hook> {
@@ -264,13 +276,14 @@ fn encap(requested: Encap, way: Option<&UnderlayRoute>) -> Encap {
 
 /// The largest packet to this underlay address that ESP in transport mode makes one of at most `mtu` bytes: it adds
 /// SPI and sequence number, an initialisation vector, padding to four bytes, two bytes about it, and a check value
-/// (RFC 4303; RFC 4106).
-pub fn within_esp(address: IpAddr, mtu: u32) -> u32 {
+/// (RFC 4303; RFC 4106), and perhaps a UDP header (RFC 3948).
+pub fn within_esp(address: IpAddr, mtu: u32, is_in_udp: bool) -> u32 {
+    let udp = if is_in_udp { 8 } else { 0 };
     let header = match address {
         IpAddr::V4(_) => 20,
         IpAddr::V6(_) => 40,
     };
-    let encrypted = mtu.saturating_sub(header + 8 + 8 + 16) & !3;
+    let encrypted = mtu.saturating_sub(header + udp + 8 + 8 + 16) & !3;
     match encrypted.checked_sub(2) {
         Some(payload) => header + payload,
         None => 0,

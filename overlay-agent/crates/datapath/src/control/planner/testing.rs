@@ -90,6 +90,7 @@ pub fn port(mode: PublishMode) -> PublishedPort {
 /// A container `c` at an address, as a node announces it.
 pub fn claim(vni: Vni, address: IpAddr, task: Option<(ServiceId, TaskState)>) -> Claim {
     Claim {
+        origin: overlay_model::policy::Origin::Plain,
         vni,
         address,
         name: "c".to_owned(),

@@ -1,8 +1,8 @@
 //! Leads packets through the host ends at which somebody captures. Usually they are put straight into the container.
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::collections::BTreeSet;
 
-use super::{Datapath, OperationError, Plumbing, Reconciler, Tables, Underlay};
+use super::{Datapath, OperationError, Plumbing, Reconciler, Underlay};
 
 /// Where processes of the host capture packets.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
@@ -15,12 +15,6 @@ pub struct Captures {
 impl Captures {
     pub(super) fn include(&self, ifindex: u32) -> bool {
         self.everywhere || self.devices.contains(&ifindex)
-    }
-
-    pub(super) fn mark(&self, tables: &mut Tables) {
-        for entry in Arc::make_mut(&mut tables.endpoints).values_mut() {
-            entry.is_captured = self.include(entry.ifindex);
-        }
     }
 }
 

@@ -8,7 +8,7 @@ use std::{
 
 use overlay_model::{Attachment, Desired, Exact, Place};
 
-use super::{Change, Datapath, OperationError, Plumbing, Reconciler, Underlay, planner};
+use super::{Change, Datapath, OperationError, Plumbing, Reconciler, Underlay, planner, policies};
 use crate::control::{Key, Row, order::rank};
 
 impl<D: Datapath, U: Underlay, P: Plumbing> Reconciler<D, U, P> {
@@ -22,8 +22,14 @@ impl<D: Datapath, U: Underlay, P: Plumbing> Reconciler<D, U, P> {
     ) -> Result<usize, OperationError> {
         let has_same_nodes =
             self.desired.this == desired.this && addresses(&self.desired) == addresses(&desired);
+        let changed = policies::changed_networks(&self.desired, &desired);
         self.desired = desired;
         self.exact = exact;
+        if self.applied.is_some() && !changed.is_empty() {
+            let there = attachments.clone().into_iter();
+            let there: Vec<&Attachment> = there.filter(|it| changed.contains(&it.vni)).collect();
+            self.update_policies(there)?;
+        }
         let Some(actual) = self.applied.take() else {
             return self.sync(attachments);
         };

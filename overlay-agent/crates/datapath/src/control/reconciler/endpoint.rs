@@ -41,7 +41,9 @@ impl<D: Datapath, U: Underlay, P: Plumbing> Reconciler<D, U, P> {
 
     fn connect(&mut self, attachment: &Attachment) -> Result<(), OperationError> {
         self.reserve(&published_keys(attachment))?;
-        self.put(planner::interface_row(attachment, self.pools))?;
+        self.plan_policy(attachment);
+        self.write_policies([])?;
+        self.put(self.with_way(planner::interface_row(attachment, self.pools)))?;
         let hook = hook(attachment);
         self.datapath.attach(hook)?;
         self.hooks.insert(hook);
@@ -62,9 +64,8 @@ impl<D: Datapath, U: Underlay, P: Plumbing> Reconciler<D, U, P> {
         for mut row in planner::endpoint_rows(attachment) {
             if let Row::Endpoint(_, entry) = &mut row {
                 entry.balanced = is_balanced;
-                entry.is_captured = self.captures.include(entry.ifindex);
             }
-            self.put(row)?;
+            self.put(self.with_way(row))?;
         }
         Ok(())
     }
@@ -74,7 +75,7 @@ impl<D: Datapath, U: Underlay, P: Plumbing> Reconciler<D, U, P> {
         if attachment.conflict.is_some() {
             return Ok(());
         }
-        self.put(planner::interface_row(attachment, self.pools))?;
+        self.put(self.with_way(planner::interface_row(attachment, self.pools)))?;
         self.put_endpoint_rows(attachment)?;
         self.join_groups(attachment)
     }
@@ -90,12 +91,7 @@ impl<D: Datapath, U: Underlay, P: Plumbing> Reconciler<D, U, P> {
 
     /// The entry of a namespace for the socket programs.
     fn namespace(&self, cookie: u64) -> Result<NamespaceEntry, OperationError> {
-        let key = Key::Namespace(cookie);
-        let row = match &self.applied {
-            Some(tables) => tables.get(&key),
-            None => self.datapath.get(&key)?,
-        };
-        Ok(match row {
+        Ok(match self.stored(&Key::Namespace(cookie))? {
             Some(Row::Namespace(_, entry)) => entry,
             Some(_) | None => NamespaceEntry::default(),
         })
@@ -142,7 +138,8 @@ impl<D: Datapath, U: Underlay, P: Plumbing> Reconciler<D, U, P> {
         for key in keys.chain([Key::Interface(attachment.host_ifindex)]) {
             outcome = outcome.and(self.take(key));
         }
-        outcome
+        self.policies.remove_endpoint(attachment);
+        outcome.and(self.write_policies([]).map(drop))
     }
 
     /// Has a connected endpoint answer at its published ports, which are reserved.
@@ -207,7 +204,7 @@ impl<D: Datapath, U: Underlay, P: Plumbing> Reconciler<D, U, P> {
         self.applied.as_ref().and_then(|tables| tables.get(key))
     }
 
-    fn put(&mut self, row: Row) -> Result<(), OperationError> {
+    pub(super) fn put(&mut self, row: Row) -> Result<(), OperationError> {
         let change = Change::Put(row);
         self.write(&change)?;
         self.record(&change);

@@ -9,6 +9,7 @@ mod endpoint;
 mod gateway;
 mod guard;
 mod listeners;
+mod policies;
 mod publish;
 mod repair;
 mod services;
@@ -28,6 +29,7 @@ use overlay_model::{
     Attachment, Desired, Encap, Exact, NamespaceEntry, PeerId, Place, PortKey, TransitPools,
     UnderlayRoute, chain,
 };
+pub use policies::OpenConnections;
 pub use services::{BackendCleanup, Ended};
 use tracing::error;
 use xdp::XdpState;
@@ -37,6 +39,7 @@ use super::{
     Balancer, Change, Datapath, Expected, Gateway, Hook, Key, OperationError, OperationErrorKind,
     Plumbing, Program, Row, SocketCall, Table, Tables, Underlay, UnderlayDevice, changes, numbers,
     planner::{self, Facts, Listeners},
+    policy::Policies,
 };
 
 /// What the reconciler works with.
@@ -75,6 +78,10 @@ pub struct Reconciler<D, U, P> {
     balancer: Balancer,
     listeners: Listeners,
     captures: Captures,
+    policies: Policies,
+    open_connections: Option<Box<dyn OpenConnections>>,
+    /// Whether the tables were ever read.
+    has_synced: bool,
     /// Backends that were removed and are not reported yet.
     ended: Vec<Ended>,
     /// What is attached.
@@ -128,6 +135,9 @@ impl<D: Datapath, U: Underlay, P: Plumbing> Reconciler<D, U, P> {
             balancer: Balancer::default(),
             listeners: Listeners::default(),
             captures: Captures::default(),
+            policies: Policies::default(),
+            open_connections: None,
+            has_synced: false,
             ended: Vec::new(),
             hooks: BTreeSet::new(),
             tunnel,
@@ -214,9 +224,18 @@ impl<D: Datapath, U: Underlay, P: Plumbing> Reconciler<D, U, P> {
         self.number(&actual);
         self.read_underlay()?;
         self.listeners.set_endpoints(attachments.clone());
+        if !std::mem::replace(&mut self.has_synced, true) {
+            self.policies.inherit(&actual);
+        }
+        attachments
+            .clone()
+            .into_iter()
+            .for_each(|it| self.plan_policy(it));
+        self.policies.touch_all(&actual);
         let host = self.sockets.host;
         let desired = planner::local_tables(attachments.clone(), self.pools)
             .with_rows(host.map(|cookie| Row::Namespace(cookie, NamespaceEntry::HOST)))
+            .with_policies_of(&actual)
             .with_remote_of(&planner::remote_tables(self.facts()));
         let desired = if is_known {
             desired
@@ -229,8 +248,8 @@ impl<D: Datapath, U: Underlay, P: Plumbing> Reconciler<D, U, P> {
         };
         let written = self.apply(&actual, desired)?;
         self.balancer.commit();
-        let attached = self.attach_hooks(&self.wanted_hooks(attachments), Stale::Listed)?;
-        Ok(written + attached)
+        let attached = self.attach_hooks(&self.wanted_hooks(attachments.clone()), Stale::Listed)?;
+        Ok(written + attached + self.write_policies(attachments)?)
     }
 
     /// Reads the underlay again and applies its changes. Routes to containers stay as they are.
@@ -257,10 +276,11 @@ impl<D: Datapath, U: Underlay, P: Plumbing> Reconciler<D, U, P> {
             | Program::FromTunnel
             | Program::FromHost
             | Program::FromDns
+            | Program::ToContainer
             | Program::Socket(_) => true,
         });
         hooks.extend(planner::underlay_hooks(self.facts()));
-        hooks.extend(self.guard_hooks());
+        hooks.extend(self.egress_hooks());
         hooks.extend(self.gateway_hooks());
         hooks.extend(self.xdp_hook());
         self.attach_hooks(&hooks, Stale::Remembered)
@@ -318,7 +338,7 @@ impl<D: Datapath, U: Underlay, P: Plumbing> Reconciler<D, U, P> {
         }
         desired.set_node(self.node_entry());
         desired.mark_balanced();
-        self.captures.mark(&mut desired);
+        self.mark_ways(&mut desired);
         self.plan_listeners(actual, &mut desired);
         count += self.guard(&desired)?;
         for change in changes(actual, &desired) {
@@ -333,8 +353,8 @@ impl<D: Datapath, U: Underlay, P: Plumbing> Reconciler<D, U, P> {
         Ok(count)
     }
 
-    /// Writes a change, but leaves out a virtual address, a listener or what belongs to a port if its table is full; false if it did.
-    /// Other services need not wait for these.
+    /// Writes a change, but leaves out a virtual address, a listener or what belongs to a port or a rule if its table is
+    /// full; false if it did. Other services need not wait for these.
     fn write_unless_full(&mut self, change: &Change) -> Result<bool, OperationError> {
         let key = change.key();
         match self.write(change) {
@@ -347,12 +367,15 @@ impl<D: Datapath, U: Underlay, P: Plumbing> Reconciler<D, U, P> {
                             | Key::PortRange(_)
                             | Key::Client(_)
                             | Key::Listener(_)
+                            | Key::Ports(_)
+                            | Key::Rule(_)
+                            | Key::Identity(_)
                     ) =>
             {
                 if self.omitted_entries.is_empty() {
                     error!(
                         error = chain(&error),
-                        "a service or multicast group is unavailable on this node"
+                        "a service, a multicast group or what a rule allows is unavailable on this node"
                     );
                 }
                 self.omitted_entries.insert(key);
@@ -386,13 +409,14 @@ impl<D: Datapath, U: Underlay, P: Plumbing> Reconciler<D, U, P> {
         attachments: impl IntoIterator<Item = &'a Attachment>,
     ) -> BTreeSet<Hook> {
         let mut hooks = planner::underlay_hooks(self.facts());
-        hooks.extend(self.guard_hooks());
+        hooks.extend(self.egress_hooks());
         hooks.extend(self.xdp_hook());
         hooks.insert(Hook {
             program: Program::FromTunnel,
             ifindex: self.tunnel,
         });
         hooks.extend(attachments.into_iter().map(endpoint::hook));
+        hooks.extend(self.policies.interfaces().map(policies::hook));
         hooks.extend(self.gateway_hooks());
         if self.sockets.are_balanced {
             hooks.extend(SocketCall::ALL.map(Hook::of_sockets));

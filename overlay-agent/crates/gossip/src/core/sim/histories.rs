@@ -85,6 +85,7 @@ impl History {
         };
         self.world.spread_view();
         let claim = Claim {
+            origin: overlay_model::policy::Origin::Plain,
             aliases: Vec::new(),
             task: None,
             vni: vni(network),

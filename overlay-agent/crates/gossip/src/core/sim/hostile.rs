@@ -14,6 +14,7 @@ fn busy() -> World {
     let mut world = World::converged(1, 3);
     for at in 0..3u8 {
         let claim = Claim {
+            origin: overlay_model::policy::Origin::Plain,
             aliases: Vec::new(),
             task: None,
             vni: vni(0),

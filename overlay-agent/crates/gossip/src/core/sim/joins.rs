@@ -12,6 +12,7 @@ fn claims(at: usize, networks: usize, share: usize, endpoints: usize) -> Vec<Cla
             let network = (at + number % share) % networks;
             let host = u32::try_from((at << 12) + number).unwrap();
             Claim {
+                origin: overlay_model::policy::Origin::Plain,
                 aliases: Vec::new(),
                 task: None,
                 vni: vni(network),

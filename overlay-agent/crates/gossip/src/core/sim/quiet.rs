@@ -12,6 +12,7 @@ const NODES: usize = 25;
 pub(super) fn claim(number: usize, index: u64) -> Claim {
     let number = u32::try_from(number).unwrap();
     Claim {
+        origin: overlay_model::policy::Origin::Plain,
         aliases: Vec::new(),
         task: None,
         vni: vni(0),

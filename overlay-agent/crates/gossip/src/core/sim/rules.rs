@@ -11,6 +11,7 @@ use super::{
 
 fn claim(last: u8, index: u64) -> Claim {
     Claim {
+        origin: overlay_model::policy::Origin::Plain,
         aliases: Vec::new(),
         task: None,
         vni: vni(0),

@@ -51,6 +51,7 @@ fn claims(endpoints: usize) -> Vec<Claim> {
         .map(|number| {
             let host = u32::try_from(number).unwrap();
             Claim {
+                origin: overlay_model::policy::Origin::Plain,
                 aliases: Vec::new(),
                 task: None,
                 vni: vni(0),

@@ -11,6 +11,7 @@ const NODES: usize = 25;
 fn claim(at: usize, number: usize) -> Claim {
     let at8 = u8::try_from(at).unwrap();
     Claim {
+        origin: overlay_model::policy::Origin::Plain,
         aliases: Vec::new(),
         task: None,
         vni: vni(0),

@@ -73,7 +73,7 @@ fn a_claim_without_a_lease_counts_nowhere_whatever_position_it_names() {
 
     let owners = [HELD, HELD + 1, UNLEASED].map(|number| owner(&world, number));
     assert_eq!(owners, [Some(node(OWNER)), None, None]);
-    assert_eq!(losers(&world), []);
+    assert_eq!(losers(&world), [0_usize; 0]);
     assert_eq!(world.gossip(WITNESS).counters().unleased_claims, 3);
     world.claim(OWNER, &claim(HELD + 1, 1));
     converge(&mut world);
@@ -88,7 +88,7 @@ fn an_address_moves_at_each_node_when_its_view_has_the_lease() {
     world.claim(OTHER, &claim(HELD, index));
     converge(&mut world);
     assert_eq!(reported(&mut world, HELD), Some(node(OWNER)));
-    assert_eq!(losers(&world), []);
+    assert_eq!(losers(&world), [0_usize; 0]);
 
     world.show_leases(WITNESS);
     assert_eq!(reported(&mut world, HELD), Some(node(OTHER)));
@@ -102,7 +102,7 @@ fn an_own_claim_ahead_of_the_view_loses_once_the_view_has_passed_it_without_a_le
     let mut world = three();
     world.claim(OTHER, &claim(HELD, 2));
     converge(&mut world);
-    assert_eq!(losers(&world), []);
+    assert_eq!(losers(&world), [0_usize; 0]);
 
     world.lease(WITNESS, vni(1), "10.1.0.0/28".parse().unwrap());
 
@@ -210,7 +210,7 @@ fn a_node_refutes_what_is_said_in_its_name_whatever_run_that_names() {
                 assert_eq!(world.wrong(WITNESS), None, "{case}");
                 let moved = world.gossip(WITNESS).membership.moved_to(node(OWNER));
                 assert_eq!(moved, None, "{case}");
-                assert_eq!(losers(&world), [], "{case}");
+                assert_eq!(losers(&world), [0_usize; 0], "{case}");
             }
         }
     }

@@ -36,6 +36,7 @@ fn address(last: u32) -> IpAddr {
 
 fn claim(last: u32, index: u64) -> Claim {
     Claim {
+        origin: overlay_model::policy::Origin::Plain,
         aliases: Vec::new(),
         task: None,
         vni: vni(),

@@ -9,13 +9,14 @@ use netlink_packet_core::{DecodeError, parse_i32, parse_string, parse_u8, parse_
 pub use netlink_packet_route::link::{LinkFlags, State as OperationalState};
 use netlink_packet_route::{
     RouteNetlinkMessage,
-    link::{LinkAttribute, LinkHeader, LinkMessage, Stats64},
+    link::{InfoKind, LinkAttribute, LinkHeader, LinkInfo, LinkMessage, Stats64},
 };
 use overlay_model::MacAddress;
 
 use super::{
     Error, Namespace, Socket, VxlanSettings, check_name,
     message::{attributes, mac, text},
+    socket::CREATE,
 };
 
 const HEADER_LENGTH: usize = 16;
@@ -29,6 +30,7 @@ const IFLA_IFALIAS: u16 = 20;
 const IFLA_STATS64: u16 = 23;
 const IFLA_CARRIER: u16 = 33;
 const IFLA_LINK_NETNSID: u16 = 37;
+const IFLA_GSO_IPV4_MAX_SIZE: u16 = 63;
 const IFLA_INFO_KIND: u16 = 1;
 const IFLA_INFO_DATA: u16 = 2;
 const IFLA_INFO_SLAVE_KIND: u16 = 4;
@@ -49,6 +51,8 @@ pub struct Link {
     pub mac: Option<MacAddress>,
     /// Largest layer-3 packet, bytes.
     pub mtu: u32,
+    /// Largest IPv4 aggregate that the kernel builds for it, bytes; 0 before Linux 6.3.
+    pub ipv4_aggregate: u32,
     pub flags: LinkFlags,
     /// State by RFC 2863.
     pub operational_state: OperationalState,
@@ -92,6 +96,7 @@ impl Link {
             port_of: None,
             mac: None,
             mtu: 0,
+            ipv4_aggregate: 0,
             flags: header.flags,
             operational_state: OperationalState::Unknown,
             has_carrier: false,
@@ -107,6 +112,7 @@ impl Link {
                 IFLA_IFALIAS => link.alias = Some(text(value)),
                 IFLA_ADDRESS => link.mac = mac(value),
                 IFLA_MTU => link.mtu = parse_u32(value)?,
+                IFLA_GSO_IPV4_MAX_SIZE => link.ipv4_aggregate = parse_u32(value)?,
                 IFLA_OPERSTATE => link.operational_state = parse_u8(value)?.into(),
                 IFLA_CARRIER => link.has_carrier = parse_u8(value)? != 0,
                 IFLA_LINK => {
@@ -225,6 +231,28 @@ impl Socket {
     pub fn set_mtu(&mut self, ifindex: u32, mtu: u32) -> Result<(), Error> {
         let message = request(ifindex, [LinkAttribute::Mtu(mtu)]);
         self.set_link(message, "set the MTU of", &format!(" to {mtu}"))
+    }
+
+    /// Sets [`Link::ipv4_aggregate`].
+    pub fn set_ipv4_aggregate(&mut self, ifindex: u32, bytes: u32) -> Result<(), Error> {
+        let message = request(ifindex, [LinkAttribute::GsoIpv4MaxSize(bytes)]);
+        self.set_link(message, "set the GSO size of", &format!(" to {bytes}"))
+    }
+
+    /// Creates a bridge, switched off, and returns it.
+    pub fn create_bridge(&mut self, name: &str) -> Result<Link, Error> {
+        check_name(name)?;
+        let kind = LinkAttribute::LinkInfo(vec![LinkInfo::Kind(InfoKind::Bridge)]);
+        let message = request(0, [LinkAttribute::IfName(name.to_owned()), kind]);
+        self.change(RouteNetlinkMessage::NewLink(message), CREATE)
+            .map_err(|failure| failure.during("create", format!("bridge {name}")))?;
+        self.link_by_name(name)
+    }
+
+    /// Makes an interface a port of a bridge. Fails with `EXFULL` if that has 1023 ports.
+    pub fn add_to_bridge(&mut self, ifindex: u32, bridge: &Link) -> Result<(), Error> {
+        let message = request(ifindex, [LinkAttribute::Controller(bridge.ifindex)]);
+        self.set_link(message, "add", &format!(" to bridge {}", bridge.name))
     }
 
     pub fn set_mac(&mut self, ifindex: u32, mac: MacAddress) -> Result<(), Error> {

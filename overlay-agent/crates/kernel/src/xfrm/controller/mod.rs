@@ -4,7 +4,7 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     fmt, io,
-    net::IpAddr,
+    net::{IpAddr, SocketAddr},
     time::Duration,
 };
 
@@ -13,8 +13,12 @@ use tracing::warn;
 
 use super::{
     Drift, Error, InstalledState, Kernel, KeyExchange, KeyMessage, Peer, ReconcileContext,
-    SavedExchange, Schedule, SequenceNumber, key_exchange::Inputs, reconcile,
+    SavedExchange, Schedule, SequenceNumber, StateId, TransportMessage, key_exchange::Inputs,
+    reconcile,
 };
+
+/// The least time between two readings of the states' counters.
+const OBSERVATION_INTERVAL: Duration = Duration::from_secs(2);
 
 /// This node, as its xfrm states and messages name it.
 #[derive(Clone, Copy, Debug)]
@@ -28,6 +32,31 @@ pub struct Identity {
     pub mark: u32,
     /// Number of this run of the agent: greater than all earlier ones.
     pub run: u64,
+    /// Whether ESP to and from it must travel in UDP.
+    pub needs_udp: bool,
+}
+
+/// What a peer must get, in this order.
+#[derive(Clone, Debug)]
+pub struct Outgoing {
+    pub to: NodeId,
+    /// Its address, if it gets a probe.
+    pub probe: Option<IpAddr>,
+    pub transport: TransportMessage,
+    pub keys: KeyMessage,
+}
+
+/// Why encrypted packets are lost between this node and a peer.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum Obstacle {
+    /// Something drops them, in these directions.
+    Blocked {
+        is_in_udp: bool,
+        inbound: bool,
+        outbound: bool,
+    },
+    /// This node needs ESP in UDP, which the peer's release does not know.
+    OldRelease,
 }
 
 /// The cluster as far as encryption needs it.
@@ -62,6 +91,8 @@ pub struct XfrmStatus {
     pub converged: usize,
     /// xfrm states in the kernel.
     pub states: usize,
+    /// Number of peers with which ESP travels in UDP.
+    pub in_udp: usize,
     /// xfrm policies in the kernel.
     pub policies: usize,
 }
@@ -77,6 +108,8 @@ pub struct XfrmController<K> {
     count: u64,
     saved: BTreeMap<NodeId, SavedExchange>,
     random: Box<dyn FnMut() -> u64 + Send>,
+    /// The states' counters, and when they were read.
+    packets: (Duration, BTreeMap<StateId, u64>),
 }
 
 impl<K> fmt::Debug for XfrmController<K> {
@@ -110,7 +143,12 @@ impl<K: Kernel> XfrmController<K> {
             count: 0,
             saved: kept,
             random,
+            packets: (now, BTreeMap::new()),
         })
+    }
+
+    pub fn identity(&self) -> &Identity {
+        &self.identity
     }
 
     pub fn set_ring(&mut self, ring: KeyRing) {
@@ -146,6 +184,29 @@ impl<K: Kernel> XfrmController<K> {
         exchange.update(&inputs);
     }
 
+    /// Handles the message that precedes a key message.
+    pub fn hear_transport(&mut self, from: NodeId, message: TransportMessage, now: Duration) {
+        if self.surroundings.peers.contains_key(&from) {
+            self.exchanges
+                .entry(from)
+                .or_default()
+                .transport
+                .receive(message, now);
+        }
+    }
+
+    /// Records where a peer's ESP in UDP comes from. Returns whether that is new.
+    pub fn learn_port(&mut self, source: SocketAddr) -> bool {
+        let peers = self.surroundings.peers.iter();
+        let mut is_new = false;
+        for (node, _) in peers.filter(|(_, peer)| peer.address == source.ip()) {
+            if let Some(exchange) = self.exchanges.get_mut(node) {
+                is_new |= exchange.transport.learn_port(source.port());
+            }
+        }
+        is_new
+    }
+
     fn inputs<'a>(
         &self,
         node: NodeId,
@@ -170,7 +231,7 @@ impl<K: Kernel> XfrmController<K> {
         &mut self,
         now: Duration,
         mut save: impl FnMut(&BTreeMap<NodeId, SavedExchange>) -> io::Result<()>,
-    ) -> Result<Vec<(NodeId, KeyMessage)>, XfrmControllerError> {
+    ) -> Result<Vec<Outgoing>, XfrmControllerError> {
         self.update_exchanges(now);
         self.save_changes(&mut save)?;
         let context = ReconcileContext {
@@ -178,6 +239,7 @@ impl<K: Kernel> XfrmController<K> {
             local: self.identity.local,
             port: self.identity.port,
             mark: self.identity.mark,
+            needs_udp: self.identity.needs_udp,
             guards: self.surroundings.guards,
             schedule: &self.schedule,
             peers: &self.surroundings.peers,
@@ -198,7 +260,32 @@ impl<K: Kernel> XfrmController<K> {
         // Replaces the states that were lost.
         self.update_exchanges(now);
         self.save_changes(&mut save)?;
+        self.observe(now)?;
         Ok(self.messages(now))
+    }
+
+    /// Tells each exchange whether its peer's ESP has arrived since the last time.
+    fn observe(&mut self, now: Duration) -> Result<(), Error> {
+        let (read_at, before) = &self.packets;
+        if now < *read_at + OBSERVATION_INTERVAL || self.installed.states.is_empty() {
+            return Ok(());
+        }
+        let packets = self.kernel.packets()?;
+        let has_grown = |id| packets.get(id).unwrap_or(&0) > before.get(id).unwrap_or(&0);
+        let used = self
+            .installed
+            .states
+            .iter()
+            .filter(|(id, _)| has_grown(*id));
+        let senders: BTreeSet<IpAddr> = used.map(|(_, state)| state.source).collect();
+        for (node, exchange) in &mut self.exchanges {
+            let peer = self.surroundings.peers.get(node);
+            exchange
+                .transport
+                .observe(peer.is_some_and(|peer| senders.contains(&peer.address)));
+        }
+        self.packets = (now, packets);
+        Ok(())
     }
 
     fn update_exchanges(&mut self, now: Duration) {
@@ -240,7 +327,7 @@ impl<K: Kernel> XfrmController<K> {
         Ok(())
     }
 
-    fn messages(&mut self, now: Duration) -> Vec<(NodeId, KeyMessage)> {
+    fn messages(&mut self, now: Duration) -> Vec<Outgoing> {
         let mut messages = Vec::new();
         for (node, exchange) in &mut self.exchanges {
             let sequence = SequenceNumber {
@@ -248,10 +335,25 @@ impl<K: Kernel> XfrmController<K> {
                 count: self.count + 1,
             };
             let wanted = self.surroundings.wanted.contains(node);
-            if let Some(message) = exchange.next_message(sequence, wanted, now) {
-                self.count += 1;
-                messages.push((*node, message));
-            }
+            let Some(keys) = exchange.next_message(sequence, wanted, now) else {
+                continue;
+            };
+            self.count += 1;
+            // Older releases would count a probe as malformed.
+            let can_probe = keys.current.is_some() && exchange.transport.is_understood();
+            let peer = self.surroundings.peers.get(node).filter(|_| can_probe);
+            let transport = TransportMessage {
+                stamp: sequence,
+                needs_udp: self.identity.needs_udp,
+                has_probed: peer.is_some(),
+                is_blocked: exchange.transport.is_blocked_inbound(),
+            };
+            messages.push(Outgoing {
+                to: *node,
+                probe: peer.map(|peer| peer.address),
+                transport,
+                keys,
+            });
         }
         messages
     }
@@ -288,8 +390,51 @@ impl<K: Kernel> XfrmController<K> {
             wanted: wanted.clone().count().max(needed.count()),
             converged: self.exchanges.keys().filter(is_converged).count(),
             states: self.installed.states.len(),
+            in_udp: self
+                .in_use()
+                .filter(|(_, it)| it.transport.is_in_udp(self.identity.needs_udp))
+                .count(),
             policies: self.installed.policies.len(),
         }
+    }
+
+    /// Whether the kernel has a state for ESP in UDP.
+    pub fn uses_udp(&self) -> bool {
+        self.installed
+            .states
+            .values()
+            .any(|state| state.udp.is_some())
+    }
+
+    /// The peers with which keys are agreed, and yet packets are lost.
+    pub fn obstacles(&self) -> impl Iterator<Item = (NodeId, Obstacle)> {
+        let needs_udp = self.identity.needs_udp;
+        self.in_use().filter_map(move |(node, exchange)| {
+            let transport = &exchange.transport;
+            let (inbound, outbound) = (
+                transport.is_blocked_inbound(),
+                transport.is_blocked_outbound(),
+            );
+            if inbound || outbound {
+                let is_in_udp = transport.is_in_udp(needs_udp);
+                return Some((
+                    *node,
+                    Obstacle::Blocked {
+                        is_in_udp,
+                        inbound,
+                        outbound,
+                    },
+                ));
+            }
+            let is_old = needs_udp && exchange.is_answered() && !transport.is_understood();
+            is_old.then_some((*node, Obstacle::OldRelease))
+        })
+    }
+
+    fn in_use(&self) -> impl Iterator<Item = (&NodeId, &KeyExchange)> {
+        self.exchanges
+            .iter()
+            .filter(|(_, it)| it.current().is_some())
     }
 
     /// The kernel, for tests.

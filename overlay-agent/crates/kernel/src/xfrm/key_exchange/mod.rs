@@ -15,6 +15,7 @@ use super::{
     kernel::Direction,
     message::{KeyMessage, SequenceNumber},
     schedule::{Epoch, KeyId},
+    transport::{SavedTransport, Transport},
 };
 
 /// How long an outbound state stays after its replacement: packets may still be on their way out.
@@ -26,8 +27,9 @@ const INBOUND_GRACE: Duration = Duration::from_secs(20);
 /// How long the exchange continues after the nodes no longer share an encrypted network.
 const IDLE_TIMEOUT: Duration = Duration::from_mins(2);
 
-/// Time between two messages while both sides agree.
-const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(30);
+/// Time between two messages while both sides agree. Their probes must come before NAT devices forget a mapping, which
+/// takes 20 s at least.
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Time between two messages until both sides agree: at first, and at most.
 const MIN_RETRY_DELAY: Duration = Duration::from_millis(200);
@@ -66,11 +68,14 @@ pub struct SavedExchange {
     pub highest: u64,
     /// The sequence number of the last message from the peer.
     pub heard: SequenceNumber,
+    #[serde(default, skip_serializing_if = "SavedTransport::is_default")]
+    pub transport: SavedTransport,
 }
 
 /// This node's side of the exchange.
 #[derive(Clone, Debug, Default)]
 pub struct KeyExchange {
+    pub(super) transport: Transport,
     current: Option<KeyId>,
     offered: Option<KeyId>,
     /// Earlier outbound keys, each with the time of its removal.
@@ -104,6 +109,7 @@ impl KeyExchange {
             standing: kept.standing.iter().map(|key_id| (*key_id, None)).collect(),
             highest: kept.highest,
             heard: kept.heard,
+            transport: Transport::resumed(kept.transport),
             // Assume that the peer still needs encryption until it says otherwise.
             peer_wants: !kept.standing.is_empty(),
             due: Some(now),
@@ -120,6 +126,7 @@ impl KeyExchange {
             standing: self.standing.keys().copied().collect(),
             highest: self.highest,
             heard: self.heard,
+            transport: self.transport.saved,
         }
     }
 
@@ -131,6 +138,11 @@ impl KeyExchange {
     /// Whether either side needs the exchange, or did until recently.
     pub fn is_needed(&self) -> bool {
         self.current.is_some() || self.offered.is_some() || !self.standing.is_empty()
+    }
+
+    /// Whether the peer has told this run of the agent which key it uses.
+    pub fn is_answered(&self) -> bool {
+        self.peer_current.is_some()
     }
 
     /// Whether both directions use keys of this generation.

@@ -1,17 +1,17 @@
 //! States and policies as netlink messages, and back. Pure.
 
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use ipnet::IpNet;
 use netlink_packet_core::{DecodeError, NlasIterator, Parseable as _, parse_u32};
 use netlink_packet_xfrm::{
-    Address, AlgAead, Id, Mark, ReplayEsn, Selector, UserPolicyInfo, UserSaInfo, UserTemplate,
-    XFRM_STATE_ESN, XfrmAttrs, constants, policy::ModifyMessage as PolicyMessage,
-    state::ModifyMessage as StateMessage,
+    Address, AlgAead, EncapTmpl, Id, Mark, ReplayEsn, Selector, UserMapping, UserPolicyInfo,
+    UserSaInfo, UserTemplate, XFRM_STATE_ESN, XfrmAttrs, constants,
+    policy::ModifyMessage as PolicyMessage, state::ModifyMessage as StateMessage,
 };
 
 use crate::xfrm::{
-    Policy, PolicyAction, PolicyKey, StateId, StateInfo, StateSpec,
+    Policy, PolicyAction, PolicyKey, StateId, StateInfo, StateSpec, UdpPorts,
     host::{Effect, PROTOCOL_UDP, Rule},
 };
 
@@ -71,6 +71,14 @@ pub(super) fn state(spec: &StateSpec) -> StateMessage {
     if let Some(mark) = spec.mark {
         nlas.push(XfrmAttrs::MarkVal(mark));
         nlas.push(XfrmAttrs::MarkMask(FULL_MASK));
+    }
+    if let Some(ports) = spec.udp {
+        nlas.push(XfrmAttrs::EncapsulationTemplate(EncapTmpl {
+            encap_type: constants::UDP_ENCAP_ESPINUDP,
+            encap_sport: ports.source,
+            encap_dport: ports.destination,
+            ..EncapTmpl::default()
+        }));
     }
     StateMessage {
         user_sa_info: info,
@@ -154,11 +162,17 @@ pub(super) fn decode_state(payload: &[u8]) -> Result<Option<(StateId, StateInfo)
         return Ok(None);
     }
     let rest = payload.get(netlink_packet_xfrm::XFRM_USER_SA_INFO_LEN..);
-    let mut mark = None;
+    let (mut mark, mut udp) = (None, None);
     for attribute in NlasIterator::new(rest.unwrap_or_default()) {
         let attribute = attribute?;
         if attribute.kind() == constants::XFRMA_SET_MARK {
             mark = Some(parse_u32(attribute.value())?);
+        } else if attribute.kind() == constants::XFRMA_ENCAP {
+            let template = EncapTmpl::parse(attribute.value())?;
+            udp = Some(UdpPorts {
+                source: template.encap_sport,
+                destination: template.encap_dport,
+            });
         }
     }
     let id = StateId {
@@ -166,7 +180,21 @@ pub(super) fn decode_state(payload: &[u8]) -> Result<Option<(StateId, StateInfo)
         spi: info.id.spi,
     };
     let source = address(info.saddr, info.family);
-    Ok(Some((id, StateInfo { source, mark })))
+    Ok(Some((id, StateInfo { source, mark, udp })))
+}
+
+pub(super) fn decode_packets(payload: &[u8]) -> Result<Option<(StateId, u64)>, DecodeError> {
+    let packets = UserSaInfo::parse(payload)?.lifetime_cur.packets;
+    Ok(decode_state(payload)?.map(|(id, _)| (id, packets)))
+}
+
+/// Decodes the notification that one of our states has decrypted a packet from an unexpected port of its sender.
+pub(in crate::xfrm) fn decode_mapping(payload: &[u8]) -> Option<SocketAddr> {
+    let mapping = UserMapping::parse(payload).ok()?;
+    let [old, new] =
+        [mapping.old_saddr, mapping.new_saddr].map(|it| address(it, mapping.id.family));
+    // ESP does not authenticate the address.
+    (mapping.reqid == REQID && old == new).then(|| SocketAddr::new(new, mapping.new_sport))
 }
 
 pub(super) fn decode_policy(payload: &[u8]) -> Result<Option<Policy>, DecodeError> {

@@ -27,7 +27,10 @@ use nix::{
 use overlay_model::EncryptionMark;
 use zeroize::{Zeroize as _, Zeroizing};
 
-use self::messages::{decode_policy, decode_rule, decode_state, mark, policy, selector, state};
+pub(super) use self::messages::decode_mapping;
+use self::messages::{
+    decode_packets, decode_policy, decode_rule, decode_state, mark, policy, selector, state,
+};
 use super::{
     Error, HostPolicies, Kernel, Policy, PolicyAction, PolicyKey, StateId, StateInfo, StateSpec,
 };
@@ -39,7 +42,7 @@ const ANSWER_TIMEOUT_SECONDS: i64 = 30;
 
 const DUMP_ATTEMPTS: u32 = 16;
 
-const HEADER_LENGTH: usize = 16;
+pub(super) const HEADER_LENGTH: usize = 16;
 
 /// A socket to the xfrm of the namespace in which it was opened.
 pub struct XfrmSocket {
@@ -145,6 +148,19 @@ impl XfrmSocket {
             }
             received => received.map(|_is_consistent| defaults),
         }
+    }
+
+    fn each_state<T>(
+        &mut self,
+        decode: impl Fn(&[u8]) -> Result<Option<(StateId, T)>, DecodeError>,
+    ) -> Result<BTreeMap<StateId, T>, Error> {
+        let only_esp = GetDumpMessage {
+            nlas: vec![XfrmAttrs::Proto(constants::IPPROTO_ESP)],
+        };
+        let rows = self
+            .dump(&XfrmMessage::GetDumpSa(only_esp), decode)
+            .map_err(|failure| failure.during("list xfrm states"))?;
+        Ok(rows.into_iter().collect())
     }
 
     fn change(&mut self, message: XfrmMessage) -> Result<(), Failure> {
@@ -273,13 +289,11 @@ fn wipe(message: NetlinkMessage<XfrmMessage>) {
 
 impl Kernel for XfrmSocket {
     fn states(&mut self) -> Result<BTreeMap<StateId, StateInfo>, Error> {
-        let only_esp = GetDumpMessage {
-            nlas: vec![XfrmAttrs::Proto(constants::IPPROTO_ESP)],
-        };
-        let rows = self
-            .dump(&XfrmMessage::GetDumpSa(only_esp), decode_state)
-            .map_err(|failure| failure.during("list xfrm states"))?;
-        Ok(rows.into_iter().collect())
+        self.each_state(decode_state)
+    }
+
+    fn packets(&mut self) -> Result<BTreeMap<StateId, u64>, Error> {
+        self.each_state(decode_packets)
     }
 
     fn policies(&mut self) -> Result<BTreeMap<PolicyKey, PolicyAction>, Error> {
@@ -296,10 +310,10 @@ impl Kernel for XfrmSocket {
             })
     }
 
-    fn mark(&mut self, spec: &StateSpec) -> Result<(), Error> {
+    fn update(&mut self, spec: &StateSpec) -> Result<(), Error> {
         self.change(XfrmMessage::UpdateSa(state(spec)))
             .map_err(|failure| {
-                failure.during(format!("mark xfrm state {}", describe_state(spec.id)))
+                failure.during(format!("update xfrm state {}", describe_state(spec.id)))
             })
     }
 

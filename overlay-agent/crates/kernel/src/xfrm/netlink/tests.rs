@@ -1,7 +1,7 @@
 use std::net::IpAddr;
 
 use super::*;
-use crate::xfrm::KeyMaterial;
+use crate::xfrm::{KeyMaterial, UdpPorts};
 
 fn ip(text: &str) -> IpAddr {
     text.parse().unwrap()
@@ -19,6 +19,10 @@ fn spec(destination: &str, mark: Option<u32>) -> StateSpec {
             "192.0.2.9"
         }),
         mark,
+        udp: mark.map(|_| UdpPorts {
+            source: 61000,
+            destination: 4500,
+        }),
         material: KeyMaterial {
             key: Zeroizing::new([0xab; 36]),
             spi: 0x1234_5678,
@@ -42,6 +46,7 @@ fn a_state_is_found_again_as_it_was_requested() {
         let found = StateInfo {
             source: spec.source,
             mark,
+            udp: spec.udp,
         };
         assert_eq!(row, Some((spec.id, found)));
     }

@@ -89,6 +89,7 @@ impl World {
             Happening::UnderlayRoute(node, way) => {
                 let address = underlay_address(node);
                 let way = way.map(|(ifindex, mtu, is_ethernet)| UnderlayRoute {
+                    is_esp_in_udp: ifindex % 2 == 0,
                     ifindex,
                     next_hop: address,
                     mtu,
@@ -247,7 +248,11 @@ pub(super) fn spoil(row: &mut Row) {
         Row::Listener(_, listener) => *listener += 1,
         Row::Node((), entry) => entry.gateway_mtu += 1,
         Row::PortRange(_, entry) => entry.first += 1,
+        Row::Rule(_, set) => *set += 1,
+        Row::Identity(_, entry) => entry.stack += 1,
+        Row::Policy(_, entry) => entry.is_audited ^= true,
         Row::PeerAddress(..)
+        | Row::Ports(..)
         | Row::PeerDevice(..)
         | Row::Transit(..)
         | Row::Station(..)

@@ -189,6 +189,7 @@ pub(super) fn attachment(number: u32) -> Attachment {
         encrypted: false,
         is_dockers: false,
         is_unchecked: false,
+        policy: overlay_model::policy::EndpointPolicy::default(),
         groups: [].into(),
         transit: Some(number + 1),
     }

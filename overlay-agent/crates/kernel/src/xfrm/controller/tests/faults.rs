@@ -71,7 +71,7 @@ fn a_node_with_a_new_address_agrees_on_new_keys() {
 fn nothing_reaches_the_kernel_that_the_disk_did_not_take() {
     let mut simulation = Simulation::new(2);
     while let Some((from, to, message)) = simulation.messages.pop() {
-        simulation.nodes[to].hear(node(from), &message, simulation.now);
+        simulation.nodes[to].hear(node(from), &message.keys, simulation.now);
     }
 
     let failed = simulation.nodes[1].turn(simulation.now, |_kept| Err(io::Error::other("full")));
@@ -91,12 +91,13 @@ fn an_spi_that_is_taken_is_left_alone_and_another_is_agreed_on() {
         .find(|(from, ..)| *from == 0)
         .unwrap();
     let schedule = Schedule::new("test", ring(3));
-    let material = schedule.material(node(0), node(1), message.offered.unwrap());
+    let material = schedule.material(node(0), node(1), message.keys.offered.unwrap());
     let taken = StateId {
         destination: address(1),
         spi: material.unwrap().spi,
     };
     let foreign = crate::xfrm::StateInfo {
+        udp: None,
         source: address(0),
         mark: None,
     };

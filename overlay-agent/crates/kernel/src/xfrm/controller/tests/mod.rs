@@ -42,7 +42,10 @@ struct Simulation {
     addresses: Vec<IpAddr>,
     /// The newest key generation that each node knows.
     rings: Vec<u32>,
-    messages: Vec<(usize, usize, KeyMessage)>,
+    messages: Vec<(usize, usize, Outgoing)>,
+    needs_udp: BTreeSet<usize>,
+    /// Whether a node has changed `needs_udp`. States are lost until its peers know.
+    has_switched: bool,
     now: Duration,
     run: u64,
     seed: u64,
@@ -57,6 +60,8 @@ impl Simulation {
             addresses: (0..count).map(address).collect(),
             rings: vec![3; count],
             messages: Vec::new(),
+            needs_udp: BTreeSet::new(),
+            has_switched: false,
             now: Duration::ZERO,
             run: 0,
             seed: 0,
@@ -87,6 +92,7 @@ impl Simulation {
             port: PORT,
             mark: MARK,
             run: self.run,
+            needs_udp: self.needs_udp.contains(&index),
         };
         let random = Box::new(move || {
             next += 1;
@@ -110,11 +116,12 @@ impl Simulation {
 
     fn turn(&mut self, index: usize) {
         let messages = self.nodes[index].turn(self.now, |_kept| Ok(()));
-        for (to, message) in messages.expect("the fake does all") {
-            let to = (0..self.rings.len()).find(|it| node(*it) == to).unwrap();
-            let bytes = message.encoded();
-            self.messages
-                .push((index, to, KeyMessage::decoded(&bytes).unwrap()));
+        for mut message in messages.expect("the fake does all") {
+            let to = (0..self.rings.len())
+                .find(|it| node(*it) == message.to)
+                .unwrap();
+            message.keys = KeyMessage::decoded(&message.keys.encoded()).unwrap();
+            self.messages.push((index, to, message));
         }
         self.check();
     }
@@ -149,7 +156,7 @@ impl Simulation {
             let Some(spi) = self.encrypting_spi(from, to) else {
                 continue;
             };
-            if self.is_lost(to, spi) {
+            if self.has_switched || self.is_lost(to, spi) {
                 continue;
             }
             let id = StateId {
@@ -182,7 +189,11 @@ impl Simulation {
         } else {
             self.messages.remove(index)
         };
-        self.nodes[to].hear(node(from), &message, self.now);
+        // The two messages are lost independently.
+        if index % 4 != 3 {
+            self.nodes[to].hear_transport(node(from), message.transport, self.now);
+        }
+        self.nodes[to].hear(node(from), &message.keys, self.now);
         self.turn(to);
     }
 
@@ -218,6 +229,15 @@ impl Simulation {
         }
         self.nodes[index] = self.keeper(index, old, kept);
         self.turn(index);
+    }
+
+    /// Restarts the agent with the other choice about UDP.
+    fn switch_transport(&mut self, index: usize) {
+        if !self.needs_udp.remove(&index) {
+            self.needs_udp.insert(index);
+        }
+        self.has_switched = true;
+        self.restart(index, false);
     }
 
     fn update_ring(&mut self, index: usize) {
@@ -345,6 +365,37 @@ proptest! {
         simulation.converge();
         for (from, to) in simulation.directions() {
             prop_assert!(simulation.encrypting_spi(from, to).is_some());
+        }
+    }
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(100))]
+
+    #[test]
+    fn both_sides_use_udp_if_either_needs_it(
+        steps in proptest::collection::vec((0_usize..8, any::<usize>()), 0..60),
+    ) {
+        let mut simulation = Simulation::new(3);
+        for (kind, index) in steps {
+            match kind {
+                0 => simulation.switch_transport(index % 3),
+                1 => simulation.restart(index % 3, false),
+                _ => simulation.deliver(index, false),
+            }
+        }
+
+        simulation.advance(30);
+
+        simulation.has_switched = false;
+        simulation.check();
+        for (from, to) in simulation.directions() {
+            let spi = simulation.encrypting_spi(from, to).unwrap();
+            let id = StateId { destination: address(to), spi };
+            let is_needed = [from, to].iter().any(|it| simulation.needs_udp.contains(it));
+            for side in [from, to] {
+                prop_assert_eq!(simulation.nodes[side].kernel().states[&id].udp.is_some(), is_needed);
+            }
         }
     }
 }

@@ -10,15 +10,22 @@ use std::{
 
 use anyhow::{Context as _, Result, ensure};
 
-use super::directory;
 use crate::{
+    architecture::Architecture,
+    files,
     packages::{self, Install},
-    process,
+    process, workspace,
 };
+
+/// The directory of the lists, below `target`.
+const APT: &str = "apt";
 
 const KEYRING: &str = "/usr/share/keyrings/debian-archive-keyring.gpg";
 const MIRROR: &str = "http://deb.debian.org/debian";
 const SECURITY: &str = "http://deb.debian.org/debian-security";
+
+/// Debian 12 with its updates, as a pattern for apt.
+const STABLE: &str = "/^bookworm(|-security|-updates)$/";
 
 /// Newer versions, made for Debian 12: its own QEMU starts a guest half as fast.
 const BACKPORTS: &str = "bookworm-backports";
@@ -36,26 +43,27 @@ const MERGED: [&str; 4] = ["bin", "lib", "lib64", "sbin"];
 /// The archive of Debian 12 with its updates and backports, and kernels of the releases around it. Its lists
 /// are fetched when they are first needed.
 #[derive(Debug)]
-pub(super) struct Archive {
+pub(crate) struct Archive {
+    architecture: Architecture,
     home: PathBuf,
 }
 
-impl Default for Archive {
-    fn default() -> Self {
+impl Archive {
+    pub(crate) fn of(architecture: Architecture) -> Self {
         Self {
-            home: directory().join("apt"),
+            architecture,
+            home: workspace::target_dir(APT).join(architecture.to_string()),
         }
     }
-}
 
-impl Archive {
     /// Makes the next query fetch the lists again.
-    pub(super) fn forget(&self) -> Result<()> {
-        super::forget(&self.home)
+    pub(crate) fn forget(&self) -> Result<()> {
+        files::remove_directory(&self.home)
     }
 
     /// Names of packages that match a regular expression.
-    pub(super) fn search(&self, pattern: &str) -> Result<Vec<String>> {
+    pub(crate) fn search(&self, pattern: &str) -> Result<Vec<String>> {
+        let _lock = workspace::lock(APT)?;
         self.update()?;
         let mut search = self.command("apt-cache");
         search.args(["search", "--names-only", pattern]);
@@ -65,37 +73,52 @@ impl Archive {
     }
 
     /// Unpacks the packages `names` alone into `root`.
-    pub(super) fn unpack(&self, names: &[String], root: &Path) -> Result<()> {
-        self.update()?;
-        let mut download = self.command("apt-get");
-        download.arg("download").args(names);
-        self.fetch_and_unpack(&format!("downloading {}", names.join(" ")), download, root)
+    pub(crate) fn unpack(&self, names: &[&str], root: &Path) -> Result<()> {
+        let _lock = workspace::lock(APT)?;
+        self.download(&["download"], names)?;
+        self.unpack_fetched(root, |_| true)
     }
 
-    /// Unpacks the packages `names` into `root`, with all their dependencies but the C library.
-    pub(super) fn unpack_with_dependencies(&self, names: &[&str], root: &Path) -> Result<()> {
-        self.update()?;
-        let mut download = self.command("apt-get");
-        download
-            .args(["install", "--download-only", "--yes"])
-            .args(["--no-install-recommends", "--target-release", BACKPORTS])
-            .args(names);
-        self.fetch_and_unpack(&format!("downloading {}", names.join(" ")), download, root)
+    /// Unpacks the packages `names` into `root`, with all their dependencies.
+    pub(crate) fn unpack_system(&self, names: &[&str], root: &Path) -> Result<()> {
+        let _lock = workspace::lock(APT)?;
+        self.download_with_dependencies(names, STABLE)?;
+        self.unpack_fetched(root, |_| true)
     }
 
-    fn fetch_and_unpack(&self, title: &str, mut download: Command, root: &Path) -> Result<()> {
+    /// Unpacks the newest versions of programs for this machine into `root`, with all their dependencies but the C
+    /// library.
+    pub(crate) fn unpack_tools(&self, names: &[&str], root: &Path) -> Result<()> {
+        let _lock = workspace::lock(APT)?;
+        self.download_with_dependencies(names, BACKPORTS)?;
+        self.unpack_fetched(root, |file| !file.starts_with(C_LIBRARY))
+    }
+
+    fn download_with_dependencies(&self, names: &[&str], release: &str) -> Result<()> {
+        let verb = ["install", "--download-only", "--yes"];
+        let options = ["--no-install-recommends", "--target-release", release];
+        self.download(&[verb, options].concat(), names)
+    }
+
+    fn download(&self, arguments: &[&str], names: &[&str]) -> Result<()> {
+        self.update()?;
         let fetched = self.fetched();
-        super::forget(&fetched)?;
-        fs::create_dir_all(fetched.join("partial"))
-            .with_context(|| format!("could not create {}", fetched.display()))?;
-        download.current_dir(&fetched);
-        process::step(title, download)?;
+        files::remove_directory(&fetched)?;
+        files::create_directory(&fetched.join("partial"))?;
+        let mut download = self.command("apt-get");
+        download.args(arguments).args(names).current_dir(&fetched);
+        process::step(&format!("downloading {}", names.join(" ")), download)
+    }
 
+    fn unpack_fetched(&self, root: &Path, is_wanted: fn(&str) -> bool) -> Result<()> {
         make_root(root)?;
-        for package in listed(&fetched)? {
-            extract(&package, root)?;
+        for file in files::list(&self.fetched())? {
+            let name = file.file_name().unwrap_or_default().to_string_lossy();
+            if file.extension() == Some(OsStr::new("deb")) && is_wanted(&name) {
+                extract(&file, root)?;
+            }
         }
-        super::forget(&fetched)
+        files::remove_directory(&self.fetched())
     }
 
     /// Fetches the lists unless there are some from these sources.
@@ -142,6 +165,9 @@ impl Archive {
             ("Dir::Cache::Archives", self.fetched()),
         ] {
             command.arg(format!("--option={option}={}", path.display()));
+        }
+        for option in ["APT::Architecture", "APT::Architectures"] {
+            command.arg(format!("--option={option}={}", self.architecture));
         }
         command
             .args(["--option=Debug::NoLocking=true"])
@@ -192,24 +218,6 @@ fn make_root(root: &Path) -> Result<()> {
         }
     }
     Ok(())
-}
-
-fn listed(fetched: &Path) -> Result<Vec<PathBuf>> {
-    let entries =
-        fs::read_dir(fetched).with_context(|| format!("could not list {}", fetched.display()))?;
-    let mut packages = Vec::new();
-    for entry in entries {
-        let path = entry
-            .with_context(|| format!("could not list {}", fetched.display()))?
-            .path();
-        let is_package = path.extension() == Some(OsStr::new("deb"));
-        let name = path.file_name().unwrap_or_default().to_string_lossy();
-        if is_package && !name.starts_with(C_LIBRARY) {
-            packages.push(path.clone());
-        }
-    }
-    packages.sort();
-    Ok(packages)
 }
 
 fn extract(package: &Path, root: &Path) -> Result<()> {

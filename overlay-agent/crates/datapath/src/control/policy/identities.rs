@@ -1,0 +1,155 @@
+//! Which names each address has.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::{IpAddr, Ipv4Addr},
+    sync::Arc,
+};
+
+use overlay_model::{
+    Claim, ClusterService, Place, ServiceId, Vni,
+    policy::{Names, Origin, ServicePolicy},
+};
+
+/// What the swarm has changed. `None`: it is gone.
+#[derive(Debug, Default)]
+pub struct IdentityChanges {
+    pub services: Vec<(ServiceId, Option<Arc<ClusterService>>)>,
+    pub claims: Vec<(Place, Option<Claimed>)>,
+}
+
+impl IdentityChanges {
+    pub fn is_empty(&self) -> bool {
+        self.services.is_empty() && self.claims.is_empty()
+    }
+}
+
+/// An endpoint of another node.
+#[derive(Clone, Debug)]
+pub struct Claimed {
+    name: String,
+    service: Option<ServiceId>,
+    origin: Origin,
+}
+
+impl From<&Claim> for Claimed {
+    fn from(claim: &Claim) -> Self {
+        Self {
+            name: claim.name.clone(),
+            service: claim.task.map(|task| task.service),
+            origin: claim.origin.clone(),
+        }
+    }
+}
+
+#[derive(Debug, Eq, PartialEq)]
+struct Service {
+    policy: ServicePolicy,
+    vips: Vec<Place>,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Identities {
+    local: BTreeMap<Place, Option<Names>>,
+    remote: BTreeMap<Place, Claimed>,
+    /// The tasks among them.
+    tasks: BTreeMap<ServiceId, BTreeSet<Place>>,
+    services: BTreeMap<ServiceId, Service>,
+    vips: BTreeMap<Place, ServiceId>,
+}
+
+impl Identities {
+    pub(super) fn set_local(&mut self, place: Place, names: Option<Names>) {
+        self.local.insert(place, names);
+    }
+
+    pub(super) fn remove_local(&mut self, place: Place) {
+        self.local.remove(&place);
+    }
+
+    pub(super) fn set_claim(&mut self, place: Place, claimed: Option<Claimed>) {
+        if let Some(service) = self.remote.remove(&place).and_then(|it| it.service)
+            && let Some(tasks) = self.tasks.get_mut(&service)
+            && tasks.remove(&place)
+            && tasks.is_empty()
+        {
+            self.tasks.remove(&service);
+        }
+        let Some(claimed) = claimed else { return };
+        if let Some(service) = claimed.service {
+            self.tasks.entry(service).or_default().insert(place);
+        }
+        self.remote.insert(place, claimed);
+    }
+
+    /// Returns the addresses whose names may have changed; `None` if the service is as it was.
+    pub(super) fn set_service(
+        &mut self,
+        id: ServiceId,
+        service: Option<&ClusterService>,
+    ) -> Option<Vec<Place>> {
+        let service = service.map(|service| {
+            let networks = service.networks.iter();
+            let vips = networks
+                .flat_map(|(&vni, all)| all.iter().map(move |&address| Place { vni, address }));
+            Service {
+                policy: service.into(),
+                vips: vips.collect(),
+            }
+        });
+        if self.services.get(&id) == service.as_ref() {
+            return None;
+        }
+        let mut touched = self
+            .services
+            .remove(&id)
+            .map_or_else(Vec::new, |it| it.vips);
+        for vip in &touched {
+            if self.vips.get(vip) == Some(&id) {
+                self.vips.remove(vip);
+            }
+        }
+        if let Some(service) = service {
+            self.vips.extend(service.vips.iter().map(|vip| (*vip, id)));
+            touched.extend(&service.vips);
+            self.services.insert(id, service);
+        }
+        touched.extend(self.tasks.get(&id).into_iter().flatten());
+        Some(touched)
+    }
+
+    pub(super) fn service(&self, id: ServiceId) -> Option<&ServicePolicy> {
+        self.services.get(&id).map(|service| &service.policy)
+    }
+
+    /// The service of a virtual address, or of another node's task.
+    pub(super) fn service_at(&self, place: Place) -> Option<&ServicePolicy> {
+        let of_task = || self.remote.get(&place)?.service;
+        self.service(self.vips.get(&place).copied().or_else(of_task)?)
+    }
+
+    pub(super) fn names(&self, place: Place) -> Option<Names> {
+        if let Some(names) = self.local.get(&place) {
+            return names.clone();
+        }
+        let Some(claimed) = self.remote.get(&place) else {
+            return self.service_at(place).map(Names::of_vip);
+        };
+        let service = match claimed.service {
+            Some(id) => Some(self.service(id)?),
+            None => None,
+        };
+        Names::of(&claimed.name, service, &claimed.origin)
+    }
+
+    pub(super) fn places(&self, vni: Vni) -> Vec<Place> {
+        let places = places_in(&self.local, vni).chain(places_in(&self.remote, vni));
+        places.chain(places_in(&self.vips, vni)).collect()
+    }
+}
+
+pub(super) fn places_in<T>(all: &BTreeMap<Place, T>, vni: Vni) -> impl Iterator<Item = Place> {
+    let address = IpAddr::V4(Ipv4Addr::UNSPECIFIED);
+    let from_there = all.range(Place { vni, address }..).map(|(place, _)| *place);
+    from_there.take_while(move |place| place.vni == vni)
+}

@@ -1,0 +1,259 @@
+//! Plans the tables of policies. Pure, and incremental: a change costs no more than the entries that it touches.
+
+mod identities;
+mod list;
+mod subject;
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    mem,
+};
+
+use overlay_model::{
+    Attachment, ClusterNetwork, IdentityEntry, Place, PolicyEntry, ServiceId, Vni,
+    policy::{Direction, Names, ServicePolicy},
+};
+
+pub use self::{
+    identities::{Claimed, IdentityChanges},
+    subject::{Counterpart, Source, SourcedList, Subject},
+};
+use self::{
+    identities::{Identities, places_in},
+    list::List,
+};
+use super::{Change, Key, Row, Table, Tables, order::rank};
+
+/// The tables that are planned here.
+pub const TABLES: [Table; 4] = [Table::Ports, Table::Rule, Table::Identity, Table::Policy];
+
+/// How many names of addresses are remembered beyond those in use.
+const MAX_REMEMBERED: usize = 65_536;
+
+#[derive(Debug, Default)]
+pub struct Policies {
+    wanted: Tables,
+    /// Keys of `wanted` that may differ from the kernel's.
+    touched: BTreeSet<Key>,
+    /// How many policies use each list, and its entries.
+    lists: BTreeMap<u64, (usize, Vec<Key>)>,
+    /// How many endpoints have a policy, by network; never 0. Only these networks need identities.
+    networks: BTreeMap<Vni, usize>,
+    identities: Identities,
+    /// What the previous agent has written, until the gossip has told this one.
+    inherited: BTreeMap<Place, IdentityEntry>,
+    /// For the flow log, which outlives endpoints.
+    remembered: BTreeMap<u64, Names>,
+    last_at: BTreeMap<Place, u64>,
+}
+
+impl Policies {
+    /// Whether the endpoint behind a host end has a policy.
+    pub fn has(&self, ifindex: u32) -> bool {
+        self.wanted.policies.contains_key(&ifindex)
+    }
+
+    pub fn service(&self, id: ServiceId) -> Option<&ServicePolicy> {
+        self.identities.service(id)
+    }
+
+    /// The service of a virtual address, or of another node's task.
+    pub fn service_at(&self, place: Place) -> Option<&ServicePolicy> {
+        self.identities.service_at(place)
+    }
+
+    pub fn names(&self, place: Place) -> Option<Names> {
+        self.identities.names(place)
+    }
+
+    /// Who has, or had, an [`IdentityEntry::name`].
+    pub fn called(&self, name: u64) -> Option<&Names> {
+        self.remembered.get(&name)
+    }
+
+    /// Who has had an address last.
+    pub fn last_at(&self, place: Place) -> Option<&Names> {
+        self.called(*self.last_at.get(&place)?)
+    }
+
+    /// Returns the services that have changed.
+    pub(super) fn identify(&mut self, changes: IdentityChanges) -> BTreeSet<ServiceId> {
+        let mut services = BTreeSet::new();
+        for (id, service) in changes.services {
+            if let Some(places) = self.identities.set_service(id, service.as_deref()) {
+                services.insert(id);
+                for place in places {
+                    self.plan_identity(place);
+                }
+            }
+        }
+        for (place, claimed) in changes.claims {
+            self.inherited.remove(&place);
+            self.identities.set_claim(place, claimed);
+            self.plan_identity(place);
+        }
+        services
+    }
+
+    pub(super) fn set_endpoint(&mut self, endpoint: &Attachment, network: Option<&ClusterNetwork>) {
+        if endpoint.conflict.is_some() {
+            return self.remove_endpoint(endpoint);
+        }
+        let (vni, names) = (endpoint.vni, endpoint.names());
+        for place in endpoint.addresses().map(|address| Place { vni, address }) {
+            self.identities.set_local(place, names.clone());
+            self.plan_identity(place);
+        }
+        let subject = Subject::new(endpoint, network);
+        let entry = subject.has_policy().then(|| {
+            let [from, to] = Direction::BOTH.map(|it| {
+                subject
+                    .lists(it)
+                    .map(|list| list.map_or(0, |list| self.hold(&list)))
+            });
+            PolicyEntry {
+                from,
+                to,
+                name: names.map_or(0, |names| list::identity(&names).name),
+                vni,
+                is_audited: subject.is_audited,
+                is_pending: subject.is_pending(),
+            }
+        });
+        self.set_policy(endpoint.host_ifindex, entry);
+    }
+
+    pub(super) fn remove_endpoint(&mut self, endpoint: &Attachment) {
+        self.set_policy(endpoint.host_ifindex, None);
+        let vni = endpoint.vni;
+        for place in endpoint.addresses().map(|address| Place { vni, address }) {
+            self.inherited.remove(&place);
+            self.identities.remove_local(place);
+            self.plan_identity(place);
+        }
+    }
+
+    /// Keeps the identities that the previous agent has written. Must come before the first endpoint.
+    pub(super) fn inherit(&mut self, actual: &Tables) {
+        self.inherited = BTreeMap::clone(&actual.identities);
+    }
+
+    pub(super) fn forget_inherited(&mut self) {
+        for place in mem::take(&mut self.inherited).into_keys() {
+            self.plan_identity(place);
+        }
+    }
+
+    /// Has the next changes compare all entries.
+    pub(super) fn touch_all(&mut self, actual: &Tables) {
+        let rows = TABLES
+            .into_iter()
+            .flat_map(|it| actual.rows(it).chain(self.wanted.rows(it)));
+        self.touched.extend(rows.map(|row| row.key()));
+    }
+
+    /// What has to be written, in a safe order. `actual` is `None` if the tables are not known.
+    pub(super) fn take_changes(&mut self, actual: Option<&Tables>) -> Vec<Change> {
+        let touched = mem::take(&mut self.touched).into_iter();
+        let mut changes: Vec<Change> = touched
+            .filter(|key| actual.is_none_or(|actual| actual.get(key) != self.wanted.get(key)))
+            .map(|key| {
+                self.wanted
+                    .get(&key)
+                    .map_or(Change::Remove(key), Change::Put)
+            })
+            .collect();
+        changes.sort_by_key(rank);
+        changes
+    }
+
+    pub(super) fn interfaces(&self) -> impl Iterator<Item = u32> {
+        self.wanted.policies.keys().copied()
+    }
+
+    fn set_policy(&mut self, ifindex: u32, entry: Option<PolicyEntry>) {
+        let before = self.wanted.policies.get(&ifindex).copied();
+        self.want(
+            Key::Policy(ifindex),
+            entry.map(|it| Row::Policy(ifindex, it)),
+        );
+        if let Some(PolicyEntry { vni, .. }) = entry {
+            let count = self.networks.entry(vni).or_default();
+            *count += 1;
+            if *count == 1 {
+                self.plan_identities(vni);
+            }
+        }
+        let Some(before) = before else { return };
+        for list in before.from.into_iter().chain(before.to) {
+            self.release(list);
+        }
+        match self.networks.remove(&before.vni) {
+            Some(count @ 2..) => drop(self.networks.insert(before.vni, count - 1)),
+            Some(_) | None => self.plan_identities(before.vni),
+        }
+    }
+
+    fn hold(&mut self, list: &List) -> u64 {
+        let id = list.id();
+        if let Some((users, _)) = self.lists.get_mut(&id) {
+            *users += 1;
+            return id;
+        }
+        let rows = list.rows();
+        self.lists
+            .insert(id, (1, rows.iter().map(Row::key).collect()));
+        for row in rows {
+            self.want(row.key(), Some(row));
+        }
+        id
+    }
+
+    fn release(&mut self, id: u64) {
+        match self.lists.remove(&id) {
+            Some((users @ 2.., keys)) => drop(self.lists.insert(id, (users - 1, keys))),
+            Some((_, keys)) => keys.into_iter().for_each(|key| self.want(key, None)),
+            None => {}
+        }
+    }
+
+    fn plan_identities(&mut self, vni: Vni) {
+        let mut places = self.identities.places(vni);
+        places.extend(places_in(&self.inherited, vni));
+        for place in places {
+            self.plan_identity(place);
+        }
+    }
+
+    fn plan_identity(&mut self, place: Place) {
+        let entry = self.networks.contains_key(&place.vni).then(|| {
+            let Some(names) = self.identities.names(place) else {
+                return self.inherited.get(&place).copied();
+            };
+            let entry = list::identity(&names);
+            self.remember(place, entry.name, names);
+            Some(entry)
+        });
+        let row = entry.flatten().map(|entry| Row::Identity(place, entry));
+        self.want(Key::Identity(place), row);
+    }
+
+    fn remember(&mut self, place: Place, name: u64, names: Names) {
+        let in_use = &self.wanted.identities;
+        if self.remembered.len().max(self.last_at.len()) > in_use.len() + MAX_REMEMBERED {
+            self.last_at.retain(|place, _| in_use.contains_key(place));
+            let used: BTreeSet<u64> = self.last_at.values().copied().collect();
+            self.remembered.retain(|name, _| used.contains(name));
+        }
+        self.last_at.insert(place, name);
+        self.remembered.insert(name, names);
+    }
+
+    fn want(&mut self, key: Key, row: Option<Row>) {
+        if self.wanted.get(&key) != row {
+            self.wanted
+                .record(&row.map_or(Change::Remove(key), Change::Put));
+            self.touched.insert(key);
+        }
+    }
+}

@@ -1,0 +1,165 @@
+//! The lists that apply to one endpoint, and what they say about a peer.
+
+use std::net::IpAddr;
+
+use overlay_common::policy::{HOST, INTERNET, class_of};
+use overlay_model::{
+    Attachment, ClusterNetwork, IdentityEntry, Target,
+    policy::{Direction, EndpointPolicy, Names, Origin, Rules, targets},
+    rule::{self, Peer, Ports, Rule},
+};
+use serde::{Deserialize, Serialize};
+
+use super::list::{self, List};
+
+/// Whose list it is.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum Source {
+    Network,
+    Service,
+    Container,
+    /// The host reaches published ports with its own address, so it gets a rule for each.
+    PublishedPorts,
+}
+
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub struct SourcedList {
+    pub source: Source,
+    /// One that cannot be read allows nothing.
+    pub rules: Result<Vec<Rule>, String>,
+}
+
+/// An endpoint, as far as its policy is concerned.
+#[derive(Clone, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
+pub struct Subject {
+    pub own: EndpointPolicy,
+    /// The targets of its own published ports.
+    pub published: Vec<Ports>,
+    pub network: Rules,
+    pub is_audited: bool,
+}
+
+/// The other end of a connection.
+#[derive(Clone, Debug)]
+pub struct Counterpart {
+    pub address: IpAddr,
+    identity: IdentityEntry,
+}
+
+impl Counterpart {
+    /// `names` is `None` while they are unknown.
+    pub fn inside(address: IpAddr, names: Option<&Names>) -> Self {
+        let identity = names.map(list::identity).unwrap_or_default();
+        Self { address, identity }
+    }
+
+    pub fn outside(address: IpAddr, is_host: bool) -> Self {
+        let identity = IdentityEntry {
+            name: if is_host { HOST } else { 0 },
+            container: class_of(&address.into()),
+            stack: 0,
+        };
+        Self { address, identity }
+    }
+
+    /// Whether `internet` stands for an address, if that is outside of the network.
+    pub fn is_public(address: IpAddr) -> bool {
+        class_of(&address.into()) == INTERNET
+    }
+
+    fn is(&self, target: &Target) -> bool {
+        let IdentityEntry {
+            name,
+            container,
+            stack,
+        } = self.identity;
+        match target {
+            Target::Name(wanted) => [name, container, stack].contains(wanted),
+            Target::Addresses(range) => range.contains(&self.address),
+        }
+    }
+}
+
+impl Subject {
+    pub fn new(attachment: &Attachment, network: Option<&ClusterNetwork>) -> Self {
+        Self {
+            own: attachment.policy.clone(),
+            published: attachment.ports.iter().map(targets).collect(),
+            ..network.map(Self::of_network).unwrap_or_default()
+        }
+    }
+
+    /// An endpoint without rules of its own.
+    pub fn of_network(network: &ClusterNetwork) -> Self {
+        Self {
+            network: Rules::of_options(&network.options),
+            is_audited: network.is_audited(),
+            ..Self::default()
+        }
+    }
+
+    pub fn has_policy(&self) -> bool {
+        let service = self.own.service.as_ref();
+        self.is_audited
+            || self.own.expects_rules
+            || !self.network.is_empty()
+            || !self.own.rules.is_empty()
+            || service.is_some_and(|service| !service.rules.is_empty())
+    }
+
+    /// Whether it is closed until its labels are read.
+    pub fn is_pending(&self) -> bool {
+        self.has_policy() && self.own.origin == Origin::Pending
+    }
+
+    /// The lists of the network and those of the endpoint. A side without any restricts nothing. Of `allow-from`, one side
+    /// must allow a connection; of `allow-to`, both.
+    pub fn sides(&self, direction: Direction) -> [Vec<SourcedList>; 2] {
+        let read = |source, rules: &Rules| {
+            let rules = rule::parse(rules.get(direction)?);
+            Some(SourcedList { source, rules })
+        };
+        let service = self.own.service.as_ref();
+        let network = Vec::from_iter(read(Source::Network, &self.network));
+        let mut own = Vec::from_iter(service.and_then(|it| read(Source::Service, &it.rules)));
+        own.extend(read(Source::Container, &self.own.rules));
+        let published = service.into_iter().flat_map(|service| &service.published);
+        let published = published.chain(&self.published).map(|&ports| Rule {
+            peer: Peer::Host,
+            ports,
+        });
+        let published: Vec<Rule> = published.collect();
+        if direction == Direction::From && network.len() + own.len() > 0 && !published.is_empty() {
+            own.push(SourcedList {
+                source: Source::PublishedPorts,
+                rules: Ok(published),
+            });
+        }
+        [network, own]
+    }
+
+    pub(super) fn lists(&self, direction: Direction) -> [Option<List>; 2] {
+        self.sides(direction).map(|side| {
+            let rules = side.iter().flat_map(|list| list.rules.iter().flatten());
+            (!side.is_empty()).then(|| List::new(rules, self.own.stack()))
+        })
+    }
+
+    /// The first rule of a side that allows a connection; without `ports`, any connection.
+    pub fn allowing<'a>(
+        &self,
+        side: &'a [SourcedList],
+        other: &Counterpart,
+        ports: Option<Ports>,
+    ) -> Option<(Source, &'a Rule)> {
+        let allows = |rule: &&Rule| {
+            let targets = list::targets(&rule.peer, self.own.stack());
+            ports.is_none_or(|ports| rule.ports.contain(ports))
+                && targets.iter().any(|target| other.is(target))
+        };
+        side.iter().find_map(|list| {
+            let rule = list.rules.iter().flatten().find(allows)?;
+            Some((list.source, rule))
+        })
+    }
+}

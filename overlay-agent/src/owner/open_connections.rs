@@ -1,0 +1,98 @@
+//! When a running container gets its first policy, its sockets tell who has opened each of its connections. The packets
+//! would not: the server may be the first to send.
+
+use std::{collections::BTreeSet, net::SocketAddr};
+
+use overlay_datapath::{
+    bpf::{Opener, Sessions},
+    control::OpenConnections,
+};
+use overlay_kernel::netlink::Namespace;
+use overlay_model::{Attachment, Network, Protocol, chain, policy::targets, rule::Ports};
+use tracing::warn;
+
+use crate::plumbing::socket_lists::{read, sockets};
+
+/// States in the kernel's lists.
+const LISTEN: &str = "0A";
+const TIME_WAIT: &str = "06";
+
+/// A connected socket.
+#[derive(Debug, Eq, PartialEq)]
+struct Connection {
+    own: SocketAddr,
+    peer: SocketAddr,
+    is_accepted: bool,
+}
+
+#[derive(Debug)]
+pub(super) struct SocketLists(pub(super) Sessions);
+
+impl OpenConnections for SocketLists {
+    fn register(&mut self, endpoint: &Attachment, network: &Network) {
+        // Otherwise it has not started yet, or has ended.
+        let Ok(Some(namespace)) = Namespace::find(&endpoint.netns, endpoint.namespace) else {
+            return;
+        };
+        let both = |name| read(name) + &read(&format!("{name}6"));
+        let Ok(lists) = namespace.run(move || [both("tcp"), both("udp")]) else {
+            return;
+        };
+        for (protocol, list) in [Protocol::Tcp, Protocol::Udp].into_iter().zip(lists) {
+            for connection in connections(&list) {
+                let Connection { own, peer, .. } = connection;
+                if !endpoint.addresses().any(|address| address == own.ip()) {
+                    continue;
+                }
+                let opener = opener(&connection, endpoint, network, protocol);
+                if let Err(error) =
+                    self.0
+                        .register((endpoint.host_ifindex, protocol), (own, peer), opener)
+                {
+                    let error = chain(&error);
+                    warn!(
+                        error,
+                        endpoint = endpoint.name,
+                        "some open connections may hang under the new policy"
+                    );
+                    return;
+                }
+            }
+        }
+    }
+}
+
+fn connections(list: &str) -> Vec<Connection> {
+    let listening = sockets(list).filter(|socket| socket.state == LISTEN);
+    let listening: BTreeSet<u16> = listening.map(|socket| socket.local.port()).collect();
+    let connected =
+        sockets(list).filter(|socket| socket.peer.port() != 0 && socket.state != TIME_WAIT);
+    connected
+        .map(|socket| Connection {
+            own: socket.local,
+            peer: socket.peer,
+            is_accepted: listening.contains(&socket.local.port()),
+        })
+        .collect()
+}
+
+fn opener(
+    connection: &Connection,
+    endpoint: &Attachment,
+    network: &Network,
+    protocol: Protocol,
+) -> Opener {
+    if !connection.is_accepted {
+        return Opener::Endpoint;
+    }
+    let port = connection.own.port();
+    let service = endpoint.policy.service.iter();
+    let published = service.flat_map(|service| service.published.iter().copied());
+    let mut published = published.chain(endpoint.ports.iter().map(targets));
+    let is_published = published.any(|ports| ports.contain(Ports::Range(protocol, port, port)));
+    if is_published && network.subnet_of(connection.peer.ip()).is_none() {
+        Opener::Client
+    } else {
+        Opener::Peer
+    }
+}

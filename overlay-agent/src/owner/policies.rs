@@ -1,0 +1,69 @@
+//! Keeps the policies of endpoints in step with their services.
+
+use std::sync::Arc;
+
+use overlay_datapath::control::{
+    OperationError,
+    policy::{IdentityChanges, Policies, TABLES},
+};
+use overlay_model::{Attachment, chain, policy::EndpointPolicy};
+use tracing::error;
+
+use super::{Amendment, Owner};
+
+impl Owner {
+    pub(crate) fn policies(&self) -> &Policies {
+        self.reconciler.policies()
+    }
+
+    pub(super) fn identify(&mut self, changes: IdentityChanges) {
+        let (services, written) = self.reconciler.identify(changes);
+        self.finish_policies(written);
+        if services.is_empty() {
+            return;
+        }
+        let is_affected = |endpoint: &Arc<Attachment>| {
+            let service = endpoint.policy.service.as_ref().map(|service| service.id);
+            service
+                .or(endpoint.service)
+                .is_some_and(|id| services.contains(&id))
+        };
+        let endpoints = self.shared.directory().list();
+        for endpoint in endpoints.into_iter().filter(is_affected) {
+            let policy = Amendment::Policy(endpoint.policy.clone().into());
+            if let Err(error) = self.amend(&endpoint.id, policy) {
+                error!(%error, endpoint = endpoint.name, "could not apply the rules of the endpoint's service");
+            }
+        }
+    }
+
+    /// The policy of an endpoint with the present rules of its service, or with the last ones if that is gone.
+    pub(super) fn current_policy(&self, endpoint: &Attachment) -> EndpointPolicy {
+        let mut policy = endpoint.policy.clone();
+        let id = endpoint.service.or(policy.service.as_ref().map(|it| it.id));
+        if let Some(service) = id.and_then(|id| self.policies().service(id)) {
+            policy.service = Some(service.clone());
+        }
+        policy
+    }
+
+    pub(super) fn finish_policies(&self, written: Result<usize, OperationError>) {
+        if let Err(error) = written {
+            error!(
+                error = chain(&error),
+                "could not apply policies; will retry at the next audit"
+            );
+        }
+        self.summarise_policies();
+    }
+
+    pub(super) fn summarise_policies(&self) {
+        let mut summary = self.shared.summary_mut();
+        summary.omitted_entries = self.reconciler.omitted_entries();
+        if let Some(tables) = self.reconciler.tables() {
+            summary
+                .entries
+                .extend(TABLES.map(|table| (table, tables.len(table))));
+        }
+    }
+}

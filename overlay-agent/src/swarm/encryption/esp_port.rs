@@ -1,0 +1,54 @@
+//! Keeps the port of ESP in UDP open, also while no agent runs.
+//!
+//! The kernel only accepts such packets while some process has the socket. So the agent hands it to a process of its
+//! own, which lasts as long as the xfrm states do.
+
+use std::{io, net::IpAddr, os::unix::process::CommandExt as _, process::Stdio, time::Duration};
+
+use overlay_kernel::xfrm::{self, Monitor, XfrmSocket};
+use tokio::{process::Command, time::timeout};
+use tracing::info;
+
+/// The subcommand that calls [`hold_esp_port`].
+pub const HOLD_ESP_PORT: &str = "hold-esp-port";
+
+/// Notifications come in bursts.
+const DEBOUNCE: Duration = Duration::from_millis(200);
+
+/// Opens the port unless it is in use. If an IKE daemon has it, that socket serves our states as well.
+pub(super) fn open(local: IpAddr) -> io::Result<()> {
+    let Some(socket) = xfrm::open_esp_port(local)? else {
+        return Ok(());
+    };
+    // This path also works after an upgrade has replaced the file.
+    let mut command = Command::new("/proc/self/exe");
+    command.as_std_mut().arg0("overlay-agent");
+    command
+        .arg(HOLD_ESP_PORT)
+        .env_clear()
+        .current_dir("/")
+        .process_group(0);
+    let holder = command
+        .stdin(socket)
+        .stdout(Stdio::null())
+        .stderr(Stdio::null())
+        .spawn()?;
+    info!(
+        port = xfrm::ESP_PORT,
+        pid = holder.id(),
+        "opened the port for ESP in UDP"
+    );
+    Ok(())
+}
+
+/// Returns when no xfrm state needs the socket any more, which is this process's standard input.
+pub async fn hold_esp_port() -> Result<(), xfrm::Error> {
+    let (mut monitor, mut kernel) = (Monitor::open()?, XfrmSocket::open()?);
+    while !xfrm::udp_destinations(&mut kernel)?.is_empty() {
+        monitor.changed().await?;
+        while let Ok(changed) = timeout(DEBOUNCE, monitor.changed()).await {
+            changed?;
+        }
+    }
+    Ok(())
+}

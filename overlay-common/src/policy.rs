@@ -1,0 +1,203 @@
+//! Policies: who may open connections to an endpoint, and to whom it may open them.
+//!
+//! Names, lists of rules and sets of ports are known by 64-bit hashes of their contents. 0 stands for none.
+
+use crate::{address::Address, shared::shared};
+
+shared! {
+    /// Value of `POLICY`, keyed by the interface index of the host end.
+    pub struct Policy [48] {
+        /// The lists `allow-from` of the network and of the endpoint. One must allow a connection, unless both are 0.
+        pub from: [u64; 2],
+        /// The same of `allow-to`. Each that is not 0 must allow it.
+        pub to: [u64; 2],
+        /// The endpoint's [`Identity::name`], or 0 while that is unknown.
+        pub name: u64,
+        /// VXLAN network identifier, host byte order.
+        pub vni: u32,
+        /// `POLICY_` flags.
+        pub flags: u32,
+    }
+
+    /// Value of `IDENTITY`, keyed by an address in a network: the names by which rules know it.
+    pub struct Identity [24] {
+        /// Its service, or else its container.
+        pub name: u64,
+        pub container: u64,
+        pub stack: u64,
+    }
+
+    /// Key of the trie `RULE`. The value is a set in `RULE_PORTS`, or [`ALL_PORTS`].
+    pub struct RuleKey [28] {
+        pub list: [u8; 8],
+        /// `KIND_`.
+        pub kind: [u8; 4],
+        /// An address, or a name and zeros.
+        pub peer: [u8; 16],
+    }
+
+    /// Key of the trie `RULE_PORTS`.
+    pub struct PortsKey [12] {
+        pub set: [u8; 8],
+        /// Zero.
+        pub _reserved: u8,
+        /// [`ICMP`] in both families.
+        pub protocol: u8,
+        /// Network byte order; 0 for ICMP.
+        pub port: [u8; 2],
+    }
+
+    /// Key of `SESSION` and `SESSION_NEW`: both directions of a flow, as its container sees it.
+    pub struct SessionKey [48] {
+        pub own: Address,
+        pub peer: Address,
+        /// The host end.
+        pub ifindex: u32,
+        /// Network byte order, or an ICMP identifier.
+        pub own_port: [u8; 2],
+        /// The same.
+        pub peer_port: [u8; 2],
+        /// IP protocol number. With [`FRAGMENTS`], the ports are the identification of a fragmented packet.
+        pub protocol: u64,
+    }
+
+    /// A flow that an endpoint with a policy has opened or accepted.
+    pub struct Session [12] {
+        /// The `CACHE_EPOCH` at which the rules last allowed it.
+        pub epoch: u32,
+        /// Second of its last packet, `CLOCK_MONOTONIC`.
+        pub seen: u32,
+        /// `SESSION_` flags.
+        pub flags: u32,
+    }
+
+    /// Key of `FLOW_LOG`.
+    pub struct LogKey [48] {
+        /// The endpoint's name, or 0 if `own` is unknown.
+        pub own: u64,
+        /// The peer's name, or 0.
+        pub peer: u64,
+        /// The peer's address if it has no name, else `::`.
+        pub address: Address,
+        pub vni: u32,
+        /// The endpoint's host end if it has no name yet, else 0.
+        pub ifindex: u32,
+        /// The receiver's port, network byte order.
+        pub port: [u8; 2],
+        /// As in [`PortsKey`].
+        pub protocol: u8,
+        /// 1 if the peer has opened the connections, else 0.
+        pub is_inbound: u8,
+        /// A [`Judgement`] by number.
+        pub judgement: u32,
+    }
+
+    /// Value of `FLOW_LOG`.
+    pub struct LogEntry [32] {
+        /// The peer's address at the first connection.
+        pub address: Address,
+        pub connections: u64,
+        /// Second of the last one, `CLOCK_MONOTONIC`.
+        pub seen: u64,
+    }
+}
+
+/// [`Policy::flags`]: nothing is refused.
+pub const POLICY_AUDIT: u32 = 1;
+/// [`Policy::flags`]: its rules are not known yet.
+pub const POLICY_PENDING: u32 = 2;
+
+/// [`RuleKey::kind`].
+pub const KIND_NAME: [u8; 4] = [0, 0, 0, 1];
+/// [`RuleKey::kind`].
+pub const KIND_IPV4: [u8; 4] = [0, 0, 0, 4];
+/// [`RuleKey::kind`].
+pub const KIND_IPV6: [u8; 4] = [0, 0, 0, 6];
+
+/// The set with every protocol and port.
+pub const ALL_PORTS: u64 = 0;
+
+/// The protocol number of ICMP in rules.
+pub const ICMP: u8 = 1;
+
+/// A bit of [`SessionKey::protocol`].
+pub const FRAGMENTS: u64 = 0x100;
+
+/// [`Session::flags`]: the peer has opened it.
+pub const SESSION_INBOUND: u32 = 1;
+/// [`Session::flags`]: no rule applies, as to DNS and to clients of published ports.
+pub const SESSION_EXEMPT: u32 = 2;
+/// [`Session::flags`]: it is not in `FLOW_LOG` yet.
+pub const SESSION_UNLOGGED: u32 = 4;
+/// [`Session::flags`]: both sides have sent.
+pub const SESSION_ANSWERED: u32 = 8;
+/// [`Session::flags`]: one side has sent FIN or RST.
+pub const SESSION_CLOSING: u32 = 16;
+
+/// The name of this node's addresses. Hashes are larger than these names.
+pub const HOST: u64 = 1;
+/// The name of public addresses outside of the network.
+pub const INTERNET: u64 = 2;
+/// The name of private addresses outside of the network.
+pub const PRIVATE: u64 = 3;
+
+/// The mark of a packet from a client of a published port. Containers cannot forge marks: theirs end with their namespace.
+pub const MARK_PUBLISHED: u32 = 0x6f79;
+/// The mark of a container's forbidden packet, which `to_container` turns into a refusal.
+pub const MARK_FORBIDDEN: u32 = 0x6f7a;
+/// The mark of a refusal that `to_container` sends in the container's name.
+pub const MARK_REFUSAL: u32 = 0x6f7b;
+
+/// What the rules say about a connection. The numbers are an ABI.
+#[repr(u32)]
+#[derive(Clone, Copy, Debug, Eq, PartialEq, Ord, PartialOrd)]
+pub enum Judgement {
+    Allowed = 0,
+    /// The peer's names or the endpoint's rules are not known yet.
+    Unknown = 1,
+    /// Forbidden, but it passes.
+    Audited = 2,
+    Refused = 3,
+}
+
+/// [`INTERNET`], [`PRIVATE`], or 0 for link-local, multicast and reserved addresses.
+#[inline(always)]
+pub const fn class_of(address: &Address) -> u64 {
+    if !address.is_v4() {
+        return match address.words[0].to_ne_bytes()[0] {
+            0x20..=0x3f => INTERNET,
+            0xfc | 0xfd => PRIVATE,
+            _ => 0,
+        };
+    }
+    match address.last_four() {
+        [10, ..] | [100, 64..=127, ..] | [172, 16..=31, ..] | [192, 168, ..] => PRIVATE,
+        [0 | 127 | 224..=255, ..] | [169, 254, ..] => 0,
+        _ => INTERNET,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use core::net::IpAddr;
+
+    use super::*;
+
+    #[test]
+    fn addresses_are_public_private_or_neither() {
+        let table = [
+            (INTERNET, "1.1.1.1 100.128.0.1 172.32.0.1 2001:db8::1"),
+            (
+                PRIVATE,
+                "10.0.0.1 100.64.0.1 172.31.0.1 192.168.1.1 fd00::1",
+            ),
+            (0, "169.254.7.7 224.0.0.251 255.255.255.255 fe80::1 ff02::1"),
+        ];
+        for (class, addresses) in table {
+            for text in addresses.split(' ') {
+                let address: IpAddr = text.parse().unwrap();
+                assert_eq!(class_of(&address.into()), class, "{text}");
+            }
+        }
+    }
+}

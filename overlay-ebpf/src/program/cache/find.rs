@@ -1,0 +1,148 @@
+//! Finds the entry of a packet. Each kind of packet has code of its own, in which most of the key is constant.
+
+use overlay_common::{address::Address, reason::Reason};
+use overlay_ebpf::{
+    cache::{self, Arrival, Entry, Scope, Seen},
+    ecn,
+    header::{ETHERTYPE_IPV4, Ethernet},
+    underlay::{self, INNER_V4, INNER_V6, Outer},
+};
+
+use super::super::TcFrame;
+use crate::map::{self, config};
+
+/// Ethernet, IPv4 and TCP without options; the same with IPv6.
+const HEADERS_V4: u32 = 54;
+const HEADERS_V6: u32 = 74;
+
+/// The entry that holds for a packet without outer headers. Without one, the packet is noted in `Work`.
+#[inline(always)]
+pub(super) fn plain(frame: &TcFrame) -> Option<&'static mut Entry> {
+    if is_v4(frame, 0) {
+        of_family::<0, true>(frame)
+    } else {
+        of_family::<0, false>(frame)
+    }
+}
+
+/// The same for a packet at the port of VXLAN.
+#[inline(always)]
+pub(super) fn tunnelled(frame: &mut TcFrame) -> Option<&'static mut Entry> {
+    // The verifier knows the address, and skips IPv6 on other nodes.
+    if config::local_ipv6().is_unspecified() || is_v4(frame, 0) {
+        behind::<INNER_V4>(frame)
+    } else {
+        behind::<INNER_V6>(frame)
+    }
+}
+
+/// Notes in `Work` that nothing is to be learned from the packet.
+#[inline(always)]
+pub(super) fn nothing() -> Option<&'static mut Entry> {
+    map::work::current().ok()?.is_cacheable = false;
+    None
+}
+
+/// Reads a packet behind `AT` bytes of outer headers, but not those.
+#[inline(always)]
+pub(super) fn read<const AT: usize>(frame: &TcFrame, seen: &mut Seen) -> bool {
+    let arrival = arrival(frame);
+    let mut keep = |read: Option<Seen>| read.map(|read| *seen = read).is_some();
+    if is_v4(frame, AT) {
+        keep(cache::read::<_, AT, true>(frame, &arrival))
+    } else {
+        keep(cache::read::<_, AT, false>(frame, &arrival))
+    }
+}
+
+#[inline(always)]
+fn behind<const AT: usize>(frame: &mut TcFrame) -> Option<&'static mut Entry> {
+    pull(frame, AT as u32 + HEADERS_V4);
+    if is_v4(frame, AT) {
+        return of_family::<AT, true>(frame);
+    }
+    pull(frame, AT as u32 + HEADERS_V6);
+    of_family::<AT, false>(frame)
+}
+
+#[inline(never)]
+fn of_family<const AT: usize, const IS_V4: bool>(frame: &TcFrame) -> Option<&'static mut Entry> {
+    let arrival = match AT {
+        0 => Some(arrival(frame)),
+        _ => tunnelled_arrival(frame, AT == INNER_V4),
+    };
+    let Some(seen) = arrival.and_then(|arrival| cache::read::<_, AT, IS_V4>(frame, &arrival))
+    else {
+        return nothing();
+    };
+    // A pair's entry may be left over from the time before its network had services.
+    if let Some(entry) = of_scope(&seen, Scope::Pair) {
+        return Some(entry);
+    }
+    if let Some(entry) = of_scope(&seen, Scope::Flow) {
+        return Some(entry);
+    }
+    let work = map::work::current().ok()?;
+    (work.is_cacheable, work.scope, work.miss.hash) = (true, Scope::Pair, 0);
+    work.miss.seen = seen;
+    work.miss.moment = map::cache::moment(&seen.key.flow, Scope::Flow);
+    None
+}
+
+#[inline(always)]
+fn of_scope(seen: &Seen, scope: Scope) -> Option<&'static mut Entry> {
+    let entry = map::cache::entry(&seen.key, scope).filter(|entry| entry.is_about(seen, scope))?;
+    let now = map::cache::moment(&seen.key.flow, scope);
+    if !entry.holds(seen, scope, &now, map::cache::lifetime()) {
+        // Later packets would overtake this one if it passes the host's kernel.
+        entry.length = 0;
+        return None;
+    }
+    (entry.class, entry.hops) = (seen.class, seen.hops);
+    Some(entry)
+}
+
+#[inline(always)]
+fn arrival(frame: &TcFrame) -> Arrival {
+    Arrival {
+        length: frame.0.length(),
+        gso_size: frame.0.gso_size(),
+        ifindex: frame.0.ifindex(),
+        peer: Address::UNSPECIFIED,
+        vni: 0,
+    }
+}
+
+#[inline(always)]
+fn tunnelled_arrival(frame: &TcFrame, is_outer_v4: bool) -> Option<Arrival> {
+    let outer = if is_v4(frame, 0) != is_outer_v4 {
+        Err(Reason::UnknownPeer)
+    } else if is_outer_v4 {
+        underlay::outer_v4(frame, config::local_ipv4().last_four(), config::port())
+    } else {
+        underlay::outer_v6(frame, config::local_ipv6().bytes(), config::port())
+    };
+    let Ok(Outer::Vxlan(header)) = outer else {
+        return None;
+    };
+    (!ecn::is_congested(header.class)).then(|| Arrival {
+        peer: header.source,
+        vni: header.vni,
+        ..arrival(frame)
+    })
+}
+
+/// The headers of an aggregate are readable already, and one of UDP may not survive a pull of its data.
+#[inline(always)]
+fn pull(frame: &mut TcFrame, length: u32) {
+    if frame.0.gso_size() == 0 {
+        frame.0.pull(length);
+    }
+}
+
+#[inline(always)]
+fn is_v4(frame: &TcFrame, at: usize) -> bool {
+    frame
+        .header::<Ethernet>(at)
+        .is_ok_and(|ethernet| ethernet.ethertype == ETHERTYPE_IPV4)
+}

@@ -1,0 +1,157 @@
+//! Makes entries of what the programs have done to a packet.
+
+use overlay_common::interface::INTERFACE_SHORTCUT;
+use overlay_ebpf::{
+    admission::ETHERNET,
+    cache::{self, Entry, Scope, Seen},
+    copy::copy,
+    flow,
+    header::{ETHERTYPE_IPV4, ETHERTYPE_IPV6},
+    outer::{OuterV4, OuterV6},
+    socket::is_same,
+    underlay::{INNER_V4, INNER_V6},
+    verdict::Delivery,
+};
+use zerocopy::FromBytes as _;
+
+use super::{
+    super::{TcFrame, policy},
+    find::read,
+};
+use crate::{
+    context,
+    map::{
+        self,
+        work::{Miss, Work, barrier},
+    },
+};
+
+/// Learns from the packet in `Work`, whose verdict is there, too.
+#[inline(never)]
+pub(super) fn from_verdict(frame: &TcFrame) {
+    let Ok(work) = map::work::current() else {
+        return;
+    };
+    if !work.is_cacheable {
+        return;
+    }
+    if work.verdict.delivery == Delivery::Pass {
+        // `outside::arrive` may see it again.
+        work.miss.hash = frame.0.flow_hash();
+        return;
+    }
+    work.is_cacheable = false;
+    let is_steady = work.scope == Scope::Pair || cache::is_steady(&work.miss.seen);
+    if !is_steady || !cache::is_repeatable(&work.verdict) {
+        return;
+    }
+    if work.verdict.delivery == Delivery::ThroughHostEnd && learn_shortcut(frame, work) {
+        return;
+    }
+    let Some(entry) = claim(&work.miss, work.scope) else {
+        return;
+    };
+    if read_result(frame, work, entry) {
+        entry.record(&work.miss.seen, &work.result);
+        copy(&work.verdict, &mut entry.verdict);
+        entry.random = context::random();
+        // It would not pay for a short flow.
+        if entry.outer_length != 0 && entry.missed > 1 {
+            store_next_hop(frame, entry);
+        }
+    }
+}
+
+/// Lets the next packets of a flow skip the receiver's policy, if that has allowed the flow since the last change.
+#[inline(never)]
+fn learn_shortcut(frame: &TcFrame, work: &mut Work) -> bool {
+    let receiver = map::interface::get(work.verdict.ifindex);
+    if receiver.is_none_or(|receiver| receiver.flags & INTERFACE_SHORTCUT == 0)
+        || !cache::is_steady(&work.miss.seen)
+        || !read_plain(frame, &mut work.result)
+        || !policy::has_allowed(work.verdict.ifindex, &work.result.key)
+    {
+        return false;
+    }
+    let Some(entry) = claim(&work.miss, Scope::Flow) else {
+        return false;
+    };
+    entry.record(&work.miss.seen, &work.result);
+    copy(&work.verdict, &mut entry.verdict);
+    entry.verdict.delivery = Delivery::RedirectPeer;
+    true
+}
+
+/// Lets the entry write the outer Ethernet header, if the host knows its neighbour. The packets that miss the cache keep
+/// that knowledge fresh.
+#[inline(never)]
+fn store_next_hop(frame: &TcFrame, entry: &mut Entry) {
+    let is_v4 = usize::from(entry.outer_length) == INNER_V4;
+    let Ok((source, destination)) = flow::addresses(frame, is_v4) else {
+        return;
+    };
+    let Some(hop) = frame.0.resolved_route(&source, &destination) else {
+        return;
+    };
+    let verdict = &mut entry.verdict;
+    let is_same_way = verdict.delivery == Delivery::RedirectNeighbour
+        && hop.device() == verdict.ifindex
+        && (verdict.next_hop.is_unspecified() || is_same(&hop.next_hop(), &verdict.next_hop));
+    if is_same_way {
+        let ethernet = &mut entry.headers.ethernet;
+        copy(&hop.receiver, &mut ethernet.destination);
+        copy(&hop.sender, &mut ethernet.source);
+        ethernet.ethertype = if is_v4 {
+            ETHERTYPE_IPV4
+        } else {
+            ETHERTYPE_IPV6
+        };
+        entry.changes |= cache::ETHERNET;
+        verdict.delivery = Delivery::Redirect;
+    }
+}
+
+#[inline(never)]
+pub(super) fn read_plain(frame: &TcFrame, seen: &mut Seen) -> bool {
+    read::<0>(frame, seen)
+}
+
+/// The entry for a packet, unless another flow uses its place.
+#[inline(never)]
+pub(super) fn claim(miss: &Miss, scope: Scope) -> Option<&'static mut Entry> {
+    let entry = map::cache::entry(&miss.seen.key, scope)?;
+    if entry.is_in_use(&miss.moment, map::cache::lifetime()) && !entry.is_about(&miss.seen, scope) {
+        return None;
+    }
+    entry.begin(&miss.seen, scope, &miss.moment, map::cache::lifetime());
+    Some(entry)
+}
+
+/// Reads the packet into `work.result`, and its outer headers into the entry.
+#[inline(never)]
+fn read_result(frame: &TcFrame, work: &mut Work, entry: &mut Entry) -> bool {
+    let added = (frame.0.length() - work.miss.seen.frame_length) as usize;
+    barrier();
+    if added == 0 {
+        return read_plain(frame, &mut work.result);
+    }
+    // If the new headers cannot be added, the packet must still be as it has arrived.
+    if work.miss.seen.key.outer_length != 0 {
+        return false;
+    }
+    if added == INNER_V4 {
+        let to = OuterV4::mut_from_prefix(&mut entry.headers.outer);
+        let (Ok(outer), Ok((to, _))) = (frame.header(ETHERNET), to) else {
+            return false;
+        };
+        copy(outer, to);
+        read::<INNER_V4>(frame, &mut work.result)
+    } else {
+        let to = OuterV6::mut_from_bytes(&mut entry.headers.outer);
+        let (Ok(outer), Ok(to)) = (frame.header(ETHERNET), to) else {
+            return false;
+        };
+        copy(outer, to);
+        added == INNER_V6 && read::<INNER_V6>(frame, &mut work.result)
+    }
+}

@@ -1,0 +1,80 @@
+//! The flow cache in front of `from_container` and `from_underlay`.
+
+mod find;
+mod learn;
+pub(super) mod outside;
+mod replay;
+
+use overlay_common::reason::Reason;
+use overlay_ebpf::{cache, header::PROTOCOL_UDP, verdict::Verdict};
+pub(super) use replay::is_repeated;
+
+use self::replay::Replay;
+use super::TcFrame;
+use crate::map::{self, config, work::barrier};
+
+/// What a first look at a packet has shown.
+#[derive(Clone, Copy, Eq, PartialEq)]
+pub(crate) enum Glance {
+    /// It is the host's own.
+    NotOurs,
+    /// The cache does not take it.
+    Unusual,
+    Plain,
+    /// It is for the port of VXLAN.
+    Tunnelled,
+}
+
+#[inline(always)]
+pub(crate) fn at_container(frame: &TcFrame) -> Glance {
+    if frame.0.is_tagged() {
+        Glance::Unusual
+    } else {
+        Glance::Plain
+    }
+}
+
+/// Every packet of the host passes here, so this asks no hash table.
+#[inline(always)]
+pub(crate) fn at_underlay(frame: &TcFrame) -> Glance {
+    if frame.0.is_tagged() || frame.0.is_for_another_host() {
+        return Glance::Unusual;
+    }
+    let glance = cache::glance(frame, |source, protocol, ports| {
+        if protocol == PROTOCOL_UDP && ports.destination.get() == config::port() {
+            Glance::Tunnelled
+        } else if map::service::may_be_published(ports.destination.to_bytes())
+            || outside::is_recent(&source, ports.source.to_bytes(), protocol)
+        {
+            Glance::Plain
+        } else {
+            Glance::NotOurs
+        }
+    });
+    glance.unwrap_or(Glance::Unusual)
+}
+
+/// Repeats the decision about an earlier packet, or lets `decide` make a new one.
+#[inline(always)]
+pub(crate) fn or_else(
+    frame: &mut TcFrame,
+    glance: Glance,
+    decide: impl FnOnce(&mut TcFrame) -> Result<Verdict, Reason>,
+) -> Result<Verdict, Reason> {
+    let entry = match glance {
+        Glance::NotOurs | Glance::Unusual => find::nothing(),
+        Glance::Plain => find::plain(frame),
+        Glance::Tunnelled => find::tunnelled(frame),
+    };
+    if let Some(entry) = entry {
+        if replay::replay(frame, entry)? == Replay::Done {
+            return Ok(entry.verdict);
+        }
+        find::nothing();
+    }
+    let verdict = decide(frame)?;
+    map::work::current()?.verdict = verdict;
+    learn::from_verdict(frame);
+    barrier();
+    Ok(map::work::current()?.verdict)
+}

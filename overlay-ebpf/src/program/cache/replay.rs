@@ -1,0 +1,175 @@
+//! Does to a packet what an entry says.
+
+use overlay_common::{flow::FlowKey, reason::Reason};
+use overlay_ebpf::{
+    admission::ETHERNET,
+    cache::{self, Entry, Headers},
+    entropy,
+    header::{Ipv4, Ipv6, PROTOCOL_UDP},
+    outer::{OuterV4, OuterV6, Variation},
+    side::Side,
+    ticket::REPEATED,
+    transport::FragmentKind,
+    verdict::Delivery,
+};
+use zerocopy::{FromBytes as _, IntoBytes as _};
+
+use super::super::{TcFrame, nat};
+use crate::{
+    context::Headroom,
+    map::{self, config, work::barrier},
+};
+
+/// As wide as a [`Reason`], so that no part of a result comes from a register that holds nothing.
+#[repr(u32)]
+#[derive(Clone, Copy, Eq, PartialEq)]
+pub(super) enum Replay {
+    /// The kernel refuses to change the outer headers, and the packet is as it was.
+    Refused,
+    Done,
+}
+
+/// Whether a packet has got its outer headers from an entry. No entry is made for an encrypted network.
+#[inline(always)]
+pub(in crate::program) fn is_repeated(frame: &TcFrame) -> bool {
+    frame.0.ticket() == REPEATED && frame.0.mark() == 0
+}
+
+#[inline(never)]
+pub(super) fn replay(frame: &mut TcFrame, entry: &mut Entry) -> Result<Replay, Reason> {
+    if entry.key.outer_length != 0 && !decapsulate(frame, entry) {
+        return Ok(Replay::Refused);
+    }
+    let is_translated = entry.changes & (cache::TRANSLATED | cache::HOPS) != 0;
+    if is_translated {
+        translate(frame, entry, &entry.translated)?;
+    }
+    if entry.outer_length != 0 {
+        if encapsulate(frame, entry)? {
+            return Ok(Replay::Done);
+        }
+        translate(frame, entry, &entry.key.flow)?;
+        return Ok(Replay::Refused);
+    }
+    if entry.changes & cache::ETHERNET != 0 {
+        frame.0.store(0, &entry.headers.ethernet)?;
+    }
+    if entry.verdict.delivery == Delivery::RedirectPeer {
+        frame.0.set_packet_host();
+    }
+    Ok(Replay::Done)
+}
+
+#[inline(always)]
+fn decapsulate(frame: &mut TcFrame, entry: &Entry) -> bool {
+    let headroom = Headroom::of_length(entry.key.outer_length);
+    let is_delivered = matches!(
+        entry.verdict.delivery,
+        Delivery::RedirectPeer | Delivery::ThroughHostEnd
+    );
+    let may_be_split = !is_delivered || entry.key.protocol() == PROTOCOL_UDP;
+    frame
+        .0
+        .decapsulate(headroom, entry.key.is_v4, may_be_split)
+        .is_ok()
+}
+
+/// Gives the fields that the entry changes the values of `to`.
+#[inline(never)]
+fn translate(frame: &mut TcFrame, entry: &Entry, to: &FlowKey) -> Result<(), Reason> {
+    let (key, changes) = (&entry.key, entry.changes);
+    let transport = &mut map::work::current()?.transport;
+    let ip = if key.is_v4 {
+        size_of::<Ipv4>()
+    } else {
+        size_of::<Ipv6>()
+    };
+    (transport.at, transport.is_v4) = ((ETHERNET + ip) as u32, key.is_v4);
+    (transport.protocol, transport.fragment) = (key.protocol(), FragmentKind::Whole);
+    barrier();
+    if changes & cache::SOURCE != 0 {
+        nat::address(frame, transport, Side::Source, &to.source)?;
+    }
+    if changes & cache::DESTINATION != 0 {
+        nat::address(frame, transport, Side::Destination, &to.destination)?;
+    }
+    if changes & cache::SOURCE_PORT != 0 {
+        nat::port(frame, transport, Side::Source, to.source_port)?;
+    }
+    if changes & cache::DESTINATION_PORT != 0 {
+        nat::port(frame, transport, Side::Destination, to.destination_port)?;
+    }
+    if changes & cache::HOPS != 0 {
+        nat::count_hop(frame, transport, entry.hops)?;
+    }
+    Ok(())
+}
+
+#[inline(always)]
+fn encapsulate(frame: &mut TcFrame, entry: &mut Entry) -> Result<bool, Reason> {
+    let variation = Variation {
+        length: frame.0.length(),
+        class: entry.class,
+        source_port: entropy::source_port(
+            frame.0.flow_hash(),
+            config::source_port_first(),
+            config::source_port_last(),
+        ),
+    };
+    let headroom = Headroom::of_length(entry.outer_length);
+    if frame.0.encapsulate(headroom).is_err() {
+        return Ok(false);
+    }
+
+    // Point of no return.
+    frame.0.set_ticket(REPEATED);
+    let identification = entry.next_identification();
+    let has_next_hop = entry.changes & cache::ETHERNET != 0;
+    let headers = &mut entry.headers;
+    match headroom {
+        Headroom::V4 => {
+            let (outer, _) =
+                OuterV4::mut_from_prefix(&mut headers.outer).map_err(|_never| Reason::Torn)?;
+            variation.apply_v4(identification, outer);
+            store::<{ size_of::<OuterV4>() }, { ETHERNET + size_of::<OuterV4>() }>(
+                frame,
+                headers,
+                has_next_hop,
+            )?;
+        }
+        Headroom::V6 => {
+            let outer =
+                OuterV6::mut_from_bytes(&mut headers.outer).map_err(|_never| Reason::Torn)?;
+            variation.apply_v6(map::path::secret(), outer);
+            store::<{ size_of::<OuterV6>() }, { size_of::<Headers>() }>(
+                frame,
+                headers,
+                has_next_hop,
+            )?;
+        }
+    }
+    Ok(true)
+}
+
+/// Writes `OUTER` bytes of outer headers, or `ALL` with the Ethernet header.
+#[inline(always)]
+fn store<const OUTER: usize, const ALL: usize>(
+    frame: &mut TcFrame,
+    headers: &Headers,
+    has_next_hop: bool,
+) -> Result<(), Reason> {
+    if has_next_hop {
+        frame.0.store(
+            0,
+            headers
+                .as_bytes()
+                .first_chunk::<ALL>()
+                .ok_or(Reason::Torn)?,
+        )
+    } else {
+        frame.0.store(
+            ETHERNET as u32,
+            headers.outer.first_chunk::<OUTER>().ok_or(Reason::Torn)?,
+        )
+    }
+}

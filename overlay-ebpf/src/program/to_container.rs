@@ -1,0 +1,103 @@
+//! TC egress of the host end of an endpoint that has a policy. Every packet for it passes here, whatever its way.
+
+use overlay_common::{
+    event::Hook,
+    policy::{MARK_FORBIDDEN, MARK_REFUSAL},
+    reason::Reason,
+    walk::Walk,
+};
+use overlay_ebpf::{
+    admission::{self, ETHERNET},
+    header::{ETHERTYPE_IPV4, ETHERTYPE_IPV6, Ethernet},
+    transport,
+};
+
+use super::{
+    TcFrame,
+    policy::{self, Ruling},
+    refuse, report,
+};
+use crate::map::{self, work::barrier};
+
+/// Ethernet, IP and TCP without options.
+const HEADERS_V4: u32 = 54;
+const HEADERS_V6: u32 = 74;
+
+/// What becomes of a packet.
+#[derive(Clone, Copy, Eq, PartialEq)]
+pub(crate) enum Outcome {
+    Deliver,
+    /// It is a refusal now, which `from_container` sends like an answer of the container.
+    Return,
+    /// It is counted already.
+    Drop,
+}
+
+#[inline(always)]
+pub(crate) fn decide(frame: &mut TcFrame) -> Outcome {
+    frame.0.pull(HEADERS_V4);
+    let ethernet = frame.header::<Ethernet>(0);
+    if ethernet.is_ok_and(|ethernet| ethernet.ethertype == ETHERTYPE_IPV6) {
+        frame.0.pull(HEADERS_V6);
+    }
+    let ruling = if frame.0.mark() == MARK_FORBIDDEN {
+        Ok(Ruling::Refuse)
+    } else {
+        policy::apply(frame, true)
+    };
+    let reason = match ruling {
+        Ok(Ruling::Pass) => return Outcome::Deliver,
+        Ok(Ruling::Refuse) => return refuse(frame),
+        Ok(Ruling::Drop) => Reason::Forbidden,
+        Ok(Ruling::Wait) => Reason::RulesPending,
+        Err(reason) => reason,
+    };
+    report::drop(frame, reason, Hook::ToContainer, frame.0.length());
+    Outcome::Drop
+}
+
+#[inline(always)]
+fn refuse(frame: &mut TcFrame) -> Outcome {
+    report::drop(
+        frame,
+        Reason::Forbidden,
+        Hook::ToContainer,
+        frame.0.length(),
+    );
+    if turn_into_refusal(frame).is_err() {
+        return Outcome::Drop;
+    }
+    if frame.0.mark() == MARK_FORBIDDEN {
+        return Outcome::Deliver;
+    }
+    frame.0.set_mark(MARK_REFUSAL);
+    Outcome::Return
+}
+
+/// Fails for a frame to a group, which nobody may answer with an error.
+#[inline(never)]
+fn turn_into_refusal(frame: &mut TcFrame) -> Result<(), Reason> {
+    let check = map::policy::check()?;
+    let ethernet = frame.header::<Ethernet>(0)?;
+    if ethernet.is_multicast() {
+        return Err(Reason::Forbidden);
+    }
+    let packet = if ethernet.ethertype == ETHERTYPE_IPV4 {
+        admission::ipv4(frame, ETHERNET)?
+    } else {
+        admission::ipv6(frame, ETHERNET)?
+    };
+    if admission::is_multicast(&packet.destination) {
+        return Err(Reason::Forbidden);
+    }
+    check.transport = transport::find(frame, packet.is_v4)?.ok_or(Reason::Forbidden)?;
+    check.packet = packet;
+    barrier();
+    refuse::turn_into_refusal(
+        frame,
+        &check.packet,
+        &check.transport,
+        Reason::Forbidden,
+        &mut Walk::Reset,
+    )
+}

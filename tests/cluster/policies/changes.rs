@@ -1,0 +1,188 @@
+//! Rules that change while connections are open, and rules that are wrong.
+
+use std::{
+    io::{self, Read as _, Write as _},
+    net::{IpAddr, TcpStream},
+};
+
+use overlay_tests::Namespace;
+
+use super::{
+    BLUE, Member, Scene, TIMEOUT, eventually, expect,
+    probe::{Outcome, Port},
+};
+
+/// Both ends of a connection to port 80 of a container.
+struct Connection {
+    client: TcpStream,
+    server: TcpStream,
+}
+
+impl Connection {
+    fn open(from: &Namespace, to: (IpAddr, u16), server: &Member) -> Self {
+        expect(from, to.0, Port::Tcp(to.1), Outcome::Open);
+        server.servers.clear();
+        let client = from
+            .run(|| TcpStream::connect(to))
+            .expect("the namespace")
+            .expect("a connection");
+        let mut accepted = None;
+        eventually("it is accepted", || {
+            accepted = server.servers.listeners[0].accept().ok();
+            accepted.is_some()
+        });
+        let (server, _) = accepted.expect("its other end");
+        Self { client, server }
+    }
+
+    /// The server speaks first.
+    fn talk(&self) -> io::Result<()> {
+        for (mut from, mut to) in [(&self.server, &self.client), (&self.client, &self.server)] {
+            from.write_all(b"x")?;
+            to.set_read_timeout(Some(TIMEOUT))?;
+            to.read_exact(&mut [0])?;
+        }
+        Ok(())
+    }
+
+    /// The server is told, and the client gets nothing.
+    fn assert_is_reset(&self) {
+        let (mut client, mut server) = (&self.client, &self.server);
+        server.write_all(b"x").expect("sent");
+        server.set_read_timeout(Some(TIMEOUT)).expect("an option");
+        let kind = |read: io::Result<usize>| read.expect_err("no data").kind();
+        assert_eq!(kind(server.read(&mut [0])), io::ErrorKind::ConnectionReset);
+        client.set_nonblocking(true).expect("an option");
+        assert_eq!(kind(client.read(&mut [0])), io::ErrorKind::WouldBlock);
+    }
+}
+
+#[test]
+fn a_change_ends_the_connections_that_it_forbids_and_no_others() {
+    let mut scene = Scene::new(&[]);
+    let vip = scene.service("db", &["--publish=8080:80"])[0];
+    let db = scene.member(1, "db1", &["--service=db"]);
+    let (api, other) = (scene.member(0, "api", &[]), scene.member(1, "other", &[]));
+    let balanced = Connection::open(api.namespace(), (vip, 80), &db);
+    let published = Connection::open(scene.outside(), (scene.node(0), 8080), &db);
+    let of_host = Connection::open(scene.swarm[1].namespace(), (scene.node(1), 8080), &db);
+    let forbidden = Connection::open(other.namespace(), (db.v4(), 80), &db);
+
+    scene.overlay(0, &["endpoint", "update", "--allow-to=db:80", "api"]);
+    scene.overlay(
+        0,
+        &[
+            "service",
+            "update",
+            "--allow-from=api:80",
+            "--allow-to=none",
+            "db",
+        ],
+    );
+    expect(other.namespace(), db.v4(), Port::Tcp(80), Outcome::Refused);
+
+    forbidden.assert_is_reset();
+    let allowed = [&balanced, &published, &of_host];
+    for stage in ["with rules", "without an agent", "with a new agent"] {
+        match stage {
+            "without an agent" => scene.swarm.host_mut(1).kill_agent().expect("killed"),
+            "with a new agent" => scene.swarm.host_mut(1).start_agent().expect("started"),
+            _ => {}
+        }
+        for connection in allowed {
+            connection.talk().expect(stage);
+        }
+        expect(other.namespace(), db.v4(), Port::Tcp(80), Outcome::Refused);
+        expect(
+            scene.swarm[1].namespace(),
+            scene.node(1),
+            Port::Tcp(8080),
+            Outcome::Open,
+        );
+    }
+
+    scene.overlay(0, &["service", "update", "--allow-from=other", "db"]);
+    expect(other.namespace(), db.v4(), Port::Tcp(80), Outcome::Open);
+
+    balanced.assert_is_reset();
+    published
+        .talk()
+        .expect("published ports are not governed by rules");
+    for place in [0, 1] {
+        assert!(scene.overlay(place, &["audit"]).contains(" 0 repaired"));
+    }
+}
+
+#[test]
+fn a_container_keeps_its_rules_on_a_further_network() {
+    let scene = Scene::new(&[]);
+    scene.swarm.network("red", &[]).expect("a network");
+    let (_server, red) = scene.swarm.guest(0, "red", "server").expect("a container");
+    scene.service("web", &["--allow-to=none"]);
+    let members = [("plain", "--allow-to=none"), ("task", "--service=web")];
+
+    for (name, option) in members {
+        let member = scene.member(0, name, &[option]);
+        scene.overlay(0, &["network", "connect", "red", name]);
+
+        expect(
+            member.namespace(),
+            red.addresses()[0],
+            Port::Icmp,
+            Outcome::Refused,
+        );
+    }
+}
+
+#[test]
+fn wrong_rules_are_refused_with_the_reason() {
+    let scene = Scene::new(&[]);
+    let long = format!("allow-to={}", "api ".repeat(1001));
+    let commands: [(&[&str], &str); 7] = [
+        (
+            &["network", "create", "--opt=allow-from=api,db", "red"],
+            "separate rules with spaces",
+        ),
+        (
+            &["network", "update", "--opt", &long, BLUE],
+            "the limit is 1000",
+        ),
+        (
+            &["network", "update", "--opt=policy=off", BLUE],
+            "`audit` or `enforce`",
+        ),
+        (
+            &["network", "update", "--opt=encrypted", BLUE],
+            "only these options can be changed",
+        ),
+        (
+            &[
+                "service",
+                "create",
+                "--name=web",
+                "--label=overlay.allow-to=",
+            ],
+            "the list is empty",
+        ),
+        (
+            &[
+                "run",
+                "--network",
+                BLUE,
+                "--allow-to=example.com:443",
+                "--",
+                "true",
+            ],
+            "domain names",
+        ),
+        (
+            &["endpoint", "update", "--allow-to=none", "nobody"],
+            "not found",
+        ),
+    ];
+
+    for (command, problem) in commands {
+        let said = scene.said(0, command);
+        assert!(said.contains(problem), "{said}");
+    }
+}

@@ -1,0 +1,89 @@
+//! From an audit to rules.
+
+use super::{
+    BLUE, PUBLIC, Scene, address, eventually, expect,
+    probe::{Outcome, Port},
+};
+
+#[test]
+fn the_suggested_labels_allow_what_the_audit_has_seen_and_nothing_else() {
+    let scene = Scene::new(&[]);
+    let vip = scene.service("shop_db", &[])[0];
+    scene.service("shop_api", &[]);
+    let db = scene.member(1, "db1", &["--service=shop_db"]);
+    let api = scene.member(0, "api1", &["--service=shop_api"]);
+    let backup = scene.member(1, "backup", &[]);
+    let used = [
+        (&api, vip, Port::Tcp(80)),
+        (&api, address(PUBLIC), Port::Udp(80)),
+        (&backup, db.v4(), Port::Icmp),
+    ];
+    let suggestion = "backup:
+  overlay.allow-from: \"none\"
+  overlay.allow-to: \"shop_db:icmp\"
+shop_api:
+  overlay.allow-from: \"none\"
+  overlay.allow-to: \"db:80 192.0.2.200:80/udp\"
+shop_db:
+  overlay.allow-from: \"api:80 backup:icmp\"
+  overlay.allow-to: \"none\"
+";
+
+    scene.overlay(0, &["network", "update", "--opt=policy=audit", BLUE]);
+    eventually("the labels", || {
+        for (from, to, port) in used {
+            expect(from.namespace(), to, port, Outcome::Open);
+        }
+        scene.overlay(1, &["flows", "--suggest"]) == suggestion
+    });
+    for party in scene.swarm[0]
+        .overlay_json(&["flows", "--suggest"])
+        .expect("JSON")
+        .as_array()
+        .expect("a list")
+    {
+        let flag = |key| {
+            format!(
+                "--{key}={}",
+                party["labels"][format!("overlay.{key}")]
+                    .as_str()
+                    .expect("a list")
+            )
+        };
+        let (place, kind) = if party["kind"] == "service" {
+            (0, "service")
+        } else {
+            (1, "endpoint")
+        };
+        let name = party["name"].as_str().expect("a name");
+        scene.overlay(
+            place,
+            &[kind, "update", &flag("allow-from"), &flag("allow-to"), name],
+        );
+    }
+    let has_line = |words: &str| {
+        let listed = scene.overlay(0, &["flows", "--network", BLUE]);
+        listed
+            .lines()
+            .any(|line| line.split_whitespace().skip(1).take(4).eq(words.split(' ')))
+    };
+    expect(api.namespace(), db.v4(), Port::Tcp(81), Outcome::Open);
+    assert!(has_line("shop_api shop_db 81 audited"));
+    scene.overlay(0, &["network", "update", "--opt-rm=policy", BLUE]);
+
+    expect(api.namespace(), db.v4(), Port::Tcp(81), Outcome::Refused);
+    expect(db.namespace(), api.v4(), Port::Tcp(80), Outcome::Refused);
+    for (from, to, port) in used {
+        expect(from.namespace(), to, port, Outcome::Open);
+    }
+    assert!(has_line("shop_db shop_api 80 refused") && has_line("shop_api shop_db 80 allowed"));
+    let explained =
+        [":80", ":81"].map(|port| scene.said(0, &["explain", "api1", &format!("shop_db{port}")]));
+    assert!(
+        explained[0].contains("allowed by `api:80` of service shop_db"),
+        "{}",
+        explained[0]
+    );
+    let advice = "add `db:81` to the label overlay.allow-to of service shop_api";
+    assert!(explained[1].contains(advice), "{}", explained[1]);
+}

@@ -1,0 +1,92 @@
+//! Rules in the labels of containers.
+
+use std::env;
+
+use crate::scene::{A, B, Scene};
+
+const CURL: &str = "curl --silent --max-time 5";
+
+/// curl's status if a connection is refused.
+const IS_REFUSED: &str = "|| test $? = 7";
+
+/// Sends to ports 7000 and 7001 of its argument in turns, until port 7001 answers.
+const SENDER: &str = "exec 3<>/dev/udp/$0/7000 4<>/dev/udp/$0/7001; \
+    until echo >&3; echo >&4; read -t 0.002 -N 1 <&4; do :; done 2>/dev/null";
+
+/// Notes each datagram at port 7000, and answers those at port 7001.
+const RECEIVER: &str = "import select, socket
+ports = [socket.socket(type=socket.SOCK_DGRAM) for _ in range(2)]
+for number, port in enumerate(ports): port.bind((\"\", 7000 + number))
+while True:
+    for port in select.select(ports, [], [])[0]:
+        sender = port.recvfrom(10)[1]
+        port.sendto(b\"y\", sender) if port is ports[1] else print(sender, flush=True)";
+
+pub(crate) fn labels_say_who_may_talk_to_whom(scene: &Scene) {
+    scene.network("blue", "");
+    let in_project = |service: &str| {
+        format!(
+            "--network blue --label com.docker.compose.project=shop --label com.docker.compose.service={service} \
+             --label com.docker.compose.config-hash=1"
+        )
+    };
+    let db = scene.run(
+        B,
+        "shop-db-1",
+        &format!("{} --label overlay.allow-from=api:80", in_project("db")),
+    );
+    let api = scene.run(A, "shop-api-1", &in_project("api"));
+    let other = scene.run(A, "other", "--network blue");
+    let odd = scene.run(
+        B,
+        "odd",
+        "--network blue --label overlay.allow-from=any:http",
+    );
+
+    api.await_success(&format!("{CURL} http://shop-db-1 | grep {}", db.id));
+    for closed in [&db, &odd] {
+        let request = format!("{CURL} http://{}", closed.name);
+        other.await_success(&format!("{request} && exit 1 {IS_REFUSED}"));
+        closed.reaches(&other);
+    }
+    scene.await_success(B, "overlay doctor | grep 'container odd: .*any:http'");
+    scene.await_success(A, "overlay flows | grep 'other .*db.* 80 .*refused'");
+
+    scene.sh(B, "systemctl stop overlay-agent");
+    let address = db.address("blue");
+    other.sh(&format!("{CURL} http://{address} && exit 1 {IS_REFUSED}"));
+    api.sh(&format!("{CURL} http://{address}"));
+    scene.sh(B, "systemctl start overlay-agent");
+}
+
+/// `OVERLAY_STARTS` sets the number of starts.
+pub(crate) fn a_container_is_closed_from_its_first_instruction(scene: &Scene) {
+    let starts: u32 = env::var("OVERLAY_STARTS").map_or(8, |text| text.parse().expect("a number"));
+    scene.network("blue", "");
+    let receiver =
+        format!("docker run --detach --name receiver --network blue box:1 python3 -c '{RECEIVER}'");
+    scene.sh(A, &receiver);
+    let address = scene.sh(
+        A,
+        "docker inspect --format '{{.NetworkSettings.Networks.blue.IPAddress}}' receiver",
+    );
+    let send = |place, options: &str| {
+        let sender = format!("timeout 60 bash -c '{SENDER}' {address}");
+        scene.sh(
+            place,
+            &format!("docker run --rm --network blue {options} box:1 {sender}"),
+        );
+        scene.sh(A, "docker logs receiver")
+    };
+
+    for start in 0..starts {
+        let place = if start % 2 == 0 { A } else { B };
+        assert_eq!(
+            send(place, "--label overlay.allow-to=receiver:7001/udp"),
+            "",
+            "start {start}"
+        );
+    }
+
+    assert_ne!(send(A, ""), "", "the receiver notices nothing");
+}

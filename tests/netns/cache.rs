@@ -1,0 +1,155 @@
+//! What makes traffic between hosts fast. The flow cache follows every change while packets flow.
+
+use overlay_kernel::netlink::Socket;
+use overlay_tests::{
+    Container, Counters, Namespace, Pair, Wiring,
+    cluster::{BLUE, Guest},
+    interrupt, link,
+    static_config::Encap,
+    swarm::AGREED,
+    traffic::Exchange,
+    underlay::Families,
+};
+
+use crate::{
+    scene::{pair, wire},
+    torrent::Torrent,
+};
+
+fn torrents(pair: &Pair, size: usize) -> [Torrent; 2] {
+    pair.targets()
+        .map(|to| Torrent::start(pair.one.namespace(), pair.two.namespace(), to, size))
+}
+
+#[test]
+fn a_busy_flow_follows_the_hosts_routes_neighbours_and_policies() {
+    for families in [Families::V4, Families::V6] {
+        let pair = pair(wire(families), Encap::Native);
+        let (a, b) = (pair.a.machine().address(), pair.b.machine().address());
+        let torrents = torrents(&pair, 100);
+        let changes = [
+            (
+                format!("route add unreachable {b}"),
+                format!("route del unreachable {b}"),
+            ),
+            (
+                format!("neighbour replace {b} lladdr 02:00:00:00:00:99 dev eth0"),
+                format!("neighbour del {b} dev eth0"),
+            ),
+            (
+                format!("xfrm policy add src {a} dst {b} dir out tmpl proto esp"),
+                format!("xfrm policy del src {a} dst {b} dir out"),
+            ),
+        ];
+
+        for (change, undo) in changes {
+            pair.a.namespace().ip(&[&change]).expect("a change");
+            torrents[0].expect_stopped(&change);
+            torrents[1].expect_stopped(&change);
+            pair.a.namespace().ip(&[&undo]).expect("undone");
+            torrents[0].expect_flowing(&undo);
+            torrents[1].expect_flowing(&undo);
+        }
+    }
+}
+
+#[test]
+fn a_busy_flow_learns_a_smaller_mtu() {
+    let pair = Pair::start().expect("a pair");
+    let torrents = torrents(&pair, 1400);
+
+    for host in [&pair.a, &pair.b] {
+        host.namespace()
+            .ip(&["link set eth0 mtu 1400"])
+            .expect("an MTU");
+    }
+
+    let is_told = || Counters::of(&pair.a).expect("counters").walk("mtu-told") >= 2;
+    assert!(interrupt::wait_until(AGREED, is_told).expect("not interrupted"));
+    torrents[0].expect_flowing("a smaller MTU");
+    torrents[1].expect_flowing("a smaller MTU");
+}
+
+#[test]
+fn a_busy_flow_reaches_the_next_holder_of_its_address() {
+    let pair = Pair::start().expect("a pair");
+    let address = pair.two.v4();
+    let torrent = Torrent::start(
+        pair.one.namespace(),
+        pair.two.namespace(),
+        address.into(),
+        100,
+    );
+
+    pair.two.detach_at_once(&pair.b, BLUE).expect("detached");
+    let next = Container::new(pair.session(), "next").expect("a namespace");
+    next.attach(&pair.b, BLUE, &["--ip", &address.to_string()])
+        .expect("attached");
+
+    torrent.expect_stopped("the endpoint has gone");
+    Torrent::start(pair.one.namespace(), next.namespace(), address.into(), 100);
+}
+
+#[test]
+fn containers_leave_room_for_the_outer_headers() {
+    let pair = Pair::start().expect("a pair");
+    let end = pair.a.host_end().expect("a host end");
+    let show = |arguments: &[&str]| pair.a.namespace().exec("ip", arguments).expect("links");
+
+    let ports = show(&["-brief", "link", "show", "master", "ovl-headroom"]);
+
+    assert!(
+        ports.contains(&end) && ports.contains("ovl-headroom-vx"),
+        "{ports}"
+    );
+    assert!(
+        !link::find(pair.a.namespace(), "ovl-headroom")
+            .expect("a bridge")
+            .is_up()
+    );
+    show(&["link", "delete", "ovl-headroom"]);
+    pair.check_reach().expect("no packet needs the bridge");
+}
+
+#[test]
+fn new_containers_build_aggregates_as_large_as_the_underlay_takes() {
+    const BIG: u32 = 192 << 10;
+    let pair = pair(Wiring::direct(), Encap::Native);
+    let eth0 = |namespace: &Namespace| {
+        let mut socket = namespace
+            .run(Socket::open)
+            .expect("inside")
+            .expect("a socket");
+        (socket.link_by_name("eth0").expect("an interface"), socket)
+    };
+    for host in [&pair.a, &pair.b] {
+        let (link, mut socket) = eth0(host.namespace());
+        socket
+            .set_ipv4_aggregate(link.ifindex, BIG)
+            .expect("BIG TCP (Linux 6.3)");
+    }
+
+    let big = Guest::new(pair.session(), &pair.a, "big").expect("a container");
+
+    assert_eq!(eth0(big.namespace()).0.ipv4_aggregate, BIG);
+    assert_eq!(eth0(pair.one.namespace()).0.ipv4_aggregate, 64 << 10);
+    let (one, two) = (pair.one.v4().into(), pair.two.v4().into());
+    let servers = [
+        (pair.one.namespace(), one),
+        (pair.two.namespace(), two),
+        (pair.a.namespace(), pair.a.machine().address()),
+        (pair.b.namespace(), pair.b.machine().address()),
+    ];
+    for (server, address) in servers {
+        let client = big.namespace();
+        let exchange = Exchange {
+            client,
+            server,
+            address,
+        };
+        let counted = Counters::during([&pair.a, &pair.b], || exchange.tcp(&[8 << 20, 8 << 20]));
+        for counters in counted.expect("echoed") {
+            assert_eq!(counters.losses(), [], "to {address}");
+        }
+    }
+}

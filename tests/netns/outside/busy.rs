@@ -1,0 +1,132 @@
+//! The programs carry most packets of a busy connection themselves, as long as the host would do the same.
+
+use super::*;
+use crate::torrent::Torrent;
+
+/// Packets that have passed the host's output rules, and those that have passed its prerouting rules.
+fn seen_by_rules(host: &Namespace) -> [u64; 2] {
+    ["output", "prerouting"].map(|hook| {
+        let chain = format!(
+            "chain {hook} {{ type filter hook {hook} priority 0; ct status snat counter; }}"
+        );
+        let listed = host.exec("nft", &[&format!("list chain inet count {hook}")]);
+        let Ok(listed) = listed else {
+            nft(host, &format!("table inet count {{ {chain}; }}")).expect("a counter");
+            return 0;
+        };
+        let mut words = listed
+            .split_whitespace()
+            .skip_while(|word| *word != "packets");
+        words.nth(1).expect("a count").parse().expect("a number")
+    })
+}
+
+#[test]
+fn few_packets_of_a_busy_connection_pass_the_hosts_rules() {
+    const MESSAGES: u64 = 1000;
+    let scene = Scene::new();
+    let guest = scene.guest("one");
+    let outside = &scene.outside.namespace;
+
+    for address in both(&scene.outside) {
+        let listener = listen(outside, address).expect("a server");
+        let connection = Connection::open(guest.namespace(), None, &listener);
+        let (client, server) = (
+            udp(guest.namespace(), any(address, 0)),
+            udp(outside, (address, 0).into()),
+        );
+        let datagrams = || {
+            client
+                .send_to(b"?", server.local_addr().unwrap())
+                .expect("sent");
+            let (_, source) = server.recv_from(&mut [0]).expect("received");
+            server.send_to(b"!", source).expect("answered");
+            client.recv(&mut [0]).expect("an answer");
+        };
+
+        let exchanges = [&datagrams as &dyn Fn(), &|| connection.exchange()];
+        for exchange in &exchanges[..=usize::from(has_conntrack_netlink())] {
+            let is_mostly_cached = || {
+                let before = seen_by_rules(scene.host.namespace());
+                (0..MESSAGES).for_each(|_| exchange());
+                let after = seen_by_rules(scene.host.namespace());
+                after[0] > 0 && (0..2).all(|hook| after[hook] - before[hook] < MESSAGES / 4)
+            };
+            assert!(interrupt::wait_until(6 * TIMEOUT, is_mostly_cached).expect("not interrupted"));
+        }
+    }
+}
+
+#[test]
+fn a_busy_flow_follows_the_hosts_rules_routes_neighbours_and_policies() {
+    let scene = Scene::new();
+    let guest = scene.guest("one");
+    let host = scene.host.namespace();
+
+    for (own, to) in both(&scene.own).into_iter().zip(both(&scene.outside)) {
+        let torrent = Torrent::start(guest.namespace(), &scene.outside.namespace, to, 100);
+        let rule = "table inet stop { chain out { type filter hook output priority 0; meta l4proto udp drop; }; }";
+        let changes = [
+            ("nft", rule.to_owned(), "delete table inet stop".to_owned()),
+            (
+                "ip",
+                format!("route add unreachable {to}"),
+                format!("route del unreachable {to}"),
+            ),
+            (
+                "ip",
+                format!("neighbour replace {to} lladdr 02:00:00:00:00:99 dev eth0"),
+                format!("neighbour del {to} dev eth0"),
+            ),
+            (
+                "ip",
+                format!("xfrm policy add src {own} dst {to} proto udp dir out tmpl proto esp"),
+                format!("xfrm policy del src {own} dst {to} proto udp dir out"),
+            ),
+        ];
+        for (program, change, undo) in changes {
+            let run = |line: &str| {
+                host.exec(program, &line.split(' ').collect::<Vec<_>>())
+                    .expect("changed")
+            };
+
+            run(&change);
+            torrent.expect_stopped(&change);
+            run(&undo);
+            torrent.expect_flowing(&undo);
+        }
+    }
+}
+
+/// Connection tracking misses acknowledgements, and would give the connection the short timeout of a troubled one.
+#[test]
+fn a_connection_that_was_busy_may_be_idle() {
+    const TROUBLED: u64 = 6;
+    let mut scene = Scene::new();
+    let guest = scene.guest("one");
+    for (state, seconds) in [
+        ("unacknowledged", TROUBLED),
+        ("max_retrans", TROUBLED),
+        ("close", 1),
+    ] {
+        let key = format!("net.netfilter.nf_conntrack_tcp_timeout_{state}");
+        scene
+            .host
+            .namespace()
+            .sysctl(&key, &seconds.to_string())
+            .expect("a timeout");
+    }
+    scene.host.restart_agent().expect("it reads the timeouts");
+    let listeners =
+        both(&scene.outside).map(|at| listen(&scene.outside.namespace, at).expect("a server"));
+    let busy = |listener| {
+        let connection = Connection::open(guest.namespace(), None, listener);
+        (0..2000).for_each(|_| connection.exchange());
+        connection
+    };
+    let connections: Vec<Connection> = listeners.iter().cycle().take(8).map(busy).collect();
+
+    interrupt::pause(Duration::from_secs(TROUBLED + 1)).expect("not interrupted");
+
+    connections.iter().for_each(Connection::exchange);
+}

@@ -1,0 +1,140 @@
+//! The source ports that the outside sees.
+
+use std::{collections::BTreeSet, ops::Range};
+
+use socket2::{Domain, Socket, Type};
+
+use super::*;
+
+/// Exchanges a datagram; returns the client as the server sees it.
+fn source_of(client: &UdpSocket, server: &UdpSocket) -> SocketAddr {
+    client
+        .send_to(b"?", server.local_addr().expect("an address"))
+        .expect("sent");
+    let (_, source) = server.recv_from(&mut [0]).expect("received");
+    server.send_to(b"!", source).expect("answered");
+    client.recv(&mut [0]).expect("an answer");
+    source
+}
+
+#[test]
+fn a_container_keeps_its_source_port_even_if_that_is_published() {
+    let scene = Scene::new();
+    let guest = scene.guest("one");
+    let outside = &scene.outside.namespace;
+    let all = [
+        "--publish=8080:80",
+        "--publish=8080:80/udp",
+        "--publish=61000-65535:61000-65535",
+    ];
+    let broker = scene.container("broker", BLUE, &all);
+    let _web = broker
+        .namespace()
+        .run(|| TcpListener::bind("[::]:80").expect("a server"));
+
+    for (own, address) in both(&scene.own).into_iter().zip(both(&scene.outside)) {
+        let listener = listen(outside, address).expect("a server");
+        let server = udp(outside, (address, 0).into());
+        for port in [871, 8080, 40_000, 65_000] {
+            let connection = Connection::open(guest.namespace(), Some(port), &listener);
+            let client = udp(guest.namespace(), any(address, port));
+
+            assert_eq!(connection.source(), (own, port).into());
+            assert_eq!(source_of(&client, &server), (own, port).into());
+            connect(outside, None, (own, 8080).into()).expect("the published port answers");
+            connection.exchange();
+        }
+    }
+    assert_eq!(scene.audit(), [""; 0]);
+}
+
+#[test]
+fn a_container_gives_way_to_the_hosts_connections_and_to_vxlan() {
+    let scene = Scene::new();
+    let guest = scene.guest("one");
+    let outside = &scene.outside.namespace;
+
+    for address in both(&scene.outside) {
+        let listener = listen(outside, address).expect("a server");
+        let [of_host, of_guest] = [scene.host.namespace(), guest.namespace()]
+            .map(|client| Connection::open(client, Some(20_000), &listener));
+        let (client, server) = (
+            udp(guest.namespace(), any(address, 4789)),
+            udp(outside, (address, 0).into()),
+        );
+
+        assert_ne!(of_host.source(), of_guest.source());
+        of_host.exchange();
+        of_guest.exchange();
+        assert_ne!(source_of(&client, &server).port(), 4789);
+    }
+}
+
+#[test]
+fn one_server_gets_28_000_connections() {
+    const PORTS: Range<u16> = 10_000..38_000;
+    let scene = Scene::new();
+    let guest = scene.guest("one");
+    let [address, _] = both(&scene.outside);
+    let listener = listen(&scene.outside.namespace, address).expect("a server");
+    let server = udp(&scene.outside.namespace, (address, 0).into());
+
+    // The host keeps each port for a while after its socket is closed.
+    let sources = |port| -> Result<_> {
+        let stream = Socket::new(Domain::IPV4, Type::STREAM, None)?;
+        stream.bind(&any(address, port).into())?;
+        stream.connect_timeout(&listener.local_addr()?.into(), TIMEOUT)?;
+        let client = UdpSocket::bind(any(address, port))?;
+        client.set_read_timeout(Some(TIMEOUT))?;
+        Ok((listener.accept()?.1, source_of(&client, &server)))
+    };
+    let seen = guest
+        .namespace()
+        .run(|| PORTS.map(sources).collect::<Result<_>>());
+
+    let (tcp, udp): (BTreeSet<_>, BTreeSet<_>) = seen.expect("inside").expect("all connect");
+    assert_eq!((tcp.len(), udp.len()), (PORTS.len(), PORTS.len()));
+}
+
+#[test]
+fn doctor_says_when_no_source_port_is_left() {
+    if !has_conntrack_netlink() {
+        return;
+    }
+    let scene = Scene::new();
+    let (one, two) = (scene.guest("one"), scene.guest("two"));
+    let [address, _] = both(&scene.outside);
+    let listener = listen(&scene.outside.namespace, address).expect("a server");
+    let doctor = || scene.host.overlay(&["doctor"]).expect("a diagnosis");
+    // The kernel replaces a port below 512 by another such one.
+    let take = |port| Connection::open(one.namespace(), Some(port), &listener).client;
+    let _taken: Vec<TcpStream> = (1..512).map(take).collect();
+    assert!(!doctor().contains("no source port"));
+
+    let refused = connect(two.namespace(), Some(100), listener.local_addr().unwrap());
+
+    assert!(refused.is_err());
+    assert!(doctor().contains("no source port was free"), "{}", doctor());
+    let stats = scene.host.overlay_json(&["stats"]).expect("counters");
+    assert!(stats["conntrack_drops"].as_u64() > Some(0), "{stats}");
+}
+
+#[test]
+fn idle_connections_outlive_a_renewal_of_the_hosts_address() {
+    let scene = Scene::new();
+    let guest = scene.guest("one");
+    let ([own, _], [address, _]) = (both(&scene.own), both(&scene.outside));
+    let listener = listen(&scene.outside.namespace, address).expect("a server");
+    let connection = Connection::open(guest.namespace(), None, &listener);
+
+    for change in ["del", "add"] {
+        let line = format!("address {change} {own}/24 dev eth0");
+        scene.host.namespace().ip(&[line]).expect("changed");
+        interrupt::pause(Duration::from_millis(500)).expect("not interrupted");
+    }
+
+    // The kernel has forgotten the connection, and gives it the same port again.
+    (&connection.client).write_all(b"?").expect("sent");
+    (&connection.server).read_exact(&mut [0]).expect("received");
+    connection.exchange();
+}

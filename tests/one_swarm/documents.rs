@@ -1,0 +1,140 @@
+//! The commands of the README and of `examples/`, as they are written, on fresh hosts with the package.
+
+use std::{fs, path::Path};
+
+use super::{A, AGREED, B, Scene};
+
+/// The images that the examples name. All stand for the image of the tests.
+const IMAGES: &str = "for image in nginx redis postgres; do docker tag box:1 $image:alpine; done";
+
+/// A file of the repository.
+struct Document(String);
+
+impl Document {
+    fn read(path: &str) -> Self {
+        let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(path);
+        Self(fs::read_to_string(path).expect("a document"))
+    }
+
+    /// Copies an example to `/root` of both hosts.
+    fn example(scene: &Scene, name: &str) -> Self {
+        let example = Self::read(&format!("examples/{name}"));
+        for place in [A, B] {
+            scene.sh(
+                place,
+                &format!("cat >/root/{name} <<'END'\n{}END", example.0),
+            );
+        }
+        example
+    }
+
+    /// A script for a command that stands in the document.
+    fn says(&self, command: &str) -> String {
+        assert!(self.0.contains(command), "not documented: {command}");
+        format!("cd /root; {command}")
+    }
+}
+
+fn installed() -> (Scene, Document) {
+    let (scene, readme) = (Scene::boot(&["a", "b"]), Document::read("README.md"));
+    let name = format!("overlay_{}_amd64.deb", env!("CARGO_PKG_VERSION"));
+    for place in [A, B] {
+        scene.sh(
+            place,
+            &format!("cp /share/overlay.deb /root/{name}; {IMAGES}"),
+        );
+        scene.sh(place, &readme.says(&format!("apt install ./{name}")));
+    }
+    (scene, readme)
+}
+
+/// Starts a command that does not end.
+fn start(scene: &Scene, place: usize, script: &str) {
+    scene.sh(place, &format!("systemd-run --quiet sh -c '{script}'"));
+}
+
+fn await_port(scene: &Scene, place: usize) {
+    let answer = scene.port(place, 8080).await_answer(AGREED);
+    answer.expect("an answer");
+}
+
+#[test]
+#[ignore = "`cargo xtask test package` makes the package"]
+fn the_stacks_run_in_dockers_swarm() {
+    let (scene, readme) = installed();
+    scene.0.form_docker_swarm().expect("a swarm");
+    for place in [A, B] {
+        scene.sh(place, &readme.says("overlay-agent enable-plugin"));
+    }
+
+    Document::example(&scene, "stack.yaml");
+    scene.sh(
+        A,
+        &readme.says("docker stack deploy --compose-file stack.yaml shop"),
+    );
+    await_port(&scene, A);
+    await_port(&scene, B);
+
+    scene.sh(A, "docker stack rm shop");
+    scene.await_success(A, "! docker network ls | grep shop_");
+    let policies = Document::example(&scene, "policies.yaml");
+    scene.sh(
+        A,
+        &policies.says("docker stack deploy --compose-file policies.yaml shop"),
+    );
+    scene.await_success(A, "test $(docker stack services shop | grep -c 1/1) = 3");
+    scene.await_success(A, "overlay doctor >&2");
+}
+
+#[test]
+#[ignore = "`cargo xtask test package` makes the package"]
+fn containers_and_a_compose_project_run_without_dockers_swarm() {
+    let (scene, readme) = installed();
+
+    let printed = scene.sh(
+        A,
+        &readme.says("overlay swarm init --advertise-addr 192.0.2.1"),
+    );
+    let join = printed.lines().find(|line| line.contains("join --token"));
+    scene.sh(B, join.expect("a command"));
+    scene.sh(A, &readme.says("overlay network create --attachable blue"));
+    start(
+        &scene,
+        A,
+        &readme.says("overlay run --network blue --name web -- sleep 600"),
+    );
+    scene.await_success(
+        B,
+        &readme.says("overlay run --network blue -- ping -c 1 web"),
+    );
+
+    let project = Document::example(&scene, "compose.yaml");
+    scene.sh(A, &project.says("docker compose up --detach cache"));
+    scene.await_success(B, "docker network inspect shop");
+    scene.sh(B, &project.says("docker compose up --detach web"));
+    await_port(&scene, B);
+    scene.await_success(B, "cd /root; docker compose exec -T web curl -sf cache");
+}
+
+#[test]
+#[ignore = "`cargo xtask test package` makes the package"]
+fn the_static_cluster_runs() {
+    let (scene, _) = installed();
+    let cluster = Document::example(&scene, "static-cluster.yaml");
+    for place in [A, B] {
+        scene.sh(
+            place,
+            "cp /root/static-cluster.yaml /etc/overlay/agent.yaml; systemctl restart overlay-agent",
+        );
+    }
+
+    start(
+        &scene,
+        A,
+        &cluster.says("overlay run --network blue --ip 10.1.0.10 -- sleep 600"),
+    );
+    scene.await_success(
+        B,
+        &cluster.says("overlay run --network blue -- ping -c 1 10.1.0.10"),
+    );
+}

@@ -1,0 +1,128 @@
+//! Networks take turns in short slices of time, so that changes of the machine's speed affect all alike.
+
+mod ends;
+mod traffic;
+
+use std::{fs::File, net::SocketAddr, str::FromStr, thread, time::Duration};
+
+use anyhow::{Context as _, Result, bail};
+use nix::sched::{CloneFlags, setns};
+
+use self::{ends::Ends, traffic::Sockets};
+
+/// Between two slices. Without it, the kernel would throttle real-time threads.
+const PAUSE: Duration = Duration::from_millis(2);
+
+#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd, clap::ValueEnum)]
+pub enum Traffic {
+    /// Datagrams of 64 bytes received, 1000/s
+    Packets,
+    /// The same from 10 000 source ports
+    Flows,
+    /// UDP request and response, median microseconds
+    RoundTrip,
+    /// One CUBIC stream in writes of 64 KiB, Gbit/s
+    Stream64k,
+    /// The same with iperf3's 128 KiB
+    Stream128k,
+    /// The same with 1 MiB
+    Stream1m,
+    /// The same with 128 KiB, from the server to the client
+    Download,
+    /// TCP connections with one request each, 1000/s
+    Connections,
+}
+
+impl Traffic {
+    /// Its name on the command line.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Packets => "packets",
+            Self::Flows => "flows",
+            Self::RoundTrip => "round-trip",
+            Self::Stream64k => "stream64k",
+            Self::Stream128k => "stream128k",
+            Self::Stream1m => "stream1m",
+            Self::Download => "download",
+            Self::Connections => "connections",
+        }
+    }
+}
+
+#[derive(Debug, clap::Args)]
+pub(super) struct Options {
+    #[arg(value_enum)]
+    traffic: Traffic,
+    /// The files of two network namespaces, and the server's address as the client knows it
+    #[arg(value_name = "CLIENT,SERVER,ADDRESS:PORT", required = true)]
+    ways: Vec<Way>,
+    /// Number of slices for each network
+    #[arg(long)]
+    slices: u32,
+    /// Length of a slice
+    #[arg(long)]
+    milliseconds: u64,
+    /// Run the sender on CPU 0 and the receiver on CPU 1
+    #[arg(long)]
+    pinned: bool,
+}
+
+#[derive(Clone, Debug)]
+struct Way {
+    client: String,
+    server: String,
+    to: SocketAddr,
+}
+
+impl FromStr for Way {
+    type Err = anyhow::Error;
+
+    fn from_str(text: &str) -> Result<Self> {
+        let [client, server, to] = text.split(',').collect::<Vec<_>>()[..] else {
+            bail!("expected CLIENT,SERVER,ADDRESS:PORT");
+        };
+        Ok(Self {
+            client: client.to_owned(),
+            server: server.to_owned(),
+            to: to.parse()?,
+        })
+    }
+}
+
+/// Prints the mean of each network's slices.
+pub(super) fn run(options: &Options) -> Result<()> {
+    let ends = Ends::new(options.pinned)?;
+    let length = Duration::from_millis(options.milliseconds);
+    let mut networks = Vec::new();
+    for way in &options.ways {
+        let sockets = Sockets::open(options.traffic, way).with_context(|| format!("{way:?}"))?;
+        networks.push((way, sockets));
+    }
+    let mut means = vec![0.0; networks.len()];
+    let mut order: Vec<usize> = (0..networks.len()).collect();
+    // The first slice resolves neighbours.
+    for slice in 0..=options.slices {
+        for &place in &order {
+            let (way, sockets) = &mut networks[place];
+            let figure = sockets
+                .measure(ends, length)
+                .with_context(|| format!("{way:?}"))?;
+            if slice > 0 {
+                means[place] += figure / f64::from(options.slices);
+            }
+            thread::sleep(PAUSE);
+        }
+        order.reverse();
+    }
+    println!(
+        "{}",
+        serde_json::to_string(&means).context("could not write the result")?
+    );
+    Ok(())
+}
+
+/// Moves the calling thread into a network namespace.
+fn enter(namespace: &str) -> Result<()> {
+    let file = File::open(namespace).with_context(|| format!("could not open {namespace}"))?;
+    setns(file, CloneFlags::CLONE_NEWNET).with_context(|| format!("could not enter {namespace}"))
+}

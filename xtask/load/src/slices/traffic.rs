@@ -1,0 +1,344 @@
+//! One slice of each kind of traffic. The first byte of the last message tells the receiver that the slice ends.
+
+use std::{
+    hint,
+    io::{ErrorKind, Read as _, Write as _},
+    net::{Ipv4Addr, TcpListener, TcpStream, UdpSocket},
+    ops::Range,
+    time::{Duration, Instant},
+};
+
+use anyhow::{Context as _, Result, ensure};
+use nix::sys::{
+    socket::{AddressFamily, SockFlag, SockProtocol, SockType, setsockopt, socket, sockopt},
+    time::TimeVal,
+};
+
+use super::{Traffic, Way, ends::Ends, enter};
+use crate::{MESSAGE, latency::Latencies};
+
+const MORE: [u8; MESSAGE] = [0; MESSAGE];
+const LAST: [u8; MESSAGE] = [1; MESSAGE];
+
+/// The source ports of many flows. A socket for each would exceed the usual limit of open files, so a raw one writes them.
+const FLOWS: Range<u16> = 20_000..30_000;
+
+/// Bytes of one read from a stream, and of a page of memory.
+const READ: usize = 128 << 10;
+const PAGE: usize = 4096;
+
+/// The part of a slice before it that does not count: one in this many.
+const WARM_UP: u32 = 10;
+
+/// Long enough for an emulated machine.
+const TIMEOUT: Duration = Duration::from_secs(10);
+
+/// A receiver of datagrams never sleeps. It lets some gather, or both processors would compete for its queue.
+const GATHER: Duration = Duration::from_micros(50);
+
+pub(super) enum Sockets {
+    Packets {
+        sender: UdpSocket,
+        /// What it sends in turn.
+        messages: Vec<Vec<u8>>,
+        receiver: UdpSocket,
+    },
+    RoundTrip {
+        client: UdpSocket,
+        server: UdpSocket,
+    },
+    /// Each slice has a new connection: the window that one has happened to get would decide a whole run.
+    Stream {
+        way: Way,
+        is_download: bool,
+        data: Vec<u8>,
+    },
+    Connections {
+        way: Way,
+        listener: TcpListener,
+    },
+}
+
+impl Sockets {
+    pub(super) fn open(traffic: Traffic, way: &Way) -> Result<Self> {
+        let stream = |kibibytes: usize| Self::Stream {
+            way: way.clone(),
+            is_download: traffic == Traffic::Download,
+            data: vec![0; kibibytes << 10],
+        };
+        Ok(match traffic {
+            Traffic::Packets | Traffic::Flows => {
+                let receiver = udp_server(way)?;
+                receiver.set_nonblocking(true)?;
+                enter(&way.client)?;
+                let (sender, messages) = if traffic == Traffic::Flows {
+                    raw_client(way)?
+                } else {
+                    (udp_client(way)?, vec![MORE.into()])
+                };
+                Self::Packets {
+                    sender,
+                    messages,
+                    receiver,
+                }
+            }
+            Traffic::RoundTrip => {
+                let server = udp_server(way)?;
+                enter(&way.client)?;
+                let client = udp_client(way)?;
+                client.send(&MORE)?;
+                // Connected, so that no program at the cgroup's hooks runs.
+                server.connect(server.recv_from(&mut [0; MESSAGE])?.1)?;
+                Self::RoundTrip { client, server }
+            }
+            Traffic::Stream64k => stream(64),
+            Traffic::Stream128k | Traffic::Download => stream(128),
+            Traffic::Stream1m => stream(1024),
+            Traffic::Connections => Self::Connections {
+                way: way.clone(),
+                listener: tcp_server(way)?,
+            },
+        })
+    }
+
+    /// Returns the figure that [`Traffic`] describes.
+    pub(super) fn measure(&mut self, ends: Ends, length: Duration) -> Result<f64> {
+        match self {
+            Self::Packets {
+                sender,
+                messages,
+                receiver,
+            } => packets(ends, (sender, receiver), messages, length),
+            Self::RoundTrip { client, server } => round_trips(ends, client, server, length),
+            Self::Stream {
+                way,
+                is_download,
+                data,
+            } => {
+                let (client, server) = connection(way)?;
+                let sockets = if *is_download {
+                    (&server, &client)
+                } else {
+                    (&client, &server)
+                };
+                stream(ends, sockets, data, length / WARM_UP)?;
+                stream(ends, sockets, data, length)
+            }
+            Self::Connections { way, listener } => connections(ends, way, listener, length),
+        }
+    }
+}
+
+fn packets(
+    ends: Ends,
+    (sender, receiver): (&UdpSocket, &UdpSocket),
+    messages: &mut [Vec<u8>],
+    length: Duration,
+) -> Result<f64> {
+    let begin = Instant::now() + length / WARM_UP;
+    let end = begin + length;
+    let send = || {
+        let mut sent = 0;
+        while Instant::now() < end {
+            for _ in 0..16 {
+                sender.send(&messages[sent % messages.len()])?;
+                sent += 1;
+            }
+        }
+        Ok(sent)
+    };
+    let receive = || {
+        let (mut count, mut last) = (0_u32, Instant::now());
+        // Until those that are still on their way have come.
+        while last.max(end).elapsed() < length / WARM_UP {
+            match receiver.recv(&mut [0; MESSAGE]) {
+                Ok(_) => {
+                    last = Instant::now();
+                    count += u32::from((begin..end).contains(&last));
+                }
+                Err(error) if error.kind() == ErrorKind::WouldBlock => spin(GATHER),
+                Err(error) => return Err(error.into()),
+            }
+        }
+        Ok(count)
+    };
+    let (used, count) = ends.run(send, receive)?;
+    messages.rotate_left(used % messages.len());
+    Ok(f64::from(count) / length.as_secs_f64() / 1e3)
+}
+
+fn round_trips(
+    ends: Ends,
+    client: &UdpSocket,
+    server: &UdpSocket,
+    length: Duration,
+) -> Result<f64> {
+    let ask = || {
+        let mut latencies = Latencies::default();
+        let begin = Instant::now();
+        loop {
+            let sent = Instant::now();
+            let message = if sent - begin < length { MORE } else { LAST };
+            client.send(&message)?;
+            client.recv(&mut [0; MESSAGE])?;
+            latencies.add(sent.elapsed());
+            if message == LAST {
+                return Ok(latencies);
+            }
+        }
+    };
+    let answer = || {
+        let mut message = MORE;
+        while message != LAST {
+            server.recv(&mut message)?;
+            server.send(&message)?;
+        }
+        Ok(())
+    };
+    let [median] = ends
+        .run(ask, answer)?
+        .0
+        .percentiles_us([500])
+        .context("no response")?;
+    Ok(median)
+}
+
+fn stream(
+    ends: Ends,
+    (mut sender, mut receiver): (&TcpStream, &TcpStream),
+    data: &[u8],
+    length: Duration,
+) -> Result<f64> {
+    let send = || {
+        let begin = Instant::now();
+        while begin.elapsed() < length {
+            sender.write_all(data)?;
+        }
+        sender.write_all(&LAST[..1])?;
+        // Sends the rest at once.
+        sender
+            .set_nodelay(true)
+            .and_then(|()| sender.set_nodelay(false))?;
+        Ok(begin)
+    };
+    let mut room = vec![0; READ + PAGE];
+    // As that of iperf3. Some processors copy to other addresses at half the speed.
+    let start = room.as_ptr().align_offset(PAGE);
+    let room = &mut room[start..start + READ];
+    let receive = || {
+        let mut bytes = 0.0;
+        loop {
+            let read = receiver.read(room)?;
+            ensure!(read > 0, "the connection has ended");
+            bytes += f64::from(u32::try_from(read)?);
+            if room[read - 1] == LAST[0] {
+                return Ok((bytes, Instant::now()));
+            }
+        }
+    };
+    let (begin, (bytes, end)) = ends.run(send, receive)?;
+    Ok(bytes * 8e-9 / (end - begin).as_secs_f64())
+}
+
+/// The server closes first, so that the client's ports stay free.
+fn connections(ends: Ends, way: &Way, listener: &TcpListener, length: Duration) -> Result<f64> {
+    enter(&way.client)?;
+    let ask = || {
+        let (begin, mut count) = (Instant::now(), 0.0);
+        loop {
+            let message = if begin.elapsed() < length { MORE } else { LAST };
+            let mut stream = TcpStream::connect(way.to)?;
+            stream.write_all(&message)?;
+            stream.read_exact(&mut [0; MESSAGE])?;
+            ensure!(
+                stream.read(&mut [0])? == 0,
+                "unexpected data after the response"
+            );
+            count += 1.0;
+            if message == LAST {
+                return Ok(count / begin.elapsed().as_secs_f64() / 1e3);
+            }
+        }
+    };
+    let answer = || {
+        let mut message = MORE;
+        while message != LAST {
+            let (mut stream, _) = listener.accept()?;
+            stream.read_exact(&mut message)?;
+            stream.write_all(&message)?;
+        }
+        Ok(())
+    };
+    Ok(ends.run(ask, answer)?.0)
+}
+
+fn spin(time: Duration) {
+    let begin = Instant::now();
+    while begin.elapsed() < time {
+        hint::spin_loop();
+    }
+}
+
+fn udp_server(way: &Way) -> Result<UdpSocket> {
+    enter(&way.server)?;
+    let socket =
+        UdpSocket::bind((Ipv4Addr::UNSPECIFIED, way.to.port())).context("could not listen")?;
+    socket.set_read_timeout(Some(TIMEOUT))?;
+    Ok(socket)
+}
+
+/// In the calling thread's namespace.
+fn udp_client(way: &Way) -> Result<UdpSocket> {
+    let socket =
+        UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0)).context("could not open a UDP socket")?;
+    socket.connect(way.to)?;
+    socket.set_read_timeout(Some(TIMEOUT))?;
+    Ok(socket)
+}
+
+/// In the calling thread's namespace; with a datagram for each of [`FLOWS`].
+fn raw_client(way: &Way) -> Result<(UdpSocket, Vec<Vec<u8>>)> {
+    let raw = socket(
+        AddressFamily::Inet,
+        SockType::Raw,
+        SockFlag::SOCK_CLOEXEC,
+        SockProtocol::Udp,
+    );
+    let raw = UdpSocket::from(raw.context("could not open a raw socket")?);
+    raw.connect(way.to)?;
+    let length = u16::try_from(8 + MESSAGE)?;
+    let datagram = |port| {
+        [
+            [port, way.to.port(), length, 0]
+                .map(u16::to_be_bytes)
+                .as_flattened(),
+            &MORE,
+        ]
+        .concat()
+    };
+    Ok((raw, FLOWS.map(datagram).collect()))
+}
+
+/// Its connections inherit the timeout.
+fn tcp_server(way: &Way) -> Result<TcpListener> {
+    enter(&way.server)?;
+    let listener =
+        TcpListener::bind((Ipv4Addr::UNSPECIFIED, way.to.port())).context("could not listen")?;
+    let timeout = TimeVal::new(TIMEOUT.as_secs().cast_signed(), 0);
+    setsockopt(&listener, sockopt::ReceiveTimeout, &timeout)?;
+    Ok(listener)
+}
+
+/// The client's end, and the server's.
+fn connection(way: &Way) -> Result<(TcpStream, TcpStream)> {
+    let listener = tcp_server(way)?;
+    enter(&way.client)?;
+    let client = TcpStream::connect_timeout(&way.to, TIMEOUT).context("could not connect")?;
+    let (server, _) = listener.accept()?;
+    for end in [&client, &server] {
+        setsockopt(end, sockopt::TcpCongestion, &"cubic".into())?;
+        end.set_read_timeout(Some(TIMEOUT))?;
+        end.set_write_timeout(Some(TIMEOUT))?;
+    }
+    Ok((client, server))
+}
