@@ -1,0 +1,34 @@
+name: Packages
+
+on:
+  push:
+    tags: ["v*"]
+
+permissions:
+  contents: read
+
+jobs:
+  packages:
+    runs-on: ubuntu-24.04
+    container: rust:1.95-bookworm
+    timeout-minutes: 90
+    steps:
+      - uses: actions/checkout@v4
+      - name: Compare the tag with the version
+        run: grep --line-regexp --fixed-strings "version = \"${GITHUB_REF_NAME#v}\"" Cargo.toml
+      - name: Build
+        run: |
+          git config --global --add safe.directory "$PWD"
+          cargo xtask package --arch amd64
+          cargo xtask package --arch arm64
+      - name: Write checksums
+        run: |
+          mkdir dist
+          cp target/package/*.deb target/package/*.rpm target/package/*.tar.xz dist
+          cd dist
+          sha256sum -- *.deb *.rpm *.tar.xz >SHA256SUMS
+      - uses: actions/upload-artifact@v4
+        with:
+          name: overlay-${{ github.ref_name }}
+          path: dist
+          if-no-files-found: error
