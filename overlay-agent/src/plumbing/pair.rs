@@ -73,6 +73,14 @@ impl InterfaceConfig {
         let v6 = self.ipv6.map(|(address, length)| (address.into(), length));
         v4.into_iter().chain(v6)
     }
+
+    /// Those of `on_link` in whose family the interface has an address.
+    pub(super) fn other_subnets(&self) -> impl Iterator<Item = IpNet> {
+        self.on_link.iter().copied().filter(|subnet| match subnet {
+            IpNet::V4(_) => self.ipv4.is_some(),
+            IpNet::V6(_) => self.ipv6.is_some(),
+        })
+    }
 }
 
 /// Creates a pair. The container end is created in `namespace`, down and without addresses. Leaves nothing behind on
@@ -248,12 +256,9 @@ fn configure(config: &InterfaceConfig, interface: &str) -> Result<(), Error> {
     for (address, length) in config.addresses() {
         ignore_existing(socket.add_address(ifindex, address, length))?;
     }
-    for subnet in &config.on_link {
-        let (subnet, length) = (subnet.network(), subnet.prefix_len());
-        let mut own = config.addresses();
-        if own.any(|(address, _)| address.is_ipv4() == subnet.is_ipv4()) {
-            ignore_existing(socket.add_route(&Route::on_link(subnet, length, ifindex)))?;
-        }
+    for subnet in config.other_subnets() {
+        let route = Route::on_link(subnet.network(), subnet.prefix_len(), ifindex);
+        ignore_existing(socket.add_route(&route))?;
     }
     for gateway in &config.silent_gateways {
         socket.set_permanent_neighbour(ifindex, *gateway, MacAddress(GATEWAY_MAC))?;

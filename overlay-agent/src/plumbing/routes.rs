@@ -58,6 +58,17 @@ pub(super) fn add(
     if is_default {
         return Ok(());
     }
+    // Floating addresses are only found by ARP and neighbour discovery.
+    let own = config
+        .addresses()
+        .map(|(address, length)| IpNet::new_assert(address, length));
+    for subnet in own.chain(config.other_subnets()) {
+        let route = Route {
+            table: Some(table),
+            ..Route::on_link(subnet.network(), subnet.prefix_len(), ifindex)
+        };
+        add_route(socket, &route)?;
+    }
     for (source, _) in config.addresses() {
         // Delete the rules of a previous interface with this name.
         let added = socket

@@ -1,15 +1,15 @@
 //! Next hops, and addresses that containers give themselves.
 
-use std::net::{IpAddr, SocketAddr};
+use std::net::{IpAddr, SocketAddr, TcpListener, TcpStream};
 
 use overlay_tests::{
-    Service,
+    Container, Service,
     traffic::{Forgery, UdpServer},
 };
 
 use super::{
-    BLUE, FLOATING, Member, PORT, address, answerer, counted, eventually, finding, senders, socket,
-    swarm,
+    BLUE, FLOATING, Member, PORT, QUIET_PERIOD, address, answerer, counted, eventually, finding,
+    senders, socket, swarm,
 };
 
 /// Addresses outside of the network.
@@ -78,6 +78,39 @@ fn a_floating_address_leads_to_its_holder_from_every_node() {
                 });
             }
             holder.ip(&format!("address delete {floating} dev eth0"));
+        }
+    }
+}
+
+#[test]
+fn floating_addresses_and_routers_are_reached_on_a_second_network() {
+    let swarm = swarm(&["a"], &["source-check=off"]);
+    swarm.network("red", &["--ipv6"]).expect("a network");
+    let client = Container::new(swarm.session(), "client").expect("a container");
+    for network in ["red", BLUE] {
+        client.attach(&swarm[0], network, &[]).expect("an endpoint");
+    }
+    let holder = Member::new(&swarm, 0, "holder", &[]);
+    let server = holder.namespace().run(|| TcpListener::bind(("::", PORT)));
+    let _server = server.expect("the namespace").expect("a listener");
+
+    for (floating, distant) in FLOATING.into_iter().zip(DISTANT) {
+        holder.ip(&format!(
+            "address add {floating} dev eth0\naddress add {distant} dev lo"
+        ));
+        let routes = ["main", "53001"]
+            .map(|table| format!("route add {distant} via {floating} table {table}"));
+        client.namespace().ip(&routes).expect("routes");
+
+        for to in [floating, distant] {
+            let connect = || TcpStream::connect_timeout(&(address(to), PORT).into(), QUIET_PERIOD);
+            eventually(to, || {
+                client
+                    .namespace()
+                    .run(connect)
+                    .expect("the namespace")
+                    .is_ok()
+            });
         }
     }
 }
