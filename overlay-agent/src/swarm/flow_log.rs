@@ -190,8 +190,12 @@ fn merged(logs: Vec<(String, Option<NodeLog>)>) -> FlowLog {
     all
 }
 
-/// A line has the verdict of its last connection: the stricter of what its two ends have said last.
+/// A line has the verdict of its last connection: the stricter of what its two ends have said last. An end that has
+/// not seen that connection, for instance because it has lost its rules, does not count.
 fn line(records: &[(FlowInfo, bool)]) -> Option<FlowInfo> {
+    /// Seconds by which two nodes' times of one connection may differ.
+    const CLOCK_SKEW: u64 = 5;
+
     let ends = [false, true].map(|end| {
         let there = records
             .iter()
@@ -203,9 +207,11 @@ fn line(records: &[(FlowInfo, bool)]) -> Option<FlowInfo> {
         .map(|end| end.fold(0_u64, |sum, it| sum.saturating_add(it.connections)));
     let latest = ends.map(|end| end.max_by_key(|flow| (flow.last_seen, Reverse(flow.verdict))));
     let latest = latest.into_iter().flatten();
+    let last_seen = latest.clone().map(|flow| flow.last_seen).max()?;
+    let latest = latest.filter(|flow| last_seen - flow.last_seen <= CLOCK_SKEW);
     Some(FlowInfo {
         connections: connections.into_iter().max()?,
-        last_seen: latest.clone().map(|flow| flow.last_seen).max()?,
+        last_seen,
         ..latest.max_by_key(|flow| flow.verdict)?.clone()
     })
 }
@@ -239,6 +245,21 @@ mod tests {
         NodeLog {
             flows: flows.collect(),
             ..NodeLog::default()
+        }
+    }
+
+    #[test]
+    fn a_refusal_does_not_count_once_the_other_end_has_allowed_a_later_connection() {
+        use FlowVerdict::{Allowed, Refused};
+        for is_inbound in [false, true] {
+            for (allowed_at, verdict) in [(11, Refused), (20, Allowed)] {
+                let log = log(&[
+                    (Refused, 1, 10, is_inbound),
+                    (Allowed, 1, allowed_at, !is_inbound),
+                ]);
+
+                assert_eq!(line(&log.flows).unwrap().verdict, verdict);
+            }
         }
     }
 

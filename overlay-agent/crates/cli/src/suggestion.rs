@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use overlay_api::types::{FlowLog, FlowParty, FlowVerdict, PartyKind};
+use overlay_api::types::{FlowInfo, FlowLog, FlowParty, FlowVerdict, PartyKind};
 use overlay_model::{
     policy::{Direction, short_name},
     rule::{NONE, Peer, Ports, Rule},
@@ -21,11 +21,7 @@ pub(super) struct Suggestion {
 
 pub(super) fn suggest(log: &FlowLog) -> Vec<Suggestion> {
     let mut peers: BTreeMap<_, Vec<_>> = BTreeMap::new();
-    for flow in log
-        .flows
-        .iter()
-        .filter(|flow| flow.verdict != FlowVerdict::Refused)
-    {
+    for flow in passed(log) {
         let (source, destination) = (&flow.source, &flow.destination);
         peers
             .entry((source, Direction::To))
@@ -49,6 +45,33 @@ pub(super) fn suggest(log: &FlowLog) -> Vec<Suggestion> {
         }
     };
     log.observed.iter().map(suggestion).collect()
+}
+
+/// Where the suggested labels would forbid connections that pass now.
+pub(super) fn warnings(log: &FlowLog) -> BTreeSet<String> {
+    let unobserved = log.partly_observed.iter().map(|party| {
+        format!(
+            "{} is also on a network that is not audited; its labels would forbid all connections there",
+            party.name
+        )
+    });
+    let nameless = passed(log)
+        .flat_map(|flow| [&flow.source, &flow.destination])
+        .filter(|party| matches!(party.kind, PartyKind::Service | PartyKind::Container))
+        .filter(|party| short_name(&party.name, None).is_none())
+        .map(|party| {
+            format!(
+                "a rule cannot name {}, so the labels of its peers leave it out; rename it, or allow its address",
+                party.name
+            )
+        });
+    unobserved.chain(nameless).collect()
+}
+
+fn passed(log: &FlowLog) -> impl Iterator<Item = &FlowInfo> {
+    log.flows
+        .iter()
+        .filter(|flow| flow.verdict != FlowVerdict::Refused)
 }
 
 fn list(peers: &[(&FlowParty, Ports)], stack: Option<&str>) -> String {
@@ -79,8 +102,6 @@ fn list(peers: &[(&FlowParty, Ports)], stack: Option<&str>) -> String {
 
 #[cfg(test)]
 mod tests {
-    use overlay_api::types::FlowInfo;
-
     use super::*;
 
     fn party(name: &str) -> FlowParty {
@@ -96,9 +117,8 @@ mod tests {
         }
     }
 
-    #[test]
-    fn what_has_passed_is_allowed_by_short_names() {
-        let flow = |source, destination: &str, port: &str, verdict| FlowInfo {
+    fn flow(source: &str, destination: &str, port: &str, verdict: FlowVerdict) -> FlowInfo {
+        FlowInfo {
             network: "blue".to_owned(),
             source: party(source),
             destination: party(destination),
@@ -106,7 +126,30 @@ mod tests {
             verdict,
             connections: 1,
             last_seen: 0,
-        };
+        }
+    }
+
+    #[test]
+    fn a_peer_that_no_rule_can_name_gets_one_warning() {
+        let flows =
+            ["80", "81"].map(|port| flow("shop_my.app", "shop_db", port, FlowVerdict::Allowed));
+
+        let warnings = warnings(&FlowLog {
+            flows: flows.into(),
+            ..FlowLog::default()
+        });
+
+        assert_eq!(warnings.len(), 1);
+        assert!(
+            warnings
+                .first()
+                .unwrap()
+                .contains("cannot name shop_my.app")
+        );
+    }
+
+    #[test]
+    fn what_has_passed_is_allowed_by_short_names() {
         let mut flows = vec![
             flow("shop_api", "shop_db", "5432", FlowVerdict::Audited),
             flow("shop_api", "2001:db8::25", "587", FlowVerdict::Allowed),

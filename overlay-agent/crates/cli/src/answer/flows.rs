@@ -29,12 +29,7 @@ pub(super) async fn flows(
         log.warnings.push(hint.to_owned());
     }
     let text = if is_suggesting {
-        log.warnings.extend(log.partly_observed.iter().map(|party| {
-            format!(
-                "{} is also on a network that is not audited; its labels would forbid all connections there",
-                party.name
-            )
-        }));
+        log.warnings.extend(suggestion::warnings(&log));
         output::list(&suggestion::suggest(&log), format, output::suggestions)?
     } else {
         output::rows(&log.flows, format, false)?
