@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use overlay_api::ApiError;
 use overlay_datapath::control::policy::{Counterpart, Source, SourcedList, Subject};
 use overlay_model::{
-    Network, Place,
+    Network, Place, PublishMode,
     policy::{Direction, Names, ServicePolicy, short_name},
     rule::{Peer, Ports, Rule},
 };
@@ -33,7 +33,9 @@ struct End {
 pub(super) async fn walk(agent: &Agent, query: Query, steps: &mut Steps) -> Result<bool, ApiError> {
     let shared = &agent.plane()?.shared;
     let (mut destination, mut port) = (query.destination.address, query.port);
-    if DNS_ADDRESSES.contains(&destination) && port.is_some_and(|port| port.number == DNS_PORT) {
+    let asks_dns =
+        DNS_ADDRESSES.contains(&destination) && port.is_some_and(|port| port.number == DNS_PORT);
+    if asks_dns || destination == query.source.address {
         return Ok(true);
     }
     if let Some(task) = redirected(agent, shared, &query).await {
@@ -59,7 +61,8 @@ pub(super) async fn walk(agent: &Agent, query: Query, steps: &mut Steps) -> Resu
     Ok(judge(Direction::To, &sender, &receiver) && judge(Direction::From, &receiver, &sender))
 }
 
-/// A task and its port, if the sender's socket is led straight to one because it asks for a published port of this node.
+/// Where the sender's socket is led if it asks for a published port of this node: to a task in its network, or else to
+/// the node of a task.
 async fn redirected(agent: &Agent, shared: &Shared, query: &Query) -> Option<(IpAddr, Port)> {
     let (port, address, vni) = (query.port?, query.destination.address, query.network.vni);
     query.source.endpoint.as_ref()?.cookie?;
@@ -93,19 +96,28 @@ async fn redirected(agent: &Agent, shared: &Shared, query: &Query) -> Option<(Ip
     }
     let access = agent.access().ok()?;
     let view = access.view.borrow().clone();
-    let mut services = view.services.values();
-    let (service, port) =
-        services.find_map(|it| Some((it.id, it.ports.iter().find_map(target)?)))?;
-    let mut claims = known_claims(&access, shared)
-        .await
-        .into_iter()
-        .map(|(_, claim)| claim);
-    let task = claims.find(|it| {
-        it.vni == vni
-            && is_alike(&it.address)
-            && it.task.is_some_and(|task| task.service == service)
+    let (service, published, target) = view.services.values().find_map(|service| {
+        let mut ports = service.ports.iter();
+        ports.find_map(|it| Some((service.id, it, target(it)?)))
     })?;
-    Some((task.address, port))
+    let mut tasks = known_claims(&access, shared).await;
+    tasks.retain(|(_, it)| {
+        is_alike(&it.address) && it.task.is_some_and(|task| task.service == service)
+    });
+    if let Some((_, task)) = tasks.iter().find(|(_, it)| it.vni == vni) {
+        return Some((task.address, target));
+    }
+    if published.mode == PublishMode::Host || published.address.is_some() {
+        return None;
+    }
+    let (node, _) = tasks.iter().find(|(_, it)| {
+        let place = Place {
+            vni: it.vni,
+            address: it.address,
+        };
+        shared.directory().at(place).is_none()
+    })?;
+    Some((view.members.get(node)?.data_path, port))
 }
 
 async fn end(

@@ -45,7 +45,7 @@ enum Reference<'a> {
     /// Endpoints of this node.
     Endpoints(&'a str, Vec<Arc<Attachment>>),
     /// Another name that DNS knows in the cluster.
-    Name(&'a str, Vec<Place>),
+    Name(String, Vec<Place>),
     /// A name outside of the cluster.
     Outside(&'a str, Vec<IpAddr>),
 }
@@ -59,12 +59,17 @@ impl Query {
         network: Option<&str>,
         steps: &mut Steps,
     ) -> Result<Self, ApiError> {
-        let source = Reference::parse(shared, source, None)?;
-        let destination = Reference::parse(shared, destination, Some(&source))?;
+        let source = Reference::parse(shared, source, None)?.into_tasks(shared)?;
+        let mut destination = Reference::parse(shared, destination, Some(&source))?;
         let network = find_network(shared, &source, &destination, network)?;
         let is_ipv4 = family(&source, &destination, &network)?;
+        let source = source.in_network(shared, &network, is_ipv4, steps)?;
+        if source.endpoint.is_none() {
+            // The sender's node has chosen a task.
+            destination = destination.into_tasks(shared)?;
+        }
         Ok(Self {
-            source: source.in_network(shared, &network, is_ipv4, steps)?,
+            source,
             destination: destination.in_network(shared, &network, is_ipv4, steps)?,
             network,
             port,
@@ -125,9 +130,22 @@ impl<'a> Reference<'a> {
         })
     }
 
+    /// Replaces a service by its tasks, those of this node first.
+    fn into_tasks(self, shared: &Shared) -> Result<Self, ApiError> {
+        let Self::Name(name, _) = &self else {
+            return Ok(self);
+        };
+        let mut tasks =
+            Self::by_dns(shared, &format!("tasks.{name}"), self.networks(shared))?.unwrap_or(self);
+        if let Self::Name(_, places) = &mut tasks {
+            places.sort_by_key(|place| shared.directory().at(*place).is_none());
+        }
+        Ok(tasks)
+    }
+
     fn by_dns(
         shared: &Shared,
-        text: &'a str,
+        text: &str,
         networks: BTreeSet<Vni>,
     ) -> Result<Option<Self>, ApiError> {
         let zone = shared.names.zone();
@@ -144,7 +162,7 @@ impl<'a> Reference<'a> {
                 ApiError::not_found(problem).with_help("run `overlay service ps` for details")
             );
         }
-        Ok(places.map(|places| Self::Name(text, places)))
+        Ok(places.map(|places| Self::Name(text.to_owned(), places)))
     }
 
     /// Asks the host's resolver, but not for single words: those are mostly typing errors.
@@ -168,7 +186,7 @@ impl<'a> Reference<'a> {
 
     /// Its addresses as seen from a network; at least one.
     fn addresses(&self, network: &Network) -> Result<Vec<IpAddr>, ApiError> {
-        let (name, addresses): (_, Vec<IpAddr>) = match self {
+        let (name, addresses): (&str, Vec<IpAddr>) = match self {
             Self::Address(address) => return Ok(vec![*address]),
             Self::Endpoints(name, all) => {
                 let there = all.iter().filter(|endpoint| endpoint.vni == network.vni);

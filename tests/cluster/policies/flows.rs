@@ -77,13 +77,15 @@ shop_db:
         expect(from.namespace(), to, port, Outcome::Open);
     }
     assert!(has_line("shop_db shop_api 80 refused") && has_line("shop_api shop_db 80 allowed"));
-    let explained =
-        [":80", ":81"].map(|port| scene.said(0, &["explain", "api1", &format!("shop_db{port}")]));
-    assert!(
-        explained[0].contains("allowed by `api:80` of service shop_db"),
-        "{}",
-        explained[0]
-    );
-    let advice = "add `db:81` to the label overlay.allow-to of service shop_api";
-    assert!(explained[1].contains(advice), "{}", explained[1]);
+    for (place, sender) in [(0, "api1"), (0, "shop_api"), (1, "shop_api")] {
+        let explained = [":80", ":81"]
+            .map(|port| scene.said(place, &["explain", sender, &format!("shop_db{port}")]));
+        assert!(
+            explained[0].contains("allowed by `api:80` of service shop_db"),
+            "{}",
+            explained[0]
+        );
+        let advice = "add `db:81` to the label overlay.allow-to of service shop_api";
+        assert!(explained[1].contains(advice), "{}", explained[1]);
+    }
 }
