@@ -125,7 +125,7 @@ pub(super) fn tables(shared: &Shared) -> Check {
 /// Maps that will soon be full.
 pub(crate) fn limits(maps: &[MapUse]) -> Option<Check> {
     /// The key in `datapath.limits` for each map. The other maps never fill before these, or evict old entries.
-    const KEYS: [(Table, &str); 11] = [
+    const KEYS: [(Table, &str); 14] = [
         (Table::Endpoint, "endpoints"),
         (Table::Route, "routes"),
         (Table::Block, "blocks"),
@@ -137,6 +137,9 @@ pub(crate) fn limits(maps: &[MapUse]) -> Option<Check> {
         (Table::Client, "ports"),
         (Table::Backend, "backends"),
         (Table::Ring, "slots"),
+        (Table::Identity, "routes"),
+        (Table::Rule, "routes"),
+        (Table::Ports, "routes"),
     ];
     let full: Vec<String> = KEYS
         .iter()

@@ -29,7 +29,7 @@ pub(crate) fn swarm_restored(restored: &SwarmRestored) -> String {
         warnings: _,
     } = restored;
     let made = time::seconds(content.made);
-    let source = match (keeper, is_found) {
+    let source = match (keeper, *is_found || *workers_heard > 0) {
         (Some(keeper), _) => {
             format!("recovered from worker {keeper}, which had a newer copy than the backup")
         }

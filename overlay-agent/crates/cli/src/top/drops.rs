@@ -87,7 +87,32 @@ fn example(event: &Event) -> String {
         let name = name.as_deref().map(plain);
         name.map_or_else(String::new, |name| format!("{before}{name}{after}"))
     };
-    let endpoint = named("", &event.endpoint, " ");
     let network = named(" on ", &event.network, "");
+    if event.place == "to_container" {
+        // The endpoint is the one whose rules have decided: the sender or the receiver.
+        let endpoint = named(", at ", &event.endpoint, "");
+        return format!("{time} {source} → {destination}{network}{endpoint}");
+    }
+    let endpoint = named("", &event.endpoint, " ");
     format!("{time} {endpoint}{source} → {destination}{network}")
+}
+
+#[cfg(test)]
+mod tests {
+    use overlay_api::fake::event;
+
+    use super::*;
+
+    #[test]
+    fn an_endpoint_whose_rules_refuse_is_not_shown_as_the_sender() {
+        let refused = Event {
+            place: "to_container".to_owned(),
+            ..event(7)
+        };
+
+        assert_eq!(
+            example(&refused),
+            "15:00:00Z 10.1.0.2 → 10.1.0.99 on blue, at web"
+        );
+    }
 }
