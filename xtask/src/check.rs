@@ -6,7 +6,7 @@ use anyhow::{Result, ensure};
 
 use crate::{
     build::{self, ToolOptions},
-    packages, process, workspace,
+    links, packages, process, workspace,
 };
 
 #[derive(clap::Args)]
@@ -24,6 +24,7 @@ pub(crate) fn run(options: &Options) -> Result<()> {
             ("format", format()),
             ("lints", lints()),
             ("documentation", documentation()),
+            ("links", links::check()),
             ("dependencies", dependencies()),
         ]
     };

@@ -18,6 +18,7 @@ mod demo;
 mod docker_plugin;
 mod files;
 mod fuzz;
+mod links;
 mod package;
 mod packages;
 mod process;
