@@ -8,7 +8,7 @@ use std::{
 };
 
 use overlay_tests::{
-    Binaries, Container, Counters, Session, Swarm, Wiring, interrupt,
+    Binaries, Container, Counters, Namespace, Session, Swarm, Wiring, interrupt,
     reach::{self, Kernel},
     service::{BY_PACKETS, published},
     swarm::AGREED,
@@ -57,8 +57,10 @@ fn serve(task: &Container, port: u16) {
 }
 
 fn connect(swarm: &Swarm, port: u16) -> std::io::Result<TcpStream> {
-    let to = published(&swarm[0], port);
-    let client = swarm[OUTSIDE].namespace();
+    connect_from(swarm[OUTSIDE].namespace(), published(&swarm[0], port))
+}
+
+fn connect_from(client: &Namespace, to: SocketAddr) -> std::io::Result<TcpStream> {
     let stream = client.run(|| TcpStream::connect_timeout(&to, SHORT));
     let stream = stream.expect("inside")?;
     stream.set_read_timeout(Some(SHORT))?;
@@ -116,10 +118,48 @@ fn the_clients_that_may_use_a_port_change_while_they_use_it() {
 }
 
 #[test]
+fn a_port_at_one_nodes_address_leads_to_a_task_on_another_node() {
+    let (swarm, task) = scene(&[]);
+    serve(&task, 80);
+    let (node, other) = (&swarm[0], &swarm[1]);
+    let stranger = other.namespace().run(|| TcpListener::bind("0.0.0.0:8080"));
+    let stranger = stranger.expect("inside").expect("a listener");
+    swarm.network("red", &[]).expect("a network");
+    let container = Container::new(swarm.session(), "client").expect("a container");
+    container.attach(node, "red", &[]).expect("an endpoint");
+
+    for (ports, port) in [("8080:80", 8080), ("9001-9100:1-100", 9080)] {
+        let ports = format!("{}:{ports}", node.machine().address());
+        let update = ["service", "update", "--publish-add", &ports, "web"];
+        node.overlay(&update).expect("an update");
+
+        for client in [
+            swarm[OUTSIDE].namespace(),
+            other.namespace(),
+            container.namespace(),
+        ] {
+            await_true(&format!("{ports} for {}", client.name()), || {
+                connect_from(client, published(node, port)).is_ok_and(|stream| is_answered(&stream))
+            });
+        }
+    }
+
+    assert!(connect_from(swarm[OUTSIDE].namespace(), published(other, 9080)).is_err());
+    assert!(connect_from(node.namespace(), published(node, 8080)).is_err());
+    stranger.set_nonblocking(true).expect("no waiting");
+    assert!(stranger.accept().is_err(), "a client at another program");
+    let checks = other.overlay(&["doctor"]).expect("no failure");
+    assert!(
+        checks.contains("served only by a node that has the address"),
+        "{checks}"
+    );
+}
+
+#[test]
 fn a_service_publishes_a_long_range_without_the_port_of_a_process() {
     let (swarm, task) = scene(&["10000-20000:10000-20000/udp", "20001-21000:1-1000"]);
     let node = swarm[0].machine().address();
-    let bind = |at: &overlay_tests::Namespace, port| {
+    let bind = |at: &Namespace, port| {
         let socket = at.run(|| UdpSocket::bind((Ipv4Addr::UNSPECIFIED, port)));
         let socket = socket.expect("inside").expect("a socket");
         socket.set_read_timeout(Some(SHORT)).expect("a time limit");

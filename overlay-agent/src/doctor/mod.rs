@@ -101,6 +101,7 @@ fn this_host(
     checks.push(underlay::encapsulation(shared));
     checks.extend(underlay::ipsec(shared));
     checks.push(underlay::ports(shared));
+    checks.extend(underlay::port_addresses(shared));
     checks.extend(underlay::mtus(shared));
     checks.extend(subnets::overlaps(shared));
     checks.extend(subnets::nearly_full(shared));

@@ -184,6 +184,19 @@ pub(super) fn ipsec(shared: &Shared) -> Vec<Check> {
     checks
 }
 
+/// Names the ports at addresses of other hosts. No node knows all addresses of the others, so this cannot tell a typing
+/// error.
+pub(super) fn port_addresses(shared: &Shared) -> Option<Check> {
+    let ports = &shared.summary().ports_elsewhere;
+    (!ports.is_empty()).then(|| {
+        let detail = format!(
+            "served only by a node that has the address: {}",
+            some_of(ports)
+        );
+        ok("port addresses", detail)
+    })
+}
+
 /// Whether published ports are open, and where their packets are balanced first.
 pub(super) fn ports(shared: &Shared) -> Check {
     const NAME: &str = "published ports";

@@ -219,6 +219,8 @@ pub(super) fn refused(error: &OperationError) -> ApiError {
         }
         OperationErrorKind::Taken => ApiError::conflict(error.source.to_string())
             .with_help("publish a different port, or free this one"),
+        OperationErrorKind::NoAddress => ApiError::conflict(error.source.to_string())
+            .with_help("publish the port on one of this host's addresses"),
         OperationErrorKind::Other => ApiError::internal(error),
     }
 }

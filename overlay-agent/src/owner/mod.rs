@@ -333,6 +333,11 @@ impl Owner {
     fn summarise_omissions(&self, summary: &mut Summary) {
         let refused = self.reconciler.refused_ports();
         summary.refused_ports = refused.map(|(_, reason)| reason.to_owned()).collect();
+        summary.ports_elsewhere = self
+            .reconciler
+            .ports_elsewhere()
+            .map(ToString::to_string)
+            .collect();
         summary.omitted_entries = self.reconciler.omitted_entries();
     }
 }

@@ -6,7 +6,7 @@ use overlay_api::ApiError;
 use overlay_datapath::control::{OperationError, OperationErrorKind, planner};
 use overlay_model::{ClusterView, PortKey, PortRequest, PublishMode, PublishedPort, ServiceId};
 
-use super::{Owner, addresses::Chosen};
+use super::{Owner, addresses::Chosen, interface};
 
 /// Range of automatically chosen ports, the same as Docker's.
 const DYNAMIC_PORTS: RangeInclusive<u16> = 32_768..=60_999;
@@ -151,10 +151,6 @@ fn refused(error: PublishError) -> ApiError {
             ))
             .with_help("publish the port on an address in an IP family that the network uses")
         }
-        PublishError::Port(error) if is_taken(&error) => {
-            ApiError::conflict(error.source.to_string())
-                .with_help("publish a different port, or free this one")
-        }
-        PublishError::Port(error) => ApiError::internal(&error),
+        PublishError::Port(error) => interface::refused(&error),
     }
 }

@@ -290,9 +290,8 @@ impl Plumbing for KernelPlumbing {
     fn hold_port(&mut self, key: &PortKey) -> Result<Vec<TakenPort>, OperationError> {
         self.reserved.hold(key).map_err(|error| {
             let kind = match &error {
-                ReserveError::Taken { .. } | ReserveError::NoAddress { .. } => {
-                    OperationErrorKind::Taken
-                }
+                ReserveError::Taken { .. } => OperationErrorKind::Taken,
+                ReserveError::NoAddress { .. } => OperationErrorKind::NoAddress,
                 ReserveError::TooMany { .. } | ReserveError::Refused { .. } => {
                     OperationErrorKind::Other
                 }

@@ -94,6 +94,8 @@ pub(crate) struct Summary {
     pub(crate) gateway_error: Option<String>,
     /// Why each published port that this node does not serve was rejected.
     pub(crate) refused_ports: Vec<String>,
+    /// The published ports whose address this host does not have.
+    pub(crate) ports_elsewhere: Vec<String>,
     /// Where packets for published ports are balanced first: driver (XDP) or kernel.
     pub(crate) xdp: XdpStatus,
     pub(crate) audit: AuditSummary,

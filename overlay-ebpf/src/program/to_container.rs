@@ -1,9 +1,13 @@
 //! TC egress of the host end of an endpoint that has a policy. Every packet for it passes here, whatever its way.
 
+use core::mem::offset_of;
+
 use overlay_common::{
     event::Hook,
+    network::GATEWAY_MAC,
     policy::{MARK_FORBIDDEN, MARK_REFUSAL},
     reason::Reason,
+    switch::mac_number,
     walk::Walk,
 };
 use overlay_ebpf::{
@@ -92,6 +96,12 @@ fn turn_into_refusal(frame: &mut TcFrame) -> Result<(), Reason> {
     }
     check.transport = transport::find(frame, packet.is_v4)?.ok_or(Reason::Forbidden)?;
     check.packet = packet;
+    // A task has reached itself through its VIP. A frame for its own Ethernet address would be dropped.
+    if mac_number(&ethernet.source) == mac_number(&ethernet.destination) {
+        frame
+            .0
+            .store(offset_of!(Ethernet, source) as u32, &GATEWAY_MAC)?;
+    }
     barrier();
     refuse::turn_into_refusal(
         frame,

@@ -239,6 +239,7 @@ fn port_hash(tables: &impl Tables, published: &Port, request: &Request) -> u32 {
 #[inline(always)]
 fn to_node_of_task(tables: &impl Tables, backend: &Backend, request: &Request) -> Decision {
     if backend.peer != 0
+        && is_at_every_address(tables, request)
         && let Some(address) = tables.peer(backend.peer)
         && request.families.includes(&address)
     {
@@ -250,6 +251,13 @@ fn to_node_of_task(tables: &impl Tables, backend: &Backend, request: &Request) -
         });
     }
     Decision::Leave
+}
+
+/// If not, another program may have the port at the other node's address.
+#[inline(always)]
+fn is_at_every_address(tables: &impl Tables, request: &Request) -> bool {
+    let key = PortKey::single(every_like(&request.address), request.protocol, request.port);
+    tables.port(&key).is_some() || tables.port_in_range(&key).is_some()
 }
 
 #[inline(always)]

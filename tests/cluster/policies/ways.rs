@@ -8,7 +8,7 @@ use std::{
     time::Duration,
 };
 
-use overlay_tests::{Counters, Namespace, traffic::Exchange};
+use overlay_tests::{Container, Counters, Namespace, traffic::Exchange};
 use socket2::{Domain, Protocol, Socket, Type};
 
 use super::{
@@ -188,6 +188,43 @@ fn a_router_and_its_clients_are_bound_by_their_rules() {
 
         expect(client.namespace(), distant, Port::Tcp(80), Outcome::Open);
         expect(client.namespace(), distant, Port::Tcp(81), Outcome::Refused);
+    }
+}
+
+#[test]
+fn a_task_needs_a_rule_for_its_own_vip_but_none_for_its_own_address() {
+    let scene = Scene::new(&[]);
+    let vips = scene.service("shop", &["--allow-from=shop:81"]);
+    let task = scene.member(0, "task", &["--service=shop"]);
+
+    for vip in vips {
+        expect(task.namespace(), vip, Port::Tcp(81), Outcome::Open);
+        expect(task.namespace(), vip, Port::Tcp(80), Outcome::Refused);
+        expect(task.namespace(), vip, Port::Udp(80), Outcome::Refused);
+    }
+    expect(task.namespace(), task.v4(), Port::Tcp(80), Outcome::Open);
+    scene.overlay(0, &["explain", "task", "task:80"]);
+}
+
+#[test]
+fn a_published_port_of_another_network_counts_as_the_node_of_its_task() {
+    let scene = Scene::new(&[]);
+    scene.service("shop", &["--publish=8080:80"]);
+    let _task = scene.member(1, "task", &["--service=shop"]);
+    scene.swarm.network("red", &[]).expect("a network");
+    let client = Container::new(scene.swarm.session(), "client").expect("a container");
+    client
+        .attach(&scene.swarm[0], "red", &[])
+        .expect("an endpoint");
+    let explain = ["explain", "client", &format!("{}:8080", scene.node(0))];
+
+    for (place, outcome) in [(1, Outcome::Open), (0, Outcome::Refused)] {
+        let rule = format!("--allow-to={}:8080", scene.node(place));
+        scene.overlay(0, &["endpoint", "update", &rule, "client"]);
+
+        expect(client.namespace(), scene.node(0), Port::Tcp(8080), outcome);
+        let explained = scene.swarm[0].overlay(&explain);
+        assert_eq!(explained.is_ok(), outcome == Outcome::Open, "{explained:?}");
     }
 }
 

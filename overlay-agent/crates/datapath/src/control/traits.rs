@@ -185,6 +185,8 @@ pub enum OperationErrorKind {
     Full,
     /// Another process has it.
     Taken,
+    /// The host does not have the address.
+    NoAddress,
     Other,
 }
 
@@ -192,7 +194,7 @@ impl OperationErrorKind {
     fn remedy(self) -> &'static str {
         match self {
             Self::Full => "; increase this table's size in datapath.limits and restart the agent",
-            Self::Gone | Self::Taken | Self::Other => "",
+            Self::Gone | Self::Taken | Self::NoAddress | Self::Other => "",
         }
     }
 }

@@ -16,6 +16,15 @@ impl<D: Datapath, U: Underlay, P: Plumbing> Reconciler<D, U, P> {
         refused.map(|(key, reason)| (key, reason.as_str()))
     }
 
+    /// Ports that are published at an address that this host does not have.
+    pub fn ports_elsewhere(&self) -> impl Iterator<Item = &PortKey> {
+        self.applied
+            .iter()
+            .flat_map(|tables| tables.ports.keys())
+            .filter(|key| !key.address.is_unspecified())
+            .filter(|key| !self.held_ports.contains(key) && !self.refused_ports.contains_key(key))
+    }
+
     /// Reserves ports for a new endpoint; none of them if one is taken.
     pub fn reserve(&mut self, keys: &[PortKey]) -> Result<(), OperationError> {
         let tables = self.applied.as_ref();
@@ -102,6 +111,11 @@ impl<D: Datapath, U: Underlay, P: Plumbing> Reconciler<D, U, P> {
                 for taken in taken {
                     self.refuse(taken.key, taken.reason);
                 }
+                true
+            }
+            // The node that has the address forwards clients to this node's tasks. Each audit tries to reserve the port.
+            Err(error) if error.kind == OperationErrorKind::NoAddress => {
+                self.refused_ports.remove(key);
                 true
             }
             Err(error) => {
