@@ -101,3 +101,23 @@ pub(crate) fn each_family_is_published_through_its_own_gateway(scene: &Scene) {
         scene.sh(A, "docker rm --force web");
     }
 }
+
+pub(crate) fn replies_leave_by_their_network_wherever_docker_puts_the_default_route(scene: &Scene) {
+    scene.network("blue", "--ipv6");
+    scene.network("red", "--ipv6");
+    let web = scene.run(A, "web", "--network red");
+    // A table of its own would hide routes through other containers.
+    web.await_success("ip -6 route | grep 53::53");
+    assert!(!web.sh("ip rule; ip -6 rule").contains("lookup 53"));
+
+    // Docker prefers the first name.
+    scene.sh(A, "docker network connect blue web");
+
+    web.await_success("ip route get 198.51.100.7 | grep eth1");
+    for (network, interface) in [("red", "eth0"), ("blue", "eth1")] {
+        let source = web.address(network);
+        web.await_success(&format!(
+            "ip route get 198.51.100.7 from {source} | grep {interface}"
+        ));
+    }
+}

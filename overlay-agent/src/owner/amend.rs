@@ -30,7 +30,7 @@ pub(crate) enum Amendment {
     Task(Option<ServiceId>),
     /// Publishes the ports of its container on this node, in the IP families in which the container has none yet.
     Publish(Vec<PortRequest>),
-    /// Removes its published ports.
+    /// Removes its published ports: it is no longer its container's gateway.
     Unpublish,
     SourceCheck(SourceCheck),
     Policy(Box<EndpointPolicy>),
@@ -59,11 +59,14 @@ impl Owner {
                     service,
                     ..(*present).clone()
                 };
-                self.add_reply_routes(&task)?;
+                self.add_reply_routes(&task);
                 task
             }
             Amendment::Publish(ports) => return self.publish(&present, &ports),
-            Amendment::Unpublish => self.unpublished(&present),
+            Amendment::Unpublish => {
+                self.add_reply_routes(&present);
+                self.unpublished(&present)
+            }
             Amendment::SourceCheck(check) => self.updated(Attachment {
                 is_unchecked: check == SourceCheck::Off,
                 ..(*present).clone()

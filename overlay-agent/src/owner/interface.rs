@@ -5,14 +5,15 @@ use std::{net::IpAddr, path::Path};
 use ipnet::IpNet;
 use overlay_api::{ApiError, refusals};
 use overlay_datapath::control::{OperationError, OperationErrorKind};
-use overlay_kernel::netlink::{self, Namespace};
+use overlay_kernel::netlink::{self, Namespace, Socket};
 use overlay_model::{Attachment, Network, UnderlayRoute, chain};
 use tracing::warn;
 
 use super::{Allocation, Owner, addresses::Chosen};
 use crate::plumbing::{
     DNS_V4, DNS_V6, InterfaceConfig, KernelPlumbing, Pair, PairSpec, host_interface,
-    routes::everywhere, temporary_interface,
+    routes::{self, everywhere},
+    temporary_interface,
 };
 
 /// Opens the network namespace of a container.
@@ -89,7 +90,20 @@ impl Owner {
         if namespace.id() == present.namespace {
             return Ok(present.clone());
         }
-        let interface = self.configure_inside(present, &namespace)?;
+        let config = self.config_of(present)?;
+        let pair = (present.host_interface.as_str(), present.host_ifindex);
+        let interface = KernelPlumbing::configure_moved(pair, present.mac, &namespace, &config)
+            .map_err(|error| refused(&error))?;
+        // Its routes may come before theirs.
+        let others: Vec<_> = self
+            .shared
+            .directory()
+            .all_of_namespace(namespace.id())
+            .cloned()
+            .collect();
+        for other in others {
+            self.add_reply_routes(&other);
+        }
         let moved = Attachment {
             netns: path.to_owned(),
             namespace: namespace.id(),
@@ -103,28 +117,20 @@ impl Owner {
         Ok(moved)
     }
 
-    /// Lets one of Docker's containers answer clients of published ports on an internal network. It becomes a task only
-    /// after its interface was configured.
-    pub(super) fn add_reply_routes(&self, task: &Attachment) -> Result<(), ApiError> {
-        let desired = self.shared.desired();
-        let network = desired.network_by_vni(task.vni);
-        if task.service.is_none() || !network.is_some_and(|network| network.internal) {
-            return Ok(());
-        }
-        let namespace = open_namespace(&task.netns)?;
-        // Otherwise Docker has yet to move the interface.
-        if namespace.id() == task.namespace {
-            self.configure_inside(task, &namespace)?;
-        }
-        Ok(())
+    /// Keeps the replies of one of Docker's endpoints on its interface. After that was configured, Docker may move the
+    /// default route, and the endpoint may become a task.
+    pub(super) fn add_reply_routes(&self, endpoint: &Attachment) {
+        // An endpoint whose network is gone sends nothing.
+        let Ok(config) = self.config_of(endpoint) else {
+            return;
+        };
+        inside(endpoint, |socket| {
+            let ifindex = socket.link_by_name(&endpoint.interface)?.ifindex;
+            routes::add_replies(socket, &config, &endpoint.interface, ifindex)
+        });
     }
 
-    /// Adds the addresses and routes that an interface lacks in its container. Returns its name there.
-    fn configure_inside(
-        &self,
-        present: &Attachment,
-        namespace: &Namespace,
-    ) -> Result<String, ApiError> {
+    fn config_of(&self, present: &Attachment) -> Result<InterfaceConfig, ApiError> {
         let desired = self.shared.desired();
         let network = desired
             .network_by_vni(present.vni)
@@ -139,10 +145,7 @@ impl Owner {
             mtu: present.mtu,
             transit: present.transit,
         };
-        let config = config(&allocation, present.service.is_some());
-        let pair = (present.host_interface.as_str(), present.host_ifindex);
-        KernelPlumbing::configure_moved(pair, present.mac, namespace, &config)
-            .map_err(|error| refused(&error))
+        Ok(config(&allocation, present.service.is_some()))
     }
 
     pub(crate) fn remove_interface(&mut self, pair: &Pair) {
@@ -155,6 +158,30 @@ impl Owner {
             );
         }
     }
+}
+
+/// Changes the routes of an endpoint's container. Returns whether that has happened.
+pub(super) fn inside(
+    endpoint: &Attachment,
+    change: impl FnOnce(&mut Socket) -> Result<(), netlink::Error>,
+) -> bool {
+    let changed = Namespace::open(&endpoint.netns).and_then(|namespace| {
+        // Docker has yet to move the interface, or the path leads to another container by now.
+        if namespace.id() != endpoint.namespace {
+            return Ok(false);
+        }
+        change(&mut Socket::open_in(&namespace)?).map(|()| true)
+    });
+    changed.unwrap_or_else(|error| {
+        if !error.is_not_found() {
+            warn!(
+                error = chain(&error),
+                endpoint = endpoint.name,
+                "could not change the container's routes; replies from its published ports may be lost"
+            );
+        }
+        false
+    })
 }
 
 /// The configuration of an endpoint's interface. `is_task`: the endpoint belongs to a service.

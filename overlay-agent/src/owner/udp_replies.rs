@@ -2,13 +2,12 @@
 
 use std::{collections::BTreeMap, ops::RangeInclusive, sync::Arc};
 
-use overlay_kernel::netlink::{Error, Namespace, Socket};
-use overlay_model::{
-    Attachment, Balanced, Protocol, PublishedPort, ServiceChange, ServiceId, chain,
-};
-use tracing::warn;
+use overlay_model::{Attachment, Balanced, Protocol, PublishedPort, ServiceChange, ServiceId};
 
-use super::{Owner, interface::gateway_of};
+use super::{
+    Owner,
+    interface::{gateway_of, inside},
+};
 use crate::{plumbing::routes, shared::Directory};
 
 /// The routes that this agent has added, by service.
@@ -70,25 +69,4 @@ impl Owner {
             self.udp_replies.insert(*id, wanted);
         }
     }
-}
-
-/// Changes the routes of a task's container. Returns whether that has happened.
-fn inside(task: &Attachment, change: impl FnOnce(&mut Socket) -> Result<(), Error>) -> bool {
-    let changed = Namespace::open(&task.netns).and_then(|namespace| {
-        // Docker has yet to move the interface, or the path leads to another container by now.
-        if namespace.id() != task.namespace {
-            return Ok(false);
-        }
-        change(&mut Socket::open_in(&namespace)?).map(|()| true)
-    });
-    changed.unwrap_or_else(|error| {
-        if !error.is_not_found() {
-            warn!(
-                error = chain(&error),
-                endpoint = task.name,
-                "could not change the task's routes; replies from its published UDP ports may be lost"
-            );
-        }
-        false
-    })
 }

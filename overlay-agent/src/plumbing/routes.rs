@@ -28,46 +28,52 @@ pub(super) fn add(
     interface: &str,
     ifindex: u32,
 ) -> Result<(), Error> {
-    let table = FIRST_TABLE + number(interface);
-    let route = |(destination, gateway): &(IpNet, IpAddr)| {
-        let length = destination.prefix_len();
-        Route::via(destination.addr(), length, ifindex, *gateway)
-    };
-    let mut is_default = config.reply_routes.is_empty();
-    for reply_route in &config.reply_routes {
-        let table = Some(table);
+    for via in &config.via {
+        let metric = Some(METRIC + ifindex);
         add_route(
             socket,
             &Route {
-                table,
-                ..route(reply_route)
+                metric,
+                ..route(via, ifindex)
             },
         )?;
     }
-    for via in &config.via {
-        let has_another = socket.lookup(probe(via.0), None).is_ok();
-        let route = route(via);
-        let metric = Some(METRIC + ifindex);
-        add_route(socket, &Route { metric, ..route })?;
-        if has_another {
-            let table = Some(table);
-            add_route(socket, &Route { table, ..route })?;
-            is_default = false;
+    add_replies(socket, config, interface, ifindex)
+}
+
+/// Gives an interface a table of its own if packets from its addresses would not leave through it. Otherwise it gets
+/// none, as the table hides the container's own routes. Call it again when the container's routes have changed.
+pub(crate) fn add_replies(
+    socket: &mut Socket,
+    config: &InterfaceConfig,
+    interface: &str,
+    ifindex: u32,
+) -> Result<(), Error> {
+    let mut missing: Vec<Route> = Vec::new();
+    for via @ (destination, gateway) in config.via.iter().chain(&config.reply_routes) {
+        let source = config
+            .addresses()
+            .map(|(address, _)| address)
+            .find(|address| address.is_ipv4() == gateway.is_ipv4());
+        let found = socket.lookup(probe(*destination), source);
+        if !found.is_ok_and(|found| found.ifindex == ifindex) {
+            missing.push(route(via, ifindex));
         }
     }
-    if is_default {
+    if missing.is_empty() {
         return Ok(());
     }
     // Floating addresses are only found by ARP and neighbour discovery.
     let own = config
         .addresses()
         .map(|(address, length)| IpNet::new_assert(address, length));
-    for subnet in own.chain(config.other_subnets()) {
-        let route = Route {
-            table: Some(table),
-            ..Route::on_link(subnet.network(), subnet.prefix_len(), ifindex)
-        };
-        add_route(socket, &route)?;
+    let on_link = own
+        .chain(config.other_subnets())
+        .map(|subnet| Route::on_link(subnet.network(), subnet.prefix_len(), ifindex));
+    let table = FIRST_TABLE + number(interface);
+    for route in on_link.chain(missing) {
+        let table = Some(table);
+        add_route(socket, &Route { table, ..route })?;
     }
     for (source, _) in config.addresses() {
         // Delete the rules of a previous interface with this name.
@@ -125,6 +131,15 @@ pub(crate) fn everywhere(like: IpAddr) -> IpNet {
         IpAddr::V4(_) => Ipv4Net::default().into(),
         IpAddr::V6(_) => Ipv6Net::default().into(),
     }
+}
+
+fn route((destination, gateway): &(IpNet, IpAddr), ifindex: u32) -> Route {
+    Route::via(
+        destination.addr(),
+        destination.prefix_len(),
+        ifindex,
+        *gateway,
+    )
 }
 
 fn add_route(socket: &mut Socket, route: &Route) -> Result<(), Error> {

@@ -2,7 +2,7 @@
 
 use std::net::{IpAddr, UdpSocket};
 
-use overlay_kernel::netlink::{Namespace, VethPair, VxlanDevice, VxlanSettings};
+use overlay_kernel::netlink::{Namespace, Route, VethPair, VxlanDevice, VxlanSettings};
 
 use super::*;
 
@@ -130,6 +130,28 @@ fn the_next_free_name_is_taken() {
     let created = create(&mut plumbing, &host, &container, &second, &elsewhere);
 
     assert_eq!(created.interface, "eth1");
+}
+
+#[test]
+fn replies_stay_on_their_interface_when_the_default_route_leaves_it() {
+    let (host, container) = (namespace(), namespace());
+    let mut plumbing = plumbing_in(&host, 4789);
+    create(&mut plumbing, &host, &container, &spec(), &config());
+    let mut inside = Socket::open_in(&container).unwrap();
+    let [eth0, other] = ["eth0", "lo"].map(|name| inside.link_by_name(name).unwrap().ifindex);
+    let mut next_hop_after = |default: Route| {
+        inside.replace_route(&default).unwrap();
+        routes::add_replies(&mut inside, &config(), "eth0", eth0).unwrap();
+        let found = inside.lookup([198, 51, 100, 7].into(), Some([10, 1, 0, 5].into()));
+        found.unwrap().gateway
+    };
+    let [all, gateway, router] = [[0; 4], [10, 1, 0, 1], [10, 1, 0, 9]].map(IpAddr::from);
+
+    assert_eq!(
+        next_hop_after(Route::via(all, 0, eth0, router)),
+        Some(router)
+    );
+    assert_eq!(next_hop_after(Route::on_link(all, 0, other)), Some(gateway));
 }
 
 #[test]
