@@ -9,6 +9,7 @@ Release: 1
 Summary: Multi-host container networking with eBPF
 License: (MIT OR Apache-2.0) AND (MIT OR GPL-2.0-only)
 Group: System Environment/Daemons
+Packager: The overlay authors
 AutoReqProv: no
 Requires: nftables
 Requires(post): /bin/sh
