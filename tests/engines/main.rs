@@ -76,6 +76,7 @@ const TESTS: &[Test] = tests![
     ports::a_range_gives_each_container_a_free_port,
     ports::each_family_is_published_through_its_own_gateway,
     ports::replies_leave_by_their_network_wherever_docker_puts_the_default_route,
+    ports::a_failed_route_for_replies_is_reported_and_retried,
     services::containers_talk_while_the_agent_is_away,
     services::a_container_that_starts_while_the_agent_is_away_waits_for_it,
     services::containers_that_end_while_the_agent_is_away_leave_nothing,

@@ -108,6 +108,7 @@ fn this_host(
     checks.push(host::neighbours(shared));
     checks.push(host::source_ports());
     checks.extend(outside::access(shared));
+    checks.extend(outside::reply_routes(shared));
     checks.extend(outside::large_receive_offload());
     checks.extend(encryption::encryption(shared));
     checks.push(host::forwarding());

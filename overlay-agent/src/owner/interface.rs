@@ -5,15 +5,14 @@ use std::{net::IpAddr, path::Path};
 use ipnet::IpNet;
 use overlay_api::{ApiError, refusals};
 use overlay_datapath::control::{OperationError, OperationErrorKind};
-use overlay_kernel::netlink::{self, Namespace, Socket};
+use overlay_kernel::netlink::{self, Namespace};
 use overlay_model::{Attachment, Network, UnderlayRoute, chain};
 use tracing::warn;
 
 use super::{Allocation, Owner, addresses::Chosen};
 use crate::plumbing::{
     DNS_V4, DNS_V6, InterfaceConfig, KernelPlumbing, Pair, PairSpec, host_interface,
-    routes::{self, everywhere},
-    temporary_interface,
+    routes::everywhere, temporary_interface,
 };
 
 /// Opens the network namespace of a container.
@@ -117,20 +116,7 @@ impl Owner {
         Ok(moved)
     }
 
-    /// Keeps the replies of one of Docker's endpoints on its interface. After that was configured, Docker may move the
-    /// default route, and the endpoint may become a task.
-    pub(super) fn add_reply_routes(&self, endpoint: &Attachment) {
-        // An endpoint whose network is gone sends nothing.
-        let Ok(config) = self.config_of(endpoint) else {
-            return;
-        };
-        inside(endpoint, |socket| {
-            let ifindex = socket.link_by_name(&endpoint.interface)?.ifindex;
-            routes::add_replies(socket, &config, &endpoint.interface, ifindex)
-        });
-    }
-
-    fn config_of(&self, present: &Attachment) -> Result<InterfaceConfig, ApiError> {
+    pub(super) fn config_of(&self, present: &Attachment) -> Result<InterfaceConfig, ApiError> {
         let desired = self.shared.desired();
         let network = desired
             .network_by_vni(present.vni)
@@ -158,30 +144,6 @@ impl Owner {
             );
         }
     }
-}
-
-/// Changes the routes of an endpoint's container. Returns whether that has happened.
-pub(super) fn inside(
-    endpoint: &Attachment,
-    change: impl FnOnce(&mut Socket) -> Result<(), netlink::Error>,
-) -> bool {
-    let changed = Namespace::open(&endpoint.netns).and_then(|namespace| {
-        // Docker has yet to move the interface, or the path leads to another container by now.
-        if namespace.id() != endpoint.namespace {
-            return Ok(false);
-        }
-        change(&mut Socket::open_in(&namespace)?).map(|()| true)
-    });
-    changed.unwrap_or_else(|error| {
-        if !error.is_not_found() {
-            warn!(
-                error = chain(&error),
-                endpoint = endpoint.name,
-                "could not change the container's routes; replies from its published ports may be lost"
-            );
-        }
-        false
-    })
 }
 
 /// The configuration of an endpoint's interface. `is_task`: the endpoint belongs to a service.

@@ -11,10 +11,10 @@ mod open_connections;
 mod policies;
 mod ports;
 mod repair;
+mod replies;
 mod start;
 mod store;
 mod teardown;
-mod udp_replies;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -36,7 +36,7 @@ use overlay_model::{Attachment, Exact, Place, Protocol, ServiceChange, chain};
 use tokio::sync::{mpsc, oneshot};
 use tracing::{debug, error, trace};
 
-use self::{addresses::Cooldown, udp_replies::UdpReplies};
+use self::{addresses::Cooldown, replies::UdpReplies};
 pub(crate) use self::{
     allocation::Allocation,
     amend::Amendment,

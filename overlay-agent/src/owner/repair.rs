@@ -40,6 +40,7 @@ impl Owner {
     pub(crate) fn repair(&mut self, drift: &DriftReport) -> Result<Vec<Repair>, OperationError> {
         let mut repairs = self.forget_gone()?;
         repairs.extend(self.set_ends_up()?);
+        self.retry_reply_routes();
         self.relocate_pools()?;
         let directory = self.shared.directory();
         let repaired = self.reconciler.repair(drift, directory.iter());

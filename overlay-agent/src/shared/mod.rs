@@ -96,6 +96,8 @@ pub(crate) struct Summary {
     pub(crate) refused_ports: Vec<String>,
     /// The published ports whose address this host does not have.
     pub(crate) ports_elsewhere: Vec<String>,
+    /// Why the routes for an endpoint's replies could not be changed, by its ID. The endpoint may be gone.
+    pub(crate) route_errors: BTreeMap<String, String>,
     /// Where packets for published ports are balanced first: driver (XDP) or kernel.
     pub(crate) xdp: XdpStatus,
     pub(crate) audit: AuditSummary,

@@ -1,0 +1,142 @@
+//! Routes a container's replies through the network on which the requests come.
+
+use std::{collections::BTreeMap, mem, ops::RangeInclusive, sync::Arc};
+
+use overlay_kernel::netlink::{self, Namespace, Socket};
+use overlay_model::{
+    Attachment, Balanced, Protocol, PublishedPort, ServiceChange, ServiceId, chain,
+};
+use tracing::warn;
+
+use super::{Owner, interface::gateway_of};
+use crate::{plumbing::routes, shared::Directory};
+
+/// The routes of tasks at published UDP ports, by service.
+pub(super) type UdpReplies = BTreeMap<ServiceId, Routed>;
+
+/// This node's tasks of a service, and the ports from which they reply.
+#[derive(Debug, Default)]
+pub(super) struct Routed {
+    ports: Vec<RangeInclusive<u16>>,
+    /// By the IDs of their endpoints.
+    tasks: BTreeMap<String, Arc<Attachment>>,
+}
+
+impl Routed {
+    fn wanted(service: &Balanced, directory: &Directory) -> Self {
+        let ports = service.ports.iter();
+        let ports = ports.filter(|port| port.protocol == Protocol::Udp);
+        let ports: Vec<_> = ports.map(PublishedPort::targets).collect();
+        if ports.is_empty() {
+            return Self::default();
+        }
+        let tasks = service.tasks.iter().filter_map(|(place, task)| {
+            let is_serving = task.node.is_none() && Some(place.vni) == service.port_network;
+            let endpoint = directory.at(*place).filter(|_| is_serving)?;
+            Some((endpoint.id.clone(), Arc::clone(endpoint)))
+        });
+        let tasks = tasks.collect();
+        Self { ports, tasks }
+    }
+}
+
+impl Owner {
+    /// Keeps the replies of one of Docker's endpoints on its interface. After that was configured, Docker may move the
+    /// default route, and the endpoint may become a task.
+    pub(super) fn add_reply_routes(&self, endpoint: &Attachment) {
+        // An endpoint whose network is gone sends nothing.
+        let Ok(config) = self.config_of(endpoint) else {
+            return;
+        };
+        self.change_routes(endpoint, |socket| {
+            let ifindex = socket.link_by_name(&endpoint.interface)?.ifindex;
+            routes::add_replies(socket, &config, &endpoint.interface, ifindex)
+        });
+    }
+
+    pub(super) fn route_udp_replies(&mut self, (id, service): &ServiceChange) {
+        let wanted = service.as_ref();
+        let wanted = wanted.map(|service| Routed::wanted(service, &self.shared.directory()));
+        let mut wanted = wanted.unwrap_or_default();
+        let mut present = self.udp_replies.remove(id).unwrap_or_default();
+        present.tasks.retain(|id, task| {
+            let stays = present.ports == wanted.ports && wanted.tasks.contains_key(id);
+            if !stays {
+                self.remove_udp_routes(task);
+            }
+            stays
+        });
+        // A task that is not there yet is tried again at the service's next change.
+        wanted.tasks.retain(|id, task| {
+            present.tasks.contains_key(id) || self.add_udp_routes(task, &wanted.ports)
+        });
+        if !wanted.tasks.is_empty() {
+            self.udp_replies.insert(*id, wanted);
+        }
+    }
+
+    /// Writes the routes of the endpoints again for which a change has failed.
+    pub(super) fn retry_reply_routes(&self) {
+        let failed = mem::take(&mut self.shared.summary_mut().route_errors);
+        for id in failed.keys() {
+            let Some(endpoint) = self.shared.directory().get(id).cloned() else {
+                continue;
+            };
+            self.add_reply_routes(&endpoint);
+            self.remove_udp_routes(&endpoint);
+            let routed = endpoint
+                .service
+                .and_then(|service| self.udp_replies.get(&service));
+            if let Some(routed) = routed.filter(|routed| routed.tasks.contains_key(id)) {
+                self.add_udp_routes(&endpoint, &routed.ports);
+            }
+        }
+    }
+
+    /// Returns whether the task and its network are there.
+    fn add_udp_routes(&self, task: &Attachment, ports: &[RangeInclusive<u16>]) -> bool {
+        let desired = self.shared.desired();
+        desired.network_by_vni(task.vni).is_some_and(|known| {
+            let addresses = task.addresses();
+            let gateways = addresses.filter_map(|own| gateway_of(&known.network, own));
+            self.change_routes(task, |socket| {
+                routes::add_udp_replies(socket, task, gateways, ports)
+            })
+        })
+    }
+
+    fn remove_udp_routes(&self, task: &Attachment) {
+        self.change_routes(task, |socket| routes::remove_udp_replies(socket, task));
+    }
+
+    /// Changes the routes of an endpoint's container, and records a failure for `doctor` and the next audit. Returns
+    /// whether the interface is in the container.
+    fn change_routes(
+        &self,
+        endpoint: &Attachment,
+        change: impl FnOnce(&mut Socket) -> Result<(), netlink::Error>,
+    ) -> bool {
+        let is_there = Namespace::open(&endpoint.netns).and_then(|namespace| {
+            // Docker has yet to move the interface, or the path leads to another container by now.
+            if namespace.id() != endpoint.namespace {
+                return Ok(false);
+            }
+            change(&mut Socket::open_in(&namespace)?).map(|()| true)
+        });
+        match is_there {
+            Ok(is_there) => is_there,
+            Err(error) if error.is_not_found() => false,
+            Err(error) => {
+                let error = chain(&error);
+                warn!(
+                    error,
+                    endpoint = endpoint.name,
+                    "could not change the container's routes for replies; will retry at the next audit"
+                );
+                let errors = &mut self.shared.summary_mut().route_errors;
+                errors.insert(endpoint.id.clone(), error);
+                true
+            }
+        }
+    }
+}
