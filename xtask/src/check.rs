@@ -24,7 +24,7 @@ pub(crate) fn run(options: &Options) -> Result<()> {
             ("format", format()),
             ("lints", lints()),
             ("documentation", documentation()),
-            ("links", links::check()),
+            ("links", links::check(workspace::root())),
             ("dependencies", dependencies()),
         ]
     };

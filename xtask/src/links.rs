@@ -1,6 +1,6 @@
-//! Checks that the links of the manual lead to files and headings of the repository.
+//! Checks that the links of the manual lead to existing files and headings.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use anyhow::{Result, ensure};
 
@@ -9,12 +9,11 @@ use crate::{files, workspace};
 /// The directories with pages.
 const DIRECTORIES: [&str; 3] = ["", "docs", "docs/internals"];
 
-pub(crate) fn check() -> Result<()> {
+/// `root` is the repository, or the documentation of a package.
+pub(crate) fn check(root: &Path) -> Result<()> {
     let mut broken = Vec::new();
     for directory in DIRECTORIES {
-        let mut pages = files::list(&workspace::root().join(directory))?;
-        pages.retain(|page| page.extension().is_some_and(|extension| extension == "md"));
-        for page in pages {
+        for page in pages(&root.join(directory))? {
             for link in local_links(&files::read(&page)?).filter(|link| !exists(&page, link)) {
                 broken.push(format!("{link} in {}", workspace::relative(&page)));
             }
@@ -22,6 +21,12 @@ pub(crate) fn check() -> Result<()> {
     }
     ensure!(broken.is_empty(), "broken links: {}", broken.join(", "));
     Ok(())
+}
+
+pub(crate) fn pages(directory: &Path) -> Result<Vec<PathBuf>> {
+    let mut pages = files::list(directory)?;
+    pages.retain(|page| page.extension().is_some_and(|extension| extension == "md"));
+    Ok(pages)
 }
 
 fn local_links(text: &str) -> impl Iterator<Item = &str> {

@@ -10,7 +10,7 @@ use std::{
 use anyhow::{Context as _, Result};
 use overlay_tests::Binaries;
 
-use crate::{architecture::Architecture, files, process, workspace};
+use crate::{architecture::Architecture, files, links, process, workspace};
 
 pub(super) const DOCUMENTATION: &str = "usr/share/doc/overlay";
 const UNITS: &str = "usr/lib/systemd/system";
@@ -34,7 +34,7 @@ const COPIED: [(&str, &str); 7] = [
 ];
 
 /// Like [`COPIED`]. The sources of 0.1.0, which the upgrade tests package, lack them.
-const COPIED_SINCE_0_2: [(&str, &str); 5] = [
+const COPIED_SINCE_0_2: [(&str, &str); 3] = [
     (
         "overlay-agent/package/overlay.conf",
         "usr/lib/NetworkManager/conf.d",
@@ -44,8 +44,6 @@ const COPIED_SINCE_0_2: [(&str, &str); 5] = [
         "usr/lib/systemd/network",
     ),
     ("overlay-agent/package/copyright", DOCUMENTATION),
-    ("CHANGELOG.md", DOCUMENTATION),
-    ("SECURITY.md", DOCUMENTATION),
 ];
 
 /// The files below a directory that stands for `/`.
@@ -96,7 +94,10 @@ impl Tree {
             overlay.args(["completions", shell]);
             tree.write(path, &process::output(overlay)?)?;
         }
-        tree.write_documentation()?;
+        // Earlier releases are only packaged for tests.
+        if source == workspace::root() {
+            tree.write_documentation()?;
+        }
         tree.write_manual(binaries)?;
         // The unit may only write to a directory that exists.
         files::create_directory(&root.join("etc/netns"))?;
@@ -153,13 +154,18 @@ impl Tree {
         self.copy(source, &format!("{directory}/{name}"), 0o644)
     }
 
+    /// The files keep the layout of the repository, so that the links between them work.
     fn write_documentation(&self) -> Result<()> {
-        for page in files::list(&self.source.join("docs"))? {
-            if page.extension().is_some_and(|extension| extension == "md") {
-                self.copy_into(&page, DOCUMENTATION)?;
+        for page in links::pages(&self.source)? {
+            self.copy_into(&page, DOCUMENTATION)?;
+        }
+        for directory in ["docs", "docs/internals", "examples"] {
+            let entries = files::list(&self.source.join(directory))?;
+            for file in entries.iter().filter(|entry| entry.is_file()) {
+                self.copy_into(file, &format!("{DOCUMENTATION}/{directory}"))?;
             }
         }
-        Ok(())
+        links::check(&self.root.join(DOCUMENTATION))
     }
 
     fn write_manual(&self, binaries: &Binaries) -> Result<()> {
