@@ -157,6 +157,10 @@ impl Report {
             return false;
         }
         let failure = attempt().err().map(|error| format!("{what}: {error}"));
+        if let Some(failure) = &failure {
+            // At once, so that the output shows which releases were running.
+            writeln!(io::stderr(), "failed: {failure}").expect("stderr");
+        }
         let is_well = failure.is_none();
         self.failures.extend(failure);
         is_well
