@@ -16,10 +16,10 @@ use crate::{
     process, workspace,
 };
 
-/// The first release: every later one can read its files.
+/// 0.1.0, before it had packages. Every later release can read its files.
 pub(super) const FIRST: &str = "5d0eb7a";
 
-/// The first release that has a Debian package.
+/// 0.1.0 with a Debian package.
 pub(super) const FIRST_PACKAGED: &str = "880d4438";
 
 const RELEASES: &str = "releases";
@@ -55,7 +55,7 @@ pub(super) fn packages(commit: &str, tooling: &ToolOptions) -> Result<Packages> 
     let source = source(commit)?;
     ensure!(
         source.join("overlay-agent/package/debian").is_dir(),
-        "{commit} has no Debian package; the first release with one is {FIRST_PACKAGED}"
+        "{commit} has no Debian package; use {FIRST_PACKAGED} or a later commit"
     );
     let binaries = Binaries::within(&programs(commit)?)?;
     package::of_programs("former", &source, &binaries, tooling)

@@ -165,7 +165,7 @@ mod tests {
         for (name, run_dir) in [("box", "/run/overlay"), ("cat", "/run/other")] {
             assert!(file(name).put("", Path::new(run_dir)).unwrap());
         }
-        // As the first release wrote them, and somebody else.
+        // As 0.1.0 (5d0eb7a) wrote them, and somebody else.
         for (name, text) in [("old", MARK), ("user", "nameserver 192.0.2.53\n")] {
             fs::create_dir(directory.path().join(name)).unwrap();
             fs::write(file(name).path(), text).unwrap();

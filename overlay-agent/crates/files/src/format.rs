@@ -1,6 +1,6 @@
 //! The format number of our JSON files: an integer at the top, under the key `format`.
 //!
-//! A file without the key has format 1, as the first release wrote no number. Readers ignore unknown keys. So a key
+//! A file without the key has format 1, as 0.1.0 (5d0eb7a) wrote no number. Readers ignore unknown keys. So a key
 //! may be added at any time if older releases can do without it and readers have a default for it. Any other change
 //! raises the number: older releases then refuse the file instead of misreading it, and newer ones can convert it.
 

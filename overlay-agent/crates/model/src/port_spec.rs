@@ -84,7 +84,7 @@ impl PortSpec {
         }
     }
 
-    /// The longest range that is requested port by port. The first release knows no others, so commands and scripts for it
+    /// The longest range that is requested port by port. 0.1.0 (5d0eb7a) knows no others, so commands and scripts for it
     /// find what they expect.
     pub const LONGEST_SPLIT: u16 = 16;
 

@@ -194,7 +194,7 @@ pub struct ListEndpoints {
 }
 
 impl ListEndpoints {
-    /// Asks only for those of one network namespace. An agent of the first release answers with all.
+    /// Asks only for those of one network namespace. An agent of 0.1.0 (5d0eb7a) answers with all.
     pub fn of(namespace: NamespaceId) -> Self {
         Self {
             device: Some(namespace.device),

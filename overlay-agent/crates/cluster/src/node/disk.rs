@@ -73,7 +73,7 @@ pub struct LocalNode {
     pub is_manager: bool,
     /// The epoch of its last run in the gossip.
     pub epoch: Option<u64>,
-    /// The configured addresses when these were chosen; a node of the first release does not have them.
+    /// The configured addresses when these were chosen; a node of 0.1.0 (5d0eb7a) does not have them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub configured: Option<Configured>,
 }

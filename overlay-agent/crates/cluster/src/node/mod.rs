@@ -405,7 +405,7 @@ impl Shared {
         view.members.get(&self.id).map(|member| member.role)
     }
 
-    /// Asks whether this node's log can be deleted. Managers of the first release do not know this call; for them the
+    /// Asks whether this node's log can be deleted. Managers of 0.1.0 (5d0eb7a) do not know this call; for them the
     /// log can go when this node no longer votes.
     async fn release(&self, holds_log: bool) -> Result<Released, NodeError> {
         match self.client.release(holds_log).await {

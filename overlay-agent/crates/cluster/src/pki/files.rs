@@ -1,7 +1,7 @@
 //! A node's credentials on disk: `<directory>/node.pem` with the certificate, the key and the roots.
 //!
 //! All parts are in one file because they only work together: after a power failure there are either the old ones or
-//! the new ones. The first line contains the format; PEM parsers skip it, and the first release wrote none.
+//! the new ones. The first line contains the format; PEM parsers skip it, and 0.1.0 (5d0eb7a) wrote none.
 
 use std::{
     fs::File,
@@ -188,7 +188,7 @@ mod tests {
         let (line, first_release) = text.split_once('\n').unwrap();
         assert_eq!(line, "format: 1");
 
-        // The form that the first release reads and wrote.
+        // The form that 0.1.0 (5d0eb7a) reads and wrote.
         assert!(Credentials::from_pem(&text).is_ok());
         fs::write(&path, first_release).unwrap();
         let found = files.load().unwrap().unwrap();

@@ -91,7 +91,7 @@ impl ServerError {
         }
     }
 
-    /// Whether the manager does not know the call. Managers of the first release refuse with the same text.
+    /// Whether the manager does not know the call. Managers of 0.1.0 (5d0eb7a) refuse with the same text.
     pub fn is_unknown_path(&self) -> bool {
         self.kind == ErrorKind::NotFound && self.error.starts_with(UNKNOWN_PATH)
     }

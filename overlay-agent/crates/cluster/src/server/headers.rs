@@ -34,7 +34,7 @@ const TIMEOUT: &str = "overlay-timeout-ms";
 ///
 /// | generation | since then |
 /// |---|---|
-/// | 1 | the first release |
+/// | 1 | 0.1.0 (5d0eb7a) |
 /// | 2 | published ranges of ports, clients that may use a port, removal of a port at one address, and preferred virtual addresses |
 /// | 3 | autolock, and the limit for networks of workers |
 /// | 4 | the options `vip` and `balance` of services |
@@ -63,7 +63,7 @@ pub struct AgentInfo {
     pub version: Option<String>,
     /// Its clock, seconds since 1970.
     pub clock: Option<u64>,
-    /// The newest [`COMMANDS`] that it understands; `None`: those of the first release.
+    /// The newest [`COMMANDS`] that it understands; `None`: those of 0.1.0 (5d0eb7a).
     pub commands: Option<u32>,
     pub(super) run: Option<Run>,
 }

@@ -25,7 +25,7 @@ use overlay_model::{Limits, UnderlayRoute};
 use super::{Error, maps::table_spec, table_map::TableMap};
 use crate::control::Table;
 
-/// The number of maps that the first release had. They come first in [`maps`].
+/// The number of maps that 0.1.0 (5d0eb7a) had. They come first in [`maps`].
 const FIRST: usize = 24;
 
 /// Entries of `LISTENER` for each one of `ENDPOINT`.
@@ -40,7 +40,7 @@ pub(super) struct MapSpec {
     pub(super) name: &'static str,
     /// Whether programs write entries; otherwise only the agent does.
     pub(super) has_own_entries: bool,
-    /// All changes of the values since the first release, the oldest first.
+    /// All changes of the values since 0.1.0 (5d0eb7a), the oldest first.
     pub(super) conversions: &'static [Conversion],
     kind: MapType,
     key_size: usize,
@@ -235,8 +235,8 @@ pub(super) fn maps(limits: &Limits) -> [MapSpec; map::ALL.len()] {
     ]
 }
 
-/// The names under which maps of these definitions may be pinned. The first one covers only the maps of the first
-/// release, which therefore finds them. It is taken if only a later map has changed; then the second one is free.
+/// The names under which maps of these definitions may be pinned. The first one covers only the maps of 0.1.0
+/// (5d0eb7a), which therefore finds them. It is taken if only a later map has changed; then the second one is free.
 pub(super) fn generations(limits: &Limits) -> [String; 2] {
     let maps = maps(limits);
     [FIRST, maps.len()].map(|count| name(&maps[..count]))
@@ -311,7 +311,7 @@ mod tests {
         assert_eq!(specified, declared);
     }
 
-    /// An agent of the first release takes over the maps of this one by this name. It changes only with the ABI's
+    /// An agent of 0.1.0 (5d0eb7a) takes over the maps of this one by this name. It changes only with the ABI's
     /// version.
     #[test]
     fn the_first_release_has_the_same_generation() {

@@ -1,6 +1,6 @@
 //! Encoding of openraft's values, in the store and between managers: own structs in postcard.
 //!
-//! These are copies of the structs of openraft 0.9, because the first release wrote those. Postcard writes fields one
+//! These are copies of the structs of openraft 0.9, because 0.1.0 (5d0eb7a) wrote those. Postcard writes fields one
 //! after the other, without names, and variants by their number. So nothing here may change: not the order of fields or
 //! variants, and no field may be added or removed. Another encoding needs a new format (`tables::FORMAT`) with a
 //! migration, and a new version of the messages. Changes of openraft are handled in the conversions: they name every

@@ -1,4 +1,4 @@
-//! Format 1, byte by byte, as the first release wrote it.
+//! Format 1, byte by byte, as 0.1.0 (5d0eb7a) wrote it.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

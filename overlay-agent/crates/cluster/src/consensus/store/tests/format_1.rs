@@ -1,4 +1,4 @@
-//! Files of managers of the first release: `tests/format-1` of this crate.
+//! Files of managers of 0.1.0 (5d0eb7a): `tests/format-1` of this crate.
 
 use std::{
     collections::BTreeMap,
@@ -46,7 +46,7 @@ fn kept(name: &str) -> (node::LocalNode, ClusterView) {
     (disk.node().unwrap().unwrap(), disk.view().unwrap())
 }
 
-/// The first release sent no address pools to the nodes.
+/// 0.1.0 (5d0eb7a) sent no address pools to the nodes.
 fn view_of_then(state: &State) -> ClusterView {
     ClusterView {
         pools: Vec::new(),
@@ -132,7 +132,7 @@ async fn a_log_from_the_first_release_gives_the_state_of_then() {
 #[tokio::test]
 async fn old_commands_have_the_results_that_were_acknowledged() {
     let replayed = Snapshot::of(&opened("log").await.state);
-    // The same swarm later, without further decisions: the state that the first release derived from the same commands.
+    // The same swarm later, without further decisions: the state that 0.1.0 (5d0eb7a) derived from the same commands.
     let (local, _) = kept("snapshot");
     let store = disk("snapshot").open(local.node).unwrap();
     let acknowledged = Machine::load(&store).unwrap().with(Snapshot::of);
