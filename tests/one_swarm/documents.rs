@@ -95,7 +95,7 @@ fn containers_and_a_compose_project_run_without_dockers_swarm() {
         A,
         &readme.says("overlay swarm init --advertise-addr 192.0.2.1"),
     );
-    let join = printed.lines().find(|line| line.contains("join --token"));
+    let join = printed.lines().find(|line| line.contains("--token"));
     scene.sh(B, join.expect("a command"));
     scene.sh(A, &readme.says("overlay network create --attachable blue"));
     start(

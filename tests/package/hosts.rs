@@ -40,11 +40,13 @@ const APT: Manager = Manager {
 };
 const PURGE: &str = "apt-get purge --yes overlay 2>&1";
 
-/// rpm only warns of a script that fails, so whatever it says is a failure.
+/// rpm only warns of a script that fails, so every unexpected message is a failure. A removal lists on stdout what it
+/// removes from the kernel.
 const BY_RPM: Manager = Manager {
     install: "said=$(rpm --force-debian --upgrade /share/overlay.rpm 2>&1); echo \"$said\" >&2; test -z \"$said\"",
     install_former: "rpm --force-debian --install /share/former.rpm",
-    remove: "test \"$(rpm --force-debian --erase overlay 2>&1)\" = 'overlay: kept /var/lib/overlay'",
+    remove: "said=$(rpm --force-debian --erase overlay 2>&1 >/dev/null); echo \"$said\" >&2
+        test \"$said\" = 'overlay: kept /var/lib/overlay'",
     version: "rpm --query --queryformat '%{VERSION} ' overlay",
 };
 
