@@ -68,13 +68,16 @@ fn assert_sealed(scene: &Scene) {
 fn a_swarm_serves_names_and_a_virtual_ip_on_an_encrypted_network() {
     let scene = Scene::start();
     let (swarm, client) = (&scene.swarm, scene.one.namespace());
-    let web = Service::create(swarm, "web", &["--network", SECRET, "--vip", "10.9.0.250"]);
-    let web = web.expect("a service");
-    let vip = Ipv4Addr::new(10, 9, 0, 250);
+    let web = Service::create(swarm, "web", &["--network", SECRET]).expect("a service");
     let task = Container::new(swarm.session(), "task").expect("a container");
     let eth0 = task.attach(&swarm[1], SECRET, &["--service", "web"]);
     let address = eth0.and_then(|eth0| eth0.need_v4()).expect("a task");
     web.await_running(1).expect("it runs");
+    let template = "{{range .Endpoint.VirtualIPs}}{{.Addr}} {{end}}";
+    let vips = swarm[0].overlay(&["service", "inspect", "--format", template, "web"]);
+    let vips = vips.expect("virtual addresses");
+    let vip = vips.split([' ', '/']).find_map(|word| word.parse().ok());
+    let vip: Ipv4Addr = vip.expect("one of IPv4");
 
     names::await_address(client, "task", address).expect("the container's name");
     names::await_address(client, "web", vip).expect("the service's name");
