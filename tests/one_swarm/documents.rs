@@ -2,6 +2,8 @@
 
 use std::{fs, path::Path};
 
+use overlay_tests::debian::join_command;
+
 use super::{A, AGREED, B, Scene};
 
 /// The images that the examples name. All stand for the image of the tests.
@@ -95,8 +97,7 @@ fn containers_and_a_compose_project_run_without_dockers_swarm() {
         A,
         &readme.says("overlay swarm init --advertise-addr 192.0.2.1"),
     );
-    let join = printed.lines().find(|line| line.contains("--token"));
-    scene.sh(B, join.expect("a command"));
+    scene.sh(B, join_command(&printed).expect("a command"));
     scene.sh(A, &readme.says("overlay network create --attachable blue"));
     start(
         &scene,

@@ -40,12 +40,13 @@ const APT: Manager = Manager {
 };
 const PURGE: &str = "apt-get purge --yes overlay 2>&1";
 
-/// rpm only warns of a script that fails, so every unexpected message is a failure. A removal lists on stdout what it
-/// removes from the kernel.
+/// rpm only warns of a script that fails, so every unexpected message is a failure. A removal lists what it removes
+/// from the kernel.
 const BY_RPM: Manager = Manager {
     install: "said=$(rpm --force-debian --upgrade /share/overlay.rpm 2>&1); echo \"$said\" >&2; test -z \"$said\"",
     install_former: "rpm --force-debian --install /share/former.rpm",
-    remove: "said=$(rpm --force-debian --erase overlay 2>&1 >/dev/null); echo \"$said\" >&2
+    remove:
+        "said=$(rpm --force-debian --erase overlay 2>&1 | grep -v '^removed '); echo \"$said\" >&2
         test \"$said\" = 'overlay: kept /var/lib/overlay'",
     version: "rpm --query --queryformat '%{VERSION} ' overlay",
 };

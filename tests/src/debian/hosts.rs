@@ -118,12 +118,17 @@ impl Hosts {
         self.sh(0, &format!("overlay swarm init --advertise-addr {manager}"))?;
         // Beside Docker's swarm, the manager has another port.
         let printed = self.sh(0, "overlay swarm join-token worker")?;
-        let mut lines = printed.lines().map(str::trim);
-        let join = lines.find(|line| line.starts_with("overlay swarm join"));
-        let join = join.with_context(|| format!("no command to join in {printed}"))?;
+        let join = join_command(&printed)?;
         for place in 1..self.count() {
             self.sh(place, join)?;
         }
         Ok(())
     }
+}
+
+/// The command that joins a node, in the output of `swarm init` or `swarm join-token`.
+pub fn join_command(printed: &str) -> Result<&str> {
+    let mut lines = printed.lines().map(str::trim);
+    let join = lines.find(|line| line.starts_with("overlay swarm join "));
+    join.with_context(|| format!("no command to join in {printed}"))
 }

@@ -12,7 +12,7 @@ use std::{
 
 use anyhow::{Context as _, Result, bail};
 
-pub use self::hosts::{Hosts, TREE};
+pub use self::hosts::{Hosts, TREE, join_command};
 use crate::{
     Machine, Namespace, Session, interrupt,
     process::{self, Daemon},
