@@ -174,10 +174,9 @@ pub(crate) fn run(options: &Options) -> Result<ExitCode> {
 fn build(suites: &[Suite], tooling: &ToolOptions) -> Result<()> {
     build::ebpf(tooling)?;
     match suites {
-        // It builds its own programs.
-        [Suite::Arm64(_), ..] => Ok(()),
+        _ if !suites.iter().any(|suite| suite.needs_agent()) => Ok(()),
         // The tests use the agent that the environment names, if any.
-        [suite] if !suite.needs_agent() || env::var_os(binaries::VARIABLE).is_some() => Ok(()),
+        [_] if env::var_os(binaries::VARIABLE).is_some() => Ok(()),
         [_] => build::with_tests("--test=testbed"),
         _ => build::with_tests("--tests"),
     }
