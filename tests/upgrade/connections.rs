@@ -38,7 +38,7 @@ pub(crate) struct Way {
 
 /// Both ends of a connection.
 #[derive(Debug)]
-struct Connection {
+pub(crate) struct Connection {
     client: TcpStream,
     server: TcpStream,
 }
@@ -65,7 +65,11 @@ pub(crate) struct Connections {
 impl Way {
     /// Makes a connection and uses it once.
     fn connect(&self) -> io::Result<Connection> {
-        let client = TcpStream::connect_timeout(&self.to, self.timeout)?;
+        self.complete(TcpStream::connect_timeout(&self.to, self.timeout)?)
+    }
+
+    /// Accepts a client's connection and uses it once.
+    pub(crate) fn complete(&self, client: TcpStream) -> io::Result<Connection> {
         let connection = Connection {
             server: self.accept()?,
             client,
@@ -95,7 +99,7 @@ impl Way {
 }
 
 impl Connection {
-    fn exchange(&self) -> io::Result<()> {
+    pub(crate) fn exchange(&self) -> io::Result<()> {
         let mut message = [0; QUESTION.len()];
         (&self.client).write_all(&QUESTION)?;
         (&self.server).read_exact(&mut message)?;

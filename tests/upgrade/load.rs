@@ -20,7 +20,7 @@ const NAMES: [&str; 3] = ["a", "b", "x"];
 const MEMBERS: usize = 2;
 const OUTSIDE: usize = 2;
 
-const NETWORK: &str = "blue";
+pub(crate) const NETWORK: &str = "blue";
 
 /// Open files: both ends of every connection, and more.
 const FILES: u64 = 16_384;
@@ -63,7 +63,7 @@ const OTHER_LIMITS: &str = "datapath:
 ";
 
 /// A server on a host, as a task of a service if `options` say so.
-fn server(
+pub(crate) fn server(
     swarm: &Swarm,
     place: usize,
     name: &str,

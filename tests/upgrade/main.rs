@@ -6,6 +6,7 @@
 mod connections;
 mod encrypted;
 mod load;
+mod source_ports;
 mod writer;
 
 use std::{net::IpAddr, time::Duration};

@@ -1,12 +1,15 @@
 //! A container sees nothing of a service but its virtual IP.
 
 use std::{
-    io::{self, Read as _, Write as _},
-    net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener, TcpStream},
+    io::{Read as _, Write as _},
+    net::{SocketAddr, TcpListener},
 };
 
-use overlay_tests::{Service, process, service::UdpTask, traffic::UdpServer};
-use socket2::{Domain, Socket, Type};
+use overlay_tests::{
+    Service, process,
+    service::UdpTask,
+    traffic::{UdpServer, connect_from},
+};
 
 use super::{BLUE, Member, PORT, TIMEOUT, answer, answerer, eventually, socket, swarm};
 
@@ -51,14 +54,6 @@ fn a_containers_own_rules_see_the_virtual_ip() {
     assert_eq!(answerer(client.namespace(), task.v4()), None);
 }
 
-fn connect_from(port: u16, to: IpAddr) -> io::Result<TcpStream> {
-    let socket = Socket::new(Domain::IPV4, Type::STREAM, None)?;
-    socket.set_reuse_address(true)?;
-    socket.bind(&SocketAddr::from((Ipv4Addr::UNSPECIFIED, port)).into())?;
-    socket.connect_timeout(&SocketAddr::new(to, PORT).into(), TIMEOUT)?;
-    Ok(socket.into())
-}
-
 #[test]
 fn a_connection_to_the_virtual_ip_leaves_a_direct_one_from_the_same_port_alone() {
     let swarm = swarm(&["a", "b"], &[]);
@@ -74,7 +69,8 @@ fn a_connection_to_the_virtual_ip_leaves_a_direct_one_from_the_same_port_alone()
         eventually("an answer", || answerer(client.namespace(), vip).is_some());
 
         let connections = [task.v4(), vip].map(|to| {
-            let near = client.namespace().run(|| connect_from(40_000, to));
+            let to = SocketAddr::new(to, PORT);
+            let near = client.namespace().run(|| connect_from(40_000, to, TIMEOUT));
             let near = near.expect("the namespace").expect("a connection");
             let (far, sender) = listener.accept().expect("its other end");
             assert_eq!(sender.ip().to_canonical(), client.v4());

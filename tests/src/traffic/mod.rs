@@ -15,6 +15,7 @@ pub mod ping;
 pub mod raw;
 pub mod requests;
 pub mod sweep;
+mod tcp;
 pub mod udp_server;
 
 pub use association::{Association, SctpServer};
@@ -29,4 +30,5 @@ pub use iperf::{Iperf, TcpResult, UdpResult};
 pub use ping::{Fragmentation, Ping, PingCount, Pinged, ping};
 pub use requests::{Attempt, Load, Outcome, Record, RequestKind, Target};
 pub use sweep::sweep;
+pub use tcp::connect_from;
 pub use udp_server::UdpServer;

@@ -1,0 +1,56 @@
+//! 0.1.0 connects sockets directly to tasks. After the upgrade, the client's kernel may give the same source port to a
+//! connection to the virtual IP, which then reaches the task from another port.
+
+use std::{io, net::SocketAddr, time::Duration};
+
+use overlay_tests::{
+    Binaries, Service, Session, Swarm, Wiring, interrupt, service::PORT, swarm::AGREED,
+    traffic::connect_from,
+};
+
+use crate::{
+    connections::Way,
+    load::{NETWORK, server},
+};
+
+fn restart_with(swarm: &mut Swarm, binaries: &Binaries) {
+    swarm.host_mut(0).use_binaries(binaries);
+    swarm.host_mut(0).restart_agent().expect("it starts");
+}
+
+#[test]
+#[ignore = "`cargo xtask test upgrade` has the programs of the earlier release"]
+fn only_a_connection_with_a_changed_source_port_ends_at_the_downgrade() {
+    let former = Binaries::former().expect("the earlier release");
+    let session = Session::for_test().expect("a session");
+    let mut swarm = Swarm::in_session(session, Wiring::default(), &["a"], 1, &former)
+        .expect("a swarm of the earlier release");
+    swarm.network(NETWORK, &[]).expect("a network");
+    let service = Service::create(&swarm, "web", &["--network", NETWORK]).expect("a service");
+    let (client, _) = swarm.guest(0, NETWORK, "client").expect("a client");
+    let way = Way {
+        name: "virtual address",
+        client: client.namespace().clone(),
+        servers: vec![server(&swarm, 0, "task", &["--service", "web"]).1],
+        to: SocketAddr::new(service.vip(0, NETWORK).expect("a VIP").ip(), PORT),
+        timeout: Duration::from_secs(8),
+    };
+    let connect = |port| {
+        let connect = || way.complete(connect_from(port, way.to, way.timeout)?);
+        way.client.run(connect).expect("the client's namespace")
+    };
+    let is_served = interrupt::wait_until(AGREED, || connect(0).is_ok());
+    assert!(is_served.expect("no interruption"));
+    let old = connect(20_000).expect("a connection");
+
+    restart_with(&mut swarm, &Binaries::find().expect("this release"));
+    let same_port = connect(20_000).expect("a connection from the same port");
+    let other_port = connect(20_001).expect("a connection from another port");
+    old.exchange().expect("the old one after the upgrade");
+
+    restart_with(&mut swarm, &former);
+    let error = same_port.exchange().expect_err("0.1.0 changes no port");
+    assert_eq!(error.kind(), io::ErrorKind::WouldBlock);
+    old.exchange().expect("the old one after the downgrade");
+    other_port.exchange().expect("the one from another port");
+}
