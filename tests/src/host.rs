@@ -185,6 +185,12 @@ impl Host {
         self.start_agent()
     }
 
+    /// Restarts the agent as that of another release.
+    pub fn restart_with(&mut self, binaries: &Binaries) -> Result<()> {
+        self.use_binaries(binaries);
+        self.restart_agent()
+    }
+
     /// Process id of the agent, while it runs.
     pub fn agent_pid(&self) -> Option<u32> {
         self.agent.as_ref().map(Daemon::pid)

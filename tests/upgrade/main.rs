@@ -94,9 +94,7 @@ fn await_whole(swarm: &Swarm) {
 /// Replaces the programs of a host's agent, which continues with the present state.
 fn replace(swarm: &mut Swarm, place: usize, binaries: &Binaries) {
     let host = swarm.host_mut(place);
-    host.stop_agent().expect("the agent stops");
-    host.use_binaries(binaries);
-    host.start_agent()
+    host.restart_with(binaries)
         .expect("another release's agent goes on with what is there");
     await_whole(swarm);
     // New changes work as well: a new endpoint, reachable from another node.
@@ -167,8 +165,8 @@ fn a_worker_learns_what_its_earlier_release_has_ignored() {
 
     swarm
         .host_mut(1)
-        .use_binaries(&Binaries::former().expect("the earlier release"));
-    swarm.host_mut(1).restart_agent().expect("it starts");
+        .restart_with(&Binaries::former().expect("the earlier release"))
+        .expect("it starts");
     // The worker stores its copy of the state again.
     swarm.network("red", &[]).expect("a network");
     let _guest = swarm.guest(1, "red", "guest").expect("a container");
@@ -183,8 +181,8 @@ fn a_worker_learns_what_its_earlier_release_has_ignored() {
     }
     swarm
         .host_mut(1)
-        .use_binaries(&Binaries::find().expect("this release"));
-    swarm.host_mut(1).restart_agent().expect("it starts");
+        .restart_with(&Binaries::find().expect("this release"))
+        .expect("it starts");
 
     let is_closed = interrupt::wait_until(AGREED, || {
         let explained = swarm[1].overlay(&["explain", "192.0.2.9", "192.0.2.2:8080"]);
@@ -200,8 +198,10 @@ fn nodes_of_the_earlier_release_join_a_swarm_of_this_one() {
     let mut swarm = Swarm::apart(&NAMES).expect("hosts");
     swarm.init(0).expect("a swarm");
     for place in 1..NAMES.len() {
-        swarm.host_mut(place).use_binaries(&former);
-        swarm.host_mut(place).restart_agent().expect("it starts");
+        swarm
+            .host_mut(place)
+            .restart_with(&former)
+            .expect("it starts");
         let role = if place < MANAGERS {
             Role::Manager
         } else {
@@ -245,8 +245,10 @@ fn rules_and_a_node_that_cannot_enforce_them_exclude_each_other() {
     let former = Binaries::former().expect("the earlier release");
     let mut swarm = Swarm::apart(&["a", "w", "late"]).expect("hosts");
     for place in [1, 2] {
-        swarm.host_mut(place).use_binaries(&former);
-        swarm.host_mut(place).restart_agent().expect("it starts");
+        swarm
+            .host_mut(place)
+            .restart_with(&former)
+            .expect("it starts");
     }
     swarm.init(0).expect("a swarm");
     swarm.join(1, Role::Worker).expect("it joins");
@@ -260,8 +262,8 @@ fn rules_and_a_node_that_cannot_enforce_them_exclude_each_other() {
 
     swarm
         .host_mut(1)
-        .use_binaries(&Binaries::find().expect("this release"));
-    swarm.host_mut(1).restart_agent().expect("it starts");
+        .restart_with(&Binaries::find().expect("this release"))
+        .expect("it starts");
     swarm.await_members(2).expect("members");
     swarm.network("closed", &rules).expect("a network");
     let refused = swarm.join(2, Role::Worker).expect_err("a refusal");

@@ -13,11 +13,6 @@ use crate::{
     load::{NETWORK, server},
 };
 
-fn restart_with(swarm: &mut Swarm, binaries: &Binaries) {
-    swarm.host_mut(0).use_binaries(binaries);
-    swarm.host_mut(0).restart_agent().expect("it starts");
-}
-
 #[test]
 #[ignore = "`cargo xtask test upgrade` has the programs of the earlier release"]
 fn only_a_connection_with_a_changed_source_port_ends_at_the_downgrade() {
@@ -43,12 +38,15 @@ fn only_a_connection_with_a_changed_source_port_ends_at_the_downgrade() {
     assert!(is_served.expect("no interruption"));
     let old = connect(20_000).expect("a connection");
 
-    restart_with(&mut swarm, &Binaries::find().expect("this release"));
+    swarm
+        .host_mut(0)
+        .restart_with(&Binaries::find().expect("this release"))
+        .expect("it starts");
     let same_port = connect(20_000).expect("a connection from the same port");
     let other_port = connect(20_001).expect("a connection from another port");
     old.exchange().expect("the old one after the upgrade");
 
-    restart_with(&mut swarm, &former);
+    swarm.host_mut(0).restart_with(&former).expect("it starts");
     let error = same_port.exchange().expect_err("0.1.0 changes no port");
     assert_eq!(error.kind(), io::ErrorKind::WouldBlock);
     old.exchange().expect("the old one after the downgrade");
