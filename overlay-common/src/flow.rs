@@ -71,6 +71,12 @@ shared! {
 /// [`Fragment::flags`]: another fragment came first, so the kernel puts the packet together. The ports are zero.
 pub const FRAGMENT_LEFT: u32 = 1;
 
+/// [`Fragment::flags`]: another fragment came first, and got the ports of [`LATEST_FLOW`].
+pub const FRAGMENT_GUESSED: u32 = 2;
+
+/// [`FragmentKey::identification`] of the entry with the ports of the latest flow between two addresses.
+pub const LATEST_FLOW: [u8; 4] = [0xff; 4];
+
 /// The mark of a first fragment that the kernel must put together with others, and send back.
 pub const REASSEMBLE: u32 = 0x6f77;
 /// The mark of fragments that come back from there in order.

@@ -84,7 +84,7 @@ reasons! {
     /// The backend of a flow is gone, and the packet must not be refused with a reset or an ICMP error.
     DeadBackend = 41, "dead-backend", "the task that handled this connection no longer exists";
     /// A later fragment for a VIP whose first fragment was not seen.
-    UnknownFragment = 42, "unknown-fragment", "a fragment of a packet to a service arrived before the first fragment, or too long after it";
+    UnknownFragment = 42, "unknown-fragment", "a fragment of a packet to or from a service arrived before the first fragment, or too long after it";
     /// An ICMP reply or error for a VIP that belongs to no known flow.
     UnknownFlow = 43, "unknown-flow", "a container sent a reply or an ICMP error to a service for a flow that is unknown or has ended";
     /// IPv6 extension headers before the transport header of a packet for a VIP.

@@ -220,6 +220,14 @@ pub(crate) fn remember_ports(key: &FragmentKey, fragment: &Fragment) {
     ignore(FRAGMENT.insert(key, fragment, 0));
 }
 
+/// Stores the ports of a packet, and returns true, unless it has an entry.
+#[inline(always)]
+pub(crate) fn remember_new_ports(key: &FragmentKey, fragment: &Fragment) -> bool {
+    FRAGMENT
+        .insert(key, fragment, u64::from(BPF_NOEXIST))
+        .is_ok()
+}
+
 /// Ignores a result. Nothing can be done about a failure; the callers say what it costs.
 #[inline(always)]
 fn ignore<T>(_result: T) {}

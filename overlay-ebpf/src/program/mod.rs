@@ -1,6 +1,7 @@
 //! What happens to a packet. `from_*`, `to_*`, `xdp_underlay` and `socket` are the hooks; the others are their steps.
 
 mod answer;
+mod answer_fragments;
 pub(crate) mod cache;
 mod deliver;
 mod encapsulate;

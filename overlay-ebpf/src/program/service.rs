@@ -18,7 +18,7 @@ use overlay_ebpf::{
 };
 
 use super::{
-    TcFrame, encapsulate,
+    TcFrame, answer_fragments, encapsulate,
     flow::{self, Direction},
     nat,
     outlined::outlined,
@@ -148,6 +148,9 @@ fn begin_flow(
     if let Balanced::ToLocalTask | Balanced::ToRemoteTask = next {
         flow::expect_fragments(frame, ports, work)?;
         remember(flags, work);
+        if work.transport.protocol != PROTOCOL_TCP {
+            answer_fragments::expect(work);
+        }
         count_outcome(work.service, work.flow.backend, Outcome::Opened);
     }
     Ok(next)
@@ -380,6 +383,7 @@ fn report_to_task_here(frame: &mut TcFrame, work: &mut Work) -> Result<Balanced,
 /// whether it was such an answer. `work` has the network, and the packet's family.
 #[inline(always)]
 pub(super) fn restore(frame: &mut TcFrame, work: &mut Work) -> Result<bool, Reason> {
+    answer_fragments::track(frame, work)?;
     let mut answer = Answer::No;
     restore_answer(frame, work, &mut answer)?;
     if answer == Answer::Error {
@@ -445,7 +449,6 @@ fn restore_answer(frame: &mut TcFrame, work: &mut Work, answer: &mut Answer) -> 
             return Ok(());
         }
     } else {
-        flow::expect_fragments(frame, &ports, work)?;
         flow::progress(
             &found,
             Direction::Reverse,

@@ -7,7 +7,10 @@ use overlay_common::{
 };
 
 use super::*;
-use crate::packet::{ipv6, sctp, sctp_beginning};
+use crate::{
+    packet::{ipv6, sctp, sctp_beginning},
+    service::fragments::parts,
+};
 
 const RST: u8 = 4;
 
@@ -160,6 +163,30 @@ fn fragments_reach_their_task_in_any_order() {
         expect(&back, Walk::Published);
         // A packet that no device has received goes through the host end, which clears this mark.
         assert_eq!(mark, overlay_common::policy::MARK_PUBLISHED);
+    }
+}
+
+#[test]
+fn fragments_of_an_answer_only_follow_their_own_first_one() {
+    let mut fixture = published();
+    fixture.send_as_server();
+    for family in families() {
+        let (client, _) = outside(&family);
+        fixture.run(FROM_UNDERLAY, &from_client(&family, UDP, NEAR, 0));
+        let macs = (SERVER_MAC, GATEWAY_MAC);
+        let from = |port| parts(macs, family.server, client, [port, CLIENT_PORT]);
+        let mut send = |part: &[u8]| fixture.run(FROM_CONTAINER, part);
+        let [first, later] = from(TARGET);
+
+        // The container has no outside access, so all but answers find no route.
+        expect_drop(&send(&later), Reason::NoRoute);
+        expect_drop(&send(&first), Reason::UnknownFragment);
+        for part in from(TARGET) {
+            expect(&send(&part), Walk::PublishedAnswer);
+        }
+        for part in from(TARGET + 1) {
+            expect_drop(&send(&part), Reason::NoRoute);
+        }
     }
 }
 

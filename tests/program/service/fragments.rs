@@ -3,7 +3,7 @@
 use super::*;
 
 /// The parts of a datagram between two addresses: the first 24 bytes of its payload, and the rest.
-fn parts(
+pub(crate) fn parts(
     macs: ([u8; 6], [u8; 6]),
     source: IpAddr,
     destination: IpAddr,
@@ -78,5 +78,80 @@ fn a_later_fragment_without_its_first_is_dropped_to_the_vip_and_left_alone_from_
         let outcome = fixture.run(FROM_CONTAINER, &later);
         assert_eq!(outcome.walks, [(Walk::Local, 1)]);
         assert_eq!(outcome.packet, later);
+    }
+}
+
+/// Two flows through the VIP, whose task is about to send. That from port 4001 is the latest.
+fn asked(family: &Family) -> Fixture {
+    let mut fixture = Fixture::new();
+    for port in [4000, 4001] {
+        let request = from_client(family, family.near, 17, &udp(port, 80, &[5; 8]));
+        fixture.run(FROM_CONTAINER, &request);
+    }
+    fixture.send_as_server();
+    fixture
+}
+
+fn to_client(family: &Family, source: IpAddr, port: u16) -> [Vec<u8>; 2] {
+    parts((SERVER_MAC, CLIENT_MAC), source, family.client, [80, port])
+}
+
+#[test]
+fn an_answer_comes_from_the_vip_if_its_first_fragment_is_overtaken() {
+    for family in families() {
+        for port in [4000, 4001] {
+            let mut fixture = asked(&family);
+            let answered = to_client(&family, family.server, port);
+            let expected = to_client(&family, family.near, port);
+
+            for (packet, expected) in answered.iter().zip(expected).rev() {
+                let outcome = fixture.run(FROM_CONTAINER, packet);
+
+                assert_eq!(outcome.walks, [(Walk::BalancedAnswer, 1)]);
+                assert_eq!(outcome.packet, expected);
+            }
+        }
+    }
+}
+
+#[test]
+fn a_direct_packet_arrives_if_its_first_fragment_is_overtaken() {
+    for family in families() {
+        let mut fixture = Fixture::new();
+        fixture.send_as_server();
+
+        for packet in to_client(&family, family.server, 5000).iter().rev() {
+            let outcome = fixture.run(FROM_CONTAINER, packet);
+
+            assert_eq!(outcome.walks, [(Walk::Local, 1)]);
+            assert_eq!(outcome.packet, *packet);
+        }
+    }
+}
+
+#[test]
+fn a_direct_packet_whose_later_fragment_was_taken_for_an_answer_is_counted_as_lost() {
+    for family in families() {
+        let mut fixture = asked(&family);
+        let [first, later] = to_client(&family, family.server, 5000);
+
+        fixture.run(FROM_CONTAINER, &later);
+
+        let lost = (vec![], vec![Reason::UnknownFragment]);
+        assert_eq!(counted(&mut fixture, &first), lost);
+    }
+}
+
+#[test]
+fn answers_and_direct_packets_with_the_same_identification_are_kept_apart() {
+    for family in families() {
+        let mut fixture = asked(&family);
+        let (answer, direct) = ((4000, Walk::BalancedAnswer), (5000, Walk::Local));
+
+        for (port, walk) in [answer, direct, answer] {
+            for part in to_client(&family, family.server, port) {
+                assert_eq!(fixture.run(FROM_CONTAINER, &part).walks, [(walk, 1)]);
+            }
+        }
     }
 }

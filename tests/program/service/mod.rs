@@ -22,7 +22,7 @@ use crate::{
 
 mod errors;
 mod flows;
-mod fragments;
+pub(crate) mod fragments;
 mod refusals;
 
 const ANY_MAC: [u8; 6] = [2, 1, 1, 1, 1, 1];

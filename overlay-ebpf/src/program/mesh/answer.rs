@@ -17,7 +17,7 @@ use overlay_ebpf::{
 
 use super::{
     super::{
-        TcFrame, encapsulate,
+        TcFrame, answer_fragments, encapsulate,
         flow::{self, Direction},
         nat,
         outlined::outlined,
@@ -34,6 +34,7 @@ use crate::map::{
 /// Afterwards `work.key` is the packet's flow, or has the scope 0.
 #[inline(always)]
 pub(in crate::program) fn decide(frame: &mut TcFrame, work: &mut Work) -> Result<Next, Reason> {
+    answer_fragments::track(frame, work)?;
     outlined(frame, work, Next::NotOurs, decide_here)
 }
 
@@ -66,7 +67,6 @@ fn decide_here(frame: &mut TcFrame, work: &mut Work) -> Result<Next, Reason> {
         return Ok(Next::Answered(Walk::MtuReported));
     }
     let flags = transport::tcp_flags(frame, &work.transport)?;
-    flow::expect_fragments(frame, &ports, work)?;
     flow::progress(
         &found,
         Direction::Reverse,
