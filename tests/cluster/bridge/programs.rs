@@ -116,7 +116,12 @@ fn a_clients_traffic_leaves_only_through_its_wireguard_container() {
             member,
             &format!("wg set {device} listen-port 51820 private-key {key}"),
         );
-        eventually("a device", || process::run(&mut set).is_ok());
+        // `wg` removes a socket that does not listen yet, and wireguard-go then ends.
+        eventually("a device", || {
+            let listening = process::run(&mut command(member, "ss --unix state listening"));
+            listening.expect("sockets").contains(&device)
+        });
+        process::run(&mut set).expect("a key and a port");
         (device, public, daemon)
     });
     for (member, (device, ..), peer, (_, key, _)) in [
