@@ -100,15 +100,8 @@ async fn terminate(gone: GoneBackends, shared: &Arc<Shared>) {
     // There may be very many sockets and flows to look at.
     let ended = task::spawn_blocking(move || {
         let started = Instant::now();
-        match find(&shared, &gone) {
-            Ok(found) => {
-                let count: usize = found
-                    .iter()
-                    .map(|(vni, filter)| {
-                        terminate_in(&namespaces(&shared, *vni, filter), filter)
-                            + terminate_in_host(filter)
-                    })
-                    .sum();
+        match find_and_terminate(&shared, &gone) {
+            Ok(count) => {
                 debug!(count, took = ?started.elapsed(), "closed sockets connected to removed tasks");
             }
             Err(error) => {
@@ -127,13 +120,35 @@ async fn terminate(gone: GoneBackends, shared: &Arc<Shared>) {
     }
 }
 
+/// Returns the number of terminated sockets.
+fn find_and_terminate(shared: &Shared, gone: &GoneBackends) -> Result<usize, bpf::Error> {
+    let flows = Flows::open(&shared.pins, shared.settings.limits.flows)?;
+    let is_still_dead = |flow: &ClientFlow| match flows.backend_of(flow) {
+        Ok(backend) => backend.is_some_and(|backend| gone.contains_key(&backend)),
+        Err(error) => {
+            warn!(
+                error = chain(&error),
+                "could not check a flow to a removed task; closing its socket"
+            );
+            true
+        }
+    };
+    let mut count = 0;
+    for (vni, filter) in find(shared, &flows, gone)? {
+        let matches = |socket: &Conversation| filter.matches(socket, is_still_dead);
+        count += terminate_in(&namespaces(shared, vni, &filter), matches);
+        count += terminate_in_host(&filter);
+    }
+    Ok(count)
+}
+
 /// The sockets to terminate, of one network's containers or of the host.
 #[derive(Debug, Default)]
 struct SocketFilter {
     /// Sockets that were redirected to a task: cookie and peer address.
     redirected: BTreeSet<(u64, SocketAddr)>,
-    /// Connections whose packets were redirected: addresses of client and service.
-    clients: BTreeSet<(SocketAddr, SocketAddr)>,
+    /// Connections whose packets were redirected, by the addresses of client and service.
+    clients: BTreeMap<(SocketAddr, SocketAddr), ClientFlow>,
 }
 
 impl SocketFilter {
@@ -144,18 +159,24 @@ impl SocketFilter {
     /// The next UDP datagram gets another task anyway.
     fn add_client(&mut self, flow: &ClientFlow) {
         if flow.protocol == TCP {
-            self.clients.insert((flow.client, flow.service));
+            self.clients.insert((flow.client, flow.service), *flow);
         }
     }
 
-    fn matches(&self, socket: &Conversation) -> bool {
+    /// Most flows of a busy client are over, and since they were listed, a connection to another task may have taken
+    /// their ports. So `is_still_dead` looks at a flow again, now that the socket is known.
+    fn matches(&self, socket: &Conversation, is_still_dead: impl Fn(&ClientFlow) -> bool) -> bool {
+        let flow = self.clients.get(&(socket.local, socket.peer));
         self.redirected.contains(&(socket.cookie, socket.peer))
-            || (socket.transport == Transport::Tcp
-                && self.clients.contains(&(socket.local, socket.peer)))
+            || (socket.transport == Transport::Tcp && flow.is_some_and(is_still_dead))
     }
 }
 
-fn find(shared: &Shared, gone: &GoneBackends) -> Result<BTreeMap<Vni, SocketFilter>, bpf::Error> {
+fn find(
+    shared: &Shared,
+    flows: &Flows,
+    gone: &GoneBackends,
+) -> Result<BTreeMap<Vni, SocketFilter>, bpf::Error> {
     let numbers = gone.keys().copied().collect();
     let mut found: BTreeMap<Vni, SocketFilter> = BTreeMap::new();
     for socket in RedirectedSockets::open(&shared.pins)?.redirected_to(&numbers)? {
@@ -163,7 +184,6 @@ fn find(shared: &Shared, gone: &GoneBackends) -> Result<BTreeMap<Vni, SocketFilt
             found.entry(*vni).or_default().add_redirected(&socket);
         }
     }
-    let flows = Flows::open(&shared.pins, shared.settings.limits.flows)?;
     for flow in flows.clients_of(&numbers)? {
         found.entry(flow.network).or_default().add_client(&flow);
     }
@@ -174,7 +194,7 @@ fn find(shared: &Shared, gone: &GoneBackends) -> Result<BTreeMap<Vni, SocketFilt
 fn namespaces(shared: &Shared, vni: Vni, filter: &SocketFilter) -> Namespaces {
     let clients: BTreeSet<_> = filter
         .clients
-        .iter()
+        .keys()
         .map(|(client, _)| client.ip())
         .collect();
     let directory = shared.directory();
@@ -189,12 +209,12 @@ fn namespaces(shared: &Shared, vni: Vni, filter: &SocketFilter) -> Namespaces {
 }
 
 /// Terminates sockets in these namespaces; returns how many. Each namespace is held open only meanwhile.
-fn terminate_in(namespaces: &Namespaces, filter: &SocketFilter) -> usize {
+fn terminate_in(namespaces: &Namespaces, matches: impl Fn(&Conversation) -> bool) -> usize {
     let ended = namespaces.iter().map(|(id, path)| {
         let Some(namespace) = Namespace::find(path, *id)? else {
             return Ok(0);
         };
-        terminate_matching(&mut SocketDiagnosis::open_in(&namespace)?, filter)
+        SocketDiagnosis::open_in(&namespace)?.end(&matches)
     });
     ended.map(count_or_log).sum()
 }
@@ -205,15 +225,8 @@ fn terminate_in_host(filter: &SocketFilter) -> usize {
         return 0;
     }
     let ended = SocketDiagnosis::open()
-        .and_then(|mut diagnosis| terminate_matching(&mut diagnosis, filter));
+        .and_then(|mut diagnosis| diagnosis.end(|socket| filter.matches(socket, |_| false)));
     count_or_log(ended)
-}
-
-fn terminate_matching(
-    diagnosis: &mut SocketDiagnosis,
-    filter: &SocketFilter,
-) -> Result<usize, Error> {
-    diagnosis.end(|conversation| filter.matches(conversation))
 }
 
 /// The number of terminated sockets; 0 after a failure.
@@ -256,6 +269,25 @@ mod tests {
         }
     }
 
+    fn flow(protocol: u8) -> ClientFlow {
+        ClientFlow {
+            network: Vni::try_from(4096).unwrap(),
+            protocol,
+            client: at("10.1.0.5:4000"),
+            service: at("10.1.0.9:80"),
+        }
+    }
+
+    #[test]
+    fn a_new_connection_with_the_ports_of_a_dead_flow_is_left_alone() {
+        let mut filter = SocketFilter::default();
+        filter.add_client(&flow(TCP));
+        let socket = conversation(Transport::Tcp, COOKIE, "10.1.0.5:4000", "10.1.0.9:80");
+
+        assert!(filter.matches(&socket, |asked| *asked == flow(TCP)));
+        assert!(!filter.matches(&socket, |_| false));
+    }
+
     #[test]
     fn only_the_redirected_socket_of_a_task_is_terminated() {
         let mut filter = SocketFilter::default();
@@ -265,7 +297,10 @@ mod tests {
             backend: 1,
         });
         let matches = |transport, cookie, peer| {
-            filter.matches(&conversation(transport, cookie, "10.1.0.5:4000", peer))
+            filter.matches(
+                &conversation(transport, cookie, "10.1.0.5:4000", peer),
+                |_| false,
+            )
         };
 
         assert!(matches(Transport::Tcp, COOKIE, "10.1.0.7:80"));
@@ -277,19 +312,14 @@ mod tests {
 
     #[test]
     fn a_flow_ends_the_connection_of_its_client_and_no_datagrams() {
-        let flow = |protocol| ClientFlow {
-            network: Vni::try_from(4096).unwrap(),
-            protocol,
-            client: at("10.1.0.5:4000"),
-            service: at("10.1.0.9:80"),
-        };
         let mut filter = SocketFilter::default();
         filter.add_client(&flow(17));
         filter.add_client(&flow(1));
         assert!(filter.clients.is_empty());
         filter.add_client(&flow(TCP));
-        let matches =
-            |transport, local, peer| filter.matches(&conversation(transport, COOKIE, local, peer));
+        let matches = |transport, local, peer| {
+            filter.matches(&conversation(transport, COOKIE, local, peer), |_| true)
+        };
 
         assert!(matches(Transport::Tcp, "10.1.0.5:4000", "10.1.0.9:80"));
         assert!(!matches(Transport::Tcp, "10.1.0.5:4001", "10.1.0.9:80"));
@@ -310,9 +340,8 @@ mod tests {
                 (client, listener.accept().unwrap().0)
             })
             .unwrap();
-        let mut filter = SocketFilter::default();
         let ends = (client.local_addr().unwrap(), client.peer_addr().unwrap());
-        filter.clients.insert(ends);
+        let matches = |socket: &Conversation| (socket.local, socket.peer) == ends;
         let gone = NamespaceId {
             inode: 1,
             ..namespace.id()
@@ -320,11 +349,11 @@ mod tests {
         let path = path_of(&namespace);
         let namespaces = Namespaces::from([(gone, path.clone()), (namespace.id(), path)]);
 
-        assert_eq!(terminate_in(&namespaces, &filter), 1);
+        assert_eq!(terminate_in(&namespaces, matches), 1);
 
         let error = client.read(&mut [0]).unwrap_err();
         assert_eq!(error.kind(), std::io::ErrorKind::ConnectionAborted);
-        assert_eq!(terminate_in(&namespaces, &filter), 0);
+        assert_eq!(terminate_in(&namespaces, matches), 0);
         drop(server);
     }
 

@@ -92,6 +92,16 @@ impl ClientFlow {
             service: end(key.destination, key.destination_port),
         })
     }
+
+    fn key(&self) -> FlowKey {
+        FlowKey {
+            source: self.client.ip().into(),
+            destination: self.service.ip().into(),
+            scope: FlowKey::scope(self.network.into(), self.protocol),
+            source_port: self.client.port().to_be_bytes(),
+            destination_port: self.service.port().to_be_bytes(),
+        }
+    }
 }
 
 type Entries = maps::HashMap<MapData, FlowKey, Flow>;
@@ -151,6 +161,14 @@ impl Flows {
             })?;
         }
         Ok(clients)
+    }
+
+    /// The backend of the flow that has these addresses and ports now.
+    pub fn backend_of(&self, flow: &ClientFlow) -> Result<Option<u32>, Error> {
+        let key = flow.key();
+        let answered = get(&self.answered, map::FLOW, &key)?;
+        let unanswered = get(&self.unanswered, map::FLOW_NEW, &key)?;
+        Ok(answered.or(unanswered).map(|flow| flow.backend))
     }
 
     /// Evicts entries if the `counted` entries are too many; the oldest by `age` go first.

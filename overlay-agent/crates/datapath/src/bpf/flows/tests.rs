@@ -151,3 +151,21 @@ fn a_flow_is_as_young_as_its_last_packet_in_either_direction() {
 
     assert_eq!(ports(&oldest(&flows, 2)), [1]);
 }
+
+#[test]
+fn a_clients_flow_is_found_by_its_key() {
+    let forward = flow(FLOW_FORWARD, Address::UNSPECIFIED, STATE_NEW);
+    for (client, service) in [
+        ("10.1.0.5:4000", "10.1.0.9:80"),
+        ("[fd00::5]:4000", "[fd00::9]:80"),
+    ] {
+        let flow = ClientFlow {
+            network: Vni::try_from(4096).unwrap(),
+            protocol: TCP,
+            client: client.parse().unwrap(),
+            service: service.parse().unwrap(),
+        };
+
+        assert_eq!(ClientFlow::new(&flow.key(), &forward), Some(flow));
+    }
+}
