@@ -216,12 +216,14 @@ fn datagrams_of_a_client_move_within_a_second() {
     let options = ["--network", BLUE, "--publish", "5353:80/udp", "--drain"];
     let options: Vec<&str> = options.into_iter().chain([drain.as_str()]).collect();
     let service = Service::create(&swarm, "echo", &options).expect("service create");
-    let start = |number: usize| {
-        let (place, name) = (number % 3, format!("echo.{}", number + 1));
+    let start = |(number, place): (usize, usize)| {
+        let name = format!("echo.{}", number + 1);
         let task = UdpTask::start(&swarm, place, BLUE, service.name(), &name);
         (place, task.expect("a task"))
     };
-    let mut tasks: Vec<(usize, UdpTask)> = (0..5).map(start).collect();
+    // Only the entry node has several: another node would let its second task answer until the entry node knows.
+    let places = [0, 1, 2, 0, 0].into_iter().enumerate();
+    let mut tasks: Vec<(usize, UdpTask)> = places.map(start).collect();
     service.await_running(5).expect("five tasks");
     let (client, _) = client(&swarm, 0);
     let vip = service.vip(0, BLUE).expect("a VIP");
@@ -236,6 +238,24 @@ fn datagrams_of_a_client_move_within_a_second() {
             moves(&swarm, &mut tasks, &target, end);
         }
     }
+}
+
+#[test]
+fn datagrams_move_within_the_tasks_node_until_the_entry_node_knows() {
+    let mut swarm = three_hosts();
+    let options = ["--network", BLUE, "--publish", "5353:80/udp"];
+    let service = Service::create(&swarm, "echo", &options).expect("service create");
+    let start = |name| UdpTask::start(&swarm, 0, BLUE, service.name(), name).expect("a task");
+    let mut tasks = vec![(0, start("echo.1")), (0, start("echo.2"))];
+    service.await_running(2).expect("two tasks");
+    let port = published(&swarm[1], 5353);
+    let target = Target::udp(swarm[OUTSIDE].namespace(), port, RequestKind::UdpFlow);
+    await_service(&target).expect("an answer");
+
+    // Its maps keep the task that ends.
+    swarm.host_mut(1).stop_agent().expect("the agent's end");
+
+    moves(&swarm, &mut tasks, &target, End::Forced);
 }
 
 #[test]
