@@ -28,7 +28,7 @@ pub(crate) fn from_far_task(family: &Family, protocol: u8, flags: u8) -> Vec<u8>
 }
 
 /// Families that this kernel can decapsulate from an IPv4 underlay.
-fn families_here() -> impl Iterator<Item = Family> {
+pub(super) fn families_here() -> impl Iterator<Item = Family> {
     families()
         .into_iter()
         .filter(|family| family.client.is_ipv4() || can_mix_families())

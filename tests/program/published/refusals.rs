@@ -167,6 +167,21 @@ fn fragments_reach_their_task_in_any_order() {
 }
 
 #[test]
+fn the_tasks_node_counts_a_fragment_that_overtakes_the_first_one_as_lost() {
+    let mut fixture = published();
+    for family in mesh::families_here() {
+        let (client, _) = outside(&family);
+        let macs = (ROUTER_MAC, SERVER_MAC);
+        let [first, later] = parts(macs, client, other_node(&family), [CLIENT_PORT, FAR]);
+        let mut send = |part: &[u8]| fixture.run(FROM_UNDERLAY, &encapsulated(PEER_VTEP, part));
+
+        expect_drop(&send(&later), Reason::UnknownFragment);
+        expect(&send(&first), Walk::MeshDelivered);
+        expect(&send(&later), Walk::MeshDelivered);
+    }
+}
+
+#[test]
 fn fragments_of_an_answer_only_follow_their_own_first_one() {
     let mut fixture = published();
     fixture.send_as_server();

@@ -193,6 +193,8 @@ pub fn check(kernel: Kernel, lines: &str) -> Result<()> {
     };
     let (session, binaries) = (Session::for_test()?, Binaries::find()?);
     let swarm = Swarm::besides(session, wiring, &["a", "b", "x"], 2, &binaries, lines)?;
+    // WireGuard hands packets over on any processor, and a task's node drops a fragment that overtakes the first one.
+    swarm.underlay().keep_order()?;
     swarm.network(NETWORK, &["--ipv6"])?;
     let mut clients = clients(&swarm)?;
     if kernel == Kernel::Complete {
