@@ -39,6 +39,7 @@ struct Crate {
     version: String,
     license: Option<String>,
     authors: Vec<String>,
+    repository: Option<String>,
     manifest_path: PathBuf,
     /// `None` for our own crates.
     source: Option<String>,
@@ -55,6 +56,10 @@ impl Crate {
         let mut summary = format!("{}: {license}", self.title());
         if !self.authors.is_empty() {
             summary = format!("{summary}, by {}", self.authors.join(", "));
+        }
+        // The MPL requires it (section 3.2).
+        if let Some(repository) = &self.repository {
+            summary = format!("{summary}; source code: {repository}");
         }
         summary
     }
@@ -143,6 +148,8 @@ mod tests {
         for name in ["overlay-model", "proptest", "serde_derive"] {
             assert!(named(name).is_none(), "{name}");
         }
+        let foca = named("foca").expect("foca").summary();
+        assert!(foca.contains("; source code: https://"), "{foca}");
         let ring = named("ring").expect("ring").manifest_path.parent();
         let texts = licence_files(ring.expect("a directory")).expect("files");
         assert!(texts.iter().any(|file| file.ends_with("LICENSE-BoringSSL")));
