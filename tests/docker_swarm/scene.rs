@@ -214,7 +214,7 @@ pub(crate) fn eventually<T>(mut attempt: impl FnMut() -> Result<T>) -> Result<T>
 }
 
 fn switch(hosts: &Hosts) -> Result<&Namespace> {
-    hosts.underlay().switch().context("switch not found")
+    hosts.underlay().switch()
 }
 
 /// The directory that is `/share/probes` on the hosts.

@@ -8,7 +8,7 @@ use std::{
 use anyhow::{Context as _, Result, ensure};
 
 use crate::{
-    Container, Host, Namespace, Swarm, interrupt,
+    Container, Host, Swarm, interrupt,
     nginx::Nginx,
     process,
     swarm::AGREED,
@@ -188,18 +188,13 @@ pub fn published(host: &Host, port: u16) -> SocketAddr {
 /// Disconnects a host from the switch, which looks like a crash to the other hosts.
 pub fn cut_off(swarm: &Swarm, place: usize) -> Result<()> {
     let port = format!("link set to-{} down", swarm[place].name());
-    switch(swarm)?.ip(&[port]).map(drop)
+    swarm.underlay().switch()?.ip(&[port]).map(drop)
 }
 
 /// Undoes [`cut_off`].
 pub fn bring_back(swarm: &Swarm, place: usize) -> Result<()> {
     let port = format!("link set to-{} up", swarm[place].name());
-    switch(swarm)?.ip(&[port]).map(drop)
-}
-
-fn switch(swarm: &Swarm) -> Result<&Namespace> {
-    let switch = swarm.underlay().switch();
-    switch.context("hosts on one wire have no switch")
+    swarm.underlay().switch()?.ip(&[port]).map(drop)
 }
 
 /// The standard error of a command that must be refused.

@@ -151,15 +151,17 @@ impl Underlay {
     }
 
     /// The namespace of the switch, with a port `to-<name>` for each host.
-    pub fn switch(&self) -> Option<&Namespace> {
-        self.switch.as_ref()
+    pub fn switch(&self) -> Result<&Namespace> {
+        self.switch
+            .as_ref()
+            .context("hosts on one wire have no switch")
     }
 
     /// Makes the switch keep the order of each host's packets, as a cable does. A veth device queues a packet on the
     /// processor that sent it, where it may wait while a later one passes on another. Afterwards the first processor
     /// does all the work.
     pub fn keep_order(&self) -> Result<()> {
-        let switch = self.switch().context("hosts on one wire have no switch")?;
+        let switch = self.switch()?;
         let script =
             "mount -t sysfs sysfs /sys && echo 1 | tee /sys/class/net/to-*/queues/rx-*/rps_cpus";
         switch.exec("unshare", &["--mount", "sh", "-c", script])?;
