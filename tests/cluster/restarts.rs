@@ -9,6 +9,8 @@ use overlay_tests::{
 };
 use serde_json::Value;
 
+use crate::advice::{eventually, overlay};
+
 #[test]
 fn a_killed_agent_comes_back_by_itself_and_no_packet_is_lost() {
     let mut swarm = Swarm::start(&["a", "b"], 1).expect("a swarm");
@@ -150,5 +152,22 @@ fn a_service_is_on_disk_before_its_first_task_is_attached() {
 
         let view = fs::read_to_string(&file).expect("a view");
         assert!(view.contains(&name), "{name}");
+    }
+}
+
+#[test]
+fn every_manager_lists_the_version_of_every_node() {
+    let mut swarm = Swarm::start(&["a", "b", "c", "v", "w"], 3).expect("a swarm");
+    for place in 0..3 {
+        // It forgets who has called it, and its nodes turn to the other managers.
+        swarm.host_mut(place).restart_agent().expect("a restart");
+
+        for manager in &swarm.hosts()[..3] {
+            eventually(|| {
+                let listed = overlay(manager, &["node", "ls"])?;
+                let versions = listed.matches(env!("CARGO_PKG_VERSION")).count();
+                (versions == 5).then_some(()).ok_or(listed)
+            });
+        }
     }
 }

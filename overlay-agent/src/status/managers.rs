@@ -1,6 +1,6 @@
 //! How the managers are at this moment. Each one whose agent runs is asked.
 
-use std::{net::SocketAddr, time::Duration};
+use std::{collections::BTreeMap, net::SocketAddr, time::Duration};
 
 use futures_util::future::join_all;
 use overlay_api::types::{NodeInfo, Reachability};
@@ -24,7 +24,8 @@ enum Answer {
     Fault(String),
 }
 
-/// Every node, with the managers as they have just answered.
+/// Every node, with the managers as they have just answered. A node is connected to only one manager, so versions come
+/// from all of them.
 pub(crate) async fn observed_nodes(access: &Access) -> Vec<NodeInfo> {
     let mut nodes = nodes::nodes(access);
     let running = nodes.iter_mut().filter(|node| !node.status.state.is_away());
@@ -35,8 +36,17 @@ pub(crate) async fn observed_nodes(access: &Access) -> Vec<NodeInfo> {
     let has_leader =
         |answer: &Answer| matches!(answer, Answer::Health(health) if health.has_leader);
     let is_led = answers.iter().any(|(_, answer, _)| has_leader(answer));
-    for (id, answer, status) in answers {
+    let mut versions = BTreeMap::new();
+    for (id, mut answer, status) in answers {
+        if let Answer::Health(health) = &mut answer {
+            versions.append(&mut health.versions);
+        }
         (status.reachability, status.problem) = judge(id, answer, is_led);
+    }
+    for node in nodes.iter_mut().filter(|node| !node.is_self) {
+        if let Some(version) = versions.remove(&node.id) {
+            node.description.engine_version = version;
+        }
     }
     nodes
 }

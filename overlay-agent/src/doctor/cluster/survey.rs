@@ -45,12 +45,16 @@ pub(in crate::doctor) async fn survey(agent: &Agent, access: &Access) -> Report 
         }
     };
     let ((), observed) = tokio::join!(greeting, observed_nodes(access));
-    let mut observed: BTreeMap<_, _> = observed
-        .into_iter()
-        .filter_map(|it| Some((it.id, it.manager_status?)))
-        .collect();
+    let mut observed: BTreeMap<_, _> = observed.into_iter().map(|it| (it.id, it)).collect();
     for node in &mut nodes {
-        node.manager_status = observed.remove(&node.id);
+        let Some(observed) = observed.remove(&node.id) else {
+            continue;
+        };
+        node.manager_status = observed.manager_status;
+        // Since its last request here, a worker may have been upgraded and turned to another manager.
+        if let (Role::Worker, Some(agent)) = (node.role, &mut node.agent) {
+            agent.version = observed.description.engine_version;
+        }
     }
     let managing = match access.manager() {
         Some(manager) => Some(ManagerReport {

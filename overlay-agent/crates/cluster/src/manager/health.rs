@@ -26,12 +26,15 @@ impl Manager {
         let disk_fault = probing
             .await
             .unwrap_or_else(|panic| Some(panic.to_string()));
+        let agents = self.known_agents.latest().into_iter();
+        let connected = agents.filter(|(_, agent)| agent.seen.is_zero());
         Health {
             voters: consensus.voters().into_iter().map(|(id, _)| id).collect(),
             has_leader: consensus.leader().borrow().is_some(),
             epoch: consensus.epoch(),
             log_fault: consensus.fault().map(|fault| chain(&fault)),
             disk_fault,
+            versions: connected.map(|(id, agent)| (id, agent.version)).collect(),
         }
     }
 }

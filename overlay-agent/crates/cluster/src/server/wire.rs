@@ -1,7 +1,7 @@
 //! JSON messages between nodes and managers.
 
 use std::{
-    collections::BTreeSet,
+    collections::{BTreeMap, BTreeSet},
     fmt,
     net::{IpAddr, SocketAddr},
 };
@@ -116,6 +116,9 @@ pub struct Health {
     pub log_fault: Option<String>,
     /// Why its disk is not writable.
     pub disk_fault: Option<String>,
+    /// The versions of the agents that are connected to it; `None`: an older agent, which does not send it.
+    #[serde(default)]
+    pub versions: BTreeMap<NodeId, Option<String>>,
 }
 
 /// A request with an identifier, so that a repeated one is not executed again.
