@@ -38,6 +38,27 @@ impl Owner {
     }
 
     pub(crate) fn repair(&mut self, drift: &DriftReport) -> Result<Vec<Repair>, OperationError> {
+        let repaired = self.try_repair(drift);
+        let has_failed = repaired.is_err() || self.lacks_device();
+        self.shared.failed_repairs.send_modify(|count| {
+            *count = if has_failed {
+                count.saturating_add(1)
+            } else {
+                0
+            };
+        });
+        repaired
+    }
+
+    /// Whether the gateway or the DNS server's pair could not be set up. A repair goes on without them.
+    fn lacks_device(&self) -> bool {
+        match self.reconciler.gateway() {
+            Some(gateway) => gateway.dns.is_none() && self.shared.dns_namespace.is_some(),
+            None => self.reconciler.gateway_error().is_some(),
+        }
+    }
+
+    fn try_repair(&mut self, drift: &DriftReport) -> Result<Vec<Repair>, OperationError> {
         let mut repairs = self.forget_gone()?;
         repairs.extend(self.set_ends_up()?);
         self.retry_reply_routes();

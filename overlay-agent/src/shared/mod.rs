@@ -25,6 +25,7 @@ use overlay_datapath::{
 use overlay_kernel::netlink::Namespace;
 use overlay_model::{Desired, Encap, PeerId, TransitPools, UnderlayRoute, Vni};
 use parking_lot::{Mutex, RwLock, RwLockReadGuard, RwLockWriteGuard};
+use tokio::sync::watch;
 
 pub(crate) use self::{
     directory::{Ambiguous, Directory},
@@ -57,6 +58,8 @@ pub(crate) struct Shared {
     pub(crate) tracking: TrackingDrops,
     /// How the connections of draining tasks ended.
     pub(crate) drained: DrainCounts,
+    /// How many repairs in a row have failed. Written by the owner.
+    pub(crate) failed_repairs: watch::Sender<u32>,
     /// Networks for which the managers had no addresses to spare, and when.
     scarce_leases: Mutex<BTreeMap<Vni, Instant>>,
     desired: RwLock<Arc<Desired>>,
@@ -127,6 +130,7 @@ impl Shared {
             flows: FlowCounts::default(),
             tracking: TrackingDrops::default(),
             drained: DrainCounts::default(),
+            failed_repairs: watch::Sender::default(),
             scarce_leases: Mutex::default(),
             desired: RwLock::new(desired),
             directory: RwLock::default(),

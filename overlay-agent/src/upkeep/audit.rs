@@ -15,13 +15,19 @@ use overlay_datapath::{
     control::{Action, DriftKind, DriftReport, Expected, OperationError, Repair},
 };
 use overlay_model::chain;
-use tokio::{sync::mpsc, task};
+use tokio::{
+    sync::{mpsc, watch},
+    task, time,
+};
 use tracing::error;
 
 use crate::{
     owner::{self, Command, Owner, Stopping},
     shared::Shared,
 };
+
+/// The wait after a first failed repair; each further failure doubles it.
+const FIRST_RETRY: Duration = Duration::from_millis(250);
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum AuditError {
@@ -39,20 +45,35 @@ pub(crate) enum AuditError {
     Stopping(#[from] Stopping),
 }
 
-/// Audits at this interval. Ends when the owner does.
+/// Audits at this interval, and sooner after a failed repair. Ends when the owner does.
 pub(super) async fn audit_periodically(
     interval: Duration,
     commands: mpsc::Sender<Command>,
     shared: Arc<Shared>,
 ) {
+    let mut failures = shared.failed_repairs.subscribe();
     loop {
-        tokio::time::sleep(interval).await;
+        until_due(interval, &mut failures).await;
         match audit(&commands, &shared).await {
             Ok(_) => {}
             Err(AuditError::Stopping(_)) => return,
             Err(error) => {
                 error!(error = chain(&error), "audit failed");
             }
+        }
+    }
+}
+
+/// Waits for the next audit. A repair fails if another program changes a device at the same moment, and no notification
+/// says when it can succeed.
+async fn until_due(interval: Duration, failures: &mut watch::Receiver<u32>) {
+    let (began, mut due) = (time::Instant::now(), interval);
+    while let Ok(Ok(())) =
+        time::timeout(due.saturating_sub(began.elapsed()), failures.changed()).await
+    {
+        if let Some(doublings) = failures.borrow_and_update().checked_sub(1) {
+            let wait = FIRST_RETRY.saturating_mul(2_u32.saturating_pow(doublings));
+            due = due.min(began.elapsed() + wait);
         }
     }
 }
@@ -119,5 +140,32 @@ fn api_repair(repair: Repair) -> types::Repair {
         kind: kind.to_owned(),
         object,
         action: action.to_owned(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn retries_slow_down_to_the_interval() {
+        let (owner, mut failures) = watch::channel(0);
+        for (reported, expected_ms) in [
+            (Some(1), 250),
+            (Some(3), 1_000),
+            // An audit that ends before its repair reports nothing.
+            (None, 30_000),
+            (Some(u32::MAX), 30_000),
+            (Some(0), 30_000),
+        ] {
+            if let Some(count) = reported {
+                owner.send_replace(count);
+            }
+            let began = time::Instant::now();
+
+            until_due(Duration::from_secs(30), &mut failures).await;
+
+            assert_eq!(began.elapsed().as_millis(), expected_ms, "{reported:?}");
+        }
     }
 }

@@ -4,7 +4,7 @@
 //! |---|---|---|
 //! | `netlink` | notifications about links, addresses, routes and xfrm policies | commands to the owner |
 //! | `firewall` | notifications about nftables | repairs |
-//! | `audit` | time | repairs |
+//! | `audit` | time; failed repairs | repairs |
 //! | `flows` | time | flow tables without expired flows |
 //! | `tracking` | the ring buffer of busy connections; time | connection tracking that lets the programs carry them |
 //! | `sockets` | backends that are gone | terminated sockets in containers |

@@ -5,6 +5,10 @@ use super::*;
 /// A change that another program makes on a host.
 type Damage<'a> = &'a dyn Fn() -> Result<()>;
 
+fn repairs(scene: &Scene) -> Option<u64> {
+    scene.host.status().expect("a status")["audit"]["repaired_total"].as_u64()
+}
+
 #[test]
 fn what_others_remove_is_back_without_an_audit() {
     let scene = Scene::new();
@@ -33,17 +37,39 @@ fn what_others_remove_is_back_without_an_audit() {
             nft(namespace, "flush chain ip overlay hide")
         }),
     ];
-    let repairs = || scene.host.status().expect("a status")["audit"]["repaired_total"].as_u64();
     for (what, take) in cases {
-        let before = repairs();
+        let before = repairs(&scene);
         take().unwrap_or_else(|error| panic!("{what}: {error:#}"));
 
-        let is_repaired = interrupt::wait_until(TIMEOUT, || repairs() > before);
+        let is_repaired = interrupt::wait_until(TIMEOUT, || repairs(&scene) > before);
 
         assert!(is_repaired.expect("not interrupted"), "{what}");
         scene
             .exchange_all(guest.namespace())
             .unwrap_or_else(|error| panic!("{what}: {error:#}"));
+    }
+}
+
+#[test]
+fn a_repair_that_fails_is_tried_again_soon() {
+    let scene = Scene::new();
+    let guest = scene.guest("one");
+    let namespace = scene.host.namespace();
+    for device in ["ovgw", "ovdns"] {
+        // With another MAC address, the agent takes the device for somebody else's.
+        let disguise = format!("link set {device} address 02:00:00:00:00:01");
+        namespace.ip(&[disguise]).expect("changed");
+        scene.host.overlay(&["audit"]).expect("an audit");
+        let before = repairs(&scene);
+
+        namespace.ip(&[format!("link del {device}")]).expect("gone");
+
+        let is_repaired = interrupt::wait_until(6 * TIMEOUT, || repairs(&scene) > before);
+        assert!(is_repaired.expect("not interrupted"), "{device}");
+        namespace
+            .ip(&[format!("link show {device}")])
+            .expect("back");
+        scene.exchange_all(guest.namespace()).expect("reached");
     }
 }
 
