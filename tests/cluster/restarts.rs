@@ -67,6 +67,21 @@ fn a_node_that_leaves_is_forgotten() {
 }
 
 #[test]
+fn a_node_that_has_not_heard_that_it_is_out_leaves_without_force() {
+    let mut swarm = Swarm::start(&["a", "b", "c", "w"], 3).expect("a swarm");
+    for (place, name) in [(3, "w"), (2, "c")] {
+        swarm.host_mut(place).kill_agent().expect("a kill");
+        eventually(|| overlay(&swarm[0], &["node", "demote", name]));
+        eventually(|| overlay(&swarm[0], &["node", "rm", "--force", name]));
+        swarm.host_mut(place).start_agent().expect("a start");
+
+        overlay(&swarm[place], &["swarm", "leave"]).expect(name);
+
+        swarm.join(place, Role::Worker).expect("a new node");
+    }
+}
+
+#[test]
 fn a_node_that_cannot_resume_keeps_its_data_until_it_leaves_by_force_with_its_endpoints() {
     let mut swarm = Swarm::start(&["a", "b"], 1).expect("a swarm");
     swarm.network("blue", &[]).expect("a network");

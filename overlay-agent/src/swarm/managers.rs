@@ -47,6 +47,21 @@ impl ManagersClient {
             .map_err(|error| api_error(&error))
     }
 
+    /// Takes this node out of the swarm. Succeeds if it is already out, which is what the managers say when the request
+    /// is repeated because their first answer was slow or lost.
+    pub(crate) async fn leave(&self, force: bool) -> Result<(), ApiError> {
+        let id = RequestId::from_random(rand::random());
+        let request = ManagerRequest::Leave { force };
+        let Err(error) = self.client.request::<_, ManagerReply>(id, &request).await else {
+            return Ok(());
+        };
+        match error.refusal() {
+            // Every member may send this request; a bad certificate is `Unauthenticated`.
+            Some(refusal) if refusal.kind == server::ErrorKind::Forbidden => Ok(()),
+            Some(_) | None => Err(api_error(&error)),
+        }
+    }
+
     /// Changes the cluster; only a manager may do so.
     pub(crate) async fn change(&self, change: Change) -> Result<Reply, ApiError> {
         let answer = self.ask(ManagerRequest::Change(Box::new(change))).await?;

@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use overlay_api::{ApiError, ErrorKind, refusals, types::SwarmLeave};
-use overlay_cluster::manager::ManagerRequest;
 use overlay_model::Role;
 use tracing::info;
 
@@ -31,7 +30,7 @@ impl Lifecycle {
         let force = request.force;
         let is_member = access.node.is_known();
         if is_member
-            && let Err(error) = access.managers.ask(ManagerRequest::Leave { force }).await
+            && let Err(error) = access.managers.leave(force).await
             && !force
         {
             return Err(if error.kind == ErrorKind::Unavailable {
