@@ -35,7 +35,7 @@ impl LeaseState {
     fn grant(&mut self, vni: Vni, block: Option<IpNet>) -> Result<Lease, ApiError> {
         self.asked += 1;
         if self.is_unreachable {
-            return Err(ApiError::conflict("no manager answers"));
+            return Err(ApiError::unavailable("no manager answers"));
         }
         let block = block.ok_or_else(|| ApiError::conflict("the network is full"))?;
         self.index += 1;
@@ -66,7 +66,7 @@ impl Leases for FakeLeases {
     async fn release(&self, lease: Lease) -> Result<(), ApiError> {
         let mut state = self.state();
         if state.is_unreachable {
-            return Err(ApiError::conflict("no manager answers"));
+            return Err(ApiError::unavailable("no manager answers"));
         }
         state.returned.push(lease);
         Ok(())

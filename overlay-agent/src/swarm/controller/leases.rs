@@ -10,16 +10,16 @@ use std::{
     mem,
     net::IpAddr,
     sync::Arc,
-    time::Instant,
+    time::{Duration, Instant},
 };
 
-use overlay_api::{ApiError, refusals};
+use overlay_api::{ApiError, ErrorKind, refusals};
 use overlay_cluster::state::{
     Family,
     policy::{self, Supply},
 };
-use overlay_model::{Availability, ClusterView, Lease, Place, ServiceId, Vni};
-use tokio::sync::oneshot;
+use overlay_model::{Attachment, Availability, ClusterView, Lease, Place, ServiceId, Vni};
+use tokio::{sync::oneshot, time::sleep};
 use tracing::{debug, trace};
 
 use super::{Answer, Controller, Leases, Response, idle::LeaseUsage};
@@ -27,6 +27,9 @@ use crate::owner::addresses::{LeaseRequest, size};
 
 /// The maximum number of partial leases released per cleanup. Each takes a request, and the first few may suffice.
 const MAX_RELEASED_PARTS: usize = 32;
+
+/// The pause before an endpoint's address is requested again, if no manager has answered.
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 impl<L: Leases> Controller<L> {
     pub(super) fn admit(
@@ -136,6 +139,17 @@ impl<L: Leases> Controller<L> {
                         self.waiting.push((other_vni, other_request, answer));
                     }
                 }
+            }
+            Response::Recovered(place, granted) => {
+                self.recovering.remove(&place);
+                if is_unanswered(&granted)
+                    && self.announced.contains_key(&place)
+                    && self.is_unleased(place)
+                {
+                    self.request_addresses([place]);
+                }
+                let request = LeaseRequest::Exact(place.address);
+                self.handle_response(Response::Leased(place.vni, request, granted));
             }
             Response::Released(lease, Ok(())) => {
                 debug!(network = %lease.vni, block = %lease.block, "lease released");
@@ -253,33 +267,57 @@ impl<L: Leases> Controller<L> {
         self.unleased.clear();
     }
 
-    fn find_unleased(&self) -> BTreeSet<Place> {
-        let present = self.endpoints.iter().filter(|endpoint| {
-            endpoint.conflict.is_none()
-                && self.cluster.member().is_some()
-                && self.cluster.has(endpoint.vni)
-        });
-        let places = present.flat_map(|endpoint| {
-            let vni = endpoint.vni;
-            let addresses = endpoint.addresses();
-            addresses.map(move |address| Place { vni, address })
-        });
-        // If another node claims the address, the gossip reports the conflict and the endpoint is isolated.
-        let unleased = places.filter(|place| {
-            self.cluster.own_lease(*place).is_none() && self.cluster.claimant(*place).is_none()
-        });
-        unleased.collect()
+    /// Requests the addresses of an endpoint that was attached while no manager answered. Other nodes cannot reach it
+    /// before they are granted.
+    pub(super) fn recover_leases_of(&mut self, endpoint: &Attachment) {
+        let unleased: Vec<Place> = self.unleased_of(endpoint).collect();
+        self.request_addresses(unleased);
     }
 
-    fn request_addresses(&mut self, places: BTreeSet<Place>) {
-        for Place { vni, address } in places {
+    fn find_unleased(&self) -> BTreeSet<Place> {
+        let endpoints = self.endpoints.iter();
+        endpoints
+            .flat_map(|endpoint| self.unleased_of(endpoint))
+            .collect()
+    }
+
+    fn unleased_of(&self, endpoint: &Attachment) -> impl Iterator<Item = Place> {
+        let vni = endpoint.vni;
+        let places = endpoint
+            .addresses()
+            .map(move |address| Place { vni, address });
+        places.filter(|place| endpoint.conflict.is_none() && self.is_unleased(*place))
+    }
+
+    /// If another node claims the address, the gossip reports the conflict and the endpoint is isolated.
+    fn is_unleased(&self, place: Place) -> bool {
+        self.cluster.member().is_some()
+            && self.cluster.has(place.vni)
+            && self.cluster.own_lease(place).is_none()
+            && self.cluster.claimant(place).is_none()
+    }
+
+    fn request_addresses(&mut self, places: impl IntoIterator<Item = Place>) {
+        for place in places
+            .into_iter()
+            .filter(|place| self.recovering.insert(*place))
+        {
             let leases = Arc::clone(&self.leases);
             self.pending_requests.spawn(async move {
-                let granted = leases.lease_exact(vni, address).await;
-                Response::Leased(vni, LeaseRequest::Exact(address), granted)
+                let granted = leases.lease_exact(place.vni, place.address).await;
+                if is_unanswered(&granted) {
+                    sleep(RETRY_INTERVAL).await;
+                }
+                Response::Recovered(place, granted)
             });
         }
     }
+}
+
+fn is_unanswered(granted: &Result<Lease, ApiError>) -> bool {
+    granted
+        .as_ref()
+        .is_err_and(|error| error.kind == ErrorKind::Unavailable)
 }
 
 /// Networks whose VNI belongs to another network now: managers that have lost a network assign its VNI again.

@@ -93,6 +93,8 @@ type Answer = oneshot::Sender<Result<(), ApiError>>;
 
 enum Response {
     Leased(Vni, LeaseRequest, Result<Lease, ApiError>),
+    /// For an address that an endpoint has already.
+    Recovered(Place, Result<Lease, ApiError>),
     Released(Lease, Result<(), ApiError>),
 }
 
@@ -124,6 +126,8 @@ pub(crate) struct Controller<L> {
     is_cleanup_deferred: bool,
     /// Addresses of local endpoints that no lease covered at the last cleanup.
     unleased: BTreeSet<Place>,
+    /// Such addresses that are being requested.
+    recovering: BTreeSet<Place>,
     batch: Batch,
 }
 
@@ -205,6 +209,7 @@ impl<L: Leases> Controller<L> {
             idle: Idle::default(),
             is_cleanup_deferred: false,
             unleased: BTreeSet::new(),
+            recovering: BTreeSet::new(),
             batch: Batch {
                 is_new_plan: true,
                 identities,
@@ -314,6 +319,7 @@ impl<L: Leases> Controller<L> {
                 if let Some(warning) = unannounced_aliases(&attachment) {
                     warn!("{warning}");
                 }
+                self.recover_leases_of(&attachment);
                 self.endpoints.insert(attachment);
             }
             SwarmEvent::Detached(attachment) => {

@@ -91,3 +91,19 @@ async fn a_fixed_address_stays_with_its_node_until_a_manager_answers() {
     world.run_until_idle().await;
     assert_eq!(world.leases.state().returned, [fixed]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn an_endpoint_without_a_lease_gets_it_a_second_after_a_manager_answers() {
+    let world = World::new(view(5), &[]);
+    world.leases.state().is_unreachable = true;
+    world.send(SwarmEvent::Attached(Arc::new(attachment(1))));
+    time::sleep(Duration::from_millis(3500)).await;
+    let unanswered = world.leases.state().asked;
+
+    world.leases.state().is_unreachable = false;
+    time::sleep(Duration::from_secs(1)).await;
+    assert_eq!(world.leases.state().asked, unanswered + 1);
+
+    time::sleep(Duration::from_mins(1)).await;
+    assert_eq!(world.leases.state().asked, unanswered + 1);
+}
