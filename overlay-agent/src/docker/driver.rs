@@ -1,6 +1,11 @@
 //! Answers Docker's calls with the agent's own endpoints and addresses.
 
-use std::{collections::BTreeMap, net::IpAddr, sync::Arc, time::Duration};
+use std::{
+    collections::BTreeMap,
+    net::IpAddr,
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
 
 use ipnet::IpNet;
 use overlay_api::{ApiError, ErrorKind, refusals, types::AttachRequest};
@@ -25,6 +30,7 @@ use tracing::{debug, info, warn};
 use super::{
     ORIGIN,
     adoption::{difference, is_of_one_host},
+    failed_starts,
     membership::{Invitation, Invited},
     moves::Move,
     policies::{self, Labelled},
@@ -524,6 +530,9 @@ impl Driver for DockerDriver {
         }
         self.wait_for_swarm().await.map_err(driver_error)?;
         self.plane().await.map_err(driver_error)?;
+        if self.is_for_swarm() && self.labelled.is_connected.load(Ordering::Relaxed) {
+            failed_starts::wait(&self.agent.settings.docker.engine, &call.id).await;
+        }
         self.save_network(&call).map_err(driver_error)?;
         self.new_network.notify_one();
         Ok(())

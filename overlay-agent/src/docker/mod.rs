@@ -10,12 +10,13 @@
 //! | `services` | services of Docker's swarm | the same services in the cluster |
 //! | `membership` | nodes of Docker's swarm | the same nodes in ours |
 //!
-//! Docker waits for the driver while it starts. So a call never waits for an answer of Docker.
+//! Docker waits for the driver while it starts. So a call waits for an answer of Docker only for a limited time.
 
 mod adoption;
 mod container_labels;
 mod containers;
 mod driver;
+mod failed_starts;
 mod labels;
 mod membership;
 mod moves;

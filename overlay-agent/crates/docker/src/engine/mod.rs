@@ -137,7 +137,18 @@ impl Engine {
 
     /// The identifiers of all running containers.
     pub async fn running(&self) -> Result<Vec<String>, EngineError> {
-        let containers: Vec<Value> = self.get("/containers/json").await?;
+        self.container_ids("/containers/json").await
+    }
+
+    /// The identifiers of the containers on a network that have never run.
+    pub async fn unstarted(&self, network: &str) -> Result<Vec<String>, EngineError> {
+        let filters = filters(&json!({"network": [network], "status": ["created"]}));
+        self.container_ids(&format!("/containers/json?all=1&{filters}"))
+            .await
+    }
+
+    async fn container_ids(&self, path: &str) -> Result<Vec<String>, EngineError> {
+        let containers: Vec<Value> = self.get(path).await?;
         Ok(containers.iter().filter_map(replies::id).collect())
     }
 
