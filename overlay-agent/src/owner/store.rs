@@ -265,6 +265,28 @@ mod tests {
     }
 
     #[test]
+    fn the_endpoints_of_0ec6b298_keep_their_rules() {
+        let data = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/format-1-0ec6b298");
+        let store = Store::open(&data).unwrap();
+
+        let found = store.load().unwrap();
+
+        assert_eq!(found.len(), 4);
+        for endpoint in &found {
+            let stored = fs::read(store.path(&endpoint.id)).unwrap();
+            let mut again = serde_json::to_value(endpoint).unwrap();
+            again["format"] = 1.into();
+            assert_eq!(
+                again,
+                serde_json::from_slice::<serde_json::Value>(&stored).unwrap()
+            );
+        }
+        let router = found.iter().find(|it| it.name == "router").unwrap();
+        assert!(router.is_unchecked);
+        assert_eq!(router.policy.rules.allow_to.as_deref(), Some("web:80"));
+    }
+
+    #[test]
     fn a_connected_endpoint_whose_file_cannot_be_read_is_not_forgotten() {
         let directory = tempfile::tempdir().unwrap();
         let store = Store::open(directory.path()).unwrap();

@@ -307,6 +307,22 @@ mod tests {
     }
 
     #[test]
+    fn the_records_of_0ec6b298_are_read() {
+        let data = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/format-1-0ec6b298");
+
+        let records = Records::open(&data).unwrap();
+
+        let network = records.networks.get("k2mmyo7wk75og4j0o90qsfoz5").unwrap();
+        assert_eq!(network.network.as_deref(), Some("shop_back"));
+        assert_eq!(network.options["policy"], "audit");
+        assert_eq!(records.endpoints.all().len(), 2);
+        let (_, attached) = records.attached.all().pop_first().unwrap();
+        let attached = &serde_json::to_value(attached).unwrap()["endpoints"][0];
+        assert_eq!(attached["source_check"], "off");
+        assert_eq!(attached["rules"]["allow_from"], "router:53/udp");
+    }
+
+    #[test]
     fn an_identifier_never_leads_to_another_file() {
         let directory = tempfile::tempdir().unwrap();
         let records = Records::open(directory.path()).unwrap();

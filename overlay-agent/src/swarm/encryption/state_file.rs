@@ -52,11 +52,25 @@ mod tests {
             (pair.last, pair.standing.len(), pair.heard.count),
             (1, 1, 2)
         );
+        assert_written_as_it_was(&found, &data);
+    }
+
+    #[test]
+    fn what_0ec6b298_encrypted_in_udp_is_found_and_written_as_it_was() {
+        let data = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/format-1-0ec6b298");
+
+        let found = load(&Disk::new(&data));
+
+        assert_eq!(found.len(), 1);
+        assert_written_as_it_was(&found, &data);
+    }
+
+    fn assert_written_as_it_was(found: &BTreeMap<NodeId, SavedExchange>, data: &Path) {
         let copy = tempfile::tempdir().unwrap();
         let disk = Disk::new(copy.path());
-        save(&disk, &found).unwrap();
+        save(&disk, found).unwrap();
         let read = |data: &Path| fs::read_to_string(data.join("swarm").join(FILE)).unwrap();
-        assert_eq!(read(copy.path()), read(&data));
+        assert_eq!(read(copy.path()), read(data));
     }
 
     #[test]

@@ -60,8 +60,8 @@ fn disk(name: &str) -> Disk {
 }
 
 /// The result of opening a manager's file: the snapshot, if there is one, and all later entries of the log.
-struct Opened {
-    state: State,
+pub(super) struct Opened {
+    pub(super) state: State,
     /// Voters and their addresses, as text.
     voters: Vec<(NodeId, String)>,
     log: LogStore,
@@ -69,7 +69,11 @@ struct Opened {
 
 async fn opened(name: &str) -> Opened {
     let (local, _) = kept(name);
-    let store: Arc<Store> = Arc::new(disk(name).open(local.node).unwrap());
+    replayed(disk(name).open(local.node).unwrap()).await
+}
+
+pub(super) async fn replayed(store: Store) -> Opened {
+    let store = Arc::new(store);
     let machine = Arc::new(Machine::<State>::load(&store).unwrap());
     let mut log = LogStore::new(Arc::clone(&store));
     let mut obeying = MachineStore::new(Arc::clone(&machine), store);
