@@ -4,6 +4,10 @@ on:
   push:
     branches: [main]
   pull_request:
+  # With `--all`.
+  schedule:
+    - cron: "17 2 * * *"
+  workflow_dispatch:
 
 permissions:
   contents: read
@@ -11,7 +15,9 @@ permissions:
 jobs:
   test:
     runs-on: ubuntu-24.04
-    timeout-minutes: 120
+    timeout-minutes: 300
+    env:
+      OPTIONS: ${{ (github.event_name == 'schedule' || github.event_name == 'workflow_dispatch') && '--all' || '' }}
     steps:
       - uses: actions/checkout@v4
       # The tests need Debian 12, and make network namespaces, control groups and mounts.
@@ -21,4 +27,9 @@ jobs:
           --volume /lib/modules:/lib/modules:ro
           --volume "$RUNNER_TEMP:/tmp"
           --volume "$PWD:/overlay" --workdir /overlay
-          rust:1.95-bookworm .ci/run
+          rust:1.95-bookworm .ci/run ${OPTIONS:+"$OPTIONS"}
+      - uses: actions/upload-artifact@v4
+        if: ${{ !cancelled() }}
+        with:
+          name: junit
+          path: target/nextest/default/junit.xml

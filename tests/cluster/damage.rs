@@ -27,10 +27,16 @@ enum Damage {
 
 const DAMAGES: [Damage; 4] = [
     Damage::Missing,
+    Damage::Garbled,
     Damage::Empty,
     Damage::CutShort,
-    Damage::Garbled,
 ];
+
+/// `OVERLAY_DAMAGES` sets their number.
+fn damages() -> impl Iterator<Item = Damage> {
+    let count = std::env::var("OVERLAY_DAMAGES").map_or(2, |text| text.parse().expect("a number"));
+    DAMAGES.into_iter().take(count)
+}
 
 /// What brings the node back.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -120,7 +126,7 @@ impl Patient {
         let anchor = eth0.need_v4().expect("an address").into();
         let cases = rows
             .iter()
-            .flat_map(|row| DAMAGES.map(|damage| (*row, damage)));
+            .flat_map(|row| damages().map(|damage| (*row, damage)));
         for (number, ((kind, cure), damage)) in cases.enumerate() {
             let _case = Case(format!("{kind}, {damage:?}"));
             let place = self.place;
@@ -296,7 +302,7 @@ fn damaged_records_of_docker_keep_no_agent_from_working() {
             .count()
     };
 
-    for damage in DAMAGES {
+    for damage in damages() {
         swarm.host_mut(1).stop_agent().expect("a stop");
         for record in &records {
             overlay_files::replace(

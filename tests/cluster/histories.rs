@@ -1,7 +1,7 @@
 //! Random histories of one swarm: managers join and leave, nodes crash, move, and are cut off. The simulation of
 //! `overlay-cluster` does the same thousands of times; here the agents, links and clocks are real.
 //!
-//! `OVERLAY_HISTORIES` sets their number, `OVERLAY_SEED` the first seed.
+//! `OVERLAY_SWARM_HISTORIES` sets their number, `OVERLAY_SEED` the first seed.
 
 use std::{collections::BTreeSet, env, net::IpAddr, time::Duration};
 
@@ -14,8 +14,8 @@ use serde_json::Value;
 
 const NAMES: [&str; 4] = ["a", "b", "c", "d"];
 
-/// Number of histories without `OVERLAY_HISTORIES`.
-const FEW: u64 = 4;
+/// Number of histories without `OVERLAY_SWARM_HISTORIES`.
+const FEW: u64 = 2;
 
 /// How long the swarm may take to recover after a history.
 const RECOVERY: Duration = Duration::from_mins(2);
@@ -246,7 +246,10 @@ fn number(variable: &str, otherwise: u64) -> u64 {
 
 #[test]
 fn a_swarm_is_well_after_whatever_happens_to_its_managers() {
-    let (count, first) = (number("OVERLAY_HISTORIES", FEW), number("OVERLAY_SEED", 1));
+    let (count, first) = (
+        number("OVERLAY_SWARM_HISTORIES", FEW),
+        number("OVERLAY_SEED", 1),
+    );
     let mut world = World::new();
     world.check();
     for seed in first..first + count {

@@ -2,6 +2,8 @@
 
 use std::{
     collections::BTreeSet,
+    fmt,
+    fs::File,
     thread,
     time::{Duration, Instant},
 };
@@ -13,7 +15,7 @@ use serde_json::json;
 
 use crate::{
     deployed::Deployed,
-    observation::{Observation, View},
+    observation::{Difference, Observation, View},
     scene::{LIMIT, NODES, PAUSE, Scene, eventually},
     stack::{Driver, Stack, Story, Variant},
 };
@@ -22,7 +24,7 @@ use crate::{
 const PATIENCE: Duration = Duration::from_secs(15);
 const LOOKS: usize = 4;
 
-/// How often a story is told again that Docker itself has spoilt.
+/// How often a story is told again in which Docker's own variant has failed, so that there was nothing to compare with.
 const REPETITIONS: usize = 3;
 
 #[derive(Clone, Copy, Debug)]
@@ -49,8 +51,37 @@ struct Comparison<'c> {
     story: &'c Story,
     /// Docker's, and ours.
     variants: [Variant; 2],
-    /// The short IDs of all containers that were seen.
-    containers: Mutex<BTreeSet<String>>,
+    /// The short IDs of all containers that were seen, each with the driver of its variant.
+    containers: Mutex<BTreeSet<(Driver, String)>>,
+}
+
+/// Marks an error as a failure of Docker's own variant.
+#[derive(Debug)]
+struct Spoilt;
+
+impl fmt::Display for Spoilt {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("with Docker's driver")
+    }
+}
+
+/// What went wrong in one telling of a story.
+#[derive(Default)]
+struct Report {
+    /// Differences, and errors of our variant. Each fails the test.
+    faults: Vec<String>,
+    /// Failures of Docker's own variant.
+    of_docker: Vec<String>,
+}
+
+impl Report {
+    fn add(&mut self, outcome: Result<()>) {
+        match outcome {
+            Ok(()) => {}
+            Err(error) if error.is::<Spoilt>() => self.of_docker.push(format!("{error:#}")),
+            Err(error) => self.faults.push(format!("{error:#}")),
+        }
+    }
 }
 
 /// `number` is unique, and `lane` among the tests that run at the same time.
@@ -73,93 +104,94 @@ pub(crate) fn run(scene: &Scene, story: &Story, number: usize, lane: u16) -> Res
     };
     let mut report = comparison.report();
     for _ in 0..REPETITIONS {
-        if report.is_empty()
-            || !(report.iter().all(|line| may_be_dockers_race(line))
-                || comparison.has_lost_container()?)
-        {
+        if report.of_docker.is_empty() || !report.faults.is_empty() {
             break;
         }
         println!(
-            "note: repeating story {number}, which a race in Docker may have spoilt:\n{}",
-            report.join("\n")
+            "note: repeating story {number}, in which Docker's own variant has failed: {}",
+            report.of_docker[0]
         );
         comparison.containers.lock().clear();
         report = comparison.report();
     }
+    let lines = [report.faults, report.of_docker].concat();
     ensure!(
-        report.is_empty(),
+        lines.is_empty(),
         "{}\n{}",
         story.describe(&comparison.variants[1]),
-        report.join("\n")
+        lines.join("\n")
     );
     Ok(())
 }
 
-/// Docker's resolver may lose a name when a service changes, and Docker's managers may give an address away that a
-/// node still holds, or miss an attachment to their own driver. Errors of our driver begin with `remote:`. A fault of ours would show in each repetition.
-fn may_be_dockers_race(difference: &str) -> bool {
-    difference.contains(", name ") && difference.contains("with Docker's driver [nothing]")
-        || difference.contains("container networking: Address already in use")
-        || difference.contains("with overlay: ")
-            && difference.contains("attaching to network failed")
-}
-
 impl Comparison<'_> {
-    /// All differences and errors.
-    fn report(&self) -> Vec<String> {
-        let mut report = Vec::new();
+    fn report(&self) -> Report {
+        let mut report = Report::default();
         let told = self.tell(&mut report);
+        report.add(told);
         // Also after a failure, for the sake of the next test.
         let cleared = self.both(|variant| self.clear(variant));
-        let errors = [told.err(), cleared.context("could not clear up").err()];
-        report.extend(errors.iter().flatten().map(|error| format!("{error:#}")));
+        report.add(cleared.map(drop).context("could not clear up"));
         report
     }
 
     /// Docker 28 starts a container again if a network was removed from its node just then. It may take the end of the
     /// first attempt for that of the second, and then leaves the container running without networks.
-    fn has_lost_container(&self) -> Result<bool> {
-        let search =
-            "journalctl --unit=docker | grep -o 'cannot delete running task [0-9a-f]*' || true";
-        let lost = (0..NODES.len()).map(|place| self.scene.hosts[place].sh(search));
-        let lost = lost.collect::<Result<String>>()?;
-        Ok(self.containers.lock().iter().any(|id| lost.contains(id)))
+    fn check_containers(&self, variant: &Variant) -> Result<()> {
+        let journal = "journalctl --unit=docker --unit=containerd --output=cat";
+        let journals = (0..NODES.len()).map(|place| self.scene.hosts[place].sh(journal));
+        let journals = journals.collect::<Result<String>>()?;
+        for (driver, id) in &*self.containers.lock() {
+            let lines: Vec<&str> = journals.lines().filter(|line| line.contains(id)).collect();
+            let is_lost = lines
+                .iter()
+                .any(|line| line.contains("cannot delete running task"));
+            ensure!(
+                *driver != variant.driver || !is_lost,
+                "Docker has lost track of the container {id}:\n{}",
+                lines.join("\n")
+            );
+        }
+        Ok(())
     }
 
+    /// If both variants fail, the error is that of ours.
     fn both<T: Send>(&self, action: impl Fn(&Variant) -> Result<T> + Sync) -> Result<[T; 2]> {
-        let action = |variant: &Variant| {
-            action(variant).with_context(|| format!("with {}", variant.driver.name()))
-        };
         let [dockers, ours] = &self.variants;
         thread::scope(|scope| {
-            let dockers = scope.spawn(|| action(dockers));
-            let ours = action(ours);
-            Ok([dockers.join().expect("no panic")?, ours?])
+            let dockers = scope.spawn(|| action(dockers).context(Spoilt));
+            let ours = action(ours).context("with our driver");
+            let dockers = dockers.join().expect("no panic");
+            let ours = ours?;
+            Ok([dockers?, ours])
         })
     }
 
     /// Adds each difference to `report`, after the first step that shows it.
-    fn tell(&self, report: &mut Vec<String>) -> Result<()> {
+    fn tell(&self, report: &mut Report) -> Result<()> {
         let mut known = BTreeSet::new();
         for step in STEPS {
             self.both(|variant| self.take(step, variant))
                 .with_context(|| format!("{step:?} has failed"))?;
-            let differences = self
-                .differences()
-                .with_context(|| format!("after {step:?}"))?;
-            ensure!(
-                differences.is_empty() || !self.has_lost_container()?,
-                "after {step:?}, Docker has lost track of a container"
-            );
-            let new = differences
-                .into_iter()
-                .filter(|(difference, _)| known.insert(difference.clone()));
-            report.extend(new.map(|(difference, observers)| {
-                format!(
-                    "after {step:?}, {difference}; seen by {}",
+            let after = || format!("after {step:?}");
+            let differences = self.differences().with_context(after)?;
+            if !differences.is_empty() {
+                self.both(|variant| self.check_containers(variant))
+                    .with_context(after)?;
+            }
+            for (difference, observers) in differences {
+                let line = format!(
+                    "{}, {}; seen by {}",
+                    after(),
+                    difference.text,
                     observers.join(", ")
-                )
-            }));
+                );
+                if difference.is_dockers_failure {
+                    report.of_docker.push(line);
+                } else if known.insert(difference.text) {
+                    report.faults.push(line);
+                }
+            }
         }
         Ok(())
     }
@@ -171,7 +203,7 @@ impl Comparison<'_> {
         match step {
             Step::Deploy => {
                 for network in story.external_networks() {
-                    let _alone = scene.subnets.write();
+                    let _alone = scene.lock_subnets(File::lock)?;
                     scene.manage(&network.creation(variant))?;
                 }
                 if let Some(stack) = &story.neighbour {
@@ -239,7 +271,7 @@ impl Comparison<'_> {
         if self.story.neighbour.is_some() {
             self.scene.remove_stack(&variant.neighbour())?;
         }
-        let shared = self.scene.subnets.read();
+        let shared = self.scene.lock_subnets(File::lock_shared)?;
         for network in self.story.external_networks() {
             let remove = format!("docker network rm {}", network.full_name(variant));
             eventually(|| self.scene.manage(&remove))?;
@@ -263,7 +295,10 @@ impl Comparison<'_> {
         let Self { scene, story, .. } = *self;
         eventually(|| {
             let deployed = Deployed::read(scene, story, variant)?;
-            let ids = deployed.members.iter().map(|it| it.short_id.clone());
+            let ids = deployed
+                .members
+                .iter()
+                .map(|it| (variant.driver, it.short_id.clone()));
             self.containers.lock().extend(ids);
             let view = View {
                 scene,
@@ -271,16 +306,19 @@ impl Comparison<'_> {
                 variant,
                 deployed: &deployed,
             };
-            match view.observe() {
-                // Waiting would not help.
-                Err(error) if self.has_lost_container()? => Ok(Err(error)),
-                observed => Ok(Ok((deployed, observed?))),
+            let observed = view.observe();
+            // Waiting would not help.
+            if observed.is_err()
+                && let Err(lost) = self.check_containers(variant)
+            {
+                return Ok(Err(lost));
             }
+            Ok(Ok((deployed, observed?)))
         })?
     }
 
     /// Looks until the variants agree twice in a row, or for too long. Returns the differences with their observers.
-    fn differences(&self) -> Result<Vec<(String, Vec<String>)>> {
+    fn differences(&self) -> Result<Vec<(Difference, Vec<String>)>> {
         let started = Instant::now();
         let mut last = self.both(|variant| self.look(variant))?;
         let (mut settled, mut looks) = (Instant::now(), 1);
@@ -297,7 +335,7 @@ impl Comparison<'_> {
             let is_late = looks >= LOOKS && settled.elapsed() > PATIENCE && !found.is_empty();
             if is_agreed || is_late {
                 let mut differences: Vec<_> = found.into_iter().collect();
-                differences.extend(failures(&now[0].0, &now[1].0));
+                differences.extend(self.failures(&now[0].0, &now[1].0));
                 return Ok(differences);
             }
             let failed = &now[1].0.failures;
@@ -308,20 +346,26 @@ impl Comparison<'_> {
             last = now;
         }
     }
-}
 
-/// Tasks that fail with our driver are a difference, unless Docker's fail, too.
-fn failures(dockers: &Deployed, ours: &Deployed) -> Vec<(String, Vec<String>)> {
-    let errors = ours
-        .failures
-        .values()
-        .filter(|_| dockers.failures.is_empty());
-    errors
-        .map(|error| {
-            (
-                format!("a task has failed only with our driver: {error}"),
-                vec!["Docker".to_owned()],
-            )
-        })
-        .collect()
+    /// A task that fails with our driver is a difference, unless one of the same service has failed with the same error
+    /// in Docker's variant. Each of Docker's accounts for one of ours.
+    fn failures(&self, dockers: &Deployed, ours: &Deployed) -> Vec<(Difference, Vec<String>)> {
+        let [of_docker, of_ours] = self.variants.each_ref().map(|variant| &variant.name);
+        let mut excuses: Vec<_> = dockers
+            .failures
+            .values()
+            .map(|error| error.replace(of_docker, of_ours))
+            .collect();
+        let unexcused = ours.failures.values().filter(|error| {
+            let same = excuses.iter().position(|excuse| excuse == *error);
+            same.map(|position| excuses.swap_remove(position)).is_none()
+        });
+        let difference = |error| Difference {
+            text: format!("a task has failed only with our driver: {error}"),
+            is_dockers_failure: false,
+        };
+        unexcused
+            .map(|error| (difference(error), vec!["Docker".to_owned()]))
+            .collect()
+    }
 }

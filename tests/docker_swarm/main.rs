@@ -1,10 +1,11 @@
-//! Services and stacks of Docker's swarm on networks of our managed plugin. `cargo xtask test engines` and
-//! `cargo xtask test stacks` make the plugin and the hosts' files, and run this here or in a virtual machine.
+//! Services and stacks of Docker's swarm on our networks, on hosts that are set up as the README says. `cargo xtask
+//! test engines` and `cargo xtask test stacks` make the package and the hosts' files, and run this here or in a virtual
+//! machine.
 //!
 //! All tests share two hosts, and several run at a time.
 
 #![forbid(unsafe_code)]
-#![expect(clippy::print_stdout, reason = "the results are for a terminal")]
+#![expect(clippy::print_stdout, reason = "notes are for a terminal")]
 
 mod addresses;
 mod comparison;
@@ -18,21 +19,15 @@ mod services;
 mod stack;
 mod written;
 
-use std::{
-    env,
-    panic::{AssertUnwindSafe, catch_unwind},
-    process::ExitCode,
-    sync::atomic::{AtomicUsize, Ordering},
-    thread,
-};
+use std::{env, process::ExitCode};
 
-use anyhow::Result;
-use overlay_tests::harness;
+use anyhow::{Result, anyhow};
+use overlay_tests::debian::shared;
 
 use self::{scene::Scene, stack::Story};
 
-/// Tests that run at the same time: each waits for Docker most of the time.
-const LANES: u16 = 4;
+/// Tests that run at the same time in a virtual machine: each waits for Docker most of the time.
+const LANES: usize = 4;
 
 enum Test {
     Plain(fn(&Scene) -> Result<()>),
@@ -74,35 +69,22 @@ fn tests() -> Vec<(String, Test)> {
 }
 
 fn main() -> ExitCode {
-    let mut tests = tests();
-    tests.retain(|(name, _)| harness::is_chosen(name));
-    harness::run(tests.len(), || {
-        let scene = Scene::boot().expect("hosts");
-        print!("{}", scene.kernel);
-        let (next, passed) = (AtomicUsize::new(0), AtomicUsize::new(0));
-        let work = |lane| {
-            loop {
-                let number = next.fetch_add(1, Ordering::Relaxed);
-                let Some((name, test)) = tests.get(number) else {
-                    return;
-                };
-                let outcome = catch_unwind(AssertUnwindSafe(|| match test {
-                    Test::Plain(run) => run(&scene),
-                    Test::Comparison(story) => comparison::run(&scene, story, number, lane),
-                }));
-                if let Ok(Err(error)) = &outcome {
-                    println!("---- {name} ----\n{error:#}\n{}", scene.task_errors());
+    let test = |(number, (name, test))| -> (String, shared::Test<Scene>) {
+        let run = move |scene: &Scene, lane| {
+            print!("note: stacks ran on {}\n{}", scene.docker, scene.kernel);
+            let outcome = match test {
+                Test::Plain(run) => run(scene),
+                Test::Comparison(story) => {
+                    comparison::run(scene, &story, number, u16::try_from(lane)?)
                 }
-                let has_passed = matches!(outcome, Ok(Ok(())));
-                harness::report(name, has_passed);
-                passed.fetch_add(has_passed.into(), Ordering::Relaxed);
-            }
+            };
+            outcome.map_err(|error| anyhow!("{error:#}\n{}", scene.task_errors()))
         };
-        thread::scope(|scope| {
-            for lane in 0..LANES {
-                scope.spawn(move || work(lane));
-            }
-        });
-        passed.into_inner()
-    })
+        (name, Box::new(run))
+    };
+    shared::main(
+        Scene::boot,
+        LANES,
+        tests().into_iter().enumerate().map(test).collect(),
+    )
 }

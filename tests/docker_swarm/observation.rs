@@ -32,6 +32,15 @@ pub(crate) struct Observation {
     findings: BTreeMap<(String, String), Findings>,
     /// Observers, and containers on their networks whose names they do not find.
     unknown: BTreeSet<(String, String)>,
+    /// By question and observer: the names that should resolve, by what Docker's API says about the services.
+    owed: BTreeSet<(String, String)>,
+}
+
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Difference {
+    pub(crate) text: String,
+    /// Docker's resolver has lost a name that a service of its own variant has.
+    pub(crate) is_dockers_failure: bool,
 }
 
 struct Question {
@@ -90,6 +99,7 @@ impl View<'_> {
         let mut observation = Observation {
             findings: BTreeMap::new(),
             unknown: BTreeSet::new(),
+            owed: BTreeSet::new(),
         };
         for (observer, mut found) in found {
             if self.variant.driver == Driver::Docker {
@@ -101,6 +111,10 @@ impl View<'_> {
             });
             let unknown = unknown.map(|other| (plain(observer), plain(&other.label)));
             observation.unknown.extend(unknown);
+            let owed = self.names_for(observer).into_iter();
+            observation
+                .owed
+                .extend(owed.map(|name| (plain(&format!("name {name}")), plain(observer))));
             for (question, findings) in found {
                 let findings = findings.iter().map(|finding| plain(finding)).collect();
                 let key = (plain(&question), plain(observer));
@@ -123,6 +137,38 @@ impl View<'_> {
                 .iter()
                 .any(|it| own.contains(it.network.as_str()))
         })
+    }
+
+    /// The names of the services with tasks on a network of the container that has this label.
+    fn names_for(&self, label: &str) -> Vec<String> {
+        let members = self.deployed.members.iter();
+        let own = members
+            .filter(|member| member.label == label)
+            .flat_map(|member| &member.addresses);
+        let mut names = Vec::new();
+        for network in own
+            .map(|address| &address.network)
+            .filter(|it| *it != INGRESS)
+        {
+            for service in &self.deployed.services {
+                let mut addresses = self
+                    .deployed
+                    .tasks(service)
+                    .flat_map(|task| &task.addresses);
+                if !addresses.any(|address| address.network == *network) {
+                    continue;
+                }
+                let aliases = service.aliases.iter().filter(|(_, on)| on == network);
+                for name in aliases.map(|(alias, _)| alias).chain([&service.name]) {
+                    names.extend([
+                        name.clone(),
+                        format!("tasks.{name}"),
+                        format!("{name}.{network}"),
+                    ]);
+                }
+            }
+        }
+        names
     }
 
     /// Docker's resolver may keep an alias that a service no longer has.
@@ -634,8 +680,12 @@ impl Observation {
         })
     }
 
-    /// The observers that see each difference from our variant, `other`, by its description.
-    pub(crate) fn differences(&self, other: &Self, story: &Story) -> BTreeMap<String, Vec<String>> {
+    /// The observers that see each difference from our variant, `other`.
+    pub(crate) fn differences(
+        &self,
+        other: &Self,
+        story: &Story,
+    ) -> BTreeMap<Difference, Vec<String>> {
         let show = |findings: Option<&Findings>| match findings {
             None => "cannot be asked".to_owned(),
             Some(findings) if findings.is_empty() => "nothing".to_owned(),
@@ -653,11 +703,15 @@ impl Observation {
                 && !prefers_our_network(story, dockers, ours)
             {
                 let (question, observer) = key;
-                let difference = format!(
-                    "{question}: with Docker's driver [{}], with ours [{}]",
-                    show(dockers),
-                    show(ours)
-                );
+                let difference = Difference {
+                    text: format!(
+                        "{question}: with Docker's driver [{}], with ours [{}]",
+                        show(dockers),
+                        show(ours)
+                    ),
+                    is_dockers_failure: self.owed.contains(key)
+                        && dockers.is_some_and(Findings::is_empty),
+                };
                 differences
                     .entry(difference)
                     .or_default()

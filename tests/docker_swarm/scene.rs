@@ -1,7 +1,8 @@
-//! Two hosts in Docker's swarm with our plugin, and a client outside.
+//! Two hosts in Docker's swarm with the package, and a client outside.
 
 use std::{
-    env, fmt, fs,
+    env, fmt,
+    fs::{self, File},
     io::{Read as _, Write as _},
     net::{Ipv4Addr, Shutdown},
     os::unix::net::UnixStream,
@@ -12,12 +13,15 @@ use std::{
 
 use anyhow::{Context as _, Result, ensure};
 use overlay_tests::{
-    Binaries, Namespace,
-    debian::{Hosts, docker},
+    Namespace,
+    debian::{
+        Booted, DOCKER_TREE, Hosts,
+        docker::{self, ImageStore},
+    },
     esp, interrupt,
     process::{self, Daemon},
 };
-use parking_lot::RwLock;
+use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 pub(crate) const NODES: [&str; 2] = ["a", "b"];
@@ -46,7 +50,7 @@ const CREATE_FIRST_NETWORK: &str = "docker network create --driver overlay-ebpf:
 const HAVE_JOINED: &str = "test $(overlay node ls | grep --count Ready) = 2";
 
 /// What the kernel has of the features that Docker's own driver needs.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Deserialize, Serialize)]
 pub(crate) struct Kernel {
     pub(crate) has_ipvs: bool,
     pub(crate) has_esp: bool,
@@ -80,40 +84,47 @@ impl fmt::Display for Kernel {
     }
 }
 
+#[derive(Deserialize, Serialize)]
 pub(crate) struct Scene {
-    _outside: Daemon,
     pub(crate) hosts: Hosts,
     pub(crate) kernel: Kernel,
-    /// Removals share it, and creating networks needs it alone. Docker gives a subnet away again while nodes still have
-    /// its old network, and then rejects tasks, with any driver.
-    pub(crate) subnets: RwLock<()>,
+    /// The version of the engines.
+    pub(crate) docker: String,
 }
 
 impl Scene {
-    pub(crate) fn boot() -> Result<Self> {
+    pub(crate) fn boot() -> Result<(Self, (Daemon, Booted))> {
         let image = env::var_os("OVERLAY_IMAGE").context("OVERLAY_IMAGE is not set")?;
-        let plugin = env::var_os("OVERLAY_PLUGIN").context("OVERLAY_PLUGIN is not set")?;
+        let package = env::var_os("OVERLAY_PACKAGE").context("OVERLAY_PACKAGE is not set")?;
         let mut files = docker::files(image.into(), None);
-        files.push((Binaries::find()?.cli, "overlay"));
-        let hosts = Hosts::for_test(&NODES, &files)?;
-        hosts.share(plugin.as_ref(), "plugin")?;
+        files.push((package.into(), "overlay.deb"));
+        let hosts = Booted::for_test(DOCKER_TREE, &NODES, &files)?;
         let kernel = Kernel::examine(&hosts.session().namespace("trial")?);
         let outside = start_outside(&hosts)?;
-        hosts.start_docker(&PROGRAM)?;
-        for place in 0..NODES.len() {
+        hosts.start_docker(ImageStore::Containerd, &PROGRAM)?;
+        hosts.on_each(|place| {
             let resolver = format!("echo nameserver {OUTSIDE_ADDRESS} >/etc/resolv.conf");
             hosts.sh(place, &resolver)?;
-            hosts.sh(place, docker::ENABLE_PLUGIN)?;
-        }
+            hosts.sh(place, docker::INSTALL_PACKAGE).map(drop)
+        })?;
         hosts.form_docker_swarm()?;
         hosts.sh(MANAGER, CREATE_FIRST_NETWORK)?;
         eventually(|| hosts.sh(MANAGER, HAVE_JOINED))?;
-        Ok(Self {
-            _outside: outside,
-            hosts,
+        let scene = Self {
+            hosts: Hosts::clone(&hosts),
             kernel,
-            subnets: RwLock::new(()),
-        })
+            docker: hosts.describe_docker()?,
+        };
+        Ok((scene, (outside, hosts)))
+    }
+
+    /// Takes the lock on the swarm's subnets with `File::lock` or `File::lock_shared`. Removals share it, and creating
+    /// networks needs it alone. Docker gives a subnet away again while nodes still have its old network, and then
+    /// rejects tasks, with any driver.
+    pub(crate) fn lock_subnets(&self, lock: fn(&File) -> std::io::Result<()>) -> Result<File> {
+        let file = File::create(self.hosts.shared("subnets.lock"))?;
+        lock(&file)?;
+        Ok(file)
     }
 
     /// Runs a script on the manager.
@@ -130,7 +141,7 @@ impl Scene {
 
     /// Runs a script outside the swarm.
     pub(crate) fn outside(&self, script: &str) -> Result<String> {
-        switch(&self.hosts)?.exec("sh", &["-c", script])
+        self.hosts.switch()?.exec("sh", &["-c", script])
     }
 
     /// Runs `docker stack deploy` with this file, and these assignments of variables.
@@ -138,7 +149,7 @@ impl Scene {
         let deploy = format!(
             "{variables} docker stack deploy --prune --resolve-image never --compose-file - {name}"
         );
-        let _alone = self.subnets.write();
+        let _alone = self.lock_subnets(File::lock)?;
         process::feed(
             &mut self.hosts[MANAGER].command(&["sh", "-c", &deploy]),
             file,
@@ -148,7 +159,7 @@ impl Scene {
 
     /// Removes a stack, and waits until no host has a container or a network of it.
     pub(crate) fn remove_stack(&self, name: &str) -> Result<()> {
-        let _shared = self.subnets.read();
+        let _shared = self.lock_subnets(File::lock_shared)?;
         // It fails for networks that are still in use.
         let remove = format!("docker stack rm {name} || true");
         self.manage(&remove)?;
@@ -213,17 +224,13 @@ pub(crate) fn eventually<T>(mut attempt: impl FnMut() -> Result<T>) -> Result<T>
     }
 }
 
-fn switch(hosts: &Hosts) -> Result<&Namespace> {
-    hosts.underlay().switch()
-}
-
 /// The directory that is `/share/probes` on the hosts.
 fn probes(hosts: &Hosts) -> PathBuf {
-    hosts.session().directory().join("share/probes")
+    hosts.shared("probes")
 }
 
-fn start_outside(hosts: &Hosts) -> Result<Daemon> {
-    let switch = switch(hosts)?;
+fn start_outside(hosts: &Booted) -> Result<Daemon> {
+    let switch = hosts.switch()?;
     let addresses = [OUTSIDE_ADDRESS, OTHER_RESOLVER];
     switch.ip(&addresses.map(|address| format!("address add {address}/24 dev switch")))?;
     fs::create_dir(probes(hosts))?;

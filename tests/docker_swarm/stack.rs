@@ -13,7 +13,7 @@ pub(crate) type Name = &'static str;
 /// The name of the key `extra_hosts`.
 pub(crate) const EXTRA_HOST: Name = "legacy";
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Driver {
     Docker,
     Ours,

@@ -12,8 +12,9 @@ use crate::stack::{
     Stack, Story,
 };
 
-/// A web server in front, and a database on an internal network. Every run of the tests has it.
+/// A web server in front, and a database on an internal network, which loses an alias. Every run of the tests has it.
 pub(crate) fn usual() -> Story {
+    let db = [Alias("back", "postgres"), Port(9001, Udp)];
     let stack = Stack::default()
         .network("front", &[])
         .network("back", &[Internal])
@@ -21,8 +22,13 @@ pub(crate) fn usual() -> Story {
             "web",
             &[On("front"), On("back"), Port(9000, Tcp), Replicas(2)],
         )
-        .service("db", &[Alias("back", "postgres"), Port(9001, Udp)]);
-    Story::new(stack, |stack| stack.with("web", &[Revised]), ("db", 2))
+        .service("db", &db)
+        .with("db", &[Alias("back", "mysql")]);
+    Story::new(
+        stack,
+        |stack| stack.with("web", &[Revised]).service("db", &db),
+        ("db", 2),
+    )
 }
 
 pub(crate) fn stories() -> Vec<(Name, Story)> {

@@ -6,7 +6,8 @@ const FILE: &str = include_str!("../../examples/compose.yaml");
 
 fn compose(arguments: &str) -> String {
     format!(
-        "WEB_IMAGE=box:1 CACHE_IMAGE=box:1 docker-compose --project-name shop --file /share/compose.yaml {arguments}"
+        "WEB_IMAGE=box:1 CACHE_IMAGE=box:1 $(command -v docker-compose || echo docker compose) \
+        --project-name shop --file /share/compose.yaml {arguments}"
     )
 }
 

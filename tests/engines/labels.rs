@@ -40,9 +40,9 @@ pub(crate) fn labels_on_a_manager_define_a_service(scene: &Scene) {
     scene.network("blue", "");
     let options = "--network blue --label overlay.service=web --label overlay.publish=8080:80 \
                    --label overlay.drain=3s --label overlay.balance=local";
-    let complaint = "overlay doctor | grep 'only a manager can change services'";
+    let complaint = "only a manager can change services";
     let second = scene.run(B, "second", options);
-    scene.await_success(B, complaint);
+    scene.await_success(B, &format!("overlay doctor | grep '{complaint}'"));
 
     let first = scene.run(A, "first", options);
 
@@ -54,7 +54,7 @@ pub(crate) fn labels_on_a_manager_define_a_service(scene: &Scene) {
         A,
         &format!("{} | grep {}", request(scene, B, 8080), second.id),
     );
-    scene.await_success(B, &format!("! {complaint}"));
+    scene.await_no_finding(B, complaint);
     scene.sh(A, "overlay service rm web");
 }
 

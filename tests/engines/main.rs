@@ -4,6 +4,7 @@
 //! All tests share two hosts, which take longer to start than most tests. After each test, nothing of it may be left.
 
 #![forbid(unsafe_code)]
+#![expect(clippy::print_stdout, reason = "notes are for a terminal")]
 
 mod examples;
 mod labels;
@@ -19,12 +20,9 @@ mod services;
 mod several;
 mod subnets;
 
-use std::{
-    panic::{AssertUnwindSafe, catch_unwind},
-    process::ExitCode,
-};
+use std::process::ExitCode;
 
-use overlay_tests::harness;
+use overlay_tests::debian::shared;
 
 use self::scene::Scene;
 
@@ -91,18 +89,14 @@ const TESTS: &[Test] = tests![
 ];
 
 fn main() -> ExitCode {
-    let chosen = TESTS.iter().filter(|test| harness::is_chosen(test.name));
-    harness::run(chosen.clone().count(), || {
-        let scene = Scene::boot();
-        chosen.filter(|test| passes(test, &scene)).count()
-    })
-}
-
-fn passes(test: &Test, scene: &Scene) -> bool {
-    let succeeds = |part: &dyn Fn()| catch_unwind(AssertUnwindSafe(part)).is_ok();
-    let is_right = succeeds(&|| (test.run)(scene));
-    // Also after a failure, for the sake of the next test.
-    let is_clean = succeeds(&|| scene.clear());
-    harness::report(test.name, is_right && is_clean);
-    is_right && is_clean
+    let test = |test: &'static Test| -> (String, shared::Test<Scene>) {
+        let run = |scene: &Scene, _lane| {
+            println!("note: containers ran on {}", scene.docker);
+            (test.run)(scene);
+            scene.clear();
+            Ok(())
+        };
+        (test.name.to_owned(), Box::new(run))
+    };
+    shared::main(Scene::boot, 1, TESTS.iter().map(test).collect())
 }

@@ -15,7 +15,7 @@ pub(crate) fn a_network_of_the_swarm_comes_to_every_engine_and_goes(scene: &Scen
     }
     scene.sh(A, "overlay network rm blue");
     for place in [A, B] {
-        scene.await_success(place, "! docker network inspect blue");
+        scene.await_removal(place, "blue");
     }
 }
 
@@ -111,6 +111,6 @@ pub(crate) fn a_worker_makes_its_network_again_with_other_settings(scene: &Scene
         scene.await_success(A, &format!("{inspect} | grep '{expected}'"));
 
         scene.sh(B, "docker network rm app");
-        scene.await_success(A, "! docker network inspect app");
+        scene.await_removal(A, "app");
     }
 }

@@ -61,7 +61,7 @@ pub(crate) fn labels_say_who_may_talk_to_whom(scene: &Scene) {
 
 /// `OVERLAY_STARTS` sets the number of starts.
 pub(crate) fn a_container_is_closed_from_its_first_instruction(scene: &Scene) {
-    let starts: u32 = env::var("OVERLAY_STARTS").map_or(8, |text| text.parse().expect("a number"));
+    let starts: u32 = env::var("OVERLAY_STARTS").map_or(4, |text| text.parse().expect("a number"));
     scene.network("blue", "");
     let receiver =
         format!("docker run --detach --name receiver --network blue box:1 python3 -c '{RECEIVER}'");

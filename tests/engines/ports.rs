@@ -128,16 +128,15 @@ pub(crate) fn a_failed_route_for_replies_is_reported_and_retried(scene: &Scene) 
     let web = scene.run(A, "web", "--network red --cap-add NET_ADMIN");
     web.await_success("ip route | grep 'metric 8'");
     web.sh("ip link set eth0 down");
-    let doctor = "{ overlay doctor || true; }";
 
     scene.sh(A, "docker network connect blue web");
 
-    scene.await_success(A, &format!("{doctor} | grep 'reply routes.*web in red'"));
+    scene.await_success(A, "overlay doctor | grep 'reply routes.*web in red'");
     web.sh("ip link set eth0 up");
     scene.sh(A, "overlay audit");
     let source = web.address("red");
     web.sh(&format!(
         "ip route get 198.51.100.7 from {source} | grep eth0"
     ));
-    assert!(!scene.sh(A, doctor).contains("reply routes"));
+    assert!(!scene.doctor(A).contains("reply routes"));
 }

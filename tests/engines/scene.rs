@@ -1,18 +1,30 @@
 //! Two hosts with Docker and an agent, in one swarm, and their containers.
 
-use std::env;
+use std::{env, time::Duration};
 
+use anyhow::{Context as _, Result};
 use overlay_tests::{
     Binaries,
-    debian::{Hosts, docker},
+    debian::{
+        Booted, DOCKER_TREE, Hosts,
+        docker::{self, ImageStore},
+    },
     process,
 };
+use serde::{Deserialize, Serialize};
 
 /// The manager's host, and the other one.
 pub(crate) const A: usize = 0;
 pub(crate) const B: usize = 1;
 
 const NAMES: [&str; 2] = ["a", "b"];
+
+/// The tests of Docker's swarm have the other one.
+const STORE: ImageStore = ImageStore::Classic;
+
+/// How long a container may take to start its program and to be found: less than the periodic exchange of tables, which
+/// would make up for a lost announcement.
+const FOUND: Duration = Duration::from_secs(10);
 
 /// The program of every container.
 const ANSWER: &str = include_str!("answer.py");
@@ -22,34 +34,42 @@ const CLEAR: &str = "docker ps --all --quiet | xargs --no-run-if-empty docker rm
     docker network prune --force";
 
 /// Succeeds if no container has left anything: no interface, endpoint or entry of a map.
-const NOTHING_LEFT: &str = "! ip -brief link show type veth | grep -E '^o[cv][0-9a-f]{9}' && test -z \"$(overlay endpoint ls --quiet)\" && overlay doctor";
+const NOTHING_LEFT: &str =
+    "links=$(ip -brief link show type veth); endpoints=$(overlay endpoint ls --quiet)
+    if grep -E '^o[cv][0-9a-f]{9}' <<<$links; then false; fi
+    test -z \"$endpoints\"; overlay doctor";
 
 /// The hosts that all tests share.
+#[derive(Deserialize, Serialize)]
 pub(crate) struct Scene {
     hosts: Hosts,
+    /// The version of the engines.
+    pub(crate) docker: String,
 }
 
 impl Scene {
-    pub(crate) fn boot() -> Self {
-        let binaries = Binaries::find().expect("programs");
-        let image = env::var_os("OVERLAY_IMAGE").expect("OVERLAY_IMAGE");
-        let files = docker::files(image.into(), Some(binaries));
-        let hosts = Hosts::for_test(&NAMES, &files).expect("hosts");
-        hosts.start_agents().expect("a swarm");
-        let program = ["python3", "-c", ANSWER];
-        hosts.start_docker(&program).expect("engines");
-        Self { hosts }
+    pub(crate) fn boot() -> Result<(Self, Booted)> {
+        let image = env::var_os("OVERLAY_IMAGE").context("OVERLAY_IMAGE is not set")?;
+        let files = docker::files(image.into(), Some(Binaries::find()?));
+        let booted = Booted::for_test(DOCKER_TREE, &NAMES, &files)?;
+        booted.start_agents()?;
+        booted.start_docker(STORE, &["python3", "-S", "-c", ANSWER])?;
+        let scene = Self {
+            hosts: Hosts::clone(&booted),
+            docker: booted.describe_docker()?,
+        };
+        Ok((scene, booted))
     }
 
     /// Changes Docker's configuration, which it reads when it starts.
     pub(crate) fn configure_docker(&self, place: usize, live_restore: bool) {
-        let changed = self.hosts.configure_docker(place, live_restore);
+        let changed = self.hosts.configure_docker(place, STORE, live_restore);
         changed.expect("a configuration");
     }
 
     /// Sets the link between the hosts `up` or `down`.
     pub(crate) fn set_link(&self, state: &str) {
-        let switch = self.hosts.underlay().switch().expect("a switch");
+        let switch = self.hosts.switch().expect("a switch");
         let port = format!("to-{}", NAMES[B]);
         switch
             .exec("ip", &["link", "set", &port, state])
@@ -72,6 +92,26 @@ impl Scene {
         self.hosts
             .await_success(place, script)
             .expect("success in time");
+    }
+
+    /// Waits until an engine no longer lists a network.
+    pub(crate) fn await_removal(&self, place: usize, network: &str) {
+        let list = "docker network ls --format '<{{.Name}}>'";
+        let is_gone = self
+            .hosts
+            .await_absence(place, list, &format!("<{network}>"));
+        is_gone.expect("its removal");
+    }
+
+    pub(crate) fn doctor(&self, place: usize) -> String {
+        self.hosts.doctor(place).expect("a report")
+    }
+
+    /// Waits until `doctor` no longer reports this.
+    pub(crate) fn await_no_finding(&self, place: usize, text: &str) {
+        self.hosts
+            .await_no_finding(place, text)
+            .expect("no such finding");
     }
 
     /// What a command says that must fail.
@@ -102,9 +142,10 @@ impl Scene {
 
     /// Removes what a test has made, and fails if anything else is left of it.
     pub(crate) fn clear(&self) {
-        for place in [A, B] {
-            self.sh(place, CLEAR);
-        }
+        let cleared = self
+            .hosts
+            .on_each(|place| self.hosts.sh(place, CLEAR).map(drop));
+        cleared.expect("no containers");
         self.sh(A, "overlay network prune --force");
         for place in [A, B] {
             self.await_success(place, NOTHING_LEFT);
@@ -152,9 +193,14 @@ impl Container<'_> {
 
     /// Waits until the other container answers under this name or address.
     pub(crate) fn finds(&self, name: &str, other: &Self) {
-        self.await_success(&format!(
+        let ask = format!(
             "ping -c1 -W2 {name}; curl --silent --max-time 5 http://{name} | grep {}",
             other.id
-        ));
+        );
+        let found = self
+            .scene
+            .hosts
+            .await_success_within(FOUND, self.place, &self.exec(&ask));
+        found.expect("an answer in time");
     }
 }

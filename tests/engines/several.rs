@@ -32,7 +32,12 @@ pub(crate) fn a_running_container_joins_and_leaves(scene: &Scene) {
     web.reaches(&shop);
     scene.sh(A, "docker network disconnect red web");
     assert_eq!(web.sh("ls /sys/class/net"), "eth0\nlo");
-    shop.await_success("! ping -c1 -W1 web");
+    for name in ["web", "www"] {
+        // The exit status for a name that is not found.
+        shop.await_success(&format!(
+            "getent hosts {name} || status=$?; test \"$status\" = 2"
+        ));
+    }
     scene.sh(A, "docker network connect red web");
     shop.reaches(&web);
 }

@@ -87,9 +87,19 @@ fn is_up(host: &Host, interface: &str) -> bool {
     flags.expect("an interface").contains(",UP")
 }
 
+/// Each step ends with the state that it began with.
 #[test]
-fn a_deleted_entry_of_any_map_comes_back() {
+fn an_audit_repairs_maps_and_links() {
     let pair = pair(|config| config);
+    a_deleted_entry_of_any_map_comes_back(&pair);
+    a_changed_entry_of_any_map_is_put_right(&pair);
+    a_foreign_entry_of_any_map_goes(&pair);
+    a_block_that_catches_every_address_of_every_network_goes(&pair);
+    a_detached_link_is_attached_again(&pair);
+    a_link_whose_pin_was_removed_is_attached_and_pinned_again(&pair);
+}
+
+fn a_deleted_entry_of_any_map_comes_back(pair: &Pair) {
     let pinned = Pinned::of(&pair.a);
     for map in TABLES {
         let before = pinned.entries(map).expect("entries");
@@ -105,9 +115,7 @@ fn a_deleted_entry_of_any_map_comes_back() {
     pair.check_reach().expect("it reaches");
 }
 
-#[test]
-fn a_changed_entry_of_any_map_is_put_right() {
-    let pair = pair(|config| config);
+fn a_changed_entry_of_any_map_is_put_right(pair: &Pair) {
     let pinned = Pinned::of(&pair.a);
     for map in TABLES {
         let before = pinned.entries(map).expect("entries");
@@ -123,9 +131,7 @@ fn a_changed_entry_of_any_map_is_put_right() {
     pair.check_reach().expect("it reaches");
 }
 
-#[test]
-fn a_foreign_entry_of_any_map_goes() {
-    let pair = pair(|config| config);
+fn a_foreign_entry_of_any_map_goes(pair: &Pair) {
     let pinned = Pinned::of(&pair.a);
     for (map, byte) in FREE_BYTE {
         let before = pinned.entries(map).expect("entries");
@@ -141,9 +147,7 @@ fn a_foreign_entry_of_any_map_goes() {
     pair.check_reach().expect("it reaches");
 }
 
-#[test]
-fn a_block_that_catches_every_address_of_every_network_goes() {
-    let pair = pair(|config| config);
+fn a_block_that_catches_every_address_of_every_network_goes(pair: &Pair) {
     let pinned = Pinned::of(&pair.a);
     let before = pinned.entries("BLOCK").expect("entries");
     let value = before[0].value.clone();
@@ -156,9 +160,7 @@ fn a_block_that_catches_every_address_of_every_network_goes() {
     assert_eq!(pinned.entries("BLOCK").expect("entries"), before);
 }
 
-#[test]
-fn a_detached_link_is_attached_again() {
-    let pair = pair(|config| config);
+fn a_detached_link_is_attached_again(pair: &Pair) {
     let pinned = Pinned::of(&pair.a);
     let before = Traces::of(&pair.a).expect("traces");
     for program in PROGRAMS {
@@ -174,9 +176,7 @@ fn a_detached_link_is_attached_again() {
     pair.check_reach().expect("it reaches");
 }
 
-#[test]
-fn a_link_whose_pin_was_removed_is_attached_and_pinned_again() {
-    let pair = pair(|config| config);
+fn a_link_whose_pin_was_removed_is_attached_and_pinned_again(pair: &Pair) {
     let pinned = Pinned::of(&pair.a);
     let before = Traces::of(&pair.a).expect("traces");
     for program in PROGRAMS {

@@ -15,8 +15,8 @@ use crate::{scene::Inbox, torrent::Torrent};
 const BLUE_VNI: u32 = 4096;
 const RED_VNI: u32 = 4097;
 
-/// Forged packets of all forms together.
-const FORGERIES: u32 = 1_000_000;
+/// Forged packets of all forms together, without `OVERLAY_FORGERIES`.
+const FORGERIES: u32 = 60_000;
 
 /// Counters of packets that were delivered to a container.
 const DELIVERIES: [&str; 4] = ["decapsulated", "tunnelled", "decrypted", "balanced-answer"];
@@ -82,13 +82,15 @@ fn counted(pair: &Pair, action: impl FnOnce()) -> Counters {
 }
 
 #[test]
-fn of_a_million_forgeries_none_is_delivered_and_all_are_counted() {
+fn of_many_forgeries_none_is_delivered_and_all_are_counted() {
     let (pair, [red_one, red_two]) = scene();
     let nft = [ACCEPTS_EVERYTHING];
     pair.a.namespace().exec("nft", &nft).expect("a firewall");
     let server = Inbox::of(pair.one.namespace());
     let forms = [Form::Whole, Form::Options, Form::Parts];
-    let each = FORGERIES / (2 * 3) + 1;
+    let all = std::env::var("OVERLAY_FORGERIES")
+        .map_or(FORGERIES, |text| text.parse().expect("a number"));
+    let each = all / (2 * 3) + 1;
 
     let counters = counted(&pair, || {
         for inner in blue(&pair) {

@@ -98,8 +98,14 @@ fn config(underlay: &Underlay) -> StaticConfig {
 }
 
 #[test]
-fn networks_with_the_same_addresses_work_side_by_side() {
+fn networks_with_the_same_addresses_are_isolated() {
     let twins = TwinNetworks::new();
+    networks_with_the_same_addresses_work_side_by_side(&twins);
+    a_datagram_reaches_its_own_network_only(&twins);
+    an_address_that_only_another_network_has_does_not_answer(&twins);
+}
+
+fn networks_with_the_same_addresses_work_side_by_side(twins: &TwinNetworks) {
     let [blue, green] = &twins.containers[..] else {
         panic!("two networks")
     };
@@ -116,9 +122,7 @@ fn networks_with_the_same_addresses_work_side_by_side() {
     }
 }
 
-#[test]
-fn a_datagram_reaches_its_own_network_only() {
-    let twins = TwinNetworks::new();
+fn a_datagram_reaches_its_own_network_only(twins: &TwinNetworks) {
     for place in 0..twins.containers[0][1].addresses.len() {
         let address = twins.containers[0][1].addresses[place];
         let servers: Vec<UdpSocket> = twins
@@ -172,9 +176,7 @@ fn receive_all(socket: &UdpSocket) -> Result<Vec<Vec<u8>>> {
     }
 }
 
-#[test]
-fn an_address_that_only_another_network_has_does_not_answer() {
-    let twins = TwinNetworks::new();
+fn an_address_that_only_another_network_has_does_not_answer(twins: &TwinNetworks) {
     let [[blue, _], [_, green_far]] = &twins.containers[..] else {
         panic!("two networks")
     };

@@ -56,14 +56,22 @@ fn fail(ping: Ping<'_>) -> Result<()> {
     Ok(())
 }
 
+/// The last step leaves neighbour entries, after which the container asks no questions.
 #[test]
-fn another_ethernet_address_is_dropped() {
+fn spoofed_packets_are_dropped_and_counted() {
     let (pair, near) = scene();
+    a_forged_source_is_dropped_and_the_true_one_is_not(&pair, &near);
+    another_ip_address_of_the_interface_is_dropped(&pair, &near);
+    questions_from_another_ethernet_address_are_not_answered(&pair, &near);
+    another_ethernet_address_is_dropped(&pair, &near);
+}
+
+fn another_ethernet_address_is_dropped(pair: &Pair, near: &Guest) {
     let true_mac = &pair.one.eth0.link.mac;
     for false_mac in ["02:42:0a:01:00:63", &near.eth0.link.mac] {
-        let counted = without_delivery(&pair, [&near, &pair.two], || {
-            change_mac(&pair, &near, false_mac)?;
-            for target in [&near, &pair.two].into_iter().flat_map(addresses) {
+        let counted = without_delivery(pair, [near, &pair.two], || {
+            change_mac(pair, near, false_mac)?;
+            for target in [near, &pair.two].into_iter().flat_map(addresses) {
                 fail(Ping::new(pair.one.namespace(), target))?;
             }
             Ok(())
@@ -73,8 +81,8 @@ fn another_ethernet_address_is_dropped() {
         assert_eq!(counted.drop("spoofed-address"), 0, "{counted:?}");
     }
 
-    change_mac(&pair, &near, true_mac).expect("itself again");
-    ping_both_families(&pair.one, &near).expect("a greeting");
+    change_mac(pair, near, true_mac).expect("itself again");
+    ping_both_families(&pair.one, near).expect("a greeting");
 }
 
 /// Changes the Ethernet address of container `one`, and adds neighbour entries, which the kernel has dropped.
@@ -89,11 +97,8 @@ fn change_mac(pair: &Pair, near: &Guest, mac: &str) -> Result<()> {
     pair.one.namespace().ip(&lines).map(drop)
 }
 
-#[test]
-fn questions_from_another_ethernet_address_are_not_answered() {
-    let (pair, near) = scene();
-
-    let counted = without_delivery(&pair, [&near, &pair.two], || {
+fn questions_from_another_ethernet_address_are_not_answered(pair: &Pair, near: &Guest) {
+    let counted = without_delivery(pair, [near, &pair.two], || {
         pair.one
             .namespace()
             .ip(&["link set eth0 address 02:42:0a:01:00:63"])?;
@@ -104,12 +109,10 @@ fn questions_from_another_ethernet_address_are_not_answered() {
     assert_eq!(counted.walk("arp-answered"), 0, "{counted:?}");
 }
 
-#[test]
-fn another_ip_address_of_the_interface_is_dropped() {
-    let (pair, near) = scene();
-    let targets = [&near, &pair.two].map(addresses);
+fn another_ip_address_of_the_interface_is_dropped(pair: &Pair, near: &Guest) {
+    let targets = [near, &pair.two].map(addresses);
     for (place, (name, length)) in SPOOFED.iter().enumerate() {
-        let counted = without_delivery(&pair, [&near, &pair.two], || {
+        let counted = without_delivery(pair, [near, &pair.two], || {
             let line = format!("address add {name}/{length} dev eth0 nodad");
             pair.one.namespace().ip(&[line])?;
             for addresses in targets {
@@ -131,12 +134,10 @@ fn another_ip_address_of_the_interface_is_dropped() {
     ping_both_families(&pair.one, &pair.two).expect("its own addresses still work");
 }
 
-#[test]
-fn a_forged_source_is_dropped_and_the_true_one_is_not() {
-    let (pair, near) = scene();
+fn a_forged_source_is_dropped_and_the_true_one_is_not(pair: &Pair, near: &Guest) {
     for (place, (nobody, _)) in SPOOFED.iter().enumerate() {
         let itself = addresses(&pair.one)[place];
-        let another = addresses(&near)[place];
+        let another = addresses(near)[place];
         let receiver = SocketAddr::new(addresses(&pair.two)[place], PORT);
         let server = pair
             .two
@@ -154,7 +155,7 @@ fn a_forged_source_is_dropped_and_the_true_one_is_not() {
             forgery.send(pair.one.namespace())
         };
 
-        let counted = without_delivery(&pair, [&near, &pair.two], || {
+        let counted = without_delivery(pair, [near, &pair.two], || {
             send(nobody.parse()?, b"nobody")?;
             send(another, b"another")
         });

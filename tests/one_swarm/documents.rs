@@ -78,7 +78,7 @@ fn the_stacks_run_in_dockers_swarm() {
     await_port(&scene, B);
 
     scene.sh(A, "docker stack rm shop");
-    scene.await_success(A, "! docker network ls | grep shop_");
+    scene.await_absence(A, "docker network ls", "shop_");
     let policies = Document::example(&scene, "policies.yaml");
     scene.sh(
         A,

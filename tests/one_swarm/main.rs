@@ -14,7 +14,10 @@ use std::{
 
 use overlay_tests::{
     Binaries, Namespace,
-    debian::{Hosts, docker},
+    debian::{
+        Booted, DOCKER_TREE,
+        docker::{self, ImageStore},
+    },
     traffic::Target,
 };
 
@@ -35,9 +38,6 @@ const CLIENTS: u32 = 4;
 const INTERVAL: Duration = Duration::from_millis(20);
 
 const AGREED: Duration = Duration::from_mins(2);
-
-/// All that the manual asks for on a host.
-const INSTALL: &str = "apt-get install --yes /share/overlay.deb && overlay-agent enable-plugin";
 
 const DEPLOY: &str = "docker stack deploy --detach --resolve-image never --compose-file - app <<END
 services:
@@ -65,15 +65,15 @@ fn named(variable: &str) -> PathBuf {
     env::var_os(variable).expect(variable).into()
 }
 
-struct Scene(Hosts);
+struct Scene(Booted);
 
 impl Scene {
     /// Hosts with Docker, and the package at `/share/overlay.deb`.
     fn boot(names: &[&str]) -> Self {
         let mut files = docker::files(named("OVERLAY_IMAGE"), None);
         files.push((named("OVERLAY_PACKAGE"), "overlay.deb"));
-        let hosts = Hosts::for_test(names, &files).expect("hosts");
-        let engines = hosts.start_docker(&["python3", "-c", ANSWER]);
+        let hosts = Booted::for_test(DOCKER_TREE, names, &files).expect("hosts");
+        let engines = hosts.start_docker(ImageStore::Classic, &["python3", "-S", "-c", ANSWER]);
         engines.expect("engines");
         let scene = Self(hosts);
         let address = format!("address add {CLIENT}/24 dev switch");
@@ -91,13 +91,19 @@ impl Scene {
         done.expect("success in time");
     }
 
-    fn client(&self) -> &Namespace {
-        self.0.underlay().switch().expect("a switch")
+    fn await_absence(&self, place: usize, script: &str, text: &str) {
+        self.0
+            .await_absence(place, script, text)
+            .expect("its absence in time");
+    }
+
+    fn client(&self) -> Namespace {
+        self.0.switch().expect("a switch")
     }
 
     fn port(&self, place: usize, port: u16) -> Target {
         let address: IpAddr = self.0.address(place).parse().expect("an address");
-        Target::http(self.client(), (address, port).into())
+        Target::http(&self.client(), (address, port).into())
     }
 
     fn join_docker(&self, place: usize, manager: usize) {
@@ -115,7 +121,8 @@ impl Scene {
             manager,
             &format!("{listed} >&2; test \"$({listed} | xargs)\" = '{nodes}'"),
         );
-        self.await_success(manager, "! overlay doctor | grep \"Docker's swarm\" >&2");
+        let agreed = self.0.await_no_finding(manager, "Docker's swarm");
+        agreed.expect("no difference");
     }
 }
 
@@ -123,9 +130,8 @@ impl Scene {
 #[ignore = "`cargo xtask test engines` makes the package"]
 fn dockers_and_apts_commands_are_enough_and_no_request_fails() {
     let scene = Scene::boot(&NAMES);
-    for place in [A, B, C, D] {
-        scene.sh(place, INSTALL);
-    }
+    let install = |place| scene.0.sh(place, docker::INSTALL_PACKAGE).map(drop);
+    scene.0.on_each(install).expect("the package");
     let address = scene.0.address(A);
     scene.sh(A, &format!("docker swarm init --advertise-addr {address}"));
     scene.join_docker(B, A);
@@ -168,7 +174,11 @@ fn dockers_and_apts_commands_are_enough_and_no_request_fails() {
     scene.await_success(B, "docker node rm c");
     scene.await_nodes(B, "a:Active: b:Active:Leader d:Active:");
     scene.await_success(C, "overlay status | grep 'not part of a swarm'");
-    scene.sh(C, &format!("! {reaches_web}"));
+    // curl could not connect, or got no answer in time.
+    scene.sh(
+        C,
+        &format!("{reaches_web} || status=$?; [[ $status == 7 || $status == 28 ]]"),
+    );
 
     phases.push((Instant::now(), "the package is installed again"));
     for place in [A, B, D] {
@@ -196,11 +206,9 @@ fn dockers_and_apts_commands_are_enough_and_no_request_fails() {
     assert_eq!(failures.collect::<Vec<_>>(), [""; 0]);
     assert!(record.attempts().len() > 1000);
 
-    scene.await_success(B, "! docker network ls | grep overlay-ebpf-join");
-    scene.sh(
-        B,
-        "! docker network inspect $(docker network ls --quiet) | grep SWMTKN",
-    );
+    scene.await_absence(B, "docker network ls", "overlay-ebpf-join");
+    let networks = scene.sh(B, "docker network inspect $(docker network ls --quiet)");
+    assert!(!networks.contains("SWMTKN"), "{networks}");
     a_network_that_is_made_again_works_at_once(&scene);
 
     scene.join_docker(C, B);
@@ -275,7 +283,7 @@ fn labels_have_their_effect(scene: &Scene) {
 
 fn a_network_that_is_made_again_works_at_once(scene: &Scene) {
     scene.await_success(B, "docker network rm app_back");
-    scene.await_success(B, "! docker network inspect app_back");
+    scene.await_absence(B, "docker network ls", "app_back");
     scene.sh(
         B,
         "docker network create --driver overlay-ebpf:latest --subnet 10.0.1.0/25 app_back

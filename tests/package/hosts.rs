@@ -4,7 +4,7 @@ use std::{fs, time::Duration};
 
 use overlay_tests::{
     Namespace,
-    debian::Hosts,
+    debian::{Booted, TREE},
     interrupt,
     traffic::{Iperf, Target, ping},
 };
@@ -77,7 +77,7 @@ http { access_log off; server { listen 80; return 200 task; } }";
 
 /// Hosts that can install the package.
 struct Installations {
-    hosts: Hosts,
+    hosts: Booted,
 }
 
 impl Installations {
@@ -90,7 +90,7 @@ impl Installations {
             ("OVERLAY_FORMER_RPM", "former.rpm"),
         ];
         let packages = packages.map(|(variable, name)| (file(variable), name));
-        let hosts = Hosts::for_test(&NAMES, &packages).expect("hosts");
+        let hosts = Booted::for_test(TREE, &NAMES, &packages).expect("hosts");
         let share = hosts.session().directory().join("share");
         fs::write(share.join("nginx.conf"), NGINX).expect("a configuration");
         Self { hosts }

@@ -121,8 +121,9 @@ impl Pair {
         let [a, b, ..] = underlay.machines() else {
             bail!("a pair takes two machines");
         };
-        let a = Host::start(&session, "host", a, config, &binaries)?;
-        let b = Host::start(&session, "host", b, config, &binaries)?;
+        let mut a = Host::prepare(&session, "host", a, config, &binaries)?;
+        let mut b = Host::prepare(&session, "host", b, config, &binaries)?;
+        Host::start_agents([&mut a, &mut b])?;
         let one = Guest::new(&session, &a, "one")?;
         let two = Guest::new(&session, &b, "two")?;
         Ok(Self {

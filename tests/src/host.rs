@@ -118,6 +118,10 @@ impl Host {
 
     /// Starts the agent and waits until it answers.
     pub fn start_agent(&mut self) -> Result<()> {
+        Self::start_agents([self])
+    }
+
+    fn spawn_agent(&self) -> Result<Daemon> {
         if self.agent.is_some() {
             bail!("the agent on host {} is already running", self.name());
         }
@@ -125,14 +129,17 @@ impl Host {
         command.arg("--config").arg(self.config_file());
         command.arg("--data-dir").arg(self.data_dir());
         command.arg("--run-dir").arg(self.run_dir());
-        let mut agent = Daemon::start(
+        Daemon::start(
             &format!("agent of host {}", self.name()),
             &mut command,
             &self.log_file(),
-        )?;
+        )
+    }
+
+    fn await_agent(&mut self, mut agent: Daemon) -> Result<()> {
         let api = self.api();
         let mut ended = None;
-        let answered = interrupt::wait_until(self.ready_within, || {
+        let answered = interrupt::poll_until(self.ready_within, || {
             ended = agent.ended().transpose();
             ended.is_some() || api.get("/status").is_ok()
         })?;
@@ -154,6 +161,17 @@ impl Host {
         }
         self.agent = Some(agent);
         Ok(())
+    }
+
+    /// Starts the agents of several hosts at the same time.
+    pub fn start_agents<'h>(hosts: impl IntoIterator<Item = &'h mut Self>) -> Result<()> {
+        let mut hosts: Vec<_> = hosts.into_iter().collect();
+        let agents = hosts.iter().map(|host| host.spawn_agent());
+        let agents = agents.collect::<Result<Vec<_>>>()?;
+        hosts
+            .iter_mut()
+            .zip(agents)
+            .try_for_each(|(host, agent)| host.await_agent(agent))
     }
 
     /// Stops the agent by SIGTERM and returns when it has gone; what it made in the kernel stays.

@@ -5,16 +5,27 @@
 
 use std::{
     error::Error,
-    fmt,
-    sync::atomic::{AtomicBool, Ordering},
+    fmt, io,
+    sync::{
+        Arc, LazyLock, OnceLock,
+        atomic::{AtomicBool, Ordering},
+    },
     thread,
     time::{Duration, Instant},
 };
 
-static RAISED: AtomicBool = AtomicBool::new(false);
+use signal_hook::{
+    consts::{SIGINT, SIGTERM},
+    flag,
+};
+
+static RAISED: LazyLock<Arc<AtomicBool>> = LazyLock::new(Arc::default);
 
 /// How often waiting code checks for an interruption.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
+
+/// The longest pause between two attempts of [`wait_until`].
+const LONGEST_PAUSE: Duration = Duration::from_millis(500);
 
 #[derive(Debug)]
 pub struct Interrupted;
@@ -30,6 +41,19 @@ impl Error for Interrupted {}
 /// Interrupts everything that waits in the testbed, which then returns [`Interrupted`]. Safe to call from any thread.
 pub fn raise() {
     RAISED.store(true, Ordering::SeqCst);
+}
+
+/// Makes the first SIGTERM or SIGINT an interruption, so that a test that is stopped at its time limit prints its logs
+/// and removes its hosts. The second one ends the process.
+pub(crate) fn on_signals() -> Result<(), &'static io::Error> {
+    static REGISTERED: OnceLock<io::Result<()>> = OnceLock::new();
+    let register = |signal| {
+        flag::register_conditional_default(signal, Arc::clone(&RAISED))?;
+        flag::register(signal, Arc::clone(&RAISED)).map(drop)
+    };
+    let registered =
+        REGISTERED.get_or_init(|| [SIGTERM, SIGINT].into_iter().try_for_each(register));
+    registered.as_ref().copied()
 }
 
 /// Whether [`raise`] was called.
@@ -59,18 +83,37 @@ pub fn pause(duration: Duration) -> Result<(), Interrupted> {
     }
 }
 
-/// Calls `ready` until it returns true: at once, then with growing pauses. Returns false after `limit`.
-pub fn wait_until(limit: Duration, mut ready: impl FnMut() -> bool) -> Result<bool, Interrupted> {
-    let end = Instant::now() + limit;
-    let mut step = Duration::from_millis(1);
+/// Calls `ready` until it returns true, or returns false after `limit`. The longer it waits and the longer an attempt
+/// takes, the longer it pauses: attempts that start commands would take the processors from what they wait for.
+pub fn wait_until(limit: Duration, ready: impl FnMut() -> bool) -> Result<bool, Interrupted> {
+    repeat(limit, LONGEST_PAUSE, ready)
+}
+
+/// As [`wait_until`] with short pauses, for measurements of how long something takes.
+pub fn poll_until(limit: Duration, ready: impl FnMut() -> bool) -> Result<bool, Interrupted> {
+    repeat(limit, POLL_INTERVAL, ready)
+}
+
+fn repeat(
+    limit: Duration,
+    longest_pause: Duration,
+    mut ready: impl FnMut() -> bool,
+) -> Result<bool, Interrupted> {
+    let started = Instant::now();
     loop {
+        let attempt = Instant::now();
         if ready() {
             return Ok(true);
         }
-        if Instant::now() >= end {
+        let waited = started.elapsed();
+        let Some(left) = limit.checked_sub(waited) else {
             return Ok(false);
-        }
-        pause(step)?;
-        step = (step * 2).min(POLL_INTERVAL);
+        };
+        let longest = (attempt.elapsed() * 10).clamp(POLL_INTERVAL, longest_pause);
+        pause(
+            (waited / 4)
+                .clamp(Duration::from_millis(1), longest)
+                .min(left),
+        )?;
     }
 }

@@ -16,7 +16,6 @@ pub mod container;
 pub mod counters;
 pub mod debian;
 pub mod esp;
-pub mod harness;
 pub mod host;
 pub mod interrupt;
 pub mod kernel_vxlan;

@@ -35,6 +35,7 @@ pub struct Namespace {
 struct Guard {
     name: String,
     path: PathBuf,
+    is_owner: bool,
 }
 
 impl Namespace {
@@ -76,6 +77,15 @@ impl Namespace {
         )
         .with_context(|| format!("binding {} to {}", other.display(), guard.path.display()))?;
         Ok(Self::new(guard))
+    }
+
+    /// The namespace `/run/netns/<name>`, which another guard or process removes.
+    pub(crate) fn borrowed(name: &str) -> Self {
+        Self::new(Guard {
+            name: name.to_owned(),
+            path: Path::new(DIRECTORY).join(name),
+            is_owner: false,
+        })
     }
 
     /// Its name under /run/netns.
@@ -164,13 +174,16 @@ impl Guard {
         Ok(Self {
             name: name.to_owned(),
             path,
+            is_owner: true,
         })
     }
 }
 
 impl Drop for Guard {
     fn drop(&mut self) {
-        if let Err(error) = remove(&self.name) {
+        if self.is_owner
+            && let Err(error) = remove(&self.name)
+        {
             report_failure(&format!("removing namespace {}", self.name), &error);
         }
     }

@@ -107,7 +107,7 @@ fn finish(command: &mut Command, input: Option<&str>) -> Result<Finished> {
 fn wait(child: &mut Child) -> Result<ExitStatus> {
     let mut status = None;
     let mut failure = None;
-    let ended = interrupt::wait_until(FOREVER, || match child.try_wait() {
+    let ended = interrupt::poll_until(FOREVER, || match child.try_wait() {
         Ok(found) => {
             status = found;
             found.is_some()

@@ -87,6 +87,7 @@ impl Session {
 
     /// Opens a session with a name that no other test has.
     pub fn for_test() -> Result<Self> {
+        crate::interrupt::on_signals().context("handling signals")?;
         Self::open(&format!(
             "t{}x{}",
             process::id(),
@@ -172,6 +173,15 @@ pub fn remove(name: &str) -> Result<bool> {
     remove_lock_file(name)?;
     drop(lock);
     Ok(true)
+}
+
+/// Removes what killed processes have left.
+pub fn sweep() -> Result<()> {
+    if !Path::new(ROOT).exists() {
+        return Ok(());
+    }
+    let _opening = lock_root()?;
+    remove_dead()
 }
 
 fn namespace_prefix(session: &str) -> String {

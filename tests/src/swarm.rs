@@ -67,10 +67,10 @@ impl Swarm {
             session,
         };
         for machine in swarm.underlay.machines() {
-            let mut host = Host::of_swarm(&swarm.session, "host", machine, binaries, lines)?;
-            host.start_agent()?;
+            let host = Host::of_swarm(&swarm.session, "host", machine, binaries, lines)?;
             swarm.hosts.push(host);
         }
+        Host::start_agents(&mut swarm.hosts)?;
         Ok(swarm)
     }
 
@@ -280,7 +280,7 @@ impl Index<usize> for Swarm {
 /// Waits until `from` gets a reply from `to`; returns the time until then.
 pub fn await_reply(from: &Container, to: IpAddr, limit: Duration) -> Result<Duration> {
     let begun = std::time::Instant::now();
-    let replied = interrupt::wait_until(limit, || {
+    let replied = interrupt::poll_until(limit, || {
         ping(from.namespace(), to, 1).is_ok_and(crate::traffic::PingCount::is_complete)
     })?;
     ensure!(

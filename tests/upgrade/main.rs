@@ -254,6 +254,24 @@ fn rules_and_a_node_that_cannot_enforce_them_exclude_each_other() {
     swarm.join(1, Role::Worker).expect("it joins");
     let rules = ["--opt", "allow-from=none"];
 
+    let help = swarm[1].overlay(&["service", "create", "--help"]);
+    if help.expect("help").contains("--allow-from") {
+        swarm.network("closed", &rules).expect("a network");
+        swarm.join(2, Role::Worker).expect("it joins");
+        let (one, _) = swarm.guest(0, "closed", "one").expect("a container");
+        let (_two, eth0) = swarm.guest(1, "closed", "two").expect("a container");
+        let address = eth0.need_v4().expect("an address").into();
+        let allow = |list| swarm[1].overlay(&["endpoint", "update", "--allow-from", list, "two"]);
+        allow("one").expect("a rule");
+        await_reply(&one, address, AGREED).expect("a reply");
+        allow("none").expect("a rule");
+        assert_eq!(
+            ping(one.namespace(), address, 1).expect("a ping").received,
+            0
+        );
+        return;
+    }
+
     let refused = swarm.network("closed", &rules).expect_err("a refusal");
     assert!(
         format!("{refused:#}").contains("cannot enforce policies: w"),

@@ -1,4 +1,4 @@
-//! 0.1.0 connects sockets directly to tasks. After the upgrade, the client's kernel may give the same source port to a
+//! 0.1.0 connects sockets directly to tasks, and later releases do with `socket_lb`. After the upgrade, the client's kernel may give the same source port to a
 //! connection to the virtual IP, which then reaches the task from another port.
 
 use std::{io, net::SocketAddr, time::Duration};
@@ -15,11 +15,13 @@ use crate::{
 
 #[test]
 #[ignore = "`cargo xtask test upgrade` has the programs of the earlier release"]
-fn only_a_connection_with_a_changed_source_port_ends_at_the_downgrade() {
+fn a_connection_with_a_changed_source_port_ends_only_at_a_downgrade_to_0_1_0() {
     let former = Binaries::former().expect("the earlier release");
     let session = Session::for_test().expect("a session");
-    let mut swarm = Swarm::in_session(session, Wiring::default(), &["a"], 1, &former)
+    let by_sockets = "services: {socket_lb: true}\n";
+    let mut swarm = Swarm::configured(session, Wiring::default(), &["a"], 1, &former, by_sockets)
         .expect("a swarm of the earlier release");
+    let changes_ports = swarm[0].status().expect("a status")["version"] != "0.1.0";
     swarm.network(NETWORK, &[]).expect("a network");
     let service = Service::create(&swarm, "web", &["--network", NETWORK]).expect("a service");
     let (client, _) = swarm.guest(0, NETWORK, "client").expect("a client");
@@ -38,6 +40,7 @@ fn only_a_connection_with_a_changed_source_port_ends_at_the_downgrade() {
     assert!(is_served.expect("no interruption"));
     let old = connect(20_000).expect("a connection");
 
+    swarm[0].write_swarm_config("").expect("the defaults");
     swarm
         .host_mut(0)
         .restart_with(&Binaries::find().expect("this release"))
@@ -47,8 +50,11 @@ fn only_a_connection_with_a_changed_source_port_ends_at_the_downgrade() {
     old.exchange().expect("the old one after the upgrade");
 
     swarm.host_mut(0).restart_with(&former).expect("it starts");
-    let error = same_port.exchange().expect_err("0.1.0 changes no port");
-    assert_eq!(error.kind(), io::ErrorKind::WouldBlock);
+    let exchanged = same_port.exchange().map_err(|error| error.kind());
+    assert_eq!(
+        exchanged.err(),
+        (!changes_ports).then_some(io::ErrorKind::WouldBlock)
+    );
     old.exchange().expect("the old one after the downgrade");
     other_port.exchange().expect("the one from another port");
 }

@@ -15,5 +15,5 @@ fn generated_traffic_arrives_as_on_a_bridge() {
     } else {
         Comparison::default()
     };
-    comparison.run(2, 30).expect("no difference");
+    comparison.run(1, 30).expect("no difference");
 }

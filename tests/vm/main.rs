@@ -100,6 +100,7 @@ fn names_resolve_behind_a_containers_firewall(pair: &Pair) {
 /// One after the other on the same two hosts, as an emulated machine takes long for an agent's first start.
 #[test]
 fn two_hosts_work_from_the_first_start_to_the_uninstallation() {
+    what_the_kernel_lacks_is_refused_where_it_was_asked_for();
     let mut pair = Pair::start().expect("a pair");
     programs_are_attached_as_the_kernel_supports(&pair);
     the_doctor_names_what_the_kernel_lacks(&pair);
@@ -203,7 +204,6 @@ fn the_doctor_names_what_the_kernel_lacks(pair: &Pair) {
     assert_eq!(missing, Some(expected), "{status}");
 }
 
-#[test]
 fn what_the_kernel_lacks_is_refused_where_it_was_asked_for() {
     if has_tcx() {
         // All other tests attach their programs this way.

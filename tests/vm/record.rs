@@ -47,7 +47,7 @@ pub(crate) struct Kernel {
 /// Writes the record, if requested.
 pub(crate) fn keep(record: &Kernel) {
     if let Some(directory) = env::var_os(VARIABLE) {
-        let path = Path::new(&directory).join("kernel.json");
+        let path = Path::new(&directory).join(&record.release);
         let text = serde_json::to_string(record).expect("JSON");
         fs::write(&path, text).unwrap_or_else(|error| panic!("{}: {error}", path.display()));
     }

@@ -1,6 +1,6 @@
 //! `cargo xtask check`: all static checks.
 
-use std::process::Command;
+use std::{process::Command, time::Instant};
 
 use anyhow::{Result, ensure};
 
@@ -11,35 +11,50 @@ use crate::{
 
 #[derive(clap::Args)]
 pub(crate) struct Options {
+    /// Also build the eBPF object and compare it with the committed one. This needs its compiler and its linker
+    #[arg(long)]
+    all: bool,
+
     #[command(flatten)]
     tooling: ToolOptions,
 }
 
-/// Programs for this machine, without those of overlay-ebpf.
-const PROGRAMS: [&str; 4] = ["overlay", "overlay-agent", "overlay-crowd", "xtask"];
+const PROGRAMS: [&str; 5] = [
+    "overlay",
+    "overlay-agent",
+    "overlay-crowd",
+    "overlay-ebpf",
+    "xtask",
+];
+
+type Check<'c> = (&'static str, &'c dyn Fn() -> Result<()>);
 
 pub(crate) fn run(options: &Options) -> Result<()> {
-    let of_host = || {
-        [
-            ("format", format()),
-            ("lints", lints()),
-            ("documentation", documentation()),
-            ("links", links::check(workspace::root())),
-            ("dependencies", dependencies()),
-        ]
-    };
-    let of_ebpf = || {
-        [
-            ("eBPF object", build::check_ebpf(&options.tooling)),
-            ("eBPF lints", build::lint_ebpf(&options.tooling)),
-        ]
-    };
-    let (of_host, of_ebpf) = process::join(of_host, of_ebpf);
+    // The quickest first.
+    let usual: [Check<'_>; 6] = [
+        ("eBPF object", &build::check_ebpf),
+        ("links", &|| links::check(workspace::root())),
+        ("format", &format),
+        ("dependencies", &dependencies),
+        ("lints", &lints),
+        ("documentation", &documentation),
+    ];
+    let with_tools: [Check<'_>; 2] = [
+        ("eBPF build", &|| build::compare_ebpf(&options.tooling)),
+        ("eBPF lints", &|| build::lint_ebpf(&options.tooling)),
+    ];
     let mut failed = Vec::new();
-    for (name, outcome) in of_host.into_iter().chain(of_ebpf) {
-        if let Err(error) = outcome {
-            eprintln!("error: {name}: {error:#}");
-            failed.push(name);
+    for (name, check) in usual
+        .into_iter()
+        .chain(with_tools.into_iter().filter(|_| options.all))
+    {
+        let started = Instant::now();
+        match check() {
+            Ok(()) => eprintln!("{name}: passed in {:.1} s", started.elapsed().as_secs_f64()),
+            Err(error) => {
+                eprintln!("error: {name}: {error:#}");
+                failed.push(name);
+            }
         }
     }
     ensure!(failed.is_empty(), "failed checks: {}", failed.join(", "));

@@ -33,25 +33,29 @@ const CONTAINER_PACKAGES: [&str; 5] = [
 /// Containers read no documentation.
 const EXCLUDED: [&str; 3] = ["doc", "locale", "man"];
 
-/// The version of Docker that a usual run has.
-pub(crate) const DEFAULT_ENGINE: &str = "28";
+/// The release of Debian whose Docker a default run has. Its version changes, so the tests print it.
+pub(crate) const DEFAULT_RELEASE: &str = "sid";
 
-/// The versions of Docker that the tests know, each with the release of Debian that has it, and its packages.
+/// The releases of Debian with Docker, each with the version by which it is also known, and its packages.
 const ENGINES: [(&str, &str, &[&str]); 3] = [
     (
-        DEFAULT_ENGINE,
-        "sid",
+        DEFAULT_RELEASE,
+        "28",
         &["docker.io", "docker-cli", "iptables"],
     ),
-    ("26", "trixie", &["docker.io", "docker-cli", "iptables"]),
-    ("20", "bookworm", &["docker.io", "iptables"]),
+    ("trixie", "26", &["docker.io", "docker-cli", "iptables"]),
+    ("bookworm", "20", &["docker.io", "iptables"]),
 ];
 
-/// The version of Docker with this number.
-pub(crate) fn engine(version: &str) -> Result<&'static str, String> {
-    let versions = ENGINES.map(|(version, _, _)| version);
-    let known = versions.into_iter().find(|known| *known == version);
-    known.ok_or_else(|| format!("expected one of {}", versions.join(", ")))
+/// The release with this name, or with this version of Docker.
+pub(crate) fn release(word: &str) -> Result<&'static str, String> {
+    let known = ENGINES
+        .into_iter()
+        .find(|(release, version, _)| [*release, *version].contains(&word));
+    let releases = ENGINES.map(|(release, _, _)| release).join(", ");
+    known
+        .map(|(release, _, _)| release)
+        .ok_or_else(|| format!("expected one of {releases}"))
 }
 
 /// Makes files with mmdebstrap, which it may install.
@@ -66,11 +70,11 @@ impl RootfsBuilder {
         self.hosts_with("packages", "bookworm", &packages, "nginx.service")
     }
 
-    /// The directory of hosts with this version of Docker, which does not start by itself, and Compose.
-    pub(crate) fn hosts_with_docker(self, version: &str) -> Result<PathBuf> {
-        let known = ENGINES.into_iter().find(|engine| engine.0 == version);
-        let (_, release, packages) = known.context("unsupported Docker version")?;
-        let name = format!("docker-{version}-compose");
+    /// The directory of hosts with this release's Docker, which does not start by itself, and Compose.
+    pub(crate) fn hosts_with_docker(self, release: &str) -> Result<PathBuf> {
+        let known = ENGINES.into_iter().find(|engine| engine.0 == release);
+        let (_, _, packages) = known.context("unsupported release of Debian")?;
+        let name = format!("docker-{release}");
         let packages = [packages, &["docker-compose"]].concat();
         self.hosts_with(&name, release, &packages, "docker.service docker.socket")
     }

@@ -2,6 +2,7 @@
 
 use std::{
     env,
+    ffi::OsStr,
     fs::{self, File, TryLockError},
     path::{Path, PathBuf},
     process::Command,
@@ -61,7 +62,12 @@ const PACKAGE_VARIABLES: [&str; 2] = ["CARGO_MANIFEST_", "CARGO_PKG_"];
 /// program's package: build scripts that read them would otherwise run again whenever cargo is called directly, and
 /// whenever it is called from here.
 pub(crate) fn cargo() -> Command {
-    let mut command = Command::new(env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
+    like_cargo(env::var_os("CARGO").unwrap_or_else(|| "cargo".into()))
+}
+
+/// A program that calls cargo, with the directory and the environment of [`cargo`].
+pub(crate) fn like_cargo(program: impl AsRef<OsStr>) -> Command {
+    let mut command = Command::new(program);
     let is_ours = |name: &str| {
         PACKAGE_VARIABLES
             .iter()

@@ -10,7 +10,7 @@ use overlay_common::{
 use overlay_ebpf::{
     admission::{ETHERNET, Packet},
     entropy,
-    header::Ethernet,
+    header::{Ethernet, PROTOCOL_ICMP, PROTOCOL_ICMPV6, PROTOCOL_TCP, Tcp},
     outer::Encapsulation,
     path_mtu::{self, Oversize},
     protection::Protection,
@@ -118,12 +118,36 @@ fn natively(
     };
     // The helper refuses some packets (already tunnelled ones, unusual aggregates). The kernel's own device can send
     // them.
-    if frame.0.encapsulate(Headroom::to(peer)).is_err() {
+    if frame.0.encapsulate(Headroom::to(peer)).is_err()
+        && !make_room_in_refusal(frame, packet, peer)?
+    {
         return Ok(false);
     }
 
     // Point of no return. The room is behind the Ethernet header, which is still the inner one.
     store_outer::<0>(frame, &encapsulation, Some(mac), peer)?;
+    Ok(true)
+}
+
+/// A refusal is made of the packet that it answers. If that came over veth pairs, the kernel still takes it for a tunnel's,
+/// with a checksum to fill in. Up to Linux 6.12 at least, the vxlan device does that, and spoils the refusal's own.
+/// `false`: the packet is no refusal, and is unchanged.
+#[inline(never)]
+fn make_room_in_refusal(frame: &mut TcFrame, packet: &Packet, peer: &Peer) -> Result<bool, Reason> {
+    let is_refusal = match packet.protocol {
+        PROTOCOL_ICMP | PROTOCOL_ICMPV6 => true,
+        PROTOCOL_TCP => {
+            let tcp = frame.header::<Tcp>(ETHERNET + if packet.is_v4 { 20 } else { 40 });
+            tcp.is_ok_and(|tcp| tcp.offset_flags.get() & u16::from(Tcp::RST) != 0)
+        }
+        _ => false,
+    };
+    if !is_refusal || !packet.is_plain || frame.0.gso_size() != 0 {
+        return Ok(false);
+    }
+    frame
+        .0
+        .encapsulate_again(Headroom::to(peer), packet.is_v4)?;
     Ok(true)
 }
 

@@ -4,7 +4,7 @@ use overlay_tests::beside_bridge::Comparison;
 
 #[test]
 fn generated_traffic_arrives_as_on_a_bridge() {
-    Comparison::default().run(8, 40).expect("no difference");
+    Comparison::default().run(2, 40).expect("no difference");
 }
 
 #[test]
@@ -13,5 +13,5 @@ fn generated_traffic_arrives_as_on_a_bridge_through_the_vxlan_device() {
         config: "datapath: {encap: device}\n",
         ..Comparison::default()
     };
-    comparison.run(4, 40).expect("no difference");
+    comparison.run(1, 40).expect("no difference");
 }

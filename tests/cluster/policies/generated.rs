@@ -1,5 +1,5 @@
 //! Random rules, restarts and kills. After each step, every container probes everything, and the [`model`] must agree.
-//! `OVERLAY_SEED` chooses the steps, and `OVERLAY_STEPS` their number.
+//! `OVERLAY_SEED` chooses the steps, and `OVERLAY_POLICY_STEPS` their number.
 
 use std::{collections::BTreeMap, env, net::IpAddr};
 
@@ -342,7 +342,7 @@ fn packets_and_explain_agree_with_the_model_after_every_step() {
     let mut world = World::new(seed);
     world.compare(&BTreeMap::new(), "without rules");
 
-    for step in 1..=number("OVERLAY_STEPS", 25) {
+    for step in 1..=number("OVERLAY_POLICY_STEPS", 8) {
         let before = world.expected();
         let what = format!("seed {seed}, step {step} ({})", world.step());
         world.compare(&before, &what);

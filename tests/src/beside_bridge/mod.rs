@@ -61,6 +61,9 @@ impl Comparison<'_> {
     }
 }
 
+/// A message that fits the network's MTU must arrive at the first attempt if it does on the bridge. Larger ones may be
+/// lost while a sender learns the path's MTU, as often as there.
+///
 /// Also checks that the nodes count each lost message, by at least one and at most all of its packets, and nothing else.
 fn differences(swarm: &Swarm, [bridge, ours]: [&Side; 2], cases: &[Case]) -> Result<Vec<String>> {
     let mut differences = Vec::new();
@@ -71,7 +74,7 @@ fn differences(swarm: &Swarm, [bridge, ours]: [&Side; 2], cases: &[Case]) -> Res
         let counted = after - std::mem::replace(&mut before, after);
         let lost = seen.lost as u64;
         let is_accounted_for = (lost..=lost * case.most_packets()).contains(&counted);
-        if seen.arrival != expected.arrival || !is_accounted_for {
+        if seen.arrival != expected.arrival || seen.lost > expected.lost || !is_accounted_for {
             differences.push(format!(
                 "{case:?}: on the bridge {expected:?}, here {seen:?} and {counted} packets counted as dropped"
             ));

@@ -17,10 +17,15 @@ const UNITS: [&str; 3] = [
     "run-overlay-bpf.mount",
 ];
 
-/// Installs and starts the agent as its package does.
+/// Installs and starts the agent as its package does. It audits only on request, so that a test finds what is wrong.
 const INSTALL_AGENT: &str = "ln -s /share/overlay /share/overlay-agent /usr/bin
+    mkdir -p /etc/overlay; echo 'audit_interval: 1h' >/etc/overlay/agent.yaml
     cp /share/*.service /share/*.socket /share/*.mount /etc/systemd/system
     systemctl enable --now overlay-agent";
+
+/// All that the README asks for on a host of Docker's swarm.
+pub const INSTALL_PACKAGE: &str =
+    "apt-get install --yes /share/overlay.deb && overlay-agent enable-plugin";
 
 /// Installs `/share/plugin`, which has the agent inside, and the command line.
 pub const ENABLE_PLUGIN: &str = "ln -s /share/overlay /usr/bin
@@ -32,6 +37,15 @@ const SET_UP_DOCKER: &str = "mkdir -p /etc/systemd/system/docker.service.d
     printf '[Unit]\\nStartLimitIntervalSec=0\\n' >/etc/systemd/system/docker.service.d/often.conf
     echo nameserver 127.0.0.1 >/etc/resolv.conf
     systemctl enable --now docker";
+
+/// Where Docker keeps images.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ImageStore {
+    /// Its own, the default up to Docker 28.
+    Classic,
+    /// That of containerd, the default from Docker 29 on. Docker 20 lacks it, and ignores the setting.
+    Containerd,
+}
 
 /// The files below `/share` that such hosts need: the archive of the image, and our programs with their units, if there
 /// are to be agents.
@@ -49,23 +63,37 @@ pub fn files(archive: PathBuf, binaries: Option<Binaries>) -> Vec<(PathBuf, &'st
 impl Hosts {
     /// Starts the agents, and makes a swarm of them.
     pub fn start_agents(&self) -> Result<()> {
-        for place in 0..self.count() {
-            self.sh(place, INSTALL_AGENT)?;
-        }
+        self.on_each(|place| self.sh(place, INSTALL_AGENT).map(drop))?;
         self.form_swarm()
     }
 
     /// Starts Docker on every host, with an image whose containers run `program`.
-    pub fn start_docker(&self, program: &[&str]) -> Result<()> {
+    pub fn start_docker(&self, store: ImageStore, program: &[&str]) -> Result<()> {
         let program = format!("CMD {}", serde_json::json!(program));
-        for place in 0..self.count() {
-            self.configure_docker(place, false)?;
+        self.on_each(|place| {
+            // Docker and containerd keep images outside the host's own file system, since that is an overlay itself.
+            let move_containerd = format!(
+                "systemctl stop containerd; mkdir -p /share/containerd-{place} /var/lib/containerd
+                mount --bind /share/containerd-{place} /var/lib/containerd; systemctl start containerd"
+            );
+            if store == ImageStore::Containerd {
+                self.sh(place, &move_containerd)?;
+            }
+            self.configure_docker(place, store, false)?;
             self.sh(place, SET_UP_DOCKER)?;
             let import = ["docker", "import", "--change", &program];
             let mut import = self[place].command(&import);
-            process::run(import.args(["/share/box.tar", IMAGE]))?;
-        }
-        Ok(())
+            process::run(import.args(["/share/box.tar", IMAGE])).map(drop)
+        })
+    }
+
+    /// The version of the first host's Docker and its storage driver, as Docker reports them.
+    pub fn describe_docker(&self) -> Result<String> {
+        let format = "Docker {{.ServerVersion}} with the storage driver {{.Driver}}";
+        Ok(self
+            .sh(0, &format!("docker info --format '{format}'"))?
+            .trim()
+            .to_owned())
     }
 
     /// Makes a swarm of Docker's of the hosts. The first is its manager.
@@ -92,13 +120,18 @@ impl Hosts {
         places.try_for_each(|place| self.await_success(place, &is_there))
     }
 
-    /// Writes Docker's configuration, which it reads when it starts. It keeps its images outside the host's own file
-    /// system, since that is an overlay itself.
-    pub fn configure_docker(&self, place: usize, live_restore: bool) -> Result<()> {
+    /// Writes Docker's configuration, which it reads when it starts.
+    pub fn configure_docker(
+        &self,
+        place: usize,
+        store: ImageStore,
+        live_restore: bool,
+    ) -> Result<()> {
         let settings = serde_json::json!({
             "data-root": format!("/share/docker-{place}"),
+            "features": {"containerd-snapshotter": store == ImageStore::Containerd},
             "live-restore": live_restore,
-            "log-level": "error",
+            "log-level": "warn",
         });
         let write = format!("mkdir -p /etc/docker && echo '{settings}' >/etc/docker/daemon.json");
         self.sh(place, &write).map(drop)

@@ -2,30 +2,56 @@
 
 use std::{
     env, fs,
-    ops::Index,
+    ops::{Deref, Index},
+    panic::resume_unwind,
     path::{Path, PathBuf},
     process::Command,
+    thread,
     time::Duration,
 };
 
-use anyhow::{Context as _, Result, anyhow};
+use anyhow::{Context as _, Result, anyhow, ensure};
+use serde::{Deserialize, Serialize};
 
-use super::Debian;
-use crate::{Session, Underlay, Wiring, interrupt, process};
+use super::{Debian, Processes};
+use crate::{Namespace, Session, Underlay, Wiring, interrupt, process};
 
-/// Environment variable: the directory with the hosts' files.
+/// Environment variables: the directory with the files of hosts without Docker, and with it.
 pub const TREE: &str = "OVERLAY_TREE";
+pub const DOCKER_TREE: &str = "OVERLAY_DOCKER_TREE";
 
 /// How long agents may take to agree, on an emulated machine.
 const AGREED: Duration = Duration::from_mins(2);
 
-#[derive(Debug)]
+/// Prints the findings of `doctor`, whatever they are, and fails if the agent has not made its checks.
+const DOCTOR: &str =
+    "report=$(overlay doctor) || true; echo \"$report\"; [[ $report == *' programs '* ]]";
+
+/// The way to hosts that run. Other processes can use it, too.
+#[derive(Clone, Debug, Deserialize, Serialize)]
 pub struct Hosts {
     debians: Vec<Debian>,
     addresses: Vec<String>,
+    share: PathBuf,
+    switch: Option<String>,
+}
+
+/// Hosts that end when this is dropped.
+#[derive(Debug)]
+pub struct Booted {
+    hosts: Hosts,
+    _processes: Vec<Processes>,
     // After the processes that run in it.
-    underlay: Underlay,
+    _underlay: Underlay,
     session: Session,
+}
+
+impl Deref for Booted {
+    type Target = Hosts;
+
+    fn deref(&self) -> &Hosts {
+        &self.hosts
+    }
 }
 
 impl Index<usize> for Hosts {
@@ -36,10 +62,10 @@ impl Index<usize> for Hosts {
     }
 }
 
-impl Hosts {
-    /// Boots hosts from the directory that the environment names, for a test.
-    pub fn for_test(names: &[&str], files: &[(PathBuf, &str)]) -> Result<Self> {
-        let tree = env::var_os(TREE).with_context(|| format!("{TREE} names no directory"))?;
+impl Booted {
+    /// Boots hosts for a test, from the directory in the environment variable `tree`.
+    pub fn for_test(tree: &str, names: &[&str], files: &[(PathBuf, &str)]) -> Result<Self> {
+        let tree = env::var_os(tree).with_context(|| format!("{tree} names no directory"))?;
         let session = Session::for_test()?;
         Self::boot(session, Wiring::default(), tree.as_ref(), names, files)
     }
@@ -59,30 +85,71 @@ impl Hosts {
             fs::copy(file, share.join(name)).with_context(|| format!("copy {}", file.display()))?;
         }
         let underlay = Underlay::build(&session, "host", names, wiring)?;
-        let machines = underlay.machines().iter();
-        let boot = |machine| Debian::boot(&session, machine, tree);
-        let debians = machines.clone().map(boot).collect::<Result<_>>()?;
-        let addresses = machines.map(|machine| machine.address().to_string());
-        Ok(Self {
+        let machines = underlay.machines();
+        let boot = |place: usize| Debian::boot(&session, &machines[place], tree);
+        let (debians, processes) = in_parallel(names.len(), boot)?.into_iter().unzip();
+        let addresses = machines.iter().map(|machine| machine.address().to_string());
+        let hosts = Hosts {
             debians,
             addresses: addresses.collect(),
-            underlay,
+            share,
+            switch: underlay.switch().ok().map(|it| it.name().to_owned()),
+        };
+        Ok(Self {
+            hosts,
+            _processes: processes,
+            _underlay: underlay,
             session,
         })
-    }
-
-    /// Copies a file or a directory to `/share`.
-    pub fn share(&self, path: &Path, name: &str) -> Result<()> {
-        let copy = self.session.directory().join("share").join(name);
-        process::run(Command::new("cp").arg("-a").arg(path).arg(copy)).map(drop)
     }
 
     pub fn session(&self) -> &Session {
         &self.session
     }
+}
 
-    pub fn underlay(&self) -> &Underlay {
-        &self.underlay
+fn in_parallel<T: Send>(
+    count: usize,
+    action: impl Fn(usize) -> Result<T> + Sync,
+) -> Result<Vec<T>> {
+    let action = &action;
+    thread::scope(|scope| {
+        let threads: Vec<_> = (0..count)
+            .map(|place| scope.spawn(move || action(place)))
+            .collect();
+        let results = threads
+            .into_iter()
+            .map(|thread| thread.join().unwrap_or_else(|panic| resume_unwind(panic)));
+        results.collect()
+    })
+}
+
+impl Hosts {
+    /// Copies a file or a directory to `/share`.
+    pub fn share(&self, path: &Path, name: &str) -> Result<()> {
+        process::run(
+            Command::new("cp")
+                .arg("-a")
+                .arg(path)
+                .arg(self.shared(name)),
+        )
+        .map(drop)
+    }
+
+    /// The path by which this process finds a file below `/share`.
+    pub fn shared(&self, name: &str) -> PathBuf {
+        self.share.join(name)
+    }
+
+    /// The namespace of the switch between the hosts.
+    pub fn switch(&self) -> Result<Namespace> {
+        let name = self.switch.as_ref().context("the underlay has no switch")?;
+        Ok(Namespace::borrowed(name))
+    }
+
+    /// Calls `action` with the place of each host, for all at the same time.
+    pub fn on_each(&self, action: impl Fn(usize) -> Result<()> + Sync) -> Result<()> {
+        in_parallel(self.count(), action).map(drop)
     }
 
     pub fn count(&self) -> usize {
@@ -105,11 +172,43 @@ impl Hosts {
 
     /// Runs a script until it succeeds.
     pub fn await_success(&self, place: usize, script: &str) -> Result<()> {
+        self.await_success_within(AGREED, place, script)
+    }
+
+    /// The same with another time limit.
+    pub fn await_success_within(&self, limit: Duration, place: usize, script: &str) -> Result<()> {
         let is_done = || self.debians[place].sh(script).is_ok();
-        if interrupt::wait_until(AGREED, is_done)? {
+        if interrupt::wait_until(limit, is_done)? {
             return Ok(());
         }
         self.sh(place, script).map(drop)
+    }
+
+    /// Runs a script until it succeeds without printing `text`. A script that fails has shown nothing.
+    pub fn await_absence(&self, place: usize, script: &str, text: &str) -> Result<()> {
+        let is_absent = || {
+            self.debians[place]
+                .sh(script)
+                .is_ok_and(|printed| !printed.contains(text))
+        };
+        if !interrupt::wait_until(AGREED, is_absent)? {
+            let printed = self.sh(place, script)?;
+            ensure!(
+                !printed.contains(text),
+                "`{script}` still prints `{text}`:\n{printed}"
+            );
+        }
+        Ok(())
+    }
+
+    /// What `doctor` reports. It is an error if `doctor` cannot ask the agent.
+    pub fn doctor(&self, place: usize) -> Result<String> {
+        self.sh(place, DOCTOR)
+    }
+
+    /// Waits until `doctor` runs and does not report `text`.
+    pub fn await_no_finding(&self, place: usize, text: &str) -> Result<()> {
+        self.await_absence(place, DOCTOR, text)
     }
 
     /// Makes a swarm of the hosts, whose agents run. The first is its manager.

@@ -2,6 +2,7 @@
 
 pub mod docker;
 mod hosts;
+pub mod shared;
 
 use std::{
     fs,
@@ -11,8 +12,9 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, bail};
+use serde::{Deserialize, Serialize};
 
-pub use self::hosts::{Hosts, TREE, join_command};
+pub use self::hosts::{Booted, DOCKER_TREE, Hosts, TREE, join_command};
 use crate::{
     Machine, Namespace, Session, interrupt,
     process::{self, Daemon},
@@ -36,18 +38,24 @@ const JOIN: &str =
 const REMOVE: &str = "mount -t cgroup2 cgroup2 /mnt && \
     timeout 10 sh -c 'until find /mnt/$0 -depth -type d -exec rmdir {} + 2>/dev/null; do sleep 0.1; done' $0";
 
-#[derive(Debug)]
+/// A host that runs.
+#[derive(Clone, Debug, Deserialize, Serialize)]
 pub struct Debian {
     name: String,
     directory: PathBuf,
-    group: String,
     init: u32,
-    process: Daemon,
+}
+
+/// The processes of a host. Dropping it kills them.
+#[derive(Debug)]
+struct Processes {
+    group: String,
+    first: Daemon,
 }
 
 impl Debian {
     /// Boots the tree in the network namespace of a machine. `share` below the session's directory is `/share` there.
-    pub fn boot(session: &Session, machine: &Machine, tree: &Path) -> Result<Self> {
+    fn boot(session: &Session, machine: &Machine, tree: &Path) -> Result<(Self, Processes)> {
         let name = machine.name.clone();
         let directory = session.directory().join(&name);
         fs::create_dir(&directory).with_context(|| format!("make {}", directory.display()))?;
@@ -56,16 +64,15 @@ impl Debian {
         command.args(["--mount", "bash", "-c", ENTER, &group, START, "start"]);
         command.arg(tree).arg(&directory).arg(&name);
         let log = directory.join("boot.log");
-        let running = Daemon::start(&format!("host {name}"), &mut command, &log)?;
+        let first = Daemon::start(&format!("host {name}"), &mut command, &log)?;
+        let processes = Processes { group, first };
         let mut host = Self {
             name,
             directory,
-            group,
             init: 0,
-            process: running,
         };
         let is_up = interrupt::wait_until(BOOT, || {
-            let children = crate::process::children(host.process.pid());
+            let children = process::children(processes.first.pid());
             host.init = children.first().copied().unwrap_or_default();
             host.init != 0 && host.sh("systemctl is-system-running").is_ok()
         })?;
@@ -75,7 +82,7 @@ impl Debian {
             let log = process::tail(&log, 20);
             bail!("{} does not boot: {units}{log}", host.name);
         }
-        Ok(host)
+        Ok((host, processes))
     }
 
     /// Runs a shell script on the host, as root, until its first failure; returns its standard output.
@@ -131,14 +138,14 @@ impl Debian {
     }
 }
 
-impl Drop for Debian {
+impl Drop for Processes {
     fn drop(&mut self) {
-        let removed = self.process.kill().and_then(|_status| {
+        let removed = self.first.kill().and_then(|_status| {
             let mut remove = Command::new("unshare");
             process::run(remove.args(["--mount", "bash", "-c", REMOVE, &self.group]))
         });
         if let Err(error) = removed {
-            process::report_failure(&format!("removing host {}", self.name), &error);
+            process::report_failure(&format!("removing host {}", self.group), &error);
         }
     }
 }

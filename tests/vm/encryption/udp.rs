@@ -78,6 +78,17 @@ fn await_diagnosis(host: &Host, expected: &str) {
     assert!(is_told.expect("no interruption"), "{}", diagnosis(host));
 }
 
+/// Sets `force_udp` on the second host, and waits until both use it.
+pub(super) fn force(scene: &mut Scene) {
+    let forced = "encryption: {force_udp: true}\n";
+    scene.swarm[1]
+        .write_swarm_config(forced)
+        .expect("a setting");
+    scene.swarm.host_mut(1).restart_agent().expect("restarted");
+    scene.await_replies();
+    await_diagnosis(&scene.swarm[0], "(1 by ESP in UDP)");
+}
+
 fn has_port(host: &Host) -> bool {
     let sockets = host.namespace().exec("ss", &["-Hlun", "sport", "4500"]);
     !sockets.expect("sockets").trim().is_empty()
@@ -207,13 +218,7 @@ fn doctor_notices_a_firewall_that_drops_esp_and_udp_gets_through_it() {
     await_diagnosis(&scene.swarm[0], "ESP does not get through to and from b");
     assert!(diagnosis(&scene.swarm[0]).contains("encryption.force_udp"));
 
-    let forced = "encryption: {force_udp: true}\n";
-    scene.swarm[1]
-        .write_swarm_config(forced)
-        .expect("a setting");
-    scene.swarm.host_mut(1).restart_agent().expect("restarted");
-    scene.await_replies();
-    await_diagnosis(&scene.swarm[0], "(1 by ESP in UDP)");
+    force(&mut scene);
     // The first containers have an MTU from before, and learn that of the path.
     scene.exchange_messages();
     let (later, _) = scene.swarm.guest(0, SECRET, "later").expect("a container");

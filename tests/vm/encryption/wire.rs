@@ -16,7 +16,7 @@ use overlay_tests::{
     underlay::{Families, Offloads},
 };
 
-use super::{AGREED, SECRET, Scene, failures, repair};
+use super::{AGREED, SECRET, Scene, failures, repair, udp};
 
 const ESP: u8 = 50;
 pub(super) const UDP: u8 = 17;
@@ -252,35 +252,62 @@ fn an_underlay_of_ipv6_carries_esp_too() {
     }
 }
 
-/// The modules stay loaded, so the name makes this the last test of encryption.
 #[test]
 fn with_gro_of_esp_a_network_is_sealed_too() {
-    let modules = ["-a", "esp4_offload", "esp6_offload"];
-    process::run(Command::new("modprobe").args(modules)).expect("loaded");
     for families in [Families::V4, Families::V6] {
-        let wiring = Wiring {
-            families,
-            offloads: Offloads::Gro,
-            ..Wiring::direct()
-        };
-        let scene = Scene::on(Swarm::start_on(wiring, &["a", "b"], 1).expect("a swarm"));
-
-        assert_sealed(&scene);
-
-        for host in scene.swarm.hosts() {
-            assert_eq!(failures(host), BTreeMap::new());
-            let counters = Counters::of(host).expect("counters");
-            let by_device =
-                overlay_tests::link::received(host.namespace(), "ovl-vxlan").expect("a device");
-            // Before Linux 6.3, `from_underlay` leaves packets of the other family to the device.
-            let is_left = families == Families::V6 && counters.walk("left-to-kernel") > 0;
-            assert!(
-                is_left || by_device < counters.walk("decrypted"),
-                "{by_device}, {counters:?}"
-            );
-        }
+        let scene = sealed_with_gro(families);
         repair::what_was_flushed_is_back_by_itself_and_nothing_leaves_readable_meanwhile(&scene);
     }
+}
+
+/// The package switches GRO of ESP on.
+#[test]
+fn gro_of_esp_and_forced_udp_carry_a_network_over_ipv6() {
+    let mut scene = sealed_with_gro(Families::V6);
+
+    udp::force(&mut scene);
+
+    let captures =
+        [0, 1].map(|place| scene.catch_sent(place, "esp or udp port 4789 or udp port 4500"));
+    scene.exchange_messages();
+    for capture in captures {
+        let packets = capture.packets().expect("packets");
+        assert!(packets.len() > 20, "{}", packets.len());
+        for packet in &packets {
+            let port = &packet[ETHERNET + 42..][..2];
+            assert!(
+                carried(packet) == UDP && port == 4500_u16.to_be_bytes(),
+                "{packet:02x?}"
+            );
+        }
+    }
+}
+
+fn sealed_with_gro(families: Families) -> Scene {
+    let modules = ["-a", "esp4_offload", "esp6_offload"];
+    process::run(Command::new("modprobe").args(modules)).expect("loaded");
+    let wiring = Wiring {
+        families,
+        offloads: Offloads::Gro,
+        ..Wiring::direct()
+    };
+    let scene = Scene::on(Swarm::start_on(wiring, &["a", "b"], 1).expect("a swarm"));
+
+    assert_sealed(&scene);
+
+    for host in scene.swarm.hosts() {
+        assert_eq!(failures(host), BTreeMap::new());
+        let counters = Counters::of(host).expect("counters");
+        let by_device =
+            overlay_tests::link::received(host.namespace(), "ovl-vxlan").expect("a device");
+        // Before Linux 6.3, `from_underlay` leaves packets of the other family to the device.
+        let is_left = families == Families::V6 && counters.walk("left-to-kernel") > 0;
+        assert!(
+            is_left || by_device < counters.walk("decrypted"),
+            "{by_device}, {counters:?}"
+        );
+    }
+    scene
 }
 
 /// The host that the client addresses has no task, so it forwards to the host that has one.

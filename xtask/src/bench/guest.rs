@@ -1,4 +1,4 @@
-//! Runs benchmarks that need a stock kernel in a virtual machine. The CPU is emulated, so only ratios are meaningful.
+//! Runs benchmarks that need a stock kernel in a virtual machine. Its CPU may be emulated, so only ratios are meaningful.
 
 use std::{env, ffi::OsString, time::Duration};
 
@@ -45,8 +45,8 @@ pub(super) fn measure(
         command.extend([option.into(), value.to_string().into()]);
     }
     command.push("--no-install".into());
-    let guest = vm::Guest::new(kernel, command).within(TIMEOUT);
-    let code = vm::boot(&guest, &mut |_| {})?;
+    let guest = vm::Guest::new(kernel, command, TIMEOUT);
+    let code = vm::boot(&guest)?;
     ensure!(code == 0, "the benchmark failed with exit code {code}");
     Ok(())
 }

@@ -32,14 +32,16 @@ pub(crate) fn agent() -> Result<Binaries> {
 /// Builds the agent and the command line for tests: in half the time, and with debug assertions. The eBPF object,
 /// which processes the packets, must exist.
 pub(crate) fn debug() -> Result<Binaries> {
-    with_tests("--test=testbed")?;
+    with_tests(&["--test=testbed"])?;
     Binaries::within(&workspace::cargo_target().join("debug"))
 }
 
-/// As [`debug`], with `tests`: `--tests`, or one `--test=NAME`.
-pub(crate) fn with_tests(tests: &str) -> Result<()> {
+/// As [`debug`], with `tests`: `--tests`, or `--test=NAME` for each.
+pub(crate) fn with_tests(tests: &[&str]) -> Result<()> {
     let mut cargo = workspace::cargo_for_all("build");
-    cargo.args(["--bin=overlay", "--bin=overlay-agent", tests]);
+    cargo
+        .args(["--bin=overlay", "--bin=overlay-agent"])
+        .args(tests);
     process::run("building overlay, overlay-agent and their tests", cargo)
 }
 

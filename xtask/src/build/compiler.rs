@@ -154,10 +154,6 @@ pub(super) fn compiler(install: Install) -> Result<Compiler> {
             PACKAGES.join(" ")
         );
     }
-    packages::install(&PACKAGES)?;
-    if let Ok(compiler) = choose() {
-        return Ok(compiler);
-    }
     // Outdated package lists may contain only an old compiler.
     packages::update()?;
     packages::install(&PACKAGES)?;

@@ -16,7 +16,7 @@ use super::{
     compiler::{Compiler, compiler},
     linker::{self, linker},
 };
-use crate::{packages::Install, process, workspace};
+use crate::{files, packages::Install, process, workspace};
 
 const TARGET: &str = "bpfel-unknown-none";
 
@@ -35,13 +35,18 @@ const SOURCES: [&str; 4] = [
     "overlay-ebpf/src",
 ];
 
+/// The beginnings of the names of the packages whose versions change the object.
+const PACKAGES: [&str; 3] = ["aya-ebpf", "overlay-ebpf", "zerocopy"];
+
 /// The origin of an object. The same origin results in the same bytes.
 #[derive(Debug, Deserialize, Eq, PartialEq, Serialize)]
 struct Origin {
-    /// SHA-256 of [`SOURCES`], in hexadecimal digits.
+    /// SHA-256 of [`SOURCES`] and the versions of [`PACKAGES`], in hexadecimal digits.
     sources: String,
     compiler: String,
     linker: String,
+    /// SHA-256 of the object.
+    object: String,
 }
 
 /// Builds the object if its sources have changed.
@@ -75,28 +80,34 @@ pub(crate) fn make_ebpf(tooling: &ToolOptions) -> Result<()> {
     Ok(())
 }
 
-/// Checks that the committed object matches its sources. Another compiler produces other bytes; then only the sources
-/// are compared.
-pub(crate) fn check_ebpf(tooling: &ToolOptions) -> Result<()> {
-    let _lock = workspace::lock(LOCK)?;
+/// Checks that neither the committed object nor its sources have changed since it was built. That needs no tools.
+pub(crate) fn check_ebpf() -> Result<()> {
     let recorded = recorded()?;
-    let (origin, built) = build(tooling)?;
+    let object = workspace::root().join(OBJECT);
+    let object =
+        fs::read(&object).with_context(|| format!("could not read {}", object.display()))?;
     ensure!(
-        recorded.sources == origin.sources,
+        recorded.sources == digest()? && recorded.object == hexadecimal(&Sha256::digest(object)),
         "{OBJECT} is out of date: run `cargo xtask build-ebpf`, and commit {OBJECT} and {ORIGIN}"
     );
-    if recorded != origin {
+    Ok(())
+}
+
+/// Checks that a fresh build gives the committed object. Another compiler produces other bytes; then it only checks that
+/// the build succeeds.
+pub(crate) fn compare_ebpf(tooling: &ToolOptions) -> Result<()> {
+    let _lock = workspace::lock(LOCK)?;
+    let recorded = recorded()?;
+    let (origin, _) = build(tooling)?;
+    if (&recorded.compiler, &recorded.linker) != (&origin.compiler, &origin.linker) {
         eprintln!(
             "skipping the comparison: {OBJECT} was built with {} and {}, but this machine has {} and {}",
             recorded.compiler, recorded.linker, origin.compiler, origin.linker
         );
         return Ok(());
     }
-    let present = workspace::root().join(OBJECT);
-    let present =
-        fs::read(&present).with_context(|| format!("could not read {}", present.display()))?;
     ensure!(
-        present == built,
+        recorded == origin,
         "{OBJECT} differs from a fresh build: run `cargo xtask build-ebpf`, and commit the result"
     );
     Ok(())
@@ -105,11 +116,7 @@ pub(crate) fn check_ebpf(tooling: &ToolOptions) -> Result<()> {
 /// Builds the object, and returns it with its origin.
 fn build(tooling: &ToolOptions) -> Result<(Origin, Vec<u8>)> {
     let tools = Tools::ready(tooling.install())?;
-    let origin = Origin {
-        sources: digest()?,
-        compiler: tools.compiler.name(),
-        linker: linker::name(),
-    };
+    let sources = digest()?;
     let mut cargo = tools.cargo("build");
     if tooling.offline {
         cargo.arg("--offline");
@@ -120,6 +127,12 @@ fn build(tooling: &ToolOptions) -> Result<(Origin, Vec<u8>)> {
     )?;
     let built = target_directory().join(TARGET).join("ebpf/overlay-ebpf");
     let built = fs::read(&built).with_context(|| format!("could not read {}", built.display()))?;
+    let origin = Origin {
+        sources,
+        compiler: tools.compiler.name(),
+        linker: linker::name(),
+        object: hexadecimal(&Sha256::digest(&built)),
+    };
     Ok((origin, built))
 }
 
@@ -130,7 +143,7 @@ fn recorded() -> Result<Origin> {
     serde_json::from_str(&text).with_context(|| format!("could not parse {}", path.display()))
 }
 
-/// SHA-256 of all sources with their names.
+/// SHA-256 of all sources with their names, and of the versions of [`PACKAGES`].
 fn digest() -> Result<String> {
     let mut files = Vec::new();
     for source in SOURCES {
@@ -147,11 +160,19 @@ fn digest() -> Result<String> {
             digest.update(part);
         }
     }
-    let digits = digest
-        .finalize()
-        .into_iter()
-        .map(|byte| format!("{byte:02x}"));
-    Ok(digits.collect::<Vec<_>>().concat())
+    let lock = files::read(&workspace::root().join("Cargo.lock"))?;
+    for entry in lock.split("[[package]]\nname = \"") {
+        if PACKAGES.iter().any(|name| entry.starts_with(name)) {
+            // Its name and its version.
+            entry.lines().take(2).for_each(|line| digest.update(line));
+        }
+    }
+    Ok(hexadecimal(&digest.finalize()))
+}
+
+fn hexadecimal(bytes: &[u8]) -> String {
+    let digits = bytes.iter().map(|byte| format!("{byte:02x}"));
+    digits.collect::<Vec<_>>().concat()
 }
 
 /// Adds a file, or all files below a directory except those of editors.

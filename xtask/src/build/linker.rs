@@ -6,7 +6,7 @@ use std::{
     process::Command,
 };
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Result, bail};
 
 use crate::{
     packages::{self, Install},
@@ -42,7 +42,7 @@ pub(super) fn linker(install: Install) -> Result<PathBuf> {
             PACKAGES.join(" ")
         );
     }
-    build(&tools)?;
+    build()?;
     if !has_version(&path) {
         bail!(
             "{} was built, but does not report version {VERSION}",
@@ -58,34 +58,15 @@ fn has_version(path: &Path) -> bool {
     process::output(command).is_ok_and(|version| version.trim().ends_with(VERSION))
 }
 
-fn build(tools: &Path) -> Result<()> {
+fn build() -> Result<()> {
     let llvm = llvm()?;
-    let mut cargo = workspace::cargo();
-    cargo
-        .args(["install", "bpf-linker", "--version", VERSION, "--locked"])
-        .args(["--no-default-features", "--features"])
-        .arg(format!("llvm-{LLVM}"))
-        // LLVM does the work, so optimising the linker itself only takes time.
-        .args(["--debug", "--config=profile.dev.debug=false", "--force"])
-        .arg("--root")
-        .arg(tools)
-        .arg("--target-dir")
-        .arg(tools.join("build"))
-        .env("LLVM_PREFIX", &llvm)
-        .env(format!("LLVM_SYS_{LLVM}1_PREFIX"), &llvm);
-    for variable in [
-        "CARGO_BUILD_TARGET",
-        "CARGO_ENCODED_RUSTFLAGS",
-        "LD_LIBRARY_PATH",
-        "RUSTFLAGS",
-    ] {
-        cargo.env_remove(variable);
-    }
-    process::step(&format!("building bpf-linker {VERSION}"), cargo)
-        .context("could not build bpf-linker")?;
-    let leftover = tools.join("build");
-    std::fs::remove_dir_all(&leftover)
-        .with_context(|| format!("could not remove {}", leftover.display()))
+    super::install_tool("bpf-linker", VERSION, |cargo| {
+        cargo
+            .args(["--no-default-features", "--features"])
+            .arg(format!("llvm-{LLVM}"))
+            .env("LLVM_PREFIX", &llvm)
+            .env(format!("LLVM_SYS_{LLVM}1_PREFIX"), &llvm);
+    })
 }
 
 /// The directory of LLVM's libraries and headers.

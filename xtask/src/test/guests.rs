@@ -1,28 +1,27 @@
-//! Runs tests in virtual machines with Debian kernels.
+//! The tests that run in virtual machines with Debian's kernels. Each has a machine of its own. nextest runs them through
+//! the test program `guests`.
 
 use std::{
     env,
-    ffi::OsString,
     path::{Path, PathBuf},
     process::Command,
     time::Duration,
 };
 
-use anyhow::{Result, ensure};
+use anyhow::{Context as _, Result, ensure};
 use overlay_tests::binaries;
 
 use super::{
-    programs::{built, built_by, listed, must_exist},
+    programs::{built, built_by, listed},
     record::Records,
-    suite::{RunOptions, Stacks, TOO_OLD},
-    tally::Tally,
+    suite::{Settings, Stacks, TOO_OLD},
 };
 use crate::{
     architecture::Architecture,
     build::Musl,
     files,
     package::{self, Programs},
-    process, vm, workspace,
+    process, workspace,
 };
 
 /// The test for a kernel that is too old.
@@ -31,30 +30,32 @@ const TOO_OLD_TEST: &str = "a_kernel_that_is_too_old_is_refused_with_the_reason"
 /// The test that writes the records.
 const RECORDING: &str = "the_verifier_has_no_more_work_than_was_recorded";
 
-/// Parts of the names of tests that take long on an emulated machine, or that only rare changes break.
-const LONG: [&str; 13] = [
-    "every_program_loads",
-    "a_swarm_serves",
-    "both_nodes_behind_nat",
-    "a_firewall_that_drops_esp",
-    "to_its_new_address",
-    "with_gro_of_esp",
-    "sctp::",
-    "ten_rotations",
-    "whatever_the_clock",
-    "off_for_a_year",
-    "disturbance::",
-    "driver::",
-    "reach::",
+/// The tests of a default run, by parts of their names. Linux 6.1 has the oldest verifier and attaches by clsact, and
+/// 6.12 has netkit. What is the same on all kernels runs on one.
+const USUAL: [(&str, &[&str]); 2] = [
+    (
+        "6.1",
+        &[
+            RECORDING,
+            "two_hosts_work_from_the_first_start",
+            "as_on_a_bridge",
+            "external_keys::",
+        ],
+    ),
+    (
+        "6.12",
+        &[
+            RECORDING,
+            "netkit::",
+            "sealed_repaired_and_given_new_keys",
+            "one_node_behind_nat",
+            "gro_of_esp_and_forced_udp",
+        ],
+    ),
 ];
 
-/// Parts of the names of tests that a usual run has on one kernel only, with that kernel: what they test is the same on
-/// all. They are dealt so that the machines end at about the same time.
-const ONCE: [(&str, &str); 3] = [
-    ("one_node_behind_nat", "6.1"),
-    ("external_keys::", "6.1"),
-    ("an_underlay_of_ipv6_carries_esp", "6.12"),
-];
+/// The test of the test program `cluster` that sends packets through policies. A default run has it on the first kernel.
+const POLICIES: &str = "agree_with_the_model";
 
 /// Parts of the names of the tests for arm64.
 const ON_ARM64: [&str; 3] = [
@@ -63,61 +64,115 @@ const ON_ARM64: [&str; 3] = [
     "two_hosts_work_from_the_first_start",
 ];
 
-/// Timeout of all tests on one machine.
-const TIMEOUT: Duration = Duration::from_mins(45);
+/// The time limit of a test.
+const TIMEOUT: Duration = Duration::from_mins(10);
 
-/// Timeout of the written and generated stacks.
+/// That of the tests of an upgrade, and of the usual stacks.
+const LONG_TIMEOUT: Duration = Duration::from_mins(45);
+
+/// That of the written and generated stacks.
 const TIMEOUT_OF_STACKS: Duration = Duration::from_hours(48);
 
-/// The variables that choose the generated stacks.
-const GENERATOR: [&str; 2] = ["OVERLAY_SEED", "OVERLAY_STACKS"];
-
 /// The kernel for tests of an upgrade that need ESP.
-const WITH_ESP: &str = "6.12";
+pub(super) const WITH_ESP: &str = "6.12";
 
 /// Begins the names of these tests.
 pub(super) const ENCRYPTED: &str = "encrypted::";
 
-/// Runs the tests for every kernel under this one.
-pub(super) fn every_kernel(
-    kernel: &str,
-    run_options: &RunOptions<'_>,
-    tally: &mut Tally,
-) -> Result<()> {
-    let records = run_options.records.then(Records::read).transpose()?;
-    must_exist("vm")?;
-    let program = built("vm")?;
-    let mut command: Vec<OsString> = vec!["env".into()];
-    if let Some(records) = &records {
-        command.push(records.variable());
-    }
-    command.extend([program.into_os_string(), "--test-threads=1".into()]);
-    let filter = match &records {
-        _ if kernel == TOO_OLD => Some(TOO_OLD_TEST),
-        Some(_) => Some(RECORDING),
-        None => run_options.filter,
-    };
-    command.extend(filter.map(Into::into));
-    if run_options.is_short {
-        let elsewhere = ONCE.iter().filter(|(_, only)| *only != kernel);
-        let skipped = LONG.iter().chain(elsewhere.map(|(part, _)| part));
-        command.extend(skipped.flat_map(|part| ["--skip".into(), part.into()]));
-    }
-    let mut guest = vm::Guest::new(kernel, command);
-    if let Some(records) = &records {
-        guest = guest.sharing(records.directory().to_owned());
-    }
-    run(guest, TIMEOUT, tally)?;
-    if let Some(mut records) = records {
-        records.take()?;
-        records.write()?;
-    }
-    Ok(())
+/// The name of a test, and the command that runs it.
+pub(super) type Guest = (String, Vec<String>);
+
+/// Writes the list for the test program `guests`, and returns the environment variable that names it.
+pub(super) fn write(guests: &[Guest]) -> Result<(&'static str, PathBuf)> {
+    let path = workspace::target_dir("nextest").join("guests.json");
+    files::write(&path, &serde_json::to_string(guests)?)?;
+    Ok(("OVERLAY_GUESTS", path))
 }
 
-/// Tests the programs of the Debian package for arm64.
-pub(super) fn arm64(kernel: &str, run_options: &RunOptions<'_>, tally: &mut Tally) -> Result<()> {
-    let tooling = run_options.tooling;
+/// A test program in a virtual machine. It gets the variables `OVERLAY_…` of the run.
+struct Machine {
+    /// Begins the names of its tests.
+    name: String,
+    /// Of `cargo xtask vm`.
+    options: Vec<String>,
+    program: PathBuf,
+    variables: Vec<String>,
+}
+
+impl Machine {
+    fn new(kernel: &str, timeout: Duration, program: PathBuf) -> Self {
+        Self {
+            name: kernel.to_owned(),
+            options: vec![
+                format!("--kernel={kernel}"),
+                format!("--timeout={}", timeout.as_secs()),
+            ],
+            program,
+            variables: Vec::new(),
+        }
+    }
+
+    fn guest(&self, name: &str, arguments: &[&str]) -> Result<Guest> {
+        let xtask = env::current_exe().context("could not find the path of xtask")?;
+        let mut command = vec![xtask.display().to_string(), "vm".to_owned()];
+        command.extend_from_slice(&self.options);
+        command.extend(["--", "env"].map(str::to_owned));
+        command.extend_from_slice(&self.variables);
+        command.push(self.program.display().to_string());
+        command.extend(arguments.iter().map(|&argument| argument.to_owned()));
+        Ok((format!("{}::{name}", self.name), command))
+    }
+
+    /// The tests of `names` that contain one of `parts`, and the filter. Each part must name a test.
+    fn tests(&self, names: &[String], parts: &[&str], filter: Option<&str>) -> Result<Vec<Guest>> {
+        for part in parts {
+            ensure!(
+                names.iter().any(|name| name.contains(part)),
+                "BUG: no test is named `{part}`"
+            );
+        }
+        let chosen = names.iter().filter(|name| {
+            parts.iter().any(|part| name.contains(part))
+                && filter.is_none_or(|it| name.contains(it))
+        });
+        let guest = |name: &String| {
+            self.guest(name, &["--include-ignored", "--nocapture", "--exact", name])
+        };
+        chosen.map(guest).collect()
+    }
+}
+
+/// The tests for every kernel, under this one.
+pub(super) fn every_kernel(kernel: &str, settings: &Settings<'_>) -> Result<Vec<Guest>> {
+    let mut machine = Machine::new(kernel, TIMEOUT, built("vm")?);
+    if settings.records {
+        let directory = Records::directory();
+        files::create_directory(&directory)?;
+        machine
+            .options
+            .push(format!("--share={}", directory.display()));
+        machine
+            .variables
+            .push(variable("OVERLAY_RECORD", &directory));
+    }
+    let usual = USUAL.iter().find(|(version, _)| *version == kernel);
+    let parts: &[&str] = match usual {
+        _ if kernel == TOO_OLD => &[TOO_OLD_TEST],
+        _ if settings.records => &[RECORDING],
+        Some((_, parts)) if settings.is_short => parts,
+        _ => &[""],
+    };
+    let mut guests = machine.tests(&listed(&machine.program)?, parts, settings.filter)?;
+    if kernel != TOO_OLD && !settings.records && (!settings.is_short || kernel == USUAL[0].0) {
+        machine.program = built("cluster")?;
+        guests.extend(machine.tests(&listed(&machine.program)?, &[POLICIES], settings.filter)?);
+    }
+    Ok(guests)
+}
+
+/// Tests of the programs of the Debian package for arm64.
+pub(super) fn arm64(kernel: &str, settings: &Settings<'_>) -> Result<Vec<Guest>> {
+    let tooling = settings.tooling;
     let (packages, _) = package::make(&Programs::build(Architecture::Arm64, tooling)?, tooling)?;
     let unpacked = workspace::target_dir("package").join("arm64");
     files::remove_directory(&unpacked)?;
@@ -127,80 +182,41 @@ pub(super) fn arm64(kernel: &str, run_options: &RunOptions<'_>, tally: &mut Tall
 
     let mut cargo = Musl::ready(Architecture::Arm64, tooling)?.cargo("test")?;
     cargo.arg("--package=overlay-tests");
-    let mut command: Vec<OsString> = vec![
-        "env".into(),
-        variable(binaries::VARIABLE, &unpacked.join("usr/bin")),
-        built_by(cargo, "vm")?.into(),
-        "--test-threads=1".into(),
-    ];
-    match run_options.filter {
-        Some(filter) => command.push(filter.into()),
-        None => command.extend(ON_ARM64.map(Into::into)),
-    }
-    let guest = vm::Guest::new(kernel, command).on_arm64();
-    run(guest.sharing(workspace::root().to_owned()), TIMEOUT, tally)
-}
-
-/// Tests the upgrade of encrypted networks, from the release whose programs are in `former`.
-pub(super) fn upgrade(former: &Path, filter: Option<&str>, tally: &mut Tally) -> Result<()> {
-    let program = built("upgrade")?;
-    let mut wanted = listed(&program, ["--ignored"].into_iter().chain(filter))?;
-    wanted.retain(|name| name.starts_with(ENCRYPTED));
-    if wanted.is_empty() {
-        return Ok(());
-    }
-    eprintln!("== upgrade of encrypted networks with Linux {WITH_ESP}");
-    let former = variable(binaries::FORMER, former);
-    let mut command: Vec<OsString> = vec!["env".into(), former, program.into_os_string()];
-    command.extend(["--ignored", "--exact", "--test-threads=1"].map(Into::into));
-    command.extend(wanted.into_iter().map(Into::into));
-    run(vm::Guest::new(WITH_ESP, command), TIMEOUT, tally)
-}
-
-/// Tests services of Docker's swarm on this kernel. `environment` names what the hosts are made of.
-pub(super) fn docker_swarm(
-    kernel: &str,
-    environment: &[(&str, PathBuf)],
-    stacks: Stacks,
-    filter: Option<&str>,
-    tally: &mut Tally,
-) -> Result<()> {
-    let mut command: Vec<OsString> = vec!["env".into()];
-    command.extend(environment.iter().map(|(name, path)| variable(name, path)));
-    let set = GENERATOR.map(|name| Some(variable(name, env::var_os(name)?.as_ref())));
-    command.extend(set.into_iter().flatten());
-    command.push(built("docker_swarm")?.into());
-    command.extend(
-        stacks
-            .arguments()
-            .iter()
-            .copied()
-            .chain(filter)
-            .map(Into::into),
-    );
-    let timeout = match stacks {
-        Stacks::Usual => TIMEOUT,
-        Stacks::Many => TIMEOUT_OF_STACKS,
+    let mut machine = Machine::new(kernel, LONG_TIMEOUT, built_by(cargo, "vm")?);
+    machine.name.push_str("-arm64");
+    machine.options.extend([
+        "--arch=arm64".to_owned(),
+        format!("--share={}", workspace::root().display()),
+    ]);
+    machine
+        .variables
+        .push(variable(binaries::VARIABLE, &unpacked.join("usr/bin")));
+    let parts: &[&str] = if settings.filter.is_some() {
+        &[""]
+    } else {
+        &ON_ARM64
     };
-    run(
-        vm::Guest::new(kernel, command).with_memory("6G"),
-        timeout,
-        tally,
-    )
+    // This machine may not be able to run the program for arm64.
+    machine.tests(&listed(&built("vm")?)?, parts, settings.filter)
 }
 
-fn variable(name: &str, value: &Path) -> OsString {
-    let mut variable = OsString::from(name);
-    variable.push("=");
-    variable.push(value);
-    variable
+/// Tests of the upgrade of encrypted networks.
+pub(super) fn upgrade(filter: Option<&str>) -> Result<Vec<Guest>> {
+    let machine = Machine::new(WITH_ESP, LONG_TIMEOUT, built("upgrade")?);
+    machine.tests(&listed(&machine.program)?, &[ENCRYPTED], filter)
 }
 
-fn run(guest: vm::Guest, timeout: Duration, tally: &mut Tally) -> Result<()> {
-    let guest = guest
-        .in_directory(workspace::root().join("tests"))
-        .within(timeout);
-    let code = vm::boot(&guest, &mut |line| tally.add_line(line))?;
-    ensure!(code == 0, "the tests failed with exit code {code}");
-    Ok(())
+/// The tests of Docker's swarm. They share their hosts, so they share a machine and count as one.
+pub(super) fn docker_swarm(kernel: &str, stacks: Stacks, filter: Option<&str>) -> Result<Guest> {
+    let (timeout, skipped): (_, &[&str]) = match stacks {
+        Stacks::Usual => (LONG_TIMEOUT, &["--skip=written::", "--skip=generated::"]),
+        Stacks::Many => (TIMEOUT_OF_STACKS, &["--skip=usual::"]),
+    };
+    let mut machine = Machine::new(kernel, timeout, built("docker_swarm")?);
+    machine.options.push("--memory=6G".to_owned());
+    machine.guest("docker_swarm", &[skipped, filter.as_slice()].concat())
+}
+
+fn variable(name: &str, value: &Path) -> String {
+    format!("{name}={}", value.display())
 }

@@ -1,25 +1,27 @@
 //! `cargo xtask test`: runs the test suites, and installs everything they need except Rust.
 
 mod guests;
-mod pool;
+mod nextest;
 mod programs;
 mod record;
+mod repetitions;
+mod report;
 mod suite;
-mod tally;
 mod upgrade;
 
-use std::{env, path::Path, process::ExitCode, thread};
+use std::{collections::BTreeSet, env, path::Path, process::ExitCode};
 
-use anyhow::{Result, ensure};
-use overlay_tests::{binaries, promtool, resolvers};
+use anyhow::{Context as _, Result, ensure};
+use overlay_tests::{binaries, promtool, resolvers, session};
 
 use self::{
-    suite::{RunOptions, Stacks, Suite},
-    tally::Tally,
+    record::Records,
+    repetitions::{LENGTHS, REPETITIONS},
+    suite::{Needs, Settings, Stacks, Suite},
 };
 use crate::{
     build::{self, ToolOptions},
-    debian,
+    debian, files,
     packages::{self, Install},
     process, workspace,
 };
@@ -53,8 +55,9 @@ pub(crate) struct Options {
     #[arg(value_enum)]
     which: Option<Which>,
 
-    /// Also run services, the long tests and all kernels (but not upgrade, package, arm64 or stacks)
-    #[arg(long, conflicts_with = "which")]
+    /// Also run the repetitions of tests, and give generated tests more cases. Without a suite, add services and all
+    /// kernels (but not upgrade, package, arm64 or stacks)
+    #[arg(long)]
     all: bool,
 
     /// For `vm` and `arm64`: test only this kernel, such as `6.12` or `newest`. For `engines` and `stacks`: test only Docker's
@@ -67,13 +70,13 @@ pub(crate) struct Options {
     #[arg(long)]
     record: bool,
 
-    /// For `engines` and `stacks`: the Docker version to test
-    #[arg(long, value_name = "VERSION", default_value = debian::DEFAULT_ENGINE, value_parser = debian::engine)]
+    /// For `engines` and `stacks`: the release of Debian whose Docker is tested: sid (or 28), trixie (26) or bookworm (20)
+    #[arg(long, value_name = "RELEASE", default_value = debian::DEFAULT_RELEASE, value_parser = debian::release)]
     docker: &'static str,
 
-    /// For `upgrade` and `package`: the release to upgrade from (default: the oldest that the test supports)
-    #[arg(long, value_name = "COMMIT")]
-    from: Option<String>,
+    /// For `upgrade` and `package`: the release to upgrade from
+    #[arg(long, value_name = "COMMIT", default_value = upgrade::LATEST)]
+    from: String,
 
     /// Run only tests whose names contain this string
     #[arg(long)]
@@ -115,71 +118,102 @@ pub(crate) fn run(options: &Options) -> Result<ExitCode> {
         "these tests create network namespaces and load eBPF programs: run them as root, or run `cargo xtask test \
          unit`"
     );
+    let targets: BTreeSet<&str> = suites
+        .iter()
+        .flat_map(|suite| suite.targets())
+        .copied()
+        .collect();
+    let targets: Vec<&str> = targets.into_iter().collect();
     let (built, fetched) = process::join(
-        || build(&suites, &options.tooling),
+        || build(&suites, &targets, &options.tooling),
         || {
             if needs_root {
                 fetch(&suites, options.tooling.install())?;
             }
-            anyhow::Ok(())
+            nextest::find(options.tooling.install())
         },
     );
-    built.and(fetched)?;
+    let program = built.and(fetched)?;
 
-    let from = options.from.as_deref().unwrap_or(match options.which {
-        Some(Which::Package) => upgrade::FIRST_PACKAGED,
-        _ => upgrade::FIRST,
-    });
-    if options.which == Some(Which::Upgrade) {
-        // Before the tests, because it takes minutes the first time.
-        upgrade::programs(from)?;
-    }
-
-    let mut tally = Tally::default();
-    let is_short = options.which.is_none() && !options.all;
-    let run_options = RunOptions {
+    // A run clears the report and the list of guests of the one before.
+    let _lock = workspace::lock("nextest")?;
+    let settings = Settings {
         filter: options.filter.as_deref(),
-        from,
+        from: &options.from,
         tooling: &options.tooling,
-        is_short,
+        is_short: options.which.is_none() && !options.all,
         records: options.record,
     };
-    for group in suites.chunk_by(|one, next| is_short && one.runs_with(*next)) {
-        tally.add(&in_parallel(group, &run_options));
+    files::remove_directory(&Records::directory())?;
+    let mut needs = Needs::default();
+    for suite in &suites {
+        let prepared = suite.prepare(&settings, &mut needs);
+        prepared.with_context(|| format!("could not prepare the suite {suite}"))?;
     }
-    if tally.ignored() > 0 {
-        println!("{} ignored", tally.ignored());
-    }
-    if is_short {
-        println!(
-            "skipped in this run:\n  \
-             cargo xtask test services    services with real tasks (about 15 minutes)\n  \
-             cargo xtask test upgrade     an upgrade from 0.1.0\n  \
-             cargo xtask test package     the Debian package and the rpm\n  \
-             cargo xtask test arm64       the package for arm64\n  \
-             cargo xtask test engines     random sequences of Docker operations\n  \
-             cargo xtask test stacks      many more stacks, compared with Docker's own driver\n  \
-             cargo xtask test vm          more kernels; SCTP and long encryption tests on all kernels"
+    let mut command = nextest::command(&program, &targets, &filterset(&suites, options));
+    command
+        .envs(needs.files)
+        .envs([guests::write(&needs.guests)?]);
+    if options.all {
+        command.envs(
+            LENGTHS
+                .into_iter()
+                .filter(|(name, _)| env::var_os(name).is_none()),
         );
     }
-    println!("{} passed, {} failed", tally.passed(), tally.failed());
-    Ok(if tally.failed() == 0 {
-        ExitCode::SUCCESS
-    } else {
-        ExitCode::FAILURE
-    })
+
+    let report = nextest::run(command);
+    if needs_root {
+        session::sweep()?;
+    }
+    let report = report?;
+    if options.record && report.failed() == 0 {
+        Records::update()?;
+    }
+    if settings.is_short {
+        println!("not in this run: `--all`, and the suites upgrade, package, arm64 and stacks");
+    }
+    println!(
+        "durations and output of all tests: {}",
+        workspace::relative(&nextest::junit())
+    );
+    println!("{report}");
+    Ok(ExitCode::from(u8::from(report.failed() > 0)))
 }
 
-/// Builds what the suites run. Nothing is built during the tests of several suites, as it would slow them down.
-fn build(suites: &[Suite], tooling: &ToolOptions) -> Result<()> {
-    build::ebpf(tooling)?;
-    match suites {
-        _ if !suites.iter().any(|suite| suite.needs_agent()) => Ok(()),
-        // The tests use the agent that the environment names, if any.
-        [_] if env::var_os(binaries::VARIABLE).is_some() => Ok(()),
-        [_] => build::with_tests("--test=testbed"),
-        _ => build::with_tests("--tests"),
+/// The tests of a run, in nextest's language. The list of the guests is filtered already.
+fn filterset(suites: &[Suite], options: &Options) -> String {
+    let tests: Vec<String> = suites
+        .iter()
+        .map(|suite| format!("({})", suite.tests()))
+        .collect();
+    let mut parts = vec![format!("({})", tests.join(" | "))];
+    match &options.filter {
+        // `\u{…}` keeps every character a part of the name.
+        Some(filter) => parts.push(format!("test(~{})", filter.escape_unicode())),
+        None if !options.all => {
+            parts.extend(REPETITIONS.iter().map(|part| format!("!test({part})")));
+        }
+        None => {}
     }
+    format!("({}) | binary_id(/::guests$/)", parts.join(" & "))
+}
+
+/// Builds what the suites run, so that nothing is built beside the tests.
+fn build(suites: &[Suite], targets: &[&str], tooling: &ToolOptions) -> Result<()> {
+    build::ebpf(tooling)?;
+    // The tests use the agent that the environment names, if any.
+    if suites.iter().any(|suite| suite.needs_agent()) && env::var_os(binaries::VARIABLE).is_none() {
+        // One command for all keeps both processors busy. Only `--tests` builds the tests of libraries.
+        return build::with_tests(if suites.len() > 1 && targets.contains(&"--lib") {
+            &["--tests"]
+        } else {
+            targets
+        });
+    }
+    let mut cargo = workspace::cargo_for_all("test");
+    cargo.arg("--no-run").args(targets);
+    process::run("building the tests", cargo)
 }
 
 /// Gets the programs, Debian systems and kernels that the suites need.
@@ -187,27 +221,10 @@ fn fetch(suites: &[Suite], install: Install) -> Result<()> {
     packages::ensure(&PACKAGES, install)?;
     unpack("prometheus", &promtool::package(), install)?;
     unpack("musl-dev", &resolvers::musl(), install)?;
-    for suite in suites {
-        // The suite tries again and reports it, and the other suites still run.
-        if let Err(error) = suite.fetch(install) {
-            eprintln!("warning: {suite}: {error:#}");
-        }
-    }
-    Ok(())
-}
-
-fn in_parallel(suites: &[Suite], run_options: &RunOptions<'_>) -> Tally {
-    let mut tally = Tally::default();
-    thread::scope(|scope| {
-        let start = |&suite: &Suite| scope.spawn(move || suite.run(run_options));
-        for run in suites.iter().map(start).collect::<Vec<_>>() {
-            match run.join() {
-                Ok(counted) => tally.add(&counted),
-                Err(_panic) => tally.add_failure(),
-            }
-        }
-    });
-    tally
+    suites.iter().try_for_each(|suite| {
+        let fetched = suite.fetch(install);
+        fetched.with_context(|| format!("could not get the files of the suite {suite}"))
+    })
 }
 
 /// Unpacks a package that is not installed because it would start servers or take another one's place, unless that is done.
@@ -223,7 +240,6 @@ fn unpack(package: &str, directory: &Path, install: Install) -> Result<()> {
     packages::unpack(package, directory)
 }
 
-/// The suites, in their order.
 fn suites(options: &Options) -> Result<Vec<Suite>> {
     ensure!(
         options.which == Some(Which::Vm) || !options.record,
@@ -249,14 +265,13 @@ fn suites(options: &Options) -> Result<Vec<Suite>> {
             None => suite::DEFAULT_KERNELS.map(Suite::Arm64).to_vec(),
         },
         Some(Which::Engines) => vec![match options.kernel {
-            Some(kernel) => Suite::DockerSwarm(options.docker, Some(kernel), Stacks::Usual),
+            Some(kernel) => Suite::DockerSwarm(options.docker, kernel, Stacks::Usual),
             None => Suite::Engines(options.docker),
         }],
-        Some(Which::Stacks) => vec![Suite::DockerSwarm(
-            options.docker,
-            options.kernel,
-            Stacks::Many,
-        )],
+        Some(Which::Stacks) => vec![match options.kernel {
+            Some(kernel) => Suite::DockerSwarm(options.docker, kernel, Stacks::Many),
+            None => Suite::Stacks(options.docker),
+        }],
         Some(Which::Vm) => match options.kernel {
             Some(kernel) => vms(&[kernel]),
             None => vms(&suite::KERNELS),

@@ -1,18 +1,15 @@
 //! The verifier's results on each kernel, saved in tests/vm/kernels.json and shown as a table in docs/kernels.md. The
-//! tests in the virtual machines write them, one kernel at a time.
+//! tests in the virtual machines write them.
 
-use std::{
-    collections::BTreeMap,
-    ffi::OsString,
-    fmt::Write as _,
-    fs,
-    path::{Path, PathBuf},
-};
+use std::{collections::BTreeMap, fmt::Write as _, path::PathBuf};
 
 use anyhow::{Context as _, Result};
 use serde::{Deserialize, Serialize};
 
-use crate::{vm, workspace};
+use crate::{
+    files::{self, read, write},
+    vm, workspace,
+};
 
 /// The table is between these lines of the page.
 const BEGIN: &str = "<!-- made by `cargo xtask test vm --record` -->\n";
@@ -37,52 +34,31 @@ struct Kernel {
 #[derive(Debug)]
 pub(super) struct Records {
     kernels: BTreeMap<String, Kernel>,
-    directory: PathBuf,
 }
 
 impl Records {
-    /// Reads the records of earlier runs.
-    pub(super) fn read() -> Result<Self> {
-        let directory = workspace::target_dir("vm").join("record");
-        fs::create_dir_all(&directory)
-            .with_context(|| format!("could not create {}", directory.display()))?;
-        let file = file();
-        let kernels = if file.exists() {
-            parse(&read(&file)?)?
-        } else {
-            BTreeMap::new()
-        };
-        Ok(Self { kernels, directory })
+    /// The directory in which the tests write a file for each kernel.
+    pub(super) fn directory() -> PathBuf {
+        workspace::target_dir("vm").join("record")
     }
 
-    /// The directory in which a test writes the record of its kernel.
-    pub(super) fn directory(&self) -> &Path {
-        &self.directory
-    }
-
-    /// The environment variable that names the directory.
-    pub(super) fn variable(&self) -> OsString {
-        let mut variable = OsString::from("OVERLAY_RECORD=");
-        variable.push(&self.directory);
-        variable
-    }
-
-    /// Adds the record that a test wrote.
-    pub(super) fn take(&mut self) -> Result<()> {
-        let path = self.directory.join("kernel.json");
-        let kernel: Kernel = serde_json::from_str(&read(&path)?)
-            .with_context(|| format!("could not parse {}", path.display()))?;
-        fs::remove_file(&path).with_context(|| format!("could not remove {}", path.display()))?;
-        let mut numbers = kernel.release.splitn(3, '.');
-        let numbers = numbers.next().zip(numbers.next());
-        let (major, minor) =
-            numbers.with_context(|| format!("invalid kernel release `{}`", kernel.release))?;
-        self.kernels.insert(format!("{major}.{minor}"), kernel);
-        Ok(())
+    /// Adds what the tests have written to the records of earlier runs.
+    pub(super) fn update() -> Result<()> {
+        let mut kernels = parse(&read(&file())?)?;
+        for path in files::list(&Self::directory())? {
+            let kernel: Kernel = serde_json::from_str(&read(&path)?)
+                .with_context(|| format!("could not parse {}", path.display()))?;
+            let mut numbers = kernel.release.splitn(3, '.');
+            let numbers = numbers.next().zip(numbers.next());
+            let (major, minor) =
+                numbers.with_context(|| format!("invalid kernel release `{}`", kernel.release))?;
+            kernels.insert(format!("{major}.{minor}"), kernel);
+        }
+        Self { kernels }.write()
     }
 
     /// Writes the file and the table in the page.
-    pub(super) fn write(&self) -> Result<()> {
+    fn write(&self) -> Result<()> {
         let mut text =
             serde_json::to_string_pretty(&self.kernels).context("could not encode JSON")?;
         text.push('\n');
@@ -96,14 +72,6 @@ impl Records {
 
 fn file() -> PathBuf {
     workspace::root().join("tests/vm/kernels.json")
-}
-
-fn read(path: &Path) -> Result<String> {
-    fs::read_to_string(path).with_context(|| format!("could not read {}", path.display()))
-}
-
-fn write(path: &Path, text: &str) -> Result<()> {
-    fs::write(path, text).with_context(|| format!("could not write {}", path.display()))
 }
 
 fn parse(text: &str) -> Result<BTreeMap<String, Kernel>> {

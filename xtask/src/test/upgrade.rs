@@ -16,11 +16,11 @@ use crate::{
     process, workspace,
 };
 
-/// 0.1.0, before it had packages. Every later release can read its files.
-pub(super) const FIRST: &str = "5d0eb7a";
+/// The latest release, 0.2.0.
+pub(super) const LATEST: &str = "0ec6b298";
 
 /// 0.1.0 with a Debian package.
-pub(super) const FIRST_PACKAGED: &str = "880d4438";
+const FIRST_PACKAGED: &str = "880d4438";
 
 const RELEASES: &str = "releases";
 

@@ -1,6 +1,7 @@
 //! `cargo xtask vm`: runs a command under another kernel, in a virtual machine with access to this machine's files.
-//! QEMU emulates the processor, so it works without KVM.
+//! QEMU uses KVM where that works, and emulates the processor elsewhere.
 
+mod accelerator;
 mod cpio;
 mod initramfs;
 mod kernel;
@@ -14,7 +15,7 @@ use std::{env, ffi::OsString, path::PathBuf, process::ExitCode, time::Duration};
 
 use anyhow::{Context as _, Result, ensure};
 
-use self::{kernel::Kernel, tools::Tools};
+use self::{accelerator::Accelerator, kernel::Kernel, tools::Tools};
 pub(crate) use self::{kernel::NEWEST, version::pieces as version_pieces};
 use crate::{architecture::Architecture, archive::Archive, workspace};
 
@@ -26,6 +27,10 @@ pub(crate) struct Options {
     /// Debian kernel version: 5.10, 6.1, 6.12, 6.18, … or `newest`
     #[arg(long, value_name = "VERSION")]
     kernel: String,
+
+    /// Architecture. An arm64 machine has a small Debian of its own, and sees only the shared directories
+    #[arg(long, value_enum, default_value = "amd64")]
+    arch: Architecture,
 
     /// Memory size, in QEMU's format (such as 2G)
     #[arg(long, default_value = "2G")]
@@ -60,6 +65,7 @@ pub(crate) struct Guest {
     memory: String,
     cpus: u32,
     timeout: Duration,
+    /// Directories in which changes are kept.
     shares: Vec<PathBuf>,
     directory: PathBuf,
     command: Vec<OsString>,
@@ -67,67 +73,32 @@ pub(crate) struct Guest {
 
 impl Guest {
     /// Runs `command` under the kernel of this version, in the repository's top directory.
-    pub(crate) fn new(kernel: &str, command: Vec<OsString>) -> Self {
+    pub(crate) fn new(kernel: &str, command: Vec<OsString>, timeout: Duration) -> Self {
         Self {
             architecture: Architecture::Amd64,
             kernel: kernel.to_owned(),
             memory: "2G".to_owned(),
             cpus: 2,
-            timeout: Duration::from_mins(20),
+            timeout,
             shares: Vec::new(),
             directory: workspace::root().to_owned(),
             command,
         }
     }
-
-    /// Makes it an arm64 machine. It has a small Debian of its own, and of this machine's files only those it shares.
-    pub(crate) fn on_arm64(self) -> Self {
-        Self {
-            architecture: Architecture::Arm64,
-            ..self
-        }
-    }
-
-    /// Adds a directory in which changes are kept.
-    pub(crate) fn sharing(mut self, directory: PathBuf) -> Self {
-        self.shares.push(directory);
-        self
-    }
-
-    pub(crate) fn within(self, timeout: Duration) -> Self {
-        Self { timeout, ..self }
-    }
-
-    /// Sets another size of the memory, as QEMU writes sizes.
-    pub(crate) fn with_memory(mut self, memory: &str) -> Self {
-        memory.clone_into(&mut self.memory);
-        self
-    }
-
-    pub(crate) fn in_directory(self, directory: PathBuf) -> Self {
-        Self { directory, ..self }
-    }
 }
 
 pub(crate) fn run(options: &Options) -> Result<ExitCode> {
-    let code = boot(&guest(options)?, &mut |_| {})?;
-    Ok(ExitCode::from(code))
+    boot(&guest(options)?).map(ExitCode::from)
 }
 
-/// Boots `guest`, prints the output of its command, calls `on_line` with each line of it, and returns the command's
-/// exit code.
+/// Boots `guest`, prints the output of its command, and returns the command's exit code.
 ///
 /// # Errors
 ///
 /// When the machine cannot be built or started, when it stops before the command ends, and after the timeout.
-pub(crate) fn boot(guest: &Guest, on_line: &mut dyn FnMut(&str)) -> Result<u8> {
-    ensure!(
-        env::consts::ARCH == "x86_64",
-        "virtual machines require an x86_64 host, but this host is {}",
-        env::consts::ARCH
-    );
-    let (tools, kernel) = ready(guest.architecture, &guest.kernel)?;
-    qemu::run(guest, &kernel, &tools, on_line)
+pub(crate) fn boot(guest: &Guest) -> Result<u8> {
+    let (tools, kernel, accelerator) = ready(guest.architecture, &guest.kernel)?;
+    qemu::run(guest, &kernel, &tools, accelerator)
 }
 
 /// Downloads the kernel of this version and the tools, unless they are there.
@@ -135,11 +106,20 @@ pub(crate) fn fetch(kernel: &str) -> Result<()> {
     ready(Architecture::Amd64, kernel).map(drop)
 }
 
-fn ready(architecture: Architecture, kernel: &str) -> Result<(Tools, Kernel)> {
+fn ready(architecture: Architecture, version: &str) -> Result<(Tools, Kernel, Accelerator)> {
+    ensure!(
+        env::consts::ARCH == "x86_64",
+        "virtual machines require an x86_64 host, but this host is {}",
+        env::consts::ARCH
+    );
     let _lock = workspace::lock(VM_DIRECTORY)?;
     let tools = Tools::ready(architecture)?;
-    let kernel = Kernel::ready(architecture, kernel, &tools)?;
-    Ok((tools, kernel))
+    let kernel = Kernel::ready(architecture, version, &tools)?;
+    let accelerator = match architecture {
+        Architecture::Amd64 => Accelerator::choose(version, &kernel, &tools)?,
+        Architecture::Arm64 => Accelerator::Emulator,
+    };
+    Ok((tools, kernel, accelerator))
 }
 
 fn guest(options: &Options) -> Result<Guest> {
@@ -154,7 +134,7 @@ fn guest(options: &Options) -> Result<Guest> {
             .with_context(|| format!("could not find the shared directory {}", path.display()))
     };
     Ok(Guest {
-        architecture: Architecture::Amd64,
+        architecture: options.arch,
         kernel: options.kernel.clone(),
         memory: options.memory.clone(),
         cpus: options.cpus,

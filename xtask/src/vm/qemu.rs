@@ -13,22 +13,27 @@ use std::{
 
 use anyhow::{Context as _, Result, bail};
 
-use super::{Guest, directory, kernel::Kernel, script, tools::Tools};
+use super::{Accelerator, Guest, directory, kernel::Kernel, script, tools::Tools};
 use crate::{architecture::Architecture, files};
 
 /// They make the kernel start faster.
 const KERNEL_ARGUMENTS: &str =
     "quiet panic=-1 mitigations=off nokaslr no_timer_check tsc=reliable cryptomgr.notests";
 
+const AMD64: &str = "-machine pc -device isa-debug-exit,iobase=0xf4,iosize=4";
+
+const KVM: &str = "-accel kvm -cpu host";
+
+const EMULATOR: &str = "-accel tcg,thread=multi,tb-size=512";
+
 /// The emulator copies strings byte by byte, so the guest must not take that for fast (`erms`, `fsrm`).
-const AMD64: &str =
-    "-machine pc -cpu max,-la57,-erms,-fsrm -device isa-debug-exit,iobase=0xf4,iosize=4";
+const EMULATED_AMD64: &str = "-cpu max,-la57,-erms,-fsrm";
 
 /// The processor of a Raspberry Pi 4, which has none of the later additions to the instruction set.
 const ARM64: &str = "-machine virt -cpu cortex-a72";
 
 /// Prefix of the names of directories for guests. The id of the process that created it follows, then the kernel's
-/// version, because one process may have several guests.
+/// version.
 const PREFIX: &str = "guest-";
 
 /// Pairs of connected network cards: the name of each end of the connection, and the card's Ethernet address, by which
@@ -47,16 +52,15 @@ const CARDS: [[(&str, &str); 2]; 2] = [
 /// How much of the kernel's log an error shows.
 const LOG_LINES: usize = 30;
 
-/// Boots `guest`, prints its command's output, calls `on_line` with each line of it, and returns the command's exit
-/// code.
+/// Boots `guest`, prints its command's output, and returns the command's exit code.
 pub(super) fn run(
     guest: &Guest,
     kernel: &Kernel,
     tools: &Tools,
-    on_line: &mut dyn FnMut(&str),
+    accelerator: Accelerator,
 ) -> Result<u8> {
     let exchange = Exchange::new(guest)?;
-    let mut child = command(guest, kernel, tools, &exchange)
+    let mut child = command(guest, kernel, tools, accelerator, &exchange)
         .stdin(Stdio::null())
         .stdout(Stdio::piped())
         .spawn()
@@ -68,7 +72,7 @@ pub(super) fn run(
     let (sender, chunks) = mpsc::sync_channel(16);
     let reader = thread::spawn(move || read(output, &sender));
 
-    let passed_on = forward(&chunks, Instant::now() + guest.timeout, on_line);
+    let passed_on = forward(&chunks, Instant::now() + guest.timeout);
     if !matches!(passed_on, Ok(true)) {
         child.kill().context("could not stop QEMU")?;
     }
@@ -94,7 +98,7 @@ pub(super) fn run(
     Ok(code)
 }
 
-/// A directory to exchange files with the guest. It is kept after a failure.
+/// A directory to exchange files with the guest. After a failure, the next guest removes it.
 struct Exchange(PathBuf);
 
 impl Exchange {
@@ -146,18 +150,14 @@ impl Exchange {
             .with_context(|| format!("invalid exit code in {}", path.display()))
     }
 
-    /// The path of the kernel's log, and its last lines.
+    /// The last lines of the kernel's log.
     fn log(&self) -> String {
         // Without a log there is nothing to show.
         let log = fs::read(self.console()).unwrap_or_default();
         let log = String::from_utf8_lossy(&log);
         let lines: Vec<&str> = log.lines().map(str::trim_end).collect();
         let end = &lines[lines.len().saturating_sub(LOG_LINES)..];
-        format!(
-            "last lines of the kernel log {}:\n{}",
-            self.console().display(),
-            end.join("\n")
-        )
+        format!("last lines of the kernel log:\n{}", end.join("\n"))
     }
 
     fn remove(self) -> Result<()> {
@@ -165,10 +165,19 @@ impl Exchange {
     }
 }
 
-fn command(guest: &Guest, kernel: &Kernel, tools: &Tools, exchange: &Exchange) -> Command {
-    let (machine, console) = match guest.architecture {
-        Architecture::Amd64 => (AMD64, "ttyS0"),
-        Architecture::Arm64 => (ARM64, "ttyAMA0"),
+fn command(
+    guest: &Guest,
+    kernel: &Kernel,
+    tools: &Tools,
+    accelerator: Accelerator,
+    exchange: &Exchange,
+) -> Command {
+    let (machine, console): (&[&str], _) = match (guest.architecture, accelerator) {
+        (Architecture::Amd64, Accelerator::Kvm) => (&[AMD64, KVM], "ttyS0"),
+        (Architecture::Amd64, Accelerator::Emulator) => {
+            (&[AMD64, EMULATOR, EMULATED_AMD64], "ttyS0")
+        }
+        (Architecture::Arm64, _) => (&[ARM64, EMULATOR], "ttyAMA0"),
     };
     // The machine ends with this program, however that ends.
     let mut command = Command::new("setpriv");
@@ -183,8 +192,7 @@ fn command(guest: &Guest, kernel: &Kernel, tools: &Tools, exchange: &Exchange) -
     }
     command
         .args(["-nodefaults", "-no-reboot", "-display", "none"])
-        .args(machine.split(' '))
-        .args(["-accel", "tcg,thread=multi,tb-size=512"])
+        .args(machine.iter().flat_map(|options| options.split(' ')))
         .args(["-smp", &guest.cpus.to_string()])
         .args(["-m", &guest.memory])
         .arg("-kernel")
@@ -262,35 +270,16 @@ fn read(mut output: ChildStdout, chunks: &SyncSender<Vec<u8>>) {
     }
 }
 
-/// Prints the output and returns whether it ended in time. It prints whole lines, as other guests may print as well.
-fn forward(
-    chunks: &Receiver<Vec<u8>>,
-    deadline: Instant,
-    on_line: &mut dyn FnMut(&str),
-) -> Result<bool> {
-    let mut print = |line: &[u8]| {
-        on_line(String::from_utf8_lossy(line).trim_end_matches('\n'));
-        let mut stdout = io::stdout().lock();
-        let written = stdout.write_all(line).and_then(|()| stdout.flush());
-        written.context("could not write the command's output")
-    };
-    let mut line = Vec::new();
-    let is_in_time = loop {
+/// Prints the output and returns whether it ended in time.
+fn forward(chunks: &Receiver<Vec<u8>>, deadline: Instant) -> Result<bool> {
+    loop {
         let left = deadline.saturating_duration_since(Instant::now());
         let chunk = match chunks.recv_timeout(left) {
             Ok(chunk) => chunk,
-            Err(error) => break error == RecvTimeoutError::Disconnected,
+            Err(error) => return Ok(error == RecvTimeoutError::Disconnected),
         };
-        for byte in chunk {
-            line.push(byte);
-            if byte == b'\n' {
-                print(&line)?;
-                line.clear();
-            }
-        }
-    };
-    if !line.is_empty() {
-        print(&line)?;
+        let mut stdout = io::stdout().lock();
+        let written = stdout.write_all(&chunk).and_then(|()| stdout.flush());
+        written.context("could not write the command's output")?;
     }
-    Ok(is_in_time)
 }

@@ -72,6 +72,8 @@ fn quoted(word: &OsStr) -> OsString {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use super::*;
 
     #[test]
@@ -88,7 +90,7 @@ mod tests {
 
     #[test]
     fn the_command_comes_between_start_and_end() {
-        let guest = Guest::new("6.1", vec!["uname".into(), "-r".into()]);
+        let guest = Guest::new("6.1", vec!["uname".into(), "-r".into()], Duration::ZERO);
 
         let script = String::from_utf8(script(&guest)).expect("text");
 

@@ -14,9 +14,9 @@ use aya_ebpf::{
     helpers::{
         bpf_check_mtu, bpf_clone_redirect, bpf_csum_level, bpf_csum_update, bpf_get_hash_recalc,
         bpf_get_prandom_u32, bpf_redirect, bpf_redirect_neigh, bpf_redirect_peer,
-        bpf_skb_adjust_room, bpf_skb_change_head, bpf_skb_change_tail, bpf_skb_change_type,
-        bpf_skb_get_tunnel_key, bpf_skb_pull_data, bpf_skb_set_tunnel_key, bpf_skb_store_bytes,
-        bpf_skb_vlan_pop,
+        bpf_skb_adjust_room, bpf_skb_change_head, bpf_skb_change_proto, bpf_skb_change_tail,
+        bpf_skb_change_type, bpf_skb_get_tunnel_key, bpf_skb_pull_data, bpf_skb_set_tunnel_key,
+        bpf_skb_store_bytes, bpf_skb_vlan_pop,
     },
     programs::TcContext,
 };
@@ -24,7 +24,7 @@ use overlay_common::{address::Address, encryption, peer::Peer, reason::Reason};
 use overlay_ebpf::{
     admission::ETHERNET,
     frame::{Bytes, Copied},
-    header::{Header, headers},
+    header::{ETHERTYPE_IPV4, ETHERTYPE_IPV6, Header, headers},
     path_mtu,
     too_big::flow_label,
 };
@@ -382,6 +382,32 @@ impl Skb {
             Headroom::V6 => BPF_F_ADJ_ROOM_ENCAP_L3_IPV6,
         };
         self.adjust(headroom.bytes(), common | u64::from(family))
+    }
+
+    /// Makes the same room in a single packet that the kernel still takes for a tunnel's, and tells it nothing.
+    #[inline(always)]
+    pub(crate) fn encapsulate_again(
+        &mut self,
+        headroom: Headroom,
+        is_inner_v4: bool,
+    ) -> Result<(), Reason> {
+        // A change of the protocol adds or removes the 20 bytes by which the headers of the families differ.
+        let of_inner = if is_inner_v4 {
+            Headroom::V4
+        } else {
+            Headroom::V6
+        };
+        if self.adjust(of_inner.bytes(), 0).is_err() {
+            return Err(Reason::Torn);
+        }
+        let outer = match (headroom, is_inner_v4) {
+            (Headroom::V4, true) | (Headroom::V6, false) => return Ok(()),
+            (Headroom::V4, false) => ETHERTYPE_IPV4,
+            (Headroom::V6, true) => ETHERTYPE_IPV6,
+        };
+        // SAFETY: the context is valid; no reference into the packet is alive.
+        let result = unsafe { bpf_skb_change_proto(self.0, outer.get().to_be(), 0) };
+        (result == 0).then_some(()).ok_or(Reason::Torn)
     }
 
     /// Removes the outer headers. `is_inner_v4` matters if the families differ. On an error the packet is unchanged.

@@ -59,7 +59,7 @@ pub(super) fn crashes(
             let mut others = swarm.hosts().iter().enumerate();
             others.all(|(index, host)| index == victim || failed(host) == Some(1))
         };
-        let noticed = interrupt::wait_until(Duration::from_mins(2), everybody)?;
+        let noticed = interrupt::poll_until(Duration::from_mins(2), everybody)?;
         ensure!(
             noticed,
             "not all nodes detected the crash within two minutes"
@@ -98,7 +98,7 @@ pub(super) fn failovers(
         swarm.host_mut(leader).kill_agent()?;
         let begun = Instant::now();
         let name = format!("failover{round}");
-        let written = interrupt::wait_until(AGREED, || {
+        let written = interrupt::poll_until(AGREED, || {
             swarm[other].overlay(&["network", "create", &name]).is_ok()
         })?;
         ensure!(written, "no other manager took over within {AGREED:?}");

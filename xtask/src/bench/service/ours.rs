@@ -138,7 +138,7 @@ impl Ours {
         let map = if self.is_published { "PORT" } else { "VIP" };
         for host in self.swarm.hosts() {
             let mut rows = 0.0;
-            let programmed = interrupt::wait_until(PROGRAMMED, || {
+            let programmed = interrupt::poll_until(PROGRAMMED, || {
                 rows = map_entries(host, map).unwrap_or_default();
                 rows >= f64::from(self.services)
             })?;

@@ -6,15 +6,15 @@ use anyhow::{Context as _, Result, ensure};
 use overlay_tests::{
     Binaries, Namespace, Session, Wiring,
     debian::{
-        Hosts,
-        docker::{IMAGE, files},
+        Booted,
+        docker::{IMAGE, ImageStore, files},
     },
     interrupt,
     traffic::{PingCount, ping},
 };
 
 use super::Route;
-use crate::debian::{DEFAULT_ENGINE, RootfsBuilder};
+use crate::debian::{DEFAULT_RELEASE, RootfsBuilder};
 
 const NETWORK: &str = "blue";
 
@@ -27,17 +27,17 @@ pub(super) fn build(
     wiring: Wiring,
     maker: RootfsBuilder,
     binaries: Option<&Binaries>,
-) -> Result<(Hosts, Route, Route)> {
-    let tree = maker.hosts_with_docker(DEFAULT_ENGINE)?;
+) -> Result<(Booted, Route, Route)> {
+    let tree = maker.hosts_with_docker(DEFAULT_RELEASE)?;
     let files = files(maker.image()?, binaries.cloned());
-    let hosts = Hosts::boot(Session::open(name)?, wiring, &tree, &["a", "b"], &files)?;
+    let hosts = Booted::boot(Session::open(name)?, wiring, &tree, &["a", "b"], &files)?;
     let program = ["sleep", "infinity"];
     if binaries.is_some() {
         hosts.start_agents()?;
-        hosts.start_docker(&program)?;
+        hosts.start_docker(ImageStore::Classic, &program)?;
         hosts.create_network(NETWORK, "")?;
     } else {
-        hosts.start_docker(&program)?;
+        hosts.start_docker(ImageStore::Classic, &program)?;
         hosts.form_docker_swarm()?;
         let create = "docker network create --driver overlay --attachable";
         hosts.sh(0, &format!("{create} {NETWORK}"))?;
@@ -63,7 +63,7 @@ pub(super) fn build(
 }
 
 /// Runs an idle container; returns its network namespace and address.
-fn container(hosts: &Hosts, index: usize, name: &str) -> Result<(Namespace, IpAddr)> {
+fn container(hosts: &Booted, index: usize, name: &str) -> Result<(Namespace, IpAddr)> {
     let run = format!("docker run --detach --network {NETWORK} --name {name} {IMAGE}");
     hosts.sh(index, &run)?;
     let format = format!(

@@ -1,0 +1,122 @@
+//! The end of a run's output, made from nextest's report in the format of `JUnit`.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt,
+};
+
+use anyhow::{Context as _, Result};
+use roxmltree::{Document, Node};
+
+/// Begins the lines in a test's output that are shown although it has passed.
+const NOTE: &str = "note: ";
+
+#[derive(Debug, Default)]
+pub(super) struct Report {
+    /// The number of tests and the sum of their seconds, by test program. The crates' own tests count as `unit`.
+    programs: BTreeMap<String, (usize, f64)>,
+    notes: BTreeSet<String>,
+    /// The full name of each test that has failed, and how.
+    failures: Vec<String>,
+}
+
+impl Report {
+    pub(super) fn parse(junit: &str) -> Result<Self> {
+        let document = Document::parse(junit)?;
+        let mut report = Self::default();
+        for test in document
+            .descendants()
+            .filter(|it| it.has_tag_name("testcase"))
+        {
+            report.add(test)?;
+        }
+        Ok(report)
+    }
+
+    fn add(&mut self, test: Node<'_, '_>) -> Result<()> {
+        let attribute = |name| {
+            test.attribute(name)
+                .with_context(|| format!("a test has no {name}"))
+        };
+        let binary = attribute("classname")?;
+        let program = binary.strip_prefix("overlay-tests::").unwrap_or("unit");
+        let (count, seconds) = self.programs.entry(program.to_owned()).or_default();
+        *count += 1;
+        *seconds += attribute("time")?.parse::<f64>()?;
+        for part in test.children() {
+            match part.tag_name().name() {
+                _ if is_failure(part) => {
+                    let kind = part.attribute("type").unwrap_or("failure");
+                    self.failures
+                        .push(format!("{binary} {} ({kind})", attribute("name")?));
+                }
+                "system-out" if !test.children().any(is_failure) => {
+                    let lines = part.text().unwrap_or_default().lines();
+                    let notes = lines.filter_map(|line| Some(line.split_once(NOTE)?.1));
+                    self.notes.extend(notes.map(str::to_owned));
+                }
+                _ => {}
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn failed(&self) -> usize {
+        self.failures.len()
+    }
+}
+
+fn is_failure(part: Node<'_, '_>) -> bool {
+    part.has_tag_name("failure") || part.has_tag_name("error")
+}
+
+impl fmt::Display for Report {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        for (program, (count, seconds)) in &self.programs {
+            writeln!(f, "{program:<14}{count:>5} tests{seconds:>7.0} s")?;
+        }
+        for note in &self.notes {
+            writeln!(f, "{NOTE}{note}")?;
+        }
+        for failure in &self.failures {
+            writeln!(f, "failed: {failure}")?;
+        }
+        let total: usize = self.programs.values().map(|(count, _)| count).sum();
+        write!(
+            f,
+            "{} passed, {} failed",
+            total - self.failed(),
+            self.failed()
+        )
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn failures_are_named_before_the_counts_and_notes_are_shown_once() {
+        let junit = r#"<testsuites>
+            <testsuite name="overlay-dns">
+                <testcase name="a" classname="overlay-dns" time="0.6"><system-out>note: once</system-out></testcase>
+                <testcase name="b" classname="overlay-dns" time="0.7"><system-out>test b ... note: once
+other</system-out></testcase>
+            </testsuite>
+            <testsuite name="overlay-tests::netns">
+                <testcase name="c::d" classname="overlay-tests::netns" time="240.1"><failure type="test timeout"/></testcase>
+            </testsuite>
+        </testsuites>"#;
+
+        let report = Report::parse(junit).expect("a report");
+
+        assert_eq!(
+            report.to_string(),
+            "netns             1 tests    240 s\n\
+             unit              2 tests      1 s\n\
+             note: once\n\
+             failed: overlay-tests::netns c::d (test timeout)\n\
+             2 passed, 1 failed"
+        );
+    }
+}
