@@ -96,7 +96,9 @@ async fn a_fixed_address_stays_with_its_node_until_a_manager_answers() {
 async fn an_endpoint_without_a_lease_gets_it_a_second_after_a_manager_answers() {
     let world = World::new(view(5), &[]);
     world.leases.state().is_unreachable = true;
-    world.send(SwarmEvent::Attached(Arc::new(attachment(1))));
+    let permit = world.handle.admit("blue", None).await.unwrap();
+    world.attach(1);
+    drop(permit);
     time::sleep(Duration::from_millis(3500)).await;
     let unanswered = world.leases.state().asked;
 
