@@ -14,6 +14,13 @@ fn create(scene: &Scene, options: &str) {
 }
 
 pub(crate) fn a_range_and_reserved_addresses_hold_on_every_host(scene: &Scene) {
+    // An earlier network has given back an address outside the range.
+    scene.network("blue", "--subnet 10.9.1.0/24");
+    scene.sh(A, "docker run --rm --network blue box:1 true");
+    scene.await_success(A, "overlay network rm blue");
+    for place in [A, B] {
+        scene.await_removal(place, "blue");
+    }
     create(
         scene,
         "--subnet 10.9.1.0/24 --ip-range 10.9.1.128/30 --aux-address printer=10.9.1.130",

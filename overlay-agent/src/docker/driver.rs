@@ -363,6 +363,9 @@ impl DockerDriver {
         let gateways = call.ranges().filter_map(|range| range.gateway);
         let reserved = call.ranges().flat_map(|range| &range.aux_addresses);
         let subnets: Vec<IpNet> = call.ranges().filter_map(|range| range.pool).collect();
+        for subnet in &subnets {
+            self.restarts.lock().forget(*subnet);
+        }
         let mut offers = self.offers.lock();
         let ranges = subnets.iter().filter_map(|subnet| offers.range(*subnet));
         let ranges = ranges.collect();

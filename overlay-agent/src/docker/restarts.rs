@@ -41,6 +41,11 @@ impl Restarts {
         }
     }
 
+    /// A new network has this subnet. What an earlier one gave back, such as its gateway, may be outside its range.
+    pub(super) fn forget(&mut self, subnet: IpNet) {
+        self.last.remove(&subnet);
+    }
+
     /// The address for the next container, if one waits.
     pub(super) fn take(&mut self, subnet: IpNet, now: Instant) -> Option<IpAddr> {
         let (address, since) = self.last.remove(&subnet)?;
@@ -66,6 +71,10 @@ mod tests {
 
         restarts.release(subnet, chosen, now);
         assert_eq!(restarts.take(subnet, now + RETURN_TIME), None);
+
+        restarts.release(subnet, chosen, now);
+        restarts.forget(subnet);
+        assert_eq!(restarts.take(subnet, now), None);
 
         restarts.release(subnet, chosen, now);
         restarts.fix(chosen);
