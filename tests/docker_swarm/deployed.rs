@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Context as _, Result, ensure};
+use ipnet::IpNet;
 use serde_json::{Value, json};
 
 use crate::{
@@ -67,6 +68,8 @@ pub(crate) struct Deployed {
     pub(crate) internal_networks: BTreeSet<String>,
     /// The names of the networks with Docker's driver and several subnets.
     pub(crate) split_networks: BTreeSet<String>,
+    /// The subnets of the networks with Docker's driver.
+    pub(crate) dockers_subnets: Vec<IpNet>,
     /// The errors of tasks that have failed, by their IDs.
     pub(crate) failures: BTreeMap<String, String>,
 }
@@ -89,7 +92,13 @@ impl Deployed {
             found.map(|network| text(&network["Name"])).collect()
         };
         let internal = list(&networks).filter(|it| is_own(&it["Name"]) && it["Internal"] == true);
+        let of_docker = list(&networks)
+            .filter(|it| is_own(&it["Name"]) && it["Driver"] == Driver::Docker.name());
+        let ranges = of_docker.flat_map(|network| list(&network["IPAM"]["Config"]));
         let mut deployed = Self {
+            dockers_subnets: ranges
+                .map(|range| text(&range["Subnet"]).parse())
+                .collect::<Result<_, _>>()?,
             internal_networks: internal.map(|network| text(&network["Name"])).collect(),
             our_networks: named(Driver::Ours, 0),
             split_networks: named(Driver::Docker, 2),

@@ -3,7 +3,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    net::Ipv4Addr,
+    net::{IpAddr, Ipv4Addr},
     thread,
 };
 
@@ -233,9 +233,15 @@ impl View<'_> {
             .scene
             .probe(id, &lines)
             .with_context(|| format!("could not ask {label}"))?;
-        // Docker's resolver sometimes keeps the address of a task that is gone.
+        // Docker's resolver sometimes keeps the address of a task that is gone. It also answers in our variant, for
+        // networks of Docker's driver.
         let counts = |finding: &String| {
-            self.variant.driver == Driver::Ours || finding.parse::<Ipv4Addr>().is_err()
+            let Ok(address) = finding.parse::<Ipv4Addr>() else {
+                return true;
+            };
+            let mut subnets = self.deployed.dockers_subnets.iter();
+            self.variant.driver == Driver::Ours
+                && !subnets.any(|subnet| subnet.contains(&IpAddr::V4(address)))
         };
         let findings = findings.iter().map(|raw| {
             raw.iter()
