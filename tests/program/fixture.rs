@@ -548,6 +548,9 @@ pub(crate) fn can_mix_families() -> bool {
 pub(crate) fn pin_directory() -> PathBuf {
     static NUMBER: AtomicU32 = AtomicU32::new(0);
     let bpffs = Path::new("/sys/fs/bpf");
+    // A second mount would hide the directories of tests that run at the same time.
+    let parent = std::fs::File::open("/sys/fs").expect("open /sys/fs");
+    parent.lock().expect("lock /sys/fs");
     let mounts = std::fs::read_to_string("/proc/mounts").expect("read /proc/mounts");
     if !mounts
         .lines()
