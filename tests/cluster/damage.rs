@@ -8,6 +8,7 @@ use std::{
 
 use overlay_tests::{
     Swarm,
+    setting::number,
     swarm::{AGREED, await_reply},
 };
 use rand::{RngExt as _, SeedableRng as _, rngs::SmallRng};
@@ -34,7 +35,7 @@ const DAMAGES: [Damage; 4] = [
 
 /// `OVERLAY_DAMAGES` sets their number.
 fn damages() -> impl Iterator<Item = Damage> {
-    let count = std::env::var("OVERLAY_DAMAGES").map_or(2, |text| text.parse().expect("a number"));
+    let count = number("OVERLAY_DAMAGES", 2);
     DAMAGES.into_iter().take(count)
 }
 

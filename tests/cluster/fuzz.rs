@@ -8,6 +8,7 @@ use std::{
 
 use overlay_tests::{
     Host, Swarm, interrupt,
+    setting::number,
     swarm::{AGREED, Role, await_reply},
     traffic::{Capture, Flood, Garbage, ping},
     underlay::DEVICE,
@@ -33,7 +34,7 @@ const CERTIFICATE: &str = "swarm/certificates/node.pem";
 const HEADERS: usize = 14 + 20 + 8;
 
 fn tries() -> u64 {
-    let all = std::env::var(TRIES).map_or(FEW, |text| text.parse().expect("a number"));
+    let all = number(TRIES, FEW);
     all.div_ceil(20)
 }
 

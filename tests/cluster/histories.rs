@@ -3,10 +3,11 @@
 //!
 //! `OVERLAY_SWARM_HISTORIES` sets their number, `OVERLAY_SEED` the first seed.
 
-use std::{collections::BTreeSet, env, net::IpAddr, time::Duration};
+use std::{collections::BTreeSet, net::IpAddr, time::Duration};
 
 use overlay_tests::{
     Container, Swarm, interrupt,
+    setting::number,
     swarm::{await_reply, text},
 };
 use rand::{RngExt as _, SeedableRng as _, rngs::SmallRng};
@@ -238,10 +239,6 @@ impl World {
             assert!(replied.is_ok(), "from {from} to {to} after {history:#?}");
         }
     }
-}
-
-fn number(variable: &str, otherwise: u64) -> u64 {
-    env::var(variable).map_or(otherwise, |text| text.parse().expect("a number"))
 }
 
 #[test]

@@ -19,10 +19,10 @@ mod services;
 mod stack;
 mod written;
 
-use std::{env, process::ExitCode};
+use std::process::ExitCode;
 
 use anyhow::{Result, anyhow};
-use overlay_tests::debian::shared;
+use overlay_tests::{debian::shared, setting::number};
 
 use self::{scene::Scene, stack::Story};
 
@@ -32,11 +32,6 @@ const LANES: usize = 4;
 enum Test {
     Plain(fn(&Scene) -> Result<()>),
     Comparison(Story),
-}
-
-fn number(variable: &str, usual: u64) -> u64 {
-    let set = env::var(variable).ok();
-    set.map_or(usual, |text| text.parse().expect("a number"))
 }
 
 fn tests() -> Vec<(String, Test)> {

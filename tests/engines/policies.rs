@@ -1,6 +1,6 @@
 //! Rules in the labels of containers.
 
-use std::env;
+use overlay_tests::setting::number;
 
 use crate::scene::{A, B, Scene};
 
@@ -61,7 +61,7 @@ pub(crate) fn labels_say_who_may_talk_to_whom(scene: &Scene) {
 
 /// `OVERLAY_STARTS` sets the number of starts.
 pub(crate) fn a_container_is_closed_from_its_first_instruction(scene: &Scene) {
-    let starts: u32 = env::var("OVERLAY_STARTS").map_or(4, |text| text.parse().expect("a number"));
+    let starts: u32 = number("OVERLAY_STARTS", 4);
     scene.network("blue", "");
     let receiver =
         format!("docker run --detach --name receiver --network blue box:1 python3 -c '{RECEIVER}'");

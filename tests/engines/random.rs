@@ -5,12 +5,12 @@
 
 use std::{
     collections::BTreeSet,
-    env, fmt,
+    fmt,
     io::{Write as _, stderr},
     time::Duration,
 };
 
-use overlay_tests::interrupt;
+use overlay_tests::{interrupt, setting::number};
 use rand::{RngExt as _, SeedableRng as _, rngs::SmallRng, seq::IndexedRandom as _};
 
 use crate::scene::{A, B, Scene};
@@ -55,11 +55,6 @@ struct Run<'s> {
     scene: &'s Scene,
     random: SmallRng,
     known: Vec<Known>,
-}
-
-fn number(variable: &str, usual: u64) -> u64 {
-    let set = env::var(variable).ok();
-    set.map_or(usual, |text| text.parse().expect("a number"))
 }
 
 fn report(line: fmt::Arguments<'_>) {

@@ -6,6 +6,7 @@ use std::net::IpAddr;
 use overlay_tests::{
     Counters, Namespace, Pair, Session, StaticConfig, Underlay, Wiring,
     cluster::{self, BLUE, RED},
+    setting::number,
     static_config::Network,
     traffic::{Capture, Cleartext, Form, ping},
 };
@@ -88,8 +89,7 @@ fn of_many_forgeries_none_is_delivered_and_all_are_counted() {
     pair.a.namespace().exec("nft", &nft).expect("a firewall");
     let server = Inbox::of(pair.one.namespace());
     let forms = [Form::Whole, Form::Options, Form::Parts];
-    let all = std::env::var("OVERLAY_FORGERIES")
-        .map_or(FORGERIES, |text| text.parse().expect("a number"));
+    let all = number("OVERLAY_FORGERIES", FORGERIES);
     let each = all / (2 * 3) + 1;
 
     let counters = counted(&pair, || {

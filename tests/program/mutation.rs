@@ -5,6 +5,7 @@ use overlay_common::{
     reason::Reason,
     walk::Walk,
 };
+use overlay_tests::setting::number;
 
 use crate::{
     fixture::{
@@ -17,10 +18,7 @@ use crate::{
 
 /// Packets for each program; `OVERLAY_TEST_PACKETS` changes it.
 fn rounds() -> u32 {
-    let given = std::env::var("OVERLAY_TEST_PACKETS").ok();
-    given.map_or(200_000, |text| {
-        text.parse().expect("OVERLAY_TEST_PACKETS is a number")
-    })
+    number("OVERLAY_TEST_PACKETS", 200_000)
 }
 
 /// A small generator (xorshift64*), so that a failure is repeated by its seed.

@@ -30,6 +30,7 @@ pub mod reach;
 pub mod resolvers;
 pub mod service;
 pub mod session;
+pub mod setting;
 pub mod static_config;
 pub mod swarm;
 pub mod traffic;

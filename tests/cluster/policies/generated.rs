@@ -1,9 +1,9 @@
 //! Random rules, restarts and kills. After each step, every container probes everything, and the [`model`] must agree.
 //! `OVERLAY_SEED` chooses the steps, and `OVERLAY_POLICY_STEPS` their number.
 
-use std::{collections::BTreeMap, env, net::IpAddr};
+use std::{collections::BTreeMap, net::IpAddr};
 
-use overlay_tests::interrupt;
+use overlay_tests::{interrupt, setting::number};
 use rand::{RngExt as _, SeedableRng as _, rngs::StdRng, seq::IndexedRandom as _};
 
 use super::{
@@ -337,7 +337,6 @@ impl World {
 
 #[test]
 fn packets_and_explain_agree_with_the_model_after_every_step() {
-    let number = |name, usual| env::var(name).map_or(usual, |text| text.parse().expect("a number"));
     let seed = number("OVERLAY_SEED", 1);
     let mut world = World::new(seed);
     world.compare(&BTreeMap::new(), "without rules");

@@ -5,16 +5,18 @@ mod case;
 mod probe;
 mod side;
 
-use std::{env, fmt::Write as _};
+use std::fmt::Write as _;
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Result, ensure};
 use rand::{SeedableRng as _, rngs::StdRng};
 
 use self::{
     case::{Case, Offloads},
     side::Side,
 };
-use crate::{Binaries, Counters, Namespace, Session, Swarm, Wiring, underlay::Families};
+use crate::{
+    Binaries, Counters, Namespace, Session, Swarm, Wiring, setting::number, underlay::Families,
+};
 
 /// The variable that chooses other cases.
 const SEED: &str = "OVERLAY_SEED";
@@ -42,9 +44,9 @@ impl Comparison<'_> {
         let swarm = Swarm::besides(session, wiring, &["a", "b", "x"], 2, &binaries, self.config)?;
         let ours = Side::of_agents(&swarm, self.network)?;
         let bridge = Side::of_bridges(swarm.session(), wiring, ours.mtu)?;
-        let first = number(SEED, 1)?;
+        let first = number(SEED, 1);
         let mut report = String::new();
-        for seed in first..first + rounds * number(ROUNDS, 1)? {
+        for seed in first..first + rounds * number(ROUNDS, 1) {
             let mut random = StdRng::seed_from_u64(seed);
             let offloads = Offloads::choose(&mut random);
             ours.set(offloads)?;
@@ -105,9 +107,4 @@ fn too_big_for_kernel(host: &Namespace) -> Result<u64> {
         .lines()
         .filter_map(|line| line.split_whitespace().nth(1));
     counts.map(|count| Ok(count.parse::<u64>()?)).sum()
-}
-
-fn number(variable: &str, default: u64) -> Result<u64> {
-    let number = env::var(variable).map_or(Ok(default), |text| text.parse());
-    number.with_context(|| format!("{variable} must be a number"))
 }

@@ -205,7 +205,7 @@ fn build(suites: &[Suite], targets: &[&str], tooling: &ToolOptions) -> Result<()
     // The tests use the agent that the environment names, if any.
     if suites.iter().any(|suite| suite.needs_agent()) && env::var_os(binaries::VARIABLE).is_none() {
         // One command for all keeps both processors busy. Only `--tests` builds the tests of libraries.
-        return build::with_tests(if suites.len() > 1 && targets.contains(&"--lib") {
+        return build::with_tests(if targets.contains(&"--lib") {
             &["--tests"]
         } else {
             targets
