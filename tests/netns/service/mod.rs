@@ -4,6 +4,7 @@
 mod tables;
 
 use std::{
+    fs,
     io::{ErrorKind, Read as _, Write as _},
     net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, TcpStream, UdpSocket},
     thread,
@@ -89,21 +90,41 @@ fn aggregates_of_segments_survive() {
     let service = Service::of(&pair);
     let b = pair.machines()[1].address();
     service.lead_to(20, &pair.two, Some(b));
-    for (vip, own) in VIPS.into_iter().zip(addresses(&pair.two)) {
-        let [direct, balanced] = [own, vip].map(|address| {
-            let iperf = Iperf {
-                client: pair.one.namespace(),
-                server: pair.two.namespace(),
-                address,
-                seconds: 2,
-                directory: pair.session().directory(),
-            };
-            iperf.tcp(1).expect("iperf3").bytes
-        });
+    for address in VIPS {
+        let iperf = Iperf {
+            client: pair.one.namespace(),
+            server: pair.two.namespace(),
+            address,
+            seconds: 1,
+            directory: pair.session().directory(),
+        };
+        let before = delivered_packets(&pair.two);
+        let bytes = iperf.tcp(1).expect("iperf3").bytes;
+        let packets = delivered_packets(&pair.two) - before;
 
-        // Without aggregates the rate is a small fraction.
-        assert!(balanced > direct / 3.0, "{balanced} of {direct} bytes");
+        // A single segment has less than 1500 bytes.
+        assert!(bytes / packets > 4500.0, "{bytes} bytes in {packets}");
     }
+}
+
+/// The IPv4 and IPv6 packets that have reached the container's transport layer. An aggregate counts once.
+fn delivered_packets(container: &Guest) -> f64 {
+    let read = |name| fs::read_to_string(format!("/proc/thread-self/net/{name}")).expect(name);
+    let both = container.namespace().run(|| ["snmp", "snmp6"].map(read));
+    let [ipv4, ipv6] = both.expect("a namespace");
+    let mut rows = ipv4.lines().map(str::split_whitespace);
+    let columns = rows
+        .next()
+        .expect("names")
+        .zip(rows.next().expect("values"));
+    let pairs = ipv6
+        .lines()
+        .filter_map(|line| line.split_once(char::is_whitespace));
+    columns
+        .chain(pairs)
+        .filter(|(name, _)| ["InDelivers", "Ip6InDelivers"].contains(name))
+        .map(|(_, count)| count.trim().parse::<f64>().expect("a number"))
+        .sum()
 }
 
 #[test]
