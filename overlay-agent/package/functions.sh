@@ -2,15 +2,31 @@ has_systemd() {
     [ -d /run/systemd/system ]
 }
 
+# A rule of udev acts only after ESP has been loaded. A `softdep` would override `install esp4 /bin/false`.
+offload_esp() {
+    mkdir -p /etc/udev/rules.d
+    for family in 4 6; do
+        echo "ACTION==\"add\", SUBSYSTEM==\"module\", KERNEL==\"esp$family\", RUN{builtin}+=\"kmod load esp${family}_offload\""
+    done >/etc/udev/rules.d/80-overlay-esp.rules
+}
+
 # GRO of ESP makes encrypted networks faster, but applies to all IPsec of the host.
 offload_esp_unless_in_use() {
     for trace in /sys/module/esp4 /sys/module/esp6 /etc/ipsec.conf /etc/swanctl /etc/strongswan; do
         [ ! -e $trace ] || return 0
     done
-    mkdir -p /etc/modprobe.d
-    for family in 4 6; do
-        echo "softdep esp$family post: esp${family}_offload"
-    done >/etc/modprobe.d/overlay.conf
+    offload_esp
+}
+
+# Removes the lines of releases before 0.3.0. The file may also have the options of the file system `overlay`.
+replace_softdep() {
+    options=/etc/modprobe.d/overlay.conf
+    line='^softdep esp[46] post: esp[46]_offload$'
+    grep -qs "$line" $options || return 0
+    sed -i --follow-symlinks "/$line/d" $options
+    [ -s $options ] || rm $options
+    offload_esp
+    echo "overlay: removed 'softdep' lines from $options, which let blocked ESP modules load; see the changelog." >&2
 }
 
 # A plugin with an agent inside would compete with this one. A removal of the package took the plugin with it.

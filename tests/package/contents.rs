@@ -40,6 +40,6 @@ fn both_packages_have_the_same_files() {
     // The script of either package writes it.
     assert_eq!(
         rpm.difference(&deb).collect::<Vec<_>>(),
-        ["-rw-r--r-- /etc/modprobe.d/overlay.conf"]
+        ["-rw-r--r-- /etc/udev/rules.d/80-overlay-esp.rules"]
     );
 }

@@ -43,7 +43,8 @@ const PURGE: &str = "apt-get purge --yes overlay 2>&1";
 /// rpm only warns of a script that fails, so every unexpected message is a failure. A removal lists what it removes
 /// from the kernel.
 const BY_RPM: Manager = Manager {
-    install: "said=$(rpm --force-debian --upgrade /share/overlay.rpm 2>&1); echo \"$said\" >&2; test -z \"$said\"",
+    install: "said=$(rpm --force-debian --upgrade /share/overlay.rpm 2>&1); echo \"$said\" >&2; \
+        test -z \"$(sed \"/removed 'softdep' lines/d\" <<<$said)\"",
     install_former: "rpm --force-debian --install /share/former.rpm",
     remove:
         "said=$(rpm --force-debian --erase overlay 2>&1 | grep -v '^removed '); echo \"$said\" >&2
@@ -63,7 +64,10 @@ const RUNNING: &str =
     "/proc/$(systemctl show --property=MainPID --value overlay-agent)/exe --version";
 
 const OFFLOADS_ESP: &str =
-    "test -d /sys/module/esp4 || grep esp4_offload /etc/modprobe.d/overlay.conf";
+    "test -d /sys/module/esp4 || grep esp4_offload /etc/udev/rules.d/80-overlay-esp.rules";
+
+/// Where administrators keep the options of the file system `overlay`, and where 0.2.0 wrote `softdep` lines.
+const MODULE_OPTIONS: &str = "/etc/modprobe.d/overlay.conf";
 
 /// Succeeds if systemd has nothing to say about the units.
 const VERIFY: &str = "said=$(systemd-analyze verify --man=no overlay-agent.service overlay-docker.socket \
@@ -183,7 +187,7 @@ fn a_host_lives_with_the_debian_package_from_its_installation_to_its_purge() {
         "etc/overlay/",
         "var/lib/overlay/",
         "etc/systemd/system/",
-        "etc/modprobe.d/",
+        "etc/udev/",
     ];
     assert_eq!(hosts.new_files(LAST, &before, &kept), [""; 0]);
 
@@ -258,7 +262,14 @@ fn install_and_upgrade(hosts: &Installations, manager: &Manager) {
     }
     hosts.form_swarm();
     hosts.start_containers();
+    let own = "options overlay metacopy=off";
+    hosts.sh(
+        0,
+        &format!("mkdir -p /etc/modprobe.d; echo '{own}' >>{MODULE_OPTIONS}"),
+    );
     upgrade_under_load(hosts, manager);
+    assert_eq!(hosts.sh(0, &format!("cat {MODULE_OPTIONS}")).trim(), own);
+    hosts.sh(LAST, &format!("test ! -e {MODULE_OPTIONS}"));
 }
 
 /// Every call at Docker's socket would start the agent again.

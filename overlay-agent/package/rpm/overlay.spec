@@ -13,6 +13,7 @@ Packager: The overlay authors
 AutoReqProv: no
 Requires: nftables
 Requires(post): /bin/sh
+Requires(posttrans): /bin/sh
 Requires(preun): /bin/sh
 Requires(postun): /bin/sh
 
@@ -35,6 +36,9 @@ if [ "$1" = 1 ]; then
     ! command -v systemctl >/dev/null || systemctl --quiet enable $unit
     offload_esp_unless_in_use
 fi
+replace_softdep
+# Releases before 0.3.0 own this file, so rpm deletes it with them.
+[ "$1" = 1 ] || [ ! -e $options ] || cp --archive $options $options.kept
 if has_systemd; then
     systemctl daemon-reload
     replace_plugin
@@ -42,6 +46,10 @@ if has_systemd; then
         systemctl restart $unit
     fi
 fi
+
+%posttrans
+options=/etc/modprobe.d/overlay.conf
+[ ! -e $options.kept ] || mv $options.kept $options
 
 %preun
 # @FUNCTIONS@
@@ -71,7 +79,7 @@ fi
 %dir /etc/netns
 %dir /etc/overlay
 %config(noreplace) /etc/overlay/agent.yaml
-%ghost %attr(0644, root, root) /etc/modprobe.d/overlay.conf
+%ghost %attr(0644, root, root) /etc/udev/rules.d/80-overlay-esp.rules
 /usr/bin/overlay
 /usr/bin/overlay-agent
 /usr/lib/*/*/*
