@@ -22,6 +22,6 @@ mod swarm;
 mod testing;
 mod upkeep;
 
-pub use process::{Extent, Uninstalled, enable_plugin, log, run, uninstall};
+pub use process::{Extent, Uninstalled, disable_plugin, enable_plugin, log, run, uninstall};
 pub use standalone::StandaloneDatapath;
 pub use swarm::{HOLD_ESP_PORT, hold_esp_port};

@@ -208,6 +208,10 @@ async fn detach(agent: Arc<Agent>, call: Detach) -> Result<Vec<EndpointInfo>, Ap
     if let Some(records) = &agent.docker {
         for endpoint in &detached {
             docker::attached::forget(records, &endpoint.id);
+            let noted = records
+                .endpoints
+                .update(&endpoint.id, |it| it.is_detached = true);
+            noted.map_err(|error| ApiError::internal(&error))?;
         }
     }
     let info = |attachment| EndpointInfo::new(attachment, EndpointState::Gone, pools);

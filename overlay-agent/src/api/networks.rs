@@ -51,11 +51,14 @@ async fn create(agent: Arc<Agent>, call: NetworkCreate) -> Result<NetworkCreated
     agent.manager()?;
     // An invalid name gets the managers' answer.
     check_dns_names(iter::once(&call.name).filter(|name| is_name(name)))?;
-    agent.create_network(call).await
+    let created = agent.create_network(call).await?;
+    agent.copy_to_docker().await;
+    Ok(created)
 }
 
 async fn update(agent: Arc<Agent>, call: NetworkUpdate) -> Result<NetworkInfo, ApiError> {
     let network = agent.update_network(call).await?;
+    agent.copy_to_docker().await;
     Ok(networks::summary_of(&agent.plane()?.shared, &network))
 }
 

@@ -160,10 +160,11 @@ async fn create(agent: Arc<Agent>, call: ServiceCreate) -> Result<ServiceCreated
         labels: call.labels,
         options: call.options,
     };
-    match access
+    let reply = access
         .change(Change::CreateService(Box::new(request)))
-        .await?
-    {
+        .await?;
+    agent.copy_to_docker().await;
+    match reply {
         Reply::Service { id } => Ok(ServiceCreated {
             id,
             warnings: Vec::new(),
@@ -214,6 +215,7 @@ async fn update(agent: Arc<Agent>, mut call: ServiceUpdate) -> Result<ServiceInf
     access
         .change(Change::UpdateService { service, edit })
         .await?;
+    agent.copy_to_docker().await;
     service_info(&access, service)
 }
 

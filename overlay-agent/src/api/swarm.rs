@@ -57,12 +57,12 @@ pub(super) async fn detached<T: Send + 'static>(
 
 async fn init(agent: Arc<Agent>, call: SwarmInit) -> Result<SwarmInitialized, ApiError> {
     let lifecycle = Arc::clone(agent.lifecycle()?);
-    detached(async move { lifecycle.init(call).await }).await
+    detached(async move { lifecycle.init(call, None).await }).await
 }
 
 async fn join(agent: Arc<Agent>, call: SwarmJoin) -> Result<SwarmJoined, ApiError> {
     let lifecycle = Arc::clone(agent.lifecycle()?);
-    detached(async move { lifecycle.join(call).await }).await
+    detached(async move { lifecycle.join(call, None).await }).await
 }
 
 async fn backup(agent: Arc<Agent>, call: BackupOptions) -> Result<SwarmBackup, ApiError> {
@@ -208,5 +208,6 @@ async fn update(agent: Arc<Agent>, call: SwarmUpdate) -> Result<(), ApiError> {
     if let Some(is_on) = call.autolock {
         autolock::enable(&access, is_on).await?;
     }
+    agent.copy_to_docker().await;
     Ok(())
 }

@@ -84,6 +84,8 @@ struct Arguments {
 enum Command {
     /// Install and enable the plugin through which Docker's swarm uses this agent
     EnablePlugin,
+    /// Remove the plugin for Docker's swarm, unless a network uses it
+    DisablePlugin,
     /// Remove all endpoints, devices, eBPF programs and files created by the agent
     Uninstall {
         /// Remove the node even if the swarm loses its last manager or its quorum, and delete a manager's log
@@ -119,7 +121,8 @@ fn main() -> ExitCode {
     let format = arguments.log_format;
     log::start(filter, format);
     let done = match &arguments.command {
-        Some(Command::EnablePlugin) => enable_plugin(arguments),
+        Some(Command::EnablePlugin) => change_plugin(arguments, overlay_agent::enable_plugin),
+        Some(Command::DisablePlugin) => change_plugin(arguments, overlay_agent::disable_plugin),
         Some(Command::Uninstall { force, keep_data }) => {
             let extent = match (force, keep_data) {
                 (_, true) => Extent::Kernel,
@@ -246,12 +249,15 @@ async fn run_until_signalled(settings: Settings) -> anyhow::Result<()> {
     }
 }
 
-fn enable_plugin(arguments: Arguments) -> anyhow::Result<()> {
+fn change_plugin(
+    arguments: Arguments,
+    change: impl FnOnce(&Settings, &dyn Fn(&str)) -> anyhow::Result<()>,
+) -> anyhow::Result<()> {
     require_root()?;
     let file = arguments.config.as_deref();
     let settings = Settings::load(file, arguments.data_dir, arguments.run_dir)?;
     // The work goes on if standard output is closed.
-    overlay_agent::enable_plugin(&settings, &|step| drop(writeln!(io::stdout(), "{step}")))
+    change(&settings, &|step| drop(writeln!(io::stdout(), "{step}")))
 }
 
 fn uninstall(arguments: &Arguments, extent: Extent) -> anyhow::Result<()> {

@@ -1,15 +1,15 @@
 //! Answers Docker's calls with the agent's own endpoints and addresses.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     net::IpAddr,
-    sync::{Arc, atomic::Ordering},
+    path::PathBuf,
+    sync::{Arc, atomic::AtomicBool},
     time::Duration,
 };
 
 use ipnet::IpNet;
-use overlay_api::{ApiError, ErrorKind, refusals, types::AttachRequest};
-use overlay_cluster::state::Pool as AddressPool;
+use overlay_api::{ApiError, refusals, types::AttachRequest};
 use overlay_docker::{
     NETWORK_OPTION,
     message::{
@@ -17,78 +17,80 @@ use overlay_docker::{
         EndpointCall, Interface, InterfaceName, Join, Joined, Pool, ProgramExternalConnectivity,
         ReleaseAddress, RequestAddress, RequestPool,
     },
-    plugin::{ADDRESS_SPACE, Driver, DriverError},
+    plugin::{Driver, DriverError},
 };
-use overlay_model::{ClusterNetwork, MacAddress, Place, SHORT_ID};
+use overlay_model::{ClusterNetwork, MacAddress, SHORT_ID, policy::EndpointPolicy};
 use parking_lot::Mutex;
 use tokio::{
     sync::{Notify, mpsc},
-    time::{Instant, timeout, timeout_at},
+    time::{Instant, timeout},
 };
-use tracing::{debug, info, warn};
+use tracing::{debug, warn};
 
 use super::{
-    ORIGIN,
-    adoption::{difference, is_of_one_host},
-    failed_starts,
-    membership::{Invitation, Invited},
-    moves::Move,
-    policies::{self, Labelled},
-    pools::Offers,
-    restarts::Restarts,
-    sync::ClusterChanges,
+    addresses::{Offers, Restarts},
+    containers::{
+        moves::Move,
+        policies::{self, Labelled},
+    },
+    host,
+    networks::adoption::{difference, is_of_one_host},
+    swarm::{self, membership::Invited},
+    waiting::Deadlines,
 };
 use crate::{
     agent::{
         Agent,
         docker::records::{EndpointRecord, NetworkRecord, Records},
     },
-    owner,
-    owner::{Amendment, addresses::AddressRequest},
+    owner::Amendment,
     plumbing::temporary_interface,
-    swarm::{AttachPermit, Plane, host_routes},
+    swarm::{AttachPermit, Plane},
 };
 
-/// How long a call waits for an agent that has just started. Docker itself waits longer.
-const START_TIMEOUT: Duration = Duration::from_mins(1);
-
-/// How long a container waits for its network, and a network for this host's swarm. Docker waits for 30 seconds.
-const SET_UP_TIMEOUT: Duration = Duration::from_secs(25);
+/// How long a call that removes something waits for the data plane. The next comparison removes what is left.
+const REMOVAL_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// How long it may take until Docker lists a network that it has announced.
 const LISTED_WITHIN: Duration = Duration::from_secs(5);
 
-/// How many addresses of `--ip` a network's record remembers.
-const MAX_FIXED: usize = 1024;
+/// Whose networks the driver serves.
+#[derive(Debug)]
+pub(super) enum Scope {
+    /// Those of this host.
+    Host,
+    /// Those of Docker's swarm, which delivers invitations into ours.
+    Swarm(mpsc::UnboundedSender<Invited>),
+}
 
 /// The network and address driver.
 #[derive(Debug)]
-pub(crate) struct DockerDriver {
+pub(super) struct DockerDriver {
     pub(super) agent: Arc<Agent>,
     pub(super) records: Arc<Records>,
+    pub(super) scope: Scope,
     /// Endpoints into whose container Docker moves the interface.
     pub(super) moves: mpsc::UnboundedSender<Move>,
     /// Docker has announced a network whose name is not known yet.
     pub(super) new_network: Notify,
-    /// The nodes of Docker's swarm may have changed, or it may need a swarm of ours.
-    pub(super) nodes_changed: Notify,
-    /// Invitations into the swarm that Docker has delivered.
-    pub(super) invitations: mpsc::UnboundedSender<Invited>,
+    /// Whether Docker's events arrive.
+    pub(super) is_connected: AtomicBool,
+    pub(super) plane_deadline: Deadlines,
+    /// By Docker's identifier of the network.
+    pub(super) network_deadlines: Deadlines,
     /// Keep the networks of reserved addresses here until their endpoints come.
     pub(super) permits: Mutex<BTreeMap<(String, IpAddr), AttachPermit>>,
     /// Addresses that wait for containers that restart.
     pub(super) restarts: Mutex<Restarts>,
     pub(super) offers: Mutex<Offers>,
     pub(super) labelled: Labelled,
+    /// The namespaces of containers whose ports come from a label. Docker cannot revoke those.
+    pub(super) ports_by_label: Mutex<BTreeSet<PathBuf>>,
     /// From when on Docker lists every network that it has announced.
     pub(super) all_listed_at: Mutex<Instant>,
 }
 
 impl DockerDriver {
-    pub(super) fn is_for_swarm(&self) -> bool {
-        self.agent.settings.docker.is_for_swarm
-    }
-
     /// From when on Docker lists every network that has a record.
     pub(super) fn all_listed_at(&self) -> Instant {
         *self.all_listed_at.lock()
@@ -96,35 +98,25 @@ impl DockerDriver {
 
     pub(super) fn networks_changed(&self) {
         self.new_network.notify_one();
-        self.nodes_changed.notify_one();
-    }
-
-    /// Docker may start tasks on a new node before that has joined our swarm.
-    async fn wait_for_swarm(&self) -> Result<(), ApiError> {
-        let Some(lifecycle) = &self.agent.lifecycle else {
-            return Ok(());
-        };
-        if !self.is_for_swarm() || self.agent.is_resuming() {
-            return Ok(());
-        }
-        let mut memberships = lifecycle.subscribe();
-        let joined = timeout(SET_UP_TIMEOUT, memberships.wait_for(Option::is_some)).await;
-        joined.map(drop).map_err(|_elapsed| {
-            ApiError::unavailable("this node has not joined the overlay swarm yet")
-                .with_help("run `overlay doctor` on a manager")
-        })
+        // The first one forms the swarm.
+        self.records.compare_swarm.notify_one();
     }
 
     /// The data plane. Waits for it while the agent rejoins its swarm.
-    async fn plane(&self) -> Result<Arc<Plane>, ApiError> {
+    pub(super) async fn plane(&self) -> Result<Arc<Plane>, ApiError> {
         let mut planes = self.agent.planes.clone();
         if self.agent.is_resuming() {
             let resumed = planes.wait_for(Option::is_some);
-            if timeout(START_TIMEOUT, resumed).await.is_err() {
+            if self.plane_deadline.wait("", resumed).await.is_none() {
                 debug!("Docker sent a request before this node rejoined its swarm");
             }
         }
         self.agent.plane()
+    }
+
+    pub(super) async fn plane_for_removal(&self) -> Result<Arc<Plane>, ApiError> {
+        let waited = timeout(REMOVAL_TIMEOUT, self.plane()).await;
+        waited.unwrap_or_else(|_elapsed| self.agent.plane())
     }
 
     pub(super) fn networks(&self) -> Vec<ClusterNetwork> {
@@ -144,28 +136,8 @@ impl DockerDriver {
         found.ok_or_else(|| refusals::no_network(name))
     }
 
-    /// A manager may have removed a network just when Docker's swarm got one of the same name. It creates it again then.
-    async fn wait_for_network(&self, name: &str) -> Result<ClusterNetwork, ApiError> {
-        let mut changes = ClusterChanges::new(&self.agent);
-        let deadline = Instant::now() + SET_UP_TIMEOUT;
-        loop {
-            let found = self.network(name);
-            if found.is_ok()
-                || !self.is_for_swarm()
-                || timeout_at(deadline, changes.next()).await.is_err()
-            {
-                return found;
-            }
-        }
-    }
-
-    fn network_with(&self, subnet: IpNet) -> Option<ClusterNetwork> {
-        let mut networks = self.networks().into_iter();
-        networks.find(|known| known.network.subnets.contains(&subnet))
-    }
-
     /// The network of the cluster that one of Docker's stands for.
-    async fn counterpart(&self, id: &str) -> Result<String, ApiError> {
+    pub(super) async fn counterpart(&self, id: &str) -> Result<String, ApiError> {
         let mut conflicts = self.records.conflicts.subscribe();
         let known = async {
             loop {
@@ -186,178 +158,16 @@ impl DockerDriver {
                 }
             }
         };
-        timeout(SET_UP_TIMEOUT, known)
-            .await
-            .unwrap_or_else(|_elapsed| {
-                Err(
-                    ApiError::unavailable("this network has not been set up in the cluster yet")
-                        .with_help("try again, or run `overlay doctor` here and on a manager"),
-                )
-            })
-    }
-
-    /// The requested subnet, or else one of the swarm's pools that neither the cluster nor this host uses.
-    fn offer_subnet(&self, call: &RequestPool) -> Result<IpNet, ApiError> {
-        let access = self.agent.access();
-        let mut pools = access.map_or_else(
-            |_none| Vec::new(),
-            |access| access.view.borrow().pools.clone(),
-        );
-        if pools.is_empty() {
-            pools.push(AddressPool::default_ipv4());
-        }
-        // Locked first: a subnet is either offered or in a record.
-        let mut offers = self.offers.lock();
-        let networks = self.networks().into_iter();
-        let of_cluster = networks.flat_map(|known| known.network.subnets);
-        let records = self.records.networks.all().into_values();
-        let of_docker = records.flat_map(|record| record.subnets);
-        let used = of_cluster.chain(of_docker).chain(host_routes()?).collect();
-        offers.make(call, &pools, used, Instant::now())
-    }
-
-    async fn find_pool(&self, call: RequestPool) -> Result<IpNet, ApiError> {
-        self.plane().await?;
-        let Some(name) = call.options.get(NETWORK_OPTION) else {
-            return self.offer_subnet(&call);
-        };
-        let network = self.network(name)?.network;
-        let is_wanted = |subnet: &&IpNet| {
-            subnet.addr().is_ipv6() == call.v6 && call.subnet().is_none_or(|pool| pool == **subnet)
-        };
-        let found = network.subnets.iter().find(is_wanted).copied();
-        found.ok_or_else(|| {
-            let subnets: Vec<String> = network.subnets.iter().map(IpNet::to_string).collect();
-            ApiError::conflict(format!(
-                "network {name} does not have the requested subnet; it uses {}",
-                subnets.join(" and ")
-            ))
-        })
-    }
-
-    async fn find_address(&self, call: RequestAddress) -> Result<IpNet, ApiError> {
-        let subnet = subnet(&call.pool)?;
-        let with_length = |address| {
-            let with_length = IpNet::new(address, subnet.prefix_len());
-            with_length.map_err(|error| ApiError::internal(&error))
-        };
-        self.plane().await?;
-        let network = self.network_with(subnet);
-        if call.is_for_gateway() {
-            let gateway = network.and_then(|known| {
-                let mut gateways = known.network.gateways.into_iter();
-                gateways.find(|gateway| subnet.contains(gateway))
-            });
-            let gateway = call.address.or(gateway);
-            return with_length(gateway.unwrap_or_else(|| self.offers.lock().gateway(subnet)));
-        }
-        let is_created = self.is_for_swarm() || self.docker_network(subnet).is_ok();
-        let name = match (
-            network.filter(|_| is_created || call.address.is_none()),
-            call.address,
-        ) {
-            (Some(network), _) => network.network.name,
-            // Docker asks for addresses that it keeps free (`--aux-address`) before it makes the network.
-            (None, Some(address)) => return with_length(address),
-            (None, None) => self.counterpart(&self.docker_network(subnet)?).await?,
-        };
-        let (address, permit) = match call.address {
-            Some(address) => self.reserve_fixed(&name, address).await?,
-            None => self.reserve_any(&name, subnet).await?,
-        };
-        if call.address.is_some() {
-            self.restarts.lock().fix(address.addr());
-        }
-        if let Some(permit) = permit {
-            self.permits.lock().insert((name, address.addr()), permit);
-        }
-        Ok(address)
-    }
-
-    /// Reserves the address of `--ip`. If no manager answers, a container that had it on this host starts without a lease:
-    /// Docker would not try again.
-    async fn reserve_fixed(
-        &self,
-        network: &str,
-        address: IpAddr,
-    ) -> Result<(IpNet, Option<AttachPermit>), ApiError> {
-        let was_here = || {
-            let mut records = self.records.networks.all().into_values();
-            records.any(|record| record.fixed.contains(&address))
-        };
-        let reserve = |request| self.agent.reserve_address(network, request);
-        match reserve(AddressRequest::Exact(address)).await {
-            Err(error) if error.kind == ErrorKind::Unavailable && was_here() => {
-                reserve(AddressRequest::Unleased(address)).await
-            }
-            reserved => reserved,
-        }
-    }
-
-    /// Notes that a container has these addresses of `--ip` in one of Docker's networks.
-    fn remember_fixed(&self, id: &str, fixed: &[IpAddr]) -> Result<(), ApiError> {
-        let remember = |record: &mut NetworkRecord| {
-            record.fixed.retain(|address| !fixed.contains(address));
-            record.fixed.extend(fixed);
-            record
-                .fixed
-                .drain(..record.fixed.len().saturating_sub(MAX_FIXED));
-        };
-        let kept = self.records.networks.update(id, remember);
-        kept.map_err(|error| ApiError::internal(&error))
-    }
-
-    /// Reserves the address of a container that may be restarting, otherwise any free one.
-    async fn reserve_any(
-        &self,
-        network: &str,
-        subnet: IpNet,
-    ) -> Result<(IpNet, Option<AttachPermit>), ApiError> {
-        let last = self.restarts.lock().take(subnet, Instant::now());
-        if let Some(last) = last
-            && let Ok(reserved) = self
-                .agent
-                .reserve_address(network, AddressRequest::Exact(last))
-                .await
-        {
-            return Ok(reserved);
-        }
-        let is_ipv4 = subnet.addr().is_ipv4();
-        self.agent
-            .reserve_address(network, AddressRequest::Any { is_ipv4 })
-            .await
-    }
-
-    /// Docker's network with this subnet, by identifier.
-    fn docker_network(&self, subnet: IpNet) -> Result<String, ApiError> {
-        let mut records = self.records.networks.all().into_iter();
-        let found = records.find(|(_, record)| record.subnets.contains(&subnet));
-        found.map(|(id, _)| id).ok_or_else(|| {
-            // The managers of Docker's swarm ask for addresses before this host has the network.
-            if self.is_for_swarm() {
-                return ApiError::unavailable(format!(
-                    "the cluster has no network with subnet {subnet} yet"
-                ))
-                .with_help("try again, or run `overlay network ls` to list the networks");
-            }
-            ApiError::bad_request(format!(
-                "the Docker network with subnet {subnet} uses a different network driver"
-            ))
-            .with_help(
-                "recreate it with both `--driver overlay-ebpf` and `--ipam-driver overlay-ebpf`",
+        let known = self.network_deadlines.wait(id, known).await;
+        known.unwrap_or_else(|| {
+            Err(
+                ApiError::unavailable("this network has not been set up in the cluster yet")
+                    .with_help("try again, or run `overlay doctor` here and on a manager"),
             )
         })
     }
 
-    fn save_network(&self, call: &CreateNetwork) -> Result<(), ApiError> {
-        let is_foreign = |space: &str| space != ADDRESS_SPACE;
-        // The managers of Docker's swarm give each address away once.
-        if !self.is_for_swarm() && call.ranges().any(|range| is_foreign(&range.address_space)) {
-            return Err(ApiError::bad_request(
-                "Docker's address management would assign the same addresses on several hosts",
-            )
-            .with_help("add `--ipam-driver overlay-ebpf`"));
-        }
+    pub(super) fn save_network(&self, call: &CreateNetwork) -> Result<(), ApiError> {
         let mut options = call.options();
         let network = options.remove(NETWORK_OPTION);
         let gateways = call.ranges().filter_map(|range| range.gateway);
@@ -391,7 +201,7 @@ impl DockerDriver {
         }
         // Docker's swarm creates a network on a node again whenever a task needs it there. That task need not wait.
         let mut networks = self.networks().into_iter();
-        if let Some(known) = networks.find(|known| known.labels.get(ORIGIN) == Some(&call.id)) {
+        if let Some(known) = networks.find(|known| known.docker_network() == Some(&call.id)) {
             record.network.get_or_insert(known.network.name);
         }
         *self.all_listed_at.lock() = Instant::now() + LISTED_WITHIN;
@@ -422,6 +232,7 @@ impl DockerDriver {
             fixed,
             addresses,
             mac: mac_address,
+            is_detached: false,
         };
         if !record.fixed.is_empty() {
             self.remember_fixed(&call.network, &record.fixed)?;
@@ -440,22 +251,15 @@ impl DockerDriver {
         self.plane().await?;
         let record = self.records.endpoints.get(&call.id);
         let record = record.ok_or_else(|| ApiError::not_found("endpoint not found"))?;
-        let network = self.wait_for_network(&record.network).await?;
-        let name = call.id.get(..SHORT_ID).unwrap_or(&call.id).to_owned();
-        let request = AttachRequest {
-            netns: call.sandbox_key.clone().into(),
-            network: record.network.clone(),
-            name,
-            addresses: record.addresses.clone(),
-            mac: record.mac,
-            id: Some(call.id.clone()),
-            inherited: policies::pending(self, call.sandbox_key.as_ref()).await,
-            ..AttachRequest::default()
+        let network = match self.scope {
+            Scope::Host => self.network(&record.network)?,
+            Scope::Swarm(_) => {
+                swarm::wait_for_network(self, &call.network, &record.network).await?
+            }
         };
-        self.agent.attach(request, None).await?;
-        for address in &record.addresses {
-            self.forget_permit(&record.network, *address);
-        }
+        let namespace = PathBuf::from(&call.sandbox_key);
+        let policy = policies::pending(self, &namespace).await;
+        self.attach(&call.id, &record, namespace, policy).await?;
         let interface = temporary_interface(&call.id);
         let moved = Move {
             endpoint: call.id,
@@ -466,14 +270,37 @@ impl DockerDriver {
         Ok(joined(&network, &record.addresses, interface))
     }
 
-    fn forget_permit(&self, network: &str, address: IpAddr) {
-        let permit = self.permits.lock().remove(&(network.to_owned(), address));
-        drop(permit);
+    /// Attaches one of Docker's endpoints. Its interface is then still on the host.
+    pub(super) async fn attach(
+        &self,
+        id: &str,
+        record: &EndpointRecord,
+        namespace: PathBuf,
+        policy: EndpointPolicy,
+    ) -> Result<(), ApiError> {
+        let request = AttachRequest {
+            netns: namespace,
+            network: record.network.clone(),
+            name: id.get(..SHORT_ID).unwrap_or(id).to_owned(),
+            addresses: record.addresses.clone(),
+            mac: record.mac,
+            id: Some(id.to_owned()),
+            inherited: policy,
+            ..AttachRequest::default()
+        };
+        match self.scope {
+            Scope::Host => drop(self.agent.attach(request, None).await?),
+            Scope::Swarm(_) => swarm::attach(&self.agent, request).await?,
+        }
+        for address in &record.addresses {
+            self.forget_permit(&record.network, *address);
+        }
+        Ok(())
     }
 
     /// Disconnects an endpoint; returns whether it was connected.
-    async fn disconnect(&self, id: String) -> bool {
-        let Ok(plane) = self.plane().await else {
+    pub(super) async fn disconnect(&self, id: String) -> bool {
+        let Ok(plane) = self.plane_for_removal().await else {
             return false;
         };
         if plane.shared.directory().get(&id).is_none() {
@@ -489,6 +316,21 @@ impl DockerDriver {
     pub(super) async fn amend(&self, id: String, amendment: Amendment) -> Result<(), ApiError> {
         self.plane().await?;
         self.agent.amend(id, amendment).await
+    }
+
+    async fn lose_gateway(&self, id: String) -> Result<(), ApiError> {
+        let endpoint = self
+            .plane_for_removal()
+            .await?
+            .shared
+            .directory()
+            .get(&id)
+            .cloned();
+        let has_docker_ports =
+            endpoint.is_some_and(|it| !self.ports_by_label.lock().contains(&it.netns));
+        self.agent
+            .amend(id, Amendment::LoseGateway { has_docker_ports })
+            .await
     }
 }
 
@@ -508,35 +350,15 @@ impl Driver for DockerDriver {
     }
 
     async fn release_address(self: Arc<Self>, call: ReleaseAddress) {
-        let (Ok(subnet), Some(address)) = (subnet(&call.pool), call.address) else {
-            return;
-        };
-        let (Some(network), Ok(plane)) = (self.network_with(subnet), self.plane().await) else {
-            return;
-        };
-        self.forget_permit(&network.network.name, address);
-        let vni = network.network.vni;
-        let unused = Place { vni, address };
-        let release = owner::call(&plane.commands, move |owner| owner.release_address(unused));
-        if release.await.is_err() {
-            debug!("address not released: the agent is stopping");
-        }
-        self.restarts
-            .lock()
-            .release(subnet, address, Instant::now());
+        self.free_address(call).await;
     }
 
     async fn create_network(self: Arc<Self>, call: CreateNetwork) -> Result<(), DriverError> {
-        if let Some(invitation) = Invitation::read(&call.options()).filter(|_| self.is_for_swarm())
-        {
-            return Err(invitation.answer(&self.invitations).await);
+        match &self.scope {
+            Scope::Host => host::create_network(&self, &call).await,
+            Scope::Swarm(invitations) => swarm::create_network(&self, &call, invitations).await,
         }
-        self.wait_for_swarm().await.map_err(driver_error)?;
-        self.plane().await.map_err(driver_error)?;
-        if self.is_for_swarm() && self.labelled.is_connected.load(Ordering::Relaxed) {
-            failed_starts::wait(&self.agent.settings.docker.engine, &call.id).await;
-        }
-        self.save_network(&call).map_err(driver_error)?;
+        .map_err(driver_error)?;
         self.new_network.notify_one();
         Ok(())
     }
@@ -553,19 +375,9 @@ impl Driver for DockerDriver {
 
     async fn delete_network(self: Arc<Self>, call: DeleteNetwork) {
         let record = self.records.networks.take(&call.id);
-        // Docker's swarm may still have it.
-        let origin = record.filter(|record| record.is_origin && !self.is_for_swarm());
-        let Some(name) = origin.and_then(|record| record.network) else {
-            return;
-        };
-        // It comes back in Docker if the cluster keeps it.
-        let removed = async { self.agent.remove_unused(&self.network(&name)?).await };
-        match removed.await {
-            Ok(()) => info!(
-                network = name,
-                "removed the network from the cluster as well"
-            ),
-            Err(error) => info!(network = name, %error, "keeping the network in the cluster"),
+        // Docker's swarm calls this whenever the last task leaves a node.
+        if let (Scope::Host, Some(record)) = (&self.scope, record) {
+            host::delete_network(&self, record).await;
         }
     }
 
@@ -593,7 +405,7 @@ impl Driver for DockerDriver {
     }
 
     async fn unpublish(self: Arc<Self>, call: EndpointCall) {
-        if let Err(error) = self.amend(call.id, Amendment::Unpublish).await {
+        if let Err(error) = self.lose_gateway(call.id).await {
             debug!(%error, "could not unpublish ports; they will be removed with the endpoint");
         }
     }
@@ -638,12 +450,6 @@ fn joined(network: &ClusterNetwork, addresses: &[IpAddr], interface: String) -> 
         gateway_ipv6: gateway(false),
         disable_gateway_service: network.internal,
     }
-}
-
-fn subnet(pool: &str) -> Result<IpNet, ApiError> {
-    pool.parse().map_err(|_no_subnet| {
-        ApiError::bad_request(format!("`{pool}` is not a valid overlay address pool"))
-    })
 }
 
 /// The error as Docker shows it to the user.

@@ -9,7 +9,7 @@ use overlay_model::{
 
 use crate::agent::docker::problems::Problem;
 
-const PREFIX: &str = "overlay.";
+pub(super) const PREFIX: &str = "overlay.";
 
 /// The label that makes a container a task of a service of the cluster.
 pub(super) const SERVICE: &str = "overlay.service";

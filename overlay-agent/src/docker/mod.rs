@@ -1,52 +1,50 @@
-//! The Docker driver: containers join the networks of the cluster with `docker run --network`.
+//! The Docker driver: containers join the networks of the cluster with Docker's commands.
+//!
+//! It has one of two scopes. In `host`, Docker's networks are local, and mirror the cluster's. In `swarm`, they belong to
+//! Docker's swarm, and the cluster mirrors that. The other modules serve both:
 //!
 //! | module | input | output |
 //! |---|---|---|
-//! | `driver` | Docker's calls | addresses, endpoints |
-//! | `moves` | interfaces that Docker moves into containers | their addresses and routes |
-//! | `sync` | Docker's events, the managers' view | calls of the next three |
-//! | `networks` | networks of both sides | a Docker network for each attachable one of the cluster, and the reverse |
-//! | `containers` | containers that start and exit | their names, and tasks of services |
-//! | `services` | services of Docker's swarm | the same services in the cluster |
-//! | `membership` | nodes of Docker's swarm | the same nodes in ours |
+//! | `driver` | calls of the network driver | endpoints |
+//! | `addresses` | calls of the address driver | subnets and addresses |
+//! | `events` | Docker's events | comparisons of networks and containers |
+//! | `networks` | Docker's networks | the network of the cluster that each stands for |
+//! | `containers` | Docker's containers | their interfaces, names, services, ports and rules |
 //!
 //! Docker waits for the driver while it starts. So a call waits for an answer of Docker only for a limited time.
 
-mod adoption;
-mod container_labels;
+mod addresses;
 mod containers;
 mod driver;
-mod failed_starts;
+mod events;
+mod host;
 mod labels;
-mod membership;
-mod moves;
 mod networks;
-mod plan;
-mod policies;
-mod pools;
-mod restarts;
-mod services;
+mod service_steps;
 mod socket;
-mod standby;
-mod sync;
+mod swarm;
+mod waiting;
 
-use std::{path::PathBuf, sync::Arc};
+use std::sync::{Arc, atomic::AtomicBool};
 
-use driver::DockerDriver;
 use overlay_docker::{
     engine::{Listing, Unreadable},
-    plugin::{self, Scope},
+    plugin,
 };
 use overlay_model::{ClusterService, ServiceId};
 use parking_lot::Mutex;
-pub(crate) use socket::listen;
-pub(crate) use standby::stand_by;
 use tokio::{
     net::UnixListener,
     sync::{Notify, mpsc},
     time::Instant,
 };
 
+use self::{
+    containers::{moves, policies::Labelled},
+    driver::{DockerDriver, Scope},
+    waiting::Deadlines,
+};
+pub(crate) use self::{socket::listen, swarm::stand_by};
 use crate::{
     agent::{
         Agent,
@@ -82,41 +80,45 @@ pub(crate) fn start(
     records: Arc<Records>,
     tasks: &mut Supervisor,
 ) {
-    let settings = &agent.settings;
-    let engine: PathBuf = settings.docker.engine.clone();
-    let scope = if settings.docker.is_for_swarm {
-        Scope::Swarm
-    } else {
-        Scope::Local
-    };
-    let (moves, waiting) = mpsc::unbounded_channel();
+    let (moves, arriving) = mpsc::unbounded_channel();
     let (invitations, invited) = mpsc::unbounded_channel();
+    let (scope, announced, [plane_timeout, network_timeout]) = if agent.settings.docker.is_for_swarm
+    {
+        (
+            Scope::Swarm(invitations),
+            plugin::Scope::Swarm,
+            swarm::TIMEOUTS,
+        )
+    } else {
+        (Scope::Host, plugin::Scope::Local, host::TIMEOUTS)
+    };
     let driver = Arc::new(DockerDriver {
-        labelled: policies::Labelled::new(&settings.data_dir),
+        labelled: Labelled::new(&agent.settings.data_dir),
         agent,
         records,
+        scope,
         moves,
+        plane_deadline: Deadlines::new(plane_timeout),
+        network_deadlines: Deadlines::new(network_timeout),
         permits: Mutex::default(),
         restarts: Mutex::default(),
         offers: Mutex::default(),
+        ports_by_label: Mutex::default(),
         all_listed_at: Mutex::new(Instant::now()),
         new_network: Notify::new(),
-        nodes_changed: Notify::new(),
-        invitations,
+        is_connected: AtomicBool::new(false),
     });
-    let server = plugin::serve(listener, Arc::clone(&driver), scope, tasks.token());
+    let server = plugin::serve(listener, Arc::clone(&driver), announced, tasks.token());
     tasks.spawn_graceful("Docker driver", server);
     tasks.spawn(
         "Docker interfaces",
-        moves::configure(Arc::clone(&driver), waiting),
+        moves::configure(Arc::clone(&driver), arriving),
     );
-    if scope == Scope::Swarm {
+    if matches!(driver.scope, Scope::Swarm(_)) {
         tasks.spawn(
             "Docker nodes",
-            membership::run(Arc::clone(&driver), invited),
+            swarm::membership::run(Arc::clone(&driver), invited),
         );
     }
-    tasks.spawn("Docker sync", async move {
-        sync::run(driver, &engine).await;
-    });
+    tasks.spawn("Docker events", events::run(driver));
 }

@@ -1,6 +1,7 @@
 //! Updates a connected endpoint with what is only known after its container has started.
 
 use std::{
+    cell::LazyCell,
     collections::BTreeSet,
     net::{IpAddr, Ipv4Addr, Ipv6Addr},
     path::PathBuf,
@@ -9,12 +10,14 @@ use std::{
 
 use overlay_api::ApiError;
 use overlay_datapath::control::planner;
+use overlay_kernel::netlink::{self, Link, Namespace, Socket};
 use overlay_model::{
     Attachment, PortRequest, ServiceId, SourceCheck, chain, policy::EndpointPolicy,
 };
 use tracing::warn;
 
 use super::{EndpointChange, Owner, addresses::Chosen, interface::refused};
+use crate::plumbing::routes;
 
 #[derive(Clone, Debug)]
 pub(crate) enum Amendment {
@@ -26,12 +29,17 @@ pub(crate) enum Amendment {
     },
     /// Docker has moved its interface into this network namespace.
     Moved(PathBuf),
+    /// Moves its interface into this network namespace, in Docker's place.
+    Enter(PathBuf),
     /// Sets or clears the service that it is a task of.
     Task(Option<ServiceId>),
     /// Publishes the ports of its container on this node, in the IP families in which the container has none yet.
     Publish(Vec<PortRequest>),
-    /// Removes its published ports: it is no longer its container's gateway.
-    Unpublish,
+    /// It is no longer its container's gateway. The container's ports stay where they are, with their connections, unless
+    /// Docker may have another driver publish them.
+    LoseGateway {
+        has_docker_ports: bool,
+    },
     SourceCheck(SourceCheck),
     Policy(Box<EndpointPolicy>),
     /// Sets the multicast groups that its interface has joined.
@@ -54,6 +62,7 @@ impl Owner {
         let amended = match amendment {
             Amendment::Names { name, aliases } => self.named(&present, name, aliases),
             Amendment::Moved(namespace) => self.configure_moved(&present, &namespace)?,
+            Amendment::Enter(namespace) => self.enter(&present, &namespace)?,
             Amendment::Task(service) => {
                 let task = Attachment {
                     service,
@@ -63,9 +72,8 @@ impl Owner {
                 task
             }
             Amendment::Publish(ports) => return self.publish(&present, &ports),
-            Amendment::Unpublish => {
-                self.add_reply_routes(&present);
-                self.unpublished(&present)
+            Amendment::LoseGateway { has_docker_ports } => {
+                return self.lose_gateway(present, has_docker_ports);
             }
             Amendment::SourceCheck(check) => self.updated(Attachment {
                 is_unchecked: check == SourceCheck::Off,
@@ -126,32 +134,33 @@ impl Owner {
         }
     }
 
-    /// From Docker 28 on, a container may have one gateway for IPv4 and another for IPv6. Both endpoints get all ports,
-    /// without a word about their family. One with a single family must be the gateway of that one.
-    fn publish(
+    fn lose_gateway(
         &mut self,
-        present: &Arc<Attachment>,
-        ports: &[PortRequest],
+        present: Arc<Attachment>,
+        has_docker_ports: bool,
     ) -> Result<Arc<Attachment>, ApiError> {
-        let mut displaced = self.of_container(present);
-        displaced.retain(|other| {
-            let has_both = |endpoint: &Attachment| endpoint.addresses().count() > 1;
-            present.ports.is_empty()
-                && !has_both(present)
-                && has_both(other)
-                && !other.ports.is_empty()
+        let mut holders = self.of_container(&present);
+        let is_handed_over = LazyCell::new({
+            let (present, all) = (Arc::clone(&present), holders.clone());
+            move || has_docker_ports && may_go_to_another_driver(&present, &all)
         });
-        for other in &displaced {
-            self.amend(&other.id, Amendment::Unpublish)?;
+        holders.retain(|endpoint| !endpoint.ports.is_empty());
+        self.add_reply_routes(&present);
+        for holder in holders {
+            if *is_handed_over {
+                let unpublished = self.unpublished(&holder);
+                self.reroute_udp_replies(&unpublished);
+                self.save_amended(holder, unpublished)?;
+            } else {
+                self.route_port_replies(&holder);
+            }
         }
-        let published = self.publish_remaining(present, ports);
-        for other in displaced {
-            self.amend(&other.id, Amendment::Publish(ports.to_vec()))?;
-        }
-        published
+        Ok(present)
     }
 
-    fn publish_remaining(
+    /// From Docker 28 on, a container may have one gateway for IPv4 and another for IPv6. Both endpoints get all ports,
+    /// without a word about their family.
+    fn publish(
         &mut self,
         present: &Arc<Attachment>,
         ports: &[PortRequest],
@@ -180,6 +189,7 @@ impl Owner {
         }
         published.ports.extend(present.ports.iter().cloned());
         published.ports.sort();
+        self.route_port_replies(&published);
         self.save_amended(Arc::clone(present), published)
     }
 
@@ -204,6 +214,28 @@ impl Owner {
             ..present.clone()
         }
     }
+}
+
+/// Whether the next gateway of a container may be on another driver's network. `ours` are the container's endpoints.
+/// Docker sets the default route before it revokes the ports at `connect`, and afterwards at `disconnect`.
+fn may_go_to_another_driver(former: &Attachment, ours: &[Arc<Attachment>]) -> bool {
+    let look = || -> Result<bool, netlink::Error> {
+        let mut socket = Socket::open_in(&Namespace::open(&former.netns)?)?;
+        let mut links = socket.links()?;
+        links.retain(|link| link.name.starts_with("eth"));
+        let endpoint_at = |link: &Link| {
+            let mut ours = ours.iter();
+            ours.find(|it| link.peer_ifindex == Some(it.host_ifindex) && link.mac == Some(it.mac))
+        };
+        let has_next = former.addresses().all(|own| {
+            let ifindex = routes::default_interface(&mut socket, own);
+            let link = links.iter().find(|link| Some(link.ifindex) == ifindex);
+            link.and_then(endpoint_at)
+                .is_some_and(|next| next.id != former.id)
+        });
+        Ok(!has_next && links.iter().any(|link| endpoint_at(link).is_none()))
+    };
+    look().unwrap_or(true)
 }
 
 /// What an endpoint with the addresses `own` publishes of a port, if its container has ports at the addresses `served`.

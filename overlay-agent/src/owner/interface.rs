@@ -93,6 +93,37 @@ impl Owner {
         let pair = (present.host_interface.as_str(), present.host_ifindex);
         let interface = KernelPlumbing::configure_moved(pair, present.mac, &namespace, &config)
             .map_err(|error| refused(&error))?;
+        self.arrived(present, (path, &namespace), interface)
+    }
+
+    /// Moves the interface of one of Docker's endpoints into a container that is already running, and configures it.
+    pub(super) fn enter(
+        &mut self,
+        present: &Attachment,
+        path: &Path,
+    ) -> Result<Attachment, ApiError> {
+        let namespace = open_namespace(path)?;
+        let config = self.config_of(present)?;
+        let mut pair = Pair {
+            host_interface: present.host_interface.clone(),
+            host_ifindex: present.host_ifindex,
+            interface: present.interface.clone(),
+            namespace: present.namespace,
+        };
+        self.reconciler
+            .plumbing()
+            .configure_pair(&mut pair, &namespace, &config)
+            .map_err(|error| refused(&error))?;
+        self.arrived(present, (path, &namespace), pair.interface)
+    }
+
+    /// The endpoint whose interface has this name in its container now.
+    fn arrived(
+        &mut self,
+        present: &Attachment,
+        (path, namespace): (&Path, &Namespace),
+        interface: String,
+    ) -> Result<Attachment, ApiError> {
         // Its routes may come before theirs.
         let others: Vec<_> = self
             .shared
@@ -102,6 +133,7 @@ impl Owner {
             .collect();
         for other in others {
             self.add_reply_routes(&other);
+            self.route_port_replies(&other);
         }
         let moved = Attachment {
             netns: path.to_owned(),

@@ -24,9 +24,7 @@ pub(super) struct Routed {
 
 impl Routed {
     fn wanted(service: &Balanced, directory: &Directory) -> Self {
-        let ports = service.ports.iter();
-        let ports = ports.filter(|port| port.protocol == Protocol::Udp);
-        let ports: Vec<_> = ports.map(PublishedPort::targets).collect();
+        let ports = udp_targets(service.ports.iter());
         if ports.is_empty() {
             return Self::default();
         }
@@ -38,6 +36,11 @@ impl Routed {
         let tasks = tasks.collect();
         Self { ports, tasks }
     }
+}
+
+fn udp_targets<'a>(ports: impl Iterator<Item = &'a PublishedPort>) -> Vec<RangeInclusive<u16>> {
+    let ports = ports.filter(|port| port.protocol == Protocol::Udp);
+    ports.map(PublishedPort::targets).collect()
 }
 
 impl Owner {
@@ -52,6 +55,26 @@ impl Owner {
             let ifindex = socket.link_by_name(&endpoint.interface)?.ifindex;
             routes::add_replies(socket, &config, &endpoint.interface, ifindex)
         });
+    }
+
+    /// Keeps the replies from an endpoint's own published ports on its interface, which may not have the default route.
+    pub(super) fn route_port_replies(&self, endpoint: &Attachment) {
+        let ports = udp_targets(endpoint.ports.iter());
+        if !ports.is_empty() {
+            self.add_udp_routes(endpoint, &ports);
+        }
+    }
+
+    /// Replaces all routes for an endpoint's UDP replies: those of its own ports, and of its service's.
+    pub(super) fn reroute_udp_replies(&self, endpoint: &Attachment) {
+        self.remove_udp_routes(endpoint);
+        self.route_port_replies(endpoint);
+        let routed = endpoint
+            .service
+            .and_then(|service| self.udp_replies.get(&service));
+        if let Some(routed) = routed.filter(|routed| routed.tasks.contains_key(&endpoint.id)) {
+            self.add_udp_routes(endpoint, &routed.ports);
+        }
     }
 
     pub(super) fn route_udp_replies(&mut self, (id, service): &ServiceChange) {
@@ -83,13 +106,7 @@ impl Owner {
                 continue;
             };
             self.add_reply_routes(&endpoint);
-            self.remove_udp_routes(&endpoint);
-            let routed = endpoint
-                .service
-                .and_then(|service| self.udp_replies.get(&service));
-            if let Some(routed) = routed.filter(|routed| routed.tasks.contains_key(id)) {
-                self.add_udp_routes(&endpoint, &routed.ports);
-            }
+            self.reroute_udp_replies(&endpoint);
         }
     }
 

@@ -104,8 +104,7 @@ pub(crate) fn add_udp_replies(
     let table = FIRST_UDP_TABLE + endpoint.host_ifindex;
     for gateway in gateways {
         let everywhere = everywhere(gateway);
-        let default = socket.lookup(probe(everywhere), None);
-        if default.is_ok_and(|default| default.ifindex == ifindex) {
+        if default_interface(socket, gateway) == Some(ifindex) {
             continue;
         }
         let route = Route {
@@ -123,6 +122,12 @@ pub(crate) fn remove_udp_replies(socket: &mut Socket, endpoint: &Attachment) -> 
     let table = FIRST_UDP_TABLE + endpoint.host_ifindex;
     let mut families = endpoint.addresses();
     families.try_for_each(|like| socket.delete_rules(like, table))
+}
+
+/// The index of the interface with the default route of a family.
+pub(crate) fn default_interface(socket: &mut Socket, like: IpAddr) -> Option<u32> {
+    let default = socket.lookup(probe(everywhere(like)), None);
+    default.ok().map(|default| default.ifindex)
 }
 
 /// All addresses of a family.

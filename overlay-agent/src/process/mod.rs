@@ -25,7 +25,7 @@ use tracing::{error, info, trace};
 
 use self::lock::{LockFile, NamespaceLock};
 pub use self::{
-    plugin::enable_plugin,
+    plugin::{disable_plugin, enable_plugin},
     uninstall::{Extent, Uninstalled, uninstall},
 };
 use crate::{

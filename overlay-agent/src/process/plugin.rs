@@ -1,40 +1,31 @@
-//! `overlay-agent enable-plugin`: makes the host's agent the driver for Docker's swarm.
+//! `overlay-agent enable-plugin` and `disable-plugin`: the host's agent as the driver for Docker's swarm.
 //!
 //! Docker's swarm only accepts managed plugins as drivers. This one has no program of its own: with the host's shell, it
 //! makes its socket a link to the agent's, which Docker follows on the host. So an upgrade of the agent needs no new
 //! plugin.
 
-use std::{
-    fs,
-    os::unix::fs::symlink,
-    path::{Path, PathBuf},
-    process::Command,
-};
+use std::{fs, os::unix::fs::symlink, path::Path, process::Command};
 
 use anyhow::{Context as _, Result, bail, ensure};
 use overlay_config::Settings;
-use overlay_docker::DRIVER;
+use overlay_docker::{DRIVER, is_our_driver};
 use serde_json::{Value, json};
+
+use crate::agent::docker::records::{plugin_marker, write_plugin_marker};
 
 const CONFIG: &str = include_str!("../../package/docker-link/config.json");
 
 const UNIT: &str = "overlay-agent.service";
 
-/// The file whose presence gives the agent the scope `swarm`. The package's scripts know it, too.
-fn marker(data_dir: &Path) -> PathBuf {
-    data_dir.join("docker/plugin")
-}
-
 pub(super) fn is_enabled(data_dir: &Path) -> bool {
-    marker(data_dir).exists()
+    plugin_marker(data_dir).exists()
 }
 
 /// Installs the plugin, in place of one with an agent inside. Does nothing that is done already. Reports each step.
 pub fn enable_plugin(settings: &Settings, report: &dyn Fn(&str)) -> Result<()> {
     run("systemctl", &["cat", UNIT])
         .context("the agent must be a systemd service; install the package")?;
-    let host = format!("--host=unix://{}", settings.docker.engine.display());
-    let docker = |arguments: &[&str]| run("docker", &[&[host.as_str()], arguments].concat());
+    let docker = |arguments: &[&str]| docker(settings, arguments);
     let name = format!("{DRIVER}:latest");
     let mut config: Value = serde_json::from_str(CONFIG)?;
     if let Some(entrypoint) = config["entrypoint"].as_array_mut() {
@@ -83,8 +74,7 @@ pub fn enable_plugin(settings: &Settings, report: &dyn Fn(&str)) -> Result<()> {
     }
     if !is_installed || !is_enabled(&settings.data_dir) {
         report("restarting the agent as the driver for Docker's swarm");
-        let marker = marker(&settings.data_dir);
-        overlay_files::replace(&marker, &marker.with_extension("new"), b"")?;
+        write_plugin_marker(&settings.data_dir)?;
         run("systemctl", &["enable", UNIT])?;
         run("systemctl", &["restart", UNIT])?;
     }
@@ -107,6 +97,47 @@ pub fn enable_plugin(settings: &Settings, report: &dyn Fn(&str)) -> Result<()> {
     }
     report(&format!("Docker's swarm can use the network driver {name}"));
     Ok(())
+}
+
+/// Removes the plugin, unless a network uses it. Does nothing that is done already. Reports each step.
+pub fn disable_plugin(settings: &Settings, report: &dyn Fn(&str)) -> Result<()> {
+    let docker = |arguments: &[&str]| docker(settings, arguments);
+    let name = format!("{DRIVER}:latest");
+    let plugins = docker(&["plugin", "ls", "--format={{.Name}}"])?;
+    if plugins.lines().any(|plugin| plugin == name) {
+        // Without a leader, a manager leaves the swarm's networks out of its list.
+        if docker(&["info", "--format={{.Swarm.ControlAvailable}}"])? == "true" {
+            docker(&["node", "ls", "--quiet"])
+                .context("could not list the networks of Docker's swarm")?;
+        }
+        let networks = docker(&["network", "ls", "--format={{.Driver}} {{.Name}}"])?;
+        let networks = networks.lines().filter_map(|line| line.split_once(' '));
+        let used: Vec<&str> = networks
+            .filter(|(driver, _)| is_our_driver(driver))
+            .map(|(_, network)| network)
+            .collect();
+        ensure!(
+            used.is_empty(),
+            "the driver {name} is in use by these networks: {}; remove them first, or on a worker, their containers",
+            used.join(", ")
+        );
+        report("removing the plugin");
+        docker(&["plugin", "rm", "--force", &name])?;
+    }
+    if is_enabled(&settings.data_dir) {
+        report("restarting the agent as the driver for networks of this host");
+        overlay_files::remove(&plugin_marker(&settings.data_dir))?;
+        run("systemctl", &["restart", UNIT])?;
+    }
+    report(&format!(
+        "Docker's swarm cannot use the network driver {name} on this host"
+    ));
+    Ok(())
+}
+
+fn docker(settings: &Settings, arguments: &[&str]) -> Result<String> {
+    let host = format!("--host=unix://{}", settings.docker.engine.display());
+    run("docker", &[&[host.as_str()], arguments].concat())
 }
 
 /// The directory for `docker plugin create`.

@@ -10,8 +10,9 @@ use overlay_api::{
     ApiError,
     types::{Addresses, HostAddress},
 };
+use overlay_cluster::node::LocalNode;
 use overlay_config::SwarmSettings;
-use overlay_kernel::netlink::{LinkFlags, Socket};
+use overlay_kernel::netlink::Socket;
 use overlay_model::{SHORT_ID, is_link_local};
 
 use crate::plumbing::TUNNEL_NAME;
@@ -29,6 +30,18 @@ pub(super) struct NodeAddresses {
     pub(super) behind: Option<IpAddr>,
 }
 
+impl NodeAddresses {
+    pub(super) fn of(local: &LocalNode) -> Self {
+        Self {
+            listen: local.listen,
+            control: local.control,
+            gossip: local.gossip,
+            data_path: local.data_path,
+            behind: local.behind,
+        }
+    }
+}
+
 /// An address of this host and the interface that has it.
 #[derive(Clone, Debug, Eq, PartialEq)]
 struct LocalAddress {
@@ -38,10 +51,10 @@ struct LocalAddress {
 }
 
 impl LocalAddress {
-    /// Such an address is for this host's containers, and other hosts have the same.
-    fn is_on_docker_bridge(&self) -> bool {
+    /// Whether other hosts may have the same address: it is for this host's containers, or that of a load balancer.
+    fn is_shared(&self) -> bool {
         let id = self.interface.strip_prefix("br-").unwrap_or_default();
-        ["docker0", "docker_gwbridge"].contains(&self.interface.as_str())
+        ["docker0", "docker_gwbridge", "lo"].contains(&self.interface.as_str())
             || id.len() == SHORT_ID && id.bytes().all(|digit| digit.is_ascii_hexdigit())
     }
 }
@@ -165,7 +178,7 @@ fn translated(
     }
     let mut usable = local
         .iter()
-        .filter(|local| !local.is_on_docker_bridge() || preferred.contains(&Some(local.address)))
+        .filter(|local| !local.is_shared() || preferred.contains(&Some(local.address)))
         .map(|local| local.address)
         .filter(|address| address.is_ipv4() == outside.is_ipv4());
     let mut preferred = preferred.into_iter().flatten();
@@ -203,7 +216,7 @@ fn resolve(host: &HostAddress, local: &[LocalAddress]) -> Result<IpAddr, ApiErro
 }
 
 fn only_address(local: &[LocalAddress]) -> Result<IpAddr, ApiError> {
-    let local = local.iter().filter(|local| !local.is_on_docker_bridge());
+    let local = local.iter().filter(|local| !local.is_shared());
     let is_ipv4 = local.clone().any(|local| local.address.is_ipv4());
     let usable: Vec<&LocalAddress> = local
         .filter(|local| local.address.is_ipv4() == is_ipv4)
@@ -227,6 +240,13 @@ fn only_address(local: &[LocalAddress]) -> Result<IpAddr, ApiError> {
             .with_help("specify one with --advertise-addr"))
         }
     }
+}
+
+/// An address for the data path of a host that has no other node to reach.
+pub(crate) fn any_address() -> Option<IpAddr> {
+    let local = local_addresses().ok()?.into_iter();
+    let best = local.min_by_key(|local| (local.address.is_ipv6(), local.is_shared()));
+    best.map(|local| local.address)
 }
 
 /// Whether this host has an address; also true if that cannot be read.
@@ -256,7 +276,7 @@ fn local_addresses() -> Result<Vec<LocalAddress>, overlay_kernel::netlink::Error
     let links = socket.links_at(devices)?;
     let local = addresses.into_iter().filter_map(|found| {
         let link = links.iter().find(|link| link.ifindex == found.ifindex)?;
-        let is_usable = !link.flags.contains(LinkFlags::Loopback) && link.name != TUNNEL_NAME;
+        let is_usable = link.name != TUNNEL_NAME;
         is_usable.then(|| LocalAddress {
             address: found.address,
             prefix_length: found.prefix_length,

@@ -112,6 +112,17 @@ impl Handle {
             .await
     }
 
+    /// Takes [`Self::drain`] back.
+    pub(crate) fn resume(&self, endpoint: String) {
+        if self
+            .swarm_events
+            .send(SwarmEvent::Resume(endpoint))
+            .is_err()
+        {
+            tracing::trace!("endpoint not resumed: the swarm controller has stopped");
+        }
+    }
+
     /// Requests a lease from the managers. On success, the owner has it.
     pub(crate) async fn lease(&self, vni: Vni, request: LeaseRequest) -> Result<(), ApiError> {
         self.ask(|answer| SwarmEvent::Lease(vni, request, answer))

@@ -20,7 +20,10 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
-use super::{Planes, advice, managers::ManagersClient, questions::Questions, startup};
+use super::{
+    Planes, advice, controller::Leases as _, managers::ManagersClient, questions::Questions,
+    startup,
+};
 use crate::{
     owner::{self, DataPlaneError},
     supervisor::Supervisor,
@@ -41,6 +44,10 @@ pub(crate) enum MemberError {
     Gossip(#[from] overlay_gossip::ListenError),
     #[error("this node is not known to the managers")]
     Unknown,
+    #[error(
+        "its files belong to node {id} of Docker's swarm, and Docker has not confirmed that this host is that node"
+    )]
+    OtherDockerNode { id: String },
 }
 
 impl MemberError {
@@ -49,8 +56,21 @@ impl MemberError {
         match self {
             Self::Node(error) => error.is_final(),
             Self::Unknown => true,
-            Self::DataPlane(_) | Self::Disk(_) | Self::Gossip(_) => false,
+            Self::DataPlane(_) | Self::Disk(_) | Self::Gossip(_) | Self::OtherDockerNode { .. } => {
+                false
+            }
         }
+    }
+
+    /// Whether the node's files do not suffice: its identity is lost, or it needs a manager to finish its join.
+    pub(super) fn is_incomplete(&self) -> bool {
+        let needs_manager = |error: &NodeError| {
+            matches!(
+                error,
+                NodeError::Join(_) | NodeError::NoView(_) | NodeError::Timeout
+            )
+        };
+        self.is_final() || matches!(self, Self::Node(error) if needs_manager(error))
     }
 }
 
@@ -152,6 +172,11 @@ impl Access {
     /// When a manager last responded, in seconds since the Unix epoch.
     pub(crate) fn last_manager_contact(&self) -> Option<u64> {
         self.node.client().heard()
+    }
+
+    /// Whether a manager has sent this node something within the last seconds.
+    pub(crate) fn is_in_touch(&self) -> bool {
+        self.managers.is_reachable()
     }
 
     /// This node's role according to the managers.

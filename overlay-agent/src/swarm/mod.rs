@@ -29,13 +29,13 @@ pub(crate) mod task_failures;
 mod tasks;
 mod watcher;
 
-pub(crate) use addresses::host_routes;
+pub(crate) use addresses::{any_address, host_routes};
 pub(crate) use backup::content;
 pub(crate) use claims::unannounced_aliases;
 use controller::SwarmEvent;
 pub use encryption::{HOLD_ESP_PORT, hold_esp_port};
 pub(crate) use handle::{AttachPermit, Handle};
-pub(crate) use lifecycle::Lifecycle;
+pub(crate) use lifecycle::{Lifecycle, Rebuild};
 pub(crate) use managers::refused;
 pub(crate) use member::Access;
 pub(crate) use plane::{Plane, Planes};

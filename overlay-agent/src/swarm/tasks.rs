@@ -58,6 +58,10 @@ impl Tasks {
         self.draining.extend(endpoints);
     }
 
+    pub(super) fn resume(&mut self, endpoint: &str) {
+        self.draining.remove(endpoint);
+    }
+
     pub(super) fn forget(&mut self, endpoint: &str) {
         self.checked.remove(endpoint);
         self.reported.remove(endpoint);

@@ -4,6 +4,7 @@
 //! addresses.
 
 pub mod engine;
+pub mod files;
 pub mod message;
 pub mod plugin;
 

@@ -270,35 +270,39 @@ pub struct ProgramExternalConnectivity {
 }
 
 impl ProgramExternalConnectivity {
-    /// The ports of `docker run --publish`. Those that choose from a range come last, so that they take no other's port.
+    /// The ports of `docker run --publish`.
     pub fn ports(&self) -> Vec<PortRequest> {
-        let bindings: Vec<PortBinding> = read(&self.options, PORTS);
-        let requests = bindings.iter().filter_map(PortBinding::request);
-        let (choosing, others): (Vec<_>, Vec<_>) =
-            requests.partition(|request| request.among.is_some());
-        let others = PortSpec::joined(others.into_iter().map(|request| request.spec));
-        let others = others.into_iter().map(PortRequest::from);
-        others.chain(choosing).collect()
+        PortBinding::requests(&read::<Vec<PortBinding>>(&self.options, PORTS))
     }
 }
 
 /// A published port as Docker describes it.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
-struct PortBinding {
+pub(crate) struct PortBinding {
     /// The protocol's number in IP headers.
-    proto: u8,
-    port: u16,
+    pub(crate) proto: u8,
+    pub(crate) port: u16,
     /// `0.0.0.0` and `::` stand for the addresses of their own family.
     #[serde(rename = "HostIP", deserialize_with = "maybe")]
-    address: Option<IpAddr>,
+    pub(crate) address: Option<IpAddr>,
     /// 0: any free one.
-    host_port: u16,
+    pub(crate) host_port: u16,
     /// If greater than `host_port`: any free one up to this.
-    host_port_end: u16,
+    pub(crate) host_port_end: u16,
 }
 
 impl PortBinding {
+    /// Those that choose from a range come last, so that they take no other's port.
+    pub(crate) fn requests(bindings: &[Self]) -> Vec<PortRequest> {
+        let requests = bindings.iter().filter_map(Self::request);
+        let (choosing, others): (Vec<_>, Vec<_>) =
+            requests.partition(|request| request.among.is_some());
+        let others = PortSpec::joined(others.into_iter().map(|request| request.spec));
+        let others = others.into_iter().map(PortRequest::from);
+        others.chain(choosing).collect()
+    }
+
     fn request(&self) -> Option<PortRequest> {
         let first = Some(self.host_port).filter(|port| *port != 0);
         let among = first

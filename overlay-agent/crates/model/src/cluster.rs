@@ -40,6 +40,12 @@ pub struct ClusterNetwork {
 }
 
 impl ClusterNetwork {
+    /// Its ID in Docker's swarm, if it comes from there.
+    pub fn docker_network(&self) -> Option<&str> {
+        let label = self.labels.get(ClusterService::OF_DOCKER);
+        label.map(String::as_str)
+    }
+
     /// How the labels begin by which Docker Compose recognises its networks.
     pub const COMPOSE_LABELS: &str = "com.docker.compose.";
 
@@ -154,6 +160,12 @@ impl ClusterView {
 
     pub fn ingress(&self) -> Option<&ClusterNetwork> {
         self.networks.values().find(|network| network.ingress)
+    }
+
+    /// The network of Docker's swarm with this ID.
+    pub fn network_of_docker(&self, id: &str) -> Option<&ClusterNetwork> {
+        let mut networks = self.networks.values();
+        networks.find(|network| network.docker_network() == Some(id))
     }
 
     /// Whether a restore or `--force-new-cluster` lies between this view and a later position of the log. Only these

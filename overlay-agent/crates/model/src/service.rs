@@ -54,6 +54,9 @@ impl ClusterService {
     /// The label that is `true` while Docker's managers know of no running task.
     pub const IDLE: &str = "overlay.docker.idle";
 
+    /// The label with the tasks that Docker's managers are about to end, separated by commas.
+    pub const ENDING: &str = "overlay.docker.ending";
+
     /// The value of the label [`Self::ALIASES`]. Aliases with its separators are left out: no resolver asks for those.
     pub fn aliases_label(aliases: &BTreeMap<Vni, Vec<String>>) -> String {
         let of_network = |(vni, aliases): (&Vni, &Vec<String>)| {

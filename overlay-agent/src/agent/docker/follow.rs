@@ -1,16 +1,34 @@
-//! Tells a swarm that was formed by hand to follow Docker's.
+//! Commands in a swarm that follows Docker's.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, time::Duration};
 
 use overlay_api::ApiError;
 use overlay_cluster::state::Change;
 use overlay_docker::engine::Engine;
 use overlay_model::{Member, NodeId};
+use tokio::time::{Instant, timeout};
 
 use super::attached::refused;
 use crate::{agent::Agent, swarm::Access};
 
+/// How long a command waits for the copy of its change in Docker's store.
+const COPY_TIMEOUT: Duration = Duration::from_secs(5);
+
 impl Agent {
+    /// Waits until Docker's store has the changes so far, so that the next backup of Docker's has them. If that fails,
+    /// `doctor` says so.
+    pub(crate) async fn copy_to_docker(&self) {
+        let follows = self.lifecycle().is_ok_and(|it| it.docker_node().is_some());
+        let Some(records) = self.docker.as_ref().filter(|_| follows) else {
+            return;
+        };
+        if self.settings.docker.is_for_swarm && records.engine_error().is_none() {
+            let (asked, mut compared) = (Some(Instant::now()), records.swarm_compared.subscribe());
+            records.compare_swarm.notify_one();
+            drop(timeout(COPY_TIMEOUT, compared.wait_for(|began| *began >= asked)).await);
+        }
+    }
+
     /// Links this node to its node in Docker's swarm. It then links all others.
     pub(crate) async fn follow_docker(&self) -> Result<(), ApiError> {
         let access = self.manager()?;

@@ -1,5 +1,5 @@
 //! Saves what Docker tells the driver about networks and endpoints: it does not repeat that after a restart of the
-//! agent or of Docker. One JSON file for each, in `networks`, `endpoints` and `attached` below
+//! agent or of Docker. One JSON file for each, in `networks`, `endpoints`, `attached` and `images` below
 //! `<data-dir>/docker`.
 
 use std::{
@@ -17,7 +17,10 @@ use overlay_files::{
 use overlay_model::{MacAddress, chain};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
-use tokio::sync::watch;
+use tokio::{
+    sync::{Notify, watch},
+    time::Instant,
+};
 use tracing::warn;
 
 use super::{
@@ -65,6 +68,16 @@ pub(crate) struct EndpointRecord {
     pub(crate) fixed: Vec<IpAddr>,
     /// Only if the user specified one.
     pub(crate) mac: Option<MacAddress>,
+    /// Whether `overlay detach` has removed it, so that its container does not get it back.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_detached: bool,
+}
+
+/// An image whose record Docker may drop while containers use it.
+#[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
+pub(crate) struct ImageRecord {
+    /// Those of its labels that mean something to the agent.
+    pub(crate) labels: BTreeMap<String, String>,
 }
 
 #[derive(Debug)]
@@ -73,6 +86,12 @@ pub(crate) struct Records {
     pub(crate) endpoints: RecordSet<EndpointRecord>,
     /// Endpoints that Docker knows nothing of, by container.
     pub(crate) attached: RecordSet<AttachedRecord>,
+    /// By their digests.
+    pub(crate) images: RecordSet<ImageRecord>,
+    /// Asks for a comparison of the swarm with Docker's.
+    pub(crate) compare_swarm: Notify,
+    /// When the last finished comparison began. Not on disk.
+    pub(crate) swarm_compared: watch::Sender<Option<Instant>>,
     /// Docker networks that cannot be linked to a network of the cluster, each with the reason. Sent whenever a network has found its
     /// counterpart, too. Not on disk.
     pub(crate) conflicts: watch::Sender<BTreeMap<String, String>>,
@@ -82,6 +101,16 @@ pub(crate) struct Records {
     pub(crate) problems: Problems,
 }
 
+/// The file whose presence gives the agent the scope `swarm`. The package's scripts know it, too.
+pub(crate) fn plugin_marker(data_dir: &Path) -> PathBuf {
+    data_dir.join("docker/plugin")
+}
+
+pub(crate) fn write_plugin_marker(data_dir: &Path) -> Result<(), FileError> {
+    let marker = plugin_marker(data_dir);
+    overlay_files::replace(&marker, &marker.with_extension("new"), b"")
+}
+
 impl Records {
     pub(crate) fn open(data_dir: &Path) -> Result<Self, FileError> {
         let directory = data_dir.join("docker");
@@ -89,6 +118,9 @@ impl Records {
             networks: RecordSet::open(directory.join("networks"))?,
             endpoints: RecordSet::open(directory.join("endpoints"))?,
             attached: RecordSet::open(directory.join("attached"))?,
+            images: RecordSet::open(directory.join("images"))?,
+            compare_swarm: Notify::new(),
+            swarm_compared: watch::Sender::default(),
             conflicts: watch::Sender::default(),
             engine_error: watch::Sender::default(),
             problems: Problems::default(),
@@ -245,6 +277,7 @@ mod tests {
 
     fn endpoint() -> EndpointRecord {
         EndpointRecord {
+            is_detached: false,
             network: "blue".to_owned(),
             addresses: vec![[10, 0, 1, 5].into()],
             fixed: Vec::new(),
@@ -292,6 +325,7 @@ mod tests {
         };
         assert_eq!(records.networks.get(&"b".repeat(64)), Some(unnamed));
         let fixed = EndpointRecord {
+            is_detached: false,
             addresses: vec![ip("10.9.0.50")],
             fixed: vec![ip("10.9.0.50")],
             mac: Some(MacAddress([2, 0, 0, 0, 0, 0x50])),

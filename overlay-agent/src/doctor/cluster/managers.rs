@@ -40,7 +40,7 @@ fn quorum(report: &Report, managing: &ManagerReport) -> Check {
     let away = away(&voters, KnownNode::is_unavailable);
     let (present, needed) = (total - away.len(), total / 2 + 1);
     let Some(leader) = managing.leader else {
-        return quorum_lost(total, &away, "on this manager").unwrap_or_else(|| {
+        return quorum_lost(report, total, &away, "on this manager").unwrap_or_else(|| {
             warn(
                 NAME,
                 format!("{present} of {total} available, but there is currently no leader"),
@@ -91,7 +91,10 @@ fn quorum(report: &Report, managing: &ManagerReport) -> Check {
             format!(
                 "{total} managers, leader is {leader}; can tolerate {tolerated}, no more than with {odd} managers"
             ),
-            format!("use an odd number of managers: {more}, or run `overlay node demote {less}`"),
+            format!(
+                "use an odd number of managers: {more}, or run `{} node demote {less}`",
+                program(report)
+            ),
         );
     }
     let detail =
@@ -123,19 +126,24 @@ fn bring_back(away: &[&KnownNode], needed: usize) -> String {
 }
 
 /// Fails if some managers are available, but too few for a quorum. `survivor` says where to recover the swarm.
-fn quorum_lost(total: usize, away: &[&KnownNode], survivor: &str) -> Option<Check> {
+fn quorum_lost(
+    report: &Report,
+    total: usize,
+    away: &[&KnownNode],
+    survivor: &str,
+) -> Option<Check> {
     const CONSEQUENCES: &str = "networks, services and nodes cannot be changed; traffic and DNS keep working, and \
                                 new containers can start within this node's leases";
     let (present, needed) = (total - away.len(), total / 2 + 1);
     if present == 0 || present >= needed {
         return None;
     }
-    let start = bring_back(away, needed - present);
+    let (start, program) = (bring_back(away, needed - present), program(report));
     Some(fail(
         NAME,
         format!("no quorum ({present} of {total} available, {needed} required): {CONSEQUENCES}"),
         format!(
-            "{start}, or restore connectivity from this host; if the quorum is lost permanently, run `overlay swarm \
+            "{start}, or restore connectivity from this host; if the quorum is lost permanently, run `{program} swarm \
              init --force-new-cluster` {survivor} to continue with it as the only manager"
         ),
     ))
@@ -166,10 +174,21 @@ impl ManagerReport {
 /// How to add a manager.
 fn one_more(report: &Report) -> String {
     let is_free = |node: &&KnownNode| node.role == Role::Worker && node.state == NodeState::Ready;
+    let program = program(report);
     match report.members().find(is_free) {
-        Some(worker) => format!("run `overlay node promote {}`", worker.name),
-        None => "run `overlay swarm join-token manager` to get the join command for another host"
-            .to_owned(),
+        Some(worker) => format!("run `{program} node promote {}`", worker.name),
+        None => format!(
+            "run `{program} swarm join-token manager` to get the join command for another host"
+        ),
+    }
+}
+
+/// The program that changes the swarm's nodes.
+fn program(report: &Report) -> &'static str {
+    if report.follows_docker {
+        "docker"
+    } else {
+        "overlay"
     }
 }
 
@@ -188,7 +207,7 @@ fn updates(report: &Report) -> Option<Check> {
             KnownNode::is_unavailable
         },
     );
-    if let Some(check) = quorum_lost(managers.len(), &away, "on a remaining manager") {
+    if let Some(check) = quorum_lost(report, managers.len(), &away, "on a remaining manager") {
         return Some(check);
     }
     let ports = managers.iter().copied().filter_map(with_port);

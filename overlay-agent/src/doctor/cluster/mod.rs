@@ -32,6 +32,8 @@ pub(crate) struct Report {
     pub(crate) certificate: Option<Validity>,
     /// The current role, which may differ from the desired one.
     pub(crate) role: Role,
+    /// Whether the swarm follows Docker's, so that Docker's commands change it.
+    pub(crate) follows_docker: bool,
     /// Includes this node.
     pub(crate) nodes: Vec<KnownNode>,
     /// `None` on a worker.

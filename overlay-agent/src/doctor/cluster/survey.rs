@@ -68,6 +68,7 @@ pub(in crate::doctor) async fn survey(agent: &Agent, access: &Access) -> Report 
         version: env!("CARGO_PKG_VERSION").to_owned(),
         now,
         certificate,
+        follows_docker: access.node.local().docker.is_some(),
         role: if managing.is_some() {
             Role::Manager
         } else {

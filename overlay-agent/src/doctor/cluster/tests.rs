@@ -51,6 +51,7 @@ fn healthy() -> Report {
         }),
         role: Role::Manager,
         nodes: nodes.collect(),
+        follows_docker: false,
         managing: Some(ManagerReport {
             leader: Some(id(1)),
             voters: vec![voter(1), voter(2), voter(3)],

@@ -75,6 +75,8 @@ pub(crate) enum SwarmEvent {
     Reported(String, TaskState),
     /// These endpoints will be detached soon; answered once that is announced.
     Drain(Vec<String>, oneshot::Sender<Result<(), ApiError>>),
+    /// This endpoint stays after all.
+    Resume(String),
     Attached(Arc<Attachment>),
     Detached(Arc<Attachment>),
     /// An endpoint is to be attached to the network of this name, by itself or as a task of a service.
@@ -299,6 +301,10 @@ impl<L: Leases> Controller<L> {
                 }
                 self.tasks.drain(endpoints);
                 self.answer(answer, Ok(()));
+            }
+            SwarmEvent::Resume(endpoint) => {
+                self.endpoints.touch(&endpoint);
+                self.tasks.resume(&endpoint);
             }
             SwarmEvent::Claims(claims) => {
                 let named = claims.iter().map(|(place, winner)| {

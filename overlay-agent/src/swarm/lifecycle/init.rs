@@ -7,7 +7,7 @@ use overlay_api::{
 use overlay_cluster::{
     lock::format_key,
     manager::{NewCluster, begin},
-    node::{Begin, LocalNode},
+    node::{Begin, DockerNode, LocalNode},
     state::Pool,
 };
 use overlay_model::Role;
@@ -25,7 +25,12 @@ const DEFAULT_DATA_PATH_PORT: u16 = 4789;
 const DEFAULT_MASK_LENGTHS: (u8, u8) = (24, 64);
 
 impl Lifecycle {
-    pub(crate) async fn init(&self, request: SwarmInit) -> Result<SwarmInitialized, ApiError> {
+    /// `docker`: the swarm is formed for this node of Docker's.
+    pub(crate) async fn init(
+        &self,
+        request: SwarmInit,
+        docker: Option<DockerNode>,
+    ) -> Result<SwarmInitialized, ApiError> {
         let mut member = self.member.lock().await;
         if request.force_new_cluster {
             return self.force_new(&mut member, &request).await;
@@ -55,7 +60,12 @@ impl Lifecycle {
             begin(spec, self.context.clock.now()).map_err(|error| ApiError::internal(&error))?;
         let credentials = beginning.credentials.clone();
         let identity = (credentials.identity().node, Role::Manager);
-        let local = self.local(identity, node_addresses, vec![node_addresses.control]);
+        let local = self.local(
+            identity,
+            node_addresses,
+            vec![node_addresses.control],
+            docker,
+        );
         let unlock_key = beginning
             .unlock_key
             .as_ref()

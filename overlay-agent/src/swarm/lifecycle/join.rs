@@ -8,7 +8,7 @@ use overlay_api::{
 };
 use overlay_cluster::{
     manager::Manager,
-    node::{Begin, NodeError, Prepared},
+    node::{Begin, DockerNode, NodeError, Prepared},
     pki,
 };
 use overlay_model::{NodeId, Role};
@@ -21,7 +21,12 @@ use crate::swarm::{addresses, addresses::NodeAddresses, managers::api_error, mem
 const VOTE_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl Lifecycle {
-    pub(crate) async fn join(&self, request: SwarmJoin) -> Result<SwarmJoined, ApiError> {
+    /// `docker`: it joins for this node of Docker's swarm.
+    pub(crate) async fn join(
+        &self,
+        request: SwarmJoin,
+        docker: Option<DockerNode>,
+    ) -> Result<SwarmJoined, ApiError> {
         let mut member = self.member.lock().await;
         self.ensure_not_member(member.as_ref())?;
         let token: pki::JoinToken = request
@@ -38,7 +43,7 @@ impl Lifecycle {
         )?;
         let (mut warnings, setup) = (self.clear_leftovers()?, self.setup());
         let placeholder = (NodeId::from_random(0), Role::Worker);
-        let local = self.local(placeholder, node_addresses, remotes);
+        let local = self.local(placeholder, node_addresses, remotes, docker);
         let joined = setup.join(&token, local, request.availability).await;
         let Prepared {
             local,

@@ -89,7 +89,7 @@ impl Lifecycle {
         self.clear()
     }
 
-    async fn detach_all(&self) -> Result<(), ApiError> {
+    pub(super) async fn detach_all(&self) -> Result<(), ApiError> {
         let Some(plane) = self.context.planes.borrow().clone() else {
             return Ok(());
         };

@@ -1,6 +1,7 @@
-//! Swarm membership: init, join, resume, relocate, restore and leave. One change runs at a time.
+//! Swarm membership: init, join, resume, relocate, restore, rebuild and leave. One change runs at a time.
 
 mod docker_defaults;
+mod following;
 mod init;
 mod join;
 mod leave;
@@ -14,7 +15,7 @@ use overlay_api::{ApiError, refusals, types::Event};
 use overlay_cluster::{
     client::ClientOptions,
     manager,
-    node::{Begin, Disk, LocalNode, Setup},
+    node::{Begin, Disk, DockerNode, LocalNode, Setup},
     pki::{Clock, Credentials},
     server::Host,
 };
@@ -28,6 +29,7 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 use tracing::{error, info};
 
+pub(crate) use self::following::Rebuild;
 use self::relocate::configured;
 use super::{
     Planes,
@@ -50,9 +52,18 @@ pub(crate) struct Lifecycle {
     member: Mutex<Option<Running>>,
     access: watch::Sender<Option<Arc<Access>>>,
     /// Why the last attempt to resume the membership failed.
-    resume_error: watch::Sender<Option<ApiError>>,
+    resume_error: watch::Sender<Option<ResumeError>>,
+    /// This host's node ID in Docker's swarm, as Docker's API has named it.
+    confirmed: parking_lot::Mutex<Option<String>>,
     /// Errors that end the membership.
     failures: mpsc::UnboundedSender<TaskError>,
+}
+
+#[derive(Clone, Debug, Eq, PartialEq)]
+struct ResumeError {
+    error: ApiError,
+    /// See [`MemberError::is_incomplete`].
+    is_incomplete: bool,
 }
 
 #[derive(Debug)]
@@ -84,6 +95,7 @@ impl Lifecycle {
             member: Mutex::default(),
             access: watch::Sender::new(None),
             resume_error: watch::Sender::new(None),
+            confirmed: parking_lot::Mutex::default(),
             failures,
         };
         (lifecycle, receiver)
@@ -107,7 +119,7 @@ impl Lifecycle {
     pub(crate) fn unavailable_error(&self) -> ApiError {
         if self.disk().has_node() {
             let resume_error = self.resume_error.borrow().clone();
-            resume_error.unwrap_or_else(refusals::not_resumed)
+            resume_error.map_or_else(refusals::not_resumed, |failed| failed.error)
         } else {
             refusals::not_in_swarm()
         }
@@ -127,15 +139,13 @@ impl Lifecycle {
 
     /// Tries once to resume a saved membership.
     pub(crate) async fn try_resume(&self) {
-        let resume_error = self
-            .resume()
-            .await
-            .err()
-            .map(|error| self.describe_failure(&error));
+        let resume_error = self.resume().await.err().map(|error| ResumeError {
+            error: self.describe_failure(&error),
+            is_incomplete: error.is_incomplete(),
+        });
         let before = self.resume_error.send_replace(resume_error.clone());
-        if let Some(ApiError { error, help, .. }) =
-            resume_error.filter(|now| before.as_ref() != Some(now))
-        {
+        if let Some(failed) = resume_error.filter(|now| before.as_ref() != Some(now)) {
+            let ApiError { error, help, .. } = failed.error;
             error!(help, "{error}");
         }
     }
@@ -155,6 +165,9 @@ impl Lifecycle {
                 .map(|local| local.node.to_string());
             let name = id.as_ref().unwrap_or(&self.context.settings.node);
             advice::lost_identity(name, disk.has_log())
+        } else if matches!(error, MemberError::OtherDockerNode { .. }) {
+            "start Docker; the agent then resumes the membership, or sets its files aside"
+                .to_owned()
         } else {
             "fix the cause; the agent retries every few seconds, and traffic is unaffected"
                 .to_owned()
@@ -193,6 +206,7 @@ impl Lifecycle {
             info!("waiting for `overlay swarm init` or `overlay swarm join`");
             return Ok(());
         };
+        self.check_docker_node(&prepared.local)?;
         let local = self.with_current_settings(prepared.local);
         let started = Member::start(&self.context, local, prepared.credentials, Begin::Restart);
         *member = Some(self.start(started.await?));
@@ -328,6 +342,7 @@ impl Lifecycle {
         (node, role): (NodeId, Role),
         node_addresses: NodeAddresses,
         managers: Vec<SocketAddr>,
+        docker: Option<DockerNode>,
     ) -> LocalNode {
         LocalNode {
             node,
@@ -341,6 +356,7 @@ impl Lifecycle {
             is_manager: role == Role::Manager,
             epoch: None,
             configured: Some(configured(&self.swarm)),
+            docker,
         }
     }
 }

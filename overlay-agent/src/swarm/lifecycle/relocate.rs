@@ -75,7 +75,7 @@ impl Lifecycle {
         }
         let before = access.node.local();
         drop(access);
-        if addresses::is_local(before.source()) {
+        if stays(&before) {
             return;
         }
         let Some(now) = self.with_moved_address(&before) else {
@@ -101,7 +101,7 @@ impl Lifecycle {
             ..saved
         };
         let is_reconfigured = before.is_some_and(|before| before != configured);
-        if !is_reconfigured && addresses::is_local(local.source()) {
+        if !is_reconfigured && stays(&local) {
             return local;
         }
         if !is_reconfigured && local.behind.is_some() {
@@ -160,6 +160,13 @@ impl Lifecycle {
         **member = Some(self.start(started));
         Ok(())
     }
+}
+
+/// Whether a node keeps its addresses. Docker's data-path address may be that of a VPN that is down, and the host's other
+/// addresses would carry the traffic past it.
+fn stays(local: &LocalNode) -> bool {
+    let chosen = local.docker.as_ref().and_then(|docker| docker.data_path);
+    chosen == Some(local.data_path) && local.behind.is_none() || addresses::is_local(local.source())
 }
 
 /// The node behind NAT with the host's current address; other nodes still see the external one. `None` if it is

@@ -17,7 +17,7 @@ use overlay_cluster::{
         },
     },
     pki::tls::Tls,
-    underlay::{Tcp, Underlay as _},
+    underlay::{Listener, Tcp, Underlay as _},
 };
 use overlay_model::{NodeId, chain};
 use tokio::sync::watch;
@@ -50,13 +50,7 @@ impl Lifecycle {
             Some(_) | None => backup,
         };
         let node_addresses = match &before {
-            Some(saved) if request.addresses == Addresses::default() => NodeAddresses {
-                listen: saved.listen,
-                control: saved.control,
-                gossip: saved.gossip,
-                data_path: saved.data_path,
-                behind: saved.behind,
-            },
+            Some(saved) if request.addresses == Addresses::default() => NodeAddresses::of(saved),
             Some(_) | None => self.successor_addresses(&request, &backup)?,
         };
         let successor = Successor {
@@ -69,6 +63,7 @@ impl Lifecycle {
         let takeover = heard.newest.take_over(successor, self.context.clock.now());
         let mut takeover = takeover.map_err(|error| ApiError::conflict(chain(&error)))?;
         takeover.local.behind = node_addresses.behind;
+        takeover.local.docker = before.as_ref().and_then(|saved| saved.docker.clone());
         if let Some(running) = member.take() {
             self.stop(running).await;
         }
@@ -131,20 +126,10 @@ impl Lifecycle {
         successor: &Successor,
     ) -> Result<CollectedBackups, ApiError> {
         let clock = self.context.clock.clone();
-        let credentials = backup
-            .credentials(successor.node, clock.now())
-            .map_err(|error| ApiError::internal(&error))?;
-        let tls =
-            Tls::new(credentials, clock.clone()).map_err(|error| ApiError::internal(&error))?;
-        let (_unchanging, tls) = watch::channel(Arc::new(tls));
         let own = successor.host.control;
-        // Must come first: it only works before this host has resolved the nodes' MAC addresses.
-        announce_address(&backup, own.ip());
+        let tls = self.successor_tls(&backup, successor.node, own)?;
         ensure_no_live_manager(&backup, own, tls.clone()).await?;
-        let address = successor.listen;
-        let listener = Tcp.listen(address).await;
-        let listener = listener
-            .map_err(|source| ApiError::internal(&NodeError::Listen { address, source }))?;
+        let listener = Self::listen(successor.listen).await?;
         let heard = Survivors::newest(backup, listener, tls.clone(), clock, WORKER_TIMEOUT).await;
         if let Some(node) = heard.rejecting {
             return Err(outdated_root_error(format!(
@@ -160,9 +145,31 @@ impl Lifecycle {
         Ok(heard)
     }
 
+    /// A manager's certificate for this host, whose address `own` the nodes may know as another host's.
+    pub(super) fn successor_tls(
+        &self,
+        backup: &Backup,
+        node: NodeId,
+        own: SocketAddr,
+    ) -> Result<watch::Receiver<Arc<Tls>>, ApiError> {
+        let clock = self.context.clock.clone();
+        let credentials = backup
+            .credentials(node, clock.now())
+            .map_err(|error| ApiError::internal(&error))?;
+        let tls = Tls::new(credentials, clock).map_err(|error| ApiError::internal(&error))?;
+        // Must come first: it only works before this host has resolved the nodes' MAC addresses.
+        announce_address(backup, own.ip());
+        Ok(watch::channel(Arc::new(tls)).1)
+    }
+
+    pub(super) async fn listen(address: SocketAddr) -> Result<Box<dyn Listener>, ApiError> {
+        let listener = Tcp.listen(address).await;
+        listener.map_err(|source| ApiError::internal(&NodeError::Listen { address, source }))
+    }
+
     /// Starts the restored node, and returns where a previous Raft log was moved. On failure, a new node is deleted,
     /// and an existing one is retried by its agent.
-    async fn start_restored(
+    pub(super) async fn start_restored(
         &self,
         takeover: &Takeover,
         is_new: bool,
@@ -248,6 +255,6 @@ fn outdated_root_error(problem: String) -> ApiError {
     )
 }
 
-fn new_node() -> NodeId {
+pub(super) fn new_node() -> NodeId {
     NodeId::from_random(rand::random())
 }

@@ -16,10 +16,8 @@ impl Lifecycle {
         }
         let key = parse_key(request.unlock_key.reveal())
             .map_err(|error| ApiError::bad_request(error.to_string()).with_help(HELP))?;
-        match self.disk().unlock(&key) {
-            Ok(false) => return Err(ApiError::forbidden("invalid unlock key").with_help(HELP)),
-            // Resuming hits the same error and reports it with a remedy.
-            Ok(true) | Err(_) => self.try_resume().await,
+        if !self.unlock_with(&key).await {
+            return Err(ApiError::forbidden("invalid unlock key").with_help(HELP));
         }
         self.access().map(drop)
     }

@@ -32,5 +32,7 @@ pub use membership::{Convergence, Participant};
 pub use options::{Compaction, Options, Timing};
 pub use propose::Leader;
 pub(crate) use store::FILE as LOG_FILE;
-pub use store::{begin_alone, continuation_index, latest_state};
+pub use store::{
+    begin_alone, continuation_index, first_index, generation, latest_state, next_generation,
+};
 pub use transport::{RaftCall, Transport};

@@ -76,6 +76,22 @@ pub struct LocalNode {
     /// The configured addresses when these were chosen; a node of 0.1.0 (5d0eb7a) does not have them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub configured: Option<Configured>,
+    /// The node of Docker's swarm to which this membership belongs. Before 0.3.0, only the view had its ID.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub docker: Option<DockerNode>,
+}
+
+/// This host in Docker's swarm.
+#[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
+pub struct DockerNode {
+    /// Docker makes a new one at each `init` and `join`, so it stands for the swarm as well.
+    pub id: String,
+    /// Docker's data directory.
+    pub root: PathBuf,
+    /// `--advertise-addr`, or the address that Docker has chosen.
+    pub advertise: Option<IpAddr>,
+    /// `--data-path-addr`.
+    pub data_path: Option<IpAddr>,
 }
 
 impl LocalNode {
@@ -431,6 +447,7 @@ mod tests {
             is_manager: false,
             epoch: Some(5),
             configured: None,
+            docker: None,
         };
         let view = ClusterView {
             index: 9,

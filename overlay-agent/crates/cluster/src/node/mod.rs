@@ -27,6 +27,7 @@ mod view_file;
 mod watcher;
 
 use std::{
+    mem,
     net::{IpAddr, SocketAddr},
     sync::{
         Arc,
@@ -35,7 +36,7 @@ use std::{
     time::Duration,
 };
 
-pub use disk::{Configured, Disk, DiskError, LocalNode};
+pub use disk::{Configured, Disk, DiskError, DockerNode, LocalNode};
 pub use error::{NodeError, RenewError};
 use futures_util::future::BoxFuture;
 use overlay_model::{ClusterView, NodeId, Role, ServiceId, chain};
@@ -51,7 +52,7 @@ use tracing::{info, warn};
 use self::role::ManagerRole;
 use crate::{
     client::{Client, ClientOptions},
-    consensus::{Compaction, Timing},
+    consensus::{Compaction, Timing, generation},
     manager::{Bootstrap, Down, Manager, Occupancy},
     pki::{Clock, Credentials, tls::Tls},
     server::{Counters, Limits, Released},
@@ -118,6 +119,8 @@ struct Shared {
     is_refused: AtomicBool,
     /// Position in the log of the autolock setting that was applied to the files, or why that failed.
     autolock: watch::Sender<Result<u64, String>>,
+    /// Views and logs of earlier generations are out of date.
+    generation: watch::Sender<u64>,
 }
 
 /// The manager on this node.
@@ -177,6 +180,7 @@ impl Node {
             role_fault: watch::Sender::new(None),
             is_refused: AtomicBool::new(false),
             autolock: watch::Sender::new(Ok(0)),
+            generation: watch::Sender::new(0),
             environment,
         });
         let mut role = ManagerRole::new(Arc::clone(&shared));
@@ -223,6 +227,39 @@ impl Node {
         self.shared
             .received
             .send_modify(|received| self.shared.show(received));
+    }
+
+    /// Notes to which node of Docker's swarm this membership belongs.
+    pub fn set_docker(&self, docker: DockerNode) {
+        self.shared
+            .change_local(|local| local.docker = Some(docker));
+    }
+
+    /// The generation of its view.
+    pub fn generation(&self) -> u64 {
+        generation(self.shared.received.borrow().index)
+    }
+
+    /// Tells it the swarm's generation and managers. From then on it takes no view of an earlier generation, and stops
+    /// being a manager with a log of one.
+    pub fn follow(&self, generation: u64, managers: &[SocketAddr]) {
+        if generation > self.generation() {
+            self.shared.client.set_managers(managers.to_vec());
+        }
+        self.shared
+            .generation
+            .send_if_modified(|known| mem::replace(known, generation) != generation);
+    }
+
+    /// Asks these addresses for the view, and follows a manager there if it has a later generation.
+    pub async fn look_for_successor(&self, addresses: Vec<SocketAddr>) {
+        let options = self.shared.environment.client_options.clone();
+        let client = Client::new(self.tls(), addresses, options);
+        if let Ok(Ok(view)) = timeout(RETRY_INTERVAL, watcher::first(&client)).await
+            && generation(view.index) > self.generation()
+        {
+            self.follow(generation(view.index), &managers(&view));
+        }
     }
 
     /// Whether the managers have removed it. Its last view may not say so.

@@ -115,6 +115,7 @@ mod tests {
             is_manager: false,
             epoch: None,
             configured: None,
+            docker: None,
         };
         let member = Member {
             id: local.node,

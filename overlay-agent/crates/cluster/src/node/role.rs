@@ -4,6 +4,9 @@
 //! first while this node still answers, because the others may need its vote for that change; and again when it no
 //! longer answers, because it may have been promoted again in between. A node without a log asks them to forget its
 //! possible previous log before it starts a new one. A damaged log counts as none, and is kept under another name.
+//!
+//! The exception is a log of an earlier generation than the node was told to [follow](super::Node::follow): its manager
+//! stops at once, and it is deleted when the view of a later generation has arrived.
 
 use std::{collections::BTreeSet, future::pending, sync::Arc};
 
@@ -17,7 +20,7 @@ use tracing::{error, info, warn};
 
 use super::{Begin, Environment, Managing, NodeError, RETRY_INTERVAL, Shared};
 use crate::{
-    consensus::{Consensus, OpenError, Options, Start},
+    consensus::{Consensus, OpenError, Options, Start, generation},
     manager::{self, Link, Manager},
     server::{Released, Server},
     state::{Change, State},
@@ -38,6 +41,8 @@ pub struct RoleFault {
 pub(super) struct ManagerRole {
     shared: Arc<Shared>,
     running: Option<Running>,
+    /// The generation of its log, while the manager is stopped because a later one has begun.
+    superseded: Option<u64>,
 }
 
 #[derive(Debug)]
@@ -52,6 +57,7 @@ impl ManagerRole {
         Self {
             shared,
             running: None,
+            superseded: None,
         }
     }
 
@@ -93,9 +99,13 @@ impl ManagerRole {
     /// Applies the role that the managers have assigned until `cancel`, and then shuts down.
     pub(super) async fn run(mut self, cancel: CancellationToken) {
         let mut view = self.shared.view.subscribe();
+        let mut followed = self.shared.generation.subscribe();
         while !cancel.is_cancelled() {
-            view.borrow_and_update();
+            let seen = generation(view.borrow_and_update().index);
+            let least = *followed.borrow_and_update();
+            self.superseded = self.log_generation().filter(|own| *own < least);
             let done = match (self.shared.wanted(), &self.running) {
+                _ if self.superseded.is_some() => self.step_down(seen).await,
                 (Some(Role::Manager), None) => self.become_manager(&cancel).await,
                 (Some(Role::Worker), _) => self.become_worker(&cancel).await,
                 (Some(Role::Manager), Some(_)) | (None, _) => Ok(()),
@@ -122,9 +132,35 @@ impl ManagerRole {
                 }
                 // `self` keeps the sender.
                 _ = view.changed() => {}
+                _ = followed.changed() => {}
             }
         }
         self.end().await;
+    }
+
+    /// `None` without a log, and while a new log is still empty.
+    fn log_generation(&self) -> Option<u64> {
+        let of_state = |state: &State| state.cluster_id().map(|_| generation(state.applied()));
+        match &self.running {
+            Some(running) => running.consensus.with_state(of_state),
+            None => self.superseded,
+        }
+    }
+
+    /// Stops a manager whose log is out of date. `seen` is the generation of the view.
+    async fn step_down(&mut self, seen: u64) -> Result<(), NodeError> {
+        if self.running.is_some() {
+            info!("another manager is rebuilding the swarm; stopping this one");
+            self.end().await;
+        }
+        if self.superseded.is_some_and(|own| own < seen) {
+            self.shared.environment.disk.remove_log()?;
+            self.shared.change_local(|local| local.is_manager = false);
+            self.superseded = None;
+            // The view may want a manager again.
+            self.shared.generation.send_modify(|_| ());
+        }
+        Ok(())
     }
 
     /// Logs an error, and keeps it for `doctor`. A lost log is the cause of whatever fails afterwards.

@@ -281,6 +281,7 @@ impl Setup {
             is_manager: self.disk.has_log(),
             epoch: None,
             configured: None,
+            docker: None,
         })
     }
 }

@@ -9,6 +9,7 @@ use tracing::{debug, info};
 use super::Shared;
 use crate::{
     client::{Client, ClientError, Watch, Watched},
+    consensus::first_index,
     server::ErrorKind,
     state::{ViewDelta, ViewUpdate},
 };
@@ -27,7 +28,7 @@ pub(super) async fn first(client: &Client) -> Result<ClusterView, ClientError> {
         match watch.next().await {
             Watched::Connected { .. } => {}
             Watched::Change(change) => {
-                if apply(&mut view, change.change) == Applied::New {
+                if apply(&mut view, change.change, 0) == Applied::New {
                     return Ok(view);
                 }
             }
@@ -57,13 +58,13 @@ enum Applied {
     Old,
 }
 
-/// Applies an update to a view. The view never goes back.
-fn apply(view: &mut ClusterView, update: ViewUpdate) -> Applied {
+/// Applies an update to a view. The view never goes back, and is not replaced by one before the index `least`.
+fn apply(view: &mut ClusterView, update: ViewUpdate, least: u64) -> Applied {
     // A manager that is asked for everything sends all changes since index 0, as long as it remembers them.
     if let ViewUpdate::Whole(_) | ViewUpdate::Changes(ViewDelta { from: 0, .. }) = update {
         let mut whole = ClusterView::default();
         let applied = update.apply_to(&mut whole);
-        if applied.is_err() || whole.index < view.index || whole.members.is_empty() {
+        if applied.is_err() || whole.index < view.index.max(least) || whole.members.is_empty() {
             return Applied::Old;
         }
         *view = whole;
@@ -89,9 +90,19 @@ pub(super) async fn run(shared: &Shared) {
     // Everything once: an earlier release may have written the copy, without the fields that it does not know.
     let mut watch: Watch<ViewUpdate> = client.watch(None);
     let (mut is_lost, mut has_all) = (false, false);
+    let mut generation = shared.generation.subscribe();
     loop {
         let (mut is_new, mut together) = (false, 0);
-        let mut next = Some(watch.next().await);
+        let least = first_index(*generation.borrow_and_update());
+        if has_all && copy.index < least {
+            (watch, has_all) = (client.watch(None), false);
+        }
+        let mut next = tokio::select! {
+            biased;
+            // `shared` keeps the sender.
+            _ = generation.changed() => continue,
+            next = watch.next() => Some(next),
+        };
         while let Some(watched) = next {
             match watched {
                 Watched::Connected { manager } => {
@@ -109,7 +120,7 @@ pub(super) async fn run(shared: &Shared) {
                     }
                     is_lost = true;
                 }
-                Watched::Change(change) => match apply(&mut copy, change.change) {
+                Watched::Change(change) => match apply(&mut copy, change.change, least) {
                     Applied::New => (is_new, has_all) = (true, true),
                     Applied::Gap => watch = client.watch(None),
                     Applied::Old => {
@@ -194,18 +205,18 @@ mod tests {
     fn a_view_never_goes_back() {
         let mut known = view(100);
 
-        assert_eq!(apply(&mut known, whole(view(99))), Applied::Old);
+        assert_eq!(apply(&mut known, whole(view(99)), 0), Applied::Old);
         assert_eq!(
-            apply(&mut known, whole(ClusterView::default())),
+            apply(&mut known, whole(ClusterView::default()), 0),
             Applied::Old
         );
         let empty = ClusterView {
             index: 101,
             ..ClusterView::default()
         };
-        assert_eq!(apply(&mut known, whole(empty)), Applied::Old);
+        assert_eq!(apply(&mut known, whole(empty), 0), Applied::Old);
         assert_eq!(known, view(100));
-        assert_eq!(apply(&mut known, whole(view(101))), Applied::New);
+        assert_eq!(apply(&mut known, whole(view(101)), 0), Applied::New);
         assert_eq!(known, view(101));
     }
 
@@ -226,8 +237,8 @@ mod tests {
             })
         };
 
-        assert_eq!(apply(&mut known, all(99)), Applied::Old);
-        assert_eq!(apply(&mut known, all(100)), Applied::New);
+        assert_eq!(apply(&mut known, all(99), 0), Applied::Old);
+        assert_eq!(apply(&mut known, all(100), 0), Applied::New);
         assert_eq!(known, view(100));
     }
 
@@ -244,8 +255,8 @@ mod tests {
             })
         };
 
-        assert_eq!(apply(&mut known, change(98, 101)), Applied::Gap);
-        assert_eq!(apply(&mut known, change(100, 101)), Applied::New);
+        assert_eq!(apply(&mut known, change(98, 101), 0), Applied::Gap);
+        assert_eq!(apply(&mut known, change(100, 101), 0), Applied::New);
         assert_eq!(known.index, 101);
     }
 }

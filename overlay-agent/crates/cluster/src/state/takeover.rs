@@ -5,9 +5,11 @@
 
 use std::net::IpAddr;
 
-use overlay_model::{NodeId, Role};
+use overlay_model::{ClusterService, NetworkId, NodeId, Role};
 
-use super::{ChangeRefusal, Cluster, Join, State, entry::Entry, history::History};
+use super::{
+    ChangeRefusal, Cluster, Join, State, entry::Entry, family::is_single, history::History,
+};
 
 /// How much longer these addresses are reserved than those of removed nodes: a node that returns within a day after a
 /// restore finds its own.
@@ -43,12 +45,62 @@ impl State {
         }
     }
 
+    /// The state without what changes whenever a task of Docker's swarm starts or ends. Nodes request those addresses
+    /// again, and the labels are read from Docker again.
+    #[must_use]
+    pub fn without_tasks(&self) -> Self {
+        let mut state = self.at_rest();
+        let Some(cluster) = &mut state.cluster else {
+            return state;
+        };
+        for record in cluster.networks.records_mut() {
+            record.leases.forget_cooldown();
+            if record.network.docker_network().is_some() {
+                record.leases.give_back_single_addresses();
+            }
+        }
+        for service in cluster.services.iter_mut().filter(|it| it.is_of_docker()) {
+            service.labels.remove(ClusterService::ENDING);
+            service.labels.remove(ClusterService::IDLE);
+            (service.updated, service.version) = (service.created, 1);
+        }
+        state
+    }
+
+    /// All that was decided, as JSON, without the position in the log.
+    pub(crate) fn decisions(&self) -> Result<Vec<u8>, serde_json::Error> {
+        serde_json::to_vec(&self.cluster)
+    }
+
+    /// The single addresses that are leased in networks of Docker's swarm, also to nodes that are gone.
+    pub fn docker_leases(&self) -> impl Iterator<Item = (NetworkId, IpAddr, NodeId)> {
+        let records = self.cluster.iter().flat_map(|it| it.networks.iter());
+        records
+            .filter(|(_, record)| record.network.docker_network().is_some())
+            .flat_map(|(_, record)| {
+                let single = record.leases.iter().filter(|it| is_single(it.block));
+                single.map(|it| (record.network.id, it.block.addr(), it.node))
+            })
+    }
+
     /// The state of a backup as the joining host continues it, as the only manager and from position `index` of the log
     /// on. `at` is in seconds since 1970.
     ///
     /// # Errors
     /// The host cannot be a node of this cluster.
-    pub fn taken_over(&self, index: u64, at: u64, mut join: Join) -> Result<Self, ChangeRefusal> {
+    pub fn taken_over(&self, index: u64, at: u64, join: Join) -> Result<Self, ChangeRefusal> {
+        let mut state = self.rebuilt(index, at, join)?;
+        if let Some(cluster) = &mut state.cluster {
+            cluster.reserve_free_addresses(&Entry::new(index, at));
+        }
+        Ok(state)
+    }
+
+    /// The same for a state that is up to date, which needs no reserve of addresses.
+    ///
+    /// # Errors
+    /// The host cannot be a node of this cluster.
+    pub fn rebuilt(&self, index: u64, at: u64, mut join: Join) -> Result<Self, ChangeRefusal> {
         let mut state = self.at_rest();
         let cluster = state.cluster.as_mut().ok_or(ChangeRefusal::NoCluster)?;
         let node = join.node;
@@ -62,7 +114,6 @@ impl State {
         cluster.join(&mut entry, join)?;
         let signer = cluster.trust.signer().name.clone();
         cluster.report_certificate(node, signer)?;
-        cluster.reserve_free_addresses(&entry);
         cluster.ring.skip();
         state.applied = index;
         state.history.restart(index);

@@ -26,7 +26,7 @@ use tokio::time::timeout;
 use self::http::escaped;
 pub use self::objects::{
     Container, ContainerEndpoint, EngineConfig, EngineEvent, EngineNetwork, EngineNode,
-    EngineService, EngineTask, ListedContainer, Listing, LocalNode, Unreadable,
+    EngineService, EngineTask, ListedContainer, Listing, LocalNode, SwarmSettings, Unreadable,
 };
 use super::NETWORK_OPTION;
 
@@ -135,39 +135,43 @@ impl Engine {
         self.get(&path).await.map(replies::container)
     }
 
-    /// The identifiers of all running containers.
-    pub async fn running(&self) -> Result<Vec<String>, EngineError> {
-        self.container_ids("/containers/json").await
-    }
-
-    /// The identifiers of the containers on a network that have never run.
-    pub async fn unstarted(&self, network: &str) -> Result<Vec<String>, EngineError> {
-        let filters = filters(&json!({"network": [network], "status": ["created"]}));
-        self.container_ids(&format!("/containers/json?all=1&{filters}"))
+    /// The containers that run, are paused, or are about to restart.
+    pub async fn running(&self) -> Result<Listing<ListedContainer>, EngineError> {
+        self.list("/containers/json", replies::listed_container)
             .await
     }
 
-    async fn container_ids(&self, path: &str) -> Result<Vec<String>, EngineError> {
-        let containers: Vec<Value> = self.get(path).await?;
-        Ok(containers.iter().filter_map(replies::id).collect())
+    /// All containers, whether they run or not.
+    pub async fn containers(&self) -> Result<Vec<ListedContainer>, EngineError> {
+        self.containers_with(&json!({})).await
     }
 
-    /// The containers that have a label, whether they run or not. Unlike an inspection, this does not wait for a container
-    /// that is starting.
+    /// The container with this identifier, if it exists.
+    pub async fn listed(&self, id: &str) -> Result<Option<ListedContainer>, EngineError> {
+        Ok(self.containers_with(&json!({"id": [id]})).await?.pop())
+    }
+
+    /// The containers on a network that have never run.
+    pub async fn unstarted(&self, network: &str) -> Result<Vec<ListedContainer>, EngineError> {
+        self.containers_with(&json!({"network": [network], "status": ["created"]}))
+            .await
+    }
+
+    /// The containers that have a label, whether they run or not.
     pub async fn labelled(&self, label: &str) -> Result<Vec<ListedContainer>, EngineError> {
-        let filters = filters(&json!({"label": [label]}));
-        let listed: Vec<Value> = self
-            .get(&format!("/containers/json?all=1&{filters}"))
-            .await?;
-        let read = |found: &Value| ListedContainer {
-            id: replies::id(found).unwrap_or_default(),
-            value: found["Labels"][label]
-                .as_str()
-                .unwrap_or_default()
-                .to_owned(),
-            state: found["State"].as_str().unwrap_or_default().to_owned(),
-        };
-        Ok(listed.iter().map(read).collect())
+        self.containers_with(&json!({"label": [label]})).await
+    }
+
+    async fn containers_with(&self, filter: &Value) -> Result<Vec<ListedContainer>, EngineError> {
+        let path = format!("/containers/json?all=1&{}", filters(filter));
+        let listed: Vec<_> = self.get(&path).await?;
+        Ok(listed.into_iter().map(replies::listed_container).collect())
+    }
+
+    /// Whether a managed plugin is installed and enabled.
+    pub async fn has_plugin(&self, name: &str) -> Result<bool, EngineError> {
+        let found = if_found(self.get(&format!("/plugins/{}/json", escaped(name))).await)?;
+        Ok(found.as_ref().is_some_and(replies::is_enabled))
     }
 
     /// The labels that containers inherit from an image.
@@ -190,7 +194,8 @@ impl Engine {
 
     /// What happens from now on. Ends with the connection. Read it without pause: Docker drops events for a slow reader.
     pub fn events(&self) -> impl Stream<Item = Result<EngineEvent, EngineError>> + use<> {
-        let kinds = filters(&json!({"type": ["container", "network", "service", "node"]}));
+        let kinds =
+            filters(&json!({"type": ["container", "network", "service", "node", "config"]}));
         // The request is only sent when the stream is polled.
         let now = UNIX_EPOCH.elapsed().unwrap_or_default();
         let (seconds, nanoseconds) = (now.as_secs(), now.subsec_nanos());

@@ -1,9 +1,9 @@
 //! Docker's objects and events, as far as the agent needs them.
 
-use std::{collections::BTreeMap, net::IpAddr, path::PathBuf};
+use std::{collections::BTreeMap, net::IpAddr, path::PathBuf, time::Duration};
 
 use ipnet::IpNet;
-use overlay_model::{Availability, PortSpec, Role, TaskState};
+use overlay_model::{Availability, MacAddress, PortRequest, PortSpec, Role, TaskState};
 
 /// Docker's list of one kind of object.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -38,6 +38,8 @@ pub struct EngineNetwork {
     pub created_ns: i128,
     /// Its driver. Docker adds `:latest` to the name of a managed plugin. Empty until Docker's swarm has allocated it.
     pub driver: String,
+    /// Whether it belongs to Docker's swarm, rather than to this host.
+    pub is_of_swarm: bool,
     /// The network of the cluster that it stands for, if it was made for that one.
     pub network: Option<String>,
     /// Its subnets, each with the gateway.
@@ -63,12 +65,17 @@ pub struct Container {
     pub image: String,
     /// Its own labels, and those of its image.
     pub labels: BTreeMap<String, String>,
+    pub is_running: bool,
     /// Path of its network namespace.
     pub namespace: PathBuf,
     /// What its health check says; running without one.
     pub health: TaskState,
     /// The signal by which `docker stop` asks it to end.
     pub stop_signal: String,
+    /// How long `docker stop` waits by default.
+    pub stop_timeout: Duration,
+    /// The ports of `--publish`, unless another driver publishes them.
+    pub ports: Vec<PortRequest>,
     /// When it was last started, nanoseconds since 1970; 0 if Docker does not say.
     pub started_ns: i128,
     /// Its endpoints in all networks.
@@ -84,6 +91,8 @@ pub struct ContainerEndpoint {
     pub network: String,
     /// Other names of the container in this network, without its own.
     pub aliases: Vec<String>,
+    pub addresses: Vec<IpAddr>,
+    pub mac: Option<MacAddress>,
 }
 
 /// A service of Docker's swarm.
@@ -104,6 +113,10 @@ pub struct EngineService {
     pub ports: Vec<PortSpec>,
     /// Whether Docker knows of no running task.
     pub is_idle: bool,
+    /// Grows with each change.
+    pub version: u64,
+    /// Whether Docker is replacing its tasks one by one.
+    pub is_updating: bool,
 }
 
 /// A task of a service of Docker's swarm. All identifiers are Docker's.
@@ -115,6 +128,8 @@ pub struct EngineTask {
     pub node: String,
     pub is_running: bool,
     pub networks: Vec<String>,
+    /// Its addresses on all of them.
+    pub addresses: Vec<IpAddr>,
     /// Why it has failed, or cannot be scheduled. Only its node and the managers can set that.
     pub error: String,
 }
@@ -124,9 +139,27 @@ pub struct EngineTask {
 pub struct LocalNode {
     /// `None` outside a swarm, and while Docker starts or is locked.
     pub id: Option<String>,
+    /// Whether it is in no swarm at all.
+    pub is_inactive: bool,
     /// The address that it advertises.
     pub address: Option<IpAddr>,
     pub is_manager: bool,
+    /// Docker's data directory.
+    pub root: PathBuf,
+    /// The addresses of the managers that it knows, by their IDs.
+    pub managers: BTreeMap<String, IpAddr>,
+    /// Known only on a manager, while the swarm has a leader.
+    pub swarm: Option<SwarmSettings>,
+}
+
+/// Settings of Docker's swarm.
+#[derive(Clone, Debug, Default, Eq, PartialEq)]
+pub struct SwarmSettings {
+    pub autolock: bool,
+    /// UDP port of its own VXLAN.
+    pub data_path_port: u16,
+    /// Where its networks get their subnets.
+    pub pools: Vec<IpNet>,
 }
 
 /// A node of Docker's swarm.
@@ -155,6 +188,14 @@ pub struct EngineConfig {
 pub enum EngineEvent {
     /// A container runs, is healthy or not, has another name, or is on other networks; its identifier.
     Container(String),
+    /// A container was created.
+    Created {
+        container: String,
+        /// Its labels, among other attributes.
+        attributes: BTreeMap<String, String>,
+    },
+    /// A container has left a network, perhaps because it has ended; its identifier.
+    Disconnected(String),
     /// A container has got a signal. It may have been started again since.
     Signalled {
         container: String,
@@ -173,14 +214,22 @@ pub enum EngineEvent {
     Services,
     /// A node of Docker's swarm has joined, changed or was removed.
     Nodes,
+    /// A config of Docker's swarm was made, changed or removed.
+    Configs,
 }
 
-/// A container that was found by a label.
+/// A container in a list. Unlike an inspection, a list does not wait for a container that is starting.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct ListedContainer {
     pub id: String,
-    /// The label's.
-    pub value: String,
+    pub names: Vec<String>,
+    /// The identifier of its image.
+    pub image: String,
+    pub labels: BTreeMap<String, String>,
     /// Such as `created` or `running`.
     pub state: String,
+    /// Such as `healthy`; empty without a health check.
+    pub health: String,
+    /// Without their names.
+    pub endpoints: Vec<ContainerEndpoint>,
 }

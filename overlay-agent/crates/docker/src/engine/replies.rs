@@ -3,19 +3,25 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     net::{IpAddr, SocketAddr},
+    time::Duration,
 };
 
 use ipnet::IpNet;
-use overlay_model::{Availability, PortSpec, Protocol, PublishMode, Role, SHORT_ID, TaskState};
+use overlay_model::{
+    Availability, PortRequest, PortSpec, Protocol, PublishMode, Role, SHORT_ID, TaskState,
+};
 use serde::{Deserialize, de::DeserializeOwned};
 use serde_json::Value;
 use time::{OffsetDateTime, format_description::well_known::Rfc3339};
 
 use super::{
     Container, ContainerEndpoint, EngineConfig, EngineEvent, EngineNetwork, EngineNode,
-    EngineService, EngineTask, Listing, LocalNode, Unreadable,
+    EngineService, EngineTask, ListedContainer, Listing, LocalNode, SwarmSettings, Unreadable,
 };
-use crate::{NETWORK_OPTION, is_our_driver};
+use crate::{NETWORK_OPTION, is_our_driver, message::PortBinding};
+
+/// Docker's default, seconds.
+const STOP_TIMEOUT_S: i64 = 10;
 
 type Labels = BTreeMap<String, String>;
 
@@ -84,26 +90,62 @@ objects! {
         name: String,
         image: String,
         config: ContainerConfig,
+        host_config: HostConfig,
         state: ContainerState,
         network_settings: NetworkSettings,
     }
-    ContainerConfig { labels: Labels, stop_signal: String }
-    ContainerState { started_at: String, health: Health }
+    ContainerConfig {
+        labels: Labels,
+        stop_signal: String,
+        stop_timeout: Option<i64>,
+        exposed_ports: BTreeMap<String, Value>,
+    }
+    HostConfig { port_bindings: BTreeMap<String, Vec<HostPort>>, publish_all_ports: bool }
+    HostPort { host_ip: String, host_port: String }
+    ContainerState { running: bool, started_at: String, health: Health }
     Health { status: String }
-    NetworkSettings { sandbox_key: String, networks: BTreeMap<String, EndpointSettings> }
+    NetworkSettings {
+        sandbox_key: String,
+        networks: BTreeMap<String, EndpointSettings>,
+        ports: BTreeMap<String, Vec<HostPort>>,
+    }
     EndpointSettings {
         "EndpointID" => id: String,
         "NetworkID" => network: String,
         "DNSNames" => dns_names: Option<Vec<String>>,
         aliases: Vec<String>,
+        "IPAddress" => ipv4: String,
+        "GlobalIPv6Address" => ipv6: String,
+        mac_address: String,
     }
+    ListedReply {
+        id: String,
+        names: Vec<String>,
+        "ImageID" => image: String,
+        labels: Labels,
+        state: String,
+        status: String,
+        network_settings: NetworkSettings,
+    }
+    PluginReply { enabled: bool }
     ImageReply { config: ContainerConfig }
 }
 
 pub(super) fn container(found: ContainerReply) -> Container {
     let (id, name) = (found.id, found.name.trim_start_matches('/').to_owned());
+    let mut published = found.network_settings.ports.values();
+    let ports = if published.all(Vec::is_empty) {
+        port_requests(&found.host_config, found.config.exposed_ports.keys())
+    } else {
+        Vec::new()
+    };
+    // A negative one is no limit.
+    let stop_timeout = found.config.stop_timeout.unwrap_or(STOP_TIMEOUT_S);
     let networks = found.network_settings.networks.into_values();
     Container {
+        is_running: found.state.running,
+        stop_timeout: Duration::from_secs(u32::try_from(stop_timeout).unwrap_or(u32::MAX).into()),
+        ports,
         namespace: found.network_settings.sandbox_key.into(),
         image: found.image,
         labels: found.config.labels,
@@ -120,6 +162,56 @@ pub(super) fn container(found: ContainerReply) -> Container {
     }
 }
 
+/// Ports are named as in `80/tcp`. The host's port is empty, a number, or a range.
+fn port_requests<'a>(
+    config: &HostConfig,
+    exposed: impl Iterator<Item = &'a String>,
+) -> Vec<PortRequest> {
+    let any = HostPort::default();
+    let bound = config.port_bindings.iter();
+    let bound = bound.flat_map(|(port, hosts)| hosts.iter().map(move |host| (port, host)));
+    let others = exposed
+        .filter(|port| config.publish_all_ports && !config.port_bindings.contains_key(*port));
+    let binding = |(port, host): (&String, &HostPort)| {
+        let (port, protocol) = port.split_once('/')?;
+        let (first, last) = host
+            .host_port
+            .split_once('-')
+            .unwrap_or((&host.host_port, ""));
+        Some(PortBinding {
+            proto: protocol_named(protocol)?.number(),
+            port: port.parse().ok()?,
+            address: host.host_ip.parse().ok(),
+            host_port: first.parse().unwrap_or_default(),
+            host_port_end: last.parse().unwrap_or_default(),
+        })
+    };
+    let bindings = others
+        .map(|port| (port, &any))
+        .chain(bound)
+        .filter_map(binding);
+    PortBinding::requests(&bindings.collect::<Vec<_>>())
+}
+
+pub(super) fn listed_container(found: ListedReply) -> ListedContainer {
+    let endpoints = found.network_settings.networks.into_values();
+    // As in `Up 3 hours (healthy)`.
+    let (_, health) = found.status.split_once('(').unwrap_or_default();
+    ListedContainer {
+        id: found.id,
+        names: found.names,
+        image: found.image,
+        labels: found.labels,
+        state: found.state,
+        health: health.trim_end_matches(')').to_owned(),
+        endpoints: endpoints.map(|found| endpoint(found, "", "")).collect(),
+    }
+}
+
+pub(super) fn is_enabled(found: &PluginReply) -> bool {
+    found.enabled
+}
+
 /// The names are Docker's own list of them where it has one (26 and later).
 fn endpoint(found: EndpointSettings, container: &str, id: &str) -> ContainerEndpoint {
     let names = found.dns_names.unwrap_or(found.aliases);
@@ -132,6 +224,11 @@ fn endpoint(found: EndpointSettings, container: &str, id: &str) -> ContainerEndp
         id: found.id,
         network: found.network,
         aliases,
+        addresses: [found.ipv4, found.ipv6]
+            .iter()
+            .filter_map(|address| address.parse().ok())
+            .collect(),
+        mac: found.mac_address.parse().ok(),
     }
 }
 
@@ -145,6 +242,7 @@ objects! {
         name: String,
         created: String,
         driver: String,
+        scope: String,
         internal: bool,
         "IPAM" => ipam: Ipam,
         labels: Labels,
@@ -172,6 +270,7 @@ pub(super) fn network(mut found: NetworkReply) -> EngineNetwork {
         name: found.name,
         created_ns: time_ns(&found.created),
         driver: found.driver,
+        is_of_swarm: found.scope == "swarm",
         network: found.options.remove(NETWORK_OPTION),
         subnets: subnets.collect(),
         is_internal: found.internal,
@@ -188,6 +287,8 @@ objects! {
         spec: ServiceSpec,
         endpoint: Endpoint,
         service_status: Option<ServiceStatus>,
+        version: Version,
+        update_status: UpdateStatus,
     }
     ServiceSpec {
         name: String,
@@ -207,6 +308,7 @@ objects! {
         "TargetPort" => target: u16,
     }
     VirtualIp { "NetworkID" => network: String, addr: String }
+    UpdateStatus { state: String }
     ServiceStatus { running_tasks: u64 }
 }
 
@@ -233,6 +335,17 @@ pub(super) fn service(found: ServiceReply) -> EngineService {
         is_idle: found
             .service_status
             .is_some_and(|status| status.running_tasks == 0),
+        version: found.version.index,
+        is_updating: ["updating", "rollback_started"].contains(&found.update_status.state.as_str()),
+    }
+}
+
+fn protocol_named(name: &str) -> Option<Protocol> {
+    match name {
+        "udp" => Some(Protocol::Udp),
+        "sctp" => Some(Protocol::Sctp),
+        "tcp" | "" => Some(Protocol::Tcp),
+        _ => None,
     }
 }
 
@@ -242,12 +355,7 @@ fn mesh_port(port: &Port) -> Option<PortSpec> {
         return None;
     }
     Some(PortSpec {
-        protocol: match port.protocol.as_str() {
-            "udp" => Protocol::Udp,
-            "sctp" => Protocol::Sctp,
-            "tcp" | "" => Protocol::Tcp,
-            _ => return None,
-        },
+        protocol: protocol_named(&port.protocol)?,
         published: Some(port.published),
         target: port.target,
         mode: PublishMode::Ingress,
@@ -266,13 +374,20 @@ objects! {
         networks_attachments: Vec<NetworkAttachment>,
     }
     TaskStatus { state: String, err: String }
-    NetworkAttachment { network: Reference }
+    NetworkAttachment { network: Reference, addresses: Vec<String> }
     Reference { "ID" => id: String }
 }
 
 pub(super) fn task(found: TaskReply) -> EngineTask {
+    let addresses = found
+        .networks_attachments
+        .iter()
+        .flat_map(|it| &it.addresses);
+    let addresses = addresses.filter_map(|it| Some(it.parse::<IpNet>().ok()?.addr()));
+    let addresses = addresses.collect();
     let networks = found.networks_attachments.into_iter();
     EngineTask {
+        addresses,
         id: found.id,
         service: found.service,
         node: found.node,
@@ -283,8 +398,19 @@ pub(super) fn task(found: TaskReply) -> EngineTask {
 }
 
 objects! {
-    InfoReply { swarm: SwarmInfo }
-    SwarmInfo { "NodeID" => id: String, node_addr: String, control_available: bool }
+    InfoReply { swarm: SwarmInfo, docker_root_dir: String }
+    SwarmInfo {
+        "NodeID" => id: String,
+        node_addr: String,
+        local_node_state: String,
+        control_available: bool,
+        remote_managers: Vec<RemoteManager>,
+        cluster: ClusterInfo,
+    }
+    RemoteManager { "NodeID" => id: String, addr: String }
+    ClusterInfo { "ID" => id: String, spec: ClusterSpec, data_path_port: u16, default_addr_pool: Vec<String> }
+    ClusterSpec { encryption_config: EncryptionConfig }
+    EncryptionConfig { auto_lock_managers: bool }
     NodeReply {
         "ID" => id: String,
         spec: NodeSpec,
@@ -302,11 +428,26 @@ objects! {
     ConfigSpec { name: String, labels: Labels }
 }
 
-pub(super) fn local_node(InfoReply { swarm }: InfoReply) -> LocalNode {
+pub(super) fn local_node(found: InfoReply) -> LocalNode {
+    let (swarm, root) = (found.swarm, found.docker_root_dir);
+    let managers = swarm.remote_managers.into_iter();
+    let managers =
+        managers.filter_map(|it| Some((it.id, it.addr.parse::<SocketAddr>().ok()?.ip())));
+    let cluster = swarm.cluster;
+    let pools = cluster.default_addr_pool.iter();
+    let settings = SwarmSettings {
+        autolock: cluster.spec.encryption_config.auto_lock_managers,
+        data_path_port: cluster.data_path_port,
+        pools: pools.filter_map(|pool| pool.parse().ok()).collect(),
+    };
     LocalNode {
         id: Some(swarm.id).filter(|id| !id.is_empty()),
+        is_inactive: swarm.local_node_state == "inactive",
         address: swarm.node_addr.parse().ok(),
         is_manager: swarm.control_available,
+        root: root.into(),
+        managers: managers.collect(),
+        swarm: (!cluster.id.is_empty()).then_some(settings),
     }
 }
 
@@ -364,6 +505,10 @@ pub(super) fn event(line: &[u8]) -> Option<EngineEvent> {
     let Actor { id, mut attributes } = found.actor;
     match (found.kind.as_str(), found.action.as_str()) {
         ("container", "start" | "rename") => Some(EngineEvent::Container(id)),
+        ("container", "create") => Some(EngineEvent::Created {
+            container: id,
+            attributes,
+        }),
         ("container", "die") => Some(EngineEvent::Ended(id)),
         ("container", "destroy") => Some(EngineEvent::Removed(id)),
         ("container", "kill") => Some(EngineEvent::Signalled {
@@ -375,9 +520,13 @@ pub(super) fn event(line: &[u8]) -> Option<EngineEvent> {
             .starts_with("health_status")
             .then_some(EngineEvent::Container(id)),
         ("network", "connect") => attributes.remove("container").map(EngineEvent::Container),
+        ("network", "disconnect") => attributes
+            .remove("container")
+            .map(EngineEvent::Disconnected),
         ("network", "create" | "update" | "remove" | "destroy") => Some(EngineEvent::Networks),
         ("service", _) => Some(EngineEvent::Services),
         ("node", _) => Some(EngineEvent::Nodes),
+        ("config", _) => Some(EngineEvent::Configs),
         _ => None,
     }
 }

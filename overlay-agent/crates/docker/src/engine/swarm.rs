@@ -29,12 +29,24 @@ impl Engine {
         self.list("/services?status=true", replies::service).await
     }
 
-    /// Running tasks that Docker's managers are about to stop. They are signalled three seconds later.
-    pub async fn ending_tasks(&self) -> Result<Vec<EngineTask>, EngineError> {
-        let filters = filters(&json!({"desired-state": ["shutdown", "remove"]}));
+    /// Running tasks that Docker's managers are about to stop, of these services or else of all. They are signalled three
+    /// seconds later.
+    pub async fn ending_tasks(&self, services: &[&str]) -> Result<Vec<EngineTask>, EngineError> {
+        let mut wanted = json!({"desired-state": ["shutdown", "remove"]});
+        if !services.is_empty() {
+            wanted["service"] = json!(services);
+        }
+        let filters = filters(&wanted);
         let mut tasks = self.tasks(&filters).await?;
         tasks.retain(|task| task.is_running);
         Ok(tasks)
+    }
+
+    /// The tasks that are to run, and the containers of `docker run` on the swarm's networks.
+    pub async fn wanted_tasks(&self) -> Result<Vec<EngineTask>, EngineError> {
+        let wanted =
+            json!({"desired-state": ["running"], "runtime": ["", "container", "attachment"]});
+        self.tasks(&filters(&wanted)).await
     }
 
     /// The tasks of a service, with those that have ended.
@@ -96,9 +108,5 @@ impl Engine {
         let request = json!({"Name": config.name, "Labels": labels});
         let path = format!("/configs/{id}/update?version={version}");
         self.post(&path, Some(request)).await
-    }
-
-    pub async fn remove_config(&self, id: &str) -> Result<(), EngineError> {
-        self.delete("configs", id).await
     }
 }

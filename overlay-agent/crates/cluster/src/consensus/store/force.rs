@@ -46,6 +46,21 @@ pub fn continuation_index(last: u64, now: u64) -> u64 {
     last.saturating_add(INDEX_GAP).max(by_clock)
 }
 
+/// The generation of the log that has this index. A new swarm has generation 0, and each takeover begins a later one.
+pub const fn generation(index: u64) -> u64 {
+    index / INDEX_GAP
+}
+
+/// The index at which a generation begins.
+pub const fn first_index(generation: u64) -> u64 {
+    generation.saturating_mul(INDEX_GAP)
+}
+
+/// A generation that is later than this one. `now` is in seconds since 1970.
+pub fn next_generation(last: u64, now: u64) -> u64 {
+    generation(continuation_index(first_index(last), now))
+}
+
 /// The start of a log without entries of other managers: a state, and the only voter.
 struct InitialLog {
     id: RaftId,

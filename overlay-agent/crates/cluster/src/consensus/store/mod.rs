@@ -18,7 +18,9 @@ mod testing;
 #[cfg(test)]
 mod tests;
 
-pub use self::force::{begin_alone, continuation_index, latest_state};
+pub use self::force::{
+    begin_alone, continuation_index, first_index, generation, latest_state, next_generation,
+};
 pub(crate) use self::medium::FILE;
 #[cfg(test)]
 pub(super) use self::testing::Disk;

@@ -12,10 +12,11 @@ mod survivors;
 mod takeover;
 #[cfg(test)]
 mod tests;
+mod text;
 
 use std::net::SocketAddr;
 
-use overlay_model::{ClusterId, NodeId};
+use overlay_model::{ClusterId, Member, NodeId, Role};
 use serde::{Deserialize, Serialize};
 
 pub use self::{
@@ -25,7 +26,12 @@ pub use self::{
     survivors::{CollectedBackups, Survivors, announce_address, find_live_manager},
     takeover::{RestoreSummary, Successor, Takeover, TakeoverError, reissue_credentials},
 };
-use crate::state::{NodeRecord, State};
+use crate::{
+    consensus::{StoreError, latest_state},
+    lock::Key,
+    node::Disk,
+    state::{NodeRecord, State},
+};
 
 /// The origin of a backup. Later releases may add fields; fields that they omit have a default.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
@@ -68,9 +74,48 @@ impl Backup {
         })
     }
 
+    /// A backup from the log of a stopped manager, with the entries that it did not know to be committed. `None` if the
+    /// log has no swarm yet. `now` is in seconds since 1970.
+    pub fn of_log(disk: &Disk, node: NodeId, now: u64) -> Result<Option<Self>, StoreError> {
+        let state: State = latest_state(disk.directory(), disk.vault(), node)?;
+        Ok(Self::new(&state, |swarm, index| About {
+            swarm,
+            index,
+            made: now,
+            version: env!("CARGO_PKG_VERSION").to_owned(),
+            node,
+            hostname: String::new(),
+            epoch: None,
+            is_current: false,
+        }))
+    }
+
+    /// See [`State::without_tasks`].
+    #[must_use]
+    pub fn without_tasks(self) -> Self {
+        let state = self.state.without_tasks();
+        Self { state, ..self }
+    }
+
+    /// The unlock key, if autolock is on.
+    pub fn unlock_key(&self) -> Option<Key> {
+        self.state.autolock().key
+    }
+
+    /// The members of its swarm.
+    pub fn members(&self) -> impl Iterator<Item = &Member> {
+        let present = self.state.nodes().filter(|node| node.is_present());
+        present.map(|node| &node.member)
+    }
+
+    /// Whether its swarm has a worker, which may keep a newer state.
+    pub fn has_workers(&self) -> bool {
+        self.members().any(|member| member.role == Role::Worker)
+    }
+
     /// The number of nodes, networks and services.
     pub fn counts(&self) -> [usize; 3] {
-        let nodes = self.state.nodes().filter(|node| node.is_present()).count();
+        let nodes = self.members().count();
         let (networks, services) = (self.state.networks(), self.state.services());
         [nodes, networks.count(), services.count()]
     }
@@ -127,7 +172,7 @@ impl Backup {
     }
 
     /// The newer of two backups of the same swarm.
-    pub(crate) fn or_newer(self, other: Option<Self>) -> Result<Self, BackupError> {
+    pub fn or_newer(self, other: Option<Self>) -> Result<Self, BackupError> {
         match other {
             Some(other) if other.about.swarm != self.about.swarm => Err(BackupError::TwoSwarms {
                 one: self.about.swarm,

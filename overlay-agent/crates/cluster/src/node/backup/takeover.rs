@@ -6,12 +6,12 @@ use overlay_model::{ClusterId, Member, NodeId, Role};
 
 use super::Backup;
 use crate::{
-    consensus::{StoreError, begin_alone, continuation_index, latest_state},
+    consensus::{StoreError, begin_alone, continuation_index, first_index, latest_state},
     manager::{TrustError, certificate, join_of},
     node::{Disk, DiskError, LocalNode},
     pki::{Credentials, CredentialsError, FileError, KeyError, SecretKey},
     server::Host,
-    state::{ChangeRefusal, State},
+    state::{ChangeRefusal, Join, State},
 };
 
 /// The host that takes over.
@@ -81,13 +81,36 @@ impl Backup {
     /// # Errors
     /// The host cannot be a node of this swarm.
     pub fn take_over(&self, successor: Successor, now: u64) -> Result<Takeover, TakeoverError> {
+        let index = continuation_index(self.about.index, now);
+        self.continue_at(index, successor, now, State::taken_over)
+    }
+
+    /// The same for a backup that is up to date, in a generation that Docker's store has granted to this host.
+    ///
+    /// # Errors
+    /// The host cannot be a node of this swarm.
+    pub fn rebuild(
+        &self,
+        generation: u64,
+        successor: Successor,
+        now: u64,
+    ) -> Result<Takeover, TakeoverError> {
+        self.continue_at(first_index(generation), successor, now, State::rebuilt)
+    }
+
+    fn continue_at(
+        &self,
+        index: u64,
+        successor: Successor,
+        now: u64,
+        change: fn(&State, u64, u64, Join) -> Result<State, ChangeRefusal>,
+    ) -> Result<Takeover, TakeoverError> {
         let Successor {
             node,
             host,
             listen,
             epoch,
         } = successor;
-        let index = continuation_index(self.about.index, now);
         let join = join_of(node, Role::Manager, host.clone());
         let managers: Vec<Member> = self
             .state
@@ -102,7 +125,7 @@ impl Backup {
             managers,
         };
         Ok(Takeover {
-            state: self.state.taken_over(index, now, join)?,
+            state: change(&self.state, index, now, join)?,
             credentials: self.credentials(node, now)?,
             local: LocalNode {
                 node,
@@ -116,6 +139,7 @@ impl Backup {
                 is_manager: true,
                 epoch,
                 configured: None,
+                docker: None,
             },
             summary,
             index,

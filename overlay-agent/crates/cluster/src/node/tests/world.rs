@@ -166,6 +166,7 @@ impl World {
             is_manager: role == Role::Manager,
             epoch: None,
             configured: None,
+            docker: None,
         }
     }
 

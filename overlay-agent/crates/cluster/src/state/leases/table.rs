@@ -321,6 +321,21 @@ impl LeaseTable {
         }
     }
 
+    pub(in super::super) fn forget_cooldown(&mut self) {
+        self.cooling_down.clear();
+    }
+
+    pub(in super::super) fn give_back_single_addresses(&mut self) {
+        let single: Vec<Holding> = self
+            .iter()
+            .filter(|it| is_single(it.block))
+            .copied()
+            .collect();
+        for Holding { node, block, .. } in single {
+            self.give_back(node, block);
+        }
+    }
+
     /// Every free address of a family, in the order in which single ones are given.
     fn free_addresses(&self, family: Family) -> impl Iterator<Item = IpAddr> + '_ {
         let space = self.spaces.get(&family).into_iter();

@@ -19,6 +19,11 @@ impl Services {
         self.records.values()
     }
 
+    /// Names must stay as they are.
+    pub(in super::super) fn iter_mut(&mut self) -> impl Iterator<Item = &mut ClusterService> {
+        self.records.values_mut()
+    }
+
     pub(in super::super) fn get(&self, id: ServiceId) -> Option<&ClusterService> {
         self.records.get(&id)
     }

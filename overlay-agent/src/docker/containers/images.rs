@@ -1,0 +1,91 @@
+//! The labels that containers inherit. Only the image tells them from a container's own, and the containerd image store
+//! drops an image's record when its tag is built again. So they are saved when a container is created.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use overlay_api::ApiError;
+use overlay_docker::engine::{Engine, EngineError, ListedContainer};
+use overlay_model::chain;
+use tracing::{debug, warn};
+
+use super::policies::COMPOSE_CONFIGURATION;
+use crate::{
+    agent::docker::{Records, problems::Problem, records::ImageRecord},
+    docker::labels::PREFIX,
+};
+
+type Labels = BTreeMap<String, String>;
+
+/// Whether it matters if a label comes from the image.
+fn matters(label: &str) -> bool {
+    label.starts_with(PREFIX) || label == COMPOSE_CONFIGURATION
+}
+
+pub(super) fn need_image(labels: &Labels) -> bool {
+    labels.keys().any(|label| matters(label))
+}
+
+/// The name of an image's record.
+fn digest(image: &str) -> &str {
+    image.rsplit(':').next().unwrap_or(image)
+}
+
+/// The labels of an image that matter.
+pub(super) async fn labels(
+    records: &Records,
+    engine: &Engine,
+    image: &str,
+) -> Result<Labels, EngineError> {
+    if let Some(saved) = records.images.get(digest(image)) {
+        return Ok(saved.labels);
+    }
+    let mut labels = engine.image_labels(image).await?;
+    labels.retain(|label, _| matters(label));
+    let record = ImageRecord {
+        labels: labels.clone(),
+    };
+    if let Err(error) = records.images.put(digest(image), record) {
+        warn!(
+            error = chain(&error),
+            image, "could not save the labels of an image"
+        );
+    }
+    Ok(labels)
+}
+
+/// `what` says what follows from an error of [`labels`].
+pub(super) fn problem(what: &str, error: &EngineError) -> Problem {
+    if error.is_not_found() {
+        return Problem::new(
+            format!("{what}: its image was removed before the agent could read its labels"),
+            "create the container again",
+        );
+    }
+    Problem::failed(
+        &format!("{what}: could not inspect its image"),
+        ApiError::internal(error),
+    )
+}
+
+/// Saves the labels of a container's image, if they matter.
+pub(super) async fn save(records: &Records, engine: &Engine, container: &ListedContainer) {
+    if need_image(&container.labels)
+        && let Err(error) = labels(records, engine, &container.image).await
+    {
+        debug!(container = container.id, %error, "could not inspect a container's image");
+    }
+}
+
+/// Keeps the labels of exactly those images that containers have.
+pub(super) async fn compare(records: &Records, engine: &Engine) -> Result<(), EngineError> {
+    let mut used = BTreeSet::new();
+    for container in engine.containers().await? {
+        if need_image(&container.labels) && used.insert(digest(&container.image).to_owned()) {
+            save(records, engine, &container).await;
+        }
+    }
+    for unused in records.images.all().keys().filter(|it| !used.contains(*it)) {
+        drop(records.images.take(unused));
+    }
+    Ok(())
+}

@@ -1,0 +1,551 @@
+//! Compares Docker's running containers with their endpoints: interfaces, names, services, ports and rules.
+
+mod images;
+mod interfaces;
+mod labels;
+pub(super) mod moves;
+pub(super) mod policies;
+mod signals;
+
+use std::{
+    collections::BTreeMap,
+    convert::Infallible,
+    sync::{Arc, Weak},
+    time::Duration,
+};
+
+use overlay_api::ApiError;
+use overlay_docker::engine::{Container, Engine, EngineError, EngineEvent, ListedContainer};
+use overlay_model::{
+    Attachment, ClusterView, SHORT_ID, ServiceId, chain,
+    policy::{EndpointPolicy, Origin},
+};
+use tokio::{
+    sync::mpsc,
+    task::{self, AbortHandle, JoinSet},
+    time::{Instant, sleep, sleep_until, timeout},
+};
+use tracing::{debug, info, warn};
+
+use self::signals::Meaning;
+use super::{
+    driver::DockerDriver, labels::SERVICE, service_id, swarm::is_ending, waiting::ClusterChanges,
+};
+use crate::{
+    agent::{
+        docker::{
+            attached::attach_again,
+            problems::{Kind, Problem},
+        },
+        drain,
+    },
+    owner::Amendment,
+    swarm::Plane,
+};
+
+/// Time between two comparisons of all containers.
+const INTERVAL: Duration = Duration::from_secs(15);
+
+/// How long other containers wait for the inspection of one.
+const INSPECTION_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Time until a container with a problem is inspected again.
+const RETRY_INTERVAL: Duration = Duration::from_secs(10);
+
+/// How long Docker may take to kill a container whose time to stop is up.
+const KILL_TIME: Duration = Duration::from_secs(2);
+
+/// The label that Docker's swarm gives the tasks of a service: its identifier.
+const SWARM_SERVICE: &str = "com.docker.swarm.service.id";
+
+/// The same: the task's identifier.
+const SWARM_TASK: &str = "com.docker.swarm.task.id";
+
+pub(super) struct Containers<'a> {
+    driver: &'a Arc<DockerDriver>,
+    engine: &'a Engine,
+    /// Those that have endpoints here, by identifier.
+    known: BTreeMap<String, Container>,
+    /// All running containers at the last comparison, by identifier.
+    listed: BTreeMap<String, ListedContainer>,
+    /// When containers that were told to end should have, by identifier.
+    stopping: BTreeMap<String, Instant>,
+    /// Whether containers were removed since their images were last compared.
+    has_removed: bool,
+    /// The data plane that knows their health.
+    plane: Weak<Plane>,
+    /// What their own labels say about their policies, once that is known.
+    policies: BTreeMap<String, EndpointPolicy>,
+    /// Containers that end when their connections have.
+    draining: JoinSet<()>,
+    /// Inspections that nothing waits for, and the container of each.
+    inspections: JoinSet<(String, Result<Container, EngineError>)>,
+    /// The newest inspection of each container. An event makes it obsolete.
+    inspecting: BTreeMap<String, AbortHandle>,
+    problems: BTreeMap<String, Vec<Problem>>,
+}
+
+impl<'a> Containers<'a> {
+    pub(super) fn new(driver: &'a Arc<DockerDriver>, engine: &'a Engine) -> Self {
+        Self {
+            driver,
+            engine,
+            known: BTreeMap::new(),
+            listed: BTreeMap::new(),
+            stopping: BTreeMap::new(),
+            has_removed: true,
+            plane: Weak::new(),
+            policies: BTreeMap::new(),
+            draining: JoinSet::new(),
+            inspections: JoinSet::new(),
+            inspecting: BTreeMap::new(),
+            problems: BTreeMap::new(),
+        }
+    }
+
+    /// Compares all containers regularly, and one whenever an event names it.
+    pub(super) async fn run(
+        mut self,
+        mut events: mpsc::UnboundedReceiver<EngineEvent>,
+    ) -> Infallible {
+        let mut cluster = ClusterChanges::new(&self.driver.agent);
+        let mut conflicts = self.driver.records.conflicts.subscribe();
+        let mut due = Instant::now();
+        loop {
+            let survivor = self.stopping.iter().min_by_key(|(_, end)| **end);
+            let (survivor, end) =
+                survivor.map_or((None, due), |(id, end)| (Some(id.clone()), *end));
+            tokio::select! {
+                biased;
+                Some(event) = events.recv() => self.handle(event).await,
+                () = sleep_until(due) => due = Instant::now() + self.compare_all().await,
+                () = sleep_until(end), if survivor.is_some() => self.resume(&survivor.unwrap_or_default()),
+                Some(ended) = self.inspections.join_next_with_id() => {
+                    // Otherwise it was aborted.
+                    if let Ok((task, (id, found))) = ended {
+                        self.finish_inspection(task, &id, found).await;
+                    }
+                }
+                // A network has found its counterpart, and may have containers that were not known to be ours.
+                Ok(()) = conflicts.changed() => due = due.min(Instant::now() + INSPECTION_TIMEOUT),
+                () = cluster.next() => {
+                    self.assign_all().await;
+                    if self.known.values().any(|it| self.lacks_endpoint(it)) {
+                        due = due.min(Instant::now() + INSPECTION_TIMEOUT);
+                    }
+                }
+            }
+        }
+    }
+
+    /// Inspects the containers that have changed or lack an endpoint. Returns how soon to compare again.
+    async fn compare_all(&mut self) -> Duration {
+        let listing = async {
+            let running = self.engine.running().await?;
+            if self.has_removed {
+                images::compare(&self.driver.records, self.engine).await?;
+            }
+            Ok::<_, EngineError>(running)
+        };
+        let running = match listing.await {
+            Ok(running) => running,
+            Err(error) => {
+                let problem = Problem::failed(
+                    "could not list Docker's containers",
+                    ApiError::internal(&error),
+                );
+                self.set_problems("", vec![problem]);
+                return INSPECTION_TIMEOUT;
+            }
+        };
+        self.has_removed = false;
+        self.set_problems("", super::unreadable("container", &running));
+        if running.unreadable.is_empty() {
+            interfaces::remove_others(self.driver, &running.objects).await;
+        }
+        let listed = running.objects.into_iter().map(|it| (it.id.clone(), it));
+        let before = std::mem::replace(&mut self.listed, listed.collect());
+        let differs = |now: &&ListedContainer| {
+            let mut ours = now
+                .endpoints
+                .iter()
+                .filter(|it| interfaces::is_ours(self.driver, it));
+            before.get(&now.id) != Some(now)
+                || ours.any(|it| interfaces::is_missing(self.driver, &it.id))
+        };
+        let changed = self.listed.values().filter(differs).map(|now| &now.id);
+        let ended = self
+            .known
+            .keys()
+            .filter(|id| !self.listed.contains_key(*id));
+        let changed: Vec<String> = changed.chain(ended).cloned().collect();
+        for id in changed {
+            self.refresh(&id).await;
+        }
+        INTERVAL
+    }
+
+    fn lacks_endpoint(&self, container: &Container) -> bool {
+        let mut endpoints = container.endpoints.iter();
+        endpoints.any(|endpoint| interfaces::is_missing(self.driver, &endpoint.id))
+    }
+
+    async fn handle(&mut self, event: EngineEvent) {
+        match event {
+            EngineEvent::Created {
+                container,
+                attributes,
+            } => {
+                if images::need_image(&attributes)
+                    && let Ok(Some(listed)) = self.engine.listed(&container).await
+                {
+                    images::save(&self.driver.records, self.engine, &listed).await;
+                }
+            }
+            EngineEvent::Container(id) => self.refresh(&id).await,
+            // One with a single endpoint is probably ending, and its lock may be held for long.
+            EngineEvent::Disconnected(id) => {
+                if self.known.get(&id).is_some_and(|it| it.endpoints.len() > 1) {
+                    self.abort_inspection(&id);
+                    self.inspect_later(&id, Duration::ZERO);
+                }
+            }
+            EngineEvent::Signalled {
+                container,
+                signal,
+                at_ns,
+            } => self.signalled(&container, signal, at_ns).await,
+            EngineEvent::Ended(id) => self.forget(&id),
+            EngineEvent::Removed(id) => {
+                self.has_removed = true;
+                drop(self.driver.records.attached.take(&id));
+            }
+            EngineEvent::Networks
+            | EngineEvent::Services
+            | EngineEvent::Nodes
+            | EngineEvent::Configs => {}
+        }
+    }
+
+    async fn refresh(&mut self, id: &str) {
+        self.abort_inspection(id);
+        match timeout(INSPECTION_TIMEOUT, self.engine.container(id)).await {
+            Ok(found) => self.inspected(id, found).await,
+            Err(_elapsed) => self.inspect_later(id, Duration::ZERO),
+        }
+    }
+
+    fn inspect_later(&mut self, id: &str, delay: Duration) {
+        let (engine, container) = (self.engine.clone(), id.to_owned());
+        let inspection = self.inspections.spawn(async move {
+            sleep(delay).await;
+            let found = engine.container(&container).await;
+            (container, found)
+        });
+        self.inspecting.insert(id.to_owned(), inspection);
+    }
+
+    fn abort_inspection(&mut self, id: &str) {
+        if let Some(inspection) = self.inspecting.remove(id) {
+            inspection.abort();
+        }
+    }
+
+    async fn finish_inspection(
+        &mut self,
+        task: task::Id,
+        id: &str,
+        found: Result<Container, EngineError>,
+    ) {
+        if self.inspecting.get(id).is_some_and(|it| it.id() == task) {
+            self.inspecting.remove(id);
+            self.inspected(id, found).await;
+        }
+    }
+
+    async fn inspected(&mut self, id: &str, found: Result<Container, EngineError>) {
+        let short = id.get(..SHORT_ID).unwrap_or(id).to_owned();
+        let (name, problems) = match found {
+            Ok(container) if container.is_running => {
+                (container.name.clone(), self.compare(container).await)
+            }
+            Ok(_) => return self.forget(id),
+            Err(error) if error.is_not_found() => return self.forget(id),
+            Err(error) => {
+                let detail = format!("could not inspect it: {}", chain(&error));
+                let remedy = "restart or remove the container; until then it may lack its names";
+                (short, vec![Problem::new(detail, remedy)])
+            }
+        };
+        if !problems.is_empty() {
+            self.inspect_later(id, RETRY_INTERVAL);
+        }
+        let named = problems.into_iter().map(|problem| Problem {
+            detail: format!("container {name}: {}", problem.detail),
+            ..problem
+        });
+        self.set_problems(id, named.collect());
+    }
+
+    fn set_problems(&mut self, id: &str, problems: Vec<Problem>) {
+        if self.problems.remove(id).is_none() && problems.is_empty() {
+            return;
+        }
+        if !problems.is_empty() {
+            self.problems.insert(id.to_owned(), problems);
+        }
+        let all = self.problems.values().flatten().cloned().collect();
+        self.driver.records.problems.set(Kind::Container, all);
+    }
+
+    /// Makes the endpoints of a running container what Docker says. Returns what could not be done.
+    async fn compare(&mut self, mut container: Container) -> Vec<Problem> {
+        let (driver, engine) = (self.driver, self.engine);
+        driver.labelled.note(&container);
+        attach_again(&driver.agent, &driver.records, &container).await;
+        let networks = container.endpoints.len();
+        container
+            .endpoints
+            .retain(|endpoint| interfaces::is_ours(driver, endpoint));
+        if container.endpoints.is_empty() {
+            self.known.remove(&container.id);
+            return Vec::new();
+        }
+        // Beside another driver, the ports may be that one's to ignore.
+        let may_lack_ports =
+            container.endpoints.len() == networks || self.lacks_endpoint(&container);
+        let mut problems = Vec::new();
+        for endpoint in &container.endpoints {
+            let names = Amendment::Names {
+                name: container.name.clone(),
+                aliases: endpoint.aliases.clone(),
+            };
+            if let Err(error) = interfaces::ensure(driver, engine, &container, endpoint).await {
+                problems.push(Problem::failed(
+                    "could not connect it to its network",
+                    error,
+                ));
+            } else if let Err(error) = driver.agent.amend(endpoint.id.clone(), names).await {
+                debug!(container = container.name, %error, "container exited before its endpoint was updated");
+            }
+        }
+        self.report(&container);
+        let is_due =
+            !self.known.contains_key(&container.id) || self.problems.contains_key(&container.id);
+        let endpoints = self.attachments(&container);
+        if !endpoints.is_empty() {
+            // A container whose networks are all internal has no ports, as with Docker's drivers.
+            if may_lack_ports
+                && let Err(error) =
+                    labels::publish_once(driver, container.ports.clone(), &endpoints).await
+                && endpoints
+                    .iter()
+                    .any(|it| driver.network(&it.network).is_ok_and(|it| !it.internal))
+            {
+                problems.push(Problem::failed("could not publish its ports", error));
+            }
+            let endpoints = self.attachments(&container);
+            problems.extend(labels::apply(driver, engine, &container, is_due, &endpoints).await);
+        }
+        if is_due {
+            match policies::read(driver, engine, &container).await {
+                Ok((policy, ignored)) => {
+                    self.policies.insert(container.id.clone(), policy);
+                    problems.extend(ignored);
+                }
+                Err(problem) => problems.push(problem),
+            }
+        }
+        self.assign(&container).await;
+        self.known.insert(container.id.clone(), container);
+        problems
+    }
+
+    fn forget(&mut self, id: &str) {
+        if let Some(container) = self.known.remove(id) {
+            self.driver
+                .ports_by_label
+                .lock()
+                .remove(&container.namespace);
+        }
+        self.policies.remove(id);
+        self.stopping.remove(id);
+        self.listed.remove(id);
+        self.driver.labelled.forget(id);
+        self.abort_inspection(id);
+        self.set_problems(id, Vec::new());
+    }
+
+    /// The services of the cluster may have changed.
+    async fn assign_all(&mut self) {
+        let plane = self
+            .driver
+            .agent
+            .plane()
+            .as_ref()
+            .map(Arc::downgrade)
+            .unwrap_or_default();
+        let is_new = !std::mem::replace(&mut self.plane, plane).ptr_eq(&self.plane);
+        for container in self.known.values() {
+            if is_new {
+                self.report(container);
+            }
+            self.assign(container).await;
+        }
+    }
+
+    /// Makes a container's endpoints tasks of its service, on that service's networks, and gives them their rules.
+    async fn assign(&self, container: &Container) {
+        let access = self.driver.agent.access();
+        let view = access.map_or_else(
+            |_static| Arc::default(),
+            |access| access.view.borrow().clone(),
+        );
+        let service = service(container, &view);
+        let known = service.and_then(|id| view.services.get(&id));
+        if is_being_ended(container, &view) {
+            let endpoints = container.endpoints.iter();
+            self.drain(endpoints.map(|endpoint| endpoint.id.clone()).collect())
+                .await;
+        }
+        for endpoint in self.attachments(container) {
+            let is_there = |id: &ServiceId| {
+                let service = view.services.get(id);
+                service.is_some_and(|service| service.networks.contains_key(&endpoint.vni))
+            };
+            let wanted = service.filter(is_there);
+            let task = (endpoint.service != wanted).then_some(Amendment::Task(wanted));
+            let policy = self.policies.get(&container.id).map(|own| EndpointPolicy {
+                service: known
+                    .map(|known| (&**known).into())
+                    .or_else(|| endpoint.policy.service.clone()),
+                ..own.clone()
+            });
+            let is_known = endpoint.policy.origin != Origin::Pending
+                || policies::is_service_known(container, &view, endpoint.vni);
+            let policy = policy.filter(|policy| is_known && *policy != endpoint.policy);
+            // The policy comes last: it tells other nodes that the names are complete.
+            for amendment in task
+                .into_iter()
+                .chain(policy.map(Box::new).map(Amendment::Policy))
+            {
+                if let Err(error) = self.driver.amend(endpoint.id.clone(), amendment).await {
+                    debug!(container = container.name, %error, "container exited before it got its service and rules");
+                }
+            }
+        }
+    }
+
+    /// Tells the other nodes whether it takes connections.
+    fn report(&self, container: &Container) {
+        let Ok(plane) = self.driver.agent.plane() else {
+            return;
+        };
+        let Some(swarm) = &plane.swarm else {
+            return;
+        };
+        for endpoint in &container.endpoints {
+            swarm.report(endpoint.id.clone(), container.health);
+        }
+    }
+
+    fn attachments(&self, container: &Container) -> Vec<Arc<Attachment>> {
+        let Ok(plane) = self.driver.agent.plane() else {
+            return Vec::new();
+        };
+        let directory = plane.shared.directory();
+        let endpoints = container.endpoints.iter();
+        endpoints
+            .filter_map(|endpoint| directory.get(&endpoint.id).cloned())
+            .collect()
+    }
+
+    /// Announces that endpoints take no new connections.
+    async fn drain(&self, endpoints: Vec<String>) {
+        let Ok(plane) = self.driver.agent.plane() else {
+            return;
+        };
+        if let Some(swarm) = &plane.swarm
+            && !endpoints.is_empty()
+            && let Err(error) = swarm.drain(endpoints).await
+        {
+            debug!(%error, "could not drain endpoints: the node is leaving the swarm");
+        }
+    }
+
+    /// A container has survived its signal, so it gets connections again. Docker does not say who sent the signal, or why.
+    fn resume(&mut self, id: &str) {
+        self.stopping.remove(id);
+        let (Some(container), Ok(plane), Ok(access)) = (
+            self.known.get(id),
+            self.driver.agent.plane(),
+            self.driver.agent.access(),
+        ) else {
+            return;
+        };
+        if let Some(swarm) = &plane.swarm
+            && !is_being_ended(container, &access.view.borrow())
+        {
+            info!(
+                container = container.name,
+                "container is still running after its signal"
+            );
+            for endpoint in &container.endpoints {
+                swarm.resume(endpoint.id.clone());
+            }
+        }
+    }
+
+    /// A container has got a signal. If it is about to end, it gets no new connections.
+    async fn signalled(&mut self, id: &str, signal: u8, at_ns: i128) {
+        while self.draining.try_join_next().is_some() {}
+        // Events wait in a queue: this one may be about an earlier run.
+        let Some(container) = self.known.get(id).filter(|known| known.started_ns <= at_ns) else {
+            return;
+        };
+        let tasks: Vec<Arc<Attachment>> = self
+            .attachments(container)
+            .into_iter()
+            .filter(|endpoint| endpoint.service.is_some())
+            .collect();
+        let (Ok(plane), Ok(access)) = (self.driver.agent.plane(), self.driver.agent.access())
+        else {
+            return;
+        };
+        let meaning = signals::meaning(signal, &container.stop_signal);
+        if meaning == Meaning::DrainFirst {
+            let view = access.view.borrow().clone();
+            let (engine, container) = (self.engine.clone(), container.clone());
+            self.draining.spawn(async move {
+                if let Err(error) = drain(&plane, &view, &tasks).await {
+                    warn!(%error, "could not drain the container; stopping it with open connections");
+                }
+                if let Err(error) = engine.signal(&container, "SIGTERM").await {
+                    debug!(%error, "container has already exited");
+                }
+            });
+        } else if meaning == Meaning::Ending {
+            let end = Instant::now() + container.stop_timeout + KILL_TIME;
+            self.stopping.insert(id.to_owned(), end);
+            self.drain(tasks.iter().map(|task| task.id.clone()).collect())
+                .await;
+        }
+    }
+}
+
+/// The service of which a container is a task.
+fn service(container: &Container, view: &ClusterView) -> Option<ServiceId> {
+    let labels = &container.labels;
+    let by_name = labels.get(SERVICE).and_then(|name| view.service(name));
+    let by_id = || labels.get(SWARM_SERVICE).map(|id| service_id(id));
+    by_name.map(|service| service.id).or_else(by_id)
+}
+
+/// Whether Docker's managers have decided to end a task.
+fn is_being_ended(container: &Container, view: &ClusterView) -> bool {
+    let known = service(container, view).and_then(|id| view.services.get(&id));
+    let task = container.labels.get(SWARM_TASK);
+    known
+        .zip(task)
+        .is_some_and(|(known, task)| is_ending(known, task))
+}

@@ -1,0 +1,84 @@
+//! Connects to Docker and reads its events. They only say when to compare: one that is lost delays a change until the next
+//! regular comparison. Only the end of the stream ends a connection.
+
+use std::{
+    pin::pin,
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
+
+use futures_util::StreamExt as _;
+use overlay_docker::engine::{Engine, EngineError, EngineEvent};
+use overlay_model::chain;
+use tokio::{sync::mpsc, time::sleep};
+use tracing::info;
+
+use super::{
+    containers::Containers,
+    driver::{DockerDriver, Scope},
+    host, swarm,
+};
+
+const RETRY_INTERVAL: Duration = Duration::from_secs(3);
+
+/// Connects to Docker, and reconnects. Never ends.
+pub(super) async fn run(driver: Arc<DockerDriver>) {
+    let mut was_connected = true;
+    loop {
+        let ended = match Engine::connect(&driver.agent.settings.docker.engine).await {
+            Ok(engine) => {
+                info!("connected; the agent follows Docker events");
+                driver.records.engine_error.send_replace(None);
+                was_connected = true;
+                driver.is_connected.store(true, Ordering::Relaxed);
+                let ended = run_connected(&driver, &engine).await;
+                driver.is_connected.store(false, Ordering::Relaxed);
+                ended
+            }
+            Err(error) => error,
+        };
+        let reason = chain(&ended);
+        if was_connected {
+            info!(reason, "not connected; the agent waits for Docker");
+        }
+        driver.records.engine_error.send_replace(Some(reason));
+        was_connected = false;
+        sleep(RETRY_INTERVAL).await;
+    }
+}
+
+/// Runs until the connection fails.
+async fn run_connected(driver: &Arc<DockerDriver>, engine: &Engine) -> EngineError {
+    let mut stream = pin!(engine.events());
+    // Inspecting a thousand containers takes long, and Docker drops events for a slow reader.
+    let (queue, events) = mpsc::unbounded_channel();
+    let changes = swarm::Changes::default();
+    let reading = async {
+        loop {
+            match stream.next().await {
+                Some(Ok(EngineEvent::Networks)) => driver.networks_changed(),
+                Some(Ok(EngineEvent::Services)) => changes.services.notify_one(),
+                Some(Ok(EngineEvent::Nodes)) => {
+                    changes.nodes.notify_one();
+                    driver.records.compare_swarm.notify_one();
+                }
+                Some(Ok(EngineEvent::Configs)) => driver.records.compare_swarm.notify_one(),
+                // The receiver lives as long as this future.
+                Some(Ok(event)) => drop(queue.send(event)),
+                Some(Err(error)) => return error,
+                None => return EngineError::Ended,
+            }
+        }
+    };
+    let comparing = async {
+        match driver.scope {
+            Scope::Host => host::compare(driver, engine).await,
+            Scope::Swarm(_) => swarm::compare(driver, engine, &changes).await,
+        }
+    };
+    tokio::select! {
+        error = reading => error,
+        never = comparing => match never {},
+        never = Containers::new(driver, engine).run(events) => match never {},
+    }
+}

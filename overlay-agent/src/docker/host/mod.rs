@@ -1,0 +1,154 @@
+//! The scope `host`: Docker has a local network for each attachable one of the cluster, and the reverse.
+
+mod plan;
+
+use std::{convert::Infallible, time::Duration};
+
+use overlay_api::ApiError;
+use overlay_docker::{
+    DRIVER,
+    engine::{Engine, EngineError, EngineNetwork},
+    message::CreateNetwork,
+    plugin::ADDRESS_SPACE,
+};
+use overlay_model::chain;
+use tracing::{debug, info, warn};
+
+use self::plan::{Plan, plan};
+use super::{
+    driver::DockerDriver,
+    networks::{Networks, adoption},
+    waiting::ClusterChanges,
+};
+use crate::agent::docker::{
+    problems::Problem,
+    records::{NetworkRecord, write_plugin_marker},
+};
+
+/// How long a call waits for an agent that has just started, and for a network. Docker itself waits longer.
+pub(super) const TIMEOUTS: [Duration; 2] = [Duration::from_mins(1), Duration::from_secs(25)];
+
+pub(super) async fn create_network(
+    driver: &DockerDriver,
+    call: &CreateNetwork,
+) -> Result<(), ApiError> {
+    driver.plane().await?;
+    if call
+        .ranges()
+        .any(|range| range.address_space != ADDRESS_SPACE)
+    {
+        return Err(ApiError::bad_request(
+            "Docker's address management would assign the same addresses on several hosts",
+        )
+        .with_help("add `--ipam-driver overlay-ebpf`"));
+    }
+    driver.save_network(call)
+}
+
+/// Removes a network from the cluster if it was created for this one of Docker's.
+pub(super) async fn delete_network(driver: &DockerDriver, record: NetworkRecord) {
+    let Some(name) = record.network.filter(|_| record.is_origin) else {
+        return;
+    };
+    // It comes back in Docker if the cluster keeps it.
+    let removed = async { driver.agent.remove_unused(&driver.network(&name)?).await };
+    match removed.await {
+        Ok(()) => info!(
+            network = name,
+            "removed the network from the cluster as well"
+        ),
+        Err(error) => info!(network = name, %error, "keeping the network in the cluster"),
+    }
+}
+
+/// Keeps the networks of both sides in sync.
+pub(super) async fn compare(driver: &DockerDriver, engine: &Engine) -> Infallible {
+    restart_for_plugin(driver, engine).await;
+    let mut networks = Networks::new(driver, engine);
+    let mut cluster = ClusterChanges::new(&driver.agent);
+    loop {
+        if let Some(known) = networks.begin() {
+            let outcome = compare_once(&mut networks).await;
+            networks.finish(known, outcome);
+        }
+        tokio::select! {
+            () = cluster.next() => {}
+            () = networks.changed() => {}
+        }
+    }
+}
+
+/// Docker still has the plugin if the data directory was lost. The agent then ends, and systemd starts it in the other
+/// scope.
+async fn restart_for_plugin(driver: &DockerDriver, engine: &Engine) {
+    if !matches!(
+        engine.has_plugin(&format!("{DRIVER}:latest")).await,
+        Ok(true)
+    ) {
+        return;
+    }
+    match write_plugin_marker(&driver.agent.settings.data_dir) {
+        Ok(()) => {
+            info!("Docker has the plugin for its swarm; restarting as its driver");
+            driver.agent.cancel.cancel();
+        }
+        Err(error) => warn!(
+            error = chain(&error),
+            "could not note that Docker has the plugin"
+        ),
+    }
+}
+
+async fn compare_once(networks: &mut Networks<'_>) -> Result<(), EngineError> {
+    let listed = networks.list().await?;
+    for found in &listed.ours {
+        let record = networks.driver.records.networks.get(&found.id);
+        if let Some(record) = &record
+            && let Some(name) = &record.network
+        {
+            networks.check_again(found, record, name);
+        } else {
+            let record = record.unwrap_or_else(|| adoption::record(found));
+            let request = adoption::request(&record, found);
+            networks.adopt(&found.id, record, request).await;
+        }
+    }
+    if listed.all.unreadable.is_empty() {
+        change_docker(networks, &listed.ours).await?;
+    }
+    Ok(())
+}
+
+/// Creates and removes networks in Docker.
+async fn change_docker(
+    networks: &mut Networks<'_>,
+    present: &[EngineNetwork],
+) -> Result<(), EngineError> {
+    let Plan { create, remove } = plan(&networks.driver.networks(), present);
+    for network in remove {
+        match networks.engine.remove_network(&network.id).await {
+            Ok(()) => info!(network = network.name, "removed the network from Docker"),
+            Err(EngineError::Refused { message, .. }) => {
+                debug!(
+                    network = network.name,
+                    message, "Docker refused to remove the network"
+                );
+            }
+            Err(error) => return Err(error),
+        }
+    }
+    for network in create {
+        match networks.engine.create_network(&network).await {
+            Ok(()) => info!(network = network.name, "created the network in Docker"),
+            Err(EngineError::Refused { message, .. }) => networks.problems.push(Problem::new(
+                format!(
+                    "could not create network {} in Docker: {message}",
+                    network.name
+                ),
+                "remove the conflicting network from Docker, or this one from the cluster",
+            )),
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(())
+}

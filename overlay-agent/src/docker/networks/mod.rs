@@ -1,0 +1,270 @@
+//! Which network of the cluster each of Docker's stands for. Both scopes build on this.
+
+pub(super) mod adoption;
+
+use std::{future::pending, time::Duration};
+
+use overlay_api::{ApiError, ErrorKind, types::NetworkCreate};
+use overlay_docker::{
+    engine::{Engine, EngineError, EngineNetwork, Listing},
+    is_our_driver,
+};
+use overlay_model::{ClusterNetwork, chain};
+use tokio::time::{Instant, sleep};
+use tracing::{debug, info, warn};
+
+use self::adoption::conflict;
+use super::{
+    driver::{DockerDriver, driver_error},
+    unreadable,
+};
+use crate::agent::docker::{
+    problems::{Kind, Problem},
+    records::NetworkRecord,
+};
+
+/// Marks networks that the agent has created in Docker, and removes again.
+pub(super) const MANAGED: &str = "overlay.managed";
+
+/// Time until Docker is asked again for a network that it has just announced to the driver.
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+
+/// Time until networks are tried again that could not be used.
+pub(super) const RETRY_INTERVAL: Duration = Duration::from_millis(500);
+
+/// Time between two comparisons when nothing happens.
+const INTERVAL: Duration = Duration::from_secs(30);
+
+/// The state of the comparison of networks.
+pub(super) struct Networks<'a> {
+    pub(super) driver: &'a DockerDriver,
+    pub(super) engine: &'a Engine,
+    /// The cluster's networks at the last comparison.
+    compared: Option<Vec<ClusterNetwork>>,
+    /// When the next one is due, though nothing has happened.
+    next: Option<Instant>,
+    /// Those of the comparison that is under way.
+    pub(super) problems: Vec<Problem>,
+}
+
+/// Docker's networks.
+pub(super) struct Listed {
+    pub(super) all: Listing<EngineNetwork>,
+    /// Those of this driver.
+    pub(super) ours: Vec<EngineNetwork>,
+}
+
+impl<'a> Networks<'a> {
+    pub(super) fn new(driver: &'a DockerDriver, engine: &'a Engine) -> Self {
+        Self {
+            driver,
+            engine,
+            compared: None,
+            next: None,
+            problems: Vec::new(),
+        }
+    }
+
+    /// Docker may have other networks than before.
+    pub(super) fn invalidate(&mut self) {
+        self.compared = None;
+    }
+
+    /// Waits until Docker announces a network, or it is time to compare again.
+    pub(super) async fn changed(&mut self) {
+        let due = async {
+            match self.next {
+                Some(next) => tokio::time::sleep_until(next).await,
+                None => pending().await,
+            }
+        };
+        tokio::select! {
+            () = self.driver.new_network.notified() => {}
+            () = due => {}
+        }
+        self.next = None;
+        self.invalidate();
+    }
+
+    pub(super) fn compare_again(&mut self, after: Duration) {
+        let again = Instant::now() + after;
+        self.next = Some(self.next.map_or(again, |next| next.min(again)));
+    }
+
+    /// The cluster's networks, if a comparison is due. They are read first, so that none is newer than Docker's list.
+    pub(super) fn begin(&mut self) -> Option<Vec<ClusterNetwork>> {
+        if self.driver.agent.plane().is_err() && self.driver.agent.is_resuming() {
+            return None;
+        }
+        let networks = self.driver.networks();
+        if self.compared.as_ref() == Some(&networks) {
+            return None;
+        }
+        self.next = Some(Instant::now() + INTERVAL);
+        Some(networks)
+    }
+
+    /// Ends what [`Self::begin`] has begun.
+    pub(super) fn finish(
+        &mut self,
+        networks: Vec<ClusterNetwork>,
+        outcome: Result<(), EngineError>,
+    ) {
+        if let Err(error) = outcome {
+            let error = ApiError::internal(&error);
+            self.retry(Problem::failed("could not sync Docker's networks", error));
+        }
+        if !self.driver.records.conflicts.borrow().is_empty() {
+            self.compare_again(RETRY_INTERVAL);
+        }
+        let problems = std::mem::take(&mut self.problems);
+        self.driver.records.problems.set(Kind::Network, problems);
+        self.compared = Some(networks);
+    }
+
+    pub(super) fn retry(&mut self, problem: Problem) {
+        self.problems.push(problem);
+        self.compare_again(RETRY_INTERVAL);
+    }
+
+    /// Lists Docker's networks, and forgets those that it no longer has.
+    pub(super) async fn list(&mut self) -> Result<Listed, EngineError> {
+        let asked = Instant::now();
+        let all = self.engine.networks().await?;
+        self.problems.extend(unreadable("network", &all));
+        let records = &self.driver.records;
+        let mut ours = all.objects.clone();
+        ours.retain(|found| {
+            is_our_driver(&found.driver) || records.networks.get(&found.id).is_some()
+        });
+        let is_listed = |id: &String| ours.iter().any(|found| found.id == *id);
+        records.conflicts.send_if_modified(|conflicts| {
+            let count = conflicts.len();
+            conflicts.retain(|id, _| is_listed(id));
+            conflicts.len() < count
+        });
+        for (id, record) in records.networks.all() {
+            if is_listed(&id) || all.may_hide(&id) {
+                continue;
+            }
+            if asked >= self.driver.all_listed_at() {
+                debug!(id, "Docker removed a network without calling the driver");
+                drop(records.networks.take(&id));
+            } else if record.network.is_none() {
+                self.compare_again(POLL_INTERVAL);
+            }
+        }
+        Ok(Listed { all, ours })
+    }
+
+    /// Links one of Docker's networks to the cluster's of the same name, which `request` creates if it is missing.
+    pub(super) async fn adopt(&mut self, id: &str, record: NetworkRecord, request: NetworkCreate) {
+        let name = request.name.clone();
+        let is_origin = match self.create_missing(request).await {
+            Ok(is_origin) => is_origin,
+            // It is no conflict, and its containers may wait.
+            Err(error) if error.kind == ErrorKind::Unavailable => {
+                return self.retry(Problem::failed(
+                    &format!("could not create network {name}"),
+                    error,
+                ));
+            }
+            Err(error) => return self.set_conflict(id, &name, Some(driver_error(error).0)),
+        };
+        let known = self.driver.network(&name).ok().filter(|_| !is_origin);
+        let mut reason = known.and_then(|known| conflict(&record, &known));
+        if reason.is_none() {
+            let adopted = NetworkRecord {
+                network: Some(name.clone()),
+                is_origin,
+                ..record
+            };
+            match self.driver.records.networks.put(id, adopted) {
+                Ok(()) => info!(
+                    network = name,
+                    "linked a Docker network to the cluster network of the same name"
+                ),
+                Err(error) => reason = Some(chain(&error)),
+            }
+        }
+        let is_linked = reason.is_none();
+        self.set_conflict(id, &name, reason);
+        self.driver
+            .records
+            .conflicts
+            .send_if_modified(|_| is_linked);
+    }
+
+    /// Returns whether the network had to be created.
+    async fn create_missing(&self, mut request: NetworkCreate) -> Result<bool, ApiError> {
+        let name = request.name.clone();
+        if self.driver.network(&name).is_ok() {
+            return Ok(false);
+        }
+        if self.driver.agent.manager().is_err() {
+            let is_allowed = |name: &str| name.starts_with(ClusterNetwork::COMPOSE_LABELS);
+            request.labels.retain(|name, _| is_allowed(name));
+        }
+        match self.driver.agent.create_network(request).await {
+            // Another host was faster.
+            Err(error)
+                if error.kind == ErrorKind::Conflict && self.wait_for_network(&name).await =>
+            {
+                Ok(false)
+            }
+            created => created.map(|_| true),
+        }
+    }
+
+    /// The cluster may have another network of this name by now than the one that was adopted.
+    pub(super) fn check_again(&self, found: &EngineNetwork, record: &NetworkRecord, name: &str) {
+        // The agent replaces the networks that it has created itself.
+        if found.labels.contains_key(MANAGED) {
+            return;
+        }
+        let id = &found.id;
+        let known = self.driver.network(name).ok();
+        let conflict = known.and_then(|known| conflict(record, &known));
+        if record.is_origin && conflict.is_some() {
+            // Otherwise `docker network rm` would remove that other network.
+            let orphan = NetworkRecord {
+                is_origin: false,
+                ..record.clone()
+            };
+            if let Err(error) = self.driver.records.networks.put(id, orphan) {
+                warn!(
+                    error = chain(&error),
+                    network = name,
+                    "could not save the record of a Docker network"
+                );
+            }
+        }
+        self.set_conflict(id, name, conflict);
+    }
+
+    /// Tells the driver why a network of Docker cannot be used, or that it can.
+    fn set_conflict(&self, id: &str, name: &str, reason: Option<String>) {
+        self.driver.records.conflicts.send_if_modified(|conflicts| {
+            let Some(reason) = reason else {
+                return conflicts.remove(id).is_some();
+            };
+            let is_new = conflicts.get(id) != Some(&reason);
+            if is_new {
+                warn!(network = name, reason, "Docker network cannot be used");
+            }
+            conflicts.insert(id.to_owned(), reason);
+            is_new
+        });
+    }
+
+    /// Whether this node hears soon of a network that another one has made.
+    async fn wait_for_network(&self, name: &str) -> bool {
+        for _ in 0..50 {
+            if self.driver.network(name).is_ok() {
+                return true;
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+        false
+    }
+}

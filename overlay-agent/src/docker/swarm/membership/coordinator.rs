@@ -1,0 +1,284 @@
+//! The work of the one manager that makes our swarm follow Docker's.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::Ipv4Addr,
+    time::Duration,
+};
+
+use ipnet::Ipv4Net;
+use overlay_cluster::{
+    lock::Key,
+    manager::Manager,
+    state::{Change, Secret},
+};
+use overlay_docker::engine::{Engine, EngineNetwork, EngineNode, EngineService};
+use overlay_model::{Availability, Member, NodeId, Role};
+use tokio::time::Instant;
+use tracing::info;
+
+use super::{
+    Failure, admission,
+    invitation::{INVITATIONS, joined_as},
+    plan::{Action, Nodes},
+    record::{Admission, Autolock, Record},
+    rotate_token,
+};
+use crate::{agent::docker::problems::Problem, clock::unix_time, swarm::Access};
+
+/// The longest time for which the token in an invitation is valid.
+const INVITATION_TIME: Duration = Duration::from_mins(2);
+
+/// How long the agent of a running node may be silent until the node is invited again. It may have lost its files.
+const SILENCE: Duration = Duration::from_secs(10);
+
+/// How long another manager may take to say which nodes are connected to it.
+const HEALTH_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Time between two lists of Docker's tasks, while a node that does not answer has leases.
+const LEASE_INTERVAL: Duration = Duration::from_secs(10);
+
+/// The subnet of invitations, from reserved addresses: Docker's pool stays as it is.
+const SUBNET: Ipv4Net = Ipv4Net::new_assert(Ipv4Addr::new(250, 112, 0, 0), 16);
+
+/// What the coordinator remembers.
+#[derive(Default)]
+pub(super) struct Memory {
+    /// Since when the present invitations are known.
+    inviting: Option<Instant>,
+    /// Since when the agents of Docker's nodes are silent.
+    silent: BTreeMap<String, Instant>,
+    /// Nodes that were connected to a manager. After a rebuild from an old copy, a node may gossip but trust no manager.
+    connected: BTreeSet<NodeId>,
+    /// When leases were last compared with Docker's tasks.
+    leases_compared: Option<Instant>,
+}
+
+pub(super) struct Coordinator<'a> {
+    pub(super) engine: &'a Engine,
+    pub(super) access: &'a Access,
+    pub(super) manager: &'a Manager,
+    pub(super) nodes: &'a Nodes,
+    pub(super) memory: &'a mut Memory,
+    pub(super) problems: &'a mut Vec<Problem>,
+}
+
+impl Coordinator<'_> {
+    /// Returns whether there is more to do soon.
+    pub(super) async fn run(
+        mut self,
+        record: &Record,
+        has_autolock: bool,
+    ) -> Result<bool, Failure> {
+        let since = record.since.unwrap_or_default();
+        let mut has_changed = false;
+        for (member, action) in self.nodes.actions(since, unix_time().as_secs()) {
+            let node = &member.hostname;
+            match self.access.managers.change(change(member, action)).await {
+                Ok(_) => {
+                    info!(node, ?action, "synced a node from Docker");
+                    has_changed = true;
+                }
+                Err(error) => {
+                    let what = format!("could not sync node {node} from Docker");
+                    self.problems.push(Problem::failed(&what, error));
+                }
+            }
+        }
+        self.note_connected().await;
+        let is_inviting = self.invite().await?;
+        self.move_leases().await?;
+        let key = match (has_autolock, record.autolock) {
+            (true, None) => Some(Key::new(rand::random())),
+            (false, Some(Autolock::Docker)) => None,
+            (true, Some(_)) | (false, Some(Autolock::User) | None) => {
+                return Ok(is_inviting || has_changed);
+            }
+        };
+        info!(autolock = has_autolock, "synced autolock from Docker");
+        self.access
+            .managers
+            .change(Change::SetAutolock { key })
+            .await?;
+        Ok(true)
+    }
+
+    /// A node that does not answer cannot give back the addresses of tasks that have ended, and Docker uses them again.
+    async fn move_leases(&mut self) -> Result<(), Failure> {
+        let mut leases: Vec<_> =
+            (self.manager.consensus()).with_state(|state| state.docker_leases().collect());
+        let ready = self.nodes.ours.iter().filter(|ours| ours.is_ready);
+        let ready: BTreeSet<NodeId> = ready.map(|ours| ours.member.id).collect();
+        leases.retain(|(_, _, holder)| !ready.contains(holder));
+        let compared = &mut self.memory.leases_compared;
+        if leases.is_empty() || compared.is_some_and(|at| at.elapsed() < LEASE_INTERVAL) {
+            return Ok(());
+        }
+        *compared = Some(Instant::now());
+        let owners = self
+            .nodes
+            .address_owners(&self.engine.wanted_tasks().await?);
+        for (network, address, holder) in leases {
+            let Some(&node) = owners.get(&address).filter(|owner| **owner != holder) else {
+                continue;
+            };
+            info!(%address, %node, "Docker has given an address to another node; moving its lease");
+            let blocks = [address.into()].into();
+            let managers = &self.access.managers;
+            managers
+                .change(Change::GiveBack {
+                    node: holder,
+                    network,
+                    blocks,
+                })
+                .await?;
+            managers
+                .change(Change::LeaseAddress {
+                    node,
+                    network,
+                    address,
+                })
+                .await?;
+        }
+        Ok(())
+    }
+
+    async fn note_connected(&mut self) {
+        let connected = &mut self.memory.connected;
+        let ready = self.nodes.ours.iter().filter(|ours| ours.is_ready);
+        for manager in ready.clone().filter(|it| it.member.role == Role::Manager) {
+            if ready.clone().all(|it| connected.contains(&it.member.id)) {
+                return;
+            }
+            let (id, address) = (manager.member.id, manager.member.control);
+            let health = self
+                .access
+                .node
+                .client()
+                .health(id, address, HEALTH_TIMEOUT)
+                .await;
+            connected.extend(health.into_iter().flat_map(|it| it.versions.into_keys()));
+        }
+    }
+
+    /// The workers of Docker's swarm that need an invitation, and can get one.
+    fn guests(&mut self) -> Vec<EngineNode> {
+        let nodes = self.nodes;
+        let mut guests = nodes.dockers.clone();
+        guests.retain(|node| {
+            let can_join = node.is_ready && node.availability == Availability::Active;
+            let is_there = nodes.linked(node).is_some_and(|ours| {
+                ours.is_ready && self.memory.connected.contains(&ours.member.id)
+            });
+            node.role == Role::Worker && node.plugin.is_some() && can_join && !is_there
+        });
+        let silent = &mut self.memory.silent;
+        silent.retain(|id, _| guests.iter().any(|node| node.id == *id));
+        guests.retain(|node| {
+            let since = silent.entry(node.id.clone()).or_insert_with(Instant::now);
+            nodes.linked(node).is_none() || since.elapsed() > SILENCE
+        });
+        guests
+    }
+
+    /// Returns whether invitations are out.
+    async fn invite(&mut self) -> Result<bool, Failure> {
+        let guests = self.guests();
+        let admission = admission(self.access, Role::Worker)?;
+        let Some(network) = self.engine.network(INVITATIONS).await? else {
+            self.memory.inviting = None;
+            let Some(driver) = guests.iter().find_map(|node| node.plugin.clone()) else {
+                return Ok(false);
+            };
+            let network = EngineNetwork {
+                name: INVITATIONS.to_owned(),
+                driver,
+                subnets: vec![(SUBNET.into(), None)],
+                options: admission.pairs(),
+                ..EngineNetwork::default()
+            };
+            self.engine.create_network(&network).await?;
+            return Ok(true);
+        };
+        let since = *self.memory.inviting.get_or_insert_with(Instant::now);
+        let mut services = self.engine.services().await?.objects;
+        services.retain(|service| service.networks.contains_key(&network.id));
+        // Docker shows the options only when it has allocated the network.
+        let is_valid =
+            Admission::read(&network.options).is_none_or(|it| it.token == admission.token);
+        if is_valid && !guests.is_empty() && since.elapsed() < INVITATION_TIME {
+            for node in &guests {
+                self.invite_one(node, &network, &services).await?;
+            }
+            return Ok(true);
+        }
+        if is_valid {
+            rotate_token(self.access, Role::Worker).await?;
+        }
+        for service in &services {
+            self.engine.remove_service(&service.id).await?;
+        }
+        // Docker refuses that while it still knows the tasks.
+        if services.is_empty() {
+            self.engine.remove_network(&network.id).await?;
+        }
+        Ok(true)
+    }
+
+    async fn invite_one(
+        &mut self,
+        node: &EngineNode,
+        network: &EngineNetwork,
+        services: &[EngineService],
+    ) -> Result<(), Failure> {
+        let name = format!("{INVITATIONS}-{}", node.id);
+        let Some(service) = services.iter().find(|service| service.name == name) else {
+            info!(node = node.hostname, "inviting a node of Docker's swarm");
+            return Ok(self
+                .engine
+                .create_empty_service(&name, &node.id, &network.id)
+                .await?);
+        };
+        let mut tasks = self.engine.tasks_of(&service.id).await?;
+        tasks.retain(|task| task.node == node.id && !task.error.is_empty());
+        let answers: BTreeSet<_> = tasks.iter().filter_map(|it| joined_as(&it.error)).collect();
+        // A node may name any identifier, so one that is linked already is not taken over.
+        let mut members = self.nodes.ours.iter().map(|ours| &ours.member);
+        if let Some(member) =
+            members.find(|it| answers.contains(&it.id) && it.docker_node().is_none())
+        {
+            info!(node = node.hostname, "linking a node to Docker's swarm");
+            self.access.link(member.id, &node.id).await?;
+        } else if let Some(task) = tasks.first().filter(|_| answers.is_empty()) {
+            self.problems.push(Problem::new(
+                format!(
+                    "node {} of Docker's swarm could not join: {}",
+                    node.hostname, task.error
+                ),
+                format!(
+                    "let it reach the managers at TCP port {}, or run `overlay doctor` there",
+                    self.access.local.control.port()
+                ),
+            ));
+        }
+        Ok(())
+    }
+}
+
+fn change(member: &Member, action: Action) -> Change {
+    let node = member.id;
+    match action {
+        Action::SetRole(role) => Change::SetRole {
+            node,
+            role,
+            down: BTreeSet::new(),
+        },
+        Action::SetAvailability(availability) => Change::SetAvailability { node, availability },
+        Action::Remove => Change::RemoveNode {
+            node,
+            force: true,
+            is_down: false,
+            secret: Secret::new(rand::random()),
+        },
+    }
+}

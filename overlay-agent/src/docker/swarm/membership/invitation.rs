@@ -1,0 +1,64 @@
+//! How a worker of Docker's swarm hears of ours, and proves who it is.
+//!
+//! A worker can read nothing of Docker's swarm but its own tasks. So it gets a task on a network whose options hold the
+//! join token. Docker hands them to the driver, which joins and then refuses the network, with the node's identifier as
+//! the reason. Docker stores that as the error of the task. Both directions pass Docker's authenticated connection to
+//! that very node, and no container is started.
+
+use std::{collections::BTreeMap, fmt, time::Duration};
+
+use overlay_api::ApiError;
+use overlay_model::NodeId;
+use tokio::{
+    sync::{mpsc, oneshot},
+    time::timeout,
+};
+
+use super::record::Admission;
+
+/// The name of the network. Each service's name begins with it.
+pub(in crate::docker) const INVITATIONS: &str = "overlay-ebpf-join";
+
+/// Longer than a join takes to fail, and shorter than Docker waits for a task to end.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(12);
+
+const JOINED: &str = "joined the overlay swarm as node ";
+
+/// With the token for workers.
+pub(in crate::docker) struct Invitation(pub(super) Admission);
+
+/// An invitation, and where to send the identifier of this node.
+pub(in crate::docker) type Invited = (Invitation, oneshot::Sender<Result<NodeId, ApiError>>);
+
+impl fmt::Debug for Invitation {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Invitation(…)")
+    }
+}
+
+impl Invitation {
+    /// From the options of a network.
+    pub(in crate::docker) fn read(options: &BTreeMap<String, String>) -> Option<Self> {
+        Admission::read(options).map(Self)
+    }
+
+    /// Has this node join. Returns the error that tells Docker's managers the outcome.
+    pub(in crate::docker) async fn answer(self, to: &mpsc::UnboundedSender<Invited>) -> ApiError {
+        let (answer, answered) = oneshot::channel();
+        // If that fails, there is no answer.
+        drop(to.send((self, answer)));
+        match timeout(ANSWER_TIMEOUT, answered).await {
+            Ok(Ok(Ok(node))) => ApiError::conflict(format!("{JOINED}{node}")),
+            Ok(Ok(Err(error))) => error,
+            Ok(Err(_stopped)) => ApiError::unavailable("the agent is stopping"),
+            Err(_elapsed) => ApiError::unavailable("it is still trying to reach a manager"),
+        }
+    }
+}
+
+/// The node that the error of a task names, if it has joined.
+pub(super) fn joined_as(error: &str) -> Option<NodeId> {
+    let (_, rest) = error.split_once(JOINED)?;
+    let mut words = rest.split(|c: char| !c.is_ascii_alphanumeric());
+    words.next()?.parse().ok()
+}

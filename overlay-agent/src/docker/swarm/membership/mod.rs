@@ -1,0 +1,390 @@
+//! Makes our swarm follow Docker's: forms it, rebuilds it, and has each host enter and leave it.
+
+mod coordinator;
+mod invitation;
+mod manager;
+mod plan;
+mod record;
+mod recovery;
+mod settings;
+mod store;
+
+use std::{net::SocketAddr, sync::Arc, time::Duration};
+
+use futures_util::future::select_ok;
+use overlay_api::{
+    ApiError, refusals,
+    types::{JoinToken, SwarmJoin, SwarmRelocate},
+};
+use overlay_cluster::{
+    manager::{Manager, rotated_token},
+    pki::{self, JoinTokens, RootDigest},
+    state::State,
+};
+use overlay_config::Cluster;
+use overlay_docker::{
+    engine::{Engine, EngineError, LocalNode},
+    files,
+};
+use overlay_model::{Availability, Member, NodeId, Role};
+use tokio::{
+    net::TcpStream,
+    sync::mpsc,
+    time::{Instant, sleep, timeout},
+};
+use tracing::{debug, info};
+
+pub(in crate::docker) use self::{
+    invitation::{INVITATIONS, Invitation, Invited},
+    store::restore_policy,
+};
+use self::{
+    manager::Managing,
+    record::{Admission, CONFIG},
+    settings::Host,
+};
+use crate::{
+    agent::docker::problems::{Kind, Problem},
+    docker::driver::DockerDriver,
+    swarm::{Access, Lifecycle},
+};
+
+/// Time between two comparisons: Docker sends no event when this node joins, leaves, or is promoted.
+const INTERVAL: Duration = Duration::from_secs(5);
+
+/// The same while something is under way.
+const BUSY_INTERVAL: Duration = Duration::from_millis(300);
+
+/// How long a manager may take to accept a connection.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+
+enum Failure {
+    Docker(EngineError),
+    Swarm(ApiError),
+}
+
+impl From<EngineError> for Failure {
+    fn from(error: EngineError) -> Self {
+        Self::Docker(error)
+    }
+}
+
+impl From<ApiError> for Failure {
+    fn from(error: ApiError) -> Self {
+        Self::Swarm(error)
+    }
+}
+
+impl From<Failure> for ApiError {
+    fn from(failure: Failure) -> Self {
+        match failure {
+            Failure::Docker(error) => Self::internal(&error),
+            Failure::Swarm(error) => error,
+        }
+    }
+}
+
+/// Never ends.
+pub(in crate::docker) async fn run(
+    driver: Arc<DockerDriver>,
+    mut invited: mpsc::UnboundedReceiver<Invited>,
+) {
+    // A static cluster has no members.
+    let (Some(lifecycle), Cluster::Swarm(configured)) =
+        (&driver.agent.lifecycle, &driver.agent.settings.cluster)
+    else {
+        return std::future::pending().await;
+    };
+    let mut membership = Membership {
+        driver: &driver,
+        lifecycle,
+        configured,
+        engine: None,
+        managing: Managing::default(),
+        problems: Vec::new(),
+    };
+    loop {
+        let began = Instant::now();
+        let is_busy = membership.compare().await;
+        let problems = std::mem::take(&mut membership.problems);
+        driver.records.problems.set(Kind::Node, problems);
+        driver.records.swarm_compared.send_replace(Some(began));
+        tokio::select! {
+            () = sleep(if is_busy { BUSY_INTERVAL } else { INTERVAL }) => {}
+            () = driver.records.compare_swarm.notified() => {}
+            Some((Invitation(admission), answer)) = invited.recv() => {
+                // Docker asks again if it has given up.
+                if !answer.is_closed() {
+                    let accepted = membership.accept(&admission).await;
+                    drop(answer.send(accepted.map_err(ApiError::from)));
+                }
+            }
+        }
+    }
+}
+
+/// Returns once this host runs as a member, and not as that of a Docker swarm which it has just left.
+pub(in crate::docker) async fn wait_until_member(driver: &DockerDriver) {
+    let Some(lifecycle) = &driver.agent.lifecycle else {
+        return;
+    };
+    let is_current = |access: &Arc<Access>| {
+        let docker = access.node.local().docker;
+        docker.is_none_or(|it| files::node_id(&it.root).is_none_or(|id| id == it.id))
+    };
+    let mut memberships = lifecycle.subscribe();
+    while !memberships
+        .borrow_and_update()
+        .as_ref()
+        .is_some_and(is_current)
+    {
+        driver.records.compare_swarm.notify_one();
+        // The lifecycle keeps the sender.
+        drop(memberships.changed().await);
+    }
+}
+
+struct Membership<'a> {
+    driver: &'a DockerDriver,
+    lifecycle: &'a Lifecycle,
+    configured: &'a overlay_config::SwarmSettings,
+    engine: Option<Engine>,
+    managing: Managing,
+    /// Those of the comparison that is under way.
+    problems: Vec<Problem>,
+}
+
+impl Membership<'_> {
+    /// Returns whether to compare again soon.
+    async fn compare(&mut self) -> bool {
+        match self.step().await {
+            Ok(is_busy) => return is_busy,
+            // Another check reports that.
+            Err(Failure::Docker(error @ EngineError::Unreachable { .. })) => {
+                debug!(%error, "could not inspect Docker's swarm");
+                (self.engine, self.managing) = (None, Managing::default());
+            }
+            Err(failure) => {
+                let problem = Problem::failed("could not follow Docker's swarm", failure.into());
+                self.problems.push(problem);
+            }
+        }
+        false
+    }
+
+    async fn engine(&mut self) -> Result<Engine, EngineError> {
+        if let Some(engine) = &self.engine {
+            return Ok(engine.clone());
+        }
+        let engine = Engine::connect(&self.driver.agent.settings.docker.engine).await?;
+        Ok(self.engine.insert(engine).clone())
+    }
+
+    async fn step(&mut self) -> Result<bool, Failure> {
+        let engine = self.engine().await?;
+        let own = engine.local_node().await?;
+        let Some(host) = self.check_node(&own).await? else {
+            return Ok(false);
+        };
+        if own.is_manager {
+            return self.manage(&engine, &own, host).await;
+        }
+        self.managing = Managing::default();
+        match self.lifecycle.access() {
+            Ok(access) if access.node.local().docker.is_some() => find_managers(&access, &own).await,
+            Err(_) if !self.driver.agent.is_resuming() => self.problems.push(Problem::new(
+                "this node is in Docker's swarm, but cannot run tasks on networks of this driver yet",
+                "create such a network; if there is one, run `overlay doctor` on a manager",
+            )),
+            Ok(_) | Err(_) => {}
+        }
+        Ok(false)
+    }
+
+    /// Ends a membership that belongs to another node of Docker's or was removed, and gives any other Docker's addresses.
+    /// `None` while Docker is in no swarm, or is locked.
+    async fn check_node(&self, own: &LocalNode) -> Result<Option<Host>, ApiError> {
+        let lifecycle = self.lifecycle;
+        if let Some(linked) = lifecycle.docker_node()
+            && own.id.as_ref().map_or(own.is_inactive, |id| *id != linked)
+            // Docker also reports no swarm when it has failed to start one.
+            && files::node_id(&own.root) != Some(linked)
+        {
+            info!("leaving the swarm because this host has left Docker's swarm");
+            lifecycle.abandon().await?;
+        }
+        let Some(id) = &own.id else {
+            return Ok(None);
+        };
+        lifecycle.confirm(id).await;
+        let host = Host::read(id, own, self.configured)?;
+        let access = lifecycle.access().ok();
+        let Some(access) = access.filter(|_| lifecycle.docker_node().as_ref() == Some(id)) else {
+            return Ok(Some(host));
+        };
+        let local = access.node.local();
+        if access.node.is_removed() && led_index(&access).is_none() {
+            info!("leaving the swarm because its managers have removed this node");
+            drop(access);
+            lifecycle.abandon().await?;
+        } else if local.docker.as_ref() != Some(&host.docker) {
+            drop(access);
+            if host.has_moved(local.docker.as_ref(), local.data_path) {
+                let (addresses, managers) = (host.addresses.clone(), Vec::new());
+                lifecycle
+                    .relocate(SwarmRelocate {
+                        addresses,
+                        managers,
+                    })
+                    .await?;
+            }
+            lifecycle.access()?.node.set_docker(host.docker.clone());
+        }
+        Ok(Some(host))
+    }
+
+    /// On a worker of Docker's swarm.
+    async fn accept(&mut self, admission: &Admission) -> Result<NodeId, Failure> {
+        let own = self.engine().await?.local_node().await?;
+        let host = self.check_node(&own).await?;
+        let host =
+            host.ok_or_else(|| ApiError::unavailable("this host has left Docker's swarm"))?;
+        let follows = self.lifecycle.docker_node().is_some();
+        let is_outdated = match self.lifecycle.access() {
+            Ok(access) => {
+                follows && (admission.swarm != swarm_id(&access) || distrusts(&access, admission))
+            }
+            // A worker cannot read the unlock key, and needs none.
+            Err(_) => {
+                self.lifecycle.is_incomplete() || follows && self.lifecycle.disk().is_locked()
+            }
+        };
+        if is_outdated {
+            info!("joining the swarm anew, because this node's files do not fit it");
+            self.lifecycle.abandon().await?;
+        }
+        if !self.driver.agent.is_resuming() {
+            self.join(admission, host).await?;
+        }
+        let access = self.lifecycle.access()?;
+        check_same_swarm(&admission.swarm, &access)?;
+        Ok(access.local.node)
+    }
+
+    async fn join(&self, admission: &Admission, host: Host) -> Result<(), ApiError> {
+        let manager = reachable(&admission.managers).await?;
+        info!(%manager, "joining the overlay swarm");
+        let request = SwarmJoin {
+            token: JoinToken::new(admission.token.clone()),
+            remote: manager.to_string(),
+            addresses: host.addresses,
+            gossip_port: None,
+            availability: Availability::Active,
+        };
+        self.lifecycle
+            .join(request, Some(host.docker))
+            .await
+            .map(drop)
+    }
+}
+
+/// A worker cannot read the record. If its managers are not Docker's, one of Docker's may have rebuilt the swarm.
+async fn find_managers(access: &Access, own: &LocalNode) {
+    let view = access.view.borrow().clone();
+    let is_dockers = |member: &Member| {
+        member
+            .docker_node()
+            .is_some_and(|id| own.managers.contains_key(id))
+    };
+    let mut managers = view.members.values().filter(|it| it.role == Role::Manager);
+    if access.is_in_touch() && managers.all(is_dockers) {
+        return;
+    }
+    let addresses = own.managers.iter().map(|(id, address)| {
+        let mut members = view.members.values();
+        let known = members.find(|member| member.docker_node() == Some(id));
+        SocketAddr::new(
+            *address,
+            known.map_or(access.local.control, |it| it.control).port(),
+        )
+    });
+    access.node.look_for_successor(addresses.collect()).await;
+}
+
+/// The first of these managers to accept a connection. A request would wait much longer for those that are gone.
+async fn reachable(managers: &[SocketAddr]) -> Result<SocketAddr, ApiError> {
+    let connecting = managers.iter().map(|manager| {
+        Box::pin(async move { TcpStream::connect(manager).await.map(|_| *manager) })
+    });
+    if !managers.is_empty()
+        && let Ok(Ok((manager, _))) = timeout(CONNECT_TIMEOUT, select_ok(connecting)).await
+    {
+        return Ok(manager);
+    }
+    let managers: Vec<String> = managers.iter().map(ToString::to_string).collect();
+    Err(ApiError::unavailable(format!(
+        "no manager of the overlay swarm answers at {}",
+        managers.join(", ")
+    ))
+    .with_help(
+        "open this TCP port between the hosts; if the managers are lost, the swarm rebuilds itself",
+    ))
+}
+
+/// Position in this manager's log, if it votes and has a leader.
+fn led_index(access: &Access) -> Option<u64> {
+    let manager = access.manager().filter(Manager::has_vote)?;
+    let has_leader = manager.consensus().leader().borrow().is_some();
+    has_leader.then(|| manager.consensus().with_state(State::applied))
+}
+
+/// Whether the managers have a root certificate that this node does not know, and none has proved that it follows from
+/// this node's. The swarm was then rebuilt from a copy that is older than a rotation.
+fn distrusts(access: &Access, admission: &Admission) -> bool {
+    let tls = access.node.tls().borrow().clone();
+    let mut roots = tls.credentials().bundle().roots().iter();
+    let token = admission.token.parse::<pki::JoinToken>();
+    !access.is_in_touch()
+        && token.is_ok_and(|token| roots.all(|root| RootDigest::of(root) != token.digest()))
+}
+
+fn tokens(access: &Access) -> Result<JoinTokens, ApiError> {
+    let tokens = access.manager().and_then(|it| it.join_tokens());
+    tokens.ok_or_else(refusals::no_leader)
+}
+
+async fn rotate_token(access: &Access, role: Role) -> Result<(), ApiError> {
+    let (change, _) = rotated_token(role, &tokens(access)?.worker);
+    access.managers.change(change).await.map(drop)
+}
+
+/// On a manager.
+fn admission(access: &Access, role: Role) -> Result<Admission, ApiError> {
+    let tokens = tokens(access)?;
+    let token = match role {
+        Role::Worker => tokens.worker,
+        Role::Manager => tokens.manager,
+    };
+    let manager = access.manager().ok_or_else(refusals::not_a_manager)?;
+    let managers = |state: &State| state.managers().map(|node| node.member.control).collect();
+    Ok(Admission {
+        swarm: swarm_id(access),
+        token: token.reveal().to_string(),
+        managers: manager.consensus().with_state(managers),
+    })
+}
+
+fn swarm_id(access: &Access) -> String {
+    let identity = access.node.tls().borrow().credentials().identity();
+    identity.cluster.to_string()
+}
+
+fn check_same_swarm(swarm: &str, access: &Access) -> Result<(), ApiError> {
+    if swarm == swarm_id(access) {
+        return Ok(());
+    }
+    Err(ApiError::conflict("this node is part of a different overlay swarm than Docker's managers")
+        .with_help(format!(
+            "run `overlay swarm leave --force` on this node; or, if the other swarm is gone, `docker config rm {CONFIG}`"
+        )))
+}

@@ -1,0 +1,219 @@
+//! Keeps the record in Docker's store up to date, and builds the swarm from it.
+
+use std::collections::BTreeMap;
+
+use overlay_api::{ApiError, refusals};
+use overlay_cluster::{
+    consensus::generation,
+    manager::Manager,
+    node::backup::{Backup, BackupError},
+    state::State,
+};
+use overlay_docker::engine::{Engine, EngineConfig, EngineError, SwarmSettings};
+use overlay_model::{Role, chain, policy};
+use tracing::{info, warn};
+
+use super::{
+    Failure, admission,
+    record::{Autolock, CONFIG, Phase, Record, policies},
+    rotate_token,
+    settings::Host,
+};
+use crate::{
+    clock::unix_time,
+    swarm::{Access, Lifecycle, Rebuild},
+};
+
+/// Bytes of the longest copy. Docker's store takes 1.5 MB at once.
+pub(super) const MAX_COPY: usize = 1_000_000;
+
+/// The record, as it was read or written last.
+pub(super) struct Store<'a> {
+    engine: &'a Engine,
+    config: Option<EngineConfig>,
+    pub(super) record: Record,
+}
+
+/// Replaces the policy among a network's options by the one that it had in the cluster, if it was there before.
+pub(in crate::docker) async fn restore_policy(
+    engine: &Engine,
+    network: &str,
+    options: &mut BTreeMap<String, String>,
+) -> Result<(), EngineError> {
+    if let Some(kept) = Store::read(engine).await?.record.policies.remove(network) {
+        options.retain(|key, _| !policy::OPTIONS.contains(&key.as_str()));
+        options.extend(kept);
+    }
+    Ok(())
+}
+
+impl<'a> Store<'a> {
+    /// Fails while Docker has no leader.
+    pub(super) async fn read(engine: &'a Engine) -> Result<Self, EngineError> {
+        let config = engine.config(CONFIG).await?;
+        let record = config
+            .as_ref()
+            .map(|it| Record::read(&it.labels))
+            .unwrap_or_default();
+        Ok(Self {
+            engine,
+            config,
+            record,
+        })
+    }
+
+    /// 0 while there is no config.
+    pub(super) fn version(&self) -> u64 {
+        self.config.as_ref().map_or(0, |config| config.version)
+    }
+
+    /// Replaces the record. False if another manager was faster.
+    pub(super) async fn write(&mut self, record: Record) -> Result<bool, EngineError> {
+        let written = match &self.config {
+            Some(_) if record == self.record => return Ok(true),
+            Some(config) => self.engine.relabel_config(config, &record.labels()).await,
+            None => self.engine.create_config(CONFIG, &record.labels()).await,
+        };
+        let before = self.version();
+        *self = Self::read(self.engine).await?;
+        match written {
+            Err(_) if self.version() != before => Ok(false),
+            written => written.map(|()| true),
+        }
+    }
+
+    /// The copy of the state. A damaged one counts as none.
+    pub(super) fn copy(&self) -> Result<Option<Backup>, ApiError> {
+        match self
+            .record
+            .copy
+            .as_deref()
+            .map(Backup::from_text)
+            .transpose()
+        {
+            Err(error @ BackupError::Newer { .. }) => {
+                Err(ApiError::conflict(chain(&error)).with_help("upgrade overlay on this host"))
+            }
+            read => Ok(read.unwrap_or_else(|error| {
+                warn!(
+                    error = chain(&error),
+                    "could not read the copy of the state in Docker's store"
+                );
+                None
+            })),
+        }
+    }
+
+    /// Makes the record describe this manager's swarm. `compared` is the position in the log at the last call that
+    /// succeeded, with the record's version.
+    pub(super) async fn publish(
+        &mut self,
+        (access, manager): (&Access, &Manager),
+        docker: &SwarmSettings,
+        compared: &mut (u64, u64),
+    ) -> Result<(), Failure> {
+        let mut record = self.record.clone();
+        let is_locked = manager
+            .consensus()
+            .with_state(|it| it.autolock().key.is_some());
+        record.autolock = is_locked.then_some(match record.autolock {
+            Some(Autolock::Docker) => Autolock::Docker,
+            _ if docker.autolock => Autolock::Docker,
+            _ => Autolock::User,
+        });
+        let applied = manager.consensus().with_state(State::applied);
+        if *compared == (applied, self.version()) && record == self.record {
+            return Ok(());
+        }
+        let mut now = admission(access, Role::Manager)?;
+        if let Some(before) = &record.admission
+            && before.token == now.token
+            && !before.managers.iter().all(|it| now.managers.contains(it))
+        {
+            // A former manager has seen it.
+            rotate_token(access, Role::Manager).await?;
+            now = admission(access, Role::Manager)?;
+        }
+        let backup = manager
+            .known_backup()
+            .ok_or_else(refusals::no_leader)?
+            .without_tasks();
+        let digest = backup
+            .digest()
+            .map_err(|error| ApiError::internal(&error))?;
+        if digest != record.digest
+            || record.autolock != self.record.autolock
+            || record.generation != generation(backup.about.index)
+        {
+            let text = backup
+                .to_text()
+                .map_err(|error| ApiError::internal(&error))?;
+            let is_kept = record.autolock != Some(Autolock::User) && text.len() <= MAX_COPY;
+            record.copy = is_kept.then_some(text);
+            (record.digest, record.index) = (digest, backup.about.index);
+            record.generation = generation(backup.about.index);
+        }
+        record.admission = Some(now);
+        record.since.get_or_insert(unix_time().as_secs());
+        record.phase = Phase::Working;
+        record.policies = policies(&manager.consensus().with_state(State::view));
+        for (id, options) in &self.record.policies {
+            if !record.policies.contains_key(id) && self.engine.network(id).await?.is_some() {
+                record.policies.insert(id.clone(), options.clone());
+            }
+        }
+        if self.write(record).await? {
+            *compared = (applied, self.version());
+        }
+        Ok(())
+    }
+
+    /// Builds a generation if this host gets it, from nothing if no state is left.
+    pub(super) async fn build(
+        &mut self,
+        generation: u64,
+        lifecycle: &Lifecycle,
+        (host, docker): (Host, &SwarmSettings),
+    ) -> Result<(), Failure> {
+        let copy = self.copy()?;
+        let has_log = lifecycle.disk().has_log();
+        if self.record.autolock == Some(Autolock::User) && !has_log {
+            let error = "no manager has a leader, and Docker's store has no copy of a swarm with its own autolock";
+            let help = "run `overlay swarm unlock` on the other managers, or `overlay swarm init --restore FILE` here";
+            return Err(ApiError::unavailable(error).with_help(help).into());
+        }
+        let has_state = copy.is_some() || has_log;
+        let mut record = if has_state {
+            Record {
+                generation,
+                ..self.record.clone()
+            }
+        } else {
+            Record::default()
+        };
+        let view = lifecycle.access().ok().map(|it| it.view.borrow().clone());
+        record.policies = view.as_deref().map(policies).unwrap_or_default();
+        record.policies.extend(self.record.policies.clone());
+        record.phase = Phase::Building(host.docker.id.clone());
+        if !self.write(record).await? {
+            return Ok(());
+        }
+        if has_state {
+            info!(generation, "no manager has a leader; rebuilding the swarm");
+            let Host { docker, addresses } = host;
+            let request = Rebuild {
+                copy,
+                generation,
+                addresses,
+                docker,
+            };
+            return Ok(Box::pin(lifecycle.rebuild(request)).await?);
+        }
+        if lifecycle.disk().has_node() {
+            lifecycle.abandon().await?;
+        }
+        info!("initialising a swarm for Docker's networks");
+        lifecycle.init(host.init(docker), Some(host.docker)).await?;
+        Ok(())
+    }
+}

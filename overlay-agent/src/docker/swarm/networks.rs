@@ -1,0 +1,235 @@
+//! Gives the cluster the networks of Docker's swarm.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use overlay_api::ErrorKind;
+use overlay_docker::{
+    engine::{Engine, EngineError, EngineNetwork},
+    is_our_driver,
+};
+use overlay_model::ClusterNetwork;
+use tokio::time::Instant;
+use tracing::{debug, info};
+
+use super::{
+    membership::{INVITATIONS, restore_policy},
+    replacement::{is_replaced, overlaps, predecessors},
+};
+use crate::{
+    agent::docker::problems::Problem,
+    docker::{
+        driver::DockerDriver,
+        networks::{Listed, Networks, adoption},
+    },
+};
+
+/// Time after which a network that Docker's swarm no longer has is removed from the cluster, unless it is in the way
+/// earlier. Docker's list may have been incomplete.
+const GONE_AFTER: Duration = Duration::from_secs(10);
+
+/// What the cluster has for a network that Docker lists.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub(super) enum Counterpart {
+    Named(String),
+    /// Nothing that can be used yet.
+    Missing,
+    /// The network belongs to another driver.
+    Foreign,
+}
+
+pub(super) struct SwarmNetworks<'a> {
+    pub(super) common: Networks<'a>,
+    /// By Docker's identifiers.
+    pub(super) counterparts: BTreeMap<String, Counterpart>,
+    /// Networks of the cluster that Docker's swarm no longer has, and since when.
+    gone: BTreeMap<String, Instant>,
+}
+
+impl<'a> SwarmNetworks<'a> {
+    pub(super) fn new(driver: &'a DockerDriver, engine: &'a Engine) -> Self {
+        Self {
+            common: Networks::new(driver, engine),
+            counterparts: BTreeMap::new(),
+            gone: BTreeMap::new(),
+        }
+    }
+
+    /// Compares both sides, if that is due.
+    pub(super) async fn sync(&mut self) {
+        if let Some(networks) = self.common.begin() {
+            let outcome = self.compare(&networks).await;
+            self.common.finish(networks, outcome);
+        }
+    }
+
+    async fn compare(&mut self, networks: &[ClusterNetwork]) -> Result<(), EngineError> {
+        let Listed { all, mut ours } = self.common.list().await?;
+        ours.retain(|found| found.name != INVITATIONS);
+        let mut present = ours.clone();
+        present.retain(|found| !is_replaced(found, &ours));
+        // Docker's swarm lists a network without its driver until it has allocated it.
+        let others = all.objects.iter();
+        let others = others.filter(|found| !found.driver.is_empty() && !ours.contains(found));
+        self.counterparts = (others.clone())
+            .map(|found| (found.id.clone(), Counterpart::Foreign))
+            .collect();
+        for found in &present {
+            let mut others = others.clone().filter(|other| other.is_of_swarm);
+            let rival = others.find(|other| overlaps(found, other));
+            self.common
+                .problems
+                .extend(rival.map(|rival| subnet_taken(found, rival)));
+            if self.make_room(found, &present, networks).await {
+                self.adopt(found).await?;
+            }
+            self.counterparts
+                .insert(found.id.clone(), self.counterpart_of(&found.id));
+        }
+        if all.unreadable.is_empty() {
+            self.remove_gone(networks).await?;
+        }
+        Ok(())
+    }
+
+    /// The cluster gets a network again if it has lost it.
+    async fn adopt(&mut self, found: &EngineNetwork) -> Result<(), EngineError> {
+        let driver = self.common.driver;
+        let record = driver.records.networks.get(&found.id);
+        if let Some(record) = &record
+            && let Some(name) = &record.network
+            && driver.network(name).is_ok()
+        {
+            self.common.check_again(found, record, name);
+            return Ok(());
+        }
+        let record = record.unwrap_or_else(|| adoption::record(found));
+        let mut request = adoption::request_of_swarm(&record, found);
+        let follows = driver
+            .agent
+            .lifecycle()
+            .is_ok_and(|it| it.docker_node().is_some());
+        if follows && driver.network(&request.name).is_err() {
+            restore_policy(self.common.engine, &found.id, &mut request.options).await?;
+        }
+        self.common.adopt(&found.id, record, request).await;
+        Ok(())
+    }
+
+    fn counterpart_of(&self, id: &str) -> Counterpart {
+        let has_conflict = self
+            .common
+            .driver
+            .records
+            .conflicts
+            .borrow()
+            .contains_key(id);
+        let name = self
+            .common
+            .driver
+            .records
+            .networks
+            .get(id)
+            .and_then(|it| it.network);
+        let name = name.filter(|name| !has_conflict && self.common.driver.network(name).is_ok());
+        name.map_or(Counterpart::Missing, Counterpart::Named)
+    }
+
+    /// Removes what is in the way of a new network of Docker's swarm. Returns whether that can be adopted now; on a worker,
+    /// only when a manager has created it. Its containers wait meanwhile.
+    async fn make_room(
+        &mut self,
+        found: &EngineNetwork,
+        present: &[EngineNetwork],
+        networks: &[ClusterNetwork],
+    ) -> bool {
+        let record = self.common.driver.records.networks.get(&found.id);
+        let record = record.unwrap_or_else(|| adoption::record(found));
+        let in_the_way = match record.network {
+            Some(_) => Vec::new(),
+            None => predecessors(
+                (found, &adoption::of_all_hosts(&record, found)),
+                present,
+                networks,
+            ),
+        };
+        if self.common.driver.agent.manager().is_err() {
+            let name = record.network.as_ref().unwrap_or(&found.name);
+            return in_the_way.is_empty() && networks.iter().any(|it| it.network.name == *name);
+        }
+        for old in in_the_way {
+            if let Err(error) = self.common.driver.agent.remove_unused(old).await
+                && error.kind != ErrorKind::NotFound
+            {
+                let (new, old) = (&found.name, &old.network.name);
+                self.common.retry(Problem::new(
+                    format!(
+                        "network {new} cannot be created until the previous network {old} is removed: {}",
+                        error.error
+                    ),
+                    "wait for its containers to stop, or stop them",
+                ));
+                return false;
+            }
+        }
+        true
+    }
+
+    /// Whether Docker has a network of this name again. Other nodes may already take the old one for it.
+    async fn has_successor(&self, name: &str) -> Result<bool, EngineError> {
+        let mut listed = self.common.engine.networks().await?.objects.into_iter();
+        Ok(listed.any(|found| {
+            found.name == name && (found.driver.is_empty() || is_our_driver(&found.driver))
+        }))
+    }
+
+    /// Removes networks of the cluster that Docker's swarm no longer has, as soon as nobody uses them. Only managers of
+    /// both swarms know and may do that.
+    async fn remove_gone(&mut self, networks: &[ClusterNetwork]) -> Result<(), EngineError> {
+        let is_gone = |known: &&ClusterNetwork| {
+            let named = Counterpart::Named(known.network.name.clone());
+            let origin = known.docker_network();
+            origin.is_some_and(|origin| !self.counterparts.contains_key(origin))
+                && !self.counterparts.values().any(|it| *it == named)
+        };
+        let mut gone: Vec<&ClusterNetwork> = networks.iter().filter(is_gone).collect();
+        // Docker lists services only if it also lists all networks.
+        if !gone.is_empty()
+            && (self.common.driver.agent.manager().is_err()
+                || !self.common.engine.local_node().await?.is_manager
+                || self.common.engine.services().await.is_err())
+        {
+            gone.clear();
+        }
+        self.gone
+            .retain(|name, _| gone.iter().any(|it| it.network.name == *name));
+        for known in gone {
+            let name = &known.network.name;
+            let since = *self.gone.entry(name.clone()).or_insert_with(Instant::now);
+            self.common.compare_again(GONE_AFTER);
+            if since.elapsed() < GONE_AFTER || self.has_successor(name).await? {
+                continue;
+            }
+            match self.common.driver.agent.remove_unused(known).await {
+                Ok(()) => info!(
+                    network = name,
+                    "removed a network that no longer exists in Docker's swarm"
+                ),
+                Err(error) => debug!(network = name, %error, "could not remove the network yet"),
+            }
+        }
+        Ok(())
+    }
+}
+
+/// A leader without the plugin cannot restore our networks, and gives their subnets away again.
+fn subnet_taken(ours: &EngineNetwork, rival: &EngineNetwork) -> Problem {
+    let (ours, rival) = (&ours.name, &rival.name);
+    Problem::new(
+        format!(
+            "Docker has given the subnet of network {ours} to network {rival} as well, and may start no task on either"
+        ),
+        format!(
+            "run `overlay-agent enable-plugin` on every manager, then remove {rival} and create it again"
+        ),
+    )
+}

@@ -1,0 +1,211 @@
+//! Services of Docker's swarm on networks of the cluster: the cluster has each of them as well, and so their names,
+//! virtual addresses and published ports lead to their tasks on every node.
+
+mod activity;
+mod plan;
+#[cfg(test)]
+mod tests;
+
+use std::{sync::Arc, time::Duration};
+
+use overlay_api::{ApiError, ErrorKind};
+use overlay_docker::engine::{Engine, EngineError};
+use overlay_model::{ClusterView, chain};
+use tokio::time::Instant;
+use tracing::debug;
+
+pub(in crate::docker) use self::plan::is_ending;
+use self::{
+    activity::Activity,
+    plan::{Plan, Survey},
+};
+use super::networks::SwarmNetworks;
+use crate::{
+    agent::docker::problems::{Kind, Problem},
+    docker::{driver::DockerDriver, service_steps::Step, unreadable},
+    swarm::Access,
+};
+
+/// Time between two comparisons while a service is [active](Activity).
+const TASK_INTERVAL: Duration = Duration::from_millis(400);
+
+/// The most services that a request for tasks names. Docker looks each one up.
+const MAX_NAMED: usize = 16;
+
+/// Time between two comparisons otherwise.
+const IDLE_INTERVAL: Duration = Duration::from_secs(5);
+
+/// How long a refused change is not asked for again, unless the cluster's services change. Each try is an entry of the
+/// managers' log.
+const REFUSAL_TIME: Duration = Duration::from_secs(30);
+
+/// Gives the cluster the services of Docker's swarm. Only managers of both swarms can do that.
+pub(super) struct Services<'a> {
+    driver: &'a DockerDriver,
+    engine: &'a Engine,
+    /// Whether Docker listed its services when it was asked last.
+    is_listing: bool,
+    activity: Activity,
+    /// Whether a service was active at the last comparison.
+    is_active: bool,
+    refused: Vec<Refusal>,
+}
+
+#[derive(Clone)]
+struct Refusal {
+    step: Step,
+    error: ApiError,
+    at: Instant,
+    view: Arc<ClusterView>,
+}
+
+impl<'a> Services<'a> {
+    pub(super) fn new(driver: &'a DockerDriver, engine: &'a Engine) -> Self {
+        Self {
+            driver,
+            engine,
+            is_listing: false,
+            activity: Activity::default(),
+            is_active: false,
+            refused: Vec::new(),
+        }
+    }
+
+    /// Any task may be about to end.
+    pub(super) fn watch_all(&mut self) {
+        self.activity.reset();
+    }
+
+    /// Returns how soon to compare again.
+    pub(super) async fn sync(&mut self, networks: &mut SwarmNetworks<'_>) -> Duration {
+        let Ok(access) = self.driver.agent.manager() else {
+            self.driver.records.problems.set(Kind::Service, Vec::new());
+            self.activity.reset();
+            // Once it is promoted, it may be the only one to hear of tasks that are about to end.
+            return TASK_INTERVAL;
+        };
+        let view = access.view.borrow().clone();
+        let (problems, interval) = match self.survey(&view, networks).await {
+            Ok(Some(survey)) => self.apply(&access, &view, &survey).await,
+            Ok(None) => (Vec::new(), IDLE_INTERVAL),
+            Err(error) => {
+                self.is_listing = false;
+                self.activity.reset();
+                let detail = format!("could not list Docker's services: {}", chain(&error));
+                let remedy = "run `docker node ls` to check Docker's managers; existing services keep working";
+                (vec![Problem::new(detail, remedy)], IDLE_INTERVAL)
+            }
+        };
+        self.driver.records.problems.set(Kind::Service, problems);
+        interval
+    }
+
+    /// `None` on a host that is no manager of Docker's swarm.
+    async fn survey(
+        &mut self,
+        view: &ClusterView,
+        networks: &mut SwarmNetworks<'_>,
+    ) -> Result<Option<Survey>, EngineError> {
+        // Docker logs an error when a worker is asked for services.
+        if !self.is_listing && !self.engine.local_node().await?.is_manager {
+            return Ok(None);
+        }
+        let mut survey = Survey {
+            services: self.engine.services().await?,
+            networks: networks.counterparts.clone(),
+            ending: Vec::new(),
+            running: Vec::new(),
+        };
+        // Without a leader, Docker listed too few networks.
+        if !self.is_listing || survey.lacks_networks() {
+            networks.common.invalidate();
+            networks.sync().await;
+            survey.networks.clone_from(&networks.counterparts);
+        }
+        self.is_listing = true;
+        let ours = survey
+            .services
+            .objects
+            .iter()
+            .filter(|it| survey.is_ours(it));
+        let mut active = self.activity.active(ours, Instant::now());
+        self.is_active = !active.is_empty();
+        if active.len() > MAX_NAMED {
+            active.clear();
+        }
+        if self.is_active {
+            survey.ending = match self.engine.ending_tasks(&active).await {
+                // One of them was removed just now.
+                Err(error) if error.is_not_found() => self.engine.ending_tasks(&[]).await,
+                listed => listed,
+            }?;
+        }
+        for service in survey.leaving(view) {
+            let tasks = self.engine.tasks_of(&service).await?.into_iter();
+            survey.running.extend(tasks.filter(|task| task.is_running));
+        }
+        Ok(Some(survey))
+    }
+
+    async fn apply(
+        &mut self,
+        access: &Access,
+        view: &Arc<ClusterView>,
+        survey: &Survey,
+    ) -> (Vec<Problem>, Duration) {
+        let Plan {
+            steps,
+            mut problems,
+        } = survey.plan(view);
+        problems.extend(unreadable("service", &survey.services));
+        let mut interval = if self.is_active {
+            TASK_INTERVAL
+        } else {
+            IDLE_INTERVAL
+        };
+        let earlier = std::mem::take(&mut self.refused);
+        for step in steps {
+            let before = earlier.iter().find(|refusal| refusal.step == step);
+            let refusal = match before {
+                Some(refusal) if refusal.holds(view) => refusal.clone(),
+                Some(_) | None => {
+                    debug!(change = ?step.change, "syncing a Docker service");
+                    let Err(error) = access.change(step.change.clone()).await else {
+                        interval = interval.min(TASK_INTERVAL);
+                        // A new service gets its ports next.
+                        if !view.services.values().any(|it| it.name == step.service) {
+                            interval = Duration::ZERO;
+                        }
+                        continue;
+                    };
+                    let (at, view) = (Instant::now(), Arc::clone(view));
+                    Refusal {
+                        step,
+                        error,
+                        at,
+                        view,
+                    }
+                }
+            };
+            // A first refusal may only mean that another manager was faster.
+            if before.is_some() {
+                problems.push(refusal.step.problem(refusal.error.clone()));
+            }
+            let has_no_leader = refusal.error.kind == ErrorKind::Unavailable;
+            self.refused.push(refusal);
+            if has_no_leader {
+                break;
+            }
+        }
+        (problems, interval)
+    }
+}
+
+impl Refusal {
+    /// Whether the managers would refuse again.
+    fn holds(&self, view: &ClusterView) -> bool {
+        self.error.kind != ErrorKind::Unavailable
+            && self.at.elapsed() < REFUSAL_TIME
+            && self.view.services == view.services
+    }
+}

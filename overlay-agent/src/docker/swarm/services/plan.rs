@@ -1,0 +1,321 @@
+//! What the cluster must change to have the services of Docker's swarm. Pure.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::IpAddr,
+};
+
+use overlay_cluster::state::Change;
+use overlay_docker::engine::{EngineService, EngineTask, Listing};
+use overlay_model::{
+    ClusterNetwork, ClusterService, ClusterView, EndpointMode, PortSpec, PublishMode, ServiceId,
+    Vni,
+    policy::{Direction, Rules, STACK},
+};
+
+use crate::{
+    agent::docker::problems::Problem,
+    docker::{
+        ORIGIN,
+        labels::{Labels, PUBLISH, option_of},
+        service_id,
+        service_steps::{DRAIN_S, Step, Wanted},
+        swarm::networks::Counterpart,
+    },
+};
+
+/// The label with the options that Docker's labels have set, separated by commas. They return to their defaults when those
+/// labels go; options that were set with `overlay service update` stay.
+const LABELLED: &str = "overlay.docker.options";
+
+/// What Docker has said.
+pub(super) struct Survey {
+    pub(super) services: Listing<EngineService>,
+    pub(super) networks: BTreeMap<String, Counterpart>,
+    pub(super) ending: Vec<EngineTask>,
+    /// The running tasks of services that are [leaving networks](Survey::leaving).
+    pub(super) running: Vec<EngineTask>,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Plan {
+    /// Removals come first: another service may want the name or a port.
+    pub(super) steps: Vec<Step>,
+    pub(super) problems: Vec<Problem>,
+}
+
+pub(in crate::docker) fn is_ending(service: &ClusterService, task: &str) -> bool {
+    listed(service, ClusterService::ENDING).any(|other| other == task)
+}
+
+fn listed<'a>(service: &'a ClusterService, label: &str) -> impl Iterator<Item = &'a str> + use<'a> {
+    let items = service.labels.get(label).into_iter();
+    let items = items.flat_map(|items| items.split(','));
+    items.filter(|item| !item.is_empty())
+}
+
+impl Survey {
+    /// Whether a service is on a network of which nothing is known yet.
+    pub(super) fn lacks_networks(&self) -> bool {
+        let services = self.services.objects.iter();
+        let mut networks = services.flat_map(|service| service.networks.keys());
+        networks.any(|id| !self.networks.contains_key(id))
+    }
+
+    /// Whether a service is, or may be, on a network of this driver.
+    pub(super) fn is_ours(&self, service: &EngineService) -> bool {
+        let mut networks = service.networks.keys();
+        networks.any(|id| self.networks.get(id) != Some(&Counterpart::Foreign))
+    }
+
+    /// The services that have a network in the cluster that Docker no longer wants them on.
+    pub(super) fn leaving(&self, view: &ClusterView) -> Vec<String> {
+        let is_leaving = |service: &&EngineService| {
+            let wanted = self.resolve(service.networks.keys(), view);
+            let known = view.services.get(&service_id(&service.id));
+            let mut present = known.into_iter().flat_map(|known| known.networks.keys());
+            present.any(|vni| !wanted.values().any(|it| it.network.vni == *vni))
+        };
+        let services = self.services.objects.iter().filter(is_leaving);
+        services.map(|service| service.id.clone()).collect()
+    }
+
+    /// `view` must be older than the survey. Otherwise a service that another manager has just created would be removed.
+    pub(super) fn plan(&self, view: &ClusterView) -> Plan {
+        let mut plan = Plan::default();
+        let mut kept: BTreeSet<ServiceId> = BTreeSet::new();
+        let mut changes = Vec::new();
+        let fixed = fixed_vips(view);
+        for service in &self.services.objects {
+            let wanted = self.wanted(service, view, &fixed, &mut plan.problems);
+            if wanted.is_some() || self.is_ours(service) {
+                kept.insert(service_id(&service.id));
+            }
+            changes.extend(wanted.into_iter().flat_map(|wanted| wanted.steps(view)));
+        }
+        let is_gone = |known: &ClusterService| {
+            let origin = known.labels.get(ORIGIN);
+            !kept.contains(&known.id) && origin.is_some_and(|id| !self.services.may_hide(id))
+        };
+        let gone = view.services.values().filter(|known| is_gone(known));
+        plan.steps.extend(gone.map(|known| Step {
+            service: known.name.clone(),
+            action: "remove it from the cluster".to_owned(),
+            change: Change::RemoveService { service: known.id },
+        }));
+        plan.steps.extend(changes);
+        plan
+    }
+
+    /// The networks of the cluster among these of Docker, by Docker's identifiers.
+    fn resolve<'a>(
+        &self,
+        ids: impl Iterator<Item = &'a String>,
+        view: &'a ClusterView,
+    ) -> BTreeMap<&'a String, &'a ClusterNetwork> {
+        let network = |id: &'a String| match self.networks.get(id)? {
+            Counterpart::Named(name) => Some((id, view.network(name)?)),
+            Counterpart::Missing | Counterpart::Foreign => None,
+        };
+        ids.filter_map(network).collect()
+    }
+
+    /// `None` if it is on no network of the cluster, or Docker has not said enough yet.
+    fn wanted(
+        &self,
+        service: &EngineService,
+        view: &ClusterView,
+        fixed: &FixedVips<'_>,
+        problems: &mut Vec<Problem>,
+    ) -> Option<Wanted> {
+        let id = service_id(&service.id);
+        let known = view.services.get(&id).map(|known| &**known);
+        // It stays on a network until its last task there has ended.
+        let tasks = self.running.iter().filter(|it| it.service == service.id);
+        let ids = service.networks.keys();
+        let networks = self.resolve(ids.chain(tasks.flat_map(|it| &it.networks)), view);
+        let is_allocated = |id: &String| {
+            let needs_address = service.is_virtual && networks.contains_key(id);
+            self.networks.contains_key(id) && (!needs_address || service.addresses.contains_key(id))
+        };
+        if networks.is_empty() || !service.networks.keys().all(is_allocated) {
+            return None;
+        }
+        let mut asked = Labels::read(&service.labels, PublishMode::Ingress);
+        let ports = ports(service, &mut asked);
+        let own = unclaimed_addresses(service, fixed, &mut asked.problems);
+        let named = asked.problems.iter().cloned();
+        problems.extend(named.map(|problem| problem.of_service(&service.name)));
+        let mut labels = self.names(service, own, &networks, known);
+        labels.extend(self.ending(service, known));
+        // Also if they cannot be read: nodes close then.
+        let rules = Rules::of_labels(&service.labels);
+        labels.extend(rules.labels());
+        labels.extend(
+            service
+                .labels
+                .get(STACK)
+                .map(|stack| (STACK.to_owned(), stack.clone())),
+        );
+        let with_rules = Direction::BOTH
+            .into_iter()
+            .filter(|it| rules.get(*it).is_some());
+        let labelled = service.labels.keys().filter_map(|it| option_of(it));
+        let labelled: Vec<&str> = labelled
+            .chain(with_rules.map(|it| -> &str { it.key() }))
+            .collect();
+        let mut removed_labels = BTreeSet::new();
+        for option in known.into_iter().flat_map(|known| listed(known, LABELLED)) {
+            match option {
+                _ if labelled.contains(&option) => {}
+                "drain" => asked.drain_s = Some(DRAIN_S),
+                ClusterService::DSR => {
+                    drop(asked.options.insert(option.to_owned(), "false".to_owned()));
+                }
+                "vip" | "balance" => drop(asked.options.insert(option.to_owned(), String::new())),
+                _ => {
+                    let rules = Direction::BOTH.into_iter().filter(|it| it.key() == option);
+                    removed_labels.extend(rules.map(|it| it.label().to_owned()));
+                }
+            }
+        }
+        labels.insert(LABELLED.to_owned(), labelled.join(","));
+        Some(Wanted {
+            id,
+            name: service.name.clone(),
+            networks: networks.values().map(|network| network.id).collect(),
+            mode: if service.is_virtual {
+                EndpointMode::Vip
+            } else {
+                EndpointMode::Dnsrr
+            },
+            ports: Some(ports),
+            drain_s: asked.drain_s,
+            labels,
+            removed_labels,
+            options: asked.options,
+        })
+    }
+
+    /// The labels with its names and their addresses. On a network that it is leaving, it keeps those that it had.
+    fn names(
+        &self,
+        service: &EngineService,
+        mut addresses: BTreeSet<IpAddr>,
+        networks: &BTreeMap<&String, &ClusterNetwork>,
+        known: Option<&ClusterService>,
+    ) -> BTreeMap<String, String> {
+        let mut aliases: BTreeMap<Vni, Vec<String>> = BTreeMap::new();
+        for (id, ClusterNetwork { network, .. }) in networks {
+            if let Some(wanted) = service.networks.get(*id) {
+                aliases.insert(network.vni, wanted.clone());
+            } else if let Some(known) = known {
+                let former = known.aliases(network.vni).map(str::to_owned);
+                aliases.insert(network.vni, former.collect());
+                // Docker gives the address away as soon as the service is told to leave.
+                let is_free = |address: &IpAddr| {
+                    let mut services = self.services.objects.iter();
+                    !services.any(|other| other.addresses.values().any(|it| it == address))
+                };
+                let former = ClusterService::chosen_addresses(&known.labels).into_iter();
+                let former = former
+                    .flatten()
+                    .filter(|it| network.subnet_of(*it).is_some());
+                addresses.extend(former.filter(is_free));
+            }
+        }
+        let addresses: Vec<String> = addresses.iter().map(IpAddr::to_string).collect();
+        let labels = [
+            (ORIGIN, service.id.clone()),
+            (ClusterService::ADDRESSES, addresses.join(",")),
+            (
+                ClusterService::ALIASES,
+                ClusterService::aliases_label(&aliases),
+            ),
+            (ClusterService::IDLE, service.is_idle.to_string()),
+        ];
+        labels.map(|(name, value)| (name.to_owned(), value)).into()
+    }
+
+    /// The label with its ending tasks, if the cluster has not heard of one.
+    fn ending(
+        &self,
+        service: &EngineService,
+        known: Option<&ClusterService>,
+    ) -> Option<(String, String)> {
+        let tasks = self.ending.iter().filter(|task| task.service == service.id);
+        let tasks: Vec<&str> = tasks.map(|task| task.id.as_str()).collect();
+        let is_new = |task: &&str| !known.is_some_and(|known| is_ending(known, task));
+        let has_new = tasks.iter().any(is_new);
+        has_new.then(|| (ClusterService::ENDING.to_owned(), tasks.join(",")))
+    }
+}
+
+/// The services by their fixed virtual IPs.
+type FixedVips<'a> = BTreeMap<IpAddr, &'a ClusterService>;
+
+fn fixed_vips(view: &ClusterView) -> FixedVips<'_> {
+    let mut fixed = FixedVips::new();
+    for service in view.services.values() {
+        fixed.extend(
+            service
+                .fixed_vips()
+                .into_iter()
+                .map(|vip| (vip, &**service)),
+        );
+    }
+    fixed
+}
+
+/// The virtual IPs that Docker has given to a service. It does not know fixed ones, whose clients must not reach another
+/// service.
+fn unclaimed_addresses(
+    service: &EngineService,
+    fixed: &FixedVips<'_>,
+    problems: &mut Vec<Problem>,
+) -> BTreeSet<IpAddr> {
+    let mut addresses = BTreeSet::new();
+    for address in service.addresses.values() {
+        match fixed.get(address) {
+            Some(other) if other.id != service_id(&service.id) => problems.push(Problem::new(
+                format!(
+                    "its virtual IP {address} is the fixed one of service {}",
+                    other.name
+                ),
+                "remove the service and deploy it again, so that Docker assigns another address",
+            )),
+            Some(_) | None => addresses.extend([*address]),
+        }
+    }
+    addresses
+}
+
+/// The ports of the label, and those of Docker that the label does not speak of.
+fn ports(service: &EngineService, asked: &mut Labels) -> Vec<PortSpec> {
+    let labelled = asked.ports.clone().unwrap_or_default();
+    // The label may have been meant to restrict them.
+    let unreadable = service
+        .labels
+        .get(PUBLISH)
+        .filter(|_| asked.ports.is_none());
+    let numbers = unreadable
+        .into_iter()
+        .flat_map(|text| text.split(|c: char| !c.is_ascii_digit()));
+    let numbers: BTreeSet<u16> = numbers.filter_map(|word| word.parse().ok()).collect();
+    let mut ports = Vec::new();
+    for spec in &service.ports {
+        let port = spec.at(0);
+        let is_replaced = labelled.iter().any(|other| other.at(0).meets(&port));
+        if is_replaced || numbers.range(port.ports()).next().is_some() {
+            let (number, protocol) = (port.published, port.protocol);
+            asked.problems.push(Problem::new(
+                format!("port {number}/{protocol} is published both by Docker and by the label {PUBLISH}"),
+                "remove it from Docker's ports: Docker's own routing mesh may open it to everybody",
+            ));
+        } else {
+            ports.push(spec.clone());
+        }
+    }
+    ports.extend(labelled);
+    ports
+}

@@ -1,0 +1,295 @@
+//! Plans for Docker's services, applied to the managers' view.
+
+use std::collections::BTreeMap;
+
+use overlay_cluster::state::Change;
+use overlay_datapath::control::planner::testing::network;
+use overlay_docker::engine::{EngineService, EngineTask, Listing, Unreadable};
+use overlay_model::{ClusterService, PublishMode, Vni, publish};
+
+use super::*;
+use crate::docker::swarm::networks::Counterpart;
+
+fn vni(number: u8) -> Vni {
+    Vni::try_from(4096 + u32::from(number)).unwrap()
+}
+
+/// The networks `net1` and `net2`, which Docker calls `n1` and `n2`.
+fn empty() -> ClusterView {
+    let network = |number: u8| {
+        let subnet = format!("10.0.{number}.0/24");
+        (
+            vni(number),
+            network(&format!("net{number}"), vni(number), &subnet),
+        )
+    };
+    ClusterView {
+        networks: [1, 2].map(network).into(),
+        ..ClusterView::default()
+    }
+}
+
+fn web(network: u8, ports: &str, labels: &[(&str, &str)]) -> EngineService {
+    let ports: Vec<String> = ports.split_whitespace().map(str::to_owned).collect();
+    let labels = labels.iter();
+    let labels = labels.map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
+    EngineService {
+        id: "jazkdyiuet39ewzas9k94au7c".to_owned(),
+        name: "stack_web".to_owned(),
+        labels: labels.collect(),
+        networks: [(format!("n{network}"), vec!["web".to_owned()])].into(),
+        addresses: [(format!("n{network}"), [10, 0, network, 2].into())].into(),
+        is_virtual: true,
+        ports: publish::several(&ports, PublishMode::Ingress).unwrap(),
+        ..EngineService::default()
+    }
+}
+
+fn survey(services: &[EngineService]) -> Survey {
+    let named = |number| {
+        (
+            format!("n{number}"),
+            Counterpart::Named(format!("net{number}")),
+        )
+    };
+    Survey {
+        services: Listing {
+            objects: services.to_vec(),
+            unreadable: Vec::new(),
+        },
+        networks: [named(1), named(2), ("n3".to_owned(), Counterpart::Foreign)].into(),
+        ending: Vec::new(),
+        running: Vec::new(),
+    }
+}
+
+/// Does what the managers would, until nothing is left to do. Returns the service, if there is one.
+fn settle(survey: &Survey, view: &mut ClusterView) -> Option<ClusterService> {
+    for _ in 0..2 {
+        for step in survey.plan(view).steps {
+            apply(step.change, view);
+        }
+    }
+    assert_eq!(survey.plan(view).steps, []);
+    view.services.values().next().map(|it| (**it).clone())
+}
+
+fn apply(change: Change, view: &mut ClusterView) {
+    let vnis: BTreeMap<_, _> = view
+        .networks
+        .iter()
+        .map(|(vni, it)| (it.id, *vni))
+        .collect();
+    if let Change::CreateService(spec) = change {
+        let service = ClusterService {
+            id: spec.id,
+            name: spec.name,
+            networks: spec
+                .networks
+                .iter()
+                .map(|id| (vnis[id], Vec::new()))
+                .collect(),
+            mode: spec.mode,
+            ports: [].into(),
+            direct_return: false,
+            drain_s: spec.drain_s,
+            health: None,
+            labels: spec.labels,
+            options: spec.options,
+            created: 0,
+            updated: 0,
+            version: 1,
+        };
+        view.services.insert(spec.id, service.into());
+    } else if let Change::UpdateService { service, edit } = change {
+        let known = Arc::make_mut(view.services.get_mut(&service).unwrap());
+        known
+            .networks
+            .extend(edit.add_networks.iter().map(|id| (vnis[id], Vec::new())));
+        known
+            .networks
+            .retain(|vni, _| !edit.remove_networks.iter().any(|id| vnis[id] == *vni));
+        for pattern in &edit.remove_ports {
+            known
+                .ports
+                .retain(|port| Some(port.published) != pattern.published);
+        }
+        for port in edit.add_ports.iter().map(|port| port.at(0)) {
+            known.ports.retain(|other| !other.is_alike(&port));
+            known.ports.insert(port);
+        }
+        known.labels.extend(edit.add_labels);
+        known.options.extend(edit.options);
+        known.direct_return = known.options.get("dsr").is_some_and(|it| it == "true");
+        known.drain_s = edit.drain_s.unwrap_or(known.drain_s);
+    } else if let Change::RemoveService { service } = change {
+        view.services.remove(&service);
+    }
+}
+
+fn published(service: &ClusterService) -> Vec<u16> {
+    service.ports.iter().map(|port| port.published).collect()
+}
+
+#[test]
+fn a_service_comes_changes_and_goes_with_dockers() {
+    let mut view = empty();
+
+    let known = settle(&survey(&[web(1, "8080:80", &[])]), &mut view).unwrap();
+    assert_eq!(known.labels[ClusterService::ADDRESSES], "10.0.1.2");
+    assert_eq!(known.aliases(vni(1)).collect::<Vec<_>>(), ["web"]);
+    assert_eq!(published(&known), [8080]);
+
+    let known = settle(&survey(&[web(1, "8081:80", &[])]), &mut view).unwrap();
+    assert_eq!(published(&known), [8081]);
+
+    assert_eq!(settle(&survey(&[web(3, "", &[])]), &mut view), None);
+}
+
+#[test]
+fn a_fixed_virtual_ip_stays_with_its_service_when_docker_assigns_it() {
+    let mut view = empty();
+    let fixed = web(1, "", &[("overlay.vip", "10.0.1.9")]);
+    settle(&survey(std::slice::from_ref(&fixed)), &mut view);
+    let later = EngineService {
+        id: "kazkdyiuet39ewzas9k94au7c".to_owned(),
+        name: "stack_db".to_owned(),
+        addresses: [("n1".to_owned(), [10, 0, 1, 9].into())].into(),
+        ..web(1, "8080:80", &[])
+    };
+    let survey = survey(&[fixed, later]);
+
+    settle(&survey, &mut view);
+
+    let later = view.service("stack_db").unwrap();
+    assert_eq!(later.labels[ClusterService::ADDRESSES], "");
+    assert_eq!(published(later), [8080]);
+    let problems = survey.plan(&view).problems;
+    assert!(
+        problems[0]
+            .detail
+            .contains("fixed one of service stack_web")
+    );
+}
+
+#[test]
+fn each_port_and_option_is_a_change_of_its_own() {
+    let mut view = empty();
+    settle(&survey(&[web(1, "", &[])]), &mut view);
+
+    let wanted = web(1, "8080:80 61616:61616", &[("overlay.dsr", "true")]);
+    let steps = survey(&[wanted]).plan(&view).steps.into_iter();
+
+    assert_eq!(
+        steps.map(|step| step.action).collect::<Vec<_>>(),
+        [
+            "update it",
+            "apply the label overlay.dsr",
+            "publish *:8080->80/tcp",
+            "publish *:61616->61616/tcp"
+        ]
+    );
+}
+
+#[test]
+fn nothing_is_removed_or_changed_on_partial_knowledge() {
+    let mut view = empty();
+    settle(&survey(&[web(1, "8080:80", &[])]), &mut view);
+    let mut no_networks = survey(&[web(1, "", &[])]);
+    no_networks.networks.clear();
+    let unallocated = survey(&[EngineService {
+        addresses: BTreeMap::new(),
+        ..web(2, "", &[])
+    }]);
+    let unreadable = |id| {
+        let mut survey = survey(&[]);
+        let reason = String::new();
+        survey.services.unreadable.push(Unreadable { id, reason });
+        survey
+    };
+
+    assert!(no_networks.lacks_networks());
+    let id = web(1, "", &[]).id;
+    for survey in [
+        no_networks,
+        unallocated,
+        unreadable(None),
+        unreadable(Some(id)),
+    ] {
+        assert_eq!(survey.plan(&view).steps, []);
+    }
+    assert_eq!(
+        settle(&unreadable(Some("other".to_owned())), &mut view),
+        None
+    );
+}
+
+#[test]
+fn a_service_keeps_a_network_with_its_names_until_its_last_task_there_has_ended() {
+    let mut view = empty();
+    settle(&survey(&[web(1, "", &[])]), &mut view);
+    let mut moved = survey(&[web(2, "", &[])]);
+    let id = moved.services.objects[0].id.clone();
+    assert_eq!(moved.leaving(&view), std::slice::from_ref(&id));
+    moved.running.push(EngineTask {
+        id: "t1".to_owned(),
+        service: id,
+        networks: vec!["n1".to_owned()],
+        ..EngineTask::default()
+    });
+    moved.ending.clone_from(&moved.running);
+
+    let known = settle(&moved, &mut view).unwrap();
+    assert_eq!(known.labels[ClusterService::ADDRESSES], "10.0.1.2,10.0.2.2");
+    assert_eq!(known.labels[ClusterService::ALIASES], "4097=web;4098=web");
+    assert!(is_ending(&known, "t1") && !is_ending(&known, "t2"));
+
+    moved.running.clear();
+    let known = settle(&moved, &mut view).unwrap();
+    assert_eq!(known.networks.into_keys().collect::<Vec<_>>(), [vni(2)]);
+}
+
+#[test]
+fn options_return_to_their_defaults_when_their_labels_go() {
+    let mut view = empty();
+    let labels = [
+        ("overlay.dsr", "true"),
+        ("overlay.drain", "1m"),
+        ("overlay.balance", "local"),
+    ];
+    let state = |known: ClusterService| {
+        (
+            known.direct_return,
+            known.drain_s,
+            known.options["balance"].clone(),
+        )
+    };
+
+    let known = settle(&survey(&[web(1, "", &labels)]), &mut view).unwrap();
+    assert_eq!(state(known), (true, 60, "local".to_owned()));
+
+    let known = settle(&survey(&[web(1, "", &[])]), &mut view).unwrap();
+    assert_eq!(state(known), (false, 10, String::new()));
+}
+
+#[test]
+fn a_label_never_leaves_a_port_more_open_than_it_asks() {
+    let mut view = empty();
+    let mut after = |label| {
+        let survey = survey(&[web(1, "8080:80 9090:90", &[("overlay.publish", label)])]);
+        let known = settle(&survey, &mut view).unwrap();
+        let open = known.ports.iter().filter(|port| port.from.is_empty());
+        let open: Vec<u16> = open.map(|port| port.published).collect();
+        (published(&known), open, survey.plan(&view).problems.len())
+    };
+
+    assert_eq!(
+        after("7070:70,from=10.0.0.0/8"),
+        (vec![7070, 8080, 9090], vec![8080, 9090], 0)
+    );
+    assert_eq!(
+        after("8080:80,from=10.0.0.0/8"),
+        (vec![8080, 9090], vec![9090], 1)
+    );
+    assert_eq!(after("8080:80,from=10.0.0/8"), (vec![9090], vec![9090], 2));
+}
