@@ -81,3 +81,35 @@ pub(crate) fn a_label_turns_the_source_check_off(scene: &Scene) {
     );
     scene.refusal(B, &is_off("odd"));
 }
+
+pub(crate) fn labels_mean_the_same_when_the_image_is_gone(scene: &Scene) {
+    scene.network("blue", "");
+    scene.sh(
+        B,
+        "docker create --name base box:1; docker commit --change 'LABEL overlay.source-check=off' base built
+        docker run --detach --name web --network blue --label overlay.publish=8081:80 built",
+    );
+    scene.await_success(A, &request(scene, B, 8081));
+
+    // Docker's own image store refuses to remove the image of a container that runs.
+    scene.sh(B, "docker stop web; docker image rm --force built; systemctl restart overlay-agent; docker start web");
+
+    scene.await_success(A, &request(scene, B, 8081));
+    scene.refusal(
+        B,
+        "overlay endpoint inspect web | grep '\"source_check\": \"off\"'",
+    );
+}
+
+pub(crate) fn a_task_that_outlives_its_stop_signal_gets_connections_again(scene: &Scene) {
+    scene.network("blue", "");
+    let options = "--network blue --label overlay.service=web --label overlay.publish=8080:80 --stop-signal QUIT --stop-timeout 1";
+    scene.run(A, "web", options);
+    scene.await_success(B, &request(scene, B, 8080));
+
+    scene.sh(A, "docker kill --signal QUIT web");
+
+    scene.await_success(A, "overlay service ps web | grep Draining");
+    scene.await_success(B, &request(scene, B, 8080));
+    scene.sh(A, "overlay service rm web");
+}

@@ -1,5 +1,7 @@
 //! Published ports.
 
+use std::thread;
+
 use crate::scene::{A, B, Container, Scene};
 
 /// Waits until a container answers a host at port 8080 of this address, by TCP or by UDP.
@@ -139,4 +141,48 @@ pub(crate) fn a_failed_route_for_replies_is_reported_and_retried(scene: &Scene) 
         "ip route get 198.51.100.7 from {source} | grep eth0"
     ));
     assert!(!scene.doctor(A).contains("reply routes"));
+}
+
+pub(crate) fn ports_and_their_connections_outlast_changes_of_networks(scene: &Scene) {
+    scene.network("blue", "");
+    scene.network("red", "");
+    let plain = scene.run(
+        A,
+        "plain",
+        "--network red --publish 8080:80 --publish 8080:80/udp",
+    );
+    let labelled = scene.run(
+        A,
+        "labelled",
+        "--network red --label overlay.publish=8081:80",
+    );
+    await_answer(scene, B, &plain, scene.address(A), "tcp");
+    await_page(scene, &labelled, "127.0.0.1:8081");
+    let address = scene.address(A);
+
+    // Docker prefers the first name, and so moves the default route.
+    for change in ["connect", "disconnect"] {
+        let client = format!(
+            "exec 3<>/dev/tcp/{address}/8080 4<>/dev/tcp/{address}/8081; touch /share/open
+            until rm /share/changed 2>/dev/null; do sleep 0.1; done; echo >&3; echo >&4; timeout 5 cat <&3; timeout 5 cat <&4"
+        );
+        let answers = thread::scope(|scope| {
+            let client = scope.spawn(|| scene.sh(B, &client));
+            scene.await_success(A, "rm /share/open");
+            scene.sh(
+                A,
+                &format!("for name in plain labelled; do docker network {change} blue $name; done; sleep 1; touch /share/changed"),
+            );
+            client.join().expect("answers")
+        });
+
+        assert!(
+            answers.contains(&plain.id) && answers.contains(&labelled.id),
+            "after {change}: {answers}"
+        );
+        for protocol in ["tcp", "udp"] {
+            await_answer(scene, B, &plain, address, protocol);
+        }
+        await_page(scene, &labelled, "127.0.0.1:8081");
+    }
 }

@@ -2,8 +2,12 @@
 //! engines` makes the package and the hosts' files, and runs this.
 
 #![forbid(unsafe_code)]
+#![expect(clippy::print_stdout, reason = "progress is for a terminal")]
 
+mod administrator;
 mod documents;
+mod release;
+mod settings;
 
 use std::{
     env,
@@ -28,7 +32,7 @@ const C: usize = 2;
 const D: usize = 3;
 
 /// The program of every container.
-const ANSWER: &str = include_str!("../engines/answer.py");
+const PROGRAM: &[&str] = &["python3", "-S", "-c", include_str!("../engines/answer.py")];
 
 /// A client on the switch between the hosts.
 const CLIENT: &str = "192.0.2.200";
@@ -73,11 +77,19 @@ impl Scene {
         let mut files = docker::files(named("OVERLAY_IMAGE"), None);
         files.push((named("OVERLAY_PACKAGE"), "overlay.deb"));
         let hosts = Booted::for_test(DOCKER_TREE, names, &files).expect("hosts");
-        let engines = hosts.start_docker(ImageStore::Classic, &["python3", "-S", "-c", ANSWER]);
+        let engines = hosts.start_docker(ImageStore::Classic, PROGRAM);
         engines.expect("engines");
         let scene = Self(hosts);
         let address = format!("address add {CLIENT}/24 dev switch");
         scene.client().ip(&[address]).expect("an address");
+        scene
+    }
+
+    /// Such hosts, set up as the README says.
+    fn installed(names: &[&str]) -> Self {
+        let scene = Self::boot(names);
+        let install = |place| scene.0.sh(place, docker::INSTALL_PACKAGE).map(drop);
+        scene.0.on_each(install).expect("the package");
         scene
     }
 
@@ -107,7 +119,11 @@ impl Scene {
     }
 
     fn join_docker(&self, place: usize, manager: usize) {
-        let token = self.sh(manager, "docker swarm join-token --quiet worker");
+        self.join_docker_as("worker", place, manager);
+    }
+
+    fn join_docker_as(&self, role: &str, place: usize, manager: usize) {
+        let token = self.sh(manager, &format!("docker swarm join-token --quiet {role}"));
         let (own, manager) = (self.0.address(place), self.0.address(manager));
         let join = format!("docker swarm join --advertise-addr {own} --token {token} {manager}");
         self.sh(place, &join);
@@ -129,9 +145,7 @@ impl Scene {
 #[test]
 #[ignore = "`cargo xtask test engines` makes the package"]
 fn dockers_and_apts_commands_are_enough_and_no_request_fails() {
-    let scene = Scene::boot(&NAMES);
-    let install = |place| scene.0.sh(place, docker::INSTALL_PACKAGE).map(drop);
-    scene.0.on_each(install).expect("the package");
+    let scene = Scene::installed(&NAMES);
     let address = scene.0.address(A);
     scene.sh(A, &format!("docker swarm init --advertise-addr {address}"));
     scene.join_docker(B, A);

@@ -109,6 +109,7 @@ impl Machine {
 pub struct Underlay {
     machines: Vec<Machine>,
     switch: Option<Namespace>,
+    wiring: Wiring,
 }
 
 impl Underlay {
@@ -122,8 +123,7 @@ impl Underlay {
         let mut machines = Vec::new();
         for (place, name) in (1..=u8::MAX).zip(names) {
             let (v4, v6) = addresses(wiring.families, place);
-            let namespace = session.namespace(&format!("{label}-{name}"))?;
-            namespace.sysctl("net.ipv6.conf.default.accept_dad", "0")?;
+            let namespace = host_namespace(session, &format!("{label}-{name}"))?;
             machines.push(Machine {
                 name: (*name).to_owned(),
                 namespace,
@@ -142,7 +142,25 @@ impl Underlay {
             address(machine, wiring)?;
         }
         await_replies(&machines)?;
-        Ok(Self { machines, switch })
+        Ok(Self {
+            machines,
+            switch,
+            wiring,
+        })
+    }
+
+    /// Takes a host off the network, as a power cut does: its interface moves to a new namespace, and is down.
+    pub fn unplug(&mut self, session: &Session, place: usize, label: &str) -> Result<()> {
+        let (machine, fresh) = (&mut self.machines[place], host_namespace(session, label)?);
+        let command = format!("link set {DEVICE} netns {}", fresh.name());
+        machine.namespace.ip(&[command])?;
+        machine.namespace = fresh;
+        Ok(())
+    }
+
+    /// Gives such a host its addresses back.
+    pub fn plug(&self, place: usize) -> Result<()> {
+        address(&self.machines[place], self.wiring)
     }
 
     /// The hosts, in the order of their names given to [`Underlay::build`].
@@ -167,6 +185,12 @@ impl Underlay {
         switch.exec("unshare", &["--mount", "sh", "-c", script])?;
         Ok(())
     }
+}
+
+fn host_namespace(session: &Session, label: &str) -> Result<Namespace> {
+    let namespace = session.namespace(label)?;
+    namespace.sysctl("net.ipv6.conf.default.accept_dad", "0")?;
+    Ok(namespace)
 }
 
 fn addresses(families: Families, place: u8) -> (Option<Ipv4Addr>, Option<Ipv6Addr>) {

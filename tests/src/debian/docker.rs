@@ -69,22 +69,24 @@ impl Hosts {
 
     /// Starts Docker on every host, with an image whose containers run `program`.
     pub fn start_docker(&self, store: ImageStore, program: &[&str]) -> Result<()> {
+        self.on_each(|place| self.start_docker_on(place, store, program))
+    }
+
+    /// The same on one host.
+    pub fn start_docker_on(&self, place: usize, store: ImageStore, program: &[&str]) -> Result<()> {
+        // Docker and containerd keep images outside the host's own file system, since that is an overlay itself.
+        let move_containerd = format!(
+            "systemctl stop containerd; mkdir -p /share/containerd-{place} /var/lib/containerd
+            mount --bind /share/containerd-{place} /var/lib/containerd; systemctl start containerd"
+        );
+        if store == ImageStore::Containerd {
+            self.sh(place, &move_containerd)?;
+        }
+        self.configure_docker(place, store, false)?;
+        self.sh(place, SET_UP_DOCKER)?;
         let program = format!("CMD {}", serde_json::json!(program));
-        self.on_each(|place| {
-            // Docker and containerd keep images outside the host's own file system, since that is an overlay itself.
-            let move_containerd = format!(
-                "systemctl stop containerd; mkdir -p /share/containerd-{place} /var/lib/containerd
-                mount --bind /share/containerd-{place} /var/lib/containerd; systemctl start containerd"
-            );
-            if store == ImageStore::Containerd {
-                self.sh(place, &move_containerd)?;
-            }
-            self.configure_docker(place, store, false)?;
-            self.sh(place, SET_UP_DOCKER)?;
-            let import = ["docker", "import", "--change", &program];
-            let mut import = self[place].command(&import);
-            process::run(import.args(["/share/box.tar", IMAGE])).map(drop)
-        })
+        let mut import = self[place].command(&["docker", "import", "--change", &program]);
+        process::run(import.args(["/share/box.tar", IMAGE])).map(drop)
     }
 
     /// The version of the first host's Docker and its storage driver, as Docker reports them.
@@ -118,6 +120,11 @@ impl Hosts {
         let mut places = 0..self.count();
         let is_there = format!("docker network inspect {name}");
         places.try_for_each(|place| self.await_success(place, &is_there))
+    }
+
+    /// The directories with the files of a host, and with those of its Docker.
+    pub fn disks(&self, place: usize) -> [PathBuf; 2] {
+        [self[place].disk(), self.shared(&format!("docker-{place}"))]
     }
 
     /// Writes Docker's configuration, which it reads when it starts.

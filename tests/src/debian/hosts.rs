@@ -40,10 +40,13 @@ pub struct Hosts {
 #[derive(Debug)]
 pub struct Booted {
     hosts: Hosts,
-    _processes: Vec<Processes>,
+    /// `None` for a host that is off.
+    processes: Vec<Option<Processes>>,
     // After the processes that run in it.
-    _underlay: Underlay,
+    underlay: Underlay,
     session: Session,
+    tree: PathBuf,
+    power_cuts: u32,
 }
 
 impl Deref for Booted {
@@ -87,7 +90,7 @@ impl Booted {
         let underlay = Underlay::build(&session, "host", names, wiring)?;
         let machines = underlay.machines();
         let boot = |place: usize| Debian::boot(&session, &machines[place], tree);
-        let (debians, processes) = in_parallel(names.len(), boot)?.into_iter().unzip();
+        let (debians, processes): (_, Vec<_>) = in_parallel(names.len(), boot)?.into_iter().unzip();
         let addresses = machines.iter().map(|machine| machine.address().to_string());
         let hosts = Hosts {
             debians,
@@ -97,10 +100,35 @@ impl Booted {
         };
         Ok(Self {
             hosts,
-            _processes: processes,
-            _underlay: underlay,
+            processes: processes.into_iter().map(Some).collect(),
+            underlay,
             session,
+            tree: tree.to_owned(),
+            power_cuts: 0,
         })
+    }
+
+    /// Ends a host without a last packet. Its files stay.
+    pub fn power_off(&mut self, place: usize) -> Result<()> {
+        self.power_cuts += 1;
+        let label = format!("host-{}-{}", self[place].name, self.power_cuts);
+        self.underlay.unplug(&self.session, place, &label)?;
+        self.processes[place] = None;
+        Ok(())
+    }
+
+    /// Boots hosts that are off, all at the same time.
+    pub fn power_on(&mut self, places: &[usize]) -> Result<()> {
+        let (underlay, session, tree) = (&self.underlay, &self.session, &self.tree);
+        let booted = in_parallel(places.len(), |index| {
+            underlay.plug(places[index])?;
+            Debian::boot(session, &underlay.machines()[places[index]], tree)
+        })?;
+        for (&place, (debian, processes)) in places.iter().zip(booted) {
+            self.hosts.debians[place] = debian;
+            self.processes[place] = Some(processes);
+        }
+        Ok(())
     }
 
     pub fn session(&self) -> &Session {

@@ -58,7 +58,7 @@ impl Debian {
     fn boot(session: &Session, machine: &Machine, tree: &Path) -> Result<(Self, Processes)> {
         let name = machine.name.clone();
         let directory = session.directory().join(&name);
-        fs::create_dir(&directory).with_context(|| format!("make {}", directory.display()))?;
+        fs::create_dir_all(&directory).with_context(|| format!("make {}", directory.display()))?;
         let group = machine.namespace.name().to_owned();
         let mut command = machine.namespace.command("unshare");
         command.args(["--mount", "bash", "-c", ENTER, &group, START, "start"]);
@@ -116,11 +116,15 @@ impl Debian {
         format!("/proc/{}/root/run/{file}", self.init).into()
     }
 
+    /// The directory with the files that differ from the tree.
+    pub fn disk(&self) -> PathBuf {
+        self.directory.join("upper")
+    }
+
     /// Every file that differs from the tree, without logs, caches and what dpkg writes for itself.
     pub fn changed_files(&self) -> Result<Vec<String>> {
-        let upper = self.directory.join("upper");
         let mut find = Command::new("find");
-        find.current_dir(&upper)
+        find.current_dir(self.disk())
             .args([".", "-not", "-type", "d", "-printf", "%P\\n"]);
         let found = process::run(&mut find)?;
         let passing = [

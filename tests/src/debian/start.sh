@@ -4,7 +4,7 @@ set -eu
 tree=$1 directory=$2 name=$3
 
 mount --make-rprivate /
-mkdir "$directory/upper" "$directory/work" "$directory/root"
+mkdir -p "$directory/upper" "$directory/work" "$directory/root"
 mount -t overlay -o "lowerdir=$tree,upperdir=$directory/upper,workdir=$directory/work" overlay "$directory/root"
 cd "$directory/root"
 mount -t proc proc proc
@@ -20,7 +20,7 @@ ln -s pts/ptmx dev/ptmx
 ln -s /proc/self/fd dev/fd
 mount -t tmpfs -o mode=0755 tmpfs run
 mount -t tmpfs tmpfs tmp
-mkdir old share
+mkdir -p old share
 mount --bind "$directory/../share" share
 hostname "$name"
 echo "$name" >etc/hostname

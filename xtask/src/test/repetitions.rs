@@ -5,6 +5,8 @@
 pub(super) const REPETITIONS: &[&str] = &[
     // Each operation of Docker by itself.
     "random::nothing_lasts",
+    // A written day with the worst steps.
+    "administrator::generated_day",
     // Agents that are killed, and for pings also with another configuration.
     "no_ping_is_lost_when_agents_are_stopped_and_started",
     "a_stream_goes_on_when_agents_are_stopped_and_started",

@@ -130,12 +130,12 @@ impl Suite {
             Self::Netns => "binary(=testbed) + binary(=netns) + binary(=cluster)".to_owned(),
             Self::Services => "binary(=services)".to_owned(),
             Self::Upgrade => format!("binary(=upgrade) - test({ENCRYPTED})"),
-            // That one has no use for an earlier release.
+            // Those have no use for an earlier release.
             Self::Package => {
-                "binary(=package) + binary(=one_swarm) - test(dockers_and_apts_commands)".to_owned()
+                "binary(=package) + binary(=one_swarm) - test(dockers_and_apts_commands) - test(administrator::) - test(settings::)".to_owned()
             }
             Self::Engines(_) => "binary(=engines) + (binary(=docker_swarm) & test(usual::)) \
-                + (binary(=one_swarm) - test(documents::)) + (binary(=package) & test(contents::))"
+                + (binary(=one_swarm) - test(documents::) - test(release::)) + (binary(=package) & test(contents::))"
                 .to_owned(),
             Self::Stacks(_) => "binary(=docker_swarm) - test(usual::)".to_owned(),
             Self::Arm64(_) | Self::DockerSwarm(..) | Self::Vm(_) => "none()".to_owned(),

@@ -148,7 +148,11 @@ mod tests {
     use super::*;
 
     fn host(advertise: &str, listen: &str, data_path: &str) -> Host {
-        let settings = Settings::load(Some("/dev/null".as_ref()), PathBuf::new(), PathBuf::new());
+        let settings = Settings::load(
+            Some("/dev/null".as_ref()),
+            PathBuf::from("/data"),
+            PathBuf::from("/run"),
+        );
         let Cluster::Swarm(configured) = settings.unwrap().cluster else {
             panic!("no swarm");
         };

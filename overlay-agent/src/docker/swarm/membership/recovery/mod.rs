@@ -109,8 +109,12 @@ impl Recovery {
                 } else {
                     ELECTION_TIME
                 };
-                let is_due = alone >= limit && unchanged >= ELECTION_TIME;
-                return if is_due { Step::Doubt } else { Step::Follow };
+                if alone < limit || unchanged < ELECTION_TIME {
+                    return Step::Follow;
+                }
+                // The answer may come before this host reads the record again.
+                (self.doubted, self.alone_since) = (Some(record.generation), Some(now));
+                return Step::Doubt;
             }
             Phase::Doubted => {
                 if self.doubted != Some(record.generation) || alone >= DOUBT_AGAIN_TIME {

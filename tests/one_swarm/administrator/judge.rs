@@ -1,0 +1,159 @@
+//! The one rule: within a minute after a stack works on Docker's driver, it works on ours, with its policy in force.
+
+use std::time::{Duration, Instant};
+
+use anyhow::{Result, ensure};
+use overlay_tests::interrupt;
+
+use crate::Scene;
+
+const LIMIT: Duration = Duration::from_mins(1);
+
+/// After this time without Docker's driver, an administrator restarts Docker.
+const PATIENCE: Duration = Duration::from_secs(90);
+
+const PAUSE: Duration = Duration::from_millis(500);
+
+/// Lets in TCP, but not the UDP that tasks would answer, too.
+pub(super) const RULE: &str = "any:80";
+
+/// The command that deploys the same global service on each driver. Docker's virtual IPs need IPVS.
+pub(super) fn deploy(stack: &str, options: &str, ports: &str) -> String {
+    format!(
+        "docker stack deploy --detach --resolve-image never --compose-file - {stack} <<END
+services:
+  docker: {{image: 'box:1', networks: [docker], deploy: {{mode: global, endpoint_mode: dnsrr}}}}
+  ours: {{image: 'box:1', networks: [ours], deploy: {{mode: global}}, ports: [{ports}]}}
+networks:
+  docker: {{driver: overlay}}
+  ours: {{driver: 'overlay-ebpf:latest', driver_opts: {{{options}}}}}
+END"
+    )
+}
+
+/// A task, by its host.
+struct Task {
+    host: usize,
+    container: String,
+    address: String,
+}
+
+fn tasks(scene: &Scene, hosts: &[usize], service: &str) -> Result<Vec<Task>> {
+    let find = format!(
+        "id=$(docker ps --quiet --filter label=com.docker.swarm.service.name={service})
+        docker inspect --format '{{{{(index .NetworkSettings.Networks \"{service}\").IPAddress}}}}' $id; echo $id"
+    );
+    let task = |&host: &usize| {
+        let found = scene.0[host].sh(&find)?;
+        let found: Vec<&str> = found.split_whitespace().collect();
+        ensure!(found.len() == 2, "host {host} has these tasks: {found:?}");
+        let (address, container) = (found[0].to_owned(), found[1].to_owned());
+        Ok(Task {
+            host,
+            container,
+            address,
+        })
+    };
+    hosts.iter().map(task).collect()
+}
+
+/// Runs a script in each task, for each task's `$address` and `$name`. Returns what they print.
+fn each_pair(scene: &Scene, tasks: &[Task], script: &str) -> Result<String> {
+    let each = |to: &Task| format!("address={} name={}; {script}", to.address, to.container);
+    let script = tasks.iter().map(each).collect::<Vec<_>>().join("\n");
+    let run = |from: &Task| {
+        scene.0[from.host].sh(&format!(
+            "docker exec {} bash -ec '{script}'",
+            from.container
+        ))
+    };
+    tasks.iter().map(run).collect()
+}
+
+const REACHES: &str = "curl --silent --show-error --max-time 1 $address | grep -q $name";
+
+fn docker_works(scene: &Scene, hosts: &[usize], stack: &str) -> Result<()> {
+    each_pair(
+        scene,
+        &tasks(scene, hosts, &format!("{stack}_docker"))?,
+        REACHES,
+    )
+    .map(drop)
+}
+
+/// The tasks that answer what the rule forbids.
+pub(super) fn open_tasks(scene: &Scene, hosts: &[usize], stack: &str) -> Result<String> {
+    let ask = "[ $name = $HOSTNAME ] || (exec 3<>/dev/udp/$address/80; echo >&3; timeout 0.1 head -1 <&3) || true";
+    each_pair(scene, &tasks(scene, hosts, &format!("{stack}_ours"))?, ask)
+}
+
+/// Also asks for names, the virtual IP, and the published port of the stack `old`.
+fn ours_works(scene: &Scene, hosts: &[usize], stack: &str) -> Result<()> {
+    let tasks = tasks(scene, hosts, &format!("{stack}_ours"))?;
+    let reached = each_pair(scene, &tasks, REACHES);
+    let open = open_tasks(scene, hosts, stack)?;
+    assert_eq!(open, "", "the policy of stack {stack} is not in force");
+    reached?;
+    let count = tasks.len();
+    let names = format!(
+        "found=$(getent ahostsv4 tasks.ours | grep STREAM); echo \"tasks.ours: $found\" >&2
+        grep -qw $address <<<$found; test $(wc -l <<<$found) = {count}; curl --silent --show-error --max-time 1 ours"
+    );
+    each_pair(scene, &tasks, &names)?;
+    for &host in hosts.iter().filter(|_| stack == "old") {
+        let attempt = scene.port(host, 8080).request()?;
+        ensure!(
+            attempt.is_answered(),
+            "the port of host {host}: {attempt:?}"
+        );
+    }
+    Ok(())
+}
+
+/// Returns by how much our driver was later, at most.
+pub(super) fn judge(scene: &Scene, hosts: &[usize], stacks: &[String]) -> Duration {
+    let mut pending: Vec<(&str, Option<Instant>)> =
+        stacks.iter().map(|it| (it.as_str(), None)).collect();
+    let (mut began, mut has_restarted, mut delay) = (Instant::now(), false, Duration::ZERO);
+    while !pending.is_empty() {
+        pending.retain_mut(|(stack, since)| {
+            let docker = since.map_or_else(|| docker_works(scene, hosts, stack), |_| Ok(()));
+            let asked = Instant::now();
+            let ours = ours_works(scene, hosts, stack);
+            if let Err(error) = docker {
+                if began.elapsed() > PATIENCE {
+                    assert!(
+                        !has_restarted,
+                        "Docker's driver fails {stack}: {error:#}\n{}",
+                        state(scene, hosts)
+                    );
+                    println!("note: Docker needs a restart for its own driver: {error:#}");
+                    for &host in hosts {
+                        scene.sh(host, "systemctl restart docker");
+                    }
+                    (began, has_restarted) = (Instant::now(), true);
+                }
+                return true;
+            }
+            let late = asked.duration_since(*since.get_or_insert(asked));
+            delay = delay.max(late);
+            assert!(
+                late <= LIMIT,
+                "only Docker's driver carries {stack}: {ours:?}\n{}",
+                state(scene, hosts)
+            );
+            ours.is_err()
+        });
+        interrupt::pause(PAUSE).expect("no interruption");
+    }
+    delay
+}
+
+fn state(scene: &Scene, hosts: &[usize]) -> String {
+    let show = "exec 2>&1; set +e; hostname; docker node ls; docker service ps --no-trunc $(docker service ls --quiet)
+        overlay node ls; overlay doctor | grep -v ✓; journalctl --no-pager --lines=60 --unit=overlay-agent";
+    hosts
+        .iter()
+        .map(|&host| scene.sh(host, show) + "\n")
+        .collect()
+}

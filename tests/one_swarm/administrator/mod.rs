@@ -1,0 +1,288 @@
+//! An administrator has a bad day, and uses only Docker's and apt's commands.
+//!
+//! `OVERLAY_SEED` is the seed of the first generated history, `OVERLAY_STEPS` the length of each.
+
+mod history;
+mod judge;
+
+use std::{fs, process::Command, time::Instant};
+
+use overlay_tests::{
+    debian::docker::{INSTALL_PACKAGE, ImageStore},
+    interrupt, process,
+    setting::number,
+};
+
+use self::{
+    history::{HOSTS, Role, Roles, Step, generate},
+    judge::{RULE, deploy, judge, open_tasks},
+};
+use crate::{A, AGREED, B, C, NAMES, PROGRAM, Scene};
+
+const STOP_DOCKER: &str = "systemctl stop docker.socket docker";
+
+/// Docker's data directory, as `$root`.
+const ROOT: &str = "root=$(docker info --format {{.DockerRootDir}})";
+
+struct Administrator {
+    scene: Scene,
+    roles: Roles,
+    /// How many stacks were deployed after `old`. The last of them is kept for the next step.
+    stacks: usize,
+}
+
+impl Administrator {
+    fn begin() -> Self {
+        let scene = Scene::installed(&NAMES[..HOSTS]);
+        scene.0.form_docker_swarm().expect("Docker's swarm");
+        scene.sh(A, "docker node promote b");
+        scene.sh(A, &deploy("old", "", "'8080:80'"));
+        let roles = Roles::FIRST;
+        let is_open = || open_tasks(&scene, &roles.members(), "old").map(|it| !it.is_empty());
+        assert!(
+            interrupt::wait_until(AGREED, || is_open().unwrap_or(false)).expect("no interruption")
+        );
+        // Docker does not know this rule.
+        scene.sh(
+            A,
+            &format!("overlay network update --opt allow-from={RULE} old_ours"),
+        );
+        assert!(
+            interrupt::wait_until(AGREED, || is_open().is_ok_and(|it| !it))
+                .expect("no interruption")
+        );
+        Self {
+            scene,
+            roles,
+            stacks: 0,
+        }
+    }
+
+    fn play(mut self, history: &[Step]) {
+        for &step in history {
+            let began = Instant::now();
+            println!("{:?}: {step:?}", self.roles.0);
+            self.take(step);
+            self.roles = self.roles.after(step);
+            self.remove_former_nodes();
+            println!("  took {:.0?}", began.elapsed());
+            self.check(&self.roles.members());
+        }
+    }
+
+    /// Judges the old stack, the last one and a new one, on these hosts.
+    fn check(&mut self, hosts: &[usize]) {
+        let last = (self.stacks > 0).then(|| format!("new{}", self.stacks));
+        self.stacks += 1;
+        let new = format!("new{}", self.stacks);
+        let manager = self.manager(hosts);
+        self.scene
+            .await_success(manager, &deploy(&new, &format!("allow-from: '{RULE}'"), ""));
+        let stacks: Vec<String> = ["old".to_owned(), new]
+            .into_iter()
+            .chain(last.clone())
+            .collect();
+        let began = Instant::now();
+        let delay = judge(&self.scene, hosts, &stacks);
+        println!(
+            "  works after {:.0?}, up to {delay:.0?} after Docker's driver",
+            began.elapsed()
+        );
+        if let Some(last) = last {
+            self.scene
+                .await_success(manager, &format!("docker stack rm {last}"));
+        }
+    }
+
+    fn manager(&self, hosts: &[usize]) -> usize {
+        let mut managers = self.roles.with(&[Role::Manager]).into_iter();
+        managers.find(|it| hosts.contains(it)).expect("a manager")
+    }
+
+    fn node(&self, host: usize) -> String {
+        self.scene
+            .sh(host, "docker info --format {{.Swarm.NodeID}}")
+    }
+
+    fn on_manager(&self, command: &str) {
+        self.scene
+            .await_success(self.manager(&self.roles.members()), command);
+    }
+
+    fn remove_former_nodes(&self) {
+        let members = self.roles.members().into_iter();
+        let members: Vec<String> = members.map(|host| self.node(host)).collect();
+        self.on_manager(&format!(
+            "nodes=$(docker node ls --quiet)
+            for node in $(grep -vE '{}' <<<$nodes); do docker node demote $node; docker node rm --force $node; done",
+            members.join("|")
+        ));
+    }
+
+    fn take(&mut self, step: Step) {
+        match step {
+            Step::Join(host, role) => self.join(host, role),
+            Step::Leave(host) => drop(self.scene.sh(host, "docker swarm leave")),
+            Step::Remove(host) => {
+                self.on_manager(&format!("docker node rm --force {}", self.node(host)));
+                self.scene.sh(host, "docker swarm leave --force");
+            }
+            Step::Promote(host) => {
+                self.on_manager(&format!("docker node promote {}", self.node(host)));
+                self.scene.await_success(host, "docker node ls");
+            }
+            Step::Demote(host) => {
+                self.on_manager(&format!("docker node demote {}", self.node(host)));
+                self.scene
+                    .await_success(host, "docker info | grep 'Is Manager: false'");
+            }
+            Step::PowerCut(hit) => self.cut_power(hit),
+            Step::Force(host) => {
+                self.lose_managers_but(host);
+                self.force(host);
+            }
+            Step::Restore(host) => self.restore(host),
+            Step::Return(host) => {
+                self.power_on(&[host]);
+                self.scene.await_success(
+                    host,
+                    "docker swarm leave --force || docker info | grep 'Swarm: inactive'",
+                );
+            }
+            Step::Clone(from, to) => self.clone_disk(from, to),
+            Step::Reinstall(host) => {
+                self.scene
+                    .sh(host, "apt-get purge --yes overlay; rm -rf /var/lib/overlay");
+                self.scene.sh(host, INSTALL_PACKAGE);
+            }
+        }
+    }
+
+    fn join(&self, host: usize, role: Role) {
+        let manager = self.manager(&self.roles.members());
+        self.scene.await_success(manager, "docker node ls");
+        let role = if role == Role::Manager {
+            "manager"
+        } else {
+            "worker"
+        };
+        self.scene.join_docker_as(role, host, manager);
+    }
+
+    fn power_off(&mut self, host: usize) {
+        self.scene.0.power_off(host).expect("a power cut");
+    }
+
+    fn power_on(&mut self, hosts: &[usize]) {
+        self.scene.0.power_on(hosts).expect("a boot");
+    }
+
+    fn cut_power(&mut self, hit: [bool; HOSTS]) {
+        let (off, on): (Vec<usize>, Vec<usize>) =
+            self.roles.members().iter().partition(|host| hit[**host]);
+        for &host in &off {
+            self.power_off(host);
+        }
+        let managers = self.roles.with(&[Role::Manager]);
+        if 2 * managers.iter().filter(|it| on.contains(it)).count() > managers.len() {
+            self.check(&on);
+        }
+        self.power_on(&off);
+    }
+
+    fn lose_managers_but(&mut self, host: usize) {
+        for manager in self.roles.with(&[Role::Manager]) {
+            if manager != host {
+                self.power_off(manager);
+            }
+        }
+    }
+
+    fn force(&self, host: usize) {
+        let address = self.scene.0.address(host);
+        self.scene.sh(
+            host,
+            &format!("docker swarm init --force-new-cluster --advertise-addr {address}"),
+        );
+    }
+
+    /// As in Docker's manual. The backup has a stack that the swarm has removed since.
+    fn restore(&mut self, host: usize) {
+        let back_up = format!(
+            "{ROOT}; {STOP_DOCKER}; tar cf /share/swarm.tar -C $root swarm; systemctl start docker"
+        );
+        self.scene.sh(host, &back_up);
+        self.on_manager(&format!("docker stack rm new{}", self.stacks));
+        self.lose_managers_but(host);
+        self.power_off(host);
+        self.erase(host);
+        self.power_on(&[host]);
+        let started = self
+            .scene
+            .0
+            .start_docker_on(host, ImageStore::Classic, PROGRAM);
+        started.expect("an engine");
+        self.scene.sh(host, INSTALL_PACKAGE);
+        let restore = format!(
+            "{ROOT}; {STOP_DOCKER}; rm -rf $root/swarm; tar xf /share/swarm.tar -C $root; systemctl start docker"
+        );
+        self.scene.sh(host, &restore);
+        self.force(host);
+    }
+
+    fn erase(&self, host: usize) {
+        for disk in self.scene.0.disks(host) {
+            fs::remove_dir_all(disk).expect("an empty disk");
+        }
+    }
+
+    fn clone_disk(&mut self, from: usize, to: usize) {
+        self.power_off(from);
+        self.power_off(to);
+        self.erase(to);
+        let ([system, docker], copies) = (self.scene.0.disks(from), self.scene.0.disks(to));
+        for (disk, copy) in [system, docker].iter().zip(&copies) {
+            process::run(Command::new("cp").arg("-a").arg(disk).arg(copy)).expect("a copy");
+        }
+        fs::remove_dir_all(copies[1].join("swarm")).expect("no swarm");
+        let settings = copies[0].join("etc/docker/daemon.json");
+        let text = fs::read_to_string(&settings).expect("settings");
+        fs::write(
+            settings,
+            text.replace(&format!("docker-{from}"), &format!("docker-{to}")),
+        )
+        .expect("settings");
+        self.power_on(&[from, to]);
+        self.join(to, Role::Worker);
+    }
+}
+
+#[test]
+#[ignore = "`cargo xtask test engines` makes the package"]
+fn stacks_work_after_a_forced_cluster_a_clone_a_purge_and_a_restore() {
+    Administrator::begin().play(&[
+        Step::Force(A),
+        Step::Clone(C, B),
+        Step::Reinstall(A),
+        Step::Restore(A),
+    ]);
+}
+
+macro_rules! generated {
+    ($($name:ident: $offset:literal,)+) => {$(
+        #[test]
+        #[ignore = "`cargo xtask test engines` makes the package"]
+        fn $name() {
+            let seed = number("OVERLAY_SEED", 1_u64) + $offset;
+            println!("seed {seed}");
+            Administrator::begin().play(&generate(seed, number("OVERLAY_STEPS", 15)));
+        }
+    )+};
+}
+
+generated! {
+    generated_day_1: 0,
+    generated_day_2: 1,
+    generated_day_3: 2,
+    generated_day_4: 3,
+}

@@ -1,0 +1,63 @@
+//! A swarm that has followed Docker's with an earlier release. `cargo xtask test package` makes that release's package.
+
+use overlay_tests::debian::docker;
+
+use crate::{A, AGREED, B, C, CLIENTS, DEPLOY, INTERVAL, NAMES, SETTLED, Scene, named};
+
+#[test]
+#[ignore = "`cargo xtask test package` makes the packages"]
+fn a_following_swarm_upgrades_under_traffic_and_then_survives_a_forced_cluster() {
+    let mut scene = Scene::boot(&NAMES[..=C]);
+    scene
+        .0
+        .share(&named("OVERLAY_FORMER_PACKAGE"), "former.deb")
+        .expect("a copy");
+    let install = docker::INSTALL_PACKAGE.replace("overlay.deb", "former.deb");
+    scene
+        .0
+        .on_each(|place| scene.0.sh(place, &install).map(drop))
+        .expect("the package");
+    if scene.sh(A, "overlay --version").contains(" 0.1.") {
+        println!("note: 0.1.0 cannot follow Docker's swarm");
+        return;
+    }
+    scene.0.form_docker_swarm().expect("Docker's swarm");
+    scene.sh(A, "docker node promote b");
+    scene.sh(A, DEPLOY);
+    scene.await_success(A, SETTLED);
+    scene.await_nodes(A, "a:Active:Leader b:Active:Reachable c:Active:");
+    scene.sh(
+        A,
+        "overlay network create own; overlay network update --opt allow-from=any:80 app_back",
+    );
+    scene.port(C, 8080).await_answer(AGREED).expect("an answer");
+    let (nodes, tasks) = (
+        "overlay node ls --quiet",
+        "docker service ps --quiet app_web",
+    );
+    let before = [nodes, tasks].map(|list| scene.sh(A, list));
+
+    let load = scene.port(C, 8080).load(CLIENTS, INTERVAL);
+    for place in [B, A, C] {
+        scene.sh(place, "apt-get install --yes /share/overlay.deb");
+        scene.await_success(place, "overlay network ls | grep app_back");
+    }
+    scene.await_success(A, "docker config inspect overlay-ebpf | grep overlay.state");
+    load.stop().expect("requests").assert_answered();
+    assert_eq!([nodes, tasks].map(|list| scene.sh(A, list)), before);
+
+    scene.0.power_off(B).expect("a power cut");
+    let address = scene.0.address(A);
+    scene.sh(
+        A,
+        &format!("docker swarm init --force-new-cluster --advertise-addr {address}"),
+    );
+    scene.await_success(A, "docker node demote b; docker node rm --force b");
+    scene.await_nodes(A, "a:Active:Leader c:Active:");
+    scene.await_success(A, SETTLED);
+    scene.port(C, 8080).await_answer(AGREED).expect("an answer");
+    scene.sh(
+        A,
+        "overlay network inspect own; overlay network inspect app_back | grep any:80",
+    );
+}
