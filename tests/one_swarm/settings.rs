@@ -66,16 +66,20 @@ fn the_data_path_the_lock_and_the_end_of_dockers_swarm_are_ours() {
 }
 
 fn traffic_takes_the_data_path(scene: &Scene) {
-    scene.sh(B, "ip address del 198.51.100.2/24 dev eth0");
-    assert!(
-        !scene
-            .port(A, 8080)
-            .request()
-            .expect("a request")
-            .is_answered()
-    );
-    scene.sh(B, "ip address add 198.51.100.2/24 dev eth0");
-    scene.port(A, 8080).await_answer(AGREED).expect("an answer");
+    for (subnet, is_open) in [("192.0.2.0/24", true), ("198.51.100.0/24", false)] {
+        let rules = format!(
+            "table netdev cut {{ chain a {{ type filter hook ingress device to-a priority 0; \
+             ip daddr {subnet} udp dport 4788 drop; }}; }}"
+        );
+        scene.client().exec("nft", &[&rules]).expect("a rule");
+        let attempt = scene.port(A, 8080).request().expect("a request");
+        scene
+            .client()
+            .exec("nft", &["delete table netdev cut"])
+            .expect("no rule");
+
+        assert_eq!(attempt.is_answered(), is_open, "without VXLAN to {subnet}");
+    }
 }
 
 fn a_task_that_survives_a_signal_gets_connections(scene: &Scene) {
@@ -105,7 +109,7 @@ fn a_manager_is_locked_as_long_as_docker_is(scene: &mut Scene) {
     scene.sh(A, "ip address add 198.51.100.1/24 dev eth0");
 
     scene.await_success(A, "overlay swarm join-token manager 2>&1 | grep -i lock");
-    let search = format!("grep -rl {secret} /var/lib/overlay /share/docker-0/swarm || test $? = 1");
+    let search = format!("grep -rl {secret} /var/lib/overlay /var/lib/docker/swarm || test $? = 1");
     assert_eq!(scene.sh(A, &search), "");
 
     scene.sh(A, &format!("docker swarm unlock <<<{key}"));

@@ -21,9 +21,6 @@ use crate::{A, AGREED, B, C, NAMES, PROGRAM, Scene};
 
 const STOP_DOCKER: &str = "systemctl stop docker.socket docker";
 
-/// Docker's data directory, as `$root`.
-const ROOT: &str = "root=$(docker info --format {{.DockerRootDir}})";
-
 struct Administrator {
     scene: Scene,
     roles: Roles,
@@ -114,7 +111,9 @@ impl Administrator {
         let members: Vec<String> = members.map(|host| self.node(host)).collect();
         self.on_manager(&format!(
             "nodes=$(docker node ls --quiet)
-            for node in $(grep -vE '{}' <<<$nodes); do docker node demote $node; docker node rm --force $node; done",
+            for node in $(grep -vE '{}' <<<$nodes); do
+                docker node demote $node || true; docker node rm --force $node
+            done",
             members.join("|")
         ));
     }
@@ -209,7 +208,7 @@ impl Administrator {
     /// As in Docker's manual. The backup has a stack that the swarm has removed since.
     fn restore(&mut self, host: usize) {
         let back_up = format!(
-            "{ROOT}; {STOP_DOCKER}; tar cf /share/swarm.tar -C $root swarm; systemctl start docker"
+            "{STOP_DOCKER}; tar cf /share/swarm.tar -C /var/lib/docker swarm; systemctl start docker"
         );
         self.scene.sh(host, &back_up);
         self.on_manager(&format!("docker stack rm new{}", self.stacks));
@@ -224,7 +223,7 @@ impl Administrator {
         started.expect("an engine");
         self.scene.sh(host, INSTALL_PACKAGE);
         let restore = format!(
-            "{ROOT}; {STOP_DOCKER}; rm -rf $root/swarm; tar xf /share/swarm.tar -C $root; systemctl start docker"
+            "{STOP_DOCKER}; rm -rf /var/lib/docker/swarm; tar xf /share/swarm.tar -C /var/lib/docker; systemctl start docker"
         );
         self.scene.sh(host, &restore);
         self.force(host);
@@ -245,15 +244,16 @@ impl Administrator {
             process::run(Command::new("cp").arg("-a").arg(disk).arg(copy)).expect("a copy");
         }
         fs::remove_dir_all(copies[1].join("swarm")).expect("no swarm");
-        let settings = copies[0].join("etc/docker/daemon.json");
-        let text = fs::read_to_string(&settings).expect("settings");
-        fs::write(
-            settings,
-            text.replace(&format!("docker-{from}"), &format!("docker-{to}")),
-        )
-        .expect("settings");
         self.power_on(&[from, to]);
         self.join(to, Role::Worker);
+        let log = self.scene.sh(to, "journalctl --unit=overlay-agent --since=\"$(systemctl show --value -p UserspaceTimestamp)\"");
+        let (before, _) = log
+            .split_once("joining the overlay swarm")
+            .unwrap_or((&log, ""));
+        assert!(
+            !before.contains("running as a swarm member"),
+            "the clone speaks as the original:\n{log}"
+        );
     }
 }
 

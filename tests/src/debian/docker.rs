@@ -74,7 +74,7 @@ impl Hosts {
 
     /// The same on one host.
     pub fn start_docker_on(&self, place: usize, store: ImageStore, program: &[&str]) -> Result<()> {
-        // Docker and containerd keep images outside the host's own file system, since that is an overlay itself.
+        // containerd keeps images outside the host's own file system, since that is an overlay itself.
         let move_containerd = format!(
             "systemctl stop containerd; mkdir -p /share/containerd-{place} /var/lib/containerd
             mount --bind /share/containerd-{place} /var/lib/containerd; systemctl start containerd"
@@ -124,7 +124,7 @@ impl Hosts {
 
     /// The directories with the files of a host, and with those of its Docker.
     pub fn disks(&self, place: usize) -> [PathBuf; 2] {
-        [self[place].disk(), self.shared(&format!("docker-{place}"))]
+        [self[place].disk(), self[place].directory.join("docker")]
     }
 
     /// Writes Docker's configuration, which it reads when it starts.
@@ -135,7 +135,6 @@ impl Hosts {
         live_restore: bool,
     ) -> Result<()> {
         let settings = serde_json::json!({
-            "data-root": format!("/share/docker-{place}"),
             "features": {"containerd-snapshotter": store == ImageStore::Containerd},
             "live-restore": live_restore,
             "log-level": "warn",

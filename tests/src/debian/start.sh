@@ -21,6 +21,11 @@ ln -s /proc/self/fd dev/fd
 mount -t tmpfs -o mode=0755 tmpfs run
 mount -t tmpfs tmpfs tmp
 mkdir -p old share
+# Docker cannot keep images on an overlay.
+if [ -x usr/sbin/dockerd ]; then
+    mkdir -p "$directory/docker" var/lib/docker
+    mount --bind "$directory/docker" var/lib/docker
+fi
 mount --bind "$directory/../share" share
 hostname "$name"
 echo "$name" >etc/hostname

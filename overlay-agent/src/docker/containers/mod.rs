@@ -8,7 +8,7 @@ pub(super) mod policies;
 mod signals;
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     convert::Infallible,
     sync::{Arc, Weak},
     time::Duration,
@@ -55,6 +55,9 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(10);
 /// How long Docker may take to kill a container whose time to stop is up.
 const KILL_TIME: Duration = Duration::from_secs(2);
 
+/// Longer than Docker takes from its decision to end a task to the signal.
+const SIGNAL_TIME: Duration = Duration::from_secs(5);
+
 /// The label that Docker's swarm gives the tasks of a service: its identifier.
 const SWARM_SERVICE: &str = "com.docker.swarm.service.id";
 
@@ -70,6 +73,8 @@ pub(super) struct Containers<'a> {
     listed: BTreeMap<String, ListedContainer>,
     /// When containers that were told to end should have, by identifier.
     stopping: BTreeMap<String, Instant>,
+    /// Those that Docker's managers have decided to end.
+    condemned: BTreeSet<String>,
     /// Whether containers were removed since their images were last compared.
     has_removed: bool,
     /// The data plane that knows their health.
@@ -93,6 +98,7 @@ impl<'a> Containers<'a> {
             known: BTreeMap::new(),
             listed: BTreeMap::new(),
             stopping: BTreeMap::new(),
+            condemned: BTreeSet::new(),
             has_removed: true,
             plane: Weak::new(),
             policies: BTreeMap::new(),
@@ -357,6 +363,13 @@ impl<'a> Containers<'a> {
             }
         }
         self.assign(&container).await;
+        if driver
+            .agent
+            .access()
+            .is_ok_and(|access| is_being_ended(&container, &access.view.borrow()))
+        {
+            self.condemned.insert(container.id.clone());
+        }
         self.known.insert(container.id.clone(), container);
         problems
     }
@@ -370,6 +383,7 @@ impl<'a> Containers<'a> {
         }
         self.policies.remove(id);
         self.stopping.remove(id);
+        self.condemned.remove(id);
         self.listed.remove(id);
         self.driver.labelled.forget(id);
         self.abort_inspection(id);
@@ -391,6 +405,25 @@ impl<'a> Containers<'a> {
                 self.report(container);
             }
             self.assign(container).await;
+        }
+        let Ok(view) = self
+            .driver
+            .agent
+            .access()
+            .map(|access| access.view.borrow().clone())
+        else {
+            return;
+        };
+        let condemned = self.known.values().filter(|it| is_being_ended(it, &view));
+        let before = std::mem::replace(
+            &mut self.condemned,
+            condemned.map(|it| it.id.clone()).collect(),
+        );
+        for id in before.difference(&self.condemned) {
+            // Its signal may be on its way.
+            self.stopping
+                .entry(id.clone())
+                .or_insert(Instant::now() + SIGNAL_TIME);
         }
     }
 
@@ -488,7 +521,7 @@ impl<'a> Containers<'a> {
         {
             info!(
                 container = container.name,
-                "container is still running after its signal"
+                "container was about to end, but is still running"
             );
             for endpoint in &container.endpoints {
                 swarm.resume(endpoint.id.clone());

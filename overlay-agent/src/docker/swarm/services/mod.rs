@@ -6,7 +6,7 @@ mod plan;
 #[cfg(test)]
 mod tests;
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use overlay_api::{ApiError, ErrorKind};
 use overlay_docker::engine::{Engine, EngineError};
@@ -113,6 +113,7 @@ impl<'a> Services<'a> {
         let mut survey = Survey {
             services: self.engine.services().await?,
             networks: networks.counterparts.clone(),
+            active: BTreeSet::new(),
             ending: Vec::new(),
             running: Vec::new(),
         };
@@ -130,6 +131,7 @@ impl<'a> Services<'a> {
             .filter(|it| survey.is_ours(it));
         let mut active = self.activity.active(ours, Instant::now());
         self.is_active = !active.is_empty();
+        survey.active = active.iter().map(|id| (*id).to_owned()).collect();
         if active.len() > MAX_NAMED {
             active.clear();
         }

@@ -32,6 +32,8 @@ const LABELLED: &str = "overlay.docker.options";
 pub(super) struct Survey {
     pub(super) services: Listing<EngineService>,
     pub(super) networks: BTreeMap<String, Counterpart>,
+    /// The services whose tasks were listed, and those tasks that are about to end.
+    pub(super) active: BTreeSet<String>,
     pub(super) ending: Vec<EngineTask>,
     /// The running tasks of services that are [leaving networks](Survey::leaving).
     pub(super) running: Vec<EngineTask>,
@@ -237,7 +239,8 @@ impl Survey {
         labels.map(|(name, value)| (name.to_owned(), value)).into()
     }
 
-    /// The label with its ending tasks, if the cluster has not heard of one.
+    /// The label with its ending tasks, if the cluster has not heard of one. It is emptied when the service is at rest:
+    /// they have had their signal by then, or a restore of Docker's swarm has taken the decision back.
     fn ending(
         &self,
         service: &EngineService,
@@ -247,7 +250,10 @@ impl Survey {
         let tasks: Vec<&str> = tasks.map(|task| task.id.as_str()).collect();
         let is_new = |task: &&str| !known.is_some_and(|known| is_ending(known, task));
         let has_new = tasks.iter().any(is_new);
-        has_new.then(|| (ClusterService::ENDING.to_owned(), tasks.join(",")))
+        let has_former =
+            known.is_some_and(|known| listed(known, ClusterService::ENDING).next().is_some());
+        let is_over = has_former && tasks.is_empty() && !self.active.contains(&service.id);
+        (has_new || is_over).then(|| (ClusterService::ENDING.to_owned(), tasks.join(",")))
     }
 }
 

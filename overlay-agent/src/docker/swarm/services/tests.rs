@@ -1,6 +1,6 @@
 //! Plans for Docker's services, applied to the managers' view.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use overlay_cluster::state::Change;
 use overlay_datapath::control::planner::testing::network;
@@ -58,6 +58,7 @@ fn survey(services: &[EngineService]) -> Survey {
             unreadable: Vec::new(),
         },
         networks: [named(1), named(2), ("n3".to_owned(), Counterpart::Foreign)].into(),
+        active: BTreeSet::new(),
         ending: Vec::new(),
         running: Vec::new(),
     }
@@ -247,6 +248,10 @@ fn a_service_keeps_a_network_with_its_names_until_its_last_task_there_has_ended(
     moved.running.clear();
     let known = settle(&moved, &mut view).unwrap();
     assert_eq!(known.networks.into_keys().collect::<Vec<_>>(), [vni(2)]);
+
+    // Docker's backup has taken the decision back.
+    moved.ending.clear();
+    assert!(!is_ending(&settle(&moved, &mut view).unwrap(), "t1"));
 }
 
 #[test]
