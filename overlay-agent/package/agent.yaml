@@ -28,8 +28,8 @@
 #    ports: 8192
 #    backends: 65536
 #    slots: 1048576
-#    flows: 262144
-#    new_flows: 16384
+#    flows: 524288
+#    new_flows: 65536
 
 #events:
 #  sample: 1                     # `overlay monitor` shows 1 in N dropped packets; 0: none

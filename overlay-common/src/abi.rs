@@ -110,12 +110,16 @@ pub mod map {
     pub const BACKEND: &str = "BACKEND";
     /// Index → `Slots`: the rings of all services.
     pub const RING: &str = "RING";
-    /// `FlowKey` → `Flow`: flows in which both sides have sent; the agent removes old ones.
+    /// `FlowKey` → `Flow`: the connections.
     pub const FLOW: &str = "FLOW";
-    /// `FlowKey` → `Flow`: flows without an answer; new ones replace the oldest.
-    pub const FLOW_NEW: &str = "FLOW_NEW";
-    /// Index 0 → `u32`: 1 once there has been any flow.
+    /// Index 0 → `u32`: 1 once there has been any.
     pub const FLOW_SEEN: &str = "FLOW_SEEN";
+    /// Index → `Queued`: the latest of them.
+    pub const FLOW_QUEUE: &str = "FLOW_QUEUE";
+    /// `Owner::counter` → `u32`: entries of `FLOW`, roughly. The agent corrects them.
+    pub const FLOW_USE: &str = "FLOW_USE";
+    /// Up to 0.2.0, the flows without an answer.
+    pub const FLOW_NEW: &str = "FLOW_NEW";
     /// The `FLOW` of the earlier programs while these are replaced, otherwise an empty map. Not pinned under this name.
     pub const EARLIER_FLOW: &str = "EARLIER_FLOW";
     /// Their `FLOW_NEW`.
@@ -163,6 +167,10 @@ pub mod map {
     pub const MEMBERSHIP: &str = "MEMBERSHIP";
     /// Ring buffer of `u64` cookies: namespaces that have asked 127.0.0.11 while the agent did not listen there.
     pub const DNS_WANTED: &str = "DNS_WANTED";
+    /// The flow cache: `cache::SLOTS` entries for each processor. Not pinned.
+    pub const CACHE: &str = "CACHE";
+    /// `u32` interface index → 1: endpoints that forward TCP to the outside. Not pinned.
+    pub const RELAY: &str = "RELAY";
     /// Index 0 → `u32`: changes after each write to a table, which empties the flow cache.
     pub const CACHE_EPOCH: &str = "CACHE_EPOCH";
     /// Hash of two ports → `u32`: changes when a flow with these ports begins or ends.
@@ -183,10 +191,10 @@ pub mod map {
     pub const RULE: &str = "RULE";
     /// `PortsKey` → 1.
     pub const RULE_PORTS: &str = "RULE_PORTS";
-    /// `SessionKey` → `Session`: open connections of endpoints with a policy; the agent removes old ones.
-    pub const SESSION: &str = "SESSION";
-    /// `SessionKey` → `Session`: those that begin or end; new ones replace the oldest.
-    pub const SESSION_NEW: &str = "SESSION_NEW";
+    /// `epoch_slot` → `u32`.
+    pub const RULE_EPOCH: &str = "RULE_EPOCH";
+    /// In 0.2.0, `SessionKey` → `Session`: the connections of endpoints with a policy.
+    pub const SESSIONS: [&str; 2] = ["SESSION", "SESSION_NEW"];
     /// `LogKey` → `LogEntry`: the connections of endpoints with a policy, summed up.
     pub const FLOW_LOG: &str = "FLOW_LOG";
 
@@ -205,8 +213,9 @@ pub mod map {
         BACKEND,
         RING,
         FLOW,
-        FLOW_NEW,
         FLOW_SEEN,
+        FLOW_QUEUE,
+        FLOW_USE,
         FRAGMENT,
         TRANSIT,
         OWN_ADDRESS,
@@ -241,8 +250,7 @@ pub mod map {
         IDENTITY,
         RULE,
         RULE_PORTS,
-        SESSION,
-        SESSION_NEW,
+        RULE_EPOCH,
         FLOW_LOG,
     ];
 }

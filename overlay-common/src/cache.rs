@@ -7,6 +7,9 @@ use crate::shared::shared;
 /// How long an entry is used. That bounds what no epoch tells, such as a new rule in the host's firewall.
 pub const LIFETIME: Duration = Duration::from_millis(100);
 
+/// Entries for each CPU.
+pub const SLOTS: u32 = 2048;
+
 shared! {
     /// Value of `LIBERAL`, keyed by the `FlowKey` of a TCP connection from a transit address to the outside.
     pub struct Liberal [8] {
@@ -25,8 +28,3 @@ pub const PORT_WORDS: u32 = 1024;
 pub const fn port_bit(port: u16) -> (u32, u64) {
     (port as u32 / u64::BITS, 1 << (port as u32 % u64::BITS))
 }
-
-/// The priority (`skb->priority`) of a packet about which connection tracking has the last word. On its way in, it is
-/// for a published port, but may be an answer to a container. On its way out, a helper must see its whole connection.
-/// Unlike a mark, it survives rules that restore the marks of all packets.
-pub const TRACKED: u32 = 0x6f76_0000;

@@ -4,7 +4,7 @@ use crate::{address::Address, shared::shared};
 
 shared! {
     /// The read-only global of the programs, frozen at load so that the verifier removes disabled code.
-    pub struct Config [64] {
+    pub struct Config [72] {
         /// This node's IPv4 data-path address (mapped), or `::`.
         pub local_ipv4: Address,
         /// This node's IPv6 data-path address, or `::`.
@@ -35,5 +35,9 @@ shared! {
         pub container_sockets: u16,
         /// How long an entry of the flow cache is used, in the kernel's ticks (jiffies); 0: not at all.
         pub cache_ticks: u16,
+        /// The capacity of `FLOW`.
+        pub flows: u32,
+        /// Entries in each lane of `FLOW_QUEUE`.
+        pub lane_length: u32,
     }
 }

@@ -17,6 +17,7 @@ pub mod endpoint;
 pub mod event;
 pub mod flow;
 pub mod interface;
+pub mod marks;
 pub mod network;
 pub mod node;
 pub mod peer;

@@ -47,7 +47,7 @@ shared! {
         pub port: [u8; 2],
     }
 
-    /// Key of `SESSION` and `SESSION_NEW`: both directions of a flow, as its container sees it.
+    /// Key of the maps `SESSION` and `SESSION_NEW` of 0.2.0, which an upgrade reads.
     pub struct SessionKey [48] {
         pub own: Address,
         pub peer: Address,
@@ -57,17 +57,16 @@ shared! {
         pub own_port: [u8; 2],
         /// The same.
         pub peer_port: [u8; 2],
-        /// IP protocol number. With [`FRAGMENTS`], the ports are the identification of a fragmented packet.
+        /// IP protocol number; larger for the fragments of a packet.
         pub protocol: u64,
     }
 
-    /// A flow that an endpoint with a policy has opened or accepted.
+    /// Their value.
     pub struct Session [12] {
-        /// The `CACHE_EPOCH` at which the rules last allowed it.
-        pub epoch: u32,
+        pub _epoch: u32,
         /// Second of its last packet, `CLOCK_MONOTONIC`.
         pub seen: u32,
-        /// `SESSION_` flags.
+        /// The first three `SESSION_` flags, 8 if both sides have sent, and 16 if one has ended it.
         pub flags: u32,
     }
 
@@ -120,19 +119,38 @@ pub const ALL_PORTS: u64 = 0;
 /// The protocol number of ICMP in rules.
 pub const ICMP: u8 = 1;
 
-/// A bit of [`SessionKey::protocol`].
-pub const FRAGMENTS: u64 = 0x100;
+/// [`Flow::session`](crate::flow::Flow::session): the peer has opened it.
+pub const SESSION_INBOUND: u8 = 1;
 
-/// [`Session::flags`]: the peer has opened it.
-pub const SESSION_INBOUND: u32 = 1;
-/// [`Session::flags`]: no rule applies, as to DNS and to clients of published ports.
-pub const SESSION_EXEMPT: u32 = 2;
-/// [`Session::flags`]: it is not in `FLOW_LOG` yet.
-pub const SESSION_UNLOGGED: u32 = 4;
-/// [`Session::flags`]: both sides have sent.
-pub const SESSION_ANSWERED: u32 = 8;
-/// [`Session::flags`]: one side has sent FIN or RST.
-pub const SESSION_CLOSING: u32 = 16;
+/// No rule applies, as to DNS.
+pub const SESSION_EXEMPT: u8 = 2;
+
+/// It is not in `FLOW_LOG` yet.
+pub const SESSION_UNLOGGED: u8 = 4;
+
+/// The endpoint has opened or accepted it.
+pub const SESSION_KNOWN: u8 = 8;
+
+/// [`Flow::allowed`](crate::flow::Flow::allowed): by the rules of the sender.
+pub const ALLOWED_BY_SENDER: u32 = 1;
+
+/// By those of the receiver.
+pub const ALLOWED_BY_RECEIVER: u32 = 2;
+
+/// What is added to an entry of `RULE_EPOCH`. The bits below stay free for the `ALLOWED_` flags.
+pub const EPOCH_STEP: u32 = 4;
+
+/// Entries of `RULE_EPOCH`. The first is part of every sum.
+pub const EPOCHS: u32 = 16_384;
+
+/// The entry of `RULE_EPOCH` that changes with the names and the rules of whoever has this address. A connection is judged
+/// again when the sum for its addresses has changed, so a container that starts costs the others nothing.
+#[inline(always)]
+pub const fn epoch_slot(address: &Address) -> u32 {
+    let hash =
+        (address.words[0] ^ address.words[1].swap_bytes()).wrapping_mul(0x9e37_79b9_7f4a_7c15);
+    (hash >> (u64::BITS - EPOCHS.ilog2())) as u32 | 1
+}
 
 /// The name of this node's addresses. Hashes are larger than these names.
 pub const HOST: u64 = 1;
@@ -140,13 +158,6 @@ pub const HOST: u64 = 1;
 pub const INTERNET: u64 = 2;
 /// The name of private addresses outside of the network.
 pub const PRIVATE: u64 = 3;
-
-/// The mark of a packet from a client of a published port. Containers cannot forge marks: theirs end with their namespace.
-pub const MARK_PUBLISHED: u32 = 0x6f79;
-/// The mark of a container's forbidden packet, which `to_container` turns into a refusal.
-pub const MARK_FORBIDDEN: u32 = 0x6f7a;
-/// The mark of a refusal that `to_container` sends in the container's name.
-pub const MARK_REFUSAL: u32 = 0x6f7b;
 
 /// What the rules say about a connection. The numbers are an ABI.
 #[repr(u32)]

@@ -89,6 +89,10 @@ reasons! {
     UnknownFlow = 43, "unknown-flow", "a container sent a reply or an ICMP error to a service for a flow that is unknown or has ended";
     /// IPv6 extension headers before the transport header of a packet for a VIP.
     Untranslatable = 44, "untranslatable", "packets to services must not have IPv6 extension headers other than the fragment header";
+    /// A new connection needs an entry, and its owner gets no more.
+    TableFull = 45, "table-full",
+        "a new connection was refused because the table of connections is nearly full; `overlay status` shows who uses \
+         it, and datapath.limits.flows sets its size";
     /// The network is internal, and the destination is outside of it.
     Internal = 50, "internal", "the network was created with --internal: it has no outside access and cannot be reached from the host";
     /// The endpoint has no transit address of the packet's family.
@@ -110,6 +114,10 @@ reasons! {
     ExtensionHeaders = 57, "extension-headers", "the packet has IPv6 extension headers that outside access does not support";
     /// An ICMP error, a reset or an abort that was not sent, because there were too many.
     TooManyAnswers = 58, "too-many-answers", "an ICMP error or reset was suppressed by the rate limit; a port or a service without tasks is being flooded";
+    /// A container forwards an aggregate to the outside that the kernel still takes for a tunnel's.
+    TunnelledAggregate = 59, "relayed-aggregate",
+        "a container began to forward TCP from another node to the outside; before Linux 7.3 its first large packets \
+         are dropped, and TCP sends them again";
     /// A frame in the ingress network that belongs to no published port and no client's flow.
     UnexpectedMeshFrame = 60, "mesh-stranger", "a peer sent a packet that matches neither a port published on this node nor a connection that entered \
          through it; its tables are stale";

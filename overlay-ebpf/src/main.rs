@@ -15,7 +15,7 @@ use aya_ebpf::{
     macros::{cgroup_sock, cgroup_sock_addr, classifier, xdp},
     programs::{SockAddrContext, SockContext, TcContext, XdpContext},
 };
-use overlay_common::{event::Hook, policy::MARK_PUBLISHED, reason::Reason, walk::Walk};
+use overlay_common::{event::Hook, marks::MARK_PUBLISHED, reason::Reason, walk::Walk};
 use overlay_ebpf::{
     frame::Frame,
     verdict::{Delivery, Early, Verdict},

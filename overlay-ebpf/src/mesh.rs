@@ -65,15 +65,6 @@ pub fn is_through_entry_node(ethernet: &Ethernet) -> bool {
     ethernet.source[0] & THROUGH_ENTRY_NODE != 0
 }
 
-/// A port that replaces the client's own port towards a task. Never a privileged port.
-#[inline(always)]
-pub const fn client_port(hash: u32) -> [u8; 2] {
-    let count = u16::MAX as u32 - FIRST_CLIENT_PORT + 1;
-    ((FIRST_CLIENT_PORT + hash % count) as u16).to_be_bytes()
-}
-
-const FIRST_CLIENT_PORT: u32 = 1024;
-
 #[cfg(test)]
 mod tests {
     use std::net::IpAddr;
@@ -128,13 +119,6 @@ mod tests {
         header.source[1] = 0x43;
 
         assert_eq!(task_of(&header, &address("10.0.0.9")), None);
-    }
-
-    #[test]
-    fn client_ports_are_never_privileged() {
-        for (hash, port) in [(0, 1024), (64_511, 65_535), (64_512, 1024)] {
-            assert_eq!(client_port(hash), u16::to_be_bytes(port), "{hash}");
-        }
     }
 
     #[test]

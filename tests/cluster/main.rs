@@ -27,6 +27,7 @@ mod relocation;
 mod restarts;
 mod security_page;
 mod services_state;
+mod soak;
 mod tasks;
 mod traffic;
 mod trouble;

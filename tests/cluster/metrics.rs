@@ -96,7 +96,7 @@ fn metrics_count_what_passes_two_busy_hosts() {
         (
             &worker,
             "overlay_table_max_entries{table=\"flows\"}",
-            262_144,
+            524_288,
         ),
     ] {
         assert_eq!(value(page, series), expected, "{series}");

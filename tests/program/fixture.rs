@@ -21,9 +21,10 @@ use aya::{
 use overlay_common::{
     abi,
     address::Address,
-    cache::port_bit,
+    cache::{SLOTS, port_bit},
     config::Config,
     endpoint::{Endpoint, EndpointKey},
+    flow::room,
     interface::Interface,
     network::{NETWORK_INTERNAL, Network},
     node::Node,
@@ -103,17 +104,17 @@ pub(crate) struct Fixture {
 
 impl Fixture {
     pub(crate) fn new() -> Self {
-        Self::with_flows(1024)
+        Self::with_flows(65_536)
     }
 
-    /// One whose table of established flows has `flows` entries.
+    /// One whose table of connections has `flows` entries.
     pub(crate) fn with_flows(flows: u32) -> Self {
         Self::load(flows, u16::MAX)
     }
 
     /// One whose flow cache keeps nothing.
     pub(crate) fn uncached() -> Self {
-        Self::load(1024, 0)
+        Self::load(65_536, 0)
     }
 
     fn load(flows: u32, cache_ticks: u16) -> Self {
@@ -134,6 +135,8 @@ impl Fixture {
             kernel_vxlan: 0,
             container_sockets: 0,
             cache_ticks,
+            flows,
+            lane_length: room::lane_length(flows, u32::MAX),
         };
         let path = Path::new(env!("CARGO_MANIFEST_DIR"))
             .join("../overlay-agent/crates/datapath/bpf/overlay.o");
@@ -143,6 +146,10 @@ impl Fixture {
         let object = EbpfLoader::new()
             .override_global(abi::CONFIG, &config, true)
             .map_max_entries(abi::map::FLOW, flows)
+            .map_max_entries(
+                abi::map::CACHE,
+                SLOTS * aya::util::nr_cpus().expect("processors") as u32,
+            )
             .default_map_pin_directory(&pins)
             .load(&bytes)
             .expect("load the object");

@@ -158,9 +158,9 @@ impl Fixture {
         }
     }
 
-    /// What `FLOW` or `FLOW_NEW` holds.
-    pub(crate) fn flows(&mut self, table: &str) -> BTreeMap<FlowKey, Flow> {
-        let flows: HashMap<&mut MapData, FlowKey, Flow> = self.map(table);
+    /// What `FLOW` holds.
+    pub(crate) fn flows(&mut self) -> BTreeMap<FlowKey, Flow> {
+        let flows: HashMap<&mut MapData, FlowKey, Flow> = self.map(abi::map::FLOW);
         flows.iter().map(|entry| entry.expect("an entry")).collect()
     }
 }

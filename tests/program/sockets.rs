@@ -23,6 +23,8 @@ fn config(set_retval: u16) -> Config {
         kernel_vxlan: 0,
         container_sockets: 1,
         cache_ticks: 25,
+        flows: 524_288,
+        lane_length: 4096,
         mark: overlay_common::encryption::MARK,
     }
 }

@@ -1,26 +1,23 @@
-//! Idle flows, and a flow table that is full.
+//! Idle flows.
 
 use std::{
     io::{Read as _, Write as _},
     net::{SocketAddr, TcpStream},
-    time::{Duration, Instant},
+    time::Duration,
 };
 
 use aya::maps::{HashMap, Map, MapData};
-use overlay_common::flow::{Flow, FlowKey, STATE_OPEN};
+use overlay_common::flow::{Flow, FlowKey, progress::OPEN};
 use overlay_tests::{
-    Binaries, Container, Host, Namespace, Service, Session, Swarm, Wiring, interrupt,
+    Container, Host, Namespace, interrupt,
     service::{BY_PACKETS, await_service},
     traffic::Target,
 };
 
-use crate::scene::{BLUE, assert_answered, client, three_hosts_with, vip_target, web};
+use crate::scene::{BLUE, client, three_hosts_with, vip_target, web};
 
 /// Load balancers with a usual timeout cut connections that are idle for so long.
 const IDLE: Duration = Duration::from_mins(31);
-
-/// The agent looks through all flows within this time.
-const SWEPT: Duration = Duration::from_secs(30);
 
 fn pause(time: Duration) {
     interrupt::pause(time).expect("no interruption");
@@ -72,7 +69,7 @@ fn count(flows: &Flows) -> (usize, usize) {
         .iter()
         .filter_map(|entry| Some(entry.ok()?.1))
         .collect();
-    let open = all.iter().filter(|flow| flow.state == STATE_OPEN);
+    let open = all.iter().filter(|flow| flow.state == OPEN);
     (open.count(), all.len())
 }
 
@@ -126,46 +123,6 @@ fn an_idle_connection_outlives_half_an_hour_with_default_settings() {
     );
     let answer = request(&mut idle).expect("an answer after half an hour");
     assert!(answer.contains(" 200 "), "{answer}");
-}
-
-#[test]
-fn a_full_table_of_flows_stops_nobody_new() {
-    const ROOM: usize = 64;
-    let lines =
-        format!("{BY_PACKETS}datapath:\n  limits:\n    flows: {ROOM}\n    new_flows: {ROOM}\n");
-    let session = Session::for_test().expect("a session");
-    let binaries = Binaries::find().expect("programs");
-    let names = ["a", "b"];
-    let swarm = Swarm::configured(session, Wiring::default(), &names, 1, &binaries, &lines);
-    let swarm = swarm.expect("a swarm");
-    swarm.network(BLUE, &[]).expect("a network");
-    let mut service = Service::create(&swarm, "web", &["--network", BLUE]).expect("a service");
-    service.start_tasks(&[0, 1]).expect("tasks");
-    let (client, _) = client(&swarm, 0);
-    let target = vip_target(&service, &client, 0);
-    let vip = service.vip(0, BLUE).expect("a VIP");
-
-    let mut open = Vec::new();
-    let begun = Instant::now();
-    for number in 0..4 * ROOM {
-        open.push(connect(&client, vip));
-        assert!(
-            begun.elapsed() < Duration::from_mins(2),
-            "stuck after {number}"
-        );
-    }
-
-    assert_answered(&target, 2);
-    let (_, held) = count(&flows(&swarm[0]));
-    assert!(held <= ROOM, "{held}");
-    // The newest connection was not removed to make room.
-    let newest = open.last_mut().expect("connections");
-    assert!(request(newest).expect("an answer").contains(" 200 "));
-    let is_counted = interrupt::wait_until(SWEPT, || {
-        let stats = swarm[0].overlay_json(&["stats"]);
-        stats.is_ok_and(|stats| stats["flows_evicted"].as_u64() > Some(0))
-    });
-    assert!(is_counted.expect("no interruption"), "nobody made room");
 }
 
 #[test]

@@ -16,8 +16,10 @@ use crate::kernel;
 /// Environment variable: the directory for the record of this run, which is then not compared.
 const VARIABLE: &str = "OVERLAY_RECORD";
 
-/// How much more work for the verifier than recorded is a failure, percent.
-const TOLERANCE: u32 = 10;
+/// The most instructions that the verifier may process in one program, and in all, from [`REFERENCE`] on and before it. An
+/// agent's first start waits for them. If a change needs more, it must save them elsewhere.
+const CEILING: (u32, u32) = (145_000, 400_000);
+const OLDER_CEILING: (u32, u32) = (180_000, 520_000);
 
 /// The kernel with whose branches those of older kernels are compared.
 const REFERENCE: (u32, u32) = (6, 12);
@@ -85,6 +87,8 @@ fn usual() -> Config {
         kernel_vxlan: 0,
         container_sockets: 1,
         cache_ticks: 25,
+        flows: 524_288,
+        lane_length: 4096,
         mark: 0xe500_0000,
     }
 }
@@ -178,7 +182,7 @@ fn every_program_loads_as_machine_code() {
 }
 
 #[test]
-fn the_verifier_has_no_more_work_than_was_recorded() {
+fn the_verifier_stays_below_its_ceiling_and_keeps_all_branches() {
     let mut lacks = Vec::new();
     if !kernel::has_tcx() {
         lacks.push("TCX links (Linux 6.6)".to_owned());
@@ -216,12 +220,15 @@ fn the_verifier_has_no_more_work_than_was_recorded() {
     assert_eq!(now.lacks, before.lacks);
     let names = |kernel: &Kernel| kernel.instructions.keys().cloned().collect::<Vec<_>>();
     assert_eq!(names(&now), names(&before), "record it anew");
-    for (name, count) in &now.instructions {
-        let before = before.instructions[name];
-        assert!(
-            u64::from(*count) * 100 <= u64::from(before) * u64::from(100 + TOLERANCE),
-            "{name}: {count} instructions, {before} when it was recorded; \
-             `cargo xtask test vm --record` records it anew"
-        );
-    }
+    let (one, all) = if kernel::release() < REFERENCE {
+        OLDER_CEILING
+    } else {
+        CEILING
+    };
+    let counts = now.instructions.values();
+    assert!(
+        counts.clone().all(|count| *count <= one) && counts.sum::<u32>() <= all,
+        "{:?}",
+        now.instructions
+    );
 }

@@ -5,7 +5,7 @@ use std::{fs, os::unix::fs::MetadataExt as _, path::Path};
 use nix::sys::stat::{major, minor};
 use overlay_api::{
     advice::{check_log, restart_agent},
-    types::{Check, EndpointState, MapUse},
+    types::{Check, EndpointState, MapUse, Status},
 };
 use overlay_datapath::{
     bpf::{is_mounted, map_name, program_name},
@@ -120,6 +120,26 @@ pub(super) fn tables(shared: &Shared) -> Check {
             restart_agent()
         ),
     )
+}
+
+/// The table of connections, if its largest user is refused, or soon will be.
+pub(crate) fn connections(status: &Status) -> Option<Check> {
+    let table = status.maps.iter().find(|map| map.name == "FLOW")?;
+    let (entries, capacity) = (table.entries, table.max_entries);
+    let owners = status.flow_owners.iter();
+    let owners: Vec<String> = owners
+        .map(|owner| format!("{} has {}", owner.name, owner.entries))
+        .collect();
+    (entries * 10 >= capacity * 7).then(|| {
+        warn(
+            "connections",
+            format!(
+                "{entries} of {capacity} entries are in use; from four fifths on, whoever has most gets no new connections: {}",
+                some_of(&owners)
+            ),
+            format!("increase datapath.limits.flows, then {}; existing connections are not affected", restart_agent()),
+        )
+    })
 }
 
 /// Maps that will soon be full.

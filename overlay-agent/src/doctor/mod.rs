@@ -118,7 +118,9 @@ fn this_host(
     checks.extend(rules::firewall(shared, ports));
     // Another check reports maps that cannot be opened.
     let uses = map_uses(&shared.pins, &shared.settings.limits).unwrap_or_default();
-    checks.extend(datapath::limits(&status::local::status(shared, &uses).maps));
+    let status = status::local::status(shared, &uses);
+    checks.extend(datapath::limits(&status.maps));
+    checks.extend(datapath::connections(&status));
     checks.extend(host::configuration(&shared.settings.file));
     checks
 }

@@ -4,7 +4,7 @@
 use std::{collections::BTreeSet, net::SocketAddr};
 
 use overlay_datapath::{
-    bpf::{Opener, Sessions},
+    bpf::{Flows, Opener},
     control::OpenConnections,
 };
 use overlay_kernel::netlink::Namespace;
@@ -26,7 +26,7 @@ struct Connection {
 }
 
 #[derive(Debug)]
-pub(super) struct SocketLists(pub(super) Sessions);
+pub(super) struct SocketLists(pub(super) Flows);
 
 impl OpenConnections for SocketLists {
     fn register(&mut self, endpoint: &Attachment, network: &Network) {
@@ -45,18 +45,17 @@ impl OpenConnections for SocketLists {
                     continue;
                 }
                 let opener = opener(&connection, endpoint, network, protocol);
-                if let Err(error) =
-                    self.0
-                        .register((endpoint.host_ifindex, protocol), (own, peer), opener)
-                {
-                    let error = chain(&error);
-                    warn!(
-                        error,
-                        endpoint = endpoint.name,
-                        "some open connections may hang under the new policy"
-                    );
-                    return;
-                }
+                let error = match self.0.register((endpoint, protocol), (own, peer), opener) {
+                    Ok(true) => continue,
+                    Ok(false) => "the table of connections is full".to_owned(),
+                    Err(error) => chain(&error),
+                };
+                warn!(
+                    error,
+                    endpoint = endpoint.name,
+                    "some open connections may hang under the new policy"
+                );
+                return;
             }
         }
     }

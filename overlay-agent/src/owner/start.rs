@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, fs, net::IpAddr, sync::Arc, time::Instant};
 
 use overlay_config::{Cluster, DnsSettings, Settings};
 use overlay_datapath::{
-    bpf::{DatapathConfig, Features, KernelDatapath, Pins, Sessions, is_mounted},
+    bpf::{DatapathConfig, Features, Flows, KernelDatapath, Pins, is_mounted},
     control::{
         BackendCleanup, Balancer, Dependencies, OperationError, Reconciler, Sockets, planner::Plan,
     },
@@ -143,7 +143,7 @@ fn take_over(
             .with_balancer(Balancer::new(settings.limits.slots, first_backend()))
             .with_transit_pools(pools)
             .with_sockets(sockets)
-            .with_open_connections(Box::new(SocketLists(Sessions::open(&pins)?)))
+            .with_open_connections(Box::new(SocketLists(Flows::open(&pins)?)))
             .with_xdp(xdp(&settings, &features));
     reconciler.balance(&plan.services)?;
     let started = Instant::now();

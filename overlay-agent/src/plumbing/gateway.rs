@@ -22,7 +22,7 @@ use super::{
     pools::{Overlap, Pools},
     rules,
     rules::{Rules, RulesError},
-    sysctl::{has_ipv6, set_ipv6},
+    sysctl::{accept_own, has_ipv6, set_ipv6},
 };
 
 /// The near end.
@@ -242,6 +242,8 @@ impl HostGateway {
             // `net.ipv6.conf.all.disable_ipv6` also changes the devices that exist.
             set_ipv6(NEAR, "disable_ipv6", "0")?;
         }
+        // For the answers of published ports to the host's connected UDP sockets.
+        accept_own(NEAR)?;
         for (address, length) in addresses(pools) {
             was_changed |= ensure_address(socket, near.ifindex, address, length)?;
         }

@@ -38,6 +38,13 @@ pub(super) fn set_ipv6(interface: &str, key: &str, value: &str) -> Result<(), Er
     }
 }
 
+/// Lets an interface receive IPv4 packets from the host's own addresses.
+pub(super) fn accept_own(interface: &str) -> Result<(), Error> {
+    // The larger of this and the setting for all interfaces counts; 1 would refuse them.
+    write(&Path::new(IPV4).join(interface).join("rp_filter"), "2")?;
+    write(&Path::new(IPV4).join(interface).join("accept_local"), "1")
+}
+
 /// Enables forwarding for an interface, so that the kernel looks up routes for its packets; returns whether it was
 /// off.
 pub(super) fn forward(interface: &str) -> Result<bool, Error> {

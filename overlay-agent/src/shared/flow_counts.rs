@@ -1,37 +1,19 @@
-//! The number of flows in the eBPF maps.
-
-use std::sync::atomic::{AtomicU64, Ordering};
+//! What the sweeps have found in the table of connections.
 
 use overlay_datapath::bpf::Sweep;
+use tokio::sync::watch;
 
-/// Flows at the last sweep, and evictions of all sweeps.
+/// The last sweep, with the evictions of all.
 #[derive(Debug, Default)]
-pub(crate) struct FlowCounts {
-    answered: AtomicU64,
-    unanswered: AtomicU64,
-    evicted: AtomicU64,
-}
+pub(crate) struct FlowCounts(watch::Sender<Sweep>);
 
 impl FlowCounts {
-    /// The number of entries in the map with this name, if it is a flow map.
-    pub(crate) fn entries(&self, map: &str) -> Option<u64> {
-        let count = match map {
-            "FLOW" => &self.answered,
-            "FLOW_NEW" => &self.unanswered,
-            _ => return None,
-        };
-        Some(count.load(Ordering::Relaxed))
+    pub(crate) fn last(&self) -> Sweep {
+        self.0.borrow().clone()
     }
 
-    /// Flows that were evicted from a full table.
-    pub(crate) fn evicted(&self) -> u64 {
-        // An entry for each direction.
-        self.evicted.load(Ordering::Relaxed).div_ceil(2)
-    }
-
-    pub(crate) fn note(&self, sweep: &Sweep) {
-        self.answered.store(sweep.answered, Ordering::Relaxed);
-        self.unanswered.store(sweep.unanswered, Ordering::Relaxed);
-        self.evicted.fetch_add(sweep.evicted, Ordering::Relaxed);
+    pub(crate) fn note(&self, mut sweep: Sweep) {
+        sweep.evicted += self.0.borrow().evicted;
+        self.0.send_replace(sweep);
     }
 }

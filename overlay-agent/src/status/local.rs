@@ -1,13 +1,16 @@
 //! This node and its networks, as the API describes them.
 
-use std::{collections::BTreeMap, net::Ipv4Addr};
+use std::{
+    collections::BTreeMap,
+    net::{IpAddr, Ipv4Addr},
+};
 
 use overlay_api::{
     ApiError,
     types::{
-        AttachKind, AuditSummary, Balancing, DropCount, EndpointInfo, EndpointState, MapUse,
-        MissingFeature, Mode, NameServer, NamesStatus, NetworkContainer, NetworkInfo, NetworkPeer,
-        Stats, Status, WalkCount,
+        AttachKind, AuditSummary, Balancing, DropCount, EndpointInfo, EndpointState, FlowOwner,
+        MapUse, MissingFeature, Mode, NameServer, NamesStatus, NetworkContainer, NetworkInfo,
+        NetworkPeer, Stats, Status, WalkCount,
     },
 };
 use overlay_config::{Cluster, Settings};
@@ -16,7 +19,8 @@ use overlay_datapath::{
     control::{Table, XdpStatus},
 };
 use overlay_model::{
-    ClusterNetwork, DnsCounts, Exact, NamespaceId, Network, Node, Place, TransitPools,
+    Attachment, ClusterNetwork, DnsCounts, Exact, NamespaceId, Network, Node, Place, Protocol,
+    TransitPools,
 };
 
 use crate::{agent::Agent, plumbing::endpoint_states, shared::Shared, upkeep::data_directory};
@@ -49,6 +53,7 @@ pub(crate) fn waiting(agent: &Agent, locked: bool) -> Status {
         blocks: 0,
         programmed_ms: 0,
         maps: Vec::new(),
+        flow_owners: Vec::new(),
         audit: AuditSummary::default(),
         missing_features: missing(features),
         names: None,
@@ -75,8 +80,10 @@ pub(crate) fn status(shared: &Shared, uses: &[bpf::MapUse]) -> Status {
                 Some(Table::Endpoint) => shared.directory().addresses() as u64,
                 Some(Table::Interface | Table::Station) => shared.directory().len() as u64,
                 Some(table) => entries(table),
-                None => (shared.flows.entries(map.name))
-                    .unwrap_or_else(|| map.entries.unwrap_or_default().into()),
+                None if map.name == "FLOW_QUEUE" => {
+                    shared.flows.last().transient.min(map.capacity.into())
+                }
+                None => map.entries.unwrap_or_default().into(),
             },
             max_entries: map.capacity.into(),
             bytes: map.bytes,
@@ -109,6 +116,7 @@ pub(crate) fn status(shared: &Shared, uses: &[bpf::MapUse]) -> Status {
         blocks: entries(Table::Block),
         programmed_ms: u64::try_from(summary.programmed.as_millis()).unwrap_or(u64::MAX),
         maps: maps.collect(),
+        flow_owners: flow_owners(shared),
         audit: summary.audit,
         missing_features: missing(features),
         names: names(shared),
@@ -118,6 +126,44 @@ pub(crate) fn status(shared: &Shared, uses: &[bpf::MapUse]) -> Status {
         disk_fault: data_directory::write_error(&shared.settings.data_dir),
         cluster: None,
     }
+}
+
+/// Those who had most entries in the table of connections at the last sweep.
+pub(crate) fn flow_owners(shared: &Shared) -> Vec<FlowOwner> {
+    let directory = shared.directory();
+    let container = |it: &Attachment| format!("{} in {}", it.name, it.network);
+    let name = |owner| match owner {
+        bpf::FlowOwner::Endpoint(vni, address) => {
+            let address = IpAddr::from(address);
+            let has_it = |it: &&Attachment| {
+                u32::from(it.vni) == vni && it.addresses().any(|own| own == address)
+            };
+            directory
+                .iter()
+                .find(has_it)
+                .map_or_else(|| address.to_string(), container)
+        }
+        bpf::FlowOwner::Interface(ifindex) => {
+            let found = directory.iter().find(|it| it.host_ifindex == ifindex);
+            found.map_or_else(|| format!("interface {ifindex}"), container)
+        }
+        bpf::FlowOwner::Port(protocol, port) => {
+            match [Protocol::Tcp, Protocol::Udp, Protocol::Sctp]
+                .iter()
+                .find(|it| it.number() == protocol)
+            {
+                Some(protocol) => format!("port {port}/{protocol}"),
+                None => format!("port {port}"),
+            }
+        }
+    };
+    let owners = shared.flows.last().owners.into_iter();
+    owners
+        .map(|(owner, entries)| FlowOwner {
+            name: name(owner),
+            entries,
+        })
+        .collect()
 }
 
 fn mode(settings: &Settings) -> Mode {
@@ -215,7 +261,7 @@ pub(crate) fn stats(shared: &Shared, counters: &Counters) -> Stats {
         events_lost: counters.events_lost,
         names: names_count(shared),
         control: Vec::new(),
-        flows_evicted: shared.flows.evicted(),
+        flows_evicted: shared.flows.last().evicted,
         conntrack_drops: (shared.transit_pools().and_then(|_| shared.tracking.look()))
             .map_or(0, |drops| drops.packets),
     }

@@ -1,16 +1,20 @@
-//! Removes expired flows from the tables, every few seconds.
+//! Sweeps the table of connections, every few seconds.
 
 use std::{sync::Arc, time::Duration};
 
-use overlay_datapath::bpf::{self, Flows, Sessions, Sweep};
+use overlay_datapath::bpf::Sweeper;
 use overlay_model::chain;
-use tokio::task;
-use tracing::{error, warn};
+use tokio::{
+    task,
+    time::{Instant, sleep},
+};
+use tracing::error;
 
 use crate::{owner::DataPlaneError, shared::Shared, supervisor::TaskError};
 
-/// Longest time between two sweeps. With very many flows a sweep takes a fraction of a second.
+/// Longest time between two sweeps. With very many connections a sweep takes a fraction of a second.
 const MAX_INTERVAL: Duration = Duration::from_secs(10);
+
 /// Shortest time between two sweeps.
 const MIN_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -18,33 +22,24 @@ const MIN_INTERVAL: Duration = Duration::from_secs(1);
 pub(super) async fn sweep_periodically(shared: Arc<Shared>) -> Result<(), DataPlaneError> {
     let timeouts = shared.settings.services.timeouts;
     let interval = (timeouts.shortest() / 2).clamp(MIN_INTERVAL, MAX_INTERVAL);
-    let mut flows = Flows::open(&shared.pins, shared.settings.limits.flows)?;
-    let mut sessions = Sessions::open(&shared.pins)?;
+    let mut sweeper = Sweeper::open(&shared.pins, shared.settings.limits.flows)?;
+    let mut next = Instant::now();
     loop {
-        tokio::time::sleep(interval).await;
-        let swept = task::spawn_blocking(move || {
-            let sweep = sessions.sweep(&timeouts).and(flows.sweep(&timeouts));
-            ((flows, sessions), sweep)
-        });
-        let (returned, sweep) = swept.await.map_err(|_panicked| TaskError::Panicked)?;
-        (flows, sessions) = returned;
-        record(&shared, sweep);
-    }
-}
-
-fn record(shared: &Shared, sweep: Result<Sweep, bpf::Error>) {
-    match sweep {
-        Ok(sweep) => {
-            if sweep.evicted > 0 {
-                warn!(
-                    entries = sweep.evicted,
-                    "the flow table was full; evicted the oldest flows"
-                );
-            }
-            shared.flows.note(&sweep);
+        sleep(MIN_INTERVAL).await;
+        // A sweep reports what is wrong with the maps.
+        if Instant::now() < next && !sweeper.is_due().unwrap_or(false) {
+            continue;
         }
-        Err(error) => {
-            error!(error = chain(&error), "could not remove expired flows");
+        next = Instant::now() + interval;
+        let swept = task::spawn_blocking(move || (sweeper.sweep(&timeouts), sweeper));
+        let sweep;
+        (sweep, sweeper) = swept.await.map_err(|_panicked| TaskError::Panicked)?;
+        match sweep {
+            Ok(sweep) => shared.flows.note(sweep),
+            Err(error) => error!(
+                error = chain(&error),
+                "could not remove expired connections"
+            ),
         }
     }
 }

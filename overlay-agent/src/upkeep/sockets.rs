@@ -122,7 +122,7 @@ async fn terminate(gone: GoneBackends, shared: &Arc<Shared>) {
 
 /// Returns the number of terminated sockets.
 fn find_and_terminate(shared: &Shared, gone: &GoneBackends) -> Result<usize, bpf::Error> {
-    let flows = Flows::open(&shared.pins, shared.settings.limits.flows)?;
+    let flows = Flows::open(&shared.pins)?;
     let is_still_dead = |flow: &ClientFlow| match flows.backend_of(flow) {
         Ok(backend) => backend.is_some_and(|backend| gone.contains_key(&backend)),
         Err(error) => {

@@ -7,6 +7,7 @@ mod packet;
 #[cfg(test)]
 mod tests;
 
+pub use overlay_common::cache::SLOTS;
 use overlay_common::{address::Address, flow::FlowKey, walk::Walk};
 pub use packet::{Arrival, Key, Seen, glance, ports, read};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
@@ -18,9 +19,6 @@ use crate::{
     socket::is_same,
     verdict::Verdict,
 };
-
-/// Entries for each CPU.
-pub const SLOTS: u32 = 2048;
 
 /// How many packets of one direction the host's kernel forwards before they are cached. Short connections gain nothing.
 pub const BUSY: u32 = 32;
@@ -41,8 +39,39 @@ pub struct Moment {
 pub enum Scope {
     /// All between two addresses.
     Pair,
+    /// The same, for the connections to one task. The pair's entry is then that of another task.
+    Task,
     /// Those with the same ports, unless they begin or end a connection.
     Flow,
+}
+
+/// What a decision about a pair of addresses leaves to the table of connections.
+#[repr(C)]
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
+pub struct Tracking {
+    /// [`Flow::address`](overlay_common::flow::Flow::address) and the backend of the connections for which it holds, or
+    /// zeros for those that are not translated.
+    pub address: [u64; 2],
+    pub backend: u32,
+    pub vni: u32,
+    /// Why a packet's connection must be looked up; 0: it need not.
+    pub needs: u32,
+}
+
+/// [`Tracking::needs`].
+pub const SENDER_RULES: u32 = 1;
+pub const RECEIVER_RULES: u32 = 2;
+pub const BALANCED_SENDER: u32 = 4;
+pub const BALANCED_RECEIVER: u32 = 8;
+
+impl Tracking {
+    /// Whether both are about the connections to one task.
+    #[inline(always)]
+    pub fn has_task_of(&self, other: &Self) -> bool {
+        self.backend == other.backend
+            && self.address[0] == other.address[0]
+            && self.address[1] == other.address[1]
+    }
 }
 
 /// [`Entry::changes`].
@@ -60,6 +89,7 @@ pub const TRANSLATED: u8 = SOURCE | DESTINATION | SOURCE_PORT | DESTINATION_PORT
 pub struct Entry {
     pub key: Key,
     pub made: Moment,
+    pub tracking: Tracking,
     /// The longest packet for which it holds, as [`Seen::length`]: one that has fitted its path. 0: none.
     pub length: u32,
     pub scope: Scope,
@@ -99,7 +129,7 @@ impl Entry {
     pub fn is_about(&self, seen: &Seen, scope: Scope) -> bool {
         self.scope == scope
             && self.key.has_ends_of(&seen.key)
-            && (scope == Scope::Pair || ports(&self.key.flow) == ports(&seen.key.flow))
+            && (scope != Scope::Flow || ports(&self.key.flow) == ports(&seen.key.flow))
     }
 
     /// Whether a packet that it [is about](Self::is_about) may be treated in the same way. `lifetime` is in ticks.
@@ -107,7 +137,7 @@ impl Entry {
     pub fn holds(&self, seen: &Seen, scope: Scope, now: &Moment, lifetime: u64) -> bool {
         self.is_fresh(now, lifetime)
             && seen.length <= self.length
-            && (scope == Scope::Pair
+            && (scope != Scope::Flow
                 || self.made.flow_epoch == now.flow_epoch
                     && is_steady(seen)
                     && (self.changes & HOPS == 0 || seen.hops > 1))
@@ -136,7 +166,7 @@ impl Entry {
         };
         copy(&seen.key, &mut self.key);
         copy(now, &mut self.made);
-        (self.scope, self.length) = (scope, 0);
+        (self.scope, self.length, self.tracking.needs) = (scope, 0, 0);
     }
 
     /// Records how a packet has changed. The caller sets the verdict and the outer headers.
@@ -217,12 +247,13 @@ pub fn is_only_masqueraded(before: &Seen, after: &Seen, is_inbound: bool) -> boo
         && before.hops == after.hops.wrapping_add(1)
 }
 
-/// The place of a packet's entry.
+/// The place of a packet's entry. `backend` only counts for [`Scope::Task`].
 #[inline(always)]
-pub fn slot(key: &Key, scope: Scope) -> u32 {
+pub fn slot(key: &Key, scope: Scope, backend: u32) -> u32 {
     let flow = &key.flow;
     let ports = match scope {
         Scope::Pair => 0,
+        Scope::Task => !backend,
         Scope::Flow => ports(flow),
     };
     let rest = u64::from(ports) << 32 | u64::from(flow.scope ^ key.ifindex << 8);

@@ -40,6 +40,7 @@ fn entry_of(seen: &Seen, scope: Scope) -> Entry {
     let mut entry = Entry {
         key: seen.key,
         made: NOW,
+        tracking: Tracking::default(),
         length: 0,
         scope,
         changes: 0,
@@ -166,7 +167,7 @@ fn the_ports_of_one_client_spread_over_the_slots() {
     let slots: BTreeSet<u32> = (40_000..40_500_u16)
         .map(|port| {
             key.flow.source_port = port.to_be_bytes();
-            slot(&key, Scope::Flow)
+            slot(&key, Scope::Flow, 0)
         })
         .collect();
 

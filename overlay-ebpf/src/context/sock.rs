@@ -1,10 +1,10 @@
 //! The address in a system call on a socket (`struct bpf_sock_addr`), and the identity of the socket.
 
 use aya_ebpf::{
-    bindings::{BPF_F_CURRENT_NETNS, bpf_sock_addr},
+    bindings::{BPF_F_CURRENT_NETNS, bpf_sock, bpf_sock_addr},
     helpers::{
-        bpf_get_netns_cookie, bpf_get_socket_cookie, bpf_set_retval, bpf_sk_lookup_udp,
-        bpf_sk_release,
+        bpf_get_netns_cookie, bpf_get_socket_cookie, bpf_set_retval, bpf_setsockopt,
+        bpf_sk_lookup_udp, bpf_sk_release,
     },
     programs::{SockAddrContext, SockContext},
 };
@@ -120,16 +120,31 @@ impl Sock {
     /// The mark of the socket (`SO_MARK`).
     #[inline(always)]
     pub(crate) fn mark(&self) -> u32 {
-        let context = self.get();
+        self.socket().map_or(0, |socket| read(&socket.mark))
+    }
+
+    /// The priority of its packets (`SO_PRIORITY`).
+    #[inline(always)]
+    pub(crate) fn priority(&self) -> u32 {
+        self.socket().map_or(0, |socket| read(&socket.priority))
+    }
+
+    /// Only in `connect`.
+    #[inline(always)]
+    pub(crate) fn set_priority(&mut self, mut priority: u32) {
+        const SOL_SOCKET: i32 = 1;
+        const SO_PRIORITY: i32 = 12;
+        let (context, value) = (self.context.sock_addr.cast(), (&raw mut priority).cast());
+        // SAFETY: the context is valid, and the value has the size that is passed. This option cannot fail.
+        unsafe { bpf_setsockopt(context, SOL_SOCKET, SO_PRIORITY, value, 4) };
+    }
+
+    #[inline(always)]
+    fn socket(&self) -> Option<&bpf_sock> {
         // SAFETY: the kernel sets the pointer, and checks that this is its only use.
-        let socket = unsafe { (&raw const context.__bindgen_anon_1.sk).read_volatile() };
-        if socket.is_null() {
-            return 0;
-        }
+        let socket = unsafe { (&raw const self.get().__bindgen_anon_1.sk).read_volatile() };
         // SAFETY: a socket in a system call is valid.
-        let mark = unsafe { &raw const (*socket).mark };
-        // SAFETY: as above; it may change meanwhile.
-        unsafe { mark.read_volatile() }
+        unsafe { socket.as_ref() }
     }
 
     /// Whether a UDP socket of this namespace is bound to this very address and port.

@@ -1,9 +1,9 @@
 //! The flow cache, and the epochs that end its entries. Each CPU has entries of its own, so none changes while it is read.
 
 use aya_ebpf::{
-    helpers::generated::bpf_jiffies64,
+    helpers::generated::{bpf_get_smp_processor_id, bpf_jiffies64},
     macros::map,
-    maps::{Array, PerCpuArray},
+    maps::Array,
 };
 use overlay_common::flow::FlowKey;
 use overlay_ebpf::cache::{self, Entry, FLOW_EPOCHS, Key, Moment, SLOTS, Scope};
@@ -11,8 +11,9 @@ use overlay_ebpf::cache::{self, Entry, FLOW_EPOCHS, Key, Moment, SLOTS, Scope};
 use super::config;
 use crate::context;
 
+/// The agent sizes it for the CPUs that are present. A map per CPU would take memory for all that could be added.
 #[map]
-static CACHE: PerCpuArray<Entry> = PerCpuArray::with_max_entries(SLOTS, 0);
+static CACHE: Array<Entry> = Array::with_max_entries(SLOTS, 0);
 
 #[map]
 static CACHE_EPOCH: Array<u32> = Array::pinned(1, 0);
@@ -22,8 +23,10 @@ static FLOW_EPOCH: Array<u32> = Array::pinned(FLOW_EPOCHS, 0);
 
 /// The place of a packet's entry, whoever has it.
 #[inline(always)]
-pub(crate) fn entry(key: &Key, scope: Scope) -> Option<&'static mut Entry> {
-    let entry = CACHE.get_ptr_mut(cache::slot(key, scope))?;
+pub(crate) fn entry(key: &Key, scope: Scope, backend: u32) -> Option<&'static mut Entry> {
+    // SAFETY: takes no argument.
+    let first = unsafe { bpf_get_smp_processor_id() } * SLOTS;
+    let entry = CACHE.get_ptr_mut(first + cache::slot(key, scope, backend))?;
     // SAFETY: the entry is this CPU's, where programs do not interrupt one another; zeros are valid; and callers use one
     // entry at a time.
     Some(unsafe { &mut *entry })
@@ -38,16 +41,10 @@ pub(crate) fn moment(flow: &FlowKey, scope: Scope) -> Moment {
         time: unsafe { bpf_jiffies64() },
         epoch: read(&CACHE_EPOCH, 0),
         flow_epoch: match scope {
-            Scope::Pair => 0,
+            Scope::Pair | Scope::Task => 0,
             Scope::Flow => read(&FLOW_EPOCH, cache::flow_epoch_slot(flow)),
         },
     }
-}
-
-/// Changes after each write to a table.
-#[inline(always)]
-pub(crate) fn epoch() -> u32 {
-    CACHE_EPOCH.get(0).map_or(0, |epoch| *epoch)
 }
 
 /// How long an entry is used, ticks.

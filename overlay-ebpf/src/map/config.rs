@@ -20,6 +20,8 @@ static CONFIG: Config = Config {
     kernel_vxlan: 0,
     container_sockets: 0,
     cache_ticks: 0,
+    flows: 0,
+    lane_length: 0,
 };
 
 /// Declares a reader for each field. Volatile, because the compiler must not assume the zeros above.
@@ -65,4 +67,8 @@ settings! {
     container_sockets: u16;
     /// How long an entry of the flow cache is used.
     cache_ticks: u16;
+    /// The capacity of `FLOW`.
+    flows: u32;
+    /// Entries in each lane of `FLOW_QUEUE`.
+    lane_length: u32;
 }

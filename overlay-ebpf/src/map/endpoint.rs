@@ -1,33 +1,37 @@
 //! Containers of this node.
 
-use aya_ebpf::{
-    macros::map,
-    maps::{HashMap, PerCpuArray},
-};
+use aya_ebpf::{macros::map, maps::HashMap};
 use overlay_common::{
     endpoint::{ENDPOINT_UNCHECKED, Endpoint, EndpointKey},
     switch::mac_bytes,
 };
 use overlay_ebpf::copy::copy;
 
-use super::{switch::announced_mac, work::barrier};
+use super::{
+    switch::announced_mac,
+    work::{barrier, state},
+};
 
 #[map]
 static ENDPOINT: HashMap<EndpointKey, Endpoint> = HashMap::pinned(16384, 0);
-
-/// The entry that was looked up last.
-#[map]
-static ENDPOINT_FOUND: PerCpuArray<Endpoint> = PerCpuArray::with_max_entries(1, 0);
 
 /// The container with this address: a copy, which is valid until the next call. `None` also if the entry was given to
 /// another container while it was read.
 #[inline(always)]
 pub(crate) fn get(key: &EndpointKey) -> Option<&'static Endpoint> {
     if is_found(key) {
-        ENDPOINT_FOUND.get(0)
+        last().map(|found| &*found)
     } else {
         None
     }
+}
+
+/// The entry that was looked up last.
+#[inline(always)]
+fn last() -> Option<&'static mut Endpoint> {
+    let state = state().ok()?;
+    // SAFETY: the copy is this CPU's; any bytes are valid; and callers use their copy before the next call.
+    Some(unsafe { &mut (*state).endpoint })
 }
 
 // Not inlined, so that the verifier checks the following code only once.
@@ -37,12 +41,9 @@ fn is_found(key: &EndpointKey) -> bool {
     let Some(entry) = (unsafe { ENDPOINT.get(key) }) else {
         return false;
     };
-    let Some(found) = ENDPOINT_FOUND.get_ptr_mut(0) else {
+    let Some(found) = last() else {
         return false;
     };
-    // SAFETY: the copy is this CPU's, where programs do not interrupt one another; any bytes are valid; and callers use
-    // their copy before the next call.
-    let found = unsafe { &mut *found };
     copy(entry, found);
     barrier();
     if found.flags & ENDPOINT_UNCHECKED != 0 {

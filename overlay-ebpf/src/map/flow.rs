@@ -1,27 +1,39 @@
-//! Flows, and the ports of fragmented packets. The programs write these themselves.
+//! The table of connections, its queue and its counters.
 //!
-//! An agent that makes other flow tables replaces the programs one hook after the other. Until the last one is replaced,
-//! the new programs also read the earlier tables, and write new flows to both. So a flow may pass programs of both kinds.
+//! An agent that makes another table replaces the programs one hook after the other. Until the last one is replaced, the
+//! new programs also read the earlier tables, and write new flows to both. So a flow may pass programs of both kinds.
+
+use core::ptr::NonNull;
 
 use aya_ebpf::{
-    bindings::{BPF_F_NO_PREALLOC, BPF_NOEXIST},
+    bindings::BPF_F_NO_PREALLOC,
     helpers::generated::bpf_ktime_get_coarse_ns,
     macros::map,
     maps::{Array, HashMap, LruHashMap},
 };
-use overlay_common::flow::{FRAGMENT_LEFT, Flow, FlowKey, Fragment, FragmentKey};
+use overlay_common::flow::{
+    Flow, FlowKey,
+    room::{COUNTERS, LANES, Queued},
+};
 
-use super::{cache, config::earlier_flows};
+use super::{
+    cache,
+    config::{self, earlier_flows},
+    ignore,
+};
 
 #[map]
-static FLOW: HashMap<FlowKey, Flow> = HashMap::pinned(262_144, BPF_F_NO_PREALLOC);
+static FLOW: HashMap<FlowKey, Flow> = HashMap::pinned(524_288, BPF_F_NO_PREALLOC);
 
-#[map]
-static FLOW_NEW: LruHashMap<FlowKey, Flow> = LruHashMap::pinned(16384, 0);
-
-/// 1 once there was a flow. Until then, packets need no flow lookup.
+/// 1 once there was a flow. Until then, packets need no look-up.
 #[map]
 static FLOW_SEEN: Array<u32> = Array::pinned(1, 0);
+
+#[map]
+static FLOW_QUEUE: Array<Queued> = Array::pinned(65_536, 0);
+
+#[map]
+static FLOW_USE: Array<u32> = Array::pinned(COUNTERS, 0);
 
 #[map]
 static EARLIER_FLOW: HashMap<FlowKey, Flow> = HashMap::with_max_entries(1, BPF_F_NO_PREALLOC);
@@ -29,70 +41,40 @@ static EARLIER_FLOW: HashMap<FlowKey, Flow> = HashMap::with_max_entries(1, BPF_F
 #[map]
 static EARLIER_NEW: LruHashMap<FlowKey, Flow> = LruHashMap::with_max_entries(1, 0);
 
-#[map]
-static FRAGMENT: LruHashMap<FragmentKey, Fragment> = LruHashMap::pinned(4096, 0);
-
 const NANOSECONDS: u64 = 1_000_000_000;
 
-/// One direction of a flow in its table.
+/// An entry in its table.
 #[derive(Clone, Copy)]
-pub(crate) struct Found {
-    flow: *mut Flow,
-    /// Whether it is in `FLOW_NEW`, the table of flows without an answer.
-    pub(crate) is_new: bool,
+pub(crate) struct Found(NonNull<Flow>);
+
+/// Declares a setter for each field. Other CPUs may write the same field meanwhile.
+macro_rules! setters {
+    ($($name:ident: $field:ident: $type:ty;)+) => {$(
+        #[inline(always)]
+        pub(crate) fn $name(self, value: $type) {
+            // SAFETY: a valid entry, see `flow`.
+            let place = unsafe { &raw mut (*self.0.as_ptr()).$field };
+            // SAFETY: the same; a port may be read half written, which costs one SYN.
+            unsafe { place.write_volatile(value) };
+        }
+    )+};
 }
 
 impl Found {
     #[inline(always)]
-    pub(crate) fn flow(&self) -> &Flow {
-        // SAFETY: a valid entry. Programs on other CPUs may write the fields that have a setter meanwhile,
-        // each in one piece; an entry of the LRU table may be given to another flow by then, which sends one
-        // packet astray, as if it had been forgotten.
-        unsafe { &*self.flow }
+    pub(crate) fn flow(self) -> &'static Flow {
+        // SAFETY: a valid entry. Programs on other CPUs may write the fields that have a setter meanwhile. If they
+        // remove it, its memory may be another flow's by then, which sends one packet astray.
+        unsafe { self.0.as_ref() }
     }
 
-    /// Stores the time of the last packet.
-    #[inline(always)]
-    pub(crate) fn touch(&self, now: u32) {
-        if self.flow().seen != now {
-            // SAFETY: as above.
-            let seen = unsafe { &raw mut (*self.flow).seen };
-            // SAFETY: as above; every writer writes the time.
-            unsafe { seen.write_volatile(now) };
-        }
-    }
-
-    /// Changes the node to which its packets go.
-    #[inline(always)]
-    pub(crate) fn set_peer(&self, peer: u32) {
-        // SAFETY: as above.
-        let place = unsafe { &raw mut (*self.flow).peer };
-        // SAFETY: as above; one aligned word.
-        unsafe { place.write_volatile(peer) };
-    }
-
-    #[inline(always)]
-    pub(crate) fn set_state(&self, state: u8) {
-        // SAFETY: as above.
-        let place = unsafe { &raw mut (*self.flow).state };
-        // SAFETY: as above; one byte.
-        unsafe { place.write_volatile(state) };
-    }
-
-    #[inline(always)]
-    pub(crate) fn set_flags(&self, flags: u8) {
-        // SAFETY: as above.
-        let place = unsafe { &raw mut (*self.flow).flags };
-        // SAFETY: as above; one byte.
-        unsafe { place.write_volatile(flags) };
-    }
-
-    #[inline(always)]
-    pub(crate) fn set_partner_port(&self, port: [u8; 2]) {
-        // SAFETY: as above.
-        let place = unsafe { &raw mut (*self.flow).partner_port };
-        // SAFETY: as above. A reader may see half of it, which costs one SYN.
-        unsafe { place.write_volatile(port) };
+    setters! {
+        set_seen: seen: u32;
+        set_peer: peer: u32;
+        set_state: state: u8;
+        set_partner_port: partner_port: [u8; 2];
+        set_session: session: u8;
+        set_allowed: allowed: u32;
     }
 }
 
@@ -104,81 +86,37 @@ pub(crate) fn now() -> u32 {
 }
 
 #[inline(always)]
-fn is_any_seen() -> bool {
-    FLOW_SEEN.get(0).is_some_and(|seen| *seen != 0)
-}
-
-/// Looks up one direction of a flow.
-#[inline(always)]
 pub(crate) fn find(key: &FlowKey) -> Option<Found> {
-    if !is_any_seen() {
-        return None;
+    FLOW_SEEN.get(0).filter(|seen| **seen != 0)?;
+    let mut flow = FLOW.get_ptr_mut(key);
+    if earlier_flows() != 0 && flow.is_none() {
+        // It stays in its table until the agent copies it.
+        flow = EARLIER_FLOW
+            .get_ptr_mut(key)
+            .or_else(|| EARLIER_NEW.get_ptr_mut(key));
     }
-    if let Some(flow) = FLOW.get_ptr_mut(key) {
-        return Some(Found {
-            flow,
-            is_new: false,
-        });
-    }
-    if let Some(flow) = FLOW_NEW.get_ptr_mut(key) {
-        return Some(Found { flow, is_new: true });
-    }
-    if earlier_flows() == 0 {
-        return None;
-    }
-    let flow = EARLIER_FLOW.get_ptr_mut(key);
-    let flow = flow.or_else(|| EARLIER_NEW.get_ptr_mut(key))?;
-    // It stays in its table until the agent copies it.
-    Some(Found {
-        flow,
-        is_new: false,
-    })
+    NonNull::new(flow?).map(Found)
 }
 
-/// Stores one direction of a flow that has no answer yet.
+/// Stores an entry for the owner with this counter. False if the table or the memory is full.
 #[inline(always)]
-pub(crate) fn remember(key: &FlowKey, flow: &Flow) {
-    if !is_any_seen()
-        && let Some(seen) = FLOW_SEEN.get_ptr_mut(0)
-    {
-        // SAFETY: a valid entry, which is never set back.
-        unsafe { seen.write_volatile(1) };
+pub(crate) fn insert(key: &FlowKey, flow: &Flow, counter: u32) -> bool {
+    if FLOW.insert(key, flow, 0).is_err() {
+        return false;
     }
-    // After a failure, the packets of this flow are balanced by their hash alone.
-    ignore(FLOW_NEW.insert(key, flow, 0));
     if earlier_flows() != 0 {
-        ignore(EARLIER_NEW.insert(key, flow, 0));
+        // After a failure, the earlier programs miss the flow until they are replaced.
+        ignore(EARLIER_FLOW.insert(key, flow, 0));
     }
-    cache::end_flow(key);
+    count(counter, 1);
+    true
 }
 
-/// Moves both directions of a flow to `FLOW`, from which only the agent removes entries. They stay in `FLOW_NEW` if
-/// `FLOW` is full, or if one of them is missing.
 #[inline(always)]
-pub(crate) fn promote(key: &FlowKey, reverse_key: &FlowKey) {
-    let (Some(one), Some(other)) = (FLOW_NEW.get_ptr(key), FLOW_NEW.get_ptr(reverse_key)) else {
-        return;
-    };
-    // SAFETY: a valid entry, see `Found::flow`.
-    let one = unsafe { &*one };
-    // SAFETY: the same.
-    let other = unsafe { &*other };
-    if FLOW.insert(key, one, 0).is_err() {
-        return;
+pub(crate) fn remove(key: &FlowKey, counter: u32) {
+    if FLOW.remove(key).is_ok() {
+        count(counter, -1);
     }
-    if FLOW.insert(reverse_key, other, 0).is_err() {
-        ignore(FLOW.remove(key));
-        return;
-    }
-    ignore(FLOW_NEW.remove(key));
-    ignore(FLOW_NEW.remove(reverse_key));
-}
-
-/// Removes one direction of a flow.
-#[inline(always)]
-pub(crate) fn forget(key: &FlowKey) {
-    ignore(FLOW.remove(key));
-    ignore(FLOW_NEW.remove(key));
     if earlier_flows() != 0 {
         ignore(EARLIER_FLOW.remove(key));
         ignore(EARLIER_NEW.remove(key));
@@ -186,48 +124,45 @@ pub(crate) fn forget(key: &FlowKey) {
     cache::end_flow(key);
 }
 
-/// The ports of the packet that a later fragment belongs to.
+/// The entries of the owner with this counter, or all for 0.
 #[inline(always)]
-pub(crate) fn ports_of(key: &FragmentKey) -> Option<Fragment> {
-    // SAFETY: plain data; a torn entry sends one fragment astray.
-    let fragment = unsafe { FRAGMENT.get(key) }.copied();
-    fragment.filter(|fragment| fragment.flags & FRAGMENT_LEFT == 0)
+pub(crate) fn used(counter: u32) -> u32 {
+    FLOW_USE
+        .get(counter)
+        .map_or(0, |used| (*used).cast_signed().max(0).cast_unsigned())
 }
 
-/// Stores that the kernel gets all fragments of a packet, unless the first one was seen meanwhile.
+/// If two CPUs count at once, one of them is lost, in either direction.
 #[inline(always)]
-pub(crate) fn leave_fragments(key: &FragmentKey) {
-    let left = Fragment {
-        source_port: [0; 2],
-        destination_port: [0; 2],
-        flags: FRAGMENT_LEFT,
-    };
-    // After a failure, the packet is lost.
-    ignore(FRAGMENT.insert(key, left, u64::from(BPF_NOEXIST)));
+fn count(counter: u32, change: i32) {
+    for index in [0, counter] {
+        if let Some(used) = FLOW_USE.get_ptr_mut(index) {
+            // SAFETY: a valid entry, to which no reference is kept.
+            let used = unsafe { &mut *used };
+            *used = used.wrapping_add_signed(change);
+        }
+    }
 }
 
-/// Whether the kernel gets all fragments of a packet.
+/// Must be called before a flow is stored.
 #[inline(always)]
-pub(crate) fn are_fragments_left(key: &FragmentKey) -> bool {
-    // SAFETY: as above.
-    unsafe { FRAGMENT.get(key) }.is_some_and(|fragment| fragment.flags & FRAGMENT_LEFT != 0)
+pub(crate) fn expect() {
+    // SAFETY: a valid entry, which is never set back.
+    if let Some(seen) = FLOW_SEEN.get_ptr_mut(0).map(|seen| unsafe { &mut *seen })
+        && *seen == 0
+    {
+        *seen = 1;
+    }
 }
 
-/// Stores the ports of a first fragment.
+/// The oldest place in the lane for this number, which becomes its newest.
 #[inline(always)]
-pub(crate) fn remember_ports(key: &FragmentKey, fragment: &Fragment) {
-    // After a failure, the other fragments of this packet are dropped.
-    ignore(FRAGMENT.insert(key, fragment, 0));
+pub(crate) fn oldest(number: u32) -> Option<&'static mut Queued> {
+    let lane = number % LANES;
+    // SAFETY: a valid entry. If two CPUs take the same place, one connection is left to the agent.
+    let first = unsafe { &mut *FLOW_QUEUE.get_ptr_mut(lane)? };
+    let place = first.oldest;
+    first.oldest = place.wrapping_add(1).checked_rem(config::lane_length())?;
+    // SAFETY: the same; the reference above has ended.
+    Some(unsafe { &mut *FLOW_QUEUE.get_ptr_mut(place * LANES + lane)? })
 }
-
-/// Stores the ports of a packet, and returns true, unless it has an entry.
-#[inline(always)]
-pub(crate) fn remember_new_ports(key: &FragmentKey, fragment: &Fragment) -> bool {
-    FRAGMENT
-        .insert(key, fragment, u64::from(BPF_NOEXIST))
-        .is_ok()
-}
-
-/// Ignores a result. Nothing can be done about a failure; the callers say what it costs.
-#[inline(always)]
-fn ignore<T>(_result: T) {}

@@ -25,6 +25,7 @@ pub(crate) mod counter;
 pub(crate) mod endpoint;
 pub(crate) mod event;
 pub(crate) mod flow;
+pub(crate) mod fragment;
 pub(crate) mod interface;
 pub(crate) mod network;
 pub(crate) mod node;
@@ -33,12 +34,16 @@ pub(crate) mod path;
 pub(crate) mod peer;
 pub(crate) mod policy;
 mod prefix;
+pub(crate) mod relay;
 pub(crate) mod route;
 pub(crate) mod scratch;
 pub(crate) mod service;
-pub(crate) mod session;
 pub(crate) mod socket;
 pub(crate) mod switch;
 pub(crate) mod traffic;
 pub(crate) mod transit;
 pub(crate) mod work;
+
+/// Ignores a result. Nothing can be done about a failure; the callers say what it costs.
+#[inline(always)]
+fn ignore<T>(_result: T) {}

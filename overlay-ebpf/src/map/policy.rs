@@ -5,11 +5,13 @@ use core::ptr;
 use aya_ebpf::{
     bindings::{BPF_F_NO_PREALLOC, BPF_NOEXIST},
     macros::map,
-    maps::{HashMap, LpmTrie, LruHashMap, PerCpuArray, lpm_trie::Key},
+    maps::{Array, HashMap, LpmTrie, LruHashMap, lpm_trie::Key},
 };
 use overlay_common::{
+    address::Address,
     endpoint::EndpointKey,
-    policy::{Identity, LogEntry, LogKey, Policy, PortsKey, RuleKey, Session, SessionKey},
+    flow::{FlowKey, FragmentKey},
+    policy::{EPOCHS, Identity, LogEntry, LogKey, Policy, PortsKey, RuleKey, epoch_slot},
     reason::Reason,
 };
 use overlay_ebpf::{admission::Packet, transport::Transport};
@@ -27,10 +29,10 @@ static RULE: LpmTrie<RuleKey, u64> = LpmTrie::pinned(65536, BPF_F_NO_PREALLOC);
 static RULE_PORTS: LpmTrie<PortsKey, u32> = LpmTrie::pinned(65536, BPF_F_NO_PREALLOC);
 
 #[map]
-static FLOW_LOG: LruHashMap<LogKey, LogEntry> = LruHashMap::pinned(16384, 0);
+static RULE_EPOCH: Array<u32> = Array::pinned(EPOCHS, 0);
 
 #[map]
-static CHECK: PerCpuArray<Check> = PerCpuArray::with_max_entries(1, 0);
+static FLOW_LOG: LruHashMap<LogKey, LogEntry> = LruHashMap::pinned(16384, 0);
 
 /// A whole key of a trie, with the layout of [`Key`].
 #[repr(C)]
@@ -52,10 +54,20 @@ impl<K> Whole<K> {
 /// send copies of a frame.
 #[expect(clippy::struct_excessive_bools, reason = "they are independent")]
 pub(crate) struct Check {
-    pub(crate) key: SessionKey,
-    pub(crate) session: Session,
-    /// The key of the packet that an ICMP error quotes, or of a packet's fragments.
-    pub(crate) related: SessionKey,
+    /// From the endpoint to its peer, whichever way the packet goes.
+    pub(crate) key: FlowKey,
+    /// The `SESSION_` flags that the connection has or gets; 0 without rules.
+    pub(crate) session: u8,
+    /// The [`epochs`] of `key` before the rules were read.
+    pub(crate) epochs: u32,
+    /// Seconds of `CLOCK_MONOTONIC`.
+    pub(crate) now: u32,
+    /// The host end, and its network.
+    pub(crate) ifindex: u32,
+    pub(crate) vni: u32,
+    /// The same as `key` for the packet that an ICMP error quotes, or its opposite.
+    pub(crate) related: FlowKey,
+    pub(crate) fragment: FragmentKey,
     pub(crate) transport: Transport,
     /// Only set for a packet that is refused.
     pub(crate) packet: Packet,
@@ -63,13 +75,15 @@ pub(crate) struct Check {
     pub(crate) is_inbound: bool,
     /// Whether it is a TCP SYN.
     pub(crate) is_start: bool,
-    /// Whether it is a TCP FIN or RST.
-    pub(crate) is_end: bool,
+    /// Its TCP flags, or 0.
+    pub(crate) flags: u8,
+    /// Whether it passes and leaves no trace in the table of connections.
+    pub(crate) is_untracked: bool,
     /// Whether it is an ICMP request.
     pub(crate) is_query: bool,
     /// Whether it is an ICMP error.
     pub(crate) is_error: bool,
-    /// Whether its session was in a table.
+    /// Whether the rules have allowed its connection before.
     pub(crate) is_known: bool,
     pub(crate) policy: Policy,
     pub(crate) place: EndpointKey,
@@ -86,9 +100,9 @@ pub(crate) struct Check {
 /// This CPU's state, with old values.
 #[inline(always)]
 pub(crate) fn check() -> Result<&'static mut Check, Reason> {
-    let check = CHECK.get_ptr_mut(0).ok_or(Reason::Torn)?;
+    let state = super::work::state()?;
     // SAFETY: the entry is this CPU's; zeros are valid; and no program sends a copy while it holds the reference.
-    Ok(unsafe { &mut *check })
+    Ok(unsafe { &mut (*state).check })
 }
 
 #[inline(always)]
@@ -101,6 +115,23 @@ pub(crate) fn get(ifindex: &u32) -> Option<&'static Policy> {
 pub(crate) fn identity(place: &EndpointKey) -> Option<&'static Identity> {
     // SAFETY: as above.
     unsafe { IDENTITY.get(place) }
+}
+
+/// The epoch of an address.
+#[inline(always)]
+pub(crate) fn epoch(address: &Address) -> u32 {
+    RULE_EPOCH
+        .get(epoch_slot(address))
+        .map_or(0, |epoch| *epoch)
+}
+
+/// The sum of the common epoch and those of both addresses.
+#[inline(always)]
+pub(crate) fn epochs(key: &FlowKey) -> u32 {
+    let common = RULE_EPOCH.get(0).map_or(0, |epoch| *epoch);
+    common
+        .wrapping_add(epoch(&key.source))
+        .wrapping_add(epoch(&key.destination))
 }
 
 /// The set of ports that a list allows for a peer.

@@ -3,12 +3,14 @@
 use aya_ebpf::{
     bindings::BPF_F_NO_PREALLOC,
     macros::map,
-    maps::{LruHashMap, LruPerCpuHashMap, PerCpuArray, PerCpuHashMap},
+    maps::{LruHashMap, PerCpuArray, PerCpuHashMap},
 };
 use overlay_common::{
     traffic::{Connections, TRAFFIC_SLOTS, TalkKey, TaskKey, Traffic, slot},
     walk::Count,
 };
+
+use super::ignore;
 
 #[map]
 static TRAFFIC: PerCpuArray<Traffic> = PerCpuArray::pinned(TRAFFIC_SLOTS, 0);
@@ -20,7 +22,8 @@ static TRAFFIC_MORE: PerCpuHashMap<u32, Traffic> = PerCpuHashMap::pinned(16384, 
 static TALK: LruHashMap<TalkKey, Count> = LruHashMap::pinned(4096, 0);
 
 #[map]
-static CONNECTION: LruPerCpuHashMap<TaskKey, Connections> = LruPerCpuHashMap::pinned(8192, 0);
+static CONNECTION: PerCpuHashMap<TaskKey, Connections> =
+    PerCpuHashMap::pinned(65536, BPF_F_NO_PREALLOC);
 
 /// This CPU's counters of the endpoint behind an interface. One packet asks for those of its sender before it asks for
 /// those of its receiver.
@@ -67,7 +70,3 @@ pub(crate) fn with_connections(key: &TaskKey, count: impl FnOnce(&mut Connection
     count(&mut first);
     ignore(CONNECTION.insert(key, first, 0));
 }
-
-/// Ignores a result: without an entry, the traffic is not counted.
-#[inline(always)]
-fn ignore<T>(_result: T) {}

@@ -6,14 +6,15 @@ use core::sync::atomic::{Ordering, compiler_fence};
 use aya_ebpf::{macros::map, maps::PerCpuArray};
 use overlay_common::{
     address::Address,
+    endpoint::Endpoint,
     flow::{Flow, FlowKey, FragmentKey},
     reason::Reason,
-    service::Port,
+    service::{Port, Vip},
     switch::ListenerKey,
 };
 use overlay_ebpf::{
     admission::Packet,
-    cache::{Moment, Scope, Seen},
+    cache::{Moment, Scope, Seen, Tracking},
     next::Next,
     protection::Protection,
     quote::Quote,
@@ -21,6 +22,8 @@ use overlay_ebpf::{
     transport::{Ports, Transport},
     verdict::Verdict,
 };
+
+use super::{policy::Check, scratch};
 
 /// A packet that has no entry in the flow cache.
 #[derive(Clone, Copy)]
@@ -32,6 +35,7 @@ pub(crate) struct Miss {
 }
 
 /// Everything that one packet may need.
+#[expect(clippy::struct_excessive_bools, reason = "they are independent")]
 pub(crate) struct Work {
     /// The result of a function that is not inlined.
     pub(crate) verdict: Verdict,
@@ -41,6 +45,19 @@ pub(crate) struct Work {
     pub(crate) is_cacheable: bool,
     /// What the decision about it has depended on.
     pub(crate) scope: Scope,
+    /// What its connection has to do with that.
+    pub(crate) tracking: Tracking,
+    /// Whether the receiver's rules have yet to allow a packet that the cache delivers.
+    pub(crate) is_unjudged: bool,
+    /// Whether it goes straight to a task, but needs another port: the client has reached that task from the same port
+    /// through a service.
+    pub(crate) is_displaced: bool,
+    /// What the sender's rules have said, for a new flow: its `SESSION_` flags, and the epochs of its key.
+    pub(crate) session: u8,
+    pub(crate) epochs: u32,
+    /// The keys of another connection, which `connection::table` looks at.
+    pub(crate) other_key: FlowKey,
+    pub(crate) other_reverse_key: FlowKey,
     /// The packet as it leaves.
     pub(crate) result: Seen,
     /// The network of the packet.
@@ -59,6 +76,8 @@ pub(crate) struct Work {
     pub(crate) reverse_key: FlowKey,
     /// The entry of a new flow.
     pub(crate) flow: Flow,
+    /// The same for a direct one. Its addresses stay zero.
+    pub(crate) direct: Flow,
     /// The packet that a fragment is a part of.
     pub(crate) fragment: FragmentKey,
     /// The task behind a published port, in the network `network`; for its answers the address of a node.
@@ -76,6 +95,10 @@ pub(crate) struct Work {
     pub(crate) ports: Ports,
     /// The packet's TCP flags, or 0.
     pub(crate) flags: u8,
+    /// The virtual address that it is for; without a service if [it has none](Self::is_displaced).
+    pub(crate) vip: Vip,
+    /// Whether it is the first of its flow.
+    pub(crate) is_new: bool,
     /// Number of the service that it is for.
     pub(crate) service: u32,
     /// Why the packet is refused.
@@ -101,8 +124,23 @@ pub(crate) struct Work {
     pub(crate) sent_copies: u32,
 }
 
+/// All that a CPU has for itself. Each part has one accessor, which says who may hold it.
+#[repr(C)]
+pub(super) struct State {
+    work: Work,
+    pub(super) check: Check,
+    pub(super) endpoint: Endpoint,
+    pub(super) scratch: [u8; scratch::LENGTH],
+}
+
 #[map]
-static WORK: PerCpuArray<Work> = PerCpuArray::with_max_entries(1, 0);
+static STATE: PerCpuArray<State> = PerCpuArray::with_max_entries(1, 0);
+
+/// The zeros that it begins with are valid, as is what the last packet wrote. Programs do not interrupt one another there.
+#[inline(always)]
+pub(super) fn state() -> Result<*mut State, Reason> {
+    STATE.get_ptr_mut(0).ok_or(Reason::Torn)
+}
 
 /// Makes the programs read their state again after they have written it. The verifier checks the following code once
 /// for each known value. Values that are read from a map are unknown, so it checks paths that differ only in them
@@ -115,20 +153,16 @@ pub(crate) fn barrier() {
 /// This CPU's state, as an earlier part of the same program left it.
 #[inline(always)]
 pub(crate) fn current() -> Result<&'static mut Work, Reason> {
-    let buffer = WORK.get_ptr_mut(0).ok_or(Reason::Torn)?;
-    // SAFETY: as in [`get`]; the earlier part has ended.
-    Ok(unsafe { &mut *buffer })
+    let state = state()?;
+    // SAFETY: see `state`; the earlier part has ended, or does not use the same fields.
+    Ok(unsafe { &mut (*state).work })
 }
 
 /// This CPU's state for a new packet. Only the network and the protection are set, everything else has old values.
 /// Called once per packet, at the start of a program's own part.
 #[inline(always)]
 pub(crate) fn get(vni: u32, protection: Protection) -> Result<&'static mut Work, Reason> {
-    let buffer = WORK.get_ptr_mut(0).ok_or(Reason::Torn)?;
-    // SAFETY: the entry is this CPU's, where programs do not interrupt one another; the zeros that it begins
-    // with are valid, as is what the last packet wrote; and nobody else holds a reference: one packet
-    // asks once.
-    let work = unsafe { &mut *buffer };
+    let work = current()?;
     work.vni = vni;
     work.protection = protection;
     Ok(work)

@@ -15,7 +15,8 @@ use overlay_ebpf::{
 
 use super::TcFrame;
 use crate::map::{
-    flow::{find, ports_of, remember_new_ports, remember_ports},
+    flow::find,
+    fragment::{ports_of, remember_new_ports, remember_ports},
     work::Work,
 };
 

@@ -200,17 +200,21 @@ pub(super) fn prepare_device(
     walk: Walk,
 ) -> Result<Verdict, Reason> {
     frame.0.set_tunnel(tunnel.vni, peer)?;
+    mark(frame, tunnel.protection);
     let walk = match tunnel.protection {
-        Protection::Plain => {
-            frame.0.unmark();
-            walk
-        }
-        Protection::Encrypted => {
-            frame.0.set_mark(encryption::outbound(config::mark()));
-            Walk::Encrypted
-        }
+        Protection::Plain => walk,
+        Protection::Encrypted => Walk::Encrypted,
     };
     Ok(Verdict::redirect(config::tunnel_ifindex(), walk))
+}
+
+/// Tells the kernel whether to encrypt a frame that goes through the vxlan device.
+#[inline(always)]
+pub(super) fn mark(frame: &mut TcFrame, protection: Protection) {
+    match protection {
+        Protection::Plain => frame.0.unmark(),
+        Protection::Encrypted => frame.0.set_mark(encryption::outbound(config::mark())),
+    }
 }
 
 /// Turns a packet that is too big for the path to a peer into an ICMP error. `false`: it fits, or will be fragmented.

@@ -4,7 +4,7 @@ use overlay_common::{
     address::derived_mac,
     endpoint::{ENDPOINT_BALANCED, EndpointKey},
     interface::{INTERFACE_ENCRYPTED, INTERFACE_POLICY, Interface},
-    policy::{MARK_FORBIDDEN, MARK_REFUSAL},
+    marks::{MARK_FORBIDDEN, MARK_NO_ROOM, MARK_REFUSAL},
     reason::Reason,
     route::NOBODY,
     switch::{GROUP_ANNOUNCEMENT, GROUP_UNCHECKED, mac_bytes, mac_number},
@@ -12,7 +12,7 @@ use overlay_common::{
 };
 use overlay_ebpf::{
     admission::{self, Admitted, Packet},
-    cache::Scope,
+    cache::{BALANCED_SENDER, SENDER_RULES, Scope},
     header::{ETHERTYPE_IPV6, Ethernet},
     next::Next,
     protection::Protection,
@@ -76,12 +76,10 @@ pub(crate) fn decide(frame: &mut TcFrame) -> Result<Verdict, Reason> {
         destination: Destination::Endpoint,
     };
     let interface = map::interface::get(frame.0.ifindex()).ok_or(Reason::UnknownInterface)?;
-    if interface.flags & INTERFACE_POLICY != 0 {
-        let mut is_forbidden = false;
-        apply_policy(frame, &mut is_forbidden)?;
-        if is_forbidden {
-            return Ok(Verdict::uncounted(frame.0.ifindex()));
-        }
+    let mut is_refused = false;
+    track(frame, interface, &mut is_refused)?;
+    if is_refused {
+        return Ok(Verdict::uncounted(frame.0.ifindex()));
     }
     if !admission::is_checked(interface) {
         check_other_sources(frame, interface)?;
@@ -113,26 +111,58 @@ pub(crate) fn decide(frame: &mut TcFrame) -> Result<Verdict, Reason> {
     }
 }
 
-/// Marks a packet that `to_container` has to refuse. The cache keeps what is decided only for the packet's own flow.
+/// Applies the sender's rules, and finds the packet's connection if it may have one. Marks a packet that `to_container` has
+/// to refuse.
 #[inline(never)]
-fn apply_policy(frame: &mut TcFrame, is_forbidden: &mut bool) -> Result<(), Reason> {
+fn track(frame: &mut TcFrame, interface: &Interface, is_refused: &mut bool) -> Result<(), Reason> {
     let work = map::work::current()?;
-    work.scope = Scope::Flow;
+    (work.session, work.is_displaced) = (0, false);
+    let has_policy = interface.flags & INTERFACE_POLICY != 0;
+    work.tracking.vni = interface.vni;
+    work.tracking.needs = (u32::from(has_policy) * SENDER_RULES)
+        | (u32::from(is_balanced(interface)) * BALANCED_SENDER);
+    barrier();
+    if work.tracking.needs == 0 {
+        return Ok(());
+    }
     if frame.0.mark() == MARK_REFUSAL {
         frame.0.set_mark(0);
+        work.scope = Scope::Flow;
         return Ok(());
     }
     pull_headers(frame)?;
-    match policy::apply(frame, false)? {
+    let ruling = policy::apply(frame, interface, work, false);
+    // Without rules, a packet that cannot be read has no connection.
+    if ruling.is_err() && work.tracking.needs & SENDER_RULES == 0 {
+        return Ok(());
+    }
+    match ruling? {
         Ruling::Pass => {}
-        Ruling::Refuse => {
-            frame.0.set_mark(MARK_FORBIDDEN);
-            (work.is_cacheable, *is_forbidden) = (false, true);
+        ruling @ (Ruling::Refuse | Ruling::NoRoom) => {
+            frame.0.set_mark(if ruling == Ruling::Refuse {
+                MARK_FORBIDDEN
+            } else {
+                MARK_NO_ROOM
+            });
+            (work.is_cacheable, *is_refused) = (false, true);
         }
         Ruling::Drop => return Err(Reason::Forbidden),
         Ruling::Wait => return Err(Reason::RulesPending),
     }
     Ok(())
+}
+
+/// Whether the endpoint's network has services whose packets are translated.
+#[inline(never)]
+fn is_balanced(interface: &Interface) -> bool {
+    let own = if interface.ipv4.is_unspecified() {
+        &interface.ipv6
+    } else {
+        &interface.ipv4
+    };
+    map::config::packet_lb() != 0
+        && map::endpoint::get(&EndpointKey::new(interface.vni, *own))
+            .is_some_and(|it| it.flags & ENDPOINT_BALANCED != 0)
 }
 
 #[inline(never)]
@@ -210,6 +240,11 @@ fn forward(
         (work.packet, work.is_outside) = (*packet, is_outside);
         Ok(work)
     };
+    if map::work::current()?.is_displaced {
+        *destination = Destination::Other;
+        keep(false)?;
+        return Ok(Verdict::PASS);
+    }
     if let Some(endpoint) = map::endpoint::get(&key) {
         if mac != mac_number(&endpoint.mac) && has_next_hop(mac, keep(false)?, destination)? {
             return Ok(Verdict::PASS);
@@ -359,6 +394,7 @@ fn to_outside(
     interface: &Interface,
     work: &mut Work,
 ) -> Result<Verdict, Reason> {
+    work.scope = Scope::Flow;
     let mut next = mesh::answer::decide(frame, work)?;
     if next == Next::Error {
         next = mesh::answer::report(frame, work)?;

@@ -186,7 +186,9 @@ fn decapsulate<const AT: usize>(
         return Ok(Verdict::leave(Walk::LeftToKernel));
     }
     let endpoint = unencrypted(found?)?;
-    if !strip_outer::<AT>(frame, headroom, header, packet, Some(endpoint.mac), false)? {
+    if !strip_outer::<AT>(frame, headroom, header, packet, Some(endpoint.mac), || {
+        map::relay::is_known(endpoint.ifindex)
+    })? {
         return Ok(Verdict::leave(Walk::LeftToKernel));
     }
     if endpoint.flags & ENDPOINT_BALANCED != 0 {
@@ -212,9 +214,12 @@ fn decapsulate_decrypted<const AT: usize>(
     };
     let mac = switch::receiver::<_, AT>(frame)?;
     let found = map::endpoint::get(&EndpointKey::new(header.vni, packet.destination));
-    if found.is_none_or(|endpoint| mac != mac_number(&endpoint.mac))
-        || !strip_outer::<AT>(frame, headroom, header, &packet, None, false)?
-    {
+    let Some(endpoint) = found.filter(|endpoint| mac == mac_number(&endpoint.mac)) else {
+        return left;
+    };
+    if !strip_outer::<AT>(frame, headroom, header, &packet, None, || {
+        map::relay::is_known(endpoint.ifindex)
+    })? {
         return left;
     }
     *handler = Handler::Decrypted;
@@ -257,9 +262,11 @@ fn from_ingress<const AT: usize>(
     let Inner::Packet(packet) = underlay::inner::<_, AT>(frame)? else {
         return Err(Reason::UnexpectedMeshFrame);
     };
-    let leaves_again =
+    let is_answer =
         frame.0.gso_size() != 0 && mesh::peer::is_answer(frame, AT + ETHERNET, packet.is_v4);
-    if !strip_outer::<AT>(frame, headroom, header, &packet, None, leaves_again)? {
+    if !strip_outer::<AT>(frame, headroom, header, &packet, None, || {
+        is_answer || map::relay::is_known(map::relay::ANY)
+    })? {
         return Ok(Verdict::leave(Walk::LeftToKernel));
     }
     *handler = Handler::Mesh;
@@ -278,7 +285,7 @@ fn strip_outer<const AT: usize>(
     header: &OuterHeader,
     packet: &Packet,
     receiver: Option<Mac>,
-    leaves_again: bool,
+    leaves_again: impl FnOnce() -> bool,
 ) -> Result<bool, Reason> {
     let congestion = ecn::decapsulate(header.class, packet.class);
     if congestion == EcnAction::Drop {
@@ -296,7 +303,7 @@ fn strip_outer<const AT: usize>(
         }
     })?;
     // UDP splits aggregates for its sockets.
-    let may_be_split = leaves_again || packet.protocol == PROTOCOL_UDP;
+    let may_be_split = || packet.protocol == PROTOCOL_UDP || leaves_again();
     if frame
         .0
         .decapsulate(headroom, packet.is_v4, may_be_split)

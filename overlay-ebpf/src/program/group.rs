@@ -5,7 +5,6 @@ use core::hint::black_box;
 
 use overlay_common::{
     address::Address,
-    peer::Peer,
     reason::Reason,
     switch::{
         GROUP_ANNOUNCEMENT, GROUP_BROADCAST, GROUP_UNCHECKED, LIST_ENDPOINTS, LIST_NODES,
@@ -15,10 +14,7 @@ use overlay_common::{
 };
 use overlay_ebpf::{admission::Packet, budget::Answer, socket::is_same, switch, verdict::Verdict};
 
-use super::{
-    TcFrame,
-    encapsulate::{self, Tunnel},
-};
+use super::{TcFrame, encapsulate};
 use crate::map::{
     self, budget, config, counter,
     work::{Work, barrier},
@@ -106,6 +102,12 @@ fn to_endpoints(frame: &mut TcFrame, work: &mut Work) {
 fn to_nodes(frame: &mut TcFrame, work: &mut Work) {
     work.listener.number = LIST_NODES;
     barrier();
+    if map::switch::listener(&work.listener).is_none() {
+        return;
+    }
+    copy_to(frame, work, work.device);
+    work.device = 0;
+    encapsulate::mark(frame, work.protection);
     visit::<MAX_NODES>(frame, work, to_node);
 }
 
@@ -145,25 +147,16 @@ fn to_endpoint(frame: &mut TcFrame, work: &mut Work, ifindex: u32) {
     copy_to(frame, work, previous & mask);
 }
 
-#[inline(always)]
-fn to_node(frame: &mut TcFrame, work: &mut Work, number: u32) {
-    if let Some(peer) = map::peer::get(number) {
-        copy_to(frame, work, work.device);
-        prepare_for(frame, work, peer);
-    }
-}
-
 #[inline(never)]
-fn prepare_for(frame: &mut TcFrame, work: &mut Work, peer: &Peer) {
-    let tunnel = Tunnel {
-        vni: work.vni,
-        protection: work.protection,
+fn to_node(frame: &mut TcFrame, work: &mut Work, number: u32) {
+    let Some(peer) = map::peer::get(number) else {
+        return;
     };
-    work.device = config::tunnel_ifindex();
-    if encapsulate::prepare_device(frame, tunnel, peer, Walk::Copied).is_err() {
-        work.device = 0;
-        work.copies += 1;
-    }
+    copy_to(frame, work, work.device);
+    // The mark is the same for all nodes, and set before.
+    let is_ready = u32::from(frame.0.set_tunnel(work.vni, peer).is_ok());
+    work.device = config::tunnel_ifindex() * is_ready;
+    work.copies += 1 - is_ready;
 }
 
 /// Sends a copy to the listener for which the frame is ready, now that there is another. 0 stands for nobody.

@@ -3,6 +3,7 @@
 mod answer;
 mod answer_fragments;
 pub(crate) mod cache;
+mod connection;
 mod deliver;
 mod encapsulate;
 mod flow;

@@ -12,7 +12,7 @@ use overlay_common::{
 use overlay_ebpf::{
     admission::{ETHERNET, Packet},
     budget::Answer,
-    header::{Ipv4, Ipv6},
+    header::{Ipv4, Ipv6, PROTOCOL_TCP},
     outbound, path_mtu,
     side::Side,
     socket::is_same,
@@ -62,6 +62,10 @@ fn send(frame: &mut TcFrame, interface: &Interface, packet: &Packet) -> Result<V
         return Ok(verdict);
     }
 
+    if packet.protocol == PROTOCOL_TCP && frame.0.is_tunnelled_aggregate() {
+        map::relay::note(frame.0.ifindex());
+        return Err(Reason::TunnelledAggregate);
+    }
     let ifindex = way_to_host(frame, node, packet);
 
     // Point of no return.

@@ -4,14 +4,14 @@
 //! order.
 
 use overlay_common::{
-    flow::{REASSEMBLE, REASSEMBLED},
+    marks::{REASSEMBLE, REASSEMBLED},
     reason::Reason,
 };
 use overlay_ebpf::{flow, transport::FragmentKind};
 
 use super::TcFrame;
 use crate::map::{
-    flow::{are_fragments_left, leave_fragments},
+    fragment::{are_fragments_left, leave_fragments},
     work::Work,
 };
 
@@ -21,6 +21,8 @@ pub(super) fn is_done(frame: &mut TcFrame) -> bool {
     let is_done = frame.0.mark() == REASSEMBLED;
     if is_done {
         frame.0.set_mark(0);
+        // Otherwise it would come back again if its port is closed.
+        frame.0.set_priority(0);
     }
     is_done
 }

@@ -14,7 +14,7 @@ use super::{
     TcFrame,
     traffic::{Outcome, count_outcome},
 };
-use crate::map::{budget, scratch, work::Work};
+use crate::map::{budget, counter, scratch, work::Work};
 
 /// Turns a packet from a container into its refusal, or drops it for `reason` if no ICMP error may be sent.
 #[inline(always)]
@@ -25,6 +25,9 @@ pub(super) fn to_container(
 ) -> Result<Walk, Reason> {
     let mut walk = Walk::Reset;
     turn_into_refusal(frame, &work.packet, &work.transport, reason, &mut walk)?;
+    if reason == Reason::TableFull {
+        counter::count_reason(reason, frame.0.length());
+    }
     let outcome = if reason == Reason::DeadBackend {
         Outcome::Failed
     } else {

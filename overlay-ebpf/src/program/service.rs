@@ -3,24 +3,33 @@
 
 use overlay_common::{
     endpoint::EndpointKey,
-    flow::{FLOW_CONNECTING, FLOW_FORWARD, FLOW_REVERSE, STATE_CLOSING, STATE_NEW},
+    flow::{
+        FLOW_DIRECT, FLOW_FORWARD, FLOW_REVERSE, Flow,
+        progress::{self, SILENT, STARTED, Standing},
+    },
+    policy::{ALLOWED_BY_RECEIVER, ALLOWED_BY_SENDER},
     reason::Reason,
-    service::{Backend, VIP_BY_CLIENT, Vip},
+    route::NOBODY,
+    service::VIP_BY_CLIENT,
     walk::Walk,
 };
 use overlay_ebpf::{
+    cache::{BALANCED_RECEIVER, Scope},
     copy::copy,
     flow as keys,
-    header::{PROTOCOL_TCP, Tcp},
+    header::{PROTOCOL_TCP, PROTOCOL_UDP, Tcp},
     quote,
     side::Side,
-    transport::{self, Icmp, Ports},
+    transport::{self, Icmp},
 };
 
 use super::{
-    TcFrame, answer_fragments, encapsulate,
-    flow::{self, Direction},
-    nat,
+    TcFrame, answer_fragments,
+    connection::{
+        ports,
+        table::{self, Direction},
+    },
+    encapsulate, flow, nat,
     outlined::outlined,
     reassembly, refuse,
     traffic::{Outcome, count_outcome},
@@ -67,10 +76,13 @@ pub(super) fn balance(frame: &mut TcFrame, work: &mut Work) -> Result<Balanced, 
 #[inline(always)]
 fn balance_here(frame: &mut TcFrame, work: &mut Work) -> Result<Balanced, Reason> {
     let key = EndpointKey::new(work.vni, work.packet.destination);
-    let Some(vip) = map::service::vip(&key) else {
-        return Ok(Balanced::NotAVip);
-    };
-    work.service = vip.service;
+    match map::service::vip(&key) {
+        Some(vip) => copy(vip, &mut work.vip),
+        None if work.is_displaced => work.vip.service = 0,
+        None => return Ok(Balanced::NotAVip),
+    }
+    barrier();
+    work.service = work.vip.service;
     let is_v4 = work.packet.is_v4;
     work.transport = transport::find(frame, is_v4)?.ok_or(Reason::Untranslatable)?;
     let is_reassembled = reassembly::is_done(frame);
@@ -91,24 +103,28 @@ fn balance_here(frame: &mut TcFrame, work: &mut Work) -> Result<Balanced, Reason
     work.key = keys::key(frame, work.vni, &work.transport, &ports)?;
     work.ports = ports;
     barrier();
-    let (ports, flags) = (work.ports, work.flags);
-
-    let is_start = work.transport.protocol != PROTOCOL_TCP || transport::is_start(flags);
-    let next = match known(is_start, work) {
-        Known::Task(found, backend) => continue_flow(frame, work, &ports, flags, found, backend)?,
-        Known::Dead => return Ok(refused(work, Reason::DeadBackend)),
-        Known::Nothing if ports.icmp == Icmp::Reply => return Err(Reason::UnknownFlow),
-        Known::Nothing => {
-            let Some(backend) = live(work.vni, choose(vip, work)) else {
-                return Ok(refused(work, Reason::NoBackend));
-            };
-            begin_flow(frame, work, &ports, flags, backend)?
+    let found = known(work);
+    if found.is_none() {
+        if work.refusal.is_some() {
+            return Ok(Balanced::Refused);
         }
-    };
-    if let Balanced::Answered(_) = next {
-        return Ok(next);
+        if work.ports.icmp == Icmp::Reply {
+            return Err(Reason::UnknownFlow);
+        }
+        if !choose(work) {
+            return Ok(refused(work, Reason::NoBackend));
+        }
     }
-
+    work.is_new = found.is_none();
+    barrier();
+    if !fits(frame, work)? {
+        return Ok(Balanced::Answered(Walk::MtuReported));
+    }
+    let ports = work.ports;
+    flow::expect_fragments(frame, &ports, work)?;
+    if work.is_new && !begin_flow(work) {
+        return Ok(refused(work, Reason::TableFull));
+    }
     // Point of no return.
     let port = work.reverse_key.destination_port;
     if port != work.key.source_port {
@@ -117,43 +133,26 @@ fn balance_here(frame: &mut TcFrame, work: &mut Work) -> Result<Balanced, Reason
     address_to_task(frame, work)
 }
 
-/// A packet of a flow that has a task.
-#[inline(always)]
-fn continue_flow(
-    frame: &mut TcFrame,
-    work: &mut Work,
-    ports: &Ports,
-    flags: u8,
-    found: Found,
-    backend: &Backend,
-) -> Result<Balanced, Reason> {
-    let next = path_to(frame, work, backend)?;
-    if let Balanced::ToLocalTask | Balanced::ToRemoteTask = next {
-        flow::expect_fragments(frame, ports, work)?;
-        update_flow(found, flags, work);
+/// Stores both directions of the flow in `work`. False if there is no room.
+#[inline(never)]
+fn begin_flow(work: &mut Work) -> bool {
+    let protocol = work.transport.protocol;
+    // Other protocols have no port to change, or another checksum over it.
+    let has_port = if protocol == PROTOCOL_TCP || protocol == PROTOCOL_UDP {
+        ports::choose(work)
+    } else {
+        ports::take(work)
+    };
+    if !has_port || !remember(work) {
+        return false;
     }
-    Ok(next)
-}
-
-/// The first packet of a flow.
-#[inline(always)]
-fn begin_flow(
-    frame: &mut TcFrame,
-    work: &mut Work,
-    ports: &Ports,
-    flags: u8,
-    backend: &Backend,
-) -> Result<Balanced, Reason> {
-    let next = path_to(frame, work, backend)?;
-    if let Balanced::ToLocalTask | Balanced::ToRemoteTask = next {
-        flow::expect_fragments(frame, ports, work)?;
-        remember(flags, work);
-        if work.transport.protocol != PROTOCOL_TCP {
-            answer_fragments::expect(work);
-        }
+    if work.transport.protocol != PROTOCOL_TCP {
+        answer_fragments::expect(work);
+    }
+    if work.service != 0 {
         count_outcome(work.service, work.flow.backend, Outcome::Opened);
     }
-    Ok(next)
+    true
 }
 
 /// Leaves a packet to [`refuse`], which tells its sender.
@@ -171,169 +170,186 @@ pub(super) fn refuse(frame: &mut TcFrame, work: &mut Work) -> Result<Balanced, R
     Ok(Balanced::Answered(walk))
 }
 
-/// The result of a flow lookup.
-enum Known {
-    /// The flow has this task.
-    Task(Found, &'static Backend),
-    /// The flow's task is gone, and so is the connection.
-    Dead,
-    /// There is no flow, or it has ended.
-    Nothing,
-}
-
-/// Looks up the flow of `work.key`, and removes it if its task is gone.
-#[inline(always)]
-fn known(is_start: bool, work: &mut Work) -> Known {
-    let Some(found) = map::flow::find(&work.key) else {
-        return Known::Nothing;
-    };
-    work.reverse_key = found.flow().reverse_key(&work.key);
-    let is_over = is_start && found.flow().state == STATE_CLOSING;
-    if !is_over && let Some(backend) = live(work.vni, found.flow().backend) {
-        return Known::Task(found, backend);
-    }
-    flow::forget_both(&work.key, &work.reverse_key);
-    if is_start {
-        Known::Nothing
-    } else {
-        Known::Dead
-    }
-}
-
-#[inline(always)]
-fn live(vni: u32, number: u32) -> Option<&'static Backend> {
-    map::service::backend(number).filter(|backend| backend.vni == vni)
-}
-
-/// Chooses a task for the new flow of `work.key`, and fills `work` with both directions; 0: there is none. The next
-/// slots are tried if the ring still names a task that has just gone, or if the task has a flow of the same client
-/// through another VIP that looks the same to it.
+/// The flow of `work.key`, whose task is then in `work`. A flow whose task is gone is removed; `work.refusal` says if its
+/// connection cannot go on.
 #[inline(never)]
-fn choose(vip: &Vip, work: &mut Work) -> u32 {
-    let hash = keys::choice(&work.key, vip.flags & VIP_BY_CLIENT != 0);
-    let mut chosen = 0;
+fn known(work: &mut Work) -> Option<Found> {
+    work.refusal = None;
+    let found = map::flow::find(&work.key)?;
+    let is_tcp = work.transport.protocol == PROTOCOL_TCP;
+    let is_start = transport::is_start(work.flags);
+    // That is from before the address was a service's.
+    let is_over = found.flow().kind == FLOW_DIRECT || is_start && table::is_over(found, &work.key);
+    if is_over || !resume(found, work) {
+        table::forget(found, &work.key);
+        if is_tcp && !is_start && !is_over {
+            work.refusal = Some(Reason::DeadBackend);
+        }
+        return None;
+    }
+    // The client refuses a packet of another connection, and goes on.
+    let is_clash = work.flags & Tcp::RST != 0
+        && found.flow().partner_port != [0; 2]
+        && table::own(found) == STARTED;
+    if !is_clash {
+        table::advance(found, Direction::Own, work.transport.protocol, work.flags);
+    }
+    Some(found)
+}
+
+/// Puts the task of a flow into `work`. False if it is gone.
+#[inline(never)]
+fn resume(found: Found, work: &mut Work) -> bool {
+    work.reverse_key = found.flow().reverse_key(&work.key);
+    depend_on(found.flow(), work);
+    locate(found.flow().backend, work)
+}
+
+/// Puts the task with this number into `work`, or for 0 the packet's own destination. False if it is gone.
+#[inline(always)]
+fn locate(number: u32, work: &mut Work) -> bool {
+    if number != 0 {
+        return locate_backend(number, work);
+    }
+    copy(&work.key.destination, &mut work.task);
+    let place = EndpointKey::new(work.vni, work.task);
+    work.peer = if map::endpoint::get(&place).is_some() {
+        0
+    } else {
+        map::route::get(&place).map_or(NOBODY, |route| route.peer)
+    };
+    true
+}
+
+#[inline(always)]
+fn locate_backend(number: u32, work: &mut Work) -> bool {
+    let Some(backend) = map::service::backend(number).filter(|backend| backend.vni == work.vni)
+    else {
+        return false;
+    };
+    copy(&backend.address, &mut work.task);
+    work.peer = backend.peer;
+    true
+}
+
+/// Tells the cache for which connections the packet's way is the same.
+#[inline(always)]
+fn depend_on(flow: &Flow, work: &mut Work) {
+    work.tracking.backend = flow.backend;
+    work.tracking.address = flow.address.words;
+    if !flow.is_plain() {
+        work.scope = Scope::Flow;
+    }
+}
+
+/// Chooses a task for the new flow of `work.key`, and fills `work` with its entry. False if there is none.
+#[inline(never)]
+fn choose(work: &mut Work) -> bool {
+    work.flow.backend = 0;
+    let is_found = if work.vip.service == 0 {
+        locate(0, work)
+    } else {
+        from_ring(work)
+    };
+    barrier();
+    if is_found {
+        write_forward(work);
+    }
+    is_found
+}
+
+/// The next slots are tried if the ring still names a task that has just gone.
+#[inline(always)]
+fn from_ring(work: &mut Work) -> bool {
+    let hash = keys::choice(&work.key, work.vip.flags & VIP_BY_CLIENT != 0);
     let mut attempt = 0;
     while attempt < ATTEMPTS {
-        let Some(number) = map::service::choose(vip.ring, hash.wrapping_add(attempt)) else {
-            break;
+        let Some(number) = map::service::choose(work.vip.ring, hash.wrapping_add(attempt)) else {
+            return false;
         };
         attempt += 1;
-        let Some(backend) = live(work.vni, number) else {
-            continue;
-        };
-        write_forward(vip.service, number, backend, work);
-        chosen = number;
-        if !is_taken(work) {
-            break;
+        if locate_backend(number, work) {
+            work.flow.backend = number;
+            return true;
         }
     }
-    chosen
+    false
 }
 
 #[inline(always)]
-fn write_forward(service: u32, number: u32, backend: &Backend, work: &mut Work) {
-    let is_self = backend.address == work.key.source;
+fn write_forward(work: &mut Work) {
+    let is_self = work.task == work.key.source;
     // Field by field: a whole value would be built on the stack.
     let flow = &mut work.flow;
-    flow.address = backend.address;
+    copy(&work.task, &mut flow.address);
     let [high, low] = work.key.destination.words;
     flow.partner.words = if is_self { [high, low] } else { [0, 0] };
-    flow.backend = number;
-    flow.service = service;
+    flow.service = work.service;
     flow.vni = work.vni;
     flow.peer = 0;
     flow.seen = map::flow::now();
     flow.port = work.key.destination_port;
     flow.kind = FLOW_FORWARD;
-    flow.state = STATE_NEW;
+    flow.state = progress::first(work.transport.protocol, work.flags);
     flow.flags = 0;
     flow.partner_port = [0; 2];
-    flow._reserved = [0; 5];
+    flow.session = work.session;
+    flow.allowed =
+        table::sum(work.epochs, flow) | (u32::from(work.session != 0) * ALLOWED_BY_SENDER);
     work.reverse_key = work.flow.reverse_key(&work.key);
+}
+
+/// Stores the flow in `work`, in both directions.
+#[inline(never)]
+fn remember(work: &mut Work) -> bool {
+    if !table::open(&work.key, &work.flow) {
+        return false;
+    }
+    work.tracking.backend = work.flow.backend;
+    work.tracking.address = work.flow.address.words;
+    if !work.flow.is_plain() {
+        work.scope = Scope::Flow;
+    }
+    // If a task calls itself with the same port at both ends, both directions have one key.
+    if work.reverse_key == work.key {
+        return true;
+    }
+    reverse_flow(work);
+    table::open_reverse(&work.key, &work.reverse_key, &work.flow)
 }
 
 /// Turns the flow in `work` into its other direction.
 #[inline(always)]
 fn reverse_flow(work: &mut Work) {
-    work.flow.address = work.key.destination;
-    if !work.flow.partner.is_unspecified() {
-        work.flow.partner = work.key.source;
+    let flow = &mut work.flow;
+    flow.address = work.key.destination;
+    if !flow.partner.is_unspecified() {
+        flow.partner = work.key.source;
     }
-    if work.flow.partner_port != [0; 2] {
-        work.flow.partner_port = work.key.source_port;
+    if flow.partner_port != [0; 2] {
+        flow.partner_port = work.key.source_port;
     }
-    work.flow.port = work.key.destination_port;
-    work.flow.flags = 0;
-    work.flow.kind = FLOW_REVERSE;
+    (flow.kind, flow.state, flow.session) = (FLOW_REVERSE, SILENT, 0);
+    let by_client = flow.allowed & ALLOWED_BY_SENDER;
+    flow.allowed = flow.allowed & !(ALLOWED_BY_SENDER | ALLOWED_BY_RECEIVER)
+        | (by_client * ALLOWED_BY_RECEIVER);
 }
 
-/// Whether the answers of the flow in `work` would be mistaken for those of another one.
+/// Checks the path to the task in `work`. A packet that does not fit is answered here, while it is still unchanged.
 #[inline(always)]
-fn is_taken(work: &Work) -> bool {
-    map::flow::find(&work.reverse_key).is_some_and(|found| {
-        let other = found.flow();
-        (other.address != work.key.destination || other.partner_port != [0; 2])
-            && other.state != STATE_CLOSING
-            && live(work.vni, other.backend).is_some()
-    })
-}
-
-/// Stores the flow in `work`, in both directions.
-#[inline(always)]
-fn remember(flags: u8, work: &mut Work) {
-    if flags & (Tcp::FIN | Tcp::RST) != 0 {
-        work.flow.state = STATE_CLOSING;
-    } else if transport::is_start(flags) {
-        work.flow.flags = FLOW_CONNECTING;
-    }
-    map::flow::remember(&work.key, &work.flow);
-    // If a task calls itself with the same port at both ends, both directions have one key.
-    if work.reverse_key != work.key {
-        reverse_flow(work);
-        map::flow::remember(&work.reverse_key, &work.flow);
-    }
-}
-
-/// Updates a known flow with a packet.
-#[inline(never)]
-fn update_flow(found: Found, flags: u8, work: &mut Work) {
-    // The client refuses a packet of another connection, and goes on.
-    if flags & Tcp::RST != 0 && found.flow().partner_port != [0; 2] && is_connecting(&found) {
-        return;
-    }
-    // A task that calls itself sends both directions to the virtual address.
-    let direction = if found.flow().kind == FLOW_FORWARD {
-        Direction::Forward
-    } else {
-        Direction::Reverse
-    };
-    if found.is_new && direction == Direction::Forward && work.reverse_key != work.key {
-        if flags & Tcp::SYN == 0 {
-            found.set_flags(0);
-        }
-        copy(found.flow(), &mut work.flow);
-        reverse_flow(work);
-        flow::remember_missing(&work.reverse_key, &work.flow);
-    }
-    flow::progress(&found, direction, flags, &work.key, &work.reverse_key);
-}
-
-/// Finds the path to a task. A packet that does not fit is answered here, while it is still unchanged.
-#[inline(always)]
-fn path_to(frame: &mut TcFrame, work: &mut Work, backend: &Backend) -> Result<Balanced, Reason> {
-    work.peer = backend.peer;
-    copy(&backend.address, &mut work.task);
-    if backend.peer == 0 {
-        let key = EndpointKey::new(work.vni, backend.address);
+fn fits(frame: &mut TcFrame, work: &Work) -> Result<bool, Reason> {
+    if work.peer == 0 {
+        let key = EndpointKey::new(work.vni, work.task);
         map::endpoint::get(&key).ok_or(Reason::NoEndpoint)?;
-        return Ok(Balanced::ToLocalTask);
+        return Ok(true);
     }
-    let peer = map::peer::get(backend.peer).ok_or(Reason::NoPeer)?;
-    if encapsulate::refuse_oversize(frame, &work.packet, peer, work.protection)? {
-        Ok(Balanced::Answered(Walk::MtuReported))
-    } else {
-        Ok(Balanced::ToRemoteTask)
-    }
+    let peer = map::peer::get(work.peer).ok_or(Reason::NoPeer)?;
+    Ok(!encapsulate::refuse_oversize(
+        frame,
+        &work.packet,
+        peer,
+        work.protection,
+    )?)
 }
 
 /// Replaces the virtual address of a packet by its task `work.task`. A task that calls itself sees the virtual
@@ -367,13 +383,15 @@ fn report_to_task_here(frame: &mut TcFrame, work: &mut Work) -> Result<Balanced,
         return Err(Reason::UnknownFlow);
     }
     let found = map::flow::find(&work.key).ok_or(Reason::UnknownFlow)?;
-    work.reverse_key = found.flow().reverse_key(&work.key);
-    let backend = live(work.vni, found.flow().backend).ok_or(Reason::DeadBackend)?;
-    let next = path_to(frame, work, backend)?;
-    if let Balanced::Answered(_) = next {
-        return Ok(next);
+    if found.flow().kind == FLOW_DIRECT {
+        return Err(Reason::UnknownFlow);
     }
-
+    if !resume(found, work) {
+        return Err(Reason::DeadBackend);
+    }
+    if !fits(frame, work)? {
+        return Ok(Balanced::Answered(Walk::MtuReported));
+    }
     // Point of no return.
     nat::requote(frame, &work.transport, &work.quote, &work.reverse_key)?;
     address_to_task(frame, work)
@@ -383,6 +401,8 @@ fn report_to_task_here(frame: &mut TcFrame, work: &mut Work) -> Result<Balanced,
 /// whether it was such an answer. `work` has the network, and the packet's family.
 #[inline(always)]
 pub(super) fn restore(frame: &mut TcFrame, work: &mut Work) -> Result<bool, Reason> {
+    work.tracking.vni = work.vni;
+    work.tracking.needs |= BALANCED_RECEIVER;
     answer_fragments::track(frame, work)?;
     let mut answer = Answer::No;
     restore_answer(frame, work, &mut answer)?;
@@ -431,33 +451,13 @@ fn restore_answer(frame: &mut TcFrame, work: &mut Work, answer: &mut Answer) -> 
         return Ok(());
     }
     work.reverse_key = found.flow().reverse_key(&work.key);
-    let flags = transport::tcp_flags(frame, &work.transport)?;
-    let begins = Tcp::SYN | Tcp::ACK;
-    if flags & begins == begins && found.flow().state == STATE_CLOSING {
-        // The old flow is over: the client has connected directly to the task from the same port.
-        flow::forget_both(&work.key, &work.reverse_key);
+    work.flags = transport::tcp_flags(frame, &work.transport)?;
+    depend_on(found.flow(), work);
+    barrier();
+    if !is_answer(found, work) {
+        work.scope = Scope::Flow;
         return Ok(());
     }
-    if flags & (Tcp::SYN | Tcp::RST) == 0
-        && found.flow().state == STATE_NEW
-        && let Some(forward) = map::flow::find(&work.reverse_key)
-        && is_connecting(&forward)
-    {
-        // No answer to the SYN: it belongs to a direct connection from the same port. From the VIP, it makes the client
-        // send a reset and repeat its SYN at once. Both must have another port.
-        if !change_port(&forward, work) {
-            return Ok(());
-        }
-    } else {
-        flow::progress(
-            &found,
-            Direction::Reverse,
-            flags,
-            &work.key,
-            &work.reverse_key,
-        );
-    }
-
     // Point of no return.
     let address = &work.reverse_key.destination;
     nat::address(frame, &work.transport, Side::Source, address)?;
@@ -469,23 +469,47 @@ fn restore_answer(frame: &mut TcFrame, work: &mut Work, answer: &mut Answer) -> 
     Ok(())
 }
 
-#[inline(always)]
-fn is_connecting(forward: &Found) -> bool {
-    forward.flow().flags & FLOW_CONNECTING != 0 && forward.flow().state == STATE_NEW
+/// Notes a packet in the flow `work.key`. False if it belongs to a direct connection with the same ports.
+#[inline(never)]
+fn is_answer(found: Found, work: &mut Work) -> bool {
+    let (flags, is_silent) = (work.flags, table::own(found) == SILENT);
+    if work.transport.protocol == PROTOCOL_TCP {
+        if flags & Tcp::SYN != 0
+            && !is_silent
+            && table::standing(found, &work.key) == Standing::Ended
+        {
+            table::forget(found, &work.key);
+            return false;
+        }
+        if flags & (Tcp::SYN | Tcp::RST) == 0
+            && is_silent
+            && let Some(forward) = map::flow::find(&work.reverse_key)
+            && table::own(forward) == STARTED
+        {
+            // No answer to the SYN. From the VIP, it makes the client send a reset and repeat its SYN at once. Both must
+            // have another port.
+            work.scope = Scope::Flow;
+            return change_port(forward, found, work);
+        }
+    }
+    table::advance(found, Direction::Own, work.transport.protocol, flags);
+    true
 }
 
 /// Gives a flow another client port, unless that is taken, too. `work.key` is that of its answers.
 #[inline(always)]
-fn change_port(forward: &Found, work: &mut Work) -> bool {
-    let former = work.key.destination_port;
-    map::flow::forget(&work.key);
-    work.key.destination_port = keys::spare_port(context::random());
-    let is_free = map::flow::find(&work.key).is_none();
-    if is_free {
-        forward.set_partner_port(work.key.destination_port);
+fn change_port(forward: Found, answers: Found, work: &mut Work) -> bool {
+    let port = keys::spare_port(context::random());
+    copy(&work.key, &mut work.other_key);
+    work.other_key.destination_port = port;
+    if map::flow::find(&work.other_key).is_some() {
+        return false;
     }
-    work.key.destination_port = former;
-    is_free
+    copy(answers.flow(), &mut work.flow);
+    // A task on this node judges the repeated SYN.
+    (work.flow.partner_port, work.flow.session) = (work.reverse_key.source_port, 0);
+    forward.set_partner_port(port);
+    table::replace(&work.key, &work.other_key, &work.flow)
 }
 
 /// Rewrites an ICMP error about a packet that the container sent to a virtual address, so that it quotes what the

@@ -5,6 +5,7 @@ use aya_ebpf::programs::SockContext;
 use overlay_common::{
     address::Address,
     endpoint::EndpointKey,
+    marks::TRACKED,
     node::{ENGINE_DNS, LOOPBACK_DNS_PORT},
     reason::Reason,
     service::{Backend, Port, PortKey, Ring, Vip},
@@ -12,7 +13,8 @@ use overlay_common::{
     walk::Walk,
 };
 use overlay_ebpf::socket::{
-    Decision, Families, Redirect, Request, Tables, decide, hash_of, is_reserved, is_same, to_dns,
+    Decision, Families, Redirect, Request, Tables, decide, hash_of, is_reserved, is_same,
+    keep_on_host, to_dns,
 };
 
 use super::traffic::{Outcome, count_outcome};
@@ -29,6 +31,10 @@ pub(crate) fn connect(sock: &mut Sock) -> Allowed {
     } else {
         Families::Both
     };
+    // From an earlier `connect`.
+    if sock.priority() == TRACKED {
+        sock.set_priority(0);
+    }
     redirect(sock, families, Walk::SocketConnected, |_| context::random())
 }
 
@@ -129,7 +135,16 @@ fn redirect(
             }
             to_dns(is_agent_inside)
         }
-        Decision::Redirect(redirect) => redirect,
+        Decision::Redirect(mut redirect) => {
+            if walk == Walk::SocketConnected
+                && namespace.flags & NAMESPACE_HOST != 0
+                && keep_on_host(&Maps, &request, &mut redirect)
+            {
+                // The agent's rules give such packets to `from_underlay`.
+                sock.set_priority(TRACKED);
+            }
+            redirect
+        }
     };
     if remember(sock, &request, &redirect) {
         counter::count_socket(redirect.walk.unwrap_or(walk));

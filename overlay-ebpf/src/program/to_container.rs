@@ -4,8 +4,8 @@ use core::mem::offset_of;
 
 use overlay_common::{
     event::Hook,
+    marks::{MARK_FORBIDDEN, MARK_NO_ROOM, MARK_REFUSAL},
     network::GATEWAY_MAC,
-    policy::{MARK_FORBIDDEN, MARK_REFUSAL},
     reason::Reason,
     switch::mac_number,
     walk::Walk,
@@ -44,14 +44,23 @@ pub(crate) fn decide(frame: &mut TcFrame) -> Outcome {
     if ethernet.is_ok_and(|ethernet| ethernet.ethertype == ETHERTYPE_IPV6) {
         frame.0.pull(HEADERS_V6);
     }
-    let ruling = if frame.0.mark() == MARK_FORBIDDEN {
-        Ok(Ruling::Refuse)
-    } else {
-        policy::apply(frame, true)
+    let ruling = match frame.0.mark() {
+        MARK_FORBIDDEN => Ok(Ruling::Refuse),
+        MARK_NO_ROOM => Ok(Ruling::NoRoom),
+        _ => apply_policy(frame),
     };
     let reason = match ruling {
         Ok(Ruling::Pass) => return Outcome::Deliver,
-        Ok(Ruling::Refuse) => return refuse(frame),
+        Ok(ruling @ (Ruling::Refuse | Ruling::NoRoom)) => {
+            return refuse(
+                frame,
+                if ruling == Ruling::Refuse {
+                    Reason::Forbidden
+                } else {
+                    Reason::TableFull
+                },
+            );
+        }
         Ok(Ruling::Drop) => Reason::Forbidden,
         Ok(Ruling::Wait) => Reason::RulesPending,
         Err(reason) => reason,
@@ -61,17 +70,19 @@ pub(crate) fn decide(frame: &mut TcFrame) -> Outcome {
 }
 
 #[inline(always)]
-fn refuse(frame: &mut TcFrame) -> Outcome {
-    report::drop(
-        frame,
-        Reason::Forbidden,
-        Hook::ToContainer,
-        frame.0.length(),
-    );
-    if turn_into_refusal(frame).is_err() {
+fn apply_policy(frame: &TcFrame) -> Result<Ruling, Reason> {
+    // Its policy is written first. Until the interface follows, nothing is addressed to it.
+    let interface = map::interface::get(frame.0.ifindex()).ok_or(Reason::UnknownInterface)?;
+    policy::apply(frame, interface, map::work::current()?, true)
+}
+
+#[inline(always)]
+fn refuse(frame: &mut TcFrame, reason: Reason) -> Outcome {
+    report::drop(frame, reason, Hook::ToContainer, frame.0.length());
+    if turn_into_refusal(frame, reason).is_err() {
         return Outcome::Drop;
     }
-    if frame.0.mark() == MARK_FORBIDDEN {
+    if matches!(frame.0.mark(), MARK_FORBIDDEN | MARK_NO_ROOM) {
         return Outcome::Deliver;
     }
     frame.0.set_mark(MARK_REFUSAL);
@@ -80,7 +91,7 @@ fn refuse(frame: &mut TcFrame) -> Outcome {
 
 /// Fails for a frame to a group, which nobody may answer with an error.
 #[inline(never)]
-fn turn_into_refusal(frame: &mut TcFrame) -> Result<(), Reason> {
+fn turn_into_refusal(frame: &mut TcFrame, reason: Reason) -> Result<(), Reason> {
     let check = map::policy::check()?;
     let ethernet = frame.header::<Ethernet>(0)?;
     if ethernet.is_multicast() {
@@ -107,7 +118,7 @@ fn turn_into_refusal(frame: &mut TcFrame) -> Result<(), Reason> {
         frame,
         &check.packet,
         &check.transport,
-        Reason::Forbidden,
+        reason,
         &mut Walk::Reset,
     )
 }

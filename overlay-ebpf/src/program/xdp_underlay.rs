@@ -181,7 +181,7 @@ fn path_to_task(
     mesh::clients::check(port, work).ok()?;
     let found = match choice::remembered(port, flags, work) {
         Remembered::Task(found) => Some(found),
-        Remembered::Ended => return None,
+        Remembered::Ended(_) => return None,
         Remembered::Nothing if cache::outside::may_be_answer(work) => return None,
         Remembered::Nothing => {
             let number = choice::from_ring(port, port.everywhere, work).ok()?;
@@ -209,6 +209,9 @@ fn path_to_task(
     if frame.header::<Ethernet>(0).ok()?.destination != hop.sender {
         return None;
     }
-    choice::note(port, flags, found, work);
+    match found {
+        Some(found) => choice::note(port, flags, found, work),
+        None => choice::open(port, work).then_some(())?,
+    }
     Some((peer, hop))
 }

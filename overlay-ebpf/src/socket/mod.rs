@@ -354,6 +354,27 @@ fn host(tables: &impl Tables, request: &Request) -> Decision {
     }
 }
 
+/// Lets a host's UDP socket outlive the task in `redirect`: it connects to an address of the host instead, and its datagrams
+/// are to be balanced like those of a client outside. False if the port does not take such a client.
+#[inline(always)]
+pub fn keep_on_host(tables: &impl Tables, request: &Request, redirect: &mut Redirect) -> bool {
+    if request.protocol != UDP || redirect.backend == 0 {
+        return false;
+    }
+    if published(tables, request).is_none_or(|port| port.flags & PORT_RESTRICTED != 0) {
+        return false;
+    }
+    let mut address = request.address;
+    if is_loopback(&address) {
+        address = tables.data_path(address.is_v4());
+        if address.is_unspecified() || !is_at_every_address(tables, request) {
+            return false;
+        }
+    }
+    (redirect.address, redirect.port, redirect.backend) = (address, request.port, 0);
+    true
+}
+
 /// Whether a container may use a published port of its node. Like at another node, its address is that of its own node.
 #[inline(never)]
 fn is_allowed(tables: &impl Tables, published: &Port, request: &Request) -> bool {

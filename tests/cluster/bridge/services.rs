@@ -37,6 +37,45 @@ fn a_connected_udp_socket_goes_on_with_the_next_task() {
 }
 
 #[test]
+fn a_hosts_connected_udp_socket_goes_on_with_the_next_task_of_a_published_port() {
+    let swarm = swarm(&["a", "b"], &[]);
+    let port = format!("--publish=12201:{PORT}/udp");
+    Service::create(&swarm, "logs", &["--network", BLUE, &port]).expect("a service");
+    let mut sockets = Vec::new();
+
+    for (place, name) in [(0, "first"), (0, "second"), (1, "third"), (0, "fourth")] {
+        let task = UdpTask::start(&swarm, place, BLUE, "logs", name).expect("a task");
+        if sockets.is_empty() {
+            let host = swarm[0].namespace();
+            host.sysctl("net.ipv4.conf.all.rp_filter", "1")
+                .expect("a strict filter");
+            for to in [swarm[0].machine().address(), [127, 0, 0, 1].into()] {
+                let socket = socket(host, 0);
+                eventually("the port", || {
+                    socket.connect((to, 12201)).is_ok()
+                        && socket.send(b"").is_ok()
+                        && answer(&socket).is_some()
+                });
+                sockets.push(socket);
+            }
+        }
+
+        for socket in &sockets {
+            eventually(name, || {
+                socket
+                    .send(&[0; 4000])
+                    .expect("a socket that is still connected");
+                answer(socket).as_deref() == Some(name)
+            });
+        }
+
+        task.container
+            .detach_at_once(&swarm[place], BLUE)
+            .expect("detached");
+    }
+}
+
+#[test]
 fn a_containers_own_rules_see_the_virtual_ip() {
     let swarm = swarm(&["a"], &[]);
     let service = Service::create(&swarm, "web", &["--network", BLUE]).expect("a service");

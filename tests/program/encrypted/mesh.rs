@@ -34,13 +34,11 @@ fn published() -> Fixture {
 
 /// Marks every flow as one of an encrypted port.
 fn encrypt_flows(fixture: &mut Fixture) {
-    for table in [abi::map::FLOW, abi::map::FLOW_NEW] {
-        let mut flows: HashMap<&mut MapData, FlowKey, Flow> = fixture.map(table);
-        let all: Vec<(FlowKey, Flow)> = flows.iter().map(|entry| entry.expect("a flow")).collect();
-        for (key, mut flow) in all {
-            flow.flags |= FLOW_ENCRYPTED;
-            flows.insert(key, flow, 0).expect("insert");
-        }
+    let mut flows: HashMap<&mut MapData, FlowKey, Flow> = fixture.map(abi::map::FLOW);
+    let all: Vec<(FlowKey, Flow)> = flows.iter().map(|entry| entry.expect("a flow")).collect();
+    for (key, mut flow) in all {
+        flow.flags |= FLOW_ENCRYPTED;
+        flows.insert(key, flow, 0).expect("insert");
     }
 }
 
@@ -78,7 +76,7 @@ fn cleartext_for_an_encrypted_port_is_dropped() {
     );
     expect_drop(&fixture.run(FROM_UNDERLAY, &answer), Reason::Cleartext);
     assert!(
-        fixture.flows(abi::map::FLOW).is_empty(),
+        fixture.flows().values().all(|flow| flow.state >> 4 == 0),
         "nothing is believed of it"
     );
 }

@@ -2,7 +2,8 @@
 
 use aya::maps::lpm_trie::{Key, LpmTrie};
 use overlay_common::{
-    flow::{Flow, FlowKey, REASSEMBLE, REASSEMBLED, STAND_IN_IPV4},
+    flow::{Flow, FlowKey, STAND_IN_IPV4},
+    marks::{MARK_PUBLISHED, REASSEMBLE, REASSEMBLED},
     route::{BlockKey, NOBODY, Route},
 };
 
@@ -17,12 +18,10 @@ const RST: u8 = 4;
 impl Fixture {
     /// Removes every flow.
     pub(super) fn forget_flows(&mut self) {
-        for table in [abi::map::FLOW, abi::map::FLOW_NEW] {
-            let keys: Vec<FlowKey> = self.flows(table).into_keys().collect();
-            let mut flows: HashMap<_, FlowKey, Flow> = self.map(table);
-            for key in keys {
-                flows.remove(&key).expect("remove");
-            }
+        let keys: Vec<FlowKey> = self.flows().into_keys().collect();
+        let mut flows: HashMap<_, FlowKey, Flow> = self.map(abi::map::FLOW);
+        for key in keys {
+            flows.remove(&key).expect("remove");
         }
     }
 }
@@ -162,7 +161,7 @@ fn fragments_reach_their_task_in_any_order() {
         let (back, mark) = fixture.run_marked(FROM_UNDERLAY, &packet, REASSEMBLED);
         expect(&back, Walk::Published);
         // A packet that no device has received goes through the host end, which clears this mark.
-        assert_eq!(mark, overlay_common::policy::MARK_PUBLISHED);
+        assert_eq!(mark, MARK_PUBLISHED);
     }
 }
 

@@ -51,14 +51,12 @@ fn label_secret(packet: &[u8]) -> u32 {
 }
 
 /// The stored flows, without the time.
-fn flows(fixture: &mut Fixture) -> [BTreeMap<FlowKey, Flow>; 2] {
-    [abi::map::FLOW, abi::map::FLOW_NEW].map(|table| {
-        let mut flows = fixture.flows(table);
-        for flow in flows.values_mut() {
-            flow.seen = 0;
-        }
-        flows
-    })
+fn flows(fixture: &mut Fixture) -> BTreeMap<FlowKey, Flow> {
+    let mut flows = fixture.flows();
+    for flow in flows.values_mut() {
+        flow.seen = 0;
+    }
+    flows
 }
 
 fn expect_pass(outcome: &Outcome, packet: &[u8]) {
@@ -192,7 +190,7 @@ fn what_takes_more_than_sending_it_on_passes_untouched() {
         fixture.set_backend(family.backend + 1, family.remote, 3);
         expect_pass(&fixture.run_xdp(CARD, &packet), &packet);
     }
-    assert_eq!(flows(&mut fixture), [BTreeMap::new(), BTreeMap::new()]);
+    assert_eq!(flows(&mut fixture), BTreeMap::new());
 
     fixture.mark_ports(PORT_ENCRYPTED);
     let packet = received(&families()[0], TCP, DIRECT, SYN);

@@ -1,6 +1,12 @@
 //! Which flows are stored, and how long they count.
 
+use overlay_common::flow::{
+    FLOW_FORWARD,
+    progress::{self, Standing},
+};
+
 use super::*;
+use crate::fixture::Outcome;
 
 fn tcp_to(family: &Family, vip: IpAddr, port: u16, flags: u8) -> Vec<u8> {
     from_client(family, vip, 6, &tcp([port, 80], flags, &[]))
@@ -12,34 +18,75 @@ fn tcp_back(family: &Family, port: u16, flags: u8) -> Vec<u8> {
     encapsulated(&between(macs, family.remote, family.client, 6, &answer))
 }
 
-#[test]
-fn a_tcp_flow_is_kept_when_both_sides_have_sent_more_than_a_syn() {
-    let [family, _] = families();
-    let mut fixture = Fixture::new();
+/// That of the connection from this port to a VIP.
+fn standing(fixture: &mut Fixture, port: u16) -> Option<Standing> {
+    let flows = fixture.flows();
+    let mut forward = flows.iter().filter(|(_, flow)| flow.kind == FLOW_FORWARD);
+    let (key, flow) = forward.find(|(key, _)| key.source_port == port.to_be_bytes())?;
+    Some(progress::standing(
+        flow.state,
+        flows[&flow.reverse_key(key)].state,
+    ))
+}
 
-    fixture.run(FROM_CONTAINER, &tcp_to(&family, family.far, 4000, SYN));
-    assert_eq!(state_of(&mut fixture, FLOW_NEW), [STATE_NEW; 2]);
-    fixture.run(FROM_UNDERLAY, &tcp_back(&family, 4000, SYN_ACK));
-    assert_eq!(state_of(&mut fixture, FLOW_NEW), [STATE_OPEN; 2]);
-    assert_eq!(state_of(&mut fixture, FLOW), [0_u8; 0]);
-    fixture.run(FROM_CONTAINER, &tcp_to(&family, family.far, 4000, ACK));
-    assert_eq!(state_of(&mut fixture, FLOW_NEW), [0_u8; 0]);
-    assert_eq!(state_of(&mut fixture, FLOW), [STATE_OPEN; 2]);
-    fixture.run(FROM_UNDERLAY, &tcp_back(&family, 4000, FIN_ACK));
-    assert_eq!(state_of(&mut fixture, FLOW), [STATE_CLOSING; 2]);
+fn connect(fixture: &mut Fixture, family: &Family, port: u16) -> Outcome {
+    let first = fixture.run(FROM_CONTAINER, &tcp_to(family, family.far, port, SYN));
+    if first.walks == [(Walk::Balanced, 1)] {
+        fixture.run(FROM_UNDERLAY, &tcp_back(family, port, SYN_ACK));
+        fixture.run(FROM_CONTAINER, &tcp_to(family, family.far, port, ACK));
+    }
+    first
 }
 
 #[test]
-fn a_flood_of_syns_never_leaves_the_table_in_which_the_oldest_make_room() {
+fn each_direction_closes_by_itself_with_and_without_the_cache() {
+    for (family, mut fixture) in families()
+        .into_iter()
+        .zip([Fixture::new(), Fixture::uncached()])
+    {
+        for port in [4000, 4001] {
+            for (is_client, flags, expected) in [
+                (true, SYN, Standing::Opening),
+                (false, SYN_ACK, Standing::Opening),
+                (true, ACK, Standing::Established),
+                (true, FIN_ACK, Standing::HalfClosed),
+                (false, ACK, Standing::HalfClosed),
+                (false, FIN_ACK, Standing::Ended),
+                (true, ACK, Standing::Ended),
+            ] {
+                if is_client {
+                    fixture.run(FROM_CONTAINER, &tcp_to(&family, family.far, port, flags));
+                } else {
+                    fixture.run(FROM_UNDERLAY, &tcp_back(&family, port, flags));
+                }
+
+                assert_eq!(
+                    standing(&mut fixture, port),
+                    Some(expected),
+                    "{is_client} {flags}"
+                );
+            }
+        }
+    }
+}
+
+#[test]
+fn floods_and_churn_take_half_of_the_table_and_no_established_connection() {
     let [family, _] = families();
-    let mut fixture = Fixture::new();
-    for port in 5000..5200 {
-        fixture.run(FROM_CONTAINER, &tcp_to(&family, family.far, port, SYN));
+    let mut fixture = Fixture::with_flows(256);
+    connect(&mut fixture, &family, 4000);
+    connect(&mut fixture, &family, 4001);
+    fixture.run(FROM_CONTAINER, &tcp_to(&family, family.far, 4001, FIN_ACK));
+
+    for port in 5000..6000 {
+        let first = fixture.run(FROM_CONTAINER, &tcp_to(&family, family.far, port, SYN));
+        assert_eq!(first.walks, [(Walk::Balanced, 1)], "{port}");
         fixture.run(FROM_UNDERLAY, &tcp_back(&family, port, SYN_ACK));
     }
 
-    assert_eq!(fixture.flows(FLOW).len(), 0);
-    assert_eq!(fixture.flows(FLOW_NEW).len(), 400);
+    assert_eq!(fixture.flows().len(), 128 + 4);
+    assert_eq!(standing(&mut fixture, 4000), Some(Standing::Established));
+    assert_eq!(standing(&mut fixture, 4001), Some(Standing::HalfClosed));
 }
 
 #[test]
@@ -75,44 +122,93 @@ fn a_port_used_again_after_its_connection_has_ended_chooses_anew() {
     assert_eq!(again.packet.len(), 104, "to the second one, far away");
 }
 
-/// If a client connects directly to the task, the answers must not get the virtual address as their source.
-#[test]
-fn a_port_used_again_past_the_service_is_answered_by_the_task() {
-    let [family, _] = families();
-    let mut fixture = Fixture::new();
-    fixture.run(FROM_CONTAINER, &tcp_to(&family, family.far, 4000, SYN));
-    fixture.run(FROM_UNDERLAY, &tcp_back(&family, 4000, SYN_ACK));
-    fixture.run(FROM_CONTAINER, &tcp_to(&family, family.far, 4000, ACK));
-    let repeated = fixture.run(FROM_UNDERLAY, &tcp_back(&family, 4000, SYN_ACK));
-    fixture.run(FROM_UNDERLAY, &tcp_back(&family, 4000, FIN_ACK));
-
-    let last = fixture.run(FROM_UNDERLAY, &tcp_back(&family, 4000, ACK));
-    let own = fixture.run(FROM_UNDERLAY, &tcp_back(&family, 4000, SYN_ACK));
-    let next = fixture.run(FROM_UNDERLAY, &tcp_back(&family, 4000, ACK));
-
-    assert_eq!(repeated.walks, [(Walk::BalancedAnswer, 1)]);
-    assert_eq!(last.walks, [(Walk::BalancedAnswer, 1)]);
-    assert_eq!(own.walks, [(Walk::Decapsulated, 1)]);
-    assert_eq!(next.walks, [(Walk::Decapsulated, 1)]);
-    assert_eq!(state_of(&mut fixture, FLOW), [0_u8; 0]);
+/// The source port of an encapsulated IPv4 packet.
+fn source_port(outcome: &Outcome) -> u16 {
+    u16::from_be_bytes([outcome.packet[84], outcome.packet[85]])
 }
 
 #[test]
-fn a_full_table_leaves_new_flows_to_their_hash() {
+fn a_direct_connection_gets_another_port_if_a_service_has_its_own() {
     let [family, _] = families();
-    let mut fixture = Fixture::with_flows(2);
-    for port in [4000, 4001] {
-        for flags in [SYN, ACK, ACK] {
-            let there = fixture.run(FROM_CONTAINER, &tcp_to(&family, family.far, port, flags));
-            let back = fixture.run(FROM_UNDERLAY, &tcp_back(&family, port, flags | ACK));
+    let mut fixture = Fixture::new();
+    connect(&mut fixture, &family, 4000);
 
-            assert_eq!(there.walks, [(Walk::Balanced, 1)]);
-            assert_eq!(back.walks, [(Walk::BalancedAnswer, 1)]);
+    let direct = fixture.run(FROM_CONTAINER, &tcp_to(&family, family.remote, 4000, SYN));
+    let answer = fixture.run(
+        FROM_UNDERLAY,
+        &tcp_back(&family, source_port(&direct), SYN_ACK),
+    );
+    let next = fixture.run(FROM_CONTAINER, &tcp_to(&family, family.remote, 4000, ACK));
+    let balanced = fixture.run(FROM_UNDERLAY, &tcp_back(&family, 4000, ACK));
+
+    let from = |source, flags| {
+        between(
+            (REMOTE_MAC, CLIENT_MAC),
+            source,
+            family.client,
+            6,
+            &tcp([80, 4000], flags, &[]),
+        )
+    };
+    assert_ne!(source_port(&direct), 4000);
+    assert_eq!(source_port(&next), source_port(&direct));
+    assert_eq!(answer.packet, from(family.remote, SYN_ACK));
+    assert_eq!(balanced.packet, from(family.far, ACK));
+}
+
+#[test]
+fn datagrams_to_a_task_and_to_its_service_keep_apart_in_either_order() {
+    let [family, _] = families();
+    let mut fixture = Fixture::new();
+    for (port, order) in [
+        (4000, [family.far, family.remote]),
+        (4001, [family.remote, family.far]),
+    ] {
+        let mut ask = |to| {
+            source_port(&fixture.run(
+                FROM_CONTAINER,
+                &from_client(&family, to, 17, &udp(port, 80, &[1; 8])),
+            ))
+        };
+        let seen = order.map(&mut ask);
+        assert_eq!(order.map(&mut ask), seen);
+        assert!(seen[0] == port && seen[1] != port, "{seen:?}");
+
+        for (asked, seen) in order.into_iter().zip(seen) {
+            let from = |source, port| {
+                between(
+                    (REMOTE_MAC, CLIENT_MAC),
+                    source,
+                    family.client,
+                    17,
+                    &udp(80, port, &[1; 8]),
+                )
+            };
+            let answer = fixture.run(FROM_UNDERLAY, &encapsulated(&from(family.remote, seen)));
+            assert_eq!(answer.packet, from(asked, port));
         }
     }
+}
 
-    assert_eq!(state_of(&mut fixture, FLOW), [STATE_OPEN; 2]);
-    assert_eq!(state_of(&mut fixture, FLOW_NEW), [STATE_OPEN; 2]);
+#[test]
+fn whoever_fills_the_table_is_refused_at_once_and_others_are_not() {
+    let [family, other] = families();
+    let mut fixture = Fixture::with_flows(100);
+
+    let outcomes: Vec<Outcome> = (4000..4041)
+        .map(|port| connect(&mut fixture, &family, port))
+        .collect();
+
+    assert_eq!(outcomes[40].walks, [(Walk::Reset, 1)]);
+    assert_eq!(outcomes[40].reasons, [(Reason::TableFull, 1)]);
+    assert_eq!(fixture.flows().len(), 80);
+    assert_eq!(
+        connect(&mut fixture, &other, 5000).walks,
+        [(Walk::Balanced, 1)]
+    );
+    for port in 4000..4040 {
+        assert_eq!(standing(&mut fixture, port), Some(Standing::Established));
+    }
 }
 
 #[test]
@@ -128,7 +224,7 @@ fn a_udp_flow_moves_at_once_when_its_task_is_gone() {
 
         assert_eq!(moved.walks, [(Walk::Balanced, 1)]);
         assert_eq!(moved.packet.len(), packet.len() + 50);
-        let backends: Vec<u32> = (fixture.flows(FLOW_NEW).values())
+        let backends: Vec<u32> = (fixture.flows().values())
             .map(|flow| flow.backend)
             .collect();
         assert_eq!(backends, [family.backend + 1; 2], "the old ones are gone");
@@ -152,13 +248,20 @@ fn slots_of_dead_tasks_are_stepped_over() {
 fn two_services_of_one_task_keep_a_clients_flows_apart() {
     let [family, _] = families();
     let mut fixture = Fixture::new();
-    let (one, two) = (family.backend, family.backend + 1);
-    fixture.set_slots(200, &[one, two]);
-    fixture.set_vip(family.far, 200, 2);
-    for port in 4000..4020 {
-        fixture.run(FROM_CONTAINER, &tcp_to(&family, family.near, port, SYN));
-        let other = fixture.run(FROM_CONTAINER, &tcp_to(&family, family.far, port, SYN));
+    fixture.set_vip(family.near, family.backend + 1, 1);
 
-        assert_eq!(other.packet.len(), 104, "the other task, far away: {port}");
+    let ports = [family.near, family.far]
+        .map(|vip| source_port(&fixture.run(FROM_CONTAINER, &tcp_to(&family, vip, 4000, SYN))));
+
+    for (vip, port) in [family.near, family.far].into_iter().zip(ports) {
+        let answer = fixture.run(FROM_UNDERLAY, &tcp_back(&family, port, SYN_ACK));
+        let restored = between(
+            (REMOTE_MAC, CLIENT_MAC),
+            vip,
+            family.client,
+            6,
+            &tcp([80, 4000], SYN_ACK, &[]),
+        );
+        assert_eq!(answer.packet, restored);
     }
 }

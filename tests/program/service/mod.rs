@@ -4,11 +4,7 @@
 use std::net::IpAddr;
 
 use overlay_common::{
-    abi::{
-        map::{FLOW, FLOW_NEW},
-        program::{FROM_CONTAINER, FROM_UNDERLAY},
-    },
-    flow::{STATE_CLOSING, STATE_NEW, STATE_OPEN},
+    abi::program::{FROM_CONTAINER, FROM_UNDERLAY},
     reason::Reason,
     service::{VIP_BY_CLIENT, client_hash},
     walk::Walk,
@@ -196,10 +192,14 @@ fn a_task_that_calls_itself_sees_the_vip() {
             let expected = between(macs, family.own, family.client, protocol, &transport);
             assert_eq!(outcome.packet, expected, "{name}");
         }
-        let open: Vec<u8> = (fixture.flows(FLOW).keys())
+        let open: Vec<u8> = (fixture.flows().keys())
             .map(|key| (key.scope >> 24) as u8)
             .collect();
-        assert_eq!(open, [17, 17, 132, 132], "both directions each");
+        assert_eq!(
+            open,
+            [1, 6, 6, 17, 17, 47, 132, 132],
+            "both directions each, unless they have one key"
+        );
     }
 }
 
@@ -289,12 +289,4 @@ fn counted(fixture: &mut Fixture, packet: &[u8]) -> (Vec<Walk>, Vec<Reason>) {
     let walks = outcome.walks.iter().map(|(walk, _)| *walk).collect();
     let reasons = outcome.reasons.iter().map(|(reason, _)| *reason).collect();
     (walks, reasons)
-}
-
-fn state_of(fixture: &mut Fixture, table: &str) -> Vec<u8> {
-    fixture
-        .flows(table)
-        .values()
-        .map(|flow| flow.state)
-        .collect()
 }

@@ -45,7 +45,7 @@ fn a_service_without_tasks_refuses_at_once() {
             assert_eq!(out[at..at + 2], code, "{name}");
             assert_eq!(out[at + 8..], packet[14..14 + quoted], "{name}");
         }
-        assert_eq!(fixture.flows(FLOW_NEW).len(), 0);
+        assert_eq!(fixture.flows().len(), 0);
     }
 }
 
@@ -163,7 +163,7 @@ fn a_connection_to_a_dead_task_is_reset_and_the_next_one_goes_elsewhere() {
         ];
         let expected = sealed(family.near, family.client, 6, &expected);
         assert_eq!(reset.packet[at..], expected);
-        assert_eq!(fixture.flows(FLOW_NEW).len(), 0, "both directions");
+        assert_eq!(fixture.flows().len(), 0, "both directions");
 
         fixture.set_slots(family.backend, &[family.backend + 1]);
         let again = fixture.run(FROM_CONTAINER, &packet(SYN));
@@ -199,6 +199,6 @@ fn a_packet_too_big_for_the_path_to_its_task_quotes_what_its_sender_sent() {
             (62, 48)
         };
         assert_eq!(outcome.packet[quote..], packet[14..14 + length]);
-        assert_eq!(fixture.flows(FLOW_NEW).len(), 0);
+        assert_eq!(fixture.flows().len(), 0);
     }
 }

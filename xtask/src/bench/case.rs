@@ -70,6 +70,12 @@ pub(crate) enum Run {
     BpfTcp,
     /// Time of each eBPF program for a small datagram.
     BpfUdp,
+    /// Requests to nginx, each on a connection of its own.
+    Nginx,
+    /// The same on connections that stay open.
+    NginxKeepAlive,
+    /// GET requests to redis.
+    Redis,
 }
 
 /// A case by its name, such as `tcp-1` or `local-rr-udp`.
@@ -84,6 +90,7 @@ pub(crate) enum Metric {
     Gbps,
     Kpps,
     Connections,
+    Requests,
     P50,
     P99,
     Rate,
@@ -94,7 +101,7 @@ pub(crate) enum Metric {
 }
 
 /// In the order of reports.
-const RUNS: [Run; 13] = [
+const RUNS: [Run; 16] = [
     Run::Tcp1,
     Run::Tcp8,
     Run::Bbr1,
@@ -108,6 +115,9 @@ const RUNS: [Run; 13] = [
     Run::CostUdp,
     Run::BpfTcp,
     Run::BpfUdp,
+    Run::Nginx,
+    Run::NginxKeepAlive,
+    Run::Redis,
 ];
 
 impl Run {
@@ -126,6 +136,18 @@ impl Run {
             Self::CostUdp => "cost-udp",
             Self::BpfTcp => "bpf-tcp",
             Self::BpfUdp => "bpf-udp",
+            Self::Nginx => "nginx",
+            Self::NginxKeepAlive => "nginx-keep-alive",
+            Self::Redis => "redis",
+        }
+    }
+
+    /// The Debian packages that it needs besides the usual ones.
+    pub(crate) fn packages(self) -> &'static [&'static str] {
+        match self {
+            Self::Nginx | Self::NginxKeepAlive => &["nginx-light", "wrk"],
+            Self::Redis => &["redis-server", "redis-tools"],
+            _ => &[],
         }
     }
 
@@ -194,6 +216,7 @@ impl Metric {
                 Self::Gbps
             }
             Traffic::Connections => Self::Connections,
+            Traffic::Pool => Self::Requests,
         }
     }
 
@@ -202,6 +225,7 @@ impl Metric {
             Self::Gbps => "gbps",
             Self::Kpps => "kpps",
             Self::Connections => "connections",
+            Self::Requests => "requests",
             Self::P50 => "p50_us",
             Self::P99 => "p99_us",
             Self::Rate => "rt_per_s",
@@ -216,7 +240,7 @@ impl Metric {
     pub(crate) fn unit(self) -> &'static str {
         match self {
             Self::Gbps => "Gbit/s",
-            Self::Kpps | Self::Connections => "1000/s",
+            Self::Kpps | Self::Connections | Self::Requests => "1000/s",
             Self::P50 | Self::P99 | Self::CpuPerPacket => "us",
             Self::FromContainer | Self::FromUnderlay => "ns",
             Self::Rate => "1/s",

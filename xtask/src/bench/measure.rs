@@ -17,6 +17,7 @@ use overlay_tests::{
 use serde::de::DeserializeOwned;
 
 use super::{
+    applications,
     case::{Metric, Run},
     machine, programs,
 };
@@ -83,6 +84,9 @@ impl Route {
             Run::CostTcp => cost_of_tcp(machine::used_by(|| iperf.tcp_with(1, CUBIC, TCP_RATE))?),
             Run::CostUdp => cost_of_udp(iperf),
             Run::BpfTcp => programs::times_during(|| iperf.tcp_with(1, CUBIC, 0)),
+            Run::Nginx => applications::nginx(self, "close", seconds, directory),
+            Run::NginxKeepAlive => applications::nginx(self, "keep-alive", seconds, directory),
+            Run::Redis => applications::redis(self, seconds, directory),
             Run::BpfUdp => programs::times_during(|| iperf.udp(SMALL)),
         }
     }

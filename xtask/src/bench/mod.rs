@@ -1,6 +1,7 @@
 //! `cargo xtask bench`: compares overlay with plain hosts and with the kernel's own overlay, in one run.
 
 mod agent_use;
+mod applications;
 mod case;
 mod cluster;
 mod density;

@@ -31,8 +31,9 @@ pub(crate) struct Options {
     subjects: Vec<Name>,
 
     /// Cases to measure. In slices (the default): packets, flows, round-trip, stream64k, stream128k, stream1m, download,
-    /// connections. In whole runs, mostly of iperf3: tcp-1, tcp-8 (CUBIC), bbr-1, bbr-8, udp-64, rr-udp, rr-tcp,
-    /// rr-udp-32, cpu, cost-tcp, cost-udp (CPU time at fixed rates), bpf-tcp, bpf-udp (time per eBPF program). They are
+    /// connections, pool. In whole runs, mostly of iperf3: tcp-1, tcp-8 (CUBIC), bbr-1, bbr-8, udp-64, rr-udp, rr-tcp,
+    /// rr-udp-32, cpu, cost-tcp, cost-udp (CPU time at fixed rates), bpf-tcp, bpf-udp (time per eBPF program), nginx (a
+    /// connection for each request), nginx-keep-alive, redis. They are
     /// between containers on two hosts, unless they have a prefix: `local-` (on one host), `out-` (to the outside), `in-`
     /// (at a published port), `mesh-` (the same through another node), `own-` (the hosts' own traffic)
     #[arg(long, value_delimiter = ',')]
@@ -74,10 +75,11 @@ pub(crate) struct Options {
 }
 
 /// Each subject is compared with those of these that come before it.
-const BASELINES: [Name; 9] = [
+const BASELINES: [Name; 10] = [
     Name::Host,
     Name::Routed,
     Name::Kernel,
+    Name::KernelVip,
     Name::Bridge,
     Name::Overlay,
     Name::CardTc,
@@ -104,6 +106,11 @@ pub(crate) struct Suite {
 pub(super) fn run(options: &Options) -> Result<()> {
     let names: BTreeSet<Name> = options.subjects.iter().copied().collect();
     packages::ensure(&PACKAGES, options.tooling.install())?;
+    for case in &options.cases {
+        if let Kind::Whole(run) = case.kind {
+            packages::ensure(run.packages(), options.tooling.install())?;
+        }
+    }
     if let Some(kernel) = &options.kernel {
         return run_in_guest(kernel, options);
     }
@@ -114,6 +121,8 @@ pub(super) fn run(options: &Options) -> Result<()> {
         Name::Swarm,
         Name::Rules,
         Name::ManyRules,
+        Name::Vip,
+        Name::VipRules,
         Name::CardTc,
         Name::CardXdp,
         Name::Encrypted,
@@ -221,6 +230,9 @@ fn bring_up(
         Name::Swarm => Subject::swarm(wiring, binaries()?),
         Name::Rules => Subject::with_rules(name, 10, wiring, binaries()?),
         Name::ManyRules => Subject::with_rules(name, 10_000, wiring, binaries()?),
+        Name::KernelVip => Subject::kernel_vip(session, wiring),
+        Name::Vip => Subject::with_vip(name, 0, wiring, binaries()?),
+        Name::VipRules => Subject::with_vip(name, 10, wiring, binaries()?),
         Name::Docker => Subject::docker(wiring, maker, None),
         Name::Driver => Subject::docker(wiring, maker, Some(binaries()?)),
         Name::HostEsp => Subject::host_esp(session, wiring),

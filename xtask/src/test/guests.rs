@@ -28,7 +28,7 @@ use crate::{
 const TOO_OLD_TEST: &str = "a_kernel_that_is_too_old_is_refused_with_the_reason";
 
 /// The test that writes the records.
-const RECORDING: &str = "the_verifier_has_no_more_work_than_was_recorded";
+const RECORDING: &str = "the_verifier_stays_below_its_ceiling_and_keeps_all_branches";
 
 /// The tests of a default run, by parts of their names. Linux 6.1 has the oldest verifier and attaches by clsact, and
 /// 6.12 has netkit. What is the same on all kernels runs on one.

@@ -27,8 +27,8 @@ const DEFAULT_LIMITS: Limits = Limits {
     ports: 8_192,
     backends: 65_536,
     slots: 1 << 20,
-    flows: 262_144,
-    new_flows: 16_384,
+    flows: 524_288,
+    new_flows: 65_536,
 };
 
 pub(super) fn port(typed: Option<u64>) -> Result<u16, ValueError> {

@@ -7,7 +7,7 @@ use std::time::Duration;
 pub struct FlowTimeouts {
     /// Open TCP connections.
     pub tcp: Duration,
-    /// TCP connections that are half closed or not yet established.
+    /// TCP connections that have ended, or are not yet established.
     pub tcp_closing: Duration,
     /// UDP and UDP-Lite.
     pub udp: Duration,

@@ -18,8 +18,8 @@ pub struct Limits {
     pub backends: u32,
     /// Slots in the rings of all services; a ring has about a hundred for each backend.
     pub slots: u32,
-    /// Established flows, in which both sides have sent; each needs two.
+    /// The table of connections; one whose packets are translated needs two entries.
     pub flows: u32,
-    /// Flows without a reply so far.
+    /// Connections in it that are opening or have ended.
     pub new_flows: u32,
 }

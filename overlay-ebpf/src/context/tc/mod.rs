@@ -46,6 +46,8 @@ const PACKET_OTHERHOST: u32 = 3;
 /// `BPF_F_ADJ_ROOM_ENCAP_L2(14)`: the inner frame starts with an Ethernet header.
 const ENCAP_L2_ETHERNET: u64 = 14 << 56;
 
+const EALREADY: i64 = 114;
+
 /// `BPF_F_ADJ_ROOM_DECAP_L4_UDP`.
 const DECAP_L4_UDP: u64 = 1 << 10;
 
@@ -412,31 +414,44 @@ impl Skb {
 
     /// Removes the outer headers. `is_inner_v4` matters if the families differ. On an error the packet is unchanged.
     ///
-    /// `may_be_split`: the kernel may have to split the packet later, if it is an aggregate. It must then forget the
-    /// tunnel, which fails before Linux 7.3.
+    /// An aggregate must forget its tunnel if the kernel or a card `may_split` it later. That fails before Linux 7.3.
     #[inline(always)]
     pub(crate) fn decapsulate(
         &mut self,
         headroom: Headroom,
         is_inner_v4: bool,
-        may_be_split: bool,
+        may_split: impl FnOnce() -> bool,
     ) -> Result<(), i64> {
-        let mut common = u64::from(BPF_F_ADJ_ROOM_FIXED_GSO | BPF_F_ADJ_ROOM_NO_CSUM_RESET);
-        if may_be_split && self.gso_size() != 0 {
-            common |= DECAP_L4_UDP;
-        }
+        let common = u64::from(BPF_F_ADJ_ROOM_FIXED_GSO | BPF_F_ADJ_ROOM_NO_CSUM_RESET);
         let (bytes, family) = match (headroom, is_inner_v4) {
             (Headroom::V4, true) => (-50, 0),
             (Headroom::V4, false) => (-50, BPF_F_ADJ_ROOM_DECAP_L3_IPV6),
             (Headroom::V6, true) => (-70, BPF_F_ADJ_ROOM_DECAP_L3_IPV4),
             (Headroom::V6, false) => (-70, 0),
         };
-        self.adjust(bytes, common | u64::from(family))?;
+        let flags = common | u64::from(family);
+        if self.gso_size() == 0 {
+            self.adjust(bytes, flags)?;
+        } else if let Err(error) = self.adjust(bytes, flags | DECAP_L4_UDP) {
+            if may_split() {
+                return Err(error);
+            }
+            self.adjust(bytes, flags)?;
+        }
         // If the device has verified the checksums, it counts one level more than is left. The call fails if nothing
         // was verified, which does no harm.
         // SAFETY: the context is valid.
         unsafe { bpf_csum_level(self.0, u64::from(BPF_CSUM_LEVEL_DEC)) };
         Ok(())
+    }
+
+    /// Whether it is an aggregate that the kernel takes for a tunnel's.
+    #[inline(always)]
+    pub(crate) fn is_tunnelled_aggregate(&mut self) -> bool {
+        // An inner header that does not fit into no room is refused in any case, but only after this check.
+        let impossible =
+            u64::from(BPF_F_ADJ_ROOM_FIXED_GSO | BPF_F_ADJ_ROOM_ENCAP_L3_IPV4) | ENCAP_L2_ETHERNET;
+        self.gso_size() != 0 && self.adjust(0, impossible) == Err(-EALREADY)
     }
 
     #[inline(always)]

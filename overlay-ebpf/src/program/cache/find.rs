@@ -3,13 +3,14 @@
 use overlay_common::{address::Address, reason::Reason};
 use overlay_ebpf::{
     cache::{self, Arrival, Entry, Scope, Seen},
+    copy::copy,
     ecn,
     header::{ETHERTYPE_IPV4, Ethernet},
     underlay::{self, INNER_V4, INNER_V6, Outer},
 };
 
-use super::super::TcFrame;
-use crate::map::{self, config};
+use super::super::{TcFrame, connection::follow};
+use crate::map::{self, config, work::barrier};
 
 /// Ethernet, IPv4 and TCP without options; the same with IPv6.
 const HEADERS_V4: u32 = 54;
@@ -75,23 +76,58 @@ fn of_family<const AT: usize, const IS_V4: bool>(frame: &TcFrame) -> Option<&'st
     else {
         return nothing();
     };
-    // A pair's entry may be left over from the time before its network had services.
-    if let Some(entry) = of_scope(&seen, Scope::Pair) {
-        return Some(entry);
-    }
-    if let Some(entry) = of_scope(&seen, Scope::Flow) {
-        return Some(entry);
+    let pair = of_scope(&seen, Scope::Pair, 0);
+    match pair {
+        Some(entry) if entry.tracking.needs == 0 => return Some(entry),
+        Some(_) => {}
+        None => {
+            if let Some(entry) = of_scope(&seen, Scope::Flow, 0) {
+                return Some(entry);
+            }
+        }
     }
     let work = map::work::current().ok()?;
-    (work.is_cacheable, work.scope, work.miss.hash) = (true, Scope::Pair, 0);
     work.miss.seen = seen;
-    work.miss.moment = map::cache::moment(&seen.key.flow, Scope::Flow);
+    pair.or_else(missed)
+}
+
+/// Notes in `Work` that its packet has no entry.
+#[inline(never)]
+pub(super) fn missed() -> Option<&'static mut Entry> {
+    let work = map::work::current().ok()?;
+    (work.is_cacheable, work.scope, work.miss.hash) = (true, Scope::Pair, 0);
+    (
+        work.tracking.needs,
+        work.tracking.backend,
+        work.tracking.address,
+    ) = (0, 0, [0; 2]);
+    work.miss.moment = map::cache::moment(&work.miss.seen.key.flow, Scope::Flow);
     None
 }
 
+/// The entry for the packet in `Work` and its connection, given that of its pair.
+#[inline(never)]
+pub(super) fn of_connection(pair: &'static mut Entry) -> Option<&'static mut Entry> {
+    let work = map::work::current().ok()?;
+    copy(&pair.tracking, &mut work.tracking);
+    barrier();
+    if !follow::packet(work) {
+        return missed();
+    }
+    barrier();
+    if pair.tracking.has_task_of(&work.tracking) {
+        return Some(pair);
+    }
+    let entry = of_scope(&work.miss.seen, Scope::Task, work.tracking.backend);
+    entry
+        .filter(|entry| entry.tracking.has_task_of(&work.tracking))
+        .or_else(missed)
+}
+
 #[inline(always)]
-fn of_scope(seen: &Seen, scope: Scope) -> Option<&'static mut Entry> {
-    let entry = map::cache::entry(&seen.key, scope).filter(|entry| entry.is_about(seen, scope))?;
+fn of_scope(seen: &Seen, scope: Scope, backend: u32) -> Option<&'static mut Entry> {
+    let entry =
+        map::cache::entry(&seen.key, scope, backend).filter(|entry| entry.is_about(seen, scope))?;
     let now = map::cache::moment(&seen.key.flow, scope);
     if !entry.holds(seen, scope, &now, map::cache::lifetime()) {
         // Later packets would overtake this one if it passes the host's kernel.

@@ -1,9 +1,9 @@
 //! Makes entries of what the programs have done to a packet.
 
-use overlay_common::interface::INTERFACE_SHORTCUT;
+use overlay_common::{interface::INTERFACE_SHORTCUT, walk::Walk};
 use overlay_ebpf::{
     admission::ETHERNET,
-    cache::{self, Entry, Scope, Seen},
+    cache::{self, Entry, RECEIVER_RULES, Scope, Seen},
     copy::copy,
     flow,
     header::{ETHERTYPE_IPV4, ETHERTYPE_IPV6},
@@ -14,10 +14,7 @@ use overlay_ebpf::{
 };
 use zerocopy::FromBytes as _;
 
-use super::{
-    super::{TcFrame, policy},
-    find::read,
-};
+use super::{super::TcFrame, find::read};
 use crate::{
     context,
     map::{
@@ -45,15 +42,16 @@ pub(super) fn from_verdict(frame: &TcFrame) {
     if !is_steady || !cache::is_repeatable(&work.verdict) {
         return;
     }
-    if work.verdict.delivery == Delivery::ThroughHostEnd && learn_shortcut(frame, work) {
-        return;
-    }
-    let Some(entry) = claim(&work.miss, work.scope) else {
+    let is_shortcut = work.verdict.delivery == Delivery::ThroughHostEnd && may_skip_rules(work);
+    let Some(entry) = claim_for(work) else {
         return;
     };
     if read_result(frame, work, entry) {
         entry.record(&work.miss.seen, &work.result);
         copy(&work.verdict, &mut entry.verdict);
+        if is_shortcut {
+            entry.verdict.delivery = Delivery::RedirectPeer;
+        }
         entry.random = context::random();
         // It would not pay for a short flow.
         if entry.outer_length != 0 && entry.missed > 1 {
@@ -62,24 +60,43 @@ pub(super) fn from_verdict(frame: &TcFrame) {
     }
 }
 
-/// Lets the next packets of a flow skip the receiver's policy, if that has allowed the flow since the last change.
+/// Whether the next packets may skip the receiver's rules: if they come from a published port, or once their connection
+/// says so.
 #[inline(never)]
-fn learn_shortcut(frame: &TcFrame, work: &mut Work) -> bool {
+fn may_skip_rules(work: &mut Work) -> bool {
     let receiver = map::interface::get(work.verdict.ifindex);
-    if receiver.is_none_or(|receiver| receiver.flags & INTERFACE_SHORTCUT == 0)
-        || !cache::is_steady(&work.miss.seen)
-        || !read_plain(frame, &mut work.result)
-        || !policy::has_allowed(work.verdict.ifindex, &work.result.key)
-    {
-        return false;
-    }
-    let Some(entry) = claim(&work.miss, Scope::Flow) else {
+    let Some(receiver) = receiver.filter(|receiver| receiver.flags & INTERFACE_SHORTCUT != 0)
+    else {
         return false;
     };
-    entry.record(&work.miss.seen, &work.result);
-    copy(&work.verdict, &mut entry.verdict);
-    entry.verdict.delivery = Delivery::RedirectPeer;
+    if work.scope == Scope::Flow {
+        return matches!(
+            work.verdict.walk,
+            Some(Walk::Published | Walk::MeshDelivered)
+        );
+    }
+    work.tracking.vni = receiver.vni;
+    work.tracking.needs |= RECEIVER_RULES;
     true
+}
+
+/// The entry for the packet in `work`.
+#[inline(never)]
+fn claim_for(work: &mut Work) -> Option<&'static mut Entry> {
+    if work.scope == Scope::Flow {
+        work.tracking.needs = 0;
+    } else {
+        let pair = map::cache::entry(&work.miss.seen.key, Scope::Pair, 0)?;
+        if pair.is_in_use(&work.miss.moment, map::cache::lifetime())
+            && !pair.tracking.has_task_of(&work.tracking)
+        {
+            work.scope = Scope::Task;
+        }
+    }
+    barrier();
+    let entry = claim(&work.miss, work.scope, work.tracking.backend)?;
+    copy(&work.tracking, &mut entry.tracking);
+    Some(entry)
 }
 
 /// Lets the entry write the outer Ethernet header, if the host knows its neighbour. The packets that miss the cache keep
@@ -118,8 +135,8 @@ pub(super) fn read_plain(frame: &TcFrame, seen: &mut Seen) -> bool {
 
 /// The entry for a packet, unless another flow uses its place.
 #[inline(never)]
-pub(super) fn claim(miss: &Miss, scope: Scope) -> Option<&'static mut Entry> {
-    let entry = map::cache::entry(&miss.seen.key, scope)?;
+pub(super) fn claim(miss: &Miss, scope: Scope, backend: u32) -> Option<&'static mut Entry> {
+    let entry = map::cache::entry(&miss.seen.key, scope, backend)?;
     if entry.is_in_use(&miss.moment, map::cache::lifetime()) && !entry.is_about(&miss.seen, scope) {
         return None;
     }

@@ -6,7 +6,11 @@ pub(super) mod outside;
 mod replay;
 
 use overlay_common::reason::Reason;
-use overlay_ebpf::{cache, header::PROTOCOL_UDP, verdict::Verdict};
+use overlay_ebpf::{
+    cache::{self, RECEIVER_RULES},
+    header::PROTOCOL_UDP,
+    verdict::{Delivery, Verdict},
+};
 pub(super) use replay::is_repeated;
 
 use self::replay::Replay;
@@ -66,9 +70,17 @@ pub(crate) fn or_else(
         Glance::Plain => find::plain(frame),
         Glance::Tunnelled => find::tunnelled(frame),
     };
+    let entry = match entry {
+        Some(pair) if pair.tracking.needs != 0 => find::of_connection(pair),
+        entry => entry,
+    };
     if let Some(entry) = entry {
         if replay::replay(frame, entry)? == Replay::Done {
-            return Ok(entry.verdict);
+            let mut verdict = entry.verdict;
+            if entry.tracking.needs & RECEIVER_RULES != 0 && map::work::current()?.is_unjudged {
+                verdict.delivery = Delivery::ThroughHostEnd;
+            }
+            return Ok(verdict);
         }
         find::nothing();
     }

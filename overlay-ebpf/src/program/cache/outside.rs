@@ -136,7 +136,7 @@ fn is_same_packet(frame: &TcFrame, miss: &Miss, result: &mut Seen, is_inbound: b
 /// `work` has the packet's result and its verdict.
 #[inline(never)]
 fn learn(miss: &Miss, connection: &FlowKey, work: &Work) {
-    let Some(entry) = claim(miss, Scope::Flow) else {
+    let Some(entry) = claim(miss, Scope::Flow, 0) else {
         return;
     };
     if entry.missed < BUSY {

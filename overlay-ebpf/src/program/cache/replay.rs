@@ -1,6 +1,6 @@
 //! Does to a packet what an entry says.
 
-use overlay_common::{flow::FlowKey, reason::Reason};
+use overlay_common::{flow::FlowKey, reason::Reason, walk::Walk};
 use overlay_ebpf::{
     admission::ETHERNET,
     cache::{self, Entry, Headers},
@@ -40,6 +40,9 @@ pub(super) fn replay(frame: &mut TcFrame, entry: &mut Entry) -> Result<Replay, R
     if entry.key.outer_length != 0 && !decapsulate(frame, entry) {
         return Ok(Replay::Refused);
     }
+    if entry.verdict.walk == Some(Walk::Outside) && frame.0.is_tunnelled_aggregate() {
+        return Ok(Replay::Refused);
+    }
     let is_translated = entry.changes & (cache::TRANSLATED | cache::HOPS) != 0;
     if is_translated {
         translate(frame, entry, &entry.translated)?;
@@ -67,7 +70,11 @@ fn decapsulate(frame: &mut TcFrame, entry: &Entry) -> bool {
         entry.verdict.delivery,
         Delivery::RedirectPeer | Delivery::ThroughHostEnd
     );
-    let may_be_split = !is_delivered || entry.key.protocol() == PROTOCOL_UDP;
+    let may_be_split = || {
+        !is_delivered
+            || entry.key.protocol() == PROTOCOL_UDP
+            || map::relay::is_known(entry.verdict.ifindex)
+    };
     frame
         .0
         .decapsulate(headroom, entry.key.is_v4, may_be_split)

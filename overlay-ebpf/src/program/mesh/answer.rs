@@ -17,9 +17,9 @@ use overlay_ebpf::{
 
 use super::{
     super::{
-        TcFrame, answer_fragments, encapsulate,
-        flow::{self, Direction},
-        nat,
+        TcFrame, answer_fragments,
+        connection::table::{self, Direction},
+        encapsulate, flow, nat,
         outlined::outlined,
     },
     ingress, rewrite,
@@ -67,13 +67,7 @@ fn decide_here(frame: &mut TcFrame, work: &mut Work) -> Result<Next, Reason> {
         return Ok(Next::Answered(Walk::MtuReported));
     }
     let flags = transport::tcp_flags(frame, &work.transport)?;
-    flow::progress(
-        &found,
-        Direction::Reverse,
-        flags,
-        &work.key,
-        &work.reverse_key,
-    );
+    table::advance(found, Direction::Own, work.transport.protocol, flags);
     work.port = port;
     if !work.partner.is_unspecified() {
         copy(&work.partner, &mut work.packet.destination);

@@ -5,8 +5,8 @@ use overlay_common::{
     address::Address,
     endpoint::EndpointKey,
     flow::{
-        FLOW_ENCRYPTED, FLOW_FORWARD, FLOW_THROUGH_ENTRY_NODE, Flow, STATE_CLOSING, STATE_NEW,
-        STATE_OPEN,
+        FLOW_ENCRYPTED, FLOW_FORWARD, FLOW_THROUGH_ENTRY_NODE,
+        progress::{self, OPEN},
     },
     reason::Reason,
     service::{PORT_BY_CLIENT, PORT_DIRECT_RETURN, Port, Ring},
@@ -20,7 +20,7 @@ use overlay_ebpf::{
 };
 
 use super::super::{
-    flow::{self, Direction},
+    connection::table::{self, Direction},
     traffic::{Outcome, count_outcome},
 };
 use crate::map::{self, flow::Found, service::ATTEMPTS, work::Work};
@@ -30,7 +30,7 @@ pub(in crate::program) enum Remembered {
     /// The flow has a task.
     Task(Found),
     /// The flow has ended, or its task is gone.
-    Ended,
+    Ended(Found),
     /// There is no flow.
     Nothing,
 }
@@ -44,8 +44,7 @@ pub(in crate::program) fn remembered(port: &Port, flags: u8, work: &mut Work) ->
     copy(&found.flow().address, &mut work.task);
     work.peer = found.flow().peer;
     work.reverse_key = found.flow().reverse_key(&work.key);
-    let is_tcp = work.transport.protocol == PROTOCOL_TCP;
-    let is_over = is_tcp && is_start(flags, work) && found.flow().state == STATE_CLOSING;
+    let is_over = transport::is_start(flags) && table::is_over(found, &work.key);
     let flow = found.flow();
     let is_ours = !is_over && flow.kind == FLOW_FORWARD && flow.service == port.service;
     // Its service may have left the network meanwhile: then the task drains there.
@@ -57,7 +56,7 @@ pub(in crate::program) fn remembered(port: &Port, flags: u8, work: &mut Work) ->
         }
         Remembered::Task(found)
     } else {
-        Remembered::Ended
+        Remembered::Ended(found)
     }
 }
 
@@ -106,59 +105,58 @@ pub(in crate::program) fn from_ring(
 #[inline(always)]
 pub(in crate::program) fn begin_flow(port: &Port, number: u32, flags: u8, work: &mut Work) {
     work.is_through_entry_node = false;
-    let is_ending = flags & (Tcp::FIN | Tcp::RST) != 0;
-    work.flow = Flow {
-        address: work.task,
-        partner: Address::UNSPECIFIED,
-        backend: number,
-        service: port.service,
-        vni: port.vni,
-        peer: work.peer,
-        seen: map::flow::now(),
-        port: port.target_of(work.key.destination_port),
-        kind: FLOW_FORWARD,
-        state: if is_ending { STATE_CLOSING } else { STATE_NEW },
-        flags: if work.protection == Protection::Encrypted {
-            FLOW_ENCRYPTED
-        } else {
-            0
-        },
-        partner_port: [0; 2],
-        _reserved: [0; 5],
-    };
+    // Field by field: a whole value would be built on the stack.
+    let flow = &mut work.flow;
+    copy(&work.task, &mut flow.address);
+    flow.partner.words = [0; 2];
+    (flow.backend, flow.service) = (number, port.service);
+    (flow.vni, flow.peer) = (port.vni, work.peer);
+    flow.seen = map::flow::now();
+    flow.port = port.target_of(work.key.destination_port);
+    flow.kind = FLOW_FORWARD;
+    flow.state = progress::first(work.transport.protocol, flags);
+    flow.flags = u8::from(work.protection == Protection::Encrypted) * FLOW_ENCRYPTED;
+    (flow.partner_port, flow.session, flow.allowed) = ([0; 2], 0, 0);
     work.reverse_key = work.flow.reverse_key(&work.key);
 }
 
 /// Lets the answers of the new flow in `work` come back through this node if the task's node may not reach the client:
-/// it is on a link of this node, and not on the one to the other node.
+/// it is this host, or on a link of this node, and not on the one to the other node.
 #[inline(never)]
 pub(in crate::program) fn choose_way_back(
     work: &mut Work,
     route: impl FnOnce(&Address, &Address) -> Result<(u32, Address), Reason>,
 ) {
     let client = work.key.source;
-    let Ok((ifindex, next_hop)) = route(&work.key.destination, &client) else {
-        return;
-    };
-    let is_beside_peer = map::peer::get(work.peer).is_none_or(|peer| peer.ifindex == ifindex);
-    if next_hop == client && !is_beside_peer {
+    let is_hidden = client == work.key.destination
+        || route(&work.key.destination, &client).is_ok_and(|(ifindex, next_hop)| {
+            next_hop == client
+                && map::peer::get(work.peer).is_some_and(|peer| peer.ifindex != ifindex)
+        });
+    if is_hidden {
         work.flow.flags |= FLOW_THROUGH_ENTRY_NODE;
         work.is_through_entry_node = true;
     }
 }
 
-/// Records a packet to a task of another node: in its flow, or in the new flow of `work`.
+/// Stores the new flow in `work`, whose task is on another node. False if there is no room.
 #[inline(always)]
-pub(in crate::program) fn note(port: &Port, flags: u8, found: Option<Found>, work: &Work) {
-    let Some(found) = found else {
-        map::flow::remember(&work.key, &work.flow);
-        return count_outcome(port.service, work.flow.backend, Outcome::Opened);
-    };
-    // With direct return, no answer passes this node: the client's ACK shows that the connection is open.
-    let is_answered =
-        port.flags & PORT_DIRECT_RETURN != 0 && flags & (Tcp::SYN | Tcp::ACK) == Tcp::ACK;
-    if is_answered && found.flow().state == STATE_NEW {
-        found.set_state(STATE_OPEN);
+pub(in crate::program) fn open(port: &Port, work: &Work) -> bool {
+    let is_stored = table::open(&work.key, &work.flow);
+    if is_stored {
+        count_outcome(port.service, work.flow.backend, Outcome::Opened);
     }
-    flow::progress(&found, Direction::Forward, flags, &work.key, &work.key);
+    is_stored
+}
+
+/// Notes a later packet of such a flow.
+#[inline(always)]
+pub(in crate::program) fn note(port: &Port, flags: u8, found: Found, work: &Work) {
+    table::advance(found, Direction::Own, work.transport.protocol, flags);
+    // With direct return no answer passes this node, so the server is taken to do as its client does. If it still sends
+    // after the client's FIN, the client's ACKs keep the entry.
+    let own = table::own(found);
+    if port.flags & PORT_DIRECT_RETURN != 0 && (own == OPEN || flags & Tcp::FIN != 0) {
+        found.set_state(own << 4 | own);
+    }
 }

@@ -2,11 +2,12 @@
 //! mostly the host's own traffic, which is left alone.
 
 use overlay_common::{
-    cache::TRACKED,
     flow::{FLOW_ENCRYPTED, FLOW_FORWARD, SCOPE_HOST},
+    marks::TRACKED,
     reason::Reason,
 };
 use overlay_ebpf::{
+    cache::Scope,
     copy::copy,
     flow as keys,
     header::PROTOCOL_UDP,
@@ -52,7 +53,7 @@ fn decide_here(frame: &mut TcFrame, work: &mut Work) -> Result<Next, Reason> {
         return Ok(Next::NotOurs);
     }
     work.transport = transport;
-    work.mesh_peer = 0;
+    (work.mesh_peer, work.scope) = (0, Scope::Flow);
     let is_reassembled = reassembly::is_done(frame);
     let ports = match flow::ports(frame, work) {
         Ok(Some(ports)) => ports,
@@ -133,7 +134,7 @@ fn report_here(frame: &mut TcFrame, work: &mut Work) -> Result<Next, Reason> {
         return Ok(Next::NotOurs);
     }
     if found.flow().peer == 0 {
-        return serve::report_here(frame, work, &found);
+        return serve::report_here(frame, work, found);
     }
     work.packet = read(frame, work.transport.is_v4)?;
     work.peer = found.flow().peer;

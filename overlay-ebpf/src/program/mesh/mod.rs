@@ -30,6 +30,7 @@ use overlay_ebpf::{
     next::Next,
     outbound,
     side::Side,
+    socket::is_same,
     verdict::Verdict,
 };
 
@@ -176,12 +177,17 @@ fn read(frame: &TcFrame, is_v4: bool) -> Result<Packet, Reason> {
 /// Sends a packet from this node's address `work.task` to a client, by the host's route to it. With direct return the
 /// address is another node's.
 #[inline(always)]
-fn to_client(frame: &TcFrame, work: &Work, walk: Walk) -> Result<Verdict, Reason> {
+fn to_client(frame: &mut TcFrame, work: &Work, walk: Walk) -> Result<Verdict, Reason> {
     if map::transit::behind(&work.packet.destination).is_some() {
         let node = map::node::get().ok_or(Reason::NoUnderlay)?;
         return Ok(Verdict::redirect(node.gateway_near, walk));
     }
     let (from, client) = (&work.task, &work.packet.destination);
+    if is_same(from, client) && map::transit::is_own(client) {
+        let node = map::node::get().ok_or(Reason::NoWayBack)?;
+        frame.0.store(0, &node.gateway_mac)?;
+        return Ok(Verdict::redirect(node.gateway_ifindex, walk));
+    }
     let (ifindex, next_hop) = if outbound::is_link_local(client) {
         // Every device has a route to link-local addresses.
         let ifindex = map::transit::device_of(from).ok_or(Reason::NoWayBack)?;

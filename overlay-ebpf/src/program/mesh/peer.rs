@@ -8,6 +8,7 @@ use overlay_common::{
     service::{PORT_ENCRYPTED, PORT_HOST},
 };
 use overlay_ebpf::{
+    cache::Scope,
     flow as keys,
     header::{Ipv4, Ipv6},
     next::Next,
@@ -20,7 +21,8 @@ use overlay_ebpf::{
 use super::{
     super::{
         TcFrame,
-        flow::{self, Direction},
+        connection::table::{self, Direction},
+        flow,
         outlined::outlined,
     },
     published, read, serve, serve_and_carry_out,
@@ -65,6 +67,7 @@ fn decide(frame: &mut TcFrame, work: &mut Work) -> Result<Next, Reason> {
 
 #[inline(always)]
 fn decide_here(frame: &mut TcFrame, work: &mut Work) -> Result<Next, Reason> {
+    work.scope = Scope::Flow;
     let is_v4 = work.packet.is_v4;
     work.packet = read(frame, is_v4)?;
     work.transport = transport::find(frame, is_v4)?.ok_or(Reason::UnexpectedMeshFrame)?;
@@ -80,7 +83,7 @@ fn decide_here(frame: &mut TcFrame, work: &mut Work) -> Result<Next, Reason> {
         work.port = [0; 2];
         let flags = transport::tcp_flags(frame, &work.transport)?;
         flow::expect_fragments(frame, &ports, work)?;
-        flow::progress(&found, Direction::Reverse, flags, &work.key, &work.key);
+        table::advance(found, Direction::Opposite, work.transport.protocol, flags);
         return Ok(Next::ToClient);
     }
     let protocol = work.transport.protocol;
@@ -149,5 +152,5 @@ fn report_here(frame: &mut TcFrame, work: &mut Work) -> Result<Next, Reason> {
         return Err(Reason::UnexpectedMeshFrame);
     }
     check_encryption(work, is_encrypted(found.flow()))?;
-    serve::report_here(frame, work, &found)
+    serve::report_here(frame, work, found)
 }

@@ -3,7 +3,10 @@
 use overlay_common::{
     address::Address,
     endpoint::EndpointKey,
-    flow::{FLOW_REVERSE, FLOW_THROUGH_ENTRY_NODE, SCOPE_HOST, STAND_IN_IPV4, STAND_IN_IPV6},
+    flow::{
+        FLOW_REVERSE, FLOW_THROUGH_ENTRY_NODE, SCOPE_HOST, STAND_IN_IPV4, STAND_IN_IPV6,
+        progress::SILENT,
+    },
     reason::Reason,
     service::{PORT_DIRECT_RETURN, PORT_ENCRYPTED, PORT_HOST, Port},
     walk::Walk,
@@ -21,9 +24,12 @@ use overlay_ebpf::{
 
 use super::{
     super::{
-        TcFrame, deliver, encapsulate,
-        flow::{self, Direction},
-        nat,
+        TcFrame,
+        connection::{
+            ports,
+            table::{self, Direction},
+        },
+        deliver, encapsulate, flow, nat,
         outlined::outlined,
         refuse,
         traffic::{Outcome, count_outcome},
@@ -31,7 +37,7 @@ use super::{
     choice::{self, Remembered},
     ingress, rewrite,
 };
-use crate::map::{self, flow::Found, service::ATTEMPTS, work::Work};
+use crate::map::{self, flow::Found, work::Work};
 
 /// Ethernet, IPv6 and TCP, which a refusal quotes.
 const HEADERS: u32 = 74;
@@ -67,9 +73,9 @@ fn serve_here(frame: &mut TcFrame, work: &mut Work) -> Result<Next, Reason> {
     work.protection = Protection::from_flag(port.flags & PORT_ENCRYPTED != 0);
     match choice::remembered(&port, flags, work) {
         Remembered::Task(_) if is_cleartext(work) => return Err(Reason::Cleartext),
-        Remembered::Task(found) => return continue_flow(frame, work, &port, &found),
-        Remembered::Ended => {
-            flow::forget_both(&work.key, &work.reverse_key);
+        Remembered::Task(found) => return continue_flow(frame, work, &port, found),
+        Remembered::Ended(found) => {
+            table::forget(found, &work.key);
             if !choice::is_start(flags, work) {
                 return Ok(refused(work, Reason::DeadBackend));
             }
@@ -147,12 +153,12 @@ fn continue_flow(
     frame: &mut TcFrame,
     work: &mut Work,
     port: &Port,
-    found: &Found,
+    found: Found,
 ) -> Result<Next, Reason> {
     let (ports, flags) = (work.ports, work.flags);
     if work.peer != 0 {
         flow::expect_fragments(frame, &ports, work)?;
-        choice::note(port, flags, Some(*found), work);
+        choice::note(port, flags, found, work);
         return to_remote_task(frame, work);
     }
     if map::endpoint::get(&EndpointKey::new(work.network, work.task)).is_none() {
@@ -162,19 +168,8 @@ fn continue_flow(
     copy(&found.flow().partner, &mut work.partner);
     rewrite::check(work, ports.destination, port.target)?;
     flow::expect_fragments(frame, &ports, work)?;
-    if found.is_new {
-        copy(found.flow(), &mut work.flow);
-        reverse_flow(port, work);
-        flow::remember_missing(&work.reverse_key, &work.flow);
-    }
     update_entry_node(work, found.flow().seen);
-    flow::progress(
-        found,
-        Direction::Forward,
-        flags,
-        &work.key,
-        &work.reverse_key,
-    );
+    table::advance(found, Direction::Own, work.transport.protocol, flags);
     work.port = port.target;
     Ok(Next::ToLocalTask)
 }
@@ -205,25 +200,28 @@ fn begin_flow(frame: &mut TcFrame, work: &mut Work, port: &Port) -> Result<Next,
             choice::choose_way_back(work, |from, to| frame.0.route(from, to));
         }
         flow::expect_fragments(frame, &ports, work)?;
-        choice::note(port, flags, None, work);
+        if !choice::open(port, work) {
+            return Ok(refused(work, Reason::TableFull));
+        }
         return to_remote_task(frame, work);
     }
     if map::endpoint::get(&EndpointKey::new(work.network, work.task)).is_none() {
         return Ok(refused(work, Reason::DeadBackend));
     }
     choose_client_address(work);
-    if !choose_client_port(work) {
+    if !ports::choose(work) {
         return Ok(refused(work, Reason::NoBackend));
     }
+    work.partner_port = work.flow.partner_port;
     rewrite::check(work, ports.destination, port.target)?;
     flow::expect_fragments(frame, &ports, work)?;
-    map::flow::remember(&work.key, &work.flow);
+    if !remember(port, work) {
+        return Ok(refused(work, Reason::TableFull));
+    }
     // Otherwise the entry node has counted it.
     if work.mesh_peer == 0 {
         count_outcome(port.service, work.flow.backend, Outcome::Opened);
     }
-    reverse_flow(port, work);
-    map::flow::remember(&work.reverse_key, &work.flow);
     work.port = port.target;
     Ok(Next::ToLocalTask)
 }
@@ -241,6 +239,16 @@ pub(super) fn to_remote_task(frame: &mut TcFrame, work: &mut Work) -> Result<Nex
     Ok(Next::ToRemoteTask)
 }
 
+/// Stores the flow in `work`, in both directions.
+#[inline(always)]
+fn remember(port: &Port, work: &mut Work) -> bool {
+    if !table::open(&work.key, &work.flow) {
+        return false;
+    }
+    reverse_flow(port, work);
+    table::open_reverse(&work.key, &work.reverse_key, &work.flow)
+}
+
 /// Turns the flow in `work` into its other direction.
 #[inline(always)]
 fn reverse_flow(port: &Port, work: &mut Work) {
@@ -252,7 +260,7 @@ fn reverse_flow(port: &Port, work: &mut Work) {
     work.flow.port = work.key.destination_port;
     work.flow.vni = work.vni;
     work.flow.peer = if is_direct { 0 } else { work.mesh_peer };
-    work.flow.kind = FLOW_REVERSE;
+    (work.flow.kind, work.flow.state) = (FLOW_REVERSE, SILENT);
     if work.flow.partner_port != [0; 2] {
         work.flow.partner_port = work.key.source_port;
     }
@@ -277,63 +285,12 @@ fn choose_client_address(work: &mut Work) {
     work.reverse_key = work.flow.reverse_key(&work.key);
 }
 
-/// Replaces the client's port of the new flow in `work` if its task could not tell it from another flow: a client may
-/// connect to two nodes from the same port. Ended flows count as long as they are stored, because the task's kernel
-/// remembers them too. False if every port that was tried is taken.
-#[inline(never)]
-fn choose_client_port(work: &mut Work) -> bool {
-    work.partner_port = [0; 2];
-    let hash = keys::hash(&work.key);
-    let mut attempt = 0;
-    // The loop ends with its condition: Linux 6.1 refuses a loop that jumps back without one.
-    while attempt <= ATTEMPTS {
-        if !is_taken(work) {
-            return true;
-        }
-        work.partner_port = mesh::client_port(hash.wrapping_add(attempt));
-        work.flow.partner_port = work.partner_port;
-        work.reverse_key = work.flow.reverse_key(&work.key);
-        attempt += 1;
-    }
-    false
-}
-
-/// Whether the answers of the flow in `work` would be mistaken for those of another one.
-#[inline(always)]
-fn is_taken(work: &Work) -> bool {
-    let Some(found) = map::flow::find(&work.reverse_key) else {
-        return false;
-    };
-    let other = found.flow();
-    let client_port = if other.partner_port == [0; 2] {
-        work.reverse_key.destination_port
-    } else {
-        other.partner_port
-    };
-    let client = if other.partner.is_unspecified() {
-        work.reverse_key.destination
-    } else {
-        other.partner
-    };
-    let is_own = other.kind == FLOW_REVERSE
-        && other.vni == work.vni
-        && client == work.key.source
-        && other.address == work.key.destination
-        && other.port == work.key.destination_port
-        && client_port == work.key.source_port;
-    if is_own {
-        // An entry of an earlier connection with the same addresses and ports would hide the new flow.
-        map::flow::forget(&work.reverse_key);
-    }
-    !is_own
-}
-
 /// Sends an ICMP error about an answer to the task of the flow, and makes it quote what the task sent.
 #[inline(always)]
 pub(super) fn report_here(
     frame: &mut TcFrame,
     work: &mut Work,
-    found: &Found,
+    found: Found,
 ) -> Result<Next, Reason> {
     work.port = [0; 2];
     copy(&found.flow().address, &mut work.task);

@@ -1,19 +1,17 @@
 //! Reads what a policy needs to know of a packet.
 
-use overlay_common::{
-    address::Address,
-    policy::{FRAGMENTS, SessionKey},
-    reason::Reason,
-};
+use overlay_common::{address::Address, flow::FlowKey, interface::Interface, reason::Reason};
 use overlay_ebpf::{
     admission::{self, ETHERNET},
     copy::copy,
     flow,
     header::{
         ETHERTYPE_IPV4, ETHERTYPE_IPV6, Ethernet, Ipv6, NeighbourAdvertisement,
-        NeighbourSolicitation, PROTOCOL_ICMPV6, Tcp,
+        NeighbourSolicitation, PROTOCOL_ICMPV6,
     },
-    quote, switch,
+    quote,
+    socket::is_same,
+    switch,
     transport::{self, FragmentKind, Icmp, Ports},
 };
 
@@ -24,14 +22,22 @@ use crate::map::{policy::Check, work::barrier};
 #[inline(always)]
 pub(super) fn packet(
     frame: &TcFrame,
+    interface: &Interface,
     check: &mut Check,
     is_subject: &mut bool,
 ) -> Result<(), Reason> {
     network_layer(frame, check, is_subject)?;
     if *is_subject {
+        check.vni = interface.vni;
+        check.key.scope = scope(
+            interface,
+            check.ifindex,
+            &check.key.source,
+            check.transport.protocol,
+        );
         transport_layer(frame, check)?;
         if check.is_error {
-            quoted(frame, check);
+            quoted(frame, interface, check);
         }
     }
     Ok(())
@@ -57,7 +63,7 @@ fn network_layer(frame: &TcFrame, check: &mut Check, is_subject: &mut bool) -> R
     }
     let (source, destination) = flow::addresses(frame, packet.is_v4)?;
     set_addresses(&mut check.key, check.is_inbound, &source, &destination);
-    check.key.ifindex = frame.0.ifindex();
+    check.ifindex = frame.0.ifindex();
     if let Some(transport) = transport::find(frame, packet.is_v4)? {
         check.transport = transport;
     } else {
@@ -71,11 +77,13 @@ fn network_layer(frame: &TcFrame, check: &mut Check, is_subject: &mut bool) -> R
 
 #[inline(never)]
 fn transport_layer(frame: &TcFrame, check: &mut Check) -> Result<(), Reason> {
-    check.key.protocol = check.transport.protocol.into();
-    (check.is_start, check.is_end) = (false, false);
+    (check.is_start, check.flags) = (false, 0);
     (check.is_query, check.is_error) = (false, false);
-    if check.transport.fragment == FragmentKind::Later {
+    if check.transport.fragment != FragmentKind::Whole {
         fragments(check);
+    }
+    barrier();
+    if check.transport.fragment == FragmentKind::Later {
         return Ok(());
     }
     let ports = transport::ports(frame, &check.transport)?;
@@ -84,50 +92,64 @@ fn transport_layer(frame: &TcFrame, check: &mut Check) -> Result<(), Reason> {
     barrier();
     let flags = transport::tcp_flags(frame, &check.transport)?;
     check.is_start = transport::is_start(flags);
-    check.is_end = flags & (Tcp::FIN | Tcp::RST) != 0;
+    check.flags = flags;
     Ok(())
 }
 
-/// Makes `check.related` the key of the packet's fragments.
-#[inline(always)]
-pub(super) fn fragments(check: &mut Check) {
-    copy(&check.key, &mut check.related);
-    let [a, b, c, d] = check.transport.identification;
-    (check.related.own_port, check.related.peer_port) = ([a, b], [c, d]);
-    check.related.protocol |= FRAGMENTS;
+/// The scope of an endpoint's connections at the address `own`.
+#[inline(never)]
+fn scope(interface: &Interface, ifindex: u32, own: &Address, protocol: u8) -> u32 {
+    if is_same(own, &interface.ipv4) || is_same(own, &interface.ipv6) {
+        FlowKey::scope(interface.vni, protocol)
+    } else {
+        FlowKey::interface_scope(ifindex, protocol)
+    }
 }
 
-/// Makes `check.related` the session that an ICMP error is about, or one that does not exist.
+/// Makes `check.fragment` the key of the packet's fragments. Only this endpoint has it.
+#[inline(always)]
+fn fragments(check: &mut Check) {
+    copy(&check.key.source, &mut check.fragment.source);
+    copy(&check.key.destination, &mut check.fragment.destination);
+    check.fragment.scope = FlowKey::interface_scope(check.ifindex, check.transport.protocol);
+    check.fragment.identification = check.transport.identification;
+}
+
+/// Makes `check.related` the connection that an ICMP error is about, or one that does not exist.
 #[inline(never)]
-fn quoted(frame: &TcFrame, check: &mut Check) {
-    check.related.ifindex = 0;
+fn quoted(frame: &TcFrame, interface: &Interface, check: &mut Check) {
+    check.related.scope = 0;
     let Ok(Some(quote)) = quote::read(frame, &check.transport) else {
         return;
     };
     let (related, was_inbound) = (&mut check.related, !check.is_inbound);
     set_addresses(related, was_inbound, &quote.source, &quote.destination);
     set_ports(related, was_inbound, &quote.ports);
-    related.protocol = quote.transport.protocol.into();
     barrier();
     // Otherwise a container could send to anybody by quoting an allowed packet.
-    if check.is_inbound || check.related.peer == check.key.peer {
-        check.related.ifindex = check.key.ifindex;
+    if check.is_inbound || is_same(&check.related.destination, &check.key.destination) {
+        check.related.scope = scope(
+            interface,
+            check.ifindex,
+            &check.related.source,
+            quote.transport.protocol,
+        );
     }
 }
 
 #[inline(always)]
-fn set_addresses(key: &mut SessionKey, is_inbound: bool, source: &Address, destination: &Address) {
+fn set_addresses(key: &mut FlowKey, is_inbound: bool, source: &Address, destination: &Address) {
     let (own, peer) = if is_inbound {
         (destination, source)
     } else {
         (source, destination)
     };
-    (key.own.words, key.peer.words) = (own.words, peer.words);
+    (key.source.words, key.destination.words) = (own.words, peer.words);
 }
 
 #[inline(always)]
-fn set_ports(key: &mut SessionKey, is_inbound: bool, ports: &Ports) {
-    (key.own_port, key.peer_port) = if is_inbound {
+fn set_ports(key: &mut FlowKey, is_inbound: bool, ports: &Ports) {
+    (key.source_port, key.destination_port) = if is_inbound {
         (ports.destination, ports.source)
     } else {
         (ports.source, ports.destination)

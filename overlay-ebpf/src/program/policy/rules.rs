@@ -17,12 +17,12 @@ pub(super) fn identify(check: &mut Check) {
     let ports = &mut check.ports.key;
     (ports.protocol, ports.port) = if check.transport.is_icmp() {
         (ICMP, [0; 2])
-    } else if check.session.flags & SESSION_INBOUND != 0 {
-        (check.transport.protocol, check.key.own_port)
+    } else if check.session & SESSION_INBOUND != 0 {
+        (check.transport.protocol, check.key.source_port)
     } else {
-        (check.transport.protocol, check.key.peer_port)
+        (check.transport.protocol, check.key.destination_port)
     };
-    copy(&check.key.peer, &mut check.place.address);
+    copy(&check.key.destination, &mut check.place.address);
     check.place.vni = check.policy.vni;
     check.is_nameless = false;
     barrier();
@@ -35,9 +35,9 @@ pub(super) fn identify(check: &mut Check) {
         check.is_nameless = true;
         return;
     }
-    identity.container = policy::class_of(&check.key.peer);
+    identity.container = policy::class_of(&check.key.destination);
     barrier();
-    if map::transit::is_own(&check.key.peer) {
+    if map::transit::is_own(&check.key.destination) {
         check.identity.name = HOST;
     }
 }
@@ -47,7 +47,7 @@ pub(super) fn judge(check: &mut Check) -> Judgement {
     if check.policy.flags & POLICY_PENDING != 0 {
         return Judgement::Unknown;
     }
-    let is_allowed = if check.session.flags & SESSION_INBOUND != 0 {
+    let is_allowed = if check.session & SESSION_INBOUND != 0 {
         check.policy.from == [0; 2]
             || allows(check.policy.from[0], check)
             || allows(check.policy.from[1], check)
@@ -71,7 +71,7 @@ pub(super) fn judge(check: &mut Check) -> Judgement {
 fn allows(list: u64, check: &mut Check) -> bool {
     let rule = &mut check.rule.key;
     rule.list = list.to_ne_bytes();
-    rule.peer = check.key.peer.bytes();
+    rule.peer = check.key.destination.bytes();
     rule.kind = if check.transport.is_v4 {
         KIND_IPV4
     } else {
@@ -107,16 +107,16 @@ fn has_rule(check: &mut Check) -> bool {
 pub(super) fn log(check: &mut Check) {
     let key = &mut check.log_key;
     (key.own, key.peer, key.vni) = (check.policy.name, check.identity.name, check.policy.vni);
-    key.ifindex = if key.own == 0 { check.key.ifindex } else { 0 };
+    key.ifindex = if key.own == 0 { check.ifindex } else { 0 };
     key.address.words = if key.peer == 0 {
-        check.key.peer.words
+        check.key.destination.words
     } else {
         [0; 2]
     };
     (key.protocol, key.port) = (check.ports.key.protocol, check.ports.key.port);
-    key.is_inbound = (check.session.flags & SESSION_INBOUND) as u8;
-    copy(&check.key.peer, &mut check.log_entry.address);
-    (check.log_entry.connections, check.log_entry.seen) = (1, check.session.seen.into());
+    key.is_inbound = check.session & SESSION_INBOUND;
+    copy(&check.key.destination, &mut check.log_entry.address);
+    (check.log_entry.connections, check.log_entry.seen) = (1, check.now.into());
     barrier();
     map::policy::log(&check.log_key, &check.log_entry);
 }

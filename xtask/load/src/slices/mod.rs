@@ -31,6 +31,8 @@ pub enum Traffic {
     Download,
     /// TCP connections with one request each, 1000/s
     Connections,
+    /// Requests on 900 open TCP connections in turn, 1000/s
+    Pool,
 }
 
 impl Traffic {
@@ -45,6 +47,7 @@ impl Traffic {
             Self::Stream1m => "stream1m",
             Self::Download => "download",
             Self::Connections => "connections",
+            Self::Pool => "pool",
         }
     }
 }

@@ -10,6 +10,7 @@ use std::{
 
 use anyhow::{Context as _, Result, ensure};
 use nix::sys::{
+    resource::{Resource, getrlimit, setrlimit},
     socket::{AddressFamily, SockFlag, SockProtocol, SockType, setsockopt, socket, sockopt},
     time::TimeVal,
 };
@@ -22,6 +23,9 @@ const LAST: [u8; MESSAGE] = [1; MESSAGE];
 
 /// The source ports of many flows. A socket for each would exceed the usual limit of open files, so a raw one writes them.
 const FLOWS: Range<u16> = 20_000..30_000;
+
+/// The connections of a pool.
+const POOL: usize = 900;
 
 /// Bytes of one read from a stream, and of a page of memory.
 const READ: usize = 128 << 10;
@@ -57,6 +61,8 @@ pub(super) enum Sockets {
         way: Way,
         listener: TcpListener,
     },
+    /// Both ends of each connection, the next one first.
+    Pool(Vec<(TcpStream, TcpStream)>),
 }
 
 impl Sockets {
@@ -98,6 +104,16 @@ impl Sockets {
                 way: way.clone(),
                 listener: tcp_server(way)?,
             },
+            Traffic::Pool => {
+                let (_, most) = getrlimit(Resource::RLIMIT_NOFILE)?;
+                setrlimit(Resource::RLIMIT_NOFILE, most, most)?;
+                let listener = tcp_server(way)?;
+                Self::Pool(
+                    (0..POOL)
+                        .map(|_| connect(way, &listener))
+                        .collect::<Result<_>>()?,
+                )
+            }
         })
     }
 
@@ -125,6 +141,7 @@ impl Sockets {
                 stream(ends, sockets, data, length)
             }
             Self::Connections { way, listener } => connections(ends, way, listener, length),
+            Self::Pool(pool) => pooled(ends, pool, length),
         }
     }
 }
@@ -272,6 +289,36 @@ fn connections(ends: Ends, way: &Way, listener: &TcpListener, length: Duration) 
     Ok(ends.run(ask, answer)?.0)
 }
 
+fn pooled(ends: Ends, pool: &mut [(TcpStream, TcpStream)], length: Duration) -> Result<f64> {
+    let ask = || {
+        let (begin, mut count) = (Instant::now(), 0_u32);
+        for mut client in pool.iter().map(|(client, _)| client).cycle() {
+            let message = if begin.elapsed() < length { MORE } else { LAST };
+            client.write_all(&message)?;
+            client.read_exact(&mut [0; MESSAGE])?;
+            count += 1;
+            if message == LAST {
+                break;
+            }
+        }
+        Ok((count, begin.elapsed()))
+    };
+    let answer = || {
+        let mut message = MORE;
+        for mut server in pool.iter().map(|(_, server)| server).cycle() {
+            server.read_exact(&mut message)?;
+            server.write_all(&message)?;
+            if message == LAST {
+                break;
+            }
+        }
+        Ok(())
+    };
+    let ((count, time), ()) = ends.run(ask, answer)?;
+    pool.rotate_left(count as usize % POOL);
+    Ok(f64::from(count) / time.as_secs_f64() / 1e3)
+}
+
 fn spin(time: Duration) {
     let begin = Instant::now();
     while begin.elapsed() < time {
@@ -331,7 +378,10 @@ fn tcp_server(way: &Way) -> Result<TcpListener> {
 
 /// The client's end, and the server's.
 fn connection(way: &Way) -> Result<(TcpStream, TcpStream)> {
-    let listener = tcp_server(way)?;
+    connect(way, &tcp_server(way)?)
+}
+
+fn connect(way: &Way, listener: &TcpListener) -> Result<(TcpStream, TcpStream)> {
     enter(&way.client)?;
     let client = TcpStream::connect_timeout(&way.to, TIMEOUT).context("could not connect")?;
     let (server, _) = listener.accept()?;

@@ -14,6 +14,7 @@ use super::Route;
 const ONE: IpAddr = IpAddr::V4(Ipv4Addr::new(10, 1, 0, 2));
 const TWO: IpAddr = IpAddr::V4(Ipv4Addr::new(10, 1, 0, 3));
 const FAR: IpAddr = IpAddr::V4(Ipv4Addr::new(10, 1, 0, 66));
+const VIP: IpAddr = IpAddr::V4(Ipv4Addr::new(10, 1, 0, 100));
 
 #[derive(Debug)]
 pub(super) struct Resources {
@@ -25,6 +26,31 @@ pub(super) struct Resources {
 impl Resources {
     pub(super) fn machines(&self) -> &[Machine] {
         self.underlay.machines()
+    }
+
+    /// Gives the first host's bridge an address that leads to the container on the second.
+    pub(super) fn add_vip(&self) -> Result<IpAddr> {
+        const MAC: &str = "02:42:0a:01:00:64";
+        let host = &self.machines()[0].namespace;
+        let script = format!(
+            "bridge=$(ip -brief link show type bridge | cut -d' ' -f1); ip address add {VIP}/24 dev $bridge
+            ip link set $bridge address {MAC}
+            sysctl -q net.ipv4.ip_forward=1 net.ipv4.conf.all.send_redirects=0 net.ipv4.conf.$bridge.send_redirects=0
+            sysctl -qe net.bridge.bridge-nf-call-iptables=0
+            nft 'table ip vip {{
+                chain in {{ type nat hook prerouting priority dstnat; ip daddr {VIP} dnat to {FAR}; }}
+                chain out {{ type nat hook postrouting priority srcnat; ct status dnat masquerade; }}
+            }}'"
+        );
+        host.exec("sh", &["-ec", &script])?;
+        let (other, here) = (&self.machines()[1].namespace, self.machines()[0].address());
+        other.bridge(&[format!(
+            "fdb replace {MAC} dev vxlan0 dst {here} self permanent"
+        )])?;
+        other.ip(&[format!(
+            "neighbour replace {VIP} lladdr {MAC} dev vxlan0 nud permanent"
+        )])?;
+        Ok(VIP)
     }
 }
 

@@ -28,6 +28,8 @@ pub(crate) enum Name {
     Routed,
     /// A Linux bridge with a vxlan device
     Kernel,
+    /// The same with a virtual IP by DNAT and masquerading
+    KernelVip,
     /// A Linux bridge with masquerading and published ports, as Docker makes it
     Bridge,
     /// overlay with native encapsulation
@@ -42,6 +44,10 @@ pub(crate) enum Name {
     Rules,
     /// The same with 10 000 rules on each host
     ManyRules,
+    /// overlay in a swarm, through a virtual IP
+    Vip,
+    /// The same with ten rules on each host
+    VipRules,
     /// overlay on a host with a virtio-net card (with `--kernel`)
     CardTc,
     /// The same with XDP in the card's driver
@@ -64,6 +70,9 @@ impl Name {
             Self::Host => "host",
             Self::Routed => "routed",
             Self::Kernel => "kernel",
+            Self::KernelVip => "kernel-vip",
+            Self::Vip => "vip",
+            Self::VipRules => "vip-rules",
             Self::Bridge => "bridge",
             Self::CardTc => "card-tc",
             Self::CardXdp => "card-xdp",
@@ -155,6 +164,12 @@ impl Subject {
         Ok(Self::new(Name::Kernel, built))
     }
 
+    pub(crate) fn kernel_vip(session: &Session, wiring: Wiring) -> Result<Self> {
+        let (resources, mut remote, _) = kernel::build(session, "kernvip", wiring, 0)?;
+        remote.address = resources.add_vip()?;
+        Ok(Self::empty(Name::KernelVip).with((resources, vec![(Location::Remote, remote)])))
+    }
+
     pub(crate) fn kernel_esp(session: &Session, wiring: Wiring) -> Result<Self> {
         let built = kernel::build(session, "kernesp", wiring, ESP_OVERHEAD)?;
         esp::between(built.0.machines())?;
@@ -192,6 +207,20 @@ impl Subject {
     ) -> Result<Self> {
         let mut built = swarm::build(&name.as_str().replace('-', ""), wiring, &[], binaries)?;
         built.0.add_rules(count)?;
+        Ok(Self::new(name, built))
+    }
+
+    /// A swarm whose servers are tasks, with this many rules on each host.
+    pub(crate) fn with_vip(
+        name: Name,
+        rules: usize,
+        wiring: Wiring,
+        binaries: &Binaries,
+    ) -> Result<Self> {
+        let mut built = swarm::with_services(&name.as_str().replace('-', ""), wiring, binaries)?;
+        if rules > 0 {
+            built.0.add_rules(rules)?;
+        }
         Ok(Self::new(name, built))
     }
 

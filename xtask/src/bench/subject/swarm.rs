@@ -1,7 +1,7 @@
 //! Our overlay as a cluster: a manager and a worker, two containers on the first and one on the second.
 
 use anyhow::Result;
-use overlay_tests::{Binaries, Container, Session, Swarm, Wiring};
+use overlay_tests::{Binaries, Container, Service, Session, Swarm, Wiring};
 
 use super::Route;
 
@@ -72,4 +72,30 @@ pub(super) fn build(
         remote,
         local,
     ))
+}
+
+/// The same, with each server as the task of a service that has its name.
+pub(super) fn with_services(
+    name: &str,
+    wiring: Wiring,
+    binaries: &Binaries,
+) -> Result<(Resources, Route, Route)> {
+    let swarm = Swarm::in_session(Session::open(name)?, wiring, &["a", "b"], 1, binaries)?;
+    swarm.network("blue", &[])?;
+    let (one, _) = swarm.guest(0, "blue", "one")?;
+    let task = |place: usize, name: &str| {
+        let service = Service::create(&swarm, name, &["--network=blue"])?;
+        let task = Container::new(swarm.session(), name)?;
+        task.attach(&swarm[place], "blue", &["--service", name])?;
+        service.await_running(1)?;
+        let route = Route {
+            client: one.namespace().clone(),
+            server: task.namespace().clone(),
+            address: service.vip(0, "blue")?.ip(),
+        };
+        anyhow::Ok((task, route))
+    };
+    let ((two, local), (far, remote)) = (task(0, "two")?, task(1, "far")?);
+    let containers = vec![one, two, far];
+    Ok((Resources { containers, swarm }, remote, local))
 }

@@ -23,7 +23,7 @@ pub struct Stats {
     /// outside a swarm.
     #[serde(default)]
     pub control: Vec<ControlCount>,
-    /// Flows evicted from the full table since the agent started.
+    /// Ended or unanswered connections that the agent has removed early from a crowded table, since it started.
     #[serde(default)]
     pub flows_evicted: u64,
     /// Packets of new connections that the host's connection tracking has dropped since the agent started, because it

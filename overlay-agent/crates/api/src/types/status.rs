@@ -70,6 +70,9 @@ pub struct Status {
     /// How long the last full programming of the maps took, milliseconds.
     pub programmed_ms: u64,
     pub maps: Vec<MapUse>,
+    /// Those who have most entries in the table of connections (the map `FLOW`), as counted some seconds ago.
+    #[serde(default)]
+    pub flow_owners: Vec<FlowOwner>,
     pub audit: AuditSummary,
     /// What this kernel lacks.
     pub missing_features: Vec<MissingFeature>,
@@ -119,6 +122,15 @@ pub struct MapUse {
     pub max_entries: u64,
     /// Kernel memory, bytes.
     pub bytes: u64,
+}
+
+/// Somebody who has entries in the table of connections.
+#[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct FlowOwner {
+    /// A container and its network, a published port, or an address that a container forwards.
+    pub name: String,
+    pub entries: u64,
 }
 
 /// All audits since the agent started.

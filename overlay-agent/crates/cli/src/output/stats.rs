@@ -43,8 +43,8 @@ pub(crate) fn stats(stats: &Stats, with_zeroes: bool) -> String {
     let evicted = match stats.flows_evicted {
         0 => String::new(),
         evicted => format!(
-            "\n{} evicted from the full flow table; increase datapath.limits.flows\n",
-            count(evicted, "flow")
+            "\n{} removed early from the crowded table, none of them established\n",
+            count(evicted, "connection")
         ),
     };
     let walks = table(["PATH", "PACKETS", "BYTES"], walks);

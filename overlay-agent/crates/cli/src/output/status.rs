@@ -25,6 +25,14 @@ pub(crate) fn status(status: &Status) -> String {
         text.push('\n');
         text.push_str(&maps(&status.maps));
     }
+    if !status.flow_owners.is_empty() {
+        let rows = status
+            .flow_owners
+            .iter()
+            .map(|owner| vec![owner.name.clone(), owner.entries.to_string()]);
+        text.push('\n');
+        text.push_str(&table(["CONNECTIONS OF", "ENTRIES"], rows));
+    }
     text
 }
 

@@ -14,7 +14,11 @@ use overlay_common::{
 };
 use overlay_model::Limits;
 
-use super::{Error, Pins, maps::open, spec};
+use super::{
+    Error, Pins, flows,
+    maps::{open, visit_bytes},
+    spec::{self, MapSpec},
+};
 
 /// Packets and bytes, summed over the CPUs.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
@@ -71,7 +75,7 @@ pub struct MapUse {
     pub name: &'static str,
     /// Entries that fit; bytes for a ring buffer.
     pub capacity: u32,
-    /// Entries in it, where that never changes: arrays are full from the start.
+    /// Entries in it, unless the agent writes them and so knows better. Arrays are full from the start.
     pub entries: Option<u32>,
     /// Kernel memory, bytes, as the kernel accounts for it.
     pub bytes: u64,
@@ -85,11 +89,23 @@ pub fn map_uses(pins: &Pins, limits: &Limits) -> Result<Vec<MapUse>, Error> {
         Ok(MapUse {
             name: spec.name,
             capacity: info.max_entries(),
-            entries: spec.is_array().then(|| info.max_entries()),
+            entries: entries(pins, &spec, info.max_entries())?,
             bytes: memory_of(data.fd().as_fd().as_raw_fd()).unwrap_or_default(),
         })
     });
     uses.collect()
+}
+
+fn entries(pins: &Pins, spec: &MapSpec, capacity: u32) -> Result<Option<u32>, Error> {
+    if spec.name == map::FLOW {
+        return flows::used(pins).map(Some);
+    }
+    if spec.is_array() || !spec.has_own_entries || !spec.has_entries() {
+        return Ok(spec.is_array().then_some(capacity));
+    }
+    let mut count = 0;
+    visit_bytes(pins, spec.name, |_, _| count += 1)?;
+    Ok(Some(count))
 }
 
 fn total(

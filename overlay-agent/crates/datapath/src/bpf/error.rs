@@ -144,3 +144,11 @@ pub(super) fn map_errno(error: &MapError) -> Option<i32> {
     }
     matches!(error, MapError::KeyNotFound).then_some(libc::ENOENT)
 }
+
+pub(super) fn failed(operation: &'static str, map: &'static str) -> impl FnOnce(MapError) -> Error {
+    move |source| Error::Map {
+        operation,
+        map,
+        source,
+    }
+}

@@ -2,18 +2,13 @@
 
 use std::{collections::BTreeMap, net::IpAddr, time::Duration};
 
-use aya::maps::{HashMap, MapData};
 use overlay_common::{
     abi::map,
     policy::{HOST, ICMP, Judgement, LogEntry, LogKey},
 };
 use overlay_model::{Protocol, Vni, rule::Ports};
 
-use super::{
-    Error, Pins,
-    flows::{now, visit},
-    maps::open,
-};
+use super::{Error, Pins, flows::now, maps::visit};
 
 /// One end of the connections.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -43,11 +38,9 @@ pub struct LoggedFlow {
 }
 
 pub fn logged_flows(pins: &Pins) -> Result<Vec<LoggedFlow>, Error> {
-    let log: HashMap<MapData, LogKey, LogEntry> = open(pins, map::FLOW_LOG)?;
-    // An entry may be visited twice.
     let mut entries = BTreeMap::new();
-    visit(&log, map::FLOW_LOG, |key, entry| {
-        entries.insert(*key, *entry);
+    visit(pins, map::FLOW_LOG, |key: LogKey, entry: LogEntry| {
+        entries.insert(key, entry);
     })?;
     let now = u64::from(now()?);
     let read = |(key, entry): (LogKey, LogEntry)| {

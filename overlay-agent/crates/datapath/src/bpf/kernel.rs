@@ -14,6 +14,7 @@ use super::{
     AttachMode, DatapathConfig, Error, Meters, Pins,
     attach::{cgroup, clsact, netkit, pinned, tcx, xdp},
     cache::Cache,
+    epochs::{self, RuleEpochs},
     map_name,
     maps::Maps,
     program_name,
@@ -108,6 +109,7 @@ pub struct KernelDatapath {
     earlier: Option<Maps>,
     meters: Meters,
     cache: Cache,
+    epochs: RuleEpochs,
     added_qdiscs: PathBuf,
     run_dir: PathBuf,
 }
@@ -123,7 +125,7 @@ impl KernelDatapath {
         traffic: Box<dyn TrafficControl>,
         run_dir: &Path,
     ) -> Result<Self, Error> {
-        let earlier_flows = takeover::earlier_flows(&pins, &config.limits)?;
+        let earlier_flows = takeover::earlier_flows(&pins)?;
         let programs = Programs::load(&pins, &config, earlier_flows.as_ref())?;
         let earlier = pins.earlier()?;
         let inspector = KernelInspector::open(&pins, mode, traffic)?;
@@ -148,6 +150,7 @@ impl KernelDatapath {
             programs,
             meters,
             cache: Cache::open(&pins, published)?,
+            epochs: RuleEpochs::open(&pins)?,
             pins,
             config,
             added_qdiscs: uninstall::added_qdiscs(run_dir),
@@ -203,6 +206,14 @@ impl KernelDatapath {
         self.inspector.program_ids = pinned_programs(&self.pins)?;
         self.config = config;
         Ok(())
+    }
+
+    /// Ends what the programs have derived from an entry, which is `row` now.
+    fn note_change(&mut self, key: &Key, row: Option<&Row>) -> Result<(), Error> {
+        let maps = &self.inspector.maps;
+        self.epochs
+            .renew(epochs::concerned(key, row, |key| maps.get(key))?)?;
+        self.cache.clear()
     }
 
     fn write_earlier(&mut self, write: impl FnOnce(&mut Maps) -> Result<(), Error>) {
@@ -267,7 +278,7 @@ impl Datapath for KernelDatapath {
                 self.cache.expect(key.ports())?;
             }
             self.inspector.maps.put(row)?;
-            self.cache.clear()
+            self.note_change(&row.key(), Some(row))
         };
         write().map_err(|error| failed("write", entry(&row.key()), error))?;
         if let Row::Interface(ifindex, entry) = row {
@@ -281,7 +292,7 @@ impl Datapath for KernelDatapath {
         self.inspector
             .maps
             .remove(key)
-            .and_then(|()| self.cache.clear())
+            .and_then(|()| self.note_change(key, None))
             .map_err(|error| failed("remove", entry(key), error))?;
         if let Key::Interface(ifindex) = key {
             warn_uncounted(*ifindex, self.meters.end(*ifindex));
@@ -293,7 +304,12 @@ impl Datapath for KernelDatapath {
         self.inspector
             .maps
             .purge(table)
-            .and_then(|count| self.cache.clear().map(|()| count))
+            .and_then(|count| {
+                self.epochs
+                    .renew_all()
+                    .and(self.cache.clear())
+                    .map(|()| count)
+            })
             .map_err(|error| failed("purge", map_name(table), error))
     }
 

@@ -13,11 +13,13 @@ use aya::{
 use overlay_common::{
     abi::{self, map, program},
     address::Address,
+    cache::SLOTS,
     config::Config,
+    flow::room,
 };
 use overlay_model::{EncryptionMark, Limits};
 
-use super::{Error, Pins, SocketHooks, cache, object::OBJECT, spec};
+use super::{Error, Pins, SocketHooks, cache, object::OBJECT, processors, spec};
 use crate::control::{Program, SocketCall};
 
 /// What the programs are loaded with.
@@ -76,6 +78,8 @@ impl DatapathConfig {
             kernel_vxlan: u16::from(self.kernel_vxlan),
             container_sockets: u16::from(self.container_sockets),
             cache_ticks: cache::lifetime_ticks(),
+            flows: self.limits.flows,
+            lane_length: room::lane_length(self.limits.flows, self.limits.new_flows),
         }
     }
 }
@@ -149,10 +153,22 @@ fn open(
             loader.map_max_entries(spec.name, capacity);
         }
     }
-    if let Some(earlier) = earlier_flows {
-        loader
-            .map_pin_path(map::EARLIER_FLOW, earlier.map(map::FLOW))
-            .map_pin_path(map::EARLIER_NEW, earlier.map(map::FLOW_NEW));
+    loader.map_max_entries(map::CACHE, SLOTS * processors::present());
+    loader.map_max_entries(
+        map::RELAY,
+        processors::lru_capacity(1024, processors::present()),
+    );
+    let earlier = [
+        (map::EARLIER_FLOW, map::FLOW),
+        (map::EARLIER_NEW, map::FLOW_NEW),
+    ];
+    for (name, former) in earlier {
+        if let Some(path) = earlier_flows
+            .map(|pins| pins.map(former))
+            .filter(|path| path.exists())
+        {
+            loader.map_pin_path(name, path);
+        }
     }
     let ebpf = loader
         .load(OBJECT)

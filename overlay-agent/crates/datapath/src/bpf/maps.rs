@@ -20,8 +20,16 @@ use overlay_common::{
     switch::{ListenerKey, StationKey},
 };
 use overlay_model::Vni;
+use zerocopy::FromBytes;
 
-use super::{Error, Pins, codec::Codec, error::map_errno, spec::MapSpec, table_map::TableMap};
+use super::{
+    Error, Pins,
+    codec::Codec,
+    error::{self, map_errno},
+    spec::MapSpec,
+    syscall::ByteMap,
+    table_map::TableMap,
+};
 use crate::control::{Key, Row, Table};
 
 /// Declares the maps that hold the tables, each as `Table => field: type = name`.
@@ -173,4 +181,27 @@ fn failed(operation: &'static str, table: Table) -> impl FnOnce(MapError) -> Err
         map: map_name(table),
         source,
     }
+}
+
+/// Visits all entries of a pinned hash or array, as bytes.
+pub(super) fn visit_bytes(
+    pins: &Pins,
+    map: &'static str,
+    look: impl FnMut(&[u8], &[u8]),
+) -> Result<(), Error> {
+    let visit = || Ok(ByteMap::new(MapData::from_pin(pins.map(map))?)?.visit(look)?);
+    visit().map_err(error::failed("read", map))
+}
+
+/// The same by their types. Of a map per CPU, it shows the first CPU's values.
+pub(super) fn visit<K: FromBytes, V: FromBytes>(
+    pins: &Pins,
+    map: &'static str,
+    mut look: impl FnMut(K, V),
+) -> Result<(), Error> {
+    visit_bytes(pins, map, |key, value| {
+        if let (Ok(key), Ok((value, _))) = (K::read_from_bytes(key), V::read_from_prefix(value)) {
+            look(key, value);
+        }
+    })
 }

@@ -9,6 +9,7 @@ mod busy;
 mod cache;
 mod codec;
 mod counters;
+mod epochs;
 mod error;
 mod events;
 mod features;
@@ -19,8 +20,8 @@ mod load;
 mod maps;
 mod object;
 mod pins;
+mod processors;
 mod programs;
-mod sessions;
 mod sockets;
 mod spec;
 mod syscall;
@@ -36,20 +37,19 @@ pub use error::Error;
 pub use events::{BusyEvents, DnsWantedEvents, DropEvent, DropEvents, MembershipEvents};
 pub use features::{AttachMode, Features, Missing, SocketHooks};
 pub use flow_log::{LoggedEnd, LoggedFlow, logged_flows};
-pub use flows::{ClientFlow, Flows, Sweep};
+pub use flows::{ClientFlow, Flows, Opener, Sweep, Sweeper};
 pub use kernel::{KernelDatapath, KernelInspector};
 pub use load::{DatapathConfig, program_name};
 pub use maps::map_name;
 pub use overlay_common::{
     abi::VERSION as ABI_VERSION,
-    cache::TRACKED as TRACKED_PRIORITY,
-    flow::{REASSEMBLE as REASSEMBLE_MARK, STAND_IN_IPV4, STAND_IN_IPV6},
+    flow::{STAND_IN_IPV4, STAND_IN_IPV6, room::Owner as FlowOwner},
+    marks::{REASSEMBLE as REASSEMBLE_MARK, TRACKED as TRACKED_PRIORITY},
     policy::Judgement,
     reason::Reason,
     socket::RESERVATION_MARK,
 };
 pub use pins::{Pins, is_mounted};
-pub use sessions::{Opener, Sessions};
 pub use sockets::{RedirectedSocket, RedirectedSockets};
 pub use traffic::{
     Metered, Meters, Readings, ServiceConnections, TalkEstimate, busiest_talks, connections,

@@ -69,14 +69,9 @@ impl Pins {
         let root = run_dir.join(MOUNT);
         ensure_mounted(run_dir, &root)?;
         remove_unfinished(&root)?;
-        let [usual, other] = spec::generations(limits).map(|name| Self {
-            generation: root.join(name),
-            root: root.clone(),
-        });
-        let pins = if usual.mismatched_maps(limits).is_empty() {
-            usual
-        } else {
-            other
+        let pins = Self {
+            generation: root.join(spec::generation(limits)),
+            root,
         };
         for directory in [pins.links(), pins.maps(), pins.programs()] {
             fs::create_dir_all(&directory).map_err(FileError::of("create", &directory))?;

@@ -49,7 +49,7 @@ impl Programs {
         if !are_same {
             load::load(pins, config, earlier_flows)?;
             if !is_filled {
-                takeover::fill(pins, &config.limits, earlier_flows.is_some())?;
+                takeover::fill(pins, &config.limits)?;
             }
             pins.set_fingerprint(&fingerprint()?)?;
         }

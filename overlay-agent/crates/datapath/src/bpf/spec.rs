@@ -9,8 +9,11 @@ use aya::maps::{MapInfo, MapType};
 use overlay_common::{
     abi::{self, map},
     cache::{Liberal, PORT_WORDS},
-    flow::{Flow, FlowKey, Fragment, FragmentKey},
-    policy::{LogEntry, LogKey, Session, SessionKey},
+    flow::{
+        Flow, FlowKey, Fragment, FragmentKey,
+        room::{self, COUNTERS, LANES, Queued},
+    },
+    policy::{EPOCHS, LogEntry, LogKey},
     reason::REASON_CAPACITY,
     service::SLOTS,
     socket::{
@@ -22,11 +25,8 @@ use overlay_common::{
 };
 use overlay_model::{Limits, UnderlayRoute};
 
-use super::{Error, maps::table_spec, table_map::TableMap};
+use super::{Error, maps::table_spec, processors, table_map::TableMap};
 use crate::control::Table;
-
-/// The number of maps that 0.1.0 (5d0eb7a) had. They come first in [`maps`].
-const FIRST: usize = 24;
 
 /// Entries of `LISTENER` for each one of `ENDPOINT`.
 const LISTENERS: u32 = 4;
@@ -78,6 +78,12 @@ impl MapSpec {
         Self { capacity, ..self }
     }
 
+    /// A map that replaces its least recently used entries.
+    fn lru<K, V>(name: &'static str, usual: u32) -> Self {
+        Self::new::<K, V>(name, MapType::LruHash)
+            .sized(processors::lru_capacity(usual, processors::present()))
+    }
+
     fn declared(self, capacity: u32) -> Self {
         let declared = Some(capacity);
         Self { declared, ..self }
@@ -90,7 +96,7 @@ impl MapSpec {
 
     /// Whether entries that the kernel cannot hold replace the least recently used ones.
     pub(super) fn is_lru(&self) -> bool {
-        matches!(self.kind, MapType::LruHash | MapType::LruPerCpuHash)
+        self.kind == MapType::LruHash
     }
 
     /// Whether the map has entries that can be read.
@@ -187,15 +193,17 @@ pub(super) fn maps(limits: &Limits) -> [MapSpec; map::ALL.len()] {
         table_spec(Table::Backend).sized(backends),
         table_spec(Table::Ring).sized(slots.div_ceil(SLOTS as u32)),
         MapSpec::new::<FlowKey, Flow>(map::FLOW, MapType::Hash).sized(flows),
-        MapSpec::new::<FlowKey, Flow>(map::FLOW_NEW, MapType::LruHash).sized(new_flows),
+        MapSpec::new::<u32, Queued>(map::FLOW_QUEUE, MapType::Array)
+            .sized(LANES * room::lane_length(flows, new_flows)),
+        MapSpec::new::<u32, u32>(map::FLOW_USE, MapType::Array).declared(COUNTERS),
         MapSpec::new::<u32, u32>(map::FLOW_SEEN, MapType::Array).declared(1),
-        MapSpec::new::<FragmentKey, Fragment>(map::FRAGMENT, MapType::LruHash),
+        MapSpec::lru::<FragmentKey, Fragment>(map::FRAGMENT, 4096),
         table_spec(Table::Transit).sized(endpoints),
         table_spec(Table::OwnAddress),
         table_spec(Table::Namespace).sized(endpoints),
-        MapSpec::new::<OriginalDestinationKey, OriginalDestination>(
+        MapSpec::lru::<OriginalDestinationKey, OriginalDestination>(
             map::ORIGINAL_DESTINATION,
-            MapType::LruHash,
+            131_072,
         ),
         MapSpec::new::<u32, Count>(map::REASON_COUNT, MapType::PerCpuArray)
             .declared(REASON_CAPACITY),
@@ -205,17 +213,18 @@ pub(super) fn maps(limits: &Limits) -> [MapSpec; map::ALL.len()] {
         MapSpec::new::<u32, Traffic>(map::TRAFFIC, MapType::PerCpuArray).declared(TRAFFIC_SLOTS),
         MapSpec::new::<u32, Traffic>(map::TRAFFIC_MORE, MapType::PerCpuHash)
             .sized(endpoints.saturating_add(networks)),
-        MapSpec::new::<TalkKey, Count>(map::TALK, MapType::LruHash),
-        MapSpec::new::<TaskKey, Connections>(map::CONNECTION, MapType::LruPerCpuHash),
+        MapSpec::lru::<TalkKey, Count>(map::TALK, 4096),
+        MapSpec::new::<TaskKey, Connections>(map::CONNECTION, MapType::PerCpuHash)
+            .sized(backends.saturating_add(vips).saturating_add(endpoints)),
         table_spec(Table::OwnRange),
         table_spec(Table::PortRange).sized(ports),
         table_spec(Table::Client).sized(ports),
-        MapSpec::new::<SocketDestinationKey, SocketDestination>(map::SOCKET_END, MapType::LruHash),
+        MapSpec::lru::<SocketDestinationKey, SocketDestination>(map::SOCKET_END, 131_072),
         table_spec(Table::PeerDevice)
             .sized(peers.saturating_mul(UnderlayRoute::MAX_DEVICES as u32)),
         table_spec(Table::Station).sized(endpoints),
-        MapSpec::new::<StationKey, Learned>(map::LEARNED, MapType::LruHash),
-        MapSpec::new::<u32, u64>(map::ANNOUNCED_MAC, MapType::LruHash),
+        MapSpec::lru::<StationKey, Learned>(map::LEARNED, 16_384),
+        MapSpec::lru::<u32, u64>(map::ANNOUNCED_MAC, 4096),
         table_spec(Table::Listener).sized(endpoints.saturating_mul(LISTENERS)),
         MapSpec::new::<(), ()>(map::MEMBERSHIP, MapType::RingBuf),
         MapSpec::new::<(), ()>(map::DNS_WANTED, MapType::RingBuf),
@@ -229,22 +238,15 @@ pub(super) fn maps(limits: &Limits) -> [MapSpec; map::ALL.len()] {
         table_spec(Table::Identity).sized(routes.saturating_add(endpoints).saturating_add(vips)),
         table_spec(Table::Rule).sized(routes),
         table_spec(Table::Ports).sized(routes),
-        MapSpec::new::<SessionKey, Session>(map::SESSION, MapType::Hash).sized(flows),
-        MapSpec::new::<SessionKey, Session>(map::SESSION_NEW, MapType::LruHash).sized(new_flows),
-        MapSpec::new::<LogKey, LogEntry>(map::FLOW_LOG, MapType::LruHash),
+        MapSpec::new::<u32, u32>(map::RULE_EPOCH, MapType::Array).declared(EPOCHS),
+        MapSpec::lru::<LogKey, LogEntry>(map::FLOW_LOG, 16_384),
     ]
 }
 
-/// The names under which maps of these definitions may be pinned. The first one covers only the maps of 0.1.0
-/// (5d0eb7a), which therefore finds them. It is taken if only a later map has changed; then the second one is free.
-pub(super) fn generations(limits: &Limits) -> [String; 2] {
-    let maps = maps(limits);
-    [FIRST, maps.len()].map(|count| name(&maps[..count]))
-}
-
-fn name(maps: &[MapSpec]) -> String {
+/// The name under which maps of these definitions are pinned.
+pub(super) fn generation(limits: &Limits) -> String {
     let mut hash = Fnv::new();
-    for spec in maps {
+    for spec in maps(limits) {
         hash.write(spec.name.as_bytes());
         hash.write(&(spec.kind as u32).to_be_bytes());
         for size in [spec.key_size as u32, spec.value_size as u32] {
@@ -311,13 +313,6 @@ mod tests {
         assert_eq!(specified, declared);
     }
 
-    /// An agent of 0.1.0 (5d0eb7a) takes over the maps of this one by this name. It changes only with the ABI's
-    /// version.
-    #[test]
-    fn the_first_release_has_the_same_generation() {
-        assert_eq!(generations(&LIMITS)[0], "v2-125d7946fdbe9d26");
-    }
-
     #[test]
     fn another_capacity_is_another_generation() {
         let larger = Limits {
@@ -325,14 +320,14 @@ mod tests {
             ..LIMITS
         };
 
-        assert_ne!(generations(&LIMITS)[0], generations(&larger)[0]);
+        assert_ne!(generation(&LIMITS), generation(&larger));
     }
 
     #[test]
     fn generations_are_distinguished_from_other_names() {
         let version = |name: &str| version_in(OsStr::new(name));
 
-        assert_eq!(version(&generations(&LIMITS)[0]), Some(abi::VERSION));
+        assert_eq!(version(&generation(&LIMITS)), Some(abi::VERSION));
         assert_eq!(version("v7-0123456789abcdef"), Some(7));
         for other in ["links", "progs.debug", "v1-", "v-0123456789abcdef"] {
             assert_eq!(version(other), None, "{other}");

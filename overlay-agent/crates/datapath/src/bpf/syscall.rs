@@ -27,6 +27,7 @@ const MAP_UPDATE_ELEM: libc::c_long = 2;
 const MAP_GET_NEXT_KEY: libc::c_long = 4;
 const OBJ_PIN: libc::c_long = 6;
 const OBJ_GET: libc::c_long = 7;
+const MAP_LOOKUP_BATCH: libc::c_long = 24;
 const LINK_CREATE: libc::c_long = 28;
 
 /// What `BPF_LINK_CREATE` reads for programs of devices.
@@ -59,6 +60,24 @@ struct MapElement {
     value: u64,
     flags: u64,
 }
+
+/// What `BPF_MAP_LOOKUP_BATCH` reads. The kernel sets `count` to the entries that it has written.
+#[repr(C)]
+#[derive(Default)]
+struct MapBatch {
+    from: u64,
+    next: u64,
+    keys: u64,
+    values: u64,
+    count: u32,
+    map: u32,
+}
+
+/// Bytes that one such request reads, roughly.
+const BATCH: usize = 1 << 18;
+
+/// Entries that it has room for at least: a bucket of a hash is only read whole.
+const BUCKET: usize = 64;
 
 /// Whether a written entry may replace another one.
 #[derive(Clone, Copy, Debug)]
@@ -115,6 +134,47 @@ impl ByteMap {
         let key = address(key, self.key_size)?;
         let found = self.ask(MAP_LOOKUP_ELEM, key, value.as_mut_ptr() as u64, 0);
         Ok(if_exists(found)?.map(|()| value))
+    }
+
+    /// Visits the entries of a hash or an array, many with each system call. One that is there all the time is seen once.
+    pub(super) fn visit(&self, mut look: impl FnMut(&[u8], &[u8])) -> io::Result<()> {
+        let room = (BATCH / (self.key_size + self.value_size)).max(BUCKET);
+        let (mut keys, mut values) = (
+            vec![0_u8; room * self.key_size],
+            vec![0_u8; room * self.value_size],
+        );
+        // The number of a bucket, or an index.
+        let mut position = 0_u32;
+        let mut request = MapBatch {
+            next: (&raw mut position) as u64,
+            map: self.data.fd().as_fd().as_raw_fd().cast_unsigned(),
+            ..MapBatch::default()
+        };
+        loop {
+            (request.keys, request.values) = (keys.as_mut_ptr() as u64, values.as_mut_ptr() as u64);
+            request.count = room as u32;
+            // SAFETY: the kernel reads the request, and writes its count, the position, and as many entries as fit.
+            let result = unsafe {
+                libc::syscall(
+                    libc::SYS_bpf,
+                    MAP_LOOKUP_BATCH,
+                    &raw mut request,
+                    size_of::<MapBatch>(),
+                )
+            };
+            let failed = (result < 0).then(io::Error::last_os_error);
+            let is_complete = if_exists(failed.map_or(Ok(()), Err))?.is_none();
+            let entries = keys
+                .chunks(self.key_size)
+                .zip(values.chunks(self.value_size));
+            for (key, value) in entries.take(request.count as usize) {
+                look(key, value);
+            }
+            if is_complete {
+                return Ok(());
+            }
+            request.from = request.next;
+        }
     }
 
     pub(super) fn put(&self, key: &[u8], value: &[u8], write: Write) -> io::Result<()> {

@@ -9,8 +9,7 @@
 //!
 //! Flows must be complete at any moment: without its entry, a packet goes astray and ends the connection. So if
 //! [`earlier_flows`] finds other flow tables, the new programs use both until step 3, which copies the flows. Then they
-//! are loaded once more, without the earlier tables. If a release changes the layout of flows, its programs cannot use
-//! both, and connections that are made between steps 1 and 3 may end.
+//! are loaded once more, without the earlier tables. That is why the layout of a flow never changes.
 
 use std::io;
 
@@ -21,8 +20,9 @@ use overlay_model::Limits;
 use tracing::{info, warn};
 
 use super::{
-    Error, Flows, Pins,
+    Error, Pins,
     error::map_errno,
+    flows::earlier,
     spec::{self, MapSpec},
     syscall::{ByteMap, Write},
 };
@@ -36,26 +36,23 @@ struct Copied {
 }
 
 /// The generation whose flow tables the programs have to use as well.
-pub(super) fn earlier_flows(pins: &Pins, limits: &Limits) -> Result<Option<Pins>, Error> {
-    let id = |pins: &Pins, map: &MapSpec| {
-        let info = MapInfo::from_pin(pins.map(map.name));
-        info.ok().map(|info| info.id())
+pub(super) fn earlier_flows(pins: &Pins) -> Result<Option<Pins>, Error> {
+    let id = |pins: &Pins| {
+        MapInfo::from_pin(pins.map(map::FLOW))
+            .ok()
+            .map(|info| info.id())
     };
-    let maps = spec::maps(limits);
-    let flows: Vec<&MapSpec> = maps.iter().filter(|map| is_flow(map)).collect();
     let mut earlier = pins.earlier()?.into_iter();
-    let other = earlier.find(|earlier| flows.iter().any(|map| id(earlier, map) != id(pins, map)));
-    Ok(other.filter(|other| flows.iter().all(|map| other.has_layout_of(map))))
+    Ok(earlier.find(|earlier| id(earlier) != id(pins) || earlier.map(map::FLOW_NEW).exists()))
 }
 
-/// Copies all entries of the earlier generations, but no flows if the programs find them there. Fails if a map has no
-/// space for them.
-pub(super) fn fill(pins: &Pins, limits: &Limits, are_flows_shared: bool) -> Result<(), Error> {
-    let maps = spec::maps(limits).into_iter();
-    for spec in maps.filter(|spec| !(are_flows_shared && is_flow(spec))) {
+/// Copies all entries of the earlier generations, but no flows: the programs find them there. Fails if a map has no space
+/// for them.
+pub(super) fn fill(pins: &Pins, limits: &Limits) -> Result<(), Error> {
+    for spec in spec::maps(limits).into_iter().filter(|spec| !is_flow(spec)) {
         for earlier in pins.earlier()? {
             let copied = copy_map(&spec, &earlier, pins)?;
-            if copied.left_out > 0 && !spec.is_lru() {
+            if copied.left_out > 0 && !spec.is_lru() && spec.name != map::CONNECTION {
                 return Err(Error::MapTooSmall {
                     map: spec.name,
                     left_out: copied.left_out,
@@ -64,24 +61,27 @@ pub(super) fn fill(pins: &Pins, limits: &Limits, are_flows_shared: bool) -> Resu
             report(&spec, copied);
         }
     }
-    Ok(())
+    pins.earlier()?
+        .iter()
+        .try_for_each(|from| earlier::copy_sessions(from, pins))
 }
 
 /// Copies the entries that the programs of earlier generations have written since [`fill`], and removes these
 /// generations. None of their programs may be attached any more.
 pub(super) fn complete(pins: &Pins, limits: &Limits) -> Result<(), Error> {
-    if let Some(earlier) = earlier_flows(pins, limits)? {
-        let evicted = Flows::open(&earlier, limits.flows)?.evict_excess()?;
-        if evicted > 0 {
+    for from in pins.earlier()? {
+        let left_out = earlier::copy_flows(&from, pins, limits.flows)?;
+        if left_out > 0 {
             warn!(
-                evicted,
-                "flow table is full, evicted the oldest flows; consider increasing datapath.limits.flows"
+                left_out,
+                "the flow table is too small for all connections; consider increasing datapath.limits.flows"
             );
         }
+        earlier::copy_sessions(&from, pins)?;
     }
     for spec in spec::maps(limits)
         .iter()
-        .filter(|spec| spec.has_own_entries)
+        .filter(|spec| spec.has_own_entries && !is_flow(spec))
     {
         for earlier in pins.earlier()? {
             report(spec, copy_map(spec, &earlier, pins)?);
@@ -91,7 +91,7 @@ pub(super) fn complete(pins: &Pins, limits: &Limits) -> Result<(), Error> {
 }
 
 fn is_flow(map: &MapSpec) -> bool {
-    [map::FLOW, map::FLOW_NEW].contains(&map.name)
+    [map::FLOW, map::FLOW_QUEUE].contains(&map.name)
 }
 
 fn report(spec: &MapSpec, copied: Copied) {

@@ -18,7 +18,7 @@ const LIMITS: [(&str, &str); 11] = [
     ("BACKEND", "backends"),
     ("RING", "slots"),
     ("FLOW", "flows"),
-    ("FLOW_NEW", "new_flows"),
+    ("FLOW_QUEUE", "new_flows"),
 ];
 
 pub(super) fn families(process: &Process, status: &Status) -> Vec<Family> {
@@ -89,6 +89,12 @@ pub(super) fn families(process: &Process, status: &Status) -> Vec<Family> {
         ));
     }
     families.extend(tables(&status.maps));
+    families.push(Family::by(
+        "owner",
+        "overlay_flow_entries",
+        "Entries in the table of connections of the five containers and published ports that have most",
+        status.flow_owners.iter().map(|owner| (owner.name.as_str(), owner.entries)),
+    ));
     families
 }
 

@@ -61,7 +61,7 @@ pub(super) fn families(stats: &Stats) -> Vec<Family> {
         ),
         Family::single(
             "overlay_flows_evicted_total",
-            "Service flows evicted because the flow table was full",
+            "Ended or unanswered connections removed early from a crowded table",
             stats.flows_evicted,
         ),
         Family::single(

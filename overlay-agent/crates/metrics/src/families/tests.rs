@@ -7,8 +7,8 @@ use std::{
 
 use overlay_api::types::{
     AttachKind, AuditSummary, Balancing, ClusterStatus, ClusterSummary, ControlCount, DropCount,
-    EncryptionStatus, EndpointTraffic, GossipStatus, MapUse, Mode, NetworkTraffic, NodeState,
-    ServiceTraffic, Stats, Status, TaskTraffic, Traffic, Volume, WalkCount,
+    EncryptionStatus, EndpointTraffic, FlowOwner, GossipStatus, MapUse, Mode, NetworkTraffic,
+    NodeState, ServiceTraffic, Stats, Status, TaskTraffic, Traffic, Volume, WalkCount,
 };
 use overlay_model::{Availability, DnsCounts, Encap, NodeId, Role, ServiceId, TaskState, Vni};
 
@@ -38,6 +38,10 @@ fn status() -> Status {
         routes: 0,
         blocks: 0,
         programmed_ms: 1,
+        flow_owners: vec![FlowOwner {
+            name: "web in blue".to_owned(),
+            entries: 2,
+        }],
         maps: vec![MapUse {
             name: "ENDPOINT".to_owned(),
             entries: 3,

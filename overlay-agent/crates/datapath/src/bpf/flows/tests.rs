@@ -2,170 +2,182 @@ use std::time::Duration;
 
 use overlay_common::{
     address::Address,
-    flow::{FLOW_FORWARD, FLOW_REVERSE, STATE_OPEN},
+    endpoint::EndpointKey,
+    flow::{
+        FLOW_FORWARD, FLOW_REVERSE,
+        progress::{CLOSING, FINISHED, OPEN, RESET, SILENT, STARTED, Standing},
+        room::Owner,
+    },
+    interface::Interface,
+    policy::{SESSION_INBOUND, SESSION_KNOWN, Session, SessionKey},
 };
+use overlay_model::FlowTimeouts;
+use zerocopy::FromZeros as _;
 
-use super::*;
+use super::{
+    expiry::{Ends, connections},
+    sessions::direct,
+    *,
+};
 
 const VIP: Address = Address::from_v4([10, 0, 0, 9]);
 const CLIENT: Address = Address::from_v4([10, 0, 0, 2]);
 const TASK: Address = Address::from_v4([10, 0, 0, 3]);
 
-fn key(protocol: u8, port: u16) -> FlowKey {
-    FlowKey {
+const TIMEOUTS: FlowTimeouts = FlowTimeouts {
+    tcp: Duration::from_secs(50_000),
+    tcp_closing: Duration::from_secs(40),
+    udp: Duration::from_secs(30),
+    sctp: Duration::from_secs(20),
+    other: Duration::from_secs(10),
+};
+
+/// Both entries of a connection to the VIP. The task has sent last, at second 100.
+fn pair(protocol: u8, states: [u8; 2]) -> [(FlowKey, Flow); 2] {
+    let key = FlowKey {
         source: CLIENT,
         destination: VIP,
         scope: FlowKey::scope(7, protocol),
-        source_port: port.to_be_bytes(),
+        source_port: [9, 9],
         destination_port: [0, 80],
-    }
-}
-
-fn flow(kind: u8, address: Address, state: u8) -> Flow {
-    Flow {
-        address,
-        partner: Address::UNSPECIFIED,
+    };
+    let forward = Flow {
+        address: TASK,
         backend: 1,
-        service: 1,
         vni: 7,
-        peer: 0,
-        seen: 0,
         port: [0, 80],
-        kind,
-        state,
-        flags: 0,
-        partner_port: [0; 2],
-        _reserved: [0; 5],
-    }
-}
-
-#[test]
-fn every_protocol_has_its_time() {
-    let seconds = Duration::from_secs;
-    let timeouts = FlowTimeouts {
-        tcp: seconds(5),
-        tcp_closing: seconds(4),
-        udp: seconds(3),
-        sctp: seconds(2),
-        other: seconds(1),
+        kind: FLOW_FORWARD,
+        state: states[0],
+        ..Flow::new_zeroed()
     };
-    let cases = [
-        (6, STATE_OPEN, 5),
-        (6, STATE_CLOSING, 4),
-        (6, STATE_NEW, 4),
-        (17, STATE_NEW, 3),
-        (17, STATE_OPEN, 3),
-        (136, STATE_OPEN, 3),
-        (132, STATE_OPEN, 2),
-        (33, STATE_OPEN, 2),
-        (1, STATE_OPEN, 1),
-        (47, STATE_OPEN, 1),
-    ];
-    for (protocol, state, expected) in cases {
-        let flow = flow(FLOW_FORWARD, TASK, state);
-        assert_eq!(
-            lifetime(&timeouts, &key(protocol, 1), &flow),
-            expected,
-            "{protocol}"
-        );
-    }
-    assert_eq!(timeouts.shortest(), seconds(1));
-}
-
-#[test]
-fn ended_connections_and_old_datagrams_leave_before_an_idle_connection() {
-    let minutes = Duration::from_mins;
-    let timeouts = FlowTimeouts {
-        tcp: minutes(5 * 24 * 60),
-        tcp_closing: minutes(2),
-        udp: minutes(5),
-        sctp: minutes(1),
-        other: minutes(1),
+    let reverse = Flow {
+        address: VIP,
+        kind: FLOW_REVERSE,
+        state: states[1],
+        seen: 100,
+        ..forward
     };
-    let after = |seconds, protocol, state| {
-        let flow = flow(FLOW_FORWARD, TASK, state);
-        spent(&timeouts, &key(protocol, 1), &flow, seconds)
-    };
-
-    let idle = after(3600, TCP, STATE_OPEN);
-
-    assert!(after(5, TCP, STATE_CLOSING) > idle && after(5, UDP, STATE_OPEN) > idle);
-    assert!(
-        after(0, TCP, STATE_CLOSING) < idle,
-        "half closed, and in use"
-    );
-    assert!(after(3599, TCP, STATE_OPEN) < idle);
+    [(forward.reverse_key(&key), reverse), (key, forward)]
 }
 
 #[test]
-fn a_table_evicts_before_it_is_full() {
-    assert_eq!(excess(0, 1600), 0);
-    assert_eq!(excess(1500, 1600), 0);
-    assert_eq!(excess(1501, 1600), 101);
-    assert_eq!(excess(1600, 1600), 200);
-    assert_eq!(excess(2, 2), 0, "a small table is used whole");
-}
-
-/// Flows by age; the answers came `later` seconds after the last packet of the client.
-fn table(ages: &[u64], later: u64) -> BTreeMap<FlowKey, (FlowKey, u64)> {
-    let mut flows = BTreeMap::new();
-    for (port, age) in (1..).zip(ages) {
-        let there = key(6, port);
-        let forward = flow(FLOW_FORWARD, TASK, STATE_OPEN);
-        let back = forward.reverse_key(&there);
-        let reverse = flow(FLOW_REVERSE, VIP, STATE_OPEN);
-        assert_eq!(reverse.reverse_key(&back), there);
-        flows.insert(there, (back, *age));
-        flows.insert(back, (there, age - later));
-    }
-    flows
-}
-
-fn ports(keys: &[FlowKey]) -> Vec<u16> {
-    let mut ports: Vec<u16> = keys
-        .iter()
-        .filter(|key| key.destination == VIP)
-        .map(|key| u16::from_be_bytes(key.source_port))
-        .collect();
-    ports.sort_unstable();
-    ports
-}
-
-#[test]
-fn the_oldest_flows_leave_first_and_whole() {
-    let flows = table(&[50, 900, 10, 70, 800], 5);
-
-    let four = oldest(&flows, 4);
-    assert_eq!((four.len(), ports(&four)), (4, vec![2, 5]));
-    let three = oldest(&flows, 3);
-    assert_eq!((three.len(), ports(&three)), (4, vec![2, 5]));
-    assert_eq!(oldest(&flows, 100).len(), 10);
-    assert_eq!(oldest(&flows, 0), []);
-}
-
-#[test]
-fn a_flow_is_as_young_as_its_last_packet_in_either_direction() {
-    let mut flows = table(&[50, 900], 0);
-    let back = flows[&key(6, 2)].0;
-    flows.get_mut(&back).unwrap().1 = 1;
-
-    assert_eq!(ports(&oldest(&flows, 2)), [1]);
-}
-
-#[test]
-fn a_clients_flow_is_found_by_its_key() {
-    let forward = flow(FLOW_FORWARD, Address::UNSPECIFIED, STATE_NEW);
-    for (client, service) in [
-        ("10.1.0.5:4000", "10.1.0.9:80"),
-        ("[fd00::5]:4000", "[fd00::9]:80"),
+fn both_directions_decide_when_a_connection_goes() {
+    for (protocol, states, seconds, when_crowded) in [
+        (6, [OPEN, OPEN], 50_000, None),
+        (6, [OPEN, STARTED], 50_000, None),
+        (6, [FINISHED, OPEN], 3600, None),
+        (6, [FINISHED, FINISHED], 40, Some(2)),
+        (6, [OPEN, RESET], 40, Some(2)),
+        (6, [CLOSING, CLOSING], 40, Some(2)),
+        (6, [STARTED, SILENT], 40, Some(10)),
+        (17, [STARTED, STARTED], 30, Some(10)),
+        (17, [STARTED, OPEN], 30, None),
+        (132, [OPEN, STARTED], 20, None),
+        (1, [STARTED, STARTED], 10, Some(10)),
     ] {
-        let flow = ClientFlow {
-            network: Vni::try_from(4096).unwrap(),
-            protocol: TCP,
-            client: client.parse().unwrap(),
-            service: service.parse().unwrap(),
+        let entries = pair(protocol, states);
+        let [connection] = connections(&entries)[..] else {
+            panic!("no pair");
         };
 
-        assert_eq!(ClientFlow::new(&flow.key(), &forward), Some(flow));
+        let expired = (0..100_000).find(|idle| connection.has_expired(&TIMEOUTS, 100 + idle));
+        let evicted = (0..100_000).find(|idle| connection.gives_way(100 + idle));
+
+        assert_eq!(
+            (expired, evicted),
+            (Some(seconds), when_crowded),
+            "{protocol} {states:?}"
+        );
     }
+}
+
+#[test]
+fn both_directions_have_one_owner_and_half_a_pair_is_swept_too() {
+    let mut entries = pair(6, [OPEN, OPEN]);
+    assert_eq!(
+        entries.map(|(key, flow)| Owner::of(&key, &flow)),
+        [Owner::Endpoint(7, CLIENT); 2]
+    );
+    assert_eq!(connections(&entries[..1]).len(), 1);
+
+    (entries[0].1.vni, entries[1].0.scope) = (0, FlowKey::scope(0, 6));
+
+    assert_eq!(
+        entries.map(|(key, flow)| Owner::of(&key, &flow)),
+        [Owner::Port(6, 80); 2]
+    );
+}
+
+#[test]
+fn a_connection_needs_its_client_and_its_task_or_its_policy() {
+    let entries = pair(6, [OPEN, OPEN]);
+    let ruled = [(entries[1].0, direct(4, SESSION_KNOWN, (OPEN, 0)))];
+    let lack = |ends: &Ends| [&entries[..], &ruled].map(|it| ends.lack(connections(it)[0]));
+    let mut ends = Ends::default();
+
+    ends.backends.insert(1);
+    ends.interfaces.insert(4);
+    assert_eq!(lack(&ends), [true, true]);
+    ends.unchecked.insert(7);
+    ends.policies.insert(4);
+    assert_eq!(lack(&ends), [false, false]);
+    ends.unchecked.clear();
+    ends.endpoints.insert(EndpointKey::new(7, CLIENT));
+    assert_eq!(lack(&ends), [false, false]);
+    ends.backends.clear();
+    assert_eq!(lack(&ends), [true, false]);
+}
+
+#[test]
+fn a_session_of_0_2_0_keeps_its_opener_and_may_be_half_closed() {
+    let interface = Interface {
+        ipv4: TASK,
+        vni: 7,
+        ..Interface::new_zeroed()
+    };
+    let key = SessionKey {
+        own: TASK,
+        peer: CLIENT,
+        ifindex: 4,
+        own_port: [0, 80],
+        peer_port: [9, 9],
+        protocol: 6,
+    };
+    let convert = |key: SessionKey, flags| {
+        earlier::convert(
+            &key,
+            Session {
+                flags,
+                ..Session::new_zeroed()
+            },
+            &interface,
+        )
+    };
+
+    for (flags, standing) in [
+        (1, Standing::Opening),
+        (9, Standing::Established),
+        (25, Standing::HalfClosed),
+    ] {
+        let entries = [convert(key, flags).unwrap()];
+        assert_eq!(entries[0].0, pair(6, [OPEN; 2])[0].0);
+        assert_eq!(entries[0].1.session, SESSION_KNOWN | SESSION_INBOUND);
+        assert_eq!(connections(&entries)[0].standing(), standing);
+    }
+    assert!(
+        convert(SessionKey { own: VIP, ..key }, 0)
+            .unwrap()
+            .0
+            .is_of_interface()
+    );
+    assert_eq!(
+        convert(
+            SessionKey {
+                protocol: 0x111,
+                ..key
+            },
+            0
+        ),
+        None
+    );
 }

@@ -2,7 +2,10 @@
 
 mod meters;
 
-use std::{collections::BTreeMap, net::IpAddr};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::IpAddr,
+};
 
 use aya::maps::{HashMap, MapData, PerCpuHashMap};
 use meters::failed;
@@ -15,7 +18,15 @@ use overlay_common::{
 };
 use overlay_model::{BackendEntry, Vni};
 
-use super::{Error, Pins, Total, codec::Codec as _, maps::open, table_map::found};
+use super::{
+    Error, Pins, Total,
+    codec::Codec as _,
+    maps::{open, visit},
+    table_map::found,
+};
+
+/// How many services without tasks keep their counters.
+const FORMER_SERVICES: usize = 4096;
 
 /// An estimate of what one address has sent to another.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -90,4 +101,26 @@ pub fn connections(pins: &Pins) -> Result<BTreeMap<u32, ServiceConnections>, Err
         service.tasks.extend(task.map(|task| (task, opened)));
     }
     Ok(services)
+}
+
+/// Removes the counters of tasks that are gone. Those of a service without tasks stay as long as there is room.
+pub(super) fn forget_tasks(pins: &Pins) -> Result<(), Error> {
+    let mut keys: Vec<TaskKey> = Vec::new();
+    visit(pins, map::CONNECTION, |key, _: Connections| keys.push(key))?;
+    if keys.is_empty() {
+        return Ok(());
+    }
+    let (mut backends, mut services) = (BTreeSet::new(), BTreeSet::new());
+    visit(pins, map::BACKEND, |number: u32, backend: Backend| {
+        backends.insert(number);
+        services.insert(backend.service);
+    })?;
+    let mut table: PerCpuHashMap<MapData, TaskKey, Connections> = open(pins, map::CONNECTION)?;
+    let is_crowded = keys.len() > backends.len() + services.len() + FORMER_SERVICES;
+    keys.retain(|key| match key.backend {
+        0 => is_crowded && !services.contains(&key.service),
+        number => !backends.contains(&number),
+    });
+    keys.iter()
+        .try_for_each(|key| table.remove(key).map_err(failed("clear", map::CONNECTION)))
 }

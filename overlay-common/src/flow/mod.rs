@@ -1,4 +1,10 @@
-//! What was decided about a flow, so that all of its packets go to the same backend.
+//! The table of connections: what was decided about the first packet holds for all others.
+//!
+//! A connection has an entry for each direction if its packets are translated, and one for both otherwise. The entry
+//! whose key is what an endpoint sends also has what that endpoint's rules have said.
+
+pub mod progress;
+pub mod room;
 
 use crate::{address::Address, shared::shared};
 
@@ -22,29 +28,32 @@ shared! {
         pub address: Address,
         /// The new address of the other end, if that is rewritten too: only if a task calls itself.
         pub partner: Address,
-        /// Key into `BACKEND`.
+        /// Key into `BACKEND`; 0 if only the client's port changes, or if the entry node has chosen the task.
         pub backend: u32,
         pub service: u32,
         /// The network of the rewritten packet; 0: outside.
         pub vni: u32,
         /// Key into `PEER`, or 0 for this node. For flows from outside: the task's node, or in reverse the entry
-        /// node.
+        /// node. For [`FLOW_DIRECT`], the endpoint's host end.
         pub peer: u32,
-        /// Seconds of `CLOCK_MONOTONIC` when the last packet passed.
+        /// Seconds of `CLOCK_MONOTONIC` when the last packet passed, or the first while the connection is opening.
         pub seen: u32,
         /// The new port that goes with `address`, in network byte order.
         pub port: [u8; 2],
         /// One of the `FLOW_` kinds.
         pub kind: u8,
-        /// One of the `STATE_` numbers.
+        /// The [`progress`] of this direction in the lower four bits, and that of the other in the upper four unless it
+        /// has an entry.
         pub state: u8,
         /// `FLOW_` flags.
         pub flags: u8,
         /// The new port of the other end, in network byte order: the replacement for the client's port, or in the
         /// reverse direction the client's own port; 0: it stays.
         pub partner_port: [u8; 2],
-        /// Zero.
-        pub _reserved: [u8; 5],
+        /// `SESSION_` flags of the endpoint that sends this direction; 0 if it has no rules.
+        pub session: u8,
+        /// The sum of its [epochs](crate::policy::epoch_slot) when rules last allowed it, and `ALLOWED_` flags.
+        pub allowed: u32,
     }
 
     /// Key: one fragmented IP packet.
@@ -77,11 +86,6 @@ pub const FRAGMENT_GUESSED: u32 = 2;
 /// [`FragmentKey::identification`] of the entry with the ports of the latest flow between two addresses.
 pub const LATEST_FLOW: [u8; 4] = [0xff; 4];
 
-/// The mark of a first fragment that the kernel must put together with others, and send back.
-pub const REASSEMBLE: u32 = 0x6f77;
-/// The mark of fragments that come back from there in order.
-pub const REASSEMBLED: u32 = 0x6f78;
-
 /// The address that a task sees instead of a client's if the task could not answer the client's own, because it belongs
 /// to the task's network.
 pub const STAND_IN_IPV4: Address = Address::from_v4([169, 254, 53, 55]);
@@ -98,23 +102,42 @@ pub const FLOW_FORWARD: u8 = 1;
 /// [`Flow::kind`]: from the backend to the client.
 pub const FLOW_REVERSE: u8 = 2;
 
+/// [`Flow::kind`]: both directions between an endpoint, which is the key's source, and its peer. Nothing is rewritten.
+pub const FLOW_DIRECT: u8 = 3;
+
+/// In place of the protocol in [`FlowKey::scope`]: the key is that of one interface, because others may see the same packet.
+/// That is so for groups, and for what a router forwards.
+pub const OF_INTERFACE: u8 = 255;
+
 /// [`Flow::flags`]: nodes encrypt its packets when they send them to each other.
 pub const FLOW_ENCRYPTED: u8 = 1;
 
 /// [`Flow::flags`]: answers come back through the entry node, even if the service has direct server return.
 pub const FLOW_THROUGH_ENTRY_NODE: u8 = 2;
 
-/// [`Flow::flags`] of a [`FLOW_FORWARD`] flow to a VIP: the client has sent a TCP SYN, and has not acknowledged an answer.
-pub const FLOW_CONNECTING: u8 = 4;
-
-/// [`Flow::state`]: nothing came back yet.
-pub const STATE_NEW: u8 = 1;
-/// [`Flow::state`]: both sides have sent.
-pub const STATE_OPEN: u8 = 2;
-/// [`Flow::state`]: one side of a TCP connection has ended it.
-pub const STATE_CLOSING: u8 = 3;
+// 0.2.0 has set the flag 4.
 
 impl Flow {
+    /// Whether the other direction has an entry of its own.
+    #[inline(always)]
+    pub const fn is_paired(&self) -> bool {
+        self.kind == FLOW_REVERSE || self.kind == FLOW_FORWARD && self.peer == 0
+    }
+
+    /// Whether it only replaces a virtual address by a task's, as all flows to that task do.
+    #[inline(always)]
+    pub const fn is_plain(&self) -> bool {
+        self.backend != 0
+            && u16::from_ne_bytes(self.partner_port) == 0
+            && self.partner.is_unspecified()
+    }
+
+    /// Whether its client uses a published port.
+    #[inline(always)]
+    pub const fn is_published(&self, key: &FlowKey) -> bool {
+        self.kind != FLOW_DIRECT && self.vni != key.vni()
+    }
+
     /// The key of the other direction. Each direction leads to the other, so that both are stored and removed
     /// together.
     #[inline(always)]
@@ -159,6 +182,39 @@ impl Flow {
 }
 
 impl FlowKey {
+    #[inline(always)]
+    pub const fn vni(&self) -> u32 {
+        self.scope & 0x00ff_ffff
+    }
+
+    #[inline(always)]
+    pub const fn protocol(&self) -> u8 {
+        (if self.is_of_interface() {
+            self.scope
+        } else {
+            self.scope >> 24
+        }) as u8
+    }
+
+    #[inline(always)]
+    pub const fn is_of_interface(&self) -> bool {
+        self.scope >> 24 == OF_INTERFACE as u32
+    }
+
+    /// The scope of a host end and an IP protocol. The entry has the whole index.
+    #[inline(always)]
+    pub const fn interface_scope(ifindex: u32, protocol: u8) -> u32 {
+        Self::scope((ifindex & 0xffff) << 8 | protocol as u32, OF_INTERFACE)
+    }
+
+    /// Makes it the key of the answers to `other`, if nothing is rewritten.
+    #[inline(always)]
+    pub const fn set_opposite(&mut self, other: &Self) {
+        (self.source.words, self.destination.words) = (other.destination.words, other.source.words);
+        (self.source_port, self.destination_port) = (other.destination_port, other.source_port);
+        self.scope = other.scope;
+    }
+
     /// The scope of a network (0: outside) and an IP protocol.
     #[inline(always)]
     pub const fn scope(vni: u32, protocol: u8) -> u32 {

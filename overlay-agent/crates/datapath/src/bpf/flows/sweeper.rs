@@ -1,0 +1,185 @@
+//! Removes what the programs leave in the table, and counts the rest.
+
+use std::{
+    cmp::Reverse,
+    collections::{HashMap, HashSet},
+    mem,
+};
+
+use aya::maps::{Array, MapData};
+use overlay_common::{
+    abi::map,
+    endpoint::{Endpoint, EndpointKey},
+    flow::{
+        Flow, FlowKey,
+        room::{COUNTERS, Owner},
+    },
+    interface::{INTERFACE_UNCHECKED, Interface},
+    policy::Policy,
+    service::Backend,
+};
+use overlay_model::FlowTimeouts;
+
+use super::{
+    super::{
+        error::failed,
+        maps::{open, visit},
+        traffic,
+    },
+    Error, Flows, Pins,
+    expiry::{Connection, Ends, connections},
+    now, used,
+};
+
+/// How many owners a sweep names.
+const NAMED: usize = 5;
+
+/// The result of one sweep.
+#[derive(Clone, Debug, Default, Eq, PartialEq)]
+pub struct Sweep {
+    /// Connections that are left although they are not established.
+    pub transient: u64,
+    /// Connections that were removed before their timeout, because the table was crowded. None was established.
+    pub evicted: u64,
+    /// Those who have most entries, and how many.
+    pub owners: Vec<(Owner, u64)>,
+}
+
+#[derive(Debug)]
+pub struct Sweeper {
+    flows: Flows,
+    capacity: u32,
+    /// Entries after the last sweep.
+    left: u32,
+    /// Connections that lacked an end at the last sweep. They stay for one, in which their sockets are closed, or the
+    /// rest of an endpoint is written.
+    abandoned: HashSet<FlowKey>,
+}
+
+impl Sweeper {
+    pub fn open(pins: &Pins, capacity: u32) -> Result<Self, Error> {
+        Ok(Self {
+            flows: Flows::open(pins)?,
+            capacity,
+            left: 0,
+            abandoned: HashSet::new(),
+        })
+    }
+
+    /// Whether the table fills so fast that the next regular sweep might come too late.
+    pub fn is_due(&self) -> Result<bool, Error> {
+        let used = used(&self.flows.pins)?;
+        Ok(self.is_crowded(used) && used > self.left + self.capacity / 32)
+    }
+
+    fn is_crowded(&self, used: u32) -> bool {
+        used > self.capacity / 2
+    }
+
+    pub fn sweep(&mut self, timeouts: &FlowTimeouts) -> Result<Sweep, Error> {
+        let pins = self.flows.pins.clone();
+        let counted = counters(&pins)?;
+        let mut entries: Vec<(FlowKey, Flow)> = Vec::with_capacity(used(&pins)? as usize);
+        visit(&pins, map::FLOW, |key, flow| entries.push((key, flow)))?;
+        let ends = if entries.is_empty() {
+            Ends::default()
+        } else {
+            ends(&pins)?
+        };
+        let (now, is_crowded) = (now()?, self.is_crowded(entries.len() as u32));
+        let abandoned = mem::take(&mut self.abandoned);
+        let (mut sweep, mut owners) = (Sweep::default(), HashMap::new());
+        for connection in connections(&entries) {
+            let (key, flow) = connection.first;
+            let is_abandoned =
+                ends.lack(connection) && self.abandoned.insert(*key) && abandoned.contains(key);
+            let is_over = is_abandoned || connection.has_expired(timeouts, now);
+            if (is_over || is_crowded && connection.gives_way(now)) && self.remove(connection)? {
+                sweep.evicted += u64::from(!is_over);
+            } else {
+                sweep.transient += u64::from(connection.standing().is_transient());
+                *owners.entry(Owner::of(key, flow)).or_default() +=
+                    connection.entries().count() as u64;
+            }
+        }
+        self.left = correct(&pins, &counted, &owners)?;
+        sweep.owners = owners.into_iter().collect();
+        sweep
+            .owners
+            .sort_unstable_by_key(|&(owner, entries)| (Reverse(entries), owner));
+        sweep.owners.truncate(NAMED);
+        traffic::forget_tasks(&pins)?;
+        Ok(sweep)
+    }
+
+    /// Removes a connection unless it has changed since it was read.
+    fn remove(&mut self, connection: Connection<'_>) -> Result<bool, Error> {
+        let is_same = |flows: &Flows, (key, before): (&FlowKey, &Flow)| {
+            let now = flows.get(key)?;
+            Ok::<_, Error>(
+                now.is_none_or(|now| (now.seen, now.state) == (before.seen, before.state)),
+            )
+        };
+        if !connection
+            .answers
+            .map_or(Ok(true), |answers| is_same(&self.flows, answers))?
+        {
+            return Ok(false);
+        }
+        for entry in connection.entries() {
+            if !is_same(&self.flows, entry)? {
+                return Ok(false);
+            }
+            self.flows.remove(entry.0)?;
+        }
+        Ok(true)
+    }
+}
+
+fn ends(pins: &Pins) -> Result<Ends, Error> {
+    let mut ends = Ends::default();
+    visit(pins, map::ENDPOINT, |key: EndpointKey, _: Endpoint| {
+        ends.endpoints.insert(key);
+    })?;
+    visit(pins, map::INTERFACE, |ifindex, interface: Interface| {
+        ends.interfaces.insert(ifindex);
+        ends.unchecked
+            .extend((interface.flags & INTERFACE_UNCHECKED != 0).then_some(interface.vni));
+    })?;
+    visit(pins, map::POLICY, |ifindex, _: Policy| {
+        ends.policies.insert(ifindex);
+    })?;
+    visit(pins, map::BACKEND, |number, _: Backend| {
+        ends.backends.insert(number);
+    })?;
+    Ok(ends)
+}
+
+fn counters(pins: &Pins) -> Result<Vec<u32>, Error> {
+    let mut counters = Vec::with_capacity(COUNTERS as usize);
+    visit(pins, map::FLOW_USE, |_: u32, count| counters.push(count))?;
+    Ok(counters)
+}
+
+/// Makes the programs' counters those of the sweep, plus what they have counted since it began. Returns all entries.
+fn correct(pins: &Pins, before: &[u32], owners: &HashMap<Owner, u64>) -> Result<u32, Error> {
+    let mut actual = vec![0_u32; COUNTERS as usize];
+    for (owner, entries) in owners {
+        for index in [0, owner.counter()] {
+            actual[index as usize] += *entries as u32;
+        }
+    }
+    let mut counters: Array<MapData, u32> = open(pins, map::FLOW_USE)?;
+    for ((index, &actual), &before) in (0..).zip(&actual).zip(before) {
+        if actual != before {
+            let now = counters
+                .get(&index, 0)
+                .map_err(failed("read", map::FLOW_USE))?;
+            let corrected = now.wrapping_sub(before).wrapping_add(actual);
+            counters
+                .set(index, corrected, 0)
+                .map_err(failed("write", map::FLOW_USE))?;
+        }
+    }
+    Ok(actual[0])
+}

@@ -1,0 +1,105 @@
+//! Who gets room in the table of connections.
+//!
+//! Every new connection takes the place of the oldest in `FLOW_QUEUE`, whose entries go unless it is established. So
+//! connections that are opening or have ended never take more than a part of the table, with or without the agent. The
+//! rest is shared by [`admits`].
+
+use super::{FLOW_REVERSE, Flow, FlowKey};
+use crate::{address::Address, service::mixed, shared::shared};
+
+shared! {
+    /// Value of `FLOW_QUEUE`.
+    pub struct Queued [48] {
+        pub key: FlowKey,
+        /// [`Flow::seen`] when the connection began.
+        pub made: u32,
+        /// In the first entry of a lane: which of its entries is the oldest.
+        pub oldest: u32,
+    }
+}
+
+/// `FLOW_QUEUE` has this many queues, so that two processors seldom take the same place.
+pub const LANES: u32 = 16;
+
+/// Counters in `FLOW_USE`. The first counts all entries.
+pub const COUNTERS: u32 = 16_384;
+
+/// The length of each lane. With two entries for a connection, the queue covers half of the table at most.
+pub const fn lane_length(flows: u32, new_flows: u32) -> u32 {
+    let length = if new_flows < flows / 4 {
+        new_flows
+    } else {
+        flows / 4
+    };
+    if length < LANES { 1 } else { length / LANES }
+}
+
+/// Whether somebody who has `own` entries gets another. One alone gets four fifths of the table, and whoever has most is
+/// refused first (Choudhury and Hahne, IEEE/ACM Transactions on Networking 6(2), 1998).
+#[inline(always)]
+pub const fn admits(own: u32, all: u32, capacity: u32) -> bool {
+    own / 4 < capacity.saturating_sub(all)
+}
+
+/// Whom a connection is counted for.
+#[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
+pub enum Owner {
+    /// A VNI, and the address of a service's client or of an endpoint with rules.
+    Endpoint(u32, Address),
+    /// An IP protocol and a published port.
+    Port(u8, u16),
+    /// The host end of a router, or of a member of a group.
+    Interface(u32),
+}
+
+impl Owner {
+    #[inline(always)]
+    pub const fn of(key: &FlowKey, flow: &Flow) -> Self {
+        let is_answer = flow.kind == FLOW_REVERSE;
+        if key.is_of_interface() {
+            Self::Interface(flow.peer)
+        } else if flow.is_published(key) {
+            let port = if is_answer {
+                flow.port
+            } else {
+                key.destination_port
+            };
+            Self::Port(key.protocol(), u16::from_be_bytes(port))
+        } else if !is_answer {
+            Self::Endpoint(key.vni(), key.source)
+        } else if flow.partner.is_unspecified() {
+            Self::Endpoint(key.vni(), key.destination)
+        } else {
+            Self::Endpoint(key.vni(), flow.partner)
+        }
+    }
+
+    /// Its index in `FLOW_USE`, which another owner may share.
+    #[inline(always)]
+    pub const fn counter(self) -> u32 {
+        let (number, word) = match self {
+            Self::Endpoint(vni, address) => (vni, address.words[1]),
+            Self::Port(protocol, port) => (port as u32, protocol as u64),
+            Self::Interface(ifindex) => (ifindex, 0),
+        };
+        (mixed(mixed(1, word), number as u64) >> 32) as u32 % (COUNTERS - 1) + 1
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn whoever_has_most_is_refused_first_and_leaves_room_for_others() {
+        let (capacity, mut all) = (1000, 0);
+        let taken = [0; 4].map(|mut own| {
+            while admits(own, all, capacity) {
+                (own, all) = (own + 1, all + 1);
+            }
+            own
+        });
+
+        assert_eq!(taken, [800, 160, 32, 7]);
+    }
+}
