@@ -5,9 +5,9 @@
 use libfuzzer_sys::fuzz_target;
 use overlay_common::{address::Address, interface::Interface};
 use overlay_ebpf::{
-    admission::{self, Admitted},
-    frame::Frame,
-    path_mtu,
+    arrival::{admission, admission::Admitted},
+    decision::path_mtu,
+    packet::frame::Frame,
 };
 
 const MAC: [u8; 6] = [2, 0x42, 10, 0, 0, 1];

@@ -4,8 +4,11 @@
 
 use libfuzzer_sys::fuzz_target;
 use overlay_ebpf::{
-    underlay::{self, INNER_V4, INNER_V6, Outer},
-    frame::Frame,
+    arrival::{
+        underlay,
+        underlay::{INNER_V4, INNER_V6, Outer},
+    },
+    packet::frame::Frame,
 };
 
 fuzz_target!(|bytes: &[u8]| {

@@ -66,10 +66,6 @@ shared! {
 /// [`Namespace::flags`]: the host's own namespace.
 pub const NAMESPACE_HOST: u32 = 1;
 
-/// The mark (`SO_MARK`) of the sockets with which the agent reserves published ports: they may have ports of published
-/// ranges. They send no packets.
-pub const RESERVATION_MARK: u32 = 0x6f76_7074;
-
 impl OriginalDestinationKey {
     /// The key of a socket and its real destination.
     #[inline(always)]

@@ -17,19 +17,19 @@ use aya_ebpf::{
 };
 use overlay_common::{event::Hook, marks::MARK_PUBLISHED, reason::Reason, walk::Walk};
 use overlay_ebpf::{
-    frame::Frame,
-    verdict::{Delivery, Early, Verdict},
+    decision::verdict::{Delivery, Early, Verdict},
+    packet::frame::Frame,
 };
 
 use crate::{
     context::{Action, Allowed, Buffer, Skb, Sock},
     map::counter,
     program::{
-        TcFrame,
-        cache::{self, Glance},
-        report, socket,
-        to_container::Outcome,
-        traffic,
+        TcFrame, cache,
+        cache::Glance,
+        count::{report, traffic},
+        hook,
+        hook::{socket, to_container::Outcome},
     },
 };
 
@@ -41,7 +41,7 @@ const TC_ACT_UNSPEC: Action = -1;
 fn from_container(context: TcContext) -> Action {
     run(context, Hook::FromContainer, |frame| {
         let glance = cache::at_container(frame);
-        cache::or_else(frame, glance, program::from_container::decide)
+        cache::or_else(frame, glance, hook::from_container::decide)
     })
 }
 
@@ -49,7 +49,7 @@ fn from_container(context: TcContext) -> Action {
 #[classifier]
 fn to_container(context: TcContext) -> Action {
     let mut frame = Frame(Skb::new(context));
-    match program::to_container::decide(&mut frame) {
+    match hook::to_container::decide(&mut frame) {
         Outcome::Deliver => TC_ACT_UNSPEC,
         Outcome::Return => context::receive(frame.0.ifindex()),
         Outcome::Drop => TC_ACT_SHOT,
@@ -65,7 +65,7 @@ fn from_underlay(context: TcContext) -> Action {
         |frame| match cache::at_underlay(frame) {
             Glance::NotOurs => Ok(Verdict::PASS),
             glance @ (Glance::Unusual | Glance::Plain | Glance::Tunnelled) => {
-                cache::or_else(frame, glance, program::from_underlay::decide)
+                cache::or_else(frame, glance, hook::from_underlay::decide)
             }
         },
     )
@@ -74,31 +74,31 @@ fn from_underlay(context: TcContext) -> Action {
 /// TC ingress of the collect-metadata vxlan device.
 #[classifier]
 fn from_tunnel(context: TcContext) -> Action {
-    run(context, Hook::FromTunnel, program::from_tunnel::decide)
+    run(context, Hook::FromTunnel, hook::from_tunnel::decide)
 }
 
 /// TC egress of the gateway's near end.
 #[classifier]
 fn from_host(context: TcContext) -> Action {
-    run(context, Hook::FromHost, program::from_host::decide::<false>)
+    run(context, Hook::FromHost, hook::from_host::decide::<false>)
 }
 
 /// TC ingress of the host end of the pair to the DNS server's namespace.
 #[classifier]
 fn from_dns(context: TcContext) -> Action {
-    run(context, Hook::FromHost, program::from_host::decide::<true>)
+    run(context, Hook::FromHost, hook::from_host::decide::<true>)
 }
 
 /// TC egress of the host's Ethernet devices.
 #[classifier]
 fn to_underlay(context: TcContext) -> Action {
-    run(context, Hook::ToUnderlay, program::to_underlay::decide)
+    run(context, Hook::ToUnderlay, hook::to_underlay::decide)
 }
 
 /// TC ingress of a device whose packets have no Ethernet header.
 #[classifier]
 fn from_layer3(context: TcContext) -> Action {
-    run(context, Hook::FromLayer3, program::from_layer3::decide)
+    run(context, Hook::FromLayer3, hook::from_layer3::decide)
 }
 
 /// XDP on the underlay device. Large frames may come in several buffers, of which it reads the first.
@@ -106,7 +106,7 @@ fn from_layer3(context: TcContext) -> Action {
 fn xdp_underlay(context: XdpContext) -> u32 {
     let mut frame = Frame(Buffer::new(context));
     let length = frame.0.length();
-    match program::xdp_underlay::decide(&mut frame) {
+    match hook::xdp_underlay::decide(&mut frame) {
         Ok(Early::Pass) => XDP_PASS,
         Ok(Early::Back(walk)) => {
             counter::count_walk(walk, length);

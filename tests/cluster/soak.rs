@@ -253,12 +253,11 @@ impl Scene {
 
     /// Adds `count` idle connections to a pool, on all ways. Every other one is half closed.
     fn open(&self, count: usize, pool: &mut Vec<TcpStream>) {
+        let each = count / self.ways[0].len();
         for way in &self.ways[0] {
-            let streams = way.client.run(|| {
-                (0..count / self.ways[0].len())
-                    .map(|_| way.connect(KEEP))
-                    .collect()
-            });
+            let streams = way
+                .client
+                .run(|| (0..each).map(|_| way.connect(KEEP)).collect());
             let streams: Vec<TcpStream> = streams.expect("a namespace");
             for stream in streams.iter().step_by(2) {
                 stream.shutdown(Shutdown::Write).expect("a FIN");

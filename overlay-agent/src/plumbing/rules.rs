@@ -30,7 +30,7 @@ use std::{
 
 use ipnet::IpNet;
 use overlay_datapath::{
-    bpf::{REASSEMBLE_MARK, TRACKED_PRIORITY},
+    bpf::{MARK_FRAGMENTABLE, REASSEMBLE_MARK, TRACKED_PRIORITY},
     control::Action,
 };
 use overlay_model::{TransitPools, chain};
@@ -48,9 +48,6 @@ pub(crate) const TABLE: &str = "overlay";
 
 /// Prefix of the comment of each of our rules; a hash of the rule set follows.
 const COMMENT: &str = "overlay:";
-
-/// Mark of a copy until it is routed: the packet may be fragmented.
-const FRAGMENTABLE: &str = "0x6f76";
 
 const MAY_BE_FRAGMENTED: &str = "ip frag-off & 0x4000 == 0x0";
 
@@ -253,7 +250,7 @@ fn leaving(family: &Family, pool: IpNet, port: u16) -> [Chain; 3] {
     leave.extend(
         family
             .is_v4()
-            .then(|| format!("{MAY_BE_FRAGMENTED} meta mark set {FRAGMENTABLE}")),
+            .then(|| format!("{MAY_BE_FRAGMENTED} meta mark set {MARK_FRAGMENTABLE:#x}")),
     );
     leave.extend([format!("dup to {header} daddr"), "drop".to_owned()]);
     let all = vec![
@@ -322,7 +319,7 @@ fn copies(family: &Family, pool: IpNet) -> [Chain; 4] {
     let mut outward = vec![format!("oifname != \"{NEAR}\" ct zone set 0")];
     if family.is_v4() {
         outward.push(format!(
-            "meta mark {FRAGMENTABLE} meta mark set 0x0 ip frag-off set 0"
+            "meta mark {MARK_FRAGMENTABLE:#x} meta mark set 0x0 ip frag-off set 0"
         ));
     }
     let all = vec![

@@ -23,6 +23,8 @@ pub const LANES: u32 = 16;
 
 /// Counters in `FLOW_USE`. The first counts all entries.
 pub const COUNTERS: u32 = 16_384;
+/// The second counts connections that lost their place in the queue before they were established, since the last sweep.
+pub const EVICTED: u32 = 1;
 
 /// The length of each lane. With two entries for a connection, the queue covers half of the table at most.
 pub const fn lane_length(flows: u32, new_flows: u32) -> u32 {
@@ -82,7 +84,7 @@ impl Owner {
             Self::Port(protocol, port) => (port as u32, protocol as u64),
             Self::Interface(ifindex) => (ifindex, 0),
         };
-        (mixed(mixed(1, word), number as u64) >> 32) as u32 % (COUNTERS - 1) + 1
+        (mixed(mixed(1, word), number as u64) >> 32) as u32 % (COUNTERS - 2) + 2
     }
 }
 

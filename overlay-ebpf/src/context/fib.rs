@@ -13,7 +13,7 @@ use overlay_common::{
     address::{Address, Mac},
     reason::Reason,
 };
-use overlay_ebpf::header::headers;
+use overlay_ebpf::packet::header::headers;
 
 use super::{AF_INET, AF_INET6, padded};
 use crate::map::{config, scratch};

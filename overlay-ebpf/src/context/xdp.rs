@@ -6,7 +6,7 @@ use aya_ebpf::{
     programs::XdpContext,
 };
 use overlay_common::{address::Address, peer::Peer, reason::Reason};
-use overlay_ebpf::{
+use overlay_ebpf::packet::{
     frame::{Bytes, Copied},
     header::Header,
 };

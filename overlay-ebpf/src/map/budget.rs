@@ -2,7 +2,10 @@
 
 use aya_ebpf::{helpers::generated::bpf_ktime_get_coarse_ns, macros::map, maps::PerCpuArray};
 use overlay_common::reason::Reason;
-use overlay_ebpf::budget::{self, Answer, BUDGETS};
+use overlay_ebpf::decision::{
+    budget,
+    budget::{Answer, BUDGETS},
+};
 
 #[map]
 static ANSWER_BUDGET: PerCpuArray<u64> = PerCpuArray::with_max_entries(BUDGETS, 0);

@@ -6,7 +6,10 @@ use aya_ebpf::{
     maps::Array,
 };
 use overlay_common::flow::FlowKey;
-use overlay_ebpf::cache::{self, Entry, FLOW_EPOCHS, Key, Moment, SLOTS, Scope};
+use overlay_ebpf::decision::{
+    cache,
+    cache::{Entry, FLOW_EPOCHS, Key, Moment, SLOTS, Scope},
+};
 
 use super::config;
 use crate::context;

@@ -5,7 +5,7 @@ use overlay_common::{
     endpoint::{ENDPOINT_UNCHECKED, Endpoint, EndpointKey},
     switch::mac_bytes,
 };
-use overlay_ebpf::copy::copy;
+use overlay_ebpf::packet::copy::copy;
 
 use super::{
     switch::announced_mac,

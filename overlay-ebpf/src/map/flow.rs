@@ -13,7 +13,7 @@ use aya_ebpf::{
 };
 use overlay_common::flow::{
     Flow, FlowKey,
-    room::{COUNTERS, LANES, Queued},
+    room::{COUNTERS, EVICTED, LANES, Queued},
 };
 
 use super::{
@@ -132,15 +132,24 @@ pub(crate) fn used(counter: u32) -> u32 {
         .map_or(0, |used| (*used).cast_signed().max(0).cast_unsigned())
 }
 
-/// If two CPUs count at once, one of them is lost, in either direction.
+#[inline(always)]
+pub(crate) fn count_evicted(connections: i32) {
+    add(EVICTED, connections);
+}
+
 #[inline(always)]
 fn count(counter: u32, change: i32) {
-    for index in [0, counter] {
-        if let Some(used) = FLOW_USE.get_ptr_mut(index) {
-            // SAFETY: a valid entry, to which no reference is kept.
-            let used = unsafe { &mut *used };
-            *used = used.wrapping_add_signed(change);
-        }
+    add(0, change);
+    add(counter, change);
+}
+
+/// If two CPUs count at once, one of them is lost, in either direction.
+#[inline(always)]
+fn add(index: u32, change: i32) {
+    if let Some(count) = FLOW_USE.get_ptr_mut(index) {
+        // SAFETY: a valid entry, to which no reference is kept.
+        let count = unsafe { &mut *count };
+        *count = count.wrapping_add_signed(change);
     }
 }
 

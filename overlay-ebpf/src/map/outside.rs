@@ -7,8 +7,8 @@ use aya_ebpf::{
 };
 use overlay_common::{address::Address, cache::Liberal, flow::FlowKey};
 use overlay_ebpf::{
-    cache::{CONTACTS, contact_slot},
-    copy::copy,
+    decision::cache::{CONTACTS, contact_slot},
+    packet::copy::copy,
 };
 
 use super::{flow::now, work::Miss};

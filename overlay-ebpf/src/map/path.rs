@@ -6,7 +6,7 @@ use aya_ebpf::{
     maps::{Array, LruHashMap},
 };
 use overlay_common::{address::Address, peer::Peer};
-use overlay_ebpf::too_big::{Narrow, Report};
+use overlay_ebpf::answer::too_big::{Narrow, Report};
 
 use super::{cache, flow::now};
 use crate::context;

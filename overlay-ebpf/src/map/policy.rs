@@ -14,7 +14,7 @@ use overlay_common::{
     policy::{EPOCHS, Identity, LogEntry, LogKey, Policy, PortsKey, RuleKey, epoch_slot},
     reason::Reason,
 };
-use overlay_ebpf::{admission::Packet, transport::Transport};
+use overlay_ebpf::{arrival::admission::Packet, packet::transport::Transport};
 
 #[map]
 static POLICY: HashMap<u32, Policy> = HashMap::pinned(16384, BPF_F_NO_PREALLOC);

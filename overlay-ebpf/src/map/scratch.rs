@@ -3,7 +3,7 @@
 use core::mem::size_of;
 
 use overlay_common::reason::Reason;
-use overlay_ebpf::header::Header;
+use overlay_ebpf::packet::header::Header;
 
 /// Enough for the longest header: packet too big (110 bytes).
 pub(super) const LENGTH: usize = 128;

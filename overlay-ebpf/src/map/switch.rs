@@ -6,7 +6,7 @@ use aya_ebpf::{
     maps::{HashMap, LruHashMap, RingBuf},
 };
 use overlay_common::switch::{Learned, ListenerKey, StationKey};
-use overlay_ebpf::socket::is_same;
+use overlay_ebpf::decision::socket::is_same;
 
 use super::cache;
 

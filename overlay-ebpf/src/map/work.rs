@@ -13,14 +13,18 @@ use overlay_common::{
     switch::ListenerKey,
 };
 use overlay_ebpf::{
-    admission::Packet,
-    cache::{Moment, Scope, Seen, Tracking},
-    next::Next,
-    protection::Protection,
-    quote::Quote,
-    side::Side,
-    transport::{Ports, Transport},
-    verdict::Verdict,
+    arrival::admission::Packet,
+    decision::{
+        cache::{Moment, Scope, Seen, Tracking},
+        next::Next,
+        protection::Protection,
+        verdict::Verdict,
+    },
+    packet::{
+        quote::Quote,
+        side::Side,
+        transport::{Ports, Transport},
+    },
 };
 
 use super::{policy::Check, scratch};

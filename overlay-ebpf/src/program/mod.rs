@@ -1,40 +1,19 @@
-//! What happens to a packet. `from_*`, `to_*`, `xdp_underlay` and `socket` are the hooks; the others are their steps.
+//! What happens to a packet, stage by stage. It enters at a [`hook`]. The [`cache`] and the table of [`connection`]s know
+//! what was decided about its predecessors. Otherwise [`policy`], [`service`] or [`mesh`] decide. Then it goes
+//! [`forward`] or becomes an [`answer`], and is [`count`]ed.
 
 mod answer;
-mod answer_fragments;
 pub(crate) mod cache;
 mod connection;
-mod deliver;
-mod encapsulate;
-mod flow;
-pub(crate) mod from_container;
-pub(crate) mod from_host;
-pub(crate) mod from_layer3;
-pub(crate) mod from_tunnel;
-pub(crate) mod from_underlay;
-mod group;
+pub(crate) mod count;
+mod forward;
+pub(crate) mod hook;
 pub(crate) mod mesh;
-mod nat;
-mod neighbour;
-mod next_hop;
 mod outlined;
-mod outside;
-mod oversize;
-mod path;
 mod policy;
-mod reassembly;
-mod refuse;
-pub(crate) mod report;
 mod service;
-pub(crate) mod socket;
-mod sources;
-pub(crate) mod to_container;
-pub(crate) mod to_underlay;
-pub(crate) mod traffic;
-mod transit_nat;
-pub(crate) mod xdp_underlay;
 
-use overlay_ebpf::frame::Frame;
+use overlay_ebpf::packet::frame::Frame;
 
 use crate::context::Skb;
 

@@ -1,7 +1,7 @@
 //! Functions that are not inlined, to save stack.
 
 use overlay_common::reason::Reason;
-use overlay_ebpf::verdict::Verdict;
+use overlay_ebpf::decision::verdict::Verdict;
 
 use super::TcFrame;
 use crate::map::work::Work;

@@ -311,7 +311,7 @@ fn connections_outlive_half_an_hour_of_silence() {
 }
 
 #[test]
-fn a_full_table_loses_its_oldest_flows() {
+fn short_flows_make_room_and_are_counted() {
     let small = |config: StaticConfig| {
         let limits = Limits {
             flows: 32,
@@ -337,7 +337,7 @@ fn a_full_table_loses_its_oldest_flows() {
     let evicted = stats["flows_evicted"].as_u64().expect("a number");
     assert!(evicted >= 2, "{evicted}");
     let [tcp, udp, _] = count(&service);
-    assert_eq!(tcp, 2, "the youngest");
+    assert_eq!(tcp, 2, "the established connection");
     assert!((2..=28).contains(&(tcp + udp)), "{udp}");
     use_service(&pair, &near);
 }

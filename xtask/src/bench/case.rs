@@ -144,10 +144,12 @@ impl Run {
 
     /// The Debian packages that it needs besides the usual ones.
     pub(crate) fn packages(self) -> &'static [&'static str] {
-        match self {
-            Self::Nginx | Self::NginxKeepAlive => &["nginx-light", "wrk"],
-            Self::Redis => &["redis-server", "redis-tools"],
-            _ => &[],
+        if matches!(self, Self::Nginx | Self::NginxKeepAlive) {
+            &["nginx-light", "wrk"]
+        } else if matches!(self, Self::Redis) {
+            &["redis-server", "redis-tools"]
+        } else {
+            &[]
         }
     }
 

@@ -22,11 +22,13 @@ use aya_ebpf::{
 };
 use overlay_common::{address::Address, encryption, peer::Peer, reason::Reason};
 use overlay_ebpf::{
-    admission::ETHERNET,
-    frame::{Bytes, Copied},
-    header::{ETHERTYPE_IPV4, ETHERTYPE_IPV6, Header, headers},
-    path_mtu,
-    too_big::flow_label,
+    answer::too_big::flow_label,
+    arrival::admission::ETHERNET,
+    decision::path_mtu,
+    packet::{
+        frame::{Bytes, Copied},
+        header::{ETHERTYPE_IPV4, ETHERTYPE_IPV6, Header, headers},
+    },
 };
 
 use super::{AF_INET, AF_INET6, FibLookup, Headroom, fib, padded};

@@ -7,7 +7,7 @@ use aya_ebpf::{
     helpers::{bpf_l3_csum_replace, bpf_l4_csum_replace, bpf_skb_load_bytes},
 };
 use overlay_common::reason::Reason;
-use overlay_ebpf::frame::Copied;
+use overlay_ebpf::packet::frame::Copied;
 
 use super::Skb;
 
@@ -16,9 +16,9 @@ use super::Skb;
 pub(crate) enum Change {
     /// Four bytes of the pseudo-header, in memory order, from the first to the second.
     PseudoWord(u32, u32),
-    /// A part of the pseudo-header, by [`overlay_ebpf::checksum::difference`].
+    /// A part of the pseudo-header, by [`overlay_ebpf::packet::checksum::difference`].
     Pseudo(u32),
-    /// A part of the payload, by [`overlay_ebpf::checksum::difference`].
+    /// A part of the payload, by [`overlay_ebpf::packet::checksum::difference`].
     Payload(u32),
     /// Two bytes of header or payload, in memory order, from the first to the second.
     Half(u16, u16),

@@ -2,15 +2,25 @@
 
 use overlay_common::{address::Address, reason::Reason};
 use overlay_ebpf::{
-    cache::{self, Arrival, Entry, Scope, Seen},
-    copy::copy,
-    ecn,
-    header::{ETHERTYPE_IPV4, Ethernet},
-    underlay::{self, INNER_V4, INNER_V6, Outer},
+    arrival::{
+        underlay,
+        underlay::{INNER_V4, INNER_V6, Outer},
+    },
+    decision::{
+        cache,
+        cache::{Arrival, Entry, Scope, Seen},
+    },
+    departure::ecn,
+    packet::{
+        copy::copy,
+        header::{ETHERTYPE_IPV4, Ethernet},
+    },
 };
 
-use super::super::{TcFrame, connection::follow};
-use crate::map::{self, config, work::barrier};
+use crate::{
+    map::{self, config, work::barrier},
+    program::{TcFrame, connection::follow},
+};
 
 /// Ethernet, IPv4 and TCP without options; the same with IPv6.
 const HEADERS_V4: u32 = 54;

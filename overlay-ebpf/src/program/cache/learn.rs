@@ -2,25 +2,33 @@
 
 use overlay_common::{interface::INTERFACE_SHORTCUT, walk::Walk};
 use overlay_ebpf::{
-    admission::ETHERNET,
-    cache::{self, Entry, RECEIVER_RULES, Scope, Seen},
-    copy::copy,
-    flow,
-    header::{ETHERTYPE_IPV4, ETHERTYPE_IPV6},
-    outer::{OuterV4, OuterV6},
-    socket::is_same,
-    underlay::{INNER_V4, INNER_V6},
-    verdict::Delivery,
+    arrival::{
+        admission::ETHERNET,
+        underlay::{INNER_V4, INNER_V6},
+    },
+    decision::{
+        cache,
+        cache::{Entry, RECEIVER_RULES, Scope, Seen},
+        socket::is_same,
+        verdict::Delivery,
+    },
+    departure::outer::{OuterV4, OuterV6},
+    packet::{
+        copy::copy,
+        flow,
+        header::{ETHERTYPE_IPV4, ETHERTYPE_IPV6},
+    },
 };
 use zerocopy::FromBytes as _;
 
-use super::{super::TcFrame, find::read};
+use super::find::read;
 use crate::{
     context,
     map::{
         self,
         work::{Miss, Work, barrier},
     },
+    program::TcFrame,
 };
 
 /// Learns from the packet in `Work`, whose verdict is there, too.

@@ -7,9 +7,12 @@ mod replay;
 
 use overlay_common::reason::Reason;
 use overlay_ebpf::{
-    cache::{self, RECEIVER_RULES},
-    header::PROTOCOL_UDP,
-    verdict::{Delivery, Verdict},
+    decision::{
+        cache,
+        cache::RECEIVER_RULES,
+        verdict::{Delivery, Verdict},
+    },
+    packet::header::PROTOCOL_UDP,
 };
 pub(super) use replay::is_repeated;
 

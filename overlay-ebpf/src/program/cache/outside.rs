@@ -3,22 +3,27 @@
 //! A packet is seen before it enters the kernel, and again when it comes out. If it does, then the host's rules, routes
 //! and policies have let it pass, and it shows its new addresses, its device and its next hop.
 
-use overlay_common::{address::Address, flow::FlowKey, walk::Walk};
+use overlay_common::{address::Address, flow::FlowKey, marks::ticket, walk::Walk};
 use overlay_ebpf::{
-    cache::{self, BUSY, Scope, Seen},
-    copy::copy,
-    header::{PROTOCOL_TCP, Tcp},
-    ticket, transport,
-    verdict::Verdict,
+    decision::{
+        cache,
+        cache::{BUSY, Scope, Seen},
+        verdict::Verdict,
+    },
+    packet::{
+        copy::copy,
+        header::{PROTOCOL_TCP, Tcp},
+        transport,
+    },
 };
 
-use super::{
-    super::TcFrame,
-    learn::{claim, read_plain},
-};
-use crate::map::{
-    self,
-    work::{Miss, Work, barrier},
+use super::learn::{claim, read_plain};
+use crate::{
+    map::{
+        self,
+        work::{Miss, Work, barrier},
+    },
+    program::TcFrame,
 };
 
 /// How long connection tracking keeps an idle TCP connection by default, seconds.

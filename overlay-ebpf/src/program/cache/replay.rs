@@ -1,23 +1,29 @@
 //! Does to a packet what an entry says.
 
-use overlay_common::{flow::FlowKey, reason::Reason, walk::Walk};
+use overlay_common::{flow::FlowKey, marks::ticket::REPEATED, reason::Reason, walk::Walk};
 use overlay_ebpf::{
-    admission::ETHERNET,
-    cache::{self, Entry, Headers},
-    entropy,
-    header::{Ipv4, Ipv6, PROTOCOL_UDP},
-    outer::{OuterV4, OuterV6, Variation},
-    side::Side,
-    ticket::REPEATED,
-    transport::FragmentKind,
-    verdict::Delivery,
+    arrival::admission::ETHERNET,
+    decision::{
+        cache,
+        cache::{Entry, Headers},
+        verdict::Delivery,
+    },
+    departure::{
+        entropy,
+        outer::{OuterV4, OuterV6, Variation},
+    },
+    packet::{
+        header::{Ipv4, Ipv6, PROTOCOL_UDP},
+        side::Side,
+        transport::FragmentKind,
+    },
 };
 use zerocopy::{FromBytes as _, IntoBytes as _};
 
-use super::super::{TcFrame, nat};
 use crate::{
     context::Headroom,
     map::{self, config, work::barrier},
+    program::{TcFrame, forward::nat},
 };
 
 /// As wide as a [`Reason`], so that no part of a result comes from a register that holds nothing.

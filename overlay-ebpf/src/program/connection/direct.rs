@@ -8,7 +8,7 @@ use overlay_common::{
     flow::{FLOW_DIRECT, FLOW_FORWARD, FLOW_REVERSE, progress},
     policy::ALLOWED_BY_SENDER,
 };
-use overlay_ebpf::{cache::BALANCED_SENDER, header::PROTOCOL_UDP};
+use overlay_ebpf::{decision::cache::BALANCED_SENDER, packet::header::PROTOCOL_UDP};
 
 use super::table::{self, Direction};
 use crate::map::{

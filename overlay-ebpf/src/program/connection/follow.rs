@@ -6,10 +6,12 @@ use overlay_common::{
     policy::{ALLOWED_BY_RECEIVER, ALLOWED_BY_SENDER},
 };
 use overlay_ebpf::{
-    cache::{BALANCED_SENDER, RECEIVER_RULES, SENDER_RULES},
-    copy::copy,
-    header::{PROTOCOL_TCP, Tcp},
-    transport,
+    decision::cache::{BALANCED_SENDER, RECEIVER_RULES, SENDER_RULES},
+    packet::{
+        copy::copy,
+        header::{PROTOCOL_TCP, Tcp},
+        transport,
+    },
 };
 
 use super::table::{self, Direction};

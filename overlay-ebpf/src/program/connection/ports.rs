@@ -2,7 +2,7 @@
 //! two nodes or services, and directly. Ended connections count too, because the task's kernel remembers them.
 
 use overlay_common::flow::{FLOW_DIRECT, FLOW_REVERSE};
-use overlay_ebpf::flow::{hash, spare_port};
+use overlay_ebpf::packet::flow::{hash, spare_port};
 
 use super::table;
 use crate::map::{

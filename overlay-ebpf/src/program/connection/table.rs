@@ -8,7 +8,7 @@ use overlay_common::{
     },
     policy::{ALLOWED_BY_RECEIVER, ALLOWED_BY_SENDER, EPOCH_STEP},
 };
-use overlay_ebpf::copy::copy;
+use overlay_ebpf::packet::copy::copy;
 
 use crate::{
     context,
@@ -86,6 +86,7 @@ fn reclaim(queued: &FlowKey, made: u32) {
     // A later one may have the same key, and have its first or last packets on their way.
     let is_quiet = seen <= made || standing == Standing::Ended && now() > seen + 1;
     if standing.is_transient() && is_quiet {
+        map::flow::count_evicted((standing == Standing::Opening).into());
         forget(found, &work.other_key);
     }
 }

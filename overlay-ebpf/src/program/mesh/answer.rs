@@ -6,28 +6,24 @@ use overlay_common::{
     walk::Walk,
 };
 use overlay_ebpf::{
-    copy::copy,
-    flow as keys,
-    next::Next,
-    protection::Protection,
-    quote,
-    side::Side,
-    transport::{self, Icmp},
+    decision::{next::Next, protection::Protection},
+    packet::{copy::copy, flow as keys, quote, side::Side, transport, transport::Icmp},
 };
 
-use super::{
-    super::{
-        TcFrame, answer_fragments,
-        connection::table::{self, Direction},
-        encapsulate, flow, nat,
-        outlined::outlined,
+use super::{ingress, rewrite};
+use crate::{
+    map::{
+        self,
+        flow::Found,
+        work::{Work, barrier},
     },
-    ingress, rewrite,
-};
-use crate::map::{
-    self,
-    flow::Found,
-    work::{Work, barrier},
+    program::{
+        TcFrame,
+        connection::{table, table::Direction},
+        forward::{encapsulate, nat},
+        outlined::outlined,
+        service::{answer_fragments, flow},
+    },
 };
 
 /// Rewrites a container's packet if it is an answer to an outside client; `work` has the packet and its network.

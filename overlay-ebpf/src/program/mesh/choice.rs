@@ -12,18 +12,22 @@ use overlay_common::{
     service::{PORT_BY_CLIENT, PORT_DIRECT_RETURN, Port, Ring},
 };
 use overlay_ebpf::{
-    copy::copy,
-    flow as keys,
-    header::{PROTOCOL_TCP, Tcp},
-    protection::Protection,
-    transport,
+    decision::protection::Protection,
+    packet::{
+        copy::copy,
+        flow as keys,
+        header::{PROTOCOL_TCP, Tcp},
+        transport,
+    },
 };
 
-use super::super::{
-    connection::table::{self, Direction},
-    traffic::{Outcome, count_outcome},
+use crate::{
+    map::{self, flow::Found, service::ATTEMPTS, work::Work},
+    program::{
+        connection::{table, table::Direction},
+        count::traffic::{Outcome, count_outcome},
+    },
 };
-use crate::map::{self, flow::Found, service::ATTEMPTS, work::Work};
 
 /// The result of a flow lookup.
 pub(in crate::program) enum Remembered {

@@ -7,22 +7,19 @@ use overlay_common::{
     reason::Reason,
 };
 use overlay_ebpf::{
-    cache::Scope,
-    copy::copy,
-    flow as keys,
-    header::PROTOCOL_UDP,
-    next::Next,
-    outbound,
-    protection::Protection,
-    quote,
-    transport::{self, Icmp},
+    decision::{cache::Scope, next::Next, outbound, protection::Protection},
+    packet::{copy::copy, flow as keys, header::PROTOCOL_UDP, quote, transport, transport::Icmp},
 };
 
-use super::{
-    super::{TcFrame, cache, flow, outlined::outlined, reassembly},
-    clients, published, read, serve,
+use super::{clients, published, read, serve};
+use crate::{
+    map::{self, work::Work},
+    program::{
+        TcFrame, cache,
+        outlined::outlined,
+        service::{flow, reassembly},
+    },
 };
-use crate::map::{self, work::Work};
 
 /// The largest frame of an Ethernet device with the usual MTU, bytes.
 const USUAL_FRAME: u32 = 1514;

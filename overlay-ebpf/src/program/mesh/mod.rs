@@ -25,18 +25,17 @@ use overlay_common::{
     walk::Walk,
 };
 use overlay_ebpf::{
-    admission::{self, ETHERNET, Packet},
-    mesh::TaskMacs,
-    next::Next,
-    outbound,
-    side::Side,
-    socket::is_same,
-    verdict::Verdict,
+    arrival::{
+        admission,
+        admission::{ETHERNET, Packet},
+    },
+    decision::{mesh::TaskMacs, next::Next, outbound, socket::is_same, verdict::Verdict},
+    packet::side::Side,
 };
 
 use super::{
-    TcFrame, answer as answers, deliver,
-    encapsulate::{self, Tunnel},
+    TcFrame, answer as answers,
+    forward::{deliver, encapsulate, encapsulate::Tunnel},
     outlined::outlined_verdict,
 };
 use crate::map::{self, scratch, work::Work};

@@ -8,26 +8,25 @@ use overlay_common::{
     service::{PORT_ENCRYPTED, PORT_HOST},
 };
 use overlay_ebpf::{
-    cache::Scope,
-    flow as keys,
-    header::{Ipv4, Ipv6},
-    next::Next,
-    protection::Protection,
-    quote,
-    transport::{self, Icmp},
-    verdict::Verdict,
+    decision::{cache::Scope, next::Next, protection::Protection, verdict::Verdict},
+    packet::{
+        flow as keys,
+        header::{Ipv4, Ipv6},
+        quote, transport,
+        transport::Icmp,
+    },
 };
 
-use super::{
-    super::{
+use super::{published, read, serve, serve_and_carry_out};
+use crate::{
+    map::{self, flow::Found, work::Work},
+    program::{
         TcFrame,
-        connection::table::{self, Direction},
-        flow,
+        connection::{table, table::Direction},
         outlined::outlined,
+        service::flow,
     },
-    published, read, serve, serve_and_carry_out,
 };
-use crate::map::{self, flow::Found, work::Work};
 
 /// Whether the packet at `at` seems to be an answer for a client of this node, which leaves the node again.
 #[inline(always)]

@@ -2,16 +2,20 @@
 
 use overlay_common::reason::Reason;
 use overlay_ebpf::{
-    admission::ETHERNET,
-    frame::{Bytes as _, Copied},
-    header::{Ipv4, Ipv6, PROTOCOL_SCTP},
-    sctp::{addresses::Addresses, checksum},
-    side::Side,
-    transport::{FragmentKind, Transport},
+    arrival::admission::ETHERNET,
+    packet::{
+        frame::{Bytes as _, Copied},
+        header::{Ipv4, Ipv6, PROTOCOL_SCTP},
+        sctp::{addresses::Addresses, checksum},
+        side::Side,
+        transport::{FragmentKind, Transport},
+    },
 };
 
-use super::super::{TcFrame, nat};
-use crate::map::work::Work;
+use crate::{
+    map::work::Work,
+    program::{TcFrame, forward::nat},
+};
 
 /// Offset of the checksum in an SCTP header.
 const SCTP_CHECKSUM: u32 = 8;

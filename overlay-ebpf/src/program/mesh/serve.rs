@@ -12,32 +12,30 @@ use overlay_common::{
     walk::Walk,
 };
 use overlay_ebpf::{
-    copy::copy,
-    flow as keys,
-    header::Ethernet,
-    mesh,
-    next::Next,
-    protection::Protection,
-    side::Side,
-    transport::{self, FragmentKind, Ports},
+    decision::{mesh, next::Next, protection::Protection},
+    packet::{
+        copy::copy,
+        flow as keys,
+        header::Ethernet,
+        side::Side,
+        transport,
+        transport::{FragmentKind, Ports},
+    },
 };
 
-use super::{
-    super::{
+use super::{choice, choice::Remembered, ingress, rewrite};
+use crate::{
+    map::{self, flow::Found, work::Work},
+    program::{
         TcFrame,
-        connection::{
-            ports,
-            table::{self, Direction},
-        },
-        deliver, encapsulate, flow, nat,
+        answer::refuse,
+        connection::{ports, table, table::Direction},
+        count::traffic::{Outcome, count_outcome},
+        forward::{deliver, encapsulate, nat},
         outlined::outlined,
-        refuse,
-        traffic::{Outcome, count_outcome},
+        service::flow,
     },
-    choice::{self, Remembered},
-    ingress, rewrite,
 };
-use crate::map::{self, flow::Found, work::Work};
 
 /// Ethernet, IPv6 and TCP, which a refusal quotes.
 const HEADERS: u32 = 74;

@@ -16,7 +16,8 @@ use overlay_common::{
     reason::Reason,
 };
 use overlay_ebpf::{
-    cache::Scope, copy::copy, header::PROTOCOL_TCP, outbound, transport::FragmentKind,
+    decision::{cache::Scope, outbound},
+    packet::{copy::copy, header::PROTOCOL_TCP, transport::FragmentKind},
 };
 
 use super::{

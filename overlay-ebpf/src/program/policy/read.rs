@@ -2,21 +2,24 @@
 
 use overlay_common::{address::Address, flow::FlowKey, interface::Interface, reason::Reason};
 use overlay_ebpf::{
-    admission::{self, ETHERNET},
-    copy::copy,
-    flow,
-    header::{
-        ETHERTYPE_IPV4, ETHERTYPE_IPV6, Ethernet, Ipv6, NeighbourAdvertisement,
-        NeighbourSolicitation, PROTOCOL_ICMPV6,
+    arrival::{admission, admission::ETHERNET, switch},
+    decision::socket::is_same,
+    packet::{
+        copy::copy,
+        flow,
+        header::{
+            ETHERTYPE_IPV4, ETHERTYPE_IPV6, Ethernet, Ipv6, NeighbourAdvertisement,
+            NeighbourSolicitation, PROTOCOL_ICMPV6,
+        },
+        quote, transport,
+        transport::{FragmentKind, Icmp, Ports},
     },
-    quote,
-    socket::is_same,
-    switch,
-    transport::{self, FragmentKind, Icmp, Ports},
 };
 
-use super::super::TcFrame;
-use crate::map::{policy::Check, work::barrier};
+use crate::{
+    map::{policy::Check, work::barrier},
+    program::TcFrame,
+};
 
 /// Fills `check`. Rules are not about ARP, neighbour discovery and membership reports, which never leave the network.
 #[inline(always)]

@@ -7,7 +7,7 @@ use overlay_common::{
         POLICY_PENDING, SESSION_INBOUND,
     },
 };
-use overlay_ebpf::{copy::copy, transport::FragmentKind};
+use overlay_ebpf::packet::{copy::copy, transport::FragmentKind};
 
 use crate::map::{self, policy::Check, work::barrier};
 

@@ -23,7 +23,7 @@ pub struct Stats {
     /// outside a swarm.
     #[serde(default)]
     pub control: Vec<ControlCount>,
-    /// Ended or unanswered connections that the agent has removed early from a crowded table, since it started.
+    /// Ended or unanswered connections that were removed early to make room, since the agent started.
     #[serde(default)]
     pub flows_evicted: u64,
     /// Packets of new connections that the host's connection tracking has dropped since the agent started, because it

@@ -43,7 +43,7 @@ pub(crate) fn stats(stats: &Stats, with_zeroes: bool) -> String {
     let evicted = match stats.flows_evicted {
         0 => String::new(),
         evicted => format!(
-            "\n{} removed early from the crowded table, none of them established\n",
+            "\n{} removed early to make room, none of them established\n",
             count(evicted, "connection")
         ),
     };

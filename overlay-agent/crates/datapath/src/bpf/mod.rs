@@ -44,10 +44,12 @@ pub use maps::map_name;
 pub use overlay_common::{
     abi::VERSION as ABI_VERSION,
     flow::{STAND_IN_IPV4, STAND_IN_IPV6, room::Owner as FlowOwner},
-    marks::{REASSEMBLE as REASSEMBLE_MARK, TRACKED as TRACKED_PRIORITY},
+    marks::{
+        MARK_FRAGMENTABLE, REASSEMBLE as REASSEMBLE_MARK, RESERVATION_MARK,
+        TRACKED as TRACKED_PRIORITY,
+    },
     policy::Judgement,
     reason::Reason,
-    socket::RESERVATION_MARK,
 };
 pub use pins::{Pins, is_mounted};
 pub use sockets::{RedirectedSocket, RedirectedSockets};

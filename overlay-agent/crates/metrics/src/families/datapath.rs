@@ -61,7 +61,7 @@ pub(super) fn families(stats: &Stats) -> Vec<Family> {
         ),
         Family::single(
             "overlay_flows_evicted_total",
-            "Ended or unanswered connections removed early from a crowded table",
+            "Ended or unanswered connections removed early to make room",
             stats.flows_evicted,
         ),
         Family::single(

@@ -12,7 +12,7 @@ use overlay_common::{
     endpoint::{Endpoint, EndpointKey},
     flow::{
         Flow, FlowKey,
-        room::{COUNTERS, Owner},
+        room::{COUNTERS, EVICTED, Owner},
     },
     interface::{INTERFACE_UNCHECKED, Interface},
     policy::Policy,
@@ -39,7 +39,7 @@ const NAMED: usize = 5;
 pub struct Sweep {
     /// Connections that are left although they are not established.
     pub transient: u64,
-    /// Connections that were removed before their timeout, because the table was crowded. None was established.
+    /// Connections that were removed before their timeout, to make room. None was established.
     pub evicted: u64,
     /// Those who have most entries, and how many.
     pub owners: Vec<(Owner, u64)>,
@@ -89,6 +89,7 @@ impl Sweeper {
         let (now, is_crowded) = (now()?, self.is_crowded(entries.len() as u32));
         let abandoned = mem::take(&mut self.abandoned);
         let (mut sweep, mut owners) = (Sweep::default(), HashMap::new());
+        sweep.evicted = counted.get(EVICTED as usize).copied().unwrap_or(0).into();
         for connection in connections(&entries) {
             let (key, flow) = connection.first;
             let is_abandoned =

@@ -1,0 +1,6 @@
+//! What a packet gets on its way to another node.
+
+pub mod ecn;
+pub mod egress;
+pub mod entropy;
+pub mod outer;

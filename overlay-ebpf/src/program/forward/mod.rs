@@ -1,0 +1,13 @@
+//! Takes a packet to its container, its node or the host.
+
+pub(super) mod deliver;
+pub(super) mod encapsulate;
+pub(super) mod group;
+pub(super) mod nat;
+pub(super) mod neighbour;
+pub(super) mod next_hop;
+pub(super) mod outside;
+pub(super) mod oversize;
+pub(super) mod path;
+pub(super) mod sources;
+pub(super) mod transit_nat;

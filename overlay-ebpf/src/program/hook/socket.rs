@@ -1,0 +1,263 @@
+//! The socket load balancer: replaces the addresses of services by those of tasks in system calls, and restores them
+//! when a process asks for its peer.
+
+use aya_ebpf::programs::SockContext;
+use overlay_common::{
+    address::Address,
+    endpoint::EndpointKey,
+    marks::{RESERVATION_MARK, TRACKED},
+    node::{ENGINE_DNS, LOOPBACK_DNS_PORT},
+    reason::Reason,
+    service::{Backend, Port, PortKey, Ring, Vip},
+    socket::{NAMESPACE_HOST, OriginalDestination, OriginalDestinationKey},
+    walk::Walk,
+};
+use overlay_ebpf::decision::socket::{
+    Decision, Families, Redirect, Request, Tables, decide, hash_of, is_reserved, is_same,
+    keep_on_host, to_dns,
+};
+
+use crate::{
+    context::{self, ADDRESS_IN_USE, ALLOW, Allowed, CONNECTION_REFUSED, REFUSE, Sock},
+    map::{self, config, counter},
+    program::count::traffic::{Outcome, count_outcome},
+};
+
+/// `connect`: one choice for as long as the socket is connected.
+#[inline(always)]
+pub(crate) fn connect(sock: &mut Sock) -> Allowed {
+    let families = if sock.is_v4() {
+        Families::V4
+    } else {
+        Families::Both
+    };
+    // From an earlier `connect`.
+    if sock.priority() == TRACKED {
+        sock.set_priority(0);
+    }
+    redirect(sock, families, Walk::SocketConnected, |_| context::random())
+}
+
+/// `sendmsg` of an unconnected socket: one choice for all its datagrams.
+#[inline(always)]
+pub(crate) fn send(sock: &mut Sock) -> Allowed {
+    let families = if sock.is_v4() {
+        Families::V4
+    } else {
+        Families::V6
+    };
+    redirect(sock, families, Walk::SocketSent, |sock| {
+        hash_of(sock.cookie())
+    })
+}
+
+/// `getpeername` and `recvmsg`: the process sees the address that it asked for, not the real one.
+#[inline(always)]
+pub(crate) fn name(sock: &mut Sock) -> Allowed {
+    // This runs for every datagram on the host; most are not of our namespaces.
+    if map::socket::namespace(sock.namespace()).is_some() {
+        let key = OriginalDestinationKey::new(sock.cookie(), sock.address(), sock.port());
+        if let Some(original) = map::socket::original_destination(&key) {
+            sock.set(original.address, original.port);
+        }
+    }
+    ALLOW
+}
+
+/// `bind`: no process of the host gets a port of a published range. The agent itself reserves single ports of ranges that
+/// are just being replaced.
+#[inline(always)]
+pub(crate) fn bind(sock: &Sock) -> Allowed {
+    let Some(namespace) = map::socket::namespace(sock.namespace()) else {
+        return ALLOW;
+    };
+    let request = Request {
+        address: sock.address(),
+        port: sock.port(),
+        protocol: u8::try_from(sock.protocol()).unwrap_or(0),
+        families: Families::Both,
+        hash: 0,
+        namespace: 0,
+    };
+    if namespace.flags & NAMESPACE_HOST == 0
+        || !is_reserved(&Maps, &request)
+        || sock.mark() == RESERVATION_MARK
+    {
+        return ALLOW;
+    }
+    // Without an error number, the process gets `EPERM`.
+    if config::set_retval() == 0 {
+        return REFUSE;
+    }
+    context::refuse(ADDRESS_IN_USE)
+}
+
+/// The end of a socket, which no longer needs what the programs have stored about it.
+#[inline(always)]
+pub(crate) fn forget(context: &SockContext) -> Allowed {
+    map::socket::forget(context::cookie_of(context));
+    ALLOW
+}
+
+#[inline(always)]
+fn redirect(
+    sock: &mut Sock,
+    families: Families,
+    walk: Walk,
+    hash: impl FnOnce(&Sock) -> u32,
+) -> Allowed {
+    let cookie = sock.namespace();
+    let Some(namespace) = map::socket::namespace(cookie) else {
+        return ALLOW;
+    };
+    let request = Request {
+        address: sock.address(),
+        port: sock.port(),
+        protocol: u8::try_from(sock.protocol()).unwrap_or(0),
+        families,
+        hash: hash(sock),
+        namespace: cookie,
+    };
+    let redirect = match decide(&Maps, namespace, &request) {
+        Decision::Leave => return ALLOW,
+        // Without an error number for the socket, its packets are answered with a reset.
+        Decision::Refuse { .. } if config::set_retval() == 0 => return ALLOW,
+        Decision::Refuse { service } => {
+            counter::count_refused_socket(Reason::SocketRefused);
+            count_outcome(service, 0, Outcome::Refused);
+            return context::refuse(CONNECTION_REFUSED);
+        }
+        Decision::Dns => {
+            // The agent opens its TCP socket first.
+            let is_agent_inside = sock.has_udp_server(ENGINE_DNS, LOOPBACK_DNS_PORT);
+            if !is_agent_inside {
+                map::socket::note_dns_wanted(cookie);
+            }
+            to_dns(is_agent_inside)
+        }
+        Decision::Redirect(mut redirect) => {
+            if walk == Walk::SocketConnected
+                && namespace.flags & NAMESPACE_HOST != 0
+                && keep_on_host(&Maps, &request, &mut redirect)
+            {
+                // The agent's rules give such packets to `from_underlay`.
+                sock.set_priority(TRACKED);
+            }
+            redirect
+        }
+    };
+    if remember(sock, &request, &redirect) {
+        counter::count_socket(redirect.walk.unwrap_or(walk));
+        sock.set(redirect.address, redirect.port);
+    }
+    ALLOW
+}
+
+/// Without the original destination, the process would see an address that it does not know.
+#[inline(always)]
+fn remember(sock: &Sock, request: &Request, redirect: &Redirect) -> bool {
+    let key = OriginalDestinationKey::new(sock.cookie(), redirect.address, redirect.port);
+    let original = OriginalDestination {
+        address: request.address,
+        backend: redirect.backend,
+        port: request.port,
+        _reserved: [0; 2],
+    };
+    let is_known = map::socket::original_destination(&key).is_some_and(|known| {
+        is_same(&known.address, &original.address)
+            && known.port == original.port
+            && known.backend == original.backend
+    });
+    if is_known {
+        return true;
+    }
+    let is_stored = map::socket::store_original_destination(&key, &original);
+    if is_stored && let Some(backend) = map::service::backend(redirect.backend) {
+        count_outcome(backend.service, redirect.backend, Outcome::Opened);
+    }
+    is_stored
+}
+
+/// The maps that the decision looks up.
+struct Maps;
+
+impl Tables for Maps {
+    #[inline(always)]
+    fn vip(&self, key: &EndpointKey) -> Option<&Vip> {
+        map::service::vip(key)
+    }
+
+    #[inline(always)]
+    fn port(&self, key: &PortKey) -> Option<&Port> {
+        map::service::port(key)
+    }
+
+    #[inline(always)]
+    fn port_in_range(&self, key: &PortKey) -> Option<&Port> {
+        map::service::port_in_range(key)
+    }
+
+    #[inline(always)]
+    fn is_client(&self, key: &PortKey, client: Address) -> bool {
+        map::service::is_client(key, client)
+    }
+
+    #[inline(always)]
+    fn choose(&self, ring: Ring, hash: u32) -> Option<u32> {
+        map::service::choose(ring, hash)
+    }
+
+    #[inline(always)]
+    fn backend(&self, number: u32) -> Option<&Backend> {
+        map::service::backend(number)
+    }
+
+    #[inline(always)]
+    fn transit(&self, backend: &Backend) -> Option<Address> {
+        if backend.peer != 0 {
+            return None;
+        }
+        let endpoint = map::endpoint::get(&EndpointKey::new(backend.vni, backend.address))?;
+        let interface = map::interface::get(endpoint.ifindex)?;
+        let transit = if backend.address.is_v4() {
+            interface.transit_ipv4
+        } else {
+            interface.transit_ipv6
+        };
+        (!transit.is_unspecified()).then_some(transit)
+    }
+
+    #[inline(always)]
+    fn peer(&self, id: u32) -> Option<Address> {
+        map::peer::get(id).map(|peer| peer.remote)
+    }
+
+    #[inline(always)]
+    fn data_path(&self, is_v4: bool) -> Address {
+        if is_v4 {
+            config::local_ipv4()
+        } else {
+            config::local_ipv6()
+        }
+    }
+
+    #[inline(always)]
+    fn is_own(&self, address: &Address) -> bool {
+        map::transit::is_own(address)
+    }
+
+    #[inline(always)]
+    fn balances_packets(&self) -> bool {
+        config::packet_lb() != 0
+    }
+
+    #[inline(always)]
+    fn balances_containers(&self) -> bool {
+        config::container_sockets() != 0
+    }
+
+    #[inline(always)]
+    fn has_gateway(&self) -> bool {
+        map::node::get().is_some_and(|node| node.gateway_ifindex != 0)
+    }
+}

@@ -1,0 +1,217 @@
+//! XDP on the underlay device, if its driver supports it. Forwards clients' packets for published ports to tasks on
+//! other nodes before the kernel has made packets of them, and drops VXLAN that is not allowed here. Everything else
+//! passes to `from_underlay`, which would do the same with these packets.
+
+use overlay_common::{
+    flow::SCOPE_HOST,
+    network::NETWORK_ENCRYPTED,
+    peer::{ENCAP_NATIVE, Peer},
+    reason::Reason,
+    service::{PORT_DIRECT_RETURN, PORT_ENCRYPTED, PORT_HOST},
+    walk::Walk,
+};
+use overlay_ebpf::{
+    arrival::{
+        admission,
+        admission::ETHERNET,
+        underlay,
+        underlay::{Outer, OuterHeader},
+    },
+    decision::{mesh::TaskMacs, outbound, path_mtu, protection::Protection, verdict::Early},
+    departure::{entropy, outer::Encapsulation},
+    packet::{
+        flow as keys,
+        frame::Frame,
+        header::{ETHERTYPE_IPV4, ETHERTYPE_IPV6, Ethernet, Ipv4, Ipv6},
+        transport,
+        transport::{FragmentKind, Transport},
+    },
+};
+use zerocopy::network_endian::U16;
+
+use crate::{
+    context::{self, Buffer, FibLookup, Headroom},
+    map::{self, config, scratch, work::Work},
+    program::{
+        cache, mesh,
+        mesh::{choice, choice::Remembered},
+    },
+};
+
+/// The packet that the program works on.
+pub(crate) type XdpFrame = Frame<Buffer>;
+
+/// Decides about a packet that the underlay device has just received.
+#[inline(always)]
+pub(crate) fn decide(frame: &mut XdpFrame) -> Result<Early, Reason> {
+    let Ok(ethernet) = frame.header::<Ethernet>(0) else {
+        return Ok(Early::Pass);
+    };
+    let is_v4 = match ethernet.ethertype {
+        ETHERTYPE_IPV4 => true,
+        ETHERTYPE_IPV6 => false,
+        _ => return Ok(Early::Pass),
+    };
+    let outer = if is_v4 {
+        underlay::outer_v4(frame, config::local_ipv4().last_four(), config::port())?
+    } else {
+        underlay::outer_v6(frame, config::local_ipv6().bytes(), config::port())?
+    };
+    match outer {
+        Outer::NotOurs => from_outside(frame, is_v4),
+        Outer::KernelOnly => Ok(Early::Pass),
+        Outer::Vxlan(header) => from_peer(&header),
+    }
+}
+
+/// Lets VXLAN pass if its sender and network are known here, and it may be unencrypted.
+#[inline(always)]
+fn from_peer(header: &OuterHeader) -> Result<Early, Reason> {
+    map::peer::id_of(&header.source).ok_or(Reason::UnknownPeer)?;
+    if mesh::is_ingress(header.vni) {
+        return Ok(Early::Pass);
+    }
+    let network = map::network::get(header.vni).ok_or(Reason::UnknownNetwork)?;
+    if network.flags & NETWORK_ENCRYPTED != 0 {
+        return Err(Reason::Cleartext);
+    }
+    Ok(Early::Pass)
+}
+
+/// Sends a client's packet on, if it is for a task of another node.
+#[inline(always)]
+fn from_outside(frame: &mut XdpFrame, is_v4: bool) -> Result<Early, Reason> {
+    let work = map::work::get(SCOPE_HOST, Protection::Plain)?;
+    let Some((peer, hop)) = path_to_task(frame, is_v4, work) else {
+        return Ok(Early::Pass);
+    };
+    let encapsulation = Encapsulation {
+        vni: mesh::ingress(),
+        length: frame.0.length(),
+        class: work.packet.class,
+        // Not the kernel's packet hash, which does not exist yet.
+        source_port: entropy::source_port(
+            keys::hash(&work.key),
+            config::source_port_first(),
+            config::source_port_last(),
+        ),
+        port: config::port(),
+        identification: context::random() as u16,
+    };
+    let headroom = Headroom::to(peer);
+    if frame.0.prepend(headroom).is_err() {
+        return Ok(Early::Pass);
+    }
+
+    // Point of no return.
+    frame.0.fill(0, |ethernet: &mut Ethernet| {
+        ethernet.destination = hop.receiver;
+        ethernet.source = hop.sender;
+        ethernet.ethertype = ethertype(matches!(headroom, Headroom::V4));
+    })?;
+    let inner = scratch::fill(|inner: &mut Ethernet| {
+        let macs = TaskMacs::of(&work.task, work.is_through_entry_node);
+        inner.destination = macs.destination;
+        inner.source = macs.source;
+        inner.ethertype = ethertype(is_v4);
+    })?;
+    match headroom {
+        Headroom::V4 => frame.0.fill(ETHERNET, |outer| {
+            encapsulation.write_v4(peer, inner, None, outer);
+        })?,
+        Headroom::V6 => {
+            let secret = map::path::secret();
+            frame.0.fill(ETHERNET, |outer| {
+                encapsulation.write_v6(peer, inner, None, secret, outer);
+            })?;
+        }
+    }
+    Ok(Early::Back(Walk::MeshSentEarly))
+}
+
+#[inline(always)]
+fn ethertype(is_v4: bool) -> U16 {
+    if is_v4 {
+        ETHERTYPE_IPV4
+    } else {
+        ETHERTYPE_IPV6
+    }
+}
+
+/// Chooses the task as `from_underlay` does, with the same tables. `None` if the packet needs more than to be
+/// forwarded unchanged: then nothing was changed.
+#[inline(always)]
+fn path_to_task(
+    frame: &XdpFrame,
+    is_v4: bool,
+    work: &mut Work,
+) -> Option<(&'static Peer, &'static FibLookup)> {
+    let (packet, behind) = if is_v4 {
+        (admission::ipv4(frame, ETHERNET).ok()?, size_of::<Ipv4>())
+    } else {
+        (admission::ipv6(frame, ETHERNET).ok()?, size_of::<Ipv6>())
+    };
+    let transport = Transport {
+        at: (ETHERNET + behind) as u32,
+        identification: [0; 4],
+        protocol: packet.protocol,
+        fragment: FragmentKind::Whole,
+        is_v4,
+    };
+    if !packet.is_plain || !transport.has_ports() {
+        return None;
+    }
+    let ports = transport::ports(frame, &transport).ok()?;
+    let port = mesh::published(packet.destination, transport.protocol, ports.destination)?;
+    if port.flags & (PORT_HOST | PORT_ENCRYPTED) != 0 {
+        return None;
+    }
+    if outbound::is_dns(&packet.destination) {
+        return None;
+    }
+    if !map::transit::is_own(&packet.destination) {
+        return None;
+    }
+
+    let flags = transport::tcp_flags(frame, &transport).ok()?;
+    work.packet = packet;
+    work.transport = transport;
+    work.key = keys::key(frame, SCOPE_HOST, &transport, &ports).ok()?;
+    work.flags = flags;
+    mesh::clients::check(port, work).ok()?;
+    let found = match choice::remembered(port, flags, work) {
+        Remembered::Task(found) => Some(found),
+        Remembered::Ended(_) => return None,
+        Remembered::Nothing if cache::outside::may_be_answer(work) => return None,
+        Remembered::Nothing => {
+            let number = choice::from_ring(port, port.everywhere, work).ok()?;
+            choice::begin_flow(port, number, flags, work);
+            if port.flags & PORT_DIRECT_RETURN != 0 {
+                choice::choose_way_back(work, |from, to| frame.0.route(from, to));
+            }
+            None
+        }
+    };
+    if work.peer == 0 || work.protection == Protection::Encrypted || mesh::ingress() == 0 {
+        return None;
+    }
+    let peer = map::peer::get(work.peer)?;
+    let limit = path_mtu::inner_mtu(peer.remote.is_v4(), map::path::mtu(peer), Protection::Plain);
+    let fits = frame.0.length() - ETHERNET as u32 <= limit;
+    if !fits || peer.encap != ENCAP_NATIVE || peer.ifindex != frame.0.ifindex() {
+        return None;
+    }
+    if !peer.remote.is_v4() && map::path::is_left_to_host() {
+        return None;
+    }
+    let hop = frame.0.fib_lookup(peer)?;
+    // The frame is for another host, and the device received it by chance.
+    if frame.header::<Ethernet>(0).ok()?.destination != hop.sender {
+        return None;
+    }
+    match found {
+        Some(found) => choice::note(port, flags, found, work),
+        None => choice::open(port, work).then_some(())?,
+    }
+    Some((peer, hop))
+}
