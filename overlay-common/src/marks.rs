@@ -10,7 +10,8 @@ pub const REASSEMBLED: u32 = 0x6f78;
 pub const MARK_PUBLISHED: u32 = 0x6f79;
 /// The mark of a container's forbidden packet, which `to_container` turns into a refusal.
 pub const MARK_FORBIDDEN: u32 = 0x6f7a;
-/// The mark of a refusal that `to_container` sends in the container's name.
+/// The mark of a refusal that the programs send in the name of a container or a service. It has no connection, and needs
+/// no rule.
 pub const MARK_REFUSAL: u32 = 0x6f7b;
 
 /// The mark of a container's packet for whose connection there is no room. It is refused in the same way.

@@ -207,6 +207,18 @@ fn a_task_needs_a_rule_for_its_own_vip_but_none_for_its_own_address() {
 }
 
 #[test]
+fn a_service_without_tasks_refuses_a_client_that_accepts_nothing() {
+    let scene = Scene::new(&[]);
+    let vips = scene.service("shop", &[]);
+    let client = scene.member(0, "client", &["--allow-from=none"]);
+
+    for vip in vips {
+        expect(client.namespace(), vip, Port::Tcp(80), Outcome::Refused);
+        expect(client.namespace(), vip, Port::Udp(80), Outcome::Refused);
+    }
+}
+
+#[test]
 fn a_published_port_of_another_network_counts_as_the_node_of_its_task() {
     let scene = Scene::new(&[]);
     scene.service("shop", &["--publish=8080:80"]);

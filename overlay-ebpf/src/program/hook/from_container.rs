@@ -372,7 +372,10 @@ fn forward_elsewhere(
             to_outside(frame, interface, work)
         }
         Balanced::NotAVip | Balanced::Error | Balanced::Refused => Err(Reason::NoRoute),
-        Balanced::Answered(walk) => Ok(answer::back(frame, walk)),
+        Balanced::Answered(walk) => {
+            frame.0.set_mark(MARK_REFUSAL);
+            Ok(answer::back(frame, walk))
+        }
         Balanced::Unordered => outside::reassemble(frame, interface, work),
         Balanced::ToLocalTask => outlined_verdict(frame, work, to_local_task),
         Balanced::ToRemoteTask => outlined_verdict(frame, work, to_remote_task),

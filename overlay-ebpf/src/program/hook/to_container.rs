@@ -47,6 +47,7 @@ pub(crate) fn decide(frame: &mut TcFrame) -> Outcome {
     let ruling = match frame.0.mark() {
         MARK_FORBIDDEN => Ok(Ruling::Refuse),
         MARK_NO_ROOM => Ok(Ruling::NoRoom),
+        MARK_REFUSAL => Ok(Ruling::Pass),
         _ => apply_policy(frame),
     };
     let reason = match ruling {
