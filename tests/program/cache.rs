@@ -32,7 +32,7 @@ use crate::{
 const REMOTE_MAC: [u8; 6] = [2, 0x42, 10, 1, 0, 70];
 
 /// Each CPU has a cache of its own.
-fn stay_on_this_cpu() {
+pub(crate) fn stay_on_this_cpu() {
     let mut only = CpuSet::new();
     only.set(sched_getcpu().expect("a CPU")).expect("a set");
     sched_setaffinity(Pid::from_raw(0), &only).expect("pinned");

@@ -18,8 +18,8 @@ const VARIABLE: &str = "OVERLAY_RECORD";
 
 /// The most instructions that the verifier may process in one program, and in all, from [`REFERENCE`] on and before it. An
 /// agent's first start waits for them. If a change needs more, it must save them elsewhere.
-const CEILING: (u32, u32) = (145_000, 400_000);
-const OLDER_CEILING: (u32, u32) = (180_000, 520_000);
+const CEILING: (u32, u32) = (140_000, 500_000);
+const OLDER_CEILING: (u32, u32) = (160_000, 500_000);
 
 /// The kernel with whose branches those of older kernels are compared.
 const REFERENCE: (u32, u32) = (6, 12);

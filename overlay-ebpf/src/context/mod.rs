@@ -40,7 +40,7 @@ impl Headroom {
     /// What a peer's packets need.
     #[inline(always)]
     pub(crate) fn to(peer: &Peer) -> Self {
-        if peer.remote.is_v4() {
+        if crate::map::peer::is_v4(peer) {
             Self::V4
         } else {
             Self::V6

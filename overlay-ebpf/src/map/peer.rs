@@ -36,3 +36,9 @@ pub(crate) fn id_at(address: &Address, ifindex: u32) -> Option<u32> {
     // SAFETY: one word, read at once.
     unsafe { ARRIVAL.get(PeerDeviceKey::new(*address, ifindex)) }.copied()
 }
+
+/// A node has peers of its own family only. The verifier knows the node's address, and so skips the code for IPv6.
+#[inline(always)]
+pub(crate) fn is_v4(peer: &Peer) -> bool {
+    super::config::local_ipv6().is_unspecified() || peer.remote.is_v4()
+}

@@ -15,7 +15,7 @@ use overlay_common::{
 use overlay_ebpf::{
     arrival::admission::Packet,
     decision::{
-        cache::{Moment, Scope, Seen, Tracking},
+        cache::{Encrypted, Moment, Scope, Seen, Tracking},
         next::Next,
         protection::Protection,
         verdict::Verdict,
@@ -51,6 +51,8 @@ pub(crate) struct Work {
     pub(crate) scope: Scope,
     /// What its connection has to do with that.
     pub(crate) tracking: Tracking,
+    /// Set if it fits its path, and only has to be encrypted.
+    pub(crate) encrypted: Encrypted,
     /// Whether the receiver's rules have yet to allow a packet that the cache delivers.
     pub(crate) is_unjudged: bool,
     /// Whether it goes straight to a task, but needs another port: the client has reached that task from the same port

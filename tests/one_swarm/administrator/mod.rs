@@ -73,8 +73,18 @@ impl Administrator {
         self.stacks += 1;
         let new = format!("new{}", self.stacks);
         let manager = self.manager(hosts);
-        self.scene
-            .await_success(manager, &deploy(&new, &format!("allow-from: '{RULE}'"), ""));
+        let command = deploy(&new, &format!("allow-from: '{RULE}'"), "");
+        // After a forced cluster, Docker 28 sometimes takes itself for no member, and makes no network of its own.
+        let first = self.scene.0[manager].sh(&command);
+        if first.is_err() {
+            let probe = "docker network create --driver overlay probe && docker network rm probe";
+            let own = self.scene.0[manager].sh(probe);
+            if own.is_err_and(|error| format!("{error:#}").contains("no VNI provided")) {
+                println!("note: Docker needs a restart to create its own networks");
+                self.scene.sh(manager, "systemctl restart docker");
+            }
+            self.scene.await_success(manager, &command);
+        }
         let stacks: Vec<String> = ["old".to_owned(), new]
             .into_iter()
             .chain(last.clone())

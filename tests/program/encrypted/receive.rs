@@ -126,3 +126,34 @@ fn other_decrypted_frames_go_the_kernels_way_with_their_mark() {
         }
     }
 }
+
+#[test]
+fn the_cache_repeats_nothing_for_a_packet_that_another_or_nobody_has_encrypted() {
+    crate::cache::stay_on_this_cpu();
+    let mut fixture = encrypted();
+    let family = crate::services::families()[0];
+    let query = packet::between(
+        (CLIENT_MAC, overlay_common::network::GATEWAY_MAC),
+        family.client,
+        family.far,
+        17,
+        &packet::udp(4000, 80, &[7; 20]),
+    );
+    fixture.run(abi::program::FROM_CONTAINER, &query);
+    let answer = Ipv4::udp().around(REMOTE, CLIENT, &packet::udp(80, 4000, &[7; 20]));
+    let answer = ethernet(REMOTE_MAC, CLIENT_MAC, 0x0800, &answer);
+
+    for (frame, walk) in [
+        (&answer, Walk::BalancedAnswer),
+        (&inner()[0], Walk::Decrypted),
+    ] {
+        let packet = over_v4(Ipv4::udp(), frame);
+        let mut run = |mark| fixture.run_marked(FROM_UNDERLAY, &packet, mark);
+        let first = run(inbound(MARK, 1));
+        expect(&first.0, Action::Redirect, walk);
+
+        assert_eq!(format!("{:?}", run(inbound(MARK, 1))), format!("{first:?}"));
+        expect_drop(&run(0).0, Reason::Cleartext);
+        expect(&run(inbound(MARK, 3)).0, Action::Pass, Walk::LeftToKernel);
+    }
+}

@@ -190,3 +190,18 @@ fn outgoing_packets_are_ignored_at_ingress() {
 
     expect_pass(&outcome, &packet);
 }
+
+#[test]
+fn the_cache_asks_for_encryption_too() {
+    crate::cache::stay_on_this_cpu();
+    let (mut fixture, packet) = (encrypted(), to(REMOTE, 100));
+    let first = format!("{:?}", fixture.run_marked(FROM_CONTAINER, &packet, 0));
+    let mut interfaces: HashMap<_, u32, Interface> = fixture.map_unnoticed(abi::map::INTERFACE);
+    interfaces.remove(&1).expect("the client");
+
+    let (outcome, mark) = fixture.run_marked(FROM_CONTAINER, &packet, 0);
+
+    assert_eq!(outcome.walks, [(Walk::Encrypted, 1)], "no table is asked");
+    assert_eq!(mark, outbound(MARK));
+    assert_eq!(format!("{:?}", (outcome, mark)), first);
+}

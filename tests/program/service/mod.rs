@@ -195,9 +195,19 @@ fn a_task_that_calls_itself_sees_the_vip() {
         let open: Vec<u8> = (fixture.flows().keys())
             .map(|key| (key.scope >> 24) as u8)
             .collect();
+        let mut expected = [
+            if family.own.is_ipv4() { 1 } else { 58 },
+            6,
+            6,
+            17,
+            17,
+            47,
+            132,
+            132,
+        ];
+        expected.sort_unstable();
         assert_eq!(
-            open,
-            [1, 6, 6, 17, 17, 47, 132, 132],
+            open, expected,
             "both directions each, unless they have one key"
         );
     }

@@ -487,7 +487,7 @@ impl Skb {
     /// Tells the collect-metadata vxlan device where the packet goes.
     #[inline(always)]
     pub(crate) fn set_tunnel(&mut self, vni: u32, peer: &Peer) -> Result<(), Reason> {
-        let is_v4 = peer.remote.is_v4();
+        let is_v4 = map::peer::is_v4(peer);
         let key = scratch::fill(|key: &mut TunnelKey| {
             key.vni = vni.to_ne_bytes();
             (key.tos, key.ttl, key.flags, key.label) = (0, 64, [0; 2], [0; 4]);

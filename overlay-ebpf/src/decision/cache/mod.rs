@@ -75,6 +75,15 @@ impl Tracking {
     }
 }
 
+/// Where the vxlan device sends a packet, which the kernel then encrypts.
+#[repr(C)]
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub struct Encrypted {
+    pub vni: u32,
+    /// Key into `PEER`; 0: the packet takes another way.
+    pub peer: u32,
+}
+
 /// [`Entry::changes`].
 pub const SOURCE: u8 = 1;
 pub const DESTINATION: u8 = 2;
@@ -91,6 +100,7 @@ pub struct Entry {
     pub key: Key,
     pub made: Moment,
     pub tracking: Tracking,
+    pub encrypted: Encrypted,
     /// The longest packet for which it holds, as [`Seen::length`]: one that has fitted its path. 0: none.
     pub length: u32,
     pub scope: Scope,
@@ -168,6 +178,7 @@ impl Entry {
         copy(&seen.key, &mut self.key);
         copy(now, &mut self.made);
         (self.scope, self.length, self.tracking.needs) = (scope, 0, 0);
+        self.encrypted.peer = 0;
     }
 
     /// Records how a packet has changed. The caller sets the verdict and the outer headers.
@@ -220,6 +231,7 @@ pub fn is_repeatable(verdict: &Verdict) -> bool {
     const WALKS: u64 = bit(Walk::Local)
         | bit(Walk::Encapsulated)
         | bit(Walk::Decapsulated)
+        | bit(Walk::Decrypted)
         | bit(Walk::Balanced)
         | bit(Walk::BalancedAnswer)
         | bit(Walk::Published)

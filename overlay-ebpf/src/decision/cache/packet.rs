@@ -26,6 +26,8 @@ pub struct Key {
     pub ethernet: [u64; 2],
     /// The device that has received it.
     pub ifindex: u32,
+    /// The number of the peer that has encrypted it, or 0.
+    pub sender: u32,
     /// Bytes of outer headers, or 0.
     pub outer_length: u8,
     pub is_v4: bool,
@@ -61,6 +63,8 @@ pub struct Arrival {
     pub peer: Address,
     /// That of the outer headers, or 0.
     pub vni: u32,
+    /// See [`Key::sender`].
+    pub sender: u32,
 }
 
 impl Key {
@@ -78,7 +82,8 @@ impl Key {
             && self.flow.scope == other.flow.scope
             && self.ifindex == other.ifindex
             && self.outer_length == other.outer_length
-            && (other.outer_length == 0 || is_same(&self.peer, &other.peer, is_outer_v4))
+            && (other.outer_length == 0
+                || self.sender == other.sender && is_same(&self.peer, &other.peer, is_outer_v4))
     }
 
     #[inline(always)]
@@ -178,6 +183,7 @@ pub fn read<B: Bytes, const AT: usize, const IS_V4: bool>(
             peer: arrival.peer,
             ethernet: [word(ethernet.first_chunk()), word(ethernet.last_chunk())],
             ifindex: arrival.ifindex,
+            sender: arrival.sender,
             outer_length: AT as u8,
             is_v4: IS_V4,
         },

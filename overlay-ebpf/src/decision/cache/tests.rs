@@ -27,6 +27,7 @@ fn segment(flags: u8) -> Vec<u8> {
 
 fn seen(bytes: &[u8]) -> Option<Seen> {
     let arrival = Arrival {
+        sender: 0,
         length: bytes.len() as u32,
         gso_size: 0,
         ifindex: 7,

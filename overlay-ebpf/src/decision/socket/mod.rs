@@ -254,7 +254,7 @@ fn to_node_of_task(tables: &impl Tables, backend: &Backend, request: &Request) -
 }
 
 /// If not, another program may have the port at the other node's address.
-#[inline(always)]
+#[inline(never)]
 fn is_at_every_address(tables: &impl Tables, request: &Request) -> bool {
     let key = PortKey::single(every_like(&request.address), request.protocol, request.port);
     tables.port(&key).is_some() || tables.port_in_range(&key).is_some()
@@ -366,8 +366,11 @@ pub fn keep_on_host(tables: &impl Tables, request: &Request, redirect: &mut Redi
     }
     let mut address = request.address;
     if is_loopback(&address) {
+        if !is_at_every_address(tables, request) {
+            return false;
+        }
         address = tables.data_path(address.is_v4());
-        if address.is_unspecified() || !is_at_every_address(tables, request) {
+        if address.is_unspecified() {
             return false;
         }
     }

@@ -1,6 +1,6 @@
 //! Finds the entry of a packet. Each kind of packet has code of its own, in which most of the key is constant.
 
-use overlay_common::{address::Address, reason::Reason};
+use overlay_common::{address::Address, encryption, reason::Reason};
 use overlay_ebpf::{
     arrival::{
         underlay,
@@ -111,6 +111,7 @@ pub(super) fn missed() -> Option<&'static mut Entry> {
         work.tracking.backend,
         work.tracking.address,
     ) = (0, 0, [0; 2]);
+    work.encrypted.peer = 0;
     work.miss.moment = map::cache::moment(&work.miss.seen.key.flow, Scope::Flow);
     None
 }
@@ -156,6 +157,7 @@ fn arrival(frame: &TcFrame) -> Arrival {
         ifindex: frame.0.ifindex(),
         peer: Address::UNSPECIFIED,
         vni: 0,
+        sender: 0,
     }
 }
 
@@ -174,6 +176,7 @@ fn tunnelled_arrival(frame: &TcFrame, is_outer_v4: bool) -> Option<Arrival> {
     (!ecn::is_congested(header.class)).then(|| Arrival {
         peer: header.source,
         vni: header.vni,
+        sender: encryption::sender(config::mark(), frame.0.mark()).unwrap_or(0),
         ..arrival(frame)
     })
 }

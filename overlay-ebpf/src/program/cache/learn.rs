@@ -47,9 +47,10 @@ pub(super) fn from_verdict(frame: &TcFrame) {
     }
     work.is_cacheable = false;
     let is_steady = work.scope == Scope::Pair || cache::is_steady(&work.miss.seen);
-    if !is_steady || !cache::is_repeatable(&work.verdict) {
+    if !is_steady || !(work.encrypted.peer != 0 || cache::is_repeatable(&work.verdict)) {
         return;
     }
+    barrier();
     let is_shortcut = work.verdict.delivery == Delivery::ThroughHostEnd && may_skip_rules(work);
     let Some(entry) = claim_for(work) else {
         return;
@@ -57,6 +58,7 @@ pub(super) fn from_verdict(frame: &TcFrame) {
     if read_result(frame, work, entry) {
         entry.record(&work.miss.seen, &work.result);
         copy(&work.verdict, &mut entry.verdict);
+        copy(&work.encrypted, &mut entry.encrypted);
         if is_shortcut {
             entry.verdict.delivery = Delivery::RedirectPeer;
         }
@@ -72,6 +74,10 @@ pub(super) fn from_verdict(frame: &TcFrame) {
 /// says so.
 #[inline(never)]
 fn may_skip_rules(work: &mut Work) -> bool {
+    // See `from_tunnel::decrypted`.
+    if work.miss.seen.key.sender != 0 {
+        return false;
+    }
     let receiver = map::interface::get(work.verdict.ifindex);
     let Some(receiver) = receiver.filter(|receiver| receiver.flags & INTERFACE_SHORTCUT != 0)
     else {

@@ -1,6 +1,8 @@
 //! Does to a packet what an entry says.
 
-use overlay_common::{flow::FlowKey, marks::ticket::REPEATED, reason::Reason, walk::Walk};
+use overlay_common::{
+    encryption, flow::FlowKey, marks::ticket::REPEATED, reason::Reason, walk::Walk,
+};
 use overlay_ebpf::{
     arrival::admission::ETHERNET,
     decision::{
@@ -35,7 +37,7 @@ pub(super) enum Replay {
     Done,
 }
 
-/// Whether a packet has got its outer headers from an entry. No entry is made for an encrypted network.
+/// Whether a packet has got its outer headers from an entry. Those of encrypted networks get them from the vxlan device.
 #[inline(always)]
 pub(in crate::program) fn is_repeated(frame: &TcFrame) -> bool {
     frame.0.ticket() == REPEATED && frame.0.mark() == 0
@@ -66,7 +68,23 @@ pub(super) fn replay(frame: &mut TcFrame, entry: &mut Entry) -> Result<Replay, R
     if entry.verdict.delivery == Delivery::RedirectPeer {
         frame.0.set_packet_host();
     }
+    barrier();
+    protect(frame, entry)?;
     Ok(Replay::Done)
+}
+
+/// Removes the mark of a decrypted packet, and asks for encryption.
+#[inline(never)]
+fn protect(frame: &mut TcFrame, entry: &Entry) -> Result<(), Reason> {
+    if entry.key.sender != 0 {
+        frame.0.set_mark(0);
+    }
+    if entry.encrypted.peer != 0 {
+        let peer = map::peer::get(entry.encrypted.peer).ok_or(Reason::NoPeer)?;
+        frame.0.set_tunnel(entry.encrypted.vni, peer)?;
+        frame.0.set_mark(encryption::outbound(config::mark()));
+    }
+    Ok(())
 }
 
 #[inline(always)]

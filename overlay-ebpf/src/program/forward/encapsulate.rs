@@ -49,7 +49,10 @@ pub(in crate::program) fn to_peer(
             return Ok(answer::back(frame, Walk::MtuReported));
         }
         Walk::Fallback
-    } else if tunnel.protection == Protection::Encrypted || peer.encap == ENCAP_DEVICE {
+    } else if tunnel.protection == Protection::Encrypted {
+        note_encrypted(tunnel.vni, peer);
+        Walk::Device
+    } else if peer.encap == ENCAP_DEVICE {
         Walk::Device
     } else if natively(frame, tunnel.vni, packet, mac, peer)? {
         return Ok(Verdict::to_peer(peer, walk));
@@ -57,6 +60,18 @@ pub(in crate::program) fn to_peer(
         Walk::Fallback
     };
     through_device(frame, tunnel, mac, peer, walk)
+}
+
+/// Lets the flow cache repeat the way.
+#[inline(never)]
+fn note_encrypted(vni: u32, peer: &Peer) {
+    if let Ok(work) = map::work::current()
+        && work.is_cacheable
+        && work.miss.seen.key.outer_length == 0
+    {
+        work.encrypted.vni = vni;
+        work.encrypted.peer = map::peer::id_of(&peer.remote).unwrap_or(0);
+    }
 }
 
 /// The largest inner layer-3 packet for a peer, bytes, or more if `length` bytes fit anyway.
@@ -73,7 +88,7 @@ fn limit(frame: &TcFrame, length: u32, peer: &Peer, protection: Protection) -> u
 /// By the agent's entry. Not inlined, so that the verifier checks the following code only once for all kinds of peers.
 #[inline(never)]
 fn known_limit(peer: &Peer, protection: Protection) -> u32 {
-    path_mtu::to_peer(peer, peer.mtu, protection)
+    path_mtu::to_peer_of(true, peer, peer.mtu, protection)
 }
 
 /// Also by what routers have reported.

@@ -108,6 +108,8 @@ fn to_endpoints(frame: &mut TcFrame, work: &mut Work) {
     work.listener.number = LIST_ENDPOINTS;
     barrier();
     visit::<MAX_ENDPOINTS>(frame, work, to_endpoint);
+    // The last one has no copy yet.
+    work.copies -= one_unless_zero(work.device);
 }
 
 #[inline(always)]
@@ -117,10 +119,16 @@ fn to_nodes(frame: &mut TcFrame, work: &mut Work) {
     if map::switch::listener(&work.listener).is_none() {
         return;
     }
+    end_endpoints(frame, work);
+    visit::<MAX_NODES>(frame, work, to_node);
+}
+
+/// Not inlined, so that the verifier checks the following loop once for both kinds of protection.
+#[inline(never)]
+fn end_endpoints(frame: &mut TcFrame, work: &mut Work) {
     copy_to(frame, work, work.device);
     work.device = 0;
     encapsulate::mark(frame, work.protection);
-    visit::<MAX_NODES>(frame, work, to_node);
 }
 
 /// Calls `serve` for each listener from `work.listener` on. The verifier checks the loop's body `MAX` times, and each
@@ -132,7 +140,7 @@ fn visit<const MAX: u32>(
     serve: impl Fn(&mut TcFrame, &mut Work, u32),
 ) {
     let mut visited = 0;
-    while visited < MAX {
+    while visited < u64::from(MAX) {
         barrier();
         let Some(listener) = map::switch::listener(&work.listener) else {
             return;
@@ -153,10 +161,13 @@ fn count_excess(frame: &TcFrame, work: &Work) {
 
 #[inline(always)]
 fn to_endpoint(frame: &mut TcFrame, work: &mut Work, ifindex: u32) {
-    let is_listener = one_unless_zero(ifindex) & one_unless_zero(ifindex ^ frame.0.ifindex());
-    let (mask, previous) = (black_box(is_listener.wrapping_neg()), work.device);
+    let (wide, own) = (i64::from(ifindex), i64::from(frame.0.ifindex()));
+    // All ones for a listener; 0 for a gap, and for the sender.
+    let mask = black_box((-wide & -(wide ^ own)) >> 63).cast_unsigned() as u32;
+    let previous = work.device;
     work.device = ifindex & mask | previous & !mask;
-    copy_to(frame, work, previous & mask);
+    work.copies = work.copies.wrapping_sub(mask);
+    work.sent_copies += one_if_zero(frame.0.send_copy(previous & mask));
 }
 
 #[inline(never)]
@@ -175,11 +186,16 @@ fn to_node(frame: &mut TcFrame, work: &mut Work, number: u32) {
 #[inline(always)]
 fn copy_to(frame: &mut TcFrame, work: &mut Work, device: u32) {
     work.copies += one_unless_zero(device);
-    work.sent_copies += 1 - one_unless_zero(frame.0.send_copy(device));
+    work.sent_copies += one_if_zero(frame.0.send_copy(device));
 }
 
 /// A comparison would compile to a branch.
 #[inline(always)]
 fn one_unless_zero(number: u32) -> u32 {
     ((u64::from(number) + u64::from(u32::MAX)) >> 32) as u32
+}
+
+#[inline(always)]
+fn one_if_zero(number: u32) -> u32 {
+    (u64::from(number).wrapping_sub(1) >> 63) as u32
 }
