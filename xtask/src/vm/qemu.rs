@@ -60,7 +60,23 @@ pub(super) fn run(
     accelerator: Accelerator,
 ) -> Result<u8> {
     let exchange = Exchange::new(guest)?;
-    let mut child = command(guest, kernel, tools, accelerator, &exchange)
+    let boot = || {
+        let qemu = command(guest, kernel, tools, accelerator, &exchange);
+        run_once(qemu, guest, &exchange)
+    };
+    let mut code = boot();
+    // Now and then, an emulated processor runs code that another one is just patching.
+    if code.is_err() && exchange.has_panicked_early() {
+        eprintln!("the kernel has crashed before its first program; booting it again");
+        code = boot();
+    }
+    let code = code?;
+    exchange.remove()?;
+    Ok(code)
+}
+
+fn run_once(mut qemu: Command, guest: &Guest, exchange: &Exchange) -> Result<u8> {
+    let mut child = qemu
         .stdin(Stdio::null())
         .stdout(Stdio::piped())
         .spawn()
@@ -94,7 +110,6 @@ pub(super) fn run(
             exchange.log()
         );
     };
-    exchange.remove()?;
     Ok(code)
 }
 
@@ -148,6 +163,14 @@ impl Exchange {
         let code = status.trim().parse();
         code.map(Some)
             .with_context(|| format!("invalid exit code in {}", path.display()))
+    }
+
+    /// The guest's first program begins with loading modules.
+    fn has_panicked_early(&self) -> bool {
+        let log = fs::read(self.console()).unwrap_or_default();
+        let log = String::from_utf8_lossy(&log);
+        let mut lines = log.lines().map(str::trim_end);
+        log.contains("Kernel panic") && lines.any(|line| line.ends_with("Modules linked in:"))
     }
 
     /// The last lines of the kernel's log.
