@@ -1,12 +1,8 @@
 //! Files of endpoints: their lines, their errors, their speed.
 
-use std::{
-    fmt::Write as _,
-    fs,
-    path::Path,
-    time::{Duration, Instant},
-};
+use std::{fmt::Write as _, fs, path::Path, time::Duration};
 
+use nix::time::ClockId;
 use tempfile::TempDir;
 
 use super::{Settings, SettingsError, cluster, desired, message_of, with};
@@ -130,9 +126,10 @@ fn a_million_lines_load_at_once() {
         .replace("node: a", "node: a\ndatapath: {limits: {routes: 2000000}}");
     let directory = directory(&text, &config);
 
-    let start = Instant::now();
+    let used = || Duration::from(ClockId::CLOCK_THREAD_CPUTIME_ID.now().unwrap());
+    let start = used();
     let settings = load(directory.path()).unwrap();
-    let took = start.elapsed();
+    let took = used().saturating_sub(start);
 
     assert_eq!(cluster(&settings).exact.len(), 1_000_001);
     let copy = settings.clone();
@@ -140,6 +137,6 @@ fn a_million_lines_load_at_once() {
         &cluster(&settings).exact,
         &cluster(&copy).exact
     ));
-    // Half a second in an optimised build; the bound allows for debug builds on a busy machine.
+    // Half a second in an optimised build; the bound allows for debug builds.
     assert!(took < Duration::from_secs(20), "{took:?}");
 }
