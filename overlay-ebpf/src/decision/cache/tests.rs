@@ -39,6 +39,7 @@ fn seen(bytes: &[u8]) -> Option<Seen> {
 
 fn entry_of(seen: &Seen, scope: Scope) -> Entry {
     let mut entry = Entry {
+        encrypted: Encrypted { vni: 0, peer: 0 },
         key: seen.key,
         made: NOW,
         tracking: Tracking::default(),

@@ -108,9 +108,25 @@ fn claim_for(work: &mut Work) -> Option<&'static mut Entry> {
         }
     }
     barrier();
+    if work.scope != Scope::Flow && is_known(work) {
+        return None;
+    }
     let entry = claim(&work.miss, work.scope, work.tracking.backend)?;
     copy(&work.tracking, &mut entry.tracking);
     Some(entry)
+}
+
+/// Whether the entry is complete already, as for most first packets of connections.
+#[inline(never)]
+fn is_known(work: &Work) -> bool {
+    let (seen, now) = (&work.miss.seen, &work.miss.moment);
+    map::cache::entry(&seen.key, work.scope, work.tracking.backend).is_some_and(|entry| {
+        entry.missed > 1
+            && entry.tracking.needs == work.tracking.needs
+            && entry.tracking.has_task_of(&work.tracking)
+            && entry.is_about(seen, work.scope)
+            && entry.holds(seen, work.scope, now, map::cache::lifetime())
+    })
 }
 
 /// Lets the entry write the outer Ethernet header, if the host knows its neighbour. The packets that miss the cache keep

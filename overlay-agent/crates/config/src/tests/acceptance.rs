@@ -32,8 +32,8 @@ fn defaults_fill_what_the_file_leaves_out() {
         ports: 8_192,
         backends: 65_536,
         slots: 1 << 20,
-        flows: 262_144,
-        new_flows: 16_384,
+        flows: 524_288,
+        new_flows: 65_536,
     };
     assert_eq!(settings.limits, limits);
     let network = &desired(&settings).network("blue").unwrap().network;
