@@ -47,7 +47,7 @@ pub(super) fn nearly_full(shared: &Shared) -> Option<Check> {
 }
 
 /// The subnets of all networks except the ingress network, which has no containers.
-fn subnets(desired: &Desired) -> impl Iterator<Item = (&Network, IpNet)> {
+pub(super) fn subnets(desired: &Desired) -> impl Iterator<Item = (&Network, IpNet)> {
     let networks = desired.networks.iter().map(|known| &known.network);
     networks
         .filter(|network| Some(network.vni) != desired.ingress)

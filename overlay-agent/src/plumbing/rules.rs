@@ -21,7 +21,7 @@
 //! packets pass the forward hook; VRF devices, which not every kernel has.
 
 use std::{
-    collections::{BTreeMap, hash_map::DefaultHasher},
+    collections::{BTreeMap, BTreeSet, hash_map::DefaultHasher},
     hash::{Hash as _, Hasher as _},
     io::{self, Write as _},
     net::IpAddr,
@@ -204,6 +204,7 @@ fn chains(family: &Family, pool: IpNet, port: u16, gossip_port: Option<u16>) -> 
     chains.extend(leaving(family, pool, port));
     chains.extend(arriving(family, pool));
     chains.extend(copies(family, pool));
+    chains.extend(masquerading(family, pool, &own_ports));
     chains
 }
 
@@ -312,9 +313,8 @@ fn arriving(family: &Family, pool: IpNet) -> [Chain; 3] {
 }
 
 /// The copies of both directions.
-fn copies(family: &Family, pool: IpNet) -> [Chain; 4] {
-    let header = family.header;
-    let outbound = format!("oifname != \"{NEAR}\" oifname != \"lo\"");
+fn copies(family: &Family, pool: IpNet) -> [Chain; 3] {
+    let (header, outbound) = (family.header, is_outbound());
     // The kernel does not track its copies unless they get a zone, even the default one.
     let mut outward = vec![format!("oifname != \"{NEAR}\" ct zone set 0")];
     if family.is_v4() {
@@ -327,7 +327,6 @@ fn copies(family: &Family, pool: IpNet) -> [Chain; 4] {
         format!("{header} daddr {pool} {outbound} drop"),
         format!("{header} saddr {pool} goto outward"),
     ];
-    let hidden = vec![format!("{header} saddr {pool} {outbound} goto hide")];
     let guard = vec![
         // What could not be masqueraded.
         format!("{header} saddr {pool} {outbound} drop"),
@@ -339,9 +338,26 @@ fn copies(family: &Family, pool: IpNet) -> [Chain; 4] {
     [
         ("outward", None, outward),
         ("copies", Some(hook("filter", "output", -310)), all),
-        ("outside", Some(hook("nat", "postrouting", 99)), hidden),
         ("guard", Some(hook("filter", "postrouting", 110)), guard),
     ]
+}
+
+/// The first NAT chain that translates a connection decides. So the administrator's rules, whose usual priority is 100,
+/// come first, except where they would leave a container one of the agent's ports.
+fn masquerading(family: &Family, pool: IpNet, own_ports: &BTreeSet<u16>) -> [Chain; 2] {
+    let leaves = format!("{} saddr {pool} {}", family.header, is_outbound());
+    let clashing = own_ports
+        .iter()
+        .map(|port| format!("udp sport {port} {leaves} goto hide"));
+    let nat = |priority| Some(hook("nat", "postrouting", priority));
+    [
+        ("own_ports", nat(99), clashing.collect()),
+        ("outside", nat(199), vec![format!("{leaves} goto hide")]),
+    ]
+}
+
+fn is_outbound() -> String {
+    format!("oifname != \"{NEAR}\" oifname != \"lo\"")
 }
 
 /// [`TRACKED_PRIORITY`] as nft writes it: a class of traffic control.

@@ -278,3 +278,26 @@ fn the_doctor_names_the_rule_that_stops_something() {
         scene.remove_rules().expect("removed");
     }
 }
+
+#[test]
+fn the_doctor_names_rules_that_never_see_a_container() {
+    let scene = Scene::new().expect("a scene");
+    let host = scene.host.namespace();
+    let ban = "*filter\n:DOCKER-USER - [0:0]\n-A DOCKER-USER -s 198.51.100.7 -j DROP\nCOMMIT\n";
+    write(host, IPTABLES, ban).expect("a ban");
+    let source = scene.near.v4();
+    host.ip(&[format!("rule add from {source} priority 700 lookup 51820")])
+        .expect("a routing rule");
+
+    let said = overlay_tests::process::capture(&mut scene.host.cli(&["doctor"]));
+
+    let said = said.expect("a diagnosis").stdout;
+    let said = said.split_whitespace().collect::<Vec<_>>().join(" ");
+    for words in [
+        "rules in DOCKER-USER do not apply",
+        "`ip saddr 198.51.100.7 drop`",
+        &format!("`ip rule` 700 from {source}/32"),
+    ] {
+        assert!(said.contains(words), "{said}");
+    }
+}

@@ -71,6 +71,32 @@ fn a_container_gives_way_to_the_hosts_connections_and_to_vxlan() {
 }
 
 #[test]
+fn the_hosts_snat_rule_chooses_the_address_but_not_the_port_of_vxlan() {
+    let scene = Scene::new();
+    let guest = scene.guest("one");
+    let (host, outside) = (scene.host.namespace(), &scene.outside.namespace);
+    let (address, second) = (both(&scene.outside)[0], IpAddr::from([192, 0, 2, 25]));
+    host.ip(&[format!("address add {second}/24 dev eth0")])
+        .expect("an address");
+    let chain =
+        format!("type nat hook postrouting priority 100; ip daddr {address} snat to {second};");
+    nft(
+        host,
+        &format!("table ip nat {{ chain POSTROUTING {{ {chain} }}; }}"),
+    )
+    .expect("a rule");
+    let listener = listen(outside, address).expect("a server");
+    let server = udp(outside, (address, 0).into());
+
+    let connection = Connection::open(guest.namespace(), Some(20_000), &listener);
+    let client = udp(guest.namespace(), any(address, 4789));
+
+    assert_eq!(connection.source(), (second, 20_000).into());
+    connection.exchange();
+    assert_ne!(source_of(&client, &server).port(), 4789);
+}
+
+#[test]
 fn one_server_gets_28_000_connections() {
     const PORTS: Range<u16> = 10_000..38_000;
     let scene = Scene::new();

@@ -1,22 +1,25 @@
-//! Finds firewall rules of other programs that drop overlay traffic.
+//! Finds firewall rules of other programs that drop overlay traffic, or are meant for it and miss it.
 
 mod evaluate;
 mod listing;
 #[cfg(test)]
 mod tests;
+mod unseen;
 
 use std::{
+    fs,
     net::{IpAddr, Ipv4Addr, Ipv6Addr},
     process::Command,
 };
 
 use evaluate::{Dropped, Packet, dropped};
+use ipnet::IpNet;
 use listing::Ruleset;
 use overlay_api::types::Check;
 use overlay_kernel::{netlink::Socket, xfrm::ESP_PORT};
 use overlay_model::{PortKey, TransitPools, transit_address};
 
-use super::{ok, warn};
+use super::{ok, some_of, subnets::subnets, warn};
 use crate::{
     plumbing::{DNS_ADDRESSES, GATEWAY_NAME, NFT, RULES_TABLE},
     shared::Shared,
@@ -76,6 +79,8 @@ pub(crate) fn firewall(shared: &Shared, cluster: Option<ClusterPorts>) -> Vec<Ch
     });
     let mut checks: Vec<Check> = checks.collect();
     checks.dedup();
+    checks.extend(unseen_bans(shared, &ruleset));
+    checks.extend(unseen_sources(shared, &ruleset));
     if checks.is_empty() {
         checks.push(ok(
             NAME,
@@ -83,6 +88,75 @@ pub(crate) fn firewall(shared: &Shared, cluster: Option<ClusterPorts>) -> Vec<Ch
         ));
     }
     checks
+}
+
+fn unseen_bans(shared: &Shared, ruleset: &Ruleset) -> Option<Check> {
+    let mut rules = unseen::in_docker_user(ruleset);
+    for (tables, program) in [("ip", "iptables-legacy"), ("ip6", "ip6tables-legacy")] {
+        // Otherwise the program would load the table.
+        let names = fs::read_to_string(format!("/proc/thread-self/net/{tables}_tables_names"));
+        if names.is_ok_and(|names| names.contains("filter"))
+            && let Ok(output) = Command::new(program)
+                .args(["--wait", "1", "--list-rules", unseen::DOCKER_USER])
+                .output()
+        {
+            rules.extend(unseen::in_legacy_listing(&String::from_utf8_lossy(
+                &output.stdout,
+            )));
+        }
+    }
+    let rules: Vec<String> = rules.iter().map(|rule| format!("`{rule}`")).collect();
+    (!rules.is_empty()).then(|| {
+        warn(
+            NAME,
+            format!(
+                "rules in {} do not apply to the published ports and containers of this driver: {}",
+                unseen::DOCKER_USER,
+                some_of(&rules)
+            ),
+            format!(
+                "limit a port's clients with `from=`{}",
+                for_containers(shared)
+            ),
+        )
+    })
+}
+
+/// The host sees containers' packets with their transit addresses.
+fn unseen_sources(shared: &Shared, ruleset: &Ruleset) -> Option<Check> {
+    let subnets: Vec<IpNet> = subnets(&shared.desired()).map(|(_, it)| it).collect();
+    let mut rules = unseen::by_source(ruleset, &subnets);
+    let routing = Socket::open().and_then(|mut socket| socket.source_rules());
+    for (priority, source) in routing.unwrap_or_default() {
+        if subnets.iter().any(|subnet| subnet.contains(&source)) {
+            rules.push(format!("`ip rule` {priority} from {source}"));
+        }
+    }
+    (!rules.is_empty()).then(|| {
+        warn(
+            NAME,
+            format!(
+                "the host does not see the addresses of containers, so these rules do not apply to them: {}",
+                some_of(&rules)
+            ),
+            format!(
+                "route by destination, and limit single containers with `allow-to`{}",
+                for_containers(shared)
+            ),
+        )
+    })
+}
+
+/// The end of a remedy.
+fn for_containers(shared: &Shared) -> String {
+    let Some(pools) = shared.transit_pools() else {
+        return String::new();
+    };
+    let pools: Vec<String> = pools.iter().map(|pool| pool.to_string()).collect();
+    format!(
+        "; for all containers, use the chain OUTPUT with the source {}",
+        pools.join(" or ")
+    )
 }
 
 /// The rule that drops a new flow from a container's transit address. `device` is `None` if it is for the host itself.

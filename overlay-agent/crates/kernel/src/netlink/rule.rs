@@ -2,6 +2,8 @@
 
 use std::{net::IpAddr, ops::RangeInclusive};
 
+use ipnet::IpNet;
+use netlink_packet_core::Parseable as _;
 use netlink_packet_route::{
     AddressFamily, IpProtocol, RouteNetlinkMessage,
     route::RouteHeader,
@@ -18,6 +20,24 @@ use super::{
 const BEFORE_MAIN: u32 = 32_765;
 
 impl Socket {
+    /// The priority and the source of each rule that has one, in both families.
+    pub fn source_rules(&mut self) -> Result<Vec<(u32, IpNet)>, Error> {
+        let all = RouteNetlinkMessage::GetRule(RuleMessage::default());
+        self.dump(&all, |payload| {
+            let rule = RuleMessage::parse(payload)?;
+            let (mut priority, mut source) = (0, None);
+            for attribute in &rule.attributes {
+                if let RuleAttribute::Priority(number) = attribute {
+                    priority = *number;
+                } else if let RuleAttribute::Source(address) = attribute {
+                    source = IpNet::new(*address, rule.header.src_len).ok();
+                }
+            }
+            Ok(source.map(|source| (priority, source)))
+        })
+        .map_err(|failure| failure.during("list", "routing rules"))
+    }
+
     /// Adds a rule: packets from `source` look up their route in `table` first.
     pub fn add_source_rule(&mut self, source: IpAddr, table: u32) -> Result<(), Error> {
         let mut rule = to_table(family(source), table);
