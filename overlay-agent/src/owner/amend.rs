@@ -165,12 +165,8 @@ impl Owner {
         present: &Arc<Attachment>,
         ports: &[PortRequest],
     ) -> Result<Arc<Attachment>, ApiError> {
-        let mut served = Vec::new();
-        for endpoint in self.of_container(present) {
-            let ports = endpoint.ports.iter();
-            let keys = ports.flat_map(|port| planner::port_keys(port, endpoint.addresses()));
-            served.extend(keys.map(|key| key.address));
-        }
+        let all = self.of_container(present);
+        let served: Vec<_> = all.iter().flat_map(|it| published_addresses(it)).collect();
         let own: Vec<IpAddr> = present.addresses().collect();
         let ports = ports
             .iter()
@@ -214,6 +210,13 @@ impl Owner {
             ..present.clone()
         }
     }
+}
+
+/// The addresses of the host at which an endpoint has ports.
+pub(crate) fn published_addresses(endpoint: &Attachment) -> impl Iterator<Item = IpAddr> {
+    let ports = endpoint.ports.iter();
+    let keys = ports.flat_map(|port| planner::port_keys(port, endpoint.addresses()));
+    keys.map(|key| key.address)
 }
 
 /// Whether the next gateway of a container may be on another driver's network. `ours` are the container's endpoints.

@@ -39,7 +39,7 @@ use tracing::{debug, error, trace};
 use self::{addresses::Cooldown, replies::UdpReplies};
 pub(crate) use self::{
     allocation::Allocation,
-    amend::Amendment,
+    amend::{Amendment, published_addresses},
     connection::find,
     error::DataPlaneError,
     interface::open_namespace,

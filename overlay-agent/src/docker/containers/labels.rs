@@ -23,7 +23,7 @@ use crate::{
         labels::{Labels, PUBLISH, SERVICE, option_of},
         service_steps::{Wanted, networks_of},
     },
-    owner::Amendment,
+    owner::{Amendment, published_addresses},
 };
 
 /// Returns what could not be done. A service is only defined `with_service`: containers with different labels would
@@ -135,7 +135,7 @@ async fn publish(
             .lock()
             .insert(container.namespace.clone());
     }
-    publish_once(
+    publish_missing(
         driver,
         ports.into_iter().map(Into::into).collect(),
         endpoints,
@@ -143,28 +143,40 @@ async fn publish(
     .await
 }
 
-/// Publishes a container's ports on the first endpoint that leads outside, unless one has ports already.
-pub(super) async fn publish_once(
+/// Publishes a container's ports in each IP family that lacks them, on the first endpoint that leads outside in it.
+pub(super) async fn publish_missing(
     driver: &DockerDriver,
     ports: Vec<PortRequest>,
     endpoints: &[Arc<Attachment>],
 ) -> Result<(), ApiError> {
-    if ports.is_empty() || endpoints.iter().any(|endpoint| !endpoint.ports.is_empty()) {
+    if ports.is_empty() {
         return Ok(());
     }
     let is_open = |endpoint: &&Arc<Attachment>| {
         let network = driver.network(&endpoint.network);
         network.is_ok_and(|network| !network.internal)
     };
-    let Some(endpoint) = endpoints.iter().find(is_open) else {
+    let open: Vec<_> = endpoints.iter().filter(is_open).collect();
+    if open.is_empty() {
         return Err(
             ApiError::conflict("the container is only on internal networks")
                 .with_help("connect it to another network"),
         );
-    };
-    driver
-        .amend(endpoint.id.clone(), Amendment::Publish(ports))
-        .await
+    }
+    let mut families: BTreeSet<bool> = endpoints
+        .iter()
+        .flat_map(|endpoint| published_addresses(endpoint))
+        .map(|address| address.is_ipv4())
+        .collect();
+    for endpoint in open {
+        let before = families.len();
+        families.extend(endpoint.addresses().map(|address| address.is_ipv4()));
+        if families.len() > before {
+            let publish = Amendment::Publish(ports.clone());
+            driver.amend(endpoint.id.clone(), publish).await?;
+        }
+    }
+    Ok(())
 }
 
 /// Creates or changes the service. On a worker that fails, unless the service is as wanted already.

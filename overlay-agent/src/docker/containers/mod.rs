@@ -343,7 +343,7 @@ impl<'a> Containers<'a> {
             // A container whose networks are all internal has no ports, as with Docker's drivers.
             if may_lack_ports
                 && let Err(error) =
-                    labels::publish_once(driver, container.ports.clone(), &endpoints).await
+                    labels::publish_missing(driver, container.ports.clone(), &endpoints).await
                 && endpoints
                     .iter()
                     .any(|it| driver.network(&it.network).is_ok_and(|it| !it.internal))
