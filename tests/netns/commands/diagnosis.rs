@@ -1,6 +1,6 @@
 //! The commands for diagnosis: status, doctor, stats, monitor, explain.
 
-use std::{fs, path::Path, thread, time::Duration};
+use std::{fs, path::Path, time::Duration};
 
 use anyhow::Result;
 use overlay_tests::{
@@ -91,7 +91,7 @@ const FAULTS: [Fault; 5] = [
         remedy: "overlay audit",
     },
     Fault {
-        cause: |host| ip(host, "link delete ovl-vxlan"),
+        cause: replace_vxlan_device,
         check: "vxlan device",
         remedy: "overlay audit",
     },
@@ -116,24 +116,19 @@ const FAULTS: [Fault; 5] = [
 fn the_doctor_finds_a_fault_and_its_remedy() {
     let pair = Pair::start().expect("a pair");
     for fault in &FAULTS {
-        (fault.cause)(&pair.a).expect(fault.check);
+        let mut found = Vec::new();
 
-        let is_found = || {
-            let (_, checks) = thread::scope(|scope| {
-                let doctor = scope.spawn(|| answer(&pair.a, &["doctor"]));
-                // The agent soon repairs its devices. Until then, the same damage cannot be done again.
-                while !doctor.is_finished() {
-                    drop((fault.cause)(&pair.a));
-                    thread::sleep(Duration::from_millis(20));
-                }
-                doctor.join().expect("an answer")
-            });
-            problems(&checks)
+        // The agent may repair the damage before it is complete, or with that of the fault before.
+        let is_found = interrupt::wait_until(TIMEOUT, || {
+            drop((fault.cause)(&pair.a));
+            found = problems(&answer(&pair.a, &["doctor"]).1);
+            found
                 .iter()
                 .any(|(name, remedy)| name == fault.check && remedy.contains(fault.remedy))
-        };
-        let found = interrupt::wait_until(TIMEOUT, is_found).expect("not interrupted");
-        assert!(found, "{}", fault.check);
+        });
+
+        let is_found = is_found.expect("not interrupted");
+        assert!(is_found, "{}: {found:?}", fault.check);
     }
     let (code, checks) = answer(&pair.a, &["doctor"]);
     assert_eq!(code, Some(1), "{checks}");
@@ -141,6 +136,13 @@ fn the_doctor_finds_a_fault_and_its_remedy() {
 
 fn detach_from_underlay(host: &Host) -> Result<()> {
     pinned::detach_link(&Pinned::of(host).links("from_underlay")?[0])
+}
+
+/// Without its port, the agent cannot make the device again.
+fn replace_vxlan_device(host: &Host) -> Result<()> {
+    let other = "link add other up type vxlan id 1 dstport 4789";
+    let lines = ["link delete ovl-vxlan", other];
+    host.namespace().ip(&lines).map(drop)
 }
 
 fn ip(host: &Host, line: &str) -> Result<()> {

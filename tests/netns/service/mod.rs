@@ -314,7 +314,7 @@ fn connections_outlive_half_an_hour_of_silence() {
 fn short_flows_make_room_and_are_counted() {
     let small = |config: StaticConfig| {
         let limits = Limits {
-            flows: 32,
+            flows: 128,
             ..Limits::default()
         };
         config.limits(limits).timeouts(&[("other", "1s")])
@@ -324,7 +324,7 @@ fn short_flows_make_room_and_are_counted() {
     let service = Service::of(&pair);
     service.lead_to(10, &near, None);
     let (mut client, mut server) = connection(&pair, &near, VIPS[0], near.v4().into());
-    for _ in 0..20 {
+    for _ in 0..80 {
         exchange_datagram(&pair, &near);
     }
 
@@ -335,10 +335,10 @@ fn short_flows_make_room_and_are_counted() {
 
     let stats = pair.a.overlay_json(&["stats"]).expect("the counters");
     let evicted = stats["flows_evicted"].as_u64().expect("a number");
-    assert!(evicted >= 2, "{evicted}");
+    assert!(evicted >= 20, "{evicted}");
     let [tcp, udp, _] = count(&service);
     assert_eq!(tcp, 2, "the established connection");
-    assert!((2..=28).contains(&(tcp + udp)), "{udp}");
+    assert!((2..=96).contains(&(tcp + udp)), "{udp}");
     use_service(&pair, &near);
 }
 
