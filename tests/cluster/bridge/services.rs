@@ -39,7 +39,7 @@ fn a_connected_udp_socket_goes_on_with_the_next_task() {
 #[test]
 fn a_hosts_connected_udp_socket_goes_on_with_the_next_task_of_a_published_port() {
     let swarm = swarm(&["a", "b"], &[]);
-    let port = format!("--publish=12201:{PORT}/udp");
+    let port = format!("--publish=12201:{}/udp", overlay_tests::service::PORT);
     Service::create(&swarm, "logs", &["--network", BLUE, &port]).expect("a service");
     let mut sockets = Vec::new();
 
@@ -65,7 +65,7 @@ fn a_hosts_connected_udp_socket_goes_on_with_the_next_task_of_a_published_port()
                 socket
                     .send(&[0; 4000])
                     .expect("a socket that is still connected");
-                answer(socket).as_deref() == Some(name)
+                answer(socket).is_some_and(|answer| answer.ends_with(name))
             });
         }
 

@@ -433,7 +433,7 @@ pub fn is_reserved(tables: &impl Tables, request: &Request) -> bool {
 
 /// 127.0.0.0/8 or `::1`.
 #[inline(always)]
-fn is_loopback(address: &Address) -> bool {
+pub fn is_loopback(address: &Address) -> bool {
     (address.is_v4() && address.last_four()[0] == 127) || is_same(address, &LOOPBACK_V6)
 }
 

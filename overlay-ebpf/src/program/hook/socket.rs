@@ -13,8 +13,8 @@ use overlay_common::{
     walk::Walk,
 };
 use overlay_ebpf::decision::socket::{
-    Decision, Families, Redirect, Request, Tables, decide, hash_of, is_reserved, is_same,
-    keep_on_host, to_dns,
+    Decision, Families, Redirect, Request, Tables, decide, hash_of, is_loopback, is_reserved,
+    is_same, keep_on_host, to_dns,
 };
 
 use crate::{
@@ -31,10 +31,6 @@ pub(crate) fn connect(sock: &mut Sock) -> Allowed {
     } else {
         Families::Both
     };
-    // From an earlier `connect`.
-    if sock.priority() == TRACKED {
-        sock.set_priority(0);
-    }
     redirect(sock, families, Walk::SocketConnected, |_| context::random())
 }
 
@@ -110,6 +106,15 @@ fn redirect(
     let Some(namespace) = map::socket::namespace(cookie) else {
         return ALLOW;
     };
+    // From an earlier `connect`. In other namespaces, it is another agent's.
+    if sock.priority() == TRACKED {
+        if walk == Walk::SocketConnected {
+            sock.set_priority(0);
+        } else if !is_loopback(&sock.address()) {
+            // An IPv6 socket that is connected to an IPv4 address names it in every datagram.
+            return ALLOW;
+        }
+    }
     let request = Request {
         address: sock.address(),
         port: sock.port(),
