@@ -179,10 +179,8 @@ pub mod map {
     pub const PORT_BITS: &str = "PORT_BITS";
     /// Hash of an outside address and port → `u32`: the second in which a container last talked to it.
     pub const CONTACTED: &str = "CONTACTED";
-    /// `FlowKey` → `Liberal`: busy TCP connections to the outside. The agent removes those that have ended.
-    pub const LIBERAL: &str = "LIBERAL";
-    /// Ring buffer of `FlowKey`: entries of `LIBERAL` that wait for the agent.
-    pub const LIBERAL_WANTED: &str = "LIBERAL_WANTED";
+    /// Ring buffer of `FlowKey`: connections that the agent must tell connection tracking about.
+    pub const TRACK_WANTED: &str = "TRACK_WANTED";
     /// `u32` interface index → `Policy`.
     pub const POLICY: &str = "POLICY";
     /// `EndpointKey` → `Identity`, in the networks in which an endpoint of this node has a policy.
@@ -199,7 +197,7 @@ pub mod map {
     pub const FLOW_LOG: &str = "FLOW_LOG";
 
     /// Every map of the object that is pinned.
-    pub const ALL: [&str; 52] = [
+    pub const ALL: [&str; 51] = [
         ENDPOINT,
         INTERFACE,
         ROUTE,
@@ -244,8 +242,7 @@ pub mod map {
         FLOW_EPOCH,
         PORT_BITS,
         CONTACTED,
-        LIBERAL,
-        LIBERAL_WANTED,
+        TRACK_WANTED,
         POLICY,
         IDENTITY,
         RULE,

@@ -2,23 +2,11 @@
 
 use core::time::Duration;
 
-use crate::shared::shared;
-
-/// How long an entry is used. That bounds what no epoch tells, such as a new rule in the host's firewall.
+/// How long an entry is used. That bounds what no epoch tells, such as a new route of the host.
 pub const LIFETIME: Duration = Duration::from_millis(100);
 
 /// Entries for each CPU.
 pub const SLOTS: u32 = 2048;
-
-shared! {
-    /// Value of `LIBERAL`, keyed by the `FlowKey` of a TCP connection from a transit address to the outside.
-    pub struct Liberal [8] {
-        /// 1 once the agent has told connection tracking to accept any sequence number, else 0.
-        pub is_granted: u32,
-        /// Changes after each GiB of either direction; then the programs ask again.
-        pub progress: u32,
-    }
-}
 
 /// Entries of `PORT_BITS`.
 pub const PORT_WORDS: u32 = 1024;

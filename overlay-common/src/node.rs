@@ -14,8 +14,8 @@ shared! {
         pub ingress_vni: u32,
         /// Ethernet address of the gateway's near end.
         pub gateway_mac: Mac,
-        /// Zero.
-        pub _reserved: [u8; 2],
+        /// For IPv4 and for IPv6: 1 if the host's forward rules decide about clients of published ports, else 0.
+        pub checks: [u8; 2],
         /// The device into which containers' DNS queries are redirected: the host end of the pair to the DNS server's
         /// namespace; 0 if the server listens in the host's namespace only.
         pub dns_ifindex: u32,
@@ -24,6 +24,13 @@ shared! {
         /// The near end, through which the host sends packets to its containers; 0 if there is no gateway.
         pub gateway_near: u32,
     }
+}
+
+#[inline(always)]
+pub const fn checks_family(node: &Node, is_v4: bool) -> bool {
+    // An index would be a number whose range the verifier does not know.
+    let family = u16::from_ne_bytes(if is_v4 { [1, 0] } else { [0, 1] });
+    u16::from_ne_bytes(node.checks) & family != 0
 }
 
 /// Where the agent answers DNS: an address of the gateway's near end, and of the DNS server's namespace.

@@ -71,6 +71,7 @@ const TESTS: &[Test] = tests![
     several::an_internal_network_has_no_way_out,
     several::a_network_carries_both_families,
     ports::published_ports_answer_other_hosts,
+    ports::a_ban_in_docker_user_holds_for_both_drivers,
     ports::a_port_is_published_at_one_address_only,
     ports::an_unspecified_address_keeps_its_family,
     ports::a_range_gives_each_container_a_free_port,

@@ -36,6 +36,23 @@ pub(crate) fn published_ports_answer_other_hosts(scene: &Scene) {
     assert_closed(scene);
 }
 
+pub(crate) fn a_ban_in_docker_user_holds_for_both_drivers(scene: &Scene) {
+    scene.network("blue", "");
+    scene.run(A, "ours", "--network blue --publish 8080:80");
+    scene.run(A, "theirs", "--publish 8081:80");
+    let ask = |port| format!("curl --silent --max-time 2 {}:{port}", scene.address(A));
+    let ban = "DOCKER-USER -i eth0 -p tcp --dport 80 -j REJECT --reject-with tcp-reset";
+
+    for (change, status) in [("--insert", 7), ("--delete", 0)] {
+        scene.sh(A, &format!("iptables {change} {ban}"));
+
+        for port in [8081, 8080] {
+            let ask = ask(port);
+            scene.await_success(B, &format!("{ask} && s=0 || s=$?; test $s = {status}"));
+        }
+    }
+}
+
 pub(crate) fn a_port_is_published_at_one_address_only(scene: &Scene) {
     scene.network("blue", "");
     let web = scene.run(A, "web", "--network blue --publish 127.0.0.1:8080:80");

@@ -184,7 +184,7 @@ impl Fixture {
             gateway_mtu: 1450,
             ingress_vni: 0,
             gateway_mac: GATEWAY_NEAR_MAC,
-            _reserved: [0; 2],
+            checks: [0; 2],
             dns_ifindex: 0,
             _reserved_too: [0; 4],
             gateway_near: 8,

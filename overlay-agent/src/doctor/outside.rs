@@ -55,8 +55,8 @@ pub(super) fn access(shared: &Shared) -> Vec<Check> {
         checks.push(ok(
             NAME,
             format!(
-                "through {GATEWAY_NAME}, with transit addresses from {}; forward chain policies, net.ipv4.ip_forward \
-                 and rp_filter have no effect",
+                "through {GATEWAY_NAME}, with transit addresses from {}; it needs neither forwarding nor an \
+                 accept rule",
                 pools.join(" and ")
             ),
         ));

@@ -175,6 +175,7 @@ impl Owner {
             }
             let started = Instant::now();
             self.execute(command);
+            self.follow_ports();
             debug!(took = ?started.elapsed(), "command completed");
         }
     }

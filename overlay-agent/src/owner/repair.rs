@@ -179,6 +179,15 @@ impl Owner {
         }
     }
 
+    pub(crate) fn follow_firewall(&mut self) {
+        report_firewall(self.reconciler.follow_firewall());
+        self.update_summary();
+    }
+
+    pub(super) fn follow_ports(&mut self) {
+        report_firewall(self.reconciler.follow_ports());
+    }
+
     pub(super) fn sweep(&mut self) {
         if let Err(error) = self.forget_gone() {
             error!(
@@ -204,5 +213,14 @@ impl Owner {
             }
         }
         self.update_summary();
+    }
+}
+
+fn report_firewall(followed: Result<(), OperationError>) {
+    if let Err(error) = followed {
+        error!(
+            error = chain(&error),
+            "could not adapt to the host's firewall; will retry at the next audit"
+        );
     }
 }

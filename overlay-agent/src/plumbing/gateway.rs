@@ -159,6 +159,7 @@ impl HostGateway {
             near: link.ifindex,
             far,
             mac: NEAR_MAC,
+            checks: self.rules.checks,
             dns: self.ensure_dns(socket, mtu, &mut repairs),
         };
         Ok((Some(gateway), repairs))

@@ -4,13 +4,13 @@ mod alias;
 #[cfg(test)]
 mod datapath_tests;
 mod dns;
+pub(crate) mod firewall;
 mod gateway;
 pub(crate) mod groups;
 mod headroom;
 mod hops;
 mod local_ports;
 pub(crate) mod lro;
-mod masquerade;
 pub(crate) mod neighbour_limit;
 mod pair;
 mod pools;
@@ -40,13 +40,15 @@ use overlay_datapath::{
     control::{Action, Gateway, OperationError, OperationErrorKind, Plumbing, Repair, TakenPort},
 };
 use overlay_kernel::netlink::{self, Interface, Link, Namespace, Socket};
-use overlay_model::{Attachment, Interfaces, MacAddress, PortKey, Protocol, TransitPools};
+use overlay_model::{
+    Attachment, Interfaces, MacAddress, PortKey, PortTargets, Protocol, TransitPools,
+};
 pub(crate) use pair::{InterfaceConfig, Pair, PairSpec};
 use pools::Pools;
 pub(crate) use pools::{Overlap, overlap, routes_into};
 pub(crate) use reserve::MAX_SOCKETS;
 use reserve::{ReserveError, Reserved};
-pub(crate) use rules::{NFT, TABLE as RULES_TABLE};
+pub(crate) use rules::{FORWARD_CHAIN, NFT, TABLE as RULES_TABLE};
 pub(crate) use sysctl::make_writable as make_sysctls_writable;
 pub(crate) use tc::KernelTraffic;
 use tunnel::Tunnel;
@@ -313,7 +315,9 @@ impl Plumbing for KernelPlumbing {
     fn ensure_gateway(
         &mut self,
         mtu: u32,
+        targets: &PortTargets,
     ) -> Result<(Option<Gateway>, Vec<Repair>), OperationError> {
+        self.gateway.rules.targets.clone_from(targets);
         Ok(self.gateway.ensure(&mut self.socket, mtu)?)
     }
 }

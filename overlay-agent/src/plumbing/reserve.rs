@@ -18,7 +18,7 @@ use nix::{
         sockopt,
     },
 };
-use overlay_datapath::{bpf::RESERVATION_MARK, control::TakenPort};
+use overlay_datapath::{bpf::marks::RESERVATION_MARK, control::TakenPort};
 use overlay_model::{PortKey, Protocol};
 
 use super::{

@@ -1,48 +1,84 @@
-//! Restores the agent's nftables rules as soon as another program deletes them, such as `systemctl restart nftables`.
+//! Restores the agent's nftables rules as soon as another program deletes them, such as `systemctl restart nftables`, and
+//! follows the administrator's forward rules.
 //!
-//! Input: netlink notifications. Output: commands to the owner. Ends when the owner does.
+//! Input: netlink notifications, and time. Output: commands to the owner. Ends when the owner does.
 
 use std::{future::pending, time::Duration};
 
 use overlay_datapath::control::DriftReport;
-use overlay_kernel::netlink::TableWatcher;
+use overlay_kernel::netlink::{RulesChange, TableWatcher};
 use overlay_model::chain;
-use tokio::{sync::mpsc, time::sleep};
+use tokio::{sync::mpsc, task, time::sleep};
 use tracing::{debug, warn};
 
-use crate::{owner, owner::Command, plumbing::RULES_TABLE};
+use crate::{
+    owner,
+    owner::{Command, Owner},
+    plumbing::{RULES_TABLE, firewall},
+};
 
 /// How long to wait for a program that replaces all rules, which deletes the old ones first.
 const DEBOUNCE: Duration = Duration::from_millis(300);
 
-/// Asks the owner to repair the rules whenever they are deleted.
+/// How long to wait for more changes of other rules.
+const BURST: Duration = Duration::from_millis(50);
+
+/// Time between two looks at iptables-legacy and at sysctls, which send no notifications.
+const INTERVAL: Duration = Duration::from_secs(2);
+
+/// Tells the owner about changes.
 pub(super) async fn watch(commands: mpsc::Sender<Command>) {
-    let watcher = TableWatcher::open(RULES_TABLE).inspect_err(|error| {
-        debug!(
-            error = chain(error),
-            "could not watch nftables; deleted rules will only be restored by audits"
-        );
-    });
-    let Ok(mut watcher) = watcher else {
-        return pending().await;
-    };
+    tokio::select! {
+        () = notified(&commands) => {}
+        () = poll(&commands) => {}
+    }
+}
+
+async fn poll(commands: &mpsc::Sender<Command>) {
+    let mut known = None;
+    while let Ok(now) = task::spawn_blocking(firewall::unannounced).await {
+        if known.as_ref() != Some(&now)
+            && owner::call(commands, Owner::follow_firewall).await.is_err()
+        {
+            return;
+        }
+        known = Some(now);
+        sleep(INTERVAL).await;
+    }
+}
+
+async fn notified(commands: &mpsc::Sender<Command>) {
+    let mut watcher = TableWatcher::open(RULES_TABLE);
     loop {
-        if let Err(error) = watcher.deleted().await {
-            debug!(
-                error = chain(&error),
-                "stopped watching nftables; deleted rules will only be restored by audits"
-            );
-            return pending().await;
+        let change = match &mut watcher {
+            Ok(watcher) => watcher.changed(BURST).await.map_err(|error| chain(&error)),
+            Err(error) => Err(chain(error)),
+        };
+        let called = match change {
+            Ok(RulesChange::Deleted) => {
+                sleep(DEBOUNCE).await;
+                owner::call(commands, restore).await
+            }
+            Ok(RulesChange::OfOthers) => owner::call(commands, Owner::follow_firewall).await,
+            Err(error) => {
+                debug!(
+                    error,
+                    "could not watch nftables; only audits will follow its rules"
+                );
+                return pending().await;
+            }
+        };
+        if called.is_err() {
+            return;
         }
-        sleep(DEBOUNCE).await;
-        let repair = owner::call(&commands, |owner| owner.repair(&DriftReport::default()));
-        match repair.await {
-            Ok(Ok(_)) => {}
-            Ok(Err(error)) => warn!(
-                error = chain(&error),
-                "could not restore the nftables rules; will retry at the next audit"
-            ),
-            Err(_stopping) => return,
-        }
+    }
+}
+
+fn restore(owner: &mut Owner) {
+    if let Err(error) = owner.repair(&DriftReport::default()) {
+        warn!(
+            error = chain(&error),
+            "could not restore the nftables rules; will retry at the next audit"
+        );
     }
 }

@@ -10,6 +10,7 @@ use tokio::{
 };
 use tracing::error;
 
+use super::tracking;
 use crate::{owner::DataPlaneError, shared::Shared, supervisor::TaskError};
 
 /// Longest time between two sweeps. With very many connections a sweep takes a fraction of a second.
@@ -31,7 +32,14 @@ pub(super) async fn sweep_periodically(shared: Arc<Shared>) -> Result<(), DataPl
             continue;
         }
         next = Instant::now() + interval;
-        let swept = task::spawn_blocking(move || (sweeper.sweep(&timeouts), sweeper));
+        let state = Arc::clone(&shared);
+        let swept = task::spawn_blocking(move || {
+            let sweep = sweeper.sweep(&timeouts);
+            if state.settings.outside.enabled {
+                tracking::follow(&state, &sweeper.take_changes());
+            }
+            (sweep, sweeper)
+        });
         let sweep;
         (sweep, sweeper) = swept.await.map_err(|_panicked| TaskError::Panicked)?;
         match sweep {

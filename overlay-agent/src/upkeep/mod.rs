@@ -3,10 +3,10 @@
 //! | task | input | output |
 //! |---|---|---|
 //! | `netlink` | notifications about links, addresses, routes and xfrm policies | commands to the owner |
-//! | `firewall` | notifications about nftables | repairs |
+//! | `firewall` | notifications about nftables; time | repairs; packets that pass `DOCKER-USER` |
 //! | `audit` | time; failed repairs | repairs |
 //! | `flows` | time | flow tables without expired flows |
-//! | `tracking` | the ring buffer of busy connections; time | connection tracking that lets the programs carry them |
+//! | `tracking` | the ring buffer of connections that the kernel could not place | entries of connection tracking |
 //! | `sockets` | backends that are gone | terminated sockets in containers |
 //! | `groups` | the ring buffer of membership reports | the multicast groups of endpoints |
 //! | `captures` | the host's packet sockets | packets that pass the host ends at which somebody captures |
@@ -30,7 +30,7 @@ use std::sync::Arc;
 use overlay_api::types::Event;
 use overlay_config::Settings;
 use overlay_datapath::{
-    bpf::{BusyEvents, DnsWantedEvents, DropEvents, MembershipEvents},
+    bpf::{DnsWantedEvents, DropEvents, MembershipEvents, UntrackedEvents},
     control::planner::Plan,
 };
 use overlay_kernel::netlink::Watcher;
@@ -103,9 +103,8 @@ pub(crate) async fn start(
     );
     tasks.spawn("flows", flows::sweep_periodically(shared()));
     if state.settings.outside.enabled {
-        let wanted = BusyEvents::open(&state.pins)?;
-        tasks.spawn("busy connections", tracking::grant(wanted, shared()));
-        tasks.spawn("tracking", tracking::sweep_periodically(shared()));
+        let wanted = UntrackedEvents::open(&state.pins)?;
+        tasks.spawn("tracking", tracking::answer(wanted, shared()));
     }
     tasks.spawn(
         "sockets",

@@ -1,35 +1,36 @@
-//! Keeps connection tracking right about busy TCP connections to the outside, of which it sees only ten packets a second.
+//! Keeps the host's connection tracking right about connections that the programs carry. Its entries are copies of theirs:
+//! they let the host's rules place the few packets that they see, and they keep source ports reserved.
 //!
-//! It must accept segments far beyond the last one that it has seen. And since it misses acknowledgements, it would
-//! forget an idle connection after minutes instead of days.
-//!
-//! Input: the ring buffer of busy connections, and time. Output: changes of tracked connections.
+//! Input: the ring buffer of connections that the kernel could not place, and sweeps. Output: changes of tracked connections.
 
-use std::{fs, io, mem, sync::Arc, time::Duration};
+use std::{fs, io, mem, net::SocketAddr, sync::Arc, time::Duration};
 
-use overlay_datapath::bpf::{BusyConnection, BusyConnections, BusyEvents};
-use overlay_kernel::netlink::{self, Conntrack, TcpConnection, TcpPhase, Tracked};
-use overlay_model::chain;
+use overlay_datapath::bpf::{Flows, HostConnection, TrackingChanges, UntrackedEvents};
+use overlay_kernel::netlink::{Connection, Conntrack, Translation};
+use overlay_model::{Protocol, chain};
 use tokio::task;
 use tracing::{debug, warn};
 
-use crate::{owner::DataPlaneError, shared::Shared, supervisor::TaskError};
+use crate::{owner::DataPlaneError, shared::Shared};
 
-const MIN_INTERVAL: Duration = Duration::from_secs(1);
-const MAX_INTERVAL: Duration = Duration::from_mins(1);
-
-/// Answers the programs' requests. Without an answer, the kernel goes on forwarding the connection.
-pub(super) async fn grant(mut wanted: BusyEvents, shared: Arc<Shared>) -> io::Result<()> {
+/// Answers the programs' requests. Without an answer, they carry a connection past the host's rules.
+pub(super) async fn answer(mut wanted: UntrackedEvents, shared: Arc<Shared>) -> io::Result<()> {
     let mut tables = None;
     let mut has_warned = false;
     loop {
         let connection = wanted.next().await?;
-        let open = tables.take().map_or_else(|| Tables::open(&shared), Ok);
-        match open.and_then(|mut open| open.grant(connection).map(|()| open)) {
+        let open = || Ok::<_, DataPlaneError>((Flows::open(&shared.pins)?, Conntrack::open()?));
+        let answered = tables.take().map_or_else(open, Ok).and_then(|mut open| {
+            if let Some(connection) = open.0.host_connection(connection)? {
+                establish(&mut open.1, &shared, &connection, &Timeouts::read())?;
+            }
+            Ok(open)
+        });
+        match answered {
             Ok(open) => tables = Some(open),
             Err(error) if !mem::replace(&mut has_warned, true) => warn!(
                 error = chain(&error),
-                "TCP to the outside takes the kernel's slower path; run `modprobe nf_conntrack_netlink`"
+                "open TCP connections are slow, and miss new firewall rules; run `modprobe nf_conntrack_netlink`"
             ),
             Err(_) => {}
         }
@@ -37,118 +38,81 @@ pub(super) async fn grant(mut wanted: BusyEvents, shared: Arc<Shared>) -> io::Re
     }
 }
 
-/// Sweeps until it is cancelled.
-pub(super) async fn sweep_periodically(shared: Arc<Shared>) -> Result<(), DataPlaneError> {
-    loop {
-        let shared = Arc::clone(&shared);
-        let swept = task::spawn_blocking(move || {
-            let timeouts = Timeouts::read();
-            shared.tracking.look();
-            if let Err(error) = Tables::open(&shared).and_then(|mut tables| tables.sweep(timeouts))
-            {
-                debug!(
-                    error = chain(&error),
-                    "could not check the busy connections"
-                );
-            }
-            timeouts.interval()
-        });
-        tokio::time::sleep(swept.await.map_err(|_panicked| TaskError::Panicked)?).await;
+/// Applies what a sweep has found. That may take a while.
+pub(super) fn follow(shared: &Shared, changes: &TrackingChanges) {
+    shared.tracking.look();
+    if changes.idle.is_empty() && changes.ended.is_empty() {
+        return;
     }
-}
-
-struct Tables {
-    busy: BusyConnections,
-    conntrack: Conntrack,
-}
-
-impl Tables {
-    fn open(shared: &Shared) -> Result<Self, DataPlaneError> {
-        Ok(Self {
-            busy: BusyConnections::open(&shared.pins)?,
-            conntrack: Conntrack::open()?,
-        })
-    }
-
-    fn grant(&mut self, connection: BusyConnection) -> Result<(), DataPlaneError> {
-        match if_tracked(self.conntrack.make_liberal(&tracked(connection)))? {
-            Some(()) => Ok(self.busy.grant(connection)?),
-            None => Ok(self.busy.remove(connection)?),
+    let apply = || {
+        let (mut conntrack, timeouts) = (Conntrack::open()?, Timeouts::read());
+        for connection in &changes.ended {
+            conntrack.remove(&original(connection))?;
         }
-    }
-
-    fn sweep(&mut self, timeouts: Timeouts) -> Result<(), DataPlaneError> {
-        for (connection, is_granted) in self.busy.list()? {
-            let found = if_tracked(self.conntrack.get(&tracked(connection)))?;
-            let Some(found) = found.filter(|found| found.phase != TcpPhase::Closed) else {
-                self.busy.remove(connection)?;
-                continue;
-            };
-            if !is_granted {
-                self.grant(connection)?;
-            }
-            if timeouts.is_too_short(found) {
-                if_tracked(
-                    self.conntrack
-                        .set_timeout(&tracked(connection), timeouts.established),
-                )?;
-            }
-        }
-        Ok(())
+        let mut idle = changes.idle.iter();
+        idle.try_for_each(|connection| establish(&mut conntrack, shared, connection, &timeouts))
+    };
+    if let Err(error) = apply() {
+        debug!(
+            error = chain(&error),
+            "could not update connection tracking"
+        );
     }
 }
 
-fn tracked(connection: BusyConnection) -> TcpConnection {
-    TcpConnection {
-        client: connection.client(),
-        server: connection.server(),
+fn establish(
+    conntrack: &mut Conntrack,
+    shared: &Shared,
+    connection: &HostConnection,
+    timeouts: &Timeouts,
+) -> Result<(), DataPlaneError> {
+    // The same as the agent's rules make of a client's first packet.
+    let to_programs = || {
+        let pools = shared.transit_pools()?;
+        let mut addresses = pools.iter().map(|pool| pool.network());
+        let address = addresses.find(|it| it.is_ipv4() == connection.server.is_ipv4())?;
+        let destination = SocketAddr::new(address, connection.server.port());
+        Some(Translation::Destination(destination))
+    };
+    let Some(translation) = connection
+        .source
+        .map(Translation::Source)
+        .or_else(to_programs)
+    else {
+        return Ok(());
+    };
+    let timeout = if connection.protocol == Protocol::Tcp.number() {
+        timeouts.tcp
+    } else {
+        timeouts.udp
+    };
+    Ok(conntrack.establish(&original(connection), translation, timeout)?)
+}
+
+fn original(connection: &HostConnection) -> Connection {
+    Connection {
+        protocol: connection.protocol,
+        client: connection.client,
+        server: connection.server,
     }
 }
 
-fn if_tracked<T>(result: Result<T, netlink::Error>) -> Result<Option<T>, netlink::Error> {
-    match result {
-        Err(error) if error.is_not_found() => Ok(None),
-        result => result.map(Some),
-    }
-}
-
-/// How long the host tracks a TCP connection after its last packet.
-#[derive(Clone, Copy)]
+/// How long the host tracks an established connection after its last packet.
 struct Timeouts {
-    established: Duration,
-    /// While data seems not to be acknowledged, or to be sent again and again.
-    troubled: [Duration; 2],
-    /// After a reset, which may leave it established.
-    reset: Duration,
+    tcp: Duration,
+    udp: Duration,
 }
 
 impl Timeouts {
     fn read() -> Self {
         let read = |name: &str, default| {
-            let path = format!("/proc/sys/net/netfilter/nf_conntrack_tcp_timeout_{name}");
-            let seconds = fs::read_to_string(path)
-                .ok()
-                .and_then(|text| text.trim().parse().ok());
+            let text = fs::read_to_string(format!("/proc/sys/net/netfilter/nf_conntrack_{name}"));
+            let seconds = text.ok().and_then(|text| text.trim().parse().ok());
             Duration::from_secs(seconds.unwrap_or(default))
         };
         Self {
-            established: read("established", 432_000),
-            troubled: [read("unacknowledged", 300), read("max_retrans", 300)],
-            reset: read("close", 10),
+            tcp: read("tcp_timeout_established", 432_000),
+            udp: read("udp_timeout_stream", 120),
         }
-    }
-
-    /// Short enough to find a connection well before it expires.
-    fn interval(self) -> Duration {
-        (self.troubled[0].min(self.troubled[1]) / 5).clamp(MIN_INTERVAL, MAX_INTERVAL)
-    }
-
-    /// Whether a connection has the timeout of a troubled one. If `established` is no longer, it may have that one.
-    fn is_too_short(self, found: Tracked) -> bool {
-        let troubled = self.troubled[0].max(self.troubled[1]);
-        found.phase == TcpPhase::Established
-            && troubled < self.established
-            && self.reset < found.timeout
-            && found.timeout <= troubled
     }
 }

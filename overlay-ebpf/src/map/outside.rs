@@ -1,11 +1,10 @@
-//! What the programs know of containers' connections to the outside. Connection tracking has the connections themselves.
+//! What the programs need for containers' connections to the outside, besides their entries.
 
 use aya_ebpf::{
-    bindings::{BPF_F_NO_PREALLOC, BPF_NOEXIST},
     macros::map,
-    maps::{Array, HashMap, PerCpuArray, RingBuf},
+    maps::{Array, PerCpuArray, RingBuf},
 };
-use overlay_common::{address::Address, cache::Liberal, flow::FlowKey};
+use overlay_common::{address::Address, flow::FlowKey};
 use overlay_ebpf::{
     decision::cache::{CONTACTS, contact_slot},
     packet::copy::copy,
@@ -18,10 +17,7 @@ use super::{flow::now, work::Miss};
 static CONTACTED: Array<u32> = Array::pinned(CONTACTS, 0);
 
 #[map]
-static LIBERAL: HashMap<FlowKey, Liberal> = HashMap::pinned(65536, BPF_F_NO_PREALLOC);
-
-#[map]
-static LIBERAL_WANTED: RingBuf = RingBuf::pinned(1 << 16, 0);
+static TRACK_WANTED: RingBuf = RingBuf::pinned(1 << 16, 0);
 
 #[map]
 static DEPARTURE: PerCpuArray<Departure> = PerCpuArray::with_max_entries(1, 0);
@@ -65,45 +61,10 @@ pub(crate) fn is_contacted(address: &Address, port: [u8; 2], protocol: u8, secon
     last.is_some_and(|last| *last != 0 && now() < *last + seconds)
 }
 
-/// Whether connection tracking may miss packets of a TCP connection. Asks the agent for that if it may not yet, and
-/// again whenever `progress` changes. If the ring is full, the agent finds the entry later.
-#[inline(always)]
-pub(crate) fn is_liberal(connection: &FlowKey, progress: u32) -> bool {
-    let Some(known) = LIBERAL.get_ptr_mut(connection) else {
-        let wanted = Liberal {
-            is_granted: 0,
-            progress,
-        };
-        if LIBERAL
-            .insert(connection, wanted, BPF_NOEXIST.into())
-            .is_ok()
-        {
-            ask(connection);
-        }
-        return false;
-    };
-    // SAFETY: plain data, to which no reference is made; see [`super`].
-    let state = unsafe { known.read_volatile() };
-    if state.progress != progress {
-        // SAFETY: as above.
-        unsafe { (*known).progress = progress };
-        ask(connection);
-    }
-    state.is_granted != 0
-}
-
-/// Forgets an earlier connection with the same addresses and ports.
-#[inline(always)]
-pub(crate) fn forget(connection: &FlowKey) {
-    // A look-up takes no lock.
-    if LIBERAL.get_ptr(connection).is_some() {
-        let _is_gone: bool = LIBERAL.remove(connection).is_ok();
-    }
-}
-
-#[inline(always)]
-fn ask(connection: &FlowKey) {
-    if let Some(mut record) = LIBERAL_WANTED.reserve::<FlowKey>(0) {
+/// Asks the agent to tell connection tracking about a connection. If the ring is full, the next packet asks again.
+#[inline(never)]
+pub(crate) fn ask_tracking(connection: &FlowKey) {
+    if let Some(mut record) = TRACK_WANTED.reserve::<FlowKey>(0) {
         // SAFETY: the record is ours until it is submitted, and every bit pattern is a key.
         copy(connection, unsafe { record.assume_init_mut() });
         record.submit(0);

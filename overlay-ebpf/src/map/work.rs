@@ -55,6 +55,10 @@ pub(crate) struct Work {
     pub(crate) encrypted: Encrypted,
     /// Whether the receiver's rules have yet to allow a packet that the cache delivers.
     pub(crate) is_unjudged: bool,
+    /// Whether the agent's rules have sent it back.
+    pub(crate) is_returned: bool,
+    /// Whether it has an entry, but the kernel must see it.
+    pub(crate) is_left: bool,
     /// Whether it goes straight to a task, but needs another port: the client has reached that task from the same port
     /// through a service.
     pub(crate) is_displaced: bool,

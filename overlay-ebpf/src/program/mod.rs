@@ -10,6 +10,7 @@ mod forward;
 pub(crate) mod hook;
 pub(crate) mod mesh;
 mod outlined;
+mod outside;
 mod policy;
 mod service;
 

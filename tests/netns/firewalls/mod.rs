@@ -1,5 +1,7 @@
 //! Hosts with firewalls of others, whose rules are here as these programs write them. None of them stops anything of ours.
 
+mod docker_user;
+
 use std::{
     io::{Read as _, Write as _},
     net::{IpAddr, SocketAddr, TcpListener, TcpStream},
@@ -41,7 +43,7 @@ struct Scene {
     far: Guest,
     _other: Host,
     _underlay: Underlay,
-    _session: Session,
+    session: Session,
 }
 
 impl Scene {
@@ -75,7 +77,7 @@ impl Scene {
             host,
             _other: other,
             _underlay: underlay,
-            _session: session,
+            session,
         })
     }
 
@@ -283,7 +285,9 @@ fn the_doctor_names_the_rule_that_stops_something() {
 fn the_doctor_names_rules_that_never_see_a_container() {
     let scene = Scene::new().expect("a scene");
     let host = scene.host.namespace();
-    let ban = "*filter\n:DOCKER-USER - [0:0]\n-A DOCKER-USER -s 198.51.100.7 -j DROP\nCOMMIT\n";
+    let ban = "*filter\n:DOCKER-USER - [0:0]\n-A FORWARD -j DOCKER-USER\n-A FORWARD -s 198.51.100.8 -j DROP\n\
+               -A DOCKER-USER -s 198.51.100.7 -j DROP\nCOMMIT\n";
+    host.sysctl("net.ipv4.ip_forward", "0").expect("set");
     write(host, IPTABLES, ban).expect("a ban");
     let source = scene.near.v4();
     host.ip(&[format!("rule add from {source} priority 700 lookup 51820")])
@@ -294,8 +298,10 @@ fn the_doctor_names_rules_that_never_see_a_container() {
     let said = said.expect("a diagnosis").stdout;
     let said = said.split_whitespace().collect::<Vec<_>>().join(" ");
     for words in [
-        "rules in DOCKER-USER do not apply",
-        "`ip saddr 198.51.100.7 drop`",
+        "`-s 198.51.100.7/32 -j DROP`",
+        "set net.ipv4.ip_forward=1",
+        "`ip saddr 198.51.100.8 drop`",
+        "move them to DOCKER-USER",
         &format!("`ip rule` 700 from {source}/32"),
     ] {
         assert!(said.contains(words), "{said}");

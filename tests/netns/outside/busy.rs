@@ -1,4 +1,4 @@
-//! The programs carry most packets of a busy connection themselves, as long as the host would do the same.
+//! The programs carry most packets of a connection themselves, as long as the host would do the same.
 
 use super::*;
 use crate::torrent::Torrent;
@@ -45,12 +45,12 @@ fn few_packets_of_a_busy_connection_pass_the_hosts_rules() {
         };
 
         let exchanges = [&datagrams as &dyn Fn(), &|| connection.exchange()];
-        for exchange in &exchanges[..=usize::from(has_conntrack_netlink())] {
+        for exchange in exchanges {
             let is_mostly_cached = || {
                 let before = seen_by_rules(scene.host.namespace());
                 (0..MESSAGES).for_each(|_| exchange());
                 let after = seen_by_rules(scene.host.namespace());
-                after[0] > 0 && (0..2).all(|hook| after[hook] - before[hook] < MESSAGES / 4)
+                after[0] > 0 && (0..2).all(|hook| after[hook] - before[hook] < MESSAGES / 50)
             };
             assert!(interrupt::wait_until(6 * TIMEOUT, is_mostly_cached).expect("not interrupted"));
         }
@@ -102,7 +102,7 @@ fn a_busy_flow_follows_the_hosts_rules_routes_neighbours_and_policies() {
 #[test]
 fn a_connection_that_was_busy_may_be_idle() {
     const TROUBLED: u64 = 6;
-    let mut scene = Scene::new();
+    let scene = Scene::new();
     let guest = scene.guest("one");
     for (state, seconds) in [
         ("unacknowledged", TROUBLED),
@@ -116,7 +116,6 @@ fn a_connection_that_was_busy_may_be_idle() {
             .sysctl(&key, &seconds.to_string())
             .expect("a timeout");
     }
-    scene.host.restart_agent().expect("it reads the timeouts");
     let listeners =
         both(&scene.outside).map(|at| listen(&scene.outside.namespace, at).expect("a server"));
     let busy = |listener| {
@@ -129,4 +128,62 @@ fn a_connection_that_was_busy_may_be_idle() {
     interrupt::pause(Duration::from_secs(TROUBLED + 1)).expect("not interrupted");
 
     connections.iter().for_each(Connection::exchange);
+}
+
+/// Nobody corrects connection tracking then, and it cannot place what it sees.
+#[test]
+fn connections_lose_no_segment_without_the_agent() {
+    let mut scene = Scene::new();
+    let guest = scene.guest("one");
+    scene.host.stop_agent().expect("stopped");
+    let outside = &scene.outside.namespace;
+    let connections = both(&scene.outside).map(|at| {
+        let connection = Connection::open(
+            guest.namespace(),
+            None,
+            &listen(outside, at).expect("a server"),
+        );
+        (0..10).for_each(|_| connection.exchange());
+        connection
+    });
+
+    interrupt::pause(Duration::from_secs(3)).expect("not interrupted");
+
+    for connection in &connections {
+        (0..100).for_each(|_| connection.exchange());
+    }
+}
+
+#[test]
+fn an_idle_connection_keeps_its_port() {
+    if !has_conntrack_netlink() {
+        return;
+    }
+    let scene = Scene::with(|config| config.timeouts(&[("other", "2s")]));
+    let (one, two) = (scene.guest("one"), scene.guest("two"));
+    let key = "net.netfilter.nf_conntrack_tcp_timeout_syn_recv";
+    scene.host.namespace().sysctl(key, "1").expect("a timeout");
+    let listeners =
+        both(&scene.outside).map(|at| listen(&scene.outside.namespace, at).expect("a server"));
+    let open = |guest: &Guest| {
+        let open = |listener| Connection::open(guest.namespace(), Some(20_000), listener);
+        listeners.each_ref().map(open)
+    };
+    let idle = open(&one);
+
+    // The kernel has forgotten them by then, unless the agent has told it.
+    let are_kept = interrupt::wait_until(6 * TIMEOUT, || {
+        let tracked = scene
+            .host
+            .namespace()
+            .exec("conntrack", &["-L", "-p", "tcp", "--state", "ESTABLISHED"]);
+        tracked.expect("a list").matches("sport=20000").count() == 2
+    });
+
+    assert!(are_kept.expect("not interrupted"));
+    for (first, second) in idle.iter().zip(open(&two)) {
+        assert_ne!(first.source(), second.source());
+        first.exchange();
+        second.exchange();
+    }
 }

@@ -27,8 +27,9 @@ use crate::{
 };
 
 /// Packages with programs that the tests call.
-const PACKAGES: [&str; 19] = [
+const PACKAGES: [&str; 20] = [
     "bpftool",
+    "conntrack",
     "curl",
     "cyclonedds-tools",
     "dnsmasq-base",

@@ -65,8 +65,8 @@ pub use service::{
 };
 pub use tables::{
     EndpointEntry, IdentityEntry, InterfaceEntry, NAMESPACE_NETWORKS, NamespaceEntry, NetworkEntry,
-    NodeEntry, PeerDevice, PeerEntry, PeerId, Place, PolicyEntry, PortsKey, RouteEntry, RuleKey,
-    Target,
+    NodeEntry, PeerDevice, PeerEntry, PeerId, Place, PolicyEntry, PortTargets, PortsKey,
+    RouteEntry, RuleKey, Target,
 };
 pub use transit::{
     TransitPools, free_transit_pool, last_transit_position, transit_address, transit_conflict,

@@ -7,7 +7,6 @@ mod tests;
 mod unseen;
 
 use std::{
-    fs,
     net::{IpAddr, Ipv4Addr, Ipv6Addr},
     process::Command,
 };
@@ -21,7 +20,10 @@ use overlay_model::{PortKey, TransitPools, transit_address};
 
 use super::{ok, some_of, subnets::subnets, warn};
 use crate::{
-    plumbing::{DNS_ADDRESSES, GATEWAY_NAME, NFT, RULES_TABLE},
+    plumbing::{
+        DNS_ADDRESSES, FORWARD_CHAIN, GATEWAY_NAME, NFT, RULES_TABLE,
+        firewall::{DOCKER_USER, Firewall, Obstacle, has_docker_user},
+    },
     shared::Shared,
 };
 
@@ -59,7 +61,7 @@ struct Requirement<'a> {
 }
 
 pub(crate) fn firewall(shared: &Shared, cluster: Option<ClusterPorts>) -> Vec<Check> {
-    let Some(ruleset) = foreign_rules() else {
+    let Some((ruleset, is_forwarded)) = foreign_rules() else {
         // Another check says that nft is missing.
         return Vec::new();
     };
@@ -79,7 +81,7 @@ pub(crate) fn firewall(shared: &Shared, cluster: Option<ClusterPorts>) -> Vec<Ch
     });
     let mut checks: Vec<Check> = checks.collect();
     checks.dedup();
-    checks.extend(unseen_bans(shared, &ruleset));
+    checks.extend(unseen_bans(&ruleset, is_forwarded));
     checks.extend(unseen_sources(shared, &ruleset));
     if checks.is_empty() {
         checks.push(ok(
@@ -90,34 +92,62 @@ pub(crate) fn firewall(shared: &Shared, cluster: Option<ClusterPorts>) -> Vec<Ch
     checks
 }
 
-fn unseen_bans(shared: &Shared, ruleset: &Ruleset) -> Option<Check> {
-    let mut rules = unseen::in_docker_user(ruleset);
-    for (tables, program) in [("ip", "iptables-legacy"), ("ip6", "ip6tables-legacy")] {
-        // Otherwise the program would load the table.
-        let names = fs::read_to_string(format!("/proc/thread-self/net/{tables}_tables_names"));
-        if names.is_ok_and(|names| names.contains("filter"))
-            && let Ok(output) = Command::new(program)
-                .args(["--wait", "1", "--list-rules", unseen::DOCKER_USER])
-                .output()
-        {
-            rules.extend(unseen::in_legacy_listing(&String::from_utf8_lossy(
-                &output.stdout,
-            )));
+/// Rules that are meant for forwarded packets, and miss ours.
+fn unseen_bans(ruleset: &Ruleset, checks: [bool; 2]) -> Vec<Check> {
+    let (mut found, mut passed) = (Vec::new(), Vec::new());
+    for (family, checks) in ["ip", "ip6"].into_iter().zip(checks) {
+        let firewall = Firewall::read(family == "ip");
+        let mut bans = firewall.bans();
+        let passage = firewall.passage().filter(|_| checks);
+        let chains = passage
+            .iter()
+            .flat_map(|passage| firewall.chains_in(passage));
+        passed.extend(chains.map(str::to_owned));
+        if passage.as_ref().is_some_and(has_docker_user) {
+            bans.retain(|rule| unseen::names_docker(rule));
+            found.extend(
+                missed(&bans, "name an interface of Docker's").map(|detail| {
+                    warn(
+                        NAME,
+                        detail,
+                        format!("add the same rules with the interface {GATEWAY_NAME}"),
+                    )
+                }),
+            );
+            continue;
         }
+        let remedy = match (!bans.is_empty()).then(|| firewall.obstacle()).flatten() {
+            Some(Obstacle::NoForwarding(sysctl)) => {
+                format!("set {sysctl}=1, as Docker does for its own networks")
+            }
+            Some(Obstacle::OtherChain(chain)) => format!(
+                "accept packets from and to the interface {GATEWAY_NAME} in the chain {chain}, then run `overlay audit`"
+            ),
+            None => format!(
+                "run the agent from the package on a host with iptables, and let FORWARD jump to {DOCKER_USER}; or limit \
+                 a port's clients with `from=`"
+            ),
+        };
+        if bans.is_empty() {
+            bans = unseen::in_docker_user(ruleset, family);
+        }
+        let detail = missed(&bans, &format!("are in {DOCKER_USER}"));
+        found.extend(detail.map(|detail| warn(NAME, detail, remedy)));
     }
+    let elsewhere = missed(
+        &unseen::in_forward_chains(ruleset, &passed),
+        "are in another forward chain",
+    );
+    found.extend(elsewhere.map(|detail| warn(NAME, detail, format!("move them to {DOCKER_USER}"))));
+    found
+}
+
+fn missed(rules: &[String], which: &str) -> Option<String> {
     let rules: Vec<String> = rules.iter().map(|rule| format!("`{rule}`")).collect();
     (!rules.is_empty()).then(|| {
-        warn(
-            NAME,
-            format!(
-                "rules in {} do not apply to the published ports and containers of this driver: {}",
-                unseen::DOCKER_USER,
-                some_of(&rules)
-            ),
-            format!(
-                "limit a port's clients with `from=`{}",
-                for_containers(shared)
-            ),
+        format!(
+            "rules that {which} do not apply to the published ports and containers of this driver: {}",
+            some_of(&rules)
         )
     })
 }
@@ -154,7 +184,7 @@ fn for_containers(shared: &Shared) -> String {
     };
     let pools: Vec<String> = pools.iter().map(|pool| pool.to_string()).collect();
     format!(
-        "; for all containers, use the chain OUTPUT with the source {}",
+        "; for all containers, use `-i {GATEWAY_NAME}` in {DOCKER_USER}, and elsewhere the source {}",
         pools.join(" or ")
     )
 }
@@ -175,19 +205,24 @@ pub(crate) fn dropping_rule(transit: IpAddr, to: PortKey, device: Option<&str>) 
     } else {
         OUTBOUND
     };
-    dropped(&foreign_rules()?, hooks, &packet).map(|rule| rule.to_string())
+    dropped(&foreign_rules()?.0, hooks, &packet).map(|rule| rule.to_string())
 }
 
-/// The ruleset without the agent's own table; `None` if nft fails.
-fn foreign_rules() -> Option<Ruleset> {
+/// The ruleset without the agent's own table, and whether that leads IPv4 and IPv6 through forward rules. `None` if nft
+/// fails.
+fn foreign_rules() -> Option<(Ruleset, [bool; 2])> {
     let output = Command::new(NFT)
         .args(["list", "ruleset"])
         .env("LC_ALL", "C")
         .output();
     let listing = output.ok().filter(|output| output.status.success())?;
     let mut ruleset = Ruleset::read(&String::from_utf8_lossy(&listing.stdout));
+    let is_forwarded = ["ip", "ip6"].map(|family| {
+        let mut chains = ruleset.chains.iter();
+        chains.any(|chain| chain.family == family && chain.name == FORWARD_CHAIN)
+    });
     ruleset.chains.retain(|chain| chain.table != RULES_TABLE);
-    Some(ruleset)
+    Some((ruleset, is_forwarded))
 }
 
 fn report(requirement: &Requirement<'_>, rule: &Dropped) -> Check {

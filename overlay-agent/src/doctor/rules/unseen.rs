@@ -5,15 +5,13 @@ use std::net::IpAddr;
 use ipnet::IpNet;
 
 use super::listing::Ruleset;
+use crate::plumbing::firewall::DOCKER_USER;
 
-/// The chain that Docker leaves to the administrator.
-pub(super) const DOCKER_USER: &str = "DOCKER-USER";
-
-/// The rules in [`DOCKER_USER`] that do something.
-pub(super) fn in_docker_user(ruleset: &Ruleset) -> Vec<String> {
+/// The rules of a family in [`DOCKER_USER`] that do something.
+pub(super) fn in_docker_user(ruleset: &Ruleset, family: &str) -> Vec<String> {
     let chains = ruleset.chains.iter();
     let rules = chains
-        .filter(|chain| chain.name == DOCKER_USER)
+        .filter(|chain| chain.name == DOCKER_USER && [family, "inet"].contains(&&*chain.family))
         .flat_map(|chain| &chain.rules);
     rules
         .map(|rule| without_counter(rule))
@@ -21,13 +19,33 @@ pub(super) fn in_docker_user(ruleset: &Ruleset) -> Vec<String> {
         .collect()
 }
 
-/// The same in the output of `iptables --list-rules`.
-pub(super) fn in_legacy_listing(listing: &str) -> Vec<String> {
-    let start = format!("-A {DOCKER_USER} ");
-    let rules = listing.lines().filter_map(|line| line.strip_prefix(&start));
+/// Whether a rule of iptables is for packets of one of Docker's bridges.
+pub(super) fn names_docker(rule: &str) -> bool {
+    let words: Vec<&str> = ["-A"].into_iter().chain(rule.split_whitespace()).collect();
+    words.windows(3).any(|words| {
+        words[0] != "!"
+            && ["-i", "-o"].contains(&words[1])
+            && (words[2].starts_with("docker") || words[2].starts_with("br-"))
+    })
+}
+
+/// Bans in the base chains of the forward hook, but for those that are `passed`.
+pub(super) fn in_forward_chains(ruleset: &Ruleset, passed: &[String]) -> Vec<String> {
+    let chains = ruleset.chains.iter();
+    let rules = chains
+        .filter(|chain| {
+            chain.hook.as_deref() == Some("forward")
+                && chain.family != "bridge"
+                && !passed.contains(&chain.name)
+        })
+        .flat_map(|chain| &chain.rules);
+    let is_ban = |rule: &String| {
+        let has = |word| rule.split_whitespace().any(|it| it == word);
+        has("saddr") && (has("drop") || has("reject")) || rule.contains("jump f2b-")
+    };
     rules
-        .filter(|rule| !rule.ends_with("-j RETURN") && !rule.ends_with("-j ACCEPT"))
-        .map(str::to_owned)
+        .map(|rule| without_counter(rule))
+        .filter(is_ban)
         .collect()
 }
 
@@ -80,14 +98,13 @@ mod tests {
 	}
 }",
         );
-        let legacy =
-            "-N DOCKER-USER\n-A DOCKER-USER -s 192.0.2.7/32 -j DROP\n-A DOCKER-USER -j RETURN\n";
 
         assert_eq!(
-            in_docker_user(&ruleset),
+            in_docker_user(&ruleset, "ip"),
             ["ip saddr 10.1.0.7 drop", "tcp dport 22 jump f2b-sshd"]
         );
-        assert_eq!(in_legacy_listing(legacy), ["-s 192.0.2.7/32 -j DROP"]);
+        assert!(names_docker("-i docker_gwbridge -d 10.0.0.0/8 -j DROP"));
+        assert!(!names_docker("! -i docker0 -p tcp -j DROP"));
         assert_eq!(
             by_source(&ruleset, &["10.1.0.0/24".parse().unwrap()]),
             ["`ip saddr 10.1.0.7 drop` in chain DOCKER-USER"]

@@ -484,6 +484,17 @@ impl Skb {
         }
     }
 
+    /// The MTU of the route between these addresses, bytes, if it leads out of the device at which the program runs.
+    #[inline(always)]
+    pub(crate) fn mtu_here(&self, source: &Address, destination: &Address) -> Option<u32> {
+        let (result, hop) = fib::look_up(self.0.cast(), source, destination, u16::MAX).ok()?;
+        let mtu = u16::from_ne_bytes(hop.length).into();
+        // That look-up ends before it names the device.
+        let is_here = result == i64::from(BPF_FIB_LKUP_RET_FRAG_NEEDED)
+            && self.route(source, destination).ok()?.0 == self.ifindex();
+        is_here.then_some(mtu)
+    }
+
     /// Tells the collect-metadata vxlan device where the packet goes.
     #[inline(always)]
     pub(crate) fn set_tunnel(&mut self, vni: u32, peer: &Peer) -> Result<(), Reason> {

@@ -21,9 +21,6 @@ use crate::{
     },
 };
 
-/// How many packets of one direction the host's kernel forwards before they are cached. Short connections gain nothing.
-pub const BUSY: u32 = 32;
-
 /// The state of the tables, and the time, before a decision.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Moment {
@@ -234,6 +231,8 @@ pub fn is_repeatable(verdict: &Verdict) -> bool {
         | bit(Walk::Decrypted)
         | bit(Walk::Balanced)
         | bit(Walk::BalancedAnswer)
+        | bit(Walk::Outside)
+        | bit(Walk::FromOutside)
         | bit(Walk::Published)
         | bit(Walk::MeshSent)
         | bit(Walk::MeshDelivered)

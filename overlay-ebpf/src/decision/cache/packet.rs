@@ -47,8 +47,6 @@ pub struct Seen {
     pub hops: u8,
     /// TCP's flags, or 0.
     pub flags: u8,
-    /// Changes with each GiB that a TCP connection carries; the same for both directions.
-    pub progress: u8,
 }
 
 /// What is known of a packet before its inner headers are read.
@@ -167,7 +165,7 @@ pub fn read<B: Bytes, const AT: usize, const IS_V4: bool>(
             ip.hop_limit,
         )
     };
-    let (transport_length, flags, progress) = read_transport(frame, ip_at + ip_length, protocol)?;
+    let (transport_length, flags) = read_transport(frame, ip_at + ip_length, protocol)?;
     let frame_length = arrival.length - AT as u32;
     let word = |bytes: Option<&[u8; 8]>| bytes.map_or(0, |bytes| u64::from_ne_bytes(*bytes));
     let ethernet = ethernet.as_bytes();
@@ -195,23 +193,21 @@ pub fn read<B: Bytes, const AT: usize, const IS_V4: bool>(
         class,
         hops,
         flags,
-        progress,
     })
 }
 
-/// The length of the header in bytes, [`Seen::flags`] and [`Seen::progress`].
+/// The length of the header in bytes, and [`Seen::flags`].
 #[inline(always)]
-fn read_transport<B: Bytes>(frame: &Frame<B>, at: usize, protocol: u8) -> Option<(u32, u8, u8)> {
+fn read_transport<B: Bytes>(frame: &Frame<B>, at: usize, protocol: u8) -> Option<(u32, u8)> {
     if protocol == PROTOCOL_UDP {
-        return Some((size_of::<Udp>() as u32, 0, 0));
+        return Some((size_of::<Udp>() as u32, 0));
     }
     let tcp = frame
         .header::<Tcp>(at)
         .ok()
         .filter(|_| protocol == PROTOCOL_TCP)?;
     let [offset, flags] = tcp.offset_flags.to_bytes();
-    let progress = (tcp.sequence.to_bytes()[0] >> 6) + (tcp.acknowledged.to_bytes()[0] >> 6);
-    Some((u32::from(offset >> 4) * 4, flags, progress))
+    Some((u32::from(offset >> 4) * 4, flags))
 }
 
 #[inline(always)]

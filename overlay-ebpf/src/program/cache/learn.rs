@@ -41,7 +41,7 @@ pub(super) fn from_verdict(frame: &TcFrame) {
         return;
     }
     if work.verdict.delivery == Delivery::Pass {
-        // `outside::arrive` may see it again.
+        // `outside::learn::arrive` may see it again.
         work.miss.hash = frame.0.flow_hash();
         return;
     }
@@ -159,13 +159,13 @@ fn store_next_hop(frame: &TcFrame, entry: &mut Entry) {
 }
 
 #[inline(never)]
-pub(super) fn read_plain(frame: &TcFrame, seen: &mut Seen) -> bool {
+pub(in crate::program) fn read_plain(frame: &TcFrame, seen: &mut Seen) -> bool {
     read::<0>(frame, seen)
 }
 
 /// The entry for a packet, unless another flow uses its place.
 #[inline(never)]
-pub(super) fn claim(miss: &Miss, scope: Scope, backend: u32) -> Option<&'static mut Entry> {
+fn claim(miss: &Miss, scope: Scope, backend: u32) -> Option<&'static mut Entry> {
     let entry = map::cache::entry(&miss.seen.key, scope, backend)?;
     if entry.is_in_use(&miss.moment, map::cache::lifetime()) && !entry.is_about(&miss.seen, scope) {
         return None;

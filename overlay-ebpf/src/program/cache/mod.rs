@@ -2,7 +2,6 @@
 
 mod find;
 mod learn;
-pub(super) mod outside;
 mod replay;
 
 use overlay_common::reason::Reason;
@@ -14,10 +13,10 @@ use overlay_ebpf::{
     },
     packet::header::PROTOCOL_UDP,
 };
-pub(super) use replay::is_repeated;
 
 use self::replay::Replay;
-use super::TcFrame;
+pub(super) use self::{learn::read_plain, replay::is_repeated};
+use super::{TcFrame, outside};
 use crate::map::{self, config, work::barrier};
 
 /// What a first look at a packet has shown.
@@ -51,7 +50,7 @@ pub(crate) fn at_underlay(frame: &TcFrame) -> Glance {
         if protocol == PROTOCOL_UDP && ports.destination.get() == config::port() {
             Glance::Tunnelled
         } else if map::service::may_be_published(ports.destination.to_bytes())
-            || outside::is_recent(&source, ports.source.to_bytes(), protocol)
+            || outside::is_contacted(&source, ports.source.to_bytes(), protocol)
         {
             Glance::Plain
         } else {

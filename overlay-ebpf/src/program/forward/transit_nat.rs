@@ -1,6 +1,6 @@
 //! NAT between containers' own addresses and their transit addresses, also in the packet that an ICMP error quotes.
 
-use overlay_common::{address::Address, reason::Reason};
+use overlay_common::{address::Address, flow::DISGUISE, reason::Reason};
 use overlay_ebpf::{
     arrival::admission::ETHERNET,
     packet::{
@@ -87,8 +87,9 @@ fn translate_quoted(
         Side::Source => source,
         Side::Destination => destination,
     };
-    if quoted != *from {
+    // A rule in `DOCKER-USER` quotes the address that it has seen.
+    if quoted != *from && quoted != DISGUISE {
         return Ok(());
     }
-    nat::quoted_address(frame, error, error.at + QUOTE, side, (from, to))
+    nat::quoted_address(frame, error, error.at + QUOTE, side, (&quoted, to))
 }

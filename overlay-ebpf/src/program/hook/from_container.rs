@@ -4,7 +4,7 @@ use overlay_common::{
     address::derived_mac,
     endpoint::{ENDPOINT_BALANCED, EndpointKey},
     interface::{INTERFACE_ENCRYPTED, INTERFACE_POLICY, Interface},
-    marks::{MARK_FORBIDDEN, MARK_NO_ROOM, MARK_REFUSAL},
+    marks::{MARK_FORBIDDEN, MARK_NO_ROOM, MARK_REFUSAL, REASSEMBLED},
     reason::Reason,
     route::NOBODY,
     switch::{GROUP_ANNOUNCEMENT, GROUP_UNCHECKED, mac_bytes, mac_number},
@@ -31,7 +31,7 @@ use crate::{
         work::{Work, barrier},
     },
     program::{
-        TcFrame, answer, cache,
+        TcFrame, answer,
         forward::{
             deliver, encapsulate,
             encapsulate::Tunnel,
@@ -41,6 +41,7 @@ use crate::{
         },
         mesh,
         outlined::{outlined, outlined_verdict},
+        outside::carry,
         policy,
         policy::Ruling,
         service,
@@ -358,6 +359,7 @@ fn forward_elsewhere(
     work: &mut Work,
 ) -> Result<Verdict, Reason> {
     let mut balanced = Balanced::NotAVip;
+    work.is_returned = frame.0.mark() == REASSEMBLED;
     if map::config::packet_lb() != 0 {
         balanced = service::balance(frame, work)?;
     }
@@ -415,13 +417,11 @@ fn to_outside(
         next = mesh::answer::report(frame, work)?;
     }
     if next == Next::NotOurs || next == Next::Error {
-        let transit = if work.packet.is_v4 {
-            &interface.transit_ipv4
-        } else {
-            &interface.transit_ipv6
-        };
-        cache::outside::depart(frame, work, transit);
-        return outside::leave(frame, interface, work);
+        if !carry::outbound(frame, interface, work) {
+            work.is_cacheable = false;
+            return outside::leave(frame, interface, work);
+        }
+        next = Next::ToServer;
     }
     mesh::carry_out(frame, work, next, Reason::NoRoute)
 }

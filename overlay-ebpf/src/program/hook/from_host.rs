@@ -23,8 +23,9 @@ use overlay_ebpf::{
 use crate::{
     map::{self, scratch},
     program::{
-        TcFrame, cache,
+        TcFrame,
         forward::{oversize, transit_nat},
+        outside::learn,
         service::reassembly,
     },
 };
@@ -83,7 +84,7 @@ pub(crate) fn decide<const IS_DNS: bool>(frame: &mut TcFrame) -> Result<Verdict,
         return Ok(oversize::send(frame, verdict.ifindex));
     }
     if !IS_DNS {
-        cache::outside::arrive(frame, &packet.destination, verdict.ifindex);
+        learn::arrive(frame, endpoint.mtu);
     }
     Ok(verdict)
 }
@@ -104,6 +105,7 @@ fn send_back(frame: &mut TcFrame, packet: &Packet) -> Result<Verdict, Reason> {
 
     // Point of no return.
     transit_nat::translate(frame, Side::Source, &transit, &place.address)?;
+    frame.0.store(0, &GATEWAY_MAC)?;
     frame.0.store(SENDER, &interface.mac)?;
     Ok(Verdict::receive(ifindex))
 }

@@ -59,7 +59,7 @@ pub(crate) fn decide(frame: &mut TcFrame) -> Result<Verdict, Reason> {
         Handler::Mesh => mesh::peer::next(frame, work)?,
         Handler::NotVxlan => {
             path::learn(frame);
-            let next = mesh::client::next(frame, work)?;
+            let next = mesh::client::next::<true>(frame, work)?;
             if next == Next::NotOurs {
                 return Ok(Verdict::PASS);
             }

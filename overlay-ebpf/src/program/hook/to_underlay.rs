@@ -1,4 +1,4 @@
-//! TC egress of the host's Ethernet devices. Shows the flow cache what has become of containers' packets for the
+//! TC egress of the host's Ethernet devices. Learns what has become of containers' packets for the
 //! outside, and drops packets that should be encrypted but are not. The kernel's xfrm policies ensure that they are,
 //! unless somebody removes them.
 
@@ -14,8 +14,15 @@ use overlay_ebpf::{
 
 use crate::{
     map::{self, config},
-    program::{TcFrame, cache},
+    program::{
+        TcFrame, cache,
+        outside::{firewall, learn},
+    },
 };
+
+/// Ethernet, IP and TCP without options.
+const RESET_V4: u32 = 54;
+const RESET_V6: u32 = 74;
 
 /// Decides about a packet that is about to leave.
 #[inline(always)]
@@ -26,7 +33,10 @@ pub(crate) fn decide(frame: &mut TcFrame) -> Result<Verdict, Reason> {
     if frame.0.ticket() & FRAGMENTABLE != 0 {
         allow_fragments(frame)?;
     }
-    cache::outside::leave(frame);
+    learn::leave(frame);
+    if is_own_reset(frame) && is_stray_reset(frame) {
+        return Err(Reason::StrayReset);
+    }
     // Most packets end here.
     let may_be_vxlan = glance(frame, |_, protocol, ports| {
         protocol == PROTOCOL_UDP && ports.destination.get() == config::port()
@@ -51,6 +61,19 @@ pub(crate) fn decide(frame: &mut TcFrame) -> Result<Verdict, Reason> {
         return Err(Reason::Unencrypted);
     }
     Ok(Verdict::PASS)
+}
+
+/// The kernel's resets have no options, and so their length tells most other packets from them.
+#[inline(always)]
+fn is_own_reset(frame: &TcFrame) -> bool {
+    matches!(frame.0.length(), RESET_V4 | RESET_V6) && !frame.0.was_received()
+}
+
+#[inline(never)]
+fn is_stray_reset(frame: &TcFrame) -> bool {
+    map::work::current().is_ok_and(|work| {
+        cache::read_plain(frame, &mut work.result) && firewall::is_stray_reset(frame, work)
+    })
 }
 
 /// Clears the bit "don't fragment", which the copy by the agent's rules has got.

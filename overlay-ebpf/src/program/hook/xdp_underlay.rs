@@ -33,8 +33,10 @@ use crate::{
     context::{self, Buffer, FibLookup, Headroom},
     map::{self, config, scratch, work::Work},
     program::{
-        cache, mesh,
+        mesh,
         mesh::{choice, choice::Remembered},
+        outside,
+        outside::firewall,
     },
 };
 
@@ -179,10 +181,13 @@ fn path_to_task(
     work.key = keys::key(frame, SCOPE_HOST, &transport, &ports).ok()?;
     work.flags = flags;
     mesh::clients::check(port, work).ok()?;
+    if firewall::may_take(work) {
+        return None;
+    }
     let found = match choice::remembered(port, flags, work) {
         Remembered::Task(found) => Some(found),
         Remembered::Ended(_) => return None,
-        Remembered::Nothing if cache::outside::may_be_answer(work) => return None,
+        Remembered::Nothing if outside::may_be_answer(work) => return None,
         Remembered::Nothing => {
             let number = choice::from_ring(port, port.everywhere, work).ok()?;
             choice::begin_flow(port, number, flags, work);

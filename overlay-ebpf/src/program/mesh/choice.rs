@@ -5,7 +5,7 @@ use overlay_common::{
     address::Address,
     endpoint::EndpointKey,
     flow::{
-        FLOW_ENCRYPTED, FLOW_FORWARD, FLOW_THROUGH_ENTRY_NODE,
+        FLOW_ENCRYPTED, FLOW_FORWARD, FLOW_THROUGH_ENTRY_NODE, check,
         progress::{self, OPEN},
     },
     reason::Reason,
@@ -50,7 +50,8 @@ pub(in crate::program) fn remembered(port: &Port, flags: u8, work: &mut Work) ->
     work.reverse_key = found.flow().reverse_key(&work.key);
     let is_over = transport::is_start(flags) && table::is_over(found, &work.key);
     let flow = found.flow();
-    let is_ours = !is_over && flow.kind == FLOW_FORWARD && flow.service == port.service;
+    let is_ours =
+        !is_over && !flow.is_outside() && flow.kind == FLOW_FORWARD && flow.service == port.service;
     // Its service may have left the network meanwhile: then the task drains there.
     if is_ours && is_live(flow.vni, flow.backend, &work.task) {
         work.network = flow.vni;
@@ -119,7 +120,8 @@ pub(in crate::program) fn begin_flow(port: &Port, number: u32, flags: u8, work: 
     flow.port = port.target_of(work.key.destination_port);
     flow.kind = FLOW_FORWARD;
     flow.state = progress::first(work.transport.protocol, flags);
-    flow.flags = u8::from(work.protection == Protection::Encrypted) * FLOW_ENCRYPTED;
+    let encrypted = u8::from(work.protection == Protection::Encrypted) * FLOW_ENCRYPTED;
+    flow.flags = check::passed(encrypted, flow.seen);
     (flow.partner_port, flow.session, flow.allowed) = ([0; 2], 0, 0);
     work.reverse_key = work.flow.reverse_key(&work.key);
 }

@@ -3,7 +3,7 @@
 
 use overlay_common::{
     flow::{FLOW_ENCRYPTED, FLOW_FORWARD, SCOPE_HOST},
-    marks::TRACKED,
+    marks::{ADMITTED, TRACKED},
     reason::Reason,
 };
 use overlay_ebpf::{
@@ -13,10 +13,15 @@ use overlay_ebpf::{
 
 use super::{clients, published, read, serve};
 use crate::{
-    map::{self, work::Work},
+    map::{
+        self,
+        work::{Work, barrier},
+    },
     program::{
-        TcFrame, cache,
+        TcFrame,
         outlined::outlined,
+        outside,
+        outside::{carry, firewall},
         service::{flow, reassembly},
     },
 };
@@ -24,17 +29,24 @@ use crate::{
 /// The largest frame of an Ethernet device with the usual MTU, bytes.
 const USUAL_FRAME: u32 = 1514;
 
-/// Decides about a packet from outside, also about ICMP errors; `work` has the scope of the host.
+/// Decides about a packet from outside, also about ICMP errors; `work` has the scope of the host. Only devices with
+/// Ethernet headers have answers that the programs carry to containers.
 #[inline(always)]
-pub(in crate::program) fn next(frame: &mut TcFrame, work: &mut Work) -> Result<Next, Reason> {
+pub(in crate::program) fn next<const HAS_ANSWERS: bool>(
+    frame: &mut TcFrame,
+    work: &mut Work,
+) -> Result<Next, Reason> {
     let next = decide(frame, work)?;
     if next == Next::Error {
         return report(frame, work);
     }
+    if next == Next::Published {
+        return outlined(frame, work, Next::NotOurs, by_ports::<HAS_ANSWERS>);
+    }
     Ok(next)
 }
 
-/// Decides about a packet from outside; `work` has the scope of the host. Unreadable packets are left to the host.
+/// Reads a packet from outside: [`Next::Published`] if it has ports. Unreadable packets are left to the host.
 #[inline(always)]
 fn decide(frame: &mut TcFrame, work: &mut Work) -> Result<Next, Reason> {
     outlined(frame, work, Next::NotOurs, decide_here)
@@ -51,7 +63,7 @@ fn decide_here(frame: &mut TcFrame, work: &mut Work) -> Result<Next, Reason> {
     }
     work.transport = transport;
     (work.mesh_peer, work.scope) = (0, Scope::Flow);
-    let is_reassembled = reassembly::is_done(frame);
+    work.is_returned = reassembly::is_done(frame) || frame.0.mark() == ADMITTED;
     let ports = match flow::ports(frame, work) {
         Ok(Some(ports)) => ports,
         Ok(None) => {
@@ -69,20 +81,43 @@ fn decide_here(frame: &mut TcFrame, work: &mut Work) -> Result<Next, Reason> {
     let Ok(packet) = read(frame, is_v4) else {
         return Ok(Next::NotOurs);
     };
-    let Some(port) = published(packet.destination, transport.protocol, ports.destination) else {
+    (work.packet, work.ports) = (packet, ports);
+    barrier();
+    Ok(Next::Published)
+}
+
+/// Decides about a packet with ports, which `work` has.
+#[inline(always)]
+fn by_ports<const HAS_ANSWERS: bool>(frame: &mut TcFrame, work: &mut Work) -> Result<Next, Reason> {
+    if serve::read_key(frame, work).is_err() {
+        return Ok(Next::NotOurs);
+    }
+    if HAS_ANSWERS
+        && outside::is_contacted(&work.key.source, work.key.source_port, work.key.protocol())
+        && let Some(next) = carry::answer(frame, work)
+    {
+        return Ok(next);
+    }
+    barrier();
+    let (address, protocol) = (work.packet.destination, work.transport.protocol);
+    let Some(port) = published(address, protocol, work.ports.destination) else {
         return Ok(Next::NotOurs);
     };
     // A port may be published at every address of the node, but never at the one where the node answers DNS.
-    if outbound::is_dns(&packet.destination) || !map::transit::is_own(&packet.destination) {
-        return Ok(Next::NotOurs);
-    }
-    work.packet = packet;
-    let next = serve::prepare(frame, work, port, &ports)?;
-    if !is_reassembled && (is_left_to_tracking(frame, work) || reassembly::is_awaited(frame, work)?)
+    if outbound::is_dns(&work.packet.destination) || !map::transit::is_own(&work.packet.destination)
     {
         return Ok(Next::NotOurs);
     }
-    if is_reassembled && is_v4 || frame.0.length() > USUAL_FRAME && is_put_together(frame, work) {
+    let next = serve::take_port(work, port);
+    if firewall::takes(frame, work)
+        || !work.is_returned
+            && (is_left_to_tracking(frame, work) || reassembly::is_awaited(frame, work)?)
+    {
+        return Ok(Next::NotOurs);
+    }
+    if work.is_returned && work.packet.is_v4
+        || frame.0.length() > USUAL_FRAME && is_put_together(frame, work)
+    {
         // The agent's rules have set the bit, or the client cannot make smaller packets.
         work.packet.dont_fragment = false;
     }
@@ -102,8 +137,9 @@ fn is_put_together(frame: &TcFrame, work: &Work) -> bool {
 fn is_left_to_tracking(frame: &mut TcFrame, work: &Work) -> bool {
     let has_gateway = map::node::get()
         .is_some_and(|node| node.gateway_near != 0 && node.gateway_near != frame.0.ifindex());
-    let is_left =
-        has_gateway && cache::outside::may_be_answer(work) && map::flow::find(&work.key).is_none();
+    let is_left = has_gateway
+        && outside::may_be_answer(work)
+        && map::flow::find(&work.key).is_none_or(|found| found.flow().is_outside());
     if is_left {
         frame.0.set_priority(TRACKED);
     }
@@ -127,7 +163,10 @@ fn report_here(frame: &mut TcFrame, work: &mut Work) -> Result<Next, Reason> {
         return Ok(Next::NotOurs);
     };
     let (_, destination) = keys::addresses(frame, work.transport.is_v4)?;
-    if found.flow().kind != FLOW_FORWARD || destination != work.key.destination {
+    if found.flow().kind != FLOW_FORWARD
+        || found.flow().is_outside()
+        || destination != work.key.destination
+    {
         return Ok(Next::NotOurs);
     }
     if found.flow().peer == 0 {

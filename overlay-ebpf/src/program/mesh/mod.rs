@@ -20,6 +20,7 @@ mod serve;
 use overlay_common::{
     address::Address,
     endpoint::EndpointKey,
+    network::GATEWAY_MAC,
     reason::Reason,
     service::{Port, PortKey, every_like},
     walk::Walk,
@@ -30,7 +31,7 @@ use overlay_ebpf::{
         admission::{ETHERNET, Packet},
     },
     decision::{mesh::TaskMacs, next::Next, outbound, socket::is_same, verdict::Verdict},
-    packet::side::Side,
+    packet::{copy::copy, side::Side},
 };
 
 use super::{
@@ -38,7 +39,10 @@ use super::{
     forward::{deliver, encapsulate, encapsulate::Tunnel},
     outlined::outlined_verdict,
 };
-use crate::map::{self, scratch, work::Work};
+use crate::map::{
+    self, scratch,
+    work::{Work, barrier},
+};
 
 /// Sends a client's packet to a task, or does what else was decided. All packets from outside pass here, so that the
 /// verifier checks the following code only once.
@@ -67,8 +71,8 @@ pub(super) fn carry_out(
 ) -> Result<Verdict, Reason> {
     let side = match next {
         Next::NotOurs | Next::Error | Next::Published | Next::Refused => return Err(reason),
-        Next::ToLocalTask => Some(Side::Destination),
-        Next::ToClient | Next::ToEntryNode => Some(Side::Source),
+        Next::ToLocalTask | Next::FromServer => Some(Side::Destination),
+        Next::ToClient | Next::ToEntryNode | Next::ToServer => Some(Side::Source),
         Next::Answered(_) | Next::ToRemoteTask => None,
     };
     // Both are read again where they are needed: otherwise the verifier would check all that follows once for each
@@ -98,10 +102,17 @@ fn send(frame: &mut TcFrame, work: &mut Work) -> Result<Verdict, Reason> {
             let key = EndpointKey::new(work.network, work.task);
             return deliver::into_container(frame, deliver::endpoint(&key)?, walk);
         }
-        Next::ToClient if work.mesh_peer == 0 => {
-            return to_client(frame, work, Walk::PublishedAnswer);
+        Next::FromServer => return from_server(frame, work),
+        next @ (Next::ToClient | Next::ToServer) => {
+            let walk = match (next, work.mesh_peer) {
+                (Next::ToServer, _) => Walk::Outside,
+                (_, 0) => Walk::PublishedAnswer,
+                _ => Walk::MeshReturned,
+            };
+            work.verdict.walk = Some(walk);
+            barrier();
+            return to_client(frame, work);
         }
-        Next::ToClient => return to_client(frame, work, Walk::MeshReturned),
         // Through the entry node.
         Next::Answered(walk) => {
             work.peer = work.mesh_peer;
@@ -122,6 +133,21 @@ fn send(frame: &mut TcFrame, work: &mut Work) -> Result<Verdict, Reason> {
         protection: work.protection,
     };
     encapsulate::to_peer(frame, tunnel, &work.packet, (mac, walk), peer)
+}
+
+/// Through the same queue as the packets that the kernel forwards, so that none overtakes another.
+#[inline(always)]
+fn from_server(frame: &mut TcFrame, work: &Work) -> Result<Verdict, Reason> {
+    let endpoint = deliver::endpoint(&EndpointKey::new(work.network, work.task))?;
+    let macs = scratch::fill(|macs: &mut TaskMacs| {
+        copy(&endpoint.mac, &mut macs.destination);
+        macs.source = GATEWAY_MAC;
+    })?;
+    frame.0.store(0, macs)?;
+    Ok(Verdict::through_host_end(
+        endpoint.ifindex,
+        Walk::FromOutside,
+    ))
 }
 
 /// Whether this is the ingress network, in which nodes forward packets of published ports.
@@ -176,7 +202,8 @@ fn read(frame: &TcFrame, is_v4: bool) -> Result<Packet, Reason> {
 /// Sends a packet from this node's address `work.task` to a client, by the host's route to it. With direct return the
 /// address is another node's.
 #[inline(always)]
-fn to_client(frame: &mut TcFrame, work: &Work, walk: Walk) -> Result<Verdict, Reason> {
+fn to_client(frame: &mut TcFrame, work: &Work) -> Result<Verdict, Reason> {
+    let walk = work.verdict.walk.ok_or(Reason::NoWayBack)?;
     if map::transit::behind(&work.packet.destination).is_some() {
         let node = map::node::get().ok_or(Reason::NoUnderlay)?;
         return Ok(Verdict::redirect(node.gateway_near, walk));

@@ -48,13 +48,25 @@ pub(super) fn prepare(
     port: &Port,
     ports: &Ports,
 ) -> Result<Next, Reason> {
-    work.flags = transport::tcp_flags(frame, &work.transport)?;
-    work.key = keys::key(frame, work.vni, &work.transport, ports)?;
     work.ports = *ports;
+    read_key(frame, work)?;
+    Ok(take_port(work, port))
+}
+
+/// Reads the flags and the key of a packet with `work.ports`.
+#[inline(always)]
+pub(super) fn read_key(frame: &TcFrame, work: &mut Work) -> Result<(), Reason> {
+    work.flags = transport::tcp_flags(frame, &work.transport)?;
+    work.key = keys::key(frame, work.vni, &work.transport, &work.ports)?;
+    Ok(())
+}
+
+#[inline(always)]
+pub(super) fn take_port(work: &mut Work, port: &Port) -> Next {
     copy(port, &mut work.published);
-    work.published.target = port.target_of(ports.destination);
+    work.published.target = port.target_of(work.ports.destination);
     work.published.first = [0; 2];
-    Ok(Next::Published)
+    Next::Published
 }
 
 /// Sends a client's packet for a published port to a task. `work.mesh_peer` is the entry node, or 0 for this one.

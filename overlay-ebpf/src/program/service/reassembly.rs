@@ -4,7 +4,7 @@
 //! order.
 
 use overlay_common::{
-    marks::{REASSEMBLE, REASSEMBLED},
+    marks::{ADMITTED, REASSEMBLE, REASSEMBLED},
     reason::Reason,
 };
 use overlay_ebpf::packet::{flow, transport::FragmentKind};
@@ -32,11 +32,11 @@ pub(in crate::program) fn is_done(frame: &mut TcFrame) -> bool {
 /// Whether the kernel sends back what it has put together. It is marked for [`is_done`] then.
 #[inline(always)]
 pub(in crate::program) fn is_returning(frame: &mut TcFrame) -> bool {
-    let is_returning = frame.0.mark() == REASSEMBLE;
-    if is_returning {
+    let mark = frame.0.mark();
+    if mark == REASSEMBLE {
         frame.0.set_mark(REASSEMBLED);
     }
-    is_returning
+    mark == REASSEMBLE || mark == ADMITTED
 }
 
 /// Leaves all fragments of a packet to the kernel. `work.fragment` is the key of one that came before the first one.

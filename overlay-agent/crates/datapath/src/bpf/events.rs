@@ -19,7 +19,7 @@ use overlay_files::FileError;
 use tokio::io::unix::AsyncFd;
 use zerocopy::FromBytes;
 
-use super::{BusyConnection, Error, Pins, maps::open};
+use super::{Error, Pins, Untracked, maps::open};
 
 /// One sampled drop.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -125,24 +125,24 @@ impl MembershipEvents {
     }
 }
 
-/// Yields the connections that wait in [`super::BusyConnections`]. There must be one reader only.
+/// Yields the connections that the host could not place. There must be one reader only.
 #[derive(Debug)]
-pub struct BusyEvents {
+pub struct UntrackedEvents {
     ring: AsyncFd<Ring>,
 }
 
-impl BusyEvents {
+impl UntrackedEvents {
     /// Opens the pinned ring buffer.
     ///
     /// # Panics
     /// Outside of a tokio runtime.
     pub fn open(pins: &Pins) -> Result<Self, Error> {
-        Ring::open(pins, map::LIBERAL_WANTED).map(|ring| Self { ring })
+        Ring::open(pins, map::TRACK_WANTED).map(|ring| Self { ring })
     }
 
     /// Waits for the next one. Loses nothing if it is cancelled.
-    pub async fn next(&mut self) -> io::Result<BusyConnection> {
-        Ring::next(&mut self.ring).await.map(BusyConnection)
+    pub async fn next(&mut self) -> io::Result<Untracked> {
+        Ring::next(&mut self.ring).await.map(Untracked)
     }
 }
 

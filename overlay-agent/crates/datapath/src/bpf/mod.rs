@@ -5,7 +5,6 @@
 //! should be is decided there.
 
 mod attach;
-mod busy;
 mod cache;
 mod codec;
 mod counters;
@@ -30,24 +29,22 @@ mod takeover;
 mod traffic;
 mod uninstall;
 
-pub use busy::{BusyConnection, BusyConnections};
 pub use cache::clear_cache;
 pub use counters::{Counters, MapUse, Total, map_uses};
 pub use error::Error;
-pub use events::{BusyEvents, DnsWantedEvents, DropEvent, DropEvents, MembershipEvents};
+pub use events::{DnsWantedEvents, DropEvent, DropEvents, MembershipEvents, UntrackedEvents};
 pub use features::{AttachMode, Features, Missing, SocketHooks};
 pub use flow_log::{LoggedEnd, LoggedFlow, logged_flows};
-pub use flows::{ClientFlow, Flows, Opener, Sweep, Sweeper};
+pub use flows::{
+    ClientFlow, Flows, HostConnection, Opener, Sweep, Sweeper, TrackingChanges, Untracked,
+};
 pub use kernel::{KernelDatapath, KernelInspector};
 pub use load::{DatapathConfig, program_name};
 pub use maps::map_name;
 pub use overlay_common::{
     abi::VERSION as ABI_VERSION,
-    flow::{STAND_IN_IPV4, STAND_IN_IPV6, room::Owner as FlowOwner},
-    marks::{
-        MARK_FRAGMENTABLE, REASSEMBLE as REASSEMBLE_MARK, RESERVATION_MARK,
-        TRACKED as TRACKED_PRIORITY,
-    },
+    flow::{DISGUISE, STAND_IN_IPV4, STAND_IN_IPV6, room::Owner as FlowOwner},
+    marks,
     policy::Judgement,
     reason::Reason,
 };

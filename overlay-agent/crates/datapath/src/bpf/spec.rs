@@ -8,7 +8,7 @@ use std::{ffi::OsStr, mem::size_of};
 use aya::maps::{MapInfo, MapType};
 use overlay_common::{
     abi::{self, map},
-    cache::{Liberal, PORT_WORDS},
+    cache::PORT_WORDS,
     flow::{
         Flow, FlowKey, Fragment, FragmentKey,
         room::{self, COUNTERS, LANES, Queued},
@@ -232,8 +232,7 @@ pub(super) fn maps(limits: &Limits) -> [MapSpec; map::ALL.len()] {
         MapSpec::new::<u32, u32>(map::FLOW_EPOCH, MapType::Array),
         MapSpec::new::<u32, u64>(map::PORT_BITS, MapType::Array).declared(PORT_WORDS),
         MapSpec::new::<u32, u32>(map::CONTACTED, MapType::Array),
-        MapSpec::new::<FlowKey, Liberal>(map::LIBERAL, MapType::Hash),
-        MapSpec::new::<(), ()>(map::LIBERAL_WANTED, MapType::RingBuf),
+        MapSpec::new::<(), ()>(map::TRACK_WANTED, MapType::RingBuf),
         table_spec(Table::Policy).sized(endpoints),
         table_spec(Table::Identity).sized(routes.saturating_add(endpoints).saturating_add(vips)),
         table_spec(Table::Rule).sized(routes),

@@ -79,6 +79,7 @@ pub(super) fn rows() -> Vec<Row> {
     let node = NodeEntry {
         gateway_ifindex: 12,
         gateway_near: 11,
+        checks: [true, false],
         gateway_mac: Some(mac(7)),
         gateway_mtu: 1450,
         dns_ifindex: 13,

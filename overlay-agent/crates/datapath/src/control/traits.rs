@@ -335,6 +335,8 @@ pub struct Gateway {
     pub mac: MacAddress,
     /// Index of the device that leads to the DNS server's namespace; `None` if the server listens on the host only.
     pub dns: Option<u32>,
+    /// [`NodeEntry::checks`](overlay_model::NodeEntry::checks).
+    pub checks: [bool; 2],
 }
 
 /// A port of a published range that somebody else has.
@@ -363,5 +365,6 @@ pub trait Plumbing {
     fn ensure_gateway(
         &mut self,
         mtu: u32,
+        targets: &overlay_model::PortTargets,
     ) -> Result<(Option<Gateway>, Vec<Repair>), OperationError>;
 }

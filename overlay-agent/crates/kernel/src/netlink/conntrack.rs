@@ -6,7 +6,7 @@ use std::{
     time::Duration,
 };
 
-use netlink_packet_core::{DecodeError, parse_u8, parse_u32_be};
+use netlink_packet_core::{NLM_F_CREATE, NLM_F_EXCL, parse_u32_be};
 use netlink_sys::protocols::NETLINK_NETFILTER;
 use nix::libc;
 
@@ -15,17 +15,26 @@ use super::{
     message::{Encoded, attribute, find, nested},
 };
 
-/// `IPCTNL_MSG_CT_NEW`, `_GET` and `_GET_STATS_CPU` of the subsystem `NFNL_SUBSYS_CTNETLINK`. Without `NLM_F_CREATE`, the
+/// `IPCTNL_MSG_CT_NEW`, `_DELETE` and `_GET_STATS_CPU` of the subsystem `NFNL_SUBSYS_CTNETLINK`. Without `NLM_F_CREATE`, the
 /// first changes an entry.
 const CHANGE: u16 = 0x100;
-const GET: u16 = 0x101;
+const DELETE: u16 = 0x102;
 const GET_STATISTICS: u16 = 0x104;
 
 /// Length of `struct nfgenmsg`.
 const HEADER: usize = 4;
 
 const CTA_TUPLE_ORIG: u16 = 1;
+const CTA_TUPLE_REPLY: u16 = 2;
+const CTA_STATUS: u16 = 3;
 const CTA_PROTOINFO: u16 = 4;
+const CTA_NAT_SRC: u16 = 6;
+const CTA_NAT_DST: u16 = 13;
+/// Without a second address or port, a range of NAT has only this one.
+const CTA_NAT_V4_MINIP: u16 = 1;
+const CTA_NAT_V6_MINIP: u16 = 4;
+const CTA_NAT_PROTO: u16 = 3;
+const CTA_PROTONAT_PORT_MIN: u16 = 1;
 const CTA_TIMEOUT: u16 = 7;
 const CTA_TUPLE_IP: u16 = 1;
 const CTA_TUPLE_PROTO: u16 = 2;
@@ -45,31 +54,24 @@ const IP_CT_TCP_FLAG_DATA_UNACKNOWLEDGED: u8 = 0x10;
 const IP_CT_TCP_FLAG_MAXACK_SET: u8 = 0x20;
 
 const TCP_CONNTRACK_ESTABLISHED: u8 = 3;
-const TCP_CONNTRACK_TIME_WAIT: u8 = 7;
-const TCP_CONNTRACK_CLOSE: u8 = 8;
+
+/// `IPS_SEEN_REPLY`, `IPS_ASSURED` and `IPS_CONFIRMED`.
+const ESTABLISHED: u32 = 2 | 4 | 8;
 
 /// A connection with the addresses of its first packet, before NAT.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub struct TcpConnection {
+pub struct Connection {
+    /// The IP protocol: TCP or UDP.
+    pub protocol: u8,
     pub client: SocketAddr,
     pub server: SocketAddr,
 }
 
+/// What NAT makes of the first packet.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub enum TcpPhase {
-    Established,
-    /// Both ends have closed it, or one has reset it.
-    Closed,
-    /// It is being opened or closed.
-    Other,
-}
-
-/// The entry of a connection.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub struct Tracked {
-    pub phase: TcpPhase,
-    /// When it is forgotten if no packet comes.
-    pub timeout: Duration,
+pub enum Translation {
+    Source(SocketAddr),
+    Destination(SocketAddr),
 }
 
 /// The connection tracking of one network namespace.
@@ -86,33 +88,38 @@ impl Conntrack {
         Ok(Self { socket })
     }
 
-    /// Fails with an error that [is not found](Error::is_not_found) if the connection is not tracked, as do the next two.
-    pub fn get(&mut self, connection: &TcpConnection) -> Result<Tracked, Error> {
-        let found = self.socket.find(connection.request(GET, &[]), 0, decode);
-        found
-            .and_then(|found| Ok(found.ok_or(DecodeError::from("empty response"))?))
-            .map_err(|failure| failure.during("look up", connection.to_string()))
-    }
-
-    /// Accepts segments and resets with any sequence number, and forgets which data awaits an acknowledgement.
-    pub fn make_liberal(&mut self, connection: &TcpConnection) -> Result<(), Error> {
-        let changed = IP_CT_TCP_FLAG_BE_LIBERAL
-            | IP_CT_TCP_FLAG_DATA_UNACKNOWLEDGED
-            | IP_CT_TCP_FLAG_MAXACK_SET;
-        let flags = CTA_PROTOINFO_TCP_FLAGS
-            .map(|direction| attribute(direction, &[IP_CT_TCP_FLAG_BE_LIBERAL, changed]));
-        let state = nested(CTA_PROTOINFO, &[nested(CTA_PROTOINFO_TCP, &flags)]);
-        self.change(connection, &state)
-    }
-
-    /// Keeps the entry for so long; the next packet sets the timeout anew.
-    pub fn set_timeout(
+    /// Makes a connection established, whatever its sequence numbers, until the next packet sets its timeout anew. One
+    /// that is not tracked gets an entry with this translation, unless that clashes with another.
+    pub fn establish(
         &mut self,
-        connection: &TcpConnection,
+        connection: &Connection,
+        translation: Translation,
         timeout: Duration,
     ) -> Result<(), Error> {
         let seconds = u32::try_from(timeout.as_secs()).unwrap_or(u32::MAX);
-        self.change(connection, &attribute(CTA_TIMEOUT, &seconds.to_be_bytes()))
+        let mut state = attribute(CTA_TIMEOUT, &seconds.to_be_bytes());
+        state.extend(attribute(CTA_STATUS, &ESTABLISHED.to_be_bytes()));
+        if i32::from(connection.protocol) == libc::IPPROTO_TCP {
+            state.extend(liberal());
+        }
+        match self.send(connection, CHANGE, &state, 0) {
+            Err(error) if error.is_not_found() => {}
+            changed => return changed,
+        }
+        state.extend(connection.tuple(CTA_TUPLE_REPLY, connection.server, connection.client));
+        state.extend(translation.attribute());
+        match self.send(connection, CHANGE, &state, NLM_F_CREATE | NLM_F_EXCL) {
+            Err(error) if error.is_exists() => Ok(()),
+            created => created,
+        }
+    }
+
+    /// It is no error if the connection is not tracked.
+    pub fn remove(&mut self, connection: &Connection) -> Result<(), Error> {
+        match self.send(connection, DELETE, &[], 0) {
+            Err(error) if error.is_not_found() => Ok(()),
+            removed => removed,
+        }
     }
 
     /// Packets of new connections that were dropped because the table was full, or NAT found no free port.
@@ -134,45 +141,81 @@ impl Conntrack {
         Ok(drops.into_iter().map(u64::from).sum())
     }
 
-    fn change(&mut self, connection: &TcpConnection, change: &[u8]) -> Result<(), Error> {
-        self.socket
-            .change(connection.request(CHANGE, change), 0)
-            .map_err(|failure| failure.during("update", connection.to_string()))
+    fn send(
+        &mut self,
+        connection: &Connection,
+        kind: u16,
+        more: &[u8],
+        flags: u16,
+    ) -> Result<(), Error> {
+        let family = match connection.client {
+            SocketAddr::V4(_) => libc::AF_INET,
+            SocketAddr::V6(_) => libc::AF_INET6,
+        };
+        let tuple = connection.tuple(CTA_TUPLE_ORIG, connection.client, connection.server);
+        let request = Encoded {
+            kind,
+            header: [family.to_le_bytes()[0], 0, 0, 0],
+            attributes: [&tuple, more].concat(),
+        };
+        let sent = self.socket.change(request, flags);
+        sent.map_err(|failure| failure.during("update", connection.to_string()))
     }
 }
 
-impl TcpConnection {
-    fn request(&self, kind: u16, more: &[u8]) -> Encoded {
-        let (family, source) = match self.client {
-            SocketAddr::V4(_) => (libc::AF_INET, CTA_IP_V4_SRC),
-            SocketAddr::V6(_) => (libc::AF_INET6, CTA_IP_V6_SRC),
+/// Accepts segments and resets with any sequence number, and forgets which data awaits an acknowledgement.
+fn liberal() -> Vec<u8> {
+    let changed =
+        IP_CT_TCP_FLAG_BE_LIBERAL | IP_CT_TCP_FLAG_DATA_UNACKNOWLEDGED | IP_CT_TCP_FLAG_MAXACK_SET;
+    let [forth, back] = CTA_PROTOINFO_TCP_FLAGS
+        .map(|direction| attribute(direction, &[IP_CT_TCP_FLAG_BE_LIBERAL, changed]));
+    let state = attribute(CTA_PROTOINFO_TCP_STATE, &[TCP_CONNTRACK_ESTABLISHED]);
+    nested(
+        CTA_PROTOINFO,
+        &[nested(CTA_PROTOINFO_TCP, &[state, forth, back])],
+    )
+}
+
+/// `kinds` are those for IPv4 and for IPv6.
+fn address(kinds: [u16; 2], of: SocketAddr) -> Vec<u8> {
+    match of.ip() {
+        IpAddr::V4(address) => attribute(kinds[0], &address.octets()),
+        IpAddr::V6(address) => attribute(kinds[1], &address.octets()),
+    }
+}
+
+impl Translation {
+    fn attribute(self) -> Vec<u8> {
+        let (kind, new) = match self {
+            Self::Source(new) => (CTA_NAT_SRC, new),
+            Self::Destination(new) => (CTA_NAT_DST, new),
         };
-        let address = |kind, end: SocketAddr| match end.ip() {
-            IpAddr::V4(address) => attribute(kind, &address.octets()),
-            IpAddr::V6(address) => attribute(kind, &address.octets()),
-        };
+        let port = attribute(CTA_PROTONAT_PORT_MIN, &new.port().to_be_bytes());
+        let address = address([CTA_NAT_V4_MINIP, CTA_NAT_V6_MINIP], new);
+        nested(kind, &[address, nested(CTA_NAT_PROTO, &[port])])
+    }
+}
+
+impl Connection {
+    fn tuple(&self, kind: u16, source: SocketAddr, destination: SocketAddr) -> Vec<u8> {
         let addresses = [
-            address(source, self.client),
-            address(source + 1, self.server),
+            address([CTA_IP_V4_SRC, CTA_IP_V6_SRC], source),
+            address([CTA_IP_V4_SRC + 1, CTA_IP_V6_SRC + 1], destination),
         ];
         let ports = [
-            attribute(CTA_PROTO_NUM, &libc::IPPROTO_TCP.to_le_bytes()[..1]),
-            attribute(CTA_PROTO_SRC_PORT, &self.client.port().to_be_bytes()),
-            attribute(CTA_PROTO_DST_PORT, &self.server.port().to_be_bytes()),
+            attribute(CTA_PROTO_NUM, &[self.protocol]),
+            attribute(CTA_PROTO_SRC_PORT, &source.port().to_be_bytes()),
+            attribute(CTA_PROTO_DST_PORT, &destination.port().to_be_bytes()),
         ];
-        let tuple = [
+        let both = [
             nested(CTA_TUPLE_IP, &addresses),
             nested(CTA_TUPLE_PROTO, &ports),
         ];
-        Encoded {
-            kind,
-            header: [family.to_le_bytes()[0], 0, 0, 0],
-            attributes: [&nested(CTA_TUPLE_ORIG, &tuple), more].concat(),
-        }
+        nested(kind, &both)
     }
 }
 
-impl fmt::Display for TcpConnection {
+impl fmt::Display for Connection {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,
@@ -180,19 +223,4 @@ impl fmt::Display for TcpConnection {
             self.client, self.server
         )
     }
-}
-
-fn decode(answer: &[u8]) -> Result<Tracked, DecodeError> {
-    let timeout = find(answer, HEADER, CTA_TIMEOUT)?.ok_or("missing timeout")?;
-    let protocols = find(answer, HEADER, CTA_PROTOINFO)?.unwrap_or_default();
-    let tcp = find(protocols, 0, CTA_PROTOINFO_TCP)?.unwrap_or_default();
-    let state = find(tcp, 0, CTA_PROTOINFO_TCP_STATE)?.ok_or("missing TCP state")?;
-    Ok(Tracked {
-        phase: match parse_u8(state)? {
-            TCP_CONNTRACK_ESTABLISHED => TcpPhase::Established,
-            TCP_CONNTRACK_TIME_WAIT | TCP_CONNTRACK_CLOSE => TcpPhase::Closed,
-            _ => TcpPhase::Other,
-        },
-        timeout: Duration::from_secs(parse_u32_be(timeout)?.into()),
-    })
 }

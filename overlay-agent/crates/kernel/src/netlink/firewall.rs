@@ -1,11 +1,12 @@
-//! Notifications of nftables rules that were deleted.
+//! Notifications of changes to nftables.
 
-use std::io;
+use std::{io, time::Duration};
 
 use netlink_sys::{
     AsyncSocket, AsyncSocketExt, SocketAddr, TokioSocket, protocols::NETLINK_NETFILTER,
 };
 use nix::libc;
+use tokio::time::{Instant, timeout_at};
 
 use super::{
     Error,
@@ -22,7 +23,15 @@ const NFGENMSG_LENGTH: usize = 4;
 /// The attribute with the table's name in messages about tables, chains and rules.
 const NFTA_TABLE: u16 = 1;
 
-/// Reports when something of one nftables table is deleted in one namespace, by whatever program.
+#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
+pub enum RulesChange {
+    /// Another table has a chain more or less, or other rules if it is the table `filter` of iptables.
+    OfOthers,
+    /// The table, a chain or a rule of it is deleted, or may have been.
+    Deleted,
+}
+
+/// Reports changes to nftables in one namespace, by whatever program.
 pub struct TableWatcher {
     socket: TokioSocket,
     table: String,
@@ -39,34 +48,59 @@ impl TableWatcher {
         Ok(Self { socket, table })
     }
 
-    /// Waits until the table, a chain or a rule of it is deleted, or may have been.
-    pub async fn deleted(&mut self) -> Result<(), Error> {
+    /// Waits for a change, and for `more` that follow it. Returns the most serious.
+    pub async fn changed(&mut self, more: Duration) -> Result<RulesChange, Error> {
+        let mut worst = self.next().await?;
+        let end = Instant::now() + more;
+        while Instant::now() < end
+            && let Ok(change) = timeout_at(end, self.next()).await
+        {
+            worst = worst.max(change?);
+        }
+        Ok(worst)
+    }
+
+    async fn next(&mut self) -> Result<RulesChange, Error> {
         loop {
             match self.socket.recv_from_full().await {
-                Ok((datagram, _kernel)) if !self.concerns(&datagram) => {}
-                Ok(_) => return Ok(()),
+                Ok((datagram, _kernel)) => {
+                    if let Some(change) = self.read(&datagram) {
+                        return Ok(change);
+                    }
+                }
                 // Notifications were lost.
-                Err(error) if error.raw_os_error() == Some(libc::ENOBUFS) => return Ok(()),
+                Err(error) if error.raw_os_error() == Some(libc::ENOBUFS) => {
+                    return Ok(RulesChange::Deleted);
+                }
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
                 Err(error) => return Err(failed(error.into())),
             }
         }
     }
 
-    fn concerns(&self, datagram: &[u8]) -> bool {
-        Messages::new(datagram).flatten().any(|message| {
-            let deletions = [
-                libc::NFT_MSG_DELTABLE,
-                libc::NFT_MSG_DELCHAIN,
-                libc::NFT_MSG_DELRULE,
-            ];
-            let mut deletions = deletions
-                .map(|kind| libc::NFNL_SUBSYS_NFTABLES << 8 | kind)
-                .into_iter();
+    fn read(&self, datagram: &[u8]) -> Option<RulesChange> {
+        let changes = Messages::new(datagram).flatten().filter_map(|message| {
             let mut attributes = attributes(message.payload, NFGENMSG_LENGTH).flatten();
-            deletions.any(|kind| kind == i32::from(message.header.message_type))
-                && attributes.any(|(kind, value)| kind == NFTA_TABLE && text(value) == self.table)
-        })
+            let table = text(attributes.find(|(kind, _)| *kind == NFTA_TABLE)?.1);
+            let is_own = table == self.table;
+            match i32::from(message.header.message_type) ^ libc::NFNL_SUBSYS_NFTABLES << 8 {
+                libc::NFT_MSG_DELTABLE | libc::NFT_MSG_DELCHAIN | libc::NFT_MSG_DELRULE
+                    if is_own =>
+                {
+                    Some(RulesChange::Deleted)
+                }
+                libc::NFT_MSG_NEWCHAIN | libc::NFT_MSG_DELCHAIN | libc::NFT_MSG_DELTABLE
+                    if !is_own =>
+                {
+                    Some(RulesChange::OfOthers)
+                }
+                libc::NFT_MSG_NEWRULE | libc::NFT_MSG_DELRULE if table == "filter" => {
+                    Some(RulesChange::OfOthers)
+                }
+                _ => None,
+            }
+        });
+        changes.max()
     }
 }
 

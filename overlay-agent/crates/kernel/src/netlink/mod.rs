@@ -43,10 +43,10 @@ mod watch;
 
 pub use self::{
     address::InterfaceAddress,
-    conntrack::{Conntrack, TcpConnection, TcpPhase, Tracked},
+    conntrack::{Connection, Conntrack, Translation},
     error::Error,
     features::{Feature, disable_feature, feature},
-    firewall::TableWatcher,
+    firewall::{RulesChange, TableWatcher},
     interfaces::Interface,
     link::{Link, LinkFlags, LinkStatistics, OperationalState},
     name::check_name,

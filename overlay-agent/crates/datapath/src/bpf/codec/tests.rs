@@ -158,6 +158,7 @@ proptest! {
         ingress in prop::option::of(vni()),
     ) {
         survives(NodeEntry {
+            checks: [false, true],
         dns_ifindex: 12,
             gateway_ifindex,
             gateway_near,

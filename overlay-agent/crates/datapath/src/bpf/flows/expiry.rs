@@ -8,7 +8,7 @@ use std::{
 use overlay_common::{
     endpoint::EndpointKey,
     flow::{
-        FLOW_DIRECT, FLOW_FORWARD, FLOW_REVERSE, Flow, FlowKey,
+        FLOW_DIRECT, FLOW_FORWARD, FLOW_REVERSE, FLOW_TRACKED, Flow, FlowKey, check,
         progress::{self, Standing},
     },
 };
@@ -90,6 +90,24 @@ impl<'a> Connection<'a> {
         u64::from(now.saturating_sub(self.seen())) >= timeout.as_secs()
     }
 
+    /// Whether connection tracking may keep it for days.
+    pub(super) fn is_tracked(self) -> bool {
+        let is_idle_outside = self.first.1.is_outside() && !self.standing().is_transient();
+        self.first.0.protocol() == TCP && is_idle_outside
+            || self
+                .entries()
+                .any(|(_, flow)| flow.flags & FLOW_TRACKED != 0)
+    }
+
+    /// Whether it is an open TCP connection to the outside that has become idle since the second `last`.
+    pub(super) fn needs_port_kept(self, last: u32, now: u32) -> bool {
+        let (key, flow) = self.first;
+        flow.is_outside()
+            && key.protocol() == TCP
+            && !self.standing().is_transient()
+            && (last..now).contains(&(self.seen() + check::INTERVAL))
+    }
+
     /// Whether it leaves a crowded table early.
     pub(super) fn gives_way(self, now: u32) -> bool {
         let idle = now.saturating_sub(self.seen());
@@ -123,6 +141,7 @@ impl Ends {
                 .contains(&EndpointKey::new(flow.vni, address))
         };
         match flow.kind {
+            _ if flow.is_outside() => !self.interfaces.contains(&flow.host_end()),
             FLOW_DIRECT if flow.session != 0 => !self.policies.contains(&flow.peer),
             FLOW_DIRECT => !self.interfaces.contains(&flow.peer),
             _ if flow.backend != 0 && !self.backends.contains(&flow.backend) => true,

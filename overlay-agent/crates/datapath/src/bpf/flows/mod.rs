@@ -7,6 +7,7 @@ mod sessions;
 mod sweeper;
 #[cfg(test)]
 mod tests;
+mod tracked;
 
 use std::path::Path;
 
@@ -24,7 +25,8 @@ use overlay_files::FileError;
 pub use self::{
     client::ClientFlow,
     sessions::Opener,
-    sweeper::{Sweep, Sweeper},
+    sweeper::{Sweep, Sweeper, TrackingChanges},
+    tracked::{HostConnection, Untracked},
 };
 use super::{
     Error, Pins,

@@ -26,7 +26,7 @@ use super::{
         maps::{open, visit},
         traffic,
     },
-    Error, Flows, Pins,
+    Error, Flows, HostConnection, Pins,
     expiry::{Connection, Ends, connections},
     now, used,
 };
@@ -45,6 +45,14 @@ pub struct Sweep {
     pub owners: Vec<(Owner, u64)>,
 }
 
+/// What the host's connection tracking cannot see for itself.
+#[derive(Debug, Default)]
+pub struct TrackingChanges {
+    /// TCP connections to the outside that have become idle. It would forget them within minutes.
+    pub idle: Vec<HostConnection>,
+    pub ended: Vec<HostConnection>,
+}
+
 #[derive(Debug)]
 pub struct Sweeper {
     flows: Flows,
@@ -54,6 +62,9 @@ pub struct Sweeper {
     /// Connections that lacked an end at the last sweep. They stay for one, in which their sockets are closed, or the
     /// rest of an endpoint is written.
     abandoned: HashSet<FlowKey>,
+    /// The second of the last sweep.
+    last: u32,
+    changes: TrackingChanges,
 }
 
 impl Sweeper {
@@ -63,6 +74,8 @@ impl Sweeper {
             capacity,
             left: 0,
             abandoned: HashSet::new(),
+            last: 0,
+            changes: TrackingChanges::default(),
         })
     }
 
@@ -70,6 +83,11 @@ impl Sweeper {
     pub fn is_due(&self) -> Result<bool, Error> {
         let used = used(&self.flows.pins)?;
         Ok(self.is_crowded(used) && used > self.left + self.capacity / 32)
+    }
+
+    /// What the sweeps have found since the last call.
+    pub fn take_changes(&mut self) -> TrackingChanges {
+        mem::take(&mut self.changes)
     }
 
     fn is_crowded(&self, used: u32) -> bool {
@@ -97,12 +115,19 @@ impl Sweeper {
             let is_over = is_abandoned || connection.has_expired(timeouts, now);
             if (is_over || is_crowded && connection.gives_way(now)) && self.remove(connection)? {
                 sweep.evicted += u64::from(!is_over);
+                if connection.is_tracked() {
+                    self.changes.ended.extend(HostConnection::of(key, flow));
+                }
             } else {
+                if connection.needs_port_kept(self.last, now) {
+                    self.changes.idle.extend(HostConnection::of(key, flow));
+                }
                 sweep.transient += u64::from(connection.standing().is_transient());
                 *owners.entry(Owner::of(key, flow)).or_default() +=
                     connection.entries().count() as u64;
             }
         }
+        self.last = now;
         self.left = correct(&pins, &counted, &owners)?;
         sweep.owners = owners.into_iter().collect();
         sweep

@@ -58,6 +58,7 @@ impl Plumbing for FakePlumbing {
     fn ensure_gateway(
         &mut self,
         _mtu: u32,
+        _targets: &overlay_model::PortTargets,
     ) -> Result<(Option<Gateway>, Vec<Repair>), OperationError> {
         let mut repairs = Vec::new();
         if self.gateway.get() == 0 {
@@ -71,6 +72,7 @@ impl Plumbing for FakePlumbing {
         }
         let near = self.gateway.get();
         let gateway = Gateway {
+            checks: [false; 2],
             near,
             far: near + 1,
             mac: MacAddress([2, 0, 0, 0, 0, 9]),

@@ -2,13 +2,13 @@
 
 use std::collections::BTreeSet;
 
-use overlay_model::{Attachment, NodeEntry, TransitPools, chain};
+use overlay_model::{Attachment, NodeEntry, PortKey, TransitPools, chain};
 
 use super::{
     Change, Datapath, Gateway, Hook, OperationError, Plumbing, Program, Reconciler, Underlay,
     planner,
 };
-use crate::control::{Key, Repair, Row};
+use crate::control::{Key, Repair, Row, Tables};
 
 impl<D: Datapath, U: Underlay, P: Plumbing> Reconciler<D, U, P> {
     /// Why there is no gateway although there should be one.
@@ -42,7 +42,7 @@ impl<D: Datapath, U: Underlay, P: Plumbing> Reconciler<D, U, P> {
     /// dropped at the containers.
     pub(super) fn update_gateway(&mut self, mtu: u32) -> Vec<Repair> {
         self.gateway_mtu = Some(mtu);
-        match self.plumbing.ensure_gateway(mtu) {
+        match self.plumbing.ensure_gateway(mtu, &self.port_targets) {
             Ok((gateway, repairs)) => {
                 self.gateway = gateway;
                 self.gateway_error = None;
@@ -83,6 +83,7 @@ impl<D: Datapath, U: Underlay, P: Plumbing> Reconciler<D, U, P> {
             gateway_near: gateway.near,
             gateway_mac: Some(gateway.mac),
             gateway_mtu: self.gateway_mtu.unwrap_or_default(),
+            checks: gateway.checks,
             dns_ifindex: gateway.dns.unwrap_or_default(),
             ingress,
         })
@@ -103,6 +104,27 @@ impl<D: Datapath, U: Underlay, P: Plumbing> Reconciler<D, U, P> {
             .collect()
     }
 
+    /// Adapts the gateway to the host's forward rules.
+    pub fn follow_firewall(&mut self) -> Result<(), OperationError> {
+        self.repair_gateway(&mut Vec::new())
+    }
+
+    /// Lets the host's forward rules see the ports of tasks, if they see anything and these have changed.
+    pub fn follow_ports(&mut self) -> Result<(), OperationError> {
+        let checks = |gateway: Gateway| gateway.checks.contains(&true);
+        let Some(tables) = self
+            .applied
+            .as_ref()
+            .filter(|_| self.gateway.is_some_and(checks))
+        else {
+            return Ok(());
+        };
+        if port_targets(tables).eq(self.port_targets.iter().map(|(key, port)| (*key, *port))) {
+            return Ok(());
+        }
+        self.follow_firewall()
+    }
+
     /// Repairs the gateway, and updates everything that depends on it.
     pub(super) fn repair_gateway(
         &mut self,
@@ -113,6 +135,7 @@ impl<D: Datapath, U: Underlay, P: Plumbing> Reconciler<D, U, P> {
         };
         let mtu = planner::gateway_mtu(&tables.networks);
         let current = tables.get(&Key::Node(()));
+        self.port_targets = port_targets(tables).collect();
         let before = self.gateway_hooks();
         repairs.extend(self.update_gateway(mtu));
         let row = self.node_entry().map(|entry| Row::Node((), entry));
@@ -134,4 +157,11 @@ impl<D: Datapath, U: Underlay, P: Plumbing> Reconciler<D, U, P> {
         }
         Ok(())
     }
+}
+
+/// Docker's routing mesh shows the host's rules the published port, and so does ours.
+pub(super) fn port_targets(tables: &Tables) -> impl Iterator<Item = (PortKey, u16)> {
+    let ports = tables.ports.iter();
+    let translated = ports.filter(|(key, entry)| entry.is_host && entry.target != key.port);
+    translated.map(|(key, entry)| (*key, entry.target))
 }

@@ -92,6 +92,8 @@ pub struct Reconciler<D, U, P> {
     gateway: Option<Gateway>,
     /// The MTU with which it was made, or should have been.
     gateway_mtu: Option<u32>,
+    /// Those that the gateway was last set up with.
+    port_targets: overlay_model::PortTargets,
     /// Why there is no gateway although there should be one.
     gateway_error: Option<String>,
     sockets: Sockets,
@@ -144,6 +146,7 @@ impl<D: Datapath, U: Underlay, P: Plumbing> Reconciler<D, U, P> {
             pools: TransitPools::default(),
             gateway: None,
             gateway_mtu: None,
+            port_targets: BTreeMap::new(),
             gateway_error: None,
             sockets: Sockets::default(),
             xdp: XdpState::default(),
@@ -334,6 +337,7 @@ impl<D: Datapath, U: Underlay, P: Plumbing> Reconciler<D, U, P> {
         self.hold_wanted(actual, &mut desired);
         let mtu = planner::gateway_mtu(&desired.networks);
         if self.gateway_mtu != Some(mtu) {
+            self.port_targets = gateway::port_targets(&desired).collect();
             self.update_gateway(mtu);
         }
         desired.set_node(self.node_entry());

@@ -1,44 +1,27 @@
 //! The nftables rules for traffic between containers and the outside: two tables of our own, `ip overlay` and `ip6
 //! overlay`, written and read by `nft`. Rules of others are never touched.
-//!
-//! Packets do not pass the forward hook. On most hosts a chain there has the policy drop (Docker's, ufw's,
-//! firewalld's), and accepting in a chain of ours does not help: the kernel runs every base chain of a hook, and one
-//! drop is final. Forwarding IPv6 would also need a host-wide sysctl, which disables `accept_ra` on the underlay.
-//!
-//! Instead, `dup to` in prerouting routes a copy by the host's own table and sends it as if the host had made it: it
-//! passes output and postrouting. The original is dropped. The kernel marks copies as untracked; `ct zone set 0` in the
-//! output hook, before tracking, replaces that mark, and the copy is tracked and masqueraded like any packet of the
-//! host. The answer is translated back in prerouting, and a copy of it goes into the gateway. `dup` counts the hop and
-//! forbids fragments. So answers that may be fragmented take a route without a limit, and reach their container whole.
-//! Outgoing packets are marked before `dup` and allowed again behind it. Newer kernels refuse this write; then
-//! `to_underlay` does it, after the host's own route has been applied.
-//!
-//! The programs watch what becomes of these packets, and carry most packets of a busy connection themselves. All of the
-//! host's own packets pass the base chains, so those only have cheap tests.
-//!
-//! Alternatives: a namespace for the NAT, whose packets the host has to forward all the same; NAT in BPF alone, which
-//! knows neither the host's rules nor its connections; NFQUEUE, which needs a running agent; flowtables, whose first
-//! packets pass the forward hook; VRF devices, which not every kernel has.
+
+mod chains;
+mod forward;
+mod masquerade;
 
 use std::{
-    collections::{BTreeMap, BTreeSet, hash_map::DefaultHasher},
+    collections::{BTreeMap, hash_map::DefaultHasher},
     hash::{Hash as _, Hasher as _},
     io::{self, Write as _},
-    net::IpAddr,
     process::{Command, Output, Stdio},
 };
 
 use ipnet::IpNet;
-use overlay_datapath::{
-    bpf::{MARK_FRAGMENTABLE, REASSEMBLE_MARK, TRACKED_PRIORITY},
-    control::Action,
-};
-use overlay_model::{TransitPools, chain};
+use overlay_datapath::control::Action;
+use overlay_model::{PortTargets, TransitPools, chain};
 use serde_json::Value;
 
+use self::chains::{Chain, Family, IPV4, IPV6, Table};
+pub(crate) use self::forward::BEFORE as FORWARD_CHAIN;
 use super::{
-    gateway::{DNS_V4, DNS_V6, NEAR},
-    masquerade,
+    firewall::{Firewall, Passage, has_docker_user},
+    gateway::NEAR,
 };
 
 pub(crate) const NFT: &str = "nft";
@@ -48,11 +31,6 @@ pub(crate) const TABLE: &str = "overlay";
 
 /// Prefix of the comment of each of our rules; a hash of the rule set follows.
 const COMMENT: &str = "overlay:";
-
-const MAY_BE_FRAGMENTED: &str = "ip frag-off & 0x4000 == 0x0";
-
-/// Matches every helper. For a connection without one, nft ends the rule.
-const HAS_HELPER: &str = "ct helper != \"none\"";
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum RulesError {
@@ -80,41 +58,15 @@ pub(crate) enum RulesError {
     Foreign { family: &'static str },
 }
 
-/// The differences between the rules of the two families.
-struct Family {
-    name: &'static str,
-    /// The keyword of its header.
-    header: &'static str,
-    dns: IpAddr,
-    unreachable: &'static str,
-}
-
-impl Family {
-    fn is_v4(&self) -> bool {
-        self.dns.is_ipv4()
-    }
-}
-
-const IPV4: Family = Family {
-    name: "ip",
-    header: "ip",
-    dns: IpAddr::V4(DNS_V4),
-    unreachable: "icmp net-unreachable",
-};
-
-const IPV6: Family = Family {
-    name: "ip6",
-    header: "ip6",
-    dns: IpAddr::V6(DNS_V6),
-    unreachable: "icmpv6 no-route",
-};
-
 #[derive(Clone, Debug)]
 pub(super) struct Rules {
     /// A hash of the rules as listed last, to detect changes by others.
     seen: BTreeMap<&'static str, u64>,
     vxlan_port: u16,
     pub(super) gossip_port: Option<u16>,
+    pub(super) targets: PortTargets,
+    /// For IPv4 and IPv6: whether packets pass the administrator's forward rules.
+    pub(super) checks: [bool; 2],
 }
 
 impl Rules {
@@ -123,18 +75,33 @@ impl Rules {
             seen: BTreeMap::new(),
             vxlan_port,
             gossip_port: None,
+            targets: PortTargets::new(),
+            checks: [false; 2],
         }
     }
 
     /// Writes the rules of both families if they differ; returns what was done.
     pub(super) fn ensure(&mut self, pools: TransitPools) -> Result<Option<Action>, RulesError> {
         let mut done = None;
-        for (family, pool) in [(&IPV4, pools.ipv4), (&IPV6, pools.ipv6)] {
-            let action = match pool {
-                Some(pool) => self.ensure_family(family, pool)?,
-                None => None,
-            };
-            done = done.or(action);
+        let families = [(&IPV4, pools.ipv4), (&IPV6, pools.ipv6)];
+        for (place, (family, pool)) in families.into_iter().enumerate() {
+            let Some(pool) = pool else { continue };
+            let mut firewall = Firewall::read(family.is_v4());
+            let mut passage = firewall.prepare();
+            let mut ensured = self.ensure_family(family, pool, passage.clone());
+            if let (Err(error), Some(_)) = (&ensured, &passage) {
+                tracing::warn!(
+                    error = chain(error),
+                    "could not lead packets through the host's forward rules; they do not apply"
+                );
+                passage = None;
+                ensured = self.ensure_family(family, pool, None);
+            }
+            done = done.or(ensured?);
+            if !passage.as_ref().is_some_and(has_docker_user) {
+                firewall.remove_rule();
+            }
+            self.checks[place] = passage.is_some();
         }
         Ok(done)
     }
@@ -143,8 +110,16 @@ impl Rules {
         &mut self,
         family: &Family,
         pool: IpNet,
+        passage: Option<Passage>,
     ) -> Result<Option<Action>, RulesError> {
-        let wanted = chains(family, pool, self.vxlan_port, self.gossip_port);
+        let table = Table {
+            family,
+            pool,
+            vxlan_port: self.vxlan_port,
+            gossip_port: self.gossip_port,
+            forwarded: passage.map(|passage| (passage, &self.targets)),
+        };
+        let wanted = table.chains();
         let comment = comment(&wanted);
         let listed = list(family)?;
         let is_right = listed.as_ref().is_some_and(|listed| {
@@ -172,7 +147,7 @@ impl Rules {
     }
 }
 
-/// Removes both tables if they are ours; returns their names. Without `nft` there are none.
+/// Removes both tables if they are ours, and our rule behind `DOCKER-USER`; returns their names. Without `nft` there are none.
 pub(super) fn remove() -> Result<Vec<String>, RulesError> {
     let mut removed = Vec::new();
     for family in [&IPV4, &IPV6] {
@@ -188,194 +163,58 @@ pub(super) fn remove() -> Result<Vec<String>, RulesError> {
         run(&["delete", "table", family.name, TABLE], None)?.into_text("delete the table")?;
         removed.push(format!("nftables table {table}"));
     }
+    for is_v4 in [true, false] {
+        removed.extend(Firewall::read(is_v4).remove_rule());
+    }
     Ok(removed)
 }
 
-/// A chain: its name, its hook if it is a base chain, and its rules.
-type Chain = (&'static str, Option<String>, Vec<String>);
-
-/// All chains of one family. `port` is that of VXLAN.
-///
-/// Running hosts are compared with a hash of this text, so any change to it rewrites their tables.
-fn chains(family: &Family, pool: IpNet, port: u16, gossip_port: Option<u16>) -> Vec<Chain> {
-    let own_ports = gossip_port.into_iter().chain([port]).collect();
-    let mut chains = vec![("hide", None, masquerade::rules(&own_ports))];
-    chains.extend(returning(pool));
-    chains.extend(leaving(family, pool, port));
-    chains.extend(arriving(family, pool));
-    chains.extend(copies(family, pool));
-    chains.extend(masquerading(family, pool, &own_ports));
-    chains
+/// Another program's base chain at the forward hook.
+#[derive(Debug)]
+pub(super) struct ForwardChain {
+    pub(super) name: String,
+    pub(super) table: String,
+    pub(super) priority: i32,
+    /// Whether it drops all that it does not know, and does not know us.
+    pub(super) is_strict: bool,
 }
 
-fn hook(kind: &str, hook: &str, priority: i32) -> String {
-    format!("type {kind} hook {hook} priority {priority}; policy accept;")
-}
-
-/// Packets for published ports that the programs have left to the kernel, and get back: datagrams whose fragments
-/// arrived out of order, and packets that could have been answers to containers.
-fn returning(pool: IpNet) -> [Chain; 2] {
-    let again = vec![
-        // The route to this address leads to the programs.
-        format!(
-            "meta mark set {REASSEMBLE_MARK:#x} dup to {}",
-            pool.network()
-        ),
-        "drop".to_owned(),
-    ];
-    // Only packets of unknown connections pass a NAT chain. Docker's comes later, and may have the same port.
-    let unknown = vec![format!("{} goto again", is_tracked())];
-    [
-        ("again", None, again),
-        ("clients", Some(hook("nat", "prerouting", -110)), unknown),
-    ]
-}
-
-/// Packets from containers, after reassembly and before connection tracking.
-fn leaving(family: &Family, pool: IpNet, port: u16) -> [Chain; 3] {
-    let Family {
-        header,
-        dns,
-        unreachable,
-        ..
-    } = family;
-    let reassembled = format!("meta mark {REASSEMBLE_MARK:#x} goto again");
-    let mut leave = vec![
-        format!("iifname != \"{NEAR}\" drop"),
-        reassembled.clone(),
-        format!("udp dport {port} drop"),
-        "fib daddr type != unicast goto stay".to_owned(),
-        format!("{header} daddr {pool} drop"),
-        format!("fib daddr oif missing reject with {unreachable}"),
-    ];
-    leave.extend(
-        family
-            .is_v4()
-            .then(|| format!("{MAY_BE_FRAGMENTED} meta mark set {MARK_FRAGMENTABLE:#x}")),
-    );
-    leave.extend([format!("dup to {header} daddr"), "drop".to_owned()]);
-    let all = vec![
-        format!("{header} saddr {pool} goto leave"),
-        reassembled,
-        format!("{header} daddr {dns} iifname != \"lo\" drop"),
-    ];
-    [
-        (
-            "stay",
-            None,
-            vec!["fib daddr type != local drop".to_owned()],
-        ),
-        ("leave", None, leave),
-        (
-            "from_containers",
-            Some(hook("filter", "prerouting", -310)),
-            all,
-        ),
-    ]
-}
-
-/// Answers, after NAT.
-fn arriving(family: &Family, pool: IpNet) -> [Chain; 3] {
-    let header = family.header;
-    let mut deliver = vec![
-        format!("{} meta priority set 0", is_tracked()),
-        format!("{HAS_HELPER} {}", keep_tracked()),
-    ];
-    let whole = format!("dup to {} drop", pool.network());
-    deliver.extend(
-        family
-            .is_v4()
-            .then(|| format!("{MAY_BE_FRAGMENTED} {whole}")),
-    );
-    // The card has merged segments (LRO), so the sender cannot make them smaller.
-    deliver.push(format!("meta l4proto tcp meta length > 1500 {whole}"));
-    deliver.extend([format!("dup to {header} daddr"), "drop".to_owned()]);
-    let arrive = vec![
-        "ct state established,related ct status & (snat | dnat) == snat goto deliver".to_owned(),
-        "ct status expected goto deliver".to_owned(),
-        // If others have translated the connection as well, they must translate it back; a copy would miss that.
-        "ct state established,related accept".to_owned(),
-        "drop".to_owned(),
-    ];
-    let all = vec![
-        format!("{header} daddr {pool} goto arrive"),
-        format!("{} goto again", is_tracked()),
-    ];
-    [
-        ("deliver", None, deliver),
-        ("arrive", None, arrive),
-        (
-            "to_containers",
-            Some(hook("filter", "prerouting", -90)),
-            all,
-        ),
-    ]
-}
-
-/// The copies of both directions.
-fn copies(family: &Family, pool: IpNet) -> [Chain; 3] {
-    let (header, outbound) = (family.header, is_outbound());
-    // The kernel does not track its copies unless they get a zone, even the default one.
-    let mut outward = vec![format!("oifname != \"{NEAR}\" ct zone set 0")];
-    if family.is_v4() {
-        outward.push(format!(
-            "meta mark {MARK_FRAGMENTABLE:#x} meta mark set 0x0 ip frag-off set 0"
-        ));
-    }
-    let all = vec![
-        // If the route is missing, packets for containers must not leave elsewhere.
-        format!("{header} daddr {pool} {outbound} drop"),
-        format!("{header} saddr {pool} goto outward"),
-    ];
-    let guard = vec![
-        // What could not be masqueraded.
-        format!("{header} saddr {pool} {outbound} drop"),
-        format!(
-            "{HAS_HELPER} ct original {header} saddr {pool} {}",
-            keep_tracked()
-        ),
-    ];
-    [
-        ("outward", None, outward),
-        ("copies", Some(hook("filter", "output", -310)), all),
-        ("guard", Some(hook("filter", "postrouting", 110)), guard),
-    ]
-}
-
-/// The first NAT chain that translates a connection decides. So the administrator's rules, whose usual priority is 100,
-/// come first, except where they would leave a container one of the agent's ports.
-fn masquerading(family: &Family, pool: IpNet, own_ports: &BTreeSet<u16>) -> [Chain; 2] {
-    let leaves = format!("{} saddr {pool} {}", family.header, is_outbound());
-    let clashing = own_ports
-        .iter()
-        .map(|port| format!("udp sport {port} {leaves} goto hide"));
-    let nat = |priority| Some(hook("nat", "postrouting", priority));
-    [
-        ("own_ports", nat(99), clashing.collect()),
-        ("outside", nat(199), vec![format!("{leaves} goto hide")]),
-    ]
-}
-
-fn is_outbound() -> String {
-    format!("oifname != \"{NEAR}\" oifname != \"lo\"")
-}
-
-/// [`TRACKED_PRIORITY`] as nft writes it: a class of traffic control.
-fn tracked_class() -> String {
-    format!(
-        "{:x}:{:x}",
-        TRACKED_PRIORITY >> 16,
-        TRACKED_PRIORITY & 0xffff
-    )
-}
-
-fn is_tracked() -> String {
-    format!("meta priority {}", tracked_class())
-}
-
-/// Keeps the programs from caching a connection.
-fn keep_tracked() -> String {
-    format!("meta priority set {}", tracked_class())
+/// Those that run no later than our last one, without `FORWARD` of iptables.
+pub(super) fn forward_chains(is_v4: bool) -> Vec<ForwardChain> {
+    let text = |arguments: &[&str]| run(arguments, None).ok()?.into_text("list").ok();
+    let listing = text(&["-j", "list", "chains"]).unwrap_or_default();
+    let listing: Value = serde_json::from_str(&listing).unwrap_or_default();
+    let own = if is_v4 { IPV4.name } else { IPV6.name };
+    let read = |chain: &Value| {
+        let [family, table, name] = ["family", "table", "name"].map(|key| chain[key].as_str());
+        let (family, table, name) = (family?, table?, name?);
+        let priority = i32::try_from(chain["prio"].as_i64()?).ok()?;
+        let is_known = table == TABLE || (family, table, name) == (own, "filter", "FORWARD");
+        if chain["hook"] != "forward"
+            || priority > 1
+            || is_known
+            || ![own, "inet"].contains(&family)
+        {
+            return None;
+        }
+        let rules = text(&["list", "chain", family, table, name])?;
+        let drops_all = |line: &str| {
+            let first = line.split_whitespace().next().unwrap_or_default();
+            ["drop", "reject", "counter", "log"].contains(&first)
+                && (line.contains("drop") || line.contains("reject"))
+        };
+        let drops = chain["policy"] == "drop" || rules.lines().any(drops_all);
+        Some(ForwardChain {
+            name: name.to_owned(),
+            table: format!("table {family} {table}"),
+            priority,
+            is_strict: drops && !rules.contains(NEAR),
+        })
+    };
+    let objects = listing["nftables"].as_array().into_iter().flatten();
+    objects
+        .filter_map(|object| read(&object["chain"]))
+        .collect()
 }
 
 /// The table as one transaction that replaces an existing one.
@@ -528,7 +367,14 @@ mod tests {
     }
 
     fn chains(family: &Family, pool: IpNet, port: u16) -> Vec<Chain> {
-        super::chains(family, pool, port, None)
+        let table = Table {
+            family,
+            pool,
+            vxlan_port: port,
+            gossip_port: None,
+            forwarded: None,
+        };
+        table.chains()
     }
 
     #[test]

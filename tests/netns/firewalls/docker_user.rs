@@ -1,0 +1,406 @@
+//! Rules in `DOCKER-USER` hold for our containers as for one on a bridge, whose port Docker's rules publish.
+
+use std::{net::UdpSocket, time::Instant};
+
+use overlay_tests::interrupt;
+
+use super::*;
+
+/// Longer than the agent takes to follow a change, and a connection to be checked again.
+const FOLLOWED: Duration = Duration::from_secs(15);
+
+/// How long a refused packet is waited for.
+const QUIET: Duration = Duration::from_millis(700);
+
+/// Without a rule of its own, the chain would not be looked at.
+const IDLE: &str = "-p udp --dport 9 -j DROP";
+
+/// A container with its published port, which leads to port 80.
+#[derive(Clone, Copy)]
+struct Subject<'a> {
+    namespace: &'a Namespace,
+    port: u16,
+}
+
+struct Host<'a> {
+    scene: &'a Scene,
+    bridged: Container,
+    /// For IPv4 and for IPv6.
+    programs: [String; 2],
+}
+
+impl<'a> Host<'a> {
+    /// A host with Docker's rules, in this backend of iptables.
+    fn new(scene: &'a Scene, backend: &str) -> Result<Self> {
+        let (host, bridged) = (
+            scene.host.namespace(),
+            Container::new(&scene.session, "bridged")?,
+        );
+        host.sysctl("net.ipv4.ip_forward", "1")?;
+        host.sysctl("net.ipv6.conf.all.forwarding", "1")?;
+        let inside = bridged.namespace();
+        host.ip(&[
+            format!(
+                "link add docker0 up type veth peer eth0 netns {}",
+                inside.name()
+            ),
+            "address add 172.17.0.1/16 dev docker0".to_owned(),
+            // `REJECT` needs a route to the address that it sees.
+            format!("route replace default via {}", both(&scene.outside)[0]),
+            "address add fd17::1/64 dev docker0 nodad".to_owned(),
+        ])?;
+        inside.ip(&[
+            "link set eth0 up",
+            "address add 172.17.0.2/16 dev eth0",
+            "address add fd17::2/64 dev eth0 nodad",
+            "route add default via 172.17.0.1",
+            "route add default via fd17::1",
+        ])?;
+        let programs = ["iptables", "ip6tables"].map(|name| format!("{name}-{backend}"));
+        for (program, own) in programs.iter().zip(["172.17.0.2", "[fd17::2]"]) {
+            let source = own.trim_matches(['[', ']']);
+            let rules = format!(
+                "*filter\n:FORWARD DROP [0:0]\n:DOCKER-USER - [0:0]\n-A FORWARD -j DOCKER-USER\n\
+                 -A FORWARD -i docker0 -j ACCEPT\n-A FORWARD -o docker0 -j ACCEPT\n-A DOCKER-USER {IDLE}\nCOMMIT\n\
+                 *nat\n-A PREROUTING -p tcp --dport 8081 -j DNAT --to {own}:80\n\
+                 -A PREROUTING -p udp --dport 8081 -j DNAT --to {own}:80\n\
+                 -A POSTROUTING -s {source} -j MASQUERADE\nCOMMIT\n"
+            );
+            write(host, &format!("{program}-restore"), &rules)?;
+        }
+        let this = Self {
+            scene,
+            bridged,
+            programs,
+        };
+        this.await_own_rules(2)?;
+        Ok(this)
+    }
+
+    fn run(&self, family: usize, arguments: &str) -> Result<String> {
+        let arguments: Vec<&str> = arguments.split_whitespace().collect();
+        self.scene
+            .host
+            .namespace()
+            .exec(&self.programs[family], &arguments)
+    }
+
+    fn await_own_rules(&self, count: usize) -> Result<()> {
+        let is_so = interrupt::wait_until(FOLLOWED, || {
+            let rules = [0, 1].map(|family| self.run(family, "-S FORWARD").unwrap_or_default());
+            let chains = self.scene.host.namespace().exec(NFT, &["list", "chains"]);
+            rules.concat().matches("overlay").count() == count
+                && chains.is_ok_and(|chains| chains.matches("before_firewall").count() == count)
+        })?;
+        ensure!(is_so, "not {count} rules of the agent");
+        // The programs are told last.
+        self.scene.host.overlay(&["audit"]).map(drop)
+    }
+
+    fn set_rules(&self, family: usize, rules: &[&str]) {
+        let client = both(&self.scene.outside)[family].to_string();
+        let private = ["172.16.0.0/12", "fc00::/7"][family];
+        let rules: String = rules
+            .iter()
+            .flat_map(|rule| ["-A DOCKER-USER ", rule, "\n"])
+            .collect();
+        let rules = rules.replace("CLIENT", &client).replace("PRIVATE", private);
+        let rules =
+            format!("*filter\n:DOCKER-USER - [0:0]\n-A DOCKER-USER {IDLE}\n{rules}COMMIT\n");
+        let mut command = self
+            .scene
+            .host
+            .namespace()
+            .command(format!("{}-restore", self.programs[family]));
+        overlay_tests::process::feed(command.arg("--noflush"), &rules).expect("rules");
+    }
+
+    /// The bridge's, then ours.
+    fn subjects(&self) -> [Subject<'_>; 2] {
+        [
+            (self.bridged.namespace(), 8081),
+            (self.scene.web.namespace(), 8080),
+        ]
+        .map(|(namespace, port)| Subject { namespace, port })
+    }
+
+    /// A connection from the outside to the published port, and one from the container to the outside.
+    fn connect(&self, subject: Subject<'_>, family: usize) -> [Result<Pair>; 2] {
+        let (outside, client) = (
+            &self.scene.outside.namespace,
+            both(&self.scene.outside)[family],
+        );
+        let published = (both(&self.scene.own)[family], subject.port).into();
+        let inbound = Pair::open(outside, published, (subject.namespace, 80));
+        if let Ok(pair) = &inbound {
+            assert_eq!(
+                pair.1.peer_addr().expect("a client").ip().to_canonical(),
+                client
+            );
+        }
+        [
+            inbound,
+            Pair::open(subject.namespace, (client, 443).into(), (outside, 443)),
+        ]
+    }
+
+    /// What becomes of those, and of a large datagram for the port.
+    fn outcomes(&self, subject: Subject<'_>, family: usize) -> Vec<String> {
+        let outcome = |pair: Result<Pair>| match pair.and_then(|pair| pair.exchange()) {
+            Ok(()) => "served".to_owned(),
+            Err(error) => error.root_cause().to_string(),
+        };
+        let mut outcomes = self.connect(subject, family).map(outcome).to_vec();
+        let bind = |namespace: &Namespace, port| namespace.run(|| UdpSocket::bind(("::", port)));
+        let server = bind(subject.namespace, 80)
+            .expect("inside")
+            .expect("a server");
+        let client = bind(&self.scene.outside.namespace, 0)
+            .expect("outside")
+            .expect("a client");
+        client
+            .send_to(&[0; 3000], (both(&self.scene.own)[family], subject.port))
+            .expect("sent");
+        server.set_read_timeout(Some(QUIET)).expect("a limit");
+        outcomes.push(format!("{:?}", server.recv(&mut [0; 4000]).ok()));
+        outcomes
+    }
+}
+
+/// The client's end of a TCP connection, and the server's.
+struct Pair(TcpStream, TcpStream);
+
+impl Pair {
+    fn open(from: &Namespace, to: SocketAddr, (server, port): (&Namespace, u16)) -> Result<Self> {
+        let listener = server.run(|| TcpListener::bind(("::", port)))??;
+        let client = from.run(|| TcpStream::connect_timeout(&to, QUIET))??;
+        let pair = Self(client, listener.accept()?.0);
+        for stream in [&pair.0, &pair.1] {
+            stream.set_read_timeout(Some(TIMEOUT))?;
+            stream.set_nodelay(true)?;
+        }
+        Ok(pair)
+    }
+
+    /// More than fits the first window, so that connection tracking is left behind.
+    fn exchange(&self) -> Result<()> {
+        for (mut from, mut to) in [(&self.1, &self.0), (&self.0, &self.1)].repeat(8) {
+            from.write_all(&[0; 10_000])?;
+            to.read_exact(&mut [0; 10_000])?;
+        }
+        Ok(())
+    }
+}
+
+const SERVED: [&str; 3] = ["served", "served", "Some(3000)"];
+
+/// Each with whether it stops a client of TCP, the container, and a client of UDP.
+const FORMS: [(&[&str], [bool; 3]); 9] = [
+    (&[], [false; 3]),
+    (&["-s CLIENT -j DROP"], [true; 3]),
+    (
+        &["-s CLIENT -m conntrack --ctstate NEW -j REJECT"],
+        [true, false, true],
+    ),
+    (
+        &["-i eth0 -p tcp --dport 80 -j REJECT --reject-with tcp-reset"],
+        [true, false, false],
+    ),
+    (
+        &["-p udp -m conntrack --ctorigdstport 8080:8081 --ctdir ORIGINAL -j DROP"],
+        [false, false, true],
+    ),
+    (
+        &["-s PRIVATE -o eth0 -p tcp --dport 443 -j REJECT"],
+        [false, true, false],
+    ),
+    (
+        &["-d CLIENT -p tcp --dport 443 -j REJECT --reject-with tcp-reset"],
+        [false, true, false],
+    ),
+    // As ufw-docker does it.
+    (
+        &[
+            "! -i eth0 -s PRIVATE -j RETURN",
+            "-d PRIVATE -p tcp --syn -j DROP",
+            "-p tcp --syn -j DROP",
+        ],
+        [true, false, false],
+    ),
+    (
+        &[
+            "-m conntrack --ctstate ESTABLISHED -j RETURN",
+            "-i eth0 -p udp -j DROP",
+        ],
+        [false, false, true],
+    ),
+];
+
+fn compare_forms(backend: &str, forms: &[(&[&str], [bool; 3])]) {
+    let scene = Scene::new().expect("a scene");
+    let host = Host::new(&scene, backend).expect("Docker's rules");
+    for family in [0, 1] {
+        let works = || {
+            host.subjects()
+                .iter()
+                .all(|it| host.outcomes(*it, family) == SERVED)
+        };
+        assert!(interrupt::wait_until(FOLLOWED, works).expect("not interrupted"));
+        for (rules, stops) in forms {
+            host.set_rules(family, rules);
+
+            let [bridge, ours] = host
+                .subjects()
+                .map(|subject| host.outcomes(subject, family));
+
+            assert_eq!(ours, bridge, "{rules:?} in family {family}");
+            let stopped = [0, 1, 2].map(|place| ours[place] != SERVED[place]);
+            assert_eq!(stopped, *stops, "{rules:?} in family {family}: {ours:?}");
+        }
+    }
+}
+
+#[test]
+fn each_form_of_rule_does_what_it_does_for_a_bridge() {
+    compare_forms("nft", &FORMS);
+}
+
+#[test]
+fn rules_of_iptables_legacy_hold() {
+    let scene = Session::for_test().expect("a session");
+    let probe = Container::new(&scene, "probe").expect("a namespace");
+    if let Err(error) = probe
+        .namespace()
+        .exec("ip6tables-legacy", &["-t", "nat", "-S"])
+    {
+        drop(writeln!(
+            std::io::stderr(),
+            "note: skipped, as this kernel lacks iptables-legacy: {error}"
+        ));
+        return;
+    }
+    compare_forms("legacy", &FORMS[1..4]);
+}
+
+#[test]
+fn a_ban_ends_open_connections_but_a_list_of_allowed_clients_does_not() {
+    let scene = Scene::new().expect("a scene");
+    let host = Host::new(&scene, "nft").expect("Docker's rules");
+    let [_, ours] = host.subjects();
+    let pairs = [0, 1]
+        .into_iter()
+        .flat_map(|family| host.connect(ours, family));
+    let pairs: Vec<Pair> = pairs.collect::<Result<_>>().expect("connections");
+    let set_rules = |rules: &[&str]| [0, 1].map(|family| host.set_rules(family, rules));
+
+    set_rules(&["-m conntrack --ctstate ESTABLISHED -j RETURN", "-j DROP"]);
+    let end = Instant::now() + Duration::from_secs(7);
+    while Instant::now() < end {
+        pairs
+            .iter()
+            .try_for_each(Pair::exchange)
+            .expect("open connections go on");
+        thread::sleep(Duration::from_millis(50));
+    }
+
+    set_rules(&["-s CLIENT -j DROP"]);
+    thread::scope(|scope| {
+        for pair in &pairs {
+            scope.spawn(|| {
+                let has_ended = interrupt::wait_until(FOLLOWED, || pair.exchange().is_err());
+                assert!(has_ended.expect("not interrupted"), "{:?}", pair.0);
+            });
+        }
+    });
+}
+
+#[test]
+fn our_rule_is_there_only_while_it_is_needed_and_no_reload_ends_a_connection() {
+    let mut scene = Scene::new().expect("a scene");
+    let host = Host::new(&scene, "nft").expect("Docker's rules");
+    let (namespace, [_, ours]) = (scene.host.namespace(), host.subjects());
+    let pairs = [0, 1]
+        .into_iter()
+        .flat_map(|family| host.connect(ours, family));
+    let pairs: Vec<Pair> = pairs.collect::<Result<_>>().expect("connections");
+    let exchange = || pairs.iter().try_for_each(Pair::exchange);
+    exchange().expect("before");
+    let saved = host
+        .programs
+        .each_ref()
+        .map(|program| namespace.exec(&format!("{program}-save"), &[]));
+    interrupt::pause(Duration::from_secs(3)).expect("not interrupted");
+
+    // Every connection is due now.
+    namespace.exec(NFT, &["flush ruleset"]).expect("flushed");
+    thread::scope(|scope| {
+        for pair in &pairs {
+            scope.spawn(|| pair.exchange().expect("during a reload"));
+        }
+    });
+    host.await_own_rules(0).expect("none without Docker's");
+    for (program, rules) in host.programs.iter().zip(saved) {
+        let rules = rules
+            .expect("saved rules")
+            .replace("-A FORWARD -m mark", "# ");
+        write(namespace, &format!("{program}-restore"), &rules).expect("restored");
+    }
+    host.await_own_rules(2).expect("behind Docker's");
+    exchange().expect("after a reload");
+    scene.check().expect("everything else");
+
+    let strict =
+        "table inet own { chain strict { type filter hook forward priority 0; policy drop; }; }";
+    namespace.exec(NFT, &[strict]).expect("another firewall");
+    host.await_own_rules(0)
+        .expect("none that would lose packets");
+    assert_eq!(host.outcomes(ours, 0), SERVED);
+    let doctor = scene.host.overlay(&["doctor"]).expect("a diagnosis");
+    assert!(doctor.contains("strict"), "{doctor}");
+    namespace
+        .exec(NFT, &["delete table inet own"])
+        .expect("removed");
+    host.await_own_rules(2).expect("back");
+
+    drop(host);
+    scene.host.stop_agent().expect("stopped");
+    scene.host.uninstall().expect("uninstalled");
+    let left = scene
+        .host
+        .namespace()
+        .exec(NFT, &["list ruleset"])
+        .expect("rules");
+    assert!(
+        !left.contains("overlay") && !left.contains("6f7e"),
+        "{left}"
+    );
+}
+
+#[test]
+fn a_chain_before_dockers_holds_even_if_another_firewall_drops_all() {
+    let scene = Scene::new().expect("a scene");
+    let host = Host::new(&scene, "nft").expect("Docker's rules");
+    let [v4, v6] = both(&scene.outside);
+    let rules = format!(
+        "table inet own {{
+            chain strict {{ type filter hook forward priority 0; policy drop; }}
+            chain bans {{ type filter hook forward priority -10; ip saddr {v4} udp dport 80 drop; ip6 saddr {v6} udp dport 80 drop; }}
+        }}\n"
+    );
+
+    write(scene.host.namespace(), NFT, &rules).expect("rules");
+
+    let has_moved = || {
+        !host
+            .run(1, "-S FORWARD")
+            .expect("rules")
+            .contains("overlay")
+    };
+    assert!(interrupt::wait_until(FOLLOWED, has_moved).expect("not interrupted"));
+    for family in [0, 1] {
+        assert_eq!(
+            host.outcomes(host.subjects()[1], family),
+            ["served", "served", "None"]
+        );
+    }
+}
