@@ -52,7 +52,7 @@ fn a_following_swarm_upgrades_under_traffic_and_then_survives_a_forced_cluster()
         A,
         &format!("docker swarm init --force-new-cluster --advertise-addr {address}"),
     );
-    scene.await_success(A, "docker node demote b; docker node rm --force b");
+    scene.await_success(A, "docker node rm --force b");
     scene.await_nodes(A, "a:Active:Leader c:Active:");
     scene.await_success(A, SETTLED);
     scene.port(C, 8080).await_answer(AGREED).expect("an answer");
