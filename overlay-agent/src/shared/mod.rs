@@ -169,13 +169,14 @@ impl Shared {
         self.settings.services.socket_lb && self.features.sockets.is_some()
     }
 
-    /// The endpoints of this node.
+    /// The endpoints of this node. A caller may have a guard already: with `read`, it would then wait for the owner, who
+    /// waits for it.
     pub(crate) fn directory(&self) -> RwLockReadGuard<'_, Directory> {
-        self.directory.read()
+        self.directory.read_recursive()
     }
 
     pub(crate) fn summary(&self) -> RwLockReadGuard<'_, Summary> {
-        self.summary.read()
+        self.summary.read_recursive()
     }
 
     /// The pools of transit addresses; `None` without outside access.

@@ -54,6 +54,23 @@ fn status_tells_what_the_agent_is_and_has() {
     assert!(text.contains("Node:           a (192.0.2.1)"), "{text}");
 }
 
+#[test]
+fn status_answers_while_containers_come_and_go() {
+    let single = Single::start().expect("a host");
+    let repeat = |arguments: &[&str], times| {
+        for _ in 0..times {
+            single.a.overlay(arguments).expect("an answer");
+        }
+    };
+
+    std::thread::scope(|scope| {
+        for _ in 0..3 {
+            scope.spawn(|| repeat(&["run", "--network", "blue", "--", "true"], 5));
+        }
+        repeat(&["status"], 10);
+    });
+}
+
 /// The checks of `overlay doctor` that are not `ok`, each with its detail.
 fn problems(checks: &Value) -> Vec<(String, String)> {
     let text = |check: &Value, key: &str| check[key].as_str().unwrap_or_default().to_owned();
