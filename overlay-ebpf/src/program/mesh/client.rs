@@ -53,6 +53,7 @@ fn decide(frame: &mut TcFrame, work: &mut Work) -> Result<Next, Reason> {
 }
 
 #[inline(always)]
+#[expect(clippy::unnecessary_wraps, reason = "`outlined` takes such functions")]
 fn decide_here(frame: &mut TcFrame, work: &mut Work) -> Result<Next, Reason> {
     let is_v4 = work.packet.is_v4;
     let Ok(Some(transport)) = transport::find(frame, is_v4) else {
