@@ -1,8 +1,8 @@
 //! Churn, floods, idle pools and half-closed connections together, on every way and under rules, with an agent killed
 //! meanwhile.
 //!
-//! The tables are small, unless `OVERLAY_SOAK_SECONDS` is set: then they have their default sizes, and the traffic lasts
-//! that long. `OVERLAY_SOAK_POOL` is the number of idle connections.
+//! The tables are small, unless `OVERLAY_SOAK_SECONDS` is set: then they have their default sizes, and the traffic lasts at
+//! least that long. `OVERLAY_SOAK_POOL` is the number of idle connections.
 
 use std::{
     fs,
@@ -293,8 +293,7 @@ fn no_established_connection_is_lost_to_churn_and_floods() {
     });
     let (size, mut pool) = (number("OVERLAY_SOAK_POOL", 192), Vec::new());
     let (_, capacity) = table(&scene.swarm[0]);
-    let entries = if seconds == 0 { capacity * 10 } else { 0 };
-    let quarter = (entries / 4, Duration::from_secs(seconds / 4));
+    let quarter = (capacity * 10 / 4, Duration::from_secs(seconds / 4));
 
     scene.open(size / 2, &mut pool);
     scene.churn(quarter.0, quarter.1);
