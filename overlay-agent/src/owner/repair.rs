@@ -220,7 +220,7 @@ fn report_firewall(followed: Result<(), OperationError>) {
     if let Err(error) = followed {
         error!(
             error = chain(&error),
-            "could not adapt to the host's firewall; will retry at the next audit"
+            "could not update the forwarding rules; will retry at the next audit"
         );
     }
 }

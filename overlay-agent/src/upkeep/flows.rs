@@ -35,8 +35,9 @@ pub(super) async fn sweep_periodically(shared: Arc<Shared>) -> Result<(), DataPl
         let state = Arc::clone(&shared);
         let swept = task::spawn_blocking(move || {
             let sweep = sweeper.sweep(&timeouts);
+            let changes = sweeper.take_changes();
             if state.settings.outside.enabled {
-                tracking::follow(&state, &sweeper.take_changes());
+                tracking::follow(&state, &changes);
             }
             (sweep, sweeper)
         });

@@ -30,7 +30,7 @@ pub(super) async fn answer(mut wanted: UntrackedEvents, shared: Arc<Shared>) -> 
             Ok(open) => tables = Some(open),
             Err(error) if !mem::replace(&mut has_warned, true) => warn!(
                 error = chain(&error),
-                "open TCP connections are slow, and miss new firewall rules; run `modprobe nf_conntrack_netlink`"
+                "could not update connection tracking; new firewall rules may not apply to open connections; run `modprobe nf_conntrack_netlink`"
             ),
             Err(_) => {}
         }

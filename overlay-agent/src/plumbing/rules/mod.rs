@@ -1,5 +1,5 @@
 //! The nftables rules for traffic between containers and the outside: two tables of our own, `ip overlay` and `ip6
-//! overlay`, written and read by `nft`. Rules of others are never touched.
+//! overlay`, written and read by `nft`. Our one rule outside of them is in [`firewall`](super::firewall).
 
 mod chains;
 mod forward;
@@ -92,7 +92,7 @@ impl Rules {
             if let (Err(error), Some(_)) = (&ensured, &passage) {
                 tracing::warn!(
                     error = chain(error),
-                    "could not lead packets through the host's forward rules; they do not apply"
+                    "could not install the forward chains; the host's forward rules will not apply to containers"
                 );
                 passage = None;
                 ensured = self.ensure_family(family, pool, None);
