@@ -25,8 +25,13 @@ fn the_data_path_the_lock_and_the_end_of_dockers_swarm_are_ours() {
     scene.sh(B, &format!("docker swarm join --advertise-addr {b} --data-path-addr 198.51.100.2 --token {token} {a}"));
     scene.sh(
         A,
-        "docker network create --driver overlay-ebpf:latest front
-        docker service create --detach --no-resolve-image --name web --network front --publish 8080:80 \
+        "docker network create --driver overlay-ebpf:latest front",
+    );
+    // No task may be rejected, and the first one only waits 10 s for a manager to start.
+    scene.await_success(A, "overlay node ls");
+    scene.sh(
+        A,
+        "docker service create --detach --no-resolve-image --name web --network front --publish 8080:80 \
             --constraint node.hostname==b --restart-delay 1ms box:1",
     );
     scene.port(A, 8080).await_answer(AGREED).expect("an answer");

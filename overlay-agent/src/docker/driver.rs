@@ -4,10 +4,12 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     net::IpAddr,
     path::PathBuf,
+    pin::pin,
     sync::{Arc, atomic::AtomicBool},
     time::Duration,
 };
 
+use futures_util::FutureExt as _;
 use ipnet::IpNet;
 use overlay_api::{ApiError, refusals, types::AttachRequest};
 use overlay_docker::{
@@ -23,6 +25,7 @@ use overlay_model::{ClusterNetwork, MacAddress, SHORT_ID, policy::EndpointPolicy
 use parking_lot::Mutex;
 use tokio::{
     sync::{Notify, mpsc},
+    task::coop::unconstrained,
     time::{Instant, timeout},
 };
 use tracing::{debug, warn};
@@ -106,12 +109,24 @@ impl DockerDriver {
     pub(super) async fn plane(&self) -> Result<Arc<Plane>, ApiError> {
         let mut planes = self.agent.planes.clone();
         if self.agent.is_resuming() {
-            let resumed = planes.wait_for(Option::is_some);
-            if self.plane_deadline.wait("", resumed).await.is_none() {
+            let resumed = planes.wait_for(Option::is_some).map(drop);
+            if !self.wait_for_start(resumed).await {
                 debug!("Docker sent a request before this node rejoined its swarm");
             }
         }
         self.agent.plane()
+    }
+
+    /// False if the deadline passes first. That is for the managers: a busy host may take longer to load the programs.
+    pub(super) async fn wait_for_start(&self, started: impl Future<Output = ()>) -> bool {
+        let mut started = pin!(started);
+        if self.plane_deadline.wait("", &mut started).await.is_some() {
+            return true;
+        }
+        if let Some(lifecycle) = &self.agent.lifecycle {
+            lifecycle.wait_for_programs().await;
+        }
+        unconstrained(started).now_or_never().is_some()
     }
 
     pub(super) async fn plane_for_removal(&self) -> Result<Arc<Plane>, ApiError> {

@@ -14,7 +14,7 @@ use overlay_config::Settings;
 use overlay_gossip::{self, GossipHandle};
 use overlay_model::{ClusterView, Role, chain};
 use tokio::{
-    sync::{broadcast, watch},
+    sync::{Mutex, broadcast, watch},
     time::timeout,
 };
 use tokio_util::sync::CancellationToken;
@@ -115,6 +115,8 @@ pub(super) struct Context {
     pub(super) planes: Arc<Planes>,
     pub(super) events: broadcast::Sender<Event>,
     pub(super) clock: Clock,
+    /// Locked while the programs are loaded.
+    pub(super) loading: Arc<Mutex<()>>,
 }
 
 impl Member {

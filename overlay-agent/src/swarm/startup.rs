@@ -357,5 +357,6 @@ async fn start_plane(
             trace!("endpoint change dropped: the node is stopping");
         }
     });
+    let _loading = context.loading.lock().await;
     Ok(upkeep::start(settings, plan, on_change, context.events.clone(), tasks).await?)
 }

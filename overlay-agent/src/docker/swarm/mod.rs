@@ -62,7 +62,7 @@ pub(super) async fn create_network(
     }
     // Docker may start tasks on a new node before that has joined our swarm.
     let joined = membership::wait_until_member(driver);
-    if driver.plane_deadline.wait("", joined).await.is_none() {
+    if !driver.wait_for_start(joined).await {
         return Err(match driver.agent.plane() {
             Err(error) if driver.agent.is_resuming() => error,
             Ok(_) | Err(_) => {

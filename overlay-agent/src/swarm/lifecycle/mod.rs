@@ -90,6 +90,7 @@ impl Lifecycle {
                 planes: Arc::new(planes),
                 events,
                 clock: Clock::system(),
+                loading: Arc::default(),
             },
             swarm,
             member: Mutex::default(),
@@ -109,6 +110,13 @@ impl Lifecycle {
     /// Changes whenever this node starts or stops running as a member.
     pub(crate) fn subscribe(&self) -> watch::Receiver<Option<Arc<Access>>> {
         self.access.subscribe()
+    }
+
+    /// If this host is loading the programs, waits for the end of that start. It depends on no other host.
+    pub(crate) async fn wait_for_programs(&self) {
+        if self.context.loading.try_lock().is_err() {
+            drop(self.member.lock().await);
+        }
     }
 
     pub(crate) fn disk(&self) -> &Disk {
