@@ -254,6 +254,9 @@ fn a_swarm_that_was_formed_by_hand_moves_from_the_plugin_to_the_package_and_foll
     scene.await_success(A, "overlay service ls | grep 2/2");
     scene.port(B, 8080).await_answer(AGREED).expect("an answer");
     let nodes = scene.sh(A, "overlay node ls --quiet");
+    if Binaries::former().is_err() {
+        a_ban_holds(&scene);
+    }
 
     let load = scene.port(B, 8080).load(CLIENTS, INTERVAL);
     for place in [A, B] {
@@ -276,6 +279,18 @@ fn a_swarm_that_was_formed_by_hand_moves_from_the_plugin_to_the_package_and_foll
     scene.await_success(A, "overlay node inspect b | grep overlay.docker");
     scene.sh(A, "docker node update --availability pause b");
     scene.await_nodes(A, "a:Active:Leader b:Pause:");
+}
+
+fn a_ban_holds(scene: &Scene) {
+    let request = format!("curl --max-time 1 {}:8080", scene.0.address(B));
+    let ban = format!("DOCKER-USER --source {} --jump DROP", scene.0.address(A));
+    scene.sh(B, &format!("iptables --insert {ban}"));
+    scene.await_success(
+        A,
+        &format!("status=0; {request} || status=$?; test $status = 28"),
+    );
+    scene.sh(B, &format!("iptables --delete {ban}"));
+    scene.await_success(A, &request);
 }
 
 fn labels_have_their_effect(scene: &Scene) {

@@ -3,9 +3,10 @@
 //! They are in the chain `DOCKER-USER`, or in an nftables chain that runs before Docker's, as one of fail2ban
 //! does. Our rule is in `FORWARD`: many of the administrator's end with `RETURN`, and ufw-docker flushes `DOCKER-USER`.
 
-use std::{fs, ops::Range, process::Command};
+use std::{fs, io, ops::Range, process::Command};
 
 use overlay_datapath::bpf::marks::MARK_FORWARDED;
+use overlay_kernel::netlink::with_host_files;
 
 use super::{
     gateway::NEAR,
@@ -247,7 +248,14 @@ fn rules_of(listing: &str, chain: &str) -> Vec<String> {
 fn run(program: &str, arguments: &str) -> Option<String> {
     let mut command = Command::new(program);
     command.args(["--wait", "5"]).args(arguments.split(' '));
-    let output = command.output().ok()?;
+    // Docker's managed plugin has no iptables, and only the host's is sure to understand the host's rules.
+    let output = match command.output() {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => {
+            with_host_files(|| command.output()).ok()?
+        }
+        output => output,
+    };
+    let output = output.ok()?;
     if !output.status.success() {
         let error = String::from_utf8_lossy(&output.stderr);
         tracing::debug!(program, arguments, %error, "command failed");

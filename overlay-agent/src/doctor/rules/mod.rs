@@ -124,7 +124,7 @@ fn unseen_bans(ruleset: &Ruleset, checks: [bool; 2]) -> Vec<Check> {
                 "accept packets from and to the interface {GATEWAY_NAME} in the chain {chain}, then run `overlay audit`"
             ),
             None => format!(
-                "run the agent from the package on a host with iptables, and let FORWARD jump to {DOCKER_USER}; or limit \
+                "install iptables, and let FORWARD jump to {DOCKER_USER}; or limit \
                  a port's clients with `from=`"
             ),
         };

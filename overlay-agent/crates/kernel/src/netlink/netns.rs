@@ -26,6 +26,7 @@ use nix::{
         socket::{getsockopt, sockopt},
         statfs::{NSFS_MAGIC, fstatfs},
     },
+    unistd::{chdir, chroot},
 };
 use overlay_model::NamespaceId;
 
@@ -53,6 +54,16 @@ const NETNSA_NSID: u16 = 1;
 /// `/run/netns` if a newer `ip netns add` has set that directory up after the service started.
 fn on_host(path: &Path) -> PathBuf {
     Path::new("/proc/1/root").join(path.strip_prefix("/").unwrap_or(path))
+}
+
+/// Runs `task` among the files of the host's first process, on its own thread. So do the programs that it starts.
+pub fn with_host_files<T: Send>(task: impl FnOnce() -> T + Send) -> Result<T, Error> {
+    let enter = || {
+        unshare(CloneFlags::CLONE_FS)?;
+        chroot(&on_host(Path::new("/")))?;
+        chdir("/")
+    };
+    on_thread(enter, task).map_err(|failure| failure.during("enter", "the host's root directory"))
 }
 
 /// An open network namespace.
