@@ -179,6 +179,8 @@ pub mod map {
     pub const PORT_BITS: &str = "PORT_BITS";
     /// Hash of an outside address and port → `u32`: the second in which a container last talked to it.
     pub const CONTACTED: &str = "CONTACTED";
+    /// `check::CHANGED` or `check::UNATTENDED` → `u32` second.
+    pub const OUTSIDE_TIME: &str = "OUTSIDE_TIME";
     /// Ring buffer of `FlowKey`: connections that the agent must tell connection tracking about.
     pub const TRACK_WANTED: &str = "TRACK_WANTED";
     /// `u32` interface index → `Policy`.
@@ -197,7 +199,7 @@ pub mod map {
     pub const FLOW_LOG: &str = "FLOW_LOG";
 
     /// Every map of the object that is pinned.
-    pub const ALL: [&str; 51] = [
+    pub const ALL: [&str; 52] = [
         ENDPOINT,
         INTERFACE,
         ROUTE,
@@ -242,6 +244,7 @@ pub mod map {
         FLOW_EPOCH,
         PORT_BITS,
         CONTACTED,
+        OUTSIDE_TIME,
         TRACK_WANTED,
         POLICY,
         IDENTITY,

@@ -101,7 +101,7 @@ pub(crate) async fn start(
         "audit",
         audit::audit_periodically(interval, commands(), shared()),
     );
-    tasks.spawn("flows", flows::sweep_periodically(shared()));
+    tasks.spawn_graceful("flows", flows::sweep_periodically(shared(), tasks.token()));
     if state.settings.outside.enabled {
         let wanted = UntrackedEvents::open(&state.pins)?;
         tasks.spawn("tracking", tracking::answer(wanted, shared()));

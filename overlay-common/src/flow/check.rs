@@ -6,11 +6,27 @@ use super::Flow;
 /// The longest time for which the programs carry a connection alone, seconds.
 pub const INTERVAL: u32 = 3;
 
+/// Indices of `OUTSIDE_TIME`. The second in which the host's `IPsec` policies last changed:
+pub const CHANGED: u32 = 0;
+/// The second from which on no agent keeps the ports of idle connections. The kernel then carries new ones itself.
+pub const UNATTENDED: u32 = 1;
+
+/// Whether the host has let no packet pass since the second `changed`.
+#[inline(always)]
+pub const fn is_outdated(flow: &Flow, now: u32, changed: u32) -> bool {
+    age(flow, now) >= now.wrapping_sub(changed)
+}
+
+/// Seconds since the last check. Four bits repeat after 16 s, but not without a pause or a packet that was due.
+#[inline(always)]
+const fn age(flow: &Flow, now: u32) -> u32 {
+    now.wrapping_sub((flow.flags >> 4) as u32) % 16
+}
+
 /// Whether the host must see this packet.
 #[inline(always)]
 pub const fn is_due(flow: &Flow, now: u32) -> bool {
-    // Four bits repeat after 16 s, but not without a pause or a packet that was due.
-    now.wrapping_sub((flow.flags >> 4) as u32) % 16 >= INTERVAL || now >= flow.seen + INTERVAL
+    age(flow, now) >= INTERVAL || now >= flow.seen + INTERVAL
 }
 
 /// The flags after the host has let a packet pass.
@@ -30,6 +46,17 @@ mod tests {
     use zerocopy::FromZeros as _;
 
     use super::*;
+
+    #[test]
+    fn only_a_check_in_a_later_second_follows_a_change() {
+        let mut flow = Flow::new_zeroed();
+        flow.flags = passed(0, 100);
+
+        for now in [101, 102] {
+            let outdated = [0, 99, 100, 101].map(|changed| is_outdated(&flow, now, changed));
+            assert_eq!(outdated, [false, false, true, true]);
+        }
+    }
 
     #[test]
     fn a_refused_connection_stays_due_whatever_its_pauses() {

@@ -17,6 +17,9 @@ use super::{flow::now, work::Miss};
 static CONTACTED: Array<u32> = Array::pinned(CONTACTS, 0);
 
 #[map]
+static OUTSIDE_TIME: Array<u32> = Array::pinned(2, 0);
+
+#[map]
 static TRACK_WANTED: RingBuf = RingBuf::pinned(1 << 16, 0);
 
 #[map]
@@ -37,6 +40,12 @@ pub(crate) fn departure() -> Option<&'static mut Departure> {
     // SAFETY: the entry is this CPU's, where programs do not interrupt one another; zeros are valid; and a program asks
     // once.
     Some(unsafe { &mut *departure })
+}
+
+/// A second that the agent has set. The indices are in [`overlay_common::flow::check`].
+#[inline(always)]
+pub(crate) fn time(index: u32) -> u32 {
+    OUTSIDE_TIME.get(index).map_or(0, |second| *second)
 }
 
 /// Notes that a container talks to an outside address and port.

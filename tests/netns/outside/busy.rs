@@ -135,7 +135,6 @@ fn a_connection_that_was_busy_may_be_idle() {
 fn connections_lose_no_segment_without_the_agent() {
     let mut scene = Scene::new();
     let guest = scene.guest("one");
-    scene.host.stop_agent().expect("stopped");
     let outside = &scene.outside.namespace;
     let connections = both(&scene.outside).map(|at| {
         let connection = Connection::open(
@@ -147,6 +146,7 @@ fn connections_lose_no_segment_without_the_agent() {
         connection
     });
 
+    scene.host.kill_agent().expect("killed");
     interrupt::pause(Duration::from_secs(3)).expect("not interrupted");
 
     for connection in &connections {
@@ -172,13 +172,7 @@ fn an_idle_connection_keeps_its_port() {
     let idle = open(&one);
 
     // The kernel has forgotten them by then, unless the agent has told it.
-    let are_kept = interrupt::wait_until(6 * TIMEOUT, || {
-        let tracked = scene
-            .host
-            .namespace()
-            .exec("conntrack", &["-L", "-p", "tcp", "--state", "ESTABLISHED"]);
-        tracked.expect("a list").matches("sport=20000").count() == 2
-    });
+    let are_kept = interrupt::wait_until(6 * TIMEOUT, || kept(&scene, 20_000) == 2);
 
     assert!(are_kept.expect("not interrupted"));
     for (first, second) in idle.iter().zip(open(&two)) {
@@ -186,4 +180,110 @@ fn an_idle_connection_keeps_its_port() {
         first.exchange();
         second.exchange();
     }
+}
+
+/// Established connections from a port that the host tracks.
+fn kept(scene: &Scene, port: u16) -> usize {
+    let arguments = ["-L", "-p", "tcp", "--state", "ESTABLISHED"];
+    let tracked = scene.host.namespace().exec("conntrack", &arguments);
+    tracked
+        .expect("a list")
+        .matches(&format!("sport={port}"))
+        .count()
+}
+
+#[test]
+fn ports_are_kept_while_the_agent_is_stopped() {
+    if !has_conntrack_netlink() {
+        return;
+    }
+    let mut scene = Scene::new();
+    let guest = scene.guest("one");
+    let listeners =
+        both(&scene.outside).map(|at| listen(&scene.outside.namespace, at).expect("a server"));
+    let open = |port| {
+        listeners
+            .each_ref()
+            .map(|to| Connection::open(guest.namespace(), Some(port), to))
+    };
+
+    let before = open(20_000);
+    scene.host.stop_agent().expect("stopped");
+    let meanwhile = open(20_001);
+
+    assert_eq!([20_000, 20_001].map(|port| kept(&scene, port)), [2, 2]);
+    before
+        .iter()
+        .chain(&meanwhile)
+        .for_each(Connection::exchange);
+}
+
+#[test]
+fn a_new_policy_holds_for_open_connections_at_once() {
+    let scene = Scene::new();
+    let guest = scene.guest("one");
+    let inbox = crate::scene::Inbox::of(&scene.outside.namespace);
+    let ([own, _], [to, _]) = (both(&scene.own), both(&scene.outside));
+    let client = udp(guest.namespace(), any(to, 0));
+    let is_delivered = || {
+        client
+            .send_to(b"?", (to, crate::scene::Inbox::PORT))
+            .expect("sent");
+        inbox.count() == 1
+    };
+    assert!(is_delivered());
+
+    let policy = format!("xfrm policy add src {own} dst {to} proto udp dir out tmpl proto esp");
+    scene.host.namespace().ip(&[policy]).expect("a policy");
+    // The agent has read the notification when it has answered.
+    scene.host.overlay(&["audit"]).expect("an audit");
+
+    assert!(!is_delivered());
+}
+
+#[test]
+fn a_stale_reset_ends_no_connection_however_long_the_silence() {
+    if !has_conntrack_netlink() {
+        return;
+    }
+    let scene = Scene::with(|config| config.timeouts(&[("tcp_closing", "1s")]));
+    let guest = scene.guest("one");
+    let (outside, [server, _]) = (&scene.outside.namespace, both(&scene.outside));
+    let listener = listen(outside, server).expect("a server");
+    let connection = Connection::open(guest.namespace(), None, &listener);
+    connection.exchange();
+    let (from, to) = (listener.local_addr().expect("a port"), connection.source());
+
+    outside.run(|| send_reset(from, to)).expect("the namespace");
+    // The kernel would forget its copy within a minute.
+    scene
+        .host
+        .namespace()
+        .exec("conntrack", &["-F"])
+        .expect("an empty table");
+    interrupt::pause(Duration::from_secs(5)).expect("not interrupted");
+
+    connection.exchange();
+}
+
+/// Its sequence number is 0. IPv4 only.
+fn send_reset(from: SocketAddr, to: SocketAddr) {
+    use nix::sys::socket::{AddressFamily, SockFlag, SockProtocol, SockType, socket};
+
+    let mut header = [from.port(), to.port(), 0, 0, 0, 0, 0x5004, 0, 0, 0];
+    let words = [from, to].into_iter().flat_map(|end| match end.ip() {
+        IpAddr::V4(address) => [address.to_bits() >> 16, address.to_bits() & 0xffff],
+        IpAddr::V6(_) => panic!("{end} is not IPv4"),
+    });
+    let sum: u32 = words.chain([6, 20]).chain(header.map(u32::from)).sum();
+    header[8] = !((sum % 0xffff) as u16);
+    let raw = socket(
+        AddressFamily::Inet,
+        SockType::Raw,
+        SockFlag::SOCK_CLOEXEC,
+        SockProtocol::Tcp,
+    );
+    let sent = UdpSocket::from(raw.expect("a socket"))
+        .send_to(header.map(u16::to_be_bytes).as_flattened(), (to.ip(), 0));
+    sent.expect("a reset");
 }

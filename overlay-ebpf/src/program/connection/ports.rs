@@ -1,7 +1,7 @@
 //! Gives a client another port if its task could not tell two of its connections apart: the client may use the task through
 //! two nodes or services, and directly. Ended connections count too, because the task's kernel remembers them.
 
-use overlay_common::flow::{FLOW_DIRECT, FLOW_REVERSE};
+use overlay_common::flow::{FLOW_DIRECT, FLOW_FORWARD};
 use overlay_ebpf::packet::flow::{hash, spare_port};
 
 use super::table;
@@ -44,7 +44,7 @@ pub(in crate::program) fn take(work: &Work) -> bool {
     let Some(found) = find(&work.reverse_key) else {
         return true;
     };
-    let is_taken = found.flow().kind != FLOW_REVERSE
+    let is_taken = found.flow().kind == FLOW_FORWARD
         || !table::standing(found, &work.reverse_key).is_transient();
     if !is_taken {
         table::forget(found, &work.reverse_key);

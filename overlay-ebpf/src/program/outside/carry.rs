@@ -194,8 +194,11 @@ fn ask_tracking(found: Found, before: u8, work: &Work) {
 /// Whether the packet is due.
 #[inline(never)]
 fn note(found: Found, work: &Work) -> bool {
+    let changed = map::outside::time(check::CHANGED);
     let (flow, now) = (found.flow(), now());
-    let is_due = check::is_due(flow, now) || work.flags & Tcp::SYN != 0;
+    let is_due = check::is_due(flow, now)
+        || check::is_outdated(flow, now, changed)
+        || work.flags & Tcp::SYN != 0;
     if is_due {
         let tracked = u8::from(is_rechecked(work)) * FLOW_TRACKED;
         found.set_flags(check::pending(flow.flags, now) | tracked);

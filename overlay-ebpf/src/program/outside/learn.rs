@@ -90,10 +90,13 @@ fn renew(departure: &Departure, work: &Work) -> bool {
     is_known
 }
 
-/// Without room, the kernel carries the connection.
+/// Without room or without an agent, the kernel carries the connection.
 #[inline(never)]
 fn open(departure: &Departure, work: &mut Work) {
     let (connection, flags, now) = (&departure.connection, departure.miss.seen.flags, now());
+    if now >= map::outside::time(check::UNATTENDED) {
+        return;
+    }
     work.reverse_key.set_opposite(&work.result.key.flow);
     if let Some(former) = find(&work.reverse_key) {
         if !former.flow().is_outside() {

@@ -36,7 +36,8 @@ pub use events::{DnsWantedEvents, DropEvent, DropEvents, MembershipEvents, Untra
 pub use features::{AttachMode, Features, Missing, SocketHooks};
 pub use flow_log::{LoggedEnd, LoggedFlow, logged_flows};
 pub use flows::{
-    ClientFlow, Flows, HostConnection, Opener, Sweep, Sweeper, TrackingChanges, Untracked,
+    ClientFlow, ContainerSocket, Flows, HostConnection, Opener, SocketOwner, Sweep, Sweeper,
+    TrackingChanges, Untracked, attend_outside, recheck_outside,
 };
 pub use kernel::{KernelDatapath, KernelInspector};
 pub use load::{DatapathConfig, program_name};

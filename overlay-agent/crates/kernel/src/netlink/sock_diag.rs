@@ -113,6 +113,36 @@ impl SocketDiagnosis {
         Ok(count)
     }
 
+    /// Whether a TCP connection with these ends is open.
+    pub fn is_open(&mut self, local: SocketAddr, peer: SocketAddr) -> Result<bool, Error> {
+        let mut id = [0; ID_LENGTH];
+        for (end, port, address) in [(local, 0, 4), (peer, 2, 20)] {
+            id[port..][..2].copy_from_slice(&end.port().to_be_bytes());
+            match end.ip() {
+                IpAddr::V4(ip) => id[address..][..4].copy_from_slice(&ip.octets()),
+                IpAddr::V6(ip) => id[address..][..16].copy_from_slice(&ip.octets()),
+            }
+        }
+        // `INET_DIAG_NOCOOKIE`.
+        id[COOKIE_AT..].fill(0xff);
+        let message = Message {
+            kind: LIST,
+            transport: Transport::Tcp,
+            family: if local.is_ipv4() { INET } else { INET6 },
+            id,
+        };
+        // The kernel may answer with a listener.
+        let is_open = |payload: &[u8]| {
+            Ok(payload
+                .get(1)
+                .is_some_and(|state| STATES.wrapping_shr((*state).into()) & 1 != 0))
+        };
+        match self.socket.find(message, 0, is_open) {
+            Err(failure) if is_missing(&failure) => Ok(false),
+            found => Ok(found.map_err(|failure| failure.during("find", "a socket"))? == Some(true)),
+        }
+    }
+
     /// Whether the kernel can close sockets, tested with one that does not exist.
     pub fn can_end(&mut self) -> Result<bool, Error> {
         match self.ask(Transport::Tcp, INET) {

@@ -2,6 +2,7 @@
 
 use std::{
     collections::{HashMap, HashSet},
+    net::{IpAddr, SocketAddr},
     time::Duration,
 };
 
@@ -12,7 +13,7 @@ use overlay_common::{
         progress::{self, Standing},
     },
 };
-use overlay_model::FlowTimeouts;
+use overlay_model::{FlowTimeouts, Place};
 
 /// IP protocols with a timeout of their own.
 const TCP: u8 = 6;
@@ -27,6 +28,21 @@ const HALF_CLOSED: Duration = Duration::from_hours(1);
 /// Seconds after which an ended connection and an unanswered one leave a crowded table.
 const ENDED_S: u32 = 2;
 const OPENING_S: u32 = 10;
+
+/// The container that has a socket.
+#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
+pub enum SocketOwner {
+    HostEnd(u32),
+    Task(Place),
+}
+
+/// A container's end of a TCP connection.
+#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
+pub struct ContainerSocket {
+    pub owner: SocketOwner,
+    pub port: u16,
+    pub peer: SocketAddr,
+}
 
 /// Both directions.
 #[derive(Clone, Copy, Debug)]
@@ -99,13 +115,46 @@ impl<'a> Connection<'a> {
                 .any(|(_, flow)| flow.flags & FLOW_TRACKED != 0)
     }
 
-    /// Whether it is an open TCP connection to the outside that has become idle since the second `last`.
-    pub(super) fn needs_port_kept(self, last: u32, now: u32) -> bool {
+    /// Whether it is an open TCP connection to the outside.
+    pub(super) fn needs_port_kept(self) -> bool {
         let (key, flow) = self.first;
-        flow.is_outside()
-            && key.protocol() == TCP
-            && !self.standing().is_transient()
-            && (last..now).contains(&(self.seen() + check::INTERVAL))
+        flow.is_outside() && key.protocol() == TCP && !self.standing().is_transient()
+    }
+
+    /// The second from which on it counts as idle.
+    pub(super) fn idle_from(self) -> u32 {
+        self.seen() + check::INTERVAL
+    }
+
+    /// The socket that knows whether a reset from outside was valid. The programs do not follow sequence numbers.
+    pub(super) fn reset_socket(self) -> Option<ContainerSocket> {
+        let ((key, flow), (own, answers)) = (self.first, self.answers?);
+        let has_spoken = !matches!(answers.state & 0xf, progress::SILENT | progress::RESET);
+        if key.protocol() != TCP || flow.state & 0xf != progress::RESET || !has_spoken {
+            return None;
+        }
+        let owner = if flow.is_outside() {
+            SocketOwner::HostEnd(flow.host_end())
+        } else {
+            let vni = own
+                .vni()
+                .try_into()
+                .ok()
+                .filter(|_| flow.is_published(key))?;
+            SocketOwner::Task(Place {
+                vni,
+                address: own.source.into(),
+            })
+        };
+        Some(ContainerSocket {
+            owner,
+            port: u16::from_be_bytes(own.source_port),
+            peer: (
+                IpAddr::from(own.destination),
+                u16::from_be_bytes(own.destination_port),
+            )
+                .into(),
+        })
     }
 
     /// Whether it leaves a crowded table early.

@@ -24,9 +24,10 @@ use overlay_files::FileError;
 
 pub use self::{
     client::ClientFlow,
+    expiry::{ContainerSocket, SocketOwner},
     sessions::Opener,
     sweeper::{Sweep, Sweeper, TrackingChanges},
-    tracked::{HostConnection, Untracked},
+    tracked::{HostConnection, Untracked, attend_outside, recheck_outside},
 };
 use super::{
     Error, Pins,
@@ -95,7 +96,7 @@ pub(super) fn used(pins: &Pins) -> Result<u32, Error> {
 
 /// Seconds of the clock that the programs read.
 pub(super) fn now() -> Result<u32, Error> {
-    let time = clock_gettime(ClockId::CLOCK_MONOTONIC)
+    let time = clock_gettime(ClockId::CLOCK_MONOTONIC_COARSE)
         .map_err(|errno| FileError::of("read", Path::new("CLOCK_MONOTONIC"))(errno.into()))?;
     Ok(u32::try_from(time.tv_sec()).unwrap_or(u32::MAX))
 }

@@ -11,7 +11,7 @@ use overlay_common::{
     abi::map,
     endpoint::{Endpoint, EndpointKey},
     flow::{
-        Flow, FlowKey,
+        Flow, FlowKey, progress,
         room::{COUNTERS, EVICTED, Owner},
     },
     interface::{INTERFACE_UNCHECKED, Interface},
@@ -26,7 +26,7 @@ use super::{
         maps::{open, visit},
         traffic,
     },
-    Error, Flows, HostConnection, Pins,
+    ContainerSocket, Error, Flows, HostConnection, Pins, Write,
     expiry::{Connection, Ends, connections},
     now, used,
 };
@@ -94,11 +94,32 @@ impl Sweeper {
         used > self.capacity / 2
     }
 
-    pub fn sweep(&mut self, timeouts: &FlowTimeouts) -> Result<Sweep, Error> {
+    /// The connections whose ports a later sweep would have kept.
+    pub fn unkept(&self) -> Result<Vec<HostConnection>, Error> {
+        let entries = self.entries()?;
+        let unkept = connections(&entries).into_iter();
+        let unkept = unkept.filter(|it| it.needs_port_kept() && it.idle_from() >= self.last);
+        Ok(unkept
+            .filter_map(|it| HostConnection::of(it.first.0, it.first.1))
+            .collect())
+    }
+
+    fn entries(&self) -> Result<Vec<(FlowKey, Flow)>, Error> {
+        let pins = &self.flows.pins;
+        let mut entries = Vec::with_capacity(used(pins)? as usize);
+        visit(pins, map::FLOW, |key, flow| entries.push((key, flow)))?;
+        Ok(entries)
+    }
+
+    /// `is_open` gets sockets in the order of their owners.
+    pub fn sweep(
+        &mut self,
+        timeouts: &FlowTimeouts,
+        is_open: impl FnMut(&ContainerSocket) -> bool,
+    ) -> Result<Sweep, Error> {
         let pins = self.flows.pins.clone();
         let counted = counters(&pins)?;
-        let mut entries: Vec<(FlowKey, Flow)> = Vec::with_capacity(used(&pins)? as usize);
-        visit(&pins, map::FLOW, |key, flow| entries.push((key, flow)))?;
+        let entries = self.entries()?;
         let ends = if entries.is_empty() {
             Ends::default()
         } else {
@@ -108,18 +129,25 @@ impl Sweeper {
         let abandoned = mem::take(&mut self.abandoned);
         let (mut sweep, mut owners) = (Sweep::default(), HashMap::new());
         sweep.evicted = counted.get(EVICTED as usize).copied().unwrap_or(0).into();
-        for connection in connections(&entries) {
+        let connections = connections(&entries);
+        let is_leaving =
+            |it: Connection<'_>| it.has_expired(timeouts, now) || is_crowded && it.gives_way(now);
+        let recent = self.last..now;
+        let doubted = connections.iter().copied();
+        let doubted = doubted.filter(|it| recent.contains(&it.idle_from()) || is_leaving(*it));
+        self.undo_stale_resets(doubted, is_open)?;
+        for connection in connections {
             let (key, flow) = connection.first;
             let is_abandoned =
                 ends.lack(connection) && self.abandoned.insert(*key) && abandoned.contains(key);
             let is_over = is_abandoned || connection.has_expired(timeouts, now);
-            if (is_over || is_crowded && connection.gives_way(now)) && self.remove(connection)? {
+            if (is_over || is_leaving(connection)) && self.remove(connection)? {
                 sweep.evicted += u64::from(!is_over);
                 if connection.is_tracked() {
                     self.changes.ended.extend(HostConnection::of(key, flow));
                 }
             } else {
-                if connection.needs_port_kept(self.last, now) {
+                if connection.needs_port_kept() && recent.contains(&connection.idle_from()) {
                     self.changes.idle.extend(HostConnection::of(key, flow));
                 }
                 sweep.transient += u64::from(connection.standing().is_transient());
@@ -136,6 +164,28 @@ impl Sweeper {
         sweep.owners.truncate(NAMED);
         traffic::forget_tasks(&pins)?;
         Ok(sweep)
+    }
+
+    fn undo_stale_resets<'a>(
+        &mut self,
+        connections: impl Iterator<Item = Connection<'a>>,
+        mut is_open: impl FnMut(&ContainerSocket) -> bool,
+    ) -> Result<(), Error> {
+        let reset = connections.filter_map(|it| Some((it.reset_socket()?, it.first)));
+        let mut reset: Vec<_> = reset.collect();
+        reset.sort_unstable_by_key(|(socket, _)| *socket);
+        for (socket, (key, flow)) in reset {
+            if is_open(&socket) && self.flows.get(key)?.as_ref() == Some(flow) {
+                let open = Flow {
+                    state: progress::OPEN,
+                    ..*flow
+                };
+                self.flows.put(key, &open, Write::OnlyPresent)?;
+                let outside = HostConnection::of(key, flow).filter(|_| flow.is_outside());
+                self.changes.idle.extend(outside);
+            }
+        }
+        Ok(())
     }
 
     /// Removes a connection unless it has changed since it was read.

@@ -2,12 +2,17 @@
 
 use std::net::{IpAddr, SocketAddr};
 
+use aya::maps::{Array, MapData};
 use overlay_common::{
+    abi::map,
     address::Address,
-    flow::{FLOW_FORWARD, Flow, FlowKey, SCOPE_HOST},
+    flow::{FLOW_FORWARD, Flow, FlowKey, SCOPE_HOST, check},
 };
 
-use super::{Error, Flows};
+use super::{
+    super::{error::failed, maps::open},
+    Error, Flows, Pins, now,
+};
 
 /// The key of a connection whose packet the kernel could not place.
 #[derive(Clone, Copy, Debug)]
@@ -45,6 +50,21 @@ impl HostConnection {
             source,
         })
     }
+}
+
+/// Makes the next packet of every connection to the outside pass the host's kernel.
+pub fn recheck_outside(pins: &Pins) -> Result<(), Error> {
+    set_time(pins, check::CHANGED, now()?)
+}
+
+/// Lets the programs take over new connections to the outside for so many seconds from now.
+pub fn attend_outside(pins: &Pins, seconds: u32) -> Result<(), Error> {
+    set_time(pins, check::UNATTENDED, now()? + seconds)
+}
+
+fn set_time(pins: &Pins, index: u32, second: u32) -> Result<(), Error> {
+    let mut times: Array<MapData, u32> = open(pins, map::OUTSIDE_TIME)?;
+    (times.set(index, second, 0)).map_err(failed("write", map::OUTSIDE_TIME))
 }
 
 impl Flows {
