@@ -14,7 +14,7 @@ const LAYERS: &[&[&str]] = &[
     &["upkeep"],
     &["owner"],
     &["shared"],
-    &["plumbing"],
+    &["plumbing", "problems"],
     &["clock", "supervisor", "testing"],
 ];
 

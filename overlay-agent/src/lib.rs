@@ -12,6 +12,7 @@ mod layers;
 mod metrics;
 mod owner;
 mod plumbing;
+mod problems;
 mod process;
 mod shared;
 mod standalone;

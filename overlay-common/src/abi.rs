@@ -132,6 +132,10 @@ pub mod map {
     pub const OWN_ADDRESS: &str = "OWN_ADDRESS";
     /// `BlockKey` with VNI 0 → 0: ranges of addresses that are this node's own.
     pub const OWN_RANGE: &str = "OWN_RANGE";
+    /// `BlockKey` with VNI 0 → 0: the global IPv6 subnets of this node's links.
+    pub const LAN: &str = "LAN";
+    /// `u64` number of a probe that has arrived → 0.
+    pub const PROBE: &str = "PROBE";
     /// `u64` namespace cookie → `Namespace`.
     pub const NAMESPACE: &str = "NAMESPACE";
     /// `OriginalDestinationKey` → `OriginalDestination`: what processes asked for, by redirected socket.
@@ -199,7 +203,7 @@ pub mod map {
     pub const FLOW_LOG: &str = "FLOW_LOG";
 
     /// Every map of the object that is pinned.
-    pub const ALL: [&str; 52] = [
+    pub const ALL: [&str; 54] = [
         ENDPOINT,
         INTERFACE,
         ROUTE,
@@ -245,6 +249,8 @@ pub mod map {
         PORT_BITS,
         CONTACTED,
         OUTSIDE_TIME,
+        LAN,
+        PROBE,
         TRACK_WANTED,
         POLICY,
         IDENTITY,

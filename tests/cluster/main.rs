@@ -5,6 +5,7 @@ mod autolock;
 mod backup;
 mod balance;
 mod beside_docker;
+mod breaks;
 mod bridge;
 mod damage;
 mod encryption;

@@ -50,6 +50,10 @@ fn tests() -> Vec<(String, Test)> {
             "policies_as_suggested",
             Test::Plain(policies::suggested_labels_leave_a_working_stack),
         ),
+        (
+            "policies_beside_ports",
+            Test::Plain(policies::a_published_port_opens_no_way_round_the_rules),
+        ),
         ("every_subnet", Test::Plain(addresses::every_subnet_works)),
     ];
     let usual = usual.map(|(name, test)| (format!("usual::{name}"), test));

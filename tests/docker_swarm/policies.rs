@@ -163,3 +163,31 @@ pub(crate) fn suggested_labels_leave_a_working_stack(scene: &Scene) -> Result<()
     await_reach(scene, &all, &used)?;
     scene.remove_stack("app")
 }
+
+pub(crate) fn a_published_port_opens_no_way_round_the_rules(scene: &Scene) -> Result<()> {
+    let stack = |labels: Value| {
+        let db = json!({
+            "image": "box:1",
+            "ports": ["5439:80"],
+            "deploy": {"labels": labels, "placement": {"constraints": ["node.role==manager"]}},
+        });
+        let network = json!({"driver": "overlay-ebpf:latest", "internal": true});
+        json!({"version": "3.8", "services": {"db": db}, "networks": {"default": network}})
+            .to_string()
+    };
+    let outside = at(&[OUTSIDE_ADDRESS], &[443]);
+    let request = format!(
+        "curl --silent --fail --max-time 4 http://{}:5439",
+        scene.hosts.address(1)
+    );
+
+    for (labels, reached) in [
+        (json!({"overlay.allow-to": "none"}), Vec::new()),
+        (json!({}), outside.clone()),
+    ] {
+        scene.deploy("vault", &stack(labels), "")?;
+        eventually(|| scene.outside(&request))?;
+        await_reach(scene, &outside, &[("vault_db", reached)])?;
+    }
+    scene.remove_stack("vault")
+}

@@ -64,3 +64,29 @@ pub(crate) fn names_resolve_behind_a_containers_own_firewall(scene: &Scene) {
         }
     }
 }
+
+pub(crate) fn a_name_that_could_not_be_saved_is_reported_and_retried(scene: &Scene) {
+    scene.network("blue", "");
+    let (web, client) = (
+        scene.run(A, "web", "--network blue"),
+        scene.run(B, "client", "--network blue"),
+    );
+    client.finds("web", &web);
+    let obstacle = "/var/lib/overlay/endpoints/$(docker inspect --format '{{.NetworkSettings.Networks.blue.EndpointID}}' shop).new";
+
+    scene.sh(
+        A,
+        &format!(
+            "mkdir {}; docker rename web shop",
+            obstacle.replace("shop", "web")
+        ),
+    );
+
+    scene.await_success(
+        A,
+        "overlay doctor | grep 'container shop: could not give it its names'",
+    );
+    scene.sh(A, &format!("rmdir {obstacle}"));
+    scene.await_no_finding(A, "its names");
+    client.await_success("getent hosts shop");
+}

@@ -90,3 +90,49 @@ pub(crate) fn a_container_is_closed_from_its_first_instruction(scene: &Scene) {
 
     assert_ne!(send(A, ""), "", "the receiver notices nothing");
 }
+
+pub(crate) fn a_job_connects_at_once_with_and_without_rules(scene: &Scene) {
+    scene.network("blue", "");
+    let db = scene.run(A, "db", "--network blue --label overlay.allow-from=job:80");
+    db.await_success(&format!("{CURL} http://localhost"));
+    let connect = "exec 3<>/dev/tcp/db/80; ss -ti";
+
+    for options in ["--label overlay.allow-to=db:80", ""] {
+        let said = scene.sh(
+            A,
+            &format!(
+                "docker run --rm --name job --network blue {options} box:1 bash -ec '{connect}'"
+            ),
+        );
+
+        assert!(
+            said.contains("ESTAB") && !said.contains("retrans:"),
+            "{said}"
+        );
+    }
+}
+
+pub(crate) fn rules_that_do_less_than_they_say_are_named(scene: &Scene) {
+    scene.network("blue", "--label overlay.allow-to=none");
+    let closed = scene.run(A, "closed", "--network blue --label allow_from=none");
+    let explain = format!("explain closed {}", scene.address(B));
+    closed.sh(&format!(
+        "{CURL} http://{} && exit 1 {IS_REFUSED}",
+        scene.address(B)
+    ));
+    scene.await_success(
+        A,
+        &format!("overlay {explain} | tee /dev/stderr | grep 'allow-to of network blue'"),
+    );
+    scene.await_success(A, "overlay doctor | grep 'label allow_from has no effect'");
+
+    scene.sh(A, "docker network connect bridge closed");
+    for command in ["doctor", &explain] {
+        scene.await_success(
+            A,
+            &format!("overlay {command} | grep 'closed can get round its rules.*: bridge'"),
+        );
+    }
+    scene.sh(A, "docker network disconnect bridge closed");
+    scene.await_no_finding(A, "get round");
+}

@@ -125,7 +125,6 @@ pub(crate) fn replies_leave_by_their_network_wherever_docker_puts_the_default_ro
     scene.network("blue", "--ipv6");
     scene.network("red", "--ipv6");
     let web = scene.run(A, "web", "--network red");
-    // A table of its own would hide routes through other containers.
     web.await_success("ip -6 route | grep 53::53");
     assert!(!web.sh("ip rule; ip -6 rule").contains("lookup 53"));
 
@@ -152,12 +151,11 @@ pub(crate) fn a_failed_route_for_replies_is_reported_and_retried(scene: &Scene) 
 
     scene.await_success(A, "overlay doctor | grep 'reply routes.*web in red'");
     web.sh("ip link set eth0 up");
-    scene.sh(A, "overlay audit");
     let source = web.address("red");
-    web.sh(&format!(
+    web.await_success(&format!(
         "ip route get 198.51.100.7 from {source} | grep eth0"
     ));
-    assert!(!scene.doctor(A).contains("reply routes"));
+    scene.await_no_finding(A, "reply routes");
 }
 
 pub(crate) fn ports_and_their_connections_outlast_changes_of_networks(scene: &Scene) {

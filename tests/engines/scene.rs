@@ -103,10 +103,6 @@ impl Scene {
         is_gone.expect("its removal");
     }
 
-    pub(crate) fn doctor(&self, place: usize) -> String {
-        self.hosts.doctor(place).expect("a report")
-    }
-
     /// Waits until `doctor` no longer reports this.
     pub(crate) fn await_no_finding(&self, place: usize, text: &str) {
         self.hosts

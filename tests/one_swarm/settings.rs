@@ -37,6 +37,7 @@ fn the_data_path_the_lock_and_the_end_of_dockers_swarm_are_ours() {
     scene.port(A, 8080).await_answer(AGREED).expect("an answer");
 
     traffic_takes_the_data_path(&scene);
+    an_update_and_an_idle_service_give_no_warning(&scene);
     a_task_that_survives_a_signal_gets_connections(&scene);
     a_task_starts_without_our_managers(&scene);
     let refusal = process::capture(&mut scene.0[A].command(&["overlay-agent", "disable-plugin"]))
@@ -85,6 +86,17 @@ fn traffic_takes_the_data_path(scene: &Scene) {
 
         assert_eq!(attempt.is_answered(), is_open, "without VXLAN to {subnet}");
     }
+}
+
+fn an_update_and_an_idle_service_give_no_warning(scene: &Scene) {
+    // These hosts have no route to a resolver.
+    const QUIET: &str = "overlay doctor --all-nodes | awk '/^(!|✗)/ && !/resolvers/ { print; found = 1 } END { exit found || !NR }' >&2";
+    scene.sh(A, "docker service create --detach --no-resolve-image --name idle --network front --replicas 0 box:1");
+    scene.await_success(A, &format!("overlay service ls | grep idle && {QUIET}"));
+
+    scene.sh(A, &format!("docker service update --quiet --force --update-monitor 1ms web & while kill -0 $!; do {QUIET}; done; wait $!"));
+
+    scene.port(A, 8080).await_answer(AGREED).expect("an answer");
 }
 
 fn a_task_that_survives_a_signal_gets_connections(scene: &Scene) {

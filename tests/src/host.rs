@@ -273,6 +273,14 @@ impl Host {
             .with_context(|| format!("reading the JSON of `overlay {}`", arguments.join(" ")))
     }
 
+    /// The checks of `doctor` that have not passed, a line each.
+    pub fn findings(&self, options: &[&str]) -> Result<Vec<String>> {
+        let report = process::capture(self.cli(&["--format=json", "doctor"]).args(options))?;
+        let checks: Vec<Value> = serde_json::from_str(&report.stdout).context(report.stderr)?;
+        let failed = checks.iter().filter(|check| check["verdict"] != "ok");
+        Ok(failed.map(Value::to_string).collect())
+    }
+
     /// The agent's status. Tests poll it, so it comes from the API: a process for each look would take most of an emulated
     /// machine's time.
     pub fn status(&self) -> Result<Value> {

@@ -24,6 +24,7 @@ pub(crate) use self::{
 };
 use crate::{
     owner::{self, Amendment},
+    problems::Problems,
     shared::Shared,
     swarm::{Access, Lifecycle, Plane},
 };
@@ -39,6 +40,7 @@ pub(crate) struct Agent {
     pub(crate) lifecycle: Option<Arc<Lifecycle>>,
     /// `None` unless the agent is a Docker driver.
     pub(crate) docker: Option<Arc<docker::Records>>,
+    pub(crate) problems: Arc<Problems>,
     /// Why no metrics are served although they are configured.
     pub(crate) metrics_problem: watch::Receiver<overlay_metrics::Problem>,
     /// For `overlay monitor`.

@@ -9,7 +9,9 @@ use overlay_api::{
 use overlay_cluster::state::{
     Change, CreateNetwork, Family, Reply, check_node_options, without_effect,
 };
-use overlay_model::{ClusterNetwork, ClusterService, NetworkId, SHORT_ID};
+use overlay_model::{
+    ClusterNetwork, ClusterService, NetworkId, SHORT_ID, policy::Direction, spelling,
+};
 
 use super::Agent;
 use crate::swarm::{Access, claims_in, host_routes};
@@ -18,8 +20,9 @@ impl Agent {
     /// Has the managers create a network.
     pub(crate) async fn create_network(
         &self,
-        call: NetworkCreate,
+        mut call: NetworkCreate,
     ) -> Result<NetworkCreated, ApiError> {
+        spelling::adopt_labels(&mut call.options, &mut call.labels);
         let access = self.access()?;
         let families = [(Family::Ipv4, call.ipv4), (Family::Ipv6, call.ipv6)];
         let families = families.into_iter().filter(|(_, is_wanted)| *is_wanted);
@@ -70,7 +73,12 @@ impl Agent {
     ) -> Result<ClusterNetwork, ApiError> {
         let access = self.manager()?;
         let network = find_network(&access, &call.name)?.id;
-        let options = call.options;
+        let mut options = call.options;
+        for direction in Direction::BOTH {
+            if let Some(list) = options.remove(direction.label()) {
+                options.entry(direction.key().to_owned()).or_insert(list);
+            }
+        }
         let set = options
             .iter()
             .filter_map(|(name, value)| Some((name.clone(), value.clone()?)));

@@ -36,8 +36,12 @@ async fn traffic(agent: Arc<Agent>, _: GetTraffic) -> Result<Traffic, ApiError> 
     status::traffic::traffic(&agent).await
 }
 
-async fn diagnose(agent: Arc<Agent>, _: Diagnose) -> Result<Vec<Check>, ApiError> {
-    doctor::diagnose(&agent).await
+async fn diagnose(agent: Arc<Agent>, call: Diagnose) -> Result<Vec<Check>, ApiError> {
+    if call.all_nodes {
+        doctor::all_nodes::collect(&agent).await
+    } else {
+        doctor::diagnose(&agent).await
+    }
 }
 
 async fn explain(agent: Arc<Agent>, call: Explain) -> Result<Explanation, ApiError> {

@@ -33,8 +33,10 @@ use tracing::{debug, warn};
 use super::{
     addresses::{Offers, Restarts},
     containers::{
+        detours,
         moves::Move,
         policies::{self, Labelled},
+        starting::Starting,
     },
     host,
     networks::adoption::{difference, is_of_one_host},
@@ -89,6 +91,8 @@ pub(super) struct DockerDriver {
     pub(super) labelled: Labelled,
     /// The namespaces of containers whose ports come from a label. Docker cannot revoke those.
     pub(super) ports_by_label: Mutex<BTreeSet<PathBuf>>,
+    /// The namespaces and networks of starting tasks that are on Docker's ingress network, by endpoint.
+    pub(super) closing: Mutex<BTreeMap<String, (PathBuf, detours::Networks)>>,
     /// From when on Docker lists every network that it has announced.
     pub(super) all_listed_at: Mutex<Instant>,
 }
@@ -273,8 +277,23 @@ impl DockerDriver {
             }
         };
         let namespace = PathBuf::from(&call.sandbox_key);
-        let policy = policies::pending(self, &namespace).await;
-        self.attach(&call.id, &record, namespace, policy).await?;
+        let starting = Starting::find(self, &namespace, network.network.vni).await;
+        let policy = match &starting {
+            Some(starting) => starting.pending(),
+            None => policies::pending(self, &namespace).await,
+        };
+        self.attach(&call.id, &record, namespace.clone(), policy)
+            .await?;
+        if let Some(starting) = starting {
+            if starting.networks.may_close() {
+                self.closing
+                    .lock()
+                    .insert(call.id.clone(), (namespace, starting.networks.clone()));
+            }
+            if let Err(error) = starting.apply(self, &call.id).await {
+                debug!(%error, "the container gets its names and rules when it runs");
+            }
+        }
         let interface = temporary_interface(&call.id);
         let moved = Move {
             endpoint: call.id,
@@ -425,6 +444,19 @@ impl Driver for DockerDriver {
         }
     }
 
+    async fn describe_endpoint(self: Arc<Self>, call: EndpointCall) {
+        let Some((namespace, networks)) = self.closing.lock().get(&call.id).cloned() else {
+            return;
+        };
+        match detours::close_early(&self, &namespace, &networks).await {
+            Ok(false) => {}
+            Ok(true) => drop(self.closing.lock().remove(&call.id)),
+            Err(error) => {
+                debug!(%error, "the container's other interfaces are closed when it runs");
+            }
+        }
+    }
+
     async fn leave(self: Arc<Self>, call: EndpointCall) {
         let record = self.records.endpoints.get(&call.id);
         if !self.disconnect(call.id).await {
@@ -436,6 +468,7 @@ impl Driver for DockerDriver {
     }
 
     async fn delete_endpoint(self: Arc<Self>, call: EndpointCall) {
+        self.closing.lock().remove(&call.id);
         // An earlier agent may have made it. Docker gives its addresses back next.
         let record = self.records.endpoints.take(&call.id);
         for address in record.into_iter().flat_map(|record| record.fixed) {

@@ -5,9 +5,10 @@ use std::{collections::BTreeMap, net::IpAddr};
 use overlay_config::parse_duration;
 use overlay_model::{
     Balance, ClusterService, PortSpec, PublishMode, SourceCheck, policy::Direction, publish,
+    spelling::likely_key,
 };
 
-use crate::agent::docker::problems::Problem;
+use crate::problems::Problem;
 
 pub(super) const PREFIX: &str = "overlay.";
 
@@ -35,6 +36,22 @@ pub(super) fn option_of(label: &str) -> Option<&str> {
     label
         .strip_prefix(PREFIX)
         .filter(|_| !others.contains(&label))
+}
+
+/// Labels without the prefix that look like rules. [`Labels::read`] reports those with it.
+pub(super) fn misspelt_rules(labels: &BTreeMap<String, String>) -> Vec<Problem> {
+    let others = labels.keys().filter(|label| !label.starts_with(PREFIX));
+    let problem = |label: &String| {
+        let remedy = format!(
+            "if it is meant as a rule, rename it to {}",
+            likely_key(label)?.label()
+        );
+        Some(Problem::new(
+            format!("the label {label} has no effect"),
+            remedy,
+        ))
+    };
+    others.filter_map(problem).collect()
 }
 
 impl Labels {
@@ -85,6 +102,9 @@ impl Labels {
                 return Err("it is a label of containers, not of services".to_owned());
             }
             _ => {
+                if let Some(direction) = likely_key(option) {
+                    return Err(format!("did you mean {}?", direction.label()));
+                }
                 let known =
                     "overlay.publish, overlay.dsr, overlay.drain, overlay.vip and overlay.balance";
                 return Err(format!(

@@ -44,13 +44,11 @@ use self::{
     driver::{DockerDriver, Scope},
     waiting::Deadlines,
 };
-pub(crate) use self::{socket::listen, swarm::stand_by};
+pub(crate) use self::{socket::try_listen, swarm::stand_by};
 use crate::{
-    agent::{
-        Agent,
-        docker::{Records, problems::Problem},
-    },
-    supervisor::Supervisor,
+    agent::{Agent, docker::Records},
+    problems::Problem,
+    supervisor::{Supervisor, TaskError},
 };
 
 /// Labels networks and services of the cluster that Docker's swarm has, with Docker's identifier.
@@ -74,12 +72,23 @@ fn unreadable<T>(kind: &str, listing: &Listing<T>) -> Vec<Problem> {
     listing.unreadable.iter().map(problem).collect()
 }
 
-pub(crate) fn start(
-    listener: UnixListener,
+/// Runs until the agent stops. Without a listener, it first waits for the socket.
+pub(crate) async fn run(
+    listener: Option<UnixListener>,
     agent: Arc<Agent>,
     records: Arc<Records>,
-    tasks: &mut Supervisor,
-) {
+) -> Result<(), TaskError> {
+    let cancel = agent.cancel.clone();
+    let listening = socket::keep_trying(listener, &agent.settings.docker, &agent.problems);
+    let Some(listener) = cancel.run_until_cancelled(listening).await else {
+        return Ok(());
+    };
+    let mut tasks = Supervisor::new(cancel.child_token());
+    start(listener, agent, records, &mut tasks);
+    tasks.wait(cancel.child_token()).await
+}
+
+fn start(listener: UnixListener, agent: Arc<Agent>, records: Arc<Records>, tasks: &mut Supervisor) {
     let (moves, arriving) = mpsc::unbounded_channel();
     let (invitations, invited) = mpsc::unbounded_channel();
     let (scope, announced, [plane_timeout, network_timeout]) = if agent.settings.docker.is_for_swarm
@@ -104,6 +113,7 @@ pub(crate) fn start(
         restarts: Mutex::default(),
         offers: Mutex::default(),
         ports_by_label: Mutex::default(),
+        closing: Mutex::default(),
         all_listed_at: Mutex::new(Instant::now()),
         new_network: Notify::new(),
         is_connected: AtomicBool::new(false),

@@ -9,7 +9,7 @@ use overlay_model::{
     ClusterService, ClusterView, EndpointMode, NetworkId, PortSpec, PublishedPort, ServiceId,
 };
 
-use crate::agent::docker::problems::Problem;
+use crate::problems::Problem;
 
 /// Seconds for which connections to a task may go on when it is about to end: as long as `docker stop` waits.
 pub(super) const DRAIN_S: u32 = 10;

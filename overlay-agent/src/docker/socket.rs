@@ -5,11 +5,18 @@ use std::{
     fs, io,
     os::unix::net as unix,
     path::{Path, PathBuf},
+    time::Duration,
 };
 
 use listenfd::ListenFd;
+use overlay_api::ApiError;
 use overlay_config::DockerSettings;
-use tokio::net::UnixListener;
+use tokio::{net::UnixListener, time::sleep};
+
+use crate::problems::{Kind, Problem, Problems};
+
+/// Time between two attempts on a host without Docker.
+const WITHOUT_DOCKER: Duration = Duration::from_secs(30);
 
 /// Why Docker cannot find the driver.
 #[derive(Debug, thiserror::Error)]
@@ -22,8 +29,33 @@ pub(crate) enum SocketError {
     Inherited { source: io::Error },
 }
 
+/// The same as [`listen`], but a failure becomes a problem.
+pub(crate) fn try_listen(settings: &DockerSettings, problems: &Problems) -> Option<UnixListener> {
+    let listened = listen(settings);
+    // The package enables the driver even on hosts without Docker.
+    let failure = listened.as_ref().err().filter(|_| settings.is_there());
+    let problem = failure
+        .map(|error| Problem::failed("Docker cannot use the networks", ApiError::internal(error)));
+    problems.report(Kind::Driver, "", problem);
+    listened.ok()?
+}
+
+pub(super) async fn keep_trying(
+    mut listener: Option<UnixListener>,
+    settings: &DockerSettings,
+    problems: &Problems,
+) -> UnixListener {
+    loop {
+        if let Some(listener) = listener {
+            return listener;
+        }
+        sleep(problems.next_retry(Kind::Driver).unwrap_or(WITHOUT_DOCKER)).await;
+        listener = try_listen(settings, problems);
+    }
+}
+
 /// Listens for Docker: at systemd's socket, else at the configured one; `None` if neither is wanted.
-pub(crate) fn listen(settings: &DockerSettings) -> Result<Option<UnixListener>, SocketError> {
+pub(super) fn listen(settings: &DockerSettings) -> Result<Option<UnixListener>, SocketError> {
     let inherited = inherited().map_err(|source| SocketError::Inherited { source })?;
     if inherited.is_some() || !settings.is_enabled {
         return Ok(inherited);

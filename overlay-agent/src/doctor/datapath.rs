@@ -137,7 +137,7 @@ pub(crate) fn connections(status: &Status) -> Option<Check> {
                 "{entries} of {capacity} entries are in use; from four fifths on, whoever has most gets no new connections: {}",
                 some_of(&owners)
             ),
-            format!("increase datapath.limits.flows, then {}; existing connections are not affected", restart_agent()),
+            format!("increase datapath.limits.flows, then {}", restart_agent()),
         )
     })
 }
@@ -145,8 +145,10 @@ pub(crate) fn connections(status: &Status) -> Option<Check> {
 /// Maps that will soon be full.
 pub(crate) fn limits(maps: &[MapUse]) -> Option<Check> {
     /// The key in `datapath.limits` for each map. The other maps never fill before these, or evict old entries.
-    const KEYS: [(Table, &str); 14] = [
+    const KEYS: [(Table, &str); 16] = [
         (Table::Endpoint, "endpoints"),
+        (Table::Namespace, "endpoints"),
+        (Table::Listener, "endpoints"),
         (Table::Route, "routes"),
         (Table::Block, "blocks"),
         (Table::Peer, "peers"),
@@ -176,7 +178,7 @@ pub(crate) fn limits(maps: &[MapUse]) -> Option<Check> {
         })
         .collect();
     let remedy = format!(
-        "increase the limit in datapath.limits, then {}; existing connections are not affected",
+        "increase the limit in datapath.limits, then {}",
         restart_agent()
     );
     (!full.is_empty()).then(|| warn("limits", some_of(&full), remedy))

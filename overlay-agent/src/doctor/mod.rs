@@ -1,5 +1,6 @@
 //! `overlay doctor`: checks for anything that could keep this node from working. Each check has a verdict and a remedy.
 
+pub(crate) mod all_nodes;
 mod bridge;
 mod cluster;
 mod datapath;
@@ -8,6 +9,7 @@ mod host;
 mod names;
 mod outside;
 mod policies;
+mod problems;
 mod rules;
 mod sockets;
 mod subnets;
@@ -23,7 +25,7 @@ use overlay_api::{
 };
 use overlay_cluster::pki::Validity;
 use overlay_datapath::{bpf::map_uses, control::Expected};
-use overlay_model::chain;
+use overlay_model::{chain, policy::Names};
 use rules::ClusterPorts;
 pub(crate) use rules::dropping_rule;
 
@@ -31,6 +33,7 @@ pub(crate) use self::bridge::{SOURCE_CHECK_ADVICE, spoofed_packets};
 use crate::{
     agent::{Agent, docker::Records},
     owner::{self, Owner},
+    problems::{Kind, Listed},
     shared::Shared,
     status,
 };
@@ -40,38 +43,53 @@ pub(crate) async fn diagnose(agent: &Agent) -> Result<Vec<Check>, ApiError> {
     let Ok(plane) = agent.plane() else {
         let mut checks = match agent.lifecycle.as_ref().filter(|_| agent.is_resuming()) {
             Some(lifecycle) => survey::resuming(lifecycle),
-            None => prerequisites(),
+            None => prerequisites(agent.settings.docker.is_for_swarm),
         };
         checks.push(host::data_directory(&agent.settings.data_dir));
         checks.extend(integrations(agent));
         return Ok(checks);
     };
-    let expected = owner::call(&plane.commands, Owner::expected).await?;
+    let read = |owner: &mut Owner| {
+        (
+            owner.expected(),
+            owner.policies().all_names().collect::<Vec<_>>(),
+        )
+    };
+    let (expected, names) = owner::call(&plane.commands, read).await?;
     let ports = agent.access().ok().map(|access| ClusterPorts {
         gossip: access.local.gossip.port(),
         manager: access.manager().map(|_| access.local.listen.port()),
     });
     let mut checks = agent
-        .blocking(move |shared| Ok(this_host(shared, expected.as_ref(), ports)))
+        .blocking(move |shared| Ok(this_host(shared, expected.as_ref(), &names, ports)))
         .await?;
-    checks.extend(integrations(agent));
+    let mut of_cluster = Vec::new();
     if let Ok(access) = agent.access() {
-        checks.extend(cluster::findings(&survey::survey(agent, &access).await));
+        let (report, tested) =
+            tokio::join!(survey::survey(agent, &access), access.paths.test_some());
+        of_cluster.extend(problems::paths(&tested));
+        of_cluster.extend(cluster::findings(&report));
     }
+    checks.extend(integrations(agent));
+    checks.extend(of_cluster);
     Ok(checks)
 }
 
-/// The checks of metrics and Docker.
+/// The checks of metrics and Docker, and the listed problems.
 fn integrations(agent: &Agent) -> Vec<Check> {
     let problem = agent.metrics_problem.borrow().clone();
     let mut checks = Vec::from_iter(metrics(agent.settings.metrics, problem.as_deref()));
+    let mut listed = agent.problems.all();
     if let Some(records) = &agent.docker {
+        // They cannot be checked again without Docker.
+        listed.retain(|it| records.engine_error().is_none() || !Kind::OF_DOCKER.contains(&it.kind));
         // The package enables the Docker driver even on hosts without Docker.
         if agent.settings.docker.is_there() {
-            checks.extend(docker(records));
+            checks.extend(docker(records, &listed));
         }
         checks.extend(docker_records(&records.damaged()));
     }
+    checks.extend(listed.into_iter().map(problems::check));
     checks
 }
 
@@ -79,6 +97,7 @@ fn integrations(agent: &Agent) -> Vec<Check> {
 fn this_host(
     shared: &Shared,
     expected: Option<&Expected>,
+    names: &[Names],
     ports: Option<ClusterPorts>,
 ) -> Vec<Check> {
     let mut checks = Vec::new();
@@ -91,7 +110,7 @@ fn this_host(
     checks.push(datapath::endpoints(shared));
     checks.extend(bridge::source_check(shared));
     checks.extend(bridge::groups(shared));
-    checks.extend(policies::checks(shared));
+    checks.extend(policies::checks(shared, names));
     checks.extend(bridge::traffic_control(shared, expected));
     checks.push(sockets::balancing(shared));
     checks.push(sockets::termination());
@@ -108,7 +127,6 @@ fn this_host(
     checks.push(host::neighbours(shared));
     checks.push(host::source_ports());
     checks.extend(outside::access(shared));
-    checks.extend(outside::reply_routes(shared));
     checks.extend(outside::large_receive_offload());
     checks.extend(encryption::encryption(shared));
     checks.push(host::forwarding());
@@ -126,21 +144,26 @@ fn this_host(
 }
 
 /// The prerequisites, for a node that has not joined a cluster.
-fn prerequisites() -> Vec<Check> {
+fn prerequisites(is_for_docker: bool) -> Vec<Check> {
     vec![
-        no_swarm(),
+        no_swarm(is_for_docker),
         host::packages(),
         host::jit(),
         host::source_ports(),
     ]
 }
 
-fn no_swarm() -> Check {
+fn no_swarm(is_for_docker: bool) -> Check {
+    let remedy = if is_for_docker {
+        "run `docker swarm init` or `docker swarm join`, then create a network with this driver; the node joins by itself"
+    } else {
+        "run `overlay swarm init` to create a swarm, or run `overlay swarm join-token worker` on a manager to get \
+         the command to join one"
+    };
     warn(
         "swarm",
         "this node is not part of a swarm, so it forwards no traffic",
-        "run `overlay swarm init` to create a swarm, or run `overlay swarm join-token worker` on a manager to get \
-         the command to join one",
+        remedy,
     )
 }
 
@@ -177,24 +200,14 @@ fn metrics(address: Option<SocketAddr>, problem: Option<&str>) -> Option<Check> 
 }
 
 /// Whether Docker can use the networks, and gets all that it asks for.
-fn docker(records: &Records) -> Vec<Check> {
-    const NAME: &str = "docker";
+fn docker(records: &Records, listed: &[Listed]) -> Option<Check> {
     if let Some(why) = records.engine_error() {
         let remedy = "start Docker or correct docker.engine; running containers stay connected";
-        return vec![warn(NAME, why, remedy)];
+        return Some(warn(problems::DOCKER, why, remedy));
     }
-    let remedy =
-        "remove one of the two networks; until then, containers cannot join the Docker network";
-    let conflicts = records.conflicts().into_iter();
-    let problems = records.problems.all().into_iter();
-    let checks: Vec<Check> = conflicts
-        .map(|why| warn(NAME, why, remedy))
-        .chain(problems.map(|problem| warn(NAME, problem.detail, problem.remedy)))
-        .collect();
-    if checks.is_empty() {
-        return vec![ok(NAME, "containers can use the networks")];
-    }
-    checks
+    let is_dockers = |it: &Listed| it.kind == Kind::Driver || Kind::OF_DOCKER.contains(&it.kind);
+    (!listed.iter().any(is_dockers))
+        .then(|| ok(problems::DOCKER, "containers can use the networks"))
 }
 
 /// Unreadable Docker records, if there are any.
@@ -212,6 +225,7 @@ fn docker_records(damaged: &[String]) -> Option<Check> {
 
 fn ok(name: &str, detail: impl Into<String>) -> Check {
     Check {
+        node: None,
         name: name.to_owned(),
         verdict: CheckVerdict::Ok,
         detail: detail.into(),
@@ -221,6 +235,7 @@ fn ok(name: &str, detail: impl Into<String>) -> Check {
 
 fn warn(name: &str, detail: impl Into<String>, remedy: impl Into<String>) -> Check {
     Check {
+        node: None,
         name: name.to_owned(),
         verdict: CheckVerdict::Warn,
         detail: detail.into(),

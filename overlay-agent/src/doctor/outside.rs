@@ -100,24 +100,3 @@ pub(super) fn large_receive_offload() -> Option<Check> {
         )
     })
 }
-
-/// Names the containers whose replies may leave through the wrong network.
-pub(super) fn reply_routes(shared: &Shared) -> Option<Check> {
-    let errors = shared.summary().route_errors.clone();
-    let directory = shared.directory();
-    let failed = errors.iter().filter_map(|(id, error)| {
-        let endpoint = directory.get(id)?;
-        Some(format!(
-            "{} in {} ({error})",
-            endpoint.name, endpoint.network
-        ))
-    });
-    let failed: Vec<_> = failed.collect();
-    (!failed.is_empty()).then(|| {
-        warn(
-            "reply routes",
-            format!("replies to outside clients may be lost: {}", some_of(&failed)),
-            "set the interface in the container up and run `overlay audit`, or restart the container",
-        )
-    })
-}

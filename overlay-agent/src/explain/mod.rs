@@ -22,7 +22,7 @@ use overlay_api::{
 use query::Query;
 use steps::Steps;
 
-use crate::{agent::Agent, shared::Shared};
+use crate::{agent::Agent, problems::Kind, shared::Shared};
 
 pub(crate) async fn explain(agent: &Agent, call: Explain) -> Result<Explanation, ApiError> {
     let follow = move |shared: &Shared| {
@@ -34,9 +34,22 @@ pub(crate) async fn explain(agent: &Agent, call: Explain) -> Result<Explanation,
         )
     };
     let (mut explanation, query) = agent.blocking(follow).await?;
-    if let Some(query) = query.filter(|_| explanation.arrives) {
+    if let Some(query) = query {
         let mut steps = Steps::default();
-        explanation.arrives = policy::walk(agent, query, &mut steps).await?;
+        for endpoint in query
+            .source
+            .endpoint
+            .iter()
+            .chain(&query.destination.endpoint)
+        {
+            for listed in agent
+                .problems
+                .of(Kind::Policy, &endpoint.netns.to_string_lossy())
+            {
+                steps.note("policy", listed.problem.detail);
+            }
+        }
+        explanation.arrives = explanation.arrives && policy::walk(agent, query, &mut steps).await?;
         explanation.steps.extend(steps.into_vec());
     }
     Ok(explanation)

@@ -2,6 +2,7 @@
 
 use std::net::IpAddr;
 
+use ipnet::IpNet;
 use overlay_api::ApiError;
 use overlay_datapath::control::policy::{Counterpart, Source, SourcedList, Subject};
 use overlay_model::{
@@ -25,6 +26,7 @@ struct End {
     names: Option<Names>,
     is_inside: bool,
     is_host: bool,
+    lans: Vec<IpNet>,
     /// `None` if it is no endpoint and no service.
     subject: Option<Subject>,
 }
@@ -156,10 +158,12 @@ async fn end(
         }
     }
     let is_inside = network.subnet_of(address).is_some();
+    let lans = running.shared.summary().lans.clone();
     Ok(End {
         address,
         names,
         is_inside,
+        lans,
         is_host: !is_inside && host::is_own(address),
         subject,
     })
@@ -189,7 +193,7 @@ impl End {
         if self.is_inside {
             Counterpart::inside(self.address, self.names.as_ref())
         } else {
-            Counterpart::outside(self.address, self.is_host)
+            Counterpart::outside(self.address, self.is_host, &self.lans)
         }
     }
 

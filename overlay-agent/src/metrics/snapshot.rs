@@ -12,6 +12,7 @@ use overlay_model::{Place, ServiceId, TaskState, Vni};
 
 use super::{Collector, process};
 use crate::{
+    problems::Kind,
     shared::Shared,
     status::{stats, status, traffic::totals},
     swarm::Access,
@@ -33,7 +34,7 @@ impl Collector {
         let consensus = access
             .as_ref()
             .and_then(|access| consensus(access, &status));
-        let docker = self.agent.docker.as_ref();
+        let (docker, problems) = (self.agent.docker.as_ref(), &self.agent.problems);
         Ok(Snapshot {
             process: process.map_err(|error| ApiError::internal(&error))?,
             status,
@@ -42,7 +43,8 @@ impl Collector {
                 .as_ref()
                 .map(|access| certificates(access, manager.as_ref())),
             consensus,
-            docker_problems: docker.map_or_else(Vec::new, |docker| docker.problem_counts()),
+            problems: problems.counts(Kind::all()),
+            docker_problems: docker.map_or_else(Vec::new, |_| problems.counts(Kind::OF_DOCKER)),
         })
     }
 

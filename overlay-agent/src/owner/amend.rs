@@ -17,7 +17,10 @@ use overlay_model::{
 use tracing::warn;
 
 use super::{EndpointChange, Owner, addresses::Chosen, interface::refused};
-use crate::plumbing::routes;
+use crate::{
+    plumbing::{foreign, routes},
+    problems::{Kind, Problem, RETRYING},
+};
 
 #[derive(Clone, Debug)]
 pub(crate) enum Amendment {
@@ -60,7 +63,15 @@ impl Owner {
             .cloned()
             .ok_or_else(|| ApiError::not_found(format!("endpoint {id} not found")))?;
         let amended = match amendment {
-            Amendment::Names { name, aliases } => self.named(&present, name, aliases),
+            Amendment::Names { name, aliases } => {
+                let named = self.named(&present, name, aliases);
+                // Docker tells them after the start, when the container's default route is final.
+                if named.service.is_some() && named.aliases != present.aliases {
+                    self.add_reply_routes(&named);
+                    self.reroute_udp_replies(&named);
+                }
+                named
+            }
             Amendment::Moved(namespace) => self.configure_moved(&present, &namespace)?,
             Amendment::Enter(namespace) => self.enter(&present, &namespace)?,
             Amendment::Task(service) => {
@@ -109,6 +120,7 @@ impl Owner {
         let saved = self.store.save(&amended);
         // Rules take effect even if the disk is full.
         if saved.is_ok() || amended.policy != present.policy {
+            self.note_saved(&amended, saved.as_ref().err().map(|error| chain(error)));
             let written = self.reconciler.update_policies([&*amended]);
             self.finish_policies(written);
             self.shared.directory_mut().insert(Arc::clone(&amended));
@@ -116,6 +128,28 @@ impl Owner {
         }
         saved.map_err(|error| ApiError::internal(&error))?;
         Ok(amended)
+    }
+
+    fn note_saved(&self, endpoint: &Attachment, error: Option<String>) {
+        let Some(error) = error else {
+            return self.shared.problems.resolve(Kind::File, &endpoint.id);
+        };
+        let detail = format!(
+            "could not save the rules of endpoint {}, so a new agent would start with the previous ones: {error}",
+            endpoint.name
+        );
+        self.note_problem(Kind::File, &endpoint.id, Problem::new(detail, RETRYING));
+    }
+
+    /// Saves the endpoints again whose files are outdated.
+    pub(super) fn retry_files(&mut self) {
+        for id in self.shared.problems.objects(Kind::File) {
+            let endpoint = self.shared.directory().get(&id).cloned();
+            if let Some(endpoint) = endpoint {
+                let error = self.store.save(&endpoint).err();
+                self.note_saved(&endpoint, error.map(|error| chain(&error)));
+            }
+        }
     }
 
     fn named(&self, present: &Attachment, name: String, mut aliases: Vec<String>) -> Attachment {
@@ -198,10 +232,9 @@ impl Owner {
 
     fn unpublished(&mut self, present: &Attachment) -> Attachment {
         if let Err(error) = self.reconciler.unpublish(present) {
-            warn!(
-                error = chain(&error),
-                endpoint = present.name,
-                "could not unpublish all of the endpoint's ports; will retry at the next audit"
+            self.note_failure(
+                &format!("could not unpublish all ports of endpoint {}", present.name),
+                &error,
             );
         }
         self.end_flows();
@@ -225,11 +258,8 @@ fn may_go_to_another_driver(former: &Attachment, ours: &[Arc<Attachment>]) -> bo
     let look = || -> Result<bool, netlink::Error> {
         let mut socket = Socket::open_in(&Namespace::open(&former.netns)?)?;
         let mut links = socket.links()?;
-        links.retain(|link| link.name.starts_with("eth"));
-        let endpoint_at = |link: &Link| {
-            let mut ours = ours.iter();
-            ours.find(|it| link.peer_ifindex == Some(it.host_ifindex) && link.mac == Some(it.mac))
-        };
+        links.retain(foreign::is_dockers);
+        let endpoint_at = |link: &Link| foreign::endpoint_at(link, ours);
         let has_next = former.addresses().all(|own| {
             let ifindex = routes::default_interface(&mut socket, own);
             let link = links.iter().find(|link| Some(link.ifindex) == ifindex);

@@ -9,7 +9,10 @@ use overlay_model::{Attachment, Place, chain};
 use tracing::{info, warn};
 
 use super::{EndpointChange, Owner, interface::refused, store::StoreError};
-use crate::shared::{Ambiguous, Directory};
+use crate::{
+    problems::Kind,
+    shared::{Ambiguous, Directory},
+};
 
 /// The part of an endpoint that could not be removed. Everything else was removed.
 #[derive(Debug, thiserror::Error)]
@@ -150,6 +153,9 @@ impl Owner {
             let places = gone.addresses().map(|address| Place { vni, address });
             self.cooldown.begin(places);
             self.forget_resolver(&gone);
+            for kind in [Kind::Routes, Kind::File, Kind::Group] {
+                self.shared.problems.resolve(kind, &gone.id);
+            }
             (self.on_change)(EndpointChange::Detached(gone));
         }
         connection.and(device)?;

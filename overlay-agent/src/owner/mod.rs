@@ -17,12 +17,15 @@ mod store;
 mod teardown;
 
 use std::{
+    cell::Cell,
     collections::{BTreeMap, BTreeSet},
     fmt,
+    net::IpAddr,
     sync::Arc,
     time::Instant,
 };
 
+use ipnet::IpNet;
 use overlay_api::ApiError;
 use overlay_datapath::{
     bpf::KernelDatapath,
@@ -32,9 +35,9 @@ use overlay_datapath::{
         policy::IdentityChanges,
     },
 };
-use overlay_model::{Attachment, Exact, Place, Protocol, ServiceChange, chain};
+use overlay_model::{Attachment, Exact, Place, Protocol, ServiceChange, Vni};
 use tokio::sync::{mpsc, oneshot};
-use tracing::{debug, error, trace};
+use tracing::{debug, trace};
 
 use self::{addresses::Cooldown, replies::UdpReplies};
 pub(crate) use self::{
@@ -71,7 +74,7 @@ pub(crate) enum Command {
     SharePortsWithDocker(BTreeSet<(Protocol, u16)>),
     /// Drop the entries for other nodes that were inherited from a previous agent: those nodes have announced their
     /// endpoints by now.
-    ForgetInherited,
+    ForgetInherited(Awaited),
     /// Apply the changed names and rules of services and of other nodes' endpoints.
     Identify(IdentityChanges),
     /// Apply changed routes of single addresses.
@@ -90,6 +93,13 @@ pub(crate) enum Command {
     Sweep,
     /// The underlay may have changed.
     Refresh,
+}
+
+/// The addresses and leases of the nodes whose agents have not answered since this one started.
+#[derive(Debug, Default)]
+pub(crate) struct Awaited {
+    pub(crate) nodes: BTreeSet<IpAddr>,
+    pub(crate) blocks: BTreeSet<(Vni, IpNet)>,
 }
 
 pub(crate) struct Call(Box<dyn FnOnce(&mut Owner) + Send>);
@@ -159,6 +169,8 @@ pub(crate) struct Owner {
     store: Store,
     cooldown: Cooldown,
     udp_replies: UdpReplies,
+    /// Whether a change of routes has failed since a retry began.
+    has_route_failed: Cell<bool>,
     shared: Arc<Shared>,
     /// Ends flows to backends that are gone.
     backend_cleanup: Box<dyn BackendCleanup>,
@@ -207,10 +219,10 @@ impl Owner {
                 self.reconciler.plumbing().share_ports_with_docker(ports);
             }
             Command::Identify(changes) => self.identify(changes),
-            Command::ForgetInherited => {
-                let written = self.reconciler.forget_inherited_names();
+            Command::ForgetInherited(Awaited { nodes, blocks }) => {
+                let written = self.reconciler.forget_inherited_names(&blocks);
                 self.finish_policies(written);
-                let written = self.reconciler.drop_unconfirmed();
+                let written = self.reconciler.drop_unconfirmed(nodes);
                 self.finish_balancing(written);
             }
             Command::Reroute(moved) => self.reroute(&moved),
@@ -219,18 +231,15 @@ impl Owner {
             Command::CheckDevices(suspects) => self.check_devices(&suspects),
             Command::Captures(captures) => {
                 if let Err(error) = self.reconciler.set_captures(captures) {
-                    error!(
-                        error = chain(&error),
-                        "could not update the endpoints for a packet capture; will retry at the next audit"
+                    self.note_failure(
+                        "could not update the endpoints for a packet capture",
+                        &error,
                     );
                 }
             }
             Command::RemoteListeners(nodes) => {
                 if let Err(error) = self.reconciler.set_remote_listeners(nodes) {
-                    error!(
-                        error = chain(&error),
-                        "could not update the nodes that get multicast; will retry at the next audit"
-                    );
+                    self.note_failure("could not update the nodes that get multicast", &error);
                 }
             }
             Command::Sweep => self.sweep(),
@@ -249,10 +258,7 @@ impl Owner {
         match applied {
             Ok(changes) => debug!(changes, "applied the cluster state"),
             Err(error) => {
-                error!(
-                    error = chain(&error),
-                    "could not apply the cluster state; will retry at the next audit"
-                );
+                self.note_failure("could not apply the cluster state", &error);
             }
         }
         self.update_summary();
@@ -262,10 +268,7 @@ impl Owner {
         match written {
             Ok(changes) => trace!(changes, "applied service changes"),
             Err(error) => {
-                error!(
-                    error = chain(&error),
-                    "could not apply service changes; will retry at the next audit"
-                );
+                self.note_failure("could not apply service changes", &error);
             }
         }
         self.end_flows();
@@ -297,10 +300,7 @@ impl Owner {
         match self.reconciler.reroute(moved) {
             Ok(changes) => trace!(changes, "updated routes to remote endpoints"),
             Err(error) => {
-                error!(
-                    error = chain(&error),
-                    "could not update routes to remote endpoints; will retry at the next audit"
-                );
+                self.note_failure("could not update routes to remote endpoints", &error);
             }
         }
         let tables = self.reconciler.tables();

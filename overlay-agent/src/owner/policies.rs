@@ -6,8 +6,8 @@ use overlay_datapath::control::{
     OperationError,
     policy::{IdentityChanges, Policies, TABLES},
 };
-use overlay_model::{Attachment, chain, policy::EndpointPolicy};
-use tracing::error;
+use overlay_model::{Attachment, policy::EndpointPolicy};
+use tracing::debug;
 
 use super::{Amendment, Owner};
 
@@ -32,7 +32,7 @@ impl Owner {
         for endpoint in endpoints.into_iter().filter(is_affected) {
             let policy = Amendment::Policy(endpoint.policy.clone().into());
             if let Err(error) = self.amend(&endpoint.id, policy) {
-                error!(%error, endpoint = endpoint.name, "could not apply the rules of the endpoint's service");
+                debug!(%error, endpoint = endpoint.name, "the rules of the endpoint's service apply, but are not saved");
             }
         }
     }
@@ -49,10 +49,7 @@ impl Owner {
 
     pub(super) fn finish_policies(&self, written: Result<usize, OperationError>) {
         if let Err(error) = written {
-            error!(
-                error = chain(&error),
-                "could not apply policies; will retry at the next audit"
-            );
+            self.note_failure("could not apply policies", &error);
         }
         self.summarise_policies();
     }

@@ -1,15 +1,22 @@
 //! Reacts to external changes: drift, removed interfaces and changes in the underlay.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, error::Error};
 
 use overlay_datapath::control::{
     Action, DriftKind, DriftReport, OperationError, OperationErrorKind, Repair,
 };
 use overlay_model::{Attachment, chain};
-use tracing::{error, info, warn};
+use tracing::{info, warn};
 
 use super::Owner;
-use crate::{clock::unix_time, plumbing::lro};
+use crate::{
+    clock::unix_time,
+    plumbing::lro,
+    problems::{Kind, Problem, RETRYING},
+};
+
+/// The failure that is tried again after every command.
+const FORWARDING: &str = "could not update the forwarding rules";
 
 /// Devices that another program may have damaged, such as a network manager.
 #[derive(Debug, Default)]
@@ -29,17 +36,57 @@ impl Owner {
                     || self.shared.directory().by_ifindex(*ifindex).is_some();
                 is_ours && self.reconciler.plumbing().is_down(*ifindex)
             });
-        if is_damaged && let Err(error) = self.repair(&DriftReport::default()) {
-            error!(
-                error = chain(&error),
-                "could not repair the agent's interfaces; will retry at the next audit"
-            );
+        if is_damaged {
+            self.repair_now();
         }
+    }
+
+    /// Lists what could not be done, and has a repair try it again soon.
+    pub(super) fn note_failure(&self, what: &str, error: &(dyn Error + 'static)) {
+        self.note_problem(
+            Kind::DataPlane,
+            what,
+            Problem::new(format!("{what}: {}", chain(error)), RETRYING),
+        );
+    }
+
+    pub(super) fn note_problem(&self, kind: Kind, object: &str, problem: Problem) {
+        let problems = &self.shared.problems;
+        let is_new = problems.of(kind, object).is_empty();
+        problems.report(kind, object, [problem]);
+        if is_new {
+            self.shared.failed_repairs.send_replace(1);
+        }
+    }
+
+    /// Repairs without a comparison of the tables.
+    pub(crate) fn repair_now(&mut self) {
+        // A failure is in the list of problems.
+        drop(self.repair(&DriftReport::default()));
     }
 
     pub(crate) fn repair(&mut self, drift: &DriftReport) -> Result<Vec<Repair>, OperationError> {
         let repaired = self.try_repair(drift);
-        let has_failed = repaired.is_err() || self.lacks_device();
+        match &repaired {
+            Ok(_) => {
+                let failures = self.shared.problems.objects(Kind::DataPlane);
+                for what in failures.iter().filter(|what| *what != FORWARDING) {
+                    self.shared.problems.resolve(Kind::DataPlane, what);
+                }
+            }
+            Err(error) => {
+                let problem = Problem::new(
+                    format!("could not repair the data plane: {}", chain(error)),
+                    RETRYING,
+                );
+                self.shared.problems.set(Kind::DataPlane, vec![problem]);
+            }
+        }
+        let remains = |kind| !self.shared.problems.objects(kind).is_empty();
+        let has_failed = [Kind::DataPlane, Kind::Routes, Kind::File]
+            .into_iter()
+            .any(remains)
+            || self.lacks_device();
         self.shared.failed_repairs.send_modify(|count| {
             *count = if has_failed {
                 count.saturating_add(1)
@@ -62,6 +109,7 @@ impl Owner {
         let mut repairs = self.forget_gone()?;
         repairs.extend(self.set_ends_up()?);
         self.retry_reply_routes();
+        self.retry_files();
         self.relocate_pools()?;
         let directory = self.shared.directory();
         let repaired = self.reconciler.repair(drift, directory.iter());
@@ -171,29 +219,34 @@ impl Owner {
     /// Removes an endpoint whose interface is gone. The next audit retries what fails.
     fn forget(&mut self, attachment: &Attachment) {
         if let Err(error) = self.disconnect(attachment) {
-            error!(
-                error = chain(&error),
-                endpoint = attachment.name,
-                "could not fully remove the endpoint"
+            self.note_failure(
+                &format!("could not fully remove endpoint {}", attachment.name),
+                &error,
             );
         }
     }
 
     pub(crate) fn follow_firewall(&mut self) {
-        report_firewall(self.reconciler.follow_firewall());
+        let followed = self.reconciler.follow_firewall();
+        self.report_firewall(followed);
         self.update_summary();
     }
 
     pub(super) fn follow_ports(&mut self) {
-        report_firewall(self.reconciler.follow_ports());
+        let followed = self.reconciler.follow_ports();
+        self.report_firewall(followed);
+    }
+
+    fn report_firewall(&self, followed: Result<(), OperationError>) {
+        match followed {
+            Ok(()) => self.shared.problems.resolve(Kind::DataPlane, FORWARDING),
+            Err(error) => self.note_failure(FORWARDING, &error),
+        }
     }
 
     pub(super) fn sweep(&mut self) {
         if let Err(error) = self.forget_gone() {
-            error!(
-                error = chain(&error),
-                "could not check for stale endpoints; will retry at the next audit"
-            );
+            self.note_failure("could not check for stale endpoints", &error);
         }
     }
 
@@ -206,21 +259,9 @@ impl Owner {
             Ok(0) => {}
             Ok(changes) => info!(changes, "applied an underlay change"),
             Err(error) => {
-                error!(
-                    error = chain(&error),
-                    "could not apply an underlay change; will retry at the next audit"
-                );
+                self.note_failure("could not apply an underlay change", &error);
             }
         }
         self.update_summary();
-    }
-}
-
-fn report_firewall(followed: Result<(), OperationError>) {
-    if let Err(error) = followed {
-        error!(
-            error = chain(&error),
-            "could not update the forwarding rules; will retry at the next audit"
-        );
     }
 }

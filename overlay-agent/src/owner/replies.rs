@@ -1,15 +1,18 @@
 //! Routes a container's replies through the network on which the requests come.
 
-use std::{collections::BTreeMap, mem, ops::RangeInclusive, sync::Arc};
+use std::{collections::BTreeMap, ops::RangeInclusive, sync::Arc};
 
 use overlay_kernel::netlink::{self, Namespace, Socket};
 use overlay_model::{
     Attachment, Balanced, Protocol, PublishedPort, ServiceChange, ServiceId, chain,
 };
-use tracing::warn;
 
 use super::{Owner, interface::gateway_of};
-use crate::{plumbing::routes, shared::Directory};
+use crate::{
+    plumbing::routes,
+    problems::{Kind, Problem},
+    shared::Directory,
+};
 
 /// The routes of tasks at published UDP ports, by service.
 pub(super) type UdpReplies = BTreeMap<ServiceId, Routed>;
@@ -100,13 +103,16 @@ impl Owner {
 
     /// Writes the routes of the endpoints again for which a change has failed.
     pub(super) fn retry_reply_routes(&self) {
-        let failed = mem::take(&mut self.shared.summary_mut().route_errors);
-        for id in failed.keys() {
-            let Some(endpoint) = self.shared.directory().get(id).cloned() else {
-                continue;
-            };
-            self.add_reply_routes(&endpoint);
-            self.reroute_udp_replies(&endpoint);
+        for id in self.shared.problems.objects(Kind::Routes) {
+            self.has_route_failed.set(false);
+            let endpoint = self.shared.directory().get(&id).cloned();
+            if let Some(endpoint) = endpoint {
+                self.add_reply_routes(&endpoint);
+                self.reroute_udp_replies(&endpoint);
+            }
+            if !self.has_route_failed.get() {
+                self.shared.problems.resolve(Kind::Routes, &id);
+            }
         }
     }
 
@@ -126,7 +132,7 @@ impl Owner {
         self.change_routes(task, |socket| routes::remove_udp_replies(socket, task));
     }
 
-    /// Changes the routes of an endpoint's container, and records a failure for `doctor` and the next audit. Returns
+    /// Changes the routes of an endpoint's container, and lists a failure as a problem. Returns
     /// whether the interface is in the container.
     fn change_routes(
         &self,
@@ -144,14 +150,22 @@ impl Owner {
             Ok(is_there) => is_there,
             Err(error) if error.is_not_found() => false,
             Err(error) => {
-                let error = chain(&error);
-                warn!(
-                    error,
-                    endpoint = endpoint.name,
-                    "could not change the container's routes for replies; will retry at the next audit"
+                let detail = format!(
+                    "replies to outside clients may be lost: {} in {} ({})",
+                    endpoint.name,
+                    endpoint.network,
+                    chain(&error)
                 );
-                let errors = &mut self.shared.summary_mut().route_errors;
-                errors.insert(endpoint.id.clone(), error);
+                let remedy = "set the interface in the container up, or restart the container";
+                if !self.has_route_failed.replace(true)
+                    || self
+                        .shared
+                        .problems
+                        .of(Kind::Routes, &endpoint.id)
+                        .is_empty()
+                {
+                    self.note_problem(Kind::Routes, &endpoint.id, Problem::new(detail, remedy));
+                }
                 true
             }
         }

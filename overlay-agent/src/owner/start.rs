@@ -24,15 +24,17 @@ use crate::{
         DNS_ADDRESSES, DNS_PORT, KernelPlumbing, KernelTraffic, KernelUnderlay,
         create_dns_namespace, local_ports, lro, neighbour_limit,
     },
+    problems::Problems,
     shared::{Directory, Shared},
 };
 
 const UPTIME: &str = "/proc/uptime";
 
-/// Callbacks for the owner's changes.
+/// Who hears of the owner's changes and failures.
 pub(crate) struct Listeners {
     pub(crate) on_change: OnChange,
     pub(crate) backend_cleanup: Box<dyn BackendCleanup>,
+    pub(crate) problems: Arc<Problems>,
 }
 
 /// Takes over the state of a previous agent, or starts from scratch. Traffic is not interrupted: maps are synced rather
@@ -162,7 +164,7 @@ fn take_over(
     }
 
     let mut shared = Shared::new(settings, desired, features, pins);
-    shared.dns_namespace = dns_namespace;
+    (shared.dns_namespace, shared.problems) = (dns_namespace, listeners.problems);
     let shared = Arc::new(shared);
     *shared.directory_mut() = directory;
     shared.summary_mut().programmed = programmed;
@@ -170,6 +172,7 @@ fn take_over(
         reconciler,
         cooldown,
         udp_replies: super::UdpReplies::new(),
+        has_route_failed: false.into(),
         store,
         shared,
         backend_cleanup: listeners.backend_cleanup,

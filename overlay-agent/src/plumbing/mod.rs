@@ -5,6 +5,7 @@ mod alias;
 mod datapath_tests;
 mod dns;
 pub(crate) mod firewall;
+pub(crate) mod foreign;
 mod gateway;
 pub(crate) mod groups;
 mod headroom;

@@ -7,8 +7,8 @@ use std::{
 };
 
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
-use overlay_kernel::netlink::{Error, Route, Socket};
-use overlay_model::{Attachment, chain};
+use overlay_kernel::netlink::{Error, Resolved, Route, Socket};
+use overlay_model::Attachment;
 
 use super::InterfaceConfig;
 
@@ -20,6 +20,14 @@ const FIRST_TABLE: u32 = 53_000;
 
 /// Number of the first routing table for replies from UDP ports; the index of the host end is added.
 const FIRST_UDP_TABLE: u32 = 54_000;
+
+/// The group of the interfaces that have a table. The container's own routes through them come before the tables.
+const WITH_TABLE: u32 = 53_000;
+
+/// Priorities of the rules for these routes, for such a default route, and for the tables.
+const OWN_ROUTES: u32 = 31_998;
+const OWN_DEFAULT: u32 = 31_999;
+const OF_SOURCES: u32 = 32_000;
 
 /// Adds the routes through one interface.
 pub(super) fn add(
@@ -41,8 +49,8 @@ pub(super) fn add(
     add_replies(socket, config, interface, ifindex)
 }
 
-/// Gives an interface a table of its own if packets from its addresses would not leave through it. Otherwise it gets
-/// none, as the table hides the container's own routes. Call it again when the container's routes have changed.
+/// Gives an interface a table of its own if packets from its addresses would not leave through it.
+/// Call it again when the container's routes have changed.
 pub(crate) fn add_replies(
     socket: &mut Socket,
     config: &InterfaceConfig,
@@ -75,17 +83,19 @@ pub(crate) fn add_replies(
         let table = Some(table);
         add_route(socket, &Route { table, ..route })?;
     }
+    socket.set_group(ifindex, WITH_TABLE)?;
+    let mut links = socket.links()?.into_iter();
+    let is_alone = !links.any(|link| link.group == WITH_TABLE && link.ifindex != ifindex);
     for (source, _) in config.addresses() {
         // Delete the rules of a previous interface with this name.
-        let added = socket
-            .delete_rules(source, table)
-            .and_then(|()| socket.add_source_rule(source, table));
-        if let Err(error) = added {
-            tracing::warn!(
-                error = chain(&error),
-                interface,
-                "could not add a source routing rule; replies from this network will leave through another network"
-            );
+        socket.delete_rules(source, table)?;
+        socket.add_source_rule(source, table, OF_SOURCES)?;
+        socket.add_group_rule(source, OWN_ROUTES, false)?;
+        // Among several such interfaces, one's default route would take the replies of the others.
+        if is_alone {
+            socket.add_group_rule(source, OWN_DEFAULT, true)?;
+        } else {
+            socket.delete_destination_rules(source, OWN_DEFAULT)?;
         }
     }
     Ok(())
@@ -126,8 +136,11 @@ pub(crate) fn remove_udp_replies(socket: &mut Socket, endpoint: &Attachment) -> 
 
 /// The index of the interface with the default route of a family.
 pub(crate) fn default_interface(socket: &mut Socket, like: IpAddr) -> Option<u32> {
-    let default = socket.lookup(probe(everywhere(like)), None);
-    default.ok().map(|default| default.ifindex)
+    default_route(socket, like).map(|default| default.ifindex)
+}
+
+pub(super) fn default_route(socket: &mut Socket, like: IpAddr) -> Option<Resolved> {
+    socket.lookup(probe(everywhere(like)), None).ok()
 }
 
 /// All addresses of a family.
@@ -147,7 +160,7 @@ fn route((destination, gateway): &(IpNet, IpAddr), ifindex: u32) -> Route {
     )
 }
 
-fn add_route(socket: &mut Socket, route: &Route) -> Result<(), Error> {
+pub(super) fn add_route(socket: &mut Socket, route: &Route) -> Result<(), Error> {
     match socket.add_route(route) {
         Err(error) if !error.is_exists() => Err(error),
         Ok(()) | Err(_) => Ok(()),

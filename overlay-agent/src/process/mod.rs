@@ -18,10 +18,9 @@ use overlay_api::{Listener, server, types::Event};
 use overlay_config::{Cluster, Settings, StaticCluster, SwarmSettings};
 use overlay_datapath::{bpf::Features, control::planner::Plan};
 use overlay_kernel::netlink::Socket;
-use overlay_model::chain;
 use tokio::sync::{broadcast, mpsc, watch};
 use tokio_util::sync::CancellationToken;
-use tracing::{error, info, trace};
+use tracing::{info, trace};
 
 use self::lock::{LockFile, NamespaceLock};
 pub use self::{
@@ -30,9 +29,10 @@ pub use self::{
 };
 use crate::{
     agent::{Agent, docker::Records, task_networks},
-    docker, metrics,
+    docker, doctor, metrics,
     owner::DataPlaneError,
     plumbing,
+    problems::Problems,
     supervisor::Supervisor,
     swarm::{Lifecycle, Plane, Planes},
     upkeep::{
@@ -40,6 +40,9 @@ use crate::{
         data_directory::{self, DATA_LOCK},
     },
 };
+
+/// Where the data plane reports.
+type Reports = (broadcast::Sender<Event>, Arc<Problems>);
 
 /// Runs the agent until `cancel`. If it cannot start, it leaves only what the next agent takes over.
 ///
@@ -60,31 +63,25 @@ async fn run_agent(mut settings: Settings, cancel: CancellationToken) -> Result<
         NamespaceLock::take()?,
     );
     let features = prepare_host(&settings)?;
-    let docker_socket = docker::listen(&settings.docker).unwrap_or_else(|error| {
-        error!(
-            error = chain(&error),
-            "could not start the Docker driver; Docker cannot use overlay networks"
-        );
-        None
-    });
+    let problems = Arc::<Problems>::default();
+    let docker_socket = docker::try_listen(&settings.docker, &problems);
     settings.docker.is_enabled |= docker_socket.is_some();
     settings.docker.is_for_swarm |= plugin::is_enabled(&settings.data_dir);
-    let docker_records = match docker_socket {
-        Some(_) => Some(Arc::new(Records::open(&settings.data_dir)?)),
-        None => None,
-    };
+    let docker_records = (settings.docker.is_enabled).then(|| Records::open(&settings.data_dir));
+    let docker_records = docker_records.transpose()?.map(Arc::new);
 
     let started = Instant::now();
     let mut tasks = Supervisor::new(cancel.clone());
     let (events, _) = broadcast::channel(upkeep::EVENT_BACKLOG);
     let (planes, current_plane) = watch::channel(None);
+    let reports = (events.clone(), Arc::clone(&problems));
     let lifecycle = match settings.cluster.clone() {
         Cluster::Static(cluster) => {
-            start_static(&settings, cluster, &events, planes, &mut tasks).await?;
+            start_static(&settings, cluster, reports, planes, &mut tasks).await?;
             None
         }
         Cluster::Swarm(swarm) => {
-            Some(start_swarm(&settings, swarm, &events, planes, &mut tasks).await)
+            Some(start_swarm(&settings, swarm, reports, planes, &mut tasks).await)
         }
     };
     let (metrics_problem, current_problem) = watch::channel(None);
@@ -95,14 +92,17 @@ async fn run_agent(mut settings: Settings, cancel: CancellationToken) -> Result<
         planes: current_plane,
         lifecycle,
         docker: docker_records.clone(),
+        problems,
         metrics_problem: current_problem,
         events,
         cancel: cancel.clone(),
     });
 
     tasks.spawn("task networks", task_networks::sync(Arc::clone(&agent)));
-    if let (Some(socket), Some(records)) = (docker_socket, docker_records) {
-        docker::start(socket, Arc::clone(&agent), records, &mut tasks);
+    tasks.spawn("doctor", doctor::all_nodes::serve(Arc::clone(&agent)));
+    if let Some(records) = docker_records {
+        let driver = docker::run(docker_socket, Arc::clone(&agent), records);
+        tasks.spawn_graceful("Docker", driver);
     }
     if let Some(address) = agent.settings.metrics {
         let server = metrics::serve(address, Arc::clone(&agent), metrics_problem);
@@ -136,11 +136,11 @@ fn prepare_host(settings: &Settings) -> Result<Features, DataPlaneError> {
 async fn start_swarm(
     settings: &Settings,
     swarm: SwarmSettings,
-    events: &broadcast::Sender<Event>,
+    reports: Reports,
     planes: Planes,
     tasks: &mut Supervisor,
 ) -> Arc<Lifecycle> {
-    let (lifecycle, mut failures) = Lifecycle::new(settings.clone(), swarm, planes, events.clone());
+    let (lifecycle, mut failures) = Lifecycle::new(settings.clone(), swarm, planes, reports);
     let lifecycle = Arc::new(lifecycle);
     // Before the first request: the new agent continues where the last one stopped.
     lifecycle.try_resume().await;
@@ -162,7 +162,7 @@ async fn start_swarm(
 async fn start_static(
     settings: &Settings,
     StaticCluster { desired, exact }: StaticCluster,
-    events: &broadcast::Sender<Event>,
+    reports: Reports,
     planes: Planes,
     tasks: &mut Supervisor,
 ) -> Result<(), DataPlaneError> {
@@ -178,7 +178,7 @@ async fn start_static(
         }
     });
     let (shared, commands) =
-        upkeep::start(settings.clone(), plan, on_change, events.clone(), tasks).await?;
+        upkeep::start(settings.clone(), plan, on_change, reports, tasks).await?;
     let zone = upkeep::dns::sync_static_zone(Arc::clone(&shared), desired, received);
     tasks.spawn("DNS zone", zone);
     planes.send_replace(Some(Arc::new(Plane {

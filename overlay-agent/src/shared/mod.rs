@@ -10,12 +10,13 @@ mod task_states;
 mod tracking_drops;
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     net::IpAddr,
     sync::Arc,
     time::{Duration, Instant},
 };
 
+use ipnet::IpNet;
 use overlay_api::types::{AuditSummary, EncryptionStatus};
 use overlay_config::Settings;
 use overlay_datapath::{
@@ -23,7 +24,7 @@ use overlay_datapath::{
     control::{Table, Tables, XdpStatus},
 };
 use overlay_kernel::netlink::Namespace;
-use overlay_model::{Desired, Encap, PeerId, TransitPools, UnderlayRoute, Vni};
+use overlay_model::{Desired, Encap, NodeId, PeerId, TransitPools, UnderlayRoute, Vni};
 use parking_lot::{Mutex, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use tokio::sync::watch;
 
@@ -34,7 +35,7 @@ pub(crate) use self::{
     task_states::TaskStates,
 };
 use self::{drain_counts::DrainCounts, tracking_drops::TrackingDrops};
-use crate::plumbing::KernelTraffic;
+use crate::{plumbing::KernelTraffic, problems::Problems};
 
 /// How long this node stops asking for spare addresses after the managers had none.
 const SCARCE: Duration = Duration::from_secs(15);
@@ -58,6 +59,7 @@ pub(crate) struct Shared {
     pub(crate) tracking: TrackingDrops,
     /// How the connections of draining tasks ended.
     pub(crate) drained: DrainCounts,
+    pub(crate) problems: Arc<Problems>,
     /// How many repairs in a row have failed. Written by the owner.
     pub(crate) failed_repairs: watch::Sender<u32>,
     /// Networks for which the managers had no addresses to spare, and when.
@@ -66,6 +68,8 @@ pub(crate) struct Shared {
     directory: RwLock<Directory>,
     summary: RwLock<Summary>,
     encryption: RwLock<Option<EncryptionStatus>>,
+    /// The nodes with which the current keys are in use in both directions. Written by the encryption task.
+    pub(crate) partners: Mutex<BTreeSet<NodeId>>,
 }
 
 /// The state of the tables, in numbers.
@@ -87,6 +91,8 @@ pub(crate) struct Summary {
     pub(crate) underlay_routes: BTreeMap<IpAddr, UnderlayRoute>,
     /// The numbers of the other nodes in the tables, by underlay address.
     pub(crate) peer_ids: BTreeMap<IpAddr, PeerId>,
+    /// The global IPv6 subnets that rules take for private.
+    pub(crate) lans: Vec<IpNet>,
     /// The pools of transit addresses; empty without outside access.
     pub(crate) transit_pools: TransitPools,
     /// How packets to most peers are encapsulated.
@@ -99,8 +105,6 @@ pub(crate) struct Summary {
     pub(crate) refused_ports: Vec<String>,
     /// The published ports whose address this host does not have.
     pub(crate) ports_elsewhere: Vec<String>,
-    /// Why the routes for an endpoint's replies could not be changed, by its ID. The endpoint may be gone.
-    pub(crate) route_errors: BTreeMap<String, String>,
     /// Where packets for published ports are balanced first: driver (XDP) or kernel.
     pub(crate) xdp: XdpStatus,
     pub(crate) audit: AuditSummary,
@@ -130,12 +134,14 @@ impl Shared {
             flows: FlowCounts::default(),
             tracking: TrackingDrops::default(),
             drained: DrainCounts::default(),
+            problems: Arc::default(),
             failed_repairs: watch::Sender::default(),
             scarce_leases: Mutex::default(),
             desired: RwLock::new(desired),
             directory: RwLock::default(),
             summary: RwLock::default(),
             encryption: RwLock::default(),
+            partners: Mutex::default(),
         }
     }
 
@@ -227,6 +233,7 @@ impl Summary {
             .iter()
             .map(|(vni, entry)| (*vni, entry.mtu))
             .collect();
+        self.lans = tables.lans.keys().copied().collect();
         self.underlay_routes.clone_from(underlay_routes);
         let peers = tables.peers.iter();
         self.peer_ids = peers.map(|(number, peer)| (peer.remote, *number)).collect();

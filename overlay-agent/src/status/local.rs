@@ -10,7 +10,7 @@ use overlay_api::{
     types::{
         AttachKind, AuditSummary, Balancing, DropCount, EndpointInfo, EndpointState, FlowOwner,
         MapUse, MissingFeature, Mode, NameServer, NamesStatus, NetworkContainer, NetworkInfo,
-        NetworkPeer, Stats, Status, WalkCount,
+        NetworkPeer, ProblemInfo, Stats, Status, WalkCount,
     },
 };
 use overlay_config::{Cluster, Settings};
@@ -23,7 +23,27 @@ use overlay_model::{
     TransitPools,
 };
 
-use crate::{agent::Agent, plumbing::endpoint_states, shared::Shared, upkeep::data_directory};
+use crate::{
+    agent::Agent,
+    plumbing::endpoint_states,
+    problems::{Listed, Problems},
+    shared::Shared,
+    upkeep::data_directory,
+};
+
+fn problems(problems: &Problems) -> Vec<ProblemInfo> {
+    let info = |Listed {
+                    kind,
+                    problem,
+                    since,
+                }| ProblemInfo {
+        kind: kind.name().to_owned(),
+        detail: problem.detail,
+        remedy: problem.remedy,
+        age_s: since.elapsed().as_secs(),
+    };
+    problems.all().into_iter().map(info).collect()
+}
 
 /// The status of a node without a data plane.
 pub(crate) fn waiting(agent: &Agent, locked: bool) -> Status {
@@ -61,6 +81,7 @@ pub(crate) fn waiting(agent: &Agent, locked: bool) -> Status {
         resuming: agent.is_resuming(),
         locked,
         disk_fault: data_directory::write_error(&settings.data_dir),
+        problems: problems(&agent.problems),
         cluster: None,
     }
 }
@@ -124,6 +145,7 @@ pub(crate) fn status(shared: &Shared, uses: &[bpf::MapUse]) -> Status {
         resuming: false,
         locked: false,
         disk_fault: data_directory::write_error(&shared.settings.data_dir),
+        problems: problems(&shared.problems),
         cluster: None,
     }
 }

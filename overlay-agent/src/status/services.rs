@@ -33,10 +33,8 @@ pub(crate) async fn list(agent: &Agent) -> Result<Vec<ServiceInfo>, ApiError> {
         let claims = claims.remove(&service.id).unwrap_or_default();
         let mut tasks = from_claims(service, &view, &claims, |node| answers(&access, node));
         explain(&mut tasks, &claims, &failures);
-        let problems = agent.docker.iter();
-        let problems = problems.flat_map(|docker| docker.problems.of_service(&service.name));
         ServiceInfo {
-            problems: problems.collect(),
+            problems: agent.problems.of_service(&service.name),
             ..with_tasks(service, &view, &tasks)
         }
     });
@@ -49,23 +47,53 @@ pub(crate) async fn tasks_of(
     access: &Access,
     service: &Arc<ClusterService>,
 ) -> Result<Vec<ServiceTask>, ApiError> {
+    let mut explained = explained(agent, access, vec![Arc::clone(service)]).await?;
+    Ok(explained.pop().map(|(_, tasks)| tasks).unwrap_or_default())
+}
+
+/// The same for every service, sorted by name.
+pub(crate) async fn with_all_tasks(
+    agent: &Agent,
+    access: &Access,
+) -> Result<Vec<WithTasks>, ApiError> {
+    let mut services: Vec<_> = access.view.borrow().services.values().cloned().collect();
+    services.sort_by(|a, b| a.name.cmp(&b.name));
+    explained(agent, access, services).await
+}
+
+type WithTasks = (Arc<ClusterService>, Vec<ServiceTask>);
+
+async fn explained(
+    agent: &Agent,
+    access: &Access,
+    services: Vec<Arc<ClusterService>>,
+) -> Result<Vec<WithTasks>, ApiError> {
     let shared = Arc::clone(&agent.plane()?.shared);
-    let all = all_claims(access, &shared).await;
-    let claims = by_service(all).remove(&service.id).unwrap_or_default();
-    let view = access.view.borrow().clone();
-    let mut tasks = from_claims(service, &view, &claims, |node| answers(access, node));
-    explain(&mut tasks, &claims, &shared.task_states.failures());
-    let unexplained = tasks
-        .iter()
-        .filter(|task| is_unready(task) && task.node_answers && task.error.is_none());
-    let unexplained: BTreeSet<&String> = unexplained.map(|task| &task.id).collect();
-    let owners = claims
-        .iter()
-        .filter_map(|(node, claim)| unexplained.contains(&claim.endpoint).then_some(*node));
-    let nodes: BTreeSet<NodeId> = owners.filter(|node| *node != access.local.node).collect();
-    let failures = task_failures::ask(&access.gossip, &shared.task_states, &nodes, &claims).await;
-    explain(&mut tasks, &claims, &failures);
-    Ok(tasks)
+    let mut all = by_service(all_claims(access, &shared).await);
+    let (view, own) = (access.view.borrow().clone(), shared.task_states.failures());
+    let (mut found, mut unexplained) = (Vec::new(), Vec::new());
+    for service in services {
+        let claims = all.remove(&service.id).unwrap_or_default();
+        let mut tasks = from_claims(&service, &view, &claims, |node| answers(access, node));
+        explain(&mut tasks, &claims, &own);
+        let open = tasks
+            .iter()
+            .filter(|task| is_unready(task) && task.node_answers && task.error.is_none());
+        let open: BTreeSet<&String> = open.map(|task| &task.id).collect();
+        let remote = claims
+            .iter()
+            .filter(|(node, claim)| *node != access.local.node && open.contains(&claim.endpoint));
+        unexplained.extend(remote.cloned());
+        found.push((service, tasks, claims));
+    }
+    let nodes = unexplained.iter().map(|(node, _)| *node).collect();
+    let failures =
+        task_failures::ask(&access.gossip, &shared.task_states, &nodes, &unexplained).await;
+    let explained = found.into_iter().map(|(service, mut tasks, claims)| {
+        explain(&mut tasks, &claims, &failures);
+        (service, tasks)
+    });
+    Ok(explained.collect())
 }
 
 /// Services with too few tasks, if this node is a manager.
@@ -74,9 +102,15 @@ pub(crate) async fn count_degraded(agent: &Agent, access: &Access) -> Option<u64
         return None;
     }
     let services = list(agent).await.ok()?;
+    let is_excused = |name| {
+        agent
+            .docker
+            .as_ref()
+            .is_some_and(|it| it.excused.lock().contains::<String>(name))
+    };
     let short = services
         .iter()
-        .filter(|service| service.service_status.is_short());
+        .filter(|service| service.service_status.is_short() && !is_excused(&service.spec.name));
     Some(short.count() as u64)
 }
 
@@ -219,7 +253,7 @@ fn less_ready(one: TaskState, other: TaskState) -> TaskState {
     if rank(other) > rank(one) { other } else { one }
 }
 
-fn counted(tasks: &[ServiceTask]) -> ServiceStatus {
+pub(crate) fn counted(tasks: &[ServiceTask]) -> ServiceStatus {
     let takes_flows = |task: &&ServiceTask| task.state == TaskState::Running && task.node_answers;
     ServiceStatus {
         running_tasks: tasks.iter().filter(takes_flows).count() as u64,

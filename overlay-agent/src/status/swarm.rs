@@ -41,6 +41,7 @@ pub(super) async fn status(
     let own = view.members.get(&access.local.node);
     Ok(ClusterStatus {
         node_id: access.local.node,
+        follows_docker: access.node.local().docker.is_some(),
         role: access.role(),
         availability: own.map_or(Availability::Active, |member| member.availability),
         state: NodeState::Ready,

@@ -110,7 +110,8 @@ fn named(owner: &Owner, flow: &LoggedFlow) -> Option<(FlowInfo, bool)> {
             stack: None,
         }),
     };
-    let is_public = network.subnet_of(address).is_none() && Counterpart::is_public(address);
+    let is_public = network.subnet_of(address).is_none()
+        && Counterpart::is_public(address, &owner.shared().summary().lans);
     let peer = end(flow.peer).unwrap_or_else(|| FlowParty {
         name: address.to_string(),
         kind: if is_public {

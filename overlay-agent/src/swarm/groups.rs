@@ -13,16 +13,19 @@ use std::{
 use overlay_datapath::control::planner::RemoteListeners;
 use overlay_gossip::{ClaimRefused, GossipHandle};
 use overlay_model::{
-    Attachment, Claim, ClusterNetwork, ClusterView, NodeId, Place, chain, policy::Origin,
+    Attachment, Claim, ClusterNetwork, ClusterView, NodeId, Place, policy::Origin,
     switch::UNCHECKED,
 };
 use tokio::{
     sync::{mpsc, watch},
     time::{Instant, sleep_until},
 };
-use tracing::error;
 
-use crate::owner::{Command, EndpointChange};
+use super::relay::note_announced;
+use crate::{
+    owner::{Command, EndpointChange},
+    problems::Problems,
+};
 
 /// How long the lists of an earlier agent stay while the gossip has named no listener.
 const INHERITED_FOR: Duration = Duration::from_secs(30);
@@ -82,6 +85,7 @@ pub(super) async fn announce(
     mut claimed: BTreeSet<Place>,
     view: watch::Receiver<Arc<ClusterView>>,
     gossip: GossipHandle,
+    problems: Arc<Problems>,
 ) {
     while own.changed().await.is_ok() {
         let wanted = wanted(&own.borrow_and_update(), &view.borrow());
@@ -89,16 +93,13 @@ pub(super) async fn announce(
             match gossip.claim(claim(*group)).await {
                 Ok(()) => {}
                 Err(ClaimRefused::Refused(refused)) => {
-                    error!(
-                        error = chain(&refused),
-                        group = %group.address,
-                        "could not announce a multicast group to the other nodes"
-                    );
+                    note_announced(&problems, *group, Some(&refused));
                 }
                 Err(ClaimRefused::Stopped(_)) => return,
             }
         }
         for group in claimed.difference(&wanted) {
+            note_announced(&problems, *group, None);
             if gossip.withdraw(group.vni, group.address).await.is_err() {
                 return;
             }

@@ -164,7 +164,7 @@ pub(crate) fn api_error(error: &ClientError) -> ApiError {
     let Some(refusal) = error.refusal() else {
         let causes = ApiError::internal(error);
         return with_outcome(ApiError::unavailable(causes.error), error).with_help(
-            "check that a manager is reachable; traffic is unaffected, and endpoints can still be attached with \
+            "check that a manager is reachable; endpoints can still be attached with \
              addresses already leased to this node",
         );
     };

@@ -21,11 +21,12 @@ use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
 use super::{
-    Planes, advice, controller::Leases as _, managers::ManagersClient, questions::Questions,
-    startup,
+    Planes, advice, controller::Leases as _, managers::ManagersClient, paths::Paths,
+    questions::Questions, startup,
 };
 use crate::{
     owner::{self, DataPlaneError},
+    problems::Problems,
     supervisor::Supervisor,
 };
 
@@ -90,6 +91,7 @@ pub(crate) struct Access {
     pub(crate) view: watch::Receiver<Arc<ClusterView>>,
     pub(crate) gossip: GossipHandle,
     pub(crate) questions: Arc<Questions>,
+    pub(crate) paths: Arc<Paths>,
 }
 
 impl Access {
@@ -114,6 +116,7 @@ pub(super) struct Context {
     pub(super) disk: Disk,
     pub(super) planes: Arc<Planes>,
     pub(super) events: broadcast::Sender<Event>,
+    pub(super) problems: Arc<Problems>,
     pub(super) clock: Clock,
     /// Locked while the programs are loaded.
     pub(super) loading: Arc<Mutex<()>>,

@@ -3,24 +3,14 @@
 use futures_util::future::join_all;
 use overlay_api::ApiError;
 use overlay_cluster::{
-    server::{COMMANDS, Managers as _, POLICIES},
+    server::{Managers as _, POLICIES},
     state::Change,
 };
 use overlay_datapath::control::policy::Subject;
 use overlay_model::{Member, Place};
 
-use super::{Access, Plane, flow_log, questions::Question};
+use super::{Access, questions::Question};
 use crate::shared::Shared;
-
-/// The answer as JSON.
-pub(super) async fn answer(plane: &Plane, question: Question) -> Option<Vec<u8>> {
-    let written = match question {
-        Question::Generation => serde_json::to_vec(&COMMANDS),
-        Question::Subject(at) => serde_json::to_vec(&subject_at(&plane.shared, at)),
-        Question::Flows => serde_json::to_vec(&flow_log::of_node(plane).await.ok()?),
-    };
-    written.ok()
-}
 
 /// The policy of this node's endpoint with an address.
 pub(crate) fn subject_at(shared: &Shared, place: Place) -> Option<Subject> {

@@ -1,21 +1,23 @@
-//! Asks other nodes about their policies and flows. Older releases do not answer.
+//! Asks other nodes about their policies, flows, probes and findings. Older releases do not answer.
 //!
 //! Questions and answers travel over the gossip, whose datagrams are small and may be lost. So an answer comes in parts,
 //! and the asking node repeats its question with the number of the first part that it lacks.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
+use overlay_cluster::server::COMMANDS;
+use overlay_datapath::bpf::probes;
 use overlay_gossip::{GossipHandle, UserMessage};
-use overlay_model::{NodeId, Place};
+use overlay_model::{ClusterView, NodeId, Place, Role};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use tokio::{
-    sync::{Semaphore, mpsc},
+    sync::{Semaphore, mpsc, watch},
     time::{Instant, timeout},
 };
 use tracing::debug;
 
-use super::{Plane, policies};
+use super::{Plane, diagnoses::Diagnoses, flow_log, paths, policies};
 
 /// The first bytes of these messages; see `task_failures` for others.
 const QUESTION: u8 = 17;
@@ -34,13 +36,21 @@ const ATTEMPTS: u32 = 5;
 /// How long an answer is kept for the rest of its parts.
 const KEPT_FOR: Duration = Duration::from_secs(30);
 
-#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) enum Question {
     /// The generation of commands that the node knows.
     Generation,
     /// The policy of its endpoint with this address.
     Subject(Place),
     Flows,
+    /// It sends the asking node probes, and says which.
+    SendProbes {
+        is_measuring: bool,
+    },
+    /// Which of these probes have arrived.
+    ArrivedProbes(Vec<u64>),
+    /// What its `doctor` finds for the request with this number, once that is known. Only for managers.
+    Findings(u64),
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -89,6 +99,7 @@ pub(crate) struct Questions {
     gossip: GossipHandle,
     open: Mutex<BTreeMap<(NodeId, u64), mpsc::Sender<Part>>>,
     turns: Semaphore,
+    pub(crate) diagnoses: Diagnoses,
 }
 
 impl Questions {
@@ -97,6 +108,7 @@ impl Questions {
             gossip,
             open: Mutex::default(),
             turns: Semaphore::new(NODES_AT_ONCE),
+            diagnoses: Diagnoses::default(),
         }
     }
 
@@ -123,7 +135,7 @@ impl Questions {
                 &Asking {
                     id,
                     first,
-                    question,
+                    question: question.clone(),
                 },
             )
             .ok()?;
@@ -167,9 +179,11 @@ impl Questions {
 /// Answers the questions of other nodes. Exits when the sender is dropped.
 pub(super) async fn answer(
     mut asked: mpsc::Receiver<UserMessage>,
-    gossip: GossipHandle,
+    questions: Arc<Questions>,
     plane: Arc<Plane>,
+    view: watch::Receiver<Arc<ClusterView>>,
 ) {
+    let gossip = &questions.gossip;
     // The latest long answer for each node.
     let mut kept: BTreeMap<NodeId, (u64, Instant, Vec<u8>)> = BTreeMap::new();
     while let Some((from, message)) = asked.recv().await {
@@ -182,11 +196,12 @@ pub(super) async fn answer(
             continue;
         };
         kept.retain(|_, (_, at, _)| at.elapsed() < KEPT_FOR);
+        let view = view.borrow().clone();
         let short;
         let bytes = match kept.get(&from) {
             Some((known, _, bytes)) if *known == id => bytes,
             _ if first > 0 => continue,
-            _ => match policies::answer(&plane, question).await {
+            _ => match written(&questions, &plane, &view, (from, question)).await {
                 None => continue,
                 Some(bytes) if bytes.len() <= PART_LENGTH => {
                     short = bytes;
@@ -225,6 +240,37 @@ pub(super) async fn answer(
             }
         }
     }
+}
+
+/// The answer as JSON.
+async fn written(
+    questions: &Questions,
+    plane: &Plane,
+    view: &ClusterView,
+    (from, question): (NodeId, Question),
+) -> Option<Vec<u8>> {
+    let shared = &plane.shared;
+    let written = match question {
+        Question::Generation => serde_json::to_vec(&COMMANDS),
+        Question::Subject(at) => serde_json::to_vec(&policies::subject_at(shared, at)),
+        Question::Flows => serde_json::to_vec(&flow_log::of_node(plane).await.ok()?),
+        Question::SendProbes { is_measuring } => serde_json::to_vec(&paths::send(
+            shared,
+            view,
+            view.members.get(&from)?,
+            is_measuring,
+        )),
+        Question::ArrivedProbes(numbers) => {
+            serde_json::to_vec(&probes::arrived(&shared.pins, &numbers).ok()?)
+        }
+        Question::Findings(number) => {
+            view.members
+                .get(&from)
+                .filter(|it| it.role == Role::Manager)?;
+            serde_json::to_vec(&questions.diagnoses.poll((from, number)))
+        }
+    };
+    written.ok()
 }
 
 #[cfg(test)]

@@ -9,10 +9,13 @@ use std::{
 use overlay_gossip::{Changes, ClaimError, ClaimRefused, GossipHandle, Update};
 use overlay_model::{Claim, NodeId, Place, Vni, chain};
 use tokio::sync::{mpsc, watch};
-use tracing::{debug, error, warn};
+use tracing::{debug, warn};
 
 use super::{SwarmEvent, controller::Announce, groups::Listeners};
-use crate::shared::{Names, TaskStates};
+use crate::{
+    problems::{Kind, Problem, Problems},
+    shared::{Names, TaskStates},
+};
 
 /// Queues announcements for the gossip; never blocks.
 #[derive(Clone, Debug)]
@@ -98,20 +101,27 @@ pub(super) async fn send(
     mut announcements: mpsc::UnboundedReceiver<Announcement>,
     gossip: GossipHandle,
     swarm_events: mpsc::UnboundedSender<SwarmEvent>,
+    problems: Arc<Problems>,
 ) {
     while let Some(announcement) = announcements.recv().await {
         let sent = match announcement {
             Announcement::Subscribe(vni) => gossip.attend(vni).await,
             Announcement::Watch(nodes) => gossip.watch(nodes).await,
             Announcement::Unsubscribe(vni) => gossip.leave_network(vni).await,
-            Announcement::Withdraw(vni, address) => gossip.withdraw(vni, address).await.map(|_| ()),
+            Announcement::Withdraw(vni, address) => {
+                note_announced(&problems, Place { vni, address }, None);
+                gossip.withdraw(vni, address).await.map(|_| ())
+            }
             Announcement::Claim(claim) => {
                 let place = Place {
                     vni: claim.vni,
                     address: claim.address,
                 };
                 match gossip.claim(claim).await {
-                    Ok(()) => Ok(()),
+                    Ok(()) => {
+                        note_announced(&problems, place, None);
+                        Ok(())
+                    }
                     Err(ClaimRefused::Refused(ClaimError::Taken { winner })) => {
                         if swarm_events.send(SwarmEvent::Lost(place, winner)).is_err() {
                             return;
@@ -119,10 +129,7 @@ pub(super) async fn send(
                         Ok(())
                     }
                     Err(ClaimRefused::Refused(refused)) => {
-                        error!(
-                            error = chain(&refused),
-                            "could not announce an address to the other nodes"
-                        );
+                        note_announced(&problems, place, Some(&refused));
                         Ok(())
                     }
                     Err(ClaimRefused::Stopped(stopped)) => Err(stopped),
@@ -133,6 +140,16 @@ pub(super) async fn send(
             return;
         }
     }
+}
+
+/// The same claim would be refused again, so only a changed one is tried.
+pub(super) fn note_announced(problems: &Problems, place: Place, refusal: Option<&ClaimError>) {
+    let Place { vni, address } = place;
+    let problem = refusal.map(|refusal| {
+        let detail = format!("other nodes do not learn of {address}: {}", chain(refusal));
+        Problem::new(detail, "correct that, and start the container again")
+    });
+    problems.report(Kind::Announcement, &format!("{vni} {address}"), problem);
 }
 
 /// Forwards updates of the gossip until it ends.

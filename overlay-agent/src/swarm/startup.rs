@@ -14,7 +14,8 @@
 //! | `groups::announce` | the multicast groups of endpoints | claims, to the gossip |
 //! | `groups::follow` | the groups of other nodes, the view | commands to the owner |
 //! | `messages` | messages from other agents | the same, to the next two tasks or to whoever has asked |
-//! | `questions` | queries about policies and flows | responses |
+//! | `questions` | queries about policies, flows, probes and findings | responses |
+//! | `paths` | time | probes, problems |
 //! | `task_failures` | queries from other nodes, failure reasons | responses |
 //! | `occupancy` | queries from the local manager | the node that has an endpoint at an address |
 //! | `encryption` | the view, local networks, messages from peers, xfrm changes | xfrm states and policies, messages |
@@ -53,7 +54,9 @@ use super::{
     groups, health,
     managers::ManagersClient,
     member::{Access, Context, MemberError},
-    occupancy, ping,
+    occupancy,
+    paths::Paths,
+    ping,
     questions::{self, Questions},
     relay::{self, Announcer},
     task_failures, tasks, watcher,
@@ -148,6 +151,7 @@ pub(super) async fn start(
             leases: Arc::new(managers.clone()),
             announce: Box::new(announcer),
             checks,
+            states: gossip.states(),
         },
     );
     let handle = Handle::new(events.clone()).with_node(node.clone());
@@ -158,7 +162,7 @@ pub(super) async fn start(
     });
     context.planes.send_replace(Some(Arc::clone(&plane)));
 
-    let (others, questions) = exchange_messages(tasks, &gossip, &plane);
+    let (others, paths) = exchange_messages(tasks, &gossip, &plane, (local.node, &view_now));
     let states = Arc::clone(&plane.shared.task_states);
     let inputs = encryption::Inputs {
         this: local.node,
@@ -178,7 +182,8 @@ pub(super) async fn start(
     tasks.spawn("health", health::run(wanted, events.clone(), states));
     let probes = ping::run(gossip.clone(), view_now.clone(), local.node);
     tasks.spawn("ping", probes);
-    let outgoing = relay::send(announcements, gossip.clone(), events.clone());
+    let problems = Arc::clone(&context.problems);
+    let outgoing = relay::send(announcements, gossip.clone(), events.clone(), problems);
     tasks.spawn("relay::send", outgoing);
     let listeners = share_groups(tasks, (listening_now, joined), &view_now, &gossip, &plane);
     let incoming = relay::receive(updates, events.clone(), down, listeners, Arc::clone(&names));
@@ -193,7 +198,8 @@ pub(super) async fn start(
         managers,
         view: view_now,
         gossip,
-        questions,
+        questions: Arc::clone(&paths.questions),
+        paths,
     })
 }
 
@@ -202,7 +208,8 @@ fn exchange_messages(
     tasks: &mut Supervisor,
     gossip: &GossipHandle,
     plane: &Arc<Plane>,
-) -> (mpsc::Sender<UserMessage>, Arc<Questions>) {
+    (this, view): (NodeId, &watch::Receiver<Arc<ClusterView>>),
+) -> (mpsc::Sender<UserMessage>, Arc<Paths>) {
     let (others, mut messages) = mpsc::channel(QUEUED_MESSAGES);
     let (ask, asked) = mpsc::channel(QUEUED_MESSAGES);
     let (report, failures) = mpsc::channel(QUEUED_MESSAGES);
@@ -214,7 +221,12 @@ fn exchange_messages(
     );
     tasks.spawn(
         "questions",
-        questions::answer(asked, gossip.clone(), Arc::clone(plane)),
+        questions::answer(
+            asked,
+            Arc::clone(&questions),
+            Arc::clone(plane),
+            view.clone(),
+        ),
     );
     let taker = Arc::clone(&questions);
     tasks.spawn("messages", async move {
@@ -226,7 +238,15 @@ fn exchange_messages(
             }
         }
     });
-    (others, questions)
+    let paths = Arc::new(Paths {
+        this,
+        shared: Arc::clone(&plane.shared),
+        view: view.clone(),
+        gossip: gossip.clone(),
+        questions,
+    });
+    tasks.spawn("paths", Arc::clone(&paths).run());
+    (others, paths)
 }
 
 /// Runs the tasks for multicast groups. Returns the channel for those of other nodes.
@@ -240,7 +260,13 @@ fn share_groups(
     let (listeners, listeners_now) = watch::channel(groups::Listeners::new());
     tasks.spawn(
         "groups::announce",
-        groups::announce(own, claimed, view.clone(), gossip.clone()),
+        groups::announce(
+            own,
+            claimed,
+            view.clone(),
+            gossip.clone(),
+            Arc::clone(&plane.shared.problems),
+        ),
     );
     tasks.spawn(
         "groups::follow",
@@ -358,5 +384,12 @@ async fn start_plane(
         }
     });
     let _loading = context.loading.lock().await;
-    Ok(upkeep::start(settings, plan, on_change, context.events.clone(), tasks).await?)
+    Ok(upkeep::start(
+        settings,
+        plan,
+        on_change,
+        (context.events.clone(), Arc::clone(&context.problems)),
+        tasks,
+    )
+    .await?)
 }

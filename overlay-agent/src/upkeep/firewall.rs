@@ -5,11 +5,10 @@
 
 use std::{future::pending, time::Duration};
 
-use overlay_datapath::control::DriftReport;
 use overlay_kernel::netlink::{RulesChange, TableWatcher};
 use overlay_model::chain;
 use tokio::{sync::mpsc, task, time::sleep};
-use tracing::{debug, warn};
+use tracing::debug;
 
 use crate::{
     owner,
@@ -57,7 +56,7 @@ async fn notified(commands: &mpsc::Sender<Command>) {
         let called = match change {
             Ok(RulesChange::Deleted) => {
                 sleep(DEBOUNCE).await;
-                owner::call(commands, restore).await
+                owner::call(commands, Owner::repair_now).await
             }
             Ok(RulesChange::OfOthers) => owner::call(commands, Owner::follow_firewall).await,
             Err(error) => {
@@ -71,14 +70,5 @@ async fn notified(commands: &mpsc::Sender<Command>) {
         if called.is_err() {
             return;
         }
-    }
-}
-
-fn restore(owner: &mut Owner) {
-    if let Err(error) = owner.repair(&DriftReport::default()) {
-        warn!(
-            error = chain(&error),
-            "could not restore the nftables rules; will retry at the next audit"
-        );
     }
 }

@@ -5,18 +5,20 @@
 
 use std::{collections::BTreeSet, io, net::IpAddr, sync::Arc, time::Duration};
 
+use overlay_api::ErrorKind;
 use overlay_datapath::bpf::MembershipEvents;
 use overlay_model::{Attachment, chain, switch::MAX_GROUPS};
 use tokio::{
     sync::mpsc,
     task,
-    time::{Instant, timeout_at},
+    time::{Instant, timeout, timeout_at},
 };
-use tracing::{debug, warn};
+use tracing::debug;
 
 use crate::{
-    owner::{self, Amendment, Command},
+    owner::{self, Amendment, Command, Owner},
     plumbing::groups,
+    problems::{Kind, Problem},
     shared::Shared,
 };
 
@@ -37,7 +39,11 @@ pub(super) async fn track(
     let mut attempts = 0;
     loop {
         let pause = if due.is_empty() {
-            due.insert(reports.next().await?);
+            let retry = shared.problems.next_retry(Kind::Group);
+            match timeout(retry.unwrap_or(Duration::MAX), reports.next()).await {
+                Ok(ifindex) => due.extend([ifindex?]),
+                Err(_elapsed) => due.extend(failed(&shared)),
+            }
             attempts = 0;
             BATCH
         } else {
@@ -56,27 +62,36 @@ pub(super) async fn track(
             task::spawn_blocking(|| endpoints.into_iter().filter_map(read).collect::<Vec<_>>());
         for (endpoint, groups) in found.await? {
             due.remove(&endpoint.host_ifindex);
-            if groups == endpoint.groups {
-                continue;
-            }
-            let id = endpoint.id.clone();
-            match owner::call(&commands, move |owner| {
-                owner.amend(&id, Amendment::Groups(groups))
-            })
-            .await
-            {
-                Ok(Ok(_)) => {}
-                Ok(Err(error)) => {
-                    warn!(%error, endpoint = endpoint.name, "could not update the endpoint's multicast groups");
-                }
-                Err(_stopping) => return Ok(()),
-            }
+            let (id, is_same) = (endpoint.id.clone(), groups == endpoint.groups);
+            let amend = move |owner: &mut Owner| owner.amend(&id, Amendment::Groups(groups)).err();
+            let error = if is_same {
+                None
+            } else {
+                let Ok(error) = owner::call(&commands, amend).await else {
+                    return Ok(());
+                };
+                error.filter(|error| error.kind != ErrorKind::NotFound)
+            };
+            let what = format!(
+                "could not update the multicast groups of endpoint {}",
+                endpoint.name
+            );
+            let problem = error.map(|error| Problem::failed(&what, error));
+            shared.problems.report(Kind::Group, &endpoint.id, problem);
         }
         attempts += 1;
         if attempts == ATTEMPTS {
             due.clear();
         }
     }
+}
+
+/// The host ends of the endpoints whose groups could not be updated.
+fn failed(shared: &Shared) -> Vec<u32> {
+    let (ids, directory) = (shared.problems.objects(Kind::Group), shared.directory());
+    ids.iter()
+        .filter_map(|id| Some(directory.get(id)?.host_ifindex))
+        .collect()
 }
 
 fn read(endpoint: Arc<Attachment>) -> Option<(Arc<Attachment>, BTreeSet<IpAddr>)> {

@@ -43,6 +43,7 @@ use self::sockets::SocketTerminator;
 pub(crate) use self::{audit::audit, drops::BACKLOG as EVENT_BACKLOG};
 use crate::{
     owner::{self, Command, DataPlaneError, Listeners, OnChange},
+    problems::Problems,
     shared::Shared,
     supervisor::{Supervisor, TaskError},
 };
@@ -55,7 +56,7 @@ pub(crate) async fn start(
     settings: Settings,
     plan: Plan,
     on_change: OnChange,
-    events: broadcast::Sender<Event>,
+    (events, problems): (broadcast::Sender<Event>, Arc<Problems>),
     tasks: &mut Supervisor,
 ) -> Result<(Arc<Shared>, mpsc::Sender<Command>), DataPlaneError> {
     // Subscribe before reading the current state, so that no change is missed.
@@ -71,6 +72,7 @@ pub(crate) async fn start(
             on_change(change);
         }),
         backend_cleanup: Box::new(SocketTerminator::new(gone)),
+        problems,
     };
     let owner = task::spawn_blocking(move || owner::start(settings, plan, listeners))
         .await

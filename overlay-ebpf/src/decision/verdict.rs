@@ -53,6 +53,9 @@ impl Verdict {
     /// Not ours.
     pub const PASS: Self = Self::new(Delivery::Pass, 0, None);
 
+    /// It has done its job. No device has the index 0.
+    pub const CONSUMED: Self = Self::new(Delivery::Redirect, 0, None);
+
     #[inline(always)]
     const fn new(delivery: Delivery, ifindex: u32, walk: Option<Walk>) -> Self {
         Self {

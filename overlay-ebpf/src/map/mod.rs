@@ -34,6 +34,7 @@ pub(crate) mod path;
 pub(crate) mod peer;
 pub(crate) mod policy;
 mod prefix;
+pub(crate) mod probe;
 pub(crate) mod relay;
 pub(crate) mod route;
 pub(crate) mod scratch;

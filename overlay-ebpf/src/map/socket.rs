@@ -27,7 +27,7 @@ static SOCKET_END: LruHashMap<SocketDestinationKey, SocketDestination> =
 static DNS_WANTED: RingBuf = RingBuf::pinned(1 << 16, 0);
 
 /// The most destinations that are removed with a socket. Others stay until the kernel evicts them.
-const MAX_DESTINATIONS: u64 = 64;
+const MAX_DESTINATIONS: u64 = 32;
 
 /// The namespace with this cookie, if it is one of ours.
 #[inline(always)]

@@ -19,6 +19,9 @@ static OWN_ADDRESS: HashMap<Address, u32> = HashMap::pinned(1024, BPF_F_NO_PREAL
 #[map]
 static OWN_RANGE: LpmTrie<BlockKey, u32> = LpmTrie::pinned(65536, BPF_F_NO_PREALLOC);
 
+#[map]
+static LAN: LpmTrie<BlockKey, u32> = LpmTrie::pinned(1024, BPF_F_NO_PREALLOC);
+
 /// The device that has this address of this node.
 #[inline(always)]
 pub(crate) fn device_of(address: &Address) -> Option<u32> {
@@ -46,4 +49,11 @@ pub(crate) fn is_own(address: &Address) -> bool {
 fn is_in_own_range(address: &Address) -> bool {
     let key = BlockKey::new(0, *address);
     OWN_RANGE.get(Aligned::new(BlockKey::BITS, key)).is_some()
+}
+
+/// Whether a global IPv6 address is on one of this node's links.
+#[inline(always)]
+pub(crate) fn is_in_lan(address: &Address) -> bool {
+    let key = BlockKey::new(0, *address);
+    LAN.get(Aligned::new(BlockKey::BITS, key)).is_some()
 }

@@ -98,9 +98,8 @@ fn floating_addresses_and_routers_are_reached_on_a_second_network() {
         holder.ip(&format!(
             "address add {floating} dev eth0\naddress add {distant} dev lo"
         ));
-        let routes = ["main", "53001"]
-            .map(|table| format!("route add {distant} via {floating} table {table}"));
-        client.namespace().ip(&routes).expect("routes");
+        let route = format!("route add {distant} via {floating}");
+        client.namespace().ip(&[route]).expect("a route");
 
         for to in [floating, distant] {
             let connect = || TcpStream::connect_timeout(&(address(to), PORT).into(), QUIET_PERIOD);
@@ -112,6 +111,19 @@ fn floating_addresses_and_routers_are_reached_on_a_second_network() {
                     .is_ok()
             });
         }
+        let routes = [
+            format!("route delete {distant}"),
+            format!("route add default via {floating} metric 1"),
+        ];
+        client.namespace().ip(&routes).expect("a default route");
+        let connect = || TcpStream::connect_timeout(&(address(distant), PORT).into(), QUIET_PERIOD);
+        eventually("by default", || {
+            client
+                .namespace()
+                .run(connect)
+                .expect("the namespace")
+                .is_ok()
+        });
     }
 }
 

@@ -186,3 +186,67 @@ fn wrong_rules_are_refused_with_the_reason() {
         assert!(said.contains(problem), "{said}");
     }
 }
+
+#[test]
+fn the_lan_is_private_in_both_families() {
+    let scene = Scene::new(&[]);
+    let [host, lan, distant] = ["2001:db8:1::2", "2001:db8:1::9", "2001:db8:99::9"];
+    let lines = [
+        format!("address add {lan}/64 dev switch nodad"),
+        format!("address add {distant} dev switch nodad"),
+    ];
+    scene.outside().ip(&lines).expect("addresses");
+    let lines = [
+        format!("address add {host}/64 dev eth0 nodad"),
+        format!("route add {distant} via {lan}"),
+    ];
+    scene.swarm[0].namespace().ip(&lines).expect("an address");
+
+    for (rule, near, far) in [
+        ("internet", Outcome::Refused, Outcome::Open),
+        ("private", Outcome::Open, Outcome::Refused),
+    ] {
+        let member = scene.member(0, rule, &["--allow-to", rule]);
+
+        for (to, outcome) in [(host, near), (lan, near), (distant, far)] {
+            expect(
+                member.namespace(),
+                super::address(to),
+                Port::Tcp(80),
+                outcome,
+            );
+        }
+        let said = scene.said(0, &["explain", rule, lan]);
+        assert_eq!(
+            said.contains("forbidden"),
+            near == Outcome::Refused,
+            "{said}"
+        );
+    }
+}
+
+#[test]
+fn a_restart_keeps_what_it_knows_of_a_node_whose_agent_is_down() {
+    let mut scene = Scene::new(&[]);
+    let vip = scene.service("web", &["--allow-from=db"])[0];
+    let (web, db) = (
+        scene.member(0, "web1", &["--service=web"]),
+        scene.member(1, "db", &["--allow-from=web"]),
+    );
+    let ways = [(&web, db.v4(), &db), (&db, vip, &web)];
+    let open = ways.map(|(from, to, server)| {
+        expect(from.namespace(), to, Port::Tcp(80), Outcome::Open);
+        server.servers.clear();
+        Connection::open(from.namespace(), (to, 80), server)
+    });
+
+    scene.swarm.host_mut(0).stop_agent().expect("stopped");
+    scene.swarm.host_mut(1).restart_agent().expect("restarted");
+    // Longer than a new agent waits for nodes that answer.
+    overlay_tests::interrupt::pause(std::time::Duration::from_secs(12)).expect("not interrupted");
+
+    for (connection, (from, to, _)) in open.iter().zip(ways) {
+        connection.talk().expect("an open connection");
+        expect(from.namespace(), to, Port::Tcp(80), Outcome::Open);
+    }
+}

@@ -1,9 +1,12 @@
 //! Random rules, restarts and kills. After each step, every container probes everything, and the [`model`] must agree.
 //! `OVERLAY_SEED` chooses the steps, and `OVERLAY_POLICY_STEPS` their number.
 
-use std::{collections::BTreeMap, net::IpAddr};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::IpAddr,
+};
 
-use overlay_tests::{interrupt, setting::number};
+use overlay_tests::{interrupt, link, setting::number};
 use rand::{RngExt as _, SeedableRng as _, rngs::StdRng, seq::IndexedRandom as _};
 
 use super::{
@@ -24,6 +27,13 @@ const CONTAINERS: [(&str, usize, Option<&str>); 6] = [
     ("near", 0, None),
     ("far", 1, None),
 ];
+
+/// A second network, and the containers that are on it, too.
+const RED: &str = "red";
+const ON_RED: [usize; 2] = [4, 5];
+
+/// The alias that the tasks of `shop_api` and of `ops_api` share.
+const ALIAS: &str = "api";
 
 /// `shop_db` publishes its port 81 as this one.
 const PUBLISHED: u16 = 8080;
@@ -47,6 +57,8 @@ type Probe = (usize, IpAddr, Port);
 
 struct World {
     members: Vec<Member>,
+    /// Their addresses on [`RED`].
+    on_red: BTreeMap<usize, Vec<IpAddr>>,
     scene: Scene,
     vips: BTreeMap<&'static str, Vec<IpAddr>>,
     /// Of the network, of services and of containers, by name.
@@ -58,6 +70,10 @@ struct World {
 impl World {
     fn new(seed: u64) -> Self {
         let scene = Scene::new(&[]);
+        scene
+            .swarm
+            .network(RED, &["--ipv6", "--subnet=10.2.0.0/24"])
+            .expect("a network");
         let published = format!("--publish={PUBLISHED}:81");
         let create = |name| {
             let options = ["--drain=0s", &published];
@@ -68,6 +84,7 @@ impl World {
         };
         let mut world = Self {
             members: Vec::new(),
+            on_red: BTreeMap::new(),
             vips: SERVICES.map(create).into(),
             scene,
             lists: BTreeMap::new(),
@@ -84,15 +101,25 @@ impl World {
         self.lists.get(name).cloned().unwrap_or_default()
     }
 
-    fn start(&self, number: usize) -> Member {
+    fn start(&mut self, number: usize) -> Member {
         let (name, place, service) = CONTAINERS[number];
         let lists = KEYS.into_iter().zip(self.lists(name));
         let mut options: Vec<String> = lists
             .filter_map(|(key, list)| Some(format!("--{key}={}", list?)))
             .collect();
         options.extend(service.map(|service| format!("--service={service}")));
+        options.extend(has_alias(number).then(|| format!("--alias={ALIAS}")));
         let options: Vec<&str> = options.iter().map(String::as_str).collect();
-        self.scene.member(place, name, &options)
+        let member = self.scene.member(place, name, &options);
+        if ON_RED.contains(&number) {
+            self.scene
+                .overlay(place, &["network", "connect", RED, name]);
+            let links = link::list(member.namespace()).expect("interfaces");
+            let eth1 = links.iter().find(|link| link.name == "eth1");
+            self.on_red
+                .insert(number, eth1.expect("a second interface").addresses());
+        }
+        member
     }
 
     fn list(&mut self) -> Option<String> {
@@ -118,19 +145,27 @@ impl World {
 
     /// Returns what it has done.
     fn change_rules(&mut self) -> String {
-        let owners = [BLUE, "near", "far", SERVICES[0], SERVICES[1], SERVICES[2]];
+        let owners = [
+            BLUE,
+            RED,
+            "near",
+            "far",
+            SERVICES[0],
+            SERVICES[1],
+            SERVICES[2],
+        ];
         let name = *owners.choose(&mut self.random).expect("an owner");
         let (key, mut list) = (self.random.random_range(0..2), self.list());
         // Otherwise its ceiling would forbid nearly everything most of the time.
         list.take_if(|_| name == BLUE && key == 1 && self.random.random_bool(0.5));
         let change = match (name, &list) {
-            (BLUE, Some(list)) => format!("--opt={}={list}", KEYS[key]),
-            (BLUE, None) => format!("--opt-rm={}", KEYS[key]),
+            (BLUE | RED, Some(list)) => format!("--opt={}={list}", KEYS[key]),
+            (BLUE | RED, None) => format!("--opt-rm={}", KEYS[key]),
             (_, Some(list)) => format!("--{}={list}", KEYS[key]),
             (_, None) => format!("--{}-rm", KEYS[key]),
         };
         let (kind, place) = match name {
-            BLUE => ("network", 0),
+            BLUE | RED => ("network", 0),
             "near" | "far" => ("endpoint", usize::from(name == "far")),
             _ => ("service", 0),
         };
@@ -148,7 +183,8 @@ impl World {
                 let (name, place, _) = CONTAINERS[number];
                 self.scene.overlay(place, &["detach", "--force", name]);
                 drop(self.members.remove(number));
-                self.members.insert(number, self.start(number));
+                let member = self.start(number);
+                self.members.insert(number, member);
                 format!("restart {name}")
             }
             4 => {
@@ -254,7 +290,65 @@ impl World {
                 expected.insert((sender, address, port), passes);
             }
         }
+        for [sender, receiver] in [ON_RED, [ON_RED[1], ON_RED[0]]] {
+            for (own, other) in self.on_red[&sender].iter().zip(&self.on_red[&receiver]) {
+                let [from, to] =
+                    [(sender, own), (receiver, other)].map(|(number, address)| Party {
+                        address: *address,
+                        ..self.container(number, true)
+                    });
+                for port in PORTS {
+                    expected.insert(
+                        (sender, *other, port),
+                        model::passes(&self.lists(RED), &from, &to, port),
+                    );
+                }
+            }
+        }
         expected
+    }
+
+    /// Every container gets those addresses of the alias that it may reach, if there are any.
+    fn resolve(&self, what: &str) {
+        let holders = (0..CONTAINERS.len()).filter(|number| has_alias(*number));
+        for (asker, member) in self.members.iter().enumerate() {
+            let may_reach = |holder: usize, is_ipv4| {
+                let (from, to) = (
+                    self.container(asker, is_ipv4),
+                    self.container(holder, is_ipv4),
+                );
+                holder == asker
+                    || self.is_audited
+                    || model::may_reach(&self.lists(BLUE), &from, &to)
+            };
+            let is_any = holders
+                .clone()
+                .any(|holder| may_reach(holder, true) || may_reach(holder, false));
+            let expected = holders
+                .clone()
+                .filter(|holder| !is_any || may_reach(*holder, true));
+            let expected: BTreeSet<String> = expected
+                .map(|it| self.members[it].v4().to_string())
+                .collect();
+            let mut found = BTreeSet::new();
+            let agrees = interrupt::wait_until(TIMEOUT, || {
+                let said = member
+                    .namespace()
+                    .exec("dig", &["+short", "@169.254.53.53", ALIAS]);
+                found = said
+                    .expect("an answer")
+                    .lines()
+                    .map(str::to_owned)
+                    .collect();
+                found == expected
+            });
+            assert!(
+                agrees.expect("no interruption"),
+                "{what}: {} gets {found:?}, not {expected:?}, with {:?}",
+                CONTAINERS[asker].0,
+                self.lists
+            );
+        }
     }
 
     /// Probes until all is as expected. Nothing may pass meanwhile that was forbidden `before`, too.
@@ -319,11 +413,14 @@ impl World {
         for ((sender, address, port), passes) in expected.sample(&mut self.random, 8) {
             let (name, place, _) = CONTAINERS[*sender];
             let destination = format!("[{address}]:{port}");
+            let is_on_red = self.on_red.values().any(|all| all.contains(address));
+            let network = format!("--network={}", if is_on_red { RED } else { BLUE });
             let mut said = String::new();
             let agrees = interrupt::wait_until(TIMEOUT, || {
-                said = self
-                    .scene
-                    .said(place, &["--format=json", "explain", name, &destination]);
+                said = self.scene.said(
+                    place,
+                    &["--format=json", "explain", &network, name, &destination],
+                );
                 said.contains(&format!("\"arrives\": {passes}"))
             });
             assert!(
@@ -333,6 +430,12 @@ impl World {
             );
         }
     }
+}
+
+fn has_alias(number: usize) -> bool {
+    CONTAINERS[number]
+        .2
+        .is_some_and(|service| service.ends_with(ALIAS))
 }
 
 #[test]
@@ -346,5 +449,6 @@ fn packets_and_explain_agree_with_the_model_after_every_step() {
         let what = format!("seed {seed}, step {step} ({})", world.step());
         world.compare(&before, &what);
         world.explain(&what);
+        world.resolve(&what);
     }
 }

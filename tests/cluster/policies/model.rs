@@ -22,6 +22,15 @@ pub(super) struct Party {
 
 /// `network` has the network's lists.
 pub(super) fn passes(network: &Lists, from: &Party, to: &Party, port: Port) -> bool {
+    combine(network, from, to, Some(port))
+}
+
+/// Whether the rules allow it, apart from their ports.
+pub(super) fn may_reach(network: &Lists, from: &Party, to: &Party) -> bool {
+    combine(network, from, to, None)
+}
+
+fn combine(network: &Lists, from: &Party, to: &Party, port: Option<Port>) -> bool {
     let verdicts = |key: usize, own: &Party, other: &Party| -> Vec<bool> {
         let lists = own
             .lists
@@ -36,14 +45,14 @@ pub(super) fn passes(network: &Lists, from: &Party, to: &Party, port: Port) -> b
     (accepted.is_empty() || accepted.contains(&true)) && !permitted.contains(&false)
 }
 
-fn allows(rule: &str, own: &Party, other: &Party, port: Port) -> bool {
+fn allows(rule: &str, own: &Party, other: &Party, port: Option<Port>) -> bool {
     let (peer, ports) = match rule.strip_prefix('[') {
         Some(rest) => rest
             .split_once("]:")
             .unwrap_or((rest.trim_end_matches(']'), "")),
         None => rule.split_once(':').unwrap_or((rule, "")),
     };
-    is_peer(peer, own, other) && (ports.is_empty() || has_port(ports, port))
+    is_peer(peer, own, other) && (ports.is_empty() || port.is_none_or(|port| has_port(ports, port)))
 }
 
 fn is_peer(peer: &str, own: &Party, other: &Party) -> bool {

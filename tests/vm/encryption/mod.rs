@@ -136,6 +136,7 @@ fn an_encrypted_network_is_sealed_repaired_and_given_new_keys() {
     let mut scene = Scene::on(swarm.expect("a swarm"));
     wire::an_encrypted_network_shows_esp_alone_and_another_one_stays_plain(&scene);
     wire::what_is_replayed_forged_or_sealed_with_another_key_is_refused(&scene);
+    doctor_sends_encrypted_packets(&scene);
     wire::multicast_and_floating_addresses_are_sealed_too(&scene);
     wire::a_published_port_of_an_encrypted_network_is_reached_by_esp(&scene);
     repair::what_was_flushed_is_back_by_itself_and_nothing_leaves_readable_meanwhile(&scene);
@@ -160,6 +161,25 @@ fn an_encrypted_network_follows_a_node_to_its_new_address() {
     assert!(is_followed.expect("no interruption"));
     scene.await_replies();
     scene.exchange_messages();
+}
+
+fn doctor_sends_encrypted_packets(scene: &Scene) {
+    let switch = scene.swarm.underlay().switch().expect("a switch");
+    let rules = "table bridge cut { chain c { type filter hook forward priority 0; ip saddr 192.0.2.1 ip protocol esp drop; \
+                 ip protocol esp ip length > 1400 drop; }; }";
+    switch.exec("nft", &[rules]).expect("a firewall");
+    udp::await_diagnosis(
+        &scene.swarm[0],
+        "ESP (IP protocol 50) is blocked from a to b",
+    );
+    udp::await_diagnosis(
+        &scene.swarm[0],
+        "from b to a loses packets of 1500 bytes; those of 1400 arrive",
+    );
+    switch
+        .exec("nft", &["delete table bridge cut"])
+        .expect("no firewall");
+    udp::await_diagnosis(&scene.swarm[0], "test packets pass to and from b");
 }
 
 fn encryption(host: &Host) -> Value {

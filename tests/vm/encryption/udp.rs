@@ -73,7 +73,7 @@ fn diagnosis(host: &Host) -> String {
     String::from_utf8_lossy(&report.stdout).into_owned()
 }
 
-fn await_diagnosis(host: &Host, expected: &str) {
+pub(super) fn await_diagnosis(host: &Host, expected: &str) {
     let is_told = interrupt::wait_until(AGREED, || diagnosis(host).contains(expected));
     assert!(is_told.expect("no interruption"), "{}", diagnosis(host));
 }
@@ -217,6 +217,7 @@ fn doctor_notices_a_firewall_that_drops_esp_and_udp_gets_through_it() {
 
     await_diagnosis(&scene.swarm[0], "ESP does not get through to and from b");
     assert!(diagnosis(&scene.swarm[0]).contains("encryption.force_udp"));
+    await_diagnosis(&scene.swarm[0], "ESP (IP protocol 50) is blocked between");
 
     force(&mut scene);
     // The first containers have an MTU from before, and learn that of the path.

@@ -14,7 +14,7 @@ pub fn not_in_swarm() -> ApiError {
 /// The node is a swarm member but has not been able to resume since the agent started.
 pub fn not_resumed() -> ApiError {
     ApiError::unavailable("this node has not rejoined its swarm yet").with_help(format!(
-        "{} for the cause; the agent retries every few seconds, and traffic is unaffected",
+        "{} for the cause; the agent retries every few seconds",
         check_log()
     ))
 }
@@ -22,7 +22,7 @@ pub fn not_resumed() -> ApiError {
 /// The manager restarted with autolock enabled.
 pub fn locked() -> ApiError {
     ApiError::unavailable("Swarm is encrypted and needs to be unlocked before it can be used")
-        .with_help("run `overlay swarm unlock`; traffic is unaffected")
+        .with_help("run `overlay swarm unlock`")
 }
 
 pub fn already_in_swarm() -> ApiError {
@@ -53,7 +53,8 @@ pub fn no_leader() -> ApiError {
     ApiError::unavailable(error)
         .with_help(
             "make sure more than half of the managers are online; if they are permanently lost, run `overlay swarm \
-             init --force-new-cluster` on a remaining manager to make it the only one; traffic is unaffected",
+             init --force-new-cluster` (under Docker Swarm, `docker swarm init --force-new-cluster`) on a remaining \
+             manager to make it the only one",
         )
 }
 

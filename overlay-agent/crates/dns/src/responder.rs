@@ -7,7 +7,7 @@ use std::{
 };
 
 use futures_util::{StreamExt as _, stream::FuturesOrdered};
-use overlay_model::NamespaceId;
+use overlay_model::{NamespaceId, Vni};
 use rand::seq::SliceRandom as _;
 use tokio::sync::watch;
 
@@ -40,6 +40,9 @@ impl Source {
 pub trait DnsClients: std::fmt::Debug + Send + Sync + 'static {
     /// The container that sends from there; `None` if no container does.
     fn client_at(&self, source: Source) -> Option<DnsClient>;
+
+    /// Removes the addresses of a network that rules keep a client from reaching.
+    fn retain_reachable(&self, _client: &DnsClient, _vni: Vni, _addresses: &mut Vec<IpAddr>) {}
 }
 
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -118,10 +121,11 @@ impl Responder {
             return self.refuse(&query).map_or(Step::Nothing, Step::Reply);
         };
         let zone = Arc::clone(&self.zone.borrow());
-        let resolution = match &query.name {
-            Some(name) => lookup(&zone, &client, name, query.kind),
-            None => lookup(&zone, &client, "", query.kind),
+        let reachable = |vni, addresses: &mut Vec<IpAddr>| {
+            self.clients.retain_reachable(&client, vni, addresses);
         };
+        let name = query.name.as_deref().unwrap_or_default();
+        let resolution = lookup(&zone, &client, &reachable, name, query.kind);
         let limit = match transport {
             Transport::Udp => query.max_udp_size,
             Transport::Tcp => MAX_MESSAGE_SIZE,

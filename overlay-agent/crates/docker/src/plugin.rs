@@ -100,6 +100,11 @@ pub trait Driver: Send + Sync + 'static {
     /// Unpublishes the container's ports.
     fn unpublish(self: Arc<Self>, call: EndpointCall) -> impl Future<Output = ()> + Send;
 
+    /// Docker asks about an endpoint whenever its container has joined a network of any driver, and waits meanwhile.
+    fn describe_endpoint(self: Arc<Self>, _call: EndpointCall) -> impl Future<Output = ()> + Send {
+        async {}
+    }
+
     /// Disconnects a container.
     fn leave(self: Arc<Self>, call: EndpointCall) -> impl Future<Output = ()> + Send;
 
@@ -165,7 +170,6 @@ fn router<D: Driver>(driver: Arc<D>, scope: Scope) -> Router {
             json!({"Implements": ["NetworkDriver", "IpamDriver"]}),
         ),
         ("/NetworkDriver.GetCapabilities", capabilities(scope)),
-        ("/NetworkDriver.EndpointOperInfo", json!({"Value": {}})),
         ("/NetworkDriver.DiscoverNew", json!({})),
         ("/NetworkDriver.DiscoverDelete", json!({})),
         (
@@ -201,6 +205,13 @@ fn router<D: Driver>(driver: Arc<D>, scope: Scope) -> Router {
         .on("/NetworkDriver.CreateEndpoint", D::create_endpoint)
         .end("/NetworkDriver.DeleteEndpoint", D::delete_endpoint)
         .on("/NetworkDriver.Join", D::join)
+        .on(
+            "/NetworkDriver.EndpointOperInfo",
+            async |driver: Arc<D>, call| {
+                driver.describe_endpoint(call).await;
+                Ok(json!({"Value": {}}))
+            },
+        )
         .end("/NetworkDriver.Leave", D::leave)
         .on("/NetworkDriver.ProgramExternalConnectivity", D::publish)
         .end("/NetworkDriver.RevokeExternalConnectivity", D::unpublish)

@@ -21,6 +21,8 @@ pub struct Snapshot {
     pub consensus: Option<Consensus>,
     /// Problems with Docker's objects, by their kind. Empty unless the agent is a Docker driver.
     pub docker_problems: Vec<(&'static str, u64)>,
+    /// The number of all problems, by kind.
+    pub problems: Vec<(&'static str, u64)>,
 }
 
 /// The data plane.

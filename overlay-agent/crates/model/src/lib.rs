@@ -30,6 +30,7 @@ pub mod publish;
 mod published;
 pub mod rule;
 mod service;
+pub mod spelling;
 pub mod subnet;
 pub mod switch;
 mod tables;

@@ -13,7 +13,10 @@ use serde::{Deserialize, Serialize};
 use tracing::{info, warn};
 
 use super::records::Records;
-use crate::agent::{Agent, check_dns_names};
+use crate::{
+    agent::{Agent, check_dns_names},
+    problems::Problem,
+};
 
 /// The endpoints that a container is to have.
 #[derive(Clone, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
@@ -77,15 +80,20 @@ pub(crate) async fn attach(agent: &Agent, call: DockerAttach) -> Result<Arc<Atta
     Ok(made)
 }
 
-/// A container runs: it gets the endpoints that it does not have.
-pub(crate) async fn attach_again(agent: &Agent, records: &Records, container: &Container) {
+/// A container runs: it gets the endpoints that it does not have. Returns what could not be done.
+pub(crate) async fn attach_again(
+    agent: &Agent,
+    records: &Records,
+    container: &Container,
+) -> Vec<Problem> {
     let Some(mut all) = records.attached.get(&container.id) else {
-        return;
+        return Vec::new();
     };
+    let mut problems = Vec::new();
     let before = all.clone();
     for wanted in &mut all.endpoints {
         let Ok(plane) = agent.plane() else {
-            return;
+            break;
         };
         if plane.shared.directory().get(&wanted.endpoint).is_some() {
             continue;
@@ -110,15 +118,22 @@ pub(crate) async fn attach_again(agent: &Agent, records: &Records, container: &C
                 wanted.endpoint.clone_from(&made.id);
             }
             Err(error) => {
-                warn!(container = container.name, network, %error, "could not reattach the container");
+                problems.push(Problem::failed(
+                    &format!("could not attach it to network {network} again"),
+                    error,
+                ));
             }
         }
     }
     if all != before
         && let Err(error) = records.attached.put(&container.id, all)
     {
-        warn!(%error, container = container.name, "could not save the container's record; it will not be reattached after a restart");
+        problems.push(Problem::failed(
+            "could not save its record",
+            ApiError::internal(&error),
+        ));
     }
+    problems
 }
 
 /// An endpoint was detached: its container does not get it again.

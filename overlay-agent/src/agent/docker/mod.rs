@@ -2,7 +2,6 @@
 
 pub(crate) mod attached;
 mod follow;
-pub(crate) mod problems;
 pub(crate) mod records;
 
 pub(crate) use records::Records;

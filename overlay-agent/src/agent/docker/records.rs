@@ -3,7 +3,7 @@
 //! `<data-dir>/docker`.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     fs,
     net::IpAddr,
     path::{Path, PathBuf},
@@ -23,10 +23,7 @@ use tokio::{
 };
 use tracing::warn;
 
-use super::{
-    attached::AttachedRecord,
-    problems::{Kind, Problems},
-};
+use super::attached::AttachedRecord;
 
 /// The newest format of these files, and the one that is written.
 const FORMAT: u64 = 1;
@@ -97,8 +94,8 @@ pub(crate) struct Records {
     pub(crate) conflicts: watch::Sender<BTreeMap<String, String>>,
     /// Why the agent is not connected to Docker. Not on disk.
     pub(crate) engine_error: watch::Sender<Option<String>>,
-    /// Not on disk.
-    pub(crate) problems: Problems,
+    /// The services that lack tasks on purpose, by name: they are scaled to zero, done, or being updated. Not on disk.
+    pub(crate) excused: Mutex<BTreeSet<String>>,
 }
 
 /// The file whose presence gives the agent the scope `swarm`. The package's scripts know it, too.
@@ -123,7 +120,7 @@ impl Records {
             swarm_compared: watch::Sender::default(),
             conflicts: watch::Sender::default(),
             engine_error: watch::Sender::default(),
-            problems: Problems::default(),
+            excused: Mutex::default(),
         })
     }
 
@@ -136,21 +133,6 @@ impl Records {
     pub(crate) fn damaged(&self) -> Vec<String> {
         let files = self.endpoints.damaged().chain(self.attached.damaged());
         files.map(|path| path.display().to_string()).collect()
-    }
-
-    /// The number of problems of each kind, by its name. Conflicts are problems of networks.
-    pub(crate) fn problem_counts(&self) -> Vec<(&'static str, u64)> {
-        let conflicts = self.conflicts.borrow().len();
-        let count = |kind: Kind| {
-            let conflicts = if kind == Kind::Network { conflicts } else { 0 };
-            (kind.name(), (self.problems.count(kind) + conflicts) as u64)
-        };
-        Kind::ALL.map(count).into()
-    }
-
-    /// Why some of Docker's networks cannot be used.
-    pub(crate) fn conflicts(&self) -> Vec<String> {
-        self.conflicts.borrow().values().cloned().collect()
     }
 }
 

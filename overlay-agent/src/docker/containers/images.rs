@@ -10,8 +10,9 @@ use tracing::{debug, warn};
 
 use super::policies::COMPOSE_CONFIGURATION;
 use crate::{
-    agent::docker::{Records, problems::Problem, records::ImageRecord},
+    agent::docker::{Records, records::ImageRecord},
     docker::labels::PREFIX,
+    problems::Problem,
 };
 
 type Labels = BTreeMap<String, String>;

@@ -17,13 +17,13 @@ use overlay_model::{
 
 use super::{SWARM_SERVICE, images};
 use crate::{
-    agent::docker::problems::Problem,
     docker::{
         driver::DockerDriver,
         labels::{Labels, PUBLISH, SERVICE, option_of},
         service_steps::{Wanted, networks_of},
     },
     owner::{Amendment, published_addresses},
+    problems::Problem,
 };
 
 /// Returns what could not be done. A service is only defined `with_service`: containers with different labels would

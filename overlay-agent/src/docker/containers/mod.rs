@@ -1,11 +1,13 @@
 //! Compares Docker's running containers with their endpoints: interfaces, names, services, ports and rules.
 
+pub(super) mod detours;
 mod images;
 mod interfaces;
 mod labels;
 pub(super) mod moves;
 pub(super) mod policies;
 mod signals;
+pub(super) mod starting;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -14,7 +16,7 @@ use std::{
     time::Duration,
 };
 
-use overlay_api::ApiError;
+use overlay_api::{ApiError, ErrorKind};
 use overlay_docker::engine::{Container, Engine, EngineError, EngineEvent, ListedContainer};
 use overlay_model::{
     Attachment, ClusterView, SHORT_ID, ServiceId, chain,
@@ -27,19 +29,14 @@ use tokio::{
 };
 use tracing::{debug, info, warn};
 
-use self::signals::Meaning;
+use self::{detours::Detours, signals::Meaning};
 use super::{
     driver::DockerDriver, labels::SERVICE, service_id, swarm::is_ending, waiting::ClusterChanges,
 };
 use crate::{
-    agent::{
-        docker::{
-            attached::attach_again,
-            problems::{Kind, Problem},
-        },
-        drain,
-    },
+    agent::{docker::attached::attach_again, drain},
     owner::Amendment,
+    problems::{Kind, Problem},
     swarm::Plane,
 };
 
@@ -48,9 +45,6 @@ const INTERVAL: Duration = Duration::from_secs(15);
 
 /// How long other containers wait for the inspection of one.
 const INSPECTION_TIMEOUT: Duration = Duration::from_secs(2);
-
-/// Time until a container with a problem is inspected again.
-const RETRY_INTERVAL: Duration = Duration::from_secs(10);
 
 /// How long Docker may take to kill a container whose time to stop is up.
 const KILL_TIME: Duration = Duration::from_secs(2);
@@ -87,11 +81,16 @@ pub(super) struct Containers<'a> {
     inspections: JoinSet<(String, Result<Container, EngineError>)>,
     /// The newest inspection of each container. An event makes it obsolete.
     inspecting: BTreeMap<String, AbortHandle>,
-    problems: BTreeMap<String, Vec<Problem>>,
+    detours: Detours,
 }
 
 impl<'a> Containers<'a> {
     pub(super) fn new(driver: &'a Arc<DockerDriver>, engine: &'a Engine) -> Self {
+        // Those of an earlier connection may be about containers that have ended since.
+        driver
+            .agent
+            .problems
+            .clear(&[Kind::Container, Kind::Policy]);
         Self {
             driver,
             engine,
@@ -105,7 +104,7 @@ impl<'a> Containers<'a> {
             draining: JoinSet::new(),
             inspections: JoinSet::new(),
             inspecting: BTreeMap::new(),
-            problems: BTreeMap::new(),
+            detours: Detours::default(),
         }
     }
 
@@ -150,6 +149,7 @@ impl<'a> Containers<'a> {
             let running = self.engine.running().await?;
             if self.has_removed {
                 images::compare(&self.driver.records, self.engine).await?;
+                self.driver.labelled.list(self.engine).await?;
             }
             Ok::<_, EngineError>(running)
         };
@@ -283,44 +283,49 @@ impl<'a> Containers<'a> {
                 (short, vec![Problem::new(detail, remedy)])
             }
         };
-        if !problems.is_empty() {
-            self.inspect_later(id, RETRY_INTERVAL);
-        }
         let named = problems.into_iter().map(|problem| Problem {
             detail: format!("container {name}: {}", problem.detail),
             ..problem
         });
         self.set_problems(id, named.collect());
+        if let Some(delay) = self.driver.agent.problems.retry_delay(Kind::Container, id) {
+            self.inspect_later(id, delay);
+        }
     }
 
-    fn set_problems(&mut self, id: &str, problems: Vec<Problem>) {
-        if self.problems.remove(id).is_none() && problems.is_empty() {
-            return;
-        }
-        if !problems.is_empty() {
-            self.problems.insert(id.to_owned(), problems);
-        }
-        let all = self.problems.values().flatten().cloned().collect();
-        self.driver.records.problems.set(Kind::Container, all);
+    fn set_problems(&self, id: &str, problems: Vec<Problem>) {
+        self.driver
+            .agent
+            .problems
+            .report(Kind::Container, id, problems);
+    }
+
+    fn has_problems(&self, id: &str) -> bool {
+        !self
+            .driver
+            .agent
+            .problems
+            .of(Kind::Container, id)
+            .is_empty()
     }
 
     /// Makes the endpoints of a running container what Docker says. Returns what could not be done.
     async fn compare(&mut self, mut container: Container) -> Vec<Problem> {
         let (driver, engine) = (self.driver, self.engine);
         driver.labelled.note(&container);
-        attach_again(&driver.agent, &driver.records, &container).await;
-        let networks = container.endpoints.len();
+        let mut problems = attach_again(&driver.agent, &driver.records, &container).await;
+        let (networks, all) = (container.endpoints.len(), container.endpoints.clone());
         container
             .endpoints
             .retain(|endpoint| interfaces::is_ours(driver, endpoint));
         if container.endpoints.is_empty() {
             self.known.remove(&container.id);
-            return Vec::new();
+            self.detours.forget(driver, &container.id);
+            return problems;
         }
         // Beside another driver, the ports may be that one's to ignore.
         let may_lack_ports =
             container.endpoints.len() == networks || self.lacks_endpoint(&container);
-        let mut problems = Vec::new();
         for endpoint in &container.endpoints {
             let names = Amendment::Names {
                 name: container.name.clone(),
@@ -331,13 +336,13 @@ impl<'a> Containers<'a> {
                     "could not connect it to its network",
                     error,
                 ));
-            } else if let Err(error) = driver.agent.amend(endpoint.id.clone(), names).await {
-                debug!(container = container.name, %error, "container exited before its endpoint was updated");
+            } else {
+                let amended = driver.agent.amend(endpoint.id.clone(), names).await;
+                problems.extend(failure("could not give it its names", amended));
             }
         }
         self.report(&container);
-        let is_due =
-            !self.known.contains_key(&container.id) || self.problems.contains_key(&container.id);
+        let is_due = !self.known.contains_key(&container.id) || self.has_problems(&container.id);
         let endpoints = self.attachments(&container);
         if !endpoints.is_empty() {
             // A container whose networks are all internal has no ports, as with Docker's drivers.
@@ -354,7 +359,7 @@ impl<'a> Containers<'a> {
             problems.extend(labels::apply(driver, engine, &container, is_due, &endpoints).await);
         }
         if is_due {
-            match policies::read(driver, engine, &container).await {
+            match policies::read(driver, engine, &container.labels, &container.image).await {
                 Ok((policy, ignored)) => {
                     self.policies.insert(container.id.clone(), policy);
                     problems.extend(ignored);
@@ -362,7 +367,16 @@ impl<'a> Containers<'a> {
                 Err(problem) => problems.push(problem),
             }
         }
-        self.assign(&container).await;
+        problems.extend(self.assign(&container).await);
+        let endpoints = self.attachments(&container);
+        let guarded = match self.detours.note(driver, engine, &container, &all).await {
+            Ok(()) => self.detours.guard(driver, &container, &endpoints).await,
+            failed => failed,
+        };
+        problems.extend(failure(
+            "could not apply its rules to Docker's own networks",
+            guarded,
+        ));
         if driver
             .agent
             .access()
@@ -382,6 +396,7 @@ impl<'a> Containers<'a> {
                 .remove(&container.namespace);
         }
         self.policies.remove(id);
+        self.detours.forget(self.driver, id);
         self.stopping.remove(id);
         self.condemned.remove(id);
         self.listed.remove(id);
@@ -400,11 +415,22 @@ impl<'a> Containers<'a> {
             .map(Arc::downgrade)
             .unwrap_or_default();
         let is_new = !std::mem::replace(&mut self.plane, plane).ptr_eq(&self.plane);
+        let mut failed = Vec::new();
         for container in self.known.values() {
             if is_new {
                 self.report(container);
             }
-            self.assign(container).await;
+            let is_assigned = self.assign(container).await.is_empty();
+            let endpoints = self.attachments(container);
+            let guarded = self.detours.guard(self.driver, container, &endpoints).await;
+            if !is_assigned || guarded.is_err() {
+                failed.push(container.id.clone());
+            }
+        }
+        // The inspection tries again, and reports the cause.
+        failed.retain(|id| !self.inspecting.contains_key(id));
+        for id in failed {
+            self.inspect_later(&id, Duration::ZERO);
         }
         let Ok(view) = self
             .driver
@@ -428,13 +454,14 @@ impl<'a> Containers<'a> {
     }
 
     /// Makes a container's endpoints tasks of its service, on that service's networks, and gives them their rules.
-    async fn assign(&self, container: &Container) {
+    async fn assign(&self, container: &Container) -> Vec<Problem> {
+        let mut problems = Vec::new();
         let access = self.driver.agent.access();
         let view = access.map_or_else(
             |_static| Arc::default(),
             |access| access.view.borrow().clone(),
         );
-        let service = service(container, &view);
+        let service = service(&container.labels, &view);
         let known = service.and_then(|id| view.services.get(&id));
         if is_being_ended(container, &view) {
             let endpoints = container.endpoints.iter();
@@ -462,11 +489,11 @@ impl<'a> Containers<'a> {
                 .into_iter()
                 .chain(policy.map(Box::new).map(Amendment::Policy))
             {
-                if let Err(error) = self.driver.amend(endpoint.id.clone(), amendment).await {
-                    debug!(container = container.name, %error, "container exited before it got its service and rules");
-                }
+                let amended = self.driver.amend(endpoint.id.clone(), amendment).await;
+                problems.extend(failure("could not give it its service and rules", amended));
             }
         }
+        problems
     }
 
     /// Tells the other nodes whether it takes connections.
@@ -566,9 +593,16 @@ impl<'a> Containers<'a> {
     }
 }
 
-/// The service of which a container is a task.
-fn service(container: &Container, view: &ClusterView) -> Option<ServiceId> {
-    let labels = &container.labels;
+/// What is not found has gone with its container.
+fn failure(what: &str, outcome: Result<(), ApiError>) -> Option<Problem> {
+    let error = outcome
+        .err()
+        .filter(|error| error.kind != ErrorKind::NotFound)?;
+    Some(Problem::failed(what, error))
+}
+
+/// The service of which a container with these labels is a task.
+fn service(labels: &BTreeMap<String, String>, view: &ClusterView) -> Option<ServiceId> {
     let by_name = labels.get(SERVICE).and_then(|name| view.service(name));
     let by_id = || labels.get(SWARM_SERVICE).map(|id| service_id(id));
     by_name.map(|service| service.id).or_else(by_id)
@@ -576,7 +610,7 @@ fn service(container: &Container, view: &ClusterView) -> Option<ServiceId> {
 
 /// Whether Docker's managers have decided to end a task.
 fn is_being_ended(container: &Container, view: &ClusterView) -> bool {
-    let known = service(container, view).and_then(|id| view.services.get(&id));
+    let known = service(&container.labels, view).and_then(|id| view.services.get(&id));
     let task = container.labels.get(SWARM_TASK);
     known
         .zip(task)

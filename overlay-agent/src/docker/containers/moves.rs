@@ -3,20 +3,25 @@
 
 use std::{path::PathBuf, sync::Arc, time::Duration};
 
-use overlay_api::ErrorKind;
+use overlay_api::{ApiError, ErrorKind};
+use overlay_model::SHORT_ID;
 use tokio::{
     sync::mpsc,
     task::JoinSet,
     time::{Instant, sleep},
 };
-use tracing::{debug, warn};
 
-use crate::{docker::driver::DockerDriver, owner::Amendment};
+use super::interfaces;
+use crate::{
+    docker::driver::DockerDriver,
+    owner::Amendment,
+    problems::{Kind, Problem},
+};
 
 /// Time between two checks while Docker is expected to move it, and afterwards.
 const INTERVALS: (Duration, Duration) = (Duration::from_millis(3), Duration::from_millis(100));
 
-/// How long Docker is expected to take, and how long the namespace is waited for.
+/// How long Docker is expected to take, and when it is a problem that it has not.
 const TIMES: (Duration, Duration) = (Duration::from_secs(2), Duration::from_mins(1));
 
 /// An interface that Docker moves.
@@ -44,29 +49,41 @@ pub(in crate::docker) async fn configure(
     }
 }
 
+/// Ends with success, or with the endpoint.
 async fn configure_one(driver: Arc<DockerDriver>, one: Move) {
-    let began = Instant::now();
+    let (began, problems, id) = (Instant::now(), &driver.agent.problems, &one.endpoint);
     let (expected, longest) = TIMES;
-    while began.elapsed() < longest {
-        if one.namespace.exists() {
-            let moved = Amendment::Moved(one.namespace.clone());
-            match driver.amend(one.endpoint.clone(), moved).await {
-                Ok(()) => return,
-                // The file is there before the namespace is, and that before the interface.
-                Err(error) if matches!(error.kind, ErrorKind::Conflict | ErrorKind::BadRequest) => {
-                }
-                Err(error) => {
-                    debug!(%error, "container exited before its interface was configured");
-                    return;
-                }
-            }
+    while !interfaces::is_missing(&driver, id) {
+        let moved = if one.namespace.exists() {
+            driver
+                .amend(id.clone(), Amendment::Moved(one.namespace.clone()))
+                .await
+        } else {
+            Err(ApiError::not_found(
+                "its container has no network namespace",
+            ))
+        };
+        let Err(error) = moved else { break };
+        // The file is there before the namespace is, and that before the interface.
+        let is_early = matches!(
+            error.kind,
+            ErrorKind::NotFound | ErrorKind::BadRequest | ErrorKind::Conflict
+        );
+        if !is_early || began.elapsed() > longest {
+            let what = format!(
+                "could not configure the interface of endpoint {}",
+                id.get(..SHORT_ID).unwrap_or(id)
+            );
+            problems.report(Kind::Container, id, [Problem::failed(&what, error)]);
         }
         let is_soon = began.elapsed() < expected;
-        sleep(if is_soon { INTERVALS.0 } else { INTERVALS.1 }).await;
+        let interval = if is_soon { INTERVALS.0 } else { INTERVALS.1 };
+        sleep(
+            problems
+                .retry_delay(Kind::Container, id)
+                .unwrap_or(interval),
+        )
+        .await;
     }
-    warn!(
-        endpoint = one.endpoint,
-        namespace = %one.namespace.display(),
-        "timed out waiting for Docker to move the interface into the container"
-    );
+    problems.resolve(Kind::Container, id);
 }

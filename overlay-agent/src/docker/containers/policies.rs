@@ -1,5 +1,5 @@
-//! The rules of Docker's containers. No call of the driver has a container's labels, and Docker only describes a container
-//! once it runs. So a new endpoint is closed until then if any container that may be its own has rules.
+//! The rules of Docker's containers. No call of the driver has a container's labels. Unless [`starting`](super::starting) finds
+//! them, a new endpoint is closed until its container runs, if any container that may be its own has rules.
 
 use std::{
     collections::BTreeMap,
@@ -20,11 +20,12 @@ use tracing::warn;
 
 use super::{SWARM_SERVICE, images};
 use crate::{
-    agent::docker::problems::Problem,
     docker::{
         driver::{DockerDriver, Scope},
+        labels::misspelt_rules,
         service_id,
     },
+    problems::Problem,
 };
 
 /// The labels by which Compose knows a container.
@@ -65,6 +66,14 @@ impl Labelled {
 
     pub(super) fn forget(&self, id: &str) {
         self.running.lock().remove(id);
+    }
+
+    /// All that Docker has, whether they run or not.
+    pub(super) async fn list(&self, engine: &Engine) -> Result<Vec<ListedContainer>, EngineError> {
+        let [from, to] = Direction::BOTH.map(|direction| engine.labelled(direction.label()));
+        let (from, to) = tokio::try_join!(from, to)?;
+        self.mark(from.len() + to.len() > 0);
+        Ok([from, to].concat())
     }
 
     fn mark(&self, has_any: bool) {
@@ -111,12 +120,11 @@ fn has_policies(driver: &DockerDriver) -> bool {
 
 async fn may_have_rules(driver: &DockerDriver, namespace: &Path) -> Result<bool, EngineError> {
     let engine = Engine::connect(&driver.agent.settings.docker.engine).await?;
-    let [from, to] = Direction::BOTH.map(|direction| engine.labelled(direction.label()));
-    let (from, to) = tokio::try_join!(from, to)?;
-    driver.labelled.mark(from.len() + to.len() > 0);
-    if from
+    if driver
+        .labelled
+        .list(&engine)
+        .await?
         .iter()
-        .chain(&to)
         .any(|it| driver.labelled.may_have(it, namespace))
     {
         return Ok(true);
@@ -142,20 +150,23 @@ async fn may_have_rules(driver: &DockerDriver, namespace: &Path) -> Result<bool,
 pub(super) async fn read(
     driver: &DockerDriver,
     engine: &Engine,
-    container: &Container,
+    labels: &BTreeMap<String, String>,
+    image: &str,
 ) -> Result<(EndpointPolicy, Vec<Problem>), Problem> {
-    let mut labels = container.labels.clone();
-    let has_any = policy::is_in_labels(&labels) || labels.contains_key(COMPOSE_CONFIGURATION);
-    if !has_any || labels.contains_key(SWARM_SERVICE) {
+    if labels.contains_key(SWARM_SERVICE) {
         return Ok(Default::default());
     }
-    let inherited = match images::labels(&driver.records, engine, &container.image).await {
+    let (mut labels, mut problems) = (labels.clone(), misspelt_rules(labels));
+    let has_any = policy::is_in_labels(&labels) || labels.contains_key(COMPOSE_CONFIGURATION);
+    if !has_any {
+        return Ok((EndpointPolicy::default(), problems));
+    }
+    let inherited = match images::labels(&driver.records, engine, image).await {
         Ok(inherited) => inherited,
         // It only loses the names of its project.
         Err(error) if error.is_not_found() && !policy::is_in_labels(&labels) => labels.clone(),
         Err(error) => return Err(images::problem("its rules are unknown", &error)),
     };
-    let mut problems = Vec::new();
     for label in Direction::BOTH.map(Direction::label) {
         if labels
             .get(label)

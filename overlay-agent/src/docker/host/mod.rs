@@ -12,7 +12,7 @@ use overlay_docker::{
     plugin::ADDRESS_SPACE,
 };
 use overlay_model::chain;
-use tracing::{debug, info, warn};
+use tracing::{info, warn};
 
 use self::plan::{Plan, plan};
 use super::{
@@ -20,9 +20,9 @@ use super::{
     networks::{Networks, adoption},
     waiting::ClusterChanges,
 };
-use crate::agent::docker::{
+use crate::{
+    agent::docker::records::{NetworkRecord, write_plugin_marker},
     problems::Problem,
-    records::{NetworkRecord, write_plugin_marker},
 };
 
 /// How long a call waits for an agent that has just started, and for a network. Docker itself waits longer.
@@ -128,12 +128,10 @@ async fn change_docker(
     for network in remove {
         match networks.engine.remove_network(&network.id).await {
             Ok(()) => info!(network = network.name, "removed the network from Docker"),
-            Err(EngineError::Refused { message, .. }) => {
-                debug!(
-                    network = network.name,
-                    message, "Docker refused to remove the network"
-                );
-            }
+            Err(EngineError::Refused { message, .. }) => networks.retry(Problem::new(
+                format!("network {} is gone from the cluster, but Docker refuses to remove it: {message}", network.name),
+                "stop or disconnect its containers",
+            )),
             Err(error) => return Err(error),
         }
     }

@@ -6,7 +6,7 @@ use ipnet::IpNet;
 use overlay_api::types::NetworkCreate;
 use overlay_cluster::state::encrypted;
 use overlay_docker::engine::EngineNetwork;
-use overlay_model::{ClusterNetwork, policy::Direction, subnet::overlap};
+use overlay_model::{ClusterNetwork, policy::Direction, spelling, subnet::overlap};
 
 use crate::{agent::docker::records::NetworkRecord, docker::ORIGIN};
 
@@ -129,6 +129,8 @@ pub(in crate::docker) fn request(record: &NetworkRecord, found: &EngineNetwork) 
         let mut subnets = record.subnets.iter();
         subnets.any(|subnet| subnet.addr().is_ipv4() == is_ipv4)
     };
+    let (mut options, mut labels) = (record.options.clone(), found.labels.clone());
+    spelling::adopt_labels(&mut options, &mut labels);
     NetworkCreate {
         name: record.network.as_ref().unwrap_or(&found.name).clone(),
         subnets: record.subnets.clone(),
@@ -140,8 +142,8 @@ pub(in crate::docker) fn request(record: &NetworkRecord, found: &EngineNetwork) 
         attachable: true,
         ingress: false,
         internal: record.is_internal,
-        labels: found.labels.clone(),
-        options: record.options.clone(),
+        labels,
+        options,
     }
 }
 

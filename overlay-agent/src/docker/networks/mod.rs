@@ -18,9 +18,9 @@ use super::{
     driver::{DockerDriver, driver_error},
     unreadable,
 };
-use crate::agent::docker::{
+use crate::{
+    agent::docker::records::NetworkRecord,
     problems::{Kind, Problem},
-    records::NetworkRecord,
 };
 
 /// Marks networks that the agent has created in Docker, and removes again.
@@ -118,7 +118,7 @@ impl<'a> Networks<'a> {
             self.compare_again(RETRY_INTERVAL);
         }
         let problems = std::mem::take(&mut self.problems);
-        self.driver.records.problems.set(Kind::Network, problems);
+        self.driver.agent.problems.set(Kind::Network, problems);
         self.compared = Some(networks);
     }
 
@@ -140,7 +140,9 @@ impl<'a> Networks<'a> {
         let is_listed = |id: &String| ours.iter().any(|found| found.id == *id);
         records.conflicts.send_if_modified(|conflicts| {
             let count = conflicts.len();
-            conflicts.retain(|id, _| is_listed(id));
+            for (id, _) in conflicts.extract_if(.., |id, _| !is_listed(id)) {
+                self.driver.agent.problems.resolve(Kind::Network, &id);
+            }
             conflicts.len() < count
         });
         for (id, record) in records.networks.all() {
@@ -160,6 +162,11 @@ impl<'a> Networks<'a> {
     /// Links one of Docker's networks to the cluster's of the same name, which `request` creates if it is missing.
     pub(super) async fn adopt(&mut self, id: &str, record: NetworkRecord, request: NetworkCreate) {
         let name = request.name.clone();
+        // The request has the rules of its labels, too.
+        let wanted = NetworkRecord {
+            options: request.options.clone(),
+            ..record.clone()
+        };
         let is_origin = match self.create_missing(request).await {
             Ok(is_origin) => is_origin,
             // It is no conflict, and its containers may wait.
@@ -172,7 +179,7 @@ impl<'a> Networks<'a> {
             Err(error) => return self.set_conflict(id, &name, Some(driver_error(error).0)),
         };
         let known = self.driver.network(&name).ok().filter(|_| !is_origin);
-        let mut reason = known.and_then(|known| conflict(&record, &known));
+        let mut reason = known.and_then(|known| conflict(&wanted, &known));
         if reason.is_none() {
             let adopted = NetworkRecord {
                 network: Some(name.clone()),
@@ -244,14 +251,18 @@ impl<'a> Networks<'a> {
 
     /// Tells the driver why a network of Docker cannot be used, or that it can.
     fn set_conflict(&self, id: &str, name: &str, reason: Option<String>) {
+        let remedy =
+            format!("correct that; until then, containers cannot join Docker's network {name}");
+        let problem = reason.as_ref().map(|reason| Problem::new(reason, remedy));
+        self.driver
+            .agent
+            .problems
+            .report(Kind::Network, id, problem);
         self.driver.records.conflicts.send_if_modified(|conflicts| {
             let Some(reason) = reason else {
                 return conflicts.remove(id).is_some();
             };
             let is_new = conflicts.get(id) != Some(&reason);
-            if is_new {
-                warn!(network = name, reason, "Docker network cannot be used");
-            }
             conflicts.insert(id.to_owned(), reason);
             is_new
         });

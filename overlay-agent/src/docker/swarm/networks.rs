@@ -16,16 +16,19 @@ use super::{
     replacement::{is_replaced, overlaps, predecessors},
 };
 use crate::{
-    agent::docker::problems::Problem,
     docker::{
         driver::DockerDriver,
         networks::{Listed, Networks, adoption},
     },
+    problems::Problem,
 };
 
 /// Time after which a network that Docker's swarm no longer has is removed from the cluster, unless it is in the way
 /// earlier. Docker's list may have been incomplete.
 const GONE_AFTER: Duration = Duration::from_secs(10);
+
+/// Time within which its tasks have ended.
+const LEFT_AFTER: Duration = Duration::from_mins(1);
 
 /// What the cluster has for a network that Docker lists.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -214,6 +217,10 @@ impl<'a> SwarmNetworks<'a> {
                     network = name,
                     "removed a network that no longer exists in Docker's swarm"
                 ),
+                Err(error) if since.elapsed() > LEFT_AFTER => self.common.problems.push(Problem::failed(
+                    &format!("network {name} is gone from Docker's swarm, but could not be removed from the cluster"),
+                    error,
+                )),
                 Err(error) => debug!(network = name, %error, "could not remove the network yet"),
             }
         }

@@ -10,7 +10,7 @@ use tokio::net::UnixStream;
 use tokio_util::sync::CancellationToken;
 use tracing::error;
 
-use crate::docker::listen;
+use crate::docker::socket::listen;
 
 const REASON: &str = "this plugin cannot start its agent, because another agent is running on this host; run \
                       `overlay-agent enable-plugin` to use that one";

@@ -93,7 +93,7 @@ fn quorum(report: &Report, managing: &ManagerReport) -> Check {
             ),
             format!(
                 "use an odd number of managers: {more}, or run `{} node demote {less}`",
-                program(report)
+                report.program()
             ),
         );
     }
@@ -132,13 +132,12 @@ fn quorum_lost(
     away: &[&KnownNode],
     survivor: &str,
 ) -> Option<Check> {
-    const CONSEQUENCES: &str = "networks, services and nodes cannot be changed; traffic and DNS keep working, and \
-                                new containers can start within this node's leases";
+    const CONSEQUENCES: &str = "networks, services and nodes cannot be changed; new containers can start within this node's leases";
     let (present, needed) = (total - away.len(), total / 2 + 1);
     if present == 0 || present >= needed {
         return None;
     }
-    let (start, program) = (bring_back(away, needed - present), program(report));
+    let (start, program) = (bring_back(away, needed - present), report.program());
     Some(fail(
         NAME,
         format!("no quorum ({present} of {total} available, {needed} required): {CONSEQUENCES}"),
@@ -174,21 +173,12 @@ impl ManagerReport {
 /// How to add a manager.
 fn one_more(report: &Report) -> String {
     let is_free = |node: &&KnownNode| node.role == Role::Worker && node.state == NodeState::Ready;
-    let program = program(report);
+    let program = report.program();
     match report.members().find(is_free) {
         Some(worker) => format!("run `{program} node promote {}`", worker.name),
         None => format!(
             "run `{program} swarm join-token manager` to get the join command for another host"
         ),
-    }
-}
-
-/// The program that changes the swarm's nodes.
-fn program(report: &Report) -> &'static str {
-    if report.follows_docker {
-        "docker"
-    } else {
-        "overlay"
     }
 }
 
@@ -228,7 +218,7 @@ fn updates(report: &Report) -> Option<Check> {
         return Some(fail(
             NAME,
             format!("{manager} is reachable but is not sending updates to this node: {why}"),
-            format!("run `overlay doctor` on {manager} for details; traffic and DNS keep working"),
+            format!("run `overlay doctor` on {manager} for details"),
         ));
     }
     let why = ports.iter().find_map(|(_, port)| closed(port));
@@ -238,7 +228,7 @@ fn updates(report: &Report) -> Option<Check> {
         format!("no manager is sending updates to this node{why}"),
         format!(
             "start a manager, or allow this host to reach one on TCP port {}; if one is running, run `overlay doctor` \
-             there for details; traffic and DNS keep working",
+             there for details",
             port_numbers(report)
         ),
     ))

@@ -109,7 +109,10 @@ pub(crate) struct ManagerReport {
 #[derive(Clone, Debug)]
 pub(crate) struct KnownService {
     pub(crate) name: String,
+    /// Without the tasks that come and go as planned.
     pub(crate) status: ServiceStatus,
+    /// Whether it needs no task at present.
+    pub(crate) is_excused: bool,
     /// Whether Docker's swarm starts its tasks.
     pub(crate) is_of_docker: bool,
 }
@@ -130,6 +133,15 @@ pub(crate) fn findings(report: &Report) -> Vec<Check> {
 }
 
 impl Report {
+    /// The program that changes the swarm's nodes.
+    fn program(&self) -> &'static str {
+        if self.follows_docker {
+            "docker"
+        } else {
+            "overlay"
+        }
+    }
+
     /// The nodes that are part of the cluster.
     fn members(&self) -> impl Iterator<Item = &KnownNode> {
         self.nodes.iter().filter(|node| !node.has_left)
@@ -215,7 +227,7 @@ fn listed<T: ToString>(all: impl IntoIterator<Item = T>, last: &str) -> String {
 }
 
 /// Formats a duration in a single unit.
-fn duration(seconds: u64) -> String {
+pub(super) fn duration(seconds: u64) -> String {
     const MINUTE: u64 = 60;
     const HOUR: u64 = 60 * MINUTE;
     const DAY: u64 = 24 * HOUR;

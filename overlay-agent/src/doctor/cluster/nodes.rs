@@ -20,7 +20,10 @@ pub(super) fn nodes(report: &Report) -> Check {
         });
         let detail = format!("{} of {total} unreachable: {}", away.len(), list(details));
         let remedy = if total > 2 && away.len() == total - 1 {
-            "no other node is reachable; check this host's own network connection first".to_owned()
+            format!(
+                "no other node is reachable; check this host's own network connection first, and port {} for UDP and TCP",
+                first.gossip.port()
+            )
         } else {
             remedy_for(report, first)
         };
@@ -42,8 +45,9 @@ pub(super) fn nodes(report: &Report) -> Check {
         Some(first) => ok(
             NAME,
             format!(
-                "{detail}; {} left the swarm (run `overlay node rm {first}` to remove {first} from the list)",
-                list(&left)
+                "{detail}; {} left the swarm (run `{} node rm {first}` to remove {first} from the list)",
+                list(&left),
+                report.program()
             ),
         ),
     }
@@ -68,22 +72,25 @@ pub(super) fn gossip(report: &Report) -> Option<Check> {
 }
 
 fn remedy_for(report: &Report, away: &KnownNode) -> String {
-    const START: &str = "start the host and its agent";
-    let name = &away.name;
+    let (name, program) = (&away.name, report.program());
+    let start = format!(
+        "start the host and its agent, or open port {} for UDP and TCP",
+        away.gossip.port()
+    );
     let remove = match away.role {
-        Role::Manager => format!("`overlay node demote {name}`, then `overlay node rm {name}`"),
-        Role::Worker => format!("`overlay node rm {name}`"),
+        Role::Manager => format!("`{program} node demote {name}`, then `{program} node rm {name}`"),
+        Role::Worker => format!("`{program} node rm {name}`"),
     };
     if !report.has_quorum() {
         // Without a quorum no node can be removed.
-        return START.to_owned();
+        return start;
     }
     let location = if report.managing.is_some() {
         ""
     } else {
         " on a manager"
     };
-    format!("{START}; if {name} is permanently gone, run {remove}{location}")
+    format!("{start}; if {name} is permanently gone, run {remove}{location}")
 }
 
 /// Whether the tasks of every service accept new connections. Only managers know.
@@ -92,7 +99,7 @@ pub(super) fn services(report: &Report) -> Option<Check> {
     let services = &report.managing.as_ref()?.services;
     let short: Vec<&KnownService> = services
         .iter()
-        .filter(|service| service.status.is_short())
+        .filter(|it| it.status.is_short() && !(it.is_excused && it.status.desired_tasks == 0))
         .collect();
     let Some(first) = short.first() else {
         let all = services.len();

@@ -21,12 +21,14 @@ const ROOT_NOTICE: u64 = 365 * 24 * 60 * 60;
 /// Whether this machine is a member, is not a clone of one, and has its desired role.
 pub(super) fn membership(report: &Report) -> Vec<Check> {
     const NAME: &str = "membership";
-    const REJOIN: &str =
-        "run `overlay swarm leave --force` on this machine, then join the swarm again";
+    let rejoin = format!(
+        "run `{} swarm leave --force` on this machine, then join the swarm again",
+        report.program()
+    );
     let name = report.name(report.this);
     if let Some(original) = report.original {
         let detail = format!("this machine is a duplicate of node {name} at {original}");
-        return vec![fail(NAME, detail, REJOIN)];
+        return vec![fail(NAME, detail, rejoin)];
     }
     let ports: Vec<&PortState> = report
         .managers()
@@ -35,7 +37,7 @@ pub(super) fn membership(report: &Report) -> Vec<Check> {
     let is_known = ports.iter().any(|port| **port == PortState::Open);
     if !is_known && ports.iter().any(|port| **port == PortState::Unknown) {
         let detail = "this node has been removed from the swarm";
-        return vec![fail(NAME, detail, REJOIN)];
+        return vec![fail(NAME, detail, rejoin)];
     }
     let own = report.nodes.iter().find(|node| node.id == report.this);
     // Another check reports a fault.

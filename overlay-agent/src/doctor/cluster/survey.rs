@@ -10,7 +10,7 @@ use overlay_cluster::{
     pki::Clock,
     server::{AgentInfo, ErrorKind, Managers as _},
 };
-use overlay_model::{ClusterService, Role, chain};
+use overlay_model::{ClusterService, Role, TaskState, chain};
 
 use super::{AgentReport, KnownNode, KnownService, ManagerReport, PortState, Report};
 use crate::{
@@ -58,7 +58,7 @@ pub(in crate::doctor) async fn survey(agent: &Agent, access: &Access) -> Report 
     }
     let managing = match access.manager() {
         Some(manager) => Some(ManagerReport {
-            services: counted_services(agent).await,
+            services: counted_services(agent, access).await,
             ..managing(access, &manager)
         }),
         None => None,
@@ -81,17 +81,30 @@ pub(in crate::doctor) async fn survey(agent: &Agent, access: &Access) -> Report 
     }
 }
 
-async fn counted_services(agent: &Agent) -> Vec<KnownService> {
-    status::services::list(agent)
+async fn counted_services(agent: &Agent, access: &Access) -> Vec<KnownService> {
+    let services = status::services::with_all_tasks(agent, access)
         .await
-        .unwrap_or_default()
-        .into_iter()
-        .map(|service| KnownService {
-            is_of_docker: service.spec.labels.contains_key(ClusterService::OF_DOCKER),
-            name: service.spec.name,
-            status: service.service_status,
-        })
-        .collect()
+        .unwrap_or_default();
+    let excused = agent
+        .docker
+        .as_ref()
+        .map(|it| it.excused.lock().clone())
+        .unwrap_or_default();
+    let known = services.into_iter().map(|(service, mut tasks)| {
+        let count = tasks.len();
+        tasks.retain(|task| match task.state {
+            TaskState::Running | TaskState::Unhealthy => true,
+            TaskState::Starting => task.error.is_some(),
+            TaskState::Draining => false,
+        });
+        KnownService {
+            name: service.name.clone(),
+            status: status::services::counted(&tasks),
+            is_excused: tasks.len() < count || excused.contains(&service.name),
+            is_of_docker: service.labels.contains_key(ClusterService::OF_DOCKER),
+        }
+    });
+    known.collect()
 }
 
 /// The nodes, with the reports of those that have contacted this manager.

@@ -88,6 +88,7 @@ fn text(checks: &[Check]) -> String {
             verdict,
             detail,
             remedy,
+            ..
         } = check;
         let remedy = remedy.as_ref().map(|remedy| format!("\n  → {remedy}"));
         let mark = match verdict {
@@ -397,6 +398,7 @@ fn service(name: &str, running_tasks: u64, desired_tasks: u64) -> KnownService {
             desired_tasks,
         },
         is_of_docker: false,
+        is_excused: false,
     }
 }
 
@@ -473,7 +475,7 @@ fn a_manager_knows_of_copies_and_of_services_without_tasks() {
 #[test]
 fn the_node_has_not_joined_or_rejoined() {
     assert_eq!(
-        text(&crate::doctor::prerequisites()[..1]),
+        text(&crate::doctor::prerequisites(false)[..1]),
         "\
 ! swarm: this node is not part of a swarm, so it forwards no traffic
   → run `overlay swarm init` to create a swarm, or run `overlay swarm join-token worker` on a manager to get the command to join one

@@ -9,6 +9,7 @@ mod endpoints;
 #[cfg(test)]
 mod fake;
 mod idle;
+mod inherited;
 mod leases;
 #[cfg(test)]
 mod tests;
@@ -31,7 +32,7 @@ use overlay_model::{
 use tokio::{
     sync::{broadcast, mpsc, oneshot, watch},
     task::JoinSet,
-    time::{MissedTickBehavior, sleep},
+    time::MissedTickBehavior,
 };
 use tracing::{error, info, trace, warn};
 
@@ -39,6 +40,7 @@ pub(super) use self::traits::{Announce, Leases};
 use self::{
     endpoints::{Changes, Endpoints},
     idle::Idle,
+    inherited::{Inherited, States},
 };
 use super::{
     claims::{claims, unannounced_aliases},
@@ -52,10 +54,6 @@ use crate::{
 
 /// How often to look for unused and lost leases.
 const CLEANUP_INTERVAL: Duration = Duration::from_secs(15);
-
-/// How long after startup the node relies on the previous agent's record of other nodes' tasks. By then those nodes
-/// have announced their tasks again.
-const INHERITED_STATE_LIFETIME: Duration = Duration::from_secs(10);
 
 #[derive(Debug)]
 pub(crate) enum SwarmEvent {
@@ -124,6 +122,7 @@ pub(crate) struct Controller<L> {
     /// Requests that wait for a lease.
     waiting: Vec<(Vni, LeaseRequest, Answer)>,
     idle: Idle,
+    inherited: Inherited,
     /// Whether the last cleanup kept unused leases because no manager answered.
     is_cleanup_deferred: bool,
     /// Addresses of local endpoints that no lease covered at the last cleanup.
@@ -165,6 +164,8 @@ pub(crate) struct Environment<L> {
     pub(crate) announce: Box<dyn Announce>,
     /// To the task that runs health checks.
     pub(crate) checks: watch::Sender<Checks>,
+    /// Which nodes have answered the gossip.
+    pub(crate) states: States,
 }
 
 impl<L: Leases> Controller<L> {
@@ -179,6 +180,7 @@ impl<L: Leases> Controller<L> {
             leases,
             announce,
             checks,
+            states,
         } = environment;
         let tasks = Tasks::resumed(endpoints.keys(), cluster.this(), cluster.view());
         let subscribed: BTreeSet<Vni> = announced.keys().map(|place| place.vni).collect();
@@ -209,6 +211,7 @@ impl<L: Leases> Controller<L> {
             pending_requests: JoinSet::new(),
             waiting: Vec::new(),
             idle: Idle::default(),
+            inherited: Inherited::new(states),
             is_cleanup_deferred: false,
             unleased: BTreeSet::new(),
             recovering: BTreeSet::new(),
@@ -225,8 +228,6 @@ impl<L: Leases> Controller<L> {
     pub(crate) async fn run(mut self, mut swarm_events: mpsc::UnboundedReceiver<SwarmEvent>) {
         let mut cleanup = tokio::time::interval(CLEANUP_INTERVAL);
         cleanup.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let mut inherited_lifetime = std::pin::pin!(sleep(INHERITED_STATE_LIFETIME));
-        let mut has_inherited_state = true;
         let mut flushed = self.flush().await;
         while flushed.is_ok() {
             tokio::select! {
@@ -242,10 +243,10 @@ impl<L: Leases> Controller<L> {
                     self.recover_leases();
                     self.clean_up(now.into_std(), true);
                 }
-                () = &mut inherited_lifetime, if has_inherited_state => {
-                    has_inherited_state = false;
+                () = self.inherited.until_due() => {
+                    let awaited = self.inherited.review(self.cluster.view(), self.cluster.this());
                     self.tasks.forget_resumed();
-                    if self.commands.send(Command::ForgetInherited).await.is_err() {
+                    if self.commands.send(Command::ForgetInherited(awaited)).await.is_err() {
                         return;
                     }
                 }
@@ -279,6 +280,7 @@ impl<L: Leases> Controller<L> {
                 }
             }
             SwarmEvent::Failed(failed) => {
+                self.inherited.set_failed(&failed);
                 self.cluster.set_failed(failed);
                 self.batch.is_new_plan = true;
             }

@@ -411,6 +411,11 @@ impl Task {
             .as_ref()
             .map(XfrmController::standing)
             .unwrap_or_default();
+        *self.inputs.plane.shared.partners.lock() = self
+            .xfrm
+            .iter()
+            .flat_map(XfrmController::converged)
+            .collect();
         let view = self.inputs.view.borrow();
         let encrypted = view.networks.values().filter(|network| network.encrypted);
         let obstacles = self.xfrm.iter().flat_map(XfrmController::obstacles);

@@ -37,7 +37,11 @@ use super::{
     advice,
     member::{Access, Context, Member, MemberError, remove_plane},
 };
-use crate::{owner::remove_endpoints, supervisor::TaskError};
+use crate::{
+    owner::remove_endpoints,
+    problems::{Kind, Problems},
+    supervisor::TaskError,
+};
 
 const RETRY_INTERVAL: Duration = Duration::from_secs(3);
 
@@ -80,7 +84,7 @@ impl Lifecycle {
         settings: Settings,
         swarm: SwarmSettings,
         planes: Planes,
-        events: broadcast::Sender<Event>,
+        (events, problems): (broadcast::Sender<Event>, Arc<Problems>),
     ) -> (Self, mpsc::UnboundedReceiver<TaskError>) {
         let (failures, receiver) = mpsc::unbounded_channel();
         let lifecycle = Self {
@@ -89,6 +93,7 @@ impl Lifecycle {
                 settings,
                 planes: Arc::new(planes),
                 events,
+                problems,
                 clock: Clock::system(),
                 loading: Arc::default(),
             },
@@ -177,8 +182,7 @@ impl Lifecycle {
             "start Docker; the agent then resumes the membership, or sets its files aside"
                 .to_owned()
         } else {
-            "fix the cause; the agent retries every few seconds, and traffic is unaffected"
-                .to_owned()
+            "fix the cause; the agent retries every few seconds".to_owned()
         };
         let why = chain(error);
         let what = refusals::not_resumed().error;
@@ -296,6 +300,7 @@ impl Lifecycle {
         if let Err(error) = running.done.await {
             error!(%error, "BUG: could not wait for the background tasks to stop");
         }
+        self.context.problems.clear(&Kind::OF_PLANE);
     }
 
     fn start(&self, started: Member) -> Running {

@@ -3,7 +3,7 @@
 use std::{net::IpAddr, sync::Arc};
 
 use overlay_dns::{DnsClient, DnsClients, Source, Zone};
-use overlay_model::{NamespaceId, TransitPools, transit_position};
+use overlay_model::{NamespaceId, TransitPools, Vni, transit_position};
 
 use crate::shared::{Directory, Shared};
 
@@ -18,6 +18,14 @@ impl DnsClients for Containers {
         match source {
             Source::Address(address) => behind(&directory, &zone, pools, address),
             Source::Loopback(namespace) => Some(inside(&directory, &zone, namespace)),
+        }
+    }
+
+    fn retain_reachable(&self, client: &DnsClient, vni: Vni, addresses: &mut Vec<IpAddr>) {
+        let (zone, directory) = (self.0.names.zone(), self.0.directory());
+        let mut endpoints = directory.all_of_namespace(client.namespace);
+        if let Some(asker) = endpoints.find(|it| it.vni == vni) {
+            super::reach::retain(&directory, &zone, asker, addresses);
         }
     }
 }

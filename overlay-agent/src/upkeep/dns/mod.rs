@@ -5,6 +5,7 @@ mod clients;
 mod engine;
 mod leftovers;
 mod loopback;
+mod reach;
 #[cfg(test)]
 mod tests;
 

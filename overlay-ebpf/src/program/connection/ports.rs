@@ -25,7 +25,16 @@ pub(in crate::program) fn choose(work: &mut Work) -> bool {
         work.reverse_key.destination_port = work.flow.partner_port;
         attempt += 1;
     }
-    take(work)
+    end_direct(work) && take(work)
+}
+
+/// Removes the client's direct connection from the same port, unless that is established. It would get the answers.
+#[inline(never)]
+fn end_direct(work: &mut Work) -> bool {
+    work.other_key.set_opposite(&work.reverse_key);
+    find(&work.other_key).is_none_or(|found| {
+        found.flow().kind != FLOW_DIRECT || table::end_direct(found, &work.other_key)
+    })
 }
 
 #[inline(never)]

@@ -93,6 +93,17 @@ fn reclaim(queued: &FlowKey, made: u32) {
     }
 }
 
+/// Removes a connection that has one entry, unless it is established.
+#[inline(always)]
+pub(in crate::program) fn end_direct(found: Found, key: &FlowKey) -> bool {
+    let state = found.flow().state;
+    let is_transient = progress::standing(state, state >> 4).is_transient();
+    if is_transient {
+        map::flow::remove(key, Owner::Endpoint(key.vni(), key.source).counter());
+    }
+    is_transient
+}
+
 /// Removes a connection.
 #[inline(never)]
 pub(in crate::program) fn forget(found: Found, key: &FlowKey) {

@@ -5,6 +5,7 @@ use overlay_common::{
     encryption,
     endpoint::{ENDPOINT_BALANCED, ENDPOINT_ENCRYPTED, Endpoint, EndpointKey},
     flow::SCOPE_HOST,
+    peer::PROBE_VNI,
     reason::Reason,
     switch::mac_number,
     walk::Walk,
@@ -137,6 +138,10 @@ fn receive<const AT: usize>(
 
     // Inner Ethernet and IPv4.
     frame.0.pull(AT as u32 + 34);
+    if header.vni == PROBE_VNI {
+        map::probe::note(switch::receiver::<_, AT>(frame)?);
+        return Ok(Verdict::CONSUMED);
+    }
     if frame.header::<Ethernet>(AT)?.ethertype == ETHERTYPE_IPV6 {
         // Inner Ethernet, IPv6 and a neighbour solicitation.
         frame.0.pull(AT as u32 + 78);

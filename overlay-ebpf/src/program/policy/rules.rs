@@ -4,7 +4,7 @@ use overlay_common::{
     address::Address,
     policy::{
         self, ALL_PORTS, HOST, ICMP, Judgement, KIND_IPV4, KIND_IPV6, KIND_NAME, POLICY_AUDIT,
-        POLICY_PENDING, SESSION_INBOUND,
+        POLICY_PENDING, PRIVATE, SESSION_INBOUND,
     },
 };
 use overlay_ebpf::packet::{copy::copy, transport::FragmentKind};
@@ -35,11 +35,20 @@ pub(super) fn identify(check: &mut Check) {
         check.is_nameless = true;
         return;
     }
-    identity.container = policy::class_of(&check.key.destination);
+    classify(check);
     barrier();
     if map::transit::is_own(&check.key.destination) {
         check.identity.name = HOST;
     }
+}
+
+#[inline(never)]
+fn classify(check: &mut Check) {
+    check.identity.container = if map::transit::is_in_lan(&check.key.destination) {
+        PRIVATE
+    } else {
+        policy::class_of(&check.key.destination)
+    };
 }
 
 #[inline(never)]

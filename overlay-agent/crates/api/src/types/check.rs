@@ -19,6 +19,9 @@ pub enum CheckVerdict {
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct Check {
+    /// The name of the node that has made the check; only with `all_nodes`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub node: Option<String>,
     /// What was checked.
     pub name: String,
     pub verdict: CheckVerdict,
@@ -29,9 +32,13 @@ pub struct Check {
 }
 
 /// Checks everything that could keep this node from working.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
-pub struct Diagnose {}
+pub struct Diagnose {
+    /// Collect the findings of every node instead. Only on a manager.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub all_nodes: bool,
+}
 
 impl Call for Diagnose {
     const METHOD: Method = Method::GET;

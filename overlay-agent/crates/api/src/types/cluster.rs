@@ -22,6 +22,9 @@ pub struct ClusterStatus {
     /// When it last heard from a manager, seconds since 1970; `None`: not since it started.
     pub heard_unix_s: Option<u64>,
     pub gossip: GossipStatus,
+    /// Whether Docker's commands change the nodes.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub follows_docker: bool,
     /// `None` from older agents.
     #[serde(default)]
     pub summary: Option<ClusterSummary>,

@@ -91,9 +91,25 @@ pub struct Status {
     /// Why the data directory is not writable.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub disk_fault: Option<String>,
+    /// What should be so and is not. The agent keeps trying.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub problems: Vec<ProblemInfo>,
     /// The cluster; `None` outside one.
     #[serde(default)]
     pub cluster: Option<ClusterStatus>,
+}
+
+/// Something that should be so and is not.
+#[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct ProblemInfo {
+    /// As in the metric `overlay_problems`.
+    pub kind: String,
+    /// The object and the cause.
+    pub detail: String,
+    pub remedy: String,
+    /// How long it has lasted, seconds.
+    pub age_s: u64,
 }
 
 /// How services are balanced: as configured and as the kernel allows.

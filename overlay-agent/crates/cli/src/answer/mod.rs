@@ -99,7 +99,7 @@ pub(super) async fn answer(
             let status = client.send(GetStatus { verbose: true }).await?;
             output::document(&status, &format, output::status)?.into()
         }
-        Verb::Doctor => doctor(client, &format).await?,
+        Verb::Doctor { all_nodes } => doctor(client, all_nodes, &format).await?,
         Verb::Stats { all } => {
             let stats = client.send(GetStats {}).await?;
             output::document(&stats, &format, |stats| output::stats(stats, all))?.into()
@@ -201,10 +201,11 @@ fn filtered<R: output::Row + Filtered>(
 }
 
 /// An agent that is not running is reported as a failed check.
-async fn doctor(client: &Client, format: &Format) -> anyhow::Result<Answer> {
-    let checks = match client.send(Diagnose {}).await {
+async fn doctor(client: &Client, all_nodes: bool, format: &Format) -> anyhow::Result<Answer> {
+    let checks = match client.send(Diagnose { all_nodes }).await {
         Ok(checks) => checks,
         Err(error @ ClientError::NotRunning { .. }) => vec![Check {
+            node: None,
             name: "agent".to_owned(),
             verdict: CheckVerdict::Fail,
             detail: error.to_string(),

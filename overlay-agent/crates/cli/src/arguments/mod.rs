@@ -106,7 +106,11 @@ pub(super) enum Verb {
     /// Display the status of the cluster and this node
     Status,
     /// Diagnose problems with this node and its cluster, and suggest fixes
-    Doctor,
+    Doctor {
+        /// Show the findings of every node (only on a manager)
+        #[arg(long)]
+        all_nodes: bool,
+    },
     /// Display packet, drop and DNS counters
     Stats {
         /// Show all counters (default hides those that are zero)

@@ -4,11 +4,18 @@ use overlay_api::types::{Check, CheckVerdict};
 
 /// A line for each check, its remedy below it, and a summary.
 pub(crate) fn checks(checks: &[Check]) -> String {
-    let width = checks.iter().map(|check| check.name.chars().count()).max();
+    let title = |check: &Check| match &check.node {
+        Some(node) => format!("{node}: {}", check.name),
+        None => check.name.clone(),
+    };
+    let width = checks
+        .iter()
+        .map(|check| title(check).chars().count())
+        .max();
     let width = width.unwrap_or_default();
     let mut lines = Vec::new();
     for check in checks {
-        let (mark, name, detail) = (mark(check.verdict), &check.name, &check.detail);
+        let (mark, name, detail) = (mark(check.verdict), title(check), &check.detail);
         lines.push(format!("{mark} {name:<width$}  {detail}"));
         if let Some(remedy) = &check.remedy {
             lines.push(format!("  {:<width$}  → {remedy}", ""));

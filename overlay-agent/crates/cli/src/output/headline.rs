@@ -8,7 +8,7 @@ use super::quantity;
 /// Managers send a heartbeat every few seconds, and gossip is faster still.
 const SILENCE_S: u64 = 30;
 
-const UNAFFECTED: &str = "  Traffic, DNS and services are unaffected; new containers can start within this node's leases.\n";
+const WITHIN_LEASES: &str = "  New containers can start within this node's leases.\n";
 
 /// One line, followed by more only if action is needed.
 pub(crate) fn headline(status: &Status) -> String {
@@ -20,24 +20,38 @@ pub(crate) fn headline(status: &Status) -> String {
             "  manager {name} {problem}\n  → run `overlay doctor` on {name} for details\n"
         ))
     });
-    let disk = status.disk_fault.iter().map(|fault| {
-        format!("  {fault}\n  → free up disk space or repair the disk; traffic is unaffected\n")
-    });
+    let disk = status
+        .disk_fault
+        .iter()
+        .map(|fault| format!("  {fault}\n  → free up disk space or repair the disk\n"));
     [summary(status)]
         .into_iter()
         .chain(problems)
         .chain(disk)
+        .chain(oldest_problem(status))
         .collect()
+}
+
+fn oldest_problem(status: &Status) -> Option<String> {
+    let oldest = status.problems.iter().max_by_key(|it| it.age_s)?;
+    let (all, age) = (
+        count(status.problems.len() as u64, "problem"),
+        quantity::duration(oldest.age_s),
+    );
+    Some(format!(
+        "  {all}; for {age}: {}\n  → run `overlay doctor` for details\n",
+        oldest.detail
+    ))
 }
 
 fn summary(status: &Status) -> String {
     match (&status.cluster, status.mode) {
         (Some(cluster), _) => swarm(cluster, status.uptime_s),
         (None, Mode::None) if status.locked => {
-            "this manager is locked; traffic is unaffected\n  → run `overlay swarm unlock`\n".to_owned()
+            "this manager is locked\n  → run `overlay swarm unlock`\n".to_owned()
         }
         (None, Mode::None) if status.resuming => {
-            "this node has not rejoined its swarm yet; traffic is unaffected\n  → run `overlay doctor` or check \
+            "this node has not rejoined its swarm yet\n  → run `overlay doctor` or check \
              the agent's log\n"
                 .to_owned()
         }
@@ -92,14 +106,19 @@ fn swarm(cluster: &ClusterStatus, uptime_s: u64) -> String {
         } else {
             "on a remaining manager"
         };
+        let program = if cluster.follows_docker {
+            "docker"
+        } else {
+            "overlay"
+        };
         // Advice to start an agent is useless if it is already running.
         if away.iter().all(|manager| manager.problem.is_some()) {
-            return text + UNAFFECTED;
+            return text + WITHIN_LEASES;
         }
-        return text + &quorum_remedy(&away, (present, needed), location);
+        return text + &quorum_remedy(&away, (present, needed), (program, location));
     }
     if is_manager && present == 0 {
-        return line(&["no working manager".to_owned(), nodes, networks, services]) + UNAFFECTED;
+        return line(&["no working manager".to_owned(), nodes, networks, services]) + WITHIN_LEASES;
     }
     if is_manager {
         let electing = format!(
@@ -117,7 +136,7 @@ fn swarm(cluster: &ClusterStatus, uptime_s: u64) -> String {
     );
     let addresses: Vec<String> = all.iter().map(|manager| manager.addr.to_string()).collect();
     format!(
-        "{}{UNAFFECTED}  → start a manager, or restore connectivity to one: {}\n",
+        "{}{WITHIN_LEASES}  → start a manager, or restore connectivity to one: {}\n",
         line(&[silent, nodes, networks, services]),
         addresses.join(", ")
     )
@@ -127,7 +146,7 @@ fn swarm(cluster: &ClusterStatus, uptime_s: u64) -> String {
 fn quorum_remedy(
     away: &[&ManagerInfo],
     (present, needed): (usize, usize),
-    location: &str,
+    (program, location): (&str, &str),
 ) -> String {
     let names: Vec<&str> = away
         .iter()
@@ -138,8 +157,8 @@ fn quorum_remedy(
         more => format!("{more} of {}", names.join(", ")),
     };
     format!(
-        "{UNAFFECTED}  Networks, services and nodes cannot be changed.\n  → start {start}, or restore connectivity to \
-         them\n  → if they are permanently lost, run `overlay swarm init --force-new-cluster` {location}\n"
+        "{WITHIN_LEASES}  Networks, services and nodes cannot be changed.\n  → start {start}, or restore connectivity to \
+         them\n  → if they are permanently lost, run `{program} swarm init --force-new-cluster` {location}\n"
     )
 }
 
@@ -218,6 +237,7 @@ mod tests {
                 },
             });
         let cluster = ClusterStatus {
+            follows_docker: false,
             node_id: NodeId::from_random(0),
             role,
             availability: Availability::Active,
@@ -287,7 +307,7 @@ mod tests {
             by_manager(&["a", "b", "c"], 2, None, 2),
             "\
 no quorum: 1 of 3 managers is reachable · 5 nodes, 2 down · 7 networks · 4 services
-  Traffic, DNS and services are unaffected; new containers can start within this node's leases.
+  New containers can start within this node's leases.
   Networks, services and nodes cannot be changed.
   → start b or c, or restore connectivity to them
   → if they are permanently lost, run `overlay swarm init --force-new-cluster` on this node
@@ -330,7 +350,7 @@ no quorum: 1 of 3 managers is reachable · 5 nodes, 2 down · 7 networks · 4 se
             headline_of(Role::Worker, &names, 3, None, silent),
             "\
 no contact with a manager for 10m · 5 nodes, 1 down · 7 networks · 4 services (as seen by this worker)
-  Traffic, DNS and services are unaffected; new containers can start within this node's leases.
+  New containers can start within this node's leases.
   → start a manager, or restore connectivity to one: 192.0.2.1:2377, 192.0.2.2:2377, 192.0.2.3:2377
 "
         );

@@ -38,7 +38,9 @@ pub(super) fn concerned(
         }
         (Key::Identity(place) | Key::Route(place), _) => vec![place.address],
         (Key::OwnAddress(address), _) => vec![*address],
-        (Key::Rule(_) | Key::Ports(_), None) | (Key::OwnRange(_), _) => return Ok(Concerned::All),
+        (Key::Rule(_) | Key::Ports(_), None) | (Key::OwnRange(_) | Key::Lan(_), _) => {
+            return Ok(Concerned::All);
+        }
         // A new subnet, whose addresses are no longer outside.
         (_, Some(Row::Block(_, route))) if route.peer == PeerId::NOBODY => {
             return Ok(Concerned::All);

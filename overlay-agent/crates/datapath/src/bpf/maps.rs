@@ -124,6 +124,7 @@ define_maps! {
     Listener => listener: HashMap<MapData, ListenerKey, u32> = map::LISTENER,
     OwnAddress => own_address: HashMap<MapData, Address, u32> = map::OWN_ADDRESS,
     OwnRange => own_range: LpmTrie<MapData, BlockKey, u32> = map::OWN_RANGE,
+    Lan => lan: LpmTrie<MapData, BlockKey, u32> = map::LAN,
     Port => port: HashMap<MapData, PortKey, Port> = map::PORT,
     PortRange => port_range: LpmTrie<MapData, PortRangeKey, PortRange> = map::PORT_RANGE,
     Client => client: LpmTrie<MapData, ClientKey, u32> = map::CLIENT,

@@ -19,6 +19,7 @@ mod load;
 mod maps;
 mod object;
 mod pins;
+pub mod probes;
 mod processors;
 mod programs;
 mod sockets;

@@ -233,6 +233,8 @@ pub(super) fn maps(limits: &Limits) -> [MapSpec; map::ALL.len()] {
         MapSpec::new::<u32, u64>(map::PORT_BITS, MapType::Array).declared(PORT_WORDS),
         MapSpec::new::<u32, u32>(map::CONTACTED, MapType::Array),
         MapSpec::new::<u32, u32>(map::OUTSIDE_TIME, MapType::Array),
+        table_spec(Table::Lan),
+        MapSpec::lru::<u64, u32>(map::PROBE, 4096),
         MapSpec::new::<(), ()>(map::TRACK_WANTED, MapType::RingBuf),
         table_spec(Table::Policy).sized(endpoints),
         table_spec(Table::Identity).sized(routes.saturating_add(endpoints).saturating_add(vips)),

@@ -168,6 +168,7 @@ pub(super) fn rows() -> Vec<Row> {
         Row::OwnAddress(ip("fe80::1"), 0),
         Row::OwnRange(net("198.51.100.0/24"), ()),
         Row::OwnRange(net("2001:db8:5::/48"), ()),
+        Row::Lan(net("2001:db8:6::/64"), ()),
         Row::Port(port("0.0.0.0", Protocol::Tcp), published(true)),
         Row::Port(port("::", Protocol::Sctp), published(false)),
         Row::Port(

@@ -88,6 +88,7 @@ mod tests {
             Table::Transit,
             Table::Vip,
             Table::OwnRange,
+            Table::Lan,
             Table::OwnAddress,
             Table::Listener,
             Table::Station,

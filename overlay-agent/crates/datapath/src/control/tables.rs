@@ -55,6 +55,8 @@ define_tables! {
     OwnAddress(IpAddr, u32) in own_addresses,
     /// This node's own addresses that have no entry in [`Table::OwnAddress`].
     OwnRange(IpNet, ()) in own_ranges,
+    /// The global IPv6 subnets that count as private.
+    Lan(IpNet, ()) in lans,
     /// Clients of published ports that are not open to all.
     Client(ClientKey, ()) in clients,
     /// Published ports and ranges, of services and of single endpoints.
@@ -80,7 +82,7 @@ impl fmt::Display for Key {
             Self::PeerDevice(PeerDevice { address, ifindex }) => {
                 write!(f, "{address} on interface {ifindex}")
             }
-            Self::OwnRange(range) => range.fmt(f),
+            Self::OwnRange(range) | Self::Lan(range) => range.fmt(f),
             Self::Network(vni) => write!(f, "vni {vni}"),
             Self::Route(place)
             | Self::Endpoint(place)
@@ -198,6 +200,7 @@ impl Tables {
         self.networks = Arc::clone(&other.networks);
         self.own_addresses = Arc::clone(&other.own_addresses);
         self.own_ranges = Arc::clone(&other.own_ranges);
+        self.lans = Arc::clone(&other.lans);
         self
     }
 

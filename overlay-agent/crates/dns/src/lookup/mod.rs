@@ -76,12 +76,21 @@ pub(super) enum Record {
     },
 }
 
+/// Keeps those addresses of a network that the client's rules and theirs let it reach.
+pub(super) type Reachable<'a> = &'a dyn Fn(Vni, &mut Vec<IpAddr>);
+
 /// Looks up a name, given in lower case without the final dot.
-pub(super) fn lookup(zone: &Zone, client: &DnsClient, name: &str, kind: Kind) -> Resolution {
+pub(super) fn lookup(
+    zone: &Zone,
+    client: &DnsClient,
+    reachable: Reachable<'_>,
+    name: &str,
+    kind: Kind,
+) -> Resolution {
     let visible = VisibleNetworks::new(zone, client);
     let known = match reverse::address(name) {
         Some(address) => visible.reverse(address, kind),
-        None => visible.forward(name, kind),
+        None => visible.forward(name, kind, reachable),
     };
     match known {
         Some(answer) => Resolution::Local(answer),
@@ -92,36 +101,49 @@ pub(super) fn lookup(zone: &Zone, client: &DnsClient, name: &str, kind: Kind) ->
 
 /// The addresses that a container on one network gets for a name; `None` if the network has no such name.
 pub fn addresses_of(zone: &Zone, vni: Vni, name: &str) -> Option<Vec<IpAddr>> {
-    let networks = vec![zone.names(vni)?];
+    let networks = vec![(vni, zone.names(vni)?)];
     let name = name.trim_end_matches('.').to_ascii_lowercase();
-    VisibleNetworks { networks }.first(&name, NetworkNames::addresses)
+    VisibleNetworks { networks }.first(&name, |_, names, name| names.addresses(name))
 }
 
 /// The networks of a zone that one client sees.
 struct VisibleNetworks<'a> {
-    networks: Vec<&'a NetworkNames>,
+    networks: Vec<(Vni, &'a NetworkNames)>,
 }
 
 impl<'a> VisibleNetworks<'a> {
     fn new(zone: &'a Zone, client: &DnsClient) -> Self {
         let attached = client.networks.iter();
-        let mut networks: Vec<_> = attached.filter_map(|vni| zone.names(*vni)).collect();
-        networks.sort_by_key(|names| names.facts().is_some_and(|facts| facts.is_ingress));
+        let mut networks: Vec<_> = attached
+            .filter_map(|vni| Some((*vni, zone.names(*vni)?)))
+            .collect();
+        networks.sort_by_key(|(_, names)| names.facts().is_some_and(|facts| facts.is_ingress));
         Self { networks }
     }
 
     fn has_external_access(&self) -> bool {
-        let mut facts = self.networks.iter().filter_map(|names| names.facts());
+        let mut facts = self.networks.iter().filter_map(|(_, names)| names.facts());
         facts.any(|facts| !facts.is_internal)
     }
 
-    fn forward(&self, name: &str, kind: Kind) -> Option<Answer> {
+    fn forward(&self, name: &str, kind: Kind, reachable: Reachable<'_>) -> Option<Answer> {
         if kind == Kind::Srv
-            && let Some(answer) = self.first(name, ports)
+            && let Some(answer) = self.first(name, |_, names, name| ports(names, name))
         {
             return Some(answer);
         }
-        let addresses = self.first(name, NetworkNames::addresses)?;
+        let all = self.first(name, |_, names, name| names.addresses(name))?;
+        let allowed = |vni, names: &NetworkNames, name: &str| {
+            let mut addresses = names.addresses(name)?;
+            reachable(vni, &mut addresses);
+            (!addresses.is_empty()).then_some(addresses)
+        };
+        let has_choice = !all.is_empty() && all.len() + self.networks.len() > 2;
+        // A refused connection says more than an unknown name.
+        let addresses = has_choice
+            .then(|| self.first(name, allowed))
+            .flatten()
+            .unwrap_or(all);
         let is_wanted = |address: &IpAddr| match kind {
             Kind::A => address.is_ipv4(),
             Kind::Aaaa => address.is_ipv6(),
@@ -137,9 +159,13 @@ impl<'a> VisibleNetworks<'a> {
     }
 
     /// Asks each network for the name in search order; returns the first result.
-    fn first<T>(&self, name: &str, ask: impl Fn(&'a NetworkNames, &str) -> Option<T>) -> Option<T> {
+    fn first<T>(
+        &self,
+        name: &str,
+        ask: impl Fn(Vni, &'a NetworkNames, &str) -> Option<T>,
+    ) -> Option<T> {
         let mut whole = self.networks.iter();
-        if let Some(found) = whole.find_map(|names| ask(names, name)) {
+        if let Some(found) = whole.find_map(|(vni, names)| ask(*vni, names, name)) {
             return Some(found);
         }
         name.rmatch_indices('.').find_map(|(at, _)| {
@@ -147,13 +173,13 @@ impl<'a> VisibleNetworks<'a> {
             let mut named = self
                 .networks
                 .iter()
-                .filter(|names| names.is_called(network));
-            named.find_map(|names| ask(names, first))
+                .filter(|(_, names)| names.is_called(network));
+            named.find_map(|(vni, names)| ask(*vni, names, first))
         })
     }
 
     fn reverse(&self, address: IpAddr, kind: Kind) -> Option<Answer> {
-        let holders = self.networks.iter().filter_map(|names| {
+        let holders = self.networks.iter().filter_map(|(_, names)| {
             let endpoint = names.endpoint(address).map(|it| name_of(names, it));
             endpoint.or_else(|| {
                 let service = names.service_at(address)?;
@@ -162,7 +188,7 @@ impl<'a> VisibleNetworks<'a> {
         });
         let mut pointers: Vec<String> = holders.collect();
         let is_ours =
-            !pointers.is_empty() || self.networks.iter().any(|names| names.covers(address));
+            !pointers.is_empty() || self.networks.iter().any(|(_, names)| names.covers(address));
         let exists = !pointers.is_empty();
         if !matches!(kind, Kind::Ptr | Kind::Any) {
             pointers.clear();

@@ -268,3 +268,8 @@ fn services_of_docker_have_their_aliases_in_each_network_unless_they_are_idle() 
     put(&mut zone, &running("old.1", "10.1.0.81", 71));
     assert_eq!(ask(&zone, BLUE, "app"), "10.1.0.71 10.1.0.72");
 }
+
+/// Without rules.
+fn lookup(zone: &Zone, client: &DnsClient, name: &str, kind: Kind) -> Resolution {
+    super::lookup(zone, client, &|_, _| (), name, kind)
+}

@@ -20,6 +20,7 @@ pub use network::{NetworkFacts, Origin};
 pub(crate) use network::{NetworkNames, Target};
 use overlay_model::{
     Claim, ClusterService, ClusterView, EndpointMode, Place, Protocol, ServiceId, TaskState, Vni,
+    policy,
 };
 use sharded::Sharded;
 
@@ -37,6 +38,9 @@ pub struct Endpoint {
     pub(crate) keys: Vec<Arc<str>>,
     /// The service that the endpoint serves at present.
     pub(crate) live: Option<ServiceId>,
+    /// With its name, these are what rules know it by.
+    service: Option<ServiceId>,
+    origin: policy::Origin,
 }
 
 impl Endpoint {
@@ -55,6 +59,8 @@ impl Endpoint {
             id,
             keys,
             live,
+            service: live,
+            origin: policy::Origin::Plain,
         }
     }
 }
@@ -67,7 +73,11 @@ impl From<&Claim> for Endpoint {
         };
         let live = claim.task.filter(|task| is_live(task.state));
         let live = live.map(|task| task.service);
-        Self::new(&claim.name, &claim.endpoint, &claim.aliases, live)
+        Self {
+            service: claim.task.map(|task| task.service),
+            origin: claim.origin.clone(),
+            ..Self::new(&claim.name, &claim.endpoint, &claim.aliases, live)
+        }
     }
 }
 
@@ -220,6 +230,26 @@ impl Zone {
         match names.service_at(place.address) {
             Some(service) => Some(&service.name),
             None => self.service(names.endpoint(place.address)?.live?),
+        }
+    }
+
+    /// The service of a virtual address or a task.
+    pub fn service_behind(&self, place: Place) -> Option<&ClusterService> {
+        let names = self.names(place.vni)?;
+        let of_task = || names.endpoint(place.address)?.service;
+        let id = names
+            .service_at(place.address)
+            .map(|it| it.id)
+            .or_else(of_task)?;
+        self.view.services.get(&id).map(Arc::as_ref)
+    }
+
+    /// The names by which rules know an address, if they are known.
+    pub fn identity(&self, place: Place) -> Option<policy::Names> {
+        let service = self.service_behind(place).map(policy::ServicePolicy::from);
+        match self.names(place.vni)?.endpoint(place.address) {
+            Some(endpoint) => policy::Names::of(&endpoint.name, service.as_ref(), &endpoint.origin),
+            None => service.as_ref().map(policy::Names::of_vip),
         }
     }
 

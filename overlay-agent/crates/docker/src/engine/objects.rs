@@ -46,6 +46,8 @@ pub struct EngineNetwork {
     pub subnets: Vec<(IpNet, Option<IpAddr>)>,
     /// Whether outside access is disabled.
     pub is_internal: bool,
+    /// Whether it is that of Docker's routing mesh.
+    pub is_ingress: bool,
     pub labels: BTreeMap<String, String>,
     /// Driver options by name, as typed.
     pub options: BTreeMap<String, String>,
@@ -97,6 +99,7 @@ pub struct ContainerEndpoint {
 
 /// A service of Docker's swarm.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
+#[expect(clippy::struct_excessive_bools, reason = "they are independent facts")]
 pub struct EngineService {
     /// Its identifier, 25 characters.
     pub id: String,
@@ -113,6 +116,8 @@ pub struct EngineService {
     pub ports: Vec<PortSpec>,
     /// Whether Docker knows of no running task.
     pub is_idle: bool,
+    /// Whether it is scaled to zero, or is a job that has run.
+    pub is_at_rest: bool,
     /// Grows with each change.
     pub version: u64,
     /// Whether Docker is replacing its tasks one by one.

@@ -244,6 +244,7 @@ objects! {
         driver: String,
         scope: String,
         internal: bool,
+        ingress: bool,
         "IPAM" => ipam: Ipam,
         labels: Labels,
         options: Labels,
@@ -274,6 +275,7 @@ pub(super) fn network(mut found: NetworkReply) -> EngineNetwork {
         network: found.options.remove(NETWORK_OPTION),
         subnets: subnets.collect(),
         is_internal: found.internal,
+        is_ingress: found.ingress,
         labels: found.labels,
         options: found.options,
         ranges: pools.filter_map(|pool| pool.range.parse().ok()).collect(),
@@ -309,7 +311,7 @@ objects! {
     }
     VirtualIp { "NetworkID" => network: String, addr: String }
     UpdateStatus { state: String }
-    ServiceStatus { running_tasks: u64 }
+    ServiceStatus { running_tasks: u64, "DesiredTasks" => desired: u64, "CompletedTasks" => completed: u64 }
 }
 
 pub(super) fn service(found: ServiceReply) -> EngineService {
@@ -332,6 +334,8 @@ pub(super) fn service(found: ServiceReply) -> EngineService {
         addresses: addresses.collect(),
         is_virtual: spec.endpoint_spec.mode != "dnsrr",
         ports: PortSpec::joined(endpoint.ports.iter().filter_map(mesh_port)),
+        is_at_rest: (found.service_status.as_ref())
+            .is_some_and(|it| it.desired == 0 || it.completed > 0),
         is_idle: found
             .service_status
             .is_some_and(|status| status.running_tasks == 0),

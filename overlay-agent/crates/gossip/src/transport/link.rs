@@ -90,6 +90,10 @@ impl Handshake {
     pub(super) async fn accept(self, stream: TcpStream, slot: Slot) -> Result<Link, LinkError> {
         let until = Instant::now() + self.limits.handshake;
         let traffic = Arc::clone(&self.traffic);
+        // Other agents test the port so.
+        if let Ok(Ok(0)) = timeout_at(until, stream.peek(&mut [0])).await {
+            return Err(io::Error::from(io::ErrorKind::UnexpectedEof).into());
+        }
         let link = within(until, self.answer(stream, slot)).await;
         match &link {
             Ok(_) => traffic.streams().accepted += 1,

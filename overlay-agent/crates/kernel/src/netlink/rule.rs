@@ -39,10 +39,18 @@ impl Socket {
     }
 
     /// Adds a rule: packets from `source` look up their route in `table` first.
-    pub fn add_source_rule(&mut self, source: IpAddr, table: u32) -> Result<(), Error> {
+    pub fn add_source_rule(
+        &mut self,
+        source: IpAddr,
+        table: u32,
+        priority: u32,
+    ) -> Result<(), Error> {
         let mut rule = to_table(family(source), table);
         rule.header.src_len = host_prefix(source);
-        rule.attributes.push(RuleAttribute::Source(source));
+        rule.attributes.extend([
+            RuleAttribute::Source(source),
+            RuleAttribute::Priority(priority),
+        ]);
         self.change(RouteNetlinkMessage::NewRule(rule), CREATE)
             .map_err(|failure| failure.during("add", format!("a routing rule for {source}")))
     }
@@ -57,6 +65,22 @@ impl Socket {
     ) -> Result<(), Error> {
         let rule = to_destination(destination, prefix_length, priority);
         self.ensure_rule(rule, format!("a routing rule for {destination}"))
+    }
+
+    /// Adds a rule in the address family of `like`: routes of the main table apply unless their interface is in the default
+    /// group. It is no error if there is such a rule.
+    pub fn add_group_rule(
+        &mut self,
+        like: IpAddr,
+        priority: u32,
+        with_default_route: bool,
+    ) -> Result<(), Error> {
+        let mut rule = to_destination(like, 0, priority);
+        rule.attributes.push(RuleAttribute::SuppressIfGroup(0));
+        if !with_default_route {
+            rule.attributes.push(RuleAttribute::SuppressPrefixLen(0));
+        }
+        self.ensure_rule(rule, "a routing rule for the main table".to_owned())
     }
 
     /// Adds rules: UDP packets from these source ports, in the address family of `like`, look up their route in `table`

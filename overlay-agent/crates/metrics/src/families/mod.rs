@@ -32,6 +32,7 @@ fn families(snapshot: &Snapshot) -> Vec<Family> {
         certificates,
         consensus,
         docker_problems,
+        problems,
     } = snapshot;
     let mut families = agent::families(process, status);
     if let Some(plane) = plane {
@@ -49,6 +50,12 @@ fn families(snapshot: &Snapshot) -> Vec<Family> {
     if let Some(certificates) = certificates {
         families.extend(security::certificates(certificates));
     }
+    families.push(Family::by(
+        "kind",
+        "overlay_problems",
+        "Problems that the agent keeps trying to mend, which `overlay doctor` reports on this node",
+        problems.iter().copied(),
+    ));
     if !docker_problems.is_empty() {
         families.push(Family::by(
             "kind",

@@ -61,7 +61,9 @@ fn status() -> Status {
         resuming: false,
         locked: false,
         disk_fault: None,
+        problems: Vec::new(),
         cluster: Some(ClusterStatus {
+            follows_docker: false,
             node_id: NodeId::from_random(1),
             role: Role::Manager,
             availability: Availability::Active,
@@ -167,6 +169,7 @@ fn snapshot(traffic: Traffic) -> Snapshot {
             ..Consensus::default()
         }),
         docker_problems: vec![("service", 1)],
+        problems: vec![("service", 1)],
     }
 }
 
@@ -332,6 +335,7 @@ fn a_node_without_a_cluster_has_metrics_too() {
         certificates: None,
         consensus: None,
         docker_problems: Vec::new(),
+        problems: Vec::new(),
     });
 
     let page = page.unwrap();

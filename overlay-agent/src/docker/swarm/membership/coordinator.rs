@@ -24,7 +24,7 @@ use super::{
     record::{Admission, Autolock, Record},
     rotate_token,
 };
-use crate::{agent::docker::problems::Problem, clock::unix_time, swarm::Access};
+use crate::{clock::unix_time, problems::Problem, swarm::Access};
 
 /// The longest time for which the token in an invitation is valid.
 const INVITATION_TIME: Duration = Duration::from_mins(2);

@@ -24,8 +24,7 @@ use super::{
     swarm_id,
 };
 use crate::{
-    agent::docker::problems::Problem, clock::unix_time, docker::unreadable, status::nodes,
-    swarm::Access,
+    clock::unix_time, docker::unreadable, problems::Problem, status::nodes, swarm::Access,
 };
 
 /// What a manager remembers while it can read the record.

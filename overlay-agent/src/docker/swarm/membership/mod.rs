@@ -44,8 +44,8 @@ use self::{
     settings::Host,
 };
 use crate::{
-    agent::docker::problems::{Kind, Problem},
     docker::driver::DockerDriver,
+    problems::{Kind, Problem},
     swarm::{Access, Lifecycle},
 };
 
@@ -107,7 +107,7 @@ pub(in crate::docker) async fn run(
         let began = Instant::now();
         let is_busy = membership.compare().await;
         let problems = std::mem::take(&mut membership.problems);
-        driver.records.problems.set(Kind::Node, problems);
+        driver.agent.problems.set(Kind::Node, problems);
         driver.records.swarm_compared.send_replace(Some(began));
         tokio::select! {
             () = sleep(if is_busy { BUSY_INTERVAL } else { INTERVAL }) => {}

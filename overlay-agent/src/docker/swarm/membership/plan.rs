@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, net::IpAddr};
 use overlay_docker::engine::{EngineNode, EngineTask};
 use overlay_model::{Availability, Member, NodeId, Role};
 
-use crate::agent::docker::problems::Problem;
+use crate::problems::Problem;
 
 /// Seconds in which a node that was invited has been linked.
 const LINK_TIME_S: u64 = 120;

@@ -21,8 +21,8 @@ use self::{
 };
 use super::networks::SwarmNetworks;
 use crate::{
-    agent::docker::problems::{Kind, Problem},
     docker::{driver::DockerDriver, service_steps::Step, unreadable},
+    problems::{Kind, Problem},
     swarm::Access,
 };
 
@@ -79,7 +79,7 @@ impl<'a> Services<'a> {
     /// Returns how soon to compare again.
     pub(super) async fn sync(&mut self, networks: &mut SwarmNetworks<'_>) -> Duration {
         let Ok(access) = self.driver.agent.manager() else {
-            self.driver.records.problems.set(Kind::Service, Vec::new());
+            self.driver.agent.problems.set(Kind::Service, Vec::new());
             self.activity.reset();
             // Once it is promoted, it may be the only one to hear of tasks that are about to end.
             return TASK_INTERVAL;
@@ -96,7 +96,7 @@ impl<'a> Services<'a> {
                 (vec![Problem::new(detail, remedy)], IDLE_INTERVAL)
             }
         };
-        self.driver.records.problems.set(Kind::Service, problems);
+        self.driver.agent.problems.set(Kind::Service, problems);
         interval
     }
 
@@ -124,6 +124,12 @@ impl<'a> Services<'a> {
             survey.networks.clone_from(&networks.counterparts);
         }
         self.is_listing = true;
+        let excused = survey
+            .services
+            .objects
+            .iter()
+            .filter(|it| it.is_at_rest || it.is_updating);
+        *self.driver.records.excused.lock() = excused.map(|it| it.name.clone()).collect();
         let ours = survey
             .services
             .objects

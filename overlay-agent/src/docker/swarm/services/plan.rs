@@ -14,14 +14,14 @@ use overlay_model::{
 };
 
 use crate::{
-    agent::docker::problems::Problem,
     docker::{
         ORIGIN,
-        labels::{Labels, PUBLISH, option_of},
+        labels::{Labels, PUBLISH, misspelt_rules, option_of},
         service_id,
         service_steps::{DRAIN_S, Step, Wanted},
         swarm::networks::Counterpart,
     },
+    problems::Problem,
 };
 
 /// The label with the options that Docker's labels have set, separated by commas. They return to their defaults when those
@@ -144,6 +144,7 @@ impl Survey {
             return None;
         }
         let mut asked = Labels::read(&service.labels, PublishMode::Ingress);
+        asked.problems.extend(misspelt_rules(&service.labels));
         let ports = ports(service, &mut asked);
         let own = unclaimed_addresses(service, fixed, &mut asked.problems);
         let named = asked.problems.iter().cloned();

@@ -104,7 +104,7 @@ impl FakeOwner {
             Command::Reroute(moved) => self.moved.extend(moved),
             Command::Balance(changes) => self.balanced.extend(changes),
             Command::Identify(_) => {}
-            Command::ForgetInherited => self.has_forgotten_inherited = true,
+            Command::ForgetInherited(_) => self.has_forgotten_inherited = true,
             Command::Isolate(place, reason, answer) => {
                 let found = self.directory.at(place).cloned();
                 let isolate = found.map(|found| {
@@ -179,6 +179,7 @@ impl World {
             leases: Arc::clone(&leases),
             announce: Box::new(announce.clone()),
             checks: watch::channel(BTreeMap::new()).0,
+            states: watch::channel(BTreeMap::new()).1,
         };
         let controller = Controller::new(cluster, environment);
         let mut tasks = JoinSet::new();

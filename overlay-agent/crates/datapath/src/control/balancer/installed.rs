@@ -128,7 +128,7 @@ pub(super) struct Step<'a> {
     pub(super) number: u32,
     pub(super) wanted: &'a Balanced,
     pub(super) peers: &'a BTreeMap<IpAddr, PeerId>,
-    pub(super) keeps_unconfirmed: bool,
+    pub(super) awaited: Option<&'a BTreeSet<IpAddr>>,
     pub(super) regions: &'a mut Regions,
     pub(super) numbers: &'a mut Numbers,
 }
@@ -178,14 +178,19 @@ impl Step<'_> {
             };
             backends.insert(*place, backend);
         }
-        if self.keeps_unconfirmed {
-            for (place, backend) in &before.backends {
-                let is_there = backend
-                    .node
-                    .is_some_and(|node| self.peers.contains_key(&node));
-                if backend.instance.is_none() && is_there {
-                    backends.entry(*place).or_insert(*backend);
-                }
+        let has_open = backends.values().any(|backend| backend.is_open);
+        for (place, backend) in &before.backends {
+            let is_awaited = backend.node.is_some_and(|node| {
+                self.peers.contains_key(&node)
+                    && self.awaited.is_none_or(|nodes| nodes.contains(&node))
+            });
+            if backend.instance.is_none() && is_awaited {
+                // As for any node whose agent is silent, new flows go elsewhere if they can.
+                let is_open = self.awaited.map_or(backend.is_open, |_| !has_open);
+                backends.entry(*place).or_insert(Backend {
+                    is_open,
+                    ..*backend
+                });
             }
         }
         backends

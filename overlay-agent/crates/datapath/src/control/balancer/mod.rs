@@ -31,8 +31,8 @@ pub struct Balancer {
     numbers: Numbers,
     /// What an earlier agent left; `None` before the tables were read.
     earlier: Option<Earlier>,
-    /// Whether tasks of other nodes that only the earlier agent knew are still kept.
-    keeps_unconfirmed: bool,
+    /// The nodes whose tasks stay although only an earlier agent knew them; `None`: all.
+    awaited: Option<BTreeSet<IpAddr>>,
     first_backend: u32,
 }
 
@@ -63,7 +63,7 @@ impl Balancer {
             regions: Regions::new(slots),
             numbers: Numbers::default(),
             earlier: None,
-            keeps_unconfirmed: true,
+            awaited: None,
             first_backend,
         }
     }
@@ -90,10 +90,10 @@ impl Balancer {
         self.earlier = Some(earlier);
     }
 
-    /// Drops the tasks that only an earlier agent knew: by now the other nodes have announced theirs. Returns the
-    /// services that may change.
-    pub fn drop_unconfirmed(&mut self) -> Vec<ServiceId> {
-        self.keeps_unconfirmed = false;
+    /// Drops the tasks that only an earlier agent knew: by now the other nodes have announced theirs, `except`
+    /// those at these addresses. Returns the services that may change.
+    pub fn drop_unconfirmed(&mut self, except: BTreeSet<IpAddr>) -> Vec<ServiceId> {
+        self.awaited = Some(except);
         let installed = self.installed.iter();
         let unconfirmed = installed.filter(|(_, installed)| installed.has_unconfirmed());
         unconfirmed.map(|(id, _)| *id).collect()
@@ -167,7 +167,7 @@ impl Balancer {
             number,
             wanted,
             peers,
-            keeps_unconfirmed: self.keeps_unconfirmed,
+            awaited: self.awaited.as_ref(),
             regions: &mut self.regions,
             numbers: &mut self.numbers,
         };

@@ -318,7 +318,10 @@ fn tasks_of_other_nodes_are_kept_after_a_restart_until_they_are_announced() {
     // One node announces its task, which is the known one.
     world.want(service(7), Some(balanced(&[("10.0.0.5", task(1, 9))])));
     assert_eq!(world.tables.backends.len(), 2);
-    assert_eq!(world.balancer.drop_unconfirmed(), [service(7)]);
+    assert_eq!(
+        world.balancer.drop_unconfirmed(BTreeSet::new()),
+        [service(7)]
+    );
     world.want(service(7), Some(balanced(&[("10.0.0.5", task(1, 9))])));
 
     assert_eq!(

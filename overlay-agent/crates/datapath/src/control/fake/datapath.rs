@@ -58,6 +58,7 @@ impl State {
                 | Row::Interface(..)
                 | Row::OwnAddress(..)
                 | Row::OwnRange(..)
+                | Row::Lan(..)
                 | Row::Port(..)
                 | Row::Client(..)
                 | Row::Vip(..)

@@ -7,6 +7,7 @@ use std::{
 };
 
 use ipnet::IpNet;
+use overlay_common::policy::{INTERNET, class_of};
 use overlay_model::{
     ClusterNetwork, Desired, Encap, Exact, NetworkEntry, Node, PeerDevice, PeerEntry, PeerId,
     Place, RouteEntry, UnderlayRoute, Vni, Xdp,
@@ -94,8 +95,17 @@ pub fn underlay_tables(facts: Facts<'_>) -> Tables {
         networks: networks(facts).into(),
         own_addresses: facts.own_addresses.clone().into(),
         own_ranges: Arc::new(facts.own_ranges.iter().map(|range| (*range, ())).collect()),
+        lans: Arc::new(lans(facts.own_addresses).map(|lan| (lan, ())).collect()),
         ..Tables::default()
     }
+}
+
+/// An IPv6 link has a /64, also if `DHCPv6` gives the host only one address of it.
+fn lans(own: &BTreeMap<IpAddr, u32>) -> impl Iterator<Item = IpNet> {
+    let global = own
+        .keys()
+        .filter(|it| it.is_ipv6() && class_of(&(**it).into()) == INTERNET);
+    global.map(|address| IpNet::new_assert(*address, 64).trunc())
 }
 
 /// How each peer is reached.

@@ -142,6 +142,14 @@ impl Identities {
         Names::of(&claimed.name, service, &claimed.origin)
     }
 
+    pub(super) fn all(&self) -> impl Iterator<Item = Place> {
+        self.local
+            .keys()
+            .chain(self.remote.keys())
+            .chain(self.vips.keys())
+            .copied()
+    }
+
     pub(super) fn places(&self, vni: Vni) -> Vec<Place> {
         let places = places_in(&self.local, vni).chain(places_in(&self.remote, vni));
         places.chain(places_in(&self.vips, vni)).collect()

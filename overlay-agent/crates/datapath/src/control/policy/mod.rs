@@ -6,9 +6,11 @@ mod subject;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    iter::successors,
     mem,
 };
 
+use ipnet::IpNet;
 use overlay_model::{
     Attachment, ClusterNetwork, IdentityEntry, Place, PolicyEntry, ServiceId, Vni,
     policy::{Direction, Names, ServicePolicy},
@@ -64,6 +66,11 @@ impl Policies {
 
     pub fn names(&self, place: Place) -> Option<Names> {
         self.identities.names(place)
+    }
+
+    /// The names of all endpoints and virtual addresses that this node knows.
+    pub fn all_names(&self) -> impl Iterator<Item = Names> {
+        self.identities.all().filter_map(|place| self.names(place))
     }
 
     /// Who has, or had, an [`IdentityEntry::name`].
@@ -138,8 +145,16 @@ impl Policies {
         self.inherited = BTreeMap::clone(&actual.identities);
     }
 
-    pub(super) fn forget_inherited(&mut self) {
-        for place in mem::take(&mut self.inherited).into_keys() {
+    pub(super) fn forget_inherited(&mut self, except: &BTreeSet<(Vni, IpNet)>) {
+        let is_kept = |place: &Place| {
+            let mut around = successors(Some(IpNet::from(place.address)), IpNet::supernet);
+            around.any(|block| except.contains(&(place.vni, block)))
+        };
+        let gone: Vec<_> = self
+            .inherited
+            .extract_if(.., |place, _| !is_kept(place))
+            .collect();
+        for (place, _) in gone {
             self.plan_identity(place);
         }
     }

@@ -2,7 +2,8 @@
 
 use std::net::IpAddr;
 
-use overlay_common::policy::{HOST, INTERNET, class_of};
+use ipnet::IpNet;
+use overlay_common::policy::{HOST, INTERNET, PRIVATE, class_of};
 use overlay_model::{
     Attachment, ClusterNetwork, IdentityEntry, Target,
     policy::{Direction, EndpointPolicy, Names, Origin, Rules, targets},
@@ -53,18 +54,19 @@ impl Counterpart {
         Self { address, identity }
     }
 
-    pub fn outside(address: IpAddr, is_host: bool) -> Self {
+    /// `lans` are the global subnets that count as private.
+    pub fn outside(address: IpAddr, is_host: bool, lans: &[IpNet]) -> Self {
         let identity = IdentityEntry {
             name: if is_host { HOST } else { 0 },
-            container: class_of(&address.into()),
+            container: class(address, lans),
             stack: 0,
         };
         Self { address, identity }
     }
 
     /// Whether `internet` stands for an address, if that is outside of the network.
-    pub fn is_public(address: IpAddr) -> bool {
-        class_of(&address.into()) == INTERNET
+    pub fn is_public(address: IpAddr, lans: &[IpNet]) -> bool {
+        class(address, lans) == INTERNET
     }
 
     fn is(&self, target: &Target) -> bool {
@@ -77,6 +79,14 @@ impl Counterpart {
             Target::Name(wanted) => [name, container, stack].contains(wanted),
             Target::Addresses(range) => range.contains(&self.address),
         }
+    }
+}
+
+fn class(address: IpAddr, lans: &[IpNet]) -> u64 {
+    if lans.iter().any(|lan| lan.contains(&address)) {
+        PRIVATE
+    } else {
+        class_of(&address.into())
     }
 }
 
@@ -99,10 +109,12 @@ impl Subject {
     }
 
     pub fn has_policy(&self) -> bool {
+        self.is_audited || self.own.expects_rules || self.has_lists()
+    }
+
+    pub fn has_lists(&self) -> bool {
         let service = self.own.service.as_ref();
-        self.is_audited
-            || self.own.expects_rules
-            || !self.network.is_empty()
+        !self.network.is_empty()
             || !self.own.rules.is_empty()
             || service.is_some_and(|service| !service.rules.is_empty())
     }
@@ -143,6 +155,21 @@ impl Subject {
             let rules = side.iter().flat_map(|list| list.rules.iter().flatten());
             (!side.is_empty()).then(|| List::new(rules, self.own.stack()))
         })
+    }
+
+    /// Whether any connection with a peer passes, at whichever port.
+    pub fn admits(&self, direction: Direction, other: &Counterpart) -> bool {
+        let sides = self.sides(direction);
+        let sides = sides
+            .iter()
+            .filter(|side| !side.is_empty() && !self.is_audited);
+        let allowed: Vec<bool> = sides
+            .map(|side| self.allowing(side, other, None).is_some())
+            .collect();
+        match direction {
+            Direction::From => allowed.is_empty() || allowed.contains(&true),
+            Direction::To => !allowed.contains(&false),
+        }
     }
 
     /// The first rule of a side that allows a connection; without `ports`, any connection.

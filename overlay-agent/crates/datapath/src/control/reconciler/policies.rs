@@ -3,6 +3,7 @@
 
 use std::{collections::BTreeSet, fmt, sync::Arc};
 
+use ipnet::IpNet;
 use overlay_model::{Attachment, Desired, InterfaceEntry, Network, Place, ServiceId, Vni, policy};
 
 use super::{
@@ -64,9 +65,12 @@ impl<D: Datapath, U: Underlay, P: Plumbing> Reconciler<D, U, P> {
         (services, self.write_policies([]))
     }
 
-    /// Removes the names that only the previous agent has heard of.
-    pub fn forget_inherited_names(&mut self) -> Result<usize, OperationError> {
-        self.policies.forget_inherited();
+    /// Removes the names that only the previous agent has heard of, `except` in these blocks.
+    pub fn forget_inherited_names(
+        &mut self,
+        except: &BTreeSet<(Vni, IpNet)>,
+    ) -> Result<usize, OperationError> {
+        self.policies.forget_inherited(except);
         self.write_policies([])
     }
 

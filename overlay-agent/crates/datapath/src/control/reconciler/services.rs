@@ -1,6 +1,6 @@
 //! Applies changes of services, one service at a time.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, net::IpAddr};
 
 use overlay_model::{BackendEntry, BackendId, EndpointEntry, ServiceChange, ServiceId, Vni};
 
@@ -38,9 +38,9 @@ impl<D: Datapath, U: Underlay, P: Plumbing> Reconciler<D, U, P> {
         self.write_services(changes.iter().map(|(id, _)| *id))
     }
 
-    /// Drops the tasks of other nodes that only an earlier agent knew.
-    pub fn drop_unconfirmed(&mut self) -> Result<usize, OperationError> {
-        let services = self.balancer.drop_unconfirmed();
+    /// Drops the tasks of other nodes that only an earlier agent knew, `except` those of the nodes at these addresses.
+    pub fn drop_unconfirmed(&mut self, except: BTreeSet<IpAddr>) -> Result<usize, OperationError> {
+        let services = self.balancer.drop_unconfirmed(except);
         self.write_services(services)
     }
 

@@ -27,6 +27,7 @@ const IFLA_LINK: u16 = 5;
 const IFLA_OPERSTATE: u16 = 16;
 const IFLA_LINKINFO: u16 = 18;
 const IFLA_IFALIAS: u16 = 20;
+const IFLA_GROUP: u16 = 27;
 const IFLA_STATS64: u16 = 23;
 const IFLA_CARRIER: u16 = 33;
 const IFLA_LINK_NETNSID: u16 = 37;
@@ -44,6 +45,8 @@ pub struct Link {
     pub name: String,
     /// Its alias (`ip link set … alias`).
     pub alias: Option<String>,
+    /// 0 is the default group.
+    pub group: u32,
     /// Kind of a virtual interface, such as `veth` or `vxlan`.
     pub kind: Option<String>,
     /// Kind of the interface that it is a port of, such as `bridge`, `bond` or `vrf`.
@@ -92,6 +95,7 @@ impl Link {
             ifindex: header.index,
             name: String::new(),
             alias: None,
+            group: 0,
             kind: None,
             port_of: None,
             mac: None,
@@ -110,6 +114,7 @@ impl Link {
             match kind {
                 IFLA_IFNAME => link.name = text(value),
                 IFLA_IFALIAS => link.alias = Some(text(value)),
+                IFLA_GROUP => link.group = parse_u32(value)?,
                 IFLA_ADDRESS => link.mac = mac(value),
                 IFLA_MTU => link.mtu = parse_u32(value)?,
                 IFLA_GSO_IPV4_MAX_SIZE => link.ipv4_aggregate = parse_u32(value)?,
@@ -225,6 +230,14 @@ impl Socket {
     pub fn set_alias(&mut self, ifindex: u32, alias: &str) -> Result<(), Error> {
         let message = request(ifindex, [LinkAttribute::IfAlias(alias.to_owned())]);
         self.set_link(message, "set the alias of", "")
+    }
+
+    pub fn set_group(&mut self, ifindex: u32, group: u32) -> Result<(), Error> {
+        self.set_link(
+            request(ifindex, [LinkAttribute::Group(group)]),
+            "set the group of",
+            "",
+        )
     }
 
     /// Sets the largest layer-3 packet, in bytes.

@@ -379,16 +379,10 @@ impl<K: Kernel> XfrmController<K> {
             .values()
             .filter(|exchange| exchange.is_needed());
         let wanted = self.surroundings.wanted.iter();
-        let is_converged = |node: &&NodeId| {
-            let exchange = self.exchanges.get(node);
-            exchange
-                .zip(generation)
-                .is_some_and(|(exchange, number)| exchange.is_converged(number))
-        };
         XfrmStatus {
             generation,
             wanted: wanted.clone().count().max(needed.count()),
-            converged: self.exchanges.keys().filter(is_converged).count(),
+            converged: self.converged().count(),
             states: self.installed.states.len(),
             in_udp: self
                 .in_use()
@@ -396,6 +390,15 @@ impl<K: Kernel> XfrmController<K> {
                 .count(),
             policies: self.installed.policies.len(),
         }
+    }
+
+    /// The nodes with which the current keys are in use in both directions.
+    pub fn converged(&self) -> impl Iterator<Item = NodeId> {
+        let generation = self.schedule.primary();
+        let exchanges = self.exchanges.iter();
+        let converged = exchanges
+            .filter(move |(_, it)| generation.is_some_and(|number| it.is_converged(number)));
+        converged.map(|(node, _)| *node)
     }
 
     /// Whether the kernel has a state for ESP in UDP.

@@ -257,6 +257,7 @@ pub(super) fn spoil(row: &mut Row) {
         | Row::Transit(..)
         | Row::Station(..)
         | Row::Client(..)
+        | Row::Lan(..)
         | Row::OwnRange(..) => {}
     }
 }

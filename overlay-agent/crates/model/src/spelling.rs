@@ -1,0 +1,113 @@
+//! What a misspelt key or peer of a rule was meant to be.
+
+use std::collections::BTreeMap;
+
+use strsim::osa_distance;
+
+use super::policy::Direction;
+
+/// Words of the grammar, each with others that people try.
+const PEERS: [(&str, &[&str]); 6] = [
+    (
+        "any",
+        &[
+            "all",
+            "anyone",
+            "anywhere",
+            "everybody",
+            "everyone",
+            "everything",
+        ],
+    ),
+    ("host", &["localhost", "node"]),
+    (
+        "internet",
+        &["external", "outside", "public", "wan", "world"],
+    ),
+    ("none", &["deny", "nobody", "nothing"]),
+    ("private", &["internal", "lan", "local"]),
+    ("stack", &["project"]),
+];
+
+/// Gives a network's rules the keys of options if they have those of labels, among its options or its labels.
+pub fn adopt_labels(options: &mut BTreeMap<String, String>, labels: &mut BTreeMap<String, String>) {
+    for direction in Direction::BOTH {
+        let lists = [
+            options.remove(direction.label()),
+            labels.remove(direction.label()),
+        ];
+        if let Some(list) = lists.into_iter().flatten().next() {
+            options.entry(direction.key().to_owned()).or_insert(list);
+        }
+    }
+}
+
+/// The list that a key looks like, with or without the prefix of labels.
+pub fn likely_key(key: &str) -> Option<Direction> {
+    let letters = |text: &str| {
+        text.to_ascii_lowercase()
+            .replace(|c: char| !c.is_ascii_alphanumeric(), "")
+    };
+    let key = letters(key);
+    let is_like = |direction: &Direction| {
+        [direction.key(), direction.label()]
+            .into_iter()
+            .any(|it| is_near(&key, &letters(it)))
+    };
+    Direction::BOTH.into_iter().find(is_like)
+}
+
+/// The word or the service that a name was meant to be, if it names nothing.
+pub fn likely_peer<'a>(name: &str, services: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
+    let name = name.to_ascii_lowercase();
+    let by_meaning = PEERS
+        .iter()
+        .find(|(word, others)| *word == name || others.contains(&name.as_str()));
+    let mut words = PEERS.iter().map(|(word, _)| *word).chain(services);
+    by_meaning
+        .map(|(word, _)| *word)
+        .or_else(|| words.find(|word| is_near(&name, word)))
+}
+
+/// Short words have too many neighbours, and names that differ in a number belong to a series.
+fn is_near(typed: &str, word: &str) -> bool {
+    let stem = |text| str::trim_end_matches(text, |c: char| c.is_ascii_digit());
+    let slips = word.len().min(10) / 5;
+    typed.len().abs_diff(word.len()) <= slips
+        && osa_distance(typed, word) <= slips
+        && (typed == word || stem(typed) != stem(word))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn near_misses_are_found_and_other_words_are_not() {
+        for key in [
+            "allow_to",
+            "allowTo",
+            "overlay.allow_to",
+            "overlay-allow-to",
+            "alow-to",
+        ] {
+            assert_eq!(likely_key(key), Some(Direction::To), "{key}");
+        }
+        assert_eq!(likely_key("allow-form"), Some(Direction::From));
+        for key in ["com.example.allow-to", "allow", "encrypted"] {
+            assert_eq!(likely_key(key), None, "{key}");
+        }
+        let peers = ["Internet", "intenet", "all", "postgress", "worker2", "dc"];
+        assert_eq!(
+            peers.map(|name| likely_peer(name, ["postgres", "worker1", "db"])),
+            [
+                Some("internet"),
+                Some("internet"),
+                Some("any"),
+                Some("postgres"),
+                None,
+                None
+            ]
+        );
+    }
+}

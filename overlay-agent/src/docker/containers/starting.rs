@@ -1,0 +1,160 @@
+//! Gives a container its name, service and rules before it runs, so that its first connection does not wait for them.
+//!
+//! From Docker 28 on, the container's first process waits in the network namespace while the driver is called. Its cgroup
+//! has the container's identifier, and Docker's list has the rest.
+
+use std::{fs, os::unix::fs::MetadataExt as _, path::Path, sync::atomic::Ordering, time::Duration};
+
+use overlay_api::ApiError;
+use overlay_docker::engine::Engine;
+use overlay_model::{
+    TaskState, Vni,
+    policy::{EndpointPolicy, Origin},
+};
+use tokio::{task::spawn_blocking, time::timeout};
+
+use super::{SWARM_SERVICE, detours::Networks, policies, service};
+use crate::{
+    docker::{driver::DockerDriver, labels::SERVICE},
+    owner::Amendment,
+};
+
+/// How long a start waits for Docker's answers.
+const TIMEOUT: Duration = Duration::from_secs(2);
+
+/// How many of the latest process IDs are searched.
+const LATEST: usize = 8192;
+
+/// Digits of a container's identifier.
+const ID_LENGTH: usize = 64;
+
+pub(in crate::docker) struct Starting {
+    name: String,
+    policy: EndpointPolicy,
+    /// Only known for a task.
+    pub(in crate::docker) networks: Networks,
+}
+
+impl Starting {
+    /// The container that is being started in a namespace, if all about it is known.
+    pub(in crate::docker) async fn find(
+        driver: &DockerDriver,
+        namespace: &Path,
+        vni: Vni,
+    ) -> Option<Self> {
+        if !driver.is_connected.load(Ordering::Relaxed) {
+            return None;
+        }
+        let namespace = namespace.to_owned();
+        let id = spawn_blocking(move || container_in(&namespace))
+            .await
+            .ok()??;
+        timeout(TIMEOUT, Self::read(driver, &id, vni)).await.ok()?
+    }
+
+    async fn read(driver: &DockerDriver, id: &str, vni: Vni) -> Option<Self> {
+        let engine = Engine::connect(&driver.agent.settings.docker.engine)
+            .await
+            .ok()?;
+        let listed = engine.listed(id).await.ok()??;
+        // A running one is joining another network, and may share its namespace.
+        if ["running", "paused"].contains(&listed.state.as_str()) {
+            return None;
+        }
+        let labels = &listed.labels;
+        let (mut policy, _) = policies::read(driver, &engine, labels, &listed.image)
+            .await
+            .ok()?;
+        let mut networks = Networks::default();
+        if labels.contains_key(SWARM_SERVICE) || labels.contains_key(SERVICE) {
+            let view = driver.agent.access().ok()?.view.borrow().clone();
+            let known = view.services.get(&service(labels, &view)?)?;
+            known.networks.get(&vni)?;
+            policy.service = Some((&**known).into());
+        }
+        if labels.contains_key(SWARM_SERVICE) {
+            networks = Networks::of(driver, &engine, &listed.endpoints)
+                .await
+                .ok()?;
+        }
+        // Those of legacy links have a second slash.
+        let mut names = listed.names.iter().map(|name| name.trim_start_matches('/'));
+        let name = names.find(|name| !name.contains('/'))?.to_owned();
+        Some(Self {
+            name,
+            policy,
+            networks,
+        })
+    }
+
+    /// The policy of its endpoint until [`Self::apply`].
+    pub(in crate::docker) fn pending(&self) -> EndpointPolicy {
+        let of_service = self
+            .policy
+            .service
+            .as_ref()
+            .is_some_and(|it| !it.rules.is_empty());
+        EndpointPolicy {
+            origin: Origin::Pending,
+            expects_rules: of_service || !self.policy.rules.is_empty(),
+            ..EndpointPolicy::default()
+        }
+    }
+
+    pub(in crate::docker) async fn apply(
+        self,
+        driver: &DockerDriver,
+        endpoint: &str,
+    ) -> Result<(), ApiError> {
+        let amend = |amendment| driver.agent.amend(endpoint.to_owned(), amendment);
+        let (name, aliases) = (self.name, Vec::new());
+        amend(Amendment::Names { name, aliases }).await?;
+        if let (Some(service), Some(swarm)) = (&self.policy.service, &driver.agent.plane()?.swarm) {
+            swarm.report(endpoint.to_owned(), TaskState::Starting);
+            amend(Amendment::Task(Some(service.id))).await?;
+        }
+        amend(Amendment::Policy(self.policy.into())).await
+    }
+}
+
+/// The identifier of the container whose recent process is in a network namespace.
+fn container_in(namespace: &Path) -> Option<String> {
+    let identity = |path: &Path| fs::metadata(path).ok().map(|it| (it.dev(), it.ino()));
+    let wanted = identity(namespace)?;
+    let load = fs::read_to_string("/proc/loadavg").ok()?;
+    let last: u32 = load.split_whitespace().next_back()?.parse().ok()?;
+    // The agent's own threads enter namespaces, too.
+    let own = fs::read_to_string("/proc/self/cgroup").ok()?;
+    (1..=last).rev().take(LATEST).find_map(|pid| {
+        let process = Path::new("/proc").join(pid.to_string());
+        identity(&process.join("ns/net")).filter(|found| *found == wanted)?;
+        let cgroups = fs::read_to_string(process.join("cgroup")).ok()?;
+        container_of(&cgroups)
+            .filter(|_| cgroups != own)
+            .map(str::to_owned)
+    })
+}
+
+/// The innermost container in a list of cgroups.
+fn container_of(cgroups: &str) -> Option<&str> {
+    let mut words = cgroups.rsplit(|c: char| !c.is_ascii_hexdigit());
+    words.find(|word| word.len() == ID_LENGTH)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn both_cgroup_drivers_name_the_container() {
+        let (outer, id) = ("0".repeat(ID_LENGTH), "a".repeat(ID_LENGTH));
+
+        for path in [
+            format!("/system.slice/docker-{id}.scope"),
+            format!("/docker/{outer}/docker/{id}"),
+        ] {
+            assert_eq!(container_of(&format!("0::{path}\n")), Some(id.as_str()));
+        }
+        assert_eq!(container_of("0::/system.slice/docker.service\n"), None);
+    }
+}

@@ -1,0 +1,188 @@
+//! What the probes between two nodes show. Pure.
+
+use std::collections::BTreeSet;
+
+use overlay_kernel::xfrm::ESP_PORT;
+use overlay_model::Member;
+
+use super::Probe;
+use crate::problems::Problem;
+
+/// The probes of one direction.
+#[derive(Debug, Default)]
+pub(super) struct Tally {
+    pub(super) sent: Vec<Probe>,
+    pub(super) arrived: BTreeSet<u64>,
+}
+
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+enum Loss {
+    All,
+    /// `fits` is the largest MTU that has passed, or 0.
+    Large {
+        mtu: u32,
+        fits: u32,
+    },
+}
+
+impl Tally {
+    pub(super) fn missing(&self) -> Vec<u64> {
+        let numbers = self.sent.iter().map(|probe| probe.number);
+        numbers
+            .filter(|number| !self.arrived.contains(number))
+            .collect()
+    }
+
+    pub(super) fn is_whole(&self) -> bool {
+        self.loss(false).is_none() && self.loss(true).is_none()
+    }
+
+    fn loss(&self, is_encrypted: bool) -> Option<Loss> {
+        let alike = self
+            .sent
+            .iter()
+            .filter(|it| it.is_encrypted == is_encrypted);
+        // The sender may have learnt of a smaller MTU meanwhile. Each round begins with a small probe and a full one.
+        let mtu = alike.clone().rev().take_while(|it| it.mtu != 0).last()?.mtu;
+        let arrived = alike.filter(|it| self.arrived.contains(&it.number));
+        match arrived.map(|it| it.mtu).max() {
+            None => Some(Loss::All),
+            Some(fits) => (fits < mtu).then_some(Loss::Large { mtu, fits }),
+        }
+    }
+}
+
+/// The path between this node and another.
+pub(super) struct Path<'a> {
+    pub(super) nodes: [&'a Member; 2],
+    /// What each of them has sent.
+    pub(super) tallies: [Tally; 2],
+    pub(super) port: u16,
+    pub(super) is_esp_in_udp: bool,
+}
+
+impl Path<'_> {
+    pub(super) fn problems(&self) -> Vec<Problem> {
+        let mut problems = Vec::new();
+        for is_encrypted in [false, true] {
+            let losses = self
+                .tallies
+                .each_ref()
+                .map(|tally| tally.loss(is_encrypted));
+            if losses == [Some(Loss::All); 2] {
+                problems.push(self.blocked(is_encrypted, None));
+                continue;
+            }
+            for (sender, loss) in losses.into_iter().enumerate() {
+                problems.extend(loss.map(|loss| match loss {
+                    Loss::All => self.blocked(is_encrypted, Some(sender)),
+                    Loss::Large { mtu, fits } => self.narrow(sender, mtu, fits),
+                }));
+            }
+        }
+        problems.dedup();
+        problems
+    }
+
+    /// Without a `sender`, in both directions.
+    fn blocked(&self, is_encrypted: bool, sender: Option<usize>) -> Problem {
+        let port = format!("port {}/udp", self.port);
+        let (what, remedy) = match (is_encrypted, self.is_esp_in_udp) {
+            (false, _) => (format!("VXLAN ({port})"), format!("open {port}")),
+            (true, false) => (
+                "ESP (IP protocol 50)".to_owned(),
+                format!("open {port} on the hosts, and allow IP protocol 50"),
+            ),
+            (true, true) => (
+                format!("ESP in UDP (port {ESP_PORT}/udp)"),
+                format!("open {port} on the hosts, and port {ESP_PORT}/udp"),
+            ),
+        };
+        let (from, to) = self.ends(sender.unwrap_or(0));
+        let (one, other) = (&from.hostname, &to.hostname);
+        let detail = match sender {
+            None => format!("{what} is blocked between {one} and {other}"),
+            Some(_) => format!("{what} is blocked from {one} to {other}, in this direction only"),
+        };
+        Problem::new(
+            detail,
+            format!(
+                "{remedy} in all firewalls between {} and {}",
+                from.data_path, to.data_path
+            ),
+        )
+    }
+
+    fn narrow(&self, sender: usize, mtu: u32, fits: u32) -> Problem {
+        let (from, to) = self.ends(sender);
+        let (one, other, address) = (&from.hostname, &to.hostname, to.data_path);
+        let detail = format!("the path from {one} to {other} loses packets of {mtu} bytes");
+        match fits {
+            0 => Problem::new(
+                format!("{detail}; only small ones arrive"),
+                "raise the MTU of that path",
+            ),
+            _ => Problem::new(
+                format!("{detail}; those of {fits} arrive"),
+                format!(
+                    "raise the MTU of that path, or on {one} set the MTU of the interface or the route to {address} to {fits}"
+                ),
+            ),
+        }
+    }
+
+    fn ends(&self, sender: usize) -> (&Member, &Member) {
+        (self.nodes[sender], self.nodes[1 - sender])
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use overlay_datapath::control::planner::testing::member;
+
+    use super::*;
+
+    /// Encrypted probes over a path with this MTU.
+    fn tally(path: Option<u32>) -> Tally {
+        let probe = |mtu: u32| Probe {
+            number: mtu.into(),
+            is_encrypted: true,
+            mtu,
+        };
+        let sent = [0, 1500, 0, 1500, 1450, 1400].map(probe);
+        let arrived = sent.iter().filter(|it| Some(it.mtu) <= path);
+        Tally {
+            arrived: arrived.map(|it| it.number).collect(),
+            sent: sent.into(),
+        }
+    }
+
+    #[test]
+    fn a_closed_path_a_closed_direction_and_a_narrow_path_are_told_apart() {
+        let said = |mtus: [Option<u32>; 2]| {
+            let path = Path {
+                nodes: [&member(1), &member(2)],
+                tallies: mtus.map(tally),
+                port: 4789,
+                is_esp_in_udp: false,
+            };
+            path.problems()
+                .into_iter()
+                .map(|it| it.detail)
+                .collect::<Vec<_>>()
+        };
+
+        assert_eq!(said([Some(1500), Some(9000)]), [""; 0]);
+        assert_eq!(
+            said([None, None]),
+            ["ESP (IP protocol 50) is blocked between n1 and n2"]
+        );
+        assert_eq!(
+            said([Some(1420), None]),
+            [
+                "the path from n1 to n2 loses packets of 1500 bytes; those of 1400 arrive",
+                "ESP (IP protocol 50) is blocked from n2 to n1, in this direction only"
+            ]
+        );
+    }
+}
