@@ -174,7 +174,8 @@ fn whatever_the_underlay_brings_reaches_only_the_container_it_names() {
         outer(&error),
     ];
     let mut random = Random(0x0123_4567_89ab_cdef);
-    let mut passed = 0;
+    // Neither is in the counters: they go to the host and to its agent.
+    let (mut passed, mut probes) = (0, 0);
     let before = fixture.counters();
     let before_total = total(&fixture);
     for round in 0..rounds() {
@@ -195,6 +196,10 @@ fn whatever_the_underlay_brings_reaches_only_the_container_it_names() {
                     is_peer && packet[30..34] == LOCAL_VTEP,
                     "round {round}: {packet:02x?}"
                 );
+                if packet[46..49] == [0; 3] {
+                    probes += 1;
+                    continue;
+                }
                 assert_eq!(
                     packet[46..49],
                     [0, 0x10, 0],
@@ -215,7 +220,7 @@ fn whatever_the_underlay_brings_reaches_only_the_container_it_names() {
     let left = after.0[Walk::LeftToKernel as usize] - before.0[Walk::LeftToKernel as usize];
     assert_eq!(
         total(&fixture) - before_total,
-        u64::from(rounds()) - passed + left
+        u64::from(rounds()) - passed - probes + left
     );
     let torn = Reason::Torn as usize;
     assert_eq!(

@@ -112,7 +112,11 @@ impl Scene {
         self.catch_at(0, filter)
     }
 
+    /// Without the agents' unencrypted probes, which have VNI 0 and carry nothing.
     fn catch_at(&self, place: usize, filter: &str) -> Capture {
+        const PROBES: &str =
+            "udp port 4789 and ((ip and udp[12:4] = 0) or (ip6 and ip6[52:4] = 0))";
+        let filter = &format!("({filter}) and not ({PROBES})");
         let directory = self.swarm.session().directory();
         let host = self.swarm[place].namespace();
         Capture::whole(host, "eth0", filter, LIMIT, directory).expect("a capture")

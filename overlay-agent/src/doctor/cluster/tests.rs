@@ -133,7 +133,7 @@ fn a_node_is_down() {
         problems(&report),
         "\
 ! nodes: 1 of 4 unreachable: d (last seen 3 h ago)
-  → start the host and its agent; if d is permanently gone, run `overlay node rm d`
+  → start the host and its agent, or open port 7946 for UDP and TCP; if d is permanently gone, run `overlay node rm d`
 "
     );
 
@@ -146,7 +146,7 @@ fn a_node_is_down() {
 ! managers: 2 of 3 available, leader is a; if one more fails, the swarm cannot be changed
   → bring c back online
 ! nodes: 2 of 4 unreachable: c and d (last seen 3 h ago)
-  → start the host and its agent; if c is permanently gone, run `overlay node demote c`, then `overlay node rm c`
+  → start the host and its agent, or open port 7946 for UDP and TCP; if c is permanently gone, run `overlay node demote c`, then `overlay node rm c`
 "
     );
 }
@@ -175,10 +175,10 @@ fn the_quorum_is_lost() {
     assert_eq!(
         problems(&report),
         "\
-✗ managers: no quorum (1 of 3 available, 2 required): networks, services and nodes cannot be changed; traffic and DNS keep working, and new containers can start within this node's leases
+✗ managers: no quorum (1 of 3 available, 2 required): networks, services and nodes cannot be changed; new containers can start within this node's leases
   → bring b or c back online, or restore connectivity from this host; if the quorum is lost permanently, run `overlay swarm init --force-new-cluster` on this manager to continue with it as the only manager
 ! nodes: 2 of 4 unreachable: b and c
-  → start the host and its agent
+  → start the host and its agent, or open port 7946 for UDP and TCP
 "
     );
 
@@ -208,7 +208,7 @@ fn a_worker_reaches_no_manager() {
         problems(&report),
         "\
 ✗ managers: no manager is sending updates to this node: timed out
-  → start a manager, or allow this host to reach one on TCP port 2377; if one is running, run `overlay doctor` there for details; traffic and DNS keep working
+  → start a manager, or allow this host to reach one on TCP port 2377; if one is running, run `overlay doctor` there for details
 "
     );
     for node in &mut report.nodes[..3] {
@@ -218,7 +218,7 @@ fn a_worker_reaches_no_manager() {
         problems(&report),
         "\
 ✗ managers: a is reachable but is not sending updates to this node: this manager has no leader
-  → run `overlay doctor` on a for details; traffic and DNS keep working
+  → run `overlay doctor` on a for details
 "
     );
 }
