@@ -6,6 +6,8 @@
 
 mod administrator;
 mod documents;
+mod host;
+mod names;
 mod release;
 mod settings;
 

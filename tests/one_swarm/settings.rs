@@ -40,6 +40,7 @@ fn the_data_path_the_lock_and_the_end_of_dockers_swarm_are_ours() {
     an_update_and_an_idle_service_give_no_warning(&scene);
     a_task_that_survives_a_signal_gets_connections(&scene);
     a_task_starts_without_our_managers(&scene);
+    crate::names::no_lookup_fails_during_an_upgrade_or_after_a_crash(&scene);
     let refusal = process::capture(&mut scene.0[A].command(&["overlay-agent", "disable-plugin"]))
         .expect("an end");
     assert!(

@@ -87,8 +87,7 @@ fn a_kernel_that_is_too_old_is_refused_with_the_reason() {
     let started = Host::start(&session, "host", machine, &config, &binaries);
 
     let error = format!("{:#}", started.expect_err("refused"));
-    let reason =
-        "does not support encapsulation of whole Ethernet frames; upgrade to Linux 5.13 or newer";
+    let reason = "does not support encapsulation of whole Ethernet frames; upgrade to Linux 5.15.163, 6.1.100, 6.3 or newer";
     assert!(error.contains(reason), "{error}");
     let links = link::list(&machine.namespace).expect("links");
     assert_eq!(links.len(), 2, "nothing is left: {links:?}");

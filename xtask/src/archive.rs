@@ -30,6 +30,10 @@ const STABLE: &str = "/^bookworm(|-security|-updates)$/";
 /// Newer versions, made for Debian 12: its own QEMU starts a guest half as fast.
 const BACKPORTS: &str = "bookworm-backports";
 
+/// Debian 13.
+const NEXT: &str = "trixie";
+const NEXT_STABLE: &str = "/^trixie(|-security)$/";
+
 /// Where other kernels come from. Nothing else is taken from there: apt prefers what is made for Debian 12.
 const NEWER: &str = "trixie-backports";
 const OLDER: &str = "bullseye-security";
@@ -46,6 +50,8 @@ const MERGED: [&str; 4] = ["bin", "lib", "lib64", "sbin"];
 pub(crate) struct Archive {
     architecture: Architecture,
     home: PathBuf,
+    /// Whether it is that of Debian 13 instead.
+    is_next: bool,
 }
 
 impl Archive {
@@ -53,6 +59,16 @@ impl Archive {
         Self {
             architecture,
             home: workspace::target_dir(APT).join(architecture.to_string()),
+            is_next: false,
+        }
+    }
+
+    /// The archive of Debian 13 with its updates.
+    pub(crate) fn of_next_release(architecture: Architecture) -> Self {
+        Self {
+            architecture,
+            home: workspace::target_dir(APT).join(format!("{NEXT}-{architecture}")),
+            is_next: true,
         }
     }
 
@@ -82,7 +98,8 @@ impl Archive {
     /// Unpacks the packages `names` into `root`, with all their dependencies.
     pub(crate) fn unpack_system(&self, names: &[&str], root: &Path) -> Result<()> {
         let _lock = workspace::lock(APT)?;
-        self.download_with_dependencies(names, STABLE)?;
+        let release = if self.is_next { NEXT_STABLE } else { STABLE };
+        self.download_with_dependencies(names, release)?;
         self.unpack_fetched(root, |_| true)
     }
 
@@ -123,7 +140,7 @@ impl Archive {
 
     /// Fetches the lists unless there are some from these sources.
     fn update(&self) -> Result<()> {
-        let sources = sources_list();
+        let sources = sources_list(self.is_next);
         let complete = self.home.join("complete");
         if fs::read_to_string(&complete).is_ok_and(|fetched| fetched == sources) {
             return Ok(());
@@ -178,13 +195,14 @@ impl Archive {
     }
 }
 
-fn sources_list() -> String {
+fn sources_list(is_next: bool) -> String {
     let mut targets = Command::new("apt-get");
     targets.args(["indextargets", "--format", "$(LABEL) $(REPO_URI)"]);
     // Without package lists or apt there is no mirror.
     let targets = process::output(targets).unwrap_or_default();
     let debian = mirror(&targets, "Debian").unwrap_or(MIRROR);
     let security = mirror(&targets, "Debian-Security").unwrap_or(SECURITY);
+    let next = [(debian, NEXT), (security, "trixie-security")];
     let lines = [
         (debian, "bookworm"),
         (debian, "bookworm-updates"),
@@ -193,6 +211,7 @@ fn sources_list() -> String {
         (security, "bookworm-security"),
         (security, OLDER),
     ];
+    let lines = if is_next { &next[..] } else { &lines[..] };
     let lines = lines
         .iter()
         .map(|(uri, suite)| format!("deb [signed-by={KEYRING}] {uri} {suite} main\n"));

@@ -70,21 +70,12 @@ pub(crate) fn run(options: &Options) -> Result<()> {
 pub(crate) fn of_static(programs: &Programs, tooling: &ToolOptions) -> Result<PathBuf> {
     let architecture = programs.architecture;
     let _lock = workspace::lock(DIRECTORY)?;
-    let root = workspace::target_dir(DIRECTORY).join(format!("nftables-{architecture}"));
-    ensure!(
-        root.exists() || tooling.install() == Install::Allowed,
-        "{} not found: run this command once without --no-install and --offline",
-        workspace::relative(&root)
-    );
-    files::make_once(&root, |fresh| {
-        Archive::of(architecture).unpack_system(&["nftables"], fresh)
-    })?;
+    let system = System::with_nft(architecture, tooling)?;
     let name = if architecture.is_this_machine() {
         "plugin".to_owned()
     } else {
         format!("plugin-{architecture}")
     };
-    let system = System { architecture, root };
     let directory = lay_out(&name, workspace::root(), &programs.binaries, &system)?;
 
     let documents = directory.join("rootfs/usr/share/doc");
@@ -104,7 +95,7 @@ pub(crate) fn of_static(programs: &Programs, tooling: &ToolOptions) -> Result<Pa
     Ok(directory)
 }
 
-/// Makes a plugin for tests, with this machine's `nft` and libraries.
+/// Makes a plugin for tests, of programs that may need libraries.
 pub(crate) fn make(binaries: &Binaries, tooling: &ToolOptions) -> Result<PathBuf> {
     of_release("plugin", workspace::root(), binaries, tooling)
 }
@@ -116,12 +107,9 @@ pub(crate) fn of_release(
     binaries: &Binaries,
     tooling: &ToolOptions,
 ) -> Result<PathBuf> {
-    packages::ensure(&["binutils", "nftables"], tooling.install())?;
+    packages::ensure(&["binutils"], tooling.install())?;
     let _lock = workspace::lock(DIRECTORY)?;
-    let system = System {
-        architecture: Architecture::of_this_machine()?,
-        root: "/".into(),
-    };
+    let system = System::with_nft(Architecture::of_this_machine()?, tooling)?;
     lay_out(name, source, binaries, &system)
 }
 
@@ -165,6 +153,20 @@ struct System {
 }
 
 impl System {
+    /// Debian 13: the `nft` of Debian 12 crashes at sets that a newer one has made on the host.
+    fn with_nft(architecture: Architecture, tooling: &ToolOptions) -> Result<Self> {
+        let root = workspace::target_dir(DIRECTORY).join(format!("nftables-13-{architecture}"));
+        ensure!(
+            root.exists() || tooling.install() == Install::Allowed,
+            "{} not found: run this command once without --no-install and --offline",
+            workspace::relative(&root)
+        );
+        files::make_once(&root, |fresh| {
+            Archive::of_next_release(architecture).unpack_system(&["nftables"], fresh)
+        })?;
+        Ok(Self { architecture, root })
+    }
+
     /// The paths below `/` at which a program looks for its loader and its libraries, and these for theirs.
     fn libraries(&self, program: &Path) -> Result<BTreeSet<PathBuf>> {
         let mut found = BTreeSet::new();

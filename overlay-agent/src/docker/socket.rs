@@ -8,12 +8,14 @@ use std::{
     time::Duration,
 };
 
-use listenfd::ListenFd;
 use overlay_api::ApiError;
 use overlay_config::DockerSettings;
 use tokio::{net::UnixListener, time::sleep};
 
-use crate::problems::{Kind, Problem, Problems};
+use crate::{
+    plumbing::store,
+    problems::{Kind, Problem, Problems},
+};
 
 /// Time between two attempts on a host without Docker.
 const WITHOUT_DOCKER: Duration = Duration::from_secs(30);
@@ -79,11 +81,12 @@ fn bind(path: &Path) -> io::Result<UnixListener> {
     UnixListener::bind(path)
 }
 
-/// The only socket that systemd hands over.
 fn inherited() -> io::Result<Option<UnixListener>> {
-    let Some(listener) = ListenFd::from_env().take_unix_listener(0)? else {
+    let Some(listener) = store::take_activation_socket().map(unix::UnixListener::from) else {
         return Ok(None);
     };
+    // Fails for a socket of another family.
+    listener.local_addr()?;
     listener.set_nonblocking(true)?;
     UnixListener::from_std(listener).map(Some)
 }

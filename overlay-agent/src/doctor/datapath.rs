@@ -18,6 +18,12 @@ use crate::{plumbing::endpoint_states, shared::Shared};
 /// The mounts of the host, `proc_pid_mountinfo(5)`.
 const HOST_MOUNTS: &str = "/proc/1/mountinfo";
 
+const PROGRAMS: &str = "programs";
+const ENDPOINTS: &str = "endpoints";
+
+/// The checks that fail if an endpoint is removed while they run.
+pub(super) const OF_ENDPOINTS: [&str; 2] = [PROGRAMS, ENDPOINTS];
+
 /// Whether programs and maps are pinned, so that they outlive the agent.
 pub(super) fn pins(shared: &Shared) -> Check {
     let run_dir = &shared.settings.run_dir;
@@ -69,7 +75,7 @@ fn outlives_agent(mounted: &Path) -> bool {
 
 /// Whether every program is attached.
 pub(super) fn hooks(shared: &Shared, expected: Option<&Expected>) -> Check {
-    const NAME: &str = "programs";
+    const NAME: &str = PROGRAMS;
     const REMEDY: &str = "run `overlay audit` to attach the programs";
     let Some(expected) = expected else {
         return warn(
@@ -186,7 +192,7 @@ pub(crate) fn limits(maps: &[MapUse]) -> Option<Check> {
 
 /// Whether every endpoint's interface exists and is up.
 pub(super) fn endpoints(shared: &Shared) -> Check {
-    const NAME: &str = "endpoints";
+    const NAME: &str = ENDPOINTS;
     let directory = shared.directory().list();
     let disconnected: Vec<String> = directory
         .iter()
@@ -212,7 +218,8 @@ pub(super) fn endpoints(shared: &Shared) -> Check {
     let down: Vec<String> = directory
         .iter()
         .zip(states)
-        .filter(|(_, state)| *state != EndpointState::Up)
+        // One that Docker does not move in time is a listed problem.
+        .filter(|(attachment, state)| *state != EndpointState::Up && !attachment.is_unmoved())
         .map(|(attachment, _)| format!("{} in {}", attachment.name, attachment.network))
         .collect();
     if down.is_empty() {

@@ -6,6 +6,7 @@ mod cluster;
 mod datapath;
 mod encryption;
 mod host;
+mod interface_counters;
 mod names;
 mod outside;
 mod policies;
@@ -36,6 +37,7 @@ use crate::{
     problems::{Kind, Listed},
     shared::Shared,
     status,
+    swarm::Plane,
 };
 
 /// Runs all checks. Users and scripts see them in this order.
@@ -49,20 +51,11 @@ pub(crate) async fn diagnose(agent: &Agent) -> Result<Vec<Check>, ApiError> {
         checks.extend(integrations(agent));
         return Ok(checks);
     };
-    let read = |owner: &mut Owner| {
-        (
-            owner.expected(),
-            owner.policies().all_names().collect::<Vec<_>>(),
-        )
-    };
-    let (expected, names) = owner::call(&plane.commands, read).await?;
     let ports = agent.access().ok().map(|access| ClusterPorts {
         gossip: access.local.gossip.port(),
         manager: access.manager().map(|_| access.local.listen.port()),
     });
-    let mut checks = agent
-        .blocking(move |shared| Ok(this_host(shared, expected.as_ref(), &names, ports)))
-        .await?;
+    let mut checks = this_host_at_rest(agent, &plane, ports).await?;
     let mut of_cluster = Vec::new();
     if let Ok(access) = agent.access() {
         let (report, tested) =
@@ -73,6 +66,39 @@ pub(crate) async fn diagnose(agent: &Agent) -> Result<Vec<Check>, ApiError> {
     checks.extend(integrations(agent));
     checks.extend(of_cluster);
     Ok(checks)
+}
+
+/// Repeats the checks if endpoints came or went meanwhile, and may have caused a finding.
+async fn this_host_at_rest(
+    agent: &Agent,
+    plane: &Plane,
+    ports: Option<ClusterPorts>,
+) -> Result<Vec<Check>, ApiError> {
+    const REPETITIONS: usize = 2;
+    let read = |owner: &mut Owner| {
+        let names = owner.policies().all_names().collect::<Vec<_>>();
+        (owner.expected(), names)
+    };
+    let is_suspect = |check: &Check| {
+        check.verdict != CheckVerdict::Ok && datapath::OF_ENDPOINTS.contains(&check.name.as_str())
+    };
+    let mut repetitions = 0;
+    loop {
+        let before = plane.shared.directory().list();
+        let (expected, names) = owner::call(&plane.commands, read).await?;
+        let checks = agent
+            .blocking(move |shared| Ok(this_host(shared, expected.as_ref(), &names, ports)))
+            .await?;
+        if repetitions == REPETITIONS || !checks.iter().any(is_suspect) {
+            return Ok(checks);
+        }
+        // The owner first completes what it is doing.
+        owner::call(&plane.commands, |_| ()).await?;
+        if plane.shared.directory().list() == before {
+            return Ok(checks);
+        }
+        repetitions += 1;
+    }
 }
 
 /// The checks of metrics and Docker, and the listed problems.
@@ -102,6 +128,7 @@ fn this_host(
 ) -> Vec<Check> {
     let mut checks = Vec::new();
     checks.extend(host::kernel(shared));
+    checks.extend(interface_counters::received(shared));
     checks.push(host::jit());
     checks.push(host::data_directory(&shared.settings.data_dir));
     checks.push(datapath::pins(shared));

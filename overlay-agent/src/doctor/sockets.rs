@@ -26,7 +26,7 @@ pub(super) fn balancing(shared: &Shared) -> Check {
     let directory = shared.directory();
     let unknown = directory
         .iter()
-        .filter(|attachment| attachment.cookie.is_none())
+        .filter(|attachment| attachment.cookie.is_none() && !attachment.is_unmoved())
         .count();
     if unknown > 0 {
         return warn(

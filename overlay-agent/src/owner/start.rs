@@ -21,8 +21,8 @@ use super::{
 };
 use crate::{
     plumbing::{
-        DNS_ADDRESSES, DNS_PORT, KernelPlumbing, KernelTraffic, KernelUnderlay,
-        create_dns_namespace, local_ports, lro, neighbour_limit,
+        DNS_ADDRESSES, DNS_PORT, KernelPlumbing, KernelTraffic, KernelUnderlay, local_ports, lro,
+        neighbour_limit, open_dns_namespace,
     },
     problems::Problems,
     shared::{Directory, Shared},
@@ -76,7 +76,7 @@ pub(crate) fn start(
     })
 }
 
-/// Creates the DNS server's namespace, if the server listens on the default address and port.
+/// The DNS server's namespace, if the server listens on the default address and port.
 fn dns_namespace_for(settings: &DnsSettings) -> Option<Arc<Namespace>> {
     let is_usual = settings.enabled
         && settings.port == DNS_PORT
@@ -86,7 +86,7 @@ fn dns_namespace_for(settings: &DnsSettings) -> Option<Arc<Namespace>> {
     if !is_usual {
         return None;
     }
-    create_dns_namespace()
+    open_dns_namespace()
         .inspect_err(|error| {
             warn!(
                 error = chain(error),

@@ -9,7 +9,7 @@ use overlay_kernel::xfrm::{self, XfrmSocket};
 use overlay_model::{Attachment, chain, count};
 
 use super::{DataPlaneError, Store};
-use crate::plumbing::{KernelPlumbing, KernelTraffic, TunnelError};
+use crate::plumbing::{KernelPlumbing, KernelTraffic, TunnelError, store};
 
 /// Removes all kernel state and returns what was removed. The devices of another agent are left in place.
 pub(crate) fn remove_from_kernel(run_dir: &Path) -> Result<Vec<String>, DataPlaneError> {
@@ -44,8 +44,9 @@ pub(crate) fn remove_from_kernel(run_dir: &Path) -> Result<Vec<String>, DataPlan
     Ok(removed)
 }
 
-/// Removes the programs, maps, gateway and vxlan device. Endpoints must already have been removed.
+/// Removes the programs, maps, gateway, vxlan device and DNS sockets. Endpoints must already have been removed.
 pub(crate) fn remove_datapath(run_dir: &Path) -> Result<(), DataPlaneError> {
+    store::retain(|_| false);
     remove_filters(run_dir, &mut *KernelTraffic::open()?)?;
     remove_pins(run_dir)?;
     // The port is unused, because nothing is created.

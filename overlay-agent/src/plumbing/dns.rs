@@ -3,10 +3,11 @@
 //! On the host, queries from containers would pass the input hook, where most firewalls drop unknown traffic. The
 //! kernel runs every base chain of a hook, so accepting them in our own chain does not help. This namespace has no
 //! rules. The eBPF programs send queries into the pair's host end and receive the responses there. The namespace is
-//! destroyed when the agent exits.
+//! destroyed when the agent exits, unless systemd [stores](super::store) it.
 
 use std::{
     net::{IpAddr, Ipv4Addr, Ipv6Addr},
+    os::fd::AsRawFd as _,
     path::Path,
     sync::Arc,
 };
@@ -20,6 +21,7 @@ use super::{
         ensure_address, find_own,
     },
     hops::{NextHop, ensure_route},
+    store,
     sysctl::{has_ipv6, set_ipv6},
 };
 
@@ -31,12 +33,29 @@ const INSIDE: &str = "eth0";
 #[derive(Clone, Debug)]
 pub(super) struct DnsPair {
     namespace: Arc<Namespace>,
-    /// Index of the host end; `None` until it is created.
-    ifindex: Option<u32>,
+}
+
+/// The namespace's name in the store.
+pub(crate) const STORED_NAMESPACE: &str = "namespace";
+
+/// The stored namespace, or else a new one.
+pub(crate) fn open_namespace() -> Result<Arc<Namespace>, Error> {
+    let failed = |source| Error::Refused {
+        operation: "duplicate",
+        object: "the handle of the DNS namespace".to_owned(),
+        remark: None,
+        source,
+    };
+    if let Some(stored) = store::get(STORED_NAMESPACE).map_err(failed)? {
+        return Namespace::open(format!("/proc/self/fd/{}", stored.as_raw_fd())).map(Arc::new);
+    }
+    let namespace = create_namespace()?;
+    store::put(STORED_NAMESPACE, &namespace).map_err(failed)?;
+    Ok(namespace)
 }
 
 /// Creates the namespace with the DNS addresses assigned, so that the server can bind to them immediately.
-pub(crate) fn create_namespace() -> Result<Arc<Namespace>, Error> {
+fn create_namespace() -> Result<Arc<Namespace>, Error> {
     let namespace = Namespace::create()?;
     namespace.run(|| {
         let mut socket = Socket::open()?;
@@ -54,24 +73,22 @@ pub(crate) fn create_namespace() -> Result<Arc<Namespace>, Error> {
 
 impl DnsPair {
     pub(super) fn new(namespace: Arc<Namespace>) -> Self {
-        Self {
-            namespace,
-            ifindex: None,
-        }
+        Self { namespace }
     }
 
     /// Creates or repairs the pair. Returns the index of its host end and whether anything changed. `mtu` applies to
     /// the route to containers.
     pub(super) fn ensure(
-        &mut self,
+        &self,
         socket: &mut Socket,
         run_dir: &Path,
         mtu: u32,
     ) -> Result<(u32, bool), GatewayError> {
         let mut was_changed = false;
         let present = find_own(socket, NAME, FAR_MAC, run_dir)?;
+        let inside = Socket::open_in(&self.namespace)?.find_link(INSIDE)?;
         let link = match present {
-            Some(link) if Some(link.ifindex) == self.ifindex => link,
+            Some(link) if inside.is_some_and(|it| it.peer_ifindex == Some(link.ifindex)) => link,
             present => {
                 // Left by a previous agent, whose namespace is about to be destroyed.
                 if let Some(link) = present {
@@ -88,7 +105,6 @@ impl DnsPair {
                 })?
             }
         };
-        self.ifindex = Some(link.ifindex);
         let alias = alias(run_dir);
         if link.alias.as_ref() != Some(&alias) {
             socket.set_alias(link.ifindex, &alias)?;

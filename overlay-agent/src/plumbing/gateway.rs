@@ -173,7 +173,7 @@ impl HostGateway {
         mtu: u32,
         repairs: &mut Vec<Repair>,
     ) -> Option<u32> {
-        match self.dns.as_mut()?.ensure(socket, &self.run_dir, mtu) {
+        match self.dns.as_ref()?.ensure(socket, &self.run_dir, mtu) {
             Ok((ifindex, was_changed)) => {
                 repairs.extend(was_changed.then(|| Repair {
                     kind: DriftKind::Gateway,

@@ -20,6 +20,7 @@ mod reserve;
 pub(crate) mod routes;
 mod rules;
 pub(crate) mod socket_lists;
+pub(crate) mod store;
 mod sysctl;
 mod tc;
 #[cfg(test)]
@@ -29,7 +30,9 @@ mod underlay;
 
 use std::{collections::BTreeSet, path::Path, sync::Arc};
 
-pub(crate) use dns::create_namespace as create_dns_namespace;
+pub(crate) use dns::{
+    STORED_NAMESPACE as STORED_DNS_NAMESPACE, open_namespace as open_dns_namespace,
+};
 use gateway::HostGateway;
 pub(crate) use gateway::{
     DNS_ADDRESSES, DNS_PORT, DNS_V4, DNS_V6, GatewayError, NEAR as GATEWAY_NAME,

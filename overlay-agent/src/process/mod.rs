@@ -52,6 +52,7 @@ pub fn run(settings: Settings, cancel: CancellationToken) -> BoxFuture<'static, 
 }
 
 async fn run_agent(mut settings: Settings, cancel: CancellationToken) -> Result<()> {
+    plumbing::store::adopt();
     docker::stand_by(&settings, &cancel).await?;
     if cancel.is_cancelled() {
         return Ok(());

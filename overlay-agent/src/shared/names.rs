@@ -12,6 +12,8 @@ use tokio::sync::watch;
 #[derive(Debug)]
 pub(crate) struct Names {
     pub(crate) zone: watch::Sender<Arc<Zone>>,
+    /// Until it is true, queries wait: the zone may lack names that exist.
+    pub(crate) is_ready: watch::Sender<bool>,
     pub(crate) listeners: watch::Sender<ListenerErrors>,
     /// Like `listeners`, for the sockets in the DNS server's own namespace.
     pub(crate) inside: watch::Sender<ListenerErrors>,
@@ -34,6 +36,7 @@ impl Default for Names {
     fn default() -> Self {
         Self {
             zone: watch::channel(Arc::default()).0,
+            is_ready: watch::Sender::default(),
             listeners: watch::channel(ListenerErrors::default()).0,
             inside: watch::channel(ListenerErrors::default()).0,
             counters: Arc::default(),
@@ -43,6 +46,10 @@ impl Default for Names {
 }
 
 impl Names {
+    pub(crate) fn start_answering(&self) {
+        self.is_ready.send_replace(true);
+    }
+
     /// Applies the managers' view.
     pub(crate) fn view(&self, view: &Arc<ClusterView>) {
         self.change(|zone| zone.set_view(view));

@@ -95,7 +95,7 @@ pub(crate) fn status(shared: &Shared, uses: &[bpf::MapUse]) -> Status {
             .into_iter()
             .find(|table| map_name(*table) == map.name);
         MapUse {
-            name: map.name.to_owned(),
+            name: map.name.clone(),
             entries: match table {
                 // The tables of endpoints change without being counted anew.
                 Some(Table::Endpoint) => shared.directory().addresses() as u64,

@@ -202,6 +202,10 @@ pub(super) async fn receive(
                 };
                 sent.and_then(|()| swarm_events.send(SwarmEvent::Claims(claims)))
             }
+            Update::Informed => {
+                names.start_answering();
+                Ok(())
+            }
             Update::Lost { claim, winner, .. } => {
                 warn!(
                     endpoint = claim.name,

@@ -51,6 +51,7 @@ fn status_tells_what_the_agent_is_and_has() {
     assert_eq!(entries("ENDPOINT"), Some(2), "{status}");
     assert_eq!(entries("INTERFACE"), Some(1), "{status}");
     assert_eq!(entries("PEER"), Some(1), "{status}");
+    assert!(entries("CACHE") > Some(0), "{status}");
     assert!(text.contains("Node:           a (192.0.2.1)"), "{text}");
 }
 

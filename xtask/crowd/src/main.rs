@@ -92,7 +92,7 @@ fn measure(run_dir: &Path, services: u32, tasks: u32) -> Result<serde_json::Valu
     let uses = alone
         .uses()
         .context("could not read the sizes of the eBPF maps")?;
-    let maps: BTreeMap<&str, u64> = uses.iter().map(|map| (map.name, map.bytes)).collect();
+    let maps: BTreeMap<&str, u64> = uses.iter().map(|map| (&*map.name, map.bytes)).collect();
     Ok(json!({
         "entries": entries,
         "planned_ms": milliseconds(planned),

@@ -1,6 +1,7 @@
 //! Sends one query to one resolver.
 
 use std::{
+    cell::RefCell,
     io,
     net::{Ipv4Addr, Ipv6Addr, SocketAddr},
 };
@@ -15,6 +16,11 @@ use super::wire::header;
 const MAX_LENGTH: usize = 65_535;
 
 const NO_SUCH_NAME: u8 = 3;
+
+thread_local! {
+    /// For one datagram. musl's allocator would map and unmap this much memory for each.
+    static BUFFER: RefCell<Vec<u8>> = RefCell::new(vec![0; MAX_LENGTH]);
+}
 
 /// A query to hand on.
 #[derive(Clone, Debug)]
@@ -48,18 +54,19 @@ pub(super) async fn by_datagram(
     let query = with_id(question, id);
     socket.send(&query).await?;
     loop {
-        // The buffer is allocated when an answer is there: many queries wait, few have an answer.
         let ready = socket.ready(Interest::READABLE | Interest::ERROR).await?;
         if !ready.is_readable() {
             let error = socket.take_error()?;
             return Err(error.unwrap_or_else(|| io::ErrorKind::ConnectionRefused.into()));
         }
-        let mut reply = vec![0; MAX_LENGTH];
-        match socket.try_recv(&mut reply) {
-            Ok(length) => reply.truncate(length),
+        let received = BUFFER.with_borrow_mut(|buffer| {
+            let length = socket.try_recv(buffer)?;
+            io::Result::Ok(buffer[..length].to_vec())
+        });
+        let reply = match received {
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => continue,
-            Err(error) => return Err(error),
-        }
+            received => received?,
+        };
         if let Some(reply) = answer(reply, &query, question.end) {
             return Ok(with_original_id(reply, question));
         }

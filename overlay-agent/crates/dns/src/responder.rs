@@ -75,6 +75,7 @@ pub(super) struct ForwardRequest {
 #[derive(Debug)]
 pub struct Responder {
     zone: watch::Receiver<Arc<Zone>>,
+    is_ready: watch::Receiver<bool>,
     clients: Arc<dyn DnsClients>,
     engines: Engines,
     upstream: Upstream,
@@ -95,12 +96,24 @@ impl Responder {
     ) -> Self {
         Self {
             zone,
+            is_ready: watch::channel(true).1,
             clients,
             engines: Engines::new(engines),
             upstream: Upstream::new(servers),
             ttl,
             counters,
         }
+    }
+
+    /// Leaves queries in their sockets until this is true.
+    #[must_use]
+    pub fn starting_with(self, is_ready: watch::Receiver<bool>) -> Self {
+        Self { is_ready, ..self }
+    }
+
+    pub(super) async fn until_ready(&self) {
+        // Without a sender, there is nothing to wait for.
+        drop(self.is_ready.clone().wait_for(|is_ready| *is_ready).await);
     }
 
     pub(super) fn handle(&self, message: &[u8], source: Source, transport: Transport) -> Step {

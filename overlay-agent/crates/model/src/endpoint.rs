@@ -96,6 +96,11 @@ pub struct Attachment {
 }
 
 impl Attachment {
+    /// Whether Docker has yet to move its interface into the container.
+    pub fn is_unmoved(&self) -> bool {
+        self.is_dockers && self.cookie.is_none()
+    }
+
     /// The names by which rules know it; `None` while Docker has not told them.
     pub fn names(&self) -> Option<Names> {
         let service = self.policy.service.as_ref();

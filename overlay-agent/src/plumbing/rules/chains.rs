@@ -45,6 +45,7 @@ pub(super) struct Family {
     /// Also the keyword of its header.
     pub(super) name: &'static str,
     dns: IpAddr,
+    /// With the word `type`, which nft 0.9 needs.
     unreachable: &'static str,
 }
 
@@ -57,13 +58,13 @@ impl Family {
 pub(super) const IPV4: Family = Family {
     name: "ip",
     dns: IpAddr::V4(DNS_V4),
-    unreachable: "icmp net-unreachable",
+    unreachable: "icmp type net-unreachable",
 };
 
 pub(super) const IPV6: Family = Family {
     name: "ip6",
     dns: IpAddr::V6(DNS_V6),
-    unreachable: "icmpv6 no-route",
+    unreachable: "icmpv6 type no-route",
 };
 
 /// A chain: its name, its hook if it is a base chain, and its rules.

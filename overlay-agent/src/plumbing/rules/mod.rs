@@ -9,7 +9,7 @@ use std::{
     collections::{BTreeMap, hash_map::DefaultHasher},
     hash::{Hash as _, Hasher as _},
     io::{self, Write as _},
-    process::{Command, Output, Stdio},
+    process::{Command, ExitStatus, Output, Stdio},
 };
 
 use ipnet::IpNet;
@@ -46,6 +46,13 @@ pub(crate) enum RulesError {
         /// What was attempted, as a verb phrase.
         operation: &'static str,
         stderr: String,
+    },
+    #[error(
+        "nft crashed ({status}) when it was to {operation}; upgrade it: versions before 1.1.2 crash at sets that newer ones have made"
+    )]
+    Crashed {
+        operation: &'static str,
+        status: ExitStatus,
     },
     #[error("could not parse the output of nft")]
     Unreadable {
@@ -323,6 +330,10 @@ impl NftOutput {
     fn into_text(self, operation: &'static str) -> Result<String, RulesError> {
         if self.status.success() {
             return Ok(String::from_utf8_lossy(&self.stdout).into_owned());
+        }
+        if self.status.code().is_none() {
+            let status = self.status;
+            return Err(RulesError::Crashed { operation, status });
         }
         let stderr = String::from_utf8_lossy(&self.stderr).trim().to_owned();
         Err(RulesError::Refused { operation, stderr })

@@ -21,12 +21,13 @@ use socket2::{Domain, Socket, Type};
 use tokio::{
     fs,
     sync::mpsc,
-    task::{AbortHandle, JoinSet, coop::consume_budget, spawn_blocking},
+    task::{JoinSet, coop::consume_budget, spawn_blocking},
     time::sleep,
 };
+use tokio_util::sync::CancellationToken;
 use tracing::{debug, warn};
 
-use super::clients::Containers;
+use super::{clients::Containers, stored::Listener};
 use crate::owner::EndpointChange;
 
 /// Time between two looks whether anything else still keeps a namespace. Its endpoints outlive it by that much.
@@ -51,7 +52,7 @@ struct Servers {
     containers: Arc<Containers>,
     responder: Arc<Responder>,
     /// By the namespace's cookie.
-    running: BTreeMap<u64, AbortHandle>,
+    running: BTreeMap<u64, CancellationToken>,
     tasks: JoinSet<()>,
 }
 
@@ -69,12 +70,16 @@ pub(super) async fn run(
         tasks: JoinSet::new(),
     };
     let present = shared.directory().list();
-    for endpoint in present.iter().filter(|it| it.is_dockers) {
+    let has_sockets = |cookie| matches!(Listener::Loopback(cookie).stored(), Ok(Some(_)));
+    for endpoint in present
+        .iter()
+        .filter(|it| it.is_dockers || it.cookie.is_some_and(has_sockets))
+    {
         servers.start(endpoint);
     }
     loop {
         tokio::select! {
-            Some(_aborted) = servers.tasks.join_next() => {}
+            Some(_stopped) = servers.tasks.join_next() => {}
             cookie = inputs.queries.next() => servers.start_for(cookie?),
             Some(change) = inputs.changes.recv() => match change {
                 EndpointChange::Attached(endpoint) if endpoint.is_dockers => servers.start(&endpoint),
@@ -118,7 +123,14 @@ impl Servers {
                 LOOK_INTERVAL
             };
             let run = server.run(Arc::clone(&self.responder), endpoint.name.clone(), interval);
-            self.tasks.spawn(run)
+            let stop = CancellationToken::new();
+            let run = stop.clone().run_until_cancelled_owned(run);
+            // The sockets stay stored if the task is dropped, as when the agent stops.
+            self.tasks.spawn(async move {
+                run.await;
+                Listener::Loopback(cookie).close();
+            });
+            stop
         });
     }
 
@@ -129,7 +141,7 @@ impl Servers {
             && others.all(|other| other.cookie != detached.cookie)
             && let Some(server) = self.running.remove(&cookie)
         {
-            server.abort();
+            server.cancel();
         }
     }
 }
@@ -146,13 +158,14 @@ impl Server {
     async fn run(self, responder: Arc<Responder>, endpoint: String, interval: Duration) {
         let mut has_warned = false;
         loop {
-            let error = match self.blocking(Self::bind).await {
+            let error = match self.sockets().await {
                 Ok(sockets) => tokio::select! {
                     error = serve_loopback(&responder, sockets, self.namespace) => error,
                     error = self.watch(interval) => error,
                 },
                 Err(error) => error,
             };
+            Listener::Loopback(self.cookie).close();
             if has_warned || error.kind() == io::ErrorKind::NotFound {
                 debug!(
                     error = chain(&error),
@@ -168,6 +181,14 @@ impl Server {
                 );
             }
             sleep(RETRY_INTERVAL).await;
+        }
+    }
+
+    async fn sockets(&self) -> io::Result<Sockets> {
+        let listener = Listener::Loopback(self.cookie);
+        match listener.stored()? {
+            Some(sockets) => Ok(sockets),
+            None => listener.store(self.blocking(Self::bind).await?),
         }
     }
 

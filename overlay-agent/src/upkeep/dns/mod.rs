@@ -6,18 +6,27 @@ mod engine;
 mod leftovers;
 mod loopback;
 mod reach;
+mod stored;
 #[cfg(test)]
 mod tests;
 
-use std::{collections::BTreeMap, io, path::Path, sync::Arc};
+use std::{
+    collections::BTreeMap,
+    io,
+    net::{IpAddr, SocketAddr},
+    path::Path,
+    sync::Arc,
+    time::Duration,
+};
 
 use clients::Containers;
 use futures_util::FutureExt as _;
 use leftovers::remove_leftovers;
 pub(super) use loopback::Inputs as LoopbackInputs;
-use overlay_dns::{Endpoint, NetworkFacts, Responder, Servers, serve, serve_with};
+use overlay_dns::{Endpoint, NetworkFacts, Responder, Servers, serve};
 use overlay_model::{Attachment, Desired, Place, Vni};
-use tokio::sync::mpsc;
+use stored::Listener;
+use tokio::{sync::mpsc, time::sleep};
 
 use crate::{
     owner::EndpointChange,
@@ -26,6 +35,9 @@ use crate::{
 };
 
 const RESOLV_CONF: &str = "/etc/resolv.conf";
+
+/// How long queries wait for the names of other nodes after a start. Resolvers give up after 5 s.
+const COMPLETE_WITHIN: Duration = Duration::from_millis(2500);
 
 /// Runs the DNS server and removes stale `resolv.conf` files, until the future is dropped.
 pub(super) async fn run(shared: Arc<Shared>, inputs: LoopbackInputs) -> io::Result<()> {
@@ -37,21 +49,24 @@ async fn answer_queries(shared: Arc<Shared>, inputs: LoopbackInputs) -> io::Resu
     let settings = &shared.settings.dns;
     if !settings.enabled {
         drop(inputs);
+        stored::close_all_but(std::iter::empty(), false);
         return std::future::pending().await;
     }
+    close_unwanted(&shared);
     let names = &shared.names;
     let file = Path::new(RESOLV_CONF);
     let (servers, watcher) = Servers::of_file(file, &settings.addresses, &settings.upstream);
     let servers = names.servers.get_or_init(|| servers).clone();
     let containers = Arc::new(Containers(Arc::clone(&shared)));
-    let responder = Arc::new(Responder::new(
+    let responder = Responder::new(
         names.zone.subscribe(),
         Arc::clone(&containers) as _,
         Arc::clone(&containers) as _,
         servers,
         settings.ttl_s,
         Arc::clone(&names.counters),
-    ));
+    );
+    let responder = Arc::new(responder.starting_with(names.is_ready.subscribe()));
     let for_containers = answer_inside(&shared, Arc::clone(&responder));
     let on_loopback = loopback::run(containers, Arc::clone(&responder), inputs);
     let for_host = serve(
@@ -59,9 +74,40 @@ async fn answer_queries(shared: Arc<Shared>, inputs: LoopbackInputs) -> io::Resu
         settings.addresses.clone(),
         settings.port,
         names.listeners.clone(),
+        Arc::new(|place| Listener::Host(place).stored_or(|| overlay_dns::bind(place))),
     );
-    let others = async { Ok(tokio::join!(for_containers, for_host, watcher.run())) };
+    let deadline = sleep(COMPLETE_WITHIN).map(|()| names.start_answering());
+    let others = async {
+        Ok(tokio::join!(
+            for_containers,
+            for_host,
+            watcher.run(),
+            deadline
+        ))
+    };
     tokio::try_join!(on_loopback, others).map(drop)
+}
+
+fn close_unwanted(shared: &Shared) {
+    let settings = &shared.settings.dns;
+    let addresses = settings.addresses.iter();
+    let on_host = addresses.map(|address| Listener::Host(SocketAddr::new(*address, settings.port)));
+    let inside = addresses_inside(shared).into_iter();
+    let inside = inside.map(|address| Listener::Inside(SocketAddr::new(address, DNS_PORT)));
+    let endpoints = shared.directory().list();
+    let containers = endpoints.iter().filter_map(|it| it.cookie);
+    let wanted = on_host
+        .chain(inside)
+        .chain(containers.map(Listener::Loopback));
+    stored::close_all_but(wanted, shared.dns_namespace.is_some());
+}
+
+/// Where the server listens in its own namespace.
+fn addresses_inside(shared: &Shared) -> Vec<IpAddr> {
+    let configured = shared.settings.dns.addresses.iter().copied();
+    configured
+        .filter(|address| shared.dns_namespace.is_some() && DNS_ADDRESSES.contains(address))
+        .collect()
 }
 
 /// Answers containers in the DNS server's own namespace, if it has one.
@@ -71,16 +117,15 @@ async fn answer_inside(shared: &Shared, responder: Arc<Responder>) {
     };
     let namespace = Arc::clone(namespace);
     let bind_there = move |place| {
-        namespace
-            .run(|| overlay_dns::bind(place))
-            .map_err(io::Error::other)?
+        Listener::Inside(place).stored_or(|| {
+            let bound = namespace.run(|| overlay_dns::bind(place));
+            bound.map_err(io::Error::other)?
+        })
     };
-    let configured = shared.settings.dns.addresses.iter().copied();
-    let addresses = configured.filter(|address| DNS_ADDRESSES.contains(address));
     let listeners = shared.names.inside.clone();
-    serve_with(
+    serve(
         responder,
-        addresses.collect(),
+        addresses_inside(shared),
         DNS_PORT,
         listeners,
         Arc::new(bind_there),
@@ -100,6 +145,7 @@ pub(crate) async fn sync_static_zone(
     for attachment in present.values() {
         update(names, attachment, true);
     }
+    names.start_answering();
     while let Some(change) = changes.recv().await {
         match change {
             EndpointChange::Attached(attachment) => update(names, &attachment, true),

@@ -1,12 +1,16 @@
 //! The counters of the programs, and the sizes of the maps.
 
 use std::{
+    collections::BTreeSet,
     fs::File,
     io::Read as _,
     os::fd::{AsFd as _, AsRawFd as _},
 };
 
-use aya::maps::{Array, MapData, PerCpuArray};
+use aya::{
+    maps::{Array, MapData, MapInfo, MapType, PerCpuArray},
+    programs::ProgramInfo,
+};
 use overlay_common::{
     abi::map,
     reason::Reason,
@@ -16,9 +20,12 @@ use overlay_model::Limits;
 
 use super::{
     Error, Pins, flows,
+    load::program_name,
     maps::{open, visit_bytes},
     spec::{self, MapSpec},
+    syscall::ByteMap,
 };
+use crate::control::Program;
 
 /// Packets and bytes, summed over the CPUs.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
@@ -72,7 +79,7 @@ impl Counters {
 /// How full a map is.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct MapUse {
-    pub name: &'static str,
+    pub name: String,
     /// Entries that fit; bytes for a ring buffer.
     pub capacity: u32,
     /// Entries in it, unless the agent writes them and so knows better. Arrays are full from the start.
@@ -87,13 +94,65 @@ pub fn map_uses(pins: &Pins, limits: &Limits) -> Result<Vec<MapUse>, Error> {
         let data = MapData::from_pin(pins.map(spec.name)).map_err(failed(spec.name))?;
         let info = data.info().map_err(failed(spec.name))?;
         Ok(MapUse {
-            name: spec.name,
+            name: spec.name.to_owned(),
             capacity: info.max_entries(),
             entries: entries(pins, &spec, info.max_entries())?,
             bytes: memory_of(data.fd().as_fd().as_raw_fd()).unwrap_or_default(),
         })
     });
-    uses.collect()
+    let mut uses = uses.collect::<Result<Vec<_>, Error>>()?;
+    uses.extend(other_maps(pins));
+    Ok(uses)
+}
+
+/// The maps that only the programs refer to, such as the flow cache. Those of the same name are added up.
+fn other_maps(pins: &Pins) -> Vec<MapUse> {
+    // Other checks report a program or a map that is missing.
+    let programs =
+        Program::all().filter_map(|it| ProgramInfo::from_pin(pins.program(program_name(it))).ok());
+    let mut ids: BTreeSet<u32> = programs
+        .filter_map(|program| program.map_ids().ok().flatten())
+        .flatten()
+        .collect();
+    for listed in map::ALL
+        .map(|name| MapInfo::from_pin(pins.map(name)))
+        .iter()
+        .flatten()
+    {
+        ids.remove(&listed.id());
+    }
+    let mut uses: Vec<MapUse> = ids.into_iter().filter_map(other_map).collect();
+    uses.sort_by(|one, other| one.name.cmp(&other.name));
+    uses.dedup_by(|one, sum| {
+        let is_same = one.name == sum.name;
+        if is_same {
+            sum.capacity = sum.capacity.saturating_add(one.capacity);
+            sum.entries = sum
+                .entries
+                .zip(one.entries)
+                .map(|(a, b)| a.saturating_add(b));
+            sum.bytes += one.bytes;
+        }
+        is_same
+    });
+    uses
+}
+
+fn other_map(id: u32) -> Option<MapUse> {
+    let data = MapData::from_id(id).ok()?;
+    let info = data.info().ok()?;
+    let bytes = memory_of(data.fd().as_fd().as_raw_fd()).unwrap_or_default();
+    let mut entries = info.max_entries();
+    if !matches!(info.map_type(), Ok(MapType::Array | MapType::PerCpuArray)) {
+        entries = 0;
+        ByteMap::new(data).ok()?.visit(|_, _| entries += 1).ok()?;
+    }
+    Some(MapUse {
+        name: String::from_utf8_lossy(info.name()).into_owned(),
+        capacity: info.max_entries(),
+        entries: Some(entries),
+        bytes,
+    })
 }
 
 fn entries(pins: &Pins, spec: &MapSpec, capacity: u32) -> Result<Option<u32>, Error> {

@@ -39,6 +39,14 @@ pub enum Error {
         program: &'static str,
         source: ProgramError,
     },
+    #[error(
+        "the kernel refused program {program}; upgrade to a tested kernel, or report this with the end of the verifier's log:\n{log}"
+    )]
+    Verifier {
+        program: &'static str,
+        log: String,
+        source: std::io::Error,
+    },
     #[error("could not {operation} map {map}")]
     Map {
         /// What was attempted, as a verb phrase.
@@ -108,6 +116,7 @@ impl Error {
             | Self::File(_)
             | Self::Object { .. }
             | Self::NoProgram { .. }
+            | Self::Verifier { .. }
             | Self::Mismatch { .. }
             | Self::Pin { .. }
             | Self::Link { .. } => None,

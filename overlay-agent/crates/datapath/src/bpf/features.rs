@@ -1,4 +1,6 @@
-//! Detects kernel features, by probing where that is cheap.
+//! Detects kernel features.
+
+use std::io;
 
 use aya::{
     maps::MapType,
@@ -8,7 +10,10 @@ use aya::{
 use nix::sys::utsname::uname;
 use overlay_model::Attach;
 
-use super::{Error, attach::cgroup};
+use super::{Error, attach::cgroup, trials};
+
+/// The first releases with all required features, one for each series.
+const REQUIRED: &str = "5.15.163, 6.1.100, 6.3";
 
 /// A device that every namespace has.
 const LOOPBACK: &str = "lo";
@@ -67,9 +72,8 @@ impl Features {
             Attach::Tcx | Attach::Auto if has_tcx => AttachMode::Tcx,
             Attach::Tcx | Attach::Auto | Attach::Clsact => AttachMode::Clsact,
         };
-        // A flag cannot be tried without a packet of the right kind.
-        let decap_l3 = release(&kernel) >= (6, 3);
-        let xdp = release(&kernel) >= (5, 18);
+        let decap_l3 = tried("decapsulation", trials::decapsulation_across_families())?;
+        let xdp = tried("XDP", trials::multi_buffer_xdp())?;
 
         let mut missing = Vec::new();
         if !has_tcx {
@@ -85,14 +89,14 @@ impl Features {
                      device, which is slower",
             });
         }
-        if release(&kernel) < (5, 19) {
+        if !tried("tunnel source", trials::tunnel_source())? {
             missing.push(Missing {
                 feature: "setting the source address of tunnelled packets (Linux 5.19)",
                 costs: "encrypted packets, and others sent through the kernel's vxlan device, use the source address of \
                      the host's route; other nodes drop them unless that is this node's address",
             });
         }
-        let sockets = match probe_sockets(&kernel) {
+        let sockets = match probe_sockets() {
             Ok(sockets) => Some(sockets),
             Err(missing_feature) => {
                 missing.push(missing_feature);
@@ -124,31 +128,34 @@ fn can_interrupt_programs(kernel: &str, version: &str) -> bool {
 }
 
 fn require(kernel: &str) -> Result<(), Error> {
-    let unsupported = |feature, since| unsupported(kernel, feature, since);
+    let unsupported = |feature| unsupported(kernel, feature, REQUIRED);
     let helper = BpfHelper::BPF_FUNC_redirect_peer;
     let has_redirect_peer = is_helper_supported(ProgramType::SchedClassifier, helper);
     if !has_redirect_peer.map_err(|source| probe_failed("redirect_peer", source))? {
         return Err(unsupported(
             "redirection into a container (bpf_redirect_peer)",
-            "5.10",
         ));
     }
     let has_ring_buffer = is_map_supported(MapType::RingBuf)
         .map_err(|source| probe_failed("ring buffer", source.into()))?;
     if !has_ring_buffer {
-        return Err(unsupported("the BPF ring buffer", "5.8"));
+        return Err(unsupported("the BPF ring buffer"));
     }
-    if release(kernel) < (5, 13) {
-        return Err(unsupported(
-            "encapsulation of whole Ethernet frames",
-            "5.13",
-        ));
+    if !tried("unwritten stack", trials::unwritten_stack())? {
+        return Err(unsupported("eBPF programs that read unwritten stack"));
+    }
+    if !tried("encapsulation", trials::ethernet_encapsulation())? {
+        return Err(unsupported("encapsulation of whole Ethernet frames"));
     }
     Ok(())
 }
 
+fn tried(program: &'static str, outcome: io::Result<bool>) -> Result<bool, Error> {
+    outcome.map_err(|source| probe_failed(program, source.into()))
+}
+
 /// Socket programs need a cgroup2 hierarchy to attach to, and cookies of network namespaces.
-fn probe_sockets(kernel: &str) -> Result<SocketHooks, Missing> {
+fn probe_sockets() -> Result<SocketHooks, Missing> {
     const COSTS: &str = "services are load-balanced per packet only, and host processes can reach published ports only through other \
          nodes' addresses";
     let missing_feature = |feature| Missing {
@@ -158,7 +165,7 @@ fn probe_sockets(kernel: &str) -> Result<SocketHooks, Missing> {
     if !is_program_supported(ProgramType::CgroupSockAddr).unwrap_or(false) {
         return Err(missing_feature("socket programs (CONFIG_CGROUP_BPF)"));
     }
-    if release(kernel) < (5, 14) {
+    if !trials::namespace_cookies() {
         return Err(missing_feature("network namespace cookies (Linux 5.14)"));
     }
     if cgroup::root().is_err() {

@@ -129,7 +129,7 @@ pub(super) fn load_some(
     };
     // The verifier's log is enabled only after a failure: writing it takes longer than the check itself.
     match load(VerifierLogLevel::DISABLE) {
-        Err(Error::Program { .. }) => load(VerifierLogLevel::default()),
+        Err(Error::Verifier { .. }) => load(VerifierLogLevel::default()),
         loaded => loaded,
     }
 }
@@ -242,6 +242,17 @@ fn replace_pin(
     pin: impl FnOnce(&Path) -> Result<(), PinError>,
 ) -> Result<(), Error> {
     let name = program_name(program);
+    if let Err(ProgramError::LoadError {
+        io_error,
+        verifier_log,
+    }) = loaded
+    {
+        return Err(Error::Verifier {
+            program: name,
+            log: end_of(&verifier_log.to_string()),
+            source: io_error,
+        });
+    }
     loaded.map_err(|source| Error::Program {
         operation: "load",
         program: name,
@@ -250,6 +261,13 @@ fn replace_pin(
     let path = pins.program(name);
     overlay_files::remove(&path)?;
     pin(&path).map_err(|source| Error::Pin { path, source })
+}
+
+/// The lines of a verifier's log that give the reason. Thousands of others lead there.
+fn end_of(log: &str) -> String {
+    const LINES: usize = 8;
+    let lines: Vec<&str> = log.trim_end().lines().collect();
+    lines[lines.len().saturating_sub(LINES)..].join("\n")
 }
 
 /// A program's name in the object.

@@ -28,6 +28,7 @@ mod syscall;
 mod table_map;
 mod takeover;
 mod traffic;
+mod trials;
 mod uninstall;
 
 pub use cache::clear_cache;

@@ -25,8 +25,10 @@ use overlay_files::if_exists;
 const MAP_LOOKUP_ELEM: libc::c_long = 1;
 const MAP_UPDATE_ELEM: libc::c_long = 2;
 const MAP_GET_NEXT_KEY: libc::c_long = 4;
+const PROG_LOAD: libc::c_long = 5;
 const OBJ_PIN: libc::c_long = 6;
 const OBJ_GET: libc::c_long = 7;
+const PROG_TEST_RUN: libc::c_long = 10;
 const MAP_LOOKUP_BATCH: libc::c_long = 24;
 const LINK_CREATE: libc::c_long = 28;
 
@@ -40,6 +42,31 @@ struct LinkCreate {
     relative: u32,
     _gap: u32,
     revision: u64,
+}
+
+/// What `BPF_PROG_LOAD` reads.
+#[repr(C)]
+struct ProgLoad {
+    kind: u32,
+    length: u32,
+    instructions: u64,
+    licence: u64,
+    _log_and_version: [u32; 5],
+    flags: u32,
+}
+
+/// What `BPF_PROG_TEST_RUN` reads and writes.
+#[repr(C)]
+#[derive(Default)]
+struct TestRun {
+    program: u32,
+    result: u32,
+    length: u32,
+    _output_length: u32,
+    packet: u64,
+    _output: u64,
+    _repeat: u32,
+    _duration: u32,
 }
 
 /// What `BPF_OBJ_PIN` and `BPF_OBJ_GET` read.
@@ -242,6 +269,38 @@ pub(super) fn pinned(path: &Path) -> io::Result<OwnedFd> {
     let object = at_pin(OBJ_GET, path, 0)?;
     // SAFETY: the kernel has just made this descriptor, and nobody else knows it.
     Ok(unsafe { OwnedFd::from_raw_fd(object) })
+}
+
+/// Loads a program without maps. `kind` is of `enum bpf_prog_type`.
+pub(super) fn load_program(kind: u32, flags: u32, instructions: &[u64]) -> io::Result<OwnedFd> {
+    let request = ProgLoad {
+        kind,
+        length: instructions.len().try_into().map_err(io::Error::other)?,
+        instructions: instructions.as_ptr() as u64,
+        licence: c"GPL".as_ptr() as u64,
+        _log_and_version: [0; 5],
+        flags,
+    };
+    let program = bpf(PROG_LOAD, &request)?;
+    // SAFETY: the kernel has just made this descriptor, and nobody else knows it.
+    Ok(unsafe { OwnedFd::from_raw_fd(program) })
+}
+
+/// What a program returns for an Ethernet frame, which goes nowhere.
+pub(super) fn run_program(program: &OwnedFd, frame: &[u8]) -> io::Result<u32> {
+    let mut request = TestRun {
+        program: program.as_raw_fd().cast_unsigned(),
+        length: frame.len().try_into().map_err(io::Error::other)?,
+        packet: frame.as_ptr() as u64,
+        ..TestRun::default()
+    };
+    let size = size_of::<TestRun>();
+    // SAFETY: the kernel reads the request and the frame, and writes only fields of the request.
+    let result = unsafe { libc::syscall(libc::SYS_bpf, PROG_TEST_RUN, &raw mut request, size) };
+    if result < 0 {
+        return Err(io::Error::last_os_error());
+    }
+    Ok(request.result)
 }
 
 fn at_pin(command: libc::c_long, path: &Path, object: u32) -> io::Result<libc::c_int> {

@@ -35,6 +35,9 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// Holds a burst of some ten thousand queries.
 const RECEIVE_BUFFER: usize = 8 << 20;
 
+/// The same in a container: what it may ask while the agent restarts.
+const LOOPBACK_RECEIVE_BUFFER: usize = 1 << 20;
+
 /// Holds replies on their way into containers.
 const SEND_BUFFER: usize = 2 << 20;
 
@@ -53,18 +56,8 @@ pub fn bind(socket_address: SocketAddr) -> io::Result<Sockets> {
     Ok((udp, std::net::TcpListener::bind(socket_address)?))
 }
 
-/// Serves every address, as soon as the host has it. Runs until it is dropped.
+/// Serves every address, as soon as `bind` succeeds for it. Runs until it is dropped.
 pub async fn serve(
-    responder: Arc<Responder>,
-    addresses: Vec<IpAddr>,
-    port: u16,
-    listeners: watch::Sender<ListenerErrors>,
-) {
-    serve_with(responder, addresses, port, listeners, Arc::new(bind)).await;
-}
-
-/// The same with other sockets.
-pub async fn serve_with(
     responder: Arc<Responder>,
     addresses: Vec<IpAddr>,
     port: u16,
@@ -119,7 +112,7 @@ pub async fn serve_loopback(
     sockets: Sockets,
     container: NamespaceId,
 ) -> io::Error {
-    match register(sockets) {
+    match set_receive_buffer(&sockets.0, LOOPBACK_RECEIVE_BUFFER).and_then(|()| register(sockets)) {
         Ok((udp, tcp)) => answer(responder, udp, tcp, Some(container)).await,
         Err(error) => error,
     }
@@ -131,6 +124,7 @@ async fn answer(
     tcp: TcpListener,
     container: Option<NamespaceId>,
 ) -> io::Error {
+    responder.until_ready().await;
     tokio::select! {
         ended = udp::serve(Arc::clone(responder), udp, container) => ended,
         ended = tcp::serve(Arc::clone(responder), tcp, container) => ended,
@@ -145,12 +139,16 @@ fn report(listeners: &watch::Sender<ListenerErrors>, address: IpAddr, reason: Op
 
 fn listen(socket_address: SocketAddr, bind: &Bind) -> io::Result<(UdpSocket, TcpListener)> {
     let (udp, tcp) = bind(socket_address)?;
-    // More than net.core.rmem_max needs a privilege; with a smaller buffer, bursts are lost sooner.
-    let forced = setsockopt(&udp, sockopt::RcvBufForce, &RECEIVE_BUFFER);
-    forced.or_else(|_forbidden| setsockopt(&udp, sockopt::RcvBuf, &RECEIVE_BUFFER))?;
+    set_receive_buffer(&udp, RECEIVE_BUFFER)?;
     let forced = setsockopt(&udp, sockopt::SndBufForce, &SEND_BUFFER);
     forced.or_else(|_forbidden| setsockopt(&udp, sockopt::SndBuf, &SEND_BUFFER))?;
     register((udp, tcp))
+}
+
+fn set_receive_buffer(udp: &std::net::UdpSocket, bytes: usize) -> io::Result<()> {
+    // More than net.core.rmem_max needs a privilege; with a smaller buffer, bursts are lost sooner.
+    let forced = setsockopt(udp, sockopt::RcvBufForce, &bytes);
+    Ok(forced.or_else(|_forbidden| setsockopt(udp, sockopt::RcvBuf, &bytes))?)
 }
 
 fn register((udp, tcp): Sockets) -> io::Result<(UdpSocket, TcpListener)> {

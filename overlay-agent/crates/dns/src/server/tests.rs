@@ -363,7 +363,13 @@ async fn an_address_that_is_taken_or_not_there_yet_is_reported_and_tried_again()
     let nowhere: IpAddr = "192.0.2.53".parse().unwrap();
     let responder = Arc::new(responder(zone(), &[BLUE], Servers::fixed(&[])));
     let mut tasks = JoinSet::new();
-    tasks.spawn(serve(responder, vec![here, nowhere], port, listeners));
+    tasks.spawn(serve(
+        responder,
+        vec![here, nowhere],
+        port,
+        listeners,
+        Arc::new(bind),
+    ));
 
     let all = timeout(SOON, news.wait_for(|listeners| listeners.len() == 2))
         .await

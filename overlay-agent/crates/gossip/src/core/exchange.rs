@@ -24,6 +24,8 @@ use super::{
 pub struct Exchange {
     with: NodeId,
     is_own: bool,
+    /// The networks that this node left out of its own exchange, because it did not know that the other takes part.
+    omitted: BTreeSet<Topic>,
     step: Step,
     /// Frames to write before anything else.
     ready: VecDeque<Vec<u8>>,
@@ -72,6 +74,11 @@ impl Gossip {
         Exchange {
             with,
             is_own: true,
+            omitted: self
+                .table
+                .attended()
+                .filter(|topic| !self.table.attends(with, *topic))
+                .collect(),
             step: Step::Write { is_last: false },
             ready: VecDeque::from([hello.finish()]),
             due: VecDeque::new(),
@@ -92,6 +99,7 @@ impl Gossip {
         Ok(Exchange {
             with: from,
             is_own: false,
+            omitted: BTreeSet::new(),
             step: Step::Read,
             ready: VecDeque::new(),
             due: VecDeque::new(),
@@ -316,14 +324,14 @@ impl Gossip {
 
     /// The stream that an [`Effect::Exchange`] asked for could not be opened.
     pub fn fail_exchange(&mut self, with: NodeId, now: Duration, effects: &mut Vec<Effect>) {
-        self.exchanged(with, true, false, now, effects);
+        self.exchanged(with, true, None, now, effects);
     }
 
     /// The stream of an exchange is closed, after success or failure.
     #[expect(clippy::needless_pass_by_value, reason = "it ends here")]
     pub fn end_exchange(&mut self, exchange: Exchange, now: Duration, effects: &mut Vec<Effect>) {
-        let is_complete = exchange.is_over();
-        self.exchanged(exchange.with, exchange.is_own, is_complete, now, effects);
+        let omitted = exchange.is_over().then_some(&exchange.omitted);
+        self.exchanged(exchange.with, exchange.is_own, omitted, now, effects);
         self.report_changes(now, effects);
     }
 }

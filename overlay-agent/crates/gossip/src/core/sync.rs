@@ -73,6 +73,15 @@ impl Sync {
 }
 
 impl Gossip {
+    /// Whether each topic has been exchanged once, unless no other node takes part in it.
+    pub fn is_informed(&self) -> bool {
+        self.sync.wanted.iter().all(|(topic, left)| match topic {
+            _ if *left < PARTNERS => true,
+            Topic::Attendance => false,
+            Topic::Network(vni) => self.attendees(*vni).all(|node| node == self.settings.node),
+        })
+    }
+
     /// Starts exchanges for the topics that this node has to learn.
     pub(super) fn synchronize(&mut self, now: Duration, effects: &mut Vec<Effect>) {
         self.sync
@@ -121,12 +130,12 @@ impl Gossip {
         }
     }
 
-    /// An exchange is over; `is_complete`: both sides have sent everything.
+    /// An exchange is over; both sides have sent everything but `omitted`, or it has failed if that is `None`.
     pub(super) fn exchanged(
         &mut self,
         with: NodeId,
         is_own: bool,
-        is_complete: bool,
+        omitted: Option<&BTreeSet<Topic>>,
         now: Duration,
         effects: &mut Vec<Effect>,
     ) {
@@ -135,14 +144,14 @@ impl Gossip {
         } else {
             self.sync.accepted.remove(&with);
         }
-        if !is_complete {
+        let Some(omitted) = omitted else {
             return;
-        }
+        };
         self.counters.exchanges += 1;
         let shared: Vec<Topic> = self
             .table
             .attended()
-            .filter(|topic| self.table.attends(with, *topic))
+            .filter(|topic| self.table.attends(with, *topic) && !omitted.contains(topic))
             .collect();
         for topic in shared {
             let Some(left) = self.sync.wanted.get_mut(&topic) else {

@@ -59,6 +59,9 @@ pub enum Update {
     /// What has changed in [`Observed`] since the last time. Changes that have not been read yet are merged, so a slow
     /// reader gets few large changes instead of many small ones.
     Changed(Changes),
+    /// The changes so far include the claims in all networks that this node started with. Comes once, and only if the
+    /// other nodes answer.
+    Informed,
     /// A claim of this node lost its address and has been withdrawn.
     Lost {
         claim: Claim,

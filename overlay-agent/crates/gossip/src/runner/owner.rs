@@ -69,6 +69,8 @@ struct Running {
     /// Whether the core has changes that have not been reported.
     changed: bool,
     lost: VecDeque<Update>,
+    /// Whether [`Update::Informed`] has been sent.
+    has_informed: bool,
 }
 
 enum Input {
@@ -99,6 +101,7 @@ impl Owner {
             effects: Vec::new(),
             changed: false,
             lost: VecDeque::new(),
+            has_informed: false,
         };
         running.run(leases, cancel).await;
     }
@@ -129,8 +132,8 @@ impl Running {
     }
 
     async fn next(&mut self, cancel: &CancellationToken) -> Input {
+        let news = self.changed || !self.lost.is_empty() || self.is_newly_informed();
         let owner = &mut self.owner;
-        let news = self.changed || !self.lost.is_empty();
         let mut batch = Vec::new();
         tokio::select! {
             () = cancel.cancelled() => Input::Cancelled,
@@ -378,11 +381,18 @@ impl Running {
     }
 
     /// Lost claims first: the agent must stop using an address before it learns which node has it.
+    fn is_newly_informed(&self) -> bool {
+        // The members include this node.
+        !self.has_informed && (self.owner.members.len() <= 1 || self.owner.core.is_informed())
+    }
+
     fn send_update(&mut self) {
         let update = self.lost.pop_front().or_else(|| {
             std::mem::take(&mut self.changed)
                 .then(|| Update::Changed(self.owner.core.take_changes()))
         });
+        let update = update.or_else(|| self.is_newly_informed().then_some(Update::Informed));
+        self.has_informed |= update == Some(Update::Informed);
         if let Some(update) = update
             && self.owner.updates.try_send(update).is_err()
         {

@@ -113,6 +113,7 @@ async fn ask() {
         vec![ip("169.254.53.53")],
         53,
         listeners,
+        Arc::new(overlay_dns::bind),
     ));
     let opened = open.wait_for(|listeners| listeners.values().any(Option::is_none));
     timeout(TIMEOUT, opened).await.unwrap().unwrap();
