@@ -7,6 +7,7 @@
 #![expect(clippy::print_stdout, reason = "notes are for a terminal")]
 
 mod examples;
+mod failures;
 mod labels;
 mod mistakes;
 mod names;
@@ -57,6 +58,10 @@ const TESTS: &[Test] = tests![
     policies::a_job_connects_at_once_with_and_without_rules,
     policies::rules_that_do_less_than_they_say_are_named,
     names::a_name_that_could_not_be_saved_is_reported_and_retried,
+    failures::a_container_gets_its_service_once_that_can_be_saved,
+    failures::an_attached_container_gets_its_network_once_that_is_back,
+    failures::names_that_are_too_long_to_announce_are_reported,
+    failures::a_removed_network_leaves_docker_once_that_agrees,
     policies::a_container_is_closed_from_its_first_instruction,
     subnets::a_range_and_reserved_addresses_hold_on_every_host,
     subnets::containers_fill_several_subnets_of_one_family,

@@ -5,7 +5,10 @@ use std::{
     net::IpAddr,
     path::PathBuf,
     pin::pin,
-    sync::{Arc, atomic::AtomicBool},
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
     time::Duration,
 };
 
@@ -53,6 +56,10 @@ use crate::{
     swarm::{AttachPermit, Plane},
 };
 
+/// How long a call waits for the data plane on a manager of Docker's swarm. `docker swarm init --force-new-cluster` has 15 s
+/// to end the tasks and then the manager, which alone may take 8 s.
+const MANAGER_TIMEOUT: Duration = Duration::from_secs(6);
+
 /// How long a call that removes something waits for the data plane. The next comparison removes what is left.
 const REMOVAL_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -80,6 +87,8 @@ pub(super) struct DockerDriver {
     pub(super) new_network: Notify,
     /// Whether Docker's events arrive.
     pub(super) is_connected: AtomicBool,
+    /// Whether this host was a manager of Docker's swarm at the last comparison.
+    pub(super) is_manager: AtomicBool,
     pub(super) plane_deadline: Deadlines,
     /// By Docker's identifier of the network.
     pub(super) network_deadlines: Deadlines,
@@ -124,7 +133,15 @@ impl DockerDriver {
     /// False if the deadline passes first. That is for the managers: a busy host may take longer to load the programs.
     pub(super) async fn wait_for_start(&self, started: impl Future<Output = ()>) -> bool {
         let mut started = pin!(started);
-        if self.plane_deadline.wait("", &mut started).await.is_some() {
+        let waited = {
+            let mut waiting = pin!(self.plane_deadline.wait("", &mut started));
+            match timeout(MANAGER_TIMEOUT, &mut waiting).await {
+                Ok(waited) => waited,
+                Err(_elapsed) if self.is_manager.load(Ordering::Relaxed) => None,
+                Err(_elapsed) => waiting.await,
+            }
+        };
+        if waited.is_some() {
             return true;
         }
         if let Some(lifecycle) = &self.agent.lifecycle {

@@ -117,6 +117,7 @@ fn start(listener: UnixListener, agent: Arc<Agent>, records: Arc<Records>, tasks
         all_listed_at: Mutex::new(Instant::now()),
         new_network: Notify::new(),
         is_connected: AtomicBool::new(false),
+        is_manager: AtomicBool::new(false),
     });
     let server = plugin::serve(listener, Arc::clone(&driver), announced, tasks.token());
     tasks.spawn_graceful("Docker driver", server);

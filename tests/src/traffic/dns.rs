@@ -12,11 +12,15 @@ use std::{
 use anyhow::{Context as _, Result, bail, ensure};
 use nix::{
     sched::{CpuSet, sched_setaffinity},
+    sys::socket::{setsockopt, sockopt::RcvBufForce},
     unistd::Pid,
 };
 use parking_lot::Mutex;
 
 use crate::{Namespace, interrupt};
+
+/// Bytes. On a busy machine, the replies of several seconds may come at once.
+const RECEIVE_BUFFER: usize = 8 << 20;
 
 /// How long the last replies may take.
 const LAST: Duration = Duration::from_millis(500);
@@ -94,6 +98,8 @@ impl DnsLoad<'_> {
                 sched_setaffinity(Pid::from_raw(0), &only).context("going to a processor")?;
             }
             let socket = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0)).context("opening a socket")?;
+            setsockopt(&socket, RcvBufForce, &RECEIVE_BUFFER)
+                .context("enlarging the receive buffer")?;
             socket
                 .connect(self.server)
                 .with_context(|| format!("aiming at {}", self.server))?;

@@ -9,7 +9,11 @@ mod recovery;
 mod settings;
 mod store;
 
-use std::{net::SocketAddr, sync::Arc, time::Duration};
+use std::{
+    net::SocketAddr,
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
 
 use futures_util::future::select_ok;
 use overlay_api::{
@@ -183,6 +187,9 @@ impl Membership<'_> {
     async fn step(&mut self) -> Result<bool, Failure> {
         let engine = self.engine().await?;
         let own = engine.local_node().await?;
+        self.driver
+            .is_manager
+            .store(own.is_manager, Ordering::Relaxed);
         let Some(host) = self.check_node(&own).await? else {
             return Ok(false);
         };

@@ -1,0 +1,81 @@
+//! What the agent fails to do for a container is named by `doctor`, until it is mended.
+
+use crate::scene::{A, B, Scene};
+
+fn await_finding(scene: &Scene, text: &str) {
+    scene.await_success(A, &format!("overlay doctor --all-nodes | grep '{text}'"));
+}
+
+pub(crate) fn a_container_gets_its_service_once_that_can_be_saved(scene: &Scene) {
+    scene.network("blue", "");
+    scene.run(B, "task", "--network blue --label overlay.service=web");
+    await_finding(scene, "only a manager can change services");
+    let endpoint = scene.sh(
+        B,
+        "docker inspect --format '{{.NetworkSettings.Networks.blue.EndpointID}}' task",
+    );
+    let obstacle = format!("/var/lib/overlay/endpoints/{endpoint}.new");
+    scene.sh(B, &format!("mkdir {obstacle}"));
+
+    scene.sh(A, "overlay service create --name web --network blue");
+
+    await_finding(scene, "container task: could not give it its service");
+    scene.sh(B, &format!("rmdir {obstacle}"));
+    scene.await_no_finding(B, "its service");
+    scene.await_success(A, "overlay service ls | grep 1/1");
+    scene.sh(B, "docker rm --force task");
+    scene.await_success(A, "overlay service rm web");
+}
+
+pub(crate) fn an_attached_container_gets_its_network_once_that_is_back(scene: &Scene) {
+    scene.network("blue", "");
+    let plain = scene.run(A, "plain", "");
+    scene.sh(
+        A,
+        "overlay attach --docker plain --network blue; docker kill plain",
+    );
+    scene.await_success(A, "overlay network rm blue");
+    scene.await_removal(B, "blue");
+
+    scene.sh(A, "docker start plain");
+
+    await_finding(
+        scene,
+        "container plain: could not attach it to network blue again",
+    );
+    scene.network("blue", "");
+    scene.await_no_finding(A, "could not attach");
+    scene.run(B, "client", "--network blue").reaches(&plain);
+}
+
+pub(crate) fn names_that_are_too_long_to_announce_are_reported(scene: &Scene) {
+    scene.network("blue", "");
+    let name = vec!["n".repeat(62); 4].join(".");
+    let labels = ["project", "service", "config-hash"]
+        .map(|key| format!("--label com.docker.compose.{key}={}", "x".repeat(120)));
+
+    scene.run(B, &name, &format!("--network blue {}", labels.join(" ")));
+
+    await_finding(scene, "other nodes do not learn of");
+    scene.sh(B, &format!("docker rename {name} short"));
+    scene.await_no_finding(B, "do not learn");
+    scene
+        .run(A, "client", "--network blue")
+        .await_success("getent hosts short");
+}
+
+pub(crate) fn a_removed_network_leaves_docker_once_that_agrees(scene: &Scene) {
+    scene.network("blue", "");
+    scene.run(B, "web", "--network blue");
+    scene.await_success(B, "overlay detach web");
+
+    scene.await_success(A, "overlay network rm blue");
+
+    await_finding(
+        scene,
+        "network blue is gone from the cluster, but Docker refuses",
+    );
+    scene.sh(B, "docker rm --force web");
+    scene.await_removal(B, "blue");
+    scene.await_no_finding(B, "Docker refuses");
+}
