@@ -18,8 +18,8 @@ use crate::{
 
 const VXLAN: &str = "ovl-vxlan";
 
-/// Several audit intervals.
-const TIMEOUT: Duration = Duration::from_secs(10);
+/// Far below the audit interval. A repair may load all programs again, beside other tests.
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// For each map, the index of a key's byte that may have any value.
 const FREE_BYTE: [(&str, usize); 8] = [

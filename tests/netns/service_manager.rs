@@ -54,13 +54,16 @@ impl Service {
         command
     }
 
-    /// The next message.
+    /// The next message that is not for the file descriptor store.
     fn hears(&self) -> String {
-        let mut message = [0; 256];
-        let length = self.systemd.recv(&mut message).expect("a message");
-        String::from_utf8_lossy(&message[..length])
-            .trim()
-            .to_owned()
+        loop {
+            let mut message = [0; 256];
+            let length = self.systemd.recv(&mut message).expect("a message");
+            let message = String::from_utf8_lossy(&message[..length]);
+            if !message.starts_with("FDSTORE") {
+                return message.trim().to_owned();
+            }
+        }
     }
 
     /// Stops the agent, and returns its log.

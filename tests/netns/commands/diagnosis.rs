@@ -97,34 +97,34 @@ fn the_doctor_finds_nothing_wrong_with_a_healthy_host() {
 
 /// A way to break a host, the check that finds it, and a part of its advice.
 struct Fault {
-    cause: fn(&Host) -> Result<()>,
+    cause: fn(&Pair) -> Result<()>,
     check: &'static str,
     remedy: &'static str,
 }
 
 const FAULTS: [Fault; 5] = [
     Fault {
-        cause: detach_from_underlay,
+        cause: |pair| detach_from_underlay(&pair.a),
         check: "programs",
         remedy: "overlay audit",
     },
     Fault {
-        cause: replace_vxlan_device,
+        cause: |pair| replace_vxlan_device(&pair.a),
         check: "vxlan device",
         remedy: "overlay audit",
     },
     Fault {
-        cause: |host| ip(host, &format!("link set {} down", host.host_end()?)),
+        cause: |pair| pair.one.namespace().ip(&["link set eth0 down"]).map(drop),
         check: "endpoints",
         remedy: "bring the interface up",
     },
     Fault {
-        cause: |host| ip(host, "route del 192.0.2.0/24"),
+        cause: |pair| ip(&pair.a, "route del 192.0.2.0/24"),
         check: "ways",
         remedy: "ip route get",
     },
     Fault {
-        cause: |host| ip(host, "address del 192.0.2.1/24 dev eth0"),
+        cause: |pair| ip(&pair.a, "address del 192.0.2.1/24 dev eth0"),
         check: "address",
         remedy: "assign it",
     },
@@ -138,7 +138,7 @@ fn the_doctor_finds_a_fault_and_its_remedy() {
 
         // The agent may repair the damage before it is complete, or with that of the fault before.
         let is_found = interrupt::wait_until(TIMEOUT, || {
-            drop((fault.cause)(&pair.a));
+            drop((fault.cause)(&pair));
             found = problems(&answer(&pair.a, &["doctor"]).1);
             found
                 .iter()
