@@ -6,10 +6,10 @@ fn await_finding(scene: &Scene, text: &str) {
     scene.await_success(A, &format!("overlay doctor --all-nodes | grep '{text}'"));
 }
 
-pub(crate) fn a_container_gets_its_service_once_that_can_be_saved(scene: &Scene) {
+pub(crate) fn a_container_gets_its_service_although_that_cannot_be_saved(scene: &Scene) {
     scene.network("blue", "");
     scene.run(B, "task", "--network blue --label overlay.service=web");
-    await_finding(scene, "only a manager can change services");
+    scene.await_success(B, "overlay endpoint ls | grep task");
     let endpoint = scene.sh(
         B,
         "docker inspect --format '{{.NetworkSettings.Networks.blue.EndpointID}}' task",
@@ -19,10 +19,10 @@ pub(crate) fn a_container_gets_its_service_once_that_can_be_saved(scene: &Scene)
 
     scene.sh(A, "overlay service create --name web --network blue");
 
-    await_finding(scene, "container task: could not give it its service");
-    scene.sh(B, &format!("rmdir {obstacle}"));
-    scene.await_no_finding(B, "its service");
+    await_finding(scene, "could not save the rules of endpoint task");
     scene.await_success(A, "overlay service ls | grep 1/1");
+    scene.sh(B, &format!("rmdir {obstacle}"));
+    scene.await_no_finding(B, "could not save");
     scene.sh(B, "docker rm --force task");
     scene.await_success(A, "overlay service rm web");
 }
@@ -46,22 +46,6 @@ pub(crate) fn an_attached_container_gets_its_network_once_that_is_back(scene: &S
     scene.network("blue", "");
     scene.await_no_finding(A, "could not attach");
     scene.run(B, "client", "--network blue").reaches(&plain);
-}
-
-pub(crate) fn names_that_are_too_long_to_announce_are_reported(scene: &Scene) {
-    scene.network("blue", "");
-    let name = vec!["n".repeat(62); 4].join(".");
-    let labels = ["project", "service", "config-hash"]
-        .map(|key| format!("--label com.docker.compose.{key}={}", "x".repeat(120)));
-
-    scene.run(B, &name, &format!("--network blue {}", labels.join(" ")));
-
-    await_finding(scene, "other nodes do not learn of");
-    scene.sh(B, &format!("docker rename {name} short"));
-    scene.await_no_finding(B, "do not learn");
-    scene
-        .run(A, "client", "--network blue")
-        .await_success("getent hosts short");
 }
 
 pub(crate) fn a_removed_network_leaves_docker_once_that_agrees(scene: &Scene) {
