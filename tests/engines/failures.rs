@@ -63,3 +63,16 @@ pub(crate) fn a_removed_network_leaves_docker_once_that_agrees(scene: &Scene) {
     scene.await_removal(B, "blue");
     scene.await_no_finding(B, "Docker refuses");
 }
+
+pub(crate) fn a_name_that_is_too_long_to_announce_is_reported(scene: &Scene) {
+    scene.network("blue", "");
+    let name = vec!["n".repeat(62); 8].join(".");
+
+    scene.run(B, &name, "--network blue");
+
+    await_finding(scene, "other nodes do not learn of");
+    scene.sh(B, &format!("docker rename {name} short"));
+    scene.await_no_finding(B, "do not learn");
+    let client = scene.run(A, "client", "--network blue");
+    client.await_success("getent hosts short");
+}

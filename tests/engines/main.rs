@@ -60,6 +60,7 @@ const TESTS: &[Test] = tests![
     names::a_name_that_could_not_be_saved_is_reported_and_retried,
     failures::a_container_gets_its_service_although_that_cannot_be_saved,
     failures::an_attached_container_gets_its_network_once_that_is_back,
+    failures::a_name_that_is_too_long_to_announce_is_reported,
     failures::a_removed_network_leaves_docker_once_that_agrees,
     policies::a_container_is_closed_from_its_first_instruction,
     subnets::a_range_and_reserved_addresses_hold_on_every_host,
