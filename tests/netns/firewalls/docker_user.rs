@@ -391,10 +391,8 @@ fn a_chain_before_dockers_holds_even_if_another_firewall_drops_all() {
     write(scene.host.namespace(), NFT, &rules).expect("rules");
 
     let has_moved = || {
-        !host
-            .run(1, "-S FORWARD")
-            .expect("rules")
-            .contains("overlay")
+        let rules = [0, 1].map(|family| host.run(family, "-S FORWARD").expect("rules"));
+        !rules.concat().contains("overlay")
     };
     assert!(interrupt::wait_until(FOLLOWED, has_moved).expect("not interrupted"));
     for family in [0, 1] {

@@ -64,10 +64,15 @@ pub(super) fn run(
         let qemu = command(guest, kernel, tools, accelerator, &exchange);
         run_once(qemu, guest, &exchange)
     };
+    let deadline = Instant::now() + guest.timeout;
     let mut code = boot();
-    // Now and then, an emulated processor runs code that another one is just patching.
-    if code.is_err() && exchange.has_panicked_early() {
-        eprintln!("the kernel has crashed before its first program; booting it again");
+    // Now and then, an emulated processor runs code or uses a device's address that another one is just changing. That
+    // crashes the kernel, or QEMU.
+    if let Err(error) = &code
+        && !exchange.has_begun()
+        && Instant::now() < deadline
+    {
+        eprintln!("{error:#}\nthe command had not begun; booting again");
         code = boot();
     }
     let code = code?;
@@ -165,12 +170,9 @@ impl Exchange {
             .with_context(|| format!("invalid exit code in {}", path.display()))
     }
 
-    /// The guest's first program begins with loading modules.
-    fn has_panicked_early(&self) -> bool {
-        let log = fs::read(self.console()).unwrap_or_default();
-        let log = String::from_utf8_lossy(&log);
-        let mut lines = log.lines().map(str::trim_end);
-        log.contains("Kernel panic") && lines.any(|line| line.ends_with("Modules linked in:"))
+    /// Whether the guest has started its command.
+    fn has_begun(&self) -> bool {
+        self.0.join("begun").exists()
     }
 
     /// The last lines of the kernel's log.

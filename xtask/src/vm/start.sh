@@ -18,6 +18,7 @@ share() {
 }
 
 run() {
+    : >/run/guest/begun
     "$@" </dev/null >$output 2>&1
     echo $? >/run/guest/status
 }
