@@ -16,6 +16,7 @@ pub(crate) mod neighbour_limit;
 mod pair;
 mod pools;
 mod port_users;
+pub(crate) mod procfs;
 mod reserve;
 pub(crate) mod routes;
 mod rules;

@@ -1,6 +1,6 @@
 //! Per-interface sysctls.
 
-use std::{fs, path::Path};
+use std::{fs, io::Write as _, path::Path};
 
 use nix::{
     mount::{MsFlags, mount},
@@ -8,6 +8,8 @@ use nix::{
 };
 use overlay_kernel::netlink::Error;
 use overlay_model::chain;
+
+use super::procfs;
 
 const ALL: &str = "/proc/sys";
 const IPV4: &str = "/proc/sys/net/ipv4/conf";
@@ -31,7 +33,6 @@ pub(crate) fn make_writable() {
 
 /// Writes a sysctl in the calling thread's namespace. Does nothing on a kernel without IPv6.
 pub(super) fn set_ipv6(interface: &str, key: &str, value: &str) -> Result<(), Error> {
-    // Do not check for the path first: each lookup scans the same entry of every other namespace.
     match write(&Path::new(IPV6).join(interface).join(key), value) {
         Err(error) if error.is_not_found() => Ok(()),
         written => written,
@@ -66,7 +67,8 @@ pub(super) fn has_ipv6() -> bool {
 }
 
 fn write(path: &Path, value: &str) -> Result<(), Error> {
-    fs::write(path, value).map_err(|source| Error::Refused {
+    let written = procfs::open(path).and_then(|mut file| file.write_all(value.as_bytes()));
+    written.map_err(|source| Error::Refused {
         operation: "write",
         object: format!(
             "sysctl {}",

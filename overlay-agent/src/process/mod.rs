@@ -128,6 +128,7 @@ async fn run_agent(mut settings: Settings, cancel: CancellationToken) -> Result<
 fn prepare_host(settings: &Settings) -> Result<Features, DataPlaneError> {
     file_limit::raise();
     plumbing::make_sysctls_writable();
+    plumbing::procfs::mount_below(&settings.run_dir);
     let features = Features::probe(settings.attach)?;
     plumbing::require(&mut Socket::open()?, settings.interfaces, &features.kernel)?;
     Ok(features)
