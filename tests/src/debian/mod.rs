@@ -113,7 +113,12 @@ impl Debian {
 
     /// The path by which this process finds a file below the host's `/run`.
     pub fn below_run(&self, file: &str) -> PathBuf {
-        format!("/proc/{}/root/run/{file}", self.init).into()
+        self.path("run").join(file)
+    }
+
+    /// The same for any file, relative to the host's root.
+    pub fn path(&self, file: &str) -> PathBuf {
+        format!("/proc/{}/root/{file}", self.init).into()
     }
 
     /// The directory with the files that differ from the tree.

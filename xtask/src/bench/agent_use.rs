@@ -1,9 +1,15 @@
-//! The memory and processor time of an agent's process.
+//! The memory, descriptors and processor time of a process.
 
-use std::fs;
+use std::{
+    fs,
+    path::PathBuf,
+    time::{Duration, Instant},
+};
 
 use anyhow::{Context, Result};
-use overlay_tests::Host;
+use overlay_tests::{Host, interrupt};
+
+use crate::files;
 
 /// Clock ticks per second in /proc/PID/stat.
 const TICKS_PER_SECOND: f64 = 100.0;
@@ -11,26 +17,50 @@ const TICKS_PER_SECOND: f64 = 100.0;
 /// Indices of user and system time in /proc/PID/stat, counted from the state that follows the name.
 const TIMES: [usize; 2] = [11, 12];
 
-/// Resident memory of the agent's process, in units of 1 000 000 bytes.
-pub(super) fn resident_megabytes(host: &Host) -> Result<f64> {
-    let pid = pid(host)?;
-    let status = fs::read_to_string(format!("/proc/{pid}/status"))
-        .context("could not read the agent's memory usage")?;
-    let kibibytes = status
-        .lines()
-        .find_map(|line| line.strip_prefix("VmRSS:"))
-        .and_then(|rest| rest.trim().strip_suffix(" kB"))
-        .and_then(|number| number.trim().parse::<f64>().ok())
-        .context("could not parse the agent's memory usage in /proc")?;
-    Ok(kibibytes * 1024.0 / 1e6)
-}
+/// A process, by its directory below `/proc`.
+pub(super) struct Process(PathBuf);
 
-/// Processor time of the agent's process so far, in seconds.
-pub(super) fn processor_seconds(host: &Host) -> Result<f64> {
-    let pid = pid(host)?;
-    let stat = fs::read_to_string(format!("/proc/{pid}/stat"))
-        .context("could not read the agent's CPU time")?;
-    parse(&stat).context("could not parse the agent's CPU time in /proc")
+impl Process {
+    pub(super) fn at(directory: PathBuf) -> Self {
+        Self(directory)
+    }
+
+    pub(super) fn agent_of(host: &Host) -> Result<Self> {
+        let pid = host.agent_pid().context("the agent is not running")?;
+        Ok(Self(format!("/proc/{pid}").into()))
+    }
+
+    /// In units of 1 000 000 bytes.
+    pub(super) fn resident_megabytes(&self) -> Result<f64> {
+        let kibibytes = files::read(&self.0.join("status"))?
+            .lines()
+            .find_map(|line| line.strip_prefix("VmRSS:"))
+            .and_then(|rest| rest.trim().strip_suffix(" kB"))
+            .and_then(|number| number.trim().parse::<f64>().ok())
+            .context("could not parse the memory usage in /proc")?;
+        Ok(kibibytes * 1024.0 / 1e6)
+    }
+
+    pub(super) fn descriptors(&self) -> Result<u32> {
+        let listed = fs::read_dir(self.0.join("fd")).context("could not list open files")?;
+        Ok(listed.count().try_into()?)
+    }
+
+    pub(super) fn processor_seconds(&self) -> Result<f64> {
+        let stat = files::read(&self.0.join("stat"))?;
+        parse(&stat).context("could not parse the CPU time in /proc")
+    }
+
+    /// Waits, and returns the percentage of a core that each process has taken meanwhile.
+    pub(super) fn idle_shares(processes: &[Self], time: Duration) -> Result<Vec<f64>> {
+        let times = || processes.iter().map(Self::processor_seconds);
+        let (before, begun) = (times().collect::<Result<Vec<f64>>>()?, Instant::now());
+        interrupt::pause(time)?;
+        let elapsed = begun.elapsed().as_secs_f64();
+        let both = times().zip(before);
+        both.map(|(after, before)| Ok((after? - before) / elapsed * 100.0))
+            .collect()
+    }
 }
 
 fn parse(stat: &str) -> Option<f64> {
@@ -41,10 +71,6 @@ fn parse(stat: &str) -> Option<f64> {
         .iter()
         .map(|index| fields.get(*index)?.parse::<f64>().ok());
     Some(ticks.sum::<Option<f64>>()? / TICKS_PER_SECOND)
-}
-
-fn pid(host: &Host) -> Result<u32> {
-    host.agent_pid().context("the agent is not running")
 }
 
 #[cfg(test)]

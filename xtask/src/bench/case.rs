@@ -160,6 +160,30 @@ impl Run {
 }
 
 impl Case {
+    /// For readers who do not know the names of the cases.
+    pub(super) fn in_words(self) -> String {
+        let what = match self.kind {
+            Kind::Sliced(Traffic::Packets) => "small packets",
+            Kind::Sliced(Traffic::Flows) => "small packets in 10 000 flows",
+            Kind::Sliced(Traffic::Stream128k) => "one TCP stream",
+            Kind::Sliced(Traffic::Connections) => "new connections",
+            Kind::Whole(Run::Tcp1) => "iperf3",
+            Kind::Whole(Run::Nginx) => "nginx, short connections",
+            Kind::Whole(Run::NginxKeepAlive) => "nginx, keep-alive",
+            Kind::Sliced(traffic) => traffic.name(),
+            Kind::Whole(run) => run.name(),
+        };
+        let place = match self.location {
+            Location::Remote => "between hosts",
+            Location::Local => "on one host",
+            Location::Out => "to the outside",
+            Location::In => "at a published port",
+            Location::Mesh => "through the routing mesh",
+            Location::Own => "of the host itself",
+        };
+        format!("{what}, {place}")
+    }
+
     /// Every case, those across hosts first.
     pub(crate) fn all() -> Vec<Self> {
         let at = |(location, _)| {

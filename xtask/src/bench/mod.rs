@@ -3,6 +3,7 @@
 mod agent_use;
 mod applications;
 mod case;
+mod chart;
 mod cluster;
 mod density;
 mod encryption;
@@ -10,6 +11,7 @@ mod guest;
 pub(crate) mod interruption;
 mod machine;
 mod measure;
+mod nodes;
 mod programs;
 mod progress;
 mod report;
@@ -19,6 +21,7 @@ mod slices;
 mod statistics;
 mod subject;
 mod suite;
+mod tasks;
 
 use anyhow::Result;
 use overlay_tests::Binaries;
@@ -52,6 +55,10 @@ enum Part {
     Density(density::Options),
     /// Benchmark a swarm's convergence times and its agents' resource usage
     Cluster(cluster::Options),
+    /// Benchmark three managers with a thousand light workers
+    Nodes(nodes::Options),
+    /// Benchmark one host of Docker Swarm with 1200 tasks, and Docker's driver with fewer
+    Tasks(tasks::Options),
     /// Compare a virtual IP with a task's own address and with kube-proxy's nftables rules
     Service(service::Options),
     /// Compare an encrypted network with plain ESP, in a virtual machine
@@ -66,6 +73,8 @@ pub(crate) fn run(options: &Options) -> Result<()> {
         None => suite::run(&options.suite),
         Some(Part::Density(options)) => density::run(options),
         Some(Part::Cluster(options)) => cluster::run(options),
+        Some(Part::Nodes(options)) => nodes::run(options),
+        Some(Part::Tasks(options)) => tasks::run(options),
         Some(Part::Service(options)) => service::run(options),
         Some(Part::Encryption(options)) => encryption::run(options),
         Some(Part::Load(options)) => overlay_load::run(options),

@@ -60,8 +60,20 @@ impl Report {
         self.add("overlay", case, metric, unit, value);
     }
 
+    /// Each case that measures a rate, with the baseline and the ratios of the first of these pairs that it has.
+    pub(super) fn rates<'a>(&self, pairs: &[(&str, &'a str)]) -> Vec<(&str, &'a str, Series)> {
+        let rates = self.rows.iter().filter(|row| row.is_rate());
+        let ratios = rates.filter_map(|row| {
+            pairs.iter().find_map(|(subject, baseline)| {
+                let ratios = row.series(subject)?.ratios(row.series(baseline)?);
+                Some((row.case.as_str(), *baseline, ratios))
+            })
+        });
+        ratios.collect()
+    }
+
     /// Prints the table. Each pair in `ratios` is a subject and a baseline to compare it with.
-    pub(crate) fn print(self, ratios: &[(&str, &str)]) {
+    pub(crate) fn print(&self, ratios: &[(&str, &str)]) {
         println!("{}", self.table(ratios));
         if self
             .rows
@@ -108,6 +120,10 @@ impl Report {
 }
 
 impl Row {
+    fn is_rate(&self) -> bool {
+        self.unit.ends_with("/s")
+    }
+
     fn series(&self, subject: &str) -> Option<&Series> {
         let (_, series) = self.cells.iter().find(|(name, _)| name == subject)?;
         Some(series)
@@ -139,7 +155,7 @@ impl Row {
 
     /// More is better for rates, and less for everything else.
     fn verdict(&self, ratios: &Series) -> &'static str {
-        match (ratios.direction(), self.unit.ends_with("/s")) {
+        match (ratios.direction(), self.is_rate()) {
             (None, _) => "",
             (Some(Ordering::Equal), _) => ": level",
             (Some(Ordering::Greater), true) | (Some(Ordering::Less), false) => ": ahead",

@@ -1,6 +1,9 @@
 //! The comparison: every case for every subject, alternately and on an idle machine.
 
-use std::{collections::BTreeSet, path::Path};
+use std::{
+    collections::BTreeSet,
+    path::{Path, PathBuf},
+};
 
 use anyhow::{Context, Result, ensure};
 use overlay_tests::{
@@ -12,16 +15,17 @@ use overlay_tests::{
 use super::{
     PACKAGES,
     case::{Case, Kind, Metric},
-    guest, interruption,
+    chart, guest, interruption,
     machine::{self, Placement},
     measure::Figure,
     progress::Progress,
     report::Report,
     sampling::Sampling,
     slices::Slices,
+    statistics::Series,
     subject::{Name, Subject},
 };
-use crate::{build::ToolOptions, debian::RootfsBuilder, packages};
+use crate::{build::ToolOptions, debian::RootfsBuilder, files, packages};
 
 #[derive(clap::Args)]
 #[group(skip)]
@@ -65,6 +69,10 @@ pub(crate) struct Options {
     /// Segment and merge packets on the underlay (GSO and GRO), as network cards do
     #[arg(long)]
     gro: bool,
+
+    /// Draw the ratios of all rates to Docker's driver, or else to the bridge or the kernel's overlay, as SVG
+    #[arg(long, value_name = "FILE", conflicts_with = "kernel")]
+    chart: Option<PathBuf>,
 
     /// Run in a virtual machine with this Debian kernel: 6.1, 6.12, 6.18, … or `newest`
     #[arg(long, value_name = "VERSION")]
@@ -197,7 +205,25 @@ fn measure(options: &Options, names: &BTreeSet<Name>, binaries: Option<&Binaries
         },
     };
     println!("{}", machine::description(suite.placement));
-    suite.run(&subjects, session.directory())
+    let report = suite.run(&subjects, session.directory())?;
+    let draw = |path| files::write(path, &chart::draw(&bars(&report)));
+    options.chart.as_deref().map_or(Ok(()), draw)
+}
+
+fn bars(report: &Report) -> Vec<(String, Series)> {
+    let pairs = [
+        (Name::Driver, Name::Docker),
+        (Name::Overlay, Name::Bridge),
+        (Name::Overlay, Name::Kernel),
+    ];
+    let rates = report.rates(&pairs.map(|(ours, other)| (ours.as_str(), other.as_str())));
+    let bars = rates.into_iter().map(|(case, baseline, ratios)| {
+        let name = case
+            .parse()
+            .map_or_else(|_| case.to_owned(), Case::in_words);
+        (format!("{name} / {baseline}"), ratios)
+    });
+    bars.collect()
 }
 
 fn bring_up(
@@ -243,7 +269,7 @@ fn bring_up(
 
 impl Suite {
     /// Measures and prints the table. Each round has one run of every case.
-    pub(crate) fn run(&self, subjects: &[Subject], directory: &Path) -> Result<()> {
+    pub(crate) fn run(&self, subjects: &[Subject], directory: &Path) -> Result<Report> {
         let rounds = self.rounds as usize;
         let has_subject = |case: &&Case| {
             subjects
@@ -280,7 +306,7 @@ impl Suite {
                 .map(|baseline| (subject.name.as_str(), baseline.as_str()))
         });
         report.print(&ratios.collect::<Vec<_>>());
-        Ok(())
+        Ok(report)
     }
 
     /// Each round starts with a different subject.

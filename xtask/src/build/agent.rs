@@ -45,15 +45,21 @@ pub(crate) fn with_tests(tests: &[&str]) -> Result<()> {
     process::run("building overlay, overlay-agent and their tests", cargo)
 }
 
-/// Builds another program that uses the agent's crates; the eBPF object must exist.
-pub(crate) fn helper(name: &str) -> Result<PathBuf> {
-    let mut cargo = workspace::cargo();
-    cargo.args(["build", "--release", "--package", name]);
-    process::run(&format!("building {name}"), cargo)?;
-    let program = workspace::cargo_target().join("release").join(name);
+/// A program of `xtask/crowd`: newly built, or beside those that `OVERLAY_BINARIES` names.
+pub(crate) fn helper(name: &str, tooling: &ToolOptions) -> Result<PathBuf> {
+    let directory = if let Some(directory) = std::env::var_os(binaries::VARIABLE) {
+        directory.into()
+    } else {
+        ebpf(tooling)?;
+        let mut cargo = workspace::cargo();
+        cargo.args(["build", "--release", "--package", "overlay-crowd"]);
+        process::run(&format!("building {name}"), cargo)?;
+        workspace::cargo_target().join("release")
+    };
+    let program = directory.join(name);
     ensure!(
         program.is_file(),
-        "cargo did not build {}",
+        "{} not found; build the package overlay-crowd",
         program.display()
     );
     Ok(program)

@@ -1,17 +1,13 @@
 //! The memory and CPU usage of idle agents.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use overlay_tests::{Host, Namespace, Swarm, interrupt};
 use serde_json::json;
 
 use super::NETWORK;
-use crate::bench::{
-    agent_use::{processor_seconds, resident_megabytes},
-    progress::Progress,
-    report::Report,
-};
+use crate::bench::{agent_use::Process, progress::Progress, report::Report};
 
 /// How long the cluster may take to learn of all endpoints.
 const KNOWN: Duration = Duration::from_mins(2);
@@ -28,22 +24,12 @@ pub(super) fn show(
     await_claims(swarm, endpoints)?;
     report.overlay(case, "endpoints", "", f64::from(endpoints));
 
-    let cpu_times = || {
-        swarm
-            .hosts()
-            .iter()
-            .map(processor_seconds)
-            .collect::<Result<Vec<f64>>>()
-    };
-    let before = cpu_times()?;
-    let begun = Instant::now();
-    interrupt::pause(Duration::from_secs(seconds.into()))?;
-    let elapsed = begun.elapsed().as_secs_f64();
-    for (before, after) in before.into_iter().zip(cpu_times()?) {
-        report.overlay(case, "idle_cpu", "%", (after - before) / elapsed * 100.0);
-    }
-    for host in swarm.hosts() {
-        report.overlay(case, "idle_rss", "MB", resident_megabytes(host)?);
+    let agents = swarm.hosts().iter().map(Process::agent_of);
+    let agents: Vec<Process> = agents.collect::<Result<_>>()?;
+    let shares = Process::idle_shares(&agents, Duration::from_secs(seconds.into()))?;
+    for (agent, share) in agents.iter().zip(shares) {
+        report.overlay(case, "idle_cpu", "%", share);
+        report.overlay(case, "idle_rss", "MB", agent.resident_megabytes()?);
     }
     Ok(())
 }

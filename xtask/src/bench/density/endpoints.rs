@@ -15,9 +15,7 @@ use super::{
     Run,
     latency::{self, Side},
 };
-use crate::bench::{
-    agent_use::resident_megabytes, measure::Route, progress::Progress, report::Report,
-};
+use crate::bench::{agent_use::Process, measure::Route, progress::Progress, report::Report};
 
 /// The number of endpoints in the baseline.
 const FEW: u32 = 16;
@@ -115,7 +113,7 @@ impl Hosts {
             "attach",
             "agent_rss",
             "MB",
-            resident_megabytes(&self.near_host)?,
+            Process::agent_of(&self.near_host)?.resident_megabytes()?,
         );
         Ok(())
     }

@@ -19,7 +19,7 @@ use super::{
     Run,
     latency::{self, Side},
 };
-use crate::bench::{agent_use::resident_megabytes, measure::Route, report::Report};
+use crate::bench::{agent_use::Process, measure::Route, report::Report};
 
 /// The number of endpoints in the baseline.
 const FEW: u32 = 10;
@@ -105,7 +105,7 @@ impl Hosts {
             "start",
             "agent_rss",
             "MB",
-            resident_megabytes(&host_a)?,
+            Process::agent_of(&host_a)?.resident_megabytes()?,
         );
         Ok(Self {
             subject,

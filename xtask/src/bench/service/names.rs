@@ -10,7 +10,7 @@ use overlay_tests::{
 
 use super::ours::Ours;
 use crate::bench::{
-    agent_use::processor_seconds,
+    agent_use::Process,
     machine::{Placement, processors},
     report::Report,
 };
@@ -42,9 +42,10 @@ pub(super) fn show(ours: &Ours, case: &str, seconds: u32) -> Result<()> {
     let _only = processor.map(|_| PinnedProcess::to(pid, 1)).transpose()?;
     // Warms caches, and waits until the names are known.
     load.run_for(Duration::from_millis(200))?;
-    let before = processor_seconds(host)?;
+    let agent = Process::agent_of(host)?;
+    let before = agent.processor_seconds()?;
     let results = load.run_for(Duration::from_secs(seconds.into()))?;
-    let busy = processor_seconds(host)? - before;
+    let busy = agent.processor_seconds()? - before;
     for (name, answers) in &results.by_name {
         let is_known = answers
             .iter()

@@ -2,7 +2,7 @@
 //!
 //! One machine cannot run a hundred thousand containers, so `xtask/crowd` feeds generated tasks to the agent's planner.
 
-use std::{env, fs, path::PathBuf};
+use std::{env, ffi::OsString, fs, path::PathBuf};
 
 use anyhow::{Context as _, Result};
 use overlay_tests::{Session, binaries, process};
@@ -13,23 +13,15 @@ use crate::{
     build::{self, ToolOptions},
 };
 
-/// Its package and its name.
 const PROGRAM: &str = "overlay-crowd";
 
 /// The program: newly built, or beside those that `OVERLAY_BINARIES` names. `None` if it is not there.
 pub(super) fn program(tooling: &ToolOptions) -> Result<Option<PathBuf>> {
-    let Some(directory) = env::var_os(binaries::VARIABLE) else {
-        build::ebpf(tooling)?;
-        return build::helper(PROGRAM).map(Some);
-    };
-    let program = PathBuf::from(directory).join(PROGRAM);
-    if program.is_file() {
-        return Ok(Some(program));
+    let is_missing = |directory: OsString| !PathBuf::from(directory).join(PROGRAM).is_file();
+    if !env::var_os(binaries::VARIABLE).is_some_and(is_missing) {
+        return build::helper(PROGRAM, tooling).map(Some);
     }
-    println!(
-        "{} not found; skipping the benchmark of services with many tasks",
-        program.display()
-    );
+    println!("{PROGRAM} not found; skipping the benchmark of services with many tasks");
     Ok(None)
 }
 
