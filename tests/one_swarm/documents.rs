@@ -10,10 +10,10 @@ use super::{A, AGREED, B, Scene};
 const IMAGES: &str = "for image in nginx redis postgres; do docker tag box:1 $image:alpine; done";
 
 /// A file of the repository.
-struct Document(String);
+pub(super) struct Document(pub(super) String);
 
 impl Document {
-    fn read(path: &str) -> Self {
+    pub(super) fn read(path: &str) -> Self {
         let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(path);
         Self(fs::read_to_string(path).expect("a document"))
     }
@@ -37,15 +37,24 @@ impl Document {
     }
 }
 
-fn installed() -> (Scene, Document) {
-    let (scene, readme) = (Scene::boot(&["a", "b"]), Document::read("README.md"));
-    let name = format!("overlay_{}_amd64.deb", env!("CARGO_PKG_VERSION"));
+fn package() -> String {
+    format!("overlay_{}_amd64.deb", env!("CARGO_PKG_VERSION"))
+}
+
+/// Two hosts with Docker, the images, and the package in `/root`.
+pub(super) fn downloaded() -> Scene {
+    let scene = Scene::boot(&["a", "b"]);
+    let script = format!("cp /share/overlay.deb /root/{}; {IMAGES}", package());
     for place in [A, B] {
-        scene.sh(
-            place,
-            &format!("cp /share/overlay.deb /root/{name}; {IMAGES}"),
-        );
-        scene.sh(place, &readme.says(&format!("apt install ./{name}")));
+        scene.sh(place, &script);
+    }
+    scene
+}
+
+fn installed() -> (Scene, Document) {
+    let (scene, readme) = (downloaded(), Document::read("README.md"));
+    for place in [A, B] {
+        scene.sh(place, &readme.says(&format!("apt install ./{}", package())));
     }
     (scene, readme)
 }

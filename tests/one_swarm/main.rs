@@ -7,6 +7,7 @@
 mod administrator;
 mod documents;
 mod host;
+mod manual;
 mod names;
 mod release;
 mod settings;

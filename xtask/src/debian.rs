@@ -22,9 +22,10 @@ const HOST_PACKAGES: [&str; 8] = [
 ];
 
 /// What the containers of tests have, besides a Debian that cannot install anything.
-const CONTAINER_PACKAGES: [&str; 5] = [
+const CONTAINER_PACKAGES: [&str; 6] = [
     "bind9-dnsutils",
     "curl",
+    "iperf3",
     "iproute2",
     "iputils-ping",
     "python3-minimal",
@@ -84,7 +85,7 @@ impl RootfsBuilder {
         let mut options = vec!["--variant=essential".to_owned()];
         let left_out = EXCLUDED.iter();
         options.extend(left_out.map(|part| format!("--dpkgopt=path-exclude=/usr/share/{part}/*")));
-        self.make("box.tar", "bookworm", &CONTAINER_PACKAGES, &options)
+        self.make("container.tar", "bookworm", &CONTAINER_PACKAGES, &options)
     }
 
     fn hosts_with(

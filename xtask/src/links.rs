@@ -61,7 +61,7 @@ mod tests {
     fn missing_files_and_headings_are_found() {
         let page = workspace::root().join("README.md");
         let text = "[a](#limits) [b](#none) ![c](docs/none.svg) [d](examples) [e](https://example.com) \
-                    [f](docs/docker.md#dockers-swarm) [g](docs/docker.md#none)";
+                    [f](docs/docker.md#nodes) [g](docs/docker.md#none)";
 
         let broken: Vec<_> = local_links(text)
             .filter(|link| !exists(&page, link))

@@ -7,6 +7,9 @@ pub(super) const REPETITIONS: &[&str] = &[
     "random::nothing_lasts",
     // A written day with the worst steps.
     "administrator::generated_day",
+    // The tutorial, and a service that changes its network.
+    "manual::a_running_stack_moves",
+    "manual::the_script_for_iperf3",
     // Agents that are killed, and for pings also with another configuration.
     "no_ping_is_lost_when_agents_are_stopped_and_started",
     "a_stream_goes_on_when_agents_are_stopped_and_started",

@@ -1,0 +1,82 @@
+#!/bin/bash
+# Runs iperf3 from this manager of Docker Swarm to another node: on the hosts' network, on Docker's overlay driver and on
+# this one, in turns. The other node must accept 5201/tcp and 5201/udp. IPERF3_IMAGE names another image with iperf3.
+set -euo pipefail
+export LC_ALL=C
+
+node=${1:-} rounds=${2:-7} seconds=${3:-3} stack=overlay-iperf3-$$
+if [[ ! $node || ! $rounds =~ ^[1-9][0-9]*$ || ! $seconds =~ ^[1-9][0-9]*$ ]]; then
+    echo "usage: $0 NODE [ROUNDS [SECONDS]]" >&2
+    exit 2
+fi
+CLIENT_NODE=$(docker node inspect --format '{{.ID}}' self)
+SERVER_NODE=$(docker node inspect --format '{{.ID}}' "$node")
+export CLIENT_NODE SERVER_NODE
+if [[ $CLIENT_NODE == "$SERVER_NODE" ]]; then
+    echo "$node is this node; name another one" >&2
+    exit 2
+fi
+networks=(host docker ebpf)
+declare -A servers=(
+    [host]=$(docker node inspect --format '{{with .ManagerStatus}}{{.Addr}}{{else}}{{.Status.Addr}}:0{{end}}' "$node" |
+        sed 's/:[0-9]*$//; s/[][]//g')
+    [docker]=tasks.${stack}_docker-server [ebpf]=tasks.${stack}_ebpf-server
+)
+
+remove() {
+    docker stack rm "$stack" >/dev/null
+    for _ in {1..60}; do
+        [[ $(docker network ls --quiet --filter "name=${stack}_") ]] || return 0
+        sleep 1
+    done
+    echo "the networks of $stack are still there; remove them with \`docker network rm\`" >&2
+    exit 1
+}
+
+# Prints the Kbit/s that the server on network $1 has received.
+measure() {
+    local client
+    client=$(docker ps --quiet --filter "name=${stack}_$1-client")
+    docker exec "$client" iperf3 --client "${servers[$1]}" --connect-timeout 3000 --format k "${@:2}" |
+        awk '/receiver/ { for (i = 2; i <= NF; i++) if ($i == "Kbits/sec") rate = $(i - 1) } END { print rate; exit !(rate > 0) }'
+}
+
+# Prints the median, the least and the greatest ratio of two columns.
+ratio() {
+    awk -v a="$1" -v b="$2" 'NF { print $a / $b }' | sort -g |
+        awk '{ r[NR] = $1 } END { printf "%.2f (%.2f-%.2f)", (r[int((NR + 1) / 2)] + r[int(NR / 2) + 1]) / 2, r[1], r[NR] }'
+}
+
+trap remove EXIT
+docker stack deploy --detach --compose-file "$(dirname "$0")/iperf3.yaml" "$stack" >&2
+deadline=$((SECONDS + 300))
+for network in "${networks[@]}"; do
+    until measure "$network" --bytes 1M &>/dev/null; do
+        if ((SECONDS > deadline)); then
+            docker stack ps --no-trunc "$stack" >&2
+            echo "no connection to ${servers[$network]}:5201; check the tasks above, and the firewalls" >&2
+            exit 1
+        fi
+        sleep 2
+    done
+done
+
+row='%-16s %-20s %-20s %s\n'
+# shellcheck disable=SC2059
+table=$(printf "$row" '' "overlay / Docker's" 'overlay / host' "Docker's / host")
+for case in 'one TCP stream:--length 1M' '8 TCP streams:--length 1M --parallel 8' '64-byte UDP:--udp --bitrate 0 --length 64'; do
+    read -ra options <<<"${case#*:}"
+    runs='' rates=()
+    for ((round = 1; round <= rounds; round++)); do
+        echo "${case%%:*}: round $round of $rounds" >&2
+        for turn in 0 1 2; do
+            place=$(((round + turn) % 3))
+            rates[place]=$(measure "${networks[place]}" --time "$seconds" "${options[@]}")
+        done
+        runs+=${rates[*]}$'\n'
+    done
+    # shellcheck disable=SC2059
+    table+=$'\n'$(printf "$row" "${case%%:*}" "$(ratio 3 2 <<<"$runs")" "$(ratio 3 1 <<<"$runs")" "$(ratio 2 1 <<<"$runs")")
+done
+echo "$table"
+echo "ratios of the rates received, round by round: median (least-greatest); more is better"
