@@ -1,4 +1,4 @@
-# One project on several hosts of a cluster, without Docker's swarm:
+# One project on several hosts of a cluster, without Docker Swarm:
 #
 #   a# docker compose up --detach cache
 #   b# docker compose up --detach web

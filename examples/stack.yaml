@@ -1,4 +1,4 @@
-# A stack for Docker's swarm. On a manager:
+# A stack for Docker Swarm. On a manager:
 #
 #   docker stack deploy --compose-file stack.yaml shop
 #
