@@ -47,8 +47,9 @@ pub(super) async fn run(
     if gossip.report_suspect_hosts(sender).await.is_err() {
         return;
     }
+    let mut hosts = Hosts::new(view);
     while let Some(node) = suspects.recv().await {
-        let address = |node| address(&view.borrow(), node);
+        let mut address = |node| hosts.address(node);
         let Some(own) = address(this) else { continue };
         let probed = match Pinger::open(own) {
             Ok(pinger) => pinger.run(node, &mut suspects, address, &gossip).await,
@@ -66,23 +67,42 @@ pub(super) async fn run(
     }
 }
 
-/// The address of a node's host. A host that has joined more than once answers for its newest node only: the others
-/// are gone.
-fn address(view: &ClusterView, node: NodeId) -> Option<IpAddr> {
-    let member = view.members.get(&node)?;
-    let mut same_host = view.members.values();
-    let is_newest = same_host.all(|other| {
-        other.data_path != member.data_path
-            || (other.joined, other.id) <= (member.joined, member.id)
-    });
-    is_newest.then_some(member.data_path)
+/// The addresses of the nodes' hosts, by the newest view.
+struct Hosts {
+    view: watch::Receiver<Arc<ClusterView>>,
+    addresses: BTreeMap<NodeId, IpAddr>,
+}
+
+impl Hosts {
+    fn new(mut view: watch::Receiver<Arc<ClusterView>>) -> Self {
+        let addresses = addresses(&view.borrow_and_update());
+        Self { view, addresses }
+    }
+
+    fn address(&mut self, node: NodeId) -> Option<IpAddr> {
+        let view = self.view.borrow_and_update();
+        if view.has_changed() {
+            self.addresses = addresses(&view);
+        }
+        drop(view);
+        self.addresses.get(&node).copied()
+    }
+}
+
+/// A host that has joined more than once answers for its newest node only: the others are gone.
+fn addresses(view: &ClusterView) -> BTreeMap<NodeId, IpAddr> {
+    let mut members: Vec<_> = view.members.values().collect();
+    members.sort_by_key(|member| (member.joined, member.id));
+    let newest: BTreeMap<_, _> = members.iter().map(|it| (it.data_path, it.id)).collect();
+    let by_node = newest.into_iter().map(|(address, node)| (node, address));
+    by_node.collect()
 }
 
 /// Sends echo requests and matches the replies.
 struct Pinger {
     socket: UdpSocket,
     is_v6: bool,
-    pending: BTreeMap<NodeId, (IpAddr, Nonce)>,
+    pending: BTreeMap<IpAddr, (NodeId, Nonce)>,
 }
 
 impl Pinger {
@@ -109,7 +129,7 @@ impl Pinger {
         mut self,
         first: NodeId,
         suspects: &mut mpsc::Receiver<NodeId>,
-        address: impl Fn(NodeId) -> Option<IpAddr>,
+        mut address: impl FnMut(NodeId) -> Option<IpAddr>,
         gossip: &GossipHandle,
     ) -> Result<(), Stopped> {
         let mut next = Some(first);
@@ -144,9 +164,9 @@ impl Pinger {
     }
 
     async fn send(&mut self, node: NodeId, address: IpAddr) {
-        let fresh = || (address, rand::random());
-        let pending = self.pending.entry(node).or_insert_with(fresh);
-        if pending.0 != address {
+        let fresh = || (node, rand::random());
+        let pending = self.pending.entry(address).or_insert_with(fresh);
+        if pending.0 != node {
             *pending = fresh();
         }
         let packet = echo_request(&pending.1, self.is_v6);
@@ -158,9 +178,8 @@ impl Pinger {
 
     fn responder(&self, packet: &[u8], from: IpAddr) -> Option<NodeId> {
         let nonce = echo_reply(packet, self.is_v6)?;
-        let mut pending = self.pending.iter();
-        let responder = pending.find(|(_, known)| **known == (from, nonce));
-        responder.map(|(node, _)| *node)
+        let (node, sent) = self.pending.get(&from)?;
+        (*sent == nonce).then_some(*node)
     }
 }
 
