@@ -31,7 +31,7 @@ const SUBNET: &str = "198.18.0.0/16";
 const FIRST: Ipv4Addr = Ipv4Addr::new(198, 18, 0, 1);
 
 /// How long all workers may take to join, or to hear of a change.
-const HEARD: Duration = Duration::from_mins(10);
+const HEARD: Duration = Duration::from_mins(5);
 
 const IDLE: Duration = Duration::from_secs(20);
 
@@ -93,24 +93,38 @@ fn measure(count: u32, program: &Path, binaries: &Binaries, report: &mut Report)
         add("change_reaches_all", "ms", milliseconds(begun));
     }
 
-    progress.step(&format!("{subject}: killing the leader"));
-    for probe in CHANGES + 1..=CHANGES + FAILOVERS {
+    progress.step(&format!("{subject}: killing managers"));
+    for round in 0..2 * FAILOVERS {
         let leader = swarm.leader(0).context("the managers have no leader")?;
+        let others = [1, 2].map(|step| (leader + step) % MANAGERS.len());
         swarm.host_mut(leader).kill_agent()?;
-        let (begun, name) = (Instant::now(), format!("probe-{probe}"));
-        let other = &swarm[(leader + 1) % MANAGERS.len()];
+        let begun = Instant::now();
+        // Then all workers return at once.
+        let event = if round < FAILOVERS {
+            "leader_killed"
+        } else {
+            for other in others {
+                swarm.host_mut(other).kill_agent()?;
+            }
+            for other in others {
+                swarm.host_mut(other).start_agent()?;
+            }
+            "all_killed"
+        };
+        let probe = CHANGES + 1 + round;
+        let (name, other) = (format!("probe-{probe}"), &swarm[others[0]]);
         let is_created = || {
             let mut commands = ["create", "inspect"].into_iter();
             commands.any(|command| other.overlay(&["network", command, &name]).is_ok())
         };
         let has_leader = interrupt::poll_until(AGREED, is_created)?;
         ensure!(has_leader, "no other manager took over within {AGREED:?}");
-        add("failover", "ms", milliseconds(begun));
+        add(&format!("{event}_next_change"), "ms", milliseconds(begun));
         let returned = workers.await_probe(probe)?;
-        add("failover_reaches_all", "ms", milliseconds(begun));
-        add("workers_that_returned", "", returned);
+        add(&format!("{event}_reaches_all"), "ms", milliseconds(begun));
+        add(&format!("{event}_workers_returned"), "", returned);
         swarm.host_mut(leader).start_agent()?;
-        interrupt::pause(IDLE / 2)?;
+        interrupt::pause(IDLE / 4)?;
     }
     Ok(())
 }
@@ -131,6 +145,8 @@ impl Workers {
             format!("address add {ROUTER}/24 dev switch"),
             format!("route add local {SUBNET} dev lo"),
         ])?;
+        // A thousand gossips would starve each other here. The managers would ping for ever a host that has none.
+        switch.sysctl("net.ipv4.icmp_echo_ignore_all", "1")?;
         for manager in swarm.hosts() {
             let route = format!("route add {SUBNET} via {ROUTER}");
             manager.namespace().ip(&[route])?;
