@@ -166,6 +166,7 @@ impl Case {
             Kind::Sliced(Traffic::Packets) => "small packets",
             Kind::Sliced(Traffic::Flows) => "small packets in 10 000 flows",
             Kind::Sliced(Traffic::Stream128k) => "one TCP stream",
+            Kind::Sliced(Traffic::Stream1m) => "one TCP stream of large writes",
             Kind::Sliced(Traffic::Connections) => "new connections",
             Kind::Whole(Run::Tcp1) => "iperf3",
             Kind::Whole(Run::Nginx) => "nginx, short connections",
