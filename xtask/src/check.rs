@@ -19,10 +19,11 @@ pub(crate) struct Options {
     tooling: ToolOptions,
 }
 
-const PROGRAMS: [&str; 5] = [
+const PROGRAMS: [&str; 6] = [
     "overlay",
     "overlay-agent",
     "overlay-crowd",
+    "overlay-nodes",
     "overlay-ebpf",
     "xtask",
 ];

@@ -73,7 +73,7 @@ impl Procfs {
 /// `fsopen` would need no mount point, but the unit's filter of system calls refuses it.
 fn mount_detached(point: &Path) -> io::Result<File> {
     // An agent that was killed may have left one.
-    umount2(point, MntFlags::MNT_DETACH).ok();
+    let _none_left = umount2(point, MntFlags::MNT_DETACH);
     fs::create_dir_all(point)?;
     let flags = MsFlags::MS_NOSUID | MsFlags::MS_NODEV | MsFlags::MS_NOEXEC;
     mount(Some("proc"), point, Some("proc"), flags, None::<&str>)?;
