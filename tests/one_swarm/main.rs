@@ -91,9 +91,13 @@ impl Scene {
     /// Such hosts, set up as the README says.
     fn installed(names: &[&str]) -> Self {
         let scene = Self::boot(names);
-        let install = |place| scene.0.sh(place, docker::INSTALL_PACKAGE).map(drop);
-        scene.0.on_each(install).expect("the package");
+        scene.install();
         scene
+    }
+
+    fn install(&self) {
+        let install = |place| self.0.sh(place, docker::INSTALL_PACKAGE).map(drop);
+        self.0.on_each(install).expect("the package");
     }
 
     fn sh(&self, place: usize, script: &str) -> String {

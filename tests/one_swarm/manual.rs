@@ -8,7 +8,7 @@
 //!
 //! Only a command with the comment [`REPEAT`] runs more than once.
 
-use overlay_tests::{debian::docker::INSTALL_PACKAGE, interrupt, process};
+use overlay_tests::{interrupt, process};
 
 use super::{
     A, AGREED, B, Scene,
@@ -101,8 +101,7 @@ fn swarm() -> Scene {
 
 fn swarm_with_the_plugin() -> Scene {
     let scene = swarm();
-    let install = |place| scene.0.sh(place, INSTALL_PACKAGE).map(drop);
-    scene.0.on_each(install).expect("the package");
+    scene.install();
     scene
 }
 

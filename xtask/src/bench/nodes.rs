@@ -99,10 +99,10 @@ fn measure(count: u32, program: &Path, binaries: &Binaries, report: &mut Report)
         let others = [1, 2].map(|step| (leader + step) % MANAGERS.len());
         swarm.host_mut(leader).kill_agent()?;
         let begun = Instant::now();
-        // Then all workers return at once.
         let event = if round < FAILOVERS {
             "leader_killed"
         } else {
+            // Makes all workers return at once.
             for other in others {
                 swarm.host_mut(other).kill_agent()?;
             }
