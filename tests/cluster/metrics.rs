@@ -1,6 +1,6 @@
 //! Metrics of busy agents, as Prometheus gets them.
 
-use std::{fs, net::TcpListener, time::Duration};
+use std::{net::TcpListener, time::Duration};
 
 use overlay_tests::{
     Binaries, Host, Service, Session, Swarm, Wiring, interrupt, promtool,
@@ -14,7 +14,7 @@ pub(crate) const LISTEN: &str = "metrics: {listen: 127.0.0.1:9469}\n";
 /// Longer than an agent waits before it tries again to listen.
 const RETRIED: Duration = Duration::from_secs(20);
 
-const DOCUMENTATION: &str = include_str!("../../docs/metrics.md");
+const ALERTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/alerts.yaml");
 
 fn swarm(names: &[&str]) -> Swarm {
     let session = Session::for_test().expect("a session");
@@ -108,14 +108,7 @@ fn metrics_count_what_passes_two_busy_hosts() {
 
 #[test]
 fn the_documented_alerts_are_valid() {
-    let session = Session::for_test().expect("a session");
-    let blocks = DOCUMENTATION.split("```yaml\n").skip(1);
-    let mut blocks = blocks.filter_map(|rest| rest.split("```").next());
-    let rules = blocks.find(|block| block.starts_with("groups:"));
-    let file = session.directory().join("rules.yaml");
-    fs::write(&file, rules.expect("alerts")).expect("a file");
-
-    promtool::check_rules(&file).expect("valid alerts");
+    promtool::check_rules(ALERTS.as_ref()).expect("valid alerts");
 }
 
 #[test]

@@ -127,9 +127,14 @@ fn the_script_for_iperf3_prints_its_ratios_and_leaves_nothing() {
     let script = "bash /usr/share/doc/overlay/examples/iperf3.sh b 2 1";
     let table = scene.sh(A, &format!("IPERF3_IMAGE=box:1 {script}"));
 
-    let ratios = table.split_whitespace().map(str::parse::<f64>);
-    let ratios = ratios.flatten().filter(|ratio| (0.01..7.0).contains(ratio));
-    assert_eq!(ratios.count(), 9, "{table}");
+    for case in ["one TCP stream", "8 TCP streams", "64-byte UDP"] {
+        let row = table.lines().find_map(|line| line.strip_prefix(case));
+        let words = row.expect("a row").split([' ', '(', '-', ')']);
+        let ratios: Vec<f64> = words.flat_map(str::parse).collect();
+        let is_cell = |cell: &[f64]| matches!(cell, [median, least, most] if [least, median, most].is_sorted());
+        assert_eq!(ratios.len(), 9, "{table}");
+        assert!(ratios.chunks(3).all(is_cell), "{table}");
+    }
     scene.await_success(A, "test -z \"$(docker service ls --quiet)\"");
     for (place, before) in [A, B].into_iter().zip(before) {
         scene.await_success(place, &format!("test \"$({objects})\" = '{before}'"));

@@ -9,8 +9,6 @@ pub(super) const REPETITIONS: &[&str] = &[
     "administrator::generated_day",
     // The tutorial, and a service that changes its network.
     "manual::a_running_stack_moves",
-    // Nothing: the script measures speeds, so a busy machine could fail it.
-    "manual::the_script_for_iperf3",
     // Agents that are killed, and for pings also with another configuration.
     "no_ping_is_lost_when_agents_are_stopped_and_started",
     "a_stream_goes_on_when_agents_are_stopped_and_started",

@@ -88,12 +88,12 @@ identifier! {
 }
 
 identifier! {
-    /// A network of a swarm.
+    /// A network of a cluster.
     NetworkId
 }
 
 identifier! {
-    /// A service of a swarm.
+    /// A service of a cluster.
     ServiceId
 }
 

@@ -49,7 +49,7 @@ impl fmt::Debug for BackupFile {
     }
 }
 
-/// Creates a backup of the swarm state. Managers only.
+/// Creates a backup of the cluster's state. Managers only.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
@@ -90,7 +90,7 @@ pub struct BackupContent {
     pub services: u64,
 }
 
-/// Restores a swarm that has lost its managers, with this node as the only manager.
+/// Restores a cluster that has lost its managers, with this node as the only manager.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
@@ -107,7 +107,7 @@ impl Call for SwarmRestore {
     const METHOD: Method = Method::POST;
     const PATH: &str = "/swarm/restore";
     const BODY: Option<&str> = Some("to restore a swarm");
-    /// A backup of a very large swarm, and some sealed ones.
+    /// A backup of a very large cluster, and some sealed ones.
     const MAX_BODY: usize = 1 << 30;
     type Reply = SwarmRestored;
 }

@@ -9,7 +9,7 @@ pub struct EncryptionStatus {
     pub available: bool,
     /// Why it cannot, or what went wrong last.
     pub trouble: Option<String>,
-    /// Encrypted networks of the swarm.
+    /// Encrypted networks of the cluster.
     pub networks: u64,
     /// Generation of the keys that this node encrypts with.
     pub generation: Option<u32>,

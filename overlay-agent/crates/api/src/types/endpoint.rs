@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{ApiError, Call};
 
-/// Creates an endpoint, atomically. A swarm network that is not attachable only accepts tasks.
+/// Creates an endpoint, atomically. A network that is not attachable only accepts tasks.
 #[derive(Clone, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]

@@ -19,8 +19,8 @@ pub struct Stats {
     /// `None` if DNS is disabled.
     #[serde(default)]
     pub names: Option<DnsCounts>,
-    /// Events on the control plane's ports since this node joined or resumed its swarm; includes zero counts. Empty
-    /// outside a swarm.
+    /// Events on the control plane's ports since this node joined or resumed its cluster; includes zero counts. Empty
+    /// without managers.
     #[serde(default)]
     pub control: Vec<ControlCount>,
     /// Ended or unanswered connections that were removed early to make room, since the agent started.

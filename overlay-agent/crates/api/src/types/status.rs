@@ -79,10 +79,10 @@ pub struct Status {
     /// `None` if DNS is disabled, or until this node is part of a cluster.
     #[serde(default)]
     pub names: Option<NamesStatus>,
-    /// Encryption; `None` outside a swarm.
+    /// Encryption; `None` without managers.
     #[serde(default)]
     pub encryption: Option<EncryptionStatus>,
-    /// Whether this node is a swarm member that has not been able to resume yet.
+    /// Whether this node is a member of a cluster that has not been able to resume yet.
     #[serde(default)]
     pub resuming: bool,
     /// Whether resuming requires the unlock key.

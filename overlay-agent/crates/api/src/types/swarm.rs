@@ -26,7 +26,7 @@ pub struct Addresses {
 /// The default UDP and TCP port for gossip.
 pub const GOSSIP_PORT: u16 = 7946;
 
-/// Creates a swarm with this node as its manager. With `force_new_cluster`, an existing manager becomes the only one.
+/// Creates a cluster with this node as its manager. With `force_new_cluster`, an existing manager becomes the only one.
 #[derive(Clone, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
@@ -78,7 +78,7 @@ fn gossip_port() -> u16 {
     GOSSIP_PORT
 }
 
-/// Joins a swarm. A failed join leaves nothing behind.
+/// Joins a cluster. A failed join leaves nothing behind.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
@@ -300,7 +300,7 @@ pub struct GossipKeys {
     pub period_s: u64,
 }
 
-/// Updates the swarm's settings; fields that are `None` are left unchanged. Managers only.
+/// Updates the cluster's settings; fields that are `None` are left unchanged. Managers only.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
@@ -317,7 +317,7 @@ pub struct SwarmUpdate {
     /// Whether managers encrypt their files.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub autolock: Option<bool>,
-    /// Whether nodes, roles and availability follow Docker's swarm from now on.
+    /// Whether nodes, roles and availability follow Docker Swarm from now on.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub follow_docker: bool,
 }

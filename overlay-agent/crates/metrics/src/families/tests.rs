@@ -15,6 +15,7 @@ use overlay_model::{Availability, DnsCounts, Encap, NodeId, Role, ServiceId, Tas
 use super::{families, page, traffic::LIMIT};
 use crate::{Certificates, Consensus, Plane, Process, ServiceTotals, Snapshot, family::Family};
 
+const ALERTS: &str = include_str!("../../../../../docs/alerts.yaml");
 const DASHBOARD: &str = include_str!("../../../../../docs/dashboard.json");
 const DOCUMENTATION: &str = include_str!("../../../../../docs/metrics.md");
 
@@ -222,7 +223,7 @@ fn the_dashboard_and_the_alerts_use_metrics_that_exist() {
         .iter()
         .map(|family| family.name)
         .collect();
-    let queries = [(DASHBOARD, "\"expr\": "), (DOCUMENTATION, "expr: ")];
+    let queries = [(DASHBOARD, "\"expr\": "), (ALERTS, "expr: ")];
     for (text, key) in queries {
         let queries: Vec<&str> = text
             .lines()

@@ -1,0 +1,58 @@
+# Alerts for Prometheus; see metrics.md. Most conditions repair themselves, so most of these rules fire after a delay.
+groups:
+  - name: overlay
+    rules:
+      - alert: OverlayAgentDown
+        expr: up{job="overlay"} == 0
+        for: 5m
+        annotations: {summary: "The agent of {{ $labels.instance }} does not answer. Its traffic goes on."}
+      - alert: OverlayNodeDown
+        expr: max by (job) (overlay_gossip_members{state="down"}) > 0
+        for: 5m
+        annotations: {summary: "{{ $value }} nodes are down."}
+      - alert: OverlayNoLeader
+        expr: max by (job) (overlay_consensus_has_leader) == 0
+        for: 1m
+        annotations: {summary: "The managers have no majority, so nothing can be changed."}
+      - alert: OverlayManagerFailed
+        expr: overlay_consensus_is_failed == 1 or overlay_consensus_lag_entries > 1000
+        for: 5m
+        annotations: {summary: "A manager cannot use its log, or is far behind."}
+      - alert: OverlayManagerUnreachable
+        expr: max by (job) (overlay_consensus_unreachable_managers) > 0
+        for: 5m
+        annotations: {summary: "{{ $value }} managers take no part in the log."}
+      - alert: OverlayNodeOutside
+        expr: overlay_is_outside_swarm == 1 or overlay_data_directory_is_writable == 0
+        for: 5m
+        annotations: {summary: "{{ $labels.instance }} is locked, or has a problem with its disk. Run overlay doctor there."}
+      - alert: OverlayPathBroken
+        expr: overlay_problems{kind="path"} > 0
+        for: 2m
+        annotations: {summary: "Packets between {{ $labels.instance }} and another node are lost. Run overlay doctor there."}
+      - alert: OverlayProblems
+        expr: overlay_problems{kind!="path"} > 0
+        for: 10m
+        annotations: {summary: "A problem of the kind {{ $labels.kind }} lasts. Run overlay doctor on {{ $labels.instance }}."}
+      - alert: OverlayCertificateExpires
+        expr: overlay_certificate_expiry_timestamp_seconds - time() < 14 * 86400
+        for: 1h
+        annotations: {summary: "The {{ $labels.certificate }} certificate of {{ $labels.instance }} was not renewed."}
+      - alert: OverlayTableFull
+        expr: overlay_table_entries{table!="new_flows"} / overlay_table_max_entries > 0.7
+        for: 5m
+        annotations: {summary: "Raise datapath.limits.{{ $labels.table }} on {{ $labels.instance }}."}
+      - alert: OverlayForeignChanges
+        expr: increase(overlay_repairs_total[1h]) > 20
+        annotations: {summary: "Another program changes what the agent of {{ $labels.instance }} sets up."}
+      - alert: OverlayAuditStopped
+        expr: time() - overlay_last_audit_timestamp_seconds > 600
+        annotations: {summary: "The agent of {{ $labels.instance }} has not compared the kernel for 10 minutes."}
+      - alert: OverlayPacketsDropped
+        expr: sum by (instance, reason) (rate(overlay_dropped_packets_total[5m])) > 10
+        for: 10m
+        annotations: {summary: "{{ $labels.instance }} drops packets: {{ $labels.reason }}."}
+      - alert: OverlayConnectionsRefused
+        expr: sum by (service) (rate(overlay_service_connections_total{outcome="refused"}[5m])) > 0
+        for: 5m
+        annotations: {summary: "No task of {{ $labels.service }} takes connections."}
