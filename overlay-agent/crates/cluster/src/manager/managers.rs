@@ -94,6 +94,18 @@ impl Manager {
         }
     }
 
+    /// Docker Swarm gives the addresses of a removed node's tasks to others long before its leases end.
+    async fn free_abandoned(&self, wanted: &Change) -> Result<(), ServerError> {
+        let Some(release) = self.consensus.with_state(|state| state.abandoned(wanted)) else {
+            return Ok(());
+        };
+        match self.decide(release).await {
+            // Another request has freed it.
+            Err(refusal) if refusal.kind == ErrorKind::Conflict => Ok(()),
+            decided => decided.map(drop),
+        }
+    }
+
     async fn create_for_worker(
         &self,
         id: u128,
@@ -459,6 +471,7 @@ impl Managers for Manager {
             self.consensus.with_state(check)?;
             self.check_unoccupied(&wanted).await?;
         }
+        self.free_abandoned(&wanted).await?;
         let (index, reply) = if matches!(wanted, Change::LeaseBlocks { .. }) {
             self.lease_blocks(id, wanted).await?
         } else if is_worker && let Change::CreateNetwork(spec) = wanted {

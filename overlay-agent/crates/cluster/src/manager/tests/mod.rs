@@ -185,6 +185,40 @@ async fn a_node_leases_for_itself_and_a_removed_one_is_turned_away() {
 }
 
 #[tokio::test]
+async fn the_address_of_a_removed_node_goes_to_the_first_that_asks_for_it() {
+    let directory = tempfile::tempdir().unwrap();
+    let (manager, _) = founded(&directory).await;
+    let (network, address) = (NetworkId::from_random(5), [10, 0, 1, 5].into());
+    let create = Change::CreateNetwork(Box::new(CreateNetwork::new(network, "blue")));
+    manager.decide(create).await.unwrap();
+    let first = manager.join(joining(2, Role::Worker).0).await.unwrap().node;
+    let second = manager.join(joining(3, Role::Worker).0).await.unwrap().node;
+    let ask = |node| {
+        let role = Role::Worker;
+        let lease = ManagerRequest::LeaseAddress { network, address };
+        let id = RequestId::from_random(rand::random());
+        manager.request(Caller { node, role }, id, lease)
+    };
+    ask(first).await.unwrap();
+    let refusal = ask(second).await.unwrap_err();
+    assert!(refusal.error.contains("already in use"), "{refusal:?}");
+
+    let remove = Change::RemoveNode {
+        node: first,
+        force: true,
+        is_down: false,
+        secret: crate::state::Secret::new([7; 32]),
+    };
+    manager.decide(remove).await.unwrap();
+    ask(second).await.unwrap();
+
+    let leases = view(&manager, None).await.leases;
+    let holders: Vec<_> = leases.iter().map(|it| (it.block.addr(), it.node)).collect();
+    assert_eq!(holders, [(address, second)]);
+    manager.consensus().shutdown().await;
+}
+
+#[tokio::test]
 async fn leases_that_are_requested_together_do_not_overlap_while_addresses_rest() {
     let directory = tempfile::tempdir().unwrap();
     let (manager, _) = founded(&directory).await;

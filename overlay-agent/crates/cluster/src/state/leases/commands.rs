@@ -42,6 +42,24 @@ impl State {
         let vni = definition.vni;
         Some((Place { vni, address }, holder, refusal))
     }
+
+    /// If a change leases an address that a node has kept when it left or was removed: the change that frees it.
+    pub fn abandoned(&self, change: &Change) -> Option<Change> {
+        let &Change::LeaseAddress {
+            network, address, ..
+        } = change
+        else {
+            return None;
+        };
+        let cluster = self.cluster.as_ref()?;
+        let leases = &cluster.networks.by_id(network)?.leases;
+        let &Holding { node, block, .. } = leases.get(address.into())?;
+        (!cluster.is_present(node)).then(|| Change::GiveBack {
+            node,
+            network,
+            blocks: [block].into(),
+        })
+    }
 }
 
 impl Cluster {
