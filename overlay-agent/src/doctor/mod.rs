@@ -25,10 +25,11 @@ use overlay_api::{
     types::{Check, CheckVerdict},
 };
 use overlay_cluster::pki::Validity;
+use overlay_config::DockerSettings;
 use overlay_datapath::{bpf::map_uses, control::Expected};
 use overlay_model::{chain, policy::Names};
 use rules::ClusterPorts;
-pub(crate) use rules::dropping_rule;
+pub(crate) use rules::{Ban, ban, dropping_rule};
 
 pub(crate) use self::bridge::{SOURCE_CHECK_ADVICE, spoofed_packets};
 use crate::{
@@ -45,7 +46,7 @@ pub(crate) async fn diagnose(agent: &Agent) -> Result<Vec<Check>, ApiError> {
     let Ok(plane) = agent.plane() else {
         let mut checks = match agent.lifecycle.as_ref().filter(|_| agent.is_resuming()) {
             Some(lifecycle) => survey::resuming(lifecycle),
-            None => prerequisites(agent.settings.docker.is_for_swarm),
+            None => prerequisites(&agent.settings.docker),
         };
         checks.push(host::data_directory(&agent.settings.data_dir));
         checks.extend(integrations(agent));
@@ -171,18 +172,20 @@ fn this_host(
 }
 
 /// The prerequisites, for a node that has not joined a cluster.
-fn prerequisites(is_for_docker: bool) -> Vec<Check> {
+fn prerequisites(docker: &DockerSettings) -> Vec<Check> {
     vec![
-        no_swarm(is_for_docker),
+        no_swarm(docker.is_for_swarm, docker.is_there()),
         host::packages(),
         host::jit(),
         host::source_ports(),
     ]
 }
 
-fn no_swarm(is_for_docker: bool) -> Check {
-    let remedy = if is_for_docker {
-        "run `docker swarm init` or `docker swarm join`, then create a network with this driver; the node joins by itself"
+fn no_swarm(has_plugin: bool, has_docker: bool) -> Check {
+    let remedy = if has_plugin {
+        "create a network with this driver in Docker Swarm; the node then joins by itself"
+    } else if has_docker {
+        "for Docker Swarm, run `overlay-agent enable-plugin`; without it, `overlay swarm init` or `overlay swarm join`"
     } else {
         "run `overlay swarm init` to create a swarm, or run `overlay swarm join-token worker` on a manager to get \
          the command to join one"

@@ -57,7 +57,7 @@ pub(super) fn paths(
             .then(|| format!("test packets pass to and from {}", some_of(working))),
         (!silent.is_empty()).then(|| {
             format!(
-                "not tested: {} (no answer, as from earlier releases)",
+                "not tested: {} (no answer: the gossip's UDP port is blocked, or an earlier release)",
                 some_of(silent)
             )
         }),

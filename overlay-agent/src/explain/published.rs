@@ -4,7 +4,7 @@ use std::net::IpAddr;
 
 use overlay_api::{ApiError, types::Explanation};
 use overlay_datapath::{
-    bpf::{KernelInspector, STAND_IN_IPV4, STAND_IN_IPV6, program_name},
+    bpf::{DISGUISE, KernelInspector, STAND_IN_IPV4, STAND_IN_IPV6, program_name},
     control::{Hook, Inspect as _, OperationError, Program, Row, Table},
 };
 use overlay_model::{Place, PortEntry, PortKey};
@@ -16,7 +16,10 @@ use super::{
     service,
     steps::Steps,
 };
-use crate::shared::Shared;
+use crate::{
+    doctor::{self, Ban},
+    shared::Shared,
+};
 
 /// Whether a packet between these addresses comes from an external client rather than from a container.
 pub(super) fn is_external(shared: &Shared, client: IpAddr, address: IpAddr) -> bool {
@@ -88,6 +91,9 @@ fn walk(
         return Ok(None);
     }
     let (_, entry) = published;
+    if !passes_firewall(shared, client, port, published, steps) {
+        return Ok(None);
+    }
     note_stand_in(shared, client, &entry, steps);
     Ok(has_return_route(inspector, client, address, steps)?.then_some(entry))
 }
@@ -131,7 +137,7 @@ pub(super) fn serve(
     if ring.size == 0 {
         return Ok(steps.stop("task", service::NO_TASK));
     }
-    let target = entry.target.wrapping_add(port.port.wrapping_sub(key.port));
+    let target = target(port, key, &entry);
     let choice = service::choice(inspector, ring, entry.is_by_client)?;
     steps.pass(
         "task",
@@ -172,6 +178,51 @@ fn is_allowed(
         format!("{client} is allowed; the port is restricted to {all}"),
     );
     Ok(true)
+}
+
+/// Whether the host's forward rules let the client in, as far as they can be read.
+fn passes_firewall(
+    shared: &Shared,
+    client: IpAddr,
+    port: PortKey,
+    (key, entry): (PortKey, PortEntry),
+    steps: &mut Steps,
+) -> bool {
+    let route = HostRoute::find(client, Some(port.address)).ok();
+    let address = if client.is_ipv4() {
+        Some(DISGUISE.into())
+    } else {
+        let pools = shared.transit_pools();
+        pools.and_then(|pools| pools.address_for(client, Some(1)))
+    };
+    // The host's own processes pass no forward rule.
+    let Some((route, address)) = route.filter(|route| !route.is_local).zip(address) else {
+        return true;
+    };
+    let seen = PortKey {
+        address,
+        port: if entry.is_host {
+            target(port, key, &entry)
+        } else {
+            port.port
+        },
+        ..port
+    };
+    match doctor::ban(client, seen, Some(&route.link.name)) {
+        Some(Ban::Certain(rule)) => return steps.stop("firewall", format!("dropped by {rule}")),
+        Some(Ban::Possible) => steps.note(
+            "firewall",
+            "DOCKER-USER or another forward chain applies; bans by sets or in iptables-legacy are not checked",
+        ),
+        None => {}
+    }
+    true
+}
+
+/// The task's port behind a port of a published range.
+fn target(port: PortKey, range: PortKey, entry: &PortEntry) -> u16 {
+    let offset = port.port.wrapping_sub(range.port);
+    entry.target.wrapping_add(offset)
 }
 
 fn note_stand_in(shared: &Shared, client: IpAddr, entry: &PortEntry, steps: &mut Steps) {

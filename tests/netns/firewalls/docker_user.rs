@@ -256,6 +256,18 @@ fn compare_forms(backend: &str, forms: &[(&[&str], [bool; 3])]) {
             assert_eq!(ours, bridge, "{rules:?} in family {family}");
             let stopped = [0, 1, 2].map(|place| ours[place] != SERVED[place]);
             assert_eq!(stopped, *stops, "{rules:?} in family {family}: {ours:?}");
+
+            let port = SocketAddr::from((both(&scene.own)[family], 8080)).to_string();
+            let client = both(&scene.outside)[family].to_string();
+            let explained = scene.host.overlay(&["explain", &client, &port]);
+            let explained = explained.unwrap_or_else(|error| format!("{error:#}"));
+            let is_readable = backend == "nft" && !rules.concat().contains("--syn");
+            let expected = if stops[0] && is_readable {
+                "in chain DOCKER-USER"
+            } else {
+                "are not checked"
+            };
+            assert!(explained.contains(expected), "{rules:?}: {explained}");
         }
     }
 }

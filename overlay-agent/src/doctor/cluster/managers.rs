@@ -335,7 +335,7 @@ fn log(report: &Report) -> Vec<Check> {
     }
     let mut waiting = report
         .managers()
-        .filter(|node| !managing.is_voter(node) && !node.is_away());
+        .filter(|node| (!managing.is_voter(node) || node.is_new_manager()) && !node.is_away());
     if !managing.voters.is_empty()
         && managing.leader.is_some()
         && let Some(node) = waiting.next()
@@ -370,6 +370,7 @@ fn log(report: &Report) -> Vec<Check> {
 fn problems(report: &Report, managing: &ManagerReport) -> Vec<Check> {
     let voters = report.managers().filter(|node| managing.is_voter(node));
     voters
+        .filter(|node| !node.is_new_manager())
         .filter_map(|node| {
             let (name, problem) = (&node.name, node.manager_status.as_ref()?.problem.as_ref()?);
             let remedy = if node.id == report.this {

@@ -188,6 +188,12 @@ impl KnownNode {
         self.is_away() || self.manager_status.as_ref().is_some_and(is_out)
     }
 
+    /// Whether it does not know of its vote yet.
+    fn is_new_manager(&self) -> bool {
+        let status = self.manager_status.as_ref();
+        status.is_some_and(|it| it.reachability == Reachability::Unknown)
+    }
+
     /// Whether it is reachable at its manager port, but not by gossip.
     fn is_gossip_unreachable(&self) -> bool {
         self.state.is_away() && self.is_manager_port_reachable()

@@ -53,22 +53,20 @@ pub(super) fn nodes(report: &Report) -> Check {
     }
 }
 
-/// Reports a manager that is reachable at its manager port only: its gossip port may be blocked.
-pub(super) fn gossip(report: &Report) -> Option<Check> {
-    let node = report.members().find(|node| node.is_gossip_unreachable())?;
-    let KnownNode {
-        name,
-        control,
-        gossip,
-        ..
-    } = node;
-    Some(warn(
-        "gossip",
-        format!(
-            "{name} is reachable at {control} but not at its gossip address {gossip}, so its endpoints are hidden"
-        ),
-        "allow UDP and TCP traffic to and from that port",
-    ))
+/// Reports the managers that are reachable at their manager port only: their gossip port may be blocked.
+pub(super) fn gossip(report: &Report) -> Vec<Check> {
+    let hidden = report.members().filter(|node| node.is_gossip_unreachable());
+    let check = |node: &KnownNode| {
+        let (name, control, gossip) = (&node.name, node.control, node.gossip);
+        warn(
+            "gossip",
+            format!(
+                "{name} is reachable at {control} but not at its gossip address {gossip}, so its endpoints are hidden"
+            ),
+            "allow UDP and TCP traffic to and from that port",
+        )
+    };
+    hidden.map(check).collect()
 }
 
 fn remedy_for(report: &Report, away: &KnownNode) -> String {

@@ -19,10 +19,12 @@ pub(super) struct Packet<'a> {
     pub(super) protocol: &'a str,
     /// The destination port; `None`: the protocol has none, or any port will do.
     pub(super) port: Option<u16>,
-    /// Whether it is for this host; else this host sends it.
+    /// Whether it arrives at this host; else this host sends it.
     pub(super) is_received: bool,
     /// The device that receives or sends it, if that is known.
     pub(super) device: Option<&'a str>,
+    /// The device by which the host sends a received packet on, after it has translated its destination.
+    pub(super) forwarded_to: Option<&'a str>,
     /// Whether it belongs to a connection that was allowed before.
     pub(super) is_established: bool,
 }
@@ -67,12 +69,23 @@ impl From<bool> for Match {
 
 /// The rule that drops a packet at one of these hooks. The kernel runs every base chain, and one drop is final.
 pub(super) fn dropped(ruleset: &Ruleset, hooks: &[&str], packet: &Packet<'_>) -> Option<Dropped> {
-    let own = if packet.source.is_ipv4() { "ip" } else { "ip6" };
-    let mut bases = ruleset.chains.iter().filter(|chain| {
+    let is_base = |chain: &Chain| {
         let hook = chain.hook.as_deref();
-        hook.is_some_and(|hook| hooks.contains(&hook)) && [own, "inet"].contains(&&*chain.family)
-    });
-    bases.find_map(|chain| match run(ruleset, chain, packet, 0) {
+        hook.is_some_and(|hook| hooks.contains(&hook))
+    };
+    dropped_in(ruleset, is_base, packet)
+}
+
+/// The same for any chains that a packet passes from their beginning.
+pub(super) fn dropped_in(
+    ruleset: &Ruleset,
+    is_passed: impl Fn(&Chain) -> bool,
+    packet: &Packet<'_>,
+) -> Option<Dropped> {
+    let own = if packet.source.is_ipv4() { "ip" } else { "ip6" };
+    let chains = ruleset.chains.iter();
+    let mut chains = chains.filter(|it| is_passed(it) && [own, "inet"].contains(&&*it.family));
+    chains.find_map(|chain| match run(ruleset, chain, packet, 0) {
         Verdict::Drop(dropped) => Some(dropped),
         Verdict::Continue if chain.drops => Some(by(chain, "policy drop")),
         Verdict::Accept | Verdict::Continue => None,
@@ -215,7 +228,7 @@ fn condition(rest: &[&str], packet: &Packet<'_>) -> (Match, usize) {
             ))
         }
         ["fib", "daddr", "type", ..] => {
-            let own = if packet.is_received {
+            let own = if packet.is_received && packet.forwarded_to.is_none() {
                 "local"
             } else {
                 "unicast"
@@ -224,7 +237,10 @@ fn condition(rest: &[&str], packet: &Packet<'_>) -> (Match, usize) {
         }
         // nft lists `--ctstate ESTABLISHED,DNAT` of iptables without the first half.
         ["ct", "status", ..] if packet.is_established => Some((2, Box::new(|_| Match::Maybe))),
-        // The packets that are evaluated are never translated.
+        ["ct", "status", ..] if packet.forwarded_to.is_some() => {
+            Some((2, Box::new(|_| Match::Maybe)))
+        }
+        // Other packets are never translated.
         ["ct", "status", ..] => Some((2, Box::new(|_| Match::No))),
         // Packets of these protocols are never evaluated.
         ["icmp" | "icmpv6" | "igmp" | "arp", ..] => return (Match::No, rest.len()),
@@ -253,13 +269,15 @@ fn condition(rest: &[&str], packet: &Packet<'_>) -> (Match, usize) {
     (found, length)
 }
 
-/// A packet that is sent has no input device, and one that is received has no output device.
+/// A packet that is sent has no input device, and one for the host has no output device.
 fn device(value: &str, packet: &Packet<'_>, is_input: bool) -> Match {
     let value = value.trim_matches('"');
-    if is_input != packet.is_received {
-        return Match::No;
-    }
-    match (packet.device, value.strip_suffix('*')) {
+    let own = match packet.forwarded_to {
+        Some(own) if !is_input => Some(own),
+        None if is_input != packet.is_received => return Match::No,
+        Some(_) | None => packet.device,
+    };
+    match (own, value.strip_suffix('*')) {
         (None, _) => Match::Maybe,
         (Some(own), Some(start)) => own.starts_with(start).into(),
         (Some(own), None) => (own == value).into(),

@@ -11,9 +11,9 @@ use std::{
     process::Command,
 };
 
-use evaluate::{Dropped, Packet, dropped};
+use evaluate::{Dropped, Packet, dropped, dropped_in};
 use ipnet::IpNet;
-use listing::Ruleset;
+use listing::{Chain, Ruleset};
 use overlay_api::types::Check;
 use overlay_kernel::{netlink::Socket, xfrm::ESP_PORT};
 use overlay_model::{PortKey, TransitPools, transit_address};
@@ -134,6 +134,13 @@ fn unseen_bans(ruleset: &Ruleset, checks: [bool; 2]) -> Vec<Check> {
         let detail = missed(&bans, &format!("are in {DOCKER_USER}"));
         found.extend(detail.map(|detail| warn(NAME, detail, remedy)));
     }
+    let misplaced = missed(
+        &unseen::in_namesakes(ruleset),
+        &format!("are in a chain that is only named {DOCKER_USER}"),
+    );
+    let remedy =
+        "use the chain of iptables; for fail2ban, set `banaction = iptables-multiport` in the jail";
+    found.extend(misplaced.map(|detail| warn(NAME, detail, remedy)));
     let elsewhere = missed(
         &unseen::in_forward_chains(ruleset, &passed),
         "are in another forward chain",
@@ -198,6 +205,7 @@ pub(crate) fn dropping_rule(transit: IpAddr, to: PortKey, device: Option<&str>) 
         port: Some(to.port),
         is_received: device.is_none(),
         device: device.or(Some(GATEWAY_NAME)),
+        forwarded_to: None,
         is_established: false,
     };
     let hooks = if packet.is_received {
@@ -206,6 +214,44 @@ pub(crate) fn dropping_rule(transit: IpAddr, to: PortKey, device: Option<&str>) 
         OUTBOUND
     };
     dropped(&foreign_rules()?.0, hooks, &packet).map(|rule| rule.to_string())
+}
+
+/// What the administrator's forward rules do to a client of a published port.
+#[derive(Debug)]
+pub(crate) enum Ban {
+    /// This rule drops its packets.
+    Certain(String),
+    /// Rules apply, but not all kinds can be evaluated.
+    Possible,
+}
+
+/// `None` if no such rule applies. `to` is the destination that rules see, and `device` leads to the client.
+pub(crate) fn ban(client: IpAddr, to: PortKey, device: Option<&str>) -> Option<Ban> {
+    let (ruleset, is_forwarded) = foreign_rules()?;
+    let firewall = Firewall::read(client.is_ipv4());
+    let passage = firewall.passage();
+    let passage = passage.filter(|_| is_forwarded[usize::from(client.is_ipv6())])?;
+    let is_passed = |chain: &Chain| match chain.hook.as_deref() {
+        None => chain.name == DOCKER_USER && has_docker_user(&passage),
+        Some(hook) => {
+            // Our rule takes packets out of `FORWARD`.
+            hook == "forward"
+                && chain.name != "FORWARD"
+                && firewall.chains_in(&passage).any(|name| name == chain.name)
+        }
+    };
+    let packet = Packet {
+        source: client,
+        destination: to.address,
+        protocol: &to.protocol.to_string(),
+        port: Some(to.port),
+        is_received: true,
+        device,
+        forwarded_to: Some(GATEWAY_NAME),
+        is_established: false,
+    };
+    let rule = dropped_in(&ruleset, is_passed, &packet);
+    Some(rule.map_or(Ban::Possible, |rule| Ban::Certain(rule.to_string())))
 }
 
 /// The ruleset without the agent's own table, and whether that leads IPv4 and IPv6 through forward rules. `None` if nft
@@ -253,6 +299,7 @@ fn container_requirements<'a>(
             port: Some(ANY_PORT),
             is_received: true,
             device: Some(GATEWAY_NAME),
+            forwarded_to: None,
             is_established: true,
         };
         let allow = |what: &str| format!("allow packets {what} before that rule");
@@ -364,6 +411,7 @@ impl Underlay {
                 port,
                 is_received: true,
                 device: self.device.as_deref(),
+                forwarded_to: None,
                 is_established: false,
             },
         };

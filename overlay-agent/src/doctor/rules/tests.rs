@@ -40,6 +40,7 @@ fn from_outside(port: u16) -> Packet<'static> {
         port: Some(port),
         is_received: true,
         device: Some("eth0"),
+        forwarded_to: None,
         is_established: false,
     }
 }

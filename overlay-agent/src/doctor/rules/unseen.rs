@@ -4,14 +4,27 @@ use std::net::IpAddr;
 
 use ipnet::IpNet;
 
-use super::listing::Ruleset;
+use super::listing::{Chain, Ruleset};
 use crate::plumbing::firewall::DOCKER_USER;
 
 /// The rules of a family in [`DOCKER_USER`] that do something.
 pub(super) fn in_docker_user(ruleset: &Ruleset, family: &str) -> Vec<String> {
+    named_docker_user(ruleset, |chain| {
+        chain.hook.is_none() && [family, "inet"].contains(&&*chain.family)
+    })
+}
+
+/// Those in chains of that name at another hook. fail2ban makes one if it uses nftables.
+pub(super) fn in_namesakes(ruleset: &Ruleset) -> Vec<String> {
+    named_docker_user(ruleset, |chain| {
+        chain.hook.as_ref().is_some_and(|hook| hook != "forward")
+    })
+}
+
+fn named_docker_user(ruleset: &Ruleset, is_wanted: impl Fn(&Chain) -> bool) -> Vec<String> {
     let chains = ruleset.chains.iter();
     let rules = chains
-        .filter(|chain| chain.name == DOCKER_USER && [family, "inet"].contains(&&*chain.family))
+        .filter(|chain| chain.name == DOCKER_USER && is_wanted(chain))
         .flat_map(|chain| &chain.rules);
     rules
         .map(|rule| without_counter(rule))
@@ -96,6 +109,12 @@ mod tests {
 		tcp dport 22 counter packets 0 bytes 0 jump f2b-sshd
 		counter packets 0 bytes 0 return
 	}
+}
+table inet f2b-table {
+	chain DOCKER-USER {
+		type filter hook input priority filter - 1; policy accept;
+		ip saddr @addr-set-web reject
+	}
 }",
         );
 
@@ -103,6 +122,7 @@ mod tests {
             in_docker_user(&ruleset, "ip"),
             ["ip saddr 10.1.0.7 drop", "tcp dport 22 jump f2b-sshd"]
         );
+        assert_eq!(in_namesakes(&ruleset), ["ip saddr @addr-set-web reject"]);
         assert!(names_docker("-i docker_gwbridge -d 10.0.0.0/8 -j DROP"));
         assert!(!names_docker("! -i docker0 -p tcp -j DROP"));
         assert_eq!(

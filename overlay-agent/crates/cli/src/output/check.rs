@@ -1,5 +1,7 @@
 //! Output of `overlay doctor`.
 
+use std::collections::BTreeSet;
+
 use overlay_api::types::{Check, CheckVerdict};
 
 /// A line for each check, its remedy below it, and a summary.
@@ -30,7 +32,13 @@ pub(crate) fn checks(checks: &[Check]) -> String {
     let (ok, warn) = (count(CheckVerdict::Ok), count(CheckVerdict::Warn));
     let fail = count(CheckVerdict::Fail);
     let warnings = overlay_model::count(warn as u64, "warning");
-    lines.push(format!("\n{ok} passed, {warnings}, {fail} failed\n"));
+    // Of other nodes, only the findings are known.
+    let nodes: BTreeSet<&String> = checks.iter().flat_map(|check| &check.node).collect();
+    let total = match nodes.len() {
+        0 => format!("{ok} passed"),
+        nodes => overlay_model::count(nodes as u64, "node"),
+    };
+    lines.push(format!("\n{total}, {warnings}, {fail} failed\n"));
     lines.join("\n")
 }
 

@@ -50,6 +50,19 @@ async fn doctor_marks_verdicts() {
 }
 
 #[tokio::test]
+async fn doctor_counts_the_nodes_of_a_whole_cluster() {
+    let check = |node| json!({"node": node, "name": "dns", "verdict": "warn", "detail": "slow"});
+    let agent = replying::<Diagnose>(json!([check("a"), check("a"), check("b")]));
+
+    let text = ask(&agent, "doctor").await.unwrap().text;
+
+    assert!(
+        text.ends_with("\n2 nodes, 3 warnings, 0 failed\n"),
+        "{text}"
+    );
+}
+
+#[tokio::test]
 async fn doctor_finds_a_missing_agent() {
     let directory = tempfile::tempdir().unwrap();
     let client = Client::new(directory.path());
