@@ -37,16 +37,29 @@ replace_plugin() {
     fi
 }
 
+# Docker would wait 45 s for the missing driver at each start. Networks that containers need stay for a new installation.
+remove_unused_networks() {
+    [ -d /run/overlay ] || return 0
+    # Keeps the agent from creating them again.
+    touch /run/overlay/removing
+    for network in $(docker network ls --quiet --filter label=overlay.managed); do
+        [ -n "$(docker ps --all --quiet --filter network="$network")" ] || docker network rm "$network" >/dev/null || true
+    done
+}
+
 # Comes before the agent is stopped, or a request from Docker would start it again.
 stop_serving_docker() {
-    if [ -e /var/lib/overlay/docker/plugin ] && systemctl --quiet is-active docker.service; then
-        docker plugin rm --force overlay-ebpf:latest >/dev/null || true
+    if systemctl --quiet is-active docker.service; then
+        remove_unused_networks
+        [ ! -e /var/lib/overlay/docker/plugin ] || docker plugin rm --force overlay-ebpf:latest >/dev/null || true
     fi
     systemctl stop overlay-docker.socket
 }
 
 # The host remains a member of its swarm.
 remove_kernel_state() {
+    rm -f /run/overlay/removing
     overlay-agent uninstall --keep-data || return
-    ! has_systemd || systemctl stop run-overlay-bpf.mount
+    ! has_systemd || systemctl stop run-overlay-bpf.mount || return
+    rmdir /run/overlay/bpf /run/overlay 2>/dev/null || true
 }

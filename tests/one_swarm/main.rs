@@ -11,6 +11,7 @@ mod manual;
 mod names;
 mod release;
 mod settings;
+mod worker;
 
 use std::{
     env,

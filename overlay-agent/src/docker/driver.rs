@@ -89,6 +89,8 @@ pub(super) struct DockerDriver {
     pub(super) is_connected: AtomicBool,
     /// Whether this host was a manager of Docker's swarm at the last comparison.
     pub(super) is_manager: AtomicBool,
+    /// Why this worker of Docker Swarm could not accept its last invitation.
+    pub(super) join_failure: Mutex<Option<ApiError>>,
     pub(super) plane_deadline: Deadlines,
     /// By Docker's identifier of the network.
     pub(super) network_deadlines: Deadlines,

@@ -11,7 +11,7 @@ use overlay_docker::{
     message::CreateNetwork,
     plugin::ADDRESS_SPACE,
 };
-use overlay_model::chain;
+use overlay_model::{ClusterNetwork, chain};
 use tracing::{info, warn};
 
 use self::plan::{Plan, plan};
@@ -27,6 +27,9 @@ use crate::{
 
 /// How long a call waits for an agent that has just started, and for a network. Docker itself waits longer.
 pub(super) const TIMEOUTS: [Duration; 2] = [Duration::from_mins(1), Duration::from_secs(25)];
+
+/// This file is in the run directory while the package is being removed. Its script takes the networks out of Docker.
+const REMOVING: &str = "removing";
 
 pub(super) async fn create_network(
     driver: &DockerDriver,
@@ -124,7 +127,17 @@ async fn change_docker(
     networks: &mut Networks<'_>,
     present: &[EngineNetwork],
 ) -> Result<(), EngineError> {
-    let Plan { create, remove } = plan(&networks.driver.networks(), present);
+    let mut known = networks.driver.networks();
+    let is_of_docker = |known: &ClusterNetwork| known.docker_network().is_some();
+    // In Docker Swarm, a local copy would take the name of the original.
+    if known.iter().any(is_of_docker) && !networks.engine.local_node().await?.is_inactive {
+        known.retain(|known| !is_of_docker(known));
+    }
+    let Plan { mut create, remove } = plan(&known, present);
+    let run_dir = &networks.driver.agent.settings.run_dir;
+    if run_dir.join(REMOVING).exists() {
+        create.clear();
+    }
     for network in remove {
         match networks.engine.remove_network(&network.id).await {
             Ok(()) => info!(network = network.name, "removed the network from Docker"),

@@ -65,16 +65,25 @@ pub(super) async fn create_network(
     if !driver.wait_for_start(joined).await {
         return Err(match driver.agent.plane() {
             Err(error) if driver.agent.is_resuming() => error,
-            Ok(_) | Err(_) => {
-                ApiError::unavailable("this node has not joined the overlay swarm yet")
-                    .with_help("run `overlay doctor` on a manager")
-            }
+            Ok(_) | Err(_) => not_joined(driver),
         });
     }
     if driver.is_connected.load(Ordering::Relaxed) {
         failed_starts::wait(&driver.agent.settings.docker.engine, &call.id).await;
     }
     driver.save_network(call)
+}
+
+fn not_joined(driver: &DockerDriver) -> ApiError {
+    const WHAT: &str = "this node has not joined the overlay swarm yet";
+    let failure = driver.join_failure.lock().clone();
+    match failure {
+        Some(ApiError { error, help, .. }) => ApiError {
+            help,
+            ..ApiError::unavailable(format!("{WHAT}: {error}"))
+        },
+        None => ApiError::unavailable(WHAT).with_help("run `overlay doctor` on this node"),
+    }
 }
 
 /// A manager may have removed a network just when Docker's swarm got one of the same name. It creates it again then.

@@ -119,8 +119,9 @@ pub(in crate::docker) async fn run(
             Some((Invitation(admission), answer)) = invited.recv() => {
                 // Docker asks again if it has given up.
                 if !answer.is_closed() {
-                    let accepted = membership.accept(&admission).await;
-                    drop(answer.send(accepted.map_err(ApiError::from)));
+                    let accepted = membership.accept(&admission).await.map_err(ApiError::from);
+                    *driver.join_failure.lock() = accepted.clone().err();
+                    drop(answer.send(accepted));
                 }
             }
         }
@@ -198,11 +199,19 @@ impl Membership<'_> {
         }
         self.managing = Managing::default();
         match self.lifecycle.access() {
-            Ok(access) if access.node.local().docker.is_some() => find_managers(&access, &own).await,
-            Err(_) if !self.driver.agent.is_resuming() => self.problems.push(Problem::new(
-                "this node is in Docker's swarm, but cannot run tasks on networks of this driver yet",
-                "create such a network; if there is one, run `overlay doctor` on a manager",
-            )),
+            Ok(access) if access.node.local().docker.is_some() => {
+                find_managers(&access, &own).await;
+            }
+            Err(_) if !self.driver.agent.is_resuming() => {
+                let failure = self.driver.join_failure.lock().clone();
+                self.problems.push(match failure {
+                    Some(error) => Problem::failed("this node could not join", error),
+                    None => Problem::new(
+                        "this node is in Docker's swarm, but cannot run tasks on networks of this driver yet",
+                        "create such a network; if there is one, run `overlay doctor` on a manager",
+                    ),
+                });
+            }
             Ok(_) | Err(_) => {}
         }
         Ok(false)
@@ -221,6 +230,7 @@ impl Membership<'_> {
             lifecycle.abandon().await?;
         }
         let Some(id) = &own.id else {
+            *self.driver.join_failure.lock() = None;
             return Ok(None);
         };
         lifecycle.confirm(id).await;
