@@ -2,7 +2,7 @@
 #
 #   docker stack deploy --compose-file policies.yaml shop
 #
-# Other stacks can share the network `public`. Each then reaches only itself, and the service `traefik` of the stack
+# Other stacks can share the network `public`. Each then reaches only itself, and the service `nginx` of the stack
 # `proxy` reaches all.
 version: "3.8"
 
@@ -30,6 +30,6 @@ networks:
     name: public
     driver: overlay-ebpf:latest
     driver_opts:
-      allow-from: stack proxy_traefik
+      allow-from: stack proxy_nginx
   back:
     driver: overlay-ebpf:latest
