@@ -57,9 +57,8 @@ pub(crate) struct Report {
 /// Open connections, with a thread that uses them.
 #[derive(Debug)]
 pub(crate) struct Connections {
-    name: &'static str,
     is_stopped: Arc<AtomicBool>,
-    thread: JoinHandle<Report>,
+    thread: JoinHandle<(Way, Report)>,
 }
 
 impl Way {
@@ -122,19 +121,19 @@ impl Connections {
             .expect("the client's namespace")
             .unwrap_or_else(|error| panic!("{}: {error}", way.name));
         Self {
-            name: way.name,
             is_stopped,
             thread: thread::spawn(move || {
                 let hold = || hold(&way, connections, &stop);
-                inside.run(hold).expect("the client's namespace")
+                let report = inside.run(hold).expect("the client's namespace");
+                (way, report)
             }),
         }
     }
 
-    /// Uses all connections once more; returns the name of their way, and the result.
-    pub(crate) fn close(self) -> (&'static str, Report) {
+    /// Uses all connections once more; returns their way, and the result.
+    pub(crate) fn close(self) -> (Way, Report) {
         self.is_stopped.store(true, Ordering::Relaxed);
-        (self.name, self.thread.join().expect("the connections' end"))
+        self.thread.join().expect("the connections' end")
     }
 }
 

@@ -1,6 +1,7 @@
 //! Connections under load while the agents of both ends are replaced, by another release and with other limits.
 
 use std::{
+    collections::BTreeMap,
     io::Write as _,
     net::{IpAddr, SocketAddr, TcpListener},
     time::Duration,
@@ -174,24 +175,41 @@ pub(crate) fn keeps_connections(trial: Trial, lines: &str) {
     let mut swarm = swarm.expect("a swarm of the earlier release");
     swarm.network(NETWORK, trial.network).expect("a network");
     let other = format!("{lines}{OTHER_LIMITS}");
-    let connections = ways(&swarm, trial.timeout);
-    let connections = connections.map(|way| Connections::open(way, trial.open));
+    let migrates_flows = swarm[0].status().expect("a status")["version"] != "0.1.0";
+    let open = |way| Connections::open(way, trial.open);
+    let [direct, vip, port, outside] = ways(&swarm, trial.timeout).map(open);
+    let mut new = BTreeMap::new();
+    let mut close = |connections: Connections| {
+        let (way, report) = connections.close();
+        let name = way.name;
+        let line = format!("{name}: {} kept, {} new\n", report.kept, report.new);
+        std::io::stderr()
+            .write_all(line.as_bytes())
+            .expect("stderr");
+        assert!(report.failures.is_empty(), "{name}: {report:?}");
+        assert_eq!(report.kept, trial.open, "{name}");
+        *new.entry(name).or_insert(0) += report.new;
+        way
+    };
 
     replace_under_load(&mut swarm, "this release", &present, lines);
     replace_under_load(&mut swarm, "one with other limits", &present, &other);
     replace_under_load(&mut swarm, "one with the first limits", &present, lines);
-    replace_under_load(&mut swarm, "the earlier release", &former, lines);
+    let mut go_back = || replace_under_load(&mut swarm, "the earlier release", &former, lines);
+    let [vip, port] = if migrates_flows {
+        go_back();
+        [vip, port]
+    } else {
+        // 0.1.0 reads no maps but its own, so it cannot know the tasks of balanced connections.
+        let ways = [vip, port].map(&mut close);
+        go_back();
+        ways.map(open)
+    };
     replace_under_load(&mut swarm, "this one with other limits", &present, &other);
 
-    for (way, report) in connections.map(Connections::close) {
-        let line = format!("{way}: {} kept, {} new\n", report.kept, report.new);
-        std::io::stderr()
-            .write_all(line.as_bytes())
-            .expect("stderr");
-        assert!(report.failures.is_empty(), "{way}: {report:?}");
-        assert_eq!(report.kept, trial.open, "{way}");
-        assert!(report.new > trial.new, "{way}: hardly any new connections");
-    }
+    drop([direct, vip, port, outside].map(close));
+    let is_enough = |count: &usize| *count > trial.new;
+    assert!(new.values().all(is_enough), "too few new ones: {new:?}");
 }
 
 #[test]

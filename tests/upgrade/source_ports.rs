@@ -50,11 +50,12 @@ fn a_connection_with_a_changed_source_port_ends_only_at_a_downgrade_to_0_1_0() {
     old.exchange().expect("the old one after the upgrade");
 
     swarm.host_mut(0).restart_with(&former).expect("it starts");
+    old.exchange().expect("the old one after the downgrade");
+    other_port.exchange().expect("the one from another port");
+    // Last, because 0.1.0 starts with empty maps, and gives this one the replies to the old one.
     let exchanged = same_port.exchange().map_err(|error| error.kind());
     assert_eq!(
         exchanged.err(),
         (!changes_ports).then_some(io::ErrorKind::WouldBlock)
     );
-    old.exchange().expect("the old one after the downgrade");
-    other_port.exchange().expect("the one from another port");
 }
