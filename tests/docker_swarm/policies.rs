@@ -65,7 +65,7 @@ pub(crate) fn the_example_isolates(scene: &Scene) -> Result<()> {
         EXAMPLE,
         "API_IMAGE=box:1 DB_IMAGE=box:1 BACKUP_IMAGE=box:1",
     )?;
-    scene.deploy("proxy", &neighbour("traefik"), "")?;
+    scene.deploy("proxy", &neighbour("nginx"), "")?;
     scene.deploy("blog", &neighbour("web"), "")?;
 
     let (inner, outer) = ([80, 5432], [443, 587]);
@@ -73,7 +73,7 @@ pub(crate) fn the_example_isolates(scene: &Scene) -> Result<()> {
         "store_api",
         "store_db",
         "store_backup",
-        "proxy_traefik",
+        "proxy_nginx",
         "blog_web",
     ];
     let outside = at(&[OUTSIDE_ADDRESS, MAIL], &outer);
@@ -90,7 +90,7 @@ pub(crate) fn the_example_isolates(scene: &Scene) -> Result<()> {
             [at(&["store_api", "store_db"], &inner), outside.clone()].concat(),
         ),
         (
-            "proxy_traefik",
+            "proxy_nginx",
             [at(&["store_api", "blog_web"], &inner), outside.clone()].concat(),
         ),
         ("blog_web", outside.clone()),
