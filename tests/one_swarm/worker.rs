@@ -1,4 +1,4 @@
-//! A worker from a join that fails to the removal of the package.
+//! A worker whose agent is cut off while Docker works.
 
 use crate::{A, B, NAMES, Scene};
 
@@ -37,4 +37,50 @@ fn it_names_the_port_that_it_lacks_and_a_purge_leaves_docker_no_network() {
     scene.sh(B, "apt-get purge --yes overlay; test ! -e /run/overlay");
     assert_eq!(scene.sh(B, OURS), "");
     scene.sh(A, "overlay network inspect blue front");
+}
+
+#[test]
+#[ignore = "`cargo xtask test engines` makes the package"]
+fn the_addresses_that_it_cannot_give_back_serve_other_tasks() {
+    const SILENCE: &str = "nft 'table inet cut { chain out { type filter hook output priority 0; \
+        th dport { 2378, 7947 } drop; th sport 7947 drop; }; }'";
+    let scene = Scene::installed(&NAMES[..=B]);
+    scene.0.form_docker_swarm().expect("Docker Swarm");
+    // Five addresses are for tasks.
+    scene.sh(
+        A,
+        "docker network create --driver overlay-ebpf:latest --subnet 10.9.9.0/29 tiny",
+    );
+    scene.await_nodes(A, "a:Active:Leader b:Active:");
+    let deploy = |name: &str, node: &str, replicas: usize| {
+        scene.sh(A, &format!(
+            "docker service create --detach --no-resolve-image --name {name} --network tiny --endpoint-mode dnsrr \
+            --stop-grace-period 1s --constraint node.hostname=={node} --replicas {replicas} box:1"
+        ));
+        let listed = format!("docker service ls --filter name={name} | grep {replicas}/{replicas}");
+        scene.await_success(A, &listed);
+    };
+    deploy("old", "b", 4);
+    scene.sh(B, SILENCE);
+    scene.await_success(A, "overlay node ls | grep Down");
+    scene.sh(A, "docker service rm old");
+    scene.await_success(
+        B,
+        "test -z \"$(docker ps --all --quiet --filter name=old)\"",
+    );
+
+    deploy("new", "a", 4);
+
+    let states = scene.sh(A, "docker service ps --no-trunc new");
+    assert_eq!(states.lines().skip(1).count(), 4, "{states}");
+    let moved = "journalctl --unit overlay-agent | grep -c 'moving its lease'";
+    assert_ne!(scene.sh(A, moved), "0");
+    scene.sh(B, "nft delete table inet cut");
+    scene.await_absence(A, "overlay node ls", "Down");
+    deploy("client", "b", 1);
+    scene.await_success(
+        B,
+        "docker exec $(docker ps --quiet --filter name=client) sh -ec \
+            'set -- $(getent hosts new | cut -d\" \" -f1); test $# = 4; for task; do curl --fail --max-time 2 $task; done'",
+    );
 }

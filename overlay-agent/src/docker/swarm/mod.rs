@@ -13,11 +13,19 @@ mod replacement;
 mod services;
 mod standby;
 
-use std::{convert::Infallible, net::IpAddr, sync::atomic::Ordering, time::Duration};
+use std::{
+    convert::Infallible,
+    net::IpAddr,
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
 
-use overlay_api::{ApiError, ErrorKind, types::AttachRequest};
+use overlay_api::{
+    ApiError, ErrorKind,
+    types::{AttachRequest, NodeState},
+};
 use overlay_docker::{engine::Engine, message::CreateNetwork};
-use overlay_model::{ClusterNetwork, Place};
+use overlay_model::{ClusterNetwork, ClusterView, NodeId, Place};
 use tokio::{
     sync::{Notify, mpsc},
     time::{Instant, sleep_until, timeout},
@@ -34,7 +42,8 @@ use super::{driver::DockerDriver, waiting::ClusterChanges};
 use crate::{
     agent::Agent,
     owner::{self, addresses::AddressRequest},
-    swarm::AttachPermit,
+    status::nodes,
+    swarm::{Access, AttachPermit},
 };
 
 /// How long a call waits for the data plane, and for a network. `docker swarm leave` and `init --force-new-cluster` fail if
@@ -44,6 +53,9 @@ pub(super) const TIMEOUTS: [Duration; 2] = [Duration::from_secs(10); 2];
 /// How long a task waits for the lease of its address while managers answer, and otherwise. With the lease, its very first
 /// packets are answered.
 const LEASE_TIMEOUTS: (Duration, Duration) = (Duration::from_secs(3), Duration::from_millis(300));
+
+/// How long a task waits for a lease of another node: the coordinator looks for those this often.
+const MOVE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// What Docker's events have announced.
 #[derive(Default)]
@@ -130,23 +142,41 @@ async fn reserve(
     network: &str,
     address: IpAddr,
 ) -> Result<Option<AttachPermit>, ApiError> {
-    let is_in_touch = agent.access().is_ok_and(|access| access.is_in_touch());
-    let limit = if is_in_touch {
+    let access = agent.access().ok();
+    let limit = if access.as_ref().is_some_and(|access| access.is_in_touch()) {
         LEASE_TIMEOUTS.0
     } else {
         LEASE_TIMEOUTS.1
     };
+    // A view from after a refusal might show a lease half moved.
+    let before = access.as_ref().map(|it| Arc::clone(&it.view.borrow()));
     let leasing = agent.reserve_address(network, AddressRequest::Exact(address));
-    let reserved = match timeout(limit, leasing).await {
-        Ok(Ok(leased)) => leased,
-        Ok(Err(error)) if error.kind != ErrorKind::Unavailable => return Err(error),
-        Ok(Err(_)) | Err(_) => {
-            agent
-                .reserve_address(network, AddressRequest::Unleased(address))
-                .await?
+    match timeout(limit, leasing).await {
+        Ok(Ok((_, permit))) => return Ok(permit),
+        Ok(Err(error)) if error.kind == ErrorKind::Conflict => {
+            let is_stuck = |(access, view): &(Arc<Access>, Arc<ClusterView>)| {
+                let node = holder(view, network, address);
+                node.is_some_and(|node| nodes::state(access, node) != NodeState::Ready)
+            };
+            let (access, _) = access.zip(before).filter(is_stuck).ok_or(error)?;
+            // A node that does not answer cannot give an address back, so the coordinator moves its lease here.
+            let (this, mut views) = (access.local.node, access.view.clone());
+            let moved = views.wait_for(|view| holder(view, network, address) == Some(this));
+            drop(timeout(MOVE_TIMEOUT, moved).await);
         }
-    };
-    Ok(reserved.1)
+        Ok(Err(error)) if error.kind != ErrorKind::Unavailable => return Err(error),
+        Ok(Err(_)) | Err(_) => {}
+    }
+    let unleased = agent.reserve_address(network, AddressRequest::Unleased(address));
+    Ok(unleased.await?.1)
+}
+
+/// The node that has leased this single address.
+fn holder(view: &ClusterView, network: &str, address: IpAddr) -> Option<NodeId> {
+    let vni = view.network(network)?.network.vni;
+    let mut leases = view.leases.iter();
+    let lease = leases.find(|it| it.vni == vni && it.block == address.into())?;
+    Some(lease.node)
 }
 
 /// Keeps the cluster's networks and services like Docker's.
