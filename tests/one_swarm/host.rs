@@ -100,14 +100,17 @@ fn the_manual_names_every_change_to_a_host_and_a_purge_undoes_them() {
     assert_eq!((unnamed_in_use, left), (vec![], vec![]));
 }
 
-/// The agent looks for it outside its own root directory, which its unit forbids.
+/// Under a filter that kills, as in units that were copied from an earlier release.
 #[test]
 #[ignore = "`cargo xtask test engines` makes the package"]
 fn the_service_runs_on_a_host_without_iptables() {
     let scene = Scene::boot(&NAMES[..=A]);
     scene.sh(
         A,
-        "rm /usr/sbin/ip*tables*; apt-get install --yes /share/overlay.deb",
+        "rm /usr/sbin/ip*tables*
+        mkdir /etc/systemd/system/overlay-agent.service.d
+        printf '[Service]\nSystemCallErrorNumber=\n' >/etc/systemd/system/overlay-agent.service.d/kill.conf
+        apt-get install --yes /share/overlay.deb",
     );
 
     scene.0.form_swarm().expect("a cluster");

@@ -58,9 +58,15 @@ fn on_host(path: &Path) -> PathBuf {
 
 /// Runs `task` among the files of the host's first process, on its own thread. So do the programs that it starts.
 pub fn with_host_files<T: Send>(task: impl FnOnce() -> T + Send) -> Result<T, Error> {
+    let (own, host) = (Path::new("/"), on_host(Path::new("/")));
+    let inode = |path: &Path| fs::metadata(path).map(|it| (it.dev(), it.ino())).ok();
     let enter = || {
+        // The system call filter of a service may answer chroot with SIGSYS.
+        if inode(own) == inode(&host) {
+            return Ok(());
+        }
         unshare(CloneFlags::CLONE_FS)?;
-        chroot(&on_host(Path::new("/")))?;
+        chroot(&host)?;
         chdir("/")
     };
     on_thread(enter, task).map_err(|failure| failure.during("enter", "the host's root directory"))
