@@ -64,6 +64,18 @@ pub(crate) fn a_removed_network_leaves_docker_once_that_agrees(scene: &Scene) {
     scene.await_no_finding(B, "Docker refuses");
 }
 
+pub(crate) fn networks_come_to_docker_once_an_interrupted_removal_is_given_up(scene: &Scene) {
+    scene.sh(B, "touch /run/overlay/removing");
+
+    scene.sh(A, "overlay network create --attachable blue");
+
+    await_finding(scene, "delete /run/overlay/removing");
+    scene.refusal(B, "docker network inspect blue");
+    scene.sh(B, "rm /run/overlay/removing");
+    scene.await_success(B, "docker network inspect blue");
+    scene.await_no_finding(B, "being removed");
+}
+
 pub(crate) fn a_name_that_is_too_long_to_announce_is_reported(scene: &Scene) {
     scene.network("blue", "");
     let name = vec!["n".repeat(62); 8].join(".");

@@ -62,6 +62,7 @@ const TESTS: &[Test] = tests![
     failures::an_attached_container_gets_its_network_once_that_is_back,
     failures::a_name_that_is_too_long_to_announce_is_reported,
     failures::a_removed_network_leaves_docker_once_that_agrees,
+    failures::networks_come_to_docker_once_an_interrupted_removal_is_given_up,
     policies::a_container_is_closed_from_its_first_instruction,
     subnets::a_range_and_reserved_addresses_hold_on_every_host,
     subnets::containers_fill_several_subnets_of_one_family,

@@ -134,9 +134,16 @@ async fn change_docker(
         known.retain(|known| !is_of_docker(known));
     }
     let Plan { mut create, remove } = plan(&known, present);
-    let run_dir = &networks.driver.agent.settings.run_dir;
-    if run_dir.join(REMOVING).exists() {
+    let removing = networks.driver.agent.settings.run_dir.join(REMOVING);
+    if !create.is_empty() && removing.exists() {
         create.clear();
+        networks.retry(Problem::new(
+            "networks are not created in Docker, because the package is being removed",
+            format!(
+                "if its removal was interrupted, repeat it or delete {}",
+                removing.display()
+            ),
+        ));
     }
     for network in remove {
         match networks.engine.remove_network(&network.id).await {

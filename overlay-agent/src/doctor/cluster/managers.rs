@@ -370,7 +370,8 @@ fn log(report: &Report) -> Vec<Check> {
 fn problems(report: &Report, managing: &ManagerReport) -> Vec<Check> {
     let voters = report.managers().filter(|node| managing.is_voter(node));
     voters
-        .filter(|node| !node.is_new_manager())
+        // A leader will tell it of its vote.
+        .filter(|node| !node.is_new_manager() || managing.leader.is_none())
         .filter_map(|node| {
             let (name, problem) = (&node.name, node.manager_status.as_ref()?.problem.as_ref()?);
             let remedy = if node.id == report.this {

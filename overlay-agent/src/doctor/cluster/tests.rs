@@ -252,6 +252,30 @@ fn a_manager_lags_or_is_not_reached() {
 }
 
 #[test]
+fn a_voter_that_does_not_know_of_its_vote_needs_a_leader() {
+    let mut report = healthy();
+    report.nodes[1].manager_status = Some(ManagerStatus {
+        leader: false,
+        reachability: Reachability::Unknown,
+        addr: report.nodes[1].control,
+        problem: Some("is not a voter yet".to_owned()),
+    });
+    let with_leader = problems(&report);
+    managing(&mut report).leader = None;
+    let without = problems(&report);
+
+    assert!(
+        with_leader.contains("! manager log: b is becoming a manager")
+            && !with_leader.contains('✗'),
+        "{with_leader}"
+    );
+    assert!(
+        without.contains("✗ manager log: b is not a voter yet\n  → run `overlay doctor` on b"),
+        "{without}"
+    );
+}
+
+#[test]
 fn an_even_number_of_managers() {
     let mut report = healthy();
     report.nodes[2].role = Role::Worker;
