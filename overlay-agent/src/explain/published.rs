@@ -91,11 +91,19 @@ fn walk(
         return Ok(None);
     }
     let (_, entry) = published;
-    if !passes_firewall(shared, client, port, published, steps) {
+    let Ok(route) = HostRoute::find(client, Some(address)) else {
+        let detail = format!(
+            "the host has no route to {client} (no-way-back); see `ip route get {client} from {address}`"
+        );
+        steps.stop("way back", detail);
+        return Ok(None);
+    };
+    // The host's own processes pass no forward rule, and no device.
+    if !route.is_local && !passes_firewall(shared, (client, &route), port, published, steps) {
         return Ok(None);
     }
     note_stand_in(shared, client, &entry, steps);
-    Ok(has_return_route(inspector, client, address, steps)?.then_some(entry))
+    Ok((route.is_local || has_program(inspector, &route, steps)?).then_some(entry))
 }
 
 /// The published port or range that contains a port.
@@ -183,20 +191,18 @@ fn is_allowed(
 /// Whether the host's forward rules let the client in, as far as they can be read.
 fn passes_firewall(
     shared: &Shared,
-    client: IpAddr,
+    (client, route): (IpAddr, &HostRoute),
     port: PortKey,
     (key, entry): (PortKey, PortEntry),
     steps: &mut Steps,
 ) -> bool {
-    let route = HostRoute::find(client, Some(port.address)).ok();
     let address = if client.is_ipv4() {
         Some(DISGUISE.into())
     } else {
         let pools = shared.transit_pools();
         pools.and_then(|pools| pools.address_for(client, Some(1)))
     };
-    // The host's own processes pass no forward rule.
-    let Some((route, address)) = route.filter(|route| !route.is_local).zip(address) else {
+    let Some(address) = address else {
         return true;
     };
     let seen = PortKey {
@@ -245,23 +251,12 @@ fn note_stand_in(shared: &Shared, client: IpAddr, entry: &PortEntry, steps: &mut
     }
 }
 
-/// Whether the host has a route to the client, and a program at the device of that route.
-fn has_return_route(
+/// Whether there is a program at the device of the route to the client.
+fn has_program(
     inspector: &KernelInspector,
-    client: IpAddr,
-    address: IpAddr,
+    route: &HostRoute,
     steps: &mut Steps,
 ) -> Result<bool, OperationError> {
-    let route = match HostRoute::find(client, Some(address)) {
-        Ok(route) if route.is_local => return Ok(true),
-        Ok(route) => route,
-        Err(_none) => {
-            let detail = format!(
-                "the host has no route to {client} (no-way-back); see `ip route get {client} from {address}`"
-            );
-            return Ok(steps.stop("way back", detail));
-        }
-    };
     steps.pass("way back", format!("replies are sent {route}"));
     let (ifindex, device) = (route.link.ifindex, &route.link.name);
     for program in [Program::FromUnderlay, Program::FromLayer3] {

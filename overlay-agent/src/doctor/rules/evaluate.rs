@@ -236,8 +236,7 @@ fn condition(rest: &[&str], packet: &Packet<'_>) -> (Match, usize) {
             Some((3, Box::new(move |value| Match::from(value == own))))
         }
         // nft lists `--ctstate ESTABLISHED,DNAT` of iptables without the first half.
-        ["ct", "status", ..] if packet.is_established => Some((2, Box::new(|_| Match::Maybe))),
-        ["ct", "status", ..] if packet.forwarded_to.is_some() => {
+        ["ct", "status", ..] if packet.is_established || packet.forwarded_to.is_some() => {
             Some((2, Box::new(|_| Match::Maybe)))
         }
         // Other packets are never translated.
