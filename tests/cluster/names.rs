@@ -111,6 +111,7 @@ fn names_of_another_network_are_never_answered_while_names_change() {
                         server: SERVER.parse().expect("an address"),
                         names: &NAMES,
                         per_second: 1000,
+                        window: Some(32),
                         processor: None,
                     };
                     load.run_while(|| !is_done.load(Ordering::Relaxed))
@@ -143,12 +144,7 @@ fn names_of_another_network_are_never_answered_while_names_change() {
                 "nobody answered for {name} in {network}"
             );
         }
-        assert!(
-            result.lost() * 100 <= result.sent,
-            "{} of {} questions got no answer",
-            result.lost(),
-            result.sent
-        );
+        assert_eq!(result.lost(), 0, "of {} queries", result.sent);
     }
     // The clients got the addresses of their own network, but not after the names were removed.
     for (result, known, unknown) in [

@@ -1,4 +1,4 @@
-//! DNS queries over UDP, sent at a steady rate whatever the replies.
+//! DNS queries over UDP, sent at a steady rate.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -22,8 +22,11 @@ use crate::{Namespace, interrupt};
 /// Bytes. On a busy machine, the replies of several seconds may come at once.
 const RECEIVE_BUFFER: usize = 8 << 20;
 
+/// Time without a reply after which the receiver checks whether it is done.
+const SILENCE: Duration = Duration::from_millis(500);
+
 /// How long the last replies may take.
-const LAST: Duration = Duration::from_millis(500);
+const LAST: Duration = Duration::from_secs(10);
 
 /// Time between two checks of the clock; several queries may be due then.
 const PAUSE: Duration = Duration::from_micros(100);
@@ -41,6 +44,9 @@ pub struct DnsLoad<'a> {
     /// The names to query for IPv4 addresses, in turn.
     pub names: &'a [&'a str],
     pub per_second: u32,
+    /// Further queries wait while this many have no reply, so that a starved server slows the load down. `None` keeps
+    /// the rate, as a benchmark must.
+    pub window: Option<usize>,
     /// The only processor that the threads may use.
     pub processor: Option<usize>,
 }
@@ -104,7 +110,7 @@ impl DnsLoad<'_> {
                 .connect(self.server)
                 .with_context(|| format!("aiming at {}", self.server))?;
             socket
-                .set_read_timeout(Some(LAST))
+                .set_read_timeout(Some(SILENCE))
                 .context("setting a time limit")?;
             self.exchange(&socket, &messages, &goes_on)
         })?
@@ -145,10 +151,11 @@ impl DnsLoad<'_> {
     ) -> Result<u32> {
         let begun = Instant::now();
         let mut sent = 0_u32;
+        let has_room = || self.window.is_none_or(|most| open.lock().len() < most);
         while goes_on() {
             interrupt::check()?;
             let due = begun.elapsed().as_secs_f64() * f64::from(self.per_second);
-            while f64::from(sent) < due {
+            while f64::from(sent) < due && has_room() && goes_on() {
                 let place = sent as usize % messages.len();
                 let number = (sent % (1 << 16)) as u16;
                 let mut message = messages[place].clone();
@@ -186,10 +193,12 @@ impl DnsLoad<'_> {
                 Err(error)
                     if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut) =>
                 {
-                    if is_sending.load(Ordering::Acquire) {
-                        continue;
+                    let is_given_up = |query: &PendingQuery| query.at.elapsed() > LAST;
+                    if !is_sending.load(Ordering::Acquire) && open.lock().values().all(is_given_up)
+                    {
+                        return Ok(results);
                     }
-                    return Ok(results);
+                    continue;
                 }
                 Err(error) => return Err(error).context("waiting for answers"),
             };

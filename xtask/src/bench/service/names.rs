@@ -37,6 +37,7 @@ pub(super) fn show(ours: &Ours, case: &str, seconds: u32) -> Result<()> {
         server: SERVER.parse().context("BUG: invalid DNS server address")?,
         names: &names,
         per_second: RATE,
+        window: None,
         processor,
     };
     let _only = processor.map(|_| PinnedProcess::to(pid, 1)).transpose()?;
