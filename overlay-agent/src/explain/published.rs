@@ -91,18 +91,22 @@ fn walk(
         return Ok(None);
     }
     let (_, entry) = published;
-    let Ok(route) = HostRoute::find(client, Some(address)) else {
+    let route = HostRoute::find(client, Some(address));
+    // The host's own processes pass no forward rule, and no device.
+    if let Ok(route) = &route
+        && !route.is_local
+        && !passes_firewall(shared, (client, route), port, published, steps)
+    {
+        return Ok(None);
+    }
+    note_stand_in(shared, client, &entry, steps);
+    let Ok(route) = route else {
         let detail = format!(
             "the host has no route to {client} (no-way-back); see `ip route get {client} from {address}`"
         );
         steps.stop("way back", detail);
         return Ok(None);
     };
-    // The host's own processes pass no forward rule, and no device.
-    if !route.is_local && !passes_firewall(shared, (client, &route), port, published, steps) {
-        return Ok(None);
-    }
-    note_stand_in(shared, client, &entry, steps);
     Ok((route.is_local || has_program(inspector, &route, steps)?).then_some(entry))
 }
 
