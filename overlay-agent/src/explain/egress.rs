@@ -83,8 +83,8 @@ fn is_in_use(shared: &Shared, query: &Query, node: &str, steps: &mut Steps) -> b
 /// The other node that leases an address. A node that is down has no routes.
 fn lease_holder(shared: &Shared, place: Place) -> Option<String> {
     let zone = shared.names.zone();
-    let leases = zone.view().leases.iter();
-    let around = leases.filter(|it| it.vni == place.vni && it.block.contains(&place.address));
+    let leases = zone.view().leases_of(place.vni);
+    let around = leases.filter(|it| it.block.contains(&place.address));
     let lease = around.max_by_key(|lease| lease.block.prefix_len())?;
     let member = zone.view().members.get(&lease.node)?;
     (member.data_path != shared.desired().this).then(|| member.hostname.clone())

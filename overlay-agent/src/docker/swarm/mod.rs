@@ -34,7 +34,7 @@ use tokio::{
 pub(super) use self::services::is_ending;
 pub(crate) use self::standby::stand_by;
 use self::{
-    membership::{Invitation, Invited},
+    membership::{Invitation, Invited, LEASE_INTERVAL},
     networks::SwarmNetworks,
     services::Services,
 };
@@ -43,7 +43,7 @@ use crate::{
     agent::Agent,
     owner::{self, addresses::AddressRequest},
     status::nodes,
-    swarm::{Access, AttachPermit},
+    swarm::AttachPermit,
 };
 
 /// How long a call waits for the data plane, and for a network. `docker swarm leave` and `init --force-new-cluster` fail if
@@ -53,9 +53,6 @@ pub(super) const TIMEOUTS: [Duration; 2] = [Duration::from_secs(10); 2];
 /// How long a task waits for the lease of its address while managers answer, and otherwise. With the lease, its very first
 /// packets are answered.
 const LEASE_TIMEOUTS: (Duration, Duration) = (Duration::from_secs(3), Duration::from_millis(300));
-
-/// How long a task waits for a lease of another node: the coordinator looks for those this often.
-const MOVE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// What Docker's events have announced.
 #[derive(Default)]
@@ -154,15 +151,17 @@ async fn reserve(
     match timeout(limit, leasing).await {
         Ok(Ok((_, permit))) => return Ok(permit),
         Ok(Err(error)) if error.kind == ErrorKind::Conflict => {
-            let is_stuck = |(access, view): &(Arc<Access>, Arc<ClusterView>)| {
-                let node = holder(view, network, address);
-                node.is_some_and(|node| nodes::state(access, node) != NodeState::Ready)
+            let held = before.and_then(|view| holder(&view, network, address));
+            let Some((access, node)) = access.zip(held) else {
+                return Err(error);
             };
-            let (access, _) = access.zip(before).filter(is_stuck).ok_or(error)?;
+            if nodes::state(&access, node) == NodeState::Ready {
+                return Err(error);
+            }
             // A node that does not answer cannot give an address back, so the coordinator moves its lease here.
             let (this, mut views) = (access.local.node, access.view.clone());
             let moved = views.wait_for(|view| holder(view, network, address) == Some(this));
-            drop(timeout(MOVE_TIMEOUT, moved).await);
+            drop(timeout(LEASE_INTERVAL, moved).await);
         }
         Ok(Err(error)) if error.kind != ErrorKind::Unavailable => return Err(error),
         Ok(Err(_)) | Err(_) => {}
@@ -174,8 +173,7 @@ async fn reserve(
 /// The node that has leased this single address.
 fn holder(view: &ClusterView, network: &str, address: IpAddr) -> Option<NodeId> {
     let vni = view.network(network)?.network.vni;
-    let mut leases = view.leases.iter();
-    let lease = leases.find(|it| it.vni == vni && it.block == address.into())?;
+    let lease = view.leases_of(vni).find(|it| it.block == address.into())?;
     Some(lease.node)
 }
 

@@ -36,7 +36,7 @@ const SILENCE: Duration = Duration::from_secs(10);
 const HEALTH_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Time between two lists of Docker's tasks, while a node that does not answer has leases.
-const LEASE_INTERVAL: Duration = Duration::from_secs(10);
+pub(in crate::docker::swarm) const LEASE_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The subnet of invitations, from reserved addresses: Docker's pool stays as it is.
 const SUBNET: Ipv4Net = Ipv4Net::new_assert(Ipv4Addr::new(250, 112, 0, 0), 16);

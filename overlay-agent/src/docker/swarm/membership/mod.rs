@@ -38,6 +38,7 @@ use tokio::{
 };
 use tracing::{debug, info};
 
+pub(super) use self::coordinator::LEASE_INTERVAL;
 pub(in crate::docker) use self::{
     invitation::{INVITATIONS, Invitation, Invited},
     store::restore_policy,
