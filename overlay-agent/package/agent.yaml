@@ -62,6 +62,7 @@
 #services:
 #  socket_lb: null               # choose a task when a process connects; true: also for virtual IPs
 #  packet_lb: true               # choose a task on the first packet if socket_lb does not apply
+#  skip_firewall: false          # true: published ports are faster, but no rule of the host applies to them
 #  xdp: off                      # `auto` or `on`: forward published ports in the network card's driver
 #  timeouts:                     # idle timeouts for flows
 #    tcp: 120h

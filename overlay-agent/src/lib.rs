@@ -23,6 +23,7 @@ mod swarm;
 mod testing;
 mod upkeep;
 
+pub use doctor::check_upgrade;
 pub use process::{Extent, Uninstalled, disable_plugin, enable_plugin, log, run, uninstall};
 pub use standalone::StandaloneDatapath;
 pub use swarm::{HOLD_ESP_PORT, hold_esp_port};

@@ -183,10 +183,6 @@ pub mod map {
     pub const PORT_BITS: &str = "PORT_BITS";
     /// Hash of an outside address and port → `u32`: the second in which a container last talked to it.
     pub const CONTACTED: &str = "CONTACTED";
-    /// `check::CHANGED` or `check::UNATTENDED` → `u32` second.
-    pub const OUTSIDE_TIME: &str = "OUTSIDE_TIME";
-    /// Ring buffer of `FlowKey`: connections that the agent must tell connection tracking about.
-    pub const TRACK_WANTED: &str = "TRACK_WANTED";
     /// `u32` interface index → `Policy`.
     pub const POLICY: &str = "POLICY";
     /// `EndpointKey` → `Identity`, in the networks in which an endpoint of this node has a policy.
@@ -203,7 +199,7 @@ pub mod map {
     pub const FLOW_LOG: &str = "FLOW_LOG";
 
     /// Every map of the object that is pinned.
-    pub const ALL: [&str; 54] = [
+    pub const ALL: [&str; 52] = [
         ENDPOINT,
         INTERFACE,
         ROUTE,
@@ -248,10 +244,8 @@ pub mod map {
         FLOW_EPOCH,
         PORT_BITS,
         CONTACTED,
-        OUTSIDE_TIME,
         LAN,
         PROBE,
-        TRACK_WANTED,
         POLICY,
         IDENTITY,
         RULE,

@@ -14,23 +14,35 @@ shared! {
         pub ingress_vni: u32,
         /// Ethernet address of the gateway's near end.
         pub gateway_mac: Mac,
-        /// For IPv4 and for IPv6: 1 if the host's forward rules decide about clients of published ports, else 0.
-        pub checks: [u8; 2],
+        /// For IPv4 and for IPv6: 1 if the host has bans, else 0. Only the programs of 0.3.0 read it, during an upgrade.
+        pub has_bans: [u8; 2],
         /// The device into which containers' DNS queries are redirected: the host end of the pair to the DNS server's
         /// namespace; 0 if the server listens in the host's namespace only.
         pub dns_ifindex: u32,
+        /// For IPv4 and for IPv6: one of the `DIRECT_` values.
+        pub direct: [u8; 2],
         /// Zero.
-        pub _reserved_too: [u8; 4],
+        pub _reserved: [u8; 2],
         /// The near end, through which the host sends packets to its containers; 0 if there is no gateway.
         pub gateway_near: u32,
     }
 }
 
-#[inline(always)]
-pub const fn checks_family(node: &Node, is_v4: bool) -> bool {
-    // An index would be a number whose range the verifier does not know.
-    let family = u16::from_ne_bytes(if is_v4 { [1, 0] } else { [0, 1] });
-    u16::from_ne_bytes(node.checks) & family != 0
+/// [`Node::direct`]: which clients of published ports skip the host's netfilter. All:
+pub const DIRECT_ALL: u8 = 0;
+/// Those of ports with direct server return, and the connections that do so already.
+pub const DIRECT_RETURN: u8 = 1;
+/// Only the connections that do so already.
+pub const DIRECT_OPEN: u8 = 2;
+/// None.
+pub const DIRECT_NONE: u8 = 3;
+
+impl Node {
+    #[inline(always)]
+    pub const fn direct(&self, is_v4: bool) -> u8 {
+        // An index would be a number whose range the verifier does not know.
+        (u16::from_le_bytes(self.direct) >> if is_v4 { 0 } else { 8 }) as u8
+    }
 }
 
 /// Where the agent answers DNS: an address of the gateway's near end, and of the DNS server's namespace.

@@ -131,8 +131,10 @@ reasons! {
          allowed clients (from=)";
     /// The host has no route to the client of a published port.
     NoWayBack = 64, "no-way-back", "the host has no route to the client of a published port; run `ip route get CLIENT from ADDRESS` to see why";
-    /// The host has reset a connection of a container.
+    /// The host has reset a connection of a container. Only 0.3.0 has counted that.
     StrayReset = 65, "stray-reset", "the host answered a container's connection while the agent's nftables rules were deleted; the connection goes on";
+    /// The host has forwarded a packet for which no port is published.
+    ClosedPort = 66, "closed-port", "a packet arrived for a published port that has just been closed, or an ICMP error about a connection that has ended";
     /// A socket was refused: the service that it asked for has no backend.
     SocketRefused = 70, "socket-refused", "a process tried to reach a service that has no running task; run `overlay service ps` to list its tasks";
     /// A packet of an encrypted network arrived over the underlay unencrypted.

@@ -63,7 +63,7 @@ fn from_underlay(context: TcContext) -> Action {
         context,
         Hook::FromUnderlay,
         |frame| match cache::at_underlay(frame) {
-            Glance::NotOurs => Ok(Verdict::PASS),
+            Glance::NotOurs => hook::from_underlay::pass(frame),
             glance @ (Glance::Unusual | Glance::Plain | Glance::Tunnelled) => {
                 cache::or_else(frame, glance, hook::from_underlay::decide)
             }

@@ -184,9 +184,10 @@ impl Fixture {
             gateway_mtu: 1450,
             ingress_vni: 0,
             gateway_mac: GATEWAY_NEAR_MAC,
-            checks: [0; 2],
+            has_bans: [0; 2],
             dns_ifindex: 0,
-            _reserved_too: [0; 4],
+            direct: [0; 2],
+            _reserved: [0; 2],
             gateway_near: 8,
         };
         nodes.set(0, node, 0).expect("set");

@@ -6,6 +6,7 @@
 mod connections;
 mod encrypted;
 mod load;
+mod output_rules;
 mod source_ports;
 mod writer;
 

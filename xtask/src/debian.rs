@@ -80,6 +80,20 @@ impl RootfsBuilder {
         self.hosts_with(&name, release, &packages, "docker.service docker.socket")
     }
 
+    /// The directory of hosts with Docker and firewalls, none of which starts by itself.
+    pub(crate) fn hosts_with_firewalls(self) -> Result<PathBuf> {
+        let packages = [
+            "docker.io",
+            "docker-cli",
+            "iptables",
+            "fail2ban",
+            "firewalld",
+            "ufw",
+        ];
+        let units = "docker.service docker.socket fail2ban firewalld ufw";
+        self.hosts_with("firewalls", "trixie", &packages, units)
+    }
+
     /// The files of containers, for `docker import`.
     pub(crate) fn image(self) -> Result<PathBuf> {
         let mut options = vec!["--variant=essential".to_owned()];

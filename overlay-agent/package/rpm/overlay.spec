@@ -39,6 +39,8 @@ fi
 replace_softdep
 # Releases before 0.3.0 own this file, so rpm deletes it with them.
 [ "$1" = 1 ] || [ ! -e $options ] || cp --archive $options $options.kept
+# If it fails, the earlier agent goes on.
+overlay-agent check-upgrade || exit 1
 if has_systemd; then
     systemctl daemon-reload
     replace_plugin

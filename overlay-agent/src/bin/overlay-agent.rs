@@ -95,6 +95,9 @@ enum Command {
         #[arg(long)]
         keep_data: bool,
     },
+    /// Fail if a start would take rules of the host out of force; the packages run this
+    #[command(hide = true)]
+    CheckUpgrade,
     /// Keep the port of ESP in UDP open; the agent starts this
     #[command(hide = true, name = overlay_agent::HOLD_ESP_PORT)]
     HoldEspPort,
@@ -131,6 +134,7 @@ fn main() -> ExitCode {
             };
             uninstall(&arguments, extent)
         }
+        Some(Command::CheckUpgrade) => overlay_agent::check_upgrade(),
         Some(Command::HoldEspPort) => hold_esp_port(),
         Some(Command::Manual { directory }) => write_manual(Arguments::command(), "8", directory)
             .with_context(|| format!("could not write to {}", directory.display())),

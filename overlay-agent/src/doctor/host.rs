@@ -164,12 +164,3 @@ pub(super) fn source_ports() -> Check {
         format!("{first}-{last} (net.ipv4.ip_local_port_range)"),
     )
 }
-
-/// Settings that other overlays need and this one does not.
-pub(super) fn forwarding() -> Check {
-    ok(
-        "forwarding",
-        "the host does not forward container packets, so net.ipv4.ip_forward, rp_filter and bridge settings have no \
-         effect",
-    )
-}

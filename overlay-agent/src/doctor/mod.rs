@@ -29,7 +29,8 @@ use overlay_config::DockerSettings;
 use overlay_datapath::{bpf::map_uses, control::Expected};
 use overlay_model::{chain, policy::Names};
 use rules::ClusterPorts;
-pub(crate) use rules::{Ban, ban, dropping_rule};
+pub use rules::check_upgrade;
+pub(crate) use rules::{ban, dropping_rule};
 
 pub(crate) use self::bridge::{SOURCE_CHECK_ADVICE, spoofed_packets};
 use crate::{
@@ -157,7 +158,8 @@ fn this_host(
     checks.extend(outside::access(shared));
     checks.extend(outside::large_receive_offload());
     checks.extend(encryption::encryption(shared));
-    checks.push(host::forwarding());
+    checks.push(outside::forwarding(shared));
+    checks.extend(outside::port_paths(shared));
     checks.push(names::server(shared));
     checks.push(names::resolvers(shared));
     checks.extend(names::containers(shared));

@@ -3,11 +3,11 @@
 use std::{fs, time::Duration};
 
 use overlay_api::{advice::restart_agent, types::Check};
-use overlay_model::count;
+use overlay_model::{PortPath, count};
 
 use super::{fail, ok, some_of, warn};
 use crate::{
-    plumbing::{GATEWAY_NAME, Overlap, lro, overlap},
+    plumbing::{GATEWAY_NAME, Overlap, forwarding::Forwarding, lro, overlap},
     shared::Shared,
 };
 
@@ -55,13 +55,63 @@ pub(super) fn access(shared: &Shared) -> Vec<Check> {
         checks.push(ok(
             NAME,
             format!(
-                "through {GATEWAY_NAME}, with transit addresses from {}; it needs neither forwarding nor an \
-                 accept rule",
+                "through {GATEWAY_NAME}, with transit addresses from {}",
                 pools.join(" and ")
             ),
         ));
     }
     checks
+}
+
+pub(super) fn forwarding(shared: &Shared) -> Check {
+    let Forwarding { ipv4, ipv6, .. } = Forwarding::read(&shared.settings.run_dir);
+    let sysctls = [
+        ipv4.map(|_| "net.ipv4.ip_forward=1"),
+        ipv6.map(|_| "net.ipv6.conf.all.forwarding=1"),
+    ];
+    let sysctls: Vec<&str> = sysctls.into_iter().flatten().collect();
+    let detail = if sysctls.is_empty() {
+        "the host's own settings apply".to_owned()
+    } else {
+        format!(
+            "enabled for {GATEWAY_NAME} only; to route other packets, set {}",
+            sysctls.join(" or ")
+        )
+    };
+    ok("forwarding", detail)
+}
+
+pub(super) fn port_paths(shared: &Shared) -> Vec<Check> {
+    let describe = |clients: &str, path| {
+        let way = match path {
+            PortPath::Firewall => "pass the host's firewall",
+            PortPath::FirewallForBans => {
+                "pass the host's firewall, because it has bans; XDP and direct server return are not used unless \
+                 services.skip_firewall is set"
+            }
+            PortPath::DirectBySetting => {
+                "take the direct path and skip the host's firewall (services.skip_firewall)"
+            }
+            PortPath::DirectForXdp => {
+                "take the direct path and skip the host's firewall (services.xdp)"
+            }
+            PortPath::DirectForReturn => {
+                "pass the host's firewall, but take the direct path to services with `--opt dsr`"
+            }
+            PortPath::DirectWithoutGateway => {
+                "take the direct path and skip the host's firewall, because there is no outside access"
+            }
+        };
+        ok("way in", format!("{clients} of published ports {way}"))
+    };
+    let [ipv4, ipv6] = shared.summary().port_paths;
+    if ipv4 == ipv6 {
+        return vec![describe("clients", ipv4)];
+    }
+    vec![
+        describe("IPv4 clients", ipv4),
+        describe("IPv6 clients", ipv6),
+    ]
 }
 
 fn exhaustion(shared: &Shared) -> Option<Check> {

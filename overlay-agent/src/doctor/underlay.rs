@@ -173,10 +173,12 @@ pub(super) fn ipsec(shared: &Shared) -> Vec<Check> {
         ));
     }
     let has_ports = (summary.entries.get(&Table::Port)).is_some_and(|ports| *ports > 0);
-    if has_ports && policies.protect_anything() {
+    let is_direct =
+        (summary.port_paths.iter()).any(|path| path.direct() != overlay_model::DirectPath::None);
+    if has_ports && is_direct && policies.protect_anything() {
         checks.push(warn(
             NAME,
-            "xfrm policies do not apply to published ports: requests are accepted and answered in cleartext",
+            "xfrm policies do not apply to published ports that skip the firewall: requests are accepted and answered in cleartext",
             "connect clients that need protection through a VPN device such as WireGuard, and restrict each port to \
              them with `from=`",
         ));

@@ -4,10 +4,10 @@ use std::net::IpAddr;
 
 use overlay_api::{ApiError, types::Explanation};
 use overlay_datapath::{
-    bpf::{DISGUISE, KernelInspector, STAND_IN_IPV4, STAND_IN_IPV6, program_name},
+    bpf::{KernelInspector, STAND_IN_IPV4, STAND_IN_IPV6, program_name},
     control::{Hook, Inspect as _, OperationError, Program, Row, Table},
 };
-use overlay_model::{Place, PortEntry, PortKey};
+use overlay_model::{DirectPath, Place, PortEntry, PortKey};
 
 use super::{
     host,
@@ -16,10 +16,7 @@ use super::{
     service,
     steps::Steps,
 };
-use crate::{
-    doctor::{self, Ban},
-    shared::Shared,
-};
+use crate::{doctor, shared::Shared};
 
 /// Whether a packet between these addresses comes from an external client rather than from a container.
 pub(super) fn is_external(shared: &Shared, client: IpAddr, address: IpAddr) -> bool {
@@ -200,32 +197,26 @@ fn passes_firewall(
     (key, entry): (PortKey, PortEntry),
     steps: &mut Steps,
 ) -> bool {
-    let address = if client.is_ipv4() {
-        Some(DISGUISE.into())
-    } else {
-        let pools = shared.transit_pools();
-        pools.and_then(|pools| pools.address_for(client, Some(1)))
-    };
-    let Some(address) = address else {
-        return true;
-    };
-    let seen = PortKey {
-        address,
-        port: if entry.is_host {
-            target(port, key, &entry)
-        } else {
-            port.port
-        },
-        ..port
-    };
-    match doctor::ban(client, seen, Some(&route.link.name)) {
-        Some(Ban::Certain(rule)) => return steps.stop("firewall", format!("dropped by {rule}")),
-        Some(Ban::Possible) => steps.note(
+    let direct = shared.summary().port_paths[usize::from(client.is_ipv6())].direct();
+    if direct == DirectPath::All || direct == DirectPath::DirectReturn && entry.is_direct_return {
+        steps.note(
             "firewall",
-            "DOCKER-USER or another forward chain applies; bans by sets or in iptables-legacy are not checked",
-        ),
-        None => {}
+            "skipped on the direct path; `overlay doctor` says why",
+        );
+        return true;
     }
+    let seen = if entry.is_host {
+        target(port, key, &entry)
+    } else {
+        port.port
+    };
+    if let Some(rule) = doctor::ban(client, port, seen, &route.link.name) {
+        return steps.stop("firewall", format!("dropped by {rule}"));
+    }
+    steps.note(
+        "firewall",
+        "the host's rules apply; bans by sets or in iptables-legacy are not checked",
+    );
     true
 }
 

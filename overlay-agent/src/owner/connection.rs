@@ -149,6 +149,7 @@ impl Owner {
         let file = self.store.remove(&attachment.id);
         let gone = self.shared.directory_mut().remove(&attachment.id);
         if let Some(gone) = gone {
+            self.cleared = None;
             let vni = gone.vni;
             let places = gone.addresses().map(|address| Place { vni, address });
             self.cooldown.begin(places);

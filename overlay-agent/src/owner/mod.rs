@@ -5,6 +5,7 @@ pub(crate) mod addresses;
 mod allocation;
 mod amend;
 mod connection;
+mod edge;
 mod error;
 mod interface;
 mod open_connections;
@@ -153,7 +154,11 @@ pub(crate) async fn call<T: Send + 'static>(
     work: impl FnOnce(&mut Owner) -> T + Send + 'static,
 ) -> Result<T, Stopping> {
     ask(commands, |answer| {
-        Command::Call(Call(Box::new(|owner| reply(answer, work(owner)))))
+        Command::Call(Call(Box::new(|owner| {
+            let result = work(owner);
+            owner.follow_edge();
+            reply(answer, result);
+        })))
     })
     .await
 }
@@ -167,6 +172,8 @@ fn reply<T>(answer: Answer<T>, value: T) {
 pub(crate) struct Owner {
     reconciler: KernelReconciler,
     store: Store,
+    /// The ports with which stale tracked connections were last removed; `None` if there may be new ones.
+    cleared: Option<overlay_model::Forwarded>,
     cooldown: Cooldown,
     udp_replies: UdpReplies,
     /// Whether a change of routes has failed since a retry began.
@@ -187,7 +194,6 @@ impl Owner {
             }
             let started = Instant::now();
             self.execute(command);
-            self.follow_ports();
             debug!(took = ?started.elapsed(), "command completed");
         }
     }
@@ -203,7 +209,8 @@ impl Owner {
 
     fn execute(&mut self, command: Command) {
         match command {
-            Command::Call(Call(work)) => work(self),
+            // It follows the edge before it answers.
+            Command::Call(Call(work)) => return work(self),
             Command::Apply(plan, answer) => {
                 self.apply(plan);
                 reply(answer, ());
@@ -245,6 +252,7 @@ impl Owner {
             Command::Sweep => self.sweep(),
             Command::Refresh => self.refresh(),
         }
+        self.follow_edge();
     }
 
     fn apply(&mut self, plan: Plan) {

@@ -8,15 +8,12 @@ use overlay_datapath::control::{
 use overlay_model::{Attachment, chain};
 use tracing::{info, warn};
 
-use super::Owner;
+use super::{Owner, edge::FORWARDING};
 use crate::{
     clock::unix_time,
     plumbing::lro,
     problems::{Kind, Problem, RETRYING},
 };
-
-/// The failure that is tried again after every command.
-const FORWARDING: &str = "could not update the forwarding rules";
 
 /// Devices that another program may have damaged, such as a network manager.
 #[derive(Debug, Default)]
@@ -118,9 +115,6 @@ impl Owner {
         self.update_summary();
         repairs.extend(repaired?);
         self.count(&repairs);
-        for repair in &repairs {
-            warn!(kind = ?repair.kind, object = repair.object, action = ?repair.action, "repaired");
-        }
         Ok(repairs)
     }
 
@@ -146,7 +140,14 @@ impl Owner {
         Ok(())
     }
 
-    fn count(&self, repairs: &[Repair]) {
+    fn count(&mut self, repairs: &[Repair]) {
+        for repair in repairs {
+            warn!(kind = ?repair.kind, object = repair.object, action = ?repair.action, "repaired");
+        }
+        if repairs.iter().any(|repair| repair.kind == DriftKind::Rules) {
+            // Clients that came meanwhile were not translated.
+            self.cleared = None;
+        }
         let now = unix_time();
         let audit = &mut self.shared.summary_mut().audit;
         audit.runs += 1;
@@ -226,22 +227,16 @@ impl Owner {
         }
     }
 
+    /// Restores the gateway's rules, and adapts them to the host's.
     pub(crate) fn follow_firewall(&mut self) {
-        let followed = self.reconciler.follow_firewall();
-        self.report_firewall(followed);
-        self.update_summary();
-    }
-
-    pub(super) fn follow_ports(&mut self) {
-        let followed = self.reconciler.follow_ports();
-        self.report_firewall(followed);
-    }
-
-    fn report_firewall(&self, followed: Result<(), OperationError>) {
-        match followed {
-            Ok(()) => self.shared.problems.resolve(Kind::DataPlane, FORWARDING),
-            Err(error) => self.note_failure(FORWARDING, &error),
+        let mut repairs = Vec::new();
+        if self.reconciler.repair_gateway(&mut repairs).is_err() || self.lacks_device() {
+            // That lists the failure, and has it tried again.
+            self.repair_now();
+        } else if !repairs.is_empty() {
+            self.count(&repairs);
         }
+        self.update_summary();
     }
 
     pub(super) fn sweep(&mut self) {

@@ -11,12 +11,12 @@ use overlay_datapath::{
 };
 use overlay_kernel::netlink::Namespace;
 use overlay_model::{
-    Attachment, Desired, Encap, FIRST_LOCAL_NUMBER, Place, TransitPools, Xdp, chain,
+    Attachment, Desired, DirectPath, Encap, FIRST_LOCAL_NUMBER, Place, TransitPools, Xdp, chain,
 };
 use tracing::{info, warn};
 
 use super::{
-    DataPlaneError, KernelReconciler, OnChange, Owner, Store, addresses::Cooldown,
+    DataPlaneError, KernelReconciler, OnChange, Owner, Store, addresses::Cooldown, edge,
     open_connections::SocketLists, remove_datapath,
 };
 use crate::{
@@ -147,6 +147,11 @@ fn take_over(
             .with_sockets(sockets)
             .with_open_connections(Box::new(SocketLists(Flows::open(&pins)?)))
             .with_xdp(xdp(&settings, &features));
+    if settings.services.skip_firewall {
+        reconciler.set_direct([DirectPath::All; 2])?;
+    }
+    // Before the programs that carry them are replaced.
+    edge::hand_over(&pins, |connection| connection.source.is_some());
     reconciler.balance(&plan.services)?;
     let started = Instant::now();
     let written = reconciler.apply_desired(Arc::clone(&desired), plan.exact, directory.iter())?;
@@ -170,6 +175,7 @@ fn take_over(
     shared.summary_mut().programmed = programmed;
     let mut owner = Owner {
         reconciler,
+        cleared: None,
         cooldown,
         udp_replies: super::UdpReplies::new(),
         has_route_failed: false.into(),
@@ -178,6 +184,7 @@ fn take_over(
         backend_cleanup: listeners.backend_cleanup,
         on_change: listeners.on_change,
     };
+    owner.follow_edge();
     owner.end_flows();
     owner.update_summary();
     Ok(owner)

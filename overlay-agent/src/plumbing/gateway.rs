@@ -11,18 +11,21 @@ use overlay_datapath::control::{
     Action, DriftKind, Gateway, OperationError, OperationErrorKind, Repair,
 };
 use overlay_kernel::netlink::{Error, Link, LinkFlags, Namespace, Socket, VethPair};
-use overlay_model::{MacAddress, TransitPools, chain};
+use overlay_model::{Forwarded, MacAddress, TransitPools, chain};
 
 use super::{
     alias::{alias, other_owner},
     dns,
     dns::DnsPair,
+    firewall::Firewall,
+    forwarding::{self, Forwarding},
     hops::{ensure_pool, remove_other_pools, remove_policy_rules},
+    nft::RulesError,
     pools,
     pools::{Overlap, Pools},
     rules,
-    rules::{Rules, RulesError},
-    sysctl::{accept_own, has_ipv6, set_ipv6},
+    rules::Rules,
+    sysctl::{forward_ipv4, has_ipv6, set_ipv6},
 };
 
 /// The near end.
@@ -41,6 +44,11 @@ pub(crate) const DNS_V4: Ipv4Addr = Ipv4Addr::new(169, 254, 53, 53);
 pub(crate) const DNS_V6: Ipv6Addr = Ipv6Addr::new(0xfd6f, 0x7665, 0x726c, 0x53, 0, 0, 0, 0x53);
 pub(crate) const DNS_ADDRESSES: [IpAddr; 2] = [IpAddr::V4(DNS_V4), IpAddr::V6(DNS_V6)];
 pub(crate) const DNS_PORT: u16 = 53;
+
+/// The address to which the host forwards the clients of published ports.
+pub(crate) fn front(is_v4: bool) -> IpAddr {
+    overlay_datapath::bpf::front(is_v4).into()
+}
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum GatewayError {
@@ -61,6 +69,11 @@ pub(crate) enum GatewayError {
     Rules {
         #[from]
         source: RulesError,
+    },
+    #[error("could not record the host's settings for forwarding")]
+    Record {
+        #[from]
+        source: overlay_files::FileError,
     },
     #[error("could not set up the gateway {NEAR}")]
     Netlink {
@@ -97,6 +110,7 @@ impl HostGateway {
         &mut self,
         socket: &mut Socket,
         mtu: u32,
+        forwarded: &Forwarded,
     ) -> Result<(Option<Gateway>, Vec<Repair>), GatewayError> {
         let Some(Pools {
             current: mut pools,
@@ -122,11 +136,14 @@ impl HostGateway {
             return Err(overlap.into());
         }
         let mut repairs = Vec::new();
-        repairs.extend(self.rules.ensure(pools)?.map(|action| Repair {
+        repairs.extend(self.rules.ensure(pools, forwarded)?.map(|action| Repair {
             kind: DriftKind::Rules,
             object: "table overlay".to_owned(),
             action,
         }));
+        let firewall = Firewall::read();
+        firewall.accept_gateway();
+        self.enable_forwarding(forwarded)?;
         let was_created = present.is_none();
         let link = match present {
             Some(link) => link,
@@ -159,10 +176,24 @@ impl HostGateway {
             near: link.ifindex,
             far,
             mac: NEAR_MAC,
-            checks: self.rules.checks,
+            has_bans: firewall.has_bans(),
             dns: self.ensure_dns(socket, mtu, &mut repairs),
         };
         Ok((Some(gateway), repairs))
+    }
+
+    /// Changes the published ports, without a look at anything else.
+    pub(super) fn forward(&mut self, forwarded: &Forwarded) -> Result<(), GatewayError> {
+        if forwarded.has_ipv6 && !forwarding::is_on(false) {
+            self.enable_forwarding(forwarded)?;
+        }
+        Ok(self.rules.publish(forwarded)?)
+    }
+
+    fn enable_forwarding(&mut self, forwarded: &Forwarded) -> Result<(), GatewayError> {
+        let forwarding = Forwarding::claim(&self.run_dir, forwarded.has_ipv6 && has_ipv6())?;
+        self.rules.ensure_guard(&forwarding)?;
+        forwarding.enable(&self.run_dir)
     }
 
     /// Ensures that the DNS server's namespace is reachable. If it is not, queries go to the host's stack, where the
@@ -214,6 +245,8 @@ impl HostGateway {
             }
         }
         remove_policy_rules(socket)?;
+        removed.extend(forwarding::disable(&self.run_dir)?);
+        removed.extend(Firewall::read().remove_rules());
         removed.extend(rules::remove()?);
         Ok(removed)
     }
@@ -243,8 +276,7 @@ impl HostGateway {
             // `net.ipv6.conf.all.disable_ipv6` also changes the devices that exist.
             set_ipv6(NEAR, "disable_ipv6", "0")?;
         }
-        // For the answers of published ports to the host's connected UDP sockets.
-        accept_own(NEAR)?;
+        forward_ipv4(NEAR)?;
         for (address, length) in addresses(pools) {
             was_changed |= ensure_address(socket, near.ifindex, address, length)?;
         }

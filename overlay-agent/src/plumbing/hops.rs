@@ -8,7 +8,7 @@ use overlay_kernel::netlink::{Error, Resolved, Route, Socket};
 use overlay_model::{TransitPools, transit_address};
 
 use super::{
-    gateway::{DNS_V4, DNS_V6, MTU},
+    gateway::{DNS_V4, DNS_V6, MTU, front},
     pools,
     sysctl::has_ipv6,
 };
@@ -56,12 +56,6 @@ pub(super) fn is_next_hop(address: IpAddr) -> bool {
     address == NEXT_HOP_V4 || address == NEXT_HOP_V6
 }
 
-/// The rules send copies by this route that the kernel must not refuse for their size. A pool's network address is
-/// never assigned.
-fn wide_route(pool: IpNet, ifindex: u32) -> Route {
-    Route::on_link(pool.network(), pool.max_prefix_len(), ifindex)
-}
-
 /// The routes from the host to its containers.
 pub(super) fn ensure_pool(
     socket: &mut Socket,
@@ -72,15 +66,23 @@ pub(super) fn ensure_pool(
     let destination = (pool.network(), pool.prefix_len());
     let hop = NextHop::new(pool.addr().is_ipv4(), mtu);
     let was_added = ensure_route(socket, ifindex, destination, hop)?;
-    let is_wide = |found: Resolved| found.ifindex == ifindex && found.gateway.is_none();
-    if !socket.lookup(pool.network(), None).is_ok_and(is_wide) {
-        socket.replace_route(&wide_route(pool, ifindex))?;
-    } else if !was_added {
-        return Ok(false);
-    }
-    if !has_route(socket, ifindex, destination, hop) {
+    if was_added && !has_route(socket, ifindex, destination, hop) {
         // A VPN's policy rule sends all packets to another table.
         socket.add_destination_rule(destination.0, destination.1, RULE_PRIORITY)?;
+    }
+    Ok(ensure_front(socket, ifindex, front(pool.addr().is_ipv4()).into())? || was_added)
+}
+
+/// This route has no MTU: only the programs know the path to a client's task.
+fn ensure_front(socket: &mut Socket, ifindex: u32, front: IpNet) -> Result<bool, Error> {
+    let (address, length) = (front.addr(), front.prefix_len());
+    let is_right = |found: Resolved| found.ifindex == ifindex && found.gateway.is_none();
+    if socket.lookup(address, None).is_ok_and(is_right) {
+        return Ok(false);
+    }
+    socket.replace_route(&Route::on_link(address, length, ifindex))?;
+    if !socket.lookup(address, None).is_ok_and(is_right) {
+        socket.add_destination_rule(address, length, RULE_PRIORITY)?;
     }
     Ok(true)
 }
@@ -144,11 +146,9 @@ pub(super) fn remove_other_pools(
     for other in &others {
         let hop = NextHop::new(other.addr().is_ipv4(), MTU).address;
         let route = Route::via(other.network(), other.prefix_len(), ifindex, hop);
-        for route in [route, wide_route(*other, ifindex)] {
-            match socket.delete_route(&route) {
-                Err(error) if !error.is_not_found() => return Err(error),
-                Ok(()) | Err(_) => {}
-            }
+        match socket.delete_route(&route) {
+            Err(error) if !error.is_not_found() => return Err(error),
+            Ok(()) | Err(_) => {}
         }
     }
     if others.is_empty() {

@@ -6,6 +6,7 @@ mod datapath_tests;
 mod dns;
 pub(crate) mod firewall;
 pub(crate) mod foreign;
+pub(crate) mod forwarding;
 mod gateway;
 pub(crate) mod groups;
 mod headroom;
@@ -13,6 +14,7 @@ mod hops;
 mod local_ports;
 pub(crate) mod lro;
 pub(crate) mod neighbour_limit;
+mod nft;
 mod pair;
 mod pools;
 mod port_users;
@@ -36,9 +38,10 @@ pub(crate) use dns::{
 };
 use gateway::HostGateway;
 pub(crate) use gateway::{
-    DNS_ADDRESSES, DNS_PORT, DNS_V4, DNS_V6, GatewayError, NEAR as GATEWAY_NAME,
+    DNS_ADDRESSES, DNS_PORT, DNS_V4, DNS_V6, GatewayError, NEAR as GATEWAY_NAME, front,
 };
 pub(crate) use local_ports::local_ports;
+pub(crate) use nft::NFT;
 use overlay_api::types::EndpointState;
 use overlay_datapath::{
     bpf,
@@ -46,14 +49,14 @@ use overlay_datapath::{
 };
 use overlay_kernel::netlink::{self, Interface, Link, Namespace, Socket};
 use overlay_model::{
-    Attachment, Interfaces, MacAddress, PortKey, PortTargets, Protocol, TransitPools,
+    Attachment, Forwarded, Interfaces, MacAddress, PortKey, Protocol, TransitPools,
 };
 pub(crate) use pair::{InterfaceConfig, Pair, PairSpec};
 use pools::Pools;
 pub(crate) use pools::{Overlap, overlap, routes_into};
 pub(crate) use reserve::MAX_SOCKETS;
 use reserve::{ReserveError, Reserved};
-pub(crate) use rules::{FORWARD_CHAIN, NFT, TABLE as RULES_TABLE};
+pub(crate) use rules::TABLE as RULES_TABLE;
 pub(crate) use sysctl::make_writable as make_sysctls_writable;
 pub(crate) use tc::KernelTraffic;
 use tunnel::Tunnel;
@@ -320,10 +323,13 @@ impl Plumbing for KernelPlumbing {
     fn ensure_gateway(
         &mut self,
         mtu: u32,
-        targets: &PortTargets,
+        forwarded: &Forwarded,
     ) -> Result<(Option<Gateway>, Vec<Repair>), OperationError> {
-        self.gateway.rules.targets.clone_from(targets);
-        Ok(self.gateway.ensure(&mut self.socket, mtu)?)
+        Ok(self.gateway.ensure(&mut self.socket, mtu, forwarded)?)
+    }
+
+    fn forward(&mut self, forwarded: &Forwarded) -> Result<(), OperationError> {
+        Ok(self.gateway.forward(forwarded)?)
     }
 }
 

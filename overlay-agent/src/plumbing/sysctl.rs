@@ -9,7 +9,9 @@ use nix::{
 use overlay_kernel::netlink::Error;
 use overlay_model::chain;
 
-use super::procfs;
+use super::{is_our_name, procfs};
+
+pub(super) const FORWARDING: &str = "forwarding";
 
 const ALL: &str = "/proc/sys";
 const IPV4: &str = "/proc/sys/net/ipv4/conf";
@@ -39,27 +41,69 @@ pub(super) fn set_ipv6(interface: &str, key: &str, value: &str) -> Result<(), Er
     }
 }
 
-/// Lets an interface receive IPv4 packets from the host's own addresses.
-pub(super) fn accept_own(interface: &str) -> Result<(), Error> {
-    // The larger of this and the setting for all interfaces counts; 1 would refuse them.
-    write(&Path::new(IPV4).join(interface).join("rp_filter"), "2")?;
-    write(&Path::new(IPV4).join(interface).join("accept_local"), "1")
+fn directory(is_v4: bool) -> &'static Path {
+    Path::new(if is_v4 { IPV4 } else { IPV6 })
+}
+
+/// The value of a sysctl; `None` if the interface or the family is missing.
+pub(super) fn get(is_v4: bool, interface: &str, key: &str) -> Option<i32> {
+    let text = fs::read_to_string(directory(is_v4).join(interface).join(key)).ok()?;
+    text.trim_end().parse().ok()
+}
+
+/// Writes a sysctl if it exists and differs; returns whether it did.
+pub(super) fn change(is_v4: bool, interface: &str, key: &str, value: i32) -> Result<bool, Error> {
+    if get(is_v4, interface, key).is_none_or(|present| present == value) {
+        return Ok(false);
+    }
+    match write(
+        &directory(is_v4).join(interface).join(key),
+        &value.to_string(),
+    ) {
+        Err(error) if error.is_not_found() => Ok(false),
+        written => written.map(|()| true),
+    }
+}
+
+/// The interfaces that are not ours.
+pub(super) fn host_interfaces(is_v4: bool) -> Vec<String> {
+    let entries = fs::read_dir(directory(is_v4))
+        .into_iter()
+        .flatten()
+        .flatten();
+    let names = entries.filter_map(|entry| entry.file_name().into_string().ok());
+    names
+        .filter(|name| name != "all" && name != "default" && !is_our_name(name))
+        .collect()
 }
 
 /// Enables forwarding for an interface, so that the kernel looks up routes for its packets; returns whether it was
 /// off.
 pub(super) fn forward(interface: &str) -> Result<bool, Error> {
-    let mut has_changed = false;
-    for family in [IPV4, IPV6] {
-        let path = Path::new(family).join(interface).join("forwarding");
-        // A kernel without IPv6 has no such file.
-        let is_off = fs::read_to_string(&path).is_ok_and(|value| value.trim_end() == "0");
-        if is_off {
-            write(&path, "1")?;
-            has_changed = true;
-        }
+    let is_off = get(false, interface, FORWARDING) == Some(0);
+    if is_off {
+        keeping_advertised_routes(|| set_ipv6(interface, FORWARDING, "1"))?;
     }
-    Ok(has_changed)
+    Ok(forward_ipv4(interface)? || is_off)
+}
+
+pub(super) fn forward_ipv4(interface: &str) -> Result<bool, Error> {
+    change(true, interface, FORWARDING, 1)
+}
+
+/// Whenever IPv6 forwarding is enabled anywhere, the kernel deletes the routers that interfaces have learnt, unless their
+/// `accept_ra` is 2.
+pub(super) fn keeping_advertised_routes(
+    enable: impl FnOnce() -> Result<(), Error>,
+) -> Result<(), Error> {
+    let mut learners = host_interfaces(false);
+    learners.retain(|name| get(false, name, "accept_ra") == Some(1));
+    let accept = |value| {
+        learners
+            .iter()
+            .try_for_each(|name| set_ipv6(name, "accept_ra", value))
+    };
+    accept("2").and_then(|()| enable()).and(accept("1"))
 }
 
 pub(super) fn has_ipv6() -> bool {

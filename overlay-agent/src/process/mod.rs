@@ -63,6 +63,7 @@ async fn run_agent(mut settings: Settings, cancel: CancellationToken) -> Result<
         LockFile::take(&settings.data_dir, DATA_LOCK)?,
         NamespaceLock::take()?,
     );
+    doctor::check_upgrade()?;
     let features = prepare_host(&settings)?;
     let problems = Arc::<Problems>::default();
     let docker_socket = docker::try_listen(&settings.docker, &problems);

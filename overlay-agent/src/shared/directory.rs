@@ -111,6 +111,10 @@ impl Directory {
         (1..=pools.last()).find(|position| taken.next() != Some(position))
     }
 
+    pub(crate) fn has_transit(&self, position: u32) -> bool {
+        self.transits.contains_key(&position)
+    }
+
     /// The number of assigned and reserved addresses.
     pub(crate) fn addresses(&self) -> usize {
         self.places.len()

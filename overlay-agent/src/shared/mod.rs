@@ -95,6 +95,8 @@ pub(crate) struct Summary {
     pub(crate) lans: Vec<IpNet>,
     /// The pools of transit addresses; empty without outside access.
     pub(crate) transit_pools: TransitPools,
+    /// The path of published ports' clients, for IPv4 and IPv6.
+    pub(crate) port_paths: [overlay_model::PortPath; 2],
     /// How packets to most peers are encapsulated.
     pub(crate) encap: Encap,
     /// How long the first programming took.

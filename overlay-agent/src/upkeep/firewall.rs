@@ -5,7 +5,7 @@
 
 use std::{future::pending, time::Duration};
 
-use overlay_kernel::netlink::{RulesChange, TableWatcher};
+use overlay_kernel::netlink::FirewallWatcher;
 use overlay_model::chain;
 use tokio::{sync::mpsc, task, time::sleep};
 use tracing::debug;
@@ -16,13 +16,10 @@ use crate::{
     plumbing::{RULES_TABLE, firewall},
 };
 
-/// How long to wait for a program that replaces all rules, which deletes the old ones first.
-const DEBOUNCE: Duration = Duration::from_millis(300);
-
-/// How long to wait for more changes of other rules.
+/// How long to wait for more changes.
 const BURST: Duration = Duration::from_millis(50);
 
-/// Time between two looks at iptables-legacy and at sysctls, which send no notifications.
+/// Time between two looks at iptables-legacy, which sends no notifications.
 const INTERVAL: Duration = Duration::from_secs(2);
 
 /// Tells the owner about changes.
@@ -47,18 +44,14 @@ async fn poll(commands: &mpsc::Sender<Command>) {
 }
 
 async fn notified(commands: &mpsc::Sender<Command>) {
-    let mut watcher = TableWatcher::open(RULES_TABLE);
+    let mut watcher = FirewallWatcher::open(RULES_TABLE);
     loop {
         let change = match &mut watcher {
             Ok(watcher) => watcher.changed(BURST).await.map_err(|error| chain(&error)),
             Err(error) => Err(chain(error)),
         };
         let called = match change {
-            Ok(RulesChange::Deleted) => {
-                sleep(DEBOUNCE).await;
-                owner::call(commands, Owner::repair_now).await
-            }
-            Ok(RulesChange::OfOthers) => owner::call(commands, Owner::follow_firewall).await,
+            Ok(()) => owner::call(commands, Owner::follow_firewall).await,
             Err(error) => {
                 debug!(
                     error,

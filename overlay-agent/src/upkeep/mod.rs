@@ -3,10 +3,9 @@
 //! | task | input | output |
 //! |---|---|---|
 //! | `netlink` | notifications about links, addresses, routes and xfrm policies | commands to the owner |
-//! | `firewall` | notifications about nftables; time | repairs; packets that pass `DOCKER-USER` |
+//! | `firewall` | notifications about nftables and forwarding; time | repairs of the gateway's rules |
 //! | `audit` | time; failed repairs | repairs |
 //! | `flows` | time | flow tables without expired flows |
-//! | `tracking` | the ring buffer of connections that the kernel could not place | entries of connection tracking |
 //! | `sockets` | backends that are gone | terminated sockets in containers |
 //! | `groups` | the ring buffer of membership reports | the multicast groups of endpoints |
 //! | `captures` | the host's packet sockets | packets that pass the host ends at which somebody captures |
@@ -23,14 +22,13 @@ mod flows;
 mod groups;
 mod netlink;
 mod sockets;
-mod tracking;
 
 use std::sync::Arc;
 
 use overlay_api::types::Event;
 use overlay_config::Settings;
 use overlay_datapath::{
-    bpf::{DnsWantedEvents, DropEvents, MembershipEvents, UntrackedEvents},
+    bpf::{DnsWantedEvents, DropEvents, MembershipEvents},
     control::planner::Plan,
 };
 use overlay_kernel::netlink::Watcher;
@@ -104,10 +102,6 @@ pub(crate) async fn start(
         audit::audit_periodically(interval, commands(), shared()),
     );
     tasks.spawn_graceful("flows", flows::sweep_periodically(shared(), tasks.token()));
-    if state.settings.outside.enabled {
-        let wanted = UntrackedEvents::open(&state.pins)?;
-        tasks.spawn("tracking", tracking::answer(wanted, shared()));
-    }
     tasks.spawn(
         "sockets",
         sockets::terminate_sockets(gone_backends, shared()),

@@ -49,9 +49,6 @@ pub(super) async fn watch(
             change = watcher.next() => change?,
             () = changed(&mut policies) => {
                 clear_cache(&shared);
-                if let Err(error) = bpf::recheck_outside(&shared.pins) {
-                    warn!(error = chain(&error), "could not apply new IPsec policies to open connections at once");
-                }
                 // Packets bypass a new policy until the refresh, so the first one of a burst does not wait.
                 refresh_at = Some(quiet_until);
                 continue;

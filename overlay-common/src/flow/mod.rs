@@ -3,7 +3,6 @@
 //! A connection has an entry for each direction if its packets are translated, and one for both otherwise. The entry
 //! whose key is what an endpoint sends also has what that endpoint's rules have said.
 
-pub mod check;
 pub mod progress;
 pub mod room;
 
@@ -31,7 +30,6 @@ shared! {
         pub partner: Address,
         /// Key into `BACKEND`; 0 if only the client's port changes, or if the entry node has chosen the task.
         pub backend: u32,
-        /// For an outside connection, its [MTU](Self::mtu).
         pub service: u32,
         /// The network of the rewritten packet; 0: outside.
         pub vni: u32,
@@ -47,7 +45,7 @@ shared! {
         /// The [`progress`] of this direction in the lower four bits, and that of the other in the upper four unless it
         /// has an entry.
         pub state: u8,
-        /// `FLOW_` flags in the lower four bits, and the last [`check`] in the upper four.
+        /// `FLOW_` flags in the lower four bits. 0.3.0 leaves any value in the upper four.
         pub flags: u8,
         /// The new port of the other end, in network byte order: the replacement for the client's port, or in the
         /// reverse direction the client's own port; 0: it stays.
@@ -55,7 +53,6 @@ shared! {
         /// `SESSION_` flags of the endpoint that sends this direction; 0 if it has no rules.
         pub session: u8,
         /// The sum of its [epochs](crate::policy::epoch_slot) when rules last allowed it, and `ALLOWED_` flags.
-        /// For an outside connection, its [host end](Self::host_end).
         pub allowed: u32,
     }
 
@@ -100,6 +97,18 @@ pub const STAND_IN_IPV6: Address = Address::from_v6([
 /// The IPv4 address of every container for the host's forward rules. Like Docker's, it is in 172.16.0.0/12.
 pub const DISGUISE: Address = Address::from_v4([172, 30, 255, 254]);
 
+/// The address behind the gateway to which the host forwards the clients of all published ports.
+pub const FRONT_IPV4: Address = Address::from_v4([250, 111, 0, 0]);
+/// The same for IPv6: `fd6f:7665:726c::`.
+pub const FRONT_IPV6: Address = Address::from_v6([
+    0xfd, 0x6f, 0x76, 0x65, 0x72, 0x6c, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0,
+]);
+
+#[inline(always)]
+pub const fn front(is_v4: bool) -> Address {
+    if is_v4 { FRONT_IPV4 } else { FRONT_IPV6 }
+}
+
 /// The network part of [`FlowKey::scope`] for packets outside all networks.
 pub const SCOPE_HOST: u32 = 0;
 
@@ -121,11 +130,11 @@ pub const FLOW_ENCRYPTED: u8 = 1;
 /// [`Flow::flags`]: answers come back through the entry node, even if the service has direct server return.
 pub const FLOW_THROUGH_ENTRY_NODE: u8 = 2;
 
-/// [`Flow::flags`]: the host's connection tracking may have an entry that the agent must remove. 0.2.0 has set it, too.
-pub const FLOW_TRACKED: u8 = 4;
+/// [`Flow::flags`]: both directions of a client's connection pass this host's netfilter.
+pub const FLOW_THROUGH_HOST: u8 = 4;
 
-/// [`Flow::flags`]: a container's connection to the outside. Its keys are those of connection tracking, in the scope of the
-/// host: the [`FLOW_REVERSE`] one has the transit address as its source.
+/// [`Flow::flags`]: a connection to the outside that 0.3.0 has left. Its keys are those of connection tracking, in the scope
+/// of the host: the [`FLOW_REVERSE`] one has the transit address as its source.
 pub const FLOW_OUTSIDE: u8 = 8;
 
 impl Flow {
@@ -148,21 +157,9 @@ impl Flow {
         self.flags & FLOW_OUTSIDE != 0
     }
 
-    /// The container of an outside connection.
     #[inline(always)]
-    pub const fn host_end(&self) -> u32 {
-        self.allowed
-    }
-
-    /// The largest layer-3 packet that fits this direction of an outside connection, bytes.
-    #[inline(always)]
-    pub const fn mtu(&self) -> u32 {
-        self.service
-    }
-
-    #[inline(always)]
-    pub const fn set_way(&mut self, host_end: u32, mtu: u32) {
-        (self.allowed, self.service) = (host_end, mtu);
+    pub const fn is_through_host(&self) -> bool {
+        self.flags & FLOW_THROUGH_HOST != 0
     }
 
     /// Whether its client uses a published port.

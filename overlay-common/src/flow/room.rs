@@ -50,7 +50,7 @@ pub enum Owner {
     Endpoint(u32, Address),
     /// An IP protocol and a published port.
     Port(u8, u16),
-    /// The host end of a router, of a member of a group, or of a container that talks to the outside.
+    /// The host end of a router, or of a member of a group.
     Interface(u32),
 }
 
@@ -60,8 +60,6 @@ impl Owner {
         let is_answer = flow.kind == FLOW_REVERSE;
         if key.is_of_interface() {
             Self::Interface(flow.peer)
-        } else if flow.is_outside() {
-            Self::Interface(flow.host_end())
         } else if flow.is_published(key) {
             let port = if is_answer {
                 flow.port

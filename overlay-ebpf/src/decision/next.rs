@@ -1,4 +1,4 @@
-//! The next step for a packet of a published port, or of a connection to the outside.
+//! The next step for a packet of a published port.
 
 use overlay_common::walk::Walk;
 
@@ -24,8 +24,4 @@ pub enum Next {
     ToEntryNode,
     /// The packet goes to an outside client, from this node's address `task`.
     ToClient,
-    /// The packet is a container's, and goes to the outside from this node's address `task`.
-    ToServer,
-    /// The packet is an answer to that, for the container `task` in the network `network`.
-    FromServer,
 }

@@ -74,7 +74,6 @@ impl Found {
         set_state: state: u8;
         set_partner_port: partner_port: [u8; 2];
         set_flags: flags: u8;
-        set_mtu: service: u32;
         set_session: session: u8;
         set_allowed: allowed: u32;
     }

@@ -21,6 +21,7 @@
 pub(crate) mod budget;
 pub(crate) mod cache;
 pub(crate) mod config;
+pub(crate) mod contact;
 pub(crate) mod counter;
 pub(crate) mod endpoint;
 pub(crate) mod event;
@@ -29,7 +30,6 @@ pub(crate) mod fragment;
 pub(crate) mod interface;
 pub(crate) mod network;
 pub(crate) mod node;
-pub(crate) mod outside;
 pub(crate) mod path;
 pub(crate) mod peer;
 pub(crate) mod policy;

@@ -34,8 +34,6 @@ use super::{policy::Check, scratch};
 pub(crate) struct Miss {
     pub(crate) seen: Seen,
     pub(crate) moment: Moment,
-    /// The kernel's hash of its flow, by which it is recognised after NAT; only set if the host's kernel gets it.
-    pub(crate) hash: u32,
 }
 
 /// Everything that one packet may need.
@@ -55,10 +53,10 @@ pub(crate) struct Work {
     pub(crate) encrypted: Encrypted,
     /// Whether the receiver's rules have yet to allow a packet that the cache delivers.
     pub(crate) is_unjudged: bool,
-    /// Whether the agent's rules have sent it back.
+    /// Whether the kernel has put its fragments in order.
     pub(crate) is_returned: bool,
-    /// Whether it has an entry, but the kernel must see it.
-    pub(crate) is_left: bool,
+    /// Whether the host's kernel forwards it from or to a client of a published port.
+    pub(crate) is_through_host: bool,
     /// Whether it goes straight to a task, but needs another port: the client has reached that task from the same port
     /// through a service.
     pub(crate) is_displaced: bool,

@@ -10,7 +10,6 @@ mod forward;
 pub(crate) mod hook;
 pub(crate) mod mesh;
 mod outlined;
-mod outside;
 mod policy;
 mod service;
 

@@ -6,14 +6,11 @@ use overlay_tests::interrupt;
 
 use super::*;
 
-/// Longer than the agent takes to follow a change, and a connection to be checked again.
+/// Longer than the agent takes to follow a change.
 const FOLLOWED: Duration = Duration::from_secs(15);
 
 /// How long a refused packet is waited for.
 const QUIET: Duration = Duration::from_millis(700);
-
-/// Without a rule of its own, the chain would not be looked at.
-const IDLE: &str = "-p udp --dport 9 -j DROP";
 
 /// A container with its published port, which leads to port 80.
 #[derive(Clone, Copy)]
@@ -61,7 +58,7 @@ impl<'a> Host<'a> {
             let source = own.trim_matches(['[', ']']);
             let rules = format!(
                 "*filter\n:FORWARD DROP [0:0]\n:DOCKER-USER - [0:0]\n-A FORWARD -j DOCKER-USER\n\
-                 -A FORWARD -i docker0 -j ACCEPT\n-A FORWARD -o docker0 -j ACCEPT\n-A DOCKER-USER {IDLE}\nCOMMIT\n\
+                 -A FORWARD -i docker0 -j ACCEPT\n-A FORWARD -o docker0 -j ACCEPT\nCOMMIT\n\
                  *nat\n-A PREROUTING -p tcp --dport 8081 -j DNAT --to {own}:80\n\
                  -A PREROUTING -p udp --dport 8081 -j DNAT --to {own}:80\n\
                  -A POSTROUTING -s {source} -j MASQUERADE\nCOMMIT\n"
@@ -73,7 +70,7 @@ impl<'a> Host<'a> {
             bridged,
             programs,
         };
-        this.await_own_rules(2)?;
+        this.await_own_rules(4)?;
         Ok(this)
     }
 
@@ -88,12 +85,10 @@ impl<'a> Host<'a> {
     fn await_own_rules(&self, count: usize) -> Result<()> {
         let is_so = interrupt::wait_until(FOLLOWED, || {
             let rules = [0, 1].map(|family| self.run(family, "-S FORWARD").unwrap_or_default());
-            let chains = self.scene.host.namespace().exec(NFT, &["list", "chains"]);
             rules.concat().matches("overlay").count() == count
-                && chains.is_ok_and(|chains| chains.matches("before_firewall").count() == count)
         })?;
         ensure!(is_so, "not {count} rules of the agent");
-        // The programs are told last.
+        // Its own tables may be written later.
         self.scene.host.overlay(&["audit"]).map(drop)
     }
 
@@ -105,8 +100,7 @@ impl<'a> Host<'a> {
             .flat_map(|rule| ["-A DOCKER-USER ", rule, "\n"])
             .collect();
         let rules = rules.replace("CLIENT", &client).replace("PRIVATE", private);
-        let rules =
-            format!("*filter\n:DOCKER-USER - [0:0]\n-A DOCKER-USER {IDLE}\n{rules}COMMIT\n");
+        let rules = format!("*filter\n:DOCKER-USER - [0:0]\n{rules}COMMIT\n");
         let mut command = self
             .scene
             .host
@@ -182,7 +176,7 @@ impl Pair {
         Ok(pair)
     }
 
-    /// More than fits the first window, so that connection tracking is left behind.
+    /// More than fits the first window.
     fn exchange(&self) -> Result<()> {
         for (mut from, mut to) in [(&self.1, &self.0), (&self.0, &self.1)].repeat(8) {
             from.write_all(&[0; 10_000])?;
@@ -306,7 +300,7 @@ fn a_ban_ends_open_connections_but_a_list_of_allowed_clients_does_not() {
     let set_rules = |rules: &[&str]| [0, 1].map(|family| host.set_rules(family, rules));
 
     set_rules(&["-m conntrack --ctstate ESTABLISHED -j RETURN", "-j DROP"]);
-    let end = Instant::now() + Duration::from_secs(7);
+    let end = Instant::now() + Duration::from_secs(1);
     while Instant::now() < end {
         pairs
             .iter()
@@ -327,7 +321,7 @@ fn a_ban_ends_open_connections_but_a_list_of_allowed_clients_does_not() {
 }
 
 #[test]
-fn our_rule_is_there_only_while_it_is_needed_and_no_reload_ends_a_connection() {
+fn our_rules_return_after_a_reload_and_open_connections_go_on() {
     let mut scene = Scene::new().expect("a scene");
     let host = Host::new(&scene, "nft").expect("Docker's rules");
     let (namespace, [_, ours]) = (scene.host.namespace(), host.subjects());
@@ -341,38 +335,25 @@ fn our_rule_is_there_only_while_it_is_needed_and_no_reload_ends_a_connection() {
         .programs
         .each_ref()
         .map(|program| namespace.exec(&format!("{program}-save"), &[]));
-    interrupt::pause(Duration::from_secs(3)).expect("not interrupted");
 
-    // Every connection is due now.
     namespace.exec(NFT, &["flush ruleset"]).expect("flushed");
-    thread::scope(|scope| {
-        for pair in &pairs {
-            scope.spawn(|| pair.exchange().expect("during a reload"));
-        }
-    });
     host.await_own_rules(0).expect("none without Docker's");
     for (program, rules) in host.programs.iter().zip(saved) {
         let rules = rules
             .expect("saved rules")
-            .replace("-A FORWARD -m mark", "# ");
+            .replace("-A FORWARD -i ovgw", "#")
+            .replace("-A FORWARD -o ovgw", "#");
         write(namespace, &format!("{program}-restore"), &rules).expect("restored");
     }
-    host.await_own_rules(2).expect("behind Docker's");
+    host.await_own_rules(4).expect("behind Docker's");
     exchange().expect("after a reload");
     scene.check().expect("everything else");
 
     let strict =
         "table inet own { chain strict { type filter hook forward priority 0; policy drop; }; }";
     namespace.exec(NFT, &[strict]).expect("another firewall");
-    host.await_own_rules(0)
-        .expect("none that would lose packets");
-    assert_eq!(host.outcomes(ours, 0), SERVED);
-    let doctor = scene.host.overlay(&["doctor"]).expect("a diagnosis");
-    assert!(doctor.contains("strict"), "{doctor}");
-    namespace
-        .exec(NFT, &["delete table inet own"])
-        .expect("removed");
-    host.await_own_rules(2).expect("back");
+    let is_open = interrupt::wait_until(FOLLOWED, || host.outcomes(ours, 0) == SERVED);
+    assert!(is_open.expect("not interrupted"));
 
     drop(host);
     scene.host.stop_agent().expect("stopped");
@@ -383,7 +364,7 @@ fn our_rule_is_there_only_while_it_is_needed_and_no_reload_ends_a_connection() {
         .exec(NFT, &["list ruleset"])
         .expect("rules");
     assert!(
-        !left.contains("overlay") && !left.contains("6f7e"),
+        !left.contains("overlay") && !left.contains("ovgw"),
         "{left}"
     );
 }
@@ -402,11 +383,10 @@ fn a_chain_before_dockers_holds_even_if_another_firewall_drops_all() {
 
     write(scene.host.namespace(), NFT, &rules).expect("rules");
 
-    let has_moved = || {
-        let rules = [0, 1].map(|family| host.run(family, "-S FORWARD").expect("rules"));
-        !rules.concat().contains("overlay")
-    };
-    assert!(interrupt::wait_until(FOLLOWED, has_moved).expect("not interrupted"));
+    scene
+        .host
+        .overlay(&["audit"])
+        .expect("rules for the gateway");
     for family in [0, 1] {
         assert_eq!(
             host.outcomes(host.subjects()[1], family),

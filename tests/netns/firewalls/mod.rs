@@ -238,6 +238,10 @@ fn no_firewall_of_others_stops_anything() {
             let written = write(scene.host.namespace(), program, text);
             written.unwrap_or_else(|error| panic!("{name}: {error:#}"));
         }
+        scene
+            .host
+            .overlay(&["audit"])
+            .expect("rules for the gateway");
         let checked = scene.check();
         checked.unwrap_or_else(|error| panic!("{name}: {error:#}"));
         scene.remove_rules().expect("removed");
@@ -253,7 +257,7 @@ fn the_doctor_names_the_rule_that_stops_something() {
             ["published ports at 127.0.0.1", "iifname \"ovgw\" drop"],
         ),
         (
-            "output tcp dport 443 reject",
+            "forward tcp dport 443 reject",
             ["no outside access", "tcp dport 443 reject"],
         ),
         (
@@ -286,9 +290,12 @@ fn the_doctor_names_rules_that_never_see_a_container() {
     let scene = Scene::new().expect("a scene");
     let host = scene.host.namespace();
     let ban = "*filter\n:DOCKER-USER - [0:0]\n-A FORWARD -j DOCKER-USER\n-A FORWARD -s 198.51.100.8 -j DROP\n\
-               -A DOCKER-USER -s 198.51.100.7 -j DROP\nCOMMIT\n";
-    host.sysctl("net.ipv4.ip_forward", "0").expect("set");
+               -A DOCKER-USER -i docker0 -j DROP\n-A OUTPUT -s 250.111.0.0/16 -j DROP\nCOMMIT\n";
     write(host, IPTABLES, ban).expect("a ban");
+    scene
+        .host
+        .overlay(&["audit"])
+        .expect("rules for the gateway");
     let source = scene.near.v4();
     host.ip(&[format!("rule add from {source} priority 700 lookup 51820")])
         .expect("a routing rule");
@@ -298,8 +305,8 @@ fn the_doctor_names_rules_that_never_see_a_container() {
     let said = said.expect("a diagnosis").stdout;
     let said = said.split_whitespace().collect::<Vec<_>>().join(" ");
     for words in [
-        "`-s 198.51.100.7/32 -j DROP`",
-        "set net.ipv4.ip_forward=1",
+        "`-i docker0 -j DROP`",
+        "-i ovgw -m conntrack --ctorigsrc 250.111.0.0/16 -j DROP",
         "`ip saddr 198.51.100.8 drop`",
         "move them to DOCKER-USER",
         &format!("`ip rule` 700 from {source}/32"),

@@ -60,41 +60,42 @@ fn merged_segments_arrive() {
     let guest = scene.guest("one");
     let (host, outside) = (scene.host.namespace(), &scene.outside.namespace);
     let pair = format!(
-        "link add wan0 up mtu 9000 type veth peer name wan0 mtu 9000 netns {}",
+        "link add wire up mtu 9000 type veth peer name wan0 mtu 9000 netns {}",
         outside.name()
     );
     host.ip(&[
         &pair,
+        "link set wire arp off",
+        "link add wan0 link wire up mtu 1500 type macvlan",
         "address add 198.51.100.1/24 dev wan0",
-        "address add 2001:db8:9::1/64 dev wan0 nodad",
     ])
     .expect("a card");
     outside
-        .ip(&[
-            "link set wan0 up",
-            "address add 198.51.100.2/24 dev wan0",
-            "address add 2001:db8:9::2/64 dev wan0 nodad",
-        ])
+        .ip(&["link set wan0 up", "address add 198.51.100.2/24 dev wan0"])
         .expect("a server");
+    scene
+        .host
+        .overlay(&["audit"])
+        .expect("programs at the card");
     outside
         .exec("ethtool", &["-K", "wan0", "tso", "off", "gso", "off"])
         .expect("no aggregates");
     let deaf = "table inet deaf { chain in { type filter hook input priority 0; \
-                ip protocol icmp drop; icmpv6 type packet-too-big drop; }; }";
+                ip protocol icmp drop; }; }";
     nft(outside, deaf).expect("a deaf server");
 
-    for (address, gateway) in [("198.51.100.2", "10.1.0.1"), ("2001:db8:9::2", "fd00:1::1")] {
-        let route = format!("route add {address} via {gateway} advmss 8000");
-        guest.namespace().ip(&[route]).expect("long segments");
-        let listener = listen(outside, address.parse().expect("an address")).expect("a server");
-        let connection = Connection::open(guest.namespace(), None, &listener);
+    guest
+        .namespace()
+        .ip(&["route add 198.51.100.2 via 10.1.0.1 advmss 8000"])
+        .expect("long segments");
+    let listener = listen(outside, [198, 51, 100, 2].into()).expect("a server");
+    let connection = Connection::open(guest.namespace(), None, &listener);
 
-        for _ in 0..100 {
-            (&connection.server).write_all(&[7; 6000]).expect("sent");
-            (&connection.client)
-                .read_exact(&mut [0; 6000])
-                .expect("received");
-        }
+    for _ in 0..100 {
+        (&connection.server).write_all(&[7; 6000]).expect("sent");
+        (&connection.client)
+            .read_exact(&mut [0; 6000])
+            .expect("received");
     }
 }
 

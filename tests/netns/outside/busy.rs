@@ -1,11 +1,11 @@
-//! The programs carry most packets of a connection themselves, as long as the host would do the same.
+//! The host's kernel sees every packet of a connection, however busy or idle it is.
 
 use super::*;
 use crate::torrent::Torrent;
 
-/// Packets that have passed the host's output rules, and those that have passed its prerouting rules.
+/// Packets that have passed the host's forward rules, and those that have passed its prerouting rules.
 fn seen_by_rules(host: &Namespace) -> [u64; 2] {
-    ["output", "prerouting"].map(|hook| {
+    ["forward", "prerouting"].map(|hook| {
         let chain = format!(
             "chain {hook} {{ type filter hook {hook} priority 0; ct status snat counter; }}"
         );
@@ -22,7 +22,7 @@ fn seen_by_rules(host: &Namespace) -> [u64; 2] {
 }
 
 #[test]
-fn few_packets_of_a_busy_connection_pass_the_hosts_rules() {
+fn all_packets_of_a_busy_connection_pass_the_hosts_rules() {
     const MESSAGES: u64 = 1000;
     let scene = Scene::new();
     let guest = scene.guest("one");
@@ -46,13 +46,13 @@ fn few_packets_of_a_busy_connection_pass_the_hosts_rules() {
 
         let exchanges = [&datagrams as &dyn Fn(), &|| connection.exchange()];
         for exchange in exchanges {
-            let is_mostly_cached = || {
-                let before = seen_by_rules(scene.host.namespace());
-                (0..MESSAGES).for_each(|_| exchange());
-                let after = seen_by_rules(scene.host.namespace());
-                after[0] > 0 && (0..2).all(|hook| after[hook] - before[hook] < MESSAGES / 50)
-            };
-            assert!(interrupt::wait_until(6 * TIMEOUT, is_mostly_cached).expect("not interrupted"));
+            let before = seen_by_rules(scene.host.namespace());
+            (0..MESSAGES).for_each(|_| exchange());
+            let after = seen_by_rules(scene.host.namespace());
+            assert!(
+                (0..2).all(|hook| after[hook] - before[hook] >= 2 * MESSAGES - 1),
+                "{before:?} {after:?}"
+            );
         }
     }
 }
@@ -65,7 +65,7 @@ fn a_busy_flow_follows_the_hosts_rules_routes_neighbours_and_policies() {
 
     for (own, to) in both(&scene.own).into_iter().zip(both(&scene.outside)) {
         let torrent = Torrent::start(guest.namespace(), &scene.outside.namespace, to, 100);
-        let rule = "table inet stop { chain out { type filter hook output priority 0; meta l4proto udp drop; }; }";
+        let rule = "table inet stop { chain out { type filter hook forward priority 0; meta l4proto udp drop; }; }";
         let changes = [
             ("nft", rule.to_owned(), "delete table inet stop".to_owned()),
             (
@@ -98,7 +98,7 @@ fn a_busy_flow_follows_the_hosts_rules_routes_neighbours_and_policies() {
     }
 }
 
-/// Connection tracking misses acknowledgements, and would give the connection the short timeout of a troubled one.
+/// If connection tracking missed acknowledgements, it would give the connection the short timeout of a troubled one.
 #[test]
 fn a_connection_that_was_busy_may_be_idle() {
     const TROUBLED: u64 = 6;
@@ -130,7 +130,6 @@ fn a_connection_that_was_busy_may_be_idle() {
     connections.iter().for_each(Connection::exchange);
 }
 
-/// Nobody corrects connection tracking then, and it cannot place what it sees.
 #[test]
 fn connections_lose_no_segment_without_the_agent() {
     let mut scene = Scene::new();
@@ -171,7 +170,6 @@ fn an_idle_connection_keeps_its_port() {
     };
     let idle = open(&one);
 
-    // The kernel has forgotten them by then, unless the agent has told it.
     let are_kept = interrupt::wait_until(6 * TIMEOUT, || kept(&scene, 20_000) == 2);
 
     assert!(are_kept.expect("not interrupted"));
@@ -254,13 +252,12 @@ fn a_stale_reset_ends_no_connection_however_long_the_silence() {
     connection.exchange();
     let (from, to) = (listener.local_addr().expect("a port"), connection.source());
 
-    outside.run(|| send_reset(from, to)).expect("the namespace");
-    // The kernel would forget its copy within a minute.
     scene
         .host
         .namespace()
-        .exec("conntrack", &["-F"])
-        .expect("an empty table");
+        .sysctl("net.netfilter.nf_conntrack_tcp_timeout_close", "1")
+        .expect("a timeout");
+    outside.run(|| send_reset(from, to)).expect("the namespace");
     interrupt::pause(Duration::from_secs(5)).expect("not interrupted");
 
     connection.exchange();

@@ -2,6 +2,7 @@
 
 mod answers;
 mod busy;
+mod forwarding;
 mod host;
 mod ports;
 mod upkeep;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use overlay_common::{
-    flow::{Flow, FlowKey, check},
+    flow::{Flow, FlowKey},
     network::{NETWORK_ENCRYPTED, Network},
     service::PORT_ENCRYPTED,
 };
@@ -54,7 +54,7 @@ fn label_secret(packet: &[u8]) -> u32 {
 fn flows(fixture: &mut Fixture) -> BTreeMap<FlowKey, Flow> {
     let mut flows = fixture.flows();
     for flow in flows.values_mut() {
-        (flow.seen, flow.flags) = (0, check::passed(flow.flags, 0));
+        flow.seen = 0;
     }
     flows
 }

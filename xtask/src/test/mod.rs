@@ -101,6 +101,8 @@ enum Which {
     Upgrade,
     /// The Debian package and the rpm on hosts with systemd (not run by default)
     Package,
+    /// Real fail2ban, ufw and firewalld on a host with Docker (not run by default)
+    Firewalls,
     /// The package for arm64 in virtual machines with Linux 6.1 and 6.12 (not run by default)
     Arm64,
     /// Containers of real Docker engines on hosts with systemd
@@ -260,6 +262,7 @@ fn suites(options: &Options) -> Result<Vec<Suite>> {
         Some(Which::Netns) => vec![Suite::Netns],
         Some(Which::Services) => vec![Suite::Services],
         Some(Which::Upgrade) => vec![Suite::Upgrade],
+        Some(Which::Firewalls) => vec![Suite::Firewalls],
         Some(Which::Package) => vec![Suite::Package],
         Some(Which::Arm64) => match options.kernel {
             Some(kernel) => vec![Suite::Arm64(kernel)],

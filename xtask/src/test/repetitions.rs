@@ -53,7 +53,8 @@ pub(super) const REPETITIONS: &[&str] = &[
 ];
 
 /// The environment variables that make generated tests longer, with their values for `--all`.
-pub(super) const LENGTHS: [(&str, &str); 8] = [
+pub(super) const LENGTHS: [(&str, &str); 9] = [
+    ("OVERLAY_COMBINATIONS", "200"),
     ("OVERLAY_DAMAGES", "4"),
     ("OVERLAY_FORGERIES", "1000000"),
     ("OVERLAY_HISTORIES", "300"),

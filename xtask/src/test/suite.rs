@@ -67,6 +67,8 @@ pub(super) enum Suite {
     Upgrade,
     /// The Debian package and the rpm on hosts with systemd.
     Package,
+    /// The package beside fail2ban, ufw and firewalld.
+    Firewalls,
     /// The package for arm64, on the kernel of this version in a virtual machine.
     Arm64(&'static str),
     /// Containers and the swarm of the Docker of this release of Debian, on hosts with systemd.
@@ -106,6 +108,7 @@ impl Suite {
             Self::Program => &["--test=program"],
             Self::Netns => &["--test=testbed", "--test=netns", "--test=cluster"],
             Self::Services => &["--test=services"],
+            Self::Firewalls => &["--test=firewalls"],
             Self::Upgrade => &["--test=upgrade", "--test=guests"],
             Self::Package => &["--test=package", "--test=one_swarm"],
             Self::Engines(_) => &[
@@ -129,6 +132,7 @@ impl Suite {
             Self::Program => "binary(=program)".to_owned(),
             Self::Netns => "binary(=testbed) + binary(=netns) + binary(=cluster)".to_owned(),
             Self::Services => "binary(=services)".to_owned(),
+            Self::Firewalls => "binary(=firewalls)".to_owned(),
             Self::Upgrade => format!("binary(=upgrade) - test({ENCRYPTED})"),
             // Those have no use for an earlier release.
             Self::Package => {
@@ -174,6 +178,13 @@ impl Suite {
                     .push((binaries::FORMER, upgrade::programs(from)?));
                 needs.guests.extend(guests::upgrade(filter)?);
             }
+            Self::Firewalls => {
+                let debian = RootfsBuilder(tooling.install());
+                needs.files.extend([
+                    (DOCKER_TREE, debian.hosts_with_firewalls()?),
+                    ("OVERLAY_IMAGE", debian.image()?),
+                ]);
+            }
             Self::Package => needs.files.extend(packaged(from, tooling)?),
             Self::Arm64(kernel) => needs.guests.extend(guests::arm64(kernel, settings)?),
             Self::Engines(release) => {
@@ -203,6 +214,7 @@ impl fmt::Display for Suite {
             Self::Program => f.write_str("program"),
             Self::Netns => f.write_str("netns"),
             Self::Services => f.write_str("services"),
+            Self::Firewalls => f.write_str("firewalls"),
             Self::Upgrade => f.write_str("upgrade"),
             Self::Package => f.write_str("package"),
             Self::Arm64(kernel) => write!(f, "arm64 with Linux {kernel}"),

@@ -82,6 +82,8 @@ pub struct Services {
     pub container_sockets: bool,
     /// Whether to balance packets that were not balanced at a socket.
     pub packet_lb: bool,
+    /// Whether clients of published ports skip the host's netfilter.
+    pub skip_firewall: bool,
     /// Whether to handle published ports in the driver of the underlay device.
     pub xdp: Xdp,
     /// Timeouts of idle flows.

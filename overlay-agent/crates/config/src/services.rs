@@ -28,6 +28,7 @@ pub(super) fn check(typed: typed::Services, errors: &mut ValueErrors) -> Option<
         socket_lb: typed.socket_lb.unwrap_or(true),
         container_sockets: typed.socket_lb.unwrap_or(typed.packet_lb == Some(false)),
         packet_lb: typed.packet_lb.unwrap_or(true),
+        skip_firewall: typed.skip_firewall,
         xdp: typed.xdp,
         timeouts: FlowTimeouts {
             tcp: tcp?,

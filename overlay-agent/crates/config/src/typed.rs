@@ -89,6 +89,7 @@ pub(super) struct Encryption {
 pub(super) struct Services {
     pub(super) socket_lb: Option<bool>,
     pub(super) packet_lb: Option<bool>,
+    pub(super) skip_firewall: bool,
     pub(super) xdp: Xdp,
     pub(super) timeouts: Timeouts,
 }

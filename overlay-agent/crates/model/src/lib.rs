@@ -9,6 +9,7 @@ mod causes;
 mod cluster;
 mod desired;
 mod dns_counts;
+mod edge;
 mod endpoint;
 mod flow_timeouts;
 #[cfg(feature = "fuzz")]
@@ -43,6 +44,7 @@ pub use causes::chain;
 pub use cluster::{Claim, ClusterNetwork, ClusterView, Lease, Observed, Roots};
 pub use desired::{Desired, Exact};
 pub use dns_counts::DnsCounts;
+pub use edge::{DirectPath, Forwarded, PortPath};
 pub use endpoint::{Attachment, NamespaceId};
 pub use flow_timeouts::FlowTimeouts;
 pub use identity::{ClusterId, IdError, NetworkId, NodeId, RequestId, ServiceId};
@@ -66,8 +68,8 @@ pub use service::{
 };
 pub use tables::{
     EndpointEntry, IdentityEntry, InterfaceEntry, NAMESPACE_NETWORKS, NamespaceEntry, NetworkEntry,
-    NodeEntry, PeerDevice, PeerEntry, PeerId, Place, PolicyEntry, PortTargets, PortsKey,
-    RouteEntry, RuleKey, Target,
+    NodeEntry, PeerDevice, PeerEntry, PeerId, Place, PolicyEntry, PortsKey, RouteEntry, RuleKey,
+    Target,
 };
 pub use transit::{
     TransitPools, free_transit_pool, last_transit_position, transit_address, transit_conflict,

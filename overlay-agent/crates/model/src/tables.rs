@@ -183,13 +183,13 @@ pub struct NodeEntry {
     pub dns_ifindex: u32,
     /// The ingress network, through which nodes forward traffic from outside.
     pub ingress: Option<Vni>,
-    /// For IPv4 and IPv6: whether the host's forward rules decide about clients of published ports.
+    /// For IPv4 and IPv6: whether the host has bans that hold even for XDP and direct server return.
     #[serde(default)]
-    pub checks: [bool; 2],
+    pub has_bans: [bool; 2],
+    /// For IPv4 and IPv6.
+    #[serde(default)]
+    pub direct: [crate::DirectPath; 2],
 }
-
-/// The ports of this node alone that lead to another port, each with the first of those.
-pub type PortTargets = std::collections::BTreeMap<crate::PortKey, u16>;
 
 /// Number of a namespace's networks that are load-balanced at sockets; the others are balanced per packet.
 pub const NAMESPACE_NETWORKS: usize = 14;

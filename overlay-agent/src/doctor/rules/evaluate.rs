@@ -6,6 +6,7 @@ use std::{fmt, net::IpAddr};
 use ipnet::IpNet;
 
 use super::listing::{Chain, Ruleset};
+use crate::plumbing::GATEWAY_NAME;
 
 /// Maximum depth of jumps, as in the kernel.
 const MAX_DEPTH: u32 = 16;
@@ -23,7 +24,7 @@ pub(super) struct Packet<'a> {
     pub(super) is_received: bool,
     /// The device that receives or sends it, if that is known.
     pub(super) device: Option<&'a str>,
-    /// The device by which the host sends a received packet on, after it has translated its destination.
+    /// The device by which the host sends a received packet on.
     pub(super) forwarded_to: Option<&'a str>,
     /// Whether it belongs to a connection that was allowed before.
     pub(super) is_established: bool,
@@ -73,18 +74,9 @@ pub(super) fn dropped(ruleset: &Ruleset, hooks: &[&str], packet: &Packet<'_>) ->
         let hook = chain.hook.as_deref();
         hook.is_some_and(|hook| hooks.contains(&hook))
     };
-    dropped_in(ruleset, is_base, packet)
-}
-
-/// The same for any chains that a packet passes from their beginning.
-pub(super) fn dropped_in(
-    ruleset: &Ruleset,
-    is_passed: impl Fn(&Chain) -> bool,
-    packet: &Packet<'_>,
-) -> Option<Dropped> {
     let own = if packet.source.is_ipv4() { "ip" } else { "ip6" };
     let chains = ruleset.chains.iter();
-    let mut chains = chains.filter(|it| is_passed(it) && [own, "inet"].contains(&&*it.family));
+    let mut chains = chains.filter(|it| is_base(it) && [own, "inet"].contains(&&*it.family));
     chains.find_map(|chain| match run(ruleset, chain, packet, 0) {
         Verdict::Drop(dropped) => Some(dropped),
         Verdict::Continue if chain.drops => Some(by(chain, "policy drop")),
@@ -235,8 +227,11 @@ fn condition(rest: &[&str], packet: &Packet<'_>) -> (Match, usize) {
             };
             Some((3, Box::new(move |value| Match::from(value == own))))
         }
+        ["ct", "original" | "reply", "ip" | "ip6", ..] => Some((4, Box::new(|_| Match::Maybe))),
         // nft lists `--ctstate ESTABLISHED,DNAT` of iptables without the first half.
-        ["ct", "status", ..] if packet.is_established || packet.forwarded_to.is_some() => {
+        ["ct", "status", ..]
+            if packet.is_established || packet.forwarded_to == Some(GATEWAY_NAME) =>
+        {
             Some((2, Box::new(|_| Match::Maybe)))
         }
         // Other packets are never translated.
@@ -317,7 +312,7 @@ fn elements(set: &str) -> impl Iterator<Item = &str> {
 }
 
 /// The words of a rule; a quoted text or a set is one.
-fn words(rule: &str) -> Vec<String> {
+pub(super) fn words(rule: &str) -> Vec<String> {
     let mut words = vec![String::new()];
     let (mut is_quoted, mut is_set) = (false, false);
     for letter in rule.chars() {
@@ -338,7 +333,7 @@ fn words(rule: &str) -> Vec<String> {
 }
 
 /// A rule as a user would write it.
-fn without_counters(rule: &str) -> String {
+pub(super) fn without_counters(rule: &str) -> String {
     let words = words(rule);
     let mut rest = &words[..];
     let mut text = Vec::new();

@@ -1,9 +1,13 @@
 //! Parses the text output of `nft list ruleset`. Unlike the JSON output, it translates iptables rules into nft syntax.
 
+use std::collections::BTreeMap;
+
 /// The base chains and other chains of all tables.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub(super) struct Ruleset {
     pub(super) chains: Vec<Chain>,
+    /// The name of each set with its `@`, and its elements as printed.
+    pub(super) sets: Vec<(String, String)>,
 }
 
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
@@ -21,7 +25,7 @@ pub(super) struct Chain {
 }
 
 impl Ruleset {
-    /// Objects other than chains are skipped.
+    /// Objects other than chains and sets are skipped.
     pub(super) fn read(listing: &str) -> Self {
         let mut ruleset = Self::default();
         // The current table and chain. Other blocks are tracked only by their depth.
@@ -54,11 +58,44 @@ impl Ruleset {
                     chain.drops = line.contains("policy drop");
                 }
                 (2, _, Some(chain)) => chain.rules.push(line),
+                (1, [_, name, "{"], None) => {
+                    ruleset.sets.push((format!("@{name}"), String::new()));
+                    depth = 2;
+                }
+                (2, ["elements", ..], None) => {
+                    if let Some((_, elements)) = ruleset.sets.last_mut() {
+                        *elements = line;
+                    }
+                }
                 (1.., [.., "{"], None) => depth += 1,
                 _ => {}
             }
         }
         ruleset
+    }
+
+    /// The same for `iptables --list-rules`. The program stands for the family.
+    pub(super) fn read_iptables(program: &str, table: &str, listing: &str) -> Self {
+        let mut chains = BTreeMap::new();
+        for line in listing.lines() {
+            let mut words = line.splitn(3, ' ');
+            let [command, name, rest] = [(); 3].map(|()| words.next().unwrap_or_default());
+            let chain = chains.entry(name).or_insert_with(|| Chain {
+                family: program.to_owned(),
+                table: table.to_owned(),
+                name: name.to_owned(),
+                hook: (command == "-P").then(|| name.to_lowercase()),
+                drops: rest == "DROP",
+                rules: Vec::new(),
+            });
+            chain
+                .rules
+                .extend((command == "-A").then(|| rest.to_owned()));
+        }
+        Self {
+            chains: chains.into_values().collect(),
+            ..Self::default()
+        }
     }
 
     /// A chain of the same table.

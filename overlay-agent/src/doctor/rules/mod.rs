@@ -1,6 +1,7 @@
 //! Finds firewall rules of other programs that drop overlay traffic, or are meant for it and miss it.
 
 mod evaluate;
+mod lapsed;
 mod listing;
 #[cfg(test)]
 mod tests;
@@ -11,18 +12,20 @@ use std::{
     process::Command,
 };
 
-use evaluate::{Dropped, Packet, dropped, dropped_in};
+use evaluate::{Dropped, Packet, dropped};
 use ipnet::IpNet;
-use listing::{Chain, Ruleset};
+use listing::Ruleset;
 use overlay_api::types::Check;
+use overlay_datapath::bpf::DISGUISE;
 use overlay_kernel::{netlink::Socket, xfrm::ESP_PORT};
 use overlay_model::{PortKey, TransitPools, transit_address};
 
 use super::{ok, some_of, subnets::subnets, warn};
 use crate::{
     plumbing::{
-        DNS_ADDRESSES, FORWARD_CHAIN, GATEWAY_NAME, NFT, RULES_TABLE,
-        firewall::{DOCKER_USER, Firewall, Obstacle, has_docker_user},
+        DNS_ADDRESSES, GATEWAY_NAME, NFT, RULES_TABLE,
+        firewall::{DOCKER_USER, Firewall, listings},
+        front,
     },
     shared::Shared,
 };
@@ -33,8 +36,7 @@ const NAME: &str = "firewall";
 const RECEIVED: &[&str] = &["prerouting", "input"];
 /// Hooks that the host's own packets pass.
 const SENT: &[&str] = &["output", "postrouting"];
-/// Hooks that containers' outbound packets pass before they are masqueraded.
-const OUTBOUND: &[&str] = &["output"];
+const FORWARDED: &[&str] = &["forward"];
 
 /// Documentation addresses (RFC 5737, RFC 3849) that represent any destination on the internet.
 const ANYWHERE_V4: Ipv4Addr = Ipv4Addr::new(203, 0, 113, 1);
@@ -61,7 +63,7 @@ struct Requirement<'a> {
 }
 
 pub(crate) fn firewall(shared: &Shared, cluster: Option<ClusterPorts>) -> Vec<Check> {
-    let Some((ruleset, is_forwarded)) = foreign_rules() else {
+    let Some(ruleset) = foreign_rules() else {
         // Another check says that nft is missing.
         return Vec::new();
     };
@@ -81,7 +83,15 @@ pub(crate) fn firewall(shared: &Shared, cluster: Option<ClusterPorts>) -> Vec<Ch
     });
     let mut checks: Vec<Check> = checks.collect();
     checks.dedup();
-    checks.extend(unseen_bans(&ruleset, is_forwarded));
+    checks.extend(unseen_bans(&ruleset));
+    checks.extend(flowtable(&ruleset));
+    if let Some(pools) = shared.transit_pools() {
+        let commands = lapsed_rules(&ruleset, &pools.iter().collect::<Vec<_>>());
+        checks.extend(
+            (!commands.is_empty())
+                .then(|| warn(NAME, LAPSED, format!("run `{}`", commands.join("; ")))),
+        );
+    }
     checks.extend(unseen_sources(shared, &ruleset));
     if checks.is_empty() {
         checks.push(ok(
@@ -92,61 +102,100 @@ pub(crate) fn firewall(shared: &Shared, cluster: Option<ClusterPorts>) -> Vec<Ch
     checks
 }
 
-/// Rules that are meant for forwarded packets, and miss ours.
-fn unseen_bans(ruleset: &Ruleset, checks: [bool; 2]) -> Vec<Check> {
-    let (mut found, mut passed) = (Vec::new(), Vec::new());
-    for (family, checks) in ["ip", "ip6"].into_iter().zip(checks) {
-        let firewall = Firewall::read(family == "ip");
-        let mut bans = firewall.bans();
-        let passage = firewall.passage().filter(|_| checks);
-        let chains = passage
-            .iter()
-            .flat_map(|passage| firewall.chains_in(passage));
-        passed.extend(chains.map(str::to_owned));
-        if passage.as_ref().is_some_and(has_docker_user) {
-            bans.retain(|rule| unseen::names_docker(rule));
-            found.extend(
-                missed(&bans, "name an interface of Docker's").map(|detail| {
-                    warn(
-                        NAME,
-                        detail,
-                        format!("add the same rules with the interface {GATEWAY_NAME}"),
-                    )
-                }),
-            );
-            continue;
+const LAPSED: &str = "the host forwards the packets of containers, so its output rules for transit addresses do not apply to them";
+
+/// The commands that put such rules into force.
+fn lapsed_rules(ruleset: &Ruleset, pools: &[IpNet]) -> Vec<String> {
+    let (mut commands, mut native) = (Vec::new(), ruleset.clone());
+    for table in ["raw", "mangle", "nat", "filter"] {
+        for (program, listing) in listings(table) {
+            let rules = Ruleset::read_iptables(program, table, &listing);
+            native.chains.retain(|chain| {
+                program != format!("{}tables-nft", chain.family)
+                    || chain.table != table
+                    || chain.name != "OUTPUT"
+            });
+            commands.extend(lapsed::commands(&rules, pools));
         }
-        let remedy = match (!bans.is_empty()).then(|| firewall.obstacle()).flatten() {
-            Some(Obstacle::NoForwarding(sysctl)) => {
-                format!("set {sysctl}=1, as Docker does for its own networks")
-            }
-            Some(Obstacle::OtherChain(chain)) => format!(
-                "accept packets from and to the interface {GATEWAY_NAME} in the chain {chain}, then run `overlay audit`"
-            ),
-            None => format!(
-                "install iptables, and let FORWARD jump to {DOCKER_USER}; or limit \
-                 a port's clients with `from=`"
-            ),
-        };
-        if bans.is_empty() {
-            bans = unseen::in_docker_user(ruleset, family);
-        }
-        let detail = missed(&bans, &format!("are in {DOCKER_USER}"));
-        found.extend(detail.map(|detail| warn(NAME, detail, remedy)));
     }
-    let misplaced = missed(
-        &unseen::in_namesakes(ruleset),
-        &format!("are in a chain that is only named {DOCKER_USER}"),
+    commands.extend(lapsed::commands(&native, pools));
+    commands
+}
+
+/// Fails if an earlier release lets containers pass the host's output rules, and some that are meant for them would lapse.
+pub fn check_upgrade() -> anyhow::Result<()> {
+    let mut ruleset = ruleset().unwrap_or_default();
+    let own = ruleset
+        .chains
+        .extract_if(.., |chain| chain.table == RULES_TABLE);
+    let rules: Vec<String> = own
+        .filter(|chain| chain.name == "copies")
+        .flat_map(|chain| chain.rules)
+        .collect();
+    let pools: Vec<IpNet> = rules
+        .iter()
+        .flat_map(|rule| rule.split(' '))
+        .flat_map(str::parse)
+        .collect();
+    if pools.is_empty() {
+        return Ok(());
+    }
+    let commands = lapsed_rules(&ruleset, &pools);
+    anyhow::ensure!(
+        commands.is_empty(),
+        "the upgrade has stopped, and has changed nothing: with this release, {LAPSED}. Add these rules, save them with \
+         the others, and try again:\n{}",
+        commands.join("\n")
     );
-    let remedy =
-        "use the chain of iptables; for fail2ban, set `banaction = iptables-multiport` in the jail";
-    found.extend(misplaced.map(|detail| warn(NAME, detail, remedy)));
-    let elsewhere = missed(
-        &unseen::in_forward_chains(ruleset, &passed),
-        "are in another forward chain",
+    tracing::warn!(
+        "with this release, containers and published ports pass the host's forward rules, and no longer its output rules"
     );
-    found.extend(elsewhere.map(|detail| warn(NAME, detail, format!("move them to {DOCKER_USER}"))));
+    Ok(())
+}
+
+/// Offloaded packets skip the agent's rules, too.
+fn flowtable(ruleset: &Ruleset) -> Option<Check> {
+    let chain = ruleset.chains.iter().find(|chain| {
+        let mut rules = chain
+            .rules
+            .iter()
+            .take_while(|rule| !rule.contains(GATEWAY_NAME));
+        rules.any(|rule| rule.contains("flow add @"))
+    })?;
+    Some(warn(
+        NAME,
+        format!(
+            "chain {} offloads connections to a flowtable, which stalls those to published ports",
+            chain.name
+        ),
+        format!("add `iifname != {GATEWAY_NAME} oifname != {GATEWAY_NAME}` to that rule"),
+    ))
+}
+
+/// Rules that are meant for forwarded packets, and miss ours.
+fn unseen_bans(ruleset: &Ruleset) -> impl Iterator<Item = Check> {
+    let firewall = Firewall::read();
+    let for_docker = firewall.bans().filter(|rule| unseen::names_docker(rule));
+    let found = [
+        (
+            for_docker.cloned().collect(),
+            "name an interface of Docker's".to_owned(),
+            format!("add the same rules with the interface {GATEWAY_NAME}"),
+        ),
+        (
+            unseen::in_namesakes(ruleset),
+            format!("are in a chain that is only named {DOCKER_USER}"),
+            "use the chain of iptables; for fail2ban, set `banaction = iptables-multiport` in the jail".to_owned(),
+        ),
+        (
+            unseen::behind_gateway(ruleset),
+            "are at the end of FORWARD".to_owned(),
+            format!("move them to {DOCKER_USER}, or to the top"),
+        ),
+    ];
     found
+        .into_iter()
+        .filter_map(|(rules, which, remedy)| Some(warn(NAME, missed(&rules, &which)?, remedy)))
 }
 
 fn missed(rules: &[String], which: &str) -> Option<String> {
@@ -177,7 +226,7 @@ fn unseen_sources(shared: &Shared, ruleset: &Ruleset) -> Option<Check> {
                 some_of(&rules)
             ),
             format!(
-                "route by destination, and limit single containers with `allow-to`{}",
+                "limit single containers with `allow-to`{}",
                 for_containers(shared)
             ),
         )
@@ -191,7 +240,7 @@ fn for_containers(shared: &Shared) -> String {
     };
     let pools: Vec<String> = pools.iter().map(|pool| pool.to_string()).collect();
     format!(
-        "; for all containers, use `-i {GATEWAY_NAME}` in {DOCKER_USER}, and elsewhere the source {}",
+        "; for all containers, use `-i {GATEWAY_NAME}` in {DOCKER_USER}, `iif {GATEWAY_NAME}` in `ip rule`, and elsewhere the source {}",
         pools.join(" or ")
     )
 }
@@ -203,72 +252,75 @@ pub(crate) fn dropping_rule(transit: IpAddr, to: PortKey, device: Option<&str>) 
         destination: to.address,
         protocol: &to.protocol.to_string(),
         port: Some(to.port),
-        is_received: device.is_none(),
-        device: device.or(Some(GATEWAY_NAME)),
-        forwarded_to: None,
+        is_received: true,
+        device: Some(GATEWAY_NAME),
+        forwarded_to: device,
         is_established: false,
     };
-    let hooks = if packet.is_received {
-        RECEIVED
-    } else {
-        OUTBOUND
-    };
-    dropped(&foreign_rules()?.0, hooks, &packet).map(|rule| rule.to_string())
+    if device.is_none() {
+        return dropped(&foreign_rules()?, RECEIVED, &packet).map(|rule| rule.to_string());
+    }
+    dropped_on_way(
+        &packet,
+        &Packet {
+            source: disguised(transit),
+            ..packet
+        },
+    )
 }
 
-/// What the administrator's forward rules do to a client of a published port.
-#[derive(Debug)]
-pub(crate) enum Ban {
-    /// This rule drops its packets.
-    Certain(String),
-    /// Rules apply, but not all kinds can be evaluated.
-    Possible,
-}
-
-/// `None` if no such rule applies. `to` is the destination that rules see, and `device` leads to the client.
-pub(crate) fn ban(client: IpAddr, to: PortKey, device: Option<&str>) -> Option<Ban> {
-    let (ruleset, is_forwarded) = foreign_rules()?;
-    let firewall = Firewall::read(client.is_ipv4());
-    let passage = firewall.passage();
-    let passage = passage.filter(|_| is_forwarded[usize::from(client.is_ipv6())])?;
-    let is_passed = |chain: &Chain| match chain.hook.as_deref() {
-        None => chain.name == DOCKER_USER && has_docker_user(&passage),
-        Some(hook) => {
-            // Our rule takes packets out of `FORWARD`.
-            hook == "forward"
-                && chain.name != "FORWARD"
-                && firewall.chains_in(&passage).any(|name| name == chain.name)
-        }
-    };
+/// The rule that drops a client of a published port. Forward rules see the port `seen`, and `device` leads to the client.
+pub(crate) fn ban(client: IpAddr, to: PortKey, seen: u16, device: &str) -> Option<String> {
     let packet = Packet {
         source: client,
         destination: to.address,
         protocol: &to.protocol.to_string(),
         port: Some(to.port),
         is_received: true,
-        device,
-        forwarded_to: Some(GATEWAY_NAME),
+        device: Some(device),
+        forwarded_to: None,
         is_established: false,
     };
-    let rule = dropped_in(&ruleset, is_passed, &packet);
-    Some(rule.map_or(Ban::Possible, |rule| Ban::Certain(rule.to_string())))
+    let forwarded = Packet {
+        destination: disguised(front(client.is_ipv4())),
+        port: Some(seen),
+        forwarded_to: Some(GATEWAY_NAME),
+        ..packet
+    };
+    dropped_on_way(&packet, &forwarded)
 }
 
-/// The ruleset without the agent's own table, and whether that leads IPv4 and IPv6 through forward rules. `None` if nft
-/// fails.
-fn foreign_rules() -> Option<(Ruleset, [bool; 2])> {
+fn dropped_on_way(arrived: &Packet<'_>, forwarded: &Packet<'_>) -> Option<String> {
+    let ruleset = foreign_rules()?;
+    let rule = dropped(&ruleset, &["prerouting"], arrived)
+        .or_else(|| dropped(&ruleset, FORWARDED, forwarded));
+    rule.map(|rule| rule.to_string())
+}
+
+/// What forward rules see of an address behind the gateway.
+fn disguised(address: IpAddr) -> IpAddr {
+    if address.is_ipv4() {
+        DISGUISE.into()
+    } else {
+        address
+    }
+}
+
+/// `None` if nft fails.
+fn ruleset() -> Option<Ruleset> {
     let output = Command::new(NFT)
         .args(["list", "ruleset"])
         .env("LC_ALL", "C")
         .output();
     let listing = output.ok().filter(|output| output.status.success())?;
-    let mut ruleset = Ruleset::read(&String::from_utf8_lossy(&listing.stdout));
-    let is_forwarded = ["ip", "ip6"].map(|family| {
-        let mut chains = ruleset.chains.iter();
-        chains.any(|chain| chain.family == family && chain.name == FORWARD_CHAIN)
-    });
+    Some(Ruleset::read(&String::from_utf8_lossy(&listing.stdout)))
+}
+
+/// The same without the agent's own tables.
+fn foreign_rules() -> Option<Ruleset> {
+    let mut ruleset = ruleset()?;
     ruleset.chains.retain(|chain| chain.table != RULES_TABLE);
-    Some((ruleset, is_forwarded))
+    Some(ruleset)
 }
 
 fn report(requirement: &Requirement<'_>, rule: &Dropped) -> Check {
@@ -323,13 +375,15 @@ fn container_requirements<'a>(
         });
         requirements.push(Requirement {
             impact: "containers have no outside access",
-            remedy: allow(&format!("from {pool} in the output hook")),
-            hooks: OUTBOUND,
+            remedy: allow(&format!(
+                "with `iifname {GATEWAY_NAME}` (iptables: `-i {GATEWAY_NAME}`)"
+            )),
+            hooks: FORWARDED,
             packet: Packet {
+                source: disguised(container),
                 destination: anywhere,
                 port: Some(443),
-                is_received: false,
-                device: underlay,
+                forwarded_to: underlay.or(Some("")),
                 is_established: false,
                 ..from_container
             },

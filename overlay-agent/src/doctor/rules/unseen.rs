@@ -4,30 +4,19 @@ use std::net::IpAddr;
 
 use ipnet::IpNet;
 
-use super::listing::{Chain, Ruleset};
-use crate::plumbing::firewall::DOCKER_USER;
+use super::{evaluate::without_counters, listing::Ruleset};
+use crate::plumbing::{GATEWAY_NAME, firewall::DOCKER_USER};
 
-/// The rules of a family in [`DOCKER_USER`] that do something.
-pub(super) fn in_docker_user(ruleset: &Ruleset, family: &str) -> Vec<String> {
-    named_docker_user(ruleset, |chain| {
-        chain.hook.is_none() && [family, "inet"].contains(&&*chain.family)
-    })
-}
-
-/// Those in chains of that name at another hook. fail2ban makes one if it uses nftables.
+/// The rules in chains named [`DOCKER_USER`] at another hook. fail2ban makes one if it uses nftables.
 pub(super) fn in_namesakes(ruleset: &Ruleset) -> Vec<String> {
-    named_docker_user(ruleset, |chain| {
-        chain.hook.as_ref().is_some_and(|hook| hook != "forward")
-    })
-}
-
-fn named_docker_user(ruleset: &Ruleset, is_wanted: impl Fn(&Chain) -> bool) -> Vec<String> {
     let chains = ruleset.chains.iter();
     let rules = chains
-        .filter(|chain| chain.name == DOCKER_USER && is_wanted(chain))
+        .filter(|chain| {
+            chain.name == DOCKER_USER && chain.hook.as_ref().is_some_and(|hook| hook != "forward")
+        })
         .flat_map(|chain| &chain.rules);
     rules
-        .map(|rule| without_counter(rule))
+        .map(|rule| without_counters(rule))
         .filter(|rule| !rule.ends_with("return") && !rule.ends_with("accept"))
         .collect()
 }
@@ -42,22 +31,21 @@ pub(super) fn names_docker(rule: &str) -> bool {
     })
 }
 
-/// Bans in the base chains of the forward hook, but for those that are `passed`.
-pub(super) fn in_forward_chains(ruleset: &Ruleset, passed: &[String]) -> Vec<String> {
+/// Bans behind the rules that accept all packets of the gateway.
+pub(super) fn behind_gateway(ruleset: &Ruleset) -> Vec<String> {
+    let own = format!("oifname \"{GATEWAY_NAME}\"");
+    let is_own =
+        |rule: &String| rule.starts_with(&own) && rule.contains("accept") && !rule.contains("addr");
     let chains = ruleset.chains.iter();
     let rules = chains
-        .filter(|chain| {
-            chain.hook.as_deref() == Some("forward")
-                && chain.family != "bridge"
-                && !passed.contains(&chain.name)
-        })
-        .flat_map(|chain| &chain.rules);
+        .filter(|chain| chain.name == "FORWARD")
+        .flat_map(|chain| chain.rules.iter().skip_while(|rule| !is_own(rule)));
     let is_ban = |rule: &String| {
         let has = |word| rule.split_whitespace().any(|it| it == word);
         has("saddr") && (has("drop") || has("reject")) || rule.contains("jump f2b-")
     };
     rules
-        .map(|rule| without_counter(rule))
+        .map(|rule| without_counters(rule))
         .filter(is_ban)
         .collect()
 }
@@ -77,22 +65,13 @@ pub(super) fn by_source(ruleset: &Ruleset, subnets: &[IpNet]) -> Vec<String> {
             if words.windows(2).any(names_one) {
                 found.push(format!(
                     "`{}` in chain {}",
-                    without_counter(rule),
+                    without_counters(rule),
                     chain.name
                 ));
             }
         }
     }
     found
-}
-
-fn without_counter(rule: &str) -> String {
-    let mut words: Vec<&str> = rule.split_whitespace().collect();
-    let is_counter = |words: &[&str]| matches!(words, ["counter", "packets", _, "bytes", _]);
-    if let Some(at) = words.windows(5).position(is_counter) {
-        words.drain(at..at + 5);
-    }
-    words.join(" ")
 }
 
 #[cfg(test)]
@@ -118,10 +97,6 @@ table inet f2b-table {
 }",
         );
 
-        assert_eq!(
-            in_docker_user(&ruleset, "ip"),
-            ["ip saddr 10.1.0.7 drop", "tcp dport 22 jump f2b-sshd"]
-        );
         assert_eq!(in_namesakes(&ruleset), ["ip saddr @addr-set-web reject"]);
         assert!(names_docker("-i docker_gwbridge -d 10.0.0.0/8 -j DROP"));
         assert!(!names_docker("! -i docker0 -p tcp -j DROP"));

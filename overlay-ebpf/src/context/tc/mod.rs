@@ -12,7 +12,7 @@ use aya_ebpf::{
         bpf_redir_neigh, bpf_tunnel_key,
     },
     helpers::{
-        bpf_check_mtu, bpf_clone_redirect, bpf_csum_level, bpf_csum_update, bpf_get_hash_recalc,
+        bpf_check_mtu, bpf_clone_redirect, bpf_csum_level, bpf_get_hash_recalc,
         bpf_get_prandom_u32, bpf_redirect, bpf_redirect_neigh, bpf_redirect_peer,
         bpf_skb_adjust_room, bpf_skb_change_head, bpf_skb_change_proto, bpf_skb_change_tail,
         bpf_skb_change_type, bpf_skb_get_tunnel_key, bpf_skb_pull_data, bpf_skb_set_tunnel_key,
@@ -215,17 +215,6 @@ impl Skb {
         unsafe { (*self.0).mark = mark };
     }
 
-    #[inline(always)]
-    pub(crate) fn priority(&self) -> u32 {
-        self.get().priority
-    }
-
-    #[inline(always)]
-    pub(crate) fn set_priority(&mut self, priority: u32) {
-        // SAFETY: the kernel passes a valid context, of which programs may write this field.
-        unsafe { (*self.0).priority = priority };
-    }
-
     /// A number that stays with the packet and its copies (`tc_index`). No route or firewall rule looks at it.
     #[inline(always)]
     pub(crate) fn ticket(&self) -> u16 {
@@ -328,19 +317,6 @@ impl Skb {
         } else {
             Err(Reason::Torn)
         }
-    }
-
-    /// Discards the sum over the whole packet that a device or connection tracking has made, if there is one. Only a
-    /// change of the packet's length does that; it would spoil an aggregate, whose receiver ignores a wrong sum.
-    #[inline(always)]
-    pub(crate) fn forget_whole_checksum(&mut self) -> Result<(), Reason> {
-        // SAFETY: the context is valid, and adding zero changes nothing.
-        let has_sum = unsafe { bpf_csum_update(self.0, 0) } >= 0;
-        let length = self.length();
-        if has_sum && self.gso_size() == 0 && self.resize(length + 1).is_ok() {
-            return self.resize(length);
-        }
-        Ok(())
     }
 
     /// Makes the packet exactly `length` bytes long.
@@ -473,26 +449,15 @@ impl Skb {
         }
     }
 
-    /// The MTU that the host's routing table has for the path to a peer, bytes, or the largest number.
+    /// The MTU that the host's routing table has for a path, bytes, or the largest number.
     #[inline(always)]
-    pub(crate) fn route_mtu(&self, peer: &Peer) -> u32 {
-        match fib::look_up(self.0.cast(), &peer.local, &peer.remote, u16::MAX) {
+    pub(crate) fn route_mtu(&self, source: &Address, destination: &Address) -> u32 {
+        match fib::look_up(self.0.cast(), source, destination, u16::MAX) {
             Ok((result, hop)) if result == i64::from(BPF_FIB_LKUP_RET_FRAG_NEEDED) => {
                 u16::from_ne_bytes(hop.length).into()
             }
             _ => u32::MAX,
         }
-    }
-
-    /// The MTU of the route between these addresses, bytes, if it leads out of the device at which the program runs.
-    #[inline(always)]
-    pub(crate) fn mtu_here(&self, source: &Address, destination: &Address) -> Option<u32> {
-        let (result, hop) = fib::look_up(self.0.cast(), source, destination, u16::MAX).ok()?;
-        let mtu = u16::from_ne_bytes(hop.length).into();
-        // That look-up ends before it names the device.
-        let is_here = result == i64::from(BPF_FIB_LKUP_RET_FRAG_NEEDED)
-            && self.route(source, destination).ok()?.0 == self.ifindex();
-        is_here.then_some(mtu)
     }
 
     /// Tells the collect-metadata vxlan device where the packet goes.

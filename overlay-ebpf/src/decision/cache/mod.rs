@@ -61,6 +61,8 @@ pub const SENDER_RULES: u32 = 1;
 pub const RECEIVER_RULES: u32 = 2;
 pub const BALANCED_SENDER: u32 = 4;
 pub const BALANCED_RECEIVER: u32 = 8;
+/// The receiver is outside, and may also be a client of a published port.
+pub const OUTSIDE_RECEIVER: u32 = 16;
 
 impl Tracking {
     /// Whether both are about the connections to one task.
@@ -87,7 +89,6 @@ pub const DESTINATION: u8 = 2;
 pub const SOURCE_PORT: u8 = 4;
 pub const DESTINATION_PORT: u8 = 8;
 pub const ETHERNET: u8 = 16;
-pub const HOPS: u8 = 32;
 /// Any of the first four.
 pub const TRANSLATED: u8 = SOURCE | DESTINATION | SOURCE_PORT | DESTINATION_PORT;
 
@@ -108,9 +109,8 @@ pub struct Entry {
     pub verdict: Verdict,
     /// The headers of the last packet.
     pub headers: Headers,
-    /// [`Seen::class`] and [`Seen::hops`] of the packet at hand.
+    /// [`Seen::class`] of the packet at hand.
     pub class: u8,
-    pub hops: u8,
     /// From which the next outer identification is made.
     pub random: u32,
     /// Packets in a row that have taken the full path.
@@ -145,10 +145,7 @@ impl Entry {
     pub fn holds(&self, seen: &Seen, scope: Scope, now: &Moment, lifetime: u64) -> bool {
         self.is_fresh(now, lifetime)
             && seen.length <= self.length
-            && (scope != Scope::Flow
-                || self.made.flow_epoch == now.flow_epoch
-                    && is_steady(seen)
-                    && (self.changes & HOPS == 0 || seen.hops > 1))
+            && (scope != Scope::Flow || self.made.flow_epoch == now.flow_epoch && is_steady(seen))
     }
 
     /// Whether another flow must leave it alone. Otherwise two flows with one slot would both miss all the time.
@@ -192,8 +189,7 @@ impl Entry {
                 old.destination_port != new.destination_port,
                 DESTINATION_PORT,
             )
-            | flag(has_other_ethernet, ETHERNET)
-            | flag(before.hops != after.hops, HOPS);
+            | flag(has_other_ethernet, ETHERNET);
         copy(new, &mut self.translated);
         after.key.write_ethernet(&mut self.headers.ethernet);
         self.outer_length = after.key.outer_length;
@@ -232,7 +228,6 @@ pub fn is_repeatable(verdict: &Verdict) -> bool {
         | bit(Walk::Balanced)
         | bit(Walk::BalancedAnswer)
         | bit(Walk::Outside)
-        | bit(Walk::FromOutside)
         | bit(Walk::Published)
         | bit(Walk::MeshSent)
         | bit(Walk::MeshDelivered)
@@ -240,23 +235,6 @@ pub fn is_repeatable(verdict: &Verdict) -> bool {
         | bit(Walk::PublishedAnswer)
         | bit(Walk::MeshReturned);
     verdict.walk.is_some_and(|walk| WALKS & bit(walk) != 0)
-}
-
-/// Whether the host has done nothing to a packet but to count a hop and to translate the container's end. The other end
-/// is the source if `is_inbound`.
-#[inline(always)]
-pub fn is_only_masqueraded(before: &Seen, after: &Seen, is_inbound: bool) -> bool {
-    let (old, new) = (&before.key.flow, &after.key.flow);
-    let has_same_remote = if is_inbound {
-        is_same(&old.source, &new.source) && old.source_port == new.source_port
-    } else {
-        is_same(&old.destination, &new.destination) && old.destination_port == new.destination_port
-    };
-    has_same_remote
-        && old.scope == new.scope
-        && before.length == after.length
-        && before.class == after.class
-        && before.hops == after.hops.wrapping_add(1)
 }
 
 /// The place of a packet's entry. `backend` only counts for [`Scope::Task`].

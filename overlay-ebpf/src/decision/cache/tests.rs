@@ -50,7 +50,6 @@ fn entry_of(seen: &Seen, scope: Scope) -> Entry {
         verdict: Verdict::PASS,
         headers: Headers::new_zeroed(),
         class: 0,
-        hops: 0,
         random: 0,
         missed: 0,
         translated: seen.key.flow,
@@ -142,24 +141,6 @@ fn a_pause_starts_the_count_of_packets_again() {
     });
 
     assert_eq!(counts, [1, 2, 3, 1]);
-}
-
-#[test]
-fn only_masquerading_is_learned_from_the_host() {
-    let before = segment(0x10);
-    let is_learned = |changes: &[usize]| {
-        let mut after = before.clone();
-        after[22] -= 1;
-        for at in changes {
-            after[*at] += 4;
-        }
-        is_only_masqueraded(&seen(&before).unwrap(), &seen(&after).unwrap(), false)
-    };
-
-    assert!(is_learned(&[0, 6, 29, 35]));
-    for (what, at) in [("DSCP", 15), ("TTL", 22), ("server", 33), ("its port", 37)] {
-        assert!(!is_learned(&[at]), "{what}");
-    }
 }
 
 #[test]

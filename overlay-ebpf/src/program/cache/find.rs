@@ -8,7 +8,7 @@ use overlay_ebpf::{
     },
     decision::{
         cache,
-        cache::{Arrival, Entry, Scope, Seen},
+        cache::{Arrival, Entry, OUTSIDE_RECEIVER, Scope, Seen},
     },
     departure::ecn,
     packet::{
@@ -105,7 +105,7 @@ fn of_family<const AT: usize, const IS_V4: bool>(frame: &TcFrame) -> Option<&'st
 #[inline(never)]
 pub(super) fn missed() -> Option<&'static mut Entry> {
     let work = map::work::current().ok()?;
-    (work.is_cacheable, work.scope, work.miss.hash) = (true, Scope::Pair, 0);
+    (work.is_cacheable, work.scope) = (true, Scope::Pair);
     (
         work.tracking.needs,
         work.tracking.backend,
@@ -122,6 +122,12 @@ pub(super) fn of_connection(pair: &'static mut Entry) -> Option<&'static mut Ent
     let work = map::work::current().ok()?;
     copy(&pair.tracking, &mut work.tracking);
     barrier();
+    if work.tracking.needs & OUTSIDE_RECEIVER != 0 {
+        if follow::to_outside(work) {
+            return Some(pair);
+        }
+        return of_scope(&work.miss.seen, Scope::Flow, 0).or_else(missed);
+    }
     if !follow::packet(work) {
         return missed();
     }
@@ -145,7 +151,7 @@ fn of_scope(seen: &Seen, scope: Scope, backend: u32) -> Option<&'static mut Entr
         entry.length = 0;
         return None;
     }
-    (entry.class, entry.hops) = (seen.class, seen.hops);
+    entry.class = seen.class;
     Some(entry)
 }
 

@@ -40,11 +40,6 @@ pub(super) fn from_verdict(frame: &TcFrame) {
     if !work.is_cacheable {
         return;
     }
-    if work.verdict.delivery == Delivery::Pass {
-        // `outside::learn::arrive` may see it again.
-        work.miss.hash = frame.0.flow_hash();
-        return;
-    }
     work.is_cacheable = false;
     let is_steady = work.scope == Scope::Pair || cache::is_steady(&work.miss.seen);
     if !is_steady || !(work.encrypted.peer != 0 || cache::is_repeatable(&work.verdict)) {
@@ -159,7 +154,7 @@ fn store_next_hop(frame: &TcFrame, entry: &mut Entry) {
 }
 
 #[inline(never)]
-pub(in crate::program) fn read_plain(frame: &TcFrame, seen: &mut Seen) -> bool {
+fn read_plain(frame: &TcFrame, seen: &mut Seen) -> bool {
     read::<0>(frame, seen)
 }
 

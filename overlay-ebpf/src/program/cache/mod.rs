@@ -15,14 +15,14 @@ use overlay_ebpf::{
 };
 
 use self::replay::Replay;
-pub(super) use self::{learn::read_plain, replay::is_repeated};
-use super::{TcFrame, outside};
+pub(super) use self::replay::is_repeated;
+use super::{TcFrame, mesh::host};
 use crate::map::{self, config, work::barrier};
 
 /// What a first look at a packet has shown.
 #[derive(Clone, Copy, Eq, PartialEq)]
 pub(crate) enum Glance {
-    /// It is the host's own.
+    /// It is for the host's kernel.
     NotOurs,
     /// The cache does not take it.
     Unusual,
@@ -43,14 +43,21 @@ pub(crate) fn at_container(frame: &TcFrame) -> Glance {
 /// Every packet of the host passes here, so this asks no hash table.
 #[inline(always)]
 pub(crate) fn at_underlay(frame: &TcFrame) -> Glance {
-    if frame.0.is_tagged() || frame.0.is_for_another_host() {
+    if frame.0.is_tagged() {
         return Glance::Unusual;
+    }
+    if frame.0.is_for_another_host() {
+        return if host::has_forwarded(frame) {
+            Glance::Plain
+        } else {
+            Glance::Unusual
+        };
     }
     let glance = cache::glance(frame, |source, protocol, ports| {
         if protocol == PROTOCOL_UDP && ports.destination.get() == config::port() {
             Glance::Tunnelled
         } else if map::service::may_be_published(ports.destination.to_bytes())
-            || outside::is_contacted(&source, ports.source.to_bytes(), protocol)
+            && !host::takes_all(frame.0.ifindex(), &source)
         {
             Glance::Plain
         } else {

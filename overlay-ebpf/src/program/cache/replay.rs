@@ -51,8 +51,7 @@ pub(super) fn replay(frame: &mut TcFrame, entry: &mut Entry) -> Result<Replay, R
     if entry.verdict.walk == Some(Walk::Outside) && frame.0.is_tunnelled_aggregate() {
         return Ok(Replay::Refused);
     }
-    let is_translated = entry.changes & (cache::TRANSLATED | cache::HOPS) != 0;
-    if is_translated {
+    if entry.changes & cache::TRANSLATED != 0 {
         translate(frame, entry, &entry.translated)?;
     }
     if entry.outer_length != 0 {
@@ -129,9 +128,6 @@ fn translate(frame: &mut TcFrame, entry: &Entry, to: &FlowKey) -> Result<(), Rea
     }
     if changes & cache::DESTINATION_PORT != 0 {
         nat::port(frame, transport, Side::Destination, to.destination_port)?;
-    }
-    if changes & cache::HOPS != 0 {
-        nat::count_hop(frame, transport, entry.hops)?;
     }
     Ok(())
 }

@@ -16,6 +16,7 @@ use overlay_ebpf::{
 
 use super::table::{self, Direction};
 use crate::map::{
+    config, contact,
     flow::{Found, find},
     work::{Work, barrier},
 };
@@ -25,10 +26,8 @@ use crate::map::{
 #[inline(never)]
 pub(in crate::program) fn packet(work: &mut Work) -> bool {
     let needs = work.tracking.needs;
-    copy(&work.miss.seen.key.flow, &mut work.key);
-    work.key.scope = work.key.scope & 0xff00_0000 | work.tracking.vni;
+    read_key(work);
     work.reverse_key.set_opposite(&work.key);
-    (work.flags, work.is_unjudged) = (work.miss.seen.flags, false);
     let was_direct = work.tracking.backend == 0;
     (work.tracking.backend, work.tracking.address) = (0, [0; 2]);
     barrier();
@@ -53,6 +52,31 @@ pub(in crate::program) fn packet(work: &mut Work) -> bool {
     work.is_unjudged = work.tracking.needs & RECEIVER_RULES != 0
         && (is_from_peer && was_direct || !is_received(work));
     true
+}
+
+/// The same for a packet that only gets its transit address. Without rules, its connection has no entry.
+#[inline(never)]
+pub(in crate::program) fn to_outside(work: &mut Work) -> bool {
+    read_key(work);
+    let key = &work.key;
+    if work.miss.seen.hops <= 1 || u16::from_be_bytes(key.destination_port) == config::port() {
+        return false;
+    }
+    let is_own = match find(key) {
+        Some(found) => found.flow().kind == FLOW_DIRECT && is_sent(found, work),
+        None => work.tracking.needs & SENDER_RULES == 0,
+    };
+    if is_own {
+        contact::note(&key.destination, key.destination_port, key.protocol());
+    }
+    is_own
+}
+
+#[inline(always)]
+fn read_key(work: &mut Work) {
+    copy(&work.miss.seen.key.flow, &mut work.key);
+    work.key.scope = work.key.scope & 0xff00_0000 | work.tracking.vni;
+    (work.flags, work.is_unjudged) = (work.miss.seen.flags, false);
 }
 
 /// A packet that only the receiver's entry is about.

@@ -2,7 +2,7 @@
 
 use overlay_common::{
     flow::{
-        FLOW_TRACKED, Flow, FlowKey,
+        Flow, FlowKey,
         progress::{self, Standing},
         room::{self, Owner},
     },
@@ -85,9 +85,7 @@ fn reclaim(queued: &FlowKey, made: u32) {
     let (standing, seen) = (standing(found, &work.other_key), found.flow().seen);
     // A later one may have the same key, and have its first or last packets on their way.
     let is_quiet = seen <= made || standing == Standing::Ended && now() > seen + 1;
-    // The agent removes those together with the kernel's entry.
-    let is_tracked = found.flow().flags & FLOW_TRACKED != 0 && standing == Standing::Ended;
-    if standing.is_transient() && is_quiet && !is_tracked {
+    if standing.is_transient() && is_quiet {
         map::flow::count_evicted((standing == Standing::Opening).into());
         forget(found, &work.other_key);
     }

@@ -102,7 +102,7 @@ fn learned_limit(frame: &TcFrame, length: u32, peer: &Peer, protection: Protecti
     // own packets.
     let is_by_device = protection == Protection::Encrypted || peer.encap == ENCAP_DEVICE;
     if is_by_device || map::path::is_left_to_host() {
-        mtu = mtu.min(frame.0.route_mtu(peer));
+        mtu = mtu.min(frame.0.route_mtu(&peer.local, &peer.remote));
     }
     path_mtu::to_peer(peer, mtu, protection)
 }

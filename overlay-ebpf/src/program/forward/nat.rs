@@ -21,9 +21,6 @@ const IP: u32 = ETHERNET as u32;
 /// Offsets of the checksum in an IPv4 header, and in an ICMP message.
 const IP_CHECKSUM: u32 = 10;
 const ICMP_CHECKSUM: u32 = 2;
-/// Offsets of the hops that are left, in IPv4 and in IPv6.
-const TTL: u32 = 8;
-const HOP_LIMIT: u32 = 7;
 
 #[inline(never)]
 pub(in crate::program) fn address(
@@ -74,24 +71,6 @@ pub(in crate::program) fn port(
         frame.0.correct(sum, has_optional_sum(transport), change)?;
     }
     frame.0.store(at, &new)
-}
-
-/// Lowers the TTL or hop limit, which is `hops`, by one.
-#[inline(always)]
-pub(in crate::program) fn count_hop(
-    frame: &mut TcFrame,
-    transport: &Transport,
-    hops: u8,
-) -> Result<(), Reason> {
-    let left = hops.wrapping_sub(1);
-    if !transport.is_v4 {
-        return frame.0.store_summed(IP + HOP_LIMIT, &left);
-    }
-    let word = |hops| u32::from_ne_bytes([hops, 0, 0, 0]);
-    frame
-        .0
-        .correct_ip(IP + IP_CHECKSUM, word(hops), word(left))?;
-    frame.0.store(IP + TTL, &left)
 }
 
 /// Makes an ICMP error quote a packet of the flow `original`.

@@ -4,7 +4,6 @@ use overlay_common::{
     address::Address,
     flow::STAND_IN_IPV4,
     interface::Interface,
-    marks::ticket::FRAGMENTABLE,
     network::{NETWORK_INTERNAL, Network},
     node::Node,
     reason::Reason,
@@ -13,7 +12,10 @@ use overlay_common::{
 use overlay_ebpf::{
     answer::time_exceeded,
     arrival::admission::{ETHERNET, Packet},
-    decision::{budget::Answer, outbound, path_mtu, socket::is_same, verdict::Verdict},
+    decision::{
+        budget::Answer, cache::OUTSIDE_RECEIVER, outbound, path_mtu, socket::is_same,
+        verdict::Verdict,
+    },
     packet::{
         header::{Ipv4, Ipv6, PROTOCOL_TCP},
         side::Side,
@@ -22,11 +24,15 @@ use overlay_ebpf::{
 
 use super::transit_nat;
 use crate::{
-    map::{self, config, scratch, work::Work},
+    map::{
+        self, config, scratch,
+        work::{Work, barrier},
+    },
     program::{TcFrame, answer, outlined::outlined_verdict},
 };
 
 /// Sends a packet for an address outside the network to the host, with the container's transit address as its source.
+/// `work.key` is its flow, or has the scope 0.
 #[inline(always)]
 pub(in crate::program) fn leave(
     frame: &mut TcFrame,
@@ -34,6 +40,14 @@ pub(in crate::program) fn leave(
     work: &mut Work,
 ) -> Result<Verdict, Reason> {
     outlined_verdict(frame, work, |frame, work| {
+        if work.key.scope != 0 {
+            let key = &work.key;
+            map::contact::note(&key.destination, key.destination_port, key.protocol());
+        }
+        // The way to the DNS server depends on the port.
+        work.is_cacheable &= !outbound::is_dns(&work.packet.destination);
+        work.tracking.needs |= OUTSIDE_RECEIVER;
+        barrier();
         send(frame, interface, &work.packet)
     })
 }
@@ -73,9 +87,6 @@ fn send(frame: &mut TcFrame, interface: &Interface, packet: &Packet) -> Result<V
     // Point of no return.
     transit_nat::translate(frame, Side::Source, own, transit)?;
     frame.0.store(0, &node.gateway_mac)?;
-    if !packet.dont_fragment {
-        frame.0.set_ticket(frame.0.ticket() | FRAGMENTABLE);
-    }
     Ok(Verdict::redirect(ifindex, Walk::Outside))
 }
 

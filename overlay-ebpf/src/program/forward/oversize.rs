@@ -1,11 +1,42 @@
-//! Packets from the host that exceed their container's MTU: those that may be fragmented, and segments that a card has
-//! merged. A pair would drop them, but `redirect_peer` takes any size. That only works for received packets, so the
-//! gateway receives them first.
+//! Packets from the host that exceed their container's MTU. A pair would drop them, but `redirect_peer` takes any size.
+//! That only works for received packets, so the gateway receives them first.
 
-use overlay_common::{marks::ticket::OVERSIZE, walk::Walk};
-use overlay_ebpf::decision::verdict::Verdict;
+use overlay_common::{marks::ticket::OVERSIZE, reason::Reason, walk::Walk};
+use overlay_ebpf::{
+    arrival::admission::ETHERNET,
+    decision::verdict::Verdict,
+    packet::header::{ETHERTYPE_IPV4, Ethernet, Ipv4, PROTOCOL_TCP},
+};
 
 use crate::{map, program::TcFrame};
+
+/// The largest frame of an Ethernet device with the usual MTU, bytes.
+pub(in crate::program) const USUAL_FRAME: u32 = 1514;
+
+/// Lets the kernel forward segments that a card has merged without noting their size (LRO). Their sender cannot make them
+/// smaller.
+#[inline(never)]
+pub(in crate::program) fn allow_fragments(frame: &mut TcFrame) -> Result<(), Reason> {
+    /// Offsets of the flags and of the checksum.
+    const FLAGS: u32 = ETHERNET as u32 + 6;
+    const CHECKSUM: u32 = ETHERNET as u32 + 10;
+
+    let (Ok(ethernet), Ok(ip)) = (frame.header::<Ethernet>(0), frame.header::<Ipv4>(ETHERNET))
+    else {
+        return Ok(());
+    };
+    if ethernet.ethertype != ETHERTYPE_IPV4
+        || ip.protocol != PROTOCOL_TCP
+        || ip.flags_offset.get() != Ipv4::DONT_FRAGMENT
+        || !frame.0.exceeds_mtu()
+    {
+        return Ok(());
+    }
+    frame
+        .0
+        .correct_ip(CHECKSUM, Ipv4::DONT_FRAGMENT.to_be().into(), 0)?;
+    frame.0.store(FLAGS, &0_u8)
+}
 
 /// Called at the gateway for a frame that is ready for the container behind `ifindex`.
 #[inline(always)]

@@ -28,6 +28,18 @@ pub(in crate::program) fn translate(
     from: &Address,
     to: &Address,
 ) -> Result<(), Reason> {
+    let transport = translate_error(frame, side, from, to)?;
+    nat::address(frame, &transport, side, to)
+}
+
+/// The same for the quoted packet alone.
+#[inline(always)]
+pub(in crate::program) fn translate_error(
+    frame: &mut TcFrame,
+    side: Side,
+    from: &Address,
+    to: &Address,
+) -> Result<Transport, Reason> {
     let transport = transport::find(frame, from.is_v4())?.ok_or(Reason::ExtensionHeaders)?;
     let is_usual = transport.at
         == if transport.is_v4 {
@@ -38,7 +50,7 @@ pub(in crate::program) fn translate(
     if is_usual && transport.is_icmp() && transport.fragment != FragmentKind::Later {
         translate_quoted(frame, &transport, side.other(), from, to)?;
     }
-    nat::address(frame, &transport, side, to)
+    Ok(transport)
 }
 
 /// Errors that quote another address, or not enough of the packet, stay as they are.

@@ -4,7 +4,7 @@ use overlay_common::{
     address::derived_mac,
     endpoint::{ENDPOINT_BALANCED, EndpointKey},
     interface::{INTERFACE_ENCRYPTED, INTERFACE_POLICY, Interface},
-    marks::{MARK_FORBIDDEN, MARK_NO_ROOM, MARK_REFUSAL, REASSEMBLED},
+    marks::{MARK_FORBIDDEN, MARK_NO_ROOM, MARK_REFUSAL},
     reason::Reason,
     route::NOBODY,
     switch::{GROUP_ANNOUNCEMENT, GROUP_UNCHECKED, mac_bytes, mac_number},
@@ -41,7 +41,6 @@ use crate::{
         },
         mesh,
         outlined::{outlined, outlined_verdict},
-        outside::carry,
         policy,
         policy::Ruling,
         service,
@@ -359,7 +358,6 @@ fn forward_elsewhere(
     work: &mut Work,
 ) -> Result<Verdict, Reason> {
     let mut balanced = Balanced::NotAVip;
-    work.is_returned = frame.0.mark() == REASSEMBLED;
     if map::config::packet_lb() != 0 {
         balanced = service::balance(frame, work)?;
     }
@@ -411,17 +409,13 @@ fn to_outside(
     interface: &Interface,
     work: &mut Work,
 ) -> Result<Verdict, Reason> {
-    work.scope = Scope::Flow;
     let mut next = mesh::answer::decide(frame, work)?;
     if next == Next::Error {
         next = mesh::answer::report(frame, work)?;
     }
     if next == Next::NotOurs || next == Next::Error {
-        if !carry::outbound(frame, interface, work) {
-            work.is_cacheable = false;
-            return outside::leave(frame, interface, work);
-        }
-        next = Next::ToServer;
+        return outside::leave(frame, interface, work);
     }
+    work.scope = Scope::Flow;
     mesh::carry_out(frame, work, next, Reason::NoRoute)
 }

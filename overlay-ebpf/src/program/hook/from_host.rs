@@ -1,5 +1,5 @@
 //! TC egress of the gateway's near end: packets of the host for transit addresses, its own ones and answers from
-//! outside. Answers of the DNS server's namespace are treated alike at TC ingress.
+//! outside, and those of published ports' clients. Answers of the DNS server's namespace are treated alike at TC ingress.
 
 use overlay_common::{
     endpoint::Endpoint,
@@ -12,7 +12,7 @@ use overlay_ebpf::{
         admission,
         admission::{ETHERNET, Packet},
     },
-    decision::{outbound, path_mtu, verdict::Verdict},
+    decision::{cache::glance, outbound, path_mtu, verdict::Verdict},
     packet::{
         copy::copy,
         header::{ETHERTYPE_IPV4, ETHERTYPE_IPV6, Ethernet},
@@ -21,11 +21,11 @@ use overlay_ebpf::{
 };
 
 use crate::{
-    map::{self, scratch},
+    map::{self, scratch, work::barrier},
     program::{
         TcFrame,
         forward::{oversize, transit_nat},
-        outside::learn,
+        mesh::host,
         service::reassembly,
     },
 };
@@ -60,7 +60,12 @@ pub(crate) fn decide<const IS_DNS: bool>(frame: &mut TcFrame) -> Result<Verdict,
     if admission::is_multicast(&packet.destination) {
         return Ok(Verdict::PASS);
     }
-    let place = map::transit::behind(&packet.destination).ok_or(Reason::UnusedTransitAddress)?;
+    let Some(place) = map::transit::behind(&packet.destination) else {
+        if IS_DNS || !map::transit::is_own(&packet.destination) {
+            return Err(Reason::UnusedTransitAddress);
+        }
+        return host::from_client(frame, &packet);
+    };
     let endpoint = map::endpoint::get(place).ok_or(Reason::UnusedTransitAddress)?;
     let network = map::network::get(place.vni).ok_or(Reason::UnusedTransitAddress)?;
     if network.flags & NETWORK_INTERNAL != 0 && !outbound::is_dns_answer(frame, &packet) {
@@ -70,6 +75,10 @@ pub(crate) fn decide<const IS_DNS: bool>(frame: &mut TcFrame) -> Result<Verdict,
     let is_oversize = path_mtu::segment_length(frame, &packet, length, gso_size)? > endpoint.mtu;
     if IS_DNS && is_oversize {
         return Err(Reason::TooBigInside);
+    }
+
+    if !IS_DNS {
+        note_contact(frame);
     }
 
     // Point of no return.
@@ -83,10 +92,16 @@ pub(crate) fn decide<const IS_DNS: bool>(frame: &mut TcFrame) -> Result<Verdict,
     if is_oversize {
         return Ok(oversize::send(frame, verdict.ifindex));
     }
-    if !IS_DNS {
-        learn::arrive(frame, endpoint.mtu);
-    }
     Ok(verdict)
+}
+
+/// A stream of datagrams may go on without a word from the container.
+#[inline(never)]
+fn note_contact(frame: &TcFrame) {
+    barrier();
+    glance(frame, |source, protocol, ports| {
+        map::contact::note(&source, ports.source.to_bytes(), protocol);
+    });
 }
 
 /// Sends a packet that the kernel has put together back to where its fragments came from: to the host end of a
@@ -122,7 +137,5 @@ fn hand_over(frame: &mut TcFrame, packet: &Packet, endpoint: &Endpoint) -> Resul
         };
     })?;
     frame.0.store(0, ethernet)?;
-    // The kernel's forwarding would do that, but a copy by nftables keeps a sum that is no longer right.
-    frame.0.forget_whole_checksum()?;
     Ok(Verdict::redirect(endpoint.ifindex, Walk::FromOutside))
 }

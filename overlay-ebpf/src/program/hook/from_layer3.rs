@@ -29,7 +29,7 @@ pub(crate) fn decide(frame: &mut TcFrame) -> Result<Verdict, Reason> {
         return Ok(Verdict::PASS);
     }
     let work = map::work::current()?;
-    let next = mesh::client::next::<false>(frame, work)?;
+    let next = mesh::client::next(frame, work)?;
     if next == Next::NotOurs {
         return Ok(Verdict::PASS);
     }

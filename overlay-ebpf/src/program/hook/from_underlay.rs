@@ -60,14 +60,26 @@ pub(crate) fn decide(frame: &mut TcFrame) -> Result<Verdict, Reason> {
         Handler::Mesh => mesh::peer::next(frame, work)?,
         Handler::NotVxlan => {
             path::learn(frame);
-            let next = mesh::client::next::<true>(frame, work)?;
+            let next = mesh::client::next(frame, work)?;
             if next == Next::NotOurs {
-                return Ok(Verdict::PASS);
+                if work.is_through_host {
+                    return Err(Reason::ClosedPort);
+                }
+                return pass(frame);
             }
             next
         }
     };
     mesh::serve_and_carry_out(frame, work, next)
+}
+
+/// Leaves a packet to the host's kernel.
+#[inline(always)]
+pub(crate) fn pass(frame: &mut TcFrame) -> Result<Verdict, Reason> {
+    if frame.0.length() > oversize::USUAL_FRAME && frame.0.gso_size() == 0 {
+        oversize::allow_fragments(frame)?;
+    }
+    Ok(Verdict::PASS)
 }
 
 // Not inlined: its stack is free again afterwards, and the verifier checks the following code only once for all kinds
@@ -85,7 +97,8 @@ fn parse_outer(frame: &mut TcFrame, handler: &mut Handler) -> Result<Verdict, Re
         return Ok(verdict);
     }
     // A packet with a VLAN tag is for the device of that VLAN, where this program sees it again.
-    if frame.0.is_for_another_host() || !frame.0.remove_priority_tag() {
+    let is_anothers = frame.0.is_for_another_host() && !mesh::host::has_forwarded(frame);
+    if is_anothers || !frame.0.remove_priority_tag() {
         return Ok(Verdict::PASS);
     }
     // Every TCP packet of the host has this much at its start anyway. Making more readable would copy the host's own

@@ -35,8 +35,6 @@ use crate::{
     program::{
         mesh,
         mesh::{choice, choice::Remembered},
-        outside,
-        outside::firewall,
     },
 };
 
@@ -181,13 +179,13 @@ fn path_to_task(
     work.key = keys::key(frame, SCOPE_HOST, &transport, &ports).ok()?;
     work.flags = flags;
     mesh::clients::check(port, work).ok()?;
-    if firewall::may_take(work) {
+    work.is_through_host = false;
+    if !mesh::host::is_skipped(frame.0.ifindex(), port, work) {
         return None;
     }
     let found = match choice::remembered(port, flags, work) {
         Remembered::Task(found) => Some(found),
         Remembered::Ended(_) => return None,
-        Remembered::Nothing if outside::may_be_answer(work) => return None,
         Remembered::Nothing => {
             let number = choice::from_ring(port, port.everywhere, work).ok()?;
             choice::begin_flow(port, number, flags, work);

@@ -10,7 +10,7 @@ use overlay_ebpf::{
     packet::{copy::copy, flow as keys, quote, side::Side, transport, transport::Icmp},
 };
 
-use super::{ingress, rewrite};
+use super::{host, ingress, rewrite};
 use crate::{
     map::{
         self,
@@ -83,7 +83,7 @@ fn client_flow(work: &mut Work) -> Option<Found> {
     }
     copy(&flow.address, &mut work.task);
     copy(&flow.partner, &mut work.partner);
-    work.peer = flow.peer;
+    (work.peer, work.is_through_host) = (flow.peer, flow.peer == 0 && flow.is_through_host());
     work.reverse_key = flow.reverse_key(&work.key);
     // If the container's own network is encrypted, that stays in force.
     if flow.flags & FLOW_ENCRYPTED != 0 {
@@ -124,7 +124,7 @@ fn report_here(frame: &mut TcFrame, work: &mut Work) -> Result<Next, Reason> {
 #[inline(always)]
 fn answer_if_too_big(frame: &mut TcFrame, work: &Work) -> Result<bool, Reason> {
     if work.peer == 0 {
-        return Ok(false);
+        return host::refuse_oversize(frame, work, &work.reverse_key.source);
     }
     let peer = map::peer::get(work.peer).ok_or(Reason::NoPeer)?;
     encapsulate::refuse_oversize(frame, &work.packet, peer, work.protection)

@@ -5,7 +5,7 @@ use overlay_common::{
     address::Address,
     endpoint::EndpointKey,
     flow::{
-        FLOW_ENCRYPTED, FLOW_FORWARD, FLOW_THROUGH_ENTRY_NODE, check,
+        FLOW_ENCRYPTED, FLOW_FORWARD, FLOW_THROUGH_ENTRY_NODE, FLOW_THROUGH_HOST,
         progress::{self, OPEN},
     },
     reason::Reason,
@@ -121,20 +121,20 @@ pub(in crate::program) fn begin_flow(port: &Port, number: u32, flags: u8, work: 
     flow.kind = FLOW_FORWARD;
     flow.state = progress::first(work.transport.protocol, flags);
     let encrypted = u8::from(work.protection == Protection::Encrypted) * FLOW_ENCRYPTED;
-    flow.flags = check::passed(encrypted, flow.seen);
+    flow.flags = encrypted | (u8::from(work.is_through_host) * FLOW_THROUGH_HOST);
     (flow.partner_port, flow.session, flow.allowed) = ([0; 2], 0, 0);
     work.reverse_key = work.flow.reverse_key(&work.key);
 }
 
-/// Lets the answers of the new flow in `work` come back through this node if the task's node may not reach the client:
-/// it is this host, or on a link of this node, and not on the one to the other node.
+/// Lets the answers of the new flow in `work` come back through this node if its connection tracking must see them, or if
+/// the task's node may not reach the client: it is on a link of this node, and not on the one to the other node.
 #[inline(never)]
 pub(in crate::program) fn choose_way_back(
     work: &mut Work,
     route: impl FnOnce(&Address, &Address) -> Result<(u32, Address), Reason>,
 ) {
     let client = work.key.source;
-    let is_hidden = client == work.key.destination
+    let is_hidden = work.is_through_host
         || route(&work.key.destination, &client).is_ok_and(|(ifindex, next_hop)| {
             next_hop == client
                 && map::peer::get(work.peer).is_some_and(|peer| peer.ifindex != ifindex)

@@ -3,7 +3,6 @@
 
 use overlay_common::{
     flow::{FLOW_ENCRYPTED, FLOW_FORWARD, SCOPE_HOST},
-    marks::{ADMITTED, TRACKED},
     reason::Reason,
 };
 use overlay_ebpf::{
@@ -11,7 +10,7 @@ use overlay_ebpf::{
     packet::{copy::copy, flow as keys, header::PROTOCOL_UDP, quote, transport, transport::Icmp},
 };
 
-use super::{clients, published, read, serve};
+use super::{clients, host, published, read, serve};
 use crate::{
     map::{
         self,
@@ -19,29 +18,22 @@ use crate::{
     },
     program::{
         TcFrame,
+        forward::oversize::USUAL_FRAME,
         outlined::outlined,
-        outside,
-        outside::{carry, firewall},
         service::{flow, reassembly},
     },
 };
 
-/// The largest frame of an Ethernet device with the usual MTU, bytes.
-const USUAL_FRAME: u32 = 1514;
-
-/// Decides about a packet from outside, also about ICMP errors; `work` has the scope of the host. Only devices with
-/// Ethernet headers have answers that the programs carry to containers.
+/// Decides about a packet from outside, also about ICMP errors; `work` has the scope of the host.
 #[inline(always)]
-pub(in crate::program) fn next<const HAS_ANSWERS: bool>(
-    frame: &mut TcFrame,
-    work: &mut Work,
-) -> Result<Next, Reason> {
+pub(in crate::program) fn next(frame: &mut TcFrame, work: &mut Work) -> Result<Next, Reason> {
+    work.is_through_host = host::has_forwarded(frame);
     let next = decide(frame, work)?;
     if next == Next::Error {
         return report(frame, work);
     }
     if next == Next::Published {
-        return outlined(frame, work, Next::NotOurs, by_ports::<HAS_ANSWERS>);
+        return outlined(frame, work, Next::NotOurs, by_ports);
     }
     Ok(next)
 }
@@ -64,7 +56,7 @@ fn decide_here(frame: &mut TcFrame, work: &mut Work) -> Result<Next, Reason> {
     }
     work.transport = transport;
     (work.mesh_peer, work.scope) = (0, Scope::Flow);
-    work.is_returned = reassembly::is_done(frame) || frame.0.mark() == ADMITTED;
+    work.is_returned = reassembly::is_done(frame);
     let ports = match flow::ports(frame, work) {
         Ok(Some(ports)) => ports,
         Ok(None) => {
@@ -89,15 +81,9 @@ fn decide_here(frame: &mut TcFrame, work: &mut Work) -> Result<Next, Reason> {
 
 /// Decides about a packet with ports, which `work` has.
 #[inline(always)]
-fn by_ports<const HAS_ANSWERS: bool>(frame: &mut TcFrame, work: &mut Work) -> Result<Next, Reason> {
+fn by_ports(frame: &mut TcFrame, work: &mut Work) -> Result<Next, Reason> {
     if serve::read_key(frame, work).is_err() {
         return Ok(Next::NotOurs);
-    }
-    if HAS_ANSWERS
-        && outside::is_contacted(&work.key.source, work.key.source_port, work.key.protocol())
-        && let Some(next) = carry::answer(frame, work)
-    {
-        return Ok(next);
     }
     barrier();
     let (address, protocol) = (work.packet.destination, work.transport.protocol);
@@ -110,9 +96,10 @@ fn by_ports<const HAS_ANSWERS: bool>(frame: &mut TcFrame, work: &mut Work) -> Re
         return Ok(Next::NotOurs);
     }
     let next = serve::take_port(work, port);
-    if firewall::takes(frame, work)
-        || !work.is_returned
-            && (is_left_to_tracking(frame, work) || reassembly::is_awaited(frame, work)?)
+    if !work.is_through_host
+        && !work.is_returned
+        && (!host::is_skipped(frame.0.ifindex(), port, work)
+            || reassembly::is_awaited(frame, work)?)
     {
         return Ok(Next::NotOurs);
     }
@@ -130,21 +117,6 @@ fn by_ports<const HAS_ANSWERS: bool>(frame: &mut TcFrame, work: &mut Work) -> Re
 #[inline(always)]
 fn is_put_together(frame: &TcFrame, work: &Work) -> bool {
     !work.packet.is_v4 && work.packet.protocol == PROTOCOL_UDP || frame.0.exceeds_mtu()
-}
-
-/// Whether the packet `work.key` may be an answer to a container whose connection has this port, too. Only connection
-/// tracking knows. The agent's rules send the packet back through the gateway if it is none.
-#[inline(never)]
-fn is_left_to_tracking(frame: &mut TcFrame, work: &Work) -> bool {
-    let has_gateway = map::node::get()
-        .is_some_and(|node| node.gateway_near != 0 && node.gateway_near != frame.0.ifindex());
-    let is_left = has_gateway
-        && outside::may_be_answer(work)
-        && map::flow::find(&work.key).is_none_or(|found| found.flow().is_outside());
-    if is_left {
-        frame.0.set_priority(TRACKED);
-    }
-    is_left
 }
 
 /// Sends an ICMP error about an answer to the task that sent it. Called after [`decide`] returned [`Next::Error`].
@@ -166,6 +138,7 @@ fn report_here(frame: &mut TcFrame, work: &mut Work) -> Result<Next, Reason> {
     let (_, destination) = keys::addresses(frame, work.transport.is_v4)?;
     if found.flow().kind != FLOW_FORWARD
         || found.flow().is_outside()
+        || found.flow().is_through_host() && !work.is_through_host
         || destination != work.key.destination
     {
         return Ok(Next::NotOurs);

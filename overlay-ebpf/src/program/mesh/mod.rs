@@ -4,6 +4,7 @@
 //!
 //! | who | where | does |
 //! |---|---|---|
+//! | the entry node | [`host`] | lets the host's kernel forward from and to the client |
 //! | the entry node | [`client`] | chooses a task, stores the flow in the scope of the host |
 //! | the task's node | [`peer`] | rewrites the packet for the task, stores both directions |
 //! | the task's node | [`answer`] | rewrites the task's answers, and sends them back the same way |
@@ -13,6 +14,7 @@ pub(super) mod answer;
 pub(super) mod choice;
 pub(super) mod client;
 pub(super) mod clients;
+pub(super) mod host;
 pub(super) mod peer;
 mod rewrite;
 mod serve;
@@ -20,7 +22,6 @@ mod serve;
 use overlay_common::{
     address::Address,
     endpoint::EndpointKey,
-    network::GATEWAY_MAC,
     reason::Reason,
     service::{Port, PortKey, every_like},
     walk::Walk,
@@ -30,8 +31,8 @@ use overlay_ebpf::{
         admission,
         admission::{ETHERNET, Packet},
     },
-    decision::{mesh::TaskMacs, next::Next, outbound, socket::is_same, verdict::Verdict},
-    packet::{copy::copy, side::Side},
+    decision::{mesh::TaskMacs, next::Next, outbound, verdict::Verdict},
+    packet::side::Side,
 };
 
 use super::{
@@ -39,10 +40,7 @@ use super::{
     forward::{deliver, encapsulate, encapsulate::Tunnel},
     outlined::outlined_verdict,
 };
-use crate::map::{
-    self, scratch,
-    work::{Work, barrier},
-};
+use crate::map::{self, scratch, work::Work};
 
 /// Sends a client's packet to a task, or does what else was decided. All packets from outside pass here, so that the
 /// verifier checks the following code only once.
@@ -71,8 +69,8 @@ pub(super) fn carry_out(
 ) -> Result<Verdict, Reason> {
     let side = match next {
         Next::NotOurs | Next::Error | Next::Published | Next::Refused => return Err(reason),
-        Next::ToLocalTask | Next::FromServer => Some(Side::Destination),
-        Next::ToClient | Next::ToEntryNode | Next::ToServer => Some(Side::Source),
+        Next::ToLocalTask => Some(Side::Destination),
+        Next::ToClient | Next::ToEntryNode => Some(Side::Source),
         Next::Answered(_) | Next::ToRemoteTask => None,
     };
     // Both are read again where they are needed: otherwise the verifier would check all that follows once for each
@@ -82,14 +80,32 @@ pub(super) fn carry_out(
         work.side = side;
         rewrite::end(frame, work)?;
     }
+    if is_for_client(work) {
+        return outlined_verdict(frame, work, to_client);
+    }
     outlined_verdict(frame, work, send)
+}
+
+/// Whether the packet needs a route to a client. `work` then has its source and its walk.
+#[inline(never)]
+fn is_for_client(work: &mut Work) -> bool {
+    work.verdict.walk = Some(match work.next {
+        Some(Next::ToClient) if work.mesh_peer == 0 => Walk::PublishedAnswer,
+        Some(Next::ToClient) => Walk::MeshReturned,
+        Some(Next::Answered(walk)) if work.is_through_host => {
+            work.task = work.key.destination;
+            walk
+        }
+        _ => return false,
+    });
+    true
 }
 
 /// Sends a packet to its destination.
 #[inline(always)]
 fn send(frame: &mut TcFrame, work: &mut Work) -> Result<Verdict, Reason> {
     let (walk, is_for_task) = match work.next.ok_or(Reason::UnexpectedMeshFrame)? {
-        Next::NotOurs | Next::Error | Next::Published | Next::Refused => {
+        Next::NotOurs | Next::Error | Next::Published | Next::Refused | Next::ToClient => {
             return Err(Reason::UnexpectedMeshFrame);
         }
         Next::Answered(walk) if work.mesh_peer == 0 => return Ok(answers::back(frame, walk)),
@@ -101,17 +117,6 @@ fn send(frame: &mut TcFrame, work: &mut Work) -> Result<Verdict, Reason> {
             };
             let key = EndpointKey::new(work.network, work.task);
             return deliver::into_container(frame, deliver::endpoint(&key)?, walk);
-        }
-        Next::FromServer => return from_server(frame, work),
-        next @ (Next::ToClient | Next::ToServer) => {
-            let walk = match (next, work.mesh_peer) {
-                (Next::ToServer, _) => Walk::Outside,
-                (_, 0) => Walk::PublishedAnswer,
-                _ => Walk::MeshReturned,
-            };
-            work.verdict.walk = Some(walk);
-            barrier();
-            return to_client(frame, work);
         }
         // Through the entry node.
         Next::Answered(walk) => {
@@ -133,21 +138,6 @@ fn send(frame: &mut TcFrame, work: &mut Work) -> Result<Verdict, Reason> {
         protection: work.protection,
     };
     encapsulate::to_peer(frame, tunnel, &work.packet, (mac, walk), peer)
-}
-
-/// Through the same queue as the packets that the kernel forwards, so that none overtakes another.
-#[inline(always)]
-fn from_server(frame: &mut TcFrame, work: &Work) -> Result<Verdict, Reason> {
-    let endpoint = deliver::endpoint(&EndpointKey::new(work.network, work.task))?;
-    let macs = scratch::fill(|macs: &mut TaskMacs| {
-        copy(&endpoint.mac, &mut macs.destination);
-        macs.source = GATEWAY_MAC;
-    })?;
-    frame.0.store(0, macs)?;
-    Ok(Verdict::through_host_end(
-        endpoint.ifindex,
-        Walk::FromOutside,
-    ))
 }
 
 /// Whether this is the ingress network, in which nodes forward packets of published ports.
@@ -202,18 +192,16 @@ fn read(frame: &TcFrame, is_v4: bool) -> Result<Packet, Reason> {
 /// Sends a packet from this node's address `work.task` to a client, by the host's route to it. With direct return the
 /// address is another node's.
 #[inline(always)]
-fn to_client(frame: &mut TcFrame, work: &Work) -> Result<Verdict, Reason> {
+fn to_client(frame: &mut TcFrame, work: &mut Work) -> Result<Verdict, Reason> {
     let walk = work.verdict.walk.ok_or(Reason::NoWayBack)?;
+    if work.is_through_host {
+        return host::to_client(frame, work, walk);
+    }
     if map::transit::behind(&work.packet.destination).is_some() {
         let node = map::node::get().ok_or(Reason::NoUnderlay)?;
         return Ok(Verdict::redirect(node.gateway_near, walk));
     }
     let (from, client) = (&work.task, &work.packet.destination);
-    if is_same(from, client) && map::transit::is_own(client) {
-        let node = map::node::get().ok_or(Reason::NoWayBack)?;
-        frame.0.store(0, &node.gateway_mac)?;
-        return Ok(Verdict::redirect(node.gateway_ifindex, walk));
-    }
     let (ifindex, next_hop) = if outbound::is_link_local(client) {
         // Every device has a route to link-local addresses.
         let ifindex = map::transit::device_of(from).ok_or(Reason::NoWayBack)?;

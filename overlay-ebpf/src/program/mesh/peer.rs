@@ -6,6 +6,7 @@ use overlay_common::{
     flow::{FLOW_ENCRYPTED, FLOW_FORWARD, Flow, FlowKey, SCOPE_HOST},
     reason::Reason,
     service::{PORT_ENCRYPTED, PORT_HOST},
+    walk::Walk,
 };
 use overlay_ebpf::{
     decision::{cache::Scope, next::Next, protection::Protection, verdict::Verdict},
@@ -17,7 +18,7 @@ use overlay_ebpf::{
     },
 };
 
-use super::{published, read, serve, serve_and_carry_out};
+use super::{host, published, read, serve, serve_and_carry_out};
 use crate::{
     map::{self, flow::Found, work::Work},
     program::{
@@ -66,7 +67,7 @@ fn decide(frame: &mut TcFrame, work: &mut Work) -> Result<Next, Reason> {
 
 #[inline(always)]
 fn decide_here(frame: &mut TcFrame, work: &mut Work) -> Result<Next, Reason> {
-    work.scope = Scope::Flow;
+    (work.scope, work.is_through_host) = (Scope::Flow, false);
     let is_v4 = work.packet.is_v4;
     work.packet = read(frame, is_v4)?;
     work.transport = transport::find(frame, is_v4)?.ok_or(Reason::UnexpectedMeshFrame)?;
@@ -79,10 +80,14 @@ fn decide_here(frame: &mut TcFrame, work: &mut Work) -> Result<Next, Reason> {
     if let Some(found) = client_flow(work) {
         check_encryption(work, is_encrypted(found.flow()))?;
         work.task = work.key.destination;
-        work.port = [0; 2];
+        (work.port, work.is_through_host) = ([0; 2], found.flow().is_through_host());
+        work.protection = Protection::from_flag(is_encrypted(found.flow()));
         let flags = transport::tcp_flags(frame, &work.transport)?;
         flow::expect_fragments(frame, &ports, work)?;
         table::advance(found, Direction::Opposite, work.transport.protocol, flags);
+        if host::refuse_oversize(frame, work, &work.key.source)? {
+            return Ok(Next::Answered(Walk::MtuReported));
+        }
         return Ok(Next::ToClient);
     }
     let protocol = work.transport.protocol;
@@ -142,7 +147,7 @@ fn report_here(frame: &mut TcFrame, work: &mut Work) -> Result<Next, Reason> {
     if is_for_client && let Some(found) = client_flow(work) {
         check_encryption(work, is_encrypted(found.flow()))?;
         work.task = from;
-        work.port = [0; 2];
+        (work.port, work.is_through_host) = ([0; 2], found.flow().is_through_host());
         return Ok(Next::ToClient);
     }
     work.key = work.quote.answer_key(work.vni);

@@ -23,7 +23,7 @@ use overlay_ebpf::{
     },
 };
 
-use super::{choice, choice::Remembered, ingress, rewrite};
+use super::{choice, choice::Remembered, host, ingress, rewrite};
 use crate::{
     map::{self, flow::Found, work::Work},
     program::{
@@ -165,6 +165,7 @@ fn continue_flow(
     port: &Port,
     found: Found,
 ) -> Result<Next, Reason> {
+    host::follow_client(found, work);
     let (ports, flags) = (work.ports, work.flags);
     if work.peer != 0 {
         flow::expect_fragments(frame, &ports, work)?;

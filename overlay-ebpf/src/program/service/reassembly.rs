@@ -4,7 +4,7 @@
 //! order.
 
 use overlay_common::{
-    marks::{ADMITTED, REASSEMBLE, REASSEMBLED},
+    marks::{REASSEMBLE, REASSEMBLED},
     reason::Reason,
 };
 use overlay_ebpf::packet::{flow, transport::FragmentKind};
@@ -23,8 +23,6 @@ pub(in crate::program) fn is_done(frame: &mut TcFrame) -> bool {
     let is_done = frame.0.mark() == REASSEMBLED;
     if is_done {
         frame.0.set_mark(0);
-        // Otherwise it would come back again if its port is closed.
-        frame.0.set_priority(0);
     }
     is_done
 }
@@ -36,7 +34,7 @@ pub(in crate::program) fn is_returning(frame: &mut TcFrame) -> bool {
     if mark == REASSEMBLE {
         frame.0.set_mark(REASSEMBLED);
     }
-    mark == REASSEMBLE || mark == ADMITTED
+    mark == REASSEMBLE
 }
 
 /// Leaves all fragments of a packet to the kernel. `work.fragment` is the key of one that came before the first one.

@@ -19,7 +19,7 @@ use overlay_files::FileError;
 use tokio::io::unix::AsyncFd;
 use zerocopy::FromBytes;
 
-use super::{Error, Pins, Untracked, maps::open};
+use super::{Error, Pins, maps::open};
 
 /// One sampled drop.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -122,27 +122,6 @@ impl MembershipEvents {
     /// Waits for the next one. Loses nothing if it is cancelled.
     pub async fn next(&mut self) -> io::Result<u32> {
         Ring::next(&mut self.ring).await
-    }
-}
-
-/// Yields the connections that the host could not place. There must be one reader only.
-#[derive(Debug)]
-pub struct UntrackedEvents {
-    ring: AsyncFd<Ring>,
-}
-
-impl UntrackedEvents {
-    /// Opens the pinned ring buffer.
-    ///
-    /// # Panics
-    /// Outside of a tokio runtime.
-    pub fn open(pins: &Pins) -> Result<Self, Error> {
-        Ring::open(pins, map::TRACK_WANTED).map(|ring| Self { ring })
-    }
-
-    /// Waits for the next one. Loses nothing if it is cancelled.
-    pub async fn next(&mut self) -> io::Result<Untracked> {
-        Ring::next(&mut self.ring).await.map(Untracked)
     }
 }
 

@@ -266,7 +266,9 @@ fn replace_pin(
 /// The lines of a verifier's log that give the reason. Thousands of others lead there.
 fn end_of(log: &str) -> String {
     const LINES: usize = 8;
-    let lines: Vec<&str> = log.trim_end().lines().collect();
+    let mut lines: Vec<&str> = log.trim_end().lines().collect();
+    // Newer kernels end with statistics of each function.
+    lines.retain(|line| !line.starts_with("subprog "));
     lines[lines.len().saturating_sub(LINES)..].join("\n")
 }
 

@@ -34,19 +34,16 @@ mod uninstall;
 pub use cache::clear_cache;
 pub use counters::{Counters, MapUse, Total, map_uses};
 pub use error::Error;
-pub use events::{DnsWantedEvents, DropEvent, DropEvents, MembershipEvents, UntrackedEvents};
+pub use events::{DnsWantedEvents, DropEvent, DropEvents, MembershipEvents};
 pub use features::{AttachMode, Features, Missing, SocketHooks};
 pub use flow_log::{LoggedEnd, LoggedFlow, logged_flows};
-pub use flows::{
-    ClientFlow, ContainerSocket, Flows, HostConnection, Opener, SocketOwner, Sweep, Sweeper,
-    TrackingChanges, Untracked, attend_outside, recheck_outside,
-};
+pub use flows::{ClientFlow, ContainerSocket, Flows, HostConnection, Opener, Sweep, Sweeper};
 pub use kernel::{KernelDatapath, KernelInspector};
 pub use load::{DatapathConfig, program_name};
 pub use maps::map_name;
 pub use overlay_common::{
     abi::VERSION as ABI_VERSION,
-    flow::{DISGUISE, STAND_IN_IPV4, STAND_IN_IPV6, room::Owner as FlowOwner},
+    flow::{DISGUISE, STAND_IN_IPV4, STAND_IN_IPV6, front, room::Owner as FlowOwner},
     marks,
     policy::Judgement,
     reason::Reason,

@@ -79,7 +79,11 @@ pub(super) fn rows() -> Vec<Row> {
     let node = NodeEntry {
         gateway_ifindex: 12,
         gateway_near: 11,
-        checks: [true, false],
+        has_bans: [true, false],
+        direct: [
+            overlay_model::DirectPath::None,
+            overlay_model::DirectPath::Open,
+        ],
         gateway_mac: Some(mac(7)),
         gateway_mtu: 1450,
         dns_ifindex: 13,

@@ -335,8 +335,8 @@ pub struct Gateway {
     pub mac: MacAddress,
     /// Index of the device that leads to the DNS server's namespace; `None` if the server listens on the host only.
     pub dns: Option<u32>,
-    /// [`NodeEntry::checks`](overlay_model::NodeEntry::checks).
-    pub checks: [bool; 2],
+    /// [`NodeEntry::has_bans`](overlay_model::NodeEntry::has_bans).
+    pub has_bans: [bool; 2],
 }
 
 /// A port of a published range that somebody else has.
@@ -365,6 +365,9 @@ pub trait Plumbing {
     fn ensure_gateway(
         &mut self,
         mtu: u32,
-        targets: &overlay_model::PortTargets,
+        forwarded: &overlay_model::Forwarded,
     ) -> Result<(Option<Gateway>, Vec<Repair>), OperationError>;
+
+    /// Changes what the host forwards to a gateway that exists.
+    fn forward(&mut self, forwarded: &overlay_model::Forwarded) -> Result<(), OperationError>;
 }

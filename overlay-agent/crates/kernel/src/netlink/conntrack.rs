@@ -6,7 +6,10 @@ use std::{
     time::Duration,
 };
 
-use netlink_packet_core::{NLM_F_CREATE, NLM_F_EXCL, parse_u32_be};
+use netlink_packet_core::{
+    DecodeError, NLA_F_NESTED, NLM_F_CREATE, NLM_F_EXCL, parse_ip, parse_u8, parse_u16_be,
+    parse_u32_be,
+};
 use netlink_sys::protocols::NETLINK_NETFILTER;
 use nix::libc;
 
@@ -15,9 +18,10 @@ use super::{
     message::{Encoded, attribute, find, nested},
 };
 
-/// `IPCTNL_MSG_CT_NEW`, `_DELETE` and `_GET_STATS_CPU` of the subsystem `NFNL_SUBSYS_CTNETLINK`. Without `NLM_F_CREATE`, the
+/// `IPCTNL_MSG_CT_NEW`, `_GET`, `_DELETE` and `_GET_STATS_CPU` of the subsystem `NFNL_SUBSYS_CTNETLINK`. Without `NLM_F_CREATE`, the
 /// first changes an entry.
 const CHANGE: u16 = 0x100;
+const GET: u16 = 0x101;
 const DELETE: u16 = 0x102;
 const GET_STATISTICS: u16 = 0x104;
 
@@ -36,6 +40,8 @@ const CTA_NAT_V6_MINIP: u16 = 4;
 const CTA_NAT_PROTO: u16 = 3;
 const CTA_PROTONAT_PORT_MIN: u16 = 1;
 const CTA_TIMEOUT: u16 = 7;
+const CTA_ID: u16 = 12;
+const CTA_ZONE: u16 = 18;
 const CTA_TUPLE_IP: u16 = 1;
 const CTA_TUPLE_PROTO: u16 = 2;
 /// The destination's attribute is the next one.
@@ -61,7 +67,7 @@ const ESTABLISHED: u32 = 2 | 4 | 8;
 /// A connection with the addresses of its first packet, before NAT.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Connection {
-    /// The IP protocol: TCP or UDP.
+    /// The IP protocol. If it has no ports, they are 0.
     pub protocol: u8,
     pub client: SocketAddr,
     pub server: SocketAddr,
@@ -102,24 +108,57 @@ impl Conntrack {
         if i32::from(connection.protocol) == libc::IPPROTO_TCP {
             state.extend(liberal());
         }
-        match self.send(connection, CHANGE, &state, 0) {
+        match self.change(connection, &state, 0) {
             Err(error) if error.is_not_found() => {}
             changed => return changed,
         }
         state.extend(connection.tuple(CTA_TUPLE_REPLY, connection.server, connection.client));
         state.extend(translation.attribute());
-        match self.send(connection, CHANGE, &state, NLM_F_CREATE | NLM_F_EXCL) {
+        match self.change(connection, &state, NLM_F_CREATE | NLM_F_EXCL) {
             Err(error) if error.is_exists() => Ok(()),
             created => created,
         }
     }
 
-    /// It is no error if the connection is not tracked.
-    pub fn remove(&mut self, connection: &Connection) -> Result<(), Error> {
-        match self.send(connection, DELETE, &[], 0) {
-            Err(error) if error.is_not_found() => Ok(()),
-            removed => removed,
+    /// Removes the connections for which `is_stale` holds. It also gets their server after NAT.
+    pub fn remove_if(
+        &mut self,
+        is_stale: impl Fn(&Connection, SocketAddr) -> bool,
+    ) -> Result<(), Error> {
+        let request = Encoded {
+            kind: GET,
+            header: [0; HEADER],
+            attributes: Vec::new(),
+        };
+        let deletion = |entry: &[u8]| {
+            let original = required(entry, HEADER, CTA_TUPLE_ORIG)?;
+            let reply = Connection::read(required(entry, HEADER, CTA_TUPLE_REPLY)?)?;
+            if !is_stale(&Connection::read(original)?, reply.client) {
+                return Ok(None);
+            }
+            let mut attributes = attribute(CTA_TUPLE_ORIG | NLA_F_NESTED, original);
+            for kind in [CTA_ID, CTA_ZONE] {
+                if let Some(value) = find(entry, HEADER, kind)? {
+                    attributes.extend(attribute(kind, value));
+                }
+            }
+            Ok(Some(Encoded {
+                kind: DELETE,
+                header: [entry[0], 0, 0, 0],
+                attributes,
+            }))
+        };
+        let deletions = self.socket.dump(&request, deletion);
+        for deletion in
+            deletions.map_err(|failure| failure.during("list", "the tracked connections"))?
+        {
+            let removed = self.socket.change(deletion, 0);
+            match removed.map_err(|failure| failure.during("remove", "a tracked connection")) {
+                Err(error) if !error.is_not_found() => return Err(error),
+                Ok(()) | Err(_) => {}
+            }
         }
+        Ok(())
     }
 
     /// Packets of new connections that were dropped because the table was full, or NAT found no free port.
@@ -141,20 +180,14 @@ impl Conntrack {
         Ok(drops.into_iter().map(u64::from).sum())
     }
 
-    fn send(
-        &mut self,
-        connection: &Connection,
-        kind: u16,
-        more: &[u8],
-        flags: u16,
-    ) -> Result<(), Error> {
+    fn change(&mut self, connection: &Connection, more: &[u8], flags: u16) -> Result<(), Error> {
         let family = match connection.client {
             SocketAddr::V4(_) => libc::AF_INET,
             SocketAddr::V6(_) => libc::AF_INET6,
         };
         let tuple = connection.tuple(CTA_TUPLE_ORIG, connection.client, connection.server);
         let request = Encoded {
-            kind,
+            kind: CHANGE,
             header: [family.to_le_bytes()[0], 0, 0, 0],
             attributes: [&tuple, more].concat(),
         };
@@ -196,7 +229,29 @@ impl Translation {
     }
 }
 
+fn required(message: &[u8], header: usize, kind: u16) -> Result<&[u8], DecodeError> {
+    find(message, header, kind)?.ok_or_else(|| format!("attribute {kind} is missing").into())
+}
+
 impl Connection {
+    fn read(tuple: &[u8]) -> Result<Self, DecodeError> {
+        let addresses = required(tuple, 0, CTA_TUPLE_IP)?;
+        let ports = required(tuple, 0, CTA_TUPLE_PROTO)?;
+        let end = |side: u16| {
+            let address = match find(addresses, 0, CTA_IP_V4_SRC + side)? {
+                Some(address) => address,
+                None => required(addresses, 0, CTA_IP_V6_SRC + side)?,
+            };
+            let port = find(ports, 0, CTA_PROTO_SRC_PORT + side)?.map_or(Ok(0), parse_u16_be)?;
+            Ok::<_, DecodeError>(SocketAddr::new(parse_ip(address)?, port))
+        };
+        Ok(Self {
+            protocol: parse_u8(required(ports, 0, CTA_PROTO_NUM)?)?,
+            client: end(0)?,
+            server: end(1)?,
+        })
+    }
+
     fn tuple(&self, kind: u16, source: SocketAddr, destination: SocketAddr) -> Vec<u8> {
         let addresses = [
             address([CTA_IP_V4_SRC, CTA_IP_V6_SRC], source),

@@ -1,9 +1,11 @@
-//! Notifications of changes to nftables.
+//! Notifications of changes to nftables, and to the sysctls for forwarding.
 
 use std::{io, time::Duration};
 
+use netlink_packet_core::parse_i32;
 use netlink_sys::{
-    AsyncSocket, AsyncSocketExt, SocketAddr, TokioSocket, protocols::NETLINK_NETFILTER,
+    AsyncSocket, AsyncSocketExt, SocketAddr, TokioSocket,
+    protocols::{NETLINK_NETFILTER, NETLINK_ROUTE},
 };
 use nix::libc;
 use tokio::time::{Instant, timeout_at};
@@ -11,104 +13,109 @@ use tokio::time::{Instant, timeout_at};
 use super::{
     Error,
     error::Failure,
-    message::{Messages, attributes, text},
+    message::{Messages, find, text},
 };
 
 /// The multicast group for changes of nftables.
 const NFNLGRP_NFTABLES: u32 = 7;
 
-/// Length of the header before the attributes, bytes.
-const NFGENMSG_LENGTH: usize = 4;
+/// Length of `struct nfgenmsg`, and of `struct netconfmsg`.
+const HEADER: usize = 4;
 
 /// The attribute with the table's name in messages about tables, chains and rules.
 const NFTA_TABLE: u16 = 1;
+const NFTA_RULE_CHAIN: u16 = 2;
 
-#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
-pub enum RulesChange {
-    /// Another table has a chain more or less, or other rules if it is the table `filter` of iptables.
-    OfOthers,
-    /// The table, a chain or a rule of it is deleted, or may have been.
-    Deleted,
-}
+/// Negative for the settings `all` and `default`.
+const NETCONFA_IFINDEX: u16 = 1;
 
-/// Reports changes to nftables in one namespace, by whatever program.
-pub struct TableWatcher {
-    socket: TokioSocket,
+/// Reports what may change the forwarding in one namespace, by whatever program.
+pub struct FirewallWatcher {
+    rules: TokioSocket,
+    sysctls: TokioSocket,
     table: String,
 }
 
-impl TableWatcher {
-    /// Watches the tables of this name, of any family, in the calling thread's network namespace.
+impl FirewallWatcher {
+    /// Watches the calling thread's network namespace. Of the tables with this name, only deletions count.
     ///
     /// # Panics
     /// Outside of a tokio runtime.
     pub fn open(table: &str) -> Result<Self, Error> {
-        let socket = subscribe().map_err(failed)?;
-        let table = table.to_owned();
-        Ok(Self { socket, table })
+        let settings = [libc::RTNLGRP_IPV4_NETCONF, libc::RTNLGRP_IPV6_NETCONF];
+        Ok(Self {
+            rules: subscribe(NETLINK_NETFILTER, &[NFNLGRP_NFTABLES]).map_err(failed)?,
+            sysctls: subscribe(NETLINK_ROUTE, &settings).map_err(failed)?,
+            table: table.to_owned(),
+        })
     }
 
-    /// Waits for a change, and for `more` that follow it. Returns the most serious.
-    pub async fn changed(&mut self, more: Duration) -> Result<RulesChange, Error> {
-        let mut worst = self.next().await?;
+    /// Waits for a change, and for `more` that follow it.
+    pub async fn changed(&mut self, more: Duration) -> Result<(), Error> {
+        self.next().await?;
         let end = Instant::now() + more;
         while Instant::now() < end
             && let Ok(change) = timeout_at(end, self.next()).await
         {
-            worst = worst.max(change?);
+            change?;
         }
-        Ok(worst)
+        Ok(())
     }
 
-    async fn next(&mut self) -> Result<RulesChange, Error> {
+    async fn next(&mut self) -> Result<(), Error> {
         loop {
-            match self.socket.recv_from_full().await {
+            let received = tokio::select! {
+                received = self.rules.recv_from_full() => received,
+                received = self.sysctls.recv_from_full() => received,
+            };
+            match received {
                 Ok((datagram, _kernel)) => {
-                    if let Some(change) = self.read(&datagram) {
-                        return Ok(change);
+                    let mut messages = Messages::new(&datagram).flatten();
+                    if messages.any(|it| self.counts(it.header.message_type, it.payload)) {
+                        return Ok(());
                     }
                 }
                 // Notifications were lost.
-                Err(error) if error.raw_os_error() == Some(libc::ENOBUFS) => {
-                    return Ok(RulesChange::Deleted);
-                }
+                Err(error) if error.raw_os_error() == Some(libc::ENOBUFS) => return Ok(()),
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
                 Err(error) => return Err(failed(error.into())),
             }
         }
     }
 
-    fn read(&self, datagram: &[u8]) -> Option<RulesChange> {
-        let changes = Messages::new(datagram).flatten().filter_map(|message| {
-            let mut attributes = attributes(message.payload, NFGENMSG_LENGTH).flatten();
-            let table = text(attributes.find(|(kind, _)| *kind == NFTA_TABLE)?.1);
-            let is_own = table == self.table;
-            match i32::from(message.header.message_type) ^ libc::NFNL_SUBSYS_NFTABLES << 8 {
-                libc::NFT_MSG_DELTABLE | libc::NFT_MSG_DELCHAIN | libc::NFT_MSG_DELRULE
-                    if is_own =>
-                {
-                    Some(RulesChange::Deleted)
-                }
-                libc::NFT_MSG_NEWCHAIN | libc::NFT_MSG_DELCHAIN | libc::NFT_MSG_DELTABLE
-                    if !is_own =>
-                {
-                    Some(RulesChange::OfOthers)
-                }
-                libc::NFT_MSG_NEWRULE | libc::NFT_MSG_DELRULE if table == "filter" => {
-                    Some(RulesChange::OfOthers)
-                }
-                _ => None,
+    fn counts(&self, kind: u16, message: &[u8]) -> bool {
+        let value = |kind| {
+            find(message, HEADER, kind)
+                .ok()
+                .flatten()
+                .unwrap_or_default()
+        };
+        if kind == libc::RTM_NEWNETCONF {
+            return parse_i32(value(NETCONFA_IFINDEX)).is_ok_and(i32::is_negative);
+        }
+        let table = text(value(NFTA_TABLE));
+        match i32::from(kind) ^ libc::NFNL_SUBSYS_NFTABLES << 8 {
+            libc::NFT_MSG_DELTABLE | libc::NFT_MSG_DELCHAIN => true,
+            kind if table == self.table => kind == libc::NFT_MSG_DELRULE,
+            libc::NFT_MSG_NEWCHAIN => true,
+            libc::NFT_MSG_NEWRULE | libc::NFT_MSG_DELRULE => {
+                table == "filter"
+                    || text(value(NFTA_RULE_CHAIN))
+                        .to_lowercase()
+                        .contains("forward")
             }
-        });
-        changes.max()
+            _ => false,
+        }
     }
 }
 
-fn subscribe() -> Result<TokioSocket, Failure> {
-    let mut watcher = TokioSocket::new(NETLINK_NETFILTER)?;
+fn subscribe(protocol: isize, groups: &[u32]) -> Result<TokioSocket, Failure> {
+    let mut watcher = TokioSocket::new(protocol)?;
     let socket = watcher.socket_mut();
     socket.connect(&SocketAddr::new(0, 0))?;
-    socket.add_membership(NFNLGRP_NFTABLES)?;
+    for group in groups {
+        socket.add_membership(*group)?;
+    }
     Ok(watcher)
 }
 

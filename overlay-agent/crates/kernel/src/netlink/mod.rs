@@ -46,7 +46,7 @@ pub use self::{
     conntrack::{Connection, Conntrack, Translation},
     error::Error,
     features::{Feature, disable_feature, feature},
-    firewall::{RulesChange, TableWatcher},
+    firewall::FirewallWatcher,
     interfaces::Interface,
     link::{Link, LinkFlags, LinkStatistics, OperationalState},
     name::check_name,

@@ -1,7 +1,7 @@
 //! `NODE`: what the programs know of this node.
 
-use overlay_common::node::Node;
-use overlay_model::{NodeEntry, Vni};
+use overlay_common::node::{DIRECT_ALL, DIRECT_NONE, DIRECT_OPEN, DIRECT_RETURN, Node};
+use overlay_model::{DirectPath, NodeEntry, Vni};
 
 use super::Codec;
 
@@ -14,9 +14,15 @@ impl Codec for NodeEntry {
             gateway_mtu: self.gateway_mtu,
             ingress_vni: self.ingress.map_or(0, u32::from),
             gateway_mac: self.gateway_mac.encode(),
-            checks: self.checks.map(u8::from),
+            has_bans: self.has_bans.map(u8::from),
             dns_ifindex: self.dns_ifindex,
-            _reserved_too: [0; 4],
+            direct: self.direct.map(|direct| match direct {
+                DirectPath::All => DIRECT_ALL,
+                DirectPath::DirectReturn => DIRECT_RETURN,
+                DirectPath::Open => DIRECT_OPEN,
+                DirectPath::None => DIRECT_NONE,
+            }),
+            _reserved: [0; 2],
             gateway_near: self.gateway_near,
         }
     }
@@ -26,7 +32,13 @@ impl Codec for NodeEntry {
             gateway_ifindex: value.gateway_ifindex,
             gateway_near: value.gateway_near,
             gateway_mtu: value.gateway_mtu,
-            checks: value.checks.map(|checks| checks != 0),
+            has_bans: value.has_bans.map(|has| has != 0),
+            direct: value.direct.map(|direct| match direct {
+                DIRECT_ALL => DirectPath::All,
+                DIRECT_RETURN => DirectPath::DirectReturn,
+                DIRECT_NONE => DirectPath::None,
+                _ => DirectPath::Open,
+            }),
             dns_ifindex: value.dns_ifindex,
             ingress: Vni::decode(value.ingress_vni),
             gateway_mac: Codec::decode(value.gateway_mac)?,

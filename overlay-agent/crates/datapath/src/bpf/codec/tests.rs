@@ -158,7 +158,7 @@ proptest! {
         ingress in prop::option::of(vni()),
     ) {
         survives(NodeEntry {
-            checks: [false, true],
+            has_bans: [false, true], direct: [overlay_model::DirectPath::DirectReturn, overlay_model::DirectPath::None],
         dns_ifindex: 12,
             gateway_ifindex,
             gateway_near,

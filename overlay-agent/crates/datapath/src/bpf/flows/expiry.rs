@@ -9,7 +9,7 @@ use std::{
 use overlay_common::{
     endpoint::EndpointKey,
     flow::{
-        FLOW_DIRECT, FLOW_FORWARD, FLOW_REVERSE, FLOW_TRACKED, Flow, FlowKey, check,
+        FLOW_DIRECT, FLOW_FORWARD, FLOW_REVERSE, Flow, FlowKey,
         progress::{self, Standing},
     },
 };
@@ -29,17 +29,13 @@ const HALF_CLOSED: Duration = Duration::from_hours(1);
 const ENDED_S: u32 = 2;
 const OPENING_S: u32 = 10;
 
-/// The container that has a socket.
-#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
-pub enum SocketOwner {
-    HostEnd(u32),
-    Task(Place),
-}
+/// Seconds after which a connection counts as idle.
+const IDLE_S: u32 = 3;
 
 /// A container's end of a TCP connection.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub struct ContainerSocket {
-    pub owner: SocketOwner,
+    pub owner: Place,
     pub port: u16,
     pub peer: SocketAddr,
 }
@@ -106,24 +102,9 @@ impl<'a> Connection<'a> {
         u64::from(now.saturating_sub(self.seen())) >= timeout.as_secs()
     }
 
-    /// Whether connection tracking may keep it for days.
-    pub(super) fn is_tracked(self) -> bool {
-        let is_idle_outside = self.first.1.is_outside() && !self.standing().is_transient();
-        self.first.0.protocol() == TCP && is_idle_outside
-            || self
-                .entries()
-                .any(|(_, flow)| flow.flags & FLOW_TRACKED != 0)
-    }
-
-    /// Whether it is an open TCP connection to the outside.
-    pub(super) fn needs_port_kept(self) -> bool {
-        let (key, flow) = self.first;
-        flow.is_outside() && key.protocol() == TCP && !self.standing().is_transient()
-    }
-
     /// The second from which on it counts as idle.
     pub(super) fn idle_from(self) -> u32 {
-        self.seen() + check::INTERVAL
+        self.seen() + IDLE_S
     }
 
     /// The socket that knows whether a reset from outside was valid. The programs do not follow sequence numbers.
@@ -133,18 +114,13 @@ impl<'a> Connection<'a> {
         if key.protocol() != TCP || flow.state & 0xf != progress::RESET || !has_spoken {
             return None;
         }
-        let owner = if flow.is_outside() {
-            SocketOwner::HostEnd(flow.host_end())
-        } else {
-            let vni = own
+        let owner = Place {
+            vni: own
                 .vni()
                 .try_into()
                 .ok()
-                .filter(|_| flow.is_published(key))?;
-            SocketOwner::Task(Place {
-                vni,
-                address: own.source.into(),
-            })
+                .filter(|_| flow.is_published(key))?,
+            address: own.source.into(),
         };
         Some(ContainerSocket {
             owner,
@@ -190,7 +166,7 @@ impl Ends {
                 .contains(&EndpointKey::new(flow.vni, address))
         };
         match flow.kind {
-            _ if flow.is_outside() => !self.interfaces.contains(&flow.host_end()),
+            _ if flow.is_outside() => true,
             FLOW_DIRECT if flow.session != 0 => !self.policies.contains(&flow.peer),
             FLOW_DIRECT => !self.interfaces.contains(&flow.peer),
             _ if flow.backend != 0 && !self.backends.contains(&flow.backend) => true,

@@ -7,7 +7,7 @@ mod sessions;
 mod sweeper;
 #[cfg(test)]
 mod tests;
-mod tracked;
+mod untracked;
 
 use std::path::Path;
 
@@ -24,15 +24,15 @@ use overlay_files::FileError;
 
 pub use self::{
     client::ClientFlow,
-    expiry::{ContainerSocket, SocketOwner},
+    expiry::ContainerSocket,
     sessions::Opener,
-    sweeper::{Sweep, Sweeper, TrackingChanges},
-    tracked::{HostConnection, Untracked, attend_outside, recheck_outside},
+    sweeper::{Sweep, Sweeper},
+    untracked::HostConnection,
 };
 use super::{
     Error, Pins,
     error::{failed, map_errno},
-    maps::open,
+    maps::{open, visit},
     table_map::found,
 };
 
@@ -65,6 +65,12 @@ impl Flows {
 
     fn get(&self, key: &FlowKey) -> Result<Option<Flow>, Error> {
         found(self.table.get(key, 0)).map_err(failed("read", self.name))
+    }
+
+    fn entries(&self) -> Result<Vec<(FlowKey, Flow)>, Error> {
+        let mut entries = Vec::new();
+        visit(&self.pins, self.name, |key, flow| entries.push((key, flow)))?;
+        Ok(entries)
     }
 
     /// False if the table is full. An entry that must not be written is no error.

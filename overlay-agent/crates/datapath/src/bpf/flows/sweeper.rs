@@ -26,7 +26,7 @@ use super::{
         maps::{open, visit},
         traffic,
     },
-    ContainerSocket, Error, Flows, HostConnection, Pins, Write,
+    ContainerSocket, Error, Flows, Pins, Write,
     expiry::{Connection, Ends, connections},
     now, used,
 };
@@ -45,14 +45,6 @@ pub struct Sweep {
     pub owners: Vec<(Owner, u64)>,
 }
 
-/// What the host's connection tracking cannot see for itself.
-#[derive(Debug, Default)]
-pub struct TrackingChanges {
-    /// TCP connections to the outside that have become idle. It would forget them within minutes.
-    pub idle: Vec<HostConnection>,
-    pub ended: Vec<HostConnection>,
-}
-
 #[derive(Debug)]
 pub struct Sweeper {
     flows: Flows,
@@ -64,7 +56,6 @@ pub struct Sweeper {
     abandoned: HashSet<FlowKey>,
     /// The second of the last sweep.
     last: u32,
-    changes: TrackingChanges,
 }
 
 impl Sweeper {
@@ -75,7 +66,6 @@ impl Sweeper {
             left: 0,
             abandoned: HashSet::new(),
             last: 0,
-            changes: TrackingChanges::default(),
         })
     }
 
@@ -85,30 +75,8 @@ impl Sweeper {
         Ok(self.is_crowded(used) && used > self.left + self.capacity / 32)
     }
 
-    /// What the sweeps have found since the last call.
-    pub fn take_changes(&mut self) -> TrackingChanges {
-        mem::take(&mut self.changes)
-    }
-
     fn is_crowded(&self, used: u32) -> bool {
         used > self.capacity / 2
-    }
-
-    /// The connections whose ports a later sweep would have kept.
-    pub fn unkept(&self) -> Result<Vec<HostConnection>, Error> {
-        let entries = self.entries()?;
-        let unkept = connections(&entries).into_iter();
-        let unkept = unkept.filter(|it| it.needs_port_kept() && it.idle_from() >= self.last);
-        Ok(unkept
-            .filter_map(|it| HostConnection::of(it.first.0, it.first.1))
-            .collect())
-    }
-
-    fn entries(&self) -> Result<Vec<(FlowKey, Flow)>, Error> {
-        let pins = &self.flows.pins;
-        let mut entries = Vec::with_capacity(used(pins)? as usize);
-        visit(pins, map::FLOW, |key, flow| entries.push((key, flow)))?;
-        Ok(entries)
     }
 
     /// `is_open` gets sockets in the order of their owners.
@@ -119,7 +87,7 @@ impl Sweeper {
     ) -> Result<Sweep, Error> {
         let pins = self.flows.pins.clone();
         let counted = counters(&pins)?;
-        let entries = self.entries()?;
+        let entries = self.flows.entries()?;
         let ends = if entries.is_empty() {
             Ends::default()
         } else {
@@ -143,13 +111,7 @@ impl Sweeper {
             let is_over = is_abandoned || connection.has_expired(timeouts, now);
             if (is_over || is_leaving(connection)) && self.remove(connection)? {
                 sweep.evicted += u64::from(!is_over);
-                if connection.is_tracked() {
-                    self.changes.ended.extend(HostConnection::of(key, flow));
-                }
             } else {
-                if connection.needs_port_kept() && recent.contains(&connection.idle_from()) {
-                    self.changes.idle.extend(HostConnection::of(key, flow));
-                }
                 sweep.transient += u64::from(connection.standing().is_transient());
                 *owners.entry(Owner::of(key, flow)).or_default() +=
                     connection.entries().count() as u64;
@@ -181,8 +143,6 @@ impl Sweeper {
                     ..*flow
                 };
                 self.flows.put(key, &open, Write::OnlyPresent)?;
-                let outside = HostConnection::of(key, flow).filter(|_| flow.is_outside());
-                self.changes.idle.extend(outside);
             }
         }
         Ok(())

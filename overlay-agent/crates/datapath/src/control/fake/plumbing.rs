@@ -55,10 +55,14 @@ impl Plumbing for FakePlumbing {
         Ok((self.tunnel.get(), was_gone.then_some(Action::Added)))
     }
 
+    fn forward(&mut self, _forwarded: &overlay_model::Forwarded) -> Result<(), OperationError> {
+        Ok(())
+    }
+
     fn ensure_gateway(
         &mut self,
         _mtu: u32,
-        _targets: &overlay_model::PortTargets,
+        _forwarded: &overlay_model::Forwarded,
     ) -> Result<(Option<Gateway>, Vec<Repair>), OperationError> {
         let mut repairs = Vec::new();
         if self.gateway.get() == 0 {
@@ -72,7 +76,7 @@ impl Plumbing for FakePlumbing {
         }
         let near = self.gateway.get();
         let gateway = Gateway {
-            checks: [false; 2],
+            has_bans: [false; 2],
             near,
             far: near + 1,
             mac: MacAddress([2, 0, 0, 0, 0, 9]),

@@ -229,20 +229,16 @@ pub fn underlay_hooks(facts: Facts<'_>) -> BTreeSet<Hook> {
     hooks
 }
 
-/// Where VXLAN leaves, to drop it if it should be encrypted and the kernel's policies are gone.
+/// Where VXLAN leaves, or may after a change of routes, to drop it if it should be encrypted and the kernel's policies are gone.
 pub fn guard_hooks(facts: Facts<'_>) -> BTreeSet<Hook> {
-    on_underlay(facts, Program::ToUnderlay)
-}
-
-/// Where containers' packets for the outside may leave.
-pub fn outside_hooks(facts: Facts<'_>) -> impl Iterator<Item = Hook> {
-    let devices = facts.client_devices.iter();
-    devices
-        .filter(|(_, is_ethernet)| **is_ethernet)
-        .map(|(ifindex, _)| Hook {
-            program: Program::ToUnderlay,
-            ifindex: *ifindex,
-        })
+    let program = Program::ToUnderlay;
+    let others = facts
+        .client_devices
+        .iter()
+        .filter(|(_, is_ethernet)| **is_ethernet);
+    let mut hooks = on_underlay(facts, program);
+    hooks.extend(others.map(|(&ifindex, _)| Hook { program, ifindex }));
+    hooks
 }
 
 /// The XDP program for clients of published ports, at the device that has this node's address. On a virtual device

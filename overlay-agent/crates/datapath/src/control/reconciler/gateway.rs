@@ -1,8 +1,8 @@
 //! The gateway to the outside: its devices, and its entry in the tables. Everything else works without it.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, net::IpAddr};
 
-use overlay_model::{Attachment, NodeEntry, PortKey, TransitPools, chain};
+use overlay_model::{Attachment, DirectPath, Forwarded, NodeEntry, TransitPools, chain};
 
 use super::{
     Change, Datapath, Gateway, Hook, OperationError, Plumbing, Program, Reconciler, Underlay,
@@ -42,7 +42,7 @@ impl<D: Datapath, U: Underlay, P: Plumbing> Reconciler<D, U, P> {
     /// dropped at the containers.
     pub(super) fn update_gateway(&mut self, mtu: u32) -> Vec<Repair> {
         self.gateway_mtu = Some(mtu);
-        match self.plumbing.ensure_gateway(mtu, &self.port_targets) {
+        match self.plumbing.ensure_gateway(mtu, &self.forwarded) {
             Ok((gateway, repairs)) => {
                 self.gateway = gateway;
                 self.gateway_error = None;
@@ -83,14 +83,16 @@ impl<D: Datapath, U: Underlay, P: Plumbing> Reconciler<D, U, P> {
             gateway_near: gateway.near,
             gateway_mac: Some(gateway.mac),
             gateway_mtu: self.gateway_mtu.unwrap_or_default(),
-            checks: gateway.checks,
+            has_bans: gateway.has_bans,
+            direct: self.direct,
             dns_ifindex: gateway.dns.unwrap_or_default(),
             ingress,
         })
     }
 
     /// The hooks at the gateway's near end: for the host's packets to its containers, and for packets of containers
-    /// to the host, which are outside clients at published ports. Another one is for answers of the DNS server.
+    /// to the host, which are outside clients at published ports. The far end gets the clients that the host has forwarded.
+    /// Another hook is for answers of the DNS server.
     pub(super) fn gateway_hooks(&self) -> BTreeSet<Hook> {
         let Some(gateway) = self.gateway else {
             return BTreeSet::new();
@@ -98,52 +100,93 @@ impl<D: Datapath, U: Underlay, P: Plumbing> Reconciler<D, U, P> {
         let near =
             [Program::FromHost, Program::FromUnderlay].map(|program| (program, gateway.near));
         let dns = gateway.dns.map(|ifindex| (Program::FromDns, ifindex));
-        let hooks = near.into_iter().chain(dns);
+        let hooks = near
+            .into_iter()
+            .chain([(Program::FromUnderlay, gateway.far)])
+            .chain(dns);
         hooks
             .map(|(program, ifindex)| Hook { program, ifindex })
             .collect()
     }
 
-    /// Adapts the gateway to the host's forward rules.
-    pub fn follow_firewall(&mut self) -> Result<(), OperationError> {
-        self.repair_gateway(&mut Vec::new())
+    pub fn forwarded(&self) -> &Forwarded {
+        &self.forwarded
     }
 
-    /// Lets the host's forward rules see the ports of tasks, if they see anything and these have changed.
+    pub fn is_own_address(&self, address: IpAddr) -> bool {
+        self.own_addresses.contains_key(&address)
+            || self.own_ranges.iter().any(|range| range.contains(&address))
+    }
+
+    /// For IPv4 and IPv6.
+    pub fn direct(&self) -> [DirectPath; 2] {
+        self.direct
+    }
+
+    pub fn set_direct(&mut self, direct: [DirectPath; 2]) -> Result<(), OperationError> {
+        let before = std::mem::replace(&mut self.direct, direct);
+        self.write_node().inspect_err(|_| self.direct = before)
+    }
+
+    /// Has the host forward the ports that are published now.
     pub fn follow_ports(&mut self) -> Result<(), OperationError> {
-        let checks = |gateway: Gateway| gateway.checks.contains(&true);
-        let Some(tables) = self
+        if let (Some(tables), Some(_)) = (&self.applied, self.gateway) {
+            let wanted = self.to_forward(tables);
+            if wanted != self.forwarded {
+                self.plumbing.forward(&wanted)?;
+                self.forwarded = wanted;
+            }
+        }
+        Ok(())
+    }
+
+    /// Docker's routing mesh shows the host's rules the published port, and so does ours.
+    pub(super) fn to_forward(&self, tables: &Tables) -> Forwarded {
+        let ports = tables.ports.iter();
+        let ports = ports.map(|(key, entry)| {
+            (
+                *key,
+                if entry.is_host {
+                    entry.target
+                } else {
+                    key.port
+                },
+            )
+        });
+        let mut taken = self.taken_ports();
+        taken.retain(|key| !tables.ports.contains_key(key));
+        Forwarded {
+            ports: ports.collect(),
+            taken,
+            has_ipv6: tables.networks.values().any(|it| it.gateway_ipv6.is_some())
+                || tables.ports.keys().any(|key| key.address.is_ipv6()),
+        }
+    }
+
+    fn write_node(&mut self) -> Result<(), OperationError> {
+        let row = self.node_entry().map(|entry| Row::Node((), entry));
+        if self
             .applied
             .as_ref()
-            .filter(|_| self.gateway.is_some_and(checks))
-        else {
-            return Ok(());
-        };
-        if port_targets(tables).eq(self.port_targets.iter().map(|(key, port)| (*key, *port))) {
-            return Ok(());
-        }
-        self.follow_firewall()
-    }
-
-    /// Repairs the gateway, and updates everything that depends on it.
-    pub(super) fn repair_gateway(
-        &mut self,
-        repairs: &mut Vec<Repair>,
-    ) -> Result<(), OperationError> {
-        let Some(tables) = &self.applied else {
-            return Ok(());
-        };
-        let mtu = planner::gateway_mtu(&tables.networks);
-        let current = tables.get(&Key::Node(()));
-        self.port_targets = port_targets(tables).collect();
-        let before = self.gateway_hooks();
-        repairs.extend(self.update_gateway(mtu));
-        let row = self.node_entry().map(|entry| Row::Node((), entry));
-        if row != current {
+            .is_some_and(|tables| tables.get(&Key::Node(())) != row)
+        {
             let change = row.map_or(Change::Remove(Key::Node(())), Change::Put);
             self.write(&change)?;
             self.record(&change);
         }
+        Ok(())
+    }
+
+    /// Repairs the gateway, and updates everything that depends on it.
+    pub fn repair_gateway(&mut self, repairs: &mut Vec<Repair>) -> Result<(), OperationError> {
+        let Some(tables) = &self.applied else {
+            return Ok(());
+        };
+        let mtu = planner::gateway_mtu(&tables.networks);
+        self.forwarded = self.to_forward(tables);
+        let before = self.gateway_hooks();
+        repairs.extend(self.update_gateway(mtu));
+        self.write_node()?;
         let wanted = self.gateway_hooks();
         for hook in before.difference(&wanted) {
             if self.hooks.remove(hook) {
@@ -157,11 +200,4 @@ impl<D: Datapath, U: Underlay, P: Plumbing> Reconciler<D, U, P> {
         }
         Ok(())
     }
-}
-
-/// Docker's routing mesh shows the host's rules the published port, and so does ours.
-pub(super) fn port_targets(tables: &Tables) -> impl Iterator<Item = (PortKey, u16)> {
-    let ports = tables.ports.iter();
-    let translated = ports.filter(|(key, entry)| entry.is_host && entry.target != key.port);
-    translated.map(|(key, entry)| (*key, entry.target))
 }

@@ -1,5 +1,5 @@
 //! `to_underlay`. It guards the underlay against cleartext while anything is encrypted: from before the first packet that
-//! must be, and until the last is gone. With outside access it is on all Ethernet devices, for the flow cache.
+//! must be, and until the last is gone.
 
 use std::collections::BTreeSet;
 
@@ -11,18 +11,10 @@ use crate::control::Tables;
 impl<D: Datapath, U: Underlay, P: Plumbing> Reconciler<D, U, P> {
     /// Where it must be attached, by what the tables hold.
     pub(super) fn egress_hooks(&self) -> BTreeSet<Hook> {
-        let mut hooks = BTreeSet::new();
-        if self.pools.iter().next().is_some() {
-            hooks.extend(planner::outside_hooks(self.facts()));
+        match &self.applied {
+            Some(tables) if tables.is_anything_encrypted() => planner::guard_hooks(self.facts()),
+            Some(_) | None => BTreeSet::new(),
         }
-        if self
-            .applied
-            .as_ref()
-            .is_some_and(Tables::is_anything_encrypted)
-        {
-            hooks.extend(planner::guard_hooks(self.facts()));
-        }
-        hooks
     }
 
     /// Attaches the guard if these tables, which are about to be written, need it; returns to how many devices. It is

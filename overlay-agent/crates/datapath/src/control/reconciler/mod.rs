@@ -26,8 +26,8 @@ use std::{
 pub use captures::Captures;
 use ipnet::IpNet;
 use overlay_model::{
-    Attachment, Desired, Encap, Exact, NamespaceEntry, PeerId, Place, PortKey, TransitPools,
-    UnderlayRoute, chain,
+    Attachment, Desired, DirectPath, Encap, Exact, Forwarded, NamespaceEntry, PeerId, Place,
+    PortKey, TransitPools, UnderlayRoute, chain,
 };
 pub use policies::OpenConnections;
 pub use services::{BackendCleanup, Ended};
@@ -92,8 +92,10 @@ pub struct Reconciler<D, U, P> {
     gateway: Option<Gateway>,
     /// The MTU with which it was made, or should have been.
     gateway_mtu: Option<u32>,
-    /// Those that the gateway was last set up with.
-    port_targets: overlay_model::PortTargets,
+    /// What the gateway was last set up with.
+    forwarded: Forwarded,
+    /// For IPv4 and IPv6.
+    direct: [DirectPath; 2],
     /// Why there is no gateway although there should be one.
     gateway_error: Option<String>,
     sockets: Sockets,
@@ -146,7 +148,8 @@ impl<D: Datapath, U: Underlay, P: Plumbing> Reconciler<D, U, P> {
             pools: TransitPools::default(),
             gateway: None,
             gateway_mtu: None,
-            port_targets: BTreeMap::new(),
+            forwarded: Forwarded::default(),
+            direct: [DirectPath::Open; 2],
             gateway_error: None,
             sockets: Sockets::default(),
             xdp: XdpState::default(),
@@ -337,7 +340,7 @@ impl<D: Datapath, U: Underlay, P: Plumbing> Reconciler<D, U, P> {
         self.hold_wanted(actual, &mut desired);
         let mtu = planner::gateway_mtu(&desired.networks);
         if self.gateway_mtu != Some(mtu) {
-            self.port_targets = gateway::port_targets(&desired).collect();
+            self.forwarded = self.to_forward(&desired);
             self.update_gateway(mtu);
         }
         desired.set_node(self.node_entry());

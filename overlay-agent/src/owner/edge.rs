@@ -1,0 +1,202 @@
+//! Keeps the host's edge in step with the tables: the ports that it forwards, their path, and connection tracking.
+
+use std::{
+    fs,
+    net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr},
+    time::Duration,
+};
+
+use overlay_datapath::{
+    bpf::{Flows, HostConnection, Pins},
+    control::XdpStatus,
+};
+use overlay_kernel::netlink::{Connection, Conntrack, Translation};
+use overlay_model::{DirectPath, Forwarded, PortKey, PortPath, Protocol, chain, transit_position};
+use tracing::warn;
+
+use super::{DataPlaneError, Owner};
+use crate::{plumbing::front, problems::Kind};
+
+/// The failure that is tried again after every command.
+pub(super) const FORWARDING: &str = "could not update the host's forwarding";
+
+impl Owner {
+    pub(super) fn follow_edge(&mut self) {
+        let ports = self.reconciler.follow_ports().map_err(DataPlaneError::from);
+        match ports
+            .and(self.follow_path())
+            .and(self.remove_stale_connections())
+        {
+            Ok(()) => self.shared.problems.resolve(Kind::DataPlane, FORWARDING),
+            Err(error) => self.note_failure(FORWARDING, &error),
+        }
+    }
+
+    fn port_paths(&self) -> [PortPath; 2] {
+        let Some(gateway) = self.reconciler.gateway() else {
+            return [PortPath::DirectWithoutGateway; 2];
+        };
+        if self.shared.settings.services.skip_firewall {
+            return [PortPath::DirectBySetting; 2];
+        }
+        let tables = self.reconciler.tables();
+        let implied = if matches!(self.reconciler.xdp_status(), XdpStatus::Driver(_)) {
+            PortPath::DirectForXdp
+        } else if tables.is_some_and(|it| it.ports.values().any(|port| port.is_direct_return)) {
+            PortPath::DirectForReturn
+        } else {
+            return [PortPath::Firewall; 2];
+        };
+        gateway.has_bans.map(|has_bans| {
+            if has_bans {
+                PortPath::FirewallForBans
+            } else {
+                implied
+            }
+        })
+    }
+
+    /// Open connections stay on the direct path until connection tracking knows them.
+    fn follow_path(&mut self) -> Result<(), DataPlaneError> {
+        let paths = self.port_paths();
+        for (family, wanted) in paths.map(PortPath::direct).into_iter().enumerate() {
+            let mut direct = self.reconciler.direct();
+            if direct[family] == wanted {
+                continue;
+            }
+            if wanted == DirectPath::None {
+                direct[family] = DirectPath::Open;
+                self.reconciler.set_direct(direct)?;
+                let pools = self.reconciler.transit_pools();
+                hand_over(&self.shared.pins, |connection| {
+                    let client = connection.client.ip();
+                    usize::from(client.is_ipv6()) == family
+                        && !pools.iter().any(|pool| pool.contains(&client))
+                });
+            }
+            direct[family] = wanted;
+            self.reconciler.set_direct(direct)?;
+        }
+        self.shared.summary_mut().port_paths = paths;
+        Ok(())
+    }
+
+    /// A peer that goes on sending would keep such an entry alive, and never reach the port's present task.
+    fn remove_stale_connections(&mut self) -> Result<(), DataPlaneError> {
+        let forwarded = self.reconciler.forwarded();
+        if self.reconciler.gateway().is_none() || self.cleared.as_ref() == Some(forwarded) {
+            return Ok(());
+        }
+        let (pools, directory) = (self.reconciler.transit_pools(), self.shared.directory());
+        let is_gone = |protocol, end: SocketAddr| {
+            let mut pools = pools.iter().filter(|pool| pool.contains(&end.ip()));
+            if end.ip() == front(end.is_ipv4()) {
+                let mut ports = forwarded.ports.keys();
+                return !ports.any(|key| {
+                    key.protocol.number() == protocol && key.ports().contains(&end.port())
+                });
+            }
+            pools.any(|pool| {
+                transit_position(pool, end.ip()).is_none_or(|it| !directory.has_transit(it))
+            })
+        };
+        Conntrack::open()?.remove_if(|connection, receiver| {
+            let Connection {
+                protocol,
+                client,
+                server,
+            } = *connection;
+            if receiver.ip() == front(receiver.is_ipv4()) {
+                return !is_published(forwarded, protocol, server);
+            }
+            is_gone(protocol, client)
+                || is_gone(protocol, receiver)
+                || protocol == Protocol::Udp.number()
+                    && self.reconciler.is_own_address(server.ip())
+                    && is_published(forwarded, protocol, server)
+        })?;
+        self.cleared = Some(forwarded.clone());
+        Ok(())
+    }
+}
+
+fn is_published(forwarded: &Forwarded, protocol: u8, server: SocketAddr) -> bool {
+    let mut protocols = [Protocol::Tcp, Protocol::Udp, Protocol::Sctp].into_iter();
+    let Some(protocol) = protocols.find(|it| it.number() == protocol) else {
+        return false;
+    };
+    let every: IpAddr = if server.is_ipv4() {
+        Ipv4Addr::UNSPECIFIED.into()
+    } else {
+        Ipv6Addr::UNSPECIFIED.into()
+    };
+    [every, server.ip()].into_iter().any(|address| {
+        let port = PortKey {
+            address,
+            protocol,
+            port: server.port(),
+            following: 0,
+        };
+        let mut below = forwarded
+            .ports
+            .range(
+                port.single(0)..=PortKey {
+                    following: u16::MAX,
+                    ..port
+                },
+            )
+            .rev();
+        !forwarded.taken.contains(&port) && below.any(|(key, _)| key.overlaps(&port))
+    })
+}
+
+/// Tells connection tracking of open connections that have skipped it. If that fails, it takes them for new ones.
+pub(super) fn hand_over(pins: &Pins, is_wanted: impl Fn(&HostConnection) -> bool) {
+    let timeouts = [
+        (
+            Protocol::Tcp.number(),
+            timeout("tcp_timeout_established", 432_000),
+        ),
+        (Protocol::Udp.number(), timeout("udp_timeout_stream", 120)),
+    ];
+    let establish = || {
+        let mut conntrack = Conntrack::open()?;
+        let mut outcome = Ok(());
+        for connection in Flows::open(pins)?
+            .untracked()?
+            .into_iter()
+            .filter(&is_wanted)
+        {
+            let HostConnection {
+                protocol,
+                client,
+                server,
+                source,
+            } = connection;
+            let to_front =
+                Translation::Destination((front(server.is_ipv4()), server.port()).into());
+            let translation = source.map_or(to_front, Translation::Source);
+            if let Some((_, timeout)) = timeouts.iter().find(|(of, _)| *of == protocol) {
+                let connection = Connection {
+                    protocol,
+                    client,
+                    server,
+                };
+                outcome = outcome.and(conntrack.establish(&connection, translation, *timeout));
+            }
+        }
+        Ok::<_, DataPlaneError>(outcome?)
+    };
+    if let Err(error) = establish() {
+        warn!(
+            error = chain(&error),
+            "could not add open connections to connection tracking; the host's firewall may end them"
+        );
+    }
+}
+
+fn timeout(name: &str, default: u64) -> Duration {
+    let text = fs::read_to_string(format!("/proc/sys/net/netfilter/nf_conntrack_{name}"));
+    let seconds = text.ok().and_then(|text| text.trim().parse().ok());
+    Duration::from_secs(seconds.unwrap_or(default))
+}

@@ -1,0 +1,103 @@
+//! The text of the chains that list the published ports. Pure.
+//!
+//! NAT keeps the port, by which the programs find the service. Where Docker's forward rules would see the task's port, it is
+//! written into the packet for as long as they look.
+
+use std::{collections::BTreeMap, net::IpAddr};
+
+use overlay_model::{Forwarded, PortKey, Protocol};
+
+use super::chains::{Chain, family};
+
+pub(super) fn chains(is_v4: bool, forwarded: &Forwarded) -> Vec<Chain> {
+    let range = |key: &PortKey| {
+        let last = key.is_range().then(|| format!("-{}", key.ports().end()));
+        (*key, format!("{}{}", key.port, last.unwrap_or_default()))
+    };
+    let mut published = Vec::new();
+    for (ports, verdict) in [
+        (sets(is_v4, forwarded.taken.iter().map(range)), "accept"),
+        (sets(is_v4, forwarded.ports.keys().map(range)), "goto front"),
+    ] {
+        published.extend(
+            ports
+                .iter()
+                .map(|(protocol, at, ports)| format!("{at}{protocol} dport {ports} {verdict}")),
+        );
+    }
+
+    let moved = forwarded
+        .ports
+        .iter()
+        .filter(|(key, seen)| key.port != **seen && key.protocol != Protocol::Sctp);
+    let pairs = moved.clone().flat_map(|(key, seen)| {
+        let pairs = key.ports().zip(*seen..=u16::MAX);
+        pairs.map(|(published, seen)| (*key, format!("{published} : {seen}")))
+    });
+    let maps = sets(is_v4, pairs);
+    let show = |field| {
+        let rules = maps.iter().flat_map(|(protocol, at, map)| {
+            set_port(
+                *protocol,
+                &format!("ct status dnat {at}"),
+                &format!("{field} set {PUBLISHED} map {map}"),
+            )
+        });
+        rules.collect()
+    };
+    let restore = sets(is_v4, moved.map(|(key, _)| range(key)))
+        .into_iter()
+        .flat_map(|(protocol, _, ports)| {
+            set_port(
+                protocol,
+                &format!("{PUBLISHED} {ports} "),
+                &format!("dport set {PUBLISHED}"),
+            )
+        });
+    vec![
+        ("published", None, published),
+        ("task_destination", None, show("dport")),
+        ("task_source", None, show("sport")),
+        ("published_port", None, restore.collect()),
+    ]
+}
+
+const PUBLISHED: &str = "ct original proto-dst";
+
+/// For each protocol and address of a family: the match for the address, and the set of its elements.
+fn sets(
+    is_v4: bool,
+    elements: impl Iterator<Item = (PortKey, String)>,
+) -> Vec<(Protocol, String, String)> {
+    let mut sets: BTreeMap<(Protocol, IpAddr), Vec<String>> = BTreeMap::new();
+    for (key, element) in elements.filter(|(key, _)| key.address.is_ipv4() == is_v4) {
+        sets.entry((key.protocol, key.address))
+            .or_default()
+            .push(element);
+    }
+    let sets = sets.into_iter().map(|((protocol, address), elements)| {
+        let at = (!address.is_unspecified())
+            .then(|| format!("ct original {} daddr {address} ", family(is_v4)));
+        (
+            protocol,
+            at.unwrap_or_default(),
+            format!("{{ {} }}", elements.join(", ")),
+        )
+    });
+    sets.collect()
+}
+
+/// Older versions of nft take a missing UDP checksum for one that they must correct.
+fn set_port(protocol: Protocol, condition: &str, statement: &str) -> Vec<String> {
+    let (condition, statement) = (
+        format!("meta l4proto {protocol} {condition}"),
+        format!("{protocol} {statement}"),
+    );
+    if protocol != Protocol::Udp {
+        return vec![format!("{condition}{statement}")];
+    }
+    vec![
+        format!("{condition}udp checksum != 0 {statement}"),
+        format!("{condition}udp checksum 0 {statement} udp checksum set 0"),
+    ]
+}

@@ -1,0 +1,160 @@
+//! The leg between a client and the programs, which the host's kernel forwards.
+//!
+//! The agent's rules translate the destination to the [front address](front), which is behind the gateway, and write the
+//! original one back when the packet has passed the firewall. `from_underlay` gets it at the gateway's far end. Answers enter
+//! the gateway with the front address as their source. On the *direct path*, packets skip all this.
+
+use overlay_common::{
+    address::Address,
+    flow::{FLOW_OUTSIDE, FLOW_THROUGH_HOST, front},
+    node::{DIRECT_ALL, DIRECT_NONE, DIRECT_RETURN},
+    reason::Reason,
+    service::{PORT_DIRECT_RETURN, Port},
+    walk::Walk,
+};
+use overlay_ebpf::{
+    arrival::admission::Packet,
+    decision::{outbound, path_mtu, verdict::Verdict},
+    packet::{header::PROTOCOL_SCTP, side::Side, transport},
+};
+
+use crate::{
+    map::{
+        self,
+        flow::{Found, find},
+        work::Work,
+    },
+    program::{TcFrame, answer, forward::transit_nat},
+};
+
+/// Every link takes packets of this size (RFC 791), bytes.
+const LEAST_MTU: u32 = 576;
+
+/// `None` if the host cannot forward for this client. This node's containers are not outside, and the kernel forwards nothing
+/// from a link-local IPv6 address.
+#[inline(always)]
+fn direct(ifindex: u32, client: &Address) -> Option<u8> {
+    let node = map::node::get()?;
+    let is_link_local = !client.is_v4() && outbound::is_link_local(client);
+    (node.gateway_near != 0 && node.gateway_near != ifindex && !is_link_local)
+        .then(|| node.direct(client.is_v4()))
+}
+
+/// Whether the host forwards all that a client sends to this device.
+#[inline(always)]
+pub(in crate::program) fn takes_all(ifindex: u32, client: &Address) -> bool {
+    direct(ifindex, client) == Some(DIRECT_NONE)
+}
+
+/// Whether the packet `work.key` takes the direct path. A connection keeps its path.
+#[inline(never)]
+pub(in crate::program) fn is_skipped(ifindex: u32, port: &Port, work: &Work) -> bool {
+    let key = &work.key;
+    let Some(direct) = direct(ifindex, &key.source) else {
+        return true;
+    };
+    // Connection tracking cannot take over an open SCTP association.
+    if direct == DIRECT_NONE && key.protocol() != PROTOCOL_SCTP {
+        return false;
+    }
+    if !transport::is_start(work.flags) {
+        if let Some(found) = find(key) {
+            return found.flow().flags & (FLOW_THROUGH_HOST | FLOW_OUTSIDE) == 0;
+        }
+        if map::contact::is_known(&key.source, key.source_port, key.protocol()) {
+            return false;
+        }
+    }
+    direct == DIRECT_ALL || direct == DIRECT_RETURN && port.flags & PORT_DIRECT_RETURN != 0
+}
+
+/// Whether the host has forwarded a packet. It has the Ethernet address of the near end, so the far end's kernel drops it
+/// unless the programs take it.
+#[inline(always)]
+pub(in crate::program) fn has_forwarded(frame: &TcFrame) -> bool {
+    frame.0.is_for_another_host()
+        && map::node::get().is_some_and(|node| node.gateway_ifindex == frame.0.ifindex())
+}
+
+/// Hands a packet that leaves the near end to the far end.
+#[inline(always)]
+pub(in crate::program) fn from_client(
+    frame: &mut TcFrame,
+    packet: &Packet,
+) -> Result<Verdict, Reason> {
+    let node = map::node::get().ok_or(Reason::NoRoute)?;
+    prepare(frame, packet)?;
+    Ok(Verdict::receive(node.gateway_ifindex))
+}
+
+/// The agent's rules cannot rewrite what an ICMP error quotes, and the host's marks mean nothing to the programs.
+#[inline(never)]
+fn prepare(frame: &mut TcFrame, packet: &Packet) -> Result<(), Reason> {
+    frame.0.set_mark(0);
+    let (front, own) = (front(packet.is_v4), &packet.destination);
+    transit_nat::translate_error(frame, Side::Destination, &front, own).map(drop)
+}
+
+/// Lets the host forward a packet from one of its addresses to a client.
+#[inline(always)]
+pub(super) fn to_client(
+    frame: &mut TcFrame,
+    work: &mut Work,
+    walk: Walk,
+) -> Result<Verdict, Reason> {
+    let node = map::node::get().ok_or(Reason::NoWayBack)?;
+    work.partner = front(work.packet.is_v4);
+    map::work::barrier();
+    transit_nat::translate(frame, Side::Source, &work.task, &work.partner)?;
+    frame.0.store(0, &node.gateway_mac)?;
+    frame.0.set_mark(0);
+    Ok(Verdict::redirect(node.gateway_ifindex, walk))
+}
+
+/// Moves the answers of a connection off the direct path, as its client's packets have left that.
+#[inline(never)]
+pub(super) fn follow_client(found: Found, work: &Work) {
+    if !work.is_through_host || found.flow().is_through_host() {
+        return;
+    }
+    found.set_flags(found.flow().flags | FLOW_THROUGH_HOST);
+    if let Some(answers) = find(&work.reverse_key).filter(|_| work.peer == 0) {
+        answers.set_flags(answers.flow().flags | FLOW_THROUGH_HOST);
+    }
+}
+
+/// The MTU of the direct path from `work.task` to a client if the packet exceeds it, else 0.
+#[inline(never)]
+fn exceeded_mtu(frame: &TcFrame, work: &Work, client: &Address) -> u32 {
+    let (length, gso_size) = (frame.0.length(), frame.0.gso_size());
+    if work.is_through_host || length <= LEAST_MTU || map::transit::behind(client).is_some() {
+        return 0;
+    }
+    let mtu = frame.0.route_mtu(&work.task, client);
+    match path_mtu::segment_length(frame, &work.packet, length, gso_size) {
+        Ok(length) if length > mtu => mtu,
+        Ok(_) | Err(_) => 0,
+    }
+}
+
+/// Turns such a packet into an ICMP error, also if it allows fragments: the programs cannot make them.
+#[inline(always)]
+pub(super) fn refuse_oversize(
+    frame: &mut TcFrame,
+    work: &Work,
+    client: &Address,
+) -> Result<bool, Reason> {
+    let mtu = exceeded_mtu(frame, work, client);
+    if mtu == 0 {
+        return Ok(false);
+    }
+    if !work.transport.is_here() {
+        return Err(Reason::TooBig);
+    }
+    if work.packet.is_v4 {
+        answer::fragmentation_needed(frame, mtu)?;
+    } else {
+        answer::packet_too_big(frame, mtu)?;
+    }
+    Ok(true)
+}
