@@ -226,7 +226,12 @@ fn carry_out(frame: &mut TcFrame, verdict: Verdict, hook: Hook, length: u32) -> 
             }
             context::redirect(ifindex)
         }
-        Delivery::Receive => context::receive(ifindex),
+        Delivery::Receive => {
+            if is_from_here {
+                traffic::count_sent(frame, length);
+            }
+            context::receive(ifindex)
+        }
         Delivery::RedirectPeer | Delivery::ThroughHostEnd => {
             if is_from_here {
                 traffic::count_sent(frame, length);

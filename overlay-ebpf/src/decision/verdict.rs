@@ -90,6 +90,12 @@ impl Verdict {
         Self::new(Delivery::Receive, ifindex, None)
     }
 
+    /// Into the host's stack, at the gateway's near end.
+    #[inline(always)]
+    pub fn to_host(ifindex: u32, walk: Walk) -> Self {
+        Self::new(Delivery::Receive, ifindex, Some(walk))
+    }
+
     /// Into the container behind the host end of a pair.
     #[inline(always)]
     pub fn to_container(ifindex: u32, walk: Walk) -> Self {

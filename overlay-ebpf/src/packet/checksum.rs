@@ -54,6 +54,14 @@ pub fn difference(old: &Address, new: &Address) -> u32 {
     twice as u32
 }
 
+/// A checksum after a word that it covers has changed (RFC 1624, equation 3). All are in memory order.
+#[inline(always)]
+pub fn corrected(checksum: [u8; 2], old: u32, new: u32) -> [u8; 2] {
+    let fold = |word: u32| (word & 0xffff) + (word >> 16);
+    let sum = u32::from(!u16::from_ne_bytes(checksum)) + fold(!old) + fold(new);
+    (!(fold(fold(sum)) as u16)).to_ne_bytes()
+}
+
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;

@@ -105,7 +105,7 @@ fn a_helper_of_the_host_lets_a_tftp_server_answer_from_another_port() {
     let guest = scene.guest("one");
     let (outside, [address, _]) = (&scene.outside.namespace, both(&scene.outside));
     let helper = "table ip helpers { ct helper tftp { type \"tftp\" protocol udp; }; \
-                  chain out { type filter hook output priority 0; udp dport 69 ct helper set \"tftp\"; }; }";
+                  chain in { type filter hook prerouting priority 0; udp dport 69 ct helper set \"tftp\"; }; }";
     if !is_supported("the helper for TFTP", nft(scene.host.namespace(), helper)) {
         return;
     }

@@ -93,7 +93,7 @@ fn rules_that_others_changed_are_repaired() {
     let scene = Scene::new();
     let guest = scene.guest("one");
     let namespace = scene.host.namespace();
-    nft(namespace, "insert rule ip overlay guard drop").expect("a rule");
+    nft(namespace, "insert rule ip overlay before_firewall drop").expect("a rule");
     assert!(scene.exchange_all(guest.namespace()).is_err());
 
     assert_eq!(scene.audit(), ["nftables"]);

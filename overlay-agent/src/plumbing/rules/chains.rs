@@ -1,4 +1,4 @@
-//! The text of the chains that do not depend on published ports. Pure.
+//! The text of the chains, without the lists of published ports. Pure.
 //!
 //! The host forwards between the gateway and the outside, as for a bridge of Docker's: it masquerades containers, and
 //! translates the destination of clients to the front address. Two changes of packets need no state of their own:
@@ -35,6 +35,26 @@ pub(super) fn hook(kind: &str, hook: &str, priority: i32) -> String {
     format!("type {kind} hook {hook} priority {priority}; policy accept;")
 }
 
+/// The first chain at the forward hook. It begins with the rules for `ports`.
+pub(super) fn before_firewall(is_v4: bool, mut ports: Vec<String>) -> Chain {
+    let sides = [("iifname", "saddr"), ("oifname", "daddr")];
+    ports.extend(sides.map(|(side, field)| {
+        // Transit addresses of IPv6 are private as they are.
+        let disguise = is_v4.then(|| format!("ip {field} set {} ", IpAddr::from(DISGUISE)));
+        format!(
+            "{side} \"{NEAR}\" ct state established,related,new {}accept",
+            disguise.unwrap_or_default()
+        )
+    }));
+    // NAT skips all other packets.
+    ports.extend(sides.map(|(side, _)| format!("{side} \"{NEAR}\" drop")));
+    (
+        "before_firewall",
+        Some(hook("filter", "forward", FIRST)),
+        ports,
+    )
+}
+
 /// What the rules of one family are made from.
 pub(super) struct Table {
     pub(super) pool: IpNet,
@@ -45,13 +65,7 @@ pub(super) struct Table {
 impl Table {
     /// Running hosts are compared with a hash of this text, so any change to it rewrites their tables.
     pub(super) fn chains(&self) -> Vec<Chain> {
-        [
-            self.arriving(),
-            self.translating(),
-            self.forwarding(),
-            self.masquerading(),
-        ]
-        .concat()
+        [self.translating(), self.forwarding(), self.masquerading()].concat()
     }
 
     fn is_v4(&self) -> bool {
@@ -63,20 +77,6 @@ impl Table {
         (family(self.is_v4()), self.pool, front(self.is_v4()))
     }
 
-    /// After reassembly, and before connection tracking.
-    fn arriving(&self) -> Vec<Chain> {
-        let ((ip, pool, front), port) = (self.words(), self.vxlan_port);
-        let dns = DNS_ADDRESSES[usize::from(!self.is_v4())];
-        let all = vec![
-            format!("{ip} saddr {pool} iifname != \"{NEAR}\" drop"),
-            // The programs only borrow the kernel's reassembly: the datagram is for a virtual IP, or on the direct path.
-            format!("meta mark {REASSEMBLE:#x} dup to {front} drop"),
-            format!("{ip} saddr {pool} udp dport {port} {ip} saddr != {front} drop"),
-            format!("{ip} daddr {dns} iifname != {{ \"lo\", \"{NEAR}\" }} drop"),
-        ];
-        vec![("arriving", Some(hook("filter", "prerouting", -310)), all)]
-    }
-
     /// The first packets of connections. Docker's chains come later, and may have the same ports.
     fn translating(&self) -> Vec<Chain> {
         let (ip, pool, front) = self.words();
@@ -85,11 +85,18 @@ impl Table {
         } else {
             "ip6 saddr fe80::/10"
         };
+        let dns = DNS_ADDRESSES[usize::from(!self.is_v4())];
+        let containers = vec![
+            format!("udp dport {} drop", self.vxlan_port),
+            "fib daddr type != unicast fib daddr type { broadcast, anycast, multicast } drop"
+                .to_owned(),
+        ];
         let clients = vec![
             format!("{ip} daddr {pool} drop"),
             format!("{ip} daddr {front} drop"),
-            format!("iifname \"{NEAR}\" fib daddr type {{ broadcast, anycast, multicast }} drop"),
-            format!("iifname \"{NEAR}\" accept"),
+            format!("iifname \"{NEAR}\" goto containers"),
+            format!("{ip} daddr {dns} drop"),
+            format!("{ip} saddr {pool} drop"),
             format!("{ip} saddr {front} drop"),
             format!("{unroutable} accept"),
             format!("udp dport {} accept", self.vxlan_port),
@@ -99,57 +106,37 @@ impl Table {
         let class = format!("{:x}:{:x}", HOST_CLIENT >> 16, HOST_CLIENT & 0xffff);
         let own = vec![format!("meta priority {class} goto published")];
         vec![
-            (
-                "front",
-                None,
-                vec![format!("fib daddr type local dnat to {front}")],
-            ),
+            ("containers", None, containers),
             ("clients", Some(hook("nat", "prerouting", -110)), clients),
             ("own_clients", Some(hook("nat", "output", -110)), own),
         ]
     }
 
-    /// Before and behind the host's forward rules.
+    /// The chains for all packets, except the one before the firewall.
     fn forwarding(&self) -> Vec<Chain> {
         let ((ip, pool, front), disguise) = (self.words(), IpAddr::from(DISGUISE));
-        // NAT skips such packets.
-        let untracked = "ct state invalid,untracked drop".to_owned();
-        let mut outward = vec![
-            untracked.clone(),
-            format!("{ip} saddr {front} jump task_source"),
-        ];
-        let mut inward = vec![
-            untracked,
-            format!("{ip} daddr {front} jump task_destination"),
-        ];
-        let before = vec![
-            format!("iifname \"{NEAR}\" jump outward"),
-            format!("oifname \"{NEAR}\" goto inward"),
-        ];
-        let mut behind = vec![
-            format!("oifname \"{NEAR}\" goto true_destination"),
-            // If the route is missing, packets for containers must not leave elsewhere.
-            format!("{ip} daddr {pool} drop"),
-        ];
+        // The programs only borrow the kernel's reassembly: the datagram is for a virtual IP, or on the direct path.
+        let fragments = vec![format!("meta mark {REASSEMBLE:#x} dup to {front} drop")];
+        let mut chains = vec![(
+            "reassembled",
+            Some(hook("filter", "prerouting", -310)),
+            fragments,
+        )];
         let mut destination = vec![
             format!(
-                "ct direction original ct reply {ip} saddr {front} {ip} daddr set ct original {ip} daddr goto published_port"
+                "ct reply {ip} saddr {front} {ip} daddr set ct original {ip} daddr goto published_port"
             ),
             // A task has sent to a client that connection tracking had forgotten, and was masqueraded.
             format!("ct original {ip} saddr {front} {ip} daddr set ct reply {ip} daddr accept"),
         ];
-        let mut chains = Vec::new();
-        // Transit addresses of IPv6 are private as they are.
+        let mut behind = Vec::new();
         if self.is_v4() {
-            outward.push(format!("ip saddr set {disguise}"));
-            inward.push(format!("ip daddr set {disguise}"));
-            // In the other direction, NAT replaces the source anyway.
-            behind.insert(0, format!(
-                "ip saddr {disguise} ct direction original iifname \"{NEAR}\" ip saddr set ct original ip saddr"
-            ));
-            destination.extend([
-                format!("ip daddr {disguise} ct direction reply ip daddr set ct original ip saddr accept"),
-                format!("ip daddr {disguise} ip daddr set ct reply ip saddr"),
+            destination.insert(0, format!("ct direction reply ct original ip saddr != {front} ip daddr set ct original ip saddr accept"));
+            destination.push("ip daddr set ct reply ip saddr".to_owned());
+            behind.extend([
+                format!("ip daddr {disguise} oifname \"{NEAR}\" goto true_destination"),
+                // In the other direction, NAT replaces the source anyway.
+                format!("ip saddr {disguise} ct direction original iifname \"{NEAR}\" ip saddr set ct original ip saddr accept"),
             ]);
             // Resets and errors of the target `REJECT`.
             let refusals = vec![format!(
@@ -157,15 +144,13 @@ impl Table {
             )];
             chains.push(("refusals", Some(hook("route", "output", -150)), refusals));
         }
+        behind.extend([
+            format!("{ip} daddr {front} oifname \"{NEAR}\" goto true_destination"),
+            // If the route is missing, packets for containers must not leave elsewhere.
+            format!("{ip} daddr {pool} oifname != \"{NEAR}\" drop"),
+        ]);
         chains.extend([
-            ("outward", None, outward),
-            ("inward", None, inward),
             ("true_destination", None, destination),
-            (
-                "before_firewall",
-                Some(hook("filter", "forward", FIRST)),
-                before,
-            ),
             (
                 "behind_firewall",
                 Some(hook("filter", "postrouting", FIRST)),

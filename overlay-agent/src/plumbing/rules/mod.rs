@@ -247,7 +247,7 @@ mod tests {
         ] {
             let text = definition(family, &chains(net, 4789));
 
-            assert!(text.contains(&format!(" daddr {dns} iifname ")), "{text}");
+            assert!(text.contains(&format!(" daddr {dns} drop ")), "{text}");
         }
     }
 

@@ -7,7 +7,8 @@ use std::{collections::BTreeMap, net::IpAddr};
 
 use overlay_model::{Forwarded, PortKey, Protocol};
 
-use super::chains::{Chain, family};
+use super::chains::{Chain, before_firewall, family};
+use crate::plumbing::front;
 
 pub(super) fn chains(is_v4: bool, forwarded: &Forwarded) -> Vec<Chain> {
     let range = |key: &PortKey| {
@@ -35,16 +36,18 @@ pub(super) fn chains(is_v4: bool, forwarded: &Forwarded) -> Vec<Chain> {
         pairs.map(|(published, seen)| (*key, format!("{published} : {seen}")))
     });
     let maps = sets(is_v4, pairs);
-    let show = |field| {
-        let rules = maps.iter().flat_map(|(protocol, at, map)| {
-            set_port(
-                *protocol,
-                &format!("ct status dnat {at}"),
-                &format!("{field} set {PUBLISHED} map {map}"),
-            )
+    let (ip, front) = (family(is_v4), front(is_v4));
+    let show = [("daddr", "dport"), ("saddr", "sport")]
+        .into_iter()
+        .flat_map(|(address, field)| {
+            maps.iter().flat_map(move |(protocol, at, map)| {
+                set_port(
+                    *protocol,
+                    &format!("{ip} {address} {front} ct status dnat {at}"),
+                    &format!("{field} set {PUBLISHED} map {map}"),
+                )
+            })
         });
-        rules.collect()
-    };
     let restore = sets(is_v4, moved.map(|(key, _)| range(key)))
         .into_iter()
         .flat_map(|(protocol, _, ports)| {
@@ -54,10 +57,26 @@ pub(super) fn chains(is_v4: bool, forwarded: &Forwarded) -> Vec<Chain> {
                 &format!("dport set {PUBLISHED}"),
             )
         });
+    let local = if is_v4 || forwarded.has_ipv6 {
+        vec![format!("dnat to {front}")]
+    } else {
+        // The host would hand them to Docker's socket, which never answers.
+        vec![
+            "meta l4proto tcp reject with tcp reset".to_owned(),
+            "reject".to_owned(),
+        ]
+    };
     vec![
+        (
+            "front",
+            None,
+            local
+                .iter()
+                .map(|rule| format!("fib daddr type local {rule}"))
+                .collect(),
+        ),
         ("published", None, published),
-        ("task_destination", None, show("dport")),
-        ("task_source", None, show("sport")),
+        before_firewall(is_v4, show.collect()),
         ("published_port", None, restore.collect()),
     ]
 }

@@ -1,6 +1,10 @@
 //! Reads what the cache needs of a packet. It only takes TCP and UDP without fragments, options or extension headers.
 
-use overlay_common::{address::Address, flow::FlowKey};
+use overlay_common::{
+    address::{Address, Mac},
+    flow::FlowKey,
+    switch::mac_number,
+};
 use zerocopy::IntoBytes as _;
 
 use crate::{
@@ -11,6 +15,7 @@ use crate::{
             ETHERTYPE_IPV4, ETHERTYPE_IPV6, Ethernet, Ipv4, Ipv6, PROTOCOL_TCP, PROTOCOL_UDP, Tcp,
             Udp,
         },
+        transport::{FragmentKind, Transport},
     },
 };
 
@@ -94,6 +99,27 @@ impl Key {
         let bytes = header.as_mut_bytes();
         bytes[..8].copy_from_slice(&self.ethernet[0].to_ne_bytes());
         bytes[ETHERNET - 8..].copy_from_slice(&self.ethernet[1].to_ne_bytes());
+    }
+
+    /// Whether its frame has these Ethernet addresses.
+    #[inline(always)]
+    pub fn is_between(&self, sender: &Mac, receiver: &Mac) -> bool {
+        let is_start = |word: &u64, mac| {
+            word.as_bytes().first_chunk().map(mac_number) == Some(mac_number(mac))
+        };
+        is_start(&self.ethernet[0], receiver) && is_start(&self.ethernet[1], sender)
+    }
+
+    /// Describes its transport header, once it has no outer headers.
+    #[inline(always)]
+    pub fn write_transport(&self, transport: &mut Transport) {
+        let ip = if self.is_v4 {
+            size_of::<Ipv4>()
+        } else {
+            size_of::<Ipv6>()
+        };
+        (transport.at, transport.is_v4) = ((ETHERNET + ip) as u32, self.is_v4);
+        (transport.protocol, transport.fragment) = (self.protocol(), FragmentKind::Whole);
     }
 
     #[inline(always)]

@@ -15,7 +15,10 @@ use overlay_ebpf::{
     arrival::admission::ETHERNET,
     decision::{budget::Answer, protection::Protection, verdict::Verdict},
     departure::outer::Encapsulation,
-    packet::header::{Arp, Header, Ipv4, Ipv6},
+    packet::{
+        frame::{Bytes as _, Copied},
+        header::{Arp, Header, Ipv4, Ipv6, PROTOCOL_FRAGMENT},
+    },
 };
 
 use super::{
@@ -24,7 +27,7 @@ use super::{
 };
 use crate::{
     context,
-    map::{budget, config, scratch},
+    map::{budget, config, scratch, work::barrier},
 };
 
 /// Answers a container's ARP request.
@@ -63,10 +66,29 @@ pub(super) fn fragmentation_needed(frame: &mut TcFrame, mtu: u32) -> Result<(), 
 #[inline(never)]
 pub(super) fn packet_too_big(frame: &mut TcFrame, mtu: u32) -> Result<(), Reason> {
     budget::take(Answer::TooBig, frame.0.ifindex())?;
+    hide_fragment_header(frame)?;
     let (ethernet, ip) = (frame.header(0)?, frame.header(ETHERNET)?);
     let start = frame.header(ETHERNET + size_of::<Ipv6>())?;
     let reply = scratch::fill(|reply| answer::packet_too_big(ethernet, ip, start, mtu, reply))?;
     turn_into(frame, reply)
+}
+
+/// An error quotes eight bytes behind the IP header, and its receiver needs the ports there.
+#[inline(never)]
+fn hide_fragment_header(frame: &mut TcFrame) -> Result<(), Reason> {
+    const NEXT_HEADER: u32 = (ETHERNET + core::mem::offset_of!(Ipv6, next_header)) as u32;
+    const BEHIND: u32 = (ETHERNET + size_of::<Ipv6>()) as u32;
+
+    if frame.0.copy(NEXT_HEADER)? != Copied([PROTOCOL_FRAGMENT]) {
+        return Ok(());
+    }
+    let Copied([protocol, _, high, low]) = frame.0.copy(BEHIND)?;
+    if u16::from_be_bytes([high, low]) >> 3 != 0 {
+        return Ok(());
+    }
+    let start = frame.0.copy::<8>(BEHIND + 8)?;
+    frame.0.store(NEXT_HEADER, &protocol)?;
+    frame.0.store(BEHIND, &start.0)
 }
 
 #[inline(always)]
@@ -75,21 +97,29 @@ pub(super) fn back_to_container<T: Header>(
     reply: &T,
     walk: Walk,
 ) -> Result<Verdict, Reason> {
-    turn_into(frame, reply)?;
+    frame.0.resize(size_of::<T>() as u32)?;
+    frame.0.store(0, reply)?;
     Ok(back(frame, walk))
 }
 
-/// Replaces the frame by `reply`.
+/// Replaces the frame by `reply`. The receiver ignores what follows the IP packet.
 #[inline(always)]
 fn turn_into<T: Header>(frame: &mut TcFrame, reply: &T) -> Result<(), Reason> {
-    frame.0.resize(size_of::<T>() as u32)?;
+    make_room(frame, size_of::<T>() as u32)?;
     frame.0.store(0, reply)
+}
+
+#[inline(never)]
+fn make_room(frame: &mut TcFrame, length: u32) -> Result<(), Reason> {
+    frame.0.make_room(length)
 }
 
 /// Back to the container that the frame came from.
 #[inline(always)]
 pub(super) fn back(frame: &TcFrame, walk: Walk) -> Verdict {
     let ifindex = frame.0.ifindex();
+    // Otherwise the compiler may merge this read with one of a map, through a pointer that the verifier refuses.
+    barrier();
     Verdict::redirect(ifindex, walk)
 }
 

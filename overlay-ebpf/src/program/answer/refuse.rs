@@ -104,11 +104,11 @@ fn end<const AT: usize>(frame: &mut TcFrame, reason: Reason) -> Result<Walk, Rea
     if AT == ETHERNET + size_of::<Ipv4>() {
         let ip = frame.header(ETHERNET)?;
         let reply = scratch::fill(|reply| abort::end_v4(ethernet, ip, sctp, tag, reply))?;
-        replace(frame, reply)?;
+        super::turn_into(frame, reply)?;
     } else {
         let ip = frame.header(ETHERNET)?;
         let reply = scratch::fill(|reply| abort::end_v6(ethernet, ip, sctp, tag, reply))?;
-        replace(frame, reply)?;
+        super::turn_into(frame, reply)?;
     }
     Ok(Walk::Unreachable)
 }
@@ -120,12 +120,12 @@ fn reset(frame: &mut TcFrame, is_v4: bool) -> Result<Walk, Reason> {
         let ip = frame.header(ETHERNET)?;
         let tcp = frame.header(ETHERNET + size_of::<Ipv4>())?;
         let reply = scratch::fill(|reply| refusal::reset_v4(ethernet, ip, tcp, reply))?;
-        replace(frame, reply)?;
+        super::turn_into(frame, reply)?;
     } else {
         let ip = frame.header(ETHERNET)?;
         let tcp = frame.header(ETHERNET + size_of::<Ipv6>())?;
         let reply = scratch::fill(|reply| refusal::reset_v6(ethernet, ip, tcp, reply))?;
-        replace(frame, reply)?;
+        super::turn_into(frame, reply)?;
     }
     Ok(Walk::Reset)
 }
@@ -139,26 +139,14 @@ fn unreachable(frame: &mut TcFrame, is_v4: bool, is_forbidden: bool) -> Result<W
         let reply = scratch::fill(|reply| {
             refusal::unreachable_v4(ethernet, ip, start, is_forbidden, reply);
         })?;
-        replace(frame, reply)?;
+        super::turn_into(frame, reply)?;
     } else {
         let ip = frame.header(ETHERNET)?;
         let start = frame.header(ETHERNET + size_of::<Ipv6>())?;
         let reply = scratch::fill(|reply| {
             refusal::unreachable_v6(ethernet, ip, start, is_forbidden, reply);
         })?;
-        replace(frame, reply)?;
+        super::turn_into(frame, reply)?;
     }
     Ok(Walk::Unreachable)
-}
-
-/// The receiver ignores what follows the IP packet.
-#[inline(always)]
-fn replace<T: Header>(frame: &mut TcFrame, refusal: &T) -> Result<(), Reason> {
-    make_room(frame, size_of::<T>() as u32)?;
-    frame.0.store(0, refusal)
-}
-
-#[inline(never)]
-fn make_room(frame: &mut TcFrame, length: u32) -> Result<(), Reason> {
-    frame.0.make_room(length)
 }

@@ -14,11 +14,7 @@ use overlay_ebpf::{
         entropy,
         outer::{OuterV4, OuterV6, Variation},
     },
-    packet::{
-        header::{Ipv4, Ipv6, PROTOCOL_UDP},
-        side::Side,
-        transport::FragmentKind,
-    },
+    packet::{header::PROTOCOL_UDP, side::Side},
 };
 use zerocopy::{FromBytes as _, IntoBytes as _};
 
@@ -109,13 +105,7 @@ fn decapsulate(frame: &mut TcFrame, entry: &Entry) -> bool {
 fn translate(frame: &mut TcFrame, entry: &Entry, to: &FlowKey) -> Result<(), Reason> {
     let (key, changes) = (&entry.key, entry.changes);
     let transport = &mut map::work::current()?.transport;
-    let ip = if key.is_v4 {
-        size_of::<Ipv4>()
-    } else {
-        size_of::<Ipv6>()
-    };
-    (transport.at, transport.is_v4) = ((ETHERNET + ip) as u32, key.is_v4);
-    (transport.protocol, transport.fragment) = (key.protocol(), FragmentKind::Whole);
+    key.write_transport(transport);
     barrier();
     if changes & cache::SOURCE != 0 {
         nat::address(frame, transport, Side::Source, &to.source)?;

@@ -5,16 +5,18 @@ use overlay_common::{address::Address, flow::FlowKey, reason::Reason};
 use overlay_ebpf::{
     arrival::admission::ETHERNET,
     packet::{
-        checksum, flow,
+        checksum,
+        copy::copy,
+        flow,
         frame::{Bytes, Copied},
-        header::{PROTOCOL_UDP, PROTOCOL_UDP_LITE},
+        header::{Ipv4, PROTOCOL_UDP, PROTOCOL_UDP_LITE},
         quote::Quote,
         side::Side,
         transport::Transport,
     },
 };
 
-use crate::{context::Change, program::TcFrame};
+use crate::{context::Change, map::scratch, program::TcFrame};
 
 /// Offset of the frame's own IP header.
 const IP: u32 = ETHERNET as u32;
@@ -29,21 +31,15 @@ pub(in crate::program) fn address(
     side: Side,
     new: &Address,
 ) -> Result<(), Reason> {
-    let at = IP + side.address_at(transport.is_v4);
-    let (source, destination) = flow::addresses(frame, transport.is_v4)?;
+    if transport.is_v4 {
+        return address_v4(frame, transport, side, word(new));
+    }
+    let at = IP + side.address_at(false);
+    let (source, destination) = flow::addresses(frame, false)?;
     let old = match side {
         Side::Source => source,
         Side::Destination => destination,
     };
-    if transport.is_v4 {
-        let (from, to) = (word(&old), word(new));
-        if let Some(sum) = transport.pseudo_checksum() {
-            let change = Change::PseudoWord(from, to);
-            frame.0.correct(sum, has_optional_sum(transport), change)?;
-        }
-        frame.0.correct_ip(IP + IP_CHECKSUM, from, to)?;
-        return frame.0.store(at, &new.last_four());
-    }
     if let Some(sum) = transport.pseudo_checksum() {
         let change = Change::Pseudo(checksum::difference(&old, new));
         frame.0.correct(sum, has_optional_sum(transport), change)?;
@@ -51,6 +47,35 @@ pub(in crate::program) fn address(
     // The kernel keeps a device's sum over the whole packet as if an IP checksum compensated for the address. IPv6
     // has none, so the address itself must be counted too.
     frame.0.store_summed(at, &new.bytes())
+}
+
+/// Writes the header's checksum together with the addresses, which saves a call of the kernel.
+#[inline(always)]
+fn address_v4(
+    frame: &mut TcFrame,
+    transport: &Transport,
+    side: Side,
+    new: u32,
+) -> Result<(), Reason> {
+    let ip = frame.header::<Ipv4>(ETHERNET)?;
+    let mut old = 0;
+    let header = scratch::fill(|header: &mut Ipv4| {
+        copy(ip, header);
+        let address = match side {
+            Side::Source => &mut header.source,
+            Side::Destination => &mut header.destination,
+        };
+        old = u32::from_ne_bytes(core::mem::replace(address, new.to_ne_bytes()));
+        header.checksum = checksum::corrected(header.checksum.to_bytes(), old, new).into();
+    })?;
+    if let Some(sum) = transport.pseudo_checksum() {
+        frame.0.correct(
+            sum,
+            has_optional_sum(transport),
+            Change::PseudoWord(old, new),
+        )?;
+    }
+    frame.0.store(IP, header)
 }
 
 /// Replaces a port, or an ICMP identifier. SCTP's checksum is left as it was.

@@ -82,12 +82,16 @@ fn send(frame: &mut TcFrame, interface: &Interface, packet: &Packet) -> Result<V
         map::relay::note(frame.0.ifindex());
         return Err(Reason::TunnelledAggregate);
     }
-    let ifindex = way_to_host(frame, node, packet);
+    let is_for_dns = is_for_dns_namespace(frame, node, packet);
 
     // Point of no return.
     transit_nat::translate(frame, Side::Source, own, transit)?;
     frame.0.store(0, &node.gateway_mac)?;
-    Ok(Verdict::redirect(ifindex, Walk::Outside))
+    Ok(if is_for_dns {
+        Verdict::redirect(node.dns_ifindex, Walk::Outside)
+    } else {
+        Verdict::to_host(node.gateway_near, Walk::Outside)
+    })
 }
 
 /// Lets the host's kernel put the fragments of a packet for a virtual address together. Its transit address keeps the
@@ -119,15 +123,10 @@ pub(in crate::program) fn reassemble(
 /// DNS queries go to the server's own namespace, where no rule of the host applies. It ends with the agent; then the
 /// host's stack says at once that nobody answers.
 #[inline(always)]
-fn way_to_host(frame: &TcFrame, node: &Node, packet: &Packet) -> u32 {
-    let has_namespace = node.dns_ifindex != 0
+fn is_for_dns_namespace(frame: &TcFrame, node: &Node, packet: &Packet) -> bool {
+    node.dns_ifindex != 0
         && outbound::asks_dns(frame, packet)
-        && frame.0.has_device(node.dns_ifindex);
-    if has_namespace {
-        node.dns_ifindex
-    } else {
-        node.gateway_ifindex
-    }
+        && frame.0.has_device(node.dns_ifindex)
 }
 
 #[inline(always)]

@@ -88,6 +88,9 @@ pub(crate) fn decide(frame: &mut TcFrame) -> Result<Verdict, Reason> {
         destination: Destination::Endpoint,
     };
     let interface = map::interface::get(frame.0.ifindex()).ok_or(Reason::UnknownInterface)?;
+    if mesh::host::is_answer(interface, map::work::current()?) {
+        return outlined_verdict(frame, map::work::current()?, mesh::host::send_answer);
+    }
     let mut is_refused = false;
     track(frame, interface, &mut is_refused)?;
     if is_refused {

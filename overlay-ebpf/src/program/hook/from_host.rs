@@ -45,7 +45,8 @@ pub(crate) fn decide<const IS_DNS: bool>(frame: &mut TcFrame) -> Result<Verdict,
     let Ok(ethernet) = frame.header::<Ethernet>(0) else {
         return Ok(Verdict::PASS);
     };
-    let packet = match ethernet.ethertype {
+    let work = map::work::current()?;
+    work.packet = match ethernet.ethertype {
         ETHERTYPE_IPV4 => admission::ipv4(frame, ETHERNET)?,
         ETHERTYPE_IPV6 => {
             frame.0.pull(HEADERS_V6);
@@ -53,8 +54,10 @@ pub(crate) fn decide<const IS_DNS: bool>(frame: &mut TcFrame) -> Result<Verdict,
         }
         _ => return Ok(Verdict::PASS),
     };
+    barrier();
+    let packet = &work.packet;
     if !IS_DNS && reassembly::is_returning(frame) {
-        return send_back(frame, &packet);
+        return send_back(frame, packet);
     }
     // The host announces itself on every device, but nobody listens on this one.
     if admission::is_multicast(&packet.destination) {
@@ -64,15 +67,15 @@ pub(crate) fn decide<const IS_DNS: bool>(frame: &mut TcFrame) -> Result<Verdict,
         if IS_DNS || !map::transit::is_own(&packet.destination) {
             return Err(Reason::UnusedTransitAddress);
         }
-        return host::from_client(frame, &packet);
+        return host::from_client(frame, packet);
     };
     let endpoint = map::endpoint::get(place).ok_or(Reason::UnusedTransitAddress)?;
     let network = map::network::get(place.vni).ok_or(Reason::UnusedTransitAddress)?;
-    if network.flags & NETWORK_INTERNAL != 0 && !outbound::is_dns_answer(frame, &packet) {
+    if network.flags & NETWORK_INTERNAL != 0 && !outbound::is_dns_answer(frame, packet) {
         return Err(Reason::Internal);
     }
     let (length, gso_size) = (frame.0.length(), frame.0.gso_size());
-    let is_oversize = path_mtu::segment_length(frame, &packet, length, gso_size)? > endpoint.mtu;
+    let is_oversize = path_mtu::segment_length(frame, packet, length, gso_size)? > endpoint.mtu;
     if IS_DNS && is_oversize {
         return Err(Reason::TooBigInside);
     }
@@ -88,7 +91,7 @@ pub(crate) fn decide<const IS_DNS: bool>(frame: &mut TcFrame) -> Result<Verdict,
         &packet.destination,
         &place.address,
     )?;
-    let verdict = hand_over(frame, &packet, endpoint)?;
+    let verdict = hand_over(frame, packet, endpoint)?;
     if is_oversize {
         return Ok(oversize::send(frame, verdict.ifindex));
     }

@@ -91,7 +91,10 @@ fn by_ports(frame: &mut TcFrame, work: &mut Work) -> Result<Next, Reason> {
         return Ok(Next::NotOurs);
     };
     // A port may be published at every address of the node, but never at the one where the node answers DNS.
-    if outbound::is_dns(&work.packet.destination) || !map::transit::is_own(&work.packet.destination)
+    if work.is_through_host {
+        host::cache_if_busy(work);
+    } else if outbound::is_dns(&work.packet.destination)
+        || !map::transit::is_own(&work.packet.destination)
     {
         return Ok(Next::NotOurs);
     }

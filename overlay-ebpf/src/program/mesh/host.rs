@@ -6,7 +6,9 @@
 
 use overlay_common::{
     address::Address,
-    flow::{FLOW_OUTSIDE, FLOW_THROUGH_HOST, front},
+    flow::{FLOW_OUTSIDE, FLOW_REVERSE, FLOW_THROUGH_HOST, SCOPE_HOST, front},
+    interface::Interface,
+    network::GATEWAY_MAC,
     node::{DIRECT_ALL, DIRECT_NONE, DIRECT_RETURN},
     reason::Reason,
     service::{PORT_DIRECT_RETURN, Port},
@@ -14,17 +16,27 @@ use overlay_common::{
 };
 use overlay_ebpf::{
     arrival::admission::Packet,
-    decision::{outbound, path_mtu, verdict::Verdict},
-    packet::{header::PROTOCOL_SCTP, side::Side, transport},
+    decision::{cache::Scope, outbound, path_mtu, socket::is_same, verdict::Verdict},
+    packet::{
+        copy::copy,
+        header::{PROTOCOL_ICMP, PROTOCOL_ICMPV6, PROTOCOL_SCTP},
+        side::Side,
+        transport,
+    },
 };
 
 use crate::{
+    context,
     map::{
         self,
         flow::{Found, find},
-        work::Work,
+        work::{Work, barrier},
     },
-    program::{TcFrame, answer, forward::transit_nat},
+    program::{
+        TcFrame, answer,
+        connection::table::{self, Direction},
+        forward::{nat, transit_nat},
+    },
 };
 
 /// Every link takes packets of this size (RFC 791), bytes.
@@ -91,6 +103,9 @@ pub(in crate::program) fn from_client(
 #[inline(never)]
 fn prepare(frame: &mut TcFrame, packet: &Packet) -> Result<(), Reason> {
     frame.0.set_mark(0);
+    if !matches!(packet.protocol, PROTOCOL_ICMP | PROTOCOL_ICMPV6) {
+        return Ok(());
+    }
     let (front, own) = (front(packet.is_v4), &packet.destination);
     transit_nat::translate_error(frame, Side::Destination, &front, own).map(drop)
 }
@@ -102,13 +117,74 @@ pub(super) fn to_client(
     work: &mut Work,
     walk: Walk,
 ) -> Result<Verdict, Reason> {
-    let node = map::node::get().ok_or(Reason::NoWayBack)?;
     work.partner = front(work.packet.is_v4);
-    map::work::barrier();
+    barrier();
     transit_nat::translate(frame, Side::Source, &work.task, &work.partner)?;
-    frame.0.store(0, &node.gateway_mac)?;
     frame.0.set_mark(0);
-    Ok(Verdict::redirect(node.gateway_ifindex, walk))
+    enter(frame, walk)
+}
+
+#[inline(always)]
+fn enter(frame: &mut TcFrame, walk: Walk) -> Result<Verdict, Reason> {
+    let node = map::node::get().ok_or(Reason::NoWayBack)?;
+    frame.0.store(0, &node.gateway_mac)?;
+    Ok(Verdict::to_host(node.gateway_near, walk))
+}
+
+/// Whether the container's packet `work.miss` is a plain answer to such a client. Its entry then says all about it, and
+/// `work` is ready for [`send_answer`]. No rule of a container applies to answers at its published ports.
+#[inline(never)]
+pub(in crate::program) fn is_answer(interface: &Interface, work: &mut Work) -> bool {
+    let seen = &work.miss.seen;
+    let own = if seen.key.is_v4 {
+        &interface.ipv4
+    } else {
+        &interface.ipv6
+    };
+    if !work.is_cacheable
+        || !seen.key.is_between(&interface.mac, &GATEWAY_MAC)
+        || !is_same(own, &seen.key.flow.source)
+    {
+        return false;
+    }
+    copy(&seen.key.flow, &mut work.key);
+    work.key.scope |= interface.vni;
+    let Some(found) = find(&work.key) else {
+        return false;
+    };
+    let flow = found.flow();
+    if flow.kind != FLOW_REVERSE
+        || flow.vni != SCOPE_HOST
+        || !flow.is_through_host()
+        || !flow.is_plain()
+    {
+        return false;
+    }
+    work.port = flow.port;
+    table::advance(found, Direction::Own, work.key.protocol(), seen.flags);
+    true
+}
+
+#[inline(always)]
+pub(in crate::program) fn send_answer(
+    frame: &mut TcFrame,
+    work: &mut Work,
+) -> Result<Verdict, Reason> {
+    cache_if_busy(work);
+    work.miss.seen.key.write_transport(&mut work.transport);
+    (work.partner, work.scope) = (front(work.transport.is_v4), Scope::Flow);
+    barrier();
+    nat::address(frame, &work.transport, Side::Source, &work.partner)?;
+    if work.port != work.key.source_port {
+        nat::port(frame, &work.transport, Side::Source, work.port)?;
+    }
+    enter(frame, Walk::PublishedAnswer)
+}
+
+/// An entry of the flow cache costs more than it saves a sparse flow, so only one packet in eight makes one.
+#[inline(always)]
+pub(super) fn cache_if_busy(work: &mut Work) {
+    work.is_cacheable &= context::random().is_multiple_of(8);
 }
 
 /// Moves the answers of a connection off the direct path, as its client's packets have left that.

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, net::IpAddr};
 
-use overlay_model::{Attachment, DirectPath, Forwarded, NodeEntry, TransitPools, chain};
+use overlay_model::{Attachment, DirectPath, Forwarded, NodeEntry, RingSpan, TransitPools, chain};
 
 use super::{
     Change, Datapath, Gateway, Hook, OperationError, Plumbing, Program, Reconciler, Underlay,
@@ -158,8 +158,10 @@ impl<D: Datapath, U: Underlay, P: Plumbing> Reconciler<D, U, P> {
         Forwarded {
             ports: ports.collect(),
             taken,
-            has_ipv6: tables.networks.values().any(|it| it.gateway_ipv6.is_some())
-                || tables.ports.keys().any(|key| key.address.is_ipv6()),
+            has_ipv6: self.forwarded.has_ipv6
+                || tables.networks.values().any(|it| it.gateway_ipv6.is_some())
+                || (tables.ports.iter())
+                    .any(|(key, it)| key.address.is_ipv6() && it.everywhere != RingSpan::default()),
         }
     }
 
