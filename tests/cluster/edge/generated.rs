@@ -93,7 +93,7 @@ fn observe(
 ) -> Vec<String> {
     let mut seen = Vec::new();
     let mut note = |what, outcome: io::Result<String>| {
-        seen.push(format!("{what}: {:?}", outcome.map_err(|it| it.kind())))
+        seen.push(format!("{what}: {:?}", outcome.map_err(|it| it.kind())));
     };
     let client = family.client(CLIENT);
     let greedy = (0..3).map_while(|_| {
@@ -136,8 +136,8 @@ fn observe(
 }
 
 fn compare(scene: &Scene) {
-    let seed = setting::number("OVERLAY_SEED", 1);
-    let mut random = StdRng::seed_from_u64(seed);
+    let origin = setting::number("OVERLAY_SEED", 1);
+    let mut random = StdRng::seed_from_u64(origin);
     let mut open: Vec<[Option<Pair>; 2]> = Scene::ways(BRIDGED).map(|_| [None, None]).collect();
     let (mut rules, mut outcomes) = (Vec::new(), BTreeSet::new());
     for step in 0..setting::number("OVERLAY_COMBINATIONS", 8) {
@@ -178,7 +178,7 @@ fn compare(scene: &Scene) {
                 assert_eq!(
                     seen[ours],
                     seen[bridged][..seen[ours].len()],
-                    "seed {seed}, step {step}, subject {ours}, br_netfilter {is_bridge_filtered}, {} {rules:#?}",
+                    "seed {origin}, step {step}, subject {ours}, br_netfilter {is_bridge_filtered}, {} {rules:#?}",
                     family.iptables
                 );
             }

@@ -53,7 +53,7 @@ fn the_host_routes_for_others_only_when_its_administrator_says_so() {
         .sysctl("net.ipv6.conf.default.accept_dad", "0")
         .expect("set");
     scene.host.start_agent().expect("started");
-    let [(one, _), (_two, bridged), (_three, routed)] =
+    let [(one, _), (_two, bridged), (_three, beyond)] =
         [(1, 2), (1, 3), (2, 2)].map(|(link, number)| neighbour(&scene, link, number));
     let routes = ["10.8.0.0/16", "fd08::/16"]
         .into_iter()
@@ -63,7 +63,7 @@ fn the_host_routes_for_others_only_when_its_administrator_says_so() {
         .collect();
     scene.outside.namespace.ip(&routes).expect("routes");
     let guest = scene.guest("one");
-    let others = [routed, both(&scene.outside)].concat();
+    let others = [beyond, both(&scene.outside)].concat();
     let await_reply = |from, to| {
         assert!(
             interrupt::wait_until(TIMEOUT, || lost(from, to).received == 1)

@@ -75,6 +75,7 @@ pub struct Settings {
 }
 
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
+#[expect(clippy::struct_excessive_bools, reason = "they are keys of the file")]
 pub struct Services {
     /// Whether to run the socket programs, if the kernel supports them.
     pub socket_lb: bool,

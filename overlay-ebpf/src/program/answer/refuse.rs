@@ -6,7 +6,7 @@ use overlay_ebpf::{
     arrival::admission::{ETHERNET, Packet},
     decision::{budget::Answer, path_mtu},
     packet::{
-        header::{Header, Ipv4, Ipv6, PROTOCOL_SCTP, PROTOCOL_TCP, Tcp},
+        header::{Ipv4, Ipv6, PROTOCOL_SCTP, PROTOCOL_TCP, Tcp},
         sctp::{abort, abort::Sctp},
         transport,
         transport::{FragmentKind, Transport},

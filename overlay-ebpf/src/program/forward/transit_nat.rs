@@ -12,7 +12,7 @@ use overlay_ebpf::{
 };
 
 use super::nat;
-use crate::program::TcFrame;
+use crate::{map::work, program::TcFrame};
 
 const TRANSPORT_V4: u32 = ETHERNET as u32 + 20;
 const TRANSPORT_V6: u32 = ETHERNET as u32 + 40;
@@ -29,7 +29,7 @@ pub(in crate::program) fn translate(
     to: &Address,
 ) -> Result<(), Reason> {
     let transport = translate_error(frame, side, from, to)?;
-    nat::address(frame, &transport, side, to)
+    nat::address(frame, transport, side, to)
 }
 
 /// The same for the quoted packet alone.
@@ -39,8 +39,9 @@ pub(in crate::program) fn translate_error(
     side: Side,
     from: &Address,
     to: &Address,
-) -> Result<Transport, Reason> {
-    let transport = transport::find(frame, from.is_v4())?.ok_or(Reason::ExtensionHeaders)?;
+) -> Result<&'static Transport, Reason> {
+    let transport = &mut work::current()?.transport;
+    find_transport(frame, from, transport)?;
     let is_usual = transport.at
         == if transport.is_v4 {
             TRANSPORT_V4
@@ -48,9 +49,21 @@ pub(in crate::program) fn translate_error(
             TRANSPORT_V6
         };
     if is_usual && transport.is_icmp() && transport.fragment != FragmentKind::Later {
-        translate_quoted(frame, &transport, side.other(), from, to)?;
+        translate_quoted(frame, transport, side.other(), from, to)?;
     }
     Ok(transport)
+}
+
+// Not inlined, so that the verifier checks the following code only once.
+#[inline(never)]
+fn find_transport(
+    frame: &mut TcFrame,
+    like: &Address,
+    transport: &mut Transport,
+) -> Result<(), Reason> {
+    work::barrier();
+    *transport = transport::find(frame, like.is_v4())?.ok_or(Reason::ExtensionHeaders)?;
+    Ok(())
 }
 
 /// Errors that quote another address, or not enough of the packet, stay as they are.
