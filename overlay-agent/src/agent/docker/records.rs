@@ -323,19 +323,33 @@ mod tests {
     }
 
     #[test]
-    fn the_records_of_0ec6b298_are_read() {
-        let data = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/format-1-0ec6b298");
+    fn the_records_of_0ec6b298_and_132201e9_are_read() {
+        for directory in ["tests/format-1-0ec6b298", "tests/format-1-132201e9"] {
+            let data = Path::new(env!("CARGO_MANIFEST_DIR")).join(directory);
 
-        let records = Records::open(&data).unwrap();
+            let records = Records::open(&data).unwrap();
 
-        let network = records.networks.get("k2mmyo7wk75og4j0o90qsfoz5").unwrap();
-        assert_eq!(network.network.as_deref(), Some("shop_back"));
-        assert_eq!(network.options["policy"], "audit");
-        assert_eq!(records.endpoints.all().len(), 2);
-        let (_, attached) = records.attached.all().pop_first().unwrap();
-        let attached = &serde_json::to_value(attached).unwrap()["endpoints"][0];
-        assert_eq!(attached["source_check"], "off");
-        assert_eq!(attached["rules"]["allow_from"], "router:53/udp");
+            let (_, network) = records.networks.all().pop_first().unwrap();
+            assert_eq!(network.network.as_deref(), Some("shop_back"));
+            assert_eq!(network.options["policy"], "audit");
+            assert_eq!(records.endpoints.all().len(), 2);
+            let (_, attached) = records.attached.all().pop_first().unwrap();
+            let attached = &serde_json::to_value(attached).unwrap()["endpoints"][0];
+            assert_eq!(attached["source_check"], "off");
+            assert_eq!(attached["rules"]["allow_from"], "router:53/udp");
+        }
+    }
+
+    #[test]
+    fn the_endpoints_of_132201e9_keep_their_rules() {
+        let data = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/format-1-132201e9");
+
+        let found = crate::owner::Store::open(&data).unwrap().load().unwrap();
+
+        assert_eq!(found.len(), 4);
+        let router = found.iter().find(|it| it.name == "router").unwrap();
+        assert!(router.is_unchecked);
+        assert_eq!(router.policy.rules.allow_to.as_deref(), Some("web:80"));
     }
 
     #[test]

@@ -4,5 +4,5 @@ mod bytes;
 mod conformance;
 mod crash;
 mod format_1;
-mod format_1_0ec6b298;
+mod format_1_following;
 mod refusals;
