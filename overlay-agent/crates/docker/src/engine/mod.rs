@@ -26,7 +26,8 @@ use tokio::time::timeout;
 use self::http::escaped;
 pub use self::objects::{
     Container, ContainerEndpoint, EngineConfig, EngineEvent, EngineNetwork, EngineNode,
-    EngineService, EngineTask, ListedContainer, Listing, LocalNode, SwarmSettings, Unreadable,
+    EngineService, EngineTask, EngineTokens, ListedContainer, Listing, LocalNode, SwarmSettings,
+    Unreadable,
 };
 use super::NETWORK_OPTION;
 

@@ -167,6 +167,12 @@ pub struct SwarmSettings {
     pub pools: Vec<IpNet>,
 }
 
+/// The join tokens of Docker's swarm. Each ends with its secret, and names the CA before that.
+pub struct EngineTokens {
+    pub worker: String,
+    pub manager: String,
+}
+
 /// A node of Docker's swarm.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct EngineNode {
@@ -180,7 +186,7 @@ pub struct EngineNode {
     pub plugin: Option<String>,
 }
 
-/// A config of Docker's swarm. Only its managers can read it.
+/// A config of Docker's swarm. Every reader of a manager's API sees it.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct EngineConfig {
     pub id: String,

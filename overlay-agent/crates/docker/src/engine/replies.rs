@@ -16,7 +16,8 @@ use time::{OffsetDateTime, format_description::well_known::Rfc3339};
 
 use super::{
     Container, ContainerEndpoint, EngineConfig, EngineEvent, EngineNetwork, EngineNode,
-    EngineService, EngineTask, ListedContainer, Listing, LocalNode, SwarmSettings, Unreadable,
+    EngineService, EngineTask, EngineTokens, ListedContainer, Listing, LocalNode, SwarmSettings,
+    Unreadable,
 };
 use crate::{NETWORK_OPTION, is_our_driver, message::PortBinding};
 
@@ -415,6 +416,9 @@ objects! {
     ClusterInfo { "ID" => id: String, spec: ClusterSpec, data_path_port: u16, default_addr_pool: Vec<String> }
     ClusterSpec { encryption_config: EncryptionConfig }
     EncryptionConfig { auto_lock_managers: bool }
+    SwarmReply { join_tokens: Tokens }
+    Tokens { worker: String, manager: String }
+    UnlockKeyReply { unlock_key: String }
     NodeReply {
         "ID" => id: String,
         spec: NodeSpec,
@@ -453,6 +457,17 @@ pub(super) fn local_node(found: InfoReply) -> LocalNode {
         managers: managers.collect(),
         swarm: (!cluster.id.is_empty()).then_some(settings),
     }
+}
+
+pub(super) fn tokens(found: SwarmReply) -> Option<EngineTokens> {
+    let Tokens { worker, manager } = found.join_tokens;
+    manager
+        .starts_with("SWMTKN-")
+        .then_some(EngineTokens { worker, manager })
+}
+
+pub(super) fn unlock_key(found: UnlockKeyReply) -> String {
+    found.unlock_key
 }
 
 pub(super) fn node(found: NodeReply) -> EngineNode {

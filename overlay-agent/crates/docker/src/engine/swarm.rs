@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 use serde_json::json;
 
 use super::{
-    Engine, EngineConfig, EngineError, EngineNode, EngineService, EngineTask, Listing, LocalNode,
-    escaped, filters, if_found, replies,
+    Engine, EngineConfig, EngineError, EngineNode, EngineService, EngineTask, EngineTokens,
+    Listing, LocalNode, escaped, filters, if_found, replies,
 };
 
 /// The identifier of an image that cannot exist. Docker asks no registry for an image that is named so.
@@ -19,6 +19,16 @@ const CONFIG_DATA: &str = "b3ZlcmxheQ==";
 impl Engine {
     pub async fn local_node(&self) -> Result<LocalNode, EngineError> {
         self.get("/info").await.map(replies::local_node)
+    }
+
+    /// `None` if the reply lacks them, as behind a proxy that hides them.
+    pub async fn join_tokens(&self) -> Result<Option<EngineTokens>, EngineError> {
+        self.get("/swarm").await.map(replies::tokens)
+    }
+
+    /// Empty without autolock.
+    pub async fn unlock_key(&self) -> Result<String, EngineError> {
+        self.get("/swarm/unlockkey").await.map(replies::unlock_key)
     }
 
     pub async fn nodes(&self) -> Result<Listing<EngineNode>, EngineError> {
