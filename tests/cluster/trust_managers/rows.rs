@@ -270,6 +270,7 @@ impl Scene {
         let own = own.map(|(name, request, status)| (json!({name: request}), For::Members, status));
         let numbered = changes
             .into_iter()
+            .chain([(json!({"Invite": {"secrets": []}}), For::Managers, 200)])
             .chain(own)
             .map(|(request, is_for, status)| {
                 // The victim has used its own identifier for such a request.

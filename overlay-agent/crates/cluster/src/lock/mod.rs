@@ -4,6 +4,7 @@
 //! of its log. `lock.json` holds the data key, encrypted with the *unlock key*. So a new unlock key changes one file.
 
 mod cipher;
+pub mod envelope;
 mod text;
 mod vault;
 

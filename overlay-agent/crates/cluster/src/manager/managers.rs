@@ -321,7 +321,9 @@ impl Managers for Manager {
     }
 
     async fn tokens(&self) -> Result<JoinTokens, ServerError> {
-        self.with_trust(|(trust, _)| trust::tokens(trust)).await
+        let tokens = self.with_trust(|(trust, _)| trust::tokens(trust)).await?;
+        let invited = self.invited.current();
+        Ok(JoinTokens { invited, ..tokens })
     }
 
     async fn join(&self, host: Joining) -> Result<Joined, ServerError> {
@@ -459,12 +461,16 @@ impl Managers for Manager {
         if let ManagerRequest::Promote { token } = &request {
             self.check_manager_token(token.expose()).await?;
         }
-        let wanted = request.into_change(caller.node, self.down());
         // Without a majority, the entry would wait in the log, and take effect long after the request has failed.
-        self.consensus
-            .read(|_| ())
-            .await
-            .map_err(|error| undecided(&error))?;
+        let index = self.consensus.read(State::applied).await;
+        let index = index.map_err(|error| undecided(&error))?;
+        if let ManagerRequest::Invite { secrets } = &request {
+            self.invited.replace(secrets.clone());
+        }
+        let Some(wanted) = request.into_change(caller.node, self.down()) else {
+            let reply = Reply::Done;
+            return Ok(ManagerReply { index, reply });
+        };
         let is_worker = caller.role == Role::Worker;
         if is_worker {
             let check = |state: &State| worker_networks::check_removal(state, caller.node, &wanted);

@@ -8,6 +8,7 @@ mod begin;
 mod certify;
 mod health;
 mod identifiers;
+mod invited;
 mod join;
 mod leader;
 mod link;
@@ -50,6 +51,7 @@ pub struct Manager {
     clock: Clock,
     down: Down,
     known_agents: Arc<KnownAgents>,
+    invited: Arc<invited::Invited>,
     /// The client that sends consensus messages.
     peers: Option<Client>,
     /// `None` in simulations, which have no endpoints.
@@ -68,6 +70,7 @@ impl Manager {
             clock,
             down,
             known_agents: Arc::default(),
+            invited: Arc::default(),
             peers: None,
             occupancy: None,
             leasing: Arc::default(),

@@ -7,6 +7,7 @@ use overlay_model::{NetworkId, NodeId, Role};
 use serde::{Deserialize, Serialize};
 
 use crate::{
+    pki::Fingerprint,
     server::Privilege,
     state::{Change, Family, Reply, Secret},
 };
@@ -41,6 +42,8 @@ pub enum ManagerRequest {
         /// The managers' join token.
         token: Secret<String>,
     },
+    /// Lets the hosts with these secrets join as workers for a short time, in place of those invited before. Managers only.
+    Invite { secrets: BTreeSet<Fingerprint> },
     /// A change of the cluster. Managers only, except that a worker may create attachable networks, and remove those.
     Change(Box<Change>),
 }
@@ -63,14 +66,15 @@ impl ManagerRequest {
             | Self::Promote { .. } => Privilege::Node,
             // Docker on a worker may create and remove networks, as on every host.
             Self::Change(change) if is_for_docker(change) => Privilege::Node,
-            Self::Change(_) => Privilege::Manager,
+            Self::Change(_) | Self::Invite { .. } => Privilege::Manager,
         }
     }
 
     /// The change of the state for a request from `node`. `down` are the nodes that do not answer; it replaces the
-    /// sender's own list.
-    pub(super) fn into_change(self, node: NodeId, down: BTreeSet<NodeId>) -> Change {
-        match self {
+    /// sender's own list. `None` if the request changes no state.
+    pub(super) fn into_change(self, node: NodeId, down: BTreeSet<NodeId>) -> Option<Change> {
+        Some(match self {
+            Self::Invite { .. } => return None,
             Self::LeaseBlocks { network, families } => Change::LeaseBlocks {
                 node,
                 network,
@@ -94,7 +98,7 @@ impl ManagerRequest {
                 down,
             },
             Self::Change(change) => with_down(*change, down),
-        }
+        })
     }
 }
 

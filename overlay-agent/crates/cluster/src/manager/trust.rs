@@ -1,6 +1,6 @@
 //! Certificates and tokens, based on the replicated state.
 
-use std::time::Duration;
+use std::{collections::BTreeSet, time::Duration};
 
 use overlay_model::{NodeId, Role};
 
@@ -147,5 +147,6 @@ pub(super) fn tokens(trust: &Trust) -> Result<JoinTokens, TrustError> {
     Ok(JoinTokens {
         worker: token(Role::Worker)?,
         manager: token(Role::Manager)?,
+        invited: BTreeSet::new(),
     })
 }

@@ -32,5 +32,5 @@ pub use files::{FileError, Files};
 pub use identity::{Identity, IdentityError, identity_in_pem, peer_identity};
 pub use key::{KeyError, SecretKey};
 pub use renewal::{RenewalReason, renewal_reason};
-pub use token::{JoinToken, JoinTokens, TokenError, TokenRefusal};
+pub use token::{Fingerprint, JoinToken, JoinTokens, TokenError, TokenRefusal};
 pub use validity::{ClockError, Validity, renewal_due};

@@ -3,12 +3,14 @@
 //! The first part tells the host which root to trust before it sends anything; the second proves to the managers that
 //! the host may join, and in which role.
 
-use std::{fmt, str::FromStr};
+use std::{collections::BTreeSet, fmt, str::FromStr};
 
 use overlay_model::{
     Role,
     base36::{self, Wrong},
 };
+use ring::digest::{SHA256, digest};
+use serde::{Deserialize, Serialize};
 use subtle::{Choice, ConstantTimeEq as _};
 use zeroize::{Zeroize as _, Zeroizing};
 
@@ -32,6 +34,33 @@ pub struct JoinToken {
 pub struct JoinTokens {
     pub worker: JoinToken,
     pub manager: JoinToken,
+    /// Of secrets that invited hosts have chosen. Each grants the worker role.
+    pub invited: BTreeSet<Fingerprint>,
+}
+
+/// Names a random secret without giving it away: its SHA-256, in base 36.
+#[derive(Clone, Debug, Default, Eq, PartialEq, Ord, PartialOrd, Serialize, Deserialize)]
+pub struct Fingerprint(String);
+
+impl Fingerprint {
+    pub fn of(secret: &[u8]) -> Self {
+        let hash = Zeroizing::new(digest(&SHA256, secret).as_ref().to_vec());
+        Self(base36::encode(hash, DIGEST_DIGITS).to_string())
+    }
+}
+
+impl FromStr for Fingerprint {
+    type Err = TokenError;
+
+    fn from_str(text: &str) -> Result<Self, TokenError> {
+        number::<32>("the fingerprint", Some(text), DIGEST_DIGITS).map(|_| Self(text.to_owned()))
+    }
+}
+
+impl fmt::Display for Fingerprint {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.pad(&self.0)
+    }
 }
 
 #[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
@@ -118,6 +147,11 @@ impl JoinToken {
         Zeroizing::new(format!("{MAGIC}-{VERSION}-{digest}-{}", *secret))
     }
 
+    /// Of its secret.
+    pub fn fingerprint(&self) -> Fingerprint {
+        Fingerprint::of(&self.secret)
+    }
+
     fn same_secret(&self, other: &Self) -> Choice {
         self.secret.ct_eq(&other.secret)
     }
@@ -136,7 +170,7 @@ impl JoinTokens {
             Err(TokenRefusal::OtherAuthority)
         } else if bool::from(manager) {
             Ok(Role::Manager)
-        } else if bool::from(worker) {
+        } else if bool::from(worker) || self.invited.contains(&presented.fingerprint()) {
             Ok(Role::Worker)
         } else {
             Err(TokenRefusal::WrongSecret)
@@ -221,6 +255,7 @@ mod tests {
         JoinTokens {
             worker: JoinToken::from_random(root(7), 1),
             manager: JoinToken::from_random(root(7), 2),
+            invited: BTreeSet::new(),
         }
     }
 
@@ -292,6 +327,7 @@ mod tests {
         let tokens = JoinTokens {
             worker: JoinToken::from_random(root(7), u128::MAX),
             manager: JoinToken::from_random(root(7), u128::MAX),
+            ..tokens()
         };
 
         let shown = format!("{tokens:?}");

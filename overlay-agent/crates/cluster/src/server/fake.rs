@@ -62,6 +62,7 @@ impl Cluster {
         let tokens = JoinTokens {
             worker: JoinToken::from_random(digest, 11),
             manager: JoinToken::from_random(digest, 12),
+            invited: [].into(),
         };
         Arc::new(Self {
             state: Mutex::new(State {

@@ -39,7 +39,8 @@ const TIMEOUT: &str = "overlay-timeout-ms";
 /// | 3 | autolock, and the limit for networks of workers |
 /// | 4 | the options `vip` and `balance` of services |
 /// | 5 | policies, and changes of networks |
-pub const COMMANDS: u32 = POLICIES;
+/// | 6 | invitations without a token, and a sealed record in Docker's store |
+pub const COMMANDS: u32 = SEALING;
 
 /// Generation 2 of [`COMMANDS`].
 pub const PORT_RANGES: u32 = 2;
@@ -52,6 +53,9 @@ pub const BALANCE: u32 = 4;
 
 /// Generation 5 of [`COMMANDS`].
 pub const POLICIES: u32 = 5;
+
+/// Generation 6 of [`COMMANDS`].
+pub const SEALING: u32 = 6;
 
 /// The longest version that is accepted.
 const MAX_VERSION: usize = 64;

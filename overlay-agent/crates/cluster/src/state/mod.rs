@@ -214,6 +214,12 @@ impl State {
         self.cluster.as_ref().map(|cluster| cluster.ring.rotated())
     }
 
+    /// The oldest and the newest generation of the gossip keys; `None` before `swarm init`.
+    pub fn key_generations(&self) -> Option<std::ops::RangeInclusive<u32>> {
+        let keys = &self.cluster.as_ref()?.ring.keys().keys;
+        Some(keys.first()?.number..=keys.last()?.number)
+    }
+
     /// The chosen intervals and lifetimes.
     pub fn times(&self) -> Times {
         self.cluster

@@ -9,7 +9,8 @@ use std::{
 use ipnet::Ipv4Net;
 use overlay_cluster::{
     lock::Key,
-    manager::Manager,
+    manager::{Manager, ManagerRequest},
+    pki::Fingerprint,
     state::{Change, Secret},
 };
 use overlay_docker::engine::{Engine, EngineNetwork, EngineNode, EngineService};
@@ -19,14 +20,16 @@ use tracing::info;
 
 use super::{
     Failure, admission,
-    invitation::{INVITATIONS, joined_as},
+    invitation::{Answer, INVITATIONS},
     plan::{Action, Nodes},
     record::{Admission, Autolock, Record},
     rotate_token,
+    rotation::Rotation,
+    tokens,
 };
 use crate::{clock::unix_time, problems::Problem, swarm::Access};
 
-/// The longest time for which the token in an invitation is valid.
+/// After this time, invitations are made anew, with the managers' present addresses.
 const INVITATION_TIME: Duration = Duration::from_mins(2);
 
 /// How long the agent of a running node may be silent until the node is invited again. It may have lost its files.
@@ -52,6 +55,9 @@ pub(super) struct Memory {
     connected: BTreeSet<NodeId>,
     /// When leases were last compared with Docker's tasks.
     leases_compared: Option<Instant>,
+    /// Whether the leader was last told of any invited secret.
+    has_invited: bool,
+    pub(super) rotation: Rotation,
 }
 
 pub(super) struct Coordinator<'a> {
@@ -59,6 +65,8 @@ pub(super) struct Coordinator<'a> {
     pub(super) access: &'a Access,
     pub(super) manager: &'a Manager,
     pub(super) nodes: &'a Nodes,
+    /// Whether the record has a seal. Until then it shows the tokens anyway, and older workers need one.
+    pub(super) is_sealed: bool,
     pub(super) memory: &'a mut Memory,
     pub(super) problems: &'a mut Vec<Problem>,
 }
@@ -184,7 +192,10 @@ impl Coordinator<'_> {
     /// Returns whether invitations are out.
     async fn invite(&mut self) -> Result<bool, Failure> {
         let guests = self.guests();
-        let admission = admission(self.access, Role::Worker)?;
+        let mut admission = admission(self.access, Role::Worker)?;
+        if self.is_sealed {
+            admission.token = tokens(self.access)?.worker.digest().to_string();
+        }
         let Some(network) = self.engine.network(INVITATIONS).await? else {
             self.memory.inviting = None;
             let Some(driver) = guests.iter().find_map(|node| node.plugin.clone()) else {
@@ -207,12 +218,15 @@ impl Coordinator<'_> {
         let is_valid =
             Admission::read(&network.options).is_none_or(|it| it.token == admission.token);
         if is_valid && !guests.is_empty() && since.elapsed() < INVITATION_TIME {
+            let mut secrets = BTreeSet::new();
             for node in &guests {
-                self.invite_one(node, &network, &services).await?;
+                secrets.extend(self.invite_one(node, &network, &services).await?);
             }
+            self.let_in(secrets).await?;
             return Ok(true);
         }
-        if is_valid {
+        self.let_in(BTreeSet::new()).await?;
+        if is_valid && !self.is_sealed {
             rotate_token(self.access, Role::Worker).await?;
         }
         for service in &services {
@@ -225,23 +239,43 @@ impl Coordinator<'_> {
         Ok(true)
     }
 
+    async fn let_in(&mut self, secrets: BTreeSet<Fingerprint>) -> Result<(), Failure> {
+        let has_any = !secrets.is_empty();
+        if has_any || self.memory.has_invited {
+            self.memory.has_invited = has_any;
+            self.access
+                .managers
+                .ask(ManagerRequest::Invite { secrets })
+                .await?;
+        }
+        Ok(())
+    }
+
+    /// Returns the secrets with which the node asks to join.
     async fn invite_one(
         &mut self,
         node: &EngineNode,
         network: &EngineNetwork,
         services: &[EngineService],
-    ) -> Result<(), Failure> {
+    ) -> Result<Vec<Fingerprint>, Failure> {
         let name = format!("{INVITATIONS}-{}", node.id);
         let Some(service) = services.iter().find(|service| service.name == name) else {
             info!(node = node.hostname, "inviting a node of Docker's swarm");
-            return Ok(self
-                .engine
+            self.engine
                 .create_empty_service(&name, &node.id, &network.id)
-                .await?);
+                .await?;
+            return Ok(Vec::new());
         };
         let mut tasks = self.engine.tasks_of(&service.id).await?;
         tasks.retain(|task| task.node == node.id && !task.error.is_empty());
-        let answers: BTreeSet<_> = tasks.iter().filter_map(|it| joined_as(&it.error)).collect();
+        let (mut answers, mut secrets, mut failed) = (Vec::new(), Vec::new(), None);
+        for task in &tasks {
+            match Answer::read(&task.error) {
+                Some(Answer::Joined(id)) => answers.push(id),
+                Some(Answer::Asks(secret)) => secrets.push(secret),
+                None => failed = Some(task),
+            }
+        }
         // A node may name any identifier, so one that is linked already is not taken over.
         let mut members = self.nodes.ours.iter().map(|ours| &ours.member);
         if let Some(member) =
@@ -249,19 +283,19 @@ impl Coordinator<'_> {
         {
             info!(node = node.hostname, "linking a node to Docker's swarm");
             self.access.link(member.id, &node.id).await?;
-        } else if let Some(task) = tasks.first().filter(|_| answers.is_empty()) {
+        } else if let Some(task) = failed.filter(|_| answers.is_empty()) {
             self.problems.push(Problem::new(
                 format!(
                     "node {} of Docker's swarm could not join: {}",
                     node.hostname, task.error
                 ),
                 format!(
-                    "let it reach the managers at TCP port {}, or run `overlay doctor` there",
+                    "let it reach the managers at TCP port {}, upgrade it if it is older than them, or run `overlay doctor` there",
                     self.access.local.control.port()
                 ),
             ));
         }
-        Ok(())
+        Ok(secrets)
     }
 }
 

@@ -1,13 +1,14 @@
 //! How a worker of Docker's swarm hears of ours, and proves who it is.
 //!
-//! A worker can read nothing of Docker's swarm but its own tasks. So it gets a task on a network whose options hold the
-//! join token. Docker hands them to the driver, which joins and then refuses the network, with the node's identifier as
-//! the reason. Docker stores that as the error of the task. Both directions pass Docker's authenticated connection to
-//! that very node, and no container is started.
+//! A worker can read nothing of Docker's swarm but its own tasks. So it gets a task on a network whose options name our
+//! managers. Docker hands them to the driver, which refuses the network, with its [`Answer`] as the reason. Docker stores that
+//! as the error of the task, and tries again. Both directions pass Docker's authenticated connection to that very node, and no
+//! container is started. Every reader of Docker's API sees both, so neither has a secret.
 
 use std::{collections::BTreeMap, fmt, time::Duration};
 
 use overlay_api::ApiError;
+use overlay_cluster::pki::Fingerprint;
 use overlay_model::NodeId;
 use tokio::{
     sync::{mpsc, oneshot},
@@ -22,13 +23,19 @@ pub(in crate::docker) const INVITATIONS: &str = "overlay-ebpf-join";
 /// Longer than a join takes to fail, and shorter than Docker waits for a task to end.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(12);
 
+const ASKS: &str = "asks to join the overlay swarm with fingerprint ";
 const JOINED: &str = "joined the overlay swarm as node ";
 
-/// With the token for workers.
+pub(in crate::docker) enum Answer {
+    /// The node has chosen a secret, and waits for the managers to accept it in place of a token's.
+    Asks(Fingerprint),
+    Joined(NodeId),
+}
+
 pub(in crate::docker) struct Invitation(pub(super) Admission);
 
-/// An invitation, and where to send the identifier of this node.
-pub(in crate::docker) type Invited = (Invitation, oneshot::Sender<Result<NodeId, ApiError>>);
+/// An invitation, and where to send the answer.
+pub(in crate::docker) type Invited = (Invitation, oneshot::Sender<Result<Answer, ApiError>>);
 
 impl fmt::Debug for Invitation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -48,7 +55,8 @@ impl Invitation {
         // If that fails, there is no answer.
         drop(to.send((self, answer)));
         match timeout(ANSWER_TIMEOUT, answered).await {
-            Ok(Ok(Ok(node))) => ApiError::conflict(format!("{JOINED}{node}")),
+            Ok(Ok(Ok(Answer::Asks(secret)))) => ApiError::conflict(format!("{ASKS}{secret}")),
+            Ok(Ok(Ok(Answer::Joined(node)))) => ApiError::conflict(format!("{JOINED}{node}")),
             Ok(Ok(Err(error))) => error,
             Ok(Err(_stopped)) => ApiError::unavailable("the agent is stopping"),
             Err(_elapsed) => ApiError::unavailable("it is still trying to reach a manager"),
@@ -56,9 +64,16 @@ impl Invitation {
     }
 }
 
-/// The node that the error of a task names, if it has joined.
-pub(super) fn joined_as(error: &str) -> Option<NodeId> {
-    let (_, rest) = error.split_once(JOINED)?;
-    let mut words = rest.split(|c: char| !c.is_ascii_alphanumeric());
-    words.next()?.parse().ok()
+impl Answer {
+    /// From the error of a task.
+    pub(super) fn read(error: &str) -> Option<Self> {
+        let word_after = |text| {
+            let (_, rest) = error.split_once(text)?;
+            rest.split(|c: char| !c.is_ascii_alphanumeric()).next()
+        };
+        match word_after(JOINED) {
+            Some(node) => node.parse().ok().map(Self::Joined),
+            None => word_after(ASKS)?.parse().ok().map(Self::Asks),
+        }
+    }
 }

@@ -3,7 +3,11 @@
 use std::sync::Arc;
 
 use overlay_api::{ApiError, types::NodeState};
-use overlay_cluster::{consensus::generation, manager::ManagerRequest, state::Secret};
+use overlay_cluster::{
+    consensus::generation,
+    manager::{Manager, ManagerRequest},
+    state::Secret,
+};
 use overlay_docker::{
     engine::{Engine, LocalNode, SwarmSettings},
     is_our_driver,
@@ -19,6 +23,8 @@ use super::{
     reachable,
     record::{Autolock, Phase, Record},
     recovery::{Observed, Own, Recovery, Step},
+    rotation,
+    seal::Seal,
     settings::Host,
     store::{MAX_COPY, Store},
     swarm_id,
@@ -45,7 +51,9 @@ impl Membership<'_> {
         host: Host,
     ) -> Result<bool, Failure> {
         let read = match &own.swarm {
-            Some(docker) => Store::read(engine).await.map(|store| Some((store, docker))),
+            Some(docker) => Store::read(engine, own)
+                .await
+                .map(|store| Some((store, docker))),
             None => Ok(None),
         };
         let Ok(Some((mut store, docker))) = read else {
@@ -59,6 +67,7 @@ impl Membership<'_> {
         if store.version() == 0 && self.lifecycle.docker_node().is_none() {
             return self.without_record(engine, store, (host, docker)).await;
         }
+        self.problems.extend(store.problem());
         self.fit_membership(&store).await?;
         let access = self.lifecycle.access().ok();
         if access.is_none() && self.driver.agent.is_resuming() {
@@ -90,7 +99,7 @@ impl Membership<'_> {
             }
             (Step::Publish | Step::Follow, access) => {
                 self.managing.coordinator = Memory::default();
-                if let Err(error) = self.become_manager(&store.record, access, host).await {
+                if let Err(error) = self.become_manager(&store, access, host).await {
                     self.problems
                         .push(Problem::failed("could not follow Docker's swarm", error));
                 }
@@ -181,11 +190,15 @@ impl Membership<'_> {
     /// None of our managers may be left among Docker's, so this node does not wait for them to promote it.
     async fn become_manager(
         &self,
-        record: &Record,
+        store: &Store<'_>,
         access: Option<Arc<Access>>,
         host: Host,
     ) -> Result<(), ApiError> {
-        let admission = record.admission.as_ref();
+        let record = &store.record;
+        let admission = record
+            .admission
+            .as_ref()
+            .filter(|_| store.seal != Seal::Unreadable);
         let Some(admission) = admission.filter(|_| !matches!(record.phase, Phase::Building(_)))
         else {
             return Ok(());
@@ -220,6 +233,14 @@ impl Membership<'_> {
         if view.members.get(&this).and_then(|own| own.docker_node()) != Some(&host.docker.id) {
             access.link(this, &host.docker.id).await?;
         }
+        if store.seal == Seal::Absent
+            && let Some(nodes) = self.nodes(engine, access).await?
+        {
+            match rotation::obstacle_to_seal(access, &nodes).await {
+                Some(problem) => self.problems.push(problem),
+                None => store.seal = Seal::Due,
+            }
+        }
         store
             .publish((access, &manager), docker, &mut self.managing.published)
             .await?;
@@ -228,7 +249,21 @@ impl Membership<'_> {
             return Ok(false);
         };
         self.problems.extend(nodes.differences(true));
-        if access.role() == Role::Worker || nodes.coordinator() != Some(this) {
+        let is_coordinator = access.role() == Role::Manager && nodes.coordinator() == Some(this);
+        if is_coordinator
+            && store.seal == Seal::Current
+            && let Err(failure) = self
+                .rotate(&mut store, (access, &manager), &nodes, docker)
+                .await
+        {
+            self.problems.push(Problem::failed(
+                "could not replace this swarm's secrets",
+                failure.into(),
+            ));
+        }
+        self.problems
+            .extend(rotation::progress(&store.record, &manager, &nodes));
+        if !is_coordinator {
             self.managing.coordinator = Memory::default();
             return Ok(false);
         }
@@ -237,10 +272,55 @@ impl Membership<'_> {
             access,
             manager: &manager,
             nodes: &nodes,
+            is_sealed: store.seal != Seal::Absent,
             memory: &mut self.managing.coordinator,
             problems: &mut self.problems,
         };
         coordinator.run(&store.record, docker.autolock).await
+    }
+
+    /// The record must have the seal of Docker's present token, so that no earlier one leads to the new secrets.
+    async fn rotate(
+        &mut self,
+        store: &mut Store<'_>,
+        ours: (&Access, &Manager),
+        nodes: &Nodes,
+        docker: &SwarmSettings,
+    ) -> Result<(), Failure> {
+        let Managing {
+            published,
+            coordinator,
+            ..
+        } = &mut self.managing;
+        let before = store.record.followed.clone();
+        let advanced =
+            coordinator
+                .rotation
+                .advance(ours, nodes, &store.record, store.docker.clone());
+        let followed = Some(advanced.await?);
+        if followed == before {
+            return Ok(());
+        }
+        // Other managers may have published the changes meanwhile.
+        let generation = store.record.generation;
+        store.read_again().await?;
+        let is_same = |store: &Store<'_>| {
+            store.seal == Seal::Current
+                && store.record.generation == generation
+                && store.record.followed == before
+        };
+        if is_same(store) && led_index(ours.0) >= Some(store.record.index) {
+            store.publish(ours, docker, published).await?;
+        }
+        if is_same(store) {
+            store
+                .write(Record {
+                    followed,
+                    ..store.record.clone()
+                })
+                .await?;
+        }
+        Ok(())
     }
 
     /// The nodes of both swarms; `None` if some of Docker's cannot be read.

@@ -6,6 +6,8 @@ mod manager;
 mod plan;
 mod record;
 mod recovery;
+mod rotation;
+mod seal;
 mod settings;
 mod store;
 
@@ -17,7 +19,7 @@ use std::{
 
 use futures_util::future::select_ok;
 use overlay_api::{
-    ApiError, refusals,
+    ApiError, ErrorKind, refusals,
     types::{JoinToken, SwarmJoin, SwarmRelocate},
 };
 use overlay_cluster::{
@@ -30,23 +32,24 @@ use overlay_docker::{
     engine::{Engine, EngineError, LocalNode},
     files,
 };
-use overlay_model::{Availability, Member, NodeId, Role};
+use overlay_model::{Availability, Member, Role};
 use tokio::{
     net::TcpStream,
     sync::mpsc,
-    time::{Instant, sleep, timeout},
+    time::{Instant, sleep, sleep_until, timeout},
 };
 use tracing::{debug, info};
 
 pub(super) use self::coordinator::LEASE_INTERVAL;
-pub(in crate::docker) use self::{
-    invitation::{INVITATIONS, Invitation, Invited},
-    store::restore_policy,
-};
 use self::{
+    invitation::Answer,
     manager::Managing,
     record::{Admission, CONFIG},
     settings::Host,
+};
+pub(in crate::docker) use self::{
+    invitation::{INVITATIONS, Invitation, Invited},
+    store::restore_policy,
 };
 use crate::{
     docker::driver::DockerDriver,
@@ -62,6 +65,9 @@ const BUSY_INTERVAL: Duration = Duration::from_millis(300);
 
 /// How long a manager may take to accept a connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// How long the managers usually need to hear of an invited node's secret. They count earlier attempts as refused tokens.
+const HEARING_TIME: Duration = Duration::from_secs(1);
 
 enum Failure {
     Docker(EngineError),
@@ -106,6 +112,7 @@ pub(in crate::docker) async fn run(
         configured,
         engine: None,
         managing: Managing::default(),
+        secret: None,
         problems: Vec::new(),
     };
     loop {
@@ -121,7 +128,7 @@ pub(in crate::docker) async fn run(
                 // Docker asks again if it has given up.
                 if !answer.is_closed() {
                     let accepted = membership.accept(&admission).await.map_err(ApiError::from);
-                    *driver.join_failure.lock() = accepted.clone().err();
+                    *driver.join_failure.lock() = accepted.as_ref().err().cloned();
                     drop(answer.send(accepted));
                 }
             }
@@ -156,6 +163,8 @@ struct Membership<'a> {
     configured: &'a overlay_config::SwarmSettings,
     engine: Option<Engine>,
     managing: Managing,
+    /// The secret with which this host asks to join, and when it chose that.
+    secret: Option<(u128, Instant)>,
     /// Those of the comparison that is under way.
     problems: Vec<Problem>,
 }
@@ -196,7 +205,7 @@ impl Membership<'_> {
             return Ok(false);
         };
         if own.is_manager {
-            return self.manage(&engine, &own, host).await;
+            return Box::pin(self.manage(&engine, &own, host)).await;
         }
         self.managing = Managing::default();
         match self.lifecycle.access() {
@@ -262,7 +271,7 @@ impl Membership<'_> {
     }
 
     /// On a worker of Docker's swarm.
-    async fn accept(&mut self, admission: &Admission) -> Result<NodeId, Failure> {
+    async fn accept(&mut self, admission: &Admission) -> Result<Answer, Failure> {
         let own = self.engine().await?.local_node().await?;
         let host = self.check_node(&own).await?;
         let host =
@@ -281,12 +290,45 @@ impl Membership<'_> {
             info!("joining the swarm anew, because this node's files do not fit it");
             self.lifecycle.abandon().await?;
         }
-        if !self.driver.agent.is_resuming() {
-            self.join(admission, host).await?;
+        if !self.driver.agent.is_resuming()
+            && let Some(secret) = self.join_invited(admission, host).await?
+        {
+            return Ok(Answer::Asks(secret));
         }
         let access = self.lifecycle.access()?;
         check_same_swarm(&admission.swarm, &access)?;
-        Ok(access.local.node)
+        Ok(Answer::Joined(access.local.node))
+    }
+
+    /// Joins, or names the secret that the managers must accept first.
+    async fn join_invited(
+        &mut self,
+        admission: &Admission,
+        host: Host,
+    ) -> Result<Option<pki::Fingerprint>, ApiError> {
+        let Ok(root) = admission.token.parse() else {
+            // It is a whole token.
+            return self.join(admission, host).await.map(|()| None);
+        };
+        let is_new = self.secret.is_none();
+        let (secret, chosen) = *self
+            .secret
+            .get_or_insert_with(|| (rand::random(), Instant::now()));
+        let own = pki::JoinToken::from_random(root, secret);
+        if is_new {
+            return Ok(Some(own.fingerprint()));
+        }
+        sleep_until(chosen + HEARING_TIME).await;
+        let admission = Admission {
+            token: own.reveal().to_string(),
+            ..admission.clone()
+        };
+        match self.join(&admission, host).await {
+            Ok(()) => self.secret = None,
+            Err(error) if error.kind == ErrorKind::Forbidden => return Ok(Some(own.fingerprint())),
+            Err(error) => return Err(error),
+        }
+        Ok(None)
     }
 
     async fn join(&self, admission: &Admission, host: Host) -> Result<(), ApiError> {
@@ -361,9 +403,10 @@ fn led_index(access: &Access) -> Option<u64> {
 fn distrusts(access: &Access, admission: &Admission) -> bool {
     let tls = access.node.tls().borrow().clone();
     let mut roots = tls.credentials().bundle().roots().iter();
-    let token = admission.token.parse::<pki::JoinToken>();
     !access.is_in_touch()
-        && token.is_ok_and(|token| roots.all(|root| RootDigest::of(root) != token.digest()))
+        && admission
+            .root()
+            .is_some_and(|theirs| roots.all(|root| RootDigest::of(root) != theirs))
 }
 
 fn tokens(access: &Access) -> Result<JoinTokens, ApiError> {

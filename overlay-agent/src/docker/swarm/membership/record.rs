@@ -1,15 +1,18 @@
-//! What Docker's store has of our swarm: the labels of one config, which only Docker's managers can read. Every change is
-//! a versioned update, so of two managers that have read the same record, only one can replace it. Pure.
+//! What Docker's store has of our swarm: the labels of one config, before [their secrets are sealed](super::seal). Every
+//! change is a versioned update, so of two managers that have read the same record, only one can replace it. Pure.
 
 use std::{collections::BTreeMap, net::SocketAddr};
 
+use overlay_cluster::pki::{JoinToken, RootDigest};
 use overlay_model::{ClusterView, policy};
+
+use super::rotation::Followed;
 
 /// The name of the config.
 pub(super) const CONFIG: &str = "overlay-ebpf";
 
 const SWARM: &str = "overlay.swarm";
-const TOKEN: &str = "overlay.token";
+pub(super) const TOKEN: &str = "overlay.token";
 const MANAGERS: &str = "overlay.managers";
 const SINCE: &str = "overlay.since";
 
@@ -18,19 +21,23 @@ const GENERATION: &str = "overlay.generation";
 const DOUBTED: &str = "overlay.doubted";
 const BUILDER: &str = "overlay.builder";
 const INDEX: &str = "overlay.index";
-const DIGEST: &str = "overlay.digest";
-const STATE: &str = "overlay.state";
+pub(super) const DIGEST: &str = "overlay.digest";
+pub(super) const STATE: &str = "overlay.state";
 const AUTOLOCK: &str = "overlay.autolock";
 /// Followed by Docker's identifier of a network.
 const POLICY: &str = "overlay.policy.";
 
-type Pairs = BTreeMap<String, String>;
+// 0.3.0 does not have this.
+pub(super) const FOLLOWED: &str = "overlay.followed";
+
+pub(super) type Pairs = BTreeMap<String, String>;
 
 /// All that a host needs to join a swarm.
 #[derive(Clone, Eq, PartialEq)]
 pub(super) struct Admission {
     /// The swarm's identifier.
     pub(super) swarm: String,
+    /// A join token. An invitation has only the digest of the root certificate here, unless the record has no seal yet.
     pub(super) token: String,
     pub(super) managers: Vec<SocketAddr>,
 }
@@ -44,6 +51,14 @@ impl Admission {
             token: pairs.get(TOKEN)?.clone(),
             managers: managers.filter_map(|it| it.parse().ok()).collect(),
         })
+    }
+
+    /// The root certificate of the managers.
+    pub(super) fn root(&self) -> Option<RootDigest> {
+        let token = self.token.parse::<JoinToken>().ok();
+        token
+            .map(|it| it.digest())
+            .or_else(|| self.token.parse().ok())
     }
 
     pub(super) fn pairs(&self) -> Pairs {
@@ -93,6 +108,8 @@ pub(super) struct Record {
     /// That state, as the text of a backup.
     pub(super) copy: Option<String>,
     pub(super) autolock: Option<Autolock>,
+    /// `None` if our secrets may be known to others.
+    pub(super) followed: Option<Followed>,
     /// The policy options of Docker's networks, by their identifiers. They outlast the copy: a backup of Docker's may bring
     /// back a network that the running swarm has removed.
     pub(super) policies: BTreeMap<String, Pairs>,
@@ -127,6 +144,9 @@ impl Record {
                 Some(_) => Some(Autolock::User),
                 None => None,
             },
+            followed: labels
+                .get(FOLLOWED)
+                .and_then(|text| serde_json::from_str(text).ok()),
             policies: labels.iter().filter_map(policy).collect(),
         }
     }
@@ -149,6 +169,12 @@ impl Record {
             (DIGEST, Some(self.digest.clone())),
             (STATE, self.copy.clone()),
             (AUTOLOCK, autolock),
+            (
+                FOLLOWED,
+                self.followed
+                    .as_ref()
+                    .map(|it| serde_json::json!(it).to_string()),
+            ),
         ];
         let mut labels = self
             .admission
@@ -238,6 +264,7 @@ mod tests {
                 digest: "d".to_owned(),
                 copy: Some("text".to_owned()),
                 autolock: Some(Autolock::User),
+                followed: Some(Followed::default()),
                 policies: [("net".to_owned(), pairs(&[("allow-from", "a \"b\"")]))].into(),
             };
 

@@ -1,26 +1,33 @@
 //! Keeps the record in Docker's store up to date, and builds the swarm from it.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, io};
 
 use overlay_api::{ApiError, refusals};
 use overlay_cluster::{
     consensus::generation,
+    lock::envelope::key_from,
     manager::Manager,
     node::backup::{Backup, BackupError},
     state::State,
 };
-use overlay_docker::engine::{Engine, EngineConfig, EngineError, SwarmSettings};
+use overlay_docker::{
+    engine::{Engine, EngineConfig, EngineError, LocalNode, SwarmSettings},
+    files,
+};
 use overlay_model::{Role, chain, policy};
 use tracing::{info, warn};
 
 use super::{
     Failure, admission,
-    record::{Autolock, CONFIG, Phase, Record, policies},
+    record::{Autolock, CONFIG, Pairs, Phase, Record, policies},
     rotate_token,
+    rotation::Followed,
+    seal::{Keys, Seal},
     settings::Host,
 };
 use crate::{
     clock::unix_time,
+    problems::Problem,
     swarm::{Access, Lifecycle, Rebuild},
 };
 
@@ -30,8 +37,15 @@ pub(super) const MAX_COPY: usize = 1_000_000;
 /// The record, as it was read or written last.
 pub(super) struct Store<'a> {
     engine: &'a Engine,
+    own: &'a LocalNode,
     config: Option<EngineConfig>,
+    keys: Keys,
+    /// Why this manager has no key of its own.
+    key_error: Option<io::Error>,
     pub(super) record: Record,
+    pub(super) seal: Seal,
+    /// Docker's present secrets.
+    pub(super) docker: Followed,
 }
 
 /// Replaces the policy among a network's options by the one that it had in the cluster, if it was there before.
@@ -40,7 +54,9 @@ pub(in crate::docker) async fn restore_policy(
     network: &str,
     options: &mut BTreeMap<String, String>,
 ) -> Result<(), EngineError> {
-    if let Some(kept) = Store::read(engine).await?.record.policies.remove(network) {
+    if let Some(config) = engine.config(CONFIG).await?
+        && let Some(kept) = Record::read(&config.labels).policies.remove(network)
+    {
         options.retain(|key, _| !policy::OPTIONS.contains(&key.as_str()));
         options.extend(kept);
     }
@@ -49,17 +65,56 @@ pub(in crate::docker) async fn restore_policy(
 
 impl<'a> Store<'a> {
     /// Fails while Docker has no leader.
-    pub(super) async fn read(engine: &'a Engine) -> Result<Self, EngineError> {
+    pub(super) async fn read(engine: &'a Engine, own: &'a LocalNode) -> Result<Self, Failure> {
+        // In this order, nothing is ever sealed for an older token than the record had.
         let config = engine.config(CONFIG).await?;
-        let record = config
-            .as_ref()
-            .map(|it| Record::read(&it.labels))
-            .unwrap_or_default();
+        let tokens = engine.join_tokens().await?.ok_or_else(|| {
+            ApiError::unavailable("Docker does not show its join tokens")
+                .with_help("let the agent use Docker's own socket")
+        })?;
+        let own_key = files::store_key(&own.root, &engine.unlock_key().await?);
+        let keys = Keys {
+            token: key_from(tokens.manager.as_bytes()),
+            own: own_key.as_ref().ok().map(|key| key_from(key)),
+            node: own.id.clone().unwrap_or_default(),
+            managers: own.managers.keys().cloned().collect(),
+        };
+        let (record, seal) = match config.as_ref().map(|it| keys.open(&it.labels)) {
+            Some((labels, seal)) => (Record::read(&labels), seal),
+            None => (Record::default(), Seal::Current),
+        };
         Ok(Self {
             engine,
+            own,
             config,
+            keys,
+            key_error: own_key.err(),
             record,
+            seal,
+            docker: Followed::of(&tokens),
         })
+    }
+
+    pub(super) async fn read_again(&mut self) -> Result<(), Failure> {
+        *self = Self::read(self.engine, self.own).await?;
+        Ok(())
+    }
+
+    /// What keeps this manager from opening the record, now or after a rotation.
+    pub(super) fn problem(&self) -> Option<Problem> {
+        if self.seal == Seal::Unreadable {
+            return Some(Problem::new(
+                format!(
+                    "could not open the config {CONFIG}: it was sealed for an earlier join token of Docker's"
+                ),
+                "start overlay on the other managers, or demote those that are lost",
+            ));
+        }
+        let (error, root) = (self.key_error.as_ref()?, self.own.root.display());
+        Some(Problem::new(
+            format!("could not read the key of Docker's store below {root}: {error}"),
+            "keep a manager's agent running whenever you rotate Docker's join tokens or its CA",
+        ))
     }
 
     /// 0 while there is no config.
@@ -68,26 +123,33 @@ impl<'a> Store<'a> {
     }
 
     /// Replaces the record. False if another manager was faster.
-    pub(super) async fn write(&mut self, record: Record) -> Result<bool, EngineError> {
+    pub(super) async fn write(&mut self, record: Record) -> Result<bool, Failure> {
+        if self.config.is_some() && record == self.record && self.seal != Seal::Due {
+            return Ok(true);
+        }
+        let none = Pairs::new();
+        let stored = self.config.as_ref().map_or(&none, |it| &it.labels);
+        let labels = self.keys.close(record.labels(), stored, self.seal);
+        let labels = labels.ok_or_else(|| ApiError::internal(&BackupError::Unsealable))?;
         let written = match &self.config {
-            Some(_) if record == self.record => return Ok(true),
-            Some(config) => self.engine.relabel_config(config, &record.labels()).await,
-            None => self.engine.create_config(CONFIG, &record.labels()).await,
+            Some(config) => self.engine.relabel_config(config, &labels).await,
+            None => self.engine.create_config(CONFIG, &labels).await,
         };
         let before = self.version();
-        *self = Self::read(self.engine).await?;
+        self.read_again().await?;
         match written {
             Err(_) if self.version() != before => Ok(false),
-            written => written.map(|()| true),
+            written => Ok(written.map(|()| true)?),
         }
     }
 
-    /// The copy of the state. A damaged one counts as none.
+    /// The copy of the state. One that is damaged or cannot be opened counts as none.
     pub(super) fn copy(&self) -> Result<Option<Backup>, ApiError> {
         match self
             .record
             .copy
             .as_deref()
+            .filter(|_| self.seal != Seal::Unreadable)
             .map(Backup::from_text)
             .transpose()
         {
@@ -112,7 +174,14 @@ impl<'a> Store<'a> {
         docker: &SwarmSettings,
         compared: &mut (u64, u64),
     ) -> Result<(), Failure> {
+        if self.seal == Seal::Unreadable {
+            // It shows no digest, so all its secrets are written anew.
+            self.seal = Seal::Due;
+        }
         let mut record = self.record.clone();
+        if record.admission.is_none() {
+            record.followed = Some(self.docker.clone());
+        }
         let is_locked = manager
             .consensus()
             .with_state(|it| it.autolock().key.is_some());
@@ -122,7 +191,8 @@ impl<'a> Store<'a> {
             _ => Autolock::User,
         });
         let applied = manager.consensus().with_state(State::applied);
-        if *compared == (applied, self.version()) && record == self.record {
+        if *compared == (applied, self.version()) && record == self.record && self.seal != Seal::Due
+        {
             return Ok(());
         }
         let mut now = admission(access, Role::Manager)?;
@@ -183,6 +253,15 @@ impl<'a> Store<'a> {
             return Err(ApiError::unavailable(error).with_help(help).into());
         }
         let has_state = copy.is_some() || has_log;
+        if !has_state && self.seal == Seal::Unreadable {
+            if self.own.managers.len() > 1 {
+                // Another one may have the key. `doctor` says so.
+                return Ok(());
+            }
+            warn!(
+                "no manager can open the copy of the state in Docker's store; keeping only its policies"
+            );
+        }
         let mut record = if has_state {
             Record {
                 generation,

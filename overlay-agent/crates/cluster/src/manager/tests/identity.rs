@@ -134,3 +134,31 @@ async fn only_the_manager_token_promotes_a_worker() {
     );
     manager.consensus().shutdown().await;
 }
+
+#[tokio::test]
+async fn only_the_invited_secret_lets_a_host_in_and_only_as_a_worker() {
+    let directory = tempfile::tempdir().unwrap();
+    let (manager, _) = founded(&directory).await;
+    let root = manager.tokens().await.unwrap().worker.digest();
+    let chosen = [1, 2].map(|bits| crate::pki::JoinToken::from_random(root, bits));
+    let roles_after = async |secrets| {
+        let (node, role) = (manager.consensus().id(), Role::Manager);
+        let (id, invite) = (
+            RequestId::from_random(1),
+            ManagerRequest::Invite { secrets },
+        );
+        manager
+            .request(Caller { node, role }, id, invite)
+            .await
+            .unwrap();
+        let tokens = manager.tokens().await.unwrap();
+        chosen.each_ref().map(|token| tokens.role_of(token).ok())
+    };
+
+    assert_eq!(
+        roles_after([chosen[0].fingerprint()].into()).await,
+        [Some(Role::Worker), None]
+    );
+    assert_eq!(roles_after([].into()).await, [None, None]);
+    manager.consensus().shutdown().await;
+}

@@ -301,7 +301,7 @@ fn only_a_nodes_own_requests_are_free_to_all() {
     let node = NodeId::from_random(9);
     assert!(matches!(
         leave.into_change(node, BTreeSet::new()),
-        Change::Leave { node: leaving, force: true, .. } if leaving == node
+        Some(Change::Leave { node: leaving, force: true, .. }) if leaving == node
     ));
 }
 

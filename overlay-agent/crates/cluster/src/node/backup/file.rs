@@ -17,7 +17,7 @@ use zeroize::Zeroizing;
 use super::{About, Backup, sealed};
 use crate::state::State;
 
-/// The format that this release writes, and the newest that it reads.
+/// The format that this release writes, and the newest that it reads. [Envelopes](crate::lock::envelope) take the number 2.
 const FORMAT: u32 = 1;
 
 const NAME: &[u8] = b"overlay swarm backup ";
