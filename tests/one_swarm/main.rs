@@ -9,7 +9,9 @@ mod documents;
 mod host;
 mod manual;
 mod names;
+mod recovery;
 mod release;
+mod secrets;
 mod settings;
 mod worker;
 

@@ -2,11 +2,16 @@
 
 use overlay_tests::debian::docker;
 
-use crate::{A, AGREED, B, C, CLIENTS, DEPLOY, INTERVAL, NAMES, SETTLED, Scene, named};
+use crate::{
+    A, AGREED, B, C, CLIENTS, DEPLOY, INTERVAL, NAMES, SETTLED, Scene, named,
+    secrets::{Secrets, marks_in},
+};
+
+const RECORD: &str = "docker config inspect overlay-ebpf";
 
 #[test]
 #[ignore = "`cargo xtask test package` makes the packages"]
-fn a_following_swarm_upgrades_under_traffic_and_then_survives_a_forced_cluster() {
+fn a_following_swarm_upgrades_under_traffic_and_then_survives_a_forced_cluster_and_a_restore() {
     let mut scene = Scene::boot(&NAMES[..=C]);
     scene
         .0
@@ -30,7 +35,10 @@ fn a_following_swarm_upgrades_under_traffic_and_then_survives_a_forced_cluster()
         A,
         "overlay network create own; overlay network update --opt allow-from=any:80 app_back",
     );
+    let has_copy = scene.sh(A, RECORD).contains("overlay.state");
+    scene.back_up_running(A);
     scene.port(C, 8080).await_answer(AGREED).expect("an answer");
+    let exposed = Secrets::of(&scene);
     let (nodes, tasks) = (
         "overlay node ls --quiet",
         "docker service ps --quiet app_web",
@@ -41,17 +49,33 @@ fn a_following_swarm_upgrades_under_traffic_and_then_survives_a_forced_cluster()
     for place in [B, A, C] {
         scene.sh(place, "apt-get install --yes /share/overlay.deb");
         scene.await_success(place, "overlay network ls | grep app_back");
+        if place != C {
+            scene.await_success(place, "overlay doctor | grep 'runs a version before 0.4.0'");
+        }
     }
-    scene.await_success(A, "docker config inspect overlay-ebpf | grep overlay.state");
+    exposed.await_replaced(&scene);
+    let record = scene.sh(A, RECORD);
+    assert!(
+        record.contains("overlay.state") && marks_in(record.as_bytes()).is_empty(),
+        "{record}"
+    );
     load.stop().expect("requests").assert_answered();
     assert_eq!([nodes, tasks].map(|list| scene.sh(A, list)), before);
 
     scene.0.power_off(B).expect("a power cut");
-    let address = scene.0.address(A);
-    scene.sh(
-        A,
-        &format!("docker swarm init --force-new-cluster --advertise-addr {address}"),
-    );
+    scene.force(A);
+    await_recovery(&scene);
+
+    // 0.2.0 keeps none.
+    if has_copy {
+        scene.restore(A);
+        await_recovery(&scene);
+        exposed.await_replaced(&scene);
+        scene.port(C, 8080).await_answer(AGREED).expect("an answer");
+    }
+}
+
+fn await_recovery(scene: &Scene) {
     scene.await_success(A, "docker node rm --force b");
     scene.await_nodes(A, "a:Active:Leader c:Active:");
     scene.await_success(A, SETTLED);

@@ -2,7 +2,7 @@
 
 use overlay_tests::process;
 
-use crate::{A, AGREED, B, NAMES, Scene};
+use crate::{A, AGREED, B, NAMES, Scene, secrets::STOP_AGENT};
 
 const TASK: &str = "$(docker ps --quiet --filter name=web)";
 
@@ -119,9 +119,17 @@ fn a_task_starts_without_our_managers(scene: &Scene) {
 }
 
 fn a_manager_is_locked_as_long_as_docker_is(scene: &mut Scene) {
-    let key = scene.sh(A, "docker swarm unlock-key --quiet");
     let token = scene.sh(A, "overlay swarm join-token --quiet manager");
     let secret = token.rsplit('-').next().expect("a secret");
+    // The agent's own unlock key is in the record, which stays sealed for the earlier token.
+    scene.sh(
+        A,
+        &format!("{STOP_AGENT}; docker swarm join-token --rotate manager"),
+    );
+    let file = "md5sum /var/lib/docker/swarm/certificates/swarm-node.key";
+    let before = scene.sh(A, file);
+    let key = scene.sh(A, "docker swarm unlock-key --rotate --quiet");
+    scene.await_absence(A, file, &before);
     scene.0.power_off(A).expect("a power cut");
     scene.0.power_on(&[A]).expect("a boot");
     scene.sh(A, "ip address add 198.51.100.1/24 dev eth0");

@@ -7,19 +7,13 @@ mod judge;
 
 use std::{fs, process::Command, time::Instant};
 
-use overlay_tests::{
-    debian::docker::{INSTALL_PACKAGE, ImageStore},
-    interrupt, process,
-    setting::number,
-};
+use overlay_tests::{debian::docker::INSTALL_PACKAGE, interrupt, process, setting::number};
 
 use self::{
     history::{HOSTS, Role, Roles, Step, generate},
     judge::{RULE, deploy, judge, open_tasks},
 };
-use crate::{A, AGREED, B, C, NAMES, PROGRAM, Scene};
-
-const STOP_DOCKER: &str = "systemctl stop docker.socket docker";
+use crate::{A, AGREED, B, C, NAMES, Scene};
 
 struct Administrator {
     scene: Scene,
@@ -148,7 +142,7 @@ impl Administrator {
             Step::PowerCut(hit) => self.cut_power(hit),
             Step::Force(host) => {
                 self.lose_managers_but(host);
-                self.force(host);
+                self.scene.force(host);
             }
             Step::Restore(host) => self.restore(host),
             Step::Return(host) => {
@@ -207,48 +201,18 @@ impl Administrator {
         }
     }
 
-    fn force(&self, host: usize) {
-        let address = self.scene.0.address(host);
-        self.scene.sh(
-            host,
-            &format!("docker swarm init --force-new-cluster --advertise-addr {address}"),
-        );
-    }
-
-    /// As in Docker's manual. The backup has a stack that the swarm has removed since.
+    /// The backup has a stack that the swarm has removed since.
     fn restore(&mut self, host: usize) {
-        let back_up = format!(
-            "{STOP_DOCKER}; tar cf /share/swarm.tar -C /var/lib/docker swarm; systemctl start docker"
-        );
-        self.scene.sh(host, &back_up);
+        self.scene.back_up(host);
         self.on_manager(&format!("docker stack rm new{}", self.stacks));
         self.lose_managers_but(host);
-        self.power_off(host);
-        self.erase(host);
-        self.power_on(&[host]);
-        let started = self
-            .scene
-            .0
-            .start_docker_on(host, ImageStore::Classic, PROGRAM);
-        started.expect("an engine");
-        self.scene.sh(host, INSTALL_PACKAGE);
-        let restore = format!(
-            "{STOP_DOCKER}; rm -rf /var/lib/docker/swarm; tar xf /share/swarm.tar -C /var/lib/docker; systemctl start docker"
-        );
-        self.scene.sh(host, &restore);
-        self.force(host);
-    }
-
-    fn erase(&self, host: usize) {
-        for disk in self.scene.0.disks(host) {
-            fs::remove_dir_all(disk).expect("an empty disk");
-        }
+        self.scene.restore(host);
     }
 
     fn clone_disk(&mut self, from: usize, to: usize) {
         self.power_off(from);
         self.power_off(to);
-        self.erase(to);
+        self.scene.erase(to);
         let ([system, docker], copies) = (self.scene.0.disks(from), self.scene.0.disks(to));
         for (disk, copy) in [system, docker].iter().zip(&copies) {
             process::run(Command::new("cp").arg("-a").arg(disk).arg(copy)).expect("a copy");

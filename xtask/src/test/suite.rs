@@ -136,7 +136,7 @@ impl Suite {
             Self::Upgrade => format!("binary(=upgrade) - test({ENCRYPTED})"),
             // Those have no use for an earlier release.
             Self::Package => {
-                "binary(=package) + binary(=one_swarm) - test(dockers_and_apts_commands) - test(administrator::) - test(settings::) - test(manual::) - test(worker::)".to_owned()
+                "binary(=package) + binary(=one_swarm) - test(dockers_and_apts_commands) - test(administrator::) - test(secrets::) - test(settings::) - test(manual::) - test(worker::)".to_owned()
             }
             Self::Engines(_) => "binary(=engines) + (binary(=docker_swarm) & test(usual::)) \
                 + (binary(=one_swarm) - test(documents::) - test(release::)) + (binary(=package) & test(contents::))"

@@ -1,0 +1,54 @@
+//! The steps of Docker's manual for a disaster.
+
+use std::fs;
+
+use overlay_tests::debian::docker::{INSTALL_PACKAGE, ImageStore};
+
+use crate::{PROGRAM, Scene};
+
+const STOP_DOCKER: &str = "systemctl stop docker.socket docker";
+const BACK_UP: &str = "tar cf /share/swarm.tar -C /var/lib/docker swarm";
+
+impl Scene {
+    pub(crate) fn force(&self, host: usize) {
+        let address = self.0.address(host);
+        self.sh(
+            host,
+            &format!("docker swarm init --force-new-cluster --advertise-addr {address}"),
+        );
+    }
+
+    pub(crate) fn back_up(&self, host: usize) {
+        self.sh(
+            host,
+            &format!("{STOP_DOCKER}; {BACK_UP}; systemctl start docker"),
+        );
+    }
+
+    /// Only pauses Docker, so that its tasks go on.
+    pub(crate) fn back_up_running(&self, host: usize) {
+        let signal = "systemctl kill --kill-who=main docker --signal";
+        self.sh(host, &format!("{signal} STOP; {BACK_UP}; {signal} CONT"));
+    }
+
+    /// Replaces the host by a new one with the last backup.
+    pub(crate) fn restore(&mut self, host: usize) {
+        self.0.power_off(host).expect("a power cut");
+        self.erase(host);
+        self.0.power_on(&[host]).expect("a boot");
+        let started = self.0.start_docker_on(host, ImageStore::Classic, PROGRAM);
+        started.expect("an engine");
+        self.sh(host, INSTALL_PACKAGE);
+        let restore = format!(
+            "{STOP_DOCKER}; rm -rf /var/lib/docker/swarm; tar xf /share/swarm.tar -C /var/lib/docker; systemctl start docker"
+        );
+        self.sh(host, &restore);
+        self.force(host);
+    }
+
+    pub(crate) fn erase(&self, host: usize) {
+        for disk in self.0.disks(host) {
+            fs::remove_dir_all(disk).expect("an empty disk");
+        }
+    }
+}
