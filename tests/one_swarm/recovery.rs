@@ -27,6 +27,8 @@ impl Scene {
 
     /// Only pauses Docker, so that its tasks go on.
     pub(crate) fn back_up_running(&self, host: usize) {
+        // Docker's files only call a change committed when the next one is written, and a forced cluster drops the rest.
+        self.sh(host, "docker config create last - <<<change");
         let signal = "systemctl kill --kill-who=main docker --signal";
         self.sh(host, &format!("{signal} STOP; {BACK_UP}; {signal} CONT"));
     }

@@ -71,6 +71,7 @@ fn a_following_swarm_upgrades_under_traffic_and_then_survives_a_forced_cluster_a
         scene.restore(A);
         await_recovery(&scene);
         exposed.await_replaced(&scene);
+        scene.await_success(A, "overlay service ls | grep 3/3");
         scene.port(C, 8080).await_answer(AGREED).expect("an answer");
     }
 }
