@@ -5,7 +5,7 @@ use crate::{address::Mac, shared::shared};
 shared! {
     /// The only entry of `NODE`.
     pub struct Node [32] {
-        /// The device into which packets for the outside are redirected: the far end of the gateway's veth pair; 0 if
+        /// The far end of the gateway's veth pair, which gets the clients that the host has forwarded; 0 if
         /// there is no gateway.
         pub gateway_ifindex: u32,
         /// Largest layer-3 packet on the gateway, bytes.

@@ -22,7 +22,7 @@ use overlay_ebpf::{
     },
 };
 
-use super::transit_nat;
+use super::{nat, transit_nat};
 use crate::{
     map::{
         self, config, scratch,
@@ -82,16 +82,19 @@ fn send(frame: &mut TcFrame, interface: &Interface, packet: &Packet) -> Result<V
         map::relay::note(frame.0.ifindex());
         return Err(Reason::TunnelledAggregate);
     }
-    let is_for_dns = is_for_dns_namespace(frame, node, packet);
+    // In a map, so that the verifier checks the following code only once.
+    let verdict = &mut map::work::current()?.verdict;
+    *verdict = if is_for_dns_namespace(frame, node, packet) {
+        Verdict::redirect(node.dns_ifindex, Walk::Outside)
+    } else {
+        Verdict::to_host(node.gateway_near, Walk::Outside)
+    };
+    barrier();
 
     // Point of no return.
     transit_nat::translate(frame, Side::Source, own, transit)?;
     frame.0.store(0, &node.gateway_mac)?;
-    Ok(if is_for_dns {
-        Verdict::redirect(node.dns_ifindex, Walk::Outside)
-    } else {
-        Verdict::to_host(node.gateway_near, Walk::Outside)
-    })
+    Ok(*verdict)
 }
 
 /// Lets the host's kernel put the fragments of a packet for a virtual address together. Its transit address keeps the
@@ -104,17 +107,17 @@ pub(in crate::program) fn reassemble(
 ) -> Result<Verdict, Reason> {
     outlined_verdict(frame, work, |frame, work| {
         let node = map::node::get().ok_or(Reason::UnknownFragment)?;
-        let (own, transit) = if work.packet.is_v4 {
-            (&interface.ipv4, &interface.transit_ipv4)
+        let transit = if work.packet.is_v4 {
+            &interface.transit_ipv4
         } else {
-            (&interface.ipv6, &interface.transit_ipv6)
+            &interface.transit_ipv6
         };
         if node.gateway_ifindex == 0 || transit.is_unspecified() {
             return Err(Reason::UnknownFragment);
         }
 
         // Point of no return.
-        transit_nat::translate(frame, Side::Source, own, transit)?;
+        nat::address(frame, &work.transport, Side::Source, transit)?;
         frame.0.store(0, &node.gateway_mac)?;
         Ok(Verdict::redirect(node.gateway_ifindex, Walk::Outside))
     })
