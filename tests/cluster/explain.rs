@@ -87,7 +87,7 @@ fn routes_and_rules_of_the_host_are_explained() {
     a.namespace().ip(&[route]).expect("a route");
     let rules = "table inet theirs { \
                  chain their_in { type filter hook input priority 0; tcp dport { 22, 8080 } drop; }; \
-                 chain their_out { type filter hook output priority 0; udp dport 123 drop; }; }";
+                 chain their_out { type filter hook forward priority 0; udp dport 123 drop; }; }";
     a.namespace().exec("nft", &[rules]).expect("rules");
 
     for (query, arrives, words) in [

@@ -334,7 +334,7 @@ fn no_established_connection_is_lost_to_churn_and_floods() {
 
 #[test]
 fn whoever_fills_the_table_is_refused_and_named() {
-    let scene = Scene::new("datapath: {limits: {flows: 256, new_flows: 16}}\n");
+    let scene = Scene::new("datapath: {limits: {flows: 512, new_flows: 16}}\n");
     let (host, [quiet, busy]) = (&scene.swarm[0], &scene.ways);
 
     for way in [&busy[0], &busy[4]] {
@@ -350,7 +350,7 @@ fn whoever_fills_the_table_is_refused_and_named() {
         let began = Instant::now();
         let held: Vec<TcpStream> = way.client.run(fill).expect("a namespace");
         assert!(
-            held.len() < 256 && began.elapsed() < TIMEOUT,
+            held.len() < 512 && began.elapsed() < TIMEOUT,
             "{}",
             held.len()
         );

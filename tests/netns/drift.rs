@@ -208,13 +208,7 @@ fn a_removed_filter_or_discipline_comes_back() {
 
             let repaired = audit(&pair.a);
 
-            // The underlay has a filter for each direction.
-            let filters = 1 + usize::from(interface == "eth0" && removal[0] == "qdisc");
-            assert_eq!(
-                repaired,
-                vec![repair("link", "added"); filters],
-                "{removal:?}"
-            );
+            assert_eq!(repaired, [repair("link", "added")], "{removal:?}");
             assert_eq!(Traces::of(&pair.a).expect("traces"), before, "{removal:?}");
         }
     }

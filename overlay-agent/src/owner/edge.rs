@@ -83,22 +83,26 @@ impl Owner {
 
     /// A peer that goes on sending would keep such an entry alive, and never reach the port's present task.
     fn remove_stale_connections(&mut self) -> Result<(), DataPlaneError> {
-        let forwarded = self.reconciler.forwarded();
-        if self.reconciler.gateway().is_none() || self.cleared.as_ref() == Some(forwarded) {
+        let (forwarded, pools) = (self.reconciler.forwarded(), self.reconciler.transit_pools());
+        let is_same = self.cleared.as_ref() == Some(forwarded) && self.cleared_pools == pools;
+        if self.reconciler.gateway().is_none() || is_same {
             return Ok(());
         }
-        let (pools, directory) = (self.reconciler.transit_pools(), self.shared.directory());
+        let directory = self.shared.directory();
         let is_gone = |protocol, end: SocketAddr| {
-            let mut pools = pools.iter().filter(|pool| pool.contains(&end.ip()));
             if end.ip() == front(end.is_ipv4()) {
                 let mut ports = forwarded.ports.keys();
                 return !ports.any(|key| {
                     key.protocol.number() == protocol && key.ports().contains(&end.port())
                 });
             }
-            pools.any(|pool| {
-                transit_position(pool, end.ip()).is_none_or(|it| !directory.has_transit(it))
-            })
+            let mut positions = pools
+                .iter()
+                .filter_map(|pool| transit_position(pool, end.ip()));
+            self.cleared_pools
+                .iter()
+                .any(|pool| pool.contains(&end.ip()))
+                && !positions.any(|it| directory.has_transit(it))
         };
         Conntrack::open()?.remove_if(|connection, receiver| {
             let Connection {
@@ -115,7 +119,7 @@ impl Owner {
                     && self.reconciler.is_own_address(server.ip())
                     && is_published(forwarded, protocol, server)
         })?;
-        self.cleared = Some(forwarded.clone());
+        (self.cleared, self.cleared_pools) = (Some(forwarded.clone()), pools);
         Ok(())
     }
 }

@@ -174,6 +174,8 @@ pub(crate) struct Owner {
     store: Store,
     /// The ports with which stale tracked connections were last removed; `None` if there may be new ones.
     cleared: Option<overlay_model::Forwarded>,
+    /// The transit pools at that time.
+    cleared_pools: overlay_model::TransitPools,
     cooldown: Cooldown,
     udp_replies: UdpReplies,
     /// Whether a change of routes has failed since a retry began.

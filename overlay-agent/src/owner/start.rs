@@ -176,6 +176,7 @@ fn take_over(
     let mut owner = Owner {
         reconciler,
         cleared: None,
+        cleared_pools: pools,
         cooldown,
         udp_replies: super::UdpReplies::new(),
         has_route_failed: false.into(),

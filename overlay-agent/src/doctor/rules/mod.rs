@@ -124,23 +124,13 @@ fn lapsed_rules(ruleset: &Ruleset, pools: &[IpNet]) -> Vec<String> {
 
 /// Fails if an earlier release lets containers pass the host's output rules, and some that are meant for them would lapse.
 pub fn check_upgrade() -> anyhow::Result<()> {
-    let mut ruleset = ruleset().unwrap_or_default();
-    let own = ruleset
-        .chains
-        .extract_if(.., |chain| chain.table == RULES_TABLE);
-    let rules: Vec<String> = own
-        .filter(|chain| chain.name == "copies")
-        .flat_map(|chain| chain.rules)
-        .collect();
-    let pools: Vec<IpNet> = rules
-        .iter()
-        .flat_map(|rule| rule.split(' '))
-        .flat_map(str::parse)
-        .collect();
+    let earlier = ["ip", "ip6"]
+        .map(|family| list(&["chain", family, RULES_TABLE, "copies"]).unwrap_or_default());
+    let pools: Vec<IpNet> = earlier.concat().split(' ').flat_map(str::parse).collect();
     if pools.is_empty() {
         return Ok(());
     }
-    let commands = lapsed_rules(&ruleset, &pools);
+    let commands = lapsed_rules(&foreign_rules().unwrap_or_default(), &pools);
     anyhow::ensure!(
         commands.is_empty(),
         "the upgrade has stopped, and has changed nothing: with this release, {LAPSED}. Add these rules, save them with \
@@ -307,18 +297,19 @@ fn disguised(address: IpAddr) -> IpAddr {
 }
 
 /// `None` if nft fails.
-fn ruleset() -> Option<Ruleset> {
+fn list(object: &[&str]) -> Option<String> {
     let output = Command::new(NFT)
-        .args(["list", "ruleset"])
+        .arg("list")
+        .args(object)
         .env("LC_ALL", "C")
         .output();
     let listing = output.ok().filter(|output| output.status.success())?;
-    Some(Ruleset::read(&String::from_utf8_lossy(&listing.stdout)))
+    Some(String::from_utf8_lossy(&listing.stdout).into_owned())
 }
 
-/// The same without the agent's own tables.
+/// The ruleset without the agent's own tables.
 fn foreign_rules() -> Option<Ruleset> {
-    let mut ruleset = ruleset()?;
+    let mut ruleset = Ruleset::read(&list(&["ruleset"])?);
     ruleset.chains.retain(|chain| chain.table != RULES_TABLE);
     Some(ruleset)
 }

@@ -187,15 +187,16 @@ pub(super) fn cache_if_busy(work: &mut Work) {
     work.is_cacheable &= context::random().is_multiple_of(8);
 }
 
-/// Moves the answers of a connection off the direct path, as its client's packets have left that.
+/// Moves the answers of a connection to the path that its client's packets take now.
 #[inline(never)]
 pub(super) fn follow_client(found: Found, work: &Work) {
-    if !work.is_through_host || found.flow().is_through_host() {
+    let path = u8::from(work.is_through_host) * FLOW_THROUGH_HOST;
+    if found.flow().flags & FLOW_THROUGH_HOST == path {
         return;
     }
-    found.set_flags(found.flow().flags | FLOW_THROUGH_HOST);
+    found.set_flags(found.flow().flags & !FLOW_THROUGH_HOST | path);
     if let Some(answers) = find(&work.reverse_key).filter(|_| work.peer == 0) {
-        answers.set_flags(answers.flow().flags | FLOW_THROUGH_HOST);
+        answers.set_flags(answers.flow().flags & !FLOW_THROUGH_HOST | path);
     }
 }
 

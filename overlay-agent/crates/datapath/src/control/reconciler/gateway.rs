@@ -181,6 +181,8 @@ impl<D: Datapath, U: Underlay, P: Plumbing> Reconciler<D, U, P> {
 
     /// Repairs the gateway, and updates everything that depends on it.
     pub fn repair_gateway(&mut self, repairs: &mut Vec<Repair>) -> Result<(), OperationError> {
+        // Other ports are no drift. If this fails, all rules are written anew below.
+        drop(self.follow_ports());
         let Some(tables) = &self.applied else {
             return Ok(());
         };

@@ -340,7 +340,9 @@ impl<D: Datapath, U: Underlay, P: Plumbing> Reconciler<D, U, P> {
         self.hold_wanted(actual, &mut desired);
         let mtu = planner::gateway_mtu(&desired.networks);
         if self.gateway_mtu != Some(mtu) {
-            self.forwarded = self.to_forward(&desired);
+            if self.gateway.is_none() {
+                self.forwarded = self.to_forward(&desired);
+            }
             self.update_gateway(mtu);
         }
         desired.set_node(self.node_entry());
