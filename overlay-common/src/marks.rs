@@ -19,7 +19,10 @@ pub const MARK_NO_ROOM: u32 = 0x6f7c;
 
 /// The priority (`skb->priority`) of a host's UDP socket that is connected to a published port. Unlike a mark, it survives
 /// rules that restore the marks of all packets.
-pub const HOST_CLIENT: u32 = 0x6f76_0000;
+///
+/// Other clients' packets get it when the programs leave them to the host. A downgrade replaces the rules before the programs,
+/// and those of earlier releases send such packets back.
+pub const CLIENT_PRIORITY: u32 = 0x6f76_0000;
 
 /// The mark (`SO_MARK`) of the sockets with which the agent reserves published ports: they may have ports of published
 /// ranges. They send no packets.

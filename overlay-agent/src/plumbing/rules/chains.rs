@@ -14,7 +14,7 @@ use std::{collections::BTreeSet, net::IpAddr};
 use ipnet::IpNet;
 use overlay_datapath::bpf::{
     DISGUISE,
-    marks::{HOST_CLIENT, REASSEMBLE},
+    marks::{CLIENT_PRIORITY, REASSEMBLE},
 };
 
 use super::masquerade;
@@ -103,7 +103,7 @@ impl Table {
             "goto published".to_owned(),
         ];
         // nft writes a priority as a class of traffic control.
-        let class = format!("{:x}:{:x}", HOST_CLIENT >> 16, HOST_CLIENT & 0xffff);
+        let class = format!("{:x}:{:x}", CLIENT_PRIORITY >> 16, CLIENT_PRIORITY & 0xffff);
         let own = vec![format!("meta priority {class} goto published")];
         vec![
             ("containers", None, containers),

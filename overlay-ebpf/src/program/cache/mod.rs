@@ -4,7 +4,7 @@ mod find;
 mod learn;
 mod replay;
 
-use overlay_common::reason::Reason;
+use overlay_common::{marks::CLIENT_PRIORITY, reason::Reason};
 use overlay_ebpf::{
     decision::{
         cache,
@@ -42,7 +42,7 @@ pub(crate) fn at_container(frame: &TcFrame) -> Glance {
 
 /// Every packet of the host passes here, so this asks no hash table.
 #[inline(always)]
-pub(crate) fn at_underlay(frame: &TcFrame) -> Glance {
+pub(crate) fn at_underlay(frame: &mut TcFrame) -> Glance {
     if frame.0.is_tagged() {
         return Glance::Unusual;
     }
@@ -55,16 +55,17 @@ pub(crate) fn at_underlay(frame: &TcFrame) -> Glance {
     }
     let glance = cache::glance(frame, |source, protocol, ports| {
         if protocol == PROTOCOL_UDP && ports.destination.get() == config::port() {
-            Glance::Tunnelled
-        } else if map::service::may_be_published(ports.destination.to_bytes())
-            && !host::takes_all(frame.0.ifindex(), &source)
-        {
-            Glance::Plain
+            Some(Glance::Tunnelled)
+        } else if map::service::may_be_published(ports.destination.to_bytes()) {
+            (!host::takes_all(frame.0.ifindex(), &source)).then_some(Glance::Plain)
         } else {
-            Glance::NotOurs
+            Some(Glance::NotOurs)
         }
     });
-    glance.unwrap_or(Glance::Unusual)
+    glance.unwrap_or(Some(Glance::Unusual)).unwrap_or_else(|| {
+        frame.0.set_priority(CLIENT_PRIORITY);
+        Glance::NotOurs
+    })
 }
 
 /// Repeats the decision about an earlier packet, or lets `decide` make a new one.

@@ -5,7 +5,7 @@ use aya_ebpf::programs::SockContext;
 use overlay_common::{
     address::Address,
     endpoint::EndpointKey,
-    marks::{HOST_CLIENT, RESERVATION_MARK},
+    marks::{CLIENT_PRIORITY, RESERVATION_MARK},
     node::{ENGINE_DNS, LOOPBACK_DNS_PORT},
     reason::Reason,
     service::{Backend, Port, PortKey, Ring, Vip},
@@ -107,7 +107,7 @@ fn redirect(
         return ALLOW;
     };
     // From an earlier `connect`. In other namespaces, it is another agent's.
-    if sock.priority() == HOST_CLIENT {
+    if sock.priority() == CLIENT_PRIORITY {
         if walk == Walk::SocketConnected {
             sock.set_priority(0);
         } else if !is_loopback(&sock.address()) {
@@ -146,7 +146,7 @@ fn redirect(
                 && keep_on_host(&Maps, &request, &mut redirect)
             {
                 // The agent's rules give such packets to `from_underlay`.
-                sock.set_priority(HOST_CLIENT);
+                sock.set_priority(CLIENT_PRIORITY);
             }
             redirect
         }

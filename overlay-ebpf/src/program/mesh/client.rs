@@ -3,6 +3,7 @@
 
 use overlay_common::{
     flow::{FLOW_ENCRYPTED, FLOW_FORWARD, SCOPE_HOST},
+    marks::CLIENT_PRIORITY,
     reason::Reason,
 };
 use overlay_ebpf::{
@@ -104,6 +105,7 @@ fn by_ports(frame: &mut TcFrame, work: &mut Work) -> Result<Next, Reason> {
         && (!host::is_skipped(frame.0.ifindex(), port, work)
             || reassembly::is_awaited(frame, work)?)
     {
+        frame.0.set_priority(CLIENT_PRIORITY);
         return Ok(Next::NotOurs);
     }
     if work.is_returned && work.packet.is_v4
