@@ -1,5 +1,5 @@
 //! The gateway: a veth pair between the eBPF programs and the host's network stack. The near end has the addresses and
-//! the routes to the transit pools; the programs send packets from containers into the far end.
+//! the routes to the transit pools; it receives the packets of containers, and the far end those of published ports' clients.
 
 use std::{
     net::{IpAddr, Ipv4Addr, Ipv6Addr},

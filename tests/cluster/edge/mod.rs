@@ -232,6 +232,7 @@ impl Scene {
             &[format!("filter -A INPUT -i wan0 -s {second}1 -j DROP")],
         )?;
         let mut rules = [
+            &format!("raw -A PREROUTING -d {bridge}0/{length} ! -i docker0 -j DROP"),
             "filter -P FORWARD DROP",
             "filter -N DOCKER-USER",
             "filter -A FORWARD -j DOCKER-USER",

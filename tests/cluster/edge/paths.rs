@@ -133,8 +133,17 @@ fn direct_server_return_gives_way_to_a_ban() {
 }
 
 #[test]
-fn datagrams_pass_the_firewall_in_any_size_and_without_a_checksum() {
+fn dockers_containers_and_unusual_datagrams_pass_the_firewall() {
     let scene = Scene::new("").expect("a scene");
+    for (family, subject) in Scene::ways(SINGLE) {
+        let own = format!("{}2", family.bridge).parse().expect("an address");
+        let mut way = scene.inbound(subject, own, family.host(0));
+        way.client.0 = scene.subjects[BRIDGED].container.namespace();
+        for is_filtered in [1, 0] {
+            filter_bridges(&scene, family, is_filtered);
+            assert_eq!(way.ask([1, 1]).ok(), Some(own), "{}", way.to);
+        }
+    }
     let [ipv4, _] = FAMILIES;
     let outside = scene.outside.namespace();
     outside
@@ -145,6 +154,7 @@ fn datagrams_pass_the_firewall_in_any_size_and_without_a_checksum() {
         let [_, server] = way.sockets(Type::DGRAM).map(UdpSocket::from);
         let raw =
             outside.run(|| Socket::new(Domain::IPV4, Type::RAW, Some(socket2::Protocol::UDP)));
+        // Without a checksum.
         let datagram = [5000, way.to.port(), 10, 0, 7].map(u16::to_be_bytes);
 
         raw.expect("outside")

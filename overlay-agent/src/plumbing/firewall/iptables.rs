@@ -4,7 +4,7 @@
 use std::{fs, io};
 
 use super::COMMENT;
-use crate::plumbing::gateway::NEAR;
+use crate::plumbing::gateway::{NEAR, front};
 
 pub(crate) const DOCKER_USER: &str = "DOCKER-USER";
 
@@ -69,12 +69,26 @@ impl Filter {
             }
         }
         let outdated = late.iter().filter(|rule| !wanted.contains(rule));
-        self.delete_own(early.iter().chain(outdated)).map(drop)
+        self.delete_own(early.iter().chain(outdated))?;
+        if jump(&self.forward).is_some() && self.raw_rule("--check").is_err() {
+            self.raw_rule("--insert")?;
+        }
+        Ok(())
+    }
+
+    /// Docker 28 drops packets for its containers' own addresses before connection tracking. Our published ports keep their
+    /// clients' addresses, so their replies need an exception.
+    fn raw_rule(&self, command: &str) -> io::Result<String> {
+        let (front, ending) = (front(self.is_v4), ending());
+        run(
+            self.program,
+            &format!("--table raw {command} PREROUTING -s {front} -i {NEAR} {ending}"),
+        )
     }
 
     pub(super) fn remove_rules(&self) -> io::Result<Option<String>> {
-        let had_any = self.delete_own(self.forward.iter())?;
-        Ok(had_any.then(|| format!("rules in FORWARD of {}", self.program)))
+        let had_any = self.delete_own(self.forward.iter())? | self.raw_rule("--delete").is_ok();
+        Ok(had_any.then(|| format!("rules of {}", self.program)))
     }
 
     fn delete_own<'a>(&self, rules: impl Iterator<Item = &'a String>) -> io::Result<bool> {
