@@ -1,7 +1,7 @@
 //! The kernel's network configuration: links, addresses, routes, neighbours, traffic control,
 //! namespaces and sysctls.
 //!
-//! Everything but [`Watcher`] and [`TableWatcher`] is synchronous and meant for blocking threads: the kernel answers a request within the
+//! Everything but the watchers is synchronous and meant for blocking threads: the kernel answers a request within the
 //! system call that makes it. A [`Socket`] stays in the namespace in which it was opened, whatever thread uses it, so
 //! one socket per namespace is enough:
 //!
