@@ -3,8 +3,13 @@
 
 use std::{fs, io};
 
+use serde_json::Value;
+
 use super::COMMENT;
-use crate::plumbing::gateway::{NEAR, front};
+use crate::plumbing::{
+    gateway::{NEAR, front},
+    nft::{self, RulesError},
+};
 
 pub(crate) const DOCKER_USER: &str = "DOCKER-USER";
 
@@ -87,8 +92,28 @@ impl Filter {
     }
 
     pub(super) fn remove_rules(&self) -> io::Result<Option<String>> {
-        let had_any = self.delete_own(self.forward.iter())? | self.raw_rule("--delete").is_ok();
+        let had_raw = self.raw_rule("--delete").is_ok();
+        if had_raw && self.is_in_nftables() {
+            self.remove_empty_raw().map_err(io::Error::other)?;
+        }
+        let had_any = self.delete_own(self.forward.iter())? || had_raw;
         Ok(had_any.then(|| format!("rules of {}", self.program)))
+    }
+
+    /// iptables has made the table for our rule, and does not remove it.
+    fn remove_empty_raw(&self) -> Result<(), RulesError> {
+        let family = if self.is_v4 { "ip" } else { "ip6" };
+        let is_idle = |object: &Value| {
+            ["metainfo", "table"]
+                .iter()
+                .any(|kind| object.get(kind).is_some())
+                || object["chain"]["policy"] == "accept"
+        };
+        let objects = nft::list(&["table", family, "raw"])?;
+        if objects.is_some_and(|objects| objects.iter().all(is_idle)) {
+            nft::load(&format!("delete table {family} raw\n"))?;
+        }
+        Ok(())
     }
 
     fn delete_own<'a>(&self, rules: impl Iterator<Item = &'a String>) -> io::Result<bool> {
