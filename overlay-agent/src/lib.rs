@@ -24,6 +24,7 @@ mod testing;
 mod upkeep;
 
 pub use doctor::check_upgrade;
+pub use plumbing::store::close_dns_sockets;
 pub use process::{Extent, Uninstalled, disable_plugin, enable_plugin, log, run, uninstall};
 pub use standalone::StandaloneDatapath;
 pub use swarm::{HOLD_ESP_PORT, hold_esp_port};

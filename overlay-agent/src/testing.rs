@@ -40,6 +40,7 @@ pub(crate) fn attachment(number: u8) -> Attachment {
         ports: Vec::new(),
         encrypted: false,
         is_dockers: false,
+        search_order: overlay_model::SearchOrder::default(),
         is_unchecked: false,
         policy: overlay_model::policy::EndpointPolicy::default(),
         groups: [].into(),

@@ -65,6 +65,8 @@ shared! {
 
 /// [`Namespace::flags`]: the host's own namespace.
 pub const NAMESPACE_HOST: u32 = 1;
+/// [`Namespace::flags`]: it has Docker's resolver.
+pub const NAMESPACE_DOCKER: u32 = 2;
 
 impl OriginalDestinationKey {
     /// The key of a socket and its real destination.

@@ -12,6 +12,8 @@ mod comparison;
 mod deployed;
 mod examples;
 mod generated;
+mod moves;
+mod names;
 mod observation;
 mod policies;
 mod scene;
@@ -54,6 +56,14 @@ fn tests() -> Vec<(String, Test)> {
             "policies_beside_ports",
             Test::Plain(policies::a_published_port_opens_no_way_round_the_rules),
         ),
+        (
+            "names_with_faulty_resolvers",
+            Test::Plain(names::faulty_resolvers_give_the_same_answers),
+        ),
+        (
+            "names_in_dockers_order",
+            Test::Plain(names::networks_are_searched_in_dockers_order),
+        ),
         ("every_subnet", Test::Plain(addresses::every_subnet_works)),
     ];
     let usual = usual.map(|(name, test)| (format!("usual::{name}"), test));
@@ -64,7 +74,9 @@ fn tests() -> Vec<(String, Test)> {
     let generated = seeds.map(|seed| (format!("generated::seed_{seed}"), generated::story(seed)));
     let stories = written.chain(generated);
     let stories = stories.map(|(name, story)| (name, Test::Comparison(story)));
-    usual.into_iter().chain(stories).collect()
+    let moved = Test::Plain(moves::two_stacks_move_there_and_back);
+    let moved = ("moved::there_and_back".to_owned(), moved);
+    usual.into_iter().chain([moved]).chain(stories).collect()
 }
 
 fn main() -> ExitCode {

@@ -592,21 +592,6 @@ fn node(observer: Option<&Member>, place: usize) -> &'static str {
     }
 }
 
-/// The difference that the manual names: a name that is on networks of both drivers leads to ours, whatever their order.
-fn prefers_our_network(story: &Story, dockers: Option<&Findings>, ours: Option<&Findings>) -> bool {
-    let networks = story.networks();
-    let are_on = |findings: Option<&Findings>, is_dockers: bool| {
-        let mut networks = networks
-            .iter()
-            .filter(|network| network.has(NetworkKey::OfDocker) == is_dockers);
-        networks.any(|network| {
-            let end = format!(" on {}", network.name_in(STACK));
-            findings.is_some_and(|all| !all.is_empty() && all.iter().all(|one| one.ends_with(&end)))
-        })
-    };
-    are_on(dockers, true) && are_on(ours, false)
-}
-
 fn is_request(question: &str) -> bool {
     let protocols = [Protocol::Tcp, Protocol::Udp].map(Protocol::name);
     protocols.iter().any(|name| question.starts_with(name))
@@ -706,7 +691,6 @@ impl Observation {
                 && !is_documented
                 && !other.only_lacks_on_dockers_network(story, key, dockers)
                 && !self.only_lacks_unknown(story, key, ours)
-                && !prefers_our_network(story, dockers, ours)
             {
                 let (question, observer) = key;
                 let difference = Difference {

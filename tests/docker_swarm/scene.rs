@@ -42,7 +42,7 @@ pub(crate) const LIMIT: Duration = Duration::from_mins(4);
 /// The time between two looks at the hosts.
 pub(crate) const PAUSE: Duration = Duration::from_millis(700);
 
-const PROGRAM: [&str; 4] = ["python3", "-S", "-c", include_str!("task.py")];
+pub(crate) const PROGRAM: [&str; 4] = ["python3", "-S", "-c", include_str!("task.py")];
 
 /// It forms our swarm.
 const CREATE_FIRST_NETWORK: &str = "docker network create --driver overlay-ebpf:latest first";
@@ -142,6 +142,12 @@ impl Scene {
     /// Runs a script outside the swarm.
     pub(crate) fn outside(&self, script: &str) -> Result<String> {
         self.hosts.switch()?.exec("sh", &["-c", script])
+    }
+
+    pub(crate) fn create_network(&self, arguments: &str) -> Result<()> {
+        let _alone = self.lock_subnets(File::lock)?;
+        self.manage(&format!("docker network create {arguments}"))
+            .map(drop)
     }
 
     /// Runs `docker stack deploy` with this file, and these assignments of variables.

@@ -5,6 +5,8 @@
 #   address ADDRESS                  its name
 #   tcp|udp ADDRESS PORT COUNT       who answers there; it asks until COUNT different ones have
 # With AWAIT, it ends when that name answers. With RESOLVERS, it is a DNS server at these addresses.
+# With CALL, it calls each of its words HOST:PORT=EXPECTED all the time, and appends a line for each call to the file CALLS.
+# With ONLY_CALL, it does nothing else.
 import os, signal, socket, threading, time
 
 TASK = os.environ.get("TASK") or socket.gethostname()
@@ -56,15 +58,15 @@ def resolve(query, address, _port):
     return query[:2] + b"\x81\x80\0\1\0\1\0\0\0\0" + question + record
 
 
-def request(protocol, address, port):
+def request(protocol, address, port, explain=lambda _error: ""):
     with socket.socket(type=socket.SOCK_STREAM if protocol == "tcp" else socket.SOCK_DGRAM) as client:
         client.settimeout(TIMEOUT)
         try:
             client.connect((address, port))
             client.send(b"GET / HTTP/1.0\r\n\r\n")
             answer = read(client) if protocol == "tcp" else client.recv(1000)
-        except OSError:
-            return ""
+        except OSError as error:
+            return explain(error)
         return answer.split(b"\n")[-1].decode()
 
 
@@ -97,8 +99,21 @@ def probe(stream):
     stream.sendall("".join(findings[question] + "\n" for question in questions).encode())
 
 
+def call(target, expected):
+    host, port = target.split(":")
+    with open(os.environ["CALLS"], "a", buffering=1) as calls:
+        while True:
+            answer = request("tcp", host, int(port), lambda error: type(error).__name__)
+            calls.write(f"{time.time():.2f} {TASK} {target} {expected} {answer}\n")
+            time.sleep(0.05)
+
+
 # The first process of a container only ends for signals that it handles.
 signal.signal(signal.SIGTERM, lambda *_: os._exit(0))
+for word in os.environ.get("CALL", "").split():
+    start(call, *word.split("="))
+if "ONLY_CALL" in os.environ:
+    threading.Event().wait()
 for port in (80, 81, 82):
     start(accept, socket.create_server(("", port), backlog=512), answer_request)
     start(answer_packets, "", port, lambda _packet, _address, port: f"{TASK} {port}".encode())

@@ -65,6 +65,62 @@ pub(crate) fn names_resolve_behind_a_containers_own_firewall(scene: &Scene) {
     }
 }
 
+/// The bridge `black` is the control for `blue`.
+pub(crate) fn bridges_and_our_networks_are_searched_in_one_order(scene: &Scene) {
+    scene.network("blue", "");
+    for network in ["app", "black", "web"] {
+        scene.sh(A, &format!("docker network create {network}"));
+    }
+    let db = |place, network: &str| {
+        let options = format!("--network {network} --network-alias db");
+        scene.run(place, &format!("db-{network}"), &options)
+    };
+    let (app, black, blue, web) = (db(A, "app"), db(A, "black"), db(B, "blue"), db(A, "web"));
+    scene.run(A, "first", "--network blue").reaches(&blue);
+
+    for (name, middle) in [("blue", &blue), ("black", &black)] {
+        for (other, expected) in [
+            ("app", app.address("app")),
+            ("web", middle.address(name)),
+            ("name=web,gw-priority=1", web.address("web")),
+        ] {
+            let ask =
+                format!("docker run --rm --network {name} --network {other} box:1 dig +short db");
+            assert_eq!(scene.sh(A, &ask), expected, "{name} and {other}");
+        }
+    }
+}
+
+pub(crate) fn dockers_resolver_answers_while_the_agent_is_down(scene: &Scene) {
+    scene.network("blue", "");
+    scene.sh(A, "docker network create plain");
+    let web = scene.run(A, "web", "--network plain");
+    let shop = scene.run(A, "shop", "--network blue --network plain");
+    let far = scene.run(B, "far", "--network blue");
+    shop.reaches(&far);
+    let ask = "dig +short +tries=1 web; dig +short +tries=1 +tcp web";
+    let expected = format!("{0}\n{0}", web.address("plain"));
+
+    scene.sh(A, "systemctl stop overlay-agent");
+    assert_eq!(shop.sh(ask), expected);
+
+    // systemd keeps the sockets for an agent that it starts again and again.
+    scene.sh(A, "systemctl start overlay-agent");
+    shop.finds("far", &far);
+    scene.sh(
+        A,
+        "echo nonsense >>/etc/overlay/agent.yaml; systemctl kill --signal KILL --kill-whom main overlay-agent",
+    );
+    shop.await_success("dig +tries=1 +timeout=1 web");
+    assert_eq!(shop.sh(ask), expected);
+
+    scene.sh(
+        A,
+        "sed -i /nonsense/d /etc/overlay/agent.yaml; systemctl restart overlay-agent",
+    );
+    shop.finds("far", &far);
+}
+
 pub(crate) fn a_name_that_could_not_be_saved_is_reported_and_retried(scene: &Scene) {
     scene.network("blue", "");
     let (web, client) = (

@@ -17,7 +17,6 @@ use overlay_tests::{
 const ADDRESS: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 11);
 const TIMEOUT: Duration = Duration::from_secs(5);
 
-const TRUNCATED: u8 = 0x02;
 const SERVER_FAILURE: u8 = 2;
 const NO_SUCH_NAME: u8 = 3;
 
@@ -56,9 +55,7 @@ impl Engine {
         self.udp.send_to(&reply, from).expect("sent");
     }
 
-    /// Sends a truncated answer, then the whole one over TCP.
     fn answer_over_tcp(&self) {
-        self.answer_datagram([TRUNCATED, 0]);
         let (mut stream, _) = self.tcp.accept().expect("a connection");
         let mut length = [0; 2];
         stream.read_exact(&mut length).expect("a length");
@@ -106,7 +103,7 @@ fn a_container_finds_our_names_and_those_of_its_engine() {
         scope.spawn(|| engine.answer_over_tcp());
         assert_eq!(ask(guest, "db", true), (0, KNOWN));
         scope.spawn(|| engine.answer_datagram([0, SERVER_FAILURE]));
-        assert_eq!(ask(guest, "example", false).0, NO_SUCH_NAME);
+        assert_eq!(ask(guest, "example", false).0, SERVER_FAILURE);
     });
 
     // The engine restarts and listens elsewhere.

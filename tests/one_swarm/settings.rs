@@ -27,12 +27,17 @@ fn the_data_path_the_lock_and_the_end_of_dockers_swarm_are_ours() {
         A,
         "docker network create --driver overlay-ebpf:latest front",
     );
-    // No task may be rejected, and the first one only waits 10 s for a manager to start.
-    scene.await_success(A, "overlay node ls");
+    // No task may be rejected, although the cluster takes as long to form as on a busy host.
+    scene.await_success(
+        A,
+        "docker network inspect --format '{{.Driver}}' front | grep .",
+    );
     scene.sh(
         A,
-        "docker service create --detach --no-resolve-image --name web --network front --publish 8080:80 \
-            --constraint node.hostname==b --restart-delay 1ms box:1",
+        "systemctl kill --signal STOP --kill-whom main overlay-agent
+        docker service create --detach --no-resolve-image --name web --network front --publish 8080:80 \
+            --constraint node.hostname==b --restart-delay 1ms box:1
+        sleep 12; systemctl kill --signal CONT --kill-whom main overlay-agent",
     );
     scene.port(A, 8080).await_answer(AGREED).expect("an answer");
 

@@ -171,6 +171,7 @@ fn attachment(
         ports: ports.to_vec(),
         encrypted: allocation.network.encrypted,
         is_dockers: request.id.is_some(),
+        search_order: overlay_model::SearchOrder::default(),
         transit: allocation.transit,
         is_unchecked: source_check == SourceCheck::Off,
         groups: BTreeSet::new(),

@@ -215,7 +215,8 @@ fn daemon(arguments: Arguments) -> anyhow::Result<()> {
         ..
     } = arguments;
     disable_core_dumps()?;
-    let settings = Settings::load(config.as_deref(), data_dir, run_dir)?;
+    let settings = Settings::load(config.as_deref(), data_dir, run_dir);
+    let settings = settings.inspect_err(|_| overlay_agent::close_dns_sockets())?;
     require_root()?;
     let runtime = runtime::Builder::new_multi_thread()
         .worker_threads(2)

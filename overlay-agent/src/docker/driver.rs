@@ -38,6 +38,7 @@ use super::{
     containers::{
         detours,
         moves::Move,
+        networks::Networks,
         policies::{self, Labelled},
         starting::Starting,
     },
@@ -91,6 +92,8 @@ pub(super) struct DockerDriver {
     pub(super) is_manager: AtomicBool,
     /// Why this worker of Docker Swarm could not accept its last invitation.
     pub(super) join_failure: Mutex<Option<ApiError>>,
+    /// Since when tasks have been waiting for this node to join.
+    pub(super) awaited_since: Mutex<Option<Instant>>,
     pub(super) plane_deadline: Deadlines,
     /// By Docker's identifier of the network.
     pub(super) network_deadlines: Deadlines,
@@ -103,7 +106,7 @@ pub(super) struct DockerDriver {
     /// The namespaces of containers whose ports come from a label. Docker cannot revoke those.
     pub(super) ports_by_label: Mutex<BTreeSet<PathBuf>>,
     /// The namespaces and networks of starting tasks that are on Docker's ingress network, by endpoint.
-    pub(super) closing: Mutex<BTreeMap<String, (PathBuf, detours::Networks)>>,
+    pub(super) closing: Mutex<BTreeMap<String, (PathBuf, Networks)>>,
     /// From when on Docker lists every network that it has announced.
     pub(super) all_listed_at: Mutex<Instant>,
 }
@@ -253,6 +256,11 @@ impl DockerDriver {
             ipv6,
             mac_address,
         } = call.interface;
+        if self.awaited_since.lock().is_some() {
+            swarm::joining::wait(self, &call.network)
+                .await
+                .or_refuse(self)?;
+        }
         let network = self.counterpart(&call.network).await?;
         let known = self.network(&network).ok();
         let ipv6 =
@@ -297,19 +305,18 @@ impl DockerDriver {
         };
         let namespace = PathBuf::from(&call.sandbox_key);
         let starting = Starting::find(self, &namespace, network.network.vni).await;
-        let policy = match &starting {
-            Some(starting) => starting.pending(),
+        let policy = match starting.as_ref().and_then(Starting::pending) {
+            Some(policy) => policy,
             None => policies::pending(self, &namespace).await,
         };
         self.attach(&call.id, &record, namespace.clone(), policy)
             .await?;
         if let Some(starting) = starting {
-            if starting.networks.may_close() {
-                self.closing
-                    .lock()
-                    .insert(call.id.clone(), (namespace, starting.networks.clone()));
+            if let Some(networks) = starting.closable() {
+                let closing = (namespace, networks);
+                self.closing.lock().insert(call.id.clone(), closing);
             }
-            if let Err(error) = starting.apply(self, &call.id).await {
+            if let Err(error) = starting.apply(self, &call.network, &call.id).await {
                 debug!(%error, "the container gets its names and rules when it runs");
             }
         }

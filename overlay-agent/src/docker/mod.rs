@@ -115,6 +115,7 @@ fn start(listener: UnixListener, agent: Arc<Agent>, records: Arc<Records>, tasks
         ports_by_label: Mutex::default(),
         closing: Mutex::default(),
         join_failure: Mutex::default(),
+        awaited_since: Mutex::default(),
         all_listed_at: Mutex::new(Instant::now()),
         new_network: Notify::new(),
         is_connected: AtomicBool::new(false),

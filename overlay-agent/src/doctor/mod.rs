@@ -114,6 +114,7 @@ fn integrations(agent: &Agent) -> Vec<Check> {
         // The package enables the Docker driver even on hosts without Docker.
         if agent.settings.docker.is_there() {
             checks.extend(docker(records, &listed));
+            checks.extend(half_moved(records));
         }
         checks.extend(docker_records(&records.damaged()));
     }
@@ -240,6 +241,16 @@ fn docker(records: &Records, listed: &[Listed]) -> Option<Check> {
     let is_dockers = |it: &Listed| it.kind == Kind::Driver || Kind::OF_DOCKER.contains(&it.kind);
     (!listed.iter().any(is_dockers))
         .then(|| ok(problems::DOCKER, "containers can use the networks"))
+}
+
+fn half_moved(records: &Records) -> Option<Check> {
+    let mut services = records.half_moved.lock().clone();
+    services.sort();
+    let detail = format!(
+        "on Docker's overlay driver and on this one: {}",
+        services.join(", ")
+    );
+    (!services.is_empty()).then(|| ok("half moved", detail))
 }
 
 /// Unreadable Docker records, if there are any.

@@ -30,6 +30,7 @@ pub(crate) enum Amendment {
         name: String,
         aliases: Vec<String>,
     },
+    SearchOrder(overlay_model::SearchOrder),
     /// Docker has moved its interface into this network namespace.
     Moved(PathBuf),
     /// Moves its interface into this network namespace, in Docker's place.
@@ -72,6 +73,10 @@ impl Owner {
                 }
                 named
             }
+            Amendment::SearchOrder(search_order) => Attachment {
+                search_order,
+                ..(*present).clone()
+            },
             Amendment::Moved(namespace) => self.configure_moved(&present, &namespace)?,
             Amendment::Enter(namespace) => self.enter(&present, &namespace)?,
             Amendment::Task(service) => {

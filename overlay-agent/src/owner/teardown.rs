@@ -46,7 +46,7 @@ pub(crate) fn remove_from_kernel(run_dir: &Path) -> Result<Vec<String>, DataPlan
 
 /// Removes the programs, maps, gateway, vxlan device and DNS sockets. Endpoints must already have been removed.
 pub(crate) fn remove_datapath(run_dir: &Path) -> Result<(), DataPlaneError> {
-    store::retain(|_| false);
+    store::close_dns_sockets();
     remove_filters(run_dir, &mut *KernelTraffic::open()?)?;
     remove_pins(run_dir)?;
     // The port is unused, because nothing is created.

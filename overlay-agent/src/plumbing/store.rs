@@ -87,6 +87,11 @@ pub(crate) fn remove(name: &str) {
     }
 }
 
+/// Closes all stored descriptors, so that no query waits for an agent that does not come. Docker's resolver answers then.
+pub fn close_dns_sockets() {
+    retain(|_| false);
+}
+
 /// Closes the stored descriptors that are not wanted.
 pub(crate) fn retain(is_wanted: impl Fn(&str) -> bool) {
     let names: Vec<String> = OPEN.lock().keys().cloned().collect();

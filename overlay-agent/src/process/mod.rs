@@ -13,7 +13,7 @@ mod uninstall;
 use std::{sync::Arc, time::Instant};
 
 use anyhow::{Context as _, Result};
-use futures_util::{FutureExt as _, future::BoxFuture};
+use futures_util::{FutureExt as _, TryFutureExt as _, future::BoxFuture};
 use overlay_api::{Listener, server, types::Event};
 use overlay_config::{Cluster, Settings, StaticCluster, SwarmSettings};
 use overlay_datapath::{bpf::Features, control::planner::Plan};
@@ -33,7 +33,7 @@ use crate::{
     owner::DataPlaneError,
     plumbing,
     problems::Problems,
-    supervisor::Supervisor,
+    supervisor::{Supervisor, TaskError},
     swarm::{Lifecycle, Plane, Planes},
     upkeep::{
         self,
@@ -48,7 +48,13 @@ type Reports = (broadcast::Sender<Event>, Arc<Problems>);
 ///
 /// The future is boxed, so that the compiler translates it with this library, and not once more with the program.
 pub fn run(settings: Settings, cancel: CancellationToken) -> BoxFuture<'static, Result<()>> {
-    run_agent(settings, cancel).boxed()
+    let running = run_agent(settings, cancel).inspect_err(|error| {
+        // After a task has failed, the next agent probably starts.
+        if !error.is::<TaskError>() {
+            plumbing::store::close_dns_sockets();
+        }
+    });
+    running.boxed()
 }
 
 async fn run_agent(mut settings: Settings, cancel: CancellationToken) -> Result<()> {

@@ -214,3 +214,37 @@ fn a_peer_that_never_stops_sending_reaches_each_new_container() {
         }
     }
 }
+
+/// A rule at the place of `DOCKER-INGRESS` stands for Docker's routing mesh, which needs IPVS.
+#[test]
+fn a_port_changes_hands_with_dockers_routing_mesh_and_keeps_its_connections() {
+    let scene = Scene::new("").expect("a scene");
+    let (family, yielded) = (FAMILIES[0], "overlay.docker.yielded");
+    let mesh = "nat -A PREROUTING -p tcp --dport 9001 -j DNAT --to 172.17.0.3:9000";
+    restore(scene.host(), family, &[mesh.to_owned()]).expect("a rule");
+    let served_by = |subject| {
+        let way = Way {
+            to: (family.host(0), 9001).into(),
+            ..scene.inbound(subject, family.client(2), family.host(0))
+        };
+        let mut pair = None;
+        let connects = || {
+            pair = way.connect().ok();
+            pair.is_some()
+        };
+        interrupt::wait_until(AGREED, connects).expect("no interruption");
+        pair.expect("a connection")
+    };
+    let update = |option: &str, label: &str| {
+        let updated = scene.swarm[0].overlay(&["service", "update", option, label, "local"]);
+        updated.expect("an update");
+    };
+
+    let ours = served_by(LOCAL);
+    update("--label-add", &format!("{yielded}=9001/tcp"));
+    let dockers = served_by(BRIDGED_MESH);
+    ours.exchange().expect("the connection to our task");
+    update("--label-rm", yielded);
+    served_by(LOCAL);
+    dockers.exchange().expect("the connection through Docker");
+}

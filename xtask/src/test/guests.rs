@@ -209,7 +209,10 @@ pub(super) fn upgrade(filter: Option<&str>) -> Result<Vec<Guest>> {
 /// The tests of Docker's swarm. They share their hosts, so they share a machine and count as one.
 pub(super) fn docker_swarm(kernel: &str, stacks: Stacks, filter: Option<&str>) -> Result<Guest> {
     let (timeout, skipped): (_, &[&str]) = match stacks {
-        Stacks::Usual => (LONG_TIMEOUT, &["--skip=written::", "--skip=generated::"]),
+        Stacks::Usual => (
+            LONG_TIMEOUT,
+            &["--skip=written::", "--skip=generated::", "--skip=moved::"],
+        ),
         Stacks::Many => (TIMEOUT_OF_STACKS, &["--skip=usual::"]),
     };
     let mut machine = Machine::new(kernel, timeout, built("docker_swarm")?);

@@ -57,7 +57,7 @@ pub(crate) struct Options {
     which: Option<Which>,
 
     /// Also run the repetitions of tests, and give generated tests more cases. Without a suite, add services and all
-    /// kernels (but not upgrade, package, arm64 or stacks)
+    /// kernels (but not upgrade, package, firewalls, arm64 or stacks)
     #[arg(long)]
     all: bool,
 
@@ -174,7 +174,9 @@ pub(crate) fn run(options: &Options) -> Result<ExitCode> {
         Records::update()?;
     }
     if settings.is_short {
-        println!("not in this run: `--all`, and the suites upgrade, package, arm64 and stacks");
+        println!(
+            "not in this run: `--all`, and the suites upgrade, package, firewalls, arm64 and stacks"
+        );
     }
     println!(
         "durations and output of all tests: {}",

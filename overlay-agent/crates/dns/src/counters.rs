@@ -31,6 +31,13 @@ impl Counter {
 }
 
 impl Counters {
+    /// Counts queries that have found their socket full.
+    pub(super) fn add_lost(&self, count: u32) {
+        for counter in [&self.queries, &self.overrun] {
+            counter.0.fetch_add(count.into(), Ordering::Relaxed);
+        }
+    }
+
     pub fn read(&self) -> DnsCounts {
         DnsCounts {
             queries: self.queries.read(),

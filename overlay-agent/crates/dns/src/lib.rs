@@ -2,7 +2,8 @@
 //!
 //! `zone` holds the names, `lookup` resolves a name for a client, `wire` reads and writes messages, `responder` turns
 //! a query into a reply, `engine` asks the resolver of a container engine, `upstream` forwards to the host's resolvers,
-//! `exchange` sends a query to one of them, `search` looks in the host's search domains, `server` has the sockets. Implementations of [`DnsClients`] and
+//! `exchange` sends a query to one of them, `search` looks in the host's search domains, `quota` keeps clients from
+//! crowding each other out, `server` has the sockets. Implementations of [`DnsClients`] and
 //! [`EngineSockets`] find the client behind an address and reach into its namespace. Not here: where addresses and
 //! services come from.
 
@@ -12,6 +13,7 @@ mod exchange;
 mod lookup;
 mod name;
 mod netns_file;
+mod quota;
 mod resolv_conf;
 mod responder;
 mod reverse;

@@ -1,6 +1,9 @@
 //! resolv.conf: reads the host's and writes the containers'.
 
-use std::net::{IpAddr, Ipv6Addr};
+use std::{
+    net::{IpAddr, Ipv6Addr},
+    time::Duration,
+};
 
 /// glibc uses no more resolvers than this.
 const MAX_SERVERS: usize = 3;
@@ -23,6 +26,23 @@ pub struct Server {
     pub address: IpAddr,
     /// The interface to reach a link-local address by, by name or number.
     pub scope: Option<String>,
+}
+
+/// How the host asks its resolvers.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(crate) struct Patience {
+    /// For each query to one resolver.
+    pub(crate) timeout: Duration,
+    /// How often each resolver is asked.
+    pub(crate) attempts: usize,
+    /// Whether any resolver may be the first.
+    pub(crate) rotates: bool,
+}
+
+impl Default for Patience {
+    fn default() -> Self {
+        ResolvConf::default().patience()
+    }
 }
 
 impl ResolvConf {
@@ -77,10 +97,23 @@ impl ResolvConf {
 
     /// Names with fewer dots are looked for in the search domains.
     pub(crate) fn ndots(&self) -> usize {
-        const DEFAULT: usize = 1;
-        let given = self.options.iter().rev().find(|it| key(it) == "ndots");
-        let number = given.and_then(|option| option.split_once(':')?.1.parse().ok());
-        number.unwrap_or(DEFAULT)
+        self.number("ndots").unwrap_or(1)
+    }
+
+    /// glibc's options, with its limit of attempts. It waits 5 s by default, but so do containers: with Docker's 4 s they still hear
+    /// the second resolver, or that there is no answer. So one attempt is the default.
+    pub(crate) fn patience(&self) -> Patience {
+        let seconds = self.number("timeout").unwrap_or(4).clamp(1, 4);
+        Patience {
+            timeout: Duration::from_secs(seconds as u64),
+            attempts: self.number("attempts").unwrap_or(1).clamp(1, 5),
+            rotates: self.options.iter().any(|option| option == "rotate"),
+        }
+    }
+
+    fn number(&self, option: &str) -> Option<usize> {
+        let given = self.options.iter().rev().find(|it| key(it) == option)?;
+        given.split_once(':')?.1.parse().ok()
     }
 }
 
@@ -161,5 +194,13 @@ mod tests {
             "nameserver 169.254.53.53\noptions trust-ad ndots:0\n"
         );
         assert_eq!((host.ndots(), parse("").ndots()), (2, 1));
+        let patience = |seconds, attempts, rotates| Patience {
+            timeout: Duration::from_secs(seconds),
+            attempts,
+            rotates,
+        };
+        assert_eq!(host.patience(), patience(1, 1, true));
+        let slow = parse("options timeout:30 attempts:3\n");
+        assert_eq!(slow.patience(), patience(4, 3, false));
     }
 }

@@ -1,24 +1,47 @@
 //! Answers queries, whatever transport carries them.
 
 use std::{
-    iter,
+    io, iter,
     net::{IpAddr, SocketAddr},
     sync::Arc,
 };
 
 use futures_util::{StreamExt as _, stream::FuturesOrdered};
-use overlay_model::{NamespaceId, Vni};
+use overlay_model::{NamespaceId, Vni, chain};
 use rand::seq::SliceRandom as _;
 use tokio::sync::watch;
+use tracing::debug;
 
 use super::{
     counters::Counters,
     engine::{EngineSockets, Engines},
     exchange::{Question, is_denial, is_knowledge},
-    lookup::{Answer, DnsClient, Resolution, lookup},
-    upstream::{Failure, Permit, Servers, Upstream},
+    lookup::{Answer, DnsClient, Resolution, lookup, rivals},
+    quota::{Limits, Quota},
+    upstream::{self, Failure, Servers},
     wire::{self, MAX_MESSAGE_SIZE, Parsed, ParsedQuery, header},
     zone::Zone,
+};
+
+/// Queries that wait for any other resolver. Docker's own forwards 1024 of a container at once, and lets more wait.
+const WAITING: Limits = Limits {
+    client: 8192,
+    host: 65_536,
+    guaranteed: 1024,
+};
+
+/// Those that wait for the host's resolvers. Each takes a port of the host for every search domain.
+const UPSTREAM: Limits = Limits {
+    client: 1024,
+    host: 2048,
+    guaranteed: 64,
+};
+
+/// TCP connections.
+const CONNECTIONS: Limits = Limits {
+    client: 1024,
+    host: 8192,
+    guaranteed: 64,
 };
 
 /// Where a query comes from.
@@ -65,9 +88,11 @@ pub(super) enum Step {
 pub(super) struct ForwardRequest {
     query: ParsedQuery,
     source: Source,
-    namespace: NamespaceId,
-    /// Whether the host's resolvers may be asked, or only the one in the client's namespace.
-    has_external_access: bool,
+    client: DnsClient,
+    /// What the zone says.
+    resolution: Resolution,
+    /// How many of the client's foreign networks are asked first.
+    rivals: usize,
     question: Question,
     limit: u16,
 }
@@ -78,14 +103,17 @@ pub struct Responder {
     is_ready: watch::Receiver<bool>,
     clients: Arc<dyn DnsClients>,
     engines: Engines,
-    upstream: Upstream,
+    servers: Servers,
+    waiting: Quota,
+    upstream: Quota,
+    pub(super) connections: Quota,
     ttl: u32,
     pub(super) counters: Arc<Counters>,
 }
 
 impl Responder {
     /// Answers these clients from `zone`. Forwards other queries to the container engine's resolver in the client's
-    /// namespace, then to `servers`.
+    /// namespace, or to `servers` if it has none.
     pub fn new(
         zone: watch::Receiver<Arc<Zone>>,
         clients: Arc<dyn DnsClients>,
@@ -99,7 +127,10 @@ impl Responder {
             is_ready: watch::channel(true).1,
             clients,
             engines: Engines::new(engines),
-            upstream: Upstream::new(servers),
+            servers,
+            waiting: Quota::new(WAITING),
+            upstream: Quota::new(UPSTREAM),
+            connections: Quota::new(CONNECTIONS),
             ttl,
             counters,
         }
@@ -143,39 +174,44 @@ impl Responder {
             Transport::Udp => query.max_udp_size,
             Transport::Tcp => MAX_MESSAGE_SIZE,
         };
-        let has_external_access = match resolution {
-            Resolution::Local(answer) => return self.answer(&query, answer, limit),
-            Resolution::Forward => true,
-            Resolution::Refused => false,
-        };
-        Step::Forward(Box::new(ForwardRequest {
-            question: Question {
-                message: message.to_vec(),
-                end: query.end,
-                is_tcp: transport == Transport::Tcp,
-            },
-            query,
-            source,
-            namespace: client.namespace,
-            has_external_access,
-            limit,
-        }))
+        let rivals = rivals(&zone, &client, name);
+        match resolution {
+            Resolution::Local(answer) if rivals == 0 => {
+                let reply = self.answer(&query, answer, limit);
+                reply.map_or(Step::Nothing, Step::Reply)
+            }
+            resolution @ (Resolution::Local(_) | Resolution::Forward | Resolution::Refused) => {
+                Step::Forward(Box::new(ForwardRequest {
+                    question: Question {
+                        message: message.to_vec(),
+                        end: query.end,
+                        is_tcp: transport == Transport::Tcp,
+                    },
+                    query,
+                    source,
+                    client,
+                    resolution,
+                    rivals,
+                    limit,
+                }))
+            }
+        }
     }
 
-    fn answer(&self, query: &ParsedQuery, mut answer: Answer, limit: u16) -> Step {
+    fn answer(&self, query: &ParsedQuery, mut answer: Answer, limit: u16) -> Option<Vec<u8>> {
         if answer.records.len() > 1 {
             // Clients that take the first address spread evenly over all of them.
             answer.records.shuffle(&mut rand::rng());
         }
         let Some(reply) = query.answer(&answer, self.ttl, limit) else {
             self.counters.dropped.add();
-            return query.failure().map_or(Step::Nothing, Step::Reply);
+            return query.failure();
         };
         self.counters.answered.add();
         if header::is_truncated(&reply) {
             self.counters.truncated.add();
         }
-        Step::Reply(reply)
+        Some(reply)
     }
 
     fn refuse(&self, query: &ParsedQuery) -> Option<Vec<u8>> {
@@ -185,37 +221,83 @@ impl Responder {
 
     /// Forwards a query to other resolvers and returns the reply for the client.
     pub(super) async fn forward(&self, request: ForwardRequest) -> Option<Vec<u8>> {
+        let Some(_permit) = self.waiting.admit(request.source) else {
+            self.counters.overrun.add();
+            return request.query.failure();
+        };
+        self.resolve(&request).await.unwrap_or_else(|error| {
+            debug!(
+                error = chain(&error),
+                "could not query the container engine's resolver"
+            );
+            self.counters.forwarded.add();
+            self.counters.unanswered.add();
+            request.query.failure()
+        })
+    }
+
+    /// Fails if the engine's resolver does not reply.
+    async fn resolve(&self, request: &ForwardRequest) -> io::Result<Option<Vec<u8>>> {
         let ForwardRequest {
             query,
-            source,
-            namespace,
-            has_external_access,
+            client,
             question,
-            limit,
+            ..
         } = request;
-        if self.engines.has_come_back(namespace, &question) {
-            self.counters.refused.add();
-            return query.failure();
+        if let Some(addresses) = self.find_on_rivals(request).await? {
+            let answer = Answer::of(addresses, query.kind);
+            return Ok(self.answer(query, answer, request.limit));
         }
-        let Some(permit) = self.upstream.admit(source) else {
-            self.counters.overrun.add();
-            return query.failure();
-        };
-        let by_engine = self.engines.ask(namespace, &question).await;
-        if by_engine.is_none() && !has_external_access {
+        if let Resolution::Local(answer) = &request.resolution {
+            return Ok(self.answer(query, answer.clone(), request.limit));
+        }
+        let has_come_back = matches!(request.source, Source::Address(_))
+            && self.engines.has_come_back(client.namespace, question);
+        if !has_come_back && let Some(reply) = self.engines.ask(client, question).await? {
+            self.counters.forwarded.add();
+            return Ok(Some(reply));
+        }
+        Ok(self.forward_to_host(request).await)
+    }
+
+    /// The name's addresses on the first foreign network that has it and comes before ours.
+    async fn find_on_rivals(&self, request: &ForwardRequest) -> io::Result<Option<Vec<IpAddr>>> {
+        let (client, name) = (&request.client, request.query.name.as_deref());
+        let rivals = client.foreign.iter().take(request.rivals);
+        let mut found: FuturesOrdered<_> = rivals
+            .map(|(_, network)| {
+                self.engines
+                    .find_on(client, network, name.unwrap_or_default())
+            })
+            .collect();
+        while let Some(addresses) = found.next().await.transpose()? {
+            if !addresses.is_empty() {
+                return Ok(Some(addresses));
+            }
+        }
+        Ok(None)
+    }
+
+    async fn forward_to_host(&self, request: &ForwardRequest) -> Option<Vec<u8>> {
+        let ForwardRequest {
+            query, question, ..
+        } = request;
+        let limit = request.limit;
+        if request.resolution == Resolution::Refused {
             self.counters.refused.add();
             return query.denial();
         }
+        let Some(_permit) = self.upstream.admit(request.source) else {
+            self.counters.overrun.add();
+            return query.failure();
+        };
         self.counters.forwarded.add();
-        let reply = match by_engine {
-            Some(reply) => Ok(reply),
-            // A firewall in the container that stops its traffic without a VPN must stop its queries, too.
-            None if matches!(source, Source::Loopback(_))
-                && !self.engines.can_leave(namespace).await =>
-            {
+        // A firewall in the container that stops its traffic without a VPN must stop its queries, too.
+        let reply = match request.source {
+            Source::Loopback(namespace) if !self.engines.can_leave(namespace).await => {
                 Err(Failure::Silence)
             }
-            None => self.ask_outside(&permit, &query, &question).await,
+            Source::Loopback(_) | Source::Address(_) => self.ask_outside(query, question).await,
         };
         match reply {
             Ok(reply) if reply.len() > usize::from(limit) => {
@@ -238,19 +320,16 @@ impl Responder {
     /// Asks the host's resolvers, for a short name also in the host's search domains.
     async fn ask_outside(
         &self,
-        permit: &Permit<'_>,
         query: &ParsedQuery,
         question: &Question,
     ) -> Result<Vec<u8>, Failure> {
-        let candidates = self
-            .upstream
-            .search()
-            .candidates(query.full_name(), question);
+        let known = self.servers.known();
+        let candidates = known.search.candidates(query.full_name(), question);
         // All at once, so that an unknown name takes no longer than any other.
         let questions = candidates.iter().map(|candidate| &candidate.question);
         let mut replies: FuturesOrdered<_> = iter::once(question)
             .chain(questions)
-            .map(|question| permit.ask(question))
+            .map(|question| upstream::ask(&known, question))
             .collect();
         let as_it_is = replies.next().await.unwrap_or(Err(Failure::Refused));
         let is_found = |reply: &[u8]| is_knowledge(reply) && !is_denial(reply);

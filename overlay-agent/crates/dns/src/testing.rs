@@ -43,10 +43,7 @@ pub(super) fn ip(text: &str) -> IpAddr {
 
 /// A client on these networks.
 pub(super) fn on(networks: &[u32]) -> DnsClient {
-    DnsClient {
-        namespace: NAMESPACE,
-        networks: networks.iter().copied().map(vni).collect(),
-    }
+    DnsClient::plain(NAMESPACE, networks.iter().copied().map(vni).collect())
 }
 
 pub(super) fn facts(name: &str, subnets: &[&str]) -> NetworkFacts {
@@ -246,16 +243,16 @@ impl FakeEngine {
 }
 
 impl EngineSockets for FakeEngine {
-    fn find(&self, namespace: NamespaceId) -> Option<u16> {
+    fn datagrams(&self, namespace: NamespaceId) -> io::Result<Option<UdpSocket>> {
         assert_eq!(namespace, NAMESPACE);
         self.looks.fetch_add(1, Ordering::Relaxed);
-        Some(self.port.load(Ordering::Relaxed)).filter(|port| *port != 0)
-    }
-
-    fn datagrams(&self, _namespace: NamespaceId, port: u16) -> io::Result<UdpSocket> {
+        let port = self.port.load(Ordering::Relaxed);
+        if port == 0 {
+            return Ok(None);
+        }
         let socket = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0))?;
         socket.connect(Self::socket_address(port))?;
-        Ok(socket)
+        Ok(Some(socket))
     }
 
     fn stream(&self, _namespace: NamespaceId) -> io::Result<TcpStream> {
@@ -270,18 +267,18 @@ impl EngineSockets for FakeEngine {
 /// A responder whose only client is 127.0.0.1 on these networks, without a container engine and with these upstream
 /// resolvers.
 pub(super) fn responder(zone: Zone, networks: &[u32], servers: Servers) -> Responder {
-    responder_beside(Arc::default(), zone, networks, servers)
+    responder_beside(Arc::default(), zone, on(networks), servers)
 }
 
 /// The same beside a container engine.
 pub(super) fn responder_beside(
     engine: Arc<FakeEngine>,
     zone: Zone,
-    networks: &[u32],
+    client: DnsClient,
     servers: Servers,
 ) -> Responder {
     let (_, zone) = watch::channel(Arc::new(zone));
-    let clients = FakeClients(BTreeMap::from([(ip("127.0.0.1"), on(networks))]));
+    let clients = FakeClients(BTreeMap::from([(ip("127.0.0.1"), client)]));
     Responder::new(
         zone,
         Arc::new(clients),

@@ -12,6 +12,9 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use parking_lot::{Mutex, MutexGuard};
+use tokio::runtime::{Handle, RuntimeFlavor};
+
 pub mod format;
 mod text;
 
@@ -39,6 +42,22 @@ impl FileError {
     }
 }
 
+/// Runs code that may wait for the disk, or for a lock that is held during a write. On a thread of the async runtime, the
+/// other tasks move to another thread first, so that names, gossip and probes go on. This crate's functions use it.
+pub fn blocking<T>(work: impl FnOnce() -> T) -> T {
+    match Handle::try_current().map(|runtime| runtime.runtime_flavor()) {
+        Ok(RuntimeFlavor::MultiThread) => tokio::task::block_in_place(work),
+        Ok(_) | Err(_) => work(),
+    }
+}
+
+/// Takes a lock that others hold while they write, as [`blocking`] does it.
+pub fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex
+        .try_lock()
+        .unwrap_or_else(|| blocking(|| mutex.lock()))
+}
+
 /// Replaces a file atomically; the new content is durable when this returns. Only its owner can read the file, and the
 /// directory if this creates it. `unfinished` is in the same directory and has the new content until then.
 ///
@@ -54,9 +73,9 @@ pub fn replace(path: &Path, unfinished: &Path, content: &[u8]) -> Result<(), Fil
         file.sync_all()?;
         rename(unfinished, path)
     };
-    write().map_err(|error| {
+    blocking(write).map_err(|error| {
         // It would keep a full disk full.
-        drop(fs::remove_file(unfinished));
+        drop(remove(unfinished));
         FileError::of("write", path)(error)
     })
 }
@@ -64,8 +83,8 @@ pub fn replace(path: &Path, unfinished: &Path, content: &[u8]) -> Result<(), Fil
 /// Checks that a directory is writable. Nothing is synced, so this is cheap and does not wear out flash memory.
 pub fn probe(directory: &Path) -> Result<(), FileError> {
     let path = directory.join(".probe");
-    let written = fs::write(&path, [1; 4096]);
-    let removed = if_exists(fs::remove_file(&path));
+    let written = blocking(|| fs::write(&path, [1; 4096]));
+    let removed = if_exists(blocking(|| fs::remove_file(&path)));
     let both = written.and(removed).map(drop);
     both.map_err(FileError::of("write to", directory))
 }
@@ -80,23 +99,25 @@ pub fn create(path: &Path) -> io::Result<File> {
 
 /// Renames a file, and replaces one that has the new name. The change is durable when this returns.
 pub fn rename(from: &Path, to: &Path) -> io::Result<()> {
-    fs::rename(from, to)?;
-    File::open(to.with_file_name("."))?.sync_all()
+    blocking(|| {
+        fs::rename(from, to)?;
+        File::open(to.with_file_name("."))?.sync_all()
+    })
 }
 
 /// Creates a directory that only its owner can use, unless it exists.
 pub fn create_directory(path: &Path) -> io::Result<()> {
-    DirBuilder::new().recursive(true).mode(0o700).create(path)
+    blocking(|| DirBuilder::new().recursive(true).mode(0o700).create(path))
 }
 
 /// Reads a file, if it exists.
 pub fn read(path: &Path) -> Result<Option<Vec<u8>>, FileError> {
-    if_exists(fs::read(path)).map_err(FileError::of("read", path))
+    if_exists(blocking(|| fs::read(path))).map_err(FileError::of("read", path))
 }
 
 /// Removes a file, if it exists.
 pub fn remove(path: &Path) -> Result<(), FileError> {
-    if_exists(fs::remove_file(path)).map_err(FileError::of("remove", path))?;
+    if_exists(blocking(|| fs::remove_file(path))).map_err(FileError::of("remove", path))?;
     Ok(())
 }
 
@@ -111,6 +132,8 @@ pub fn if_exists<T>(result: io::Result<T>) -> io::Result<Option<T>> {
 #[cfg(test)]
 mod tests {
     use std::os::unix::fs::PermissionsExt as _;
+
+    use tokio::task::JoinSet;
 
     use super::*;
 
@@ -132,6 +155,24 @@ mod tests {
         assert_eq!(fs::read(&path).unwrap(), b"second");
         assert_eq!(fs::read_dir(&parent).unwrap().count(), 1);
         assert_eq!((mode(&parent), mode(&path)), (0o700, 0o600));
+    }
+
+    /// A pipe stands for the slow disk: it is read once the other task has written to it.
+    #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+    async fn other_tasks_run_while_one_waits_for_a_file() {
+        let directory = tempfile::tempdir().unwrap();
+        let pipe = directory.path().join("pipe");
+        let made = std::process::Command::new("mkfifo").arg(&pipe).status();
+        assert!(made.unwrap().success());
+
+        let mut reader = JoinSet::new();
+        reader.spawn(async move {
+            let (same, mut writer) = (pipe.clone(), JoinSet::new());
+            writer.spawn(async move { fs::write(same, "late") });
+            read(&pipe).unwrap()
+        });
+
+        assert_eq!(reader.join_all().await, [Some(b"late".to_vec())]);
     }
 
     #[test]

@@ -15,6 +15,8 @@ pub struct Balanced {
     pub vips: BTreeSet<Place>,
     /// The ports that this node publishes for it.
     pub ports: BTreeSet<PublishedPort>,
+    /// Those of them that only keep their open connections: the host gives new clients to Docker's routing mesh.
+    pub yielded: BTreeSet<PublishedPort>,
     /// The network through which published ports reach the tasks.
     pub port_network: Option<Vni>,
     /// Whether the tasks' nodes answer outside clients directly (direct server return).

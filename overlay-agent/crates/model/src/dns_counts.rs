@@ -14,10 +14,9 @@ pub struct DnsCounts {
     pub forwarded: u64,
     /// Forwarded, but not answered in time.
     pub unanswered: u64,
-    /// Not forwarded, because too many queries were waiting already.
+    /// Not forwarded or not read, because too many queries were waiting already.
     pub overrun: u64,
-    /// Refused: the source is no container of this node, its networks have no external access, or the query came back
-    /// from the container engine that it was forwarded to.
+    /// Refused: the source is no container of this node, or its networks have no external access.
     pub refused: u64,
     /// Not a DNS query, or one that is not understood.
     pub malformed: u64,

@@ -13,6 +13,8 @@ pub struct Forwarded {
     pub ports: BTreeMap<PortKey, u16>,
     /// Single ports of these ranges that other processes have.
     pub taken: BTreeSet<PortKey>,
+    /// Those whose new clients are left to Docker's routing mesh.
+    pub yielded: BTreeSet<PortKey>,
     /// Whether a network of this node or a task of these ports has had IPv6.
     pub has_ipv6: bool,
 }

@@ -13,6 +13,7 @@ use super::{
     policy::{EndpointPolicy, Names},
     switch::UNCHECKED,
 };
+use crate::SearchOrder;
 
 /// Identifies the namespace of an endpoint. A path can be reused; this is unique as long as the namespace lives.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Ord, PartialOrd, Serialize, Deserialize)]
@@ -93,6 +94,8 @@ pub struct Attachment {
     pub groups: BTreeSet<IpAddr>,
     #[serde(default, skip_serializing_if = "EndpointPolicy::is_default")]
     pub policy: EndpointPolicy,
+    #[serde(default, skip_serializing_if = "SearchOrder::is_default")]
+    pub search_order: SearchOrder,
 }
 
 impl Attachment {

@@ -30,6 +30,7 @@ mod port_spec;
 pub mod publish;
 mod published;
 pub mod rule;
+mod search_order;
 mod service;
 pub mod spelling;
 pub mod subnet;
@@ -62,6 +63,7 @@ pub use port_spec::{PortRequest, PortSpec};
 pub use published::{
     ClientKey, FIRST_LOCAL_NUMBER, PortEntry, PortKey, PortPrefix, RangeEntry, RingSpan,
 };
+pub use search_order::{ForeignNetwork, SearchOrder};
 pub use service::{
     Balance, ClusterService, EndpointMode, HealthCheck, HealthProbe, Protocol, PublishMode,
     PublishedPort, TaskClaim, TaskState,

@@ -54,6 +54,13 @@ impl ClusterService {
     /// The label that is `true` while Docker's managers know of no running task.
     pub const IDLE: &str = "overlay.docker.idle";
 
+    /// The label that is `true` while its running tasks may have other networks than the service.
+    pub const MOVING: &str = "overlay.docker.moving";
+
+    /// The label with the ports whose new clients are left to Docker's routing mesh, because only that reaches all tasks:
+    /// `8080/tcp,53/udp`. A range has its first port.
+    pub const YIELDED: &str = "overlay.docker.yielded";
+
     /// The label with the tasks that Docker's managers are about to end, separated by commas.
     pub const ENDING: &str = "overlay.docker.ending";
 
@@ -79,6 +86,25 @@ impl ClusterService {
     /// See [`Self::IDLE`].
     pub fn is_idle(&self) -> bool {
         self.labels.get(Self::IDLE).is_some_and(|it| it == "true")
+    }
+
+    /// See [`Self::MOVING`].
+    pub fn is_moving(&self) -> bool {
+        self.labels.contains_key(Self::MOVING)
+    }
+
+    /// The value of the label [`Self::YIELDED`].
+    pub fn yielded_label(ports: impl Iterator<Item = PublishedPort>) -> String {
+        let ports = ports.map(|port| format!("{}/{}", port.published, port.protocol));
+        ports.collect::<Vec<_>>().join(",")
+    }
+
+    /// See [`Self::YIELDED`].
+    pub fn yields(&self, port: &PublishedPort) -> bool {
+        self.labels.get(Self::YIELDED).is_some_and(|label| {
+            let port = Self::yielded_label([port.clone()].into_iter());
+            label.split(',').any(|other| other == port)
+        })
     }
 
     /// The option for direct server return: nodes with tasks answer clients themselves.

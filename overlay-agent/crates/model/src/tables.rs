@@ -199,6 +199,8 @@ pub const NAMESPACE_NETWORKS: usize = 14;
 pub struct NamespaceEntry {
     /// Whether it is the host's own namespace.
     pub is_host: bool,
+    /// Whether Docker has connected it, so that it has Docker's resolver.
+    pub is_dockers: bool,
     /// Its networks in ascending order, padded with `None`.
     networks: [Option<Vni>; NAMESPACE_NETWORKS],
 }
@@ -207,6 +209,7 @@ impl NamespaceEntry {
     /// The host's own namespace.
     pub const HOST: Self = Self {
         is_host: true,
+        is_dockers: false,
         networks: [None; NAMESPACE_NETWORKS],
     };
 
@@ -224,23 +227,22 @@ impl NamespaceEntry {
         self.networks.iter().copied().flatten()
     }
 
-    /// The same namespace with one more network.
+    /// The same namespace with one more endpoint.
     #[must_use]
-    pub fn with(&self, vni: Vni) -> Self {
-        let is_host = self.is_host;
+    pub fn with(&self, vni: Vni, is_dockers: bool) -> Self {
         Self {
-            is_host,
-            ..Self::new(self.networks().chain([vni]))
+            networks: Self::new(self.networks().chain([vni])).networks,
+            is_dockers: self.is_dockers || is_dockers,
+            ..*self
         }
     }
 
     /// The same namespace without one network.
     #[must_use]
     pub fn without(&self, vni: Vni) -> Self {
-        let is_host = self.is_host;
         Self {
-            is_host,
-            ..Self::new(self.networks().filter(|other| *other != vni))
+            networks: Self::new(self.networks().filter(|other| *other != vni)).networks,
+            ..*self
         }
     }
 

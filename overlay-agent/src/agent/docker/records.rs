@@ -96,6 +96,8 @@ pub(crate) struct Records {
     pub(crate) engine_error: watch::Sender<Option<String>>,
     /// The services that lack tasks on purpose, by name: they are scaled to zero, done, or being updated. Not on disk.
     pub(crate) excused: Mutex<BTreeSet<String>>,
+    /// The services that are on Docker's overlay driver and on this one, by name. Not on disk.
+    pub(crate) half_moved: Mutex<Vec<String>>,
 }
 
 /// The file whose presence gives the agent the scope `swarm`. The package's scripts know it, too.
@@ -121,6 +123,7 @@ impl Records {
             conflicts: watch::Sender::default(),
             engine_error: watch::Sender::default(),
             excused: Mutex::default(),
+            half_moved: Mutex::default(),
         })
     }
 
@@ -182,16 +185,16 @@ impl<T: Clone + Serialize + DeserializeOwned> RecordSet<T> {
     }
 
     pub(crate) fn get(&self, id: &str) -> Option<T> {
-        self.objects.lock().get(id).cloned()
+        overlay_files::lock(&self.objects).get(id).cloned()
     }
 
     pub(crate) fn all(&self) -> BTreeMap<String, T> {
-        self.objects.lock().clone()
+        overlay_files::lock(&self.objects).clone()
     }
 
     /// Keeps an object. Nothing changes if it cannot be written.
     pub(crate) fn put(&self, id: &str, object: T) -> Result<(), RecordError> {
-        let mut objects = self.objects.lock();
+        let mut objects = overlay_files::lock(&self.objects);
         self.save(id, &object)?;
         objects.insert(id.to_owned(), object);
         Ok(())
@@ -199,7 +202,7 @@ impl<T: Clone + Serialize + DeserializeOwned> RecordSet<T> {
 
     /// Changes an object, if there is one. Nothing changes if it cannot be written.
     pub(crate) fn update(&self, id: &str, change: impl FnOnce(&mut T)) -> Result<(), RecordError> {
-        let mut objects = self.objects.lock();
+        let mut objects = overlay_files::lock(&self.objects);
         let Some(object) = objects.get_mut(id) else {
             return Ok(());
         };
@@ -227,7 +230,7 @@ impl<T: Clone + Serialize + DeserializeOwned> RecordSet<T> {
     }
 
     pub(crate) fn take(&self, id: &str) -> Option<T> {
-        let mut objects = self.objects.lock();
+        let mut objects = overlay_files::lock(&self.objects);
         let taken = objects.remove(id)?;
         if let Err(error) = overlay_files::remove(&self.path(id)) {
             warn!(

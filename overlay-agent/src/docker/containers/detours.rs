@@ -11,60 +11,16 @@ use std::{
 
 use overlay_api::ApiError;
 use overlay_datapath::control::policy::Subject;
-use overlay_docker::{
-    engine::{Container, ContainerEndpoint, Engine, EngineError},
-    is_our_driver,
-};
+use overlay_docker::engine::Container;
 use overlay_model::Attachment;
 use tokio::task::spawn_blocking;
 
+use super::networks::Networks;
 use crate::{
     docker::driver::DockerDriver,
     plumbing::foreign,
     problems::{Kind, Problem},
 };
-
-/// The networks of a container.
-#[derive(Clone, Debug, Default, Eq, PartialEq)]
-pub(in crate::docker) struct Networks {
-    ours: usize,
-    has_ingress: bool,
-    /// The names of all others.
-    added: Vec<String>,
-}
-
-impl Networks {
-    pub(super) async fn of(
-        driver: &DockerDriver,
-        engine: &Engine,
-        endpoints: &[ContainerEndpoint],
-    ) -> Result<Self, EngineError> {
-        let mut networks = Self::default();
-        for id in endpoints
-            .iter()
-            .map(|it| &it.network)
-            .filter(|id| !id.is_empty())
-        {
-            if driver.records.networks.get(id).is_some() {
-                networks.ours += 1;
-            } else if let Some(found) = engine.network(id).await? {
-                if is_our_driver(&found.driver) {
-                    networks.ours += 1;
-                } else if found.is_ingress {
-                    networks.has_ingress = true;
-                } else {
-                    networks.added.push(found.name);
-                }
-            }
-        }
-        Ok(networks)
-    }
-
-    /// Whether its foreign interfaces are down if it has rules.
-    pub(in crate::docker) fn may_close(&self) -> bool {
-        self.has_ingress && self.added.is_empty()
-    }
-}
 
 /// Closes them before the container runs, once Docker has made all its interfaces. Returns whether nothing is left to do.
 pub(in crate::docker) async fn close_early(
@@ -73,7 +29,7 @@ pub(in crate::docker) async fn close_early(
     networks: &Networks,
 ) -> Result<bool, ApiError> {
     let ours = endpoints_in(driver, namespace)?;
-    if ours.len() < networks.ours {
+    if ours.len() < networks.ours() {
         return Ok(false);
     }
     Ok(!has_rules(driver, &ours) || set_closed(namespace, ours, true).await?)
@@ -91,19 +47,14 @@ struct Known {
 }
 
 impl Detours {
-    /// `endpoints` are those on all its networks.
-    pub(super) async fn note(
+    pub(super) fn note(
         &mut self,
         driver: &DockerDriver,
-        engine: &Engine,
         container: &Container,
-        endpoints: &[ContainerEndpoint],
-    ) -> Result<(), ApiError> {
-        let networks = Networks::of(driver, engine, endpoints).await;
-        let networks = networks.map_err(|error| ApiError::internal(&error))?;
-        if !networks.has_ingress && networks.added.is_empty() {
-            self.forget(driver, &container.id);
-            return Ok(());
+        networks: Networks,
+    ) {
+        if !networks.has_ingress && networks.added().is_empty() {
+            return self.forget(driver, &container.id);
         }
         let (namespace, had_rules) = (container.namespace.clone(), None);
         self.0.insert(
@@ -114,7 +65,6 @@ impl Detours {
                 had_rules,
             },
         );
-        Ok(())
     }
 
     /// Follows a change of the container's rules.
@@ -140,12 +90,12 @@ impl Detours {
             namespace,
             ..
         } = &*known;
-        let problem = (has_rules && !networks.added.is_empty()).then(|| {
+        let problem = (has_rules && !networks.added().is_empty()).then(|| {
             Problem::new(
                 format!(
                     "container {} can get round its rules on networks of other drivers: {}",
                     container.name,
-                    networks.added.join(", ")
+                    networks.added().join(", ")
                 ),
                 "remove it from these networks, or give them this driver",
             )

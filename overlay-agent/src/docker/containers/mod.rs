@@ -5,6 +5,7 @@ mod images;
 mod interfaces;
 mod labels;
 pub(super) mod moves;
+pub(super) mod networks;
 pub(super) mod policies;
 mod signals;
 pub(super) mod starting;
@@ -29,7 +30,7 @@ use tokio::{
 };
 use tracing::{debug, info, warn};
 
-use self::{detours::Detours, signals::Meaning};
+use self::{detours::Detours, networks::Networks, signals::Meaning};
 use super::{
     driver::DockerDriver, labels::SERVICE, service_id, swarm::is_ending, waiting::ClusterChanges,
 };
@@ -208,7 +209,12 @@ impl<'a> Containers<'a> {
                     images::save(&self.driver.records, self.engine, &listed).await;
                 }
             }
-            EngineEvent::Container(id) => self.refresh(&id).await,
+            EngineEvent::Container(id) if self.known.contains_key(&id) => self.refresh(&id).await,
+            // Docker holds the lock of a starting container, and the health of other tasks must not wait for that.
+            EngineEvent::Container(id) => {
+                self.abort_inspection(&id);
+                self.inspect_later(&id, Duration::ZERO);
+            }
             // One with a single endpoint is probably ending, and its lock may be held for long.
             EngineEvent::Disconnected(id) => {
                 if self.known.get(&id).is_some_and(|it| it.endpoints.len() > 1) {
@@ -314,7 +320,7 @@ impl<'a> Containers<'a> {
         let (driver, engine) = (self.driver, self.engine);
         driver.labelled.note(&container);
         let mut problems = attach_again(&driver.agent, &driver.records, &container).await;
-        let (networks, all) = (container.endpoints.len(), container.endpoints.clone());
+        let all = container.endpoints.clone();
         container
             .endpoints
             .retain(|endpoint| interfaces::is_ours(driver, endpoint));
@@ -325,7 +331,8 @@ impl<'a> Containers<'a> {
         }
         // Beside another driver, the ports may be that one's to ignore.
         let may_lack_ports =
-            container.endpoints.len() == networks || self.lacks_endpoint(&container);
+            container.endpoints.len() == all.len() || self.lacks_endpoint(&container);
+        let networks = Networks::of(driver, engine, &all).await;
         for endpoint in &container.endpoints {
             let names = Amendment::Names {
                 name: container.name.clone(),
@@ -339,6 +346,11 @@ impl<'a> Containers<'a> {
             } else {
                 let amended = driver.agent.amend(endpoint.id.clone(), names).await;
                 problems.extend(failure("could not give it its names", amended));
+                if let Ok(networks) = &networks {
+                    let order = Amendment::SearchOrder(networks.search_order(&endpoint.network));
+                    let amended = driver.agent.amend(endpoint.id.clone(), order).await;
+                    problems.extend(failure("could not order its networks", amended));
+                }
             }
         }
         self.report(&container);
@@ -369,9 +381,12 @@ impl<'a> Containers<'a> {
         }
         problems.extend(self.assign(&container).await);
         let endpoints = self.attachments(&container);
-        let guarded = match self.detours.note(driver, engine, &container, &all).await {
-            Ok(()) => self.detours.guard(driver, &container, &endpoints).await,
-            failed => failed,
+        let guarded = match networks {
+            Ok(networks) => {
+                self.detours.note(driver, &container, networks);
+                self.detours.guard(driver, &container, &endpoints).await
+            }
+            Err(error) => Err(ApiError::internal(&error)),
         };
         problems.extend(failure(
             "could not apply its rules to Docker's own networks",
@@ -559,6 +574,9 @@ impl<'a> Containers<'a> {
     /// A container has got a signal. If it is about to end, it gets no new connections.
     async fn signalled(&mut self, id: &str, signal: u8, at_ns: i128) {
         while self.draining.try_join_next().is_some() {}
+        if !self.known.contains_key(id) && self.inspecting.contains_key(id) {
+            self.refresh(id).await;
+        }
         // Events wait in a queue: this one may be about an earlier run.
         let Some(container) = self.known.get(id).filter(|known| known.started_ns <= at_ns) else {
             return;

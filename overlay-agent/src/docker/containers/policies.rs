@@ -78,8 +78,8 @@ impl Labelled {
 
     fn mark(&self, has_any: bool) {
         let marked = match (has_any, self.marker.exists()) {
-            (true, false) => fs::write(&self.marker, ""),
-            (false, true) => fs::remove_file(&self.marker),
+            (true, false) => overlay_files::blocking(|| fs::write(&self.marker, "")),
+            (false, true) => overlay_files::blocking(|| fs::remove_file(&self.marker)),
             _ => Ok(()),
         };
         if let Err(error) = marked {

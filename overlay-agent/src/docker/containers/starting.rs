@@ -6,14 +6,14 @@
 use std::{fs, os::unix::fs::MetadataExt as _, path::Path, sync::atomic::Ordering, time::Duration};
 
 use overlay_api::ApiError;
-use overlay_docker::engine::Engine;
+use overlay_docker::engine::{Engine, ListedContainer};
 use overlay_model::{
     TaskState, Vni,
     policy::{EndpointPolicy, Origin},
 };
 use tokio::{task::spawn_blocking, time::timeout};
 
-use super::{SWARM_SERVICE, detours::Networks, policies, service};
+use super::{SWARM_SERVICE, networks::Networks, policies, service};
 use crate::{
     docker::{driver::DockerDriver, labels::SERVICE},
     owner::Amendment,
@@ -30,13 +30,13 @@ const ID_LENGTH: usize = 64;
 
 pub(in crate::docker) struct Starting {
     name: String,
-    policy: EndpointPolicy,
-    /// Only known for a task.
-    pub(in crate::docker) networks: Networks,
+    /// `None` while the cluster does not have its service.
+    policy: Option<EndpointPolicy>,
+    networks: Networks,
 }
 
 impl Starting {
-    /// The container that is being started in a namespace, if all about it is known.
+    /// The container that is being started in a namespace.
     pub(in crate::docker) async fn find(
         driver: &DockerDriver,
         namespace: &Path,
@@ -61,22 +61,10 @@ impl Starting {
         if ["running", "paused"].contains(&listed.state.as_str()) {
             return None;
         }
-        let labels = &listed.labels;
-        let (mut policy, _) = policies::read(driver, &engine, labels, &listed.image)
+        let policy = policy(driver, &engine, &listed, vni).await;
+        let networks = Networks::of(driver, &engine, &listed.endpoints)
             .await
             .ok()?;
-        let mut networks = Networks::default();
-        if labels.contains_key(SWARM_SERVICE) || labels.contains_key(SERVICE) {
-            let view = driver.agent.access().ok()?.view.borrow().clone();
-            let known = view.services.get(&service(labels, &view)?)?;
-            known.networks.get(&vni)?;
-            policy.service = Some((&**known).into());
-        }
-        if labels.contains_key(SWARM_SERVICE) {
-            networks = Networks::of(driver, &engine, &listed.endpoints)
-                .await
-                .ok()?;
-        }
         // Those of legacy links have a second slash.
         let mut names = listed.names.iter().map(|name| name.trim_start_matches('/'));
         let name = names.find(|name| !name.contains('/'))?.to_owned();
@@ -87,34 +75,63 @@ impl Starting {
         })
     }
 
-    /// The policy of its endpoint until [`Self::apply`].
-    pub(in crate::docker) fn pending(&self) -> EndpointPolicy {
-        let of_service = self
-            .policy
+    /// The policy of its endpoint until [`Self::apply`], if its rules are known.
+    pub(in crate::docker) fn pending(&self) -> Option<EndpointPolicy> {
+        let policy = self.policy.as_ref()?;
+        let of_service = policy
             .service
             .as_ref()
             .is_some_and(|it| !it.rules.is_empty());
-        EndpointPolicy {
+        Some(EndpointPolicy {
             origin: Origin::Pending,
-            expects_rules: of_service || !self.policy.rules.is_empty(),
+            expects_rules: of_service || !policy.rules.is_empty(),
             ..EndpointPolicy::default()
-        }
+        })
     }
 
+    /// Its networks, if its interfaces of other drivers must be down in case it has rules.
+    pub(in crate::docker) fn closable(&self) -> Option<Networks> {
+        (self.policy.is_some() && self.networks.may_close()).then(|| self.networks.clone())
+    }
+
+    /// `network` is Docker's identifier.
     pub(in crate::docker) async fn apply(
         self,
         driver: &DockerDriver,
+        network: &str,
         endpoint: &str,
     ) -> Result<(), ApiError> {
         let amend = |amendment| driver.agent.amend(endpoint.to_owned(), amendment);
+        amend(Amendment::SearchOrder(self.networks.search_order(network))).await?;
+        let Some(policy) = self.policy else {
+            return Ok(());
+        };
         let (name, aliases) = (self.name, Vec::new());
         amend(Amendment::Names { name, aliases }).await?;
-        if let (Some(service), Some(swarm)) = (&self.policy.service, &driver.agent.plane()?.swarm) {
+        if let (Some(service), Some(swarm)) = (&policy.service, &driver.agent.plane()?.swarm) {
             swarm.report(endpoint.to_owned(), TaskState::Starting);
             amend(Amendment::Task(Some(service.id))).await?;
         }
-        amend(Amendment::Policy(self.policy.into())).await
+        amend(Amendment::Policy(policy.into())).await
     }
+}
+
+async fn policy(
+    driver: &DockerDriver,
+    engine: &Engine,
+    listed: &ListedContainer,
+    vni: Vni,
+) -> Option<EndpointPolicy> {
+    let labels = &listed.labels;
+    let read = policies::read(driver, engine, labels, &listed.image).await;
+    let (mut policy, _) = read.ok()?;
+    if labels.contains_key(SWARM_SERVICE) || labels.contains_key(SERVICE) {
+        let view = driver.agent.access().ok()?.view.borrow().clone();
+        let known = view.services.get(&service(labels, &view)?)?;
+        known.networks.get(&vni)?;
+        policy.service = Some((&**known).into());
+    }
+    Some(policy)
 }
 
 /// The identifier of the container whose recent process is in a network namespace.

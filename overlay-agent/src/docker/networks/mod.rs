@@ -2,7 +2,7 @@
 
 pub(super) mod adoption;
 
-use std::{future::pending, time::Duration};
+use std::{cmp::Reverse, future::pending, time::Duration};
 
 use overlay_api::{ApiError, ErrorKind, types::NetworkCreate};
 use overlay_docker::{
@@ -34,6 +34,17 @@ pub(super) const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Time between two comparisons when nothing happens.
 const INTERVAL: Duration = Duration::from_secs(30);
+
+/// Sorts a container's networks as Docker does for its own driver. It also prefers networks with a gateway, which ours have and
+/// its overlay networks lack.
+pub(super) fn search_rank(
+    is_of_swarm: bool,
+    priority: i64,
+    is_internal: bool,
+    name: &str,
+) -> (bool, Reverse<i64>, bool, &str) {
+    (!is_of_swarm, Reverse(priority), is_internal, name)
+}
 
 /// The state of the comparison of networks.
 pub(super) struct Networks<'a> {

@@ -7,6 +7,7 @@
 //! | `services` | services, and the tasks that are about to end |
 
 mod failed_starts;
+pub(super) mod joining;
 pub(super) mod membership;
 mod networks;
 mod replacement;
@@ -34,6 +35,7 @@ use tokio::{
 pub(super) use self::services::is_ending;
 pub(crate) use self::standby::stand_by;
 use self::{
+    joining::Waited,
     membership::{Invitation, Invited, LEASE_INTERVAL},
     networks::SwarmNetworks,
     services::Services,
@@ -69,30 +71,15 @@ pub(super) async fn create_network(
     if let Some(invitation) = Invitation::read(&call.options()) {
         return Err(invitation.answer(invitations).await);
     }
-    // Docker may start tasks on a new node before that has joined our swarm.
-    let joined = membership::wait_until_member(driver);
-    if !driver.wait_for_start(joined).await {
-        return Err(match driver.agent.plane() {
-            Err(error) if driver.agent.is_resuming() => error,
-            Ok(_) | Err(_) => not_joined(driver),
-        });
+    let waited = joining::wait(driver, &call.id).await;
+    // Docker's next call waits on.
+    if waited != Waited::Joining {
+        waited.or_refuse(driver)?;
     }
     if driver.is_connected.load(Ordering::Relaxed) {
         failed_starts::wait(&driver.agent.settings.docker.engine, &call.id).await;
     }
     driver.save_network(call)
-}
-
-fn not_joined(driver: &DockerDriver) -> ApiError {
-    const WHAT: &str = "this node has not joined the overlay swarm yet";
-    let failure = driver.join_failure.lock().clone();
-    match failure {
-        Some(ApiError { error, help, .. }) => ApiError {
-            help,
-            ..ApiError::unavailable(format!("{WHAT}: {error}"))
-        },
-        None => ApiError::unavailable(WHAT).with_help("run `overlay doctor` on this node"),
-    }
 }
 
 /// A manager may have removed a network just when Docker's swarm got one of the same name. It creates it again then.

@@ -1,6 +1,6 @@
 //! Gives the cluster the networks of Docker's swarm.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use overlay_api::ErrorKind;
 use overlay_docker::{
@@ -44,6 +44,8 @@ pub(super) struct SwarmNetworks<'a> {
     pub(super) common: Networks<'a>,
     /// By Docker's identifiers.
     pub(super) counterparts: BTreeMap<String, Counterpart>,
+    /// All that Docker lists, likewise.
+    pub(super) listed: Arc<BTreeMap<String, EngineNetwork>>,
     /// Networks of the cluster that Docker's swarm no longer has, and since when.
     gone: BTreeMap<String, Instant>,
 }
@@ -53,6 +55,7 @@ impl<'a> SwarmNetworks<'a> {
         Self {
             common: Networks::new(driver, engine),
             counterparts: BTreeMap::new(),
+            listed: Arc::default(),
             gone: BTreeMap::new(),
         }
     }
@@ -67,6 +70,8 @@ impl<'a> SwarmNetworks<'a> {
 
     async fn compare(&mut self, networks: &[ClusterNetwork]) -> Result<(), EngineError> {
         let Listed { all, mut ours } = self.common.list().await?;
+        let listed = all.objects.iter().map(|it| (it.id.clone(), it.clone()));
+        self.listed = Arc::new(listed.collect());
         ours.retain(|found| found.name != INVITATIONS);
         let mut present = ours.clone();
         present.retain(|found| !is_replaced(found, &ours));

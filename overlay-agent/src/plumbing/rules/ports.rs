@@ -18,6 +18,7 @@ pub(super) fn chains(is_v4: bool, forwarded: &Forwarded) -> Vec<Chain> {
     let mut published = Vec::new();
     for (ports, verdict) in [
         (sets(is_v4, forwarded.taken.iter().map(range)), "accept"),
+        (sets(is_v4, forwarded.yielded.iter().map(range)), "accept"),
         (sets(is_v4, forwarded.ports.keys().map(range)), "goto front"),
     ] {
         published.extend(

@@ -1,6 +1,6 @@
 //! A membership that belongs to a node of Docker's swarm: it only runs on that node, and can be rebuilt.
 
-use std::{fs, path::PathBuf, time::Duration};
+use std::{path::PathBuf, time::Duration};
 
 use overlay_api::{ApiError, types::Addresses};
 use overlay_cluster::{
@@ -178,7 +178,7 @@ impl Lifecycle {
         let (running, replaced) = self.start_restored(&takeover, before.is_none()).await?;
         *member = Some(running);
         // The new log has all of it.
-        if let Some(log) = replaced.filter(|log| fs::remove_file(log).is_err()) {
+        if let Some(log) = replaced.filter(|log| overlay_files::remove(log).is_err()) {
             for warning in advice::moved_state(Some(log)) {
                 warn!("{warning}");
             }

@@ -157,6 +157,10 @@ impl Lifecycle {
             is_incomplete: error.is_incomplete(),
         });
         let before = self.resume_error.send_replace(resume_error.clone());
+        // The first failure may be a lock that Docker's key opens in a moment.
+        if before.is_some() && resume_error.is_some() {
+            crate::plumbing::store::close_dns_sockets();
+        }
         if let Some(failed) = resume_error.filter(|now| before.as_ref() != Some(now)) {
             let ApiError { error, help, .. } = failed.error;
             error!(help, "{error}");

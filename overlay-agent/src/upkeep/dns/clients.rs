@@ -52,10 +52,27 @@ fn inside(directory: &Directory, zone: &Zone, namespace: NamespaceId) -> DnsClie
     connected.sort_by_key(|it| (it.created, it.interface.len(), it.interface.clone()));
     if connected.iter().all(|it| it.is_dockers) {
         // Docker's order. It attaches a container's networks in a random one.
-        connected.sort_by_key(|it| (zone.is_internal(it.vni), &it.network));
+        connected.sort_by_key(|it| {
+            (
+                it.search_order.position,
+                zone.is_internal(it.vni),
+                &it.network,
+            )
+        });
     }
+    let orders = connected.iter().map(|it| &it.search_order);
+    let foreign = orders
+        .clone()
+        .map(|it| &it.foreign)
+        .find(|it| !it.is_empty());
+    let foreign = foreign.into_iter().flatten().map(|(position, network)| {
+        let before = orders.clone().take_while(|it| it.position < *position);
+        (before.count(), network.clone())
+    });
     DnsClient {
         namespace,
-        networks: connected.into_iter().map(|it| it.vni).collect(),
+        foreign: foreign.collect(),
+        is_dockers: connected.iter().any(|it| it.is_dockers),
+        networks: connected.iter().map(|it| it.vni).collect(),
     }
 }

@@ -12,9 +12,8 @@ use std::{
 use overlay_datapath::bpf::DnsWantedEvents;
 use overlay_dns::EngineSockets;
 use overlay_kernel::netlink::Namespace;
-use overlay_model::{NamespaceId, chain};
+use overlay_model::NamespaceId;
 use tokio::net::TcpSocket;
-use tracing::debug;
 
 use super::clients::Containers;
 use crate::plumbing::{
@@ -60,22 +59,14 @@ impl Containers {
 }
 
 impl EngineSockets for Containers {
-    fn find(&self, namespace: NamespaceId) -> Option<u16> {
-        let found = self.run(namespace, || Ok(port(&read("udp"), UNCONNECTED)));
-        found.unwrap_or_else(|error| {
-            debug!(
-                error = chain(&error),
-                "could not check for a container engine's resolver"
-            );
-            None
-        })
-    }
-
-    fn datagrams(&self, namespace: NamespaceId, port: u16) -> io::Result<UdpSocket> {
+    fn datagrams(&self, namespace: NamespaceId) -> io::Result<Option<UdpSocket>> {
         self.run(namespace, || {
+            let Some(port) = port(&read("udp"), UNCONNECTED) else {
+                return Ok(None);
+            };
             let socket = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0))?;
             socket.connect((OURS.ip(), port))?;
-            Ok(socket)
+            Ok(Some(socket))
         })
     }
 

@@ -39,7 +39,7 @@ const DOCKERS_LOOK_INTERVAL: Duration = Duration::from_secs(30);
 const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Connections that wait to be accepted.
-const BACKLOG: i32 = 128;
+const BACKLOG: i32 = 1024;
 
 /// What tells that a container needs sockets, or no longer.
 #[derive(Debug)]
@@ -177,7 +177,7 @@ impl Server {
                     error = chain(&error),
                     endpoint,
                     address = %DnsWantedEvents::SERVER,
-                    "could not listen for DNS queries in the container; they must pass its firewall until this succeeds"
+                    "could not listen for DNS queries in the container; until this succeeds, Docker's resolver answers them, or they must pass its firewall"
                 );
             }
             sleep(RETRY_INTERVAL).await;

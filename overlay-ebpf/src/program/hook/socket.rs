@@ -9,7 +9,7 @@ use overlay_common::{
     node::{ENGINE_DNS, LOOPBACK_DNS_PORT},
     reason::Reason,
     service::{Backend, Port, PortKey, Ring, Vip},
-    socket::{NAMESPACE_HOST, OriginalDestination, OriginalDestinationKey},
+    socket::{NAMESPACE_DOCKER, NAMESPACE_HOST, OriginalDestination, OriginalDestinationKey},
     walk::Walk,
 };
 use overlay_ebpf::decision::socket::{
@@ -136,6 +136,10 @@ fn redirect(
             // The agent opens its TCP socket first.
             let is_agent_inside = sock.has_udp_server(ENGINE_DNS, LOOPBACK_DNS_PORT);
             if !is_agent_inside {
+                // Docker's resolver answers while the agent is down.
+                if namespace.flags & NAMESPACE_DOCKER != 0 {
+                    return ALLOW;
+                }
                 map::socket::note_dns_wanted(cookie);
             }
             to_dns(is_agent_inside)

@@ -103,13 +103,13 @@ impl Vault {
 
     /// Replaces a file atomically.
     pub(crate) fn write(&self, path: &Path, clear: &[u8]) -> Result<(), FileError> {
-        let _alone = self.writing.lock();
+        let _alone = overlay_files::lock(&self.writing);
         self.replace(path, clear)
     }
 
     /// Encrypts or decrypts a file that was written before autolock changed.
     pub(crate) fn convert(&self, path: &Path) -> Result<(), FileError> {
-        let _alone = self.writing.lock();
+        let _alone = overlay_files::lock(&self.writing);
         let stored = overlay_files::read(path)?.map(Zeroizing::new);
         let Some(stored) = stored.filter(|stored| !self.is_current(stored)) else {
             return Ok(());

@@ -44,6 +44,7 @@ pub use role::RoleFault;
 pub use setup::{Prepared, Setup};
 use tokio::{
     sync::watch,
+    task::JoinSet,
     time::{sleep, timeout},
 };
 use tokio_util::sync::CancellationToken;
@@ -351,9 +352,13 @@ impl Tasks {
     pub fn run(self, cancel: CancellationToken) -> BoxFuture<'static, ()> {
         let Self { shared, role } = self;
         Box::pin(async move {
+            // A task of its own, so that new views do not wait for the disk.
+            let (mut saving, (saved, stop)) =
+                (JoinSet::new(), (Arc::clone(&shared), cancel.clone()));
+            saving.spawn(async move { saved.view_file.keep(stop).await });
             tokio::join!(
                 role.run(cancel.clone()),
-                shared.view_file.keep(cancel.clone()),
+                saving.join_all(),
                 cancel.run_until_cancelled(shared.keep_local()),
                 cancel.run_until_cancelled(watcher::run(&shared)),
                 cancel.run_until_cancelled(autolock::run(&shared)),

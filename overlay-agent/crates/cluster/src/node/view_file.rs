@@ -109,6 +109,6 @@ impl ViewFile {
     }
 
     fn written(&self) -> MutexGuard<'_, Option<Arc<ClusterView>>> {
-        self.written.lock()
+        overlay_files::lock(&self.written)
     }
 }

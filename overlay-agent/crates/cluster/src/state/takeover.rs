@@ -62,6 +62,7 @@ impl State {
         for service in cluster.services.iter_mut().filter(|it| it.is_of_docker()) {
             service.labels.remove(ClusterService::ENDING);
             service.labels.remove(ClusterService::IDLE);
+            service.labels.remove(ClusterService::YIELDED);
             (service.updated, service.version) = (service.created, 1);
         }
         state

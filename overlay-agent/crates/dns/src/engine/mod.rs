@@ -1,101 +1,153 @@
-//! Asks the resolver that a container engine such as Docker runs in a container's own namespace.
+//! Relays queries to the resolver that a container engine such as Docker runs in a container's own namespace.
 //!
-//! The engine hands on what it does not know, and `docker run --dns` may lead it back to this server. A query that comes
-//! back gets a failure, which the engine passes on. Then the first query goes to the host's resolvers. Not here: how a
-//! namespace is entered.
+//! That resolver owns every name that is not ours. Not here: how a namespace is entered.
 
+mod relay;
 #[cfg(test)]
 mod tests;
-mod under_way;
+mod waiting;
 
 use std::{
     collections::BTreeMap,
     fmt::Debug,
     io,
-    net::{SocketAddr, TcpStream, UdpSocket},
+    net::{IpAddr, SocketAddr, TcpStream, UdpSocket},
     sync::Arc,
     time::Duration,
 };
 
-use overlay_model::{NamespaceId, chain};
-use parking_lot::{Mutex, MutexGuard};
+use overlay_model::{ForeignNetwork, NamespaceId};
+use parking_lot::Mutex;
 use tokio::{
-    net,
-    task::spawn_blocking,
-    time::{Instant, timeout},
-};
-use tracing::debug;
-use under_way::UnderWay;
-
-use crate::{
-    exchange::{self, Question},
-    wire::header,
+    net::TcpSocket,
+    sync::OnceCell,
+    task::{JoinSet, spawn_blocking},
+    time::{sleep, timeout},
 };
 
-/// How long the engine may take; the host's resolvers have the rest of the time that a client waits.
-const TIMEOUT: Duration = Duration::from_secs(2);
+use self::{relay::Relay, waiting::Waiting};
+use crate::{DnsClient, exchange::Question, wire};
+
+/// Longer than Docker takes to give up: 4 s in its queue and 4 s for the answer, for each of three servers.
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// How long a connection from a container to this server may take.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// How long it is remembered where the resolver of a namespace listens, or that there is none.
-const MEMORY: Duration = Duration::from_secs(2);
+/// How long a relay is used, or it is remembered that a namespace has no resolver. A relay keeps its namespace alive.
+const LIFETIME: Duration = Duration::from_secs(2);
+
+/// The same for Docker's containers, whose endpoints do not wait for the end of the namespace.
+const DOCKERS_LIFETIME: Duration = Duration::from_secs(10);
+
+/// Far longer than a running resolver takes to answer from its memory.
+const MOMENT: Duration = Duration::from_millis(100);
 
 /// Reaches the engines' resolvers in the namespaces of containers. All methods block.
 pub trait EngineSockets: Debug + Send + Sync + 'static {
-    /// The UDP port of the resolver in a namespace; `None` if there is none.
-    fn find(&self, namespace: NamespaceId) -> Option<u16>;
-    /// A socket in the namespace that is connected to this UDP port of the resolver.
-    fn datagrams(&self, namespace: NamespaceId, port: u16) -> io::Result<UdpSocket>;
+    /// A socket in the namespace that is connected to the resolver; `None` if there is no resolver.
+    fn datagrams(&self, namespace: NamespaceId) -> io::Result<Option<UdpSocket>>;
+
     /// A TCP connection to the resolver.
     fn stream(&self, namespace: NamespaceId) -> io::Result<TcpStream>;
 
     /// A socket in the namespace, and the address of this server outside of it.
-    fn way_out(&self, namespace: NamespaceId) -> io::Result<(net::TcpSocket, SocketAddr)>;
+    fn way_out(&self, namespace: NamespaceId) -> io::Result<(TcpSocket, SocketAddr)>;
 }
+
+/// Holds `None` if the namespace has no resolver.
+type Slot = Arc<OnceCell<Option<Relay>>>;
 
 /// The engines' resolvers.
 #[derive(Debug)]
 pub(super) struct Engines {
     sockets: Arc<dyn EngineSockets>,
-    found: Mutex<BTreeMap<NamespaceId, Found>>,
-    under_way: UnderWay,
-}
-
-/// What was found in a namespace.
-#[derive(Clone, Copy, Debug)]
-struct Found {
-    port: Option<u16>,
-    at: Instant,
+    slots: Arc<Mutex<BTreeMap<NamespaceId, Slot>>>,
+    /// The tasks that end their lifetimes.
+    timers: Mutex<JoinSet<()>>,
+    waiting: Arc<Waiting>,
 }
 
 impl Engines {
     pub(super) fn new(sockets: Arc<dyn EngineSockets>) -> Self {
         Self {
             sockets,
-            found: Mutex::default(),
-            under_way: UnderWay::default(),
+            slots: Arc::default(),
+            timers: Mutex::default(),
+            waiting: Arc::default(),
         }
     }
 
-    /// Whether a query is one that was handed to the engine, and comes back.
+    /// Whether the engine hands back a query that it got from here, as with `docker run --dns 169.254.53.53`.
     pub(super) fn has_come_back(&self, namespace: NamespaceId, question: &Question) -> bool {
-        self.under_way.contains(namespace, question)
+        self.waiting.contains(namespace, question)
     }
 
-    /// The answer of the engine's resolver in a namespace. `None` if there is no such resolver, or it does not know the
-    /// answer.
-    pub(super) async fn ask(&self, namespace: NamespaceId, question: &Question) -> Option<Vec<u8>> {
-        let port = self.port(namespace).await?;
-        let entry = self.under_way.add(namespace, question);
-        let asked = timeout(TIMEOUT, self.exchange(namespace, port, question, entry.id)).await;
-        let reply = asked.ok()?.inspect_err(|error| {
-            debug!(
-                error = chain(error),
-                "could not query the container engine's resolver"
-            );
-        });
-        reply.ok().filter(|reply| exchange::is_knowledge(reply))
+    /// The reply of the resolver in a client's namespace, whatever it says; `None` if there is no such resolver.
+    pub(super) async fn ask(
+        &self,
+        client: &DnsClient,
+        question: &Question,
+    ) -> io::Result<Option<Vec<u8>>> {
+        let asking = async {
+            match self.ask_once(client, question).await {
+                // An engine that was restarted listens at another port.
+                Err(_) => self.ask_once(client, question).await,
+                reply => reply,
+            }
+        };
+        timeout(TIMEOUT, asking).await?
+    }
+
+    async fn ask_once(
+        &self,
+        client: &DnsClient,
+        question: &Question,
+    ) -> io::Result<Option<Vec<u8>>> {
+        let slot = self.slot(client);
+        let Some(relay) = slot.get_or_try_init(|| self.open(client)).await? else {
+            return Ok(None);
+        };
+        let namespace = client.namespace;
+        let reply = if question.is_tcp {
+            let connect = || self.inside(move |sockets| sockets.stream(namespace));
+            relay.ask_over_tcp(question, connect).await
+        } else {
+            relay.ask(question).await
+        };
+        reply
+            .map(Some)
+            .inspect_err(|_| forget(&self.slots, namespace, &slot))
+    }
+
+    /// The addresses that a name has on a network of another driver.
+    ///
+    /// Docker forwards a name that the network lacks, and its upstream resolvers may be slow or dead. So the wait ends once
+    /// Docker has answered a later message.
+    pub(super) async fn find_on(
+        &self,
+        client: &DnsClient,
+        network: &ForeignNetwork,
+        name: &str,
+    ) -> io::Result<Vec<IpAddr>> {
+        let Some(question) = wire::ask_for_addresses(&format!("{name}.{}", network.name)) else {
+            return Ok(Vec::new());
+        };
+        let is_forwarded = async {
+            sleep(MOMENT).await;
+            self.ask(client, &Question::empty()).await?;
+            sleep(MOMENT).await;
+            Ok(None)
+        };
+        let reply = tokio::select! {
+            biased;
+            reply = self.ask(client, &question) => reply,
+            nothing = is_forwarded => nothing,
+        };
+        let mut addresses = reply?.as_deref().map(wire::addresses).unwrap_or_default();
+        // Some upstream resolvers have an address for every name.
+        addresses.retain(|address| network.subnets.iter().any(|it| it.contains(address)));
+        Ok(addresses)
     }
 
     /// Whether the firewall and the routes of a namespace would let a query reach this server outside of it.
@@ -110,65 +162,38 @@ impl Engines {
         )
     }
 
-    async fn exchange(
-        &self,
-        namespace: NamespaceId,
-        port: u16,
-        question: &Question,
-        id: [u8; 2],
-    ) -> io::Result<Vec<u8>> {
-        let reply = match self.by_datagram(namespace, port, question, id).await {
-            Ok(reply) => reply,
-            // An engine that was restarted listens at another port.
-            Err(error) => {
-                let port = self.look(namespace).await?.ok_or(error)?;
-                self.by_datagram(namespace, port, question, id).await?
-            }
-        };
-        if !(question.is_tcp && header::is_truncated(&reply)) {
-            return Ok(reply);
+    fn slot(&self, client: &DnsClient) -> Slot {
+        let (namespace, mut slots) = (client.namespace, self.slots.lock());
+        let slot = slots.entry(namespace).or_insert_with(|| {
+            let lifetime = if client.is_dockers {
+                DOCKERS_LIFETIME
+            } else {
+                LIFETIME
+            };
+            let slot = Slot::default();
+            let (slots, expiring) = (Arc::clone(&self.slots), Arc::downgrade(&slot));
+            let mut timers = self.timers.lock();
+            while timers.try_join_next().is_some() {}
+            timers.spawn(async move {
+                sleep(lifetime).await;
+                if let Some(slot) = expiring.upgrade() {
+                    forget(&slots, namespace, &slot);
+                }
+            });
+            slot
+        });
+        Arc::clone(slot)
+    }
+
+    async fn open(&self, client: &DnsClient) -> io::Result<Option<Relay>> {
+        let namespace = client.namespace;
+        let socket = self.inside(move |sockets| sockets.datagrams(namespace));
+        match socket.await? {
+            Some(socket) => Relay::new(socket, namespace, Arc::clone(&self.waiting)).map(Some),
+            // dockerd is down. The host's resolvers must not hear names that are meant for those of `--dns`.
+            None if client.is_dockers => Err(io::ErrorKind::ConnectionRefused.into()),
+            None => Ok(None),
         }
-        let stream = self.inside(move |sockets| sockets.stream(namespace));
-        let stream = stream.await?;
-        stream.set_nonblocking(true)?;
-        exchange::by_stream(net::TcpStream::from_std(stream)?, question, id).await
-    }
-
-    async fn by_datagram(
-        &self,
-        namespace: NamespaceId,
-        port: u16,
-        question: &Question,
-        id: [u8; 2],
-    ) -> io::Result<Vec<u8>> {
-        let socket = self.inside(move |sockets| sockets.datagrams(namespace, port));
-        let socket = socket.await?;
-        socket.set_nonblocking(true)?;
-        let socket = net::UdpSocket::from_std(socket)?;
-        exchange::by_datagram(&socket, question, id).await
-    }
-
-    /// The port of the resolver in a namespace, from memory if it is fresh.
-    async fn port(&self, namespace: NamespaceId) -> Option<u16> {
-        let known = self.found().get(&namespace).copied();
-        if let Some(found) = known.filter(Found::is_fresh) {
-            return found.port;
-        }
-        self.look(namespace).await.ok()?
-    }
-
-    async fn look(&self, namespace: NamespaceId) -> io::Result<Option<u16>> {
-        let port = self.inside(move |sockets| Ok(sockets.find(namespace)));
-        let port = port.await?;
-        let at = Instant::now();
-        let mut found = self.found();
-        found.retain(|_, found| found.is_fresh());
-        found.insert(namespace, Found { port, at });
-        Ok(port)
-    }
-
-    fn found(&self) -> MutexGuard<'_, BTreeMap<NamespaceId, Found>> {
-        self.found.lock()
     }
 
     /// Runs a task that blocks.
@@ -181,8 +206,11 @@ impl Engines {
     }
 }
 
-impl Found {
-    fn is_fresh(&self) -> bool {
-        self.at.elapsed() < MEMORY
+/// Later queries get a new relay. This one ends with its last query.
+fn forget(slots: &Mutex<BTreeMap<NamespaceId, Slot>>, namespace: NamespaceId, slot: &Slot) {
+    let mut slots = slots.lock();
+    let present = slots.get(&namespace);
+    if present.is_some_and(|present| Arc::ptr_eq(present, slot)) {
+        slots.remove(&namespace);
     }
 }

@@ -18,9 +18,11 @@ use super::*;
 use crate::{
     Responder, Servers, Source,
     responder::{Step, Transport},
-    testing::{BLUE, FakeEngine, VAULT, ip, responder_beside, zone},
+    testing::{BLUE, FakeEngine, VAULT, ip, on, responder_beside, zone},
+    wire::header,
 };
 
+const FORMAT_ERROR: u8 = 1;
 const SERVER_FAILURE: u8 = 2;
 const NO_SUCH_NAME: u8 = 3;
 const REFUSED: u8 = 5;
@@ -30,10 +32,12 @@ const REFUSED: u8 = 5;
 enum Behaviour {
     /// Answers with this text.
     Answer(&'static str),
-    /// Sends a truncated answer over UDP, and this one over TCP.
+    /// Sends a truncated answer over UDP, and this one over the first TCP connection.
     AnswerOverTcp(&'static str),
     /// Replies with this code.
     Say(u8),
+    /// Has this address for the name, and never answers for others, as if its upstream resolvers were dead.
+    Know(&'static [u8], [u8; 4]),
     /// Asks this responder, as its client, and passes on the reply. Adds the number to the query's identifier.
     AskBack(Arc<OnceLock<Weak<Responder>>>, u8),
 }
@@ -60,12 +64,14 @@ impl Resolver {
         if let Behaviour::AnswerOverTcp(text) = behaviour {
             tasks.spawn(async move {
                 let (mut stream, _) = tcp.accept().await.unwrap();
-                let mut query = vec![0; stream.read_u16().await.unwrap().into()];
-                stream.read_exact(&mut query).await.unwrap();
-                let reply = reply(&query, 0, text);
-                let length = reply.len().try_into().unwrap();
-                stream.write_u16(length).await.unwrap();
-                stream.write_all(&reply).await.unwrap();
+                while let Ok(length) = stream.read_u16().await {
+                    let mut query = vec![0; length.into()];
+                    stream.read_exact(&mut query).await.unwrap();
+                    let reply = reply(&query, 0, text);
+                    let length = reply.len().try_into().unwrap();
+                    stream.write_u16(length).await.unwrap();
+                    stream.write_all(&reply).await.unwrap();
+                }
             });
         }
         let count = Arc::clone(&asked);
@@ -105,6 +111,13 @@ impl Behaviour {
                 cut
             }
             Self::Say(code) => reply(&query, code, ""),
+            Self::Know(..) if query.len() == header::LENGTH => reply(&query, FORMAT_ERROR, ""),
+            Self::Know(name, address) if query[header::LENGTH..].starts_with(name) => {
+                let mut reply = reply(&query[..header::question_end(&query).unwrap()], 0, "");
+                (reply[7], reply[11]) = (1, 0);
+                [&reply, &b"\xc0\x0c\0\x01\0\x01\0\0\0\0\0\x04"[..], &address].concat()
+            }
+            Self::Know(..) => std::future::pending().await,
             Self::AskBack(responder, change) => {
                 let responder = responder.get().unwrap().upgrade().unwrap();
                 let mut changed = query.clone();
@@ -143,13 +156,17 @@ struct Scene {
 
 impl Scene {
     async fn new(network: u32, engine: Behaviour) -> Self {
+        Self::of(on(&[network]), engine).await
+    }
+
+    async fn of(client: DnsClient, engine: Behaviour) -> Self {
         let engine = Resolver::start(engine).await;
         let host = Resolver::start(Behaviour::Answer("host")).await;
         let sockets = Arc::new(FakeEngine::default());
         let port = engine.socket_address.port();
         sockets.port.store(port, Ordering::Relaxed);
         let servers = Servers::fixed(&[host.socket_address]);
-        let responder = responder_beside(Arc::clone(&sockets), zone(), &[network], servers);
+        let responder = responder_beside(Arc::clone(&sockets), zone(), client, servers);
         Self {
             responder: Arc::new(responder),
             sockets,
@@ -197,7 +214,7 @@ fn says(code: u8, text: &str) -> (u8, String) {
 }
 
 #[tokio::test]
-async fn our_names_come_first_then_the_engines_then_the_hosts() {
+async fn the_engine_has_the_last_word_on_every_name_that_is_not_ours() {
     let knows = Scene::new(BLUE, Behaviour::Answer("engine")).await;
     let (code, text) = knows.ask("box", Transport::Udp).await;
     assert!(code == 0 && text.ends_with("\x0a\x01\x00\x02"), "{text:?}");
@@ -205,17 +222,55 @@ async fn our_names_come_first_then_the_engines_then_the_hosts() {
     assert_eq!(knows.ask("mail", Transport::Udp).await, says(0, "engine"));
     assert_eq!(knows.asked(), (1, 0));
 
-    let denies = Scene::new(BLUE, Behaviour::Say(NO_SUCH_NAME)).await;
-    let reply = denies.ask("mail", Transport::Udp).await;
-    assert_eq!(reply, says(NO_SUCH_NAME, ""));
-    assert_eq!(denies.asked(), (1, 0));
-
-    for code in [SERVER_FAILURE, REFUSED] {
+    for code in [NO_SUCH_NAME, SERVER_FAILURE, REFUSED] {
         let fails = Scene::new(BLUE, Behaviour::Say(code)).await;
-        assert_eq!(fails.ask("mail", Transport::Udp).await, says(0, "host"));
-        assert_eq!(fails.asked(), (1, 1));
+        assert_eq!(fails.ask("mail", Transport::Udp).await, says(code, ""));
+        assert_eq!(fails.asked(), (1, 0));
         let counts = fails.counts();
         assert_eq!((counts.queries, counts.forwarded), (1, 1));
+    }
+}
+
+#[tokio::test]
+async fn the_hosts_resolvers_never_stand_in_for_dockers() {
+    for (is_dockers, reply) in [(false, says(0, "host")), (true, says(SERVER_FAILURE, ""))] {
+        let client = DnsClient {
+            is_dockers,
+            ..on(&[BLUE])
+        };
+        let scene = Scene::of(client, Behaviour::Answer("engine")).await;
+        scene.sockets.port.store(0, Ordering::Relaxed);
+
+        assert_eq!(scene.ask("mail", Transport::Udp).await, reply);
+    }
+}
+
+#[tokio::test]
+async fn a_foreign_network_wins_if_it_comes_first_and_has_the_name() {
+    let (ours, theirs) = ([10, 1, 0, 2], [10, 9, 0, 7]);
+    let name = b"\x03box\x03old\0";
+    for (after, engine, expected) in [
+        (0, Behaviour::Know(name, theirs), theirs),
+        (1, Behaviour::Know(name, theirs), ours),
+        (0, Behaviour::Know(name, [10, 8, 0, 7]), ours),
+        (0, Behaviour::Know(b"\x02db\x03old\0", theirs), ours),
+        (0, Behaviour::Say(NO_SUCH_NAME), ours),
+    ] {
+        let old = ForeignNetwork {
+            name: "old".to_owned(),
+            subnets: vec!["10.9.0.0/24".parse().unwrap()],
+        };
+        let client = DnsClient {
+            foreign: vec![(after, old)],
+            ..on(&[BLUE])
+        };
+        let scene = Scene::of(client, engine.clone()).await;
+
+        let query = wire::ask_for_addresses("box").unwrap().message;
+        let reply = reply_of(&scene.responder, &query, Transport::Udp).await;
+
+        let found = wire::addresses(&reply);
+        assert_eq!(found, [IpAddr::from(expected)], "{after} {engine:?}");
     }
 }
 
@@ -224,15 +279,6 @@ async fn an_internal_network_has_the_engines_names_and_no_others() {
     let knows = Scene::new(VAULT, Behaviour::Answer("engine")).await;
     assert_eq!(knows.ask("mail", Transport::Udp).await, says(0, "engine"));
     assert_eq!(knows.counts().forwarded, 1);
-
-    let fails = Scene::new(VAULT, Behaviour::Say(SERVER_FAILURE)).await;
-    assert_eq!(
-        fails.ask("mail", Transport::Udp).await,
-        says(NO_SUCH_NAME, "")
-    );
-    assert_eq!(fails.asked(), (1, 0));
-    let counts = fails.counts();
-    assert_eq!((counts.forwarded, counts.refused), (0, 1));
 
     let absent = Scene::new(VAULT, Behaviour::Answer("engine")).await;
     absent.sockets.port.store(0, Ordering::Relaxed);
@@ -262,9 +308,10 @@ async fn a_query_that_the_engine_hands_back_does_not_go_round() {
 async fn a_query_that_comes_back_unrecognized_goes_round_until_its_client_has_too_many() {
     let scene = Scene::round(BLUE, 1).await;
 
-    assert_eq!(scene.ask("mail", Transport::Udp).await, says(0, "host"));
+    let reply = scene.ask("mail", Transport::Udp).await;
 
-    assert!(scene.engine.asked() <= 256, "{}", scene.engine.asked());
+    assert_eq!(reply, says(SERVER_FAILURE, ""));
+    assert_eq!((scene.asked(), scene.counts().overrun), ((8192, 0), 1));
 }
 
 #[tokio::test]
@@ -275,6 +322,7 @@ async fn equal_queries_at_once_all_get_the_engines_answer() {
 
     assert!(replies.iter().all(|reply| *reply == says(0, "engine")));
     assert_eq!(scene.asked(), (100, 0));
+    assert_eq!(scene.sockets.looks.load(Ordering::Relaxed), 1);
 }
 
 #[tokio::test]
@@ -295,12 +343,13 @@ async fn an_engine_is_looked_for_now_and_then_and_when_it_is_gone() {
 }
 
 #[tokio::test]
-async fn a_cut_answer_of_the_engine_is_completed_for_those_who_can_take_it() {
+async fn the_engine_is_asked_by_the_clients_protocol_and_a_connection_serves_again() {
     let scene = Scene::new(BLUE, Behaviour::AnswerOverTcp("all of it")).await;
 
     assert_eq!(scene.ask("mail", Transport::Udp).await, says(0, ""));
-    assert_eq!(
-        scene.ask("mail", Transport::Tcp).await,
-        says(0, "all of it")
-    );
+    for _ in 0..2 {
+        let reply = scene.ask("mail", Transport::Tcp).await;
+        assert_eq!(reply, says(0, "all of it"));
+    }
+    assert_eq!(scene.asked(), (1, 0));
 }

@@ -9,7 +9,7 @@ mod tests;
 
 use std::{collections::BTreeMap, net::IpAddr};
 
-use overlay_model::{NamespaceId, Protocol, Vni};
+use overlay_model::{ForeignNetwork, NamespaceId, Protocol, Vni};
 
 use super::{
     name::is_dns_name,
@@ -23,6 +23,22 @@ pub struct DnsClient {
     pub namespace: NamespaceId,
     /// The networks that it is attached to, in search order.
     pub networks: Vec<Vni>,
+    /// Those of Docker's other drivers, likewise. Each has the number of `networks` that come before it.
+    pub foreign: Vec<(usize, ForeignNetwork)>,
+    /// Whether Docker has connected it, so that it has Docker's resolver.
+    pub is_dockers: bool,
+}
+
+impl DnsClient {
+    /// A container without Docker.
+    pub fn plain(namespace: NamespaceId, networks: Vec<Vni>) -> Self {
+        Self {
+            namespace,
+            networks,
+            foreign: Vec::new(),
+            is_dockers: false,
+        }
+    }
 }
 
 /// The record type of a query.
@@ -64,6 +80,24 @@ pub(super) struct Answer {
     pub(super) additional: Vec<(String, IpAddr)>,
 }
 
+impl Answer {
+    /// For a name that has these addresses.
+    pub(super) fn of(addresses: Vec<IpAddr>, kind: Kind) -> Self {
+        let is_wanted = |address: &IpAddr| match kind {
+            Kind::A => address.is_ipv4(),
+            Kind::Aaaa => address.is_ipv6(),
+            Kind::Any => true,
+            Kind::Ptr | Kind::Srv | Kind::Other => false,
+        };
+        let wanted = addresses.into_iter().filter(is_wanted);
+        Self {
+            exists: true,
+            records: wanted.map(Record::Address).collect(),
+            additional: Vec::new(),
+        }
+    }
+}
+
 /// One answer, about the name in the question.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub(super) enum Record {
@@ -96,6 +130,25 @@ pub(super) fn lookup(
         Some(answer) => Resolution::Local(answer),
         None if visible.has_external_access() => Resolution::Forward,
         None => Resolution::Refused,
+    }
+}
+
+/// How many of the client's foreign networks win if they have this name, too.
+///
+/// If a service of ours has the name but no task, that is all of them: Docker's resolver may not know that yet, and prefers
+/// our networks.
+pub(super) fn rivals(zone: &Zone, client: &DnsClient, name: &str) -> usize {
+    if client.foreign.is_empty() {
+        return 0;
+    }
+    let mut networks = client.networks.iter().map(|vni| zone.names(*vni));
+    let has_name = |names: &NetworkNames| names.addresses(name).is_some();
+    match networks.clone().position(|it| it.is_some_and(has_name)) {
+        Some(ours) => client.foreign.partition_point(|(after, _)| *after <= ours),
+        None if networks.any(|it| it.is_some_and(|it| it.has_service(name))) => {
+            client.foreign.len()
+        }
+        None => 0,
     }
 }
 
@@ -144,18 +197,7 @@ impl<'a> VisibleNetworks<'a> {
             .then(|| self.first(name, allowed))
             .flatten()
             .unwrap_or(all);
-        let is_wanted = |address: &IpAddr| match kind {
-            Kind::A => address.is_ipv4(),
-            Kind::Aaaa => address.is_ipv6(),
-            Kind::Any => true,
-            Kind::Ptr | Kind::Srv | Kind::Other => false,
-        };
-        let wanted = addresses.into_iter().filter(is_wanted);
-        Some(Answer {
-            exists: true,
-            records: wanted.map(Record::Address).collect(),
-            additional: Vec::new(),
-        })
+        Some(Answer::of(addresses, kind))
     }
 
     /// Asks each network for the name in search order; returns the first result.

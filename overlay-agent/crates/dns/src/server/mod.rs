@@ -145,7 +145,7 @@ fn listen(socket_address: SocketAddr, bind: &Bind) -> io::Result<(UdpSocket, Tcp
     register((udp, tcp))
 }
 
-fn set_receive_buffer(udp: &std::net::UdpSocket, bytes: usize) -> io::Result<()> {
+pub(crate) fn set_receive_buffer(udp: &std::net::UdpSocket, bytes: usize) -> io::Result<()> {
     // More than net.core.rmem_max needs a privilege; with a smaller buffer, bursts are lost sooner.
     let forced = setsockopt(udp, sockopt::RcvBufForce, &bytes);
     Ok(forced.or_else(|_forbidden| setsockopt(udp, sockopt::RcvBuf, &bytes))?)

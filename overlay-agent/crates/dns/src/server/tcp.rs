@@ -1,9 +1,8 @@
 //! DNS over TCP (RFC 7766).
 
-use std::{collections::BTreeMap, io, sync::Arc, time::Duration};
+use std::{io, sync::Arc, time::Duration};
 
 use overlay_model::{NamespaceId, chain};
-use parking_lot::Mutex;
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
     net::{TcpListener, TcpStream},
@@ -17,26 +16,11 @@ use crate::{
     responder::{Source, Step, Transport},
 };
 
-/// Connections at once.
-const MAX_CONNECTIONS: usize = 512;
-
-/// Connections of one client at once.
-const MAX_CONNECTIONS_PER_CLIENT: usize = 32;
-
 /// How long a connection may be silent, also in the middle of a message.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Pause after a failed `accept`, as when no file descriptor is free.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
-
-/// The number of connections, by client.
-type ConnectionCounts = Arc<Mutex<Count>>;
-
-#[derive(Debug, Default)]
-struct Count {
-    all: usize,
-    by_client: BTreeMap<Source, usize>,
-}
 
 /// Answers until the task is dropped; returns the error if it cannot.
 pub(super) async fn serve(
@@ -44,7 +28,6 @@ pub(super) async fn serve(
     listener: TcpListener,
     container: Option<NamespaceId>,
 ) -> io::Error {
-    let counts = ConnectionCounts::default();
     let mut connections = JoinSet::new();
     loop {
         let accepted = tokio::select! {
@@ -59,68 +42,32 @@ pub(super) async fn serve(
                 continue;
             }
         };
-        let Some(permit) = ConnectionPermit::acquire(&counts, Source::of(source, container)) else {
+        let source = Source::of(source, container);
+        let Some(permit) = responder.connections.admit(source) else {
             responder.counters.dropped.add();
             continue;
         };
         let responder = Arc::clone(&responder);
         connections.spawn(async move {
-            if let Err(error) = serve_connection(&responder, stream, &permit).await {
+            if let Err(error) = serve_connection(&responder, stream, source).await {
                 trace!(error = chain(&error), "DNS connection closed");
             }
+            drop(permit);
         });
-    }
-}
-
-struct ConnectionPermit {
-    counts: ConnectionCounts,
-    client: Source,
-}
-
-impl ConnectionPermit {
-    fn acquire(counts: &ConnectionCounts, client: Source) -> Option<Self> {
-        let mut count = counts.lock();
-        let own = count.by_client.get(&client).copied().unwrap_or_default();
-        if count.all >= MAX_CONNECTIONS || own >= MAX_CONNECTIONS_PER_CLIENT {
-            return None;
-        }
-        count.all += 1;
-        count.by_client.insert(client, own + 1);
-        Some(Self {
-            counts: Arc::clone(counts),
-            client,
-        })
-    }
-}
-
-impl Drop for ConnectionPermit {
-    fn drop(&mut self) {
-        let mut count = self.counts.lock();
-        count.all -= 1;
-        let own = count
-            .by_client
-            .get(&self.client)
-            .copied()
-            .unwrap_or_default();
-        if own > 1 {
-            count.by_client.insert(self.client, own - 1);
-        } else {
-            count.by_client.remove(&self.client);
-        }
     }
 }
 
 async fn serve_connection(
     responder: &Responder,
     mut stream: TcpStream,
-    permit: &ConnectionPermit,
+    source: Source,
 ) -> io::Result<()> {
     stream.set_nodelay(true)?;
     loop {
         let Some(message) = timeout(IDLE_TIMEOUT, read(&mut stream)).await?? else {
             return Ok(());
         };
-        let reply = match responder.handle(&message, permit.client, Transport::Tcp) {
+        let reply = match responder.handle(&message, source, Transport::Tcp) {
             // The message was no query: close the connection.
             Step::Nothing => return Ok(()),
             Step::Reply(reply) => Some(reply),

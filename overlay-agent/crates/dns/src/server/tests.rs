@@ -13,7 +13,7 @@ use tokio::{
 
 use super::*;
 use crate::{
-    Servers, Zone,
+    Servers, Source, Zone,
     testing::{BLUE, VAULT, claim, put, responder, zone},
 };
 
@@ -304,21 +304,43 @@ async fn garbage_gets_nothing_and_harms_nobody() {
 }
 
 #[tokio::test]
-async fn one_container_has_some_connections_and_no_more() {
+async fn a_connection_above_the_quota_is_closed_and_counted() {
     let server = Running::start(zone(), &[BLUE], Servers::fixed(&[])).await;
+    let mut first = TcpStream::connect(server.socket_address).await.unwrap();
+    let reply = query_over_tcp(&mut first, &bytes("box.", RecordType::A)).await;
+    assert_eq!(data(&Message::from_vec(&reply).unwrap()), ["10.1.0.2"]);
+    let client = Source::Address(server.socket_address.ip());
+    let others = std::iter::from_fn(|| server.responder.connections.admit(client));
+    let others: Vec<_> = others.collect();
 
-    let mut connections = Vec::new();
-    for _ in 0..33 {
-        connections.push(TcpStream::connect(server.socket_address).await.unwrap());
+    let mut last = TcpStream::connect(server.socket_address).await.unwrap();
+
+    let ended = timeout(SOON, last.read(&mut [0; 1])).await.unwrap();
+    assert!(matches!(ended, Ok(0) | Err(_)));
+    assert_eq!((others.len(), server.counts().dropped), (1023, 1));
+}
+
+#[tokio::test]
+async fn queries_that_find_the_socket_full_are_counted() {
+    const SENT: u64 = 20_000;
+    let server = Running::start(zone(), &[BLUE], Servers::fixed(&[])).await;
+    let client = std::net::UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
+    let query = bytes("box.", RecordType::A);
+
+    // The server shares this thread, so it reads none meanwhile.
+    for _ in 0..SENT {
+        client.send_to(&query, server.socket_address).unwrap();
     }
 
-    let reply = query_over_tcp(&mut connections[0], &bytes("box.", RecordType::A)).await;
-    assert_eq!(data(&Message::from_vec(&reply).unwrap()), ["10.1.0.2"]);
-    let mut last = connections.pop().unwrap();
-    let mut rest = [0; 1];
-    let ended = timeout(SOON, last.read(&mut rest)).await.unwrap();
-    assert!(matches!(ended, Ok(0) | Err(_)));
-    assert_eq!(server.counts().dropped, 1);
+    let counted = async {
+        while server.counts().queries < SENT {
+            tokio::task::yield_now().await;
+        }
+    };
+    timeout(SOON, counted).await.unwrap();
+    let counts = server.counts();
+    assert!(counts.overrun > 0, "{counts:?}");
+    assert_eq!(counts.answered + counts.overrun, SENT);
 }
 
 /// Ten thousand queries by one client, a hundred at a time.

@@ -2,6 +2,10 @@
 
 use std::{io, net::SocketAddr, sync::Arc};
 
+use nix::{
+    libc,
+    sys::socket::{getsockopt, sockopt},
+};
 use overlay_model::{NamespaceId, chain};
 use tokio::{
     net::UdpSocket,
@@ -15,6 +19,21 @@ use crate::{
     wire::MAX_MESSAGE_SIZE,
 };
 
+/// A receive buffer holds more datagrams of the largest size than this.
+const BURST: u32 = 16;
+
+/// What the kernel knows of a socket's memory; the last number counts the datagrams that it has dropped.
+#[derive(Clone, Copy, Debug)]
+struct MemoryInfo;
+
+nix::getsockopt_impl!(
+    MemoryInfo,
+    libc::SOL_SOCKET,
+    libc::SO_MEMINFO,
+    [u32; 9],
+    sockopt::GetStruct<[u32; 9]>
+);
+
 /// Answers until the socket fails; returns the error.
 pub(super) async fn serve(
     responder: Arc<Responder>,
@@ -25,6 +44,7 @@ pub(super) async fn serve(
     let mut forwarding = JoinSet::new();
     // Not filled, so that the pages which no query reaches take no memory. Each of Docker's containers has one.
     let mut buffer = Vec::with_capacity(MAX_MESSAGE_SIZE.into());
+    let (mut received, mut lost) = (0_u32, 0);
     loop {
         if let Err(error) = socket.readable().await {
             return error;
@@ -34,8 +54,16 @@ pub(super) async fn serve(
             Ok((_, sender)) => {
                 let step = responder.handle(&buffer, Source::of(sender, container), Transport::Udp);
                 carry_out(step, &responder, &socket, sender, &mut forwarding);
+                received = received.wrapping_add(1);
+                // After a loss, a full buffer is left to be read.
+                if received.is_multiple_of(BURST)
+                    && let Ok([.., dropped]) = getsockopt(&*socket, MemoryInfo)
+                {
+                    responder.counters.add_lost(dropped.wrapping_sub(lost));
+                    lost = dropped;
+                }
             }
-            Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => received = 0,
             // ICMP errors caused by earlier replies; the socket still works.
             Err(error) => debug!(error = chain(&error), "could not receive a DNS query"),
         }

@@ -15,7 +15,7 @@ use tokio::sync::watch;
 use tracing::{info, warn};
 
 use crate::{
-    resolv_conf::{ResolvConf, Server},
+    resolv_conf::{Patience, ResolvConf, Server},
     search::Search,
 };
 
@@ -26,13 +26,14 @@ const MAX_SERVERS: usize = 3;
 
 /// The current resolvers and search domains.
 #[derive(Clone, Debug)]
-pub struct Servers(watch::Receiver<Known>);
+pub struct Servers(watch::Receiver<Arc<Known>>);
 
 /// What is known of them.
-#[derive(Clone, Debug, Default)]
-struct Known {
-    servers: Arc<[SocketAddr]>,
-    search: Arc<Search>,
+#[derive(Debug, Default)]
+pub(crate) struct Known {
+    pub(super) servers: Arc<[SocketAddr]>,
+    pub(super) patience: Patience,
+    pub(crate) search: Search,
 }
 
 impl Servers {
@@ -42,7 +43,7 @@ impl Servers {
             servers: servers.iter().copied().take(MAX_SERVERS).collect(),
             ..Known::default()
         };
-        Self(watch::channel(known).1)
+        Self(watch::channel(known.into()).1)
     }
 
     /// The search domains that a file names, and the resolvers `instead`, or those of the file if that is empty. Updated
@@ -57,7 +58,7 @@ impl Servers {
             own: own.to_vec(),
             instead: instead.iter().copied().take(MAX_SERVERS).collect(),
             text: None,
-            known: watch::channel(Known::default()).0,
+            known: watch::channel(Arc::default()).0,
         };
         watcher.reload();
         (Self(watcher.known.subscribe()), watcher)
@@ -68,8 +69,8 @@ impl Servers {
         Arc::clone(&self.0.borrow().servers)
     }
 
-    pub(crate) fn search(&self) -> Arc<Search> {
-        Arc::clone(&self.0.borrow().search)
+    pub(crate) fn known(&self) -> Arc<Known> {
+        Arc::clone(&self.0.borrow())
     }
 }
 
@@ -81,7 +82,7 @@ pub struct ResolvConfWatcher {
     /// Asked instead of the file's resolvers, if there are any.
     instead: Arc<[SocketAddr]>,
     text: Option<String>,
-    known: watch::Sender<Known>,
+    known: watch::Sender<Arc<Known>>,
 }
 
 impl ResolvConfWatcher {
@@ -94,7 +95,7 @@ impl ResolvConfWatcher {
     }
 
     pub(super) fn reload(&mut self) {
-        let text = match fs::read(&self.path) {
+        let text = match overlay_files::blocking(|| fs::read(&self.path)) {
             // Comments may be in any encoding.
             Ok(text) => String::from_utf8_lossy(&text).into_owned(),
             Err(error) if error.kind() == io::ErrorKind::NotFound => String::new(),
@@ -111,10 +112,11 @@ impl ResolvConfWatcher {
             Arc::clone(&self.instead)
         };
         self.text = Some(text);
-        self.known.send_replace(Known {
+        self.known.send_replace(Arc::new(Known {
             servers,
-            search: Arc::new(Search::of(&read)),
-        });
+            patience: read.patience(),
+            search: Search::of(&read),
+        }));
     }
 
     fn servers_of(&self, read: &ResolvConf) -> Arc<[SocketAddr]> {

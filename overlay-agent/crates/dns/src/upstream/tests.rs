@@ -1,9 +1,13 @@
-use std::net::{IpAddr, Ipv4Addr};
+use std::{
+    net::{IpAddr, Ipv4Addr},
+    time::Duration,
+};
 
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
     net::{TcpListener, UdpSocket},
     task::JoinSet,
+    time::{Instant, sleep},
 };
 
 use super::*;
@@ -17,6 +21,10 @@ enum Behaviour {
     AnswerAfterForgeries(&'static [u8]),
     /// Sends a truncated answer over UDP, and the whole one over TCP.
     AnswerOverTcp(&'static [u8]),
+    /// Answers with this text after a second.
+    AnswerLate(&'static [u8]),
+    /// Ignores the first query.
+    AnswerAgain(&'static [u8]),
     Refuse,
     /// Refuses with a header alone.
     RefuseWithoutQuestion,
@@ -63,11 +71,18 @@ async fn resolver(tasks: &mut JoinSet<()>, behaviour: Behaviour) -> SocketAddr {
     }
     tasks.spawn(async move {
         let mut buffer = [0; 512];
-        loop {
+        for number in 0_u32.. {
             let (length, from) = udp.recv_from(&mut buffer).await.unwrap();
             let query = &buffer[..length];
             let replies = match behaviour {
-                Behaviour::Answer(text) => vec![reply(query, 0, text)],
+                Behaviour::AnswerAgain(_) if number == 0 => Vec::new(),
+                Behaviour::Answer(text) | Behaviour::AnswerAgain(text) => {
+                    vec![reply(query, 0, text)]
+                }
+                Behaviour::AnswerLate(text) => {
+                    sleep(Duration::from_secs(1)).await;
+                    vec![reply(query, 0, text)]
+                }
                 Behaviour::AnswerAfterForgeries(text) => {
                     let mut other_id = reply(query, 0, b"lie");
                     other_id[0] ^= 1;
@@ -110,18 +125,12 @@ async fn answer(behaviours: &[Behaviour], question: &Question) -> Result<Vec<u8>
     for behaviour in behaviours {
         servers.push(resolver(&mut tasks, *behaviour).await);
     }
-    let upstream = Upstream::new(Servers::fixed(&servers));
-    let permit = upstream.admit(client(1)).unwrap();
-    permit.ask(question).await
+    ask(&Servers::fixed(&servers).known(), question).await
 }
 
 fn text(reply: &[u8]) -> &[u8] {
     assert_eq!(header::id(reply), Some([0xab, 0xcd]));
     &reply[question().end..]
-}
-
-fn client(number: u8) -> Source {
-    Source::Address([127, 0, 0, number].into())
 }
 
 #[tokio::test]
@@ -157,16 +166,29 @@ async fn the_next_resolver_is_asked_where_one_is_silent_refuses_or_is_gone() {
         resolver(&mut tasks, Behaviour::Answer(b"yes")).await,
     ];
     drop(gone);
-    let upstream = Upstream::new(Servers::fixed(&servers));
-    let reply = upstream
-        .admit(client(1))
-        .unwrap()
-        .ask(&question())
-        .await
-        .unwrap();
-    assert_eq!(text(&reply), b"yes");
-    // The resolver that answered is asked first from now on.
-    assert_eq!(upstream.first(&upstream.servers.now()), 1);
+    let reply = ask(&Servers::fixed(&servers).known(), &question()).await;
+    assert_eq!(text(&reply.unwrap()), b"yes");
+}
+
+#[tokio::test]
+async fn a_slow_first_resolver_is_waited_for() {
+    let resolvers = [Behaviour::AnswerLate(b"own"), Behaviour::Answer(b"public")];
+
+    let reply = answer(&resolvers, &question()).await.unwrap();
+
+    assert_eq!(text(&reply), b"own");
+}
+
+#[tokio::test]
+async fn one_lost_query_does_not_change_who_is_asked_next() {
+    let mut tasks = JoinSet::new();
+    let own = resolver(&mut tasks, Behaviour::AnswerAgain(b"own")).await;
+    let public = resolver(&mut tasks, Behaviour::Answer(b"public")).await;
+    let known = Servers::fixed(&[own, public]).known();
+
+    for expected in [&b"public"[..], b"own"] {
+        assert_eq!(text(&ask(&known, &question()).await.unwrap()), expected);
+    }
 }
 
 #[tokio::test]
@@ -179,21 +201,16 @@ async fn a_refusal_is_passed_on_if_no_resolver_answers() {
     }
 }
 
-#[tokio::test]
-async fn a_silent_resolver_times_out_before_the_client_and_sooner_the_next_time() {
-    let mut tasks = JoinSet::new();
-    let silent = resolver(&mut tasks, Behaviour::Silence).await;
-    let upstream = Upstream::new(Servers::fixed(&[silent]));
+#[tokio::test(start_paused = true)]
+async fn a_silent_resolver_times_out_before_the_client_each_time() {
+    let silent = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
+    let known = Servers::fixed(&[silent.local_addr().unwrap()]).known();
 
-    for time_limit in [TIMEOUT, SHORT_TIMEOUT] {
-        assert_eq!(upstream.time_limit(), time_limit);
-        let permit = upstream.admit(client(1)).unwrap();
+    for _ in 0..2 {
         let started = Instant::now();
-        assert_eq!(permit.ask(&question()).await, Err(Failure::Silence));
-        assert!(started.elapsed() >= time_limit);
+        assert_eq!(ask(&known, &question()).await, Err(Failure::Silence));
+        assert_eq!(started.elapsed().as_secs(), 4);
     }
-    upstream.remember(None);
-    assert_eq!(upstream.time_limit(), TIMEOUT);
 }
 
 #[tokio::test]
@@ -203,9 +220,8 @@ async fn where_nobody_listens_there_is_no_wait() {
     let gone = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
     let socket_address = gone.local_addr().unwrap();
     drop(gone);
-    let upstream = Upstream::new(Servers::fixed(&[socket_address]));
-    let permit = upstream.admit(client(1)).unwrap();
-    assert_eq!(permit.ask(&question()).await, Err(Failure::Refused));
+    let known = Servers::fixed(&[socket_address]).known();
+    assert_eq!(ask(&known, &question()).await, Err(Failure::Refused));
 }
 
 #[tokio::test]
@@ -221,24 +237,6 @@ async fn a_cut_answer_is_completed_for_those_who_can_take_it() {
 
     assert!(header::is_truncated(&datagram));
     assert_eq!(text(&whole), b"all of it");
-}
-
-#[test]
-fn questions_on_their_way_are_bounded_for_all_and_for_each() {
-    let upstream = Upstream::new(Servers::fixed(&[]));
-
-    let mut permits: Vec<_> = (0..300).filter_map(|_| upstream.admit(client(1))).collect();
-    assert_eq!(permits.len(), MAX_IN_FLIGHT_PER_CLIENT);
-    permits.extend(
-        (2..9)
-            .flat_map(|number| vec![client(number); 200])
-            .filter_map(|it| upstream.admit(it)),
-    );
-    assert_eq!(permits.len(), MAX_IN_FLIGHT);
-
-    drop(permits);
-    assert!(upstream.admit(client(1)).is_some());
-    assert!(upstream.clients().is_empty());
 }
 
 #[tokio::test]

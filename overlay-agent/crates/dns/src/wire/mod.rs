@@ -7,7 +7,7 @@ mod tests;
 use std::net::IpAddr;
 
 use hickory_proto::{
-    op::{Message, MessageType, OpCode, Query, ResponseCode},
+    op::{Edns, Message, MessageType, OpCode, Query, ResponseCode},
     rr::{
         DNSClass, Name, RData, RecordType,
         rdata::{A, AAAA, CNAME, PTR, SRV},
@@ -15,7 +15,10 @@ use hickory_proto::{
     serialize::binary::{BinEncodable as _, BinEncoder},
 };
 
-use super::lookup::{Answer, Kind, Record};
+use super::{
+    exchange::Question,
+    lookup::{Answer, Kind, Record},
+};
 
 /// The longest UDP message for a client without EDNS (RFC 1035, 4.2.1).
 const DEFAULT_UDP_SIZE: u16 = 512;
@@ -29,7 +32,7 @@ pub(super) const MAX_MESSAGE_SIZE: u16 = u16::MAX;
 /// A valid query.
 #[derive(Debug)]
 pub(super) struct ParsedQuery {
-    /// The name in lower case without its final dot; `None` if no name of ours can be spelt so.
+    /// The name in lower case without its final dot; `None` if no name of ours can be spelt so, or has this class.
     pub(super) name: Option<String>,
     pub(super) kind: Kind,
     /// Where the question section ends.
@@ -80,7 +83,7 @@ fn parse_query(message: &[u8], id: u16) -> Result<ParsedQuery, Reply> {
     let query = read.queries.first().cloned();
     let query = query.ok_or_else(|| declined(ResponseCode::FormErr))?;
     let query = ParsedQuery {
-        name: text(query.name()),
+        name: text(query.name()).filter(|_| query.query_class() == DNSClass::IN),
         kind: kind(query.query_type()),
         end,
         max_udp_size: read.edns.as_ref().map_or(DEFAULT_UDP_SIZE, |edns| {
@@ -93,9 +96,6 @@ fn parse_query(message: &[u8], id: u16) -> Result<ParsedQuery, Reply> {
     };
     if read.edns.as_ref().is_some_and(|edns| edns.version() > 0) {
         return Err(query.reply(ResponseCode::BADVERS));
-    }
-    if query.query.query_class() != DNSClass::IN {
-        return Err(query.reply(ResponseCode::Refused));
     }
     Ok(query)
 }
@@ -244,6 +244,26 @@ fn host(name: &str) -> Option<Name> {
     let mut name = Name::from_labels(name.split('.').map(str::as_bytes)).ok()?;
     name.set_fqdn(true);
     Some(name)
+}
+
+/// A query for all IPv4 addresses of a name, in one datagram of any size.
+pub(super) fn ask_for_addresses(name: &str) -> Option<Question> {
+    let (mut query, mut edns) = (Message::query(), Edns::new());
+    edns.set_max_payload(MAX_MESSAGE_SIZE);
+    query.add_query(Query::query(host(name)?, RecordType::A));
+    let message = query.set_edns(edns).to_vec().ok()?;
+    Some(Question {
+        end: header::question_end(&message)?,
+        message,
+        is_tcp: false,
+    })
+}
+
+/// The addresses in a reply.
+pub(super) fn addresses(reply: &[u8]) -> Vec<IpAddr> {
+    let records = Message::from_vec(reply).map(|reply| reply.answers);
+    let records = records.into_iter().flatten();
+    records.filter_map(|record| record.data.ip_addr()).collect()
 }
 
 /// As much of a reply as the limit allows, marked as truncated: clients that do not come again over TCP make do with it.

@@ -155,8 +155,6 @@ fn what_is_no_plain_question_is_declined() {
     two.add_query(plain.queries[0].clone());
     let mut none = plain.clone();
     none.queries.clear();
-    let mut chaos = plain.clone();
-    chaos.queries[0].set_query_class(DNSClass::CH);
     let mut later = with_edns(plain.clone(), 512);
     later.edns.as_mut().unwrap().set_version(1);
 
@@ -164,7 +162,6 @@ fn what_is_no_plain_question_is_declined() {
         (update, ResponseCode::NotImp),
         (two, ResponseCode::FormErr),
         (none, ResponseCode::FormErr),
-        (chaos, ResponseCode::Refused),
         (later, ResponseCode::BADVERS),
     ] {
         // One code has two names.
@@ -266,4 +263,14 @@ proptest! {
             prop_assert!(reply.is_some_and(|reply| reply.len() <= asked.max_udp_size.into()));
         }
     }
+}
+
+#[test]
+fn no_name_of_another_class_is_ours() {
+    let mut chaos = ask_for_addresses("box").unwrap();
+    chaos.message[chaos.end - 1] = 3;
+
+    let parsed = parse(&chaos.message);
+
+    assert!(matches!(parsed, Parsed::Query(query) if query.name.is_none()));
 }

@@ -110,7 +110,7 @@ impl Service {
             name: service.name.as_str().into(),
             keys: names.map(|name| name.to_ascii_lowercase().into()).collect(),
             // Docker's word is needed as well: an agent that has just started knows no tasks yet.
-            needs_task: service.is_idle(),
+            needs_task: service.is_idle() || service.is_moving(),
             mode: service.mode,
             vips: vips.to_vec(),
             ports: published

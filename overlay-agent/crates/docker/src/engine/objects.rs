@@ -91,6 +91,9 @@ pub struct ContainerEndpoint {
     pub id: String,
     /// Docker's identifier of the network.
     pub network: String,
+    pub network_name: String,
+    /// `gw-priority`.
+    pub priority: i64,
     /// Other names of the container in this network, without its own.
     pub aliases: Vec<String>,
     pub addresses: Vec<IpAddr>,
@@ -120,6 +123,8 @@ pub struct EngineService {
     pub is_at_rest: bool,
     /// Grows with each change.
     pub version: u64,
+    /// Whether it had another specification, which some tasks may still have.
+    pub was_updated: bool,
     /// Whether Docker is replacing its tasks one by one.
     pub is_updating: bool,
 }

@@ -10,7 +10,10 @@ use ipnet::IpNet;
 use overlay_model::{
     Availability, PortRequest, PortSpec, Protocol, PublishMode, Role, SHORT_ID, TaskState,
 };
-use serde::{Deserialize, de::DeserializeOwned};
+use serde::{
+    Deserialize,
+    de::{DeserializeOwned, IgnoredAny},
+};
 use serde_json::Value;
 use time::{OffsetDateTime, format_description::well_known::Rfc3339};
 
@@ -118,6 +121,7 @@ objects! {
         "IPAddress" => ipv4: String,
         "GlobalIPv6Address" => ipv6: String,
         mac_address: String,
+        gw_priority: i64,
     }
     ListedReply {
         id: String,
@@ -142,7 +146,7 @@ pub(super) fn container(found: ContainerReply) -> Container {
     };
     // A negative one is no limit.
     let stop_timeout = found.config.stop_timeout.unwrap_or(STOP_TIMEOUT_S);
-    let networks = found.network_settings.networks.into_values();
+    let networks = found.network_settings.networks.into_iter();
     Container {
         is_running: found.state.running,
         stop_timeout: Duration::from_secs(u32::try_from(stop_timeout).unwrap_or(u32::MAX).into()),
@@ -195,7 +199,7 @@ fn port_requests<'a>(
 }
 
 pub(super) fn listed_container(found: ListedReply) -> ListedContainer {
-    let endpoints = found.network_settings.networks.into_values();
+    let endpoints = found.network_settings.networks.into_iter();
     // As in `Up 3 hours (healthy)`.
     let (_, health) = found.status.split_once('(').unwrap_or_default();
     ListedContainer {
@@ -214,7 +218,11 @@ pub(super) fn is_enabled(found: &PluginReply) -> bool {
 }
 
 /// The names are Docker's own list of them where it has one (26 and later).
-fn endpoint(found: EndpointSettings, container: &str, id: &str) -> ContainerEndpoint {
+fn endpoint(
+    (network_name, found): (String, EndpointSettings),
+    container: &str,
+    id: &str,
+) -> ContainerEndpoint {
     let names = found.dns_names.unwrap_or(found.aliases);
     let short = id.get(..SHORT_ID).unwrap_or(id).to_owned();
     let names = names.into_iter().chain([short]);
@@ -224,6 +232,8 @@ fn endpoint(found: EndpointSettings, container: &str, id: &str) -> ContainerEndp
     ContainerEndpoint {
         id: found.id,
         network: found.network,
+        network_name,
+        priority: found.gw_priority,
         aliases,
         addresses: [found.ipv4, found.ipv6]
             .iter()
@@ -288,6 +298,7 @@ objects! {
     ServiceReply {
         "ID" => id: String,
         spec: ServiceSpec,
+        previous_spec: Option<IgnoredAny>,
         endpoint: Endpoint,
         service_status: Option<ServiceStatus>,
         version: Version,
@@ -341,6 +352,8 @@ pub(super) fn service(found: ServiceReply) -> EngineService {
             .service_status
             .is_some_and(|status| status.running_tasks == 0),
         version: found.version.index,
+        // A rollback clears the previous specification.
+        was_updated: found.previous_spec.is_some() || !found.update_status.state.is_empty(),
         is_updating: ["updating", "rollback_started"].contains(&found.update_status.state.as_str()),
     }
 }

@@ -29,6 +29,7 @@ use super::{
     store::{MAX_COPY, Store},
     swarm_id,
 };
+use crate::docker::swarm::joining::is_younger_than_agent;
 use crate::{
     clock::unix_time, docker::unreadable, problems::Problem, status::nodes, swarm::Access,
 };
@@ -145,8 +146,7 @@ impl Membership<'_> {
         let Some(first) = networks.min_by_key(|network| network.created_ns) else {
             return Ok(false);
         };
-        let started = unix_time().saturating_sub(self.driver.agent.started.elapsed());
-        if first.created_ns < started.as_nanos().cast_signed() {
+        if !is_younger_than_agent(&first, &self.driver.agent) {
             // A swarm that was formed by hand may have it.
             self.problems.push(Problem::new(
                 format!("Docker's swarm has the network {}, but this node is not part of an overlay swarm", first.name),

@@ -2,11 +2,16 @@
 //! virtual addresses and published ports lead to their tasks on every node.
 
 mod activity;
+mod moves;
 mod plan;
 #[cfg(test)]
 mod tests;
 
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
 
 use overlay_api::{ApiError, ErrorKind};
 use overlay_docker::engine::{Engine, EngineError};
@@ -21,7 +26,7 @@ use self::{
 };
 use super::networks::SwarmNetworks;
 use crate::{
-    docker::{driver::DockerDriver, service_steps::Step, unreadable},
+    docker::{driver::DockerDriver, service_id, service_steps::Step, unreadable},
     problems::{Kind, Problem},
     swarm::Access,
 };
@@ -80,6 +85,7 @@ impl<'a> Services<'a> {
     pub(super) async fn sync(&mut self, networks: &mut SwarmNetworks<'_>) -> Duration {
         let Ok(access) = self.driver.agent.manager() else {
             self.driver.agent.problems.set(Kind::Service, Vec::new());
+            self.driver.records.half_moved.lock().clear();
             self.activity.reset();
             // Once it is promoted, it may be the only one to hear of tasks that are about to end.
             return TASK_INTERVAL;
@@ -113,15 +119,17 @@ impl<'a> Services<'a> {
         let mut survey = Survey {
             services: self.engine.services().await?,
             networks: networks.counterparts.clone(),
+            listed: Arc::clone(&networks.listed),
             active: BTreeSet::new(),
             ending: Vec::new(),
-            running: Vec::new(),
+            running: BTreeMap::new(),
         };
         // Without a leader, Docker listed too few networks.
         if !self.is_listing || survey.lacks_networks() {
             networks.common.invalidate();
             networks.sync().await;
             survey.networks.clone_from(&networks.counterparts);
+            survey.listed.clone_from(&networks.listed);
         }
         self.is_listing = true;
         let excused = survey
@@ -130,11 +138,10 @@ impl<'a> Services<'a> {
             .iter()
             .filter(|it| it.is_at_rest || it.is_updating);
         *self.driver.records.excused.lock() = excused.map(|it| it.name.clone()).collect();
-        let ours = survey
-            .services
-            .objects
-            .iter()
-            .filter(|it| survey.is_ours(it));
+        // The cluster also has those that are leaving for another driver.
+        let is_known = |id| view.services.contains_key(&service_id(id));
+        let services = survey.services.objects.iter();
+        let ours = services.filter(|it| survey.is_ours(it) || is_known(&it.id));
         let mut active = self.activity.active(ours, Instant::now());
         self.is_active = !active.is_empty();
         survey.active = active.iter().map(|id| (*id).to_owned()).collect();
@@ -148,9 +155,11 @@ impl<'a> Services<'a> {
                 listed => listed,
             }?;
         }
-        for service in survey.leaving(view) {
-            let tasks = self.engine.tasks_of(&service).await?.into_iter();
-            survey.running.extend(tasks.filter(|task| task.is_running));
+        // After the ending tasks, so that it has their successors.
+        for service in survey.moving(view) {
+            let mut tasks = self.engine.tasks_of(&service).await?;
+            tasks.retain(|task| task.is_running);
+            survey.running.insert(service, tasks);
         }
         Ok(Some(survey))
     }
@@ -165,6 +174,8 @@ impl<'a> Services<'a> {
             steps,
             mut problems,
         } = survey.plan(view);
+        problems.extend(moves::problems(survey, view));
+        *self.driver.records.half_moved.lock() = moves::half_moved(survey);
         problems.extend(unreadable("service", &survey.services));
         let mut interval = if self.is_active {
             TASK_INTERVAL

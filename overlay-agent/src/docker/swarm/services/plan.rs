@@ -3,10 +3,12 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     net::IpAddr,
+    sync::Arc,
 };
 
 use overlay_cluster::state::Change;
-use overlay_docker::engine::{EngineService, EngineTask, Listing};
+use overlay_datapath::control::policy::Subject;
+use overlay_docker::engine::{EngineNetwork, EngineService, EngineTask, Listing};
 use overlay_model::{
     ClusterNetwork, ClusterService, ClusterView, EndpointMode, PortSpec, PublishMode, ServiceId,
     Vni,
@@ -32,11 +34,12 @@ const LABELLED: &str = "overlay.docker.options";
 pub(super) struct Survey {
     pub(super) services: Listing<EngineService>,
     pub(super) networks: BTreeMap<String, Counterpart>,
+    pub(super) listed: Arc<BTreeMap<String, EngineNetwork>>,
     /// The services whose tasks were listed, and those tasks that are about to end.
     pub(super) active: BTreeSet<String>,
     pub(super) ending: Vec<EngineTask>,
-    /// The running tasks of services that are [leaving networks](Survey::leaving).
-    pub(super) running: Vec<EngineTask>,
+    /// The running tasks of services that [may be moving](Survey::moving), by service.
+    pub(super) running: BTreeMap<String, Vec<EngineTask>>,
 }
 
 #[derive(Debug, Default)]
@@ -70,16 +73,57 @@ impl Survey {
         networks.any(|id| self.networks.get(id) != Some(&Counterpart::Foreign))
     }
 
-    /// The services that have a network in the cluster that Docker no longer wants them on.
-    pub(super) fn leaving(&self, view: &ClusterView) -> Vec<String> {
-        let is_leaving = |service: &&EngineService| {
-            let wanted = self.resolve(service.networks.keys(), view);
-            let known = view.services.get(&service_id(&service.id));
-            let mut present = known.into_iter().flat_map(|known| known.networks.keys());
-            present.any(|vni| !wanted.values().any(|it| it.network.vni == *vni))
+    /// The services whose tasks may be on other networks of the cluster than Docker now wants.
+    pub(super) fn moving(&self, view: &ClusterView) -> Vec<String> {
+        let may_move = |service: &&EngineService| {
+            let wanted = self.vnis(service.networks.keys(), view);
+            match view.services.get(&service_id(&service.id)) {
+                Some(known) => known.is_moving() || !known.networks.keys().eq(&wanted),
+                None => service.was_updated && !wanted.is_empty(),
+            }
         };
-        let services = self.services.objects.iter().filter(is_leaving);
+        let services = self.services.objects.iter().filter(may_move);
         services.map(|service| service.id.clone()).collect()
+    }
+
+    fn vnis<'a>(
+        &self,
+        ids: impl Iterator<Item = &'a String>,
+        view: &'a ClusterView,
+    ) -> BTreeSet<Vni> {
+        let networks = self.resolve(ids, view).into_values();
+        networks.map(|known| known.network.vni).collect()
+    }
+
+    /// The labels of a service whose tasks do not all have its networks yet.
+    ///
+    /// Docker's routing mesh reaches the tasks of both drivers, so it keeps the ports while one is on none of our networks. It does
+    /// not reach tasks with rules.
+    fn move_labels(
+        &self,
+        service: &EngineService,
+        ports: &[PortSpec],
+        has_rules: bool,
+        view: &ClusterView,
+    ) -> BTreeMap<String, String> {
+        let mut labels = BTreeMap::new();
+        let Some(tasks) = self.running.get(&service.id) else {
+            return labels;
+        };
+        let wanted = self.vnis(service.networks.keys(), view);
+        let vnis = |task: &EngineTask| self.vnis(task.networks.iter(), view);
+        if service.is_updating || tasks.iter().any(|task| vnis(task) != wanted) {
+            labels.insert(ClusterService::MOVING.to_owned(), "true".to_owned());
+        }
+        let (foreign, ours): (Vec<_>, Vec<_>) = tasks.iter().partition(|it| vnis(it).is_empty());
+        let stays = |task: &&EngineTask| self.ending.iter().all(|other| other.id != task.id);
+        let is_ours_alone = has_rules && ours.iter().any(stays);
+        if !foreign.is_empty() && !is_ours_alone {
+            let dockers = service.ports.iter().filter(|port| ports.contains(port));
+            let label = ClusterService::yielded_label(dockers.map(|port| port.at(0)));
+            labels.insert(ClusterService::YIELDED.to_owned(), label);
+        }
+        labels
     }
 
     /// `view` must be older than the survey. Otherwise a service that another manager has just created would be removed.
@@ -110,7 +154,7 @@ impl Survey {
     }
 
     /// The networks of the cluster among these of Docker, by Docker's identifiers.
-    fn resolve<'a>(
+    pub(super) fn resolve<'a>(
         &self,
         ids: impl Iterator<Item = &'a String>,
         view: &'a ClusterView,
@@ -133,7 +177,7 @@ impl Survey {
         let id = service_id(&service.id);
         let known = view.services.get(&id).map(|known| &**known);
         // It stays on a network until its last task there has ended.
-        let tasks = self.running.iter().filter(|it| it.service == service.id);
+        let tasks = self.running.get(&service.id).into_iter().flatten();
         let ids = service.networks.keys();
         let networks = self.resolve(ids.chain(tasks.flat_map(|it| &it.networks)), view);
         let is_allocated = |id: &String| {
@@ -154,6 +198,9 @@ impl Survey {
         // Also if they cannot be read: nodes close then.
         let rules = Rules::of_labels(&service.labels);
         labels.extend(rules.labels());
+        let mut subjects = networks.values().map(|it| Subject::of_network(it));
+        let has_rules = !rules.is_empty() || subjects.any(|it| it.has_lists());
+        labels.extend(self.move_labels(service, &ports, has_rules, view));
         labels.extend(
             service
                 .labels
@@ -167,7 +214,9 @@ impl Survey {
         let labelled: Vec<&str> = labelled
             .chain(with_rules.map(|it| -> &str { it.key() }))
             .collect();
-        let mut removed_labels = BTreeSet::new();
+        let of_moves = [ClusterService::MOVING, ClusterService::YIELDED].map(str::to_owned);
+        let mut removed_labels = BTreeSet::from(of_moves);
+        removed_labels.retain(|label| !labels.contains_key(label));
         for option in known.into_iter().flat_map(|known| listed(known, LABELLED)) {
             match option {
                 _ if labelled.contains(&option) => {}

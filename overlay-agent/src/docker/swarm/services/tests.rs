@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use overlay_cluster::state::Change;
 use overlay_datapath::control::planner::testing::network;
-use overlay_docker::engine::{EngineService, EngineTask, Listing, Unreadable};
-use overlay_model::{ClusterService, PublishMode, Vni, publish};
+use overlay_docker::engine::{EngineNetwork, EngineService, EngineTask, Listing, Unreadable};
+use overlay_model::{ClusterService, PublishMode, Vni, policy::STACK, publish};
 
 use super::*;
 use crate::docker::swarm::networks::Counterpart;
@@ -40,6 +40,7 @@ fn web(network: u8, ports: &str, labels: &[(&str, &str)]) -> EngineService {
         networks: [(format!("n{network}"), vec!["web".to_owned()])].into(),
         addresses: [(format!("n{network}"), [10, 0, network, 2].into())].into(),
         is_virtual: true,
+        was_updated: true,
         ports: publish::several(&ports, PublishMode::Ingress).unwrap(),
         ..EngineService::default()
     }
@@ -58,9 +59,10 @@ fn survey(services: &[EngineService]) -> Survey {
             unreadable: Vec::new(),
         },
         networks: [named(1), named(2), ("n3".to_owned(), Counterpart::Foreign)].into(),
+        listed: Arc::default(),
         active: BTreeSet::new(),
         ending: Vec::new(),
-        running: Vec::new(),
+        running: BTreeMap::new(),
     }
 }
 
@@ -120,11 +122,23 @@ fn apply(change: Change, view: &mut ClusterView) {
             known.ports.insert(port);
         }
         known.labels.extend(edit.add_labels);
+        known
+            .labels
+            .retain(|name, _| !edit.remove_labels.contains(name));
         known.options.extend(edit.options);
         known.direct_return = known.options.get("dsr").is_some_and(|it| it == "true");
         known.drain_s = edit.drain_s.unwrap_or(known.drain_s);
     } else if let Change::RemoveService { service } = change {
         view.services.remove(&service);
+    }
+}
+
+fn task(id: &str, networks: &[&str]) -> EngineTask {
+    EngineTask {
+        id: id.to_owned(),
+        service: web(1, "", &[]).id,
+        networks: networks.iter().map(ToString::to_string).collect(),
+        ..EngineTask::default()
     }
 }
 
@@ -231,14 +245,9 @@ fn a_service_keeps_a_network_with_its_names_until_its_last_task_there_has_ended(
     settle(&survey(&[web(1, "", &[])]), &mut view);
     let mut moved = survey(&[web(2, "", &[])]);
     let id = moved.services.objects[0].id.clone();
-    assert_eq!(moved.leaving(&view), std::slice::from_ref(&id));
-    moved.running.push(EngineTask {
-        id: "t1".to_owned(),
-        service: id,
-        networks: vec!["n1".to_owned()],
-        ..EngineTask::default()
-    });
-    moved.ending.clone_from(&moved.running);
+    assert_eq!(moved.moving(&view), std::slice::from_ref(&id));
+    moved.ending = vec![task("t1", &["n1"])];
+    moved.running.insert(id, moved.ending.clone());
 
     let known = settle(&moved, &mut view).unwrap();
     assert_eq!(known.labels[ClusterService::ADDRESSES], "10.0.1.2,10.0.2.2");
@@ -297,4 +306,76 @@ fn a_label_never_leaves_a_port_more_open_than_it_asks() {
         (vec![8080, 9090], vec![9090], 1)
     );
     assert_eq!(after("8080:80,from=10.0.0/8"), (vec![9090], vec![9090], 2));
+}
+
+#[test]
+fn dockers_routing_mesh_keeps_its_ports_while_a_task_is_on_none_of_our_networks() {
+    let publish = ("overlay.publish", "7070:70");
+    let after = |labels: &[(&str, &str)], steps: &[&[EngineTask]]| {
+        let (mut view, mut survey) = (empty(), survey(&[web(1, "8080:80", labels)]));
+        let step = |tasks: &&[EngineTask]| {
+            let listed = survey.moving(&view).into_iter();
+            survey.running = listed.map(|id| (id, tasks.to_vec())).collect();
+            let known = settle(&survey, &mut view).unwrap();
+            let yielded = known.ports.iter().filter(|port| known.yields(port));
+            let yielded: Vec<u16> = yielded.map(|port| port.published).collect();
+            (known.is_moving(), yielded)
+        };
+        steps.iter().map(step).collect::<Vec<_>>()
+    };
+    let tasks = [task("old", &["n3"]), task("new", &["n1", "n3"])];
+    let steps = [&tasks[..1], &tasks[..], &tasks[1..]];
+
+    assert_eq!(
+        after(&[publish], &steps),
+        [(true, vec![8080]), (true, vec![8080]), (false, vec![])]
+    );
+    assert_eq!(
+        after(&[publish, ("overlay.allow-from", "stack")], &steps),
+        [(true, vec![8080]), (true, vec![]), (false, vec![])]
+    );
+}
+
+#[test]
+fn a_half_moved_service_is_named_with_what_goes_astray() {
+    let of_stack = |stack: &str, name: &str, networks: &[&str]| EngineService {
+        id: format!("{stack}{name}"),
+        name: format!("{stack}_{name}"),
+        labels: [(STACK.to_owned(), stack.to_owned())].into(),
+        networks: (networks.iter())
+            .map(|id| ((*id).to_owned(), vec![name.to_owned()]))
+            .collect(),
+        ..EngineService::default()
+    };
+    let mut survey = survey(&[
+        of_stack("blog", "web", &["n1", "n2", "n3"]),
+        of_stack("blog", "db", &["n3"]),
+        of_stack("shop", "db", &["n1"]),
+    ]);
+    let mut found = |old: &str, option: &str| -> Vec<String> {
+        let network = |name: &str, driver: &str| EngineNetwork {
+            name: name.to_owned(),
+            driver: driver.to_owned(),
+            options: [(option.to_owned(), String::new())].into(),
+            ..EngineNetwork::default()
+        };
+        let listed = [
+            ("n1", network("net1", "overlay-ebpf:latest")),
+            ("n2", network("net2", "overlay-ebpf:latest")),
+            ("n3", network(old, "overlay")),
+        ];
+        survey.listed = Arc::new(listed.map(|(id, it)| (id.to_owned(), it)).into());
+        assert_eq!(moves::half_moved(&survey), ["blog_web"]);
+        let problems = moves::problems(&survey, &empty()).into_iter();
+        problems.map(|problem| problem.detail).collect()
+    };
+
+    assert_eq!(found("blog", "plain"), [""; 0]);
+    assert_eq!(
+        found("old", "encrypted"),
+        [
+            "service blog_web: the name db leads to service shop_db of another stack, on network net1",
+            "service blog_web: its network old is encrypted, but net2 is not",
+        ]
+    );
 }

@@ -27,10 +27,10 @@ struct AnyClient;
 
 impl DnsClients for AnyClient {
     fn client_at(&self, _source: Source) -> Option<DnsClient> {
-        Some(DnsClient {
-            namespace: Namespace::current().unwrap().id(),
-            networks: vec![vni(4096)],
-        })
+        Some(DnsClient::plain(
+            Namespace::current().unwrap().id(),
+            vec![vni(4096)],
+        ))
     }
 }
 
@@ -38,12 +38,8 @@ impl DnsClients for AnyClient {
 struct NoEngine;
 
 impl EngineSockets for NoEngine {
-    fn find(&self, _namespace: NamespaceId) -> Option<u16> {
-        None
-    }
-
-    fn datagrams(&self, _namespace: NamespaceId, _port: u16) -> io::Result<UdpSocket> {
-        Err(io::ErrorKind::ConnectionRefused.into())
+    fn datagrams(&self, _namespace: NamespaceId) -> io::Result<Option<UdpSocket>> {
+        Ok(None)
     }
 
     fn stream(&self, _namespace: NamespaceId) -> io::Result<TcpStream> {

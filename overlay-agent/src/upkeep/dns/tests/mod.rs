@@ -49,16 +49,10 @@ fn a_client_is_on_all_networks_of_its_namespace_in_the_order_in_which_it_joined_
         inode,
         ..testing::attachment(1).namespace
     };
-    let first = Some(DnsClient {
-        namespace: namespace(7),
-        networks: vec![vni(4099), vni(4096)],
-    });
+    let first = Some(DnsClient::plain(namespace(7), vec![vni(4099), vni(4096)]));
     assert_eq!(behind("100.127.0.1"), first);
     assert_eq!(behind("fd6f:7665:726c::1"), first);
-    let other = Some(DnsClient {
-        namespace: namespace(8),
-        networks: vec![vni(4097)],
-    });
+    let other = Some(DnsClient::plain(namespace(8), vec![vni(4097)]));
     assert_eq!(behind("100.127.0.3"), other);
     for stranger in [
         "100.127.0.2",

@@ -1,6 +1,6 @@
 //! `NAMESPACE`: which networks the sockets of a network namespace may ask for services.
 
-use overlay_common::socket::{NAMESPACE_HOST, NAMESPACE_NETWORKS, Namespace};
+use overlay_common::socket::{NAMESPACE_DOCKER, NAMESPACE_HOST, NAMESPACE_NETWORKS, Namespace};
 use overlay_model::{NamespaceEntry, Vni};
 
 use super::{Codec, flag};
@@ -12,7 +12,7 @@ impl Codec for NamespaceEntry {
         let mut value = Namespace {
             vnis: [0; NAMESPACE_NETWORKS],
             count: 0,
-            flags: flag(self.is_host, NAMESPACE_HOST),
+            flags: flag(self.is_host, NAMESPACE_HOST) | flag(self.is_dockers, NAMESPACE_DOCKER),
         };
         for (slot, vni) in value.vnis.iter_mut().zip(self.networks()) {
             *slot = vni.into();
@@ -26,6 +26,7 @@ impl Codec for NamespaceEntry {
         let networks: Option<Vec<Vni>> = vnis.iter().copied().map(Vni::decode).collect();
         let mut entry = Self::new(networks?);
         entry.is_host = value.flags & NAMESPACE_HOST != 0;
+        entry.is_dockers = value.flags & NAMESPACE_DOCKER != 0;
         (entry.encode() == value).then_some(entry)
     }
 }

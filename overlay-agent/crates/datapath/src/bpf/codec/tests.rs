@@ -226,9 +226,9 @@ proptest! {
     }
 
     #[test]
-    fn namespaces_survive(networks in prop::collection::vec(vni(), 0..20), is_host: bool) {
+    fn namespaces_survive(networks in prop::collection::vec(vni(), 0..20), flags: (bool, bool)) {
         let mut entry = NamespaceEntry::new(networks);
-        entry.is_host = is_host;
+        (entry.is_host, entry.is_dockers) = flags;
         survives(entry)?;
     }
 

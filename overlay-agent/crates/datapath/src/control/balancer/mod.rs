@@ -78,6 +78,11 @@ impl Balancer {
         }
     }
 
+    /// The ports whose new clients are left to Docker's routing mesh.
+    pub fn yielded(&self) -> impl Iterator<Item = &overlay_model::PublishedPort> {
+        self.wanted.values().flat_map(|wanted| &wanted.yielded)
+    }
+
     /// Takes over what an earlier agent left in the tables. Only the first call does something.
     pub fn adopt(&mut self, actual: &Tables) {
         if self.earlier.is_some() {

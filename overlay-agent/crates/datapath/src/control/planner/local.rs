@@ -7,7 +7,7 @@ use std::{
 
 use overlay_model::{
     Attachment, BackendEntry, BackendId, EndpointEntry, FIRST_LOCAL_NUMBER, InterfaceEntry,
-    NamespaceEntry, Place, PortEntry, PortKey, PublishedPort, RingSpan, TransitPools, Vni,
+    NamespaceEntry, Place, PortEntry, PortKey, PublishedPort, RingSpan, TransitPools,
     switch::Station,
 };
 
@@ -114,7 +114,7 @@ pub fn local_tables<'a>(
 ) -> Tables {
     let attachments = attachments.into_iter();
     let mut rows = Vec::new();
-    let mut networks: BTreeMap<u64, BTreeSet<Vni>> = BTreeMap::new();
+    let mut namespaces: BTreeMap<u64, NamespaceEntry> = BTreeMap::new();
     for attachment in attachments.filter(|attachment| attachment.conflict.is_none()) {
         rows.push(interface_row(attachment, pools));
         rows.extend(endpoint_rows(attachment));
@@ -122,13 +122,12 @@ pub fn local_tables<'a>(
         rows.extend(transit_rows(attachment, pools));
         rows.extend(published_rows(attachment));
         if let Some(cookie) = attachment.cookie {
-            networks.entry(cookie).or_default().insert(attachment.vni);
+            let entry = namespaces.entry(cookie).or_default();
+            *entry = entry.with(attachment.vni, attachment.is_dockers);
         }
     }
-    let namespaces = networks.into_iter().map(|(cookie, networks)| {
-        let entry = NamespaceEntry::new(networks);
-        Row::Namespace(cookie, entry)
-    });
+    let namespaces = namespaces.into_iter();
+    let namespaces = namespaces.map(|(cookie, entry)| Row::Namespace(cookie, entry));
     Tables::default().with_rows(rows.into_iter().chain(namespaces))
 }
 

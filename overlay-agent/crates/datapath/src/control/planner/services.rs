@@ -188,9 +188,18 @@ impl Cluster {
         let fallback = self.fallback_network(service);
         let port_networks = self.port_networks(service);
         let port_network = fallback.or_else(|| self.serving_network(id, &port_networks));
+        // Docker's resolver and routing mesh take over from the last task there, but some clients are not told at once.
+        let is_last =
+            |vni| service.is_moving() && !self.task_states(id).contains(&(vni, TaskState::Running));
+        let last: BTreeSet<Vni> = service
+            .networks
+            .keys()
+            .copied()
+            .filter(|it| is_last(*it))
+            .collect();
         let takes_new = |vni: Vni, state: TaskState| match state {
             TaskState::Running => service.networks.contains_key(&vni) || fallback == Some(vni),
-            TaskState::Draining => fallback == Some(vni),
+            TaskState::Draining => fallback == Some(vni) || last.contains(&vni),
             TaskState::Starting | TaskState::Unhealthy => false,
         };
         let mut vips = self.vips(service);
@@ -200,6 +209,7 @@ impl Cluster {
         let mut balanced = Balanced {
             vips,
             ports: BTreeSet::new(),
+            yielded: BTreeSet::new(),
             port_network,
             is_direct_return: service.direct_return,
             // All nodes must agree on this, whichever network each of them uses.
@@ -244,6 +254,13 @@ impl Cluster {
         }
         if service.balance() == Balance::Local {
             prefer_local(&mut tasks);
+        }
+        let yielded = balanced.ports.iter().filter(|port| service.yields(port));
+        balanced.yielded = yielded.cloned().collect();
+        if !tasks.values().any(|task| task.is_open) {
+            // Clients that skip the host's rules must not be refused either.
+            balanced.ports.retain(|port| !service.yields(port));
+            balanced.yielded.clear();
         }
         balanced.tasks = tasks;
         Some(balanced)

@@ -121,6 +121,19 @@ fn only_running_tasks_are_open() {
 }
 
 #[test]
+fn the_last_task_of_a_moving_service_serves_while_it_drains() {
+    let mut view = view(1);
+    let moving = (ClusterService::MOVING.to_owned(), "true".to_owned());
+    service_of(&mut view, 1).labels.extend([moving]);
+    let mut cluster = cluster(view);
+
+    announce(&mut cluster, place(1, 9), 2, 1, TaskState::Draining);
+    assert!(only(cluster.take_services()).tasks[&place(1, 9)].is_open);
+    announce(&mut cluster, place(1, 8), 2, 1, TaskState::Running);
+    assert!(!only(cluster.take_services()).tasks[&place(1, 9)].is_open);
+}
+
+#[test]
 fn a_suspect_gets_no_new_flows_unless_nobody_else_is_there() {
     let mut cluster = cluster(view(1));
     announce(&mut cluster, place(1, 8), 2, 1, TaskState::Running);

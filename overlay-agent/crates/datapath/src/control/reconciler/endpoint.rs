@@ -85,7 +85,9 @@ impl<D: Datapath, U: Underlay, P: Plumbing> Reconciler<D, U, P> {
         let Some(cookie) = attachment.cookie else {
             return Ok(());
         };
-        let entry = self.namespace(cookie)?.with(attachment.vni);
+        let entry = self
+            .namespace(cookie)?
+            .with(attachment.vni, attachment.is_dockers);
         self.put(Row::Namespace(cookie, entry))
     }
 

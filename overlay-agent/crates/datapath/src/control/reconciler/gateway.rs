@@ -1,6 +1,9 @@
 //! The gateway to the outside: its devices, and its entry in the tables. Everything else works without it.
 
-use std::{collections::BTreeSet, net::IpAddr};
+use std::{
+    collections::BTreeSet,
+    net::{IpAddr, Ipv4Addr, Ipv6Addr},
+};
 
 use overlay_model::{Attachment, DirectPath, Forwarded, NodeEntry, RingSpan, TransitPools, chain};
 
@@ -155,8 +158,12 @@ impl<D: Datapath, U: Underlay, P: Plumbing> Reconciler<D, U, P> {
         });
         let mut taken = self.taken_ports();
         taken.retain(|key| !tables.ports.contains_key(key));
+        let families: [IpAddr; 2] = [Ipv4Addr::UNSPECIFIED.into(), Ipv6Addr::UNSPECIFIED.into()];
+        let yielded = self.balancer.yielded();
+        let yielded = yielded.flat_map(|port| planner::port_keys(port, families.into_iter()));
         Forwarded {
             ports: ports.collect(),
+            yielded: yielded.collect(),
             taken,
             has_ipv6: self.forwarded.has_ipv6
                 || tables.networks.values().any(|it| it.gateway_ipv6.is_some())

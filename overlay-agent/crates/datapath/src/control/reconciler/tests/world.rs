@@ -188,6 +188,7 @@ pub(super) fn attachment(number: u32) -> Attachment {
         ports: Vec::new(),
         encrypted: false,
         is_dockers: false,
+        search_order: overlay_model::SearchOrder::default(),
         is_unchecked: false,
         policy: overlay_model::policy::EndpointPolicy::default(),
         groups: [].into(),

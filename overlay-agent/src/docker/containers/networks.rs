@@ -1,0 +1,111 @@
+//! The networks of a container, whatever their driver.
+
+use overlay_docker::{
+    engine::{ContainerEndpoint, Engine, EngineError},
+    is_our_driver,
+};
+use overlay_model::{ForeignNetwork, SearchOrder};
+
+use crate::docker::{
+    driver::{DockerDriver, Scope},
+    networks::search_rank,
+};
+
+/// Docker's resolver has no names on its default bridge.
+const DEFAULT_BRIDGE: &str = "bridge";
+
+#[derive(Clone, Debug, Default, Eq, PartialEq)]
+pub(in crate::docker) struct Networks {
+    /// In the order in which they are searched for names, without Docker's `ingress`.
+    searched: Vec<Searched>,
+    has_priorities: bool,
+    pub(super) has_ingress: bool,
+}
+
+#[derive(Clone, Debug, Eq, PartialEq)]
+enum Searched {
+    /// Docker's identifier.
+    Ours(String),
+    Foreign(ForeignNetwork),
+}
+
+impl Networks {
+    pub(super) async fn of(
+        driver: &DockerDriver,
+        engine: &Engine,
+        endpoints: &[ContainerEndpoint],
+    ) -> Result<Self, EngineError> {
+        let (mut networks, mut ranked) = (Self::default(), Vec::new());
+        for endpoint in endpoints {
+            let (id, name) = (&endpoint.network, endpoint.network_name.as_str());
+            let rank = |is_of_swarm, is_internal| {
+                search_rank(is_of_swarm, endpoint.priority, is_internal, name)
+            };
+            networks.has_priorities |= endpoint.priority != 0;
+            if let Some(record) = driver.records.networks.get(id) {
+                let is_of_swarm = matches!(driver.scope, Scope::Swarm(_));
+                let ours = Searched::Ours(id.clone());
+                ranked.push((rank(is_of_swarm, record.is_internal), ours));
+                continue;
+            }
+            // Before its first start, a container may only have the name.
+            let reference = if id.is_empty() { name } else { id };
+            let Some(found) = engine.network(reference).await? else {
+                continue;
+            };
+            let rank = rank(found.is_of_swarm, found.is_internal);
+            if is_our_driver(&found.driver) {
+                ranked.push((rank, Searched::Ours(found.id)));
+            } else if found.is_ingress {
+                networks.has_ingress = true;
+            } else {
+                let foreign = ForeignNetwork {
+                    name: found.name,
+                    subnets: found.subnets.iter().map(|(subnet, _)| *subnet).collect(),
+                };
+                ranked.push((rank, Searched::Foreign(foreign)));
+            }
+        }
+        ranked.sort_by_key(|(rank, _)| *rank);
+        networks.searched = ranked.into_iter().map(|(_, network)| network).collect();
+        Ok(networks)
+    }
+
+    fn foreign(&self) -> impl Iterator<Item = (usize, &ForeignNetwork)> {
+        let all = self.searched.iter().enumerate();
+        all.filter_map(|(position, network)| match network {
+            Searched::Foreign(network) => Some((position, network)),
+            Searched::Ours(_) => None,
+        })
+    }
+
+    /// The names of those of other drivers that the user has added.
+    pub(super) fn added(&self) -> Vec<&str> {
+        self.foreign().map(|(_, it)| it.name.as_str()).collect()
+    }
+
+    /// The number of those with our driver.
+    pub(super) fn ours(&self) -> usize {
+        self.searched.len() - self.foreign().count()
+    }
+
+    /// Whether its foreign interfaces are down if it has rules.
+    pub(in crate::docker) fn may_close(&self) -> bool {
+        self.has_ingress && self.foreign().next().is_none()
+    }
+
+    /// For the endpoint in the network with this identifier. Most containers get the default, which need not be saved.
+    pub(super) fn search_order(&self, network: &str) -> SearchOrder {
+        let foreign = self.foreign().filter(|(_, it)| it.name != DEFAULT_BRIDGE);
+        let foreign: Vec<_> = foreign.map(|(at, it)| (at, it.clone())).collect();
+        if foreign.is_empty() && !self.has_priorities {
+            return SearchOrder::default();
+        }
+        let is_it = |it: &Searched| matches!(it, Searched::Ours(id) if id == network);
+        let position = self.searched.iter().position(is_it);
+        SearchOrder {
+            position: position.unwrap_or(self.searched.len()),
+            foreign,
+        }
+    }
+}
