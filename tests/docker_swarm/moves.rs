@@ -70,7 +70,7 @@ impl Move<'_> {
             "networks": networks,
             "environment": {"TASK": "{{.Service.Name}}", "CALL": call(calls), "CALLS": format!("/share/{}", self.name)},
             "volumes": ["/share:/share"],
-            "healthcheck": {"test": ["CMD", "curl", "-sf", "localhost"], "interval": "1h", "start_period": "10m", "start_interval": "1s"},
+            "healthcheck": {"test": ["CMD", "grep", "-q", ":0050 ", "/proc/net/tcp"], "interval": "1h", "start_period": "10m", "start_interval": "2s"},
             "deploy": {"endpoint_mode": mode, "update_config": {"order": "start-first", "monitor": "1ms"}},
         })
     }

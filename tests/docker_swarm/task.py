@@ -13,7 +13,8 @@ TASK = os.environ.get("TASK") or socket.gethostname()
 TIMEOUT = 2
 # So that answers take several full packets.
 PADDING = b"x" * 4000
-os.environ["RES_OPTIONS"] = f"timeout:{TIMEOUT} attempts:1"
+if "CALL" not in os.environ:
+    os.environ["RES_OPTIONS"] = f"timeout:{TIMEOUT} attempts:1"
 
 
 def start(function, *arguments):
@@ -58,9 +59,9 @@ def resolve(query, address, _port):
     return query[:2] + b"\x81\x80\0\1\0\1\0\0\0\0" + question + record
 
 
-def request(protocol, address, port, explain=lambda _error: ""):
+def request(protocol, address, port, timeout=TIMEOUT, explain=lambda _error: ""):
     with socket.socket(type=socket.SOCK_STREAM if protocol == "tcp" else socket.SOCK_DGRAM) as client:
-        client.settimeout(TIMEOUT)
+        client.settimeout(timeout)
         try:
             client.connect((address, port))
             client.send(b"GET / HTTP/1.0\r\n\r\n")
@@ -103,9 +104,11 @@ def call(target, expected):
     host, port = target.split(":")
     with open(os.environ["CALLS"], "a", buffering=1) as calls:
         while True:
-            answer = request("tcp", host, int(port), lambda error: type(error).__name__)
+            began = time.thread_time()
+            answer = request("tcp", host, int(port), 10, lambda error: type(error).__name__)
             calls.write(f"{time.time():.2f} {TASK} {target} {expected} {answer}\n")
-            time.sleep(0.05)
+            # An emulated processor must have time left for Docker.
+            time.sleep(max(0.05, 40 * (time.thread_time() - began)))
 
 
 # The first process of a container only ends for signals that it handles.

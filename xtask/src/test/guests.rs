@@ -97,6 +97,8 @@ struct Machine {
     options: Vec<String>,
     program: PathBuf,
     variables: Vec<String>,
+    /// A command that starts the program.
+    prefix: Vec<String>,
 }
 
 impl Machine {
@@ -109,6 +111,7 @@ impl Machine {
             ],
             program,
             variables: Vec::new(),
+            prefix: Vec::new(),
         }
     }
 
@@ -118,6 +121,7 @@ impl Machine {
         command.extend_from_slice(&self.options);
         command.extend(["--", "env"].map(str::to_owned));
         command.extend_from_slice(&self.variables);
+        command.extend_from_slice(&self.prefix);
         command.push(self.program.display().to_string());
         command.extend(arguments.iter().map(|&argument| argument.to_owned()));
         Ok((format!("{}::{name}", self.name), command))
@@ -217,6 +221,9 @@ pub(super) fn docker_swarm(kernel: &str, stacks: Stacks, filter: Option<&str>) -
     };
     let mut machine = Machine::new(kernel, timeout, built("docker_swarm")?);
     machine.options.push("--memory=6G".to_owned());
+    // Docker's load balancers inherit forwarding from the machine's first network namespace, and not from their host.
+    let forwarding = "echo 1 >/proc/sys/net/ipv4/ip_forward; exec \"$@\"";
+    machine.prefix = ["sh", "-c", forwarding, "sh"].map(str::to_owned).into();
     machine.guest("docker_swarm", &[skipped, filter.as_slice()].concat())
 }
 

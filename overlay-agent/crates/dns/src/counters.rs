@@ -31,8 +31,11 @@ impl Counter {
 }
 
 impl Counters {
-    /// Counts queries that have found their socket full.
+    /// Counts queries that have found their socket full or crowded.
     pub(super) fn add_lost(&self, count: u32) {
+        if count == 0 {
+            return;
+        }
         for counter in [&self.queries, &self.overrun] {
             counter.0.fetch_add(count.into(), Ordering::Relaxed);
         }

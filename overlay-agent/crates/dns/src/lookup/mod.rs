@@ -133,23 +133,16 @@ pub(super) fn lookup(
     }
 }
 
-/// How many of the client's foreign networks win if they have this name, too.
-///
-/// If a service of ours has the name but no task, that is all of them: Docker's resolver may not know that yet, and prefers
-/// our networks.
+/// How many of the client's foreign networks come before the first of ours that has this name; 0 if none of ours has it.
 pub(super) fn rivals(zone: &Zone, client: &DnsClient, name: &str) -> usize {
     if client.foreign.is_empty() {
         return 0;
     }
-    let mut networks = client.networks.iter().map(|vni| zone.names(*vni));
-    let has_name = |names: &NetworkNames| names.addresses(name).is_some();
-    match networks.clone().position(|it| it.is_some_and(has_name)) {
-        Some(ours) => client.foreign.partition_point(|(after, _)| *after <= ours),
-        None if networks.any(|it| it.is_some_and(|it| it.has_service(name))) => {
-            client.foreign.len()
-        }
-        None => 0,
-    }
+    let has_name = |vni: &Vni| zone.names(*vni).and_then(|it| it.addresses(name)).is_some();
+    let ours = client.networks.iter().position(has_name);
+    ours.map_or(0, |ours| {
+        client.foreign.partition_point(|(after, _)| *after <= ours)
+    })
 }
 
 /// The addresses that a container on one network gets for a name; `None` if the network has no such name.

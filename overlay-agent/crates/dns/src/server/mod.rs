@@ -6,6 +6,7 @@
 //!
 //! Not here: the content of the answers.
 
+mod backlog;
 mod tcp;
 #[cfg(test)]
 mod tests;

@@ -2,10 +2,6 @@
 
 use std::{io, net::SocketAddr, sync::Arc};
 
-use nix::{
-    libc,
-    sys::socket::{getsockopt, sockopt},
-};
 use overlay_model::{NamespaceId, chain};
 use tokio::{
     net::UdpSocket,
@@ -13,26 +9,12 @@ use tokio::{
 };
 use tracing::debug;
 
+use super::backlog::Backlog;
 use crate::{
     Responder,
     responder::{Source, Step, Transport},
     wire::MAX_MESSAGE_SIZE,
 };
-
-/// A receive buffer holds more datagrams of the largest size than this.
-const BURST: u32 = 16;
-
-/// What the kernel knows of a socket's memory; the last number counts the datagrams that it has dropped.
-#[derive(Clone, Copy, Debug)]
-struct MemoryInfo;
-
-nix::getsockopt_impl!(
-    MemoryInfo,
-    libc::SOL_SOCKET,
-    libc::SO_MEMINFO,
-    [u32; 9],
-    sockopt::GetStruct<[u32; 9]>
-);
 
 /// Answers until the socket fails; returns the error.
 pub(super) async fn serve(
@@ -44,7 +26,7 @@ pub(super) async fn serve(
     let mut forwarding = JoinSet::new();
     // Not filled, so that the pages which no query reaches take no memory. Each of Docker's containers has one.
     let mut buffer = Vec::with_capacity(MAX_MESSAGE_SIZE.into());
-    let (mut received, mut lost) = (0_u32, 0);
+    let mut backlog = Backlog::default();
     loop {
         if let Err(error) = socket.readable().await {
             return error;
@@ -52,18 +34,16 @@ pub(super) async fn serve(
         buffer.clear();
         match socket.try_recv_buf_from(&mut buffer) {
             Ok((_, sender)) => {
-                let step = responder.handle(&buffer, Source::of(sender, container), Transport::Udp);
-                carry_out(step, &responder, &socket, sender, &mut forwarding);
-                received = received.wrapping_add(1);
-                // After a loss, a full buffer is left to be read.
-                if received.is_multiple_of(BURST)
-                    && let Ok([.., dropped]) = getsockopt(&*socket, MemoryInfo)
-                {
-                    responder.counters.add_lost(dropped.wrapping_sub(lost));
-                    lost = dropped;
+                responder.counters.add_lost(backlog.note(&socket));
+                if container.is_none() && backlog.is_flood(sender.ip()) {
+                    responder.counters.add_lost(1);
+                } else {
+                    let source = Source::of(sender, container);
+                    let step = responder.handle(&buffer, source, Transport::Udp);
+                    carry_out(step, &responder, &socket, sender, &mut forwarding);
                 }
             }
-            Err(error) if error.kind() == io::ErrorKind::WouldBlock => received = 0,
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => backlog.note_empty(),
             // ICMP errors caused by earlier replies; the socket still works.
             Err(error) => debug!(error = chain(&error), "could not receive a DNS query"),
         }

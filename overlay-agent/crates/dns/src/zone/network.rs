@@ -216,12 +216,6 @@ impl NetworkNames {
         targets
     }
 
-    /// Whether a lower-case name is that of a service or of its tasks, even if it has none.
-    pub(crate) fn has_service(&self, name: &str) -> bool {
-        let name = name.strip_prefix(TASKS).unwrap_or(name);
-        self.services.get(name).is_some()
-    }
-
     fn tasks_of(&self, service: &Service) -> &[IpAddr] {
         self.tasks.get(&service.id).map_or(&[], Vec::as_slice)
     }

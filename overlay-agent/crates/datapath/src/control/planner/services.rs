@@ -188,7 +188,7 @@ impl Cluster {
         let fallback = self.fallback_network(service);
         let port_networks = self.port_networks(service);
         let port_network = fallback.or_else(|| self.serving_network(id, &port_networks));
-        // Docker's resolver and routing mesh take over from the last task there, but some clients are not told at once.
+        // Tasks elsewhere take over from the last one there, but some clients still use its virtual IP or the direct path.
         let is_last =
             |vni| service.is_moving() && !self.task_states(id).contains(&(vni, TaskState::Running));
         let last: BTreeSet<Vni> = service
