@@ -41,3 +41,19 @@ pub(crate) fn every_subnet_works(scene: &Scene) -> Result<()> {
     }
     scene.manage(&format!("ip address delete {CARD}")).map(drop)
 }
+
+/// The test calls the driver as Docker does for a start that it then abandons.
+pub(crate) fn an_abandoned_endpoint_gives_up_its_address(scene: &Scene) -> Result<()> {
+    scene.create_network(
+        "--attachable --driver overlay-ebpf:latest --subnet 10.99.7.0/24 abandoned",
+    )?;
+    let script = r#"docker run --detach --name keeper --network abandoned box:1
+        ids="\"NetworkID\": \"$(docker network inspect --format '{{.Id}}' abandoned)\", \"EndpointID\": \"$(printf 'a%.0s' {1..64})\""
+        call() { curl --silent --unix-socket /run/docker/plugins/overlay-ebpf.sock --data "{$ids, $2}" plugin/NetworkDriver.$1; }
+        call CreateEndpoint '"Interface": {"Address": "10.99.7.50/24"}'
+        call Join '"SandboxKey": "/run/docker/netns/gone"'
+        overlay endpoint ls | grep 10.99.7.50
+        docker run --rm --network abandoned --ip 10.99.7.50 box:1 curl --silent --retry 30 --retry-all-errors keeper
+        docker rm --force keeper"#;
+    scene.manage(script).map(drop)
+}

@@ -64,6 +64,10 @@ fn tests() -> Vec<(String, Test)> {
             "names_in_dockers_order",
             Test::Plain(names::networks_are_searched_in_dockers_order),
         ),
+        (
+            "an_abandoned_endpoint",
+            Test::Plain(addresses::an_abandoned_endpoint_gives_up_its_address),
+        ),
         ("every_subnet", Test::Plain(addresses::every_subnet_works)),
     ];
     let usual = usual.map(|(name, test)| (format!("usual::{name}"), test));

@@ -119,13 +119,14 @@ impl Move<'_> {
             let mut tasks = tasks.filter(|it| {
                 it["ServiceID"] == service["ID"] && it["Status"]["State"] != "shutdown"
             });
+            let states: Vec<_> = tasks.clone().map(|it| it["Status"].to_string()).collect();
             let is_current = |task: &Value| {
                 task["Status"]["State"] == "running"
                     && task["Spec"]["Networks"] == service["Spec"]["TaskTemplate"]["Networks"]
             };
             ensure!(
                 tasks.next().is_some_and(is_current) && tasks.next().is_none(),
-                "{name} does not settle"
+                "{name} does not settle: {states:?}"
             );
         }
         Ok(())

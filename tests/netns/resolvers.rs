@@ -25,8 +25,11 @@ const TICK: Duration = Duration::from_millis(5);
 /// After this many milliseconds without an answer, musl asks again; glibc waits longer.
 const AT_ONCE: u64 = 2500;
 
-/// How long both wait at most, in milliseconds, and some for a busy machine.
+/// How long musl waits at most, in milliseconds, and some for a busy machine.
 const PATIENCE: u64 = 5000 + 1500;
+
+/// glibc makes two attempts, and would wait as long for each without the agent's SERVFAIL.
+const TWO_ATTEMPTS: u64 = 2 * 5000;
 
 const SERVER_FAILURE: u8 = 2;
 const REFUSED: u8 = 5;
@@ -138,6 +141,10 @@ fn check(host: &Host, library: Library, program: &Path) {
             Library::Glibc | Library::Musl => found.count == count,
         };
         assert!(is_right, "{name} with {library}: {found:?}");
+        let limit = match library {
+            Library::Glibc if limit == PATIENCE => TWO_ATTEMPTS,
+            Library::Glibc | Library::Musl => limit,
+        };
         assert!(found.took < limit, "{name} with {library}: {found:?}");
     }
     let [known, unknown] = find(host, RED, program, &["boxed", "known.example"])

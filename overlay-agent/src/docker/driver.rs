@@ -24,14 +24,14 @@ use overlay_docker::{
     },
     plugin::{Driver, DriverError},
 };
-use overlay_model::{ClusterNetwork, MacAddress, SHORT_ID, policy::EndpointPolicy};
+use overlay_model::{ClusterNetwork, MacAddress, Place, SHORT_ID, Vni, policy::EndpointPolicy};
 use parking_lot::Mutex;
 use tokio::{
     sync::{Notify, mpsc},
     task::coop::unconstrained,
     time::{Instant, timeout},
 };
-use tracing::{debug, warn};
+use tracing::{debug, info, warn};
 
 use super::{
     addresses::{Offers, Restarts},
@@ -300,7 +300,10 @@ impl DockerDriver {
         let network = match self.scope {
             Scope::Host => self.network(&record.network)?,
             Scope::Swarm(_) => {
-                swarm::wait_for_network(self, &call.network, &record.network).await?
+                let network = swarm::wait_for_network(self, &call.network, &record.network).await?;
+                self.remove_abandoned(network.network.vni, &record.addresses)
+                    .await?;
+                network
             }
         };
         let namespace = PathBuf::from(&call.sandbox_key);
@@ -328,6 +331,24 @@ impl DockerDriver {
         let sent = self.moves.send(moved);
         sent.map_err(|_closed| ApiError::unavailable("the agent is stopping"))?;
         Ok(joined(&network, &record.addresses, interface))
+    }
+
+    /// Docker gives no address to two endpoints of a host. So it has given up those that still have these, without telling the
+    /// driver: a call has timed out, or the network was removed during a task's first start.
+    async fn remove_abandoned(&self, vni: Vni, addresses: &[IpAddr]) -> Result<(), ApiError> {
+        let plane = self.agent.plane()?;
+        for &address in addresses {
+            let holder = plane.shared.directory().at(Place { vni, address }).cloned();
+            if let Some(holder) = holder.filter(|it| it.is_dockers) {
+                info!(
+                    endpoint = holder.name,
+                    "removing an endpoint whose address Docker has given away"
+                );
+                drop(self.records.endpoints.take(&holder.id));
+                self.disconnect(holder.id.clone()).await;
+            }
+        }
+        Ok(())
     }
 
     /// Attaches one of Docker's endpoints. Its interface is then still on the host.

@@ -123,8 +123,8 @@ impl Owner {
         }
         let amended = Arc::new(amended);
         let saved = self.store.save(&amended);
-        // Rules take effect even if the disk is full.
-        if saved.is_ok() || amended.policy != present.policy {
+        // Rules take effect even if the disk is full, and they know a task by its service.
+        if saved.is_ok() || amended.policy != present.policy || amended.service != present.service {
             self.note_saved(&amended, saved.as_ref().err().map(|error| chain(error)));
             let written = self.reconciler.update_policies([&*amended]);
             self.finish_policies(written);

@@ -303,15 +303,14 @@ async fn a_query_that_the_engine_hands_back_does_not_go_round() {
     assert_eq!(internal.asked(), (1, 0));
 }
 
-/// As through a further resolver, which chooses its own identifiers.
+/// As through a further resolver, which chooses its own identifiers. One of them soon meets that of a waiting query.
 #[tokio::test]
-async fn a_query_that_comes_back_unrecognized_goes_round_until_its_client_has_too_many() {
+async fn a_query_that_comes_back_with_another_identifier_does_not_go_round_for_ever() {
     let scene = Scene::round(BLUE, 1).await;
 
-    let reply = scene.ask("mail", Transport::Udp).await;
+    assert_eq!(scene.ask("mail", Transport::Udp).await, says(0, "host"));
 
-    assert_eq!(reply, says(SERVER_FAILURE, ""));
-    assert_eq!((scene.asked(), scene.counts().overrun), ((8192, 0), 1));
+    assert_eq!((scene.host.asked(), scene.counts().overrun), (1, 0));
 }
 
 #[tokio::test]
