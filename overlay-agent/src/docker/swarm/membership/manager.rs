@@ -29,9 +29,12 @@ use super::{
     store::{MAX_COPY, Store},
     swarm_id,
 };
-use crate::docker::swarm::joining::is_younger_than_agent;
 use crate::{
-    clock::unix_time, docker::unreadable, problems::Problem, status::nodes, swarm::Access,
+    clock::unix_time,
+    docker::{swarm::joining::is_younger_than_agent, unreadable},
+    problems::Problem,
+    status::nodes,
+    swarm::Access,
 };
 
 /// What a manager remembers while it can read the record.
