@@ -58,16 +58,19 @@ pub(crate) fn networks_are_searched_in_dockers_order(scene: &Scene) -> Result<()
             scene.create_network(&format!(
                 "--attachable --driver {driver} order-{place}-{name}"
             ))?;
-            others.push(format!("--network name=order-{place}-{name},alias=db"));
+            others.push(format!("order-{place}-{name}"));
         }
     }
     let run = "docker run --detach --init --stop-timeout 0";
+    // One at a time: `docker run` attaches several in any order, and fails if the first that it names is not on the node yet.
     scene.manage(&format!(
         "{run} --name order-own --env TASK=own --network name=order-own,alias=db box:1
-        {run} --name order-other --env TASK=other {} box:1
+        {run} --name order-other --env TASK=other --network name={},alias=db box:1
+        for network in {}; do docker network connect --alias db $network order-other; done
         docker exec order-own curl --silent --retry 60 --retry-delay 1 --retry-all-errors db
         docker exec order-other curl --silent --retry 60 --retry-delay 1 --retry-all-errors db",
-        others.join(" ")
+        others[0],
+        others[1..].join(" ")
     ))?;
 
     for (place, expected) in [("front", "other"), ("public", "own")] {
