@@ -171,6 +171,8 @@ pub mod map {
     pub const MEMBERSHIP: &str = "MEMBERSHIP";
     /// Ring buffer of `u64` cookies: namespaces that have asked 127.0.0.11 while the agent did not listen there.
     pub const DNS_WANTED: &str = "DNS_WANTED";
+    /// Index 0 → `u32`: the second of `CLOCK_MONOTONIC` until which the next agent's DNS server is expected.
+    pub const DNS_AWAITED: &str = "DNS_AWAITED";
     /// The flow cache: `cache::SLOTS` entries for each processor. Not pinned.
     pub const CACHE: &str = "CACHE";
     /// `u32` interface index → 1: endpoints that forward TCP to the outside. Not pinned.
@@ -199,7 +201,7 @@ pub mod map {
     pub const FLOW_LOG: &str = "FLOW_LOG";
 
     /// Every map of the object that is pinned.
-    pub const ALL: [&str; 52] = [
+    pub const ALL: [&str; 53] = [
         ENDPOINT,
         INTERFACE,
         ROUTE,
@@ -240,6 +242,7 @@ pub mod map {
         LISTENER,
         MEMBERSHIP,
         DNS_WANTED,
+        DNS_AWAITED,
         CACHE_EPOCH,
         FLOW_EPOCH,
         PORT_BITS,

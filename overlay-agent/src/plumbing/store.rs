@@ -34,6 +34,11 @@ fn passed() -> BTreeMap<String, OwnedFd> {
         .collect()
 }
 
+/// Whether systemd runs the agent.
+pub(crate) fn exists() -> bool {
+    std::env::var_os("INVOCATION_ID").is_some()
+}
+
 /// Must come before the agent starts a program, which would inherit the descriptors.
 pub(crate) fn adopt() {
     LazyLock::force(&OPEN);

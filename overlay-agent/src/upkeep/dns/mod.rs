@@ -53,6 +53,7 @@ async fn answer_queries(shared: Arc<Shared>, inputs: LoopbackInputs) -> io::Resu
         return std::future::pending().await;
     }
     close_unwanted(&shared);
+    let _restart = stored::RestartGuard(&shared.pins);
     let names = &shared.names;
     let file = Path::new(RESOLV_CONF);
     let (servers, watcher) = Servers::of_file(file, &settings.addresses, &settings.upstream);

@@ -6,7 +6,10 @@ use std::{
     net::{SocketAddr, TcpListener, UdpSocket},
 };
 
+use overlay_datapath::bpf::{Pins, await_dns_server};
 use overlay_dns::Sockets;
+use overlay_model::chain;
+use tracing::debug;
 
 use crate::plumbing::{STORED_DNS_NAMESPACE, store};
 
@@ -57,6 +60,26 @@ impl Listener {
     pub(super) fn close(self) {
         for name in self.names() {
             store::remove(&name);
+        }
+    }
+}
+
+/// How long a restart may take without a store, seconds. glibc repeats a query after this time.
+const RESTART_TIME_S: u32 = 5;
+
+/// Lives as long as the server. Without systemd, its sockets close with the agent. Docker's resolver would then say that
+/// services do not exist, so it only takes over when no restart is to be expected any more.
+pub(super) struct RestartGuard<'a>(pub(super) &'a Pins);
+
+impl Drop for RestartGuard<'_> {
+    fn drop(&mut self) {
+        if !store::exists()
+            && let Err(error) = await_dns_server(self.0, RESTART_TIME_S)
+        {
+            debug!(
+                error = chain(&error),
+                "queries will not wait for the next agent"
+            );
         }
     }
 }

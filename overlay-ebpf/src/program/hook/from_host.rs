@@ -63,6 +63,10 @@ pub(crate) fn decide<const IS_DNS: bool>(frame: &mut TcFrame) -> Result<Verdict,
     if admission::is_multicast(&packet.destination) {
         return Ok(Verdict::PASS);
     }
+    // "Port unreachable" would end a lookup that the next agent can answer.
+    if outbound::is_dns_refusal(frame, packet) && map::socket::is_dns_awaited() {
+        return Err(Reason::DnsRestart);
+    }
     let Some(place) = map::transit::behind(&packet.destination) else {
         if IS_DNS || !map::transit::is_own(&packet.destination) {
             return Err(Reason::UnusedTransitAddress);

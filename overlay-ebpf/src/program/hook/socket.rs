@@ -137,7 +137,7 @@ fn redirect(
             let is_agent_inside = sock.has_udp_server(ENGINE_DNS, LOOPBACK_DNS_PORT);
             if !is_agent_inside {
                 // Docker's resolver answers while the agent is down.
-                if namespace.flags & NAMESPACE_DOCKER != 0 {
+                if namespace.flags & NAMESPACE_DOCKER != 0 && !map::socket::is_dns_awaited() {
                     return ALLOW;
                 }
                 map::socket::note_dns_wanted(cookie);

@@ -98,7 +98,7 @@ fn renew(epochs: &mut Array<MapData, u32>) -> Result<(), Error> {
     epochs.set(0, epoch, 0).map_err(failed(map::CACHE_EPOCH))
 }
 
-fn failed(map: &'static str) -> impl FnOnce(MapError) -> Error {
+pub(super) fn failed(map: &'static str) -> impl FnOnce(MapError) -> Error {
     move |source| Error::Map {
         operation: "write",
         map,

@@ -8,6 +8,7 @@ mod attach;
 mod cache;
 mod codec;
 mod counters;
+mod dns;
 mod epochs;
 mod error;
 mod events;
@@ -33,6 +34,7 @@ mod uninstall;
 
 pub use cache::clear_cache;
 pub use counters::{Counters, MapUse, Total, map_uses};
+pub use dns::await_dns_server;
 pub use error::Error;
 pub use events::{DnsWantedEvents, DropEvent, DropEvents, MembershipEvents};
 pub use features::{AttachMode, Features, Missing, SocketHooks};
