@@ -1,9 +1,14 @@
 //! A host that is cut off and comes back.
 
-use std::time::{Duration, Instant};
+use std::{
+    io::{ErrorKind, Read as _, Write as _},
+    net::{Ipv4Addr, TcpListener, TcpStream},
+    time::{Duration, Instant},
+};
 
 use overlay_tests::{
-    Swarm, interrupt,
+    Container, Service, Swarm, interrupt,
+    service::{PORT, bring_back, cut_off},
     swarm::{AGREED, await_reply},
     traffic::Flood,
 };
@@ -50,4 +55,55 @@ fn a_node_cut_off_for_a_minute_answers_two_seconds_after_its_return() {
     assert!(took < Duration::from_secs(2), "answered after {took:?}");
     assert!(count.is_complete(), "the others were disturbed: {count:?}");
     swarm.await_members(3).expect("all know each other again");
+}
+
+#[test]
+fn a_connection_to_a_service_with_rules_survives_a_pause_and_ends_with_its_host() {
+    let swarm = Swarm::start(&["a", "b"], 1).expect("a swarm");
+    swarm.network("blue", &[]).expect("a network");
+    let options = ["--network", "blue", "--allow-from", "client"];
+    let service = Service::create(&swarm, "db", &options).expect("a service");
+    let task = Container::new(swarm.session(), "task").expect("a container");
+    task.attach(&swarm[1], "blue", &["--service", "db"])
+        .expect("a task");
+    let listen = || TcpListener::bind((Ipv4Addr::UNSPECIFIED, PORT));
+    let listener = task
+        .namespace()
+        .run(listen)
+        .expect("a namespace")
+        .expect("a socket");
+    let (guest, _) = swarm.guest(0, "blue", "client").expect("a container");
+    let vip = service.vip(0, "blue").expect("a virtual IP");
+    let mut connected = None;
+    let connect = || {
+        let stream = guest
+            .namespace()
+            .run(|| TcpStream::connect_timeout(&vip, AGREED));
+        connected = stream.expect("a namespace").ok();
+        connected.is_some()
+    };
+    interrupt::wait_until(AGREED, connect).expect("no interruption");
+    let mut client = connected.expect("a connection");
+    let (mut server, _) = listener.accept().expect("a connection");
+    for stream in [&client, &server] {
+        stream.set_read_timeout(Some(CUT)).expect("a timeout");
+    }
+    let has_failed = |place: usize| {
+        let status = swarm[place].status();
+        status.is_ok_and(|status| status["cluster"]["gossip"]["failed"] == 1)
+    };
+
+    cut_off(&swarm, 1).expect("a cut");
+    assert!(interrupt::wait_until(CUT, || has_failed(0)).expect("no interruption"));
+    client.write_all(b"?").expect("a question");
+    server.write_all(b"!").expect("an answer");
+    interrupt::pause(Duration::from_secs(3)).expect("no interruption");
+    bring_back(&swarm, 1).expect("a link");
+
+    server.read_exact(&mut [0]).expect("the question");
+    client.read_exact(&mut [0]).expect("the answer");
+    swarm.await_members(2).expect("both nodes");
+    cut_off(&swarm, 1).expect("a cut");
+    let error = client.read(&mut [0]).expect_err("an end");
+    assert_eq!(error.kind(), ErrorKind::ConnectionAborted);
 }

@@ -41,6 +41,7 @@ pub(crate) struct Agent {
     /// `None` unless the agent is a Docker driver.
     pub(crate) docker: Option<Arc<docker::Records>>,
     pub(crate) problems: Arc<Problems>,
+    pub(crate) attaching: task_networks::Attaching,
     /// Why no metrics are served although they are configured.
     pub(crate) metrics_problem: watch::Receiver<overlay_metrics::Problem>,
     /// For `overlay monitor`.

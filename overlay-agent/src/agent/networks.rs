@@ -10,7 +10,7 @@ use overlay_cluster::state::{
     Change, CreateNetwork, Family, Reply, check_node_options, without_effect,
 };
 use overlay_model::{
-    ClusterNetwork, ClusterService, NetworkId, SHORT_ID, policy::Direction, spelling,
+    ClusterNetwork, ClusterService, NetworkId, NodeId, SHORT_ID, policy::Direction, spelling,
 };
 
 use super::Agent;
@@ -99,10 +99,20 @@ impl Agent {
 
     /// Has the managers remove a network if nobody uses it. A worker may only remove those that it has created.
     pub(crate) async fn remove_unused(&self, network: &ClusterNetwork) -> Result<(), ApiError> {
+        self.remove_unless_used(network, |_| true).await
+    }
+
+    /// The same if only the endpoints of some nodes count.
+    pub(crate) async fn remove_unless_used(
+        &self,
+        network: &ClusterNetwork,
+        counts: impl Fn(NodeId) -> bool,
+    ) -> Result<(), ApiError> {
         let (access, plane) = (self.access()?, self.plane()?);
         let claims = claims_in(&access, &plane.shared, &[network.network.vni].into()).await;
         let endpoints: BTreeSet<_> = claims
             .into_iter()
+            .filter(|(node, _)| counts(*node))
             .map(|(node, claim)| (node, claim.endpoint))
             .collect();
         let change = Change::RemoveNetwork {

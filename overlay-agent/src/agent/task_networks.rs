@@ -22,13 +22,34 @@ use tokio::{
 use tracing::{debug, error, info, warn};
 
 use super::{Agent, Membership, drain};
-use crate::clock::unix_time;
 
 /// Time between two checks for new endpoints and for failed changes.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
-/// After this many seconds a new task has been attached to all of its networks.
-const ATTACH_TIME_S: u64 = 5;
+/// The tasks that are being attached to the networks of their service, by service and name, once for each request.
+#[derive(Debug, Default)]
+pub(crate) struct Attaching(parking_lot::Mutex<Vec<(ServiceId, String)>>);
+
+/// As long as this lives, a task's networks are left to the request that attaches it.
+#[derive(Debug)]
+pub(crate) struct AttachGuard<'a>(&'a Attaching, (ServiceId, String));
+
+impl Attaching {
+    pub(crate) fn begin(&self, service: ServiceId, name: &str) -> AttachGuard<'_> {
+        let task = (service, name.to_owned());
+        self.0.lock().push(task.clone());
+        AttachGuard(self, task)
+    }
+}
+
+impl Drop for AttachGuard<'_> {
+    fn drop(&mut self) {
+        let mut tasks = self.0.0.lock();
+        if let Some(position) = tasks.iter().position(|task| *task == self.1) {
+            tasks.swap_remove(position);
+        }
+    }
+}
 
 /// Networks that tasks of this node have to join and leave.
 #[derive(Debug, Default, Eq, PartialEq)]
@@ -40,12 +61,12 @@ struct Changes {
 }
 
 /// The difference between the present endpoints and those that the view asks for. The endpoints in `leaving_ids` will
-/// be detached in any case. `now` is in seconds since 1970.
+/// be detached in any case.
 fn changes(
     view: &ClusterView,
     endpoints: &BTreeMap<String, Arc<Attachment>>,
     leaving_ids: &BTreeSet<String>,
-    now: u64,
+    attaching: &[(ServiceId, String)],
 ) -> Changes {
     let mut changes = Changes::default();
     let mut tasks: BTreeMap<(ServiceId, NamespaceId), Vec<&Arc<Attachment>>> = BTreeMap::new();
@@ -91,17 +112,14 @@ fn changes(
         };
         let leaving = leaving.remove(&(Some(id), namespace)).unwrap_or_default();
         let known: Vec<&Arc<Attachment>> = present.iter().copied().chain(leaving).collect();
-        let is_attached = known
+        let is_attaching = attaching
             .iter()
-            // The clock may have been set back since.
-            .all(|endpoint| {
-                now < endpoint.created || endpoint.created.saturating_add(ATTACH_TIME_S) <= now
-            });
+            .any(|(service, name)| *service == id && known.iter().any(|it| it.name == *name));
         // The service has returned to a network that the task is still leaving. The task joins it again afterwards.
         let is_returning = present
             .iter()
             .any(|endpoint| leaving_ids.contains(&endpoint.id));
-        if !is_attached || is_returning {
+        if is_attaching || is_returning {
             pending.insert((id, namespace));
             continue;
         }
@@ -185,12 +203,15 @@ impl TaskNetworks {
                 _ = check.tick() => {}
             }
             let view = self.view.borrow_and_update().clone();
-            let now = unix_time();
             let Ok(plane) = self.agent.plane() else {
                 return;
             };
-            let endpoints = plane.shared.directory().all();
-            let changes = changes(&view, &endpoints, &leaving_ids, now.as_secs());
+            // No attach begins or ends between the two.
+            let (attaching, endpoints) = {
+                let attaching = self.agent.attaching.0.lock();
+                (attaching.clone(), plane.shared.directory().all())
+            };
+            let changes = changes(&view, &endpoints, &leaving_ids, &attaching);
             // Tasks join new networks before they leave old ones, so that they always have a network.
             let mut incomplete: BTreeSet<(ServiceId, NamespaceId)> = BTreeSet::new();
             for (sibling, network) in changes.join {
@@ -302,8 +323,6 @@ mod tests {
     use super::*;
     use crate::testing::{attachment, blue};
 
-    const NOW: u64 = 1000;
-
     fn red() -> Vni {
         Vni::try_from(u32::from(blue()) + 1).unwrap()
     }
@@ -342,7 +361,7 @@ mod tests {
     ) -> (Vec<String>, Vec<String>) {
         let all = endpoints.iter().cloned();
         let all = all.map(|one| (one.id.clone(), Arc::new(one))).collect();
-        let Changes { leave, join } = changes(view, &all, leaving_ids, NOW);
+        let Changes { leave, join } = changes(view, &all, leaving_ids, &[]);
         let leave = leave
             .into_iter()
             .map(|(one, _)| format!("{} {}", one.name, one.vni));
@@ -373,13 +392,20 @@ mod tests {
 
     #[test]
     fn a_task_that_is_being_attached_is_left_alone() {
-        let new = [Attachment {
-            created: NOW - 1,
-            ..task(1, true)
-        }];
+        let new = task(1, true);
+        let attaching = Attaching::default();
+        let guards = [1, 1].map(|_| attaching.begin(ServiceId::from_random(1), &new.name));
+        let all = [(new.id.clone(), Arc::new(new))].into();
+        let is_left_alone = |networks: &[Vni]| {
+            let attaching = attaching.0.lock().clone();
+            changes(&view(networks), &all, &BTreeSet::new(), &attaching) == Changes::default()
+        };
 
-        assert_eq!(changes_of(&view(&[blue(), red()]), &new), (vec![], vec![]));
-        assert_eq!(changes_of(&view(&[red()]), &new), (vec![], vec![]));
+        for guard in guards {
+            assert!(is_left_alone(&[blue(), red()]) && is_left_alone(&[red()]));
+            drop(guard);
+        }
+        assert!(!is_left_alone(&[blue(), red()]));
     }
 
     #[test]

@@ -62,6 +62,7 @@ async fn attach_task(agent: Arc<Agent>, call: TaskAttach) -> Result<Vec<Endpoint
         index: view.index,
     };
     let shared = Arc::clone(&agent.plane()?.shared);
+    let _attaching = agent.attaching.begin(found.id, &call.name);
     let mut made: Vec<EndpointInfo> = Vec::with_capacity(networks.len());
     for network in networks {
         let request = AttachRequest {

@@ -42,7 +42,7 @@ pub(super) fn checks(shared: &Shared, known: &[Names]) -> Vec<Check> {
     }
     for endpoint in shared.directory().iter() {
         read("container", &endpoint.name, &endpoint.policy.rules);
-        let is_late = unix_time().as_secs() > endpoint.created + PENDING_FOR;
+        let is_late = unix_time().as_secs().abs_diff(endpoint.created) > PENDING_FOR;
         if is_late && Subject::new(endpoint, desired.network_by_vni(endpoint.vni)).is_pending() {
             pending.push(endpoint.name.clone());
         }

@@ -101,6 +101,7 @@ async fn run_agent(mut settings: Settings, cancel: CancellationToken) -> Result<
         lifecycle,
         docker: docker_records.clone(),
         problems,
+        attaching: task_networks::Attaching::default(),
         metrics_problem: current_problem,
         events,
         cancel: cancel.clone(),

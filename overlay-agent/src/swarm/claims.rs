@@ -68,10 +68,13 @@ fn index(cluster: &Cluster, endpoint: &Attachment, place: Place, before: Option<
         // wins.
         (None, Some(before)) => before.index,
         (None, None) => {
-            warn!(
-                endpoint = endpoint.name,
-                "the endpoint's address is not leased to this node; other nodes cannot reach it until a manager grants it"
-            );
+            let network = cluster.view().networks.get(&place.vni);
+            if network.is_none_or(|network| network.docker_network().is_none()) {
+                warn!(
+                    endpoint = endpoint.name,
+                    "the endpoint's address is not leased to this node; other nodes cannot reach it until a manager grants it"
+                );
+            }
             0
         }
     }

@@ -141,7 +141,7 @@ impl Leases for ManagersClient {
 
     fn is_reachable(&self) -> bool {
         let heard = self.client.heard();
-        heard.is_some_and(|heard| unix_time().as_secs().saturating_sub(heard) <= MAX_SILENCE_S)
+        heard.is_some_and(|heard| unix_time().as_secs().abs_diff(heard) <= MAX_SILENCE_S)
     }
 }
 

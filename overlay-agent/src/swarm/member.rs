@@ -1,6 +1,6 @@
 //! A running member of a swarm.
 
-use std::{sync::Arc, time::Duration};
+use std::{net::SocketAddr, sync::Arc, time::Duration};
 
 use overlay_api::{ApiError, types::Event};
 use overlay_cluster::{
@@ -49,6 +49,8 @@ pub(crate) enum MemberError {
         "its files belong to node {id} of Docker's swarm, and Docker has not confirmed that this host is that node"
     )]
     OtherDockerNode { id: String },
+    #[error("its files are a copy of those of the manager at {original}, which is running")]
+    Copy { original: SocketAddr },
 }
 
 impl MemberError {
@@ -57,13 +59,15 @@ impl MemberError {
         match self {
             Self::Node(error) => error.is_final(),
             Self::Unknown => true,
-            Self::DataPlane(_) | Self::Disk(_) | Self::Gossip(_) | Self::OtherDockerNode { .. } => {
-                false
-            }
+            Self::DataPlane(_)
+            | Self::Disk(_)
+            | Self::Gossip(_)
+            | Self::OtherDockerNode { .. }
+            | Self::Copy { .. } => false,
         }
     }
 
-    /// Whether the node's files do not suffice: its identity is lost, or it needs a manager to finish its join.
+    /// Whether the node's files do not suffice: its identity is lost or taken, or it needs a manager to finish its join.
     pub(super) fn is_incomplete(&self) -> bool {
         let needs_manager = |error: &NodeError| {
             matches!(
@@ -71,7 +75,9 @@ impl MemberError {
                 NodeError::Join(_) | NodeError::NoView(_) | NodeError::Timeout
             )
         };
-        self.is_final() || matches!(self, Self::Node(error) if needs_manager(error))
+        self.is_final()
+            || matches!(self, Self::Copy { .. })
+            || matches!(self, Self::Node(error) if needs_manager(error))
     }
 }
 

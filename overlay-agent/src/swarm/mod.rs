@@ -37,7 +37,7 @@ pub(crate) use claims::unannounced_aliases;
 use controller::SwarmEvent;
 pub use encryption::{HOLD_ESP_PORT, hold_esp_port};
 pub(crate) use handle::{AttachPermit, Handle};
-pub(crate) use lifecycle::{Lifecycle, Rebuild};
+pub(crate) use lifecycle::{Lifecycle, Rebuild, Rebuilt};
 pub(crate) use managers::refused;
 pub(crate) use member::Access;
 pub(crate) use plane::{Plane, Planes};

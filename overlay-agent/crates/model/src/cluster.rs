@@ -144,6 +144,12 @@ pub struct Roots {
 }
 
 impl ClusterView {
+    /// Whether Docker's managers have decided to end the task of a claim.
+    pub fn is_ending(&self, claim: &Claim) -> bool {
+        let service = claim.task.and_then(|task| self.services.get(&task.service));
+        service.is_some_and(|service| service.is_ending(&claim.name))
+    }
+
     pub fn network(&self, name: &str) -> Option<&ClusterNetwork> {
         self.networks
             .values()

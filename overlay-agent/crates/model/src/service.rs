@@ -61,7 +61,7 @@ impl ClusterService {
     /// `8080/tcp,53/udp`. A range has its first port.
     pub const YIELDED: &str = "overlay.docker.yielded";
 
-    /// The label with the tasks that Docker's managers are about to end, separated by commas.
+    /// The label with the tasks that Docker's managers have decided to end and that still run, separated by commas.
     pub const ENDING: &str = "overlay.docker.ending";
 
     /// The value of the label [`Self::ALIASES`]. Aliases with its separators are left out: no resolver asks for those.
@@ -157,6 +157,18 @@ impl ClusterService {
     /// Whether Docker's swarm has it.
     pub fn is_of_docker(&self) -> bool {
         self.labels.contains_key(Self::OF_DOCKER)
+    }
+
+    /// The identifiers in the label [`Self::ENDING`].
+    pub fn ending_tasks(&self) -> impl Iterator<Item = &str> {
+        let label = self.labels.get(Self::ENDING).map_or("", String::as_str);
+        label.split(',').filter(|task| !task.is_empty())
+    }
+
+    /// Whether Docker's managers have decided to end the task whose container has this name: `SERVICE.SLOT.TASK`.
+    pub fn is_ending(&self, container: &str) -> bool {
+        let task = container.rsplit_once('.').map(|(_, task)| task);
+        self.ending_tasks().any(|ending| Some(ending) == task)
     }
 
     /// The addresses of the label [`Self::ADDRESSES`]; `None` without that label.

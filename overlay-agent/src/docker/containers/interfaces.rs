@@ -134,7 +134,10 @@ pub(super) async fn remove_others(driver: &DockerDriver, running: &[ListedContai
         .collect();
     let (all, now) = (plane.shared.directory().all(), unix_time().as_secs());
     for (id, endpoint) in all {
-        if endpoint.is_dockers && !listed.contains(&id) && now > endpoint.created + START_TIME_S {
+        if endpoint.is_dockers
+            && !listed.contains(&id)
+            && now.abs_diff(endpoint.created) > START_TIME_S
+        {
             info!(
                 endpoint = endpoint.name,
                 "removing an endpoint that Docker no longer has"

@@ -11,7 +11,7 @@ mod signals;
 pub(super) mod starting;
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::BTreeMap,
     convert::Infallible,
     sync::{Arc, Weak},
     time::Duration,
@@ -31,9 +31,7 @@ use tokio::{
 use tracing::{debug, info, warn};
 
 use self::{detours::Detours, networks::Networks, signals::Meaning};
-use super::{
-    driver::DockerDriver, labels::SERVICE, service_id, swarm::is_ending, waiting::ClusterChanges,
-};
+use super::{driver::DockerDriver, labels::SERVICE, service_id, waiting::ClusterChanges};
 use crate::{
     agent::{docker::attached::attach_again, drain},
     owner::Amendment,
@@ -50,14 +48,8 @@ const INSPECTION_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long Docker may take to kill a container whose time to stop is up.
 const KILL_TIME: Duration = Duration::from_secs(2);
 
-/// Longer than Docker takes from its decision to end a task to the signal.
-const SIGNAL_TIME: Duration = Duration::from_secs(5);
-
 /// The label that Docker's swarm gives the tasks of a service: its identifier.
 const SWARM_SERVICE: &str = "com.docker.swarm.service.id";
-
-/// The same: the task's identifier.
-const SWARM_TASK: &str = "com.docker.swarm.task.id";
 
 pub(super) struct Containers<'a> {
     driver: &'a Arc<DockerDriver>,
@@ -68,8 +60,6 @@ pub(super) struct Containers<'a> {
     listed: BTreeMap<String, ListedContainer>,
     /// When containers that were told to end should have, by identifier.
     stopping: BTreeMap<String, Instant>,
-    /// Those that Docker's managers have decided to end.
-    condemned: BTreeSet<String>,
     /// Whether containers were removed since their images were last compared.
     has_removed: bool,
     /// The data plane that knows their health.
@@ -98,7 +88,6 @@ impl<'a> Containers<'a> {
             known: BTreeMap::new(),
             listed: BTreeMap::new(),
             stopping: BTreeMap::new(),
-            condemned: BTreeSet::new(),
             has_removed: true,
             plane: Weak::new(),
             policies: BTreeMap::new(),
@@ -392,13 +381,6 @@ impl<'a> Containers<'a> {
             "could not apply its rules to Docker's own networks",
             guarded,
         ));
-        if driver
-            .agent
-            .access()
-            .is_ok_and(|access| is_being_ended(&container, &access.view.borrow()))
-        {
-            self.condemned.insert(container.id.clone());
-        }
         self.known.insert(container.id.clone(), container);
         problems
     }
@@ -413,7 +395,6 @@ impl<'a> Containers<'a> {
         self.policies.remove(id);
         self.detours.forget(self.driver, id);
         self.stopping.remove(id);
-        self.condemned.remove(id);
         self.listed.remove(id);
         self.driver.labelled.forget(id);
         self.abort_inspection(id);
@@ -447,25 +428,6 @@ impl<'a> Containers<'a> {
         for id in failed {
             self.inspect_later(&id, Duration::ZERO);
         }
-        let Ok(view) = self
-            .driver
-            .agent
-            .access()
-            .map(|access| access.view.borrow().clone())
-        else {
-            return;
-        };
-        let condemned = self.known.values().filter(|it| is_being_ended(it, &view));
-        let before = std::mem::replace(
-            &mut self.condemned,
-            condemned.map(|it| it.id.clone()).collect(),
-        );
-        for id in before.difference(&self.condemned) {
-            // Its signal may be on its way.
-            self.stopping
-                .entry(id.clone())
-                .or_insert(Instant::now() + SIGNAL_TIME);
-        }
     }
 
     /// Makes a container's endpoints tasks of its service, on that service's networks, and gives them their rules.
@@ -478,11 +440,6 @@ impl<'a> Containers<'a> {
         );
         let service = service(&container.labels, &view);
         let known = service.and_then(|id| view.services.get(&id));
-        if is_being_ended(container, &view) {
-            let endpoints = container.endpoints.iter();
-            self.drain(endpoints.map(|endpoint| endpoint.id.clone()).collect())
-                .await;
-        }
         for endpoint in self.attachments(container) {
             let is_there = |id: &ServiceId| {
                 let service = view.services.get(id);
@@ -551,16 +508,10 @@ impl<'a> Containers<'a> {
     /// A container has survived its signal, so it gets connections again. Docker does not say who sent the signal, or why.
     fn resume(&mut self, id: &str) {
         self.stopping.remove(id);
-        let (Some(container), Ok(plane), Ok(access)) = (
-            self.known.get(id),
-            self.driver.agent.plane(),
-            self.driver.agent.access(),
-        ) else {
+        let (Some(container), Ok(plane)) = (self.known.get(id), self.driver.agent.plane()) else {
             return;
         };
-        if let Some(swarm) = &plane.swarm
-            && !is_being_ended(container, &access.view.borrow())
-        {
+        if let Some(swarm) = &plane.swarm {
             info!(
                 container = container.name,
                 "container was about to end, but is still running"
@@ -624,13 +575,4 @@ fn service(labels: &BTreeMap<String, String>, view: &ClusterView) -> Option<Serv
     let by_name = labels.get(SERVICE).and_then(|name| view.service(name));
     let by_id = || labels.get(SWARM_SERVICE).map(|id| service_id(id));
     by_name.map(|service| service.id).or_else(by_id)
-}
-
-/// Whether Docker's managers have decided to end a task.
-fn is_being_ended(container: &Container, view: &ClusterView) -> bool {
-    let known = service(&container.labels, view).and_then(|id| view.services.get(&id));
-    let task = container.labels.get(SWARM_TASK);
-    known
-        .zip(task)
-        .is_some_and(|(known, task)| is_ending(known, task))
 }

@@ -5,9 +5,13 @@
 //! | `membership` | nodes, settings, and the copy from which the cluster is rebuilt |
 //! | `networks` | networks |
 //! | `services` | services, and the tasks that are about to end |
+//! | `copier` | which manager copies networks and services |
+//! | `liveness` | whether it answers on this host |
 
+mod copier;
 mod failed_starts;
 pub(super) mod joining;
+pub(super) mod liveness;
 pub(super) mod membership;
 mod networks;
 mod replacement;
@@ -22,9 +26,10 @@ use std::{
 };
 
 use overlay_api::{
-    ApiError, ErrorKind,
+    ApiError, ErrorKind, refusals,
     types::{AttachRequest, NodeState},
 };
+use overlay_cluster::manager::ManagerRequest;
 use overlay_docker::{engine::Engine, message::CreateNetwork};
 use overlay_model::{ClusterNetwork, ClusterView, NodeId, Place};
 use tokio::{
@@ -32,29 +37,33 @@ use tokio::{
     time::{Instant, sleep_until, timeout},
 };
 
-pub(super) use self::services::is_ending;
 pub(crate) use self::standby::stand_by;
 use self::{
+    copier::{Copier, Turn},
     joining::Waited,
-    membership::{Invitation, Invited, LEASE_INTERVAL},
+    membership::{Invitation, Invited},
     networks::SwarmNetworks,
-    services::Services,
+    services::{Services, TASK_INTERVAL},
 };
 use super::{driver::DockerDriver, waiting::ClusterChanges};
 use crate::{
     agent::Agent,
     owner::{self, addresses::AddressRequest},
     status::nodes,
-    swarm::AttachPermit,
+    swarm::{Access, AttachPermit, claims_in},
 };
 
 /// How long a call waits for the data plane, and for a network. `docker swarm leave` and `init --force-new-cluster` fail if
 /// a task takes 15 s to end.
 pub(super) const TIMEOUTS: [Duration; 2] = [Duration::from_secs(10); 2];
 
-/// How long a task waits for the lease of its address while managers answer, and otherwise. With the lease, its very first
-/// packets are answered.
+/// How long a task waits for the lease of its address while managers answer, and otherwise. Nodes of releases before 0.4.0
+/// only reach it with the lease.
 const LEASE_TIMEOUTS: (Duration, Duration) = (Duration::from_secs(3), Duration::from_millis(300));
+
+/// How long it waits at most for the lease that a silent node holds, while that still claims the address.
+const MOVE_TIMEOUT: Duration = Duration::from_secs(10);
+const ASK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// What Docker's events have announced.
 #[derive(Default)]
@@ -98,8 +107,8 @@ pub(super) async fn wait_for_network(
     driver.network(name)
 }
 
-/// Attaches an endpoint with the addresses that Docker has allocated, also while no manager grants their leases. Other
-/// nodes only reach it once one has.
+/// Attaches an endpoint with the addresses that Docker has allocated, also while no manager grants their leases. Fails
+/// if an endpoint on another node has one of them.
 pub(super) async fn attach(agent: &Agent, request: AttachRequest) -> Result<(), ApiError> {
     let plane = agent.plane()?;
     let mut reserved = Vec::new();
@@ -142,19 +151,51 @@ async fn reserve(
             let Some((access, node)) = access.zip(held) else {
                 return Err(error);
             };
-            if nodes::state(&access, node) == NodeState::Ready {
+            if !is_released(agent, &access, (network, address), node).await? {
                 return Err(error);
             }
-            // A node that does not answer cannot give an address back, so the coordinator moves its lease here.
-            let (this, mut views) = (access.local.node, access.view.clone());
-            let moved = views.wait_for(|view| holder(view, network, address) == Some(this));
-            drop(timeout(LEASE_INTERVAL, moved).await);
         }
         Ok(Err(error)) if error.kind != ErrorKind::Unavailable => return Err(error),
         Ok(Err(_)) | Err(_) => {}
     }
     let unleased = agent.reserve_address(network, AddressRequest::Unleased(address));
     Ok(unleased.await?.1)
+}
+
+/// Whether the node that has leased an address no longer uses it. One that does not answer cannot say so: then the leader
+/// asks Docker, and moves the lease here.
+async fn is_released(
+    agent: &Agent,
+    access: &Access,
+    (name, address): (&str, IpAddr),
+    node: NodeId,
+) -> Result<bool, ApiError> {
+    let known = access
+        .view
+        .borrow()
+        .network(name)
+        .map(|it| (it.id, it.network.vni));
+    let (network, vni) = known.ok_or_else(|| refusals::no_network(name))?;
+    let claims = claims_in(access, &agent.plane()?.shared, &[vni].into()).await;
+    if claims.iter().all(|(_, claim)| claim.address != address) {
+        return Ok(true);
+    }
+    if nodes::state(access, node) == NodeState::Ready {
+        return Ok(false);
+    }
+    let (this, mut views) = (access.local.node, access.view.clone());
+    let moved = async {
+        // The leader may not know yet that the node is silent.
+        loop {
+            let request = ManagerRequest::LeaseAddress { network, address };
+            drop(access.managers.ask(request).await);
+            let moved = views.wait_for(|view| holder(view, name, address) == Some(this));
+            if timeout(ASK_INTERVAL, moved).await.is_ok() {
+                return;
+            }
+        }
+    };
+    Ok(timeout(MOVE_TIMEOUT, moved).await.is_ok())
 }
 
 /// The node that has leased this single address.
@@ -173,11 +214,25 @@ pub(super) async fn compare(
     let mut networks = SwarmNetworks::new(driver, engine);
     let mut services = Services::new(driver, engine);
     let mut cluster = ClusterChanges::new(&driver.agent);
-    let mut services_at = Instant::now();
+    let mut copier = Copier::default();
+    let (mut services_at, mut turn) = (Instant::now(), Turn::Copy);
     loop {
+        let former = std::mem::replace(&mut turn, copier.turn(driver, engine).await);
+        if turn == Turn::Copy && former != Turn::Copy {
+            services.watch_all();
+            networks.common.invalidate();
+            services_at = Instant::now();
+        }
+        networks.set_may_change(matches!(turn, Turn::Copy | Turn::StepIn));
         let before = networks.counterparts.clone();
         networks.sync().await;
-        if services_at <= Instant::now() || networks.counterparts != before {
+        if turn != Turn::Copy {
+            if turn != Turn::Wait {
+                services.sync(&mut networks).await;
+            }
+            // The manager that copies may fail at any moment.
+            services_at = Instant::now() + TASK_INTERVAL;
+        } else if services_at <= Instant::now() || networks.counterparts != before {
             let interval = services.sync(&mut networks).await;
             services_at = Instant::now() + interval;
         }
@@ -186,6 +241,7 @@ pub(super) async fn compare(
             () = networks.common.changed() => {}
             () = changes.services.notified() => services_at = Instant::now(),
             () = changes.nodes.notified() => {
+                copier.forget_managers();
                 services.watch_all();
                 services_at = Instant::now();
             }

@@ -2,12 +2,12 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use overlay_api::ErrorKind;
+use overlay_api::{ApiError, ErrorKind, types::NodeState};
 use overlay_docker::{
     engine::{Engine, EngineError, EngineNetwork},
     is_our_driver,
 };
-use overlay_model::ClusterNetwork;
+use overlay_model::{ClusterNetwork, Member};
 use tokio::time::Instant;
 use tracing::{debug, info};
 
@@ -21,6 +21,7 @@ use crate::{
         networks::{Listed, Networks, adoption},
     },
     problems::Problem,
+    status::nodes,
 };
 
 /// Time after which a network that Docker's swarm no longer has is removed from the cluster, unless it is in the way
@@ -48,6 +49,8 @@ pub(super) struct SwarmNetworks<'a> {
     pub(super) listed: Arc<BTreeMap<String, EngineNetwork>>,
     /// Networks of the cluster that Docker's swarm no longer has, and since when.
     gone: BTreeMap<String, Instant>,
+    /// Whether it is this manager's [turn](super::copier) to change the cluster.
+    pub(super) may_change: bool,
 }
 
 impl<'a> SwarmNetworks<'a> {
@@ -57,7 +60,20 @@ impl<'a> SwarmNetworks<'a> {
             counterparts: BTreeMap::new(),
             listed: Arc::default(),
             gone: BTreeMap::new(),
+            may_change: true,
         }
+    }
+
+    pub(super) fn set_may_change(&mut self, may_change: bool) {
+        let is_missing = |it: &Counterpart| *it == Counterpart::Missing;
+        if may_change && !self.may_change && self.counterparts.values().any(is_missing) {
+            self.common.invalidate();
+        }
+        self.may_change = may_change;
+    }
+
+    fn is_copying(&self) -> bool {
+        self.may_change && self.common.driver.agent.manager().is_ok()
     }
 
     /// Compares both sides, if that is due.
@@ -142,8 +158,8 @@ impl<'a> SwarmNetworks<'a> {
         name.map_or(Counterpart::Missing, Counterpart::Named)
     }
 
-    /// Removes what is in the way of a new network of Docker's swarm. Returns whether that can be adopted now; on a worker,
-    /// only when a manager has created it. Its containers wait meanwhile.
+    /// Removes what is in the way of a new network of Docker's swarm. Returns whether that can be adopted now; on a node that
+    /// does not copy, only when another has created it. Its containers wait meanwhile.
     async fn make_room(
         &mut self,
         found: &EngineNetwork,
@@ -160,12 +176,12 @@ impl<'a> SwarmNetworks<'a> {
                 networks,
             ),
         };
-        if self.common.driver.agent.manager().is_err() {
+        if !self.is_copying() {
             let name = record.network.as_ref().unwrap_or(&found.name);
             return in_the_way.is_empty() && networks.iter().any(|it| it.network.name == *name);
         }
         for old in in_the_way {
-            if let Err(error) = self.common.driver.agent.remove_unused(old).await
+            if let Err(error) = self.remove(old).await
                 && error.kind != ErrorKind::NotFound
             {
                 let (new, old) = (&found.name, &old.network.name);
@@ -180,6 +196,29 @@ impl<'a> SwarmNetworks<'a> {
             }
         }
         true
+    }
+
+    /// Removes a network that Docker has given up, once its tasks have ended. A node says so only if both its Docker and its
+    /// agent run. Without Docker, the agent disconnects the tasks; without the agent, Docker stops them.
+    async fn remove(&self, network: &ClusterNetwork) -> Result<(), ApiError> {
+        let agent = &self.common.driver.agent;
+        let access = agent.access()?;
+        let listed = self.common.engine.nodes().await;
+        let dockers = listed.map(|it| it.objects).unwrap_or_default();
+        let since = self.gone.get(&network.network.name);
+        let may_be_stopping = since.is_none_or(|since| since.elapsed() < GONE_AFTER);
+        let view = access.view.borrow().clone();
+        let counts = |node| {
+            let id = view.members.get(&node).and_then(Member::docker_node);
+            let docker = dockers.iter().find(|it| Some(it.id.as_str()) == id);
+            let has_agent = nodes::state(&access, node) == NodeState::Ready;
+            match (docker.map(|it| it.is_ready), has_agent) {
+                (Some(false), true) => false,
+                (Some(true), false) => may_be_stopping,
+                _ => true,
+            }
+        };
+        agent.remove_unless_used(network, counts).await
     }
 
     /// Whether Docker has a network of this name again. Other nodes may already take the old one for it.
@@ -202,7 +241,7 @@ impl<'a> SwarmNetworks<'a> {
         let mut gone: Vec<&ClusterNetwork> = networks.iter().filter(is_gone).collect();
         // Docker lists services only if it also lists all networks.
         if !gone.is_empty()
-            && (self.common.driver.agent.manager().is_err()
+            && (!self.is_copying()
                 || !self.common.engine.local_node().await?.is_manager
                 || self.common.engine.services().await.is_err())
         {
@@ -217,7 +256,7 @@ impl<'a> SwarmNetworks<'a> {
             if since.elapsed() < GONE_AFTER || self.has_successor(name).await? {
                 continue;
             }
-            match self.common.driver.agent.remove_unused(known).await {
+            match self.remove(known).await {
                 Ok(()) => info!(
                     network = name,
                     "removed a network that no longer exists in Docker's swarm"

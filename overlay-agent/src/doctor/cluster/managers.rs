@@ -291,6 +291,7 @@ fn log(report: &Report) -> Vec<Check> {
         )];
     }
     let mut checks = problems(report, managing);
+    checks.extend(managing.ahead.map(|node| set_back(report, node)));
     let is_away = |id: NodeId| {
         report
             .nodes
@@ -364,6 +365,22 @@ fn log(report: &Report) -> Vec<Check> {
         ));
     }
     checks
+}
+
+fn set_back(report: &Report, node: NodeId) -> Check {
+    let name = report.name(node);
+    let remedy = if report.follows_docker {
+        format!("wait until the swarm has rebuilt itself; if that keeps happening, remove {name}")
+    } else {
+        "run `overlay swarm init --force-new-cluster` on this manager".to_owned()
+    };
+    fail(
+        LOG,
+        format!(
+            "{name} knows a later state than the managers, and ignores theirs; were they set back to a snapshot?"
+        ),
+        remedy,
+    )
 }
 
 /// Running voters that report a problem with their log or disk.

@@ -100,6 +100,8 @@ pub(crate) struct ManagerReport {
     pub(crate) root_expiry: Option<u64>,
     /// Nodes that run on more than one machine.
     pub(crate) duplicates: Vec<DuplicateNode>,
+    /// A node that knows entries which the log has lost.
+    pub(crate) ahead: Option<NodeId>,
     /// Services and their tasks, if they could be counted.
     pub(crate) services: Vec<KnownService>,
     /// With autolock: files that were set aside, or why the setting could not be applied.

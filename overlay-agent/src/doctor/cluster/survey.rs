@@ -183,6 +183,7 @@ fn managing(access: &Access, manager: &Manager) -> ManagerReport {
         fault: consensus.fault().map(|fault| chain(&fault)),
         root_expiry: manager.root().map(|(_, ends, _)| ends),
         duplicates: manager.duplicates(),
+        ahead: manager.node_ahead(),
         services: Vec::new(),
         autolock: autolock(access),
     }

@@ -53,6 +53,7 @@ fn healthy() -> Report {
         nodes: nodes.collect(),
         follows_docker: false,
         managing: Some(ManagerReport {
+            ahead: None,
             leader: Some(id(1)),
             voters: vec![voter(1), voter(2), voter(3)],
             root_expiry: Some(NOW + 5_000 * DAY),

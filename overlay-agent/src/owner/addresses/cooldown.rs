@@ -93,7 +93,7 @@ impl Cooldown {
     /// When an address was freed, if it is still in cooldown at `now`.
     pub(crate) fn since(&self, place: Place, now: u64) -> Option<u64> {
         let since = self.since.get(&place).copied();
-        since.filter(|since| now < since.saturating_add(policy::COOLDOWN))
+        since.filter(|since| since.abs_diff(now) < policy::COOLDOWN)
     }
 
     fn insert(&mut self, place: Place, since: u64) {

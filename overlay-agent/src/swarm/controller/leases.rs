@@ -18,7 +18,9 @@ use overlay_cluster::state::{
     Family,
     policy::{self, Supply},
 };
-use overlay_model::{Attachment, Availability, ClusterView, Lease, Place, ServiceId, Vni};
+use overlay_model::{
+    Attachment, Availability, Claim, ClusterView, Lease, NodeId, Place, ServiceId, Vni,
+};
 use tokio::{sync::oneshot, time::sleep};
 use tracing::{debug, trace};
 
@@ -109,8 +111,15 @@ impl<L: Leases> Controller<L> {
         });
     }
 
+    /// The claim of a node that has not failed.
+    fn claimant(&self, place: Place) -> Option<(NodeId, &Claim)> {
+        self.cluster
+            .claimant(place)
+            .filter(|_| !self.paused.has(place))
+    }
+
     pub(super) fn check_free(&self, place: Place) -> Result<(), ApiError> {
-        let Some((node, claim)) = self.cluster.claimant(place) else {
+        let Some((node, claim)) = self.claimant(place) else {
             return Ok(());
         };
         Err(ApiError::conflict(format!(
@@ -267,8 +276,7 @@ impl<L: Leases> Controller<L> {
         self.unleased.clear();
     }
 
-    /// Requests the addresses of an endpoint that was attached while no manager answered. Other nodes cannot reach it
-    /// before they are granted.
+    /// Requests the addresses of an endpoint that was attached while no manager answered.
     pub(super) fn recover_leases_of(&mut self, endpoint: &Attachment) {
         let unleased: Vec<Place> = self.unleased_of(endpoint).collect();
         self.request_addresses(unleased);
@@ -294,7 +302,7 @@ impl<L: Leases> Controller<L> {
         self.cluster.member().is_some()
             && self.cluster.has(place.vni)
             && self.cluster.own_lease(place).is_none()
-            && self.cluster.claimant(place).is_none()
+            && self.claimant(place).is_none()
     }
 
     fn request_addresses(&mut self, places: impl IntoIterator<Item = Place>) {

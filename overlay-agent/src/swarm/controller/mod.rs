@@ -11,6 +11,7 @@ mod fake;
 mod idle;
 mod inherited;
 mod leases;
+mod paused;
 #[cfg(test)]
 mod tests;
 mod traits;
@@ -41,6 +42,7 @@ use self::{
     endpoints::{Changes, Endpoints},
     idle::Idle,
     inherited::{Inherited, States},
+    paused::Paused,
 };
 use super::{
     claims::{claims, unannounced_aliases},
@@ -75,6 +77,8 @@ pub(crate) enum SwarmEvent {
     Drain(Vec<String>, oneshot::Sender<Result<(), ApiError>>),
     /// This endpoint stays after all.
     Resume(String),
+    /// Whether this host's Docker has stopped answering.
+    DockerDown(bool),
     Attached(Arc<Attachment>),
     Detached(Arc<Attachment>),
     /// An endpoint is to be attached to the network of this name, by itself or as a task of a service.
@@ -123,6 +127,7 @@ pub(crate) struct Controller<L> {
     waiting: Vec<(Vni, LeaseRequest, Answer)>,
     idle: Idle,
     inherited: Inherited,
+    paused: Paused,
     /// Whether the last cleanup kept unused leases because no manager answered.
     is_cleanup_deferred: bool,
     /// Addresses of local endpoints that no lease covered at the last cleanup.
@@ -212,6 +217,7 @@ impl<L: Leases> Controller<L> {
             waiting: Vec::new(),
             idle: Idle::default(),
             inherited: Inherited::new(states),
+            paused: Paused::default(),
             is_cleanup_deferred: false,
             unleased: BTreeSet::new(),
             recovering: BTreeSet::new(),
@@ -243,6 +249,7 @@ impl<L: Leases> Controller<L> {
                     self.recover_leases();
                     self.clean_up(now.into_std(), true);
                 }
+                () = self.paused.until_due() => self.end_pauses(),
                 () = self.inherited.until_due() => {
                     let awaited = self.inherited.review(self.cluster.view(), self.cluster.this());
                     self.tasks.forget_resumed();
@@ -278,9 +285,11 @@ impl<L: Leases> Controller<L> {
                 if is_takeover {
                     self.recover_leases_now(&replaced);
                 }
+                self.end_pauses();
             }
             SwarmEvent::Failed(failed) => {
                 self.inherited.set_failed(&failed);
+                self.paused.set_failed(&failed);
                 self.cluster.set_failed(failed);
                 self.batch.is_new_plan = true;
             }
@@ -308,15 +317,15 @@ impl<L: Leases> Controller<L> {
                 self.endpoints.touch(&endpoint);
                 self.tasks.resume(&endpoint);
             }
-            SwarmEvent::Claims(claims) => {
-                let named = claims.iter().map(|(place, winner)| {
-                    (*place, winner.as_ref().map(|(_, claim)| claim.into()))
-                });
-                self.batch.identities.claims.extend(named);
-                let moved = claims
-                    .into_iter()
-                    .filter_map(|(place, winner)| self.cluster.claim(place, winner));
-                self.batch.moved.extend(moved);
+            SwarmEvent::DockerDown(is_down) => {
+                if self.tasks.set_docker_down(is_down) {
+                    self.endpoints.touch_all();
+                }
+            }
+            SwarmEvent::Claims(mut claims) => {
+                self.paused.hold(&mut claims, &self.cluster);
+                self.apply_claims(claims);
+                self.end_pauses();
             }
             SwarmEvent::Lost(place, winner) => {
                 let name = self.cluster.name_of(winner);
@@ -343,6 +352,22 @@ impl<L: Leases> Controller<L> {
             }
             SwarmEvent::Lease(vni, request, answer) => self.lease(vni, request, answer),
         }
+    }
+
+    fn apply_claims(&mut self, claims: Vec<(Place, Option<(NodeId, Claim)>)>) {
+        let named = claims
+            .iter()
+            .map(|(place, winner)| (*place, winner.as_ref().map(|(_, claim)| claim.into())));
+        self.batch.identities.claims.extend(named);
+        let moved = claims
+            .into_iter()
+            .filter_map(|(place, winner)| self.cluster.claim(place, winner));
+        self.batch.moved.extend(moved);
+    }
+
+    fn end_pauses(&mut self) {
+        let ended = self.paused.take_ended(&self.cluster);
+        self.apply_claims(ended.into_iter().map(|place| (place, None)).collect());
     }
 
     fn find_removed_networks(&mut self, replaced: &BTreeSet<Vni>) {

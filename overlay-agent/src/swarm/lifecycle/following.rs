@@ -10,6 +10,7 @@ use overlay_cluster::{
         DockerNode, LocalNode,
         backup::{Backup, Successor, Survivors, kept},
     },
+    pki::Credentials,
 };
 use overlay_docker::files;
 use overlay_model::{Availability, ClusterView, NodeId, chain};
@@ -18,12 +19,15 @@ use tracing::{info, warn};
 use super::{Lifecycle, relocate::configured, restore::new_node};
 use crate::swarm::{
     addresses::{self, NodeAddresses},
-    advice,
+    advice, greeting,
     member::MemberError,
 };
 
 /// How long a host without a log waits for the workers' backups. They ask for a manager every few seconds.
 const WORKER_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// How long a manager at this node's former address may take to answer.
+const ORIGINAL_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// What a manager of Docker's swarm rebuilds ours from.
 pub(crate) struct Rebuild {
@@ -31,9 +35,17 @@ pub(crate) struct Rebuild {
     pub(crate) copy: Option<Backup>,
     /// Docker's store has granted it to this host.
     pub(crate) generation: u64,
+    /// Whether the workers may have a newer state than this host's log.
+    pub(crate) is_set_back: bool,
     /// For a host that is no member yet.
     pub(crate) addresses: Addresses,
     pub(crate) docker: DockerNode,
+}
+
+pub(crate) enum Rebuilt {
+    Done,
+    /// Nothing was built, because the state has this generation already. It comes from a clock that was ahead.
+    Later(u64),
 }
 
 /// The ID of the Docker node to which a membership belongs, and Docker's data directory.
@@ -71,6 +83,26 @@ impl Lifecycle {
             && files::node_id(&root).as_ref() != Some(&id)
         {
             return Err(MemberError::OtherDockerNode { id });
+        }
+        Ok(())
+    }
+
+    /// A manager that finds itself at another address may be on a copy of the disk, while the original runs on.
+    pub(super) async fn check_no_original(
+        before: &LocalNode,
+        now: &LocalNode,
+        credentials: &Credentials,
+    ) -> Result<(), MemberError> {
+        let original = before.control;
+        if before.docker.is_some()
+            && before.is_manager
+            && original.ip() != now.control.ip()
+            && let Some(client) = greeting::client(credentials.clone())
+        {
+            let answer = client.health(before.node, original, ORIGINAL_TIMEOUT).await;
+            if answer.err().is_none_or(|error| error.refusal().is_some()) {
+                return Err(MemberError::Copy { original });
+            }
         }
         Ok(())
     }
@@ -115,7 +147,7 @@ impl Lifecycle {
 
     /// Makes this host the only manager, with the newest of Docker's copy, its own log, and the workers' backups. A member
     /// keeps its identity and its endpoints.
-    pub(crate) async fn rebuild(&self, request: Rebuild) -> Result<(), ApiError> {
+    pub(crate) async fn rebuild(&self, request: Rebuild) -> Result<Rebuilt, ApiError> {
         let mut member = self.member.lock().await;
         let before = match self.access() {
             Ok(access) => Some(access.node.local()),
@@ -126,9 +158,8 @@ impl Lifecycle {
             None => addresses::select(&request.addresses, &self.effective_settings(), None, None)?,
         };
         let mut newest = request.copy;
-        if !self.disk().has_log()
-            && let Some(copy) = newest.take()
-        {
+        let has_log = self.disk().has_log();
+        if !has_log && let Some(copy) = newest.take() {
             newest = Some(self.newer_from_workers(copy, node_addresses).await?);
         }
         if let Some(running) = member.take() {
@@ -141,23 +172,23 @@ impl Lifecycle {
             let newer = own.or_newer(newest);
             newest = Some(newer.map_err(|error| ApiError::conflict(chain(&error)))?);
         }
-        let Some(backup) = newest else {
+        let Some(mut backup) = newest else {
             self.clear()?;
             return Err(ApiError::conflict(
                 "no usable copy of the swarm's state is left",
             ));
         };
-        if generation(backup.about.index) >= request.generation {
-            return Err(
-                ApiError::conflict("another node has a state from the future")
-                    .with_help("correct the clock of this host"),
-            );
+        if has_log && request.is_set_back {
+            backup = self.newer_from_workers(backup, node_addresses).await?;
         }
-        let linked = |id: &NodeId| before.as_ref().is_none_or(|saved| saved.node == *id);
+        if generation(backup.about.index) >= request.generation {
+            return Ok(Rebuilt::Later(generation(backup.about.index)));
+        }
+        // At another address, this host may be a copy of a node that still runs. The others ignore a node they do not know.
         let node = (backup.members())
             .filter(|member| member.docker_node() == Some(&request.docker.id))
-            .map(|member| member.id)
-            .find(linked);
+            .find(|member| before.is_none() && member.control == node_addresses.control)
+            .map(|member| member.id);
         let before = before.filter(|saved| backup.has_node(saved.node));
         let node = before.as_ref().map(|saved| saved.node).or(node);
         if before.is_none() {
@@ -184,7 +215,7 @@ impl Lifecycle {
             }
         }
         info!(generation = request.generation, "rebuilt the swarm");
-        Ok(())
+        Ok(Rebuilt::Done)
     }
 
     fn own_backup(&self, node: NodeId) -> Option<Backup> {

@@ -29,7 +29,7 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 use tracing::{error, info};
 
-pub(crate) use self::following::Rebuild;
+pub(crate) use self::following::{Rebuild, Rebuilt};
 use self::relocate::configured;
 use super::{
     Planes,
@@ -185,6 +185,8 @@ impl Lifecycle {
         } else if matches!(error, MemberError::OtherDockerNode { .. }) {
             "start Docker; the agent then resumes the membership, or sets its files aside"
                 .to_owned()
+        } else if matches!(error, MemberError::Copy { .. }) {
+            "run `docker swarm leave --force`; or, to try the copy out, `docker swarm init --force-new-cluster`".to_owned()
         } else {
             "fix the cause; the agent retries every few seconds".to_owned()
         };
@@ -223,7 +225,8 @@ impl Lifecycle {
             return Ok(());
         };
         self.check_docker_node(&prepared.local)?;
-        let local = self.with_current_settings(prepared.local);
+        let local = self.with_current_settings(prepared.local.clone());
+        Self::check_no_original(&prepared.local, &local, &prepared.credentials).await?;
         let started = Member::start(&self.context, local, prepared.credentials, Begin::Restart);
         *member = Some(self.start(started.await?));
         Ok(())

@@ -53,7 +53,7 @@ impl Lifecycle {
             ..with_addresses(before.clone(), node_addresses)
         };
         if now != before
-            && let Err(error) = self.restart(&mut member, now).await
+            && let Err(error) = self.restart(&mut member, &before, now).await
         {
             // The node resumes its membership as it was.
             return Err(ApiError::internal(&error));
@@ -81,7 +81,7 @@ impl Lifecycle {
         let Some(now) = self.with_moved_address(&before) else {
             return;
         };
-        if let Err(error) = self.restart(&mut member, now).await {
+        if let Err(error) = self.restart(&mut member, &before, now).await {
             error!(
                 error = chain(&error),
                 "could not rejoin the swarm from the new address; retrying"
@@ -149,6 +149,7 @@ impl Lifecycle {
     async fn restart(
         &self,
         member: &mut MutexGuard<'_, Option<Running>>,
+        before: &LocalNode,
         now: LocalNode,
     ) -> Result<(), MemberError> {
         let running = member.take();
@@ -156,6 +157,7 @@ impl Lifecycle {
             self.stop(running).await;
         }
         let credentials = self.credentials(&now)?;
+        Self::check_no_original(before, &now, &credentials).await?;
         let started = Member::start(&self.context, now, credentials, Begin::Restart).await?;
         **member = Some(self.start(started));
         Ok(())

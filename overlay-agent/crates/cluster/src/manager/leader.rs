@@ -22,6 +22,10 @@ const FAST_CHECK_INTERVAL: Duration = Duration::from_millis(200);
 /// How long a new manager may be unreachable before that is logged.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
+/// How long a manager that has just started rotates no keys. Its disk may be a snapshot, and the nodes may have another key
+/// with the next number. They drop that when they connect.
+const FIRST_ROTATION_DELAY: Duration = Duration::from_secs(15);
+
 /// By default the gossip keys rotate every 12 hours; keys that a removed node knows are retired after a minute;
 /// addresses of nodes that left are freed after an hour, which is longer than other nodes remember their endpoints.
 pub(super) const SCHEDULE: Schedule = Schedule {
@@ -37,6 +41,7 @@ pub async fn run_leader_tasks(manager: Manager) {
     let mut interval = CHECK_INTERVAL;
     let mut waits = None;
     let mut compacted = 0;
+    let started = Instant::now();
     loop {
         tokio::select! {
             () = sleep(interval) => {}
@@ -60,7 +65,8 @@ pub async fn run_leader_tasks(manager: Manager) {
                     manager.report_absent(waits.get_or_insert_with(Instant::now));
                 }
             }
-            manager.run_maintenance().await;
+            let may_rotate = started.elapsed() >= FIRST_ROTATION_DELAY;
+            manager.run_maintenance(may_rotate).await;
         }
     }
 }
@@ -99,13 +105,15 @@ impl Manager {
         }
     }
 
-    async fn run_maintenance(&self) {
+    async fn run_maintenance(&self, may_rotate: bool) {
         let now = self.clock.now();
         let due = self
             .consensus
             .with_state(|state| state.due_maintenance(now, &SCHEDULE));
         for job in due {
+            let mut date = now;
             let change = match job {
+                Maintenance::RotateKeys if !may_rotate => continue,
                 Maintenance::RotateKeys => Change::RotateKeys {
                     secret: Secret::new(rand::random()),
                 },
@@ -118,9 +126,12 @@ impl Manager {
                     let hosts = self.consensus.with_state(hosts);
                     Change::CreateNetwork(Box::new(CreateNetwork::ingress(id, hosts)))
                 }
-                Maintenance::Reap { after } => Change::Reap { after },
+                Maintenance::Reap { after, at } => {
+                    date = at.unwrap_or(now);
+                    Change::Reap { after }
+                }
             };
-            match self.propose(random_bits(), change).await {
+            match self.propose_at(random_bits(), change, date).await {
                 Ok(_) if job == Maintenance::FinishAuthorityRotation => {
                     info!("root CA rotation complete; only the new root CA is trusted");
                 }

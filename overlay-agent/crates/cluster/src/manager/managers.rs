@@ -48,10 +48,19 @@ impl Manager {
         id: u128,
         change: Change,
     ) -> Result<(u64, Reply), ServerError> {
+        self.propose_at(id, change, self.clock.now()).await
+    }
+
+    /// The same with a date, seconds since 1970.
+    pub(super) async fn propose_at(
+        &self,
+        id: u128,
+        change: Change,
+        now: u64,
+    ) -> Result<(u64, Reply), ServerError> {
         if change.needs_new_rules() {
             self.check_all_know_new_rules()?;
         }
-        let now = self.clock.now();
         let vips = self
             .consensus
             .with_state(|state| state.preferred_vips(&change, now));
@@ -418,7 +427,7 @@ impl Managers for Manager {
 
     async fn watch(
         &self,
-        _node: NodeId,
+        node: NodeId,
         after: Option<u64>,
     ) -> Result<Changes<ViewUpdate>, ServerError> {
         let after = after.unwrap_or(0);
@@ -426,6 +435,7 @@ impl Managers for Manager {
             let message = "this manager currently has no leader; try another manager";
             return Err(ServerError::unavailable(message));
         }
+        self.check_index(node, after).await?;
         if !self.has_caught_up(after).await {
             let message = "this manager's state is older than the node's; try another manager";
             return Err(ServerError::unavailable(message));
@@ -471,6 +481,7 @@ impl Managers for Manager {
             let reply = Reply::Done;
             return Ok(ManagerReply { index, reply });
         };
+        self.note_contested(&wanted);
         let is_worker = caller.role == Role::Worker;
         if is_worker {
             let check = |state: &State| worker_networks::check_removal(state, caller.node, &wanted);

@@ -16,6 +16,7 @@ mod machine;
 mod managers;
 mod occupancy;
 mod request;
+mod setback;
 mod trust;
 mod worker_networks;
 
@@ -29,7 +30,10 @@ pub use link::Link;
 pub use occupancy::Occupancy;
 use overlay_model::NodeId;
 pub use request::{ManagerReply, ManagerRequest};
-use tokio::sync::{Mutex, RwLock, watch};
+use tokio::{
+    sync::{Mutex, Notify, RwLock, watch},
+    time::Instant,
+};
 pub use trust::TrustError;
 pub(crate) use trust::certificate;
 
@@ -61,6 +65,10 @@ pub struct Manager {
     leasing: Arc<RwLock<()>>,
     /// Held from the count of a worker's networks until its new one exists.
     creating: Arc<Mutex<()>>,
+    /// Notified when a node asks for an address that is leased to one which does not answer.
+    contested: Arc<Notify>,
+    /// The last node that knew a later state than this leader, and when.
+    ahead: Arc<parking_lot::Mutex<Option<(NodeId, Instant)>>>,
 }
 
 impl Manager {
@@ -75,6 +83,8 @@ impl Manager {
             occupancy: None,
             leasing: Arc::default(),
             creating: Arc::default(),
+            contested: Arc::default(),
+            ahead: Arc::default(),
         }
     }
 

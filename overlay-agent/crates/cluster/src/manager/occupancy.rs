@@ -14,6 +14,18 @@ use crate::{
 pub type Occupancy = mpsc::Sender<(Place, oneshot::Sender<Option<NodeId>>)>;
 
 impl Manager {
+    /// Completes when a node has asked this leader for an address whose holder does not answer, and so cannot give it back.
+    pub async fn contested(&self) {
+        self.contested.notified().await;
+    }
+
+    pub(super) fn note_contested(&self, change: &Change) {
+        let contested = self.consensus.with_state(|state| state.contested(change));
+        if contested.is_some_and(|(_, holder, _)| self.down.borrow().contains(&holder)) {
+            self.contested.notify_one();
+        }
+    }
+
     /// Refuses a lease that would disconnect another node's endpoint.
     pub(super) async fn check_unoccupied(&self, change: &Change) -> Result<(), ServerError> {
         let contested = |state: &State| state.contested(change);

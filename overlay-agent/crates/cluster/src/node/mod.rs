@@ -252,14 +252,21 @@ impl Node {
             .send_if_modified(|known| mem::replace(known, generation) != generation);
     }
 
-    /// Asks these addresses for the view, and follows a manager there if it has a later generation.
+    /// Asks these addresses for the view, and follows a manager there if it has a later generation. If it has an earlier one,
+    /// they learn that.
     pub async fn look_for_successor(&self, addresses: Vec<SocketAddr>) {
         let options = self.shared.environment.client_options.clone();
-        let client = Client::new(self.tls(), addresses, options);
-        if let Ok(Ok(view)) = timeout(RETRY_INTERVAL, watcher::first(&client)).await
-            && generation(view.index) > self.generation()
-        {
+        let client = Client::new(self.tls(), addresses.clone(), options);
+        let Ok(Ok(view)) = timeout(RETRY_INTERVAL, watcher::first(&client)).await else {
+            return;
+        };
+        let own = self.shared.received.borrow().index;
+        if generation(view.index) > generation(own) {
             self.follow(generation(view.index), &managers(&view));
+        } else if generation(view.index) < generation(own) {
+            for manager in addresses {
+                watcher::report_ahead(&client, manager, own).await;
+            }
         }
     }
 

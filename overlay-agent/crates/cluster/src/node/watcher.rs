@@ -1,9 +1,10 @@
 //! Watches the managers' state, and sends the view to all receivers.
 
-use std::{net::SocketAddr, sync::atomic::Ordering};
+use std::{mem, net::SocketAddr, sync::atomic::Ordering, time::Duration};
 
 use futures_util::FutureExt as _;
 use overlay_model::{ClusterView, chain};
+use tokio::time::{sleep, timeout};
 use tracing::{debug, info};
 
 use super::Shared;
@@ -19,6 +20,15 @@ const MAX_TOGETHER: usize = 1000;
 
 /// Number of nodes that are tried as managers while none is found.
 const GUESSES: usize = 8;
+
+/// How long a manager gets to hear that this node is ahead of it.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Tells a manager with an older state which index this node knows: the managers may have lost entries.
+pub(super) async fn report_ahead(client: &Client, manager: SocketAddr, index: u64) {
+    // One that does not lead only answers when it has caught up.
+    drop(timeout(REPORT_TIMEOUT, client.greet(manager, index)).await);
+}
 
 /// Waits for a view from any manager.
 pub(super) async fn first(client: &Client) -> Result<ClusterView, ClientError> {
@@ -90,6 +100,7 @@ pub(super) async fn run(shared: &Shared) {
     // Everything once: an earlier release may have written the copy, without the fields that it does not know.
     let mut watch: Watch<ViewUpdate> = client.watch(None);
     let (mut is_lost, mut has_all) = (false, false);
+    let (mut watched_manager, mut is_ahead) = (None, false);
     let mut generation = shared.generation.subscribe();
     loop {
         let (mut is_new, mut together) = (false, 0);
@@ -107,7 +118,7 @@ pub(super) async fn run(shared: &Shared) {
             match watched {
                 Watched::Connected { manager } => {
                     debug!(%manager, "receiving updates from a manager");
-                    is_lost = false;
+                    (is_lost, watched_manager) = (false, Some(manager));
                     shared.is_refused.store(false, Ordering::Relaxed);
                 }
                 Watched::Lost { error, .. } => {
@@ -118,16 +129,27 @@ pub(super) async fn run(shared: &Shared) {
                     if is_lost {
                         client.guess(some_members(&copy));
                     }
+                    if is_lost || client.all_managers().len() == 1 {
+                        // They may all return from a snapshot, and write other entries at the indexes that this node knows.
+                        watch.leave(None);
+                    }
                     is_lost = true;
                 }
                 Watched::Change(change) => match apply(&mut copy, change.change, least) {
-                    Applied::New => (is_new, has_all) = (true, true),
+                    Applied::New => (is_new, has_all, is_ahead) = (true, true, false),
                     Applied::Gap => watch = client.watch(None),
                     Applied::Old => {
-                        info!(
-                            "the manager's state is older than this node's; switching to another manager"
-                        );
-                        watch.leave(has_all.then_some(copy.index));
+                        if mem::replace(&mut is_ahead, true) {
+                            sleep(REPORT_TIMEOUT).await;
+                        } else {
+                            info!(
+                                "the manager's state is older than this node's; switching to another manager"
+                            );
+                        }
+                        if let Some(manager) = watched_manager {
+                            report_ahead(client, manager, copy.index).await;
+                        }
+                        watch.leave(None);
                     }
                 },
             }

@@ -1,6 +1,6 @@
 //! Periodic work of the managers. The leader checks regularly what is due and proposes it.
 
-use super::{State, networks::INGRESS};
+use super::{State, networks::INGRESS, takeover::EXTRA_TIME};
 
 /// When periodic work is due, in seconds.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -27,6 +27,8 @@ pub enum Maintenance {
     Reap {
         /// Minimum age, seconds.
         after: u64,
+        /// The date that the command gets in place of the present one, if the nodes were removed in the future.
+        at: Option<u64>,
     },
 }
 
@@ -36,7 +38,8 @@ impl State {
         let Some(cluster) = &self.cluster else {
             return Vec::new();
         };
-        let is_due = |since: u64, after: u64| since.saturating_add(after) <= now;
+        // A date in the future comes from a clock that was wrong.
+        let is_due = |since: u64, after: u64| since.abs_diff(now) >= after;
         let mut due = Vec::new();
         let ring = &cluster.ring;
         let rotate_keys = cluster.times.keys.unwrap_or(schedule.rotate_keys);
@@ -57,10 +60,19 @@ impl State {
         if !cluster.had_ingress && !is_named(INGRESS) {
             due.push(Maintenance::CreateIngress);
         }
-        let mut gone = cluster.gone.values();
-        if gone.any(|since| is_due(*since, schedule.reap)) {
-            let after = schedule.reap;
-            due.push(Maintenance::Reap { after });
+        let after = schedule.reap;
+        if let Some(end) = cluster
+            .gone
+            .values()
+            .min()
+            .map(|it| it.saturating_add(after))
+        {
+            if end <= now {
+                due.push(Maintenance::Reap { after, at: None });
+            } else if end - now > EXTRA_TIME + 2 * after {
+                let at = Some(end);
+                due.push(Maintenance::Reap { after, at });
+            }
         }
         due
     }

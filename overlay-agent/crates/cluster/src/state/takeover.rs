@@ -13,7 +13,7 @@ use super::{
 
 /// How much longer these addresses are reserved than those of removed nodes: a node that returns within a day after a
 /// restore finds its own.
-const EXTRA_TIME: u64 = 23 * 3600;
+pub(super) const EXTRA_TIME: u64 = 23 * 3600;
 
 impl State {
     /// `node` continues as the only manager, from position `index` of the log on; all others become workers.
@@ -62,6 +62,7 @@ impl State {
         for service in cluster.services.iter_mut().filter(|it| it.is_of_docker()) {
             service.labels.remove(ClusterService::ENDING);
             service.labels.remove(ClusterService::IDLE);
+            service.labels.remove(ClusterService::MOVING);
             service.labels.remove(ClusterService::YIELDED);
             (service.updated, service.version) = (service.created, 1);
         }

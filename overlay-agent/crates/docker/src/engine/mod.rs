@@ -83,6 +83,14 @@ impl Engine {
         })
     }
 
+    /// Succeeds if Docker answers at all. This request waits for no container and no driver.
+    pub async fn ping(socket: &Path) -> Result<(), EngineError> {
+        match exchange(socket, Method::HEAD, "/_ping", None).await {
+            Ok(_) | Err(EngineError::Refused { .. }) => Ok(()),
+            Err(error) => Err(error),
+        }
+    }
+
     /// The networks of every driver. While Docker's swarm has no leader, and on its workers, the list has only those that
     /// containers of this host use, and nothing in the reply says so.
     pub async fn networks(&self) -> Result<Listing<EngineNetwork>, EngineError> {

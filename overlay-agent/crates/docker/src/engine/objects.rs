@@ -186,6 +186,9 @@ pub struct EngineNode {
     pub role: Role,
     pub availability: Availability,
     pub is_ready: bool,
+    /// Whether it is a manager that the leader reaches, or the leader.
+    pub is_reachable: bool,
+    pub is_leader: bool,
     pub address: Option<IpAddr>,
     /// The full name of our plugin, if the node has it enabled.
     pub plugin: Option<String>,

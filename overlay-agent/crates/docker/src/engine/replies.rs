@@ -437,13 +437,14 @@ objects! {
         spec: NodeSpec,
         description: Description,
         status: NodeStatus,
-        manager_status: NodeStatus,
+        manager_status: ManagerStatus,
     }
     NodeSpec { role: String, availability: String }
     Description { hostname: String, engine: EngineDescription }
     EngineDescription { plugins: Vec<Plugin> }
     Plugin { name: String }
     NodeStatus { state: String, addr: String }
+    ManagerStatus { leader: bool, reachability: String, addr: String }
     ConfigReply { "ID" => id: String, version: Version, spec: ConfigSpec }
     Version { index: u64 }
     ConfigSpec { name: String, labels: Labels }
@@ -504,6 +505,8 @@ pub(super) fn node(found: NodeReply) -> EngineNode {
             _ => Availability::Active,
         },
         is_ready: found.status.state == "ready",
+        is_reachable: found.manager_status.reachability == "reachable",
+        is_leader: found.manager_status.leader,
         address: advertised.map(|address| address.ip()).or(seen),
         plugin: managed.find(|name| is_our_driver(name)),
     }

@@ -35,6 +35,11 @@ impl Engine {
         self.list("/nodes", replies::node).await
     }
 
+    pub async fn managers(&self) -> Result<Vec<EngineNode>, EngineError> {
+        let path = format!("/nodes?{}", filters(&json!({"role": ["manager"]})));
+        Ok(self.list(&path, replies::node).await?.objects)
+    }
+
     pub async fn services(&self) -> Result<Listing<EngineService>, EngineError> {
         self.list("/services?status=true", replies::service).await
     }

@@ -3,7 +3,8 @@
 use std::net::IpAddr;
 
 use overlay_model::{
-    Attachment, Claim, MacAddress, ServiceId, TaskClaim, TaskState, Vni, policy::Origin,
+    Attachment, Claim, ClusterView, MacAddress, ServiceId, TaskClaim, TaskState, Vni,
+    policy::Origin,
 };
 use serde::{Deserialize, Serialize};
 
@@ -65,6 +66,15 @@ impl<'a> Value<'a> {
             Ok((value, [])) => Some(value),
             Ok(_) | Err(_) => None,
         }
+    }
+
+    /// Whether Docker's managers have decided to end its task.
+    pub(super) fn is_ending(&self, view: &ClusterView) -> bool {
+        let id = self
+            .task
+            .map(|(service, _)| ServiceId::from_random(service));
+        let service = id.and_then(|id| view.services.get(&id));
+        service.is_some_and(|service| service.is_ending(self.name))
     }
 
     /// The claim that this value is part of.

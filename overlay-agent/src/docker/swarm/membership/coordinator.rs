@@ -9,7 +9,7 @@ use std::{
 use ipnet::Ipv4Net;
 use overlay_cluster::{
     lock::Key,
-    manager::{Manager, ManagerRequest},
+    manager::ManagerRequest,
     pki::Fingerprint,
     state::{Change, Secret},
 };
@@ -38,9 +38,6 @@ const SILENCE: Duration = Duration::from_secs(10);
 /// How long another manager may take to say which nodes are connected to it.
 const HEALTH_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Time between two lists of Docker's tasks, while a node that does not answer has leases.
-pub(in crate::docker::swarm) const LEASE_INTERVAL: Duration = Duration::from_secs(10);
-
 /// The subnet of invitations, from reserved addresses: Docker's pool stays as it is.
 const SUBNET: Ipv4Net = Ipv4Net::new_assert(Ipv4Addr::new(250, 112, 0, 0), 16);
 
@@ -53,8 +50,6 @@ pub(super) struct Memory {
     silent: BTreeMap<String, Instant>,
     /// Nodes that were connected to a manager. After a rebuild from an old copy, a node may gossip but trust no manager.
     connected: BTreeSet<NodeId>,
-    /// When leases were last compared with Docker's tasks.
-    leases_compared: Option<Instant>,
     /// Whether the leader was last told of any invited secret.
     has_invited: bool,
     pub(super) rotation: Rotation,
@@ -63,7 +58,6 @@ pub(super) struct Memory {
 pub(super) struct Coordinator<'a> {
     pub(super) engine: &'a Engine,
     pub(super) access: &'a Access,
-    pub(super) manager: &'a Manager,
     pub(super) nodes: &'a Nodes,
     /// Whether the record has a seal. Until then it shows the tokens anyway, and older workers need one.
     pub(super) is_sealed: bool,
@@ -95,7 +89,6 @@ impl Coordinator<'_> {
         }
         self.note_connected().await;
         let is_inviting = self.invite().await?;
-        self.move_leases().await?;
         let key = match (has_autolock, record.autolock) {
             (true, None) => Some(Key::new(rand::random())),
             (false, Some(Autolock::Docker)) => None,
@@ -109,46 +102,6 @@ impl Coordinator<'_> {
             .change(Change::SetAutolock { key })
             .await?;
         Ok(true)
-    }
-
-    /// A node that does not answer cannot give back the addresses of tasks that have ended, and Docker uses them again.
-    async fn move_leases(&mut self) -> Result<(), Failure> {
-        let mut leases: Vec<_> =
-            (self.manager.consensus()).with_state(|state| state.docker_leases().collect());
-        let ready = self.nodes.ours.iter().filter(|ours| ours.is_ready);
-        let ready: BTreeSet<NodeId> = ready.map(|ours| ours.member.id).collect();
-        leases.retain(|(_, _, holder)| !ready.contains(holder));
-        let compared = &mut self.memory.leases_compared;
-        if leases.is_empty() || compared.is_some_and(|at| at.elapsed() < LEASE_INTERVAL) {
-            return Ok(());
-        }
-        *compared = Some(Instant::now());
-        let owners = self
-            .nodes
-            .address_owners(&self.engine.wanted_tasks().await?);
-        for (network, address, holder) in leases {
-            let Some(&node) = owners.get(&address).filter(|owner| **owner != holder) else {
-                continue;
-            };
-            info!(%address, %node, "Docker has given an address to another node; moving its lease");
-            let blocks = [address.into()].into();
-            let managers = &self.access.managers;
-            managers
-                .change(Change::GiveBack {
-                    node: holder,
-                    network,
-                    blocks,
-                })
-                .await?;
-            managers
-                .change(Change::LeaseAddress {
-                    node,
-                    network,
-                    address,
-                })
-                .await?;
-        }
-        Ok(())
     }
 
     async fn note_connected(&mut self) {

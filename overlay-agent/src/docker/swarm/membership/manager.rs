@@ -1,6 +1,6 @@
 //! What each manager of Docker's swarm does: it enters our swarm as a manager, or rebuilds that.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use overlay_api::{ApiError, types::NodeState};
 use overlay_cluster::{
@@ -13,12 +13,13 @@ use overlay_docker::{
     is_our_driver,
 };
 use overlay_model::Role;
+use tokio::time::Instant;
 use tracing::info;
 
 use super::{
     Failure, Membership, check_same_swarm,
     coordinator::{Coordinator, Memory},
-    distrusts, led_index,
+    distrusts, leases, led_index,
     plan::{Nodes, Ours},
     reachable,
     record::{Autolock, Phase, Record},
@@ -36,6 +37,9 @@ use crate::{
     status::nodes,
     swarm::Access,
 };
+
+/// Least time between two rebuilds for a node that says it is ahead of the log. It may be lying.
+const SETBACK_INTERVAL: Duration = Duration::from_mins(10);
 
 /// What a manager remembers while it can read the record.
 #[derive(Default)]
@@ -85,6 +89,11 @@ impl Membership<'_> {
         }
         let led_index = access.as_deref().and_then(led_index);
         let seen = access.as_ref().map_or(0, |it| it.node.generation());
+        let manager = access.as_ref().and_then(|it| it.manager());
+        let is_set_back = manager.is_some_and(|it| it.node_ahead().is_some())
+            && self
+                .set_back
+                .is_none_or(|at| at.elapsed() > SETBACK_INTERVAL);
         let step = self.managing.recovery.decide(Observed {
             record: &store.record,
             version: store.version(),
@@ -93,6 +102,7 @@ impl Membership<'_> {
                 generation: led_index.map_or(seen, generation),
                 led_index,
                 has_log: self.lifecycle.disk().has_log(),
+                is_set_back,
             },
             now: self.driver.agent.started.elapsed(),
             clock: unix_time().as_secs(),
@@ -103,7 +113,7 @@ impl Membership<'_> {
             }
             (Step::Publish | Step::Follow, access) => {
                 self.managing.coordinator = Memory::default();
-                if let Err(error) = self.become_manager(&store, access, host).await {
+                if let Err(error) = self.become_manager(engine, &store, access, host).await {
                     self.problems
                         .push(Problem::failed("could not follow Docker's swarm", error));
                 }
@@ -121,9 +131,14 @@ impl Membership<'_> {
             (Step::Build(generation), access) => {
                 drop(access);
                 self.managing = Managing::default();
-                store
-                    .build(generation, self.lifecycle, (host, docker))
-                    .await?;
+                let version = store.version();
+                let built = store
+                    .build((generation, is_set_back), self.lifecycle, (host, docker))
+                    .await;
+                if is_set_back && store.version() != version {
+                    self.set_back = Some(Instant::now());
+                }
+                built?;
             }
         }
         Ok(true)
@@ -158,7 +173,7 @@ impl Membership<'_> {
             ));
             return Ok(false);
         }
-        store.build(0, self.lifecycle, settings).await?;
+        store.build((0, false), self.lifecycle, settings).await?;
         Ok(true)
     }
 
@@ -191,8 +206,12 @@ impl Membership<'_> {
     }
 
     /// None of our managers may be left among Docker's, so this node does not wait for them to promote it.
+    ///
+    /// A store that was restored from a backup names managers that may still serve the original. So a host only joins while
+    /// another of Docker's managers vouches for the record, by answering doubts.
     async fn become_manager(
         &self,
+        engine: &Engine,
         store: &Store<'_>,
         access: Option<Arc<Access>>,
         host: Host,
@@ -207,7 +226,14 @@ impl Membership<'_> {
             return Ok(());
         };
         match access {
-            None => self.join(admission, host).await,
+            None => {
+                let mut managers = engine.managers().await.map_err(Failure::from)?.into_iter();
+                let has_other = managers.any(|it| it.is_reachable && it.id != host.docker.id);
+                if has_other && record.phase == Phase::Working {
+                    self.join(admission, host).await?;
+                }
+                Ok(())
+            }
             Some(access) if access.role() == Role::Worker => {
                 reachable(&admission.managers).await?;
                 let token = Secret::new(admission.token.clone());
@@ -252,6 +278,10 @@ impl Membership<'_> {
             return Ok(false);
         };
         self.problems.extend(nodes.differences(true));
+        if self.is_contested {
+            leases::reassign(engine, (access, &manager), &nodes).await?;
+            self.is_contested = false;
+        }
         let is_coordinator = access.role() == Role::Manager && nodes.coordinator() == Some(this);
         if is_coordinator
             && store.seal == Seal::Current
@@ -273,7 +303,6 @@ impl Membership<'_> {
         let coordinator = Coordinator {
             engine,
             access,
-            manager: &manager,
             nodes: &nodes,
             is_sealed: store.seal != Seal::Absent,
             memory: &mut self.managing.coordinator,

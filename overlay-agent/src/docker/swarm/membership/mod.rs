@@ -2,6 +2,7 @@
 
 mod coordinator;
 mod invitation;
+mod leases;
 mod manager;
 mod plan;
 mod record;
@@ -40,7 +41,6 @@ use tokio::{
 };
 use tracing::{debug, info};
 
-pub(super) use self::coordinator::LEASE_INTERVAL;
 use self::{
     invitation::Answer,
     manager::Managing,
@@ -113,6 +113,8 @@ pub(in crate::docker) async fn run(
         engine: None,
         managing: Managing::default(),
         secret: None,
+        is_contested: false,
+        set_back: None,
         problems: Vec::new(),
     };
     loop {
@@ -124,6 +126,7 @@ pub(in crate::docker) async fn run(
         tokio::select! {
             () = sleep(if is_busy { BUSY_INTERVAL } else { INTERVAL }) => {}
             () = driver.records.compare_swarm.notified() => {}
+            () = leases::contested(lifecycle) => membership.is_contested = true,
             Some((Invitation(admission), answer)) = invited.recv() => {
                 // Docker asks again if it has given up.
                 if !answer.is_closed() {
@@ -165,6 +168,10 @@ struct Membership<'a> {
     managing: Managing,
     /// The secret with which this host asks to join, and when it chose that.
     secret: Option<(u128, Instant)>,
+    /// Whether leases are to be [moved](leases).
+    is_contested: bool,
+    /// When this host last rebuilt the swarm because a node was ahead of its log.
+    set_back: Option<Instant>,
     /// Those of the comparison that is under way.
     problems: Vec<Problem>,
 }

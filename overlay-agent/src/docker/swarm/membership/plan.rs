@@ -33,11 +33,12 @@ pub(super) struct Nodes {
 }
 
 impl Nodes {
-    /// Our node that follows one of Docker's. A host that has joined again has two, of which the newer one counts.
+    /// Our node that follows one of Docker's. A host that has joined again has two: the one that answers counts, or
+    /// else the newer one.
     pub(super) fn linked(&self, node: &EngineNode) -> Option<&Ours> {
         let ours = self.ours.iter();
         let linked = ours.filter(|ours| ours.member.docker_node() == Some(&node.id));
-        linked.max_by_key(|ours| (ours.member.joined, ours.is_ready))
+        linked.max_by_key(|ours| (ours.is_ready, ours.member.joined))
     }
 
     /// The node of Docker's that one of ours follows.
@@ -85,8 +86,9 @@ impl Nodes {
         for Ours { member, is_ready } in &self.ours {
             let Some(node) = self.followed(member.id) else {
                 // An invited node can add further hosts with its secret.
-                let is_stranger =
-                    are_all_linked && member.joined > since && now > member.joined + LINK_TIME_S;
+                let is_stranger = are_all_linked
+                    && member.joined > since
+                    && now.abs_diff(member.joined) > LINK_TIME_S;
                 if member.docker_node().is_some() || is_stranger {
                     if member.role == Role::Manager {
                         actions.push((member, Action::SetRole(Role::Worker)));
@@ -128,7 +130,7 @@ impl Nodes {
             } else {
                 similar(node, &unmatched)
             };
-            let Some(Ours { member, .. }) = found else {
+            let Some(Ours { member, is_ready }) = found else {
                 let remedy = obstacle(node, follows).map_or_else(
                     || remedy(format!("run `overlay swarm join` on {name}")),
                     str::to_owned,
@@ -140,6 +142,12 @@ impl Nodes {
                 continue;
             };
             unmatched.retain(|other| other.member.id != member.id);
+            if *is_ready && !node.is_ready {
+                problems.push(Problem::new(
+                    format!("node {name} is not ready in Docker's swarm, but its containers may still be running"),
+                    "start Docker there, and let it reach Docker's managers",
+                ));
+            }
             if member.role != node.role {
                 let (theirs, own) = (node.role, member.role);
                 problems.push(Problem::new(
@@ -209,6 +217,8 @@ mod tests {
             role,
             availability: Availability::Active,
             is_ready: true,
+            is_reachable: role == Role::Manager,
+            is_leader: false,
             address: Some([192, 0, 2, number].into()),
             plugin: Some("overlay-ebpf:latest".to_owned()),
         }

@@ -28,7 +28,7 @@ use super::{
 use crate::{
     clock::unix_time,
     problems::Problem,
-    swarm::{Access, Lifecycle, Rebuild},
+    swarm::{Access, Lifecycle, Rebuild, Rebuilt},
 };
 
 /// Bytes of the longest copy. Docker's store takes 1.5 MB at once.
@@ -238,10 +238,10 @@ impl<'a> Store<'a> {
         Ok(())
     }
 
-    /// Builds a generation if this host gets it, from nothing if no state is left.
+    /// Builds a generation if this host gets it, from nothing if no state is left. See [`Rebuild::is_set_back`].
     pub(super) async fn build(
         &mut self,
-        generation: u64,
+        (generation, is_set_back): (u64, bool),
         lifecycle: &Lifecycle,
         (host, docker): (Host, &SwarmSettings),
     ) -> Result<(), Failure> {
@@ -278,15 +278,35 @@ impl<'a> Store<'a> {
             return Ok(());
         }
         if has_state {
-            info!(generation, "no manager has a leader; rebuilding the swarm");
+            if is_set_back {
+                info!(
+                    generation,
+                    "the managers' log was set back; rebuilding the swarm"
+                );
+            } else {
+                info!(generation, "no manager has a leader; rebuilding the swarm");
+            }
             let Host { docker, addresses } = host;
             let request = Rebuild {
                 copy,
                 generation,
+                is_set_back,
                 addresses,
                 docker,
             };
-            return Ok(Box::pin(lifecycle.rebuild(request)).await?);
+            if let Rebuilt::Later(generation) = Box::pin(lifecycle.rebuild(request)).await? {
+                info!(
+                    generation,
+                    "a node knows a later generation; trying the one after it"
+                );
+                let record = self.record.clone();
+                self.write(Record {
+                    generation,
+                    ..record
+                })
+                .await?;
+            }
+            return Ok(());
         }
         if lifecycle.disk().has_node() {
             lifecycle.abandon().await?;

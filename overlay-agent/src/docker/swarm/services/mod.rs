@@ -9,17 +9,21 @@ mod tests;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::Arc,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
     time::Duration,
 };
 
+use futures_util::{StreamExt as _, stream};
 use overlay_api::{ApiError, ErrorKind};
+use overlay_cluster::state::Change;
 use overlay_docker::engine::{Engine, EngineError};
 use overlay_model::{ClusterView, chain};
 use tokio::time::Instant;
 use tracing::debug;
 
-pub(in crate::docker) use self::plan::is_ending;
 use self::{
     activity::Activity,
     plan::{Plan, Survey},
@@ -32,10 +36,13 @@ use crate::{
 };
 
 /// Time between two comparisons while a service is [active](Activity).
-const TASK_INTERVAL: Duration = Duration::from_millis(400);
+pub(super) const TASK_INTERVAL: Duration = Duration::from_millis(400);
 
 /// The most services that a request for tasks names. Docker looks each one up.
 const MAX_NAMED: usize = 16;
+
+/// The most services that are changed at once.
+const MAX_AT_ONCE: usize = 16;
 
 /// Time between two comparisons otherwise.
 const IDLE_INTERVAL: Duration = Duration::from_secs(5);
@@ -92,7 +99,10 @@ impl<'a> Services<'a> {
         };
         let view = access.view.borrow().clone();
         let (problems, interval) = match self.survey(&view, networks).await {
-            Ok(Some(survey)) => self.apply(&access, &view, &survey).await,
+            Ok(Some(survey)) => {
+                self.apply(&access, &view, &survey, networks.may_change)
+                    .await
+            }
             Ok(None) => (Vec::new(), IDLE_INTERVAL),
             Err(error) => {
                 self.is_listing = false;
@@ -142,14 +152,25 @@ impl<'a> Services<'a> {
         let is_known = |id| view.services.contains_key(&service_id(id));
         let services = survey.services.objects.iter();
         let ours = services.filter(|it| survey.is_ours(it) || is_known(&it.id));
-        let mut active = self.activity.active(ours, Instant::now());
+        let active = self.activity.active(ours, Instant::now());
         self.is_active = !active.is_empty();
         survey.active = active.iter().map(|id| (*id).to_owned()).collect();
-        if active.len() > MAX_NAMED {
-            active.clear();
-        }
-        if self.is_active {
-            survey.ending = match self.engine.ending_tasks(&active).await {
+        // The tasks of a node that is down are ending until it returns.
+        let has_ending = |id: &&str| {
+            let known = view.services.get(&service_id(id));
+            known.is_some_and(|known| known.ending_tasks().next().is_some())
+        };
+        let all = survey.services.objects.iter().map(|it| it.id.as_str());
+        let mut named: Vec<&str> = all
+            .filter(has_ending)
+            .filter(|id| !survey.active.contains(*id))
+            .collect();
+        named.extend(active);
+        if !named.is_empty() {
+            if named.len() > MAX_NAMED {
+                named.clear();
+            }
+            survey.ending = match self.engine.ending_tasks(&named).await {
                 // One of them was removed just now.
                 Err(error) if error.is_not_found() => self.engine.ending_tasks(&[]).await,
                 listed => listed,
@@ -169,6 +190,7 @@ impl<'a> Services<'a> {
         access: &Access,
         view: &Arc<ClusterView>,
         survey: &Survey,
+        may_change: bool,
     ) -> (Vec<Problem>, Duration) {
         let Plan {
             steps,
@@ -177,47 +199,86 @@ impl<'a> Services<'a> {
         problems.extend(moves::problems(survey, view));
         *self.driver.records.half_moved.lock() = moves::half_moved(survey);
         problems.extend(unreadable("service", &survey.services));
+        let earlier = std::mem::take(&mut self.refused);
+        let before = |step: &Step| earlier.iter().find(|refusal| refusal.step == *step);
+        let mut due = Vec::new();
+        for step in steps {
+            match before(&step) {
+                Some(refusal) if refusal.holds(view) || !may_change => {
+                    self.refused.push(refusal.clone());
+                }
+                Some(_) | None => due.extend(may_change.then_some(step)),
+            }
+        }
         let mut interval = if self.is_active {
             TASK_INTERVAL
         } else {
             IDLE_INTERVAL
         };
-        let earlier = std::mem::take(&mut self.refused);
-        for step in steps {
-            let before = earlier.iter().find(|refusal| refusal.step == step);
-            let refusal = match before {
-                Some(refusal) if refusal.holds(view) => refusal.clone(),
-                Some(_) | None => {
-                    debug!(change = ?step.change, "syncing a Docker service");
-                    let Err(error) = access.change(step.change.clone()).await else {
-                        interval = interval.min(TASK_INTERVAL);
-                        // A new service gets its ports next.
-                        if !view.services.values().any(|it| it.name == step.service) {
-                            interval = Duration::ZERO;
-                        }
-                        continue;
-                    };
-                    let (at, view) = (Instant::now(), Arc::clone(view));
-                    Refusal {
-                        step,
-                        error,
-                        at,
-                        view,
-                    }
+        for (step, outcome) in take_steps(access, due).await {
+            match outcome {
+                // A new service gets its ports next.
+                Ok(()) if matches!(step.change, Change::CreateService(_)) => {
+                    interval = Duration::ZERO;
                 }
-            };
-            // A first refusal may only mean that another manager was faster.
-            if before.is_some() {
-                problems.push(refusal.step.problem(refusal.error.clone()));
-            }
-            let has_no_leader = refusal.error.kind == ErrorKind::Unavailable;
-            self.refused.push(refusal);
-            if has_no_leader {
-                break;
+                Ok(()) => interval = interval.min(TASK_INTERVAL),
+                Err(error) => self.refused.push(Refusal {
+                    step,
+                    error,
+                    at: Instant::now(),
+                    view: Arc::clone(view),
+                }),
             }
         }
+        // A first refusal may only mean that another manager was faster.
+        let repeated = self.refused.iter().filter(|it| before(&it.step).is_some());
+        problems.extend(repeated.map(|it| it.step.problem(it.error.clone())));
         (problems, interval)
     }
+}
+
+/// Takes the steps of each service in their order, and those of different services at once: every new view costs each node
+/// time for all services. Removals come first. It ends early without a leader.
+async fn take_steps(access: &Access, steps: Vec<Step>) -> Vec<(Step, Result<(), ApiError>)> {
+    let mut phases: [BTreeMap<String, Vec<Step>>; 2] = Default::default();
+    for step in steps {
+        let phase = usize::from(!matches!(step.change, Change::RemoveService { .. }));
+        phases[phase]
+            .entry(step.service.clone())
+            .or_default()
+            .push(step);
+    }
+    let has_no_leader = AtomicBool::new(false);
+    let mut outcomes = Vec::new();
+    for phase in phases {
+        let services = stream::iter(phase.into_values());
+        let taking = services.map(|steps| take_in_order(access, steps, &has_no_leader));
+        outcomes.extend(taking.buffer_unordered(MAX_AT_ONCE).concat().await);
+    }
+    outcomes
+}
+
+async fn take_in_order(
+    access: &Access,
+    steps: Vec<Step>,
+    has_no_leader: &AtomicBool,
+) -> Vec<(Step, Result<(), ApiError>)> {
+    let mut outcomes = Vec::new();
+    for step in steps {
+        if has_no_leader.load(Ordering::Relaxed) {
+            break;
+        }
+        debug!(change = ?step.change, "syncing a Docker service");
+        let outcome = access.change(step.change.clone()).await.map(drop);
+        if outcome
+            .as_ref()
+            .is_err_and(|it| it.kind == ErrorKind::Unavailable)
+        {
+            has_no_leader.store(true, Ordering::Relaxed);
+        }
+        outcomes.push((step, outcome));
+    }
+    outcomes
 }
 
 impl Refusal {

@@ -35,8 +35,9 @@ pub(super) struct Survey {
     pub(super) services: Listing<EngineService>,
     pub(super) networks: BTreeMap<String, Counterpart>,
     pub(super) listed: Arc<BTreeMap<String, EngineNetwork>>,
-    /// The services whose tasks were listed, and those tasks that are about to end.
+    /// The services of which Docker may end further tasks at any moment.
     pub(super) active: BTreeSet<String>,
+    /// The running tasks that it has decided to end: of those services, and of all that have such tasks in the cluster.
     pub(super) ending: Vec<EngineTask>,
     /// The running tasks of services that [may be moving](Survey::moving), by service.
     pub(super) running: BTreeMap<String, Vec<EngineTask>>,
@@ -47,10 +48,6 @@ pub(super) struct Plan {
     /// Removals come first: another service may want the name or a port.
     pub(super) steps: Vec<Step>,
     pub(super) problems: Vec<Problem>,
-}
-
-pub(in crate::docker) fn is_ending(service: &ClusterService, task: &str) -> bool {
-    listed(service, ClusterService::ENDING).any(|other| other == task)
 }
 
 fn listed<'a>(service: &'a ClusterService, label: &str) -> impl Iterator<Item = &'a str> + use<'a> {
@@ -289,21 +286,30 @@ impl Survey {
         labels.map(|(name, value)| (name.to_owned(), value)).into()
     }
 
-    /// The label with its ending tasks, if the cluster has not heard of one. It is emptied when the service is at rest:
-    /// they have had their signal by then, or a restore of Docker's swarm has taken the decision back.
+    /// The label with its ending tasks, if the cluster has not heard of one. Tasks only leave it when the service is at rest:
+    /// they have ended, or a restore of Docker's swarm has taken the decision back. Those of a node that is down stay.
     fn ending(
         &self,
         service: &EngineService,
         known: Option<&ClusterService>,
     ) -> Option<(String, String)> {
         let tasks = self.ending.iter().filter(|task| task.service == service.id);
-        let tasks: Vec<&str> = tasks.map(|task| task.id.as_str()).collect();
-        let is_new = |task: &&str| !known.is_some_and(|known| is_ending(known, task));
-        let has_new = tasks.iter().any(is_new);
-        let has_former =
-            known.is_some_and(|known| listed(known, ClusterService::ENDING).next().is_some());
-        let is_over = has_former && tasks.is_empty() && !self.active.contains(&service.id);
-        (has_new || is_over).then(|| (ClusterService::ENDING.to_owned(), tasks.join(",")))
+        let tasks: BTreeSet<&str> = tasks.map(|task| task.id.as_str()).collect();
+        let before: BTreeSet<&str> = known
+            .into_iter()
+            .flat_map(ClusterService::ending_tasks)
+            .collect();
+        let is_due = if self.active.contains(&service.id) {
+            !tasks.is_subset(&before)
+        } else {
+            tasks != before
+        };
+        is_due.then(|| {
+            (
+                ClusterService::ENDING.to_owned(),
+                Vec::from_iter(tasks).join(","),
+            )
+        })
     }
 }
 

@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use overlay_cluster::state::Change;
 use overlay_datapath::control::planner::testing::network;
 use overlay_docker::engine::{EngineNetwork, EngineService, EngineTask, Listing, Unreadable};
 use overlay_model::{ClusterService, PublishMode, Vni, policy::STACK, publish};
@@ -252,15 +251,18 @@ fn a_service_keeps_a_network_with_its_names_until_its_last_task_there_has_ended(
     let known = settle(&moved, &mut view).unwrap();
     assert_eq!(known.labels[ClusterService::ADDRESSES], "10.0.1.2,10.0.2.2");
     assert_eq!(known.labels[ClusterService::ALIASES], "4097=web;4098=web");
-    assert!(is_ending(&known, "t1") && !is_ending(&known, "t2"));
+    assert!(known.is_ending("web.1.t1") && !known.is_ending("web.1.t2"));
 
     moved.running.clear();
     let known = settle(&moved, &mut view).unwrap();
     assert_eq!(known.networks.into_keys().collect::<Vec<_>>(), [vni(2)]);
 
     // Docker's backup has taken the decision back.
-    moved.ending.clear();
-    assert!(!is_ending(&settle(&moved, &mut view).unwrap(), "t1"));
+    moved.ending.push(task("t2", &["n2"]));
+    settle(&moved, &mut view);
+    moved.ending.remove(0);
+    let known = settle(&moved, &mut view).unwrap();
+    assert!(known.ending_tasks().eq(["t2"]));
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! Tasks of services.
 
-use super::*;
+use super::{super::paused::PAUSE_TIME, *};
 
 /// The endpoint of this number as a task.
 fn own_task(number: u8) -> Attachment {
@@ -48,11 +48,100 @@ async fn tasks_are_announced_and_balanced_and_their_nodes_watched() {
     world.run_until_idle().await;
     let (_, balanced) = world.owner.lock().balanced.pop().unwrap();
     assert!(!balanced.unwrap().tasks[&place("10.1.0.9")].is_open);
+}
 
+fn of_docker(ending: &str) -> ClusterService {
+    let labels = [
+        (ClusterService::OF_DOCKER, "s"),
+        (ClusterService::ENDING, ending),
+    ];
+    ClusterService {
+        labels: labels
+            .map(|(name, value)| (name.to_owned(), value.to_owned()))
+            .into(),
+        ..services::service(1, blue(), "10.1.0.250")
+    }
+}
+
+/// A service has a task here, and the task `t2` on node 2, which has just failed.
+fn with_failed_node(service: ClusterService) -> World {
+    let world = World::new(with_service(view(5), service), &[own_task(1)]);
+    let (place, mut winner) = remote("10.1.0.9", 2, TaskState::Running);
+    winner.as_mut().unwrap().1.name = "web.2.t2".to_owned();
+    world.send(SwarmEvent::Claims(vec![(place, winner)]));
     world.send(SwarmEvent::Failed(BTreeSet::from([id(2)])));
+    world.send(SwarmEvent::Claims(vec![(place, None)]));
+    world
+}
+
+/// Whether each task of the service gets new connections.
+async fn open_tasks(world: &World) -> Vec<bool> {
     world.run_until_idle().await;
-    let (_, balanced) = world.owner.lock().balanced.pop().unwrap();
-    assert_eq!(balanced.unwrap().tasks.len(), 1);
+    let (_, balanced) = world.owner.lock().balanced.last().cloned().unwrap();
+    balanced
+        .unwrap()
+        .tasks
+        .values()
+        .map(|it| it.is_open)
+        .collect()
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_failed_node_keeps_its_open_connections_for_a_while() {
+    let world = with_failed_node(services::service(1, blue(), "10.1.0.250"));
+
+    assert_eq!(open_tasks(&world).await, [true, false]);
+    time::sleep(PAUSE_TIME).await;
+    assert_eq!(open_tasks(&world).await, [true]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_failed_node_keeps_its_open_connections_as_long_as_docker_keeps_the_task() {
+    let world = with_failed_node(of_docker(""));
+
+    time::sleep(4 * PAUSE_TIME).await;
+    assert_eq!(open_tasks(&world).await, [true, false]);
+    world.send(SwarmEvent::View(Arc::new(with_service(
+        view(6),
+        of_docker("t2"),
+    ))));
+    assert_eq!(open_tasks(&world).await, [true]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_that_returns_has_the_tasks_that_it_claims_again() {
+    let back = remote("10.1.0.9", 2, TaskState::Running);
+    for (claims, expected) in [(vec![back], &[true, true][..]), (Vec::new(), &[true])] {
+        let world = with_failed_node(of_docker(""));
+
+        world.send(SwarmEvent::Failed(BTreeSet::new()));
+        world.send(SwarmEvent::Claims(claims));
+
+        assert_eq!(open_tasks(&world).await, expected);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn without_docker_only_this_node_uses_its_tasks_until_they_are_given_up() {
+    let task = Attachment {
+        name: "web.1.t1".to_owned(),
+        ..own_task(1)
+    };
+    let world = World::new(with_service(view(5), of_docker("")), &[task]);
+    let announced = || world.announce.take().pop().unwrap();
+
+    world.handle.report_docker(true);
+    assert_eq!(open_tasks(&world).await, [true]);
+    assert!(announced().ends_with("Draining"));
+    world.handle.report_docker(false);
+    world.run_until_idle().await;
+    assert!(announced().ends_with("Running"));
+    world.send(SwarmEvent::View(Arc::new(with_service(
+        view(6),
+        of_docker("t1"),
+    ))));
+    assert_eq!(open_tasks(&world).await, [false]);
+    assert!(announced().ends_with("Draining"));
 }
 
 #[tokio::test(start_paused = true)]

@@ -149,3 +149,48 @@ async fn a_new_manager_of_a_locked_swarm_never_stores_a_key_in_cleartext() {
     world.converged().await.unwrap();
     world.end().await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_manager_that_was_set_back_notices_it_or_its_worker_takes_the_whole_state() {
+    for has_overtaken in [false, true] {
+        let mut world = World::new();
+        world.host(1);
+        world.host(2);
+        world.init(1).await;
+        world.join(2, Role::Worker).await.unwrap();
+        world.converged().await.unwrap();
+        world.stop(1).await;
+        let files = [
+            world.disk(1).log(),
+            world.disk(1).directory().join("view.json"),
+        ];
+        let snapshot = files.each_ref().map(|file| fs::read(file).unwrap());
+        world.start(1).await;
+        world.create_network("lost").await.unwrap();
+        world.converged().await.unwrap();
+        world.stop(1).await;
+        sleep(Duration::from_mins(1)).await;
+
+        for (file, content) in files.iter().zip(snapshot) {
+            fs::write(file, content).unwrap();
+        }
+        world.start(1).await;
+        for number in (0..5).filter(|_| has_overtaken) {
+            world
+                .create_network(&format!("new-{number}"))
+                .await
+                .unwrap();
+        }
+        sleep(Duration::from_secs(30)).await;
+
+        let manager = world.node(1).unwrap().managing().unwrap().manager;
+        if has_overtaken {
+            let [ours, theirs] = [1, 2].map(|it| world.node(it).unwrap().view().borrow().clone());
+            assert_eq!(ours, theirs);
+        } else {
+            assert_eq!(manager.node_ahead(), world.id(2));
+        }
+        drop(manager);
+        world.end().await;
+    }
+}

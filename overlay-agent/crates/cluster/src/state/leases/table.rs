@@ -347,7 +347,7 @@ impl LeaseTable {
     /// Whether a container or a service had an address until recently.
     fn is_cooling_down(&self, address: IpAddr, now: u64) -> bool {
         let since = self.cooling_down.get(&address);
-        since.is_some_and(|since| now < since.saturating_add(policy::COOLDOWN))
+        since.is_some_and(|since| since.abs_diff(now) < policy::COOLDOWN)
     }
 
     /// A better choice than the next free address, if that was in use until recently: one that was not, or the one that

@@ -178,6 +178,36 @@ fn a_forced_leave_ends_even_the_last_manager() {
 }
 
 #[test]
+fn no_date_in_the_future_stops_periodic_work() {
+    let mut world = World::with_nodes(2);
+    let corrected = world.now;
+    world.now += 1000 * 86_400;
+    world.remove_node(2).unwrap();
+
+    let due = world.state.due_maintenance(corrected, &SCHEDULE);
+
+    let [
+        Maintenance::RotateKeys,
+        Maintenance::RetireKeys { .. },
+        ..,
+        Maintenance::Reap {
+            after,
+            at: Some(at),
+        },
+    ] = due[..]
+    else {
+        panic!("{due:?}");
+    };
+    world.now = at;
+    world.make(Change::Reap { after });
+    let due = world.state.due_maintenance(corrected, &SCHEDULE);
+    assert!(
+        !due.iter()
+            .any(|job| matches!(job, Maintenance::Reap { .. }))
+    );
+}
+
+#[test]
 fn a_removed_nodes_addresses_come_back_after_the_reap_period() {
     let mut world = World::with_nodes(3);
     world.network(1, &["10.1.0.0/24"]);
@@ -205,7 +235,10 @@ fn a_removed_nodes_addresses_come_back_after_the_reap_period() {
     assert_eq!(world.make(reap.clone()), Reply::Reaped(0));
     world.now += 1;
     let due = world.state.due_maintenance(world.now, &SCHEDULE);
-    assert!(due.contains(&Maintenance::Reap { after: 1800 }));
+    assert!(due.contains(&Maintenance::Reap {
+        after: 1800,
+        at: None
+    }));
     assert_eq!(world.make(reap), Reply::Reaped(2));
 
     world.lease_address(3, 1, "10.1.0.77").unwrap();

@@ -106,7 +106,10 @@ fn addresses_that_were_given_since_are_not_given_again() {
         retire_keys: u64::MAX,
         reap: 3600,
     };
-    let reap = Maintenance::Reap { after: 3600 };
+    let reap = Maintenance::Reap {
+        after: 3600,
+        at: None,
+    };
     let due = |after| {
         restored
             .state

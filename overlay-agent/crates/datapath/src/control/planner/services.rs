@@ -56,11 +56,12 @@ impl TaskAddresses {
     }
 }
 
-/// Whether tasks on nodes that may be failing get new flows.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
-enum SuspectPolicy {
-    Close,
-    Open,
+/// How likely a node is to answer, the best first. The claims of a failed one are only there while it may still return.
+#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
+enum Standing {
+    Up,
+    Suspect,
+    Failed,
 }
 
 /// One address of a task of this node.
@@ -236,10 +237,10 @@ impl Cluster {
         let is_published = |vni| {
             !balanced.ports.is_empty() && (port_networks.contains(&vni) || left.contains(&vni))
         };
-        let all = |suspects| {
+        let all = |worst| {
             let others = self.services.others.of(id);
             let others = others.filter_map(|place| {
-                let task = self.remote_task(*place, suspects, takes_new)?;
+                let task = self.remote_task(*place, worst, takes_new)?;
                 Some((*place, task))
             });
             let local = local.iter().map(|(place, task)| (*place, *task));
@@ -247,10 +248,12 @@ impl Cluster {
             let tasks = tasks.filter(|(place, _)| has_vip(place.vni) || is_published(place.vni));
             tasks.collect::<BTreeMap<Place, Task>>()
         };
-        let mut tasks = all(SuspectPolicy::Close);
-        if !tasks.values().any(|task| task.is_open) {
-            // A node that may be failing is better than none.
-            tasks = all(SuspectPolicy::Open);
+        let mut tasks = all(Standing::Up);
+        // A node that may be failing is better than none.
+        for worst in [Standing::Suspect, Standing::Failed] {
+            if !tasks.values().any(|task| task.is_open) {
+                tasks = all(worst);
+            }
         }
         if service.balance() == Balance::Local {
             prefer_local(&mut tasks);
@@ -353,22 +356,29 @@ impl Cluster {
         })
     }
 
+    /// It only gets new flows if its node's standing is `worst` or better.
     fn remote_task(
         &self,
         place: Place,
-        suspects: SuspectPolicy,
+        worst: Standing,
         takes_new: impl Fn(Vni, TaskState) -> bool,
     ) -> Option<Task> {
         let (node, claim) = self.claimant(place)?;
         let task = claim.task?;
-        if node == self.this || self.observed.failed.contains(&node) {
+        if node == self.this {
             return None;
         }
-        let is_suspect = suspects == SuspectPolicy::Close && self.services.suspects.contains(&node);
+        let standing = if self.observed.failed.contains(&node) {
+            Standing::Failed
+        } else if self.services.suspects.contains(&node) {
+            Standing::Suspect
+        } else {
+            Standing::Up
+        };
         Some(Task {
             node: Some(*self.addresses.get(&node)?),
             instance: instance(&claim.endpoint),
-            is_open: takes_new(place.vni, task.state) && !is_suspect,
+            is_open: takes_new(place.vni, task.state) && standing <= worst,
         })
     }
 

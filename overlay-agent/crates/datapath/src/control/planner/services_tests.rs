@@ -153,8 +153,12 @@ fn a_suspect_gets_no_new_flows_unless_nobody_else_is_there() {
 
     cluster.set_failed(BTreeSet::from([node(3)]));
     let tasks = only(cluster.take_services()).tasks;
-    assert_eq!(tasks.keys().collect::<Vec<_>>(), [&place(1, 8)]);
+    assert!(tasks.values().map(|task| task.is_open).eq([true, false]));
     assert_eq!(cluster.servers(), BTreeSet::from([node(2)]));
+
+    cluster.set_failed(BTreeSet::from([node(2), node(3)]));
+    let tasks = only(cluster.take_services()).tasks;
+    assert!(tasks.values().all(|task| task.is_open));
 }
 
 #[test]

@@ -1,8 +1,11 @@
 //! A node is trusted only as far as the managers' leases go, and refutes what is said in its name.
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use overlay_model::{Claim, NodeId};
+use overlay_model::{
+    Claim, ClusterNetwork, ClusterService, EndpointMode, Network, NodeId, ServiceId, TaskClaim,
+    TaskState,
+};
 
 use super::{
     super::{
@@ -78,6 +81,112 @@ fn a_claim_without_a_lease_counts_nowhere_whatever_position_it_names() {
     world.claim(OWNER, &claim(HELD + 1, 1));
     converge(&mut world);
     assert_eq!(owner(&world, HELD + 1), Some(node(OWNER)));
+}
+
+fn labels(pairs: &[(&str, &str)]) -> BTreeMap<String, String> {
+    let pairs = pairs.iter();
+    pairs
+        .map(|(name, value)| ((*name).to_owned(), (*value).to_owned()))
+        .collect()
+}
+
+/// The network belongs to Docker Swarm, and has the subnet 10.0.0.0/24.
+fn three_in_docker() -> World {
+    let mut world = three();
+    let network = Network {
+        name: "blue".to_owned(),
+        vni: vni(0),
+        subnets: vec!["10.0.0.0/24".parse().unwrap()],
+        gateways: vec![claim(1, 0).address],
+        mtu: None,
+    };
+    let network = ClusterNetwork {
+        labels: labels(&[(ClusterService::OF_DOCKER, "n")]),
+        ..ClusterNetwork::configured(network, false, false)
+    };
+    world.decide(|view| drop(view.networks.insert(vni(0), network)));
+    world
+}
+
+#[test]
+fn dockers_address_needs_no_lease_unless_another_node_claims_it() {
+    let mut world = three_in_docker();
+    let numbers = [HELD, HELD + 1, UNLEASED, 1, 255, 300];
+
+    // Its own agent would refuse a claim that loses at once.
+    world.claim(OTHER, &claim(HELD, u64::MAX));
+    for number in &numbers[1..] {
+        world.claim(OTHER, &claim(*number, 0));
+    }
+    converge(&mut world);
+
+    let (own, other) = (Some(node(OWNER)), Some(node(OTHER)));
+    assert_eq!(
+        numbers.map(|it| owner(&world, it)),
+        [own, other, other, None, None, None]
+    );
+    assert_eq!(losers(&world), [0_usize; 0]);
+    world.claim(OWNER, &claim(UNLEASED, 0));
+    world.claim(OWNER, &claim(HELD + 1, 1));
+    converge(&mut world);
+    assert_eq!(
+        [UNLEASED, HELD + 1].map(|it| owner(&world, it)),
+        [None, own]
+    );
+}
+
+#[test]
+fn dockers_address_is_free_when_its_host_is_gone_and_not_when_its_agent_is() {
+    let mut world = three_in_docker();
+    world.claim(OTHER, &claim(UNLEASED, 0));
+    world.lease(OWNER, vni(0), claim(UNLEASED, 0).address.into());
+    world.silence(OWNER);
+    world.run_for(Duration::from_mins(1));
+    assert_eq!(owner(&world, HELD), Some(node(OWNER)));
+    assert_eq!(owner(&world, UNLEASED), Some(node(OTHER)));
+
+    world.crash(OWNER);
+    world.run_for(Duration::from_mins(1));
+    world.claim(OTHER, &claim(HELD, 0));
+    converge(&mut world);
+
+    assert_eq!(reported(&mut world, HELD), Some(node(OTHER)));
+}
+
+#[test]
+fn a_task_that_docker_has_given_up_drains_whatever_its_node_says() {
+    let mut world = three_in_docker();
+    let (service, state) = (ServiceId::from_random(1), TaskState::Running);
+    let task = Claim {
+        name: "web.1.t1".to_owned(),
+        task: Some(TaskClaim { service, state }),
+        ..claim(HELD, 1)
+    };
+    world.claim(OWNER, &task);
+    converge(&mut world);
+
+    for (ending, state) in [("t0,t1", TaskState::Draining), ("t0", state)] {
+        world.gossip_mut(WITNESS).take_changes();
+        let known = ClusterService {
+            id: service,
+            name: "web".to_owned(),
+            networks: [(vni(0), Vec::new())].into(),
+            mode: EndpointMode::Dnsrr,
+            ports: [].into(),
+            direct_return: false,
+            drain_s: 0,
+            health: None,
+            labels: labels(&[(ClusterService::ENDING, ending)]),
+            options: BTreeMap::new(),
+            created: 0,
+            updated: 0,
+            version: 1,
+        };
+        world.decide(|view| drop(view.services.insert(service, Arc::new(known))));
+
+        assert_eq!(reported(&mut world, HELD), Some(node(OWNER)));
+        assert_eq!(seen(&world, HELD).unwrap().1.task.unwrap().state, state);
+    }
 }
 
 #[test]

@@ -1,16 +1,19 @@
 //! Which node wins an address: the one that claims it and holds its lease. The position that another node's claim names
 //! is not trusted; only earlier releases decide by it.
+//!
+//! Docker Swarm gives out the addresses of its networks, also while no manager grants leases. There, a claim without a lease
+//! wins if it is the only one.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
     net::IpAddr,
 };
 
-use overlay_model::{Claim, NodeId, Vni};
+use overlay_model::{Claim, NodeId, TaskState, Vni};
 
 use super::{
     super::{
-        stream::Content,
+        stream::{Content, Stream},
         topic::{Key, Topic},
         value::Value,
     },
@@ -44,12 +47,20 @@ impl Table {
         for (vni, keys) in claims {
             self.mark(vni, &keys);
         }
+        self.mark_leases_of(owner);
     }
 
     /// The claim of another node that counts, unless an own claim stands against it.
     pub(in crate::core) fn winner(&self, vni: Vni, address: IpAddr) -> Option<(NodeId, Claim)> {
         let (index, node, value) = self.winning_rival(vni, address)?;
-        Some((node, Value::read(value)?.into_claim(vni, address, index)))
+        let mut claim = Value::read(value)?.into_claim(vni, address, index);
+        // Its node may be unable to say so.
+        if self.leases.view().is_ending(&claim)
+            && let Some(task) = &mut claim.task
+        {
+            task.state = TaskState::Draining;
+        }
+        Some((node, claim))
     }
 
     fn winning_rival(&self, vni: Vni, address: IpAddr) -> Option<(u64, NodeId, &[u8])> {
@@ -59,6 +70,31 @@ impl Table {
         let claim_of = |node| self.claim_of(node, vni, address);
         let held = self.leases.holder(vni, address).and_then(claim_of);
         held.or_else(|| self.leases.former_holder(vni, address).and_then(claim_of))
+            .or_else(|| self.unrivalled(vni, address))
+    }
+
+    /// The only claim on an address that Docker may have given out, if its node is still waiting for the lease. One that
+    /// names a position had a lease, and has lost it.
+    fn unrivalled(&self, vni: Vni, address: IpAddr) -> Option<(u64, NodeId, &[u8])> {
+        let holder = self.leases.holder(vni, address);
+        if !self.leases.is_dockers(vni, address)
+            || holder.is_some_and(|holder| !self.knows_claims_of(holder, vni))
+        {
+            return None;
+        }
+        let claims = self.ledger(Topic::Network(vni))?.claims(address);
+        let mut claims = claims.filter(|(index, node, _)| *index == 0 && !self.is_hidden(*node));
+        claims.next().filter(|_| claims.next().is_none())
+    }
+
+    /// Whether no claim of a node in a network can be missing here.
+    fn knows_claims_of(&self, node: NodeId, vni: Vni) -> bool {
+        let topic = Topic::Network(vni);
+        let stream = self.ledger(topic).and_then(|ledger| ledger.stream(node));
+        node == self.this
+            || self.is_hidden(node)
+            || stream.is_some_and(Stream::is_complete)
+            || (self.attendance_epoch(node) > 0 && !self.attends(node, topic))
     }
 
     /// The claim that beats an own one with this position. An own claim that is ahead of the view has a lease that the

@@ -1,12 +1,15 @@
 //! Which node the managers have given an address to. Only that node's claim counts.
 
-use std::{iter, net::IpAddr, sync::Arc, time::Duration};
+use std::{collections::BTreeSet, iter, net::IpAddr, sync::Arc, time::Duration};
 
 use ipnet::IpNet;
-use overlay_model::{ClusterView, Lease, NodeId, Vni};
+use overlay_model::{ClusterView, Lease, NodeId, Vni, subnet::not_a_host};
 
 use super::{
-    super::topic::{Key, Topic},
+    super::{
+        topic::{Key, Topic},
+        value::Value,
+    },
     Table,
 };
 
@@ -26,6 +29,21 @@ impl Leases {
     /// Position of the view in the managers' log.
     pub(super) fn index(&self) -> u64 {
         self.view.index
+    }
+
+    pub(super) fn view(&self) -> &ClusterView {
+        &self.view
+    }
+
+    /// Whether Docker Swarm can give an address to a container.
+    pub(super) fn is_dockers(&self, vni: Vni, address: IpAddr) -> bool {
+        let known = self.view.networks.get(&vni);
+        known.is_some_and(|known| {
+            let subnet = known.network.subnet_of(address);
+            known.docker_network().is_some()
+                && subnet.is_some_and(|subnet| not_a_host(address, subnet).is_none())
+                && !known.network.gateways.contains(&address)
+        })
     }
 
     /// The node that holds an address.
@@ -59,6 +77,7 @@ impl Table {
             self.mark_all();
             return;
         }
+        self.mark_ending(&before, &view);
         for vni in self.attended_networks() {
             if !before.leases_of(vni).eq(view.leases_of(vni)) {
                 let only_in = |one: &ClusterView, other: &ClusterView| -> Vec<IpNet> {
@@ -75,6 +94,54 @@ impl Table {
             let waited = own.filter(|address| self.own_index(vni, *address) > Some(before.index));
             let waited: Vec<Key> = waited.map(Key::Address).collect();
             self.mark(vni, &waited);
+        }
+    }
+
+    /// Marks the claims of tasks that only one of two views has as ending.
+    fn mark_ending(&mut self, before: &ClusterView, now: &ClusterView) {
+        let mut networks = BTreeSet::new();
+        for (id, service) in &now.services {
+            let former = before.services.get(id).into_iter();
+            if !service
+                .ending_tasks()
+                .eq(former.flat_map(|it| it.ending_tasks()))
+            {
+                networks.extend(service.networks.keys().copied());
+            }
+        }
+        for vni in networks {
+            let Some(ledger) = self.ledger(Topic::Network(vni)) else {
+                continue;
+            };
+            let differs = |value| {
+                Value::read(value).is_some_and(|it| it.is_ending(before) != it.is_ending(now))
+            };
+            let changed = ledger.addresses();
+            let changed =
+                changed.filter(|it| ledger.claims(*it).any(|(_, _, value)| differs(value)));
+            let keys: Vec<Key> = changed.map(Key::Address).collect();
+            self.mark(vni, &keys);
+        }
+    }
+
+    /// Marks the claims of other nodes on a node's addresses in the networks of Docker Swarm: whether they count depends on
+    /// what is known of that node.
+    pub(super) fn mark_leases_of(&mut self, holder: NodeId) {
+        for vni in self.attended_networks() {
+            self.mark_leases_in(vni, holder);
+        }
+    }
+
+    pub(super) fn mark_leases_in(&mut self, vni: Vni, holder: NodeId) {
+        let view = Arc::clone(&self.leases.view);
+        if view
+            .networks
+            .get(&vni)
+            .is_some_and(|it| it.docker_network().is_some())
+        {
+            for block in view.blocks(holder, vni) {
+                self.mark_block(vni, block);
+            }
         }
     }
 

@@ -242,10 +242,24 @@ impl Table {
             return Applied::default();
         }
         let before = ledger.head(span.owner);
+        let is_complete =
+            |ledger: &Ledger| ledger.stream(span.owner).is_some_and(Stream::is_complete);
+        let was_complete = is_complete(ledger);
         let applied = ledger.apply(span, now);
+        let has_completed = is_complete(ledger) && !was_complete;
         match span.topic {
-            Topic::Network(vni) => self.mark(vni, &applied.changed),
-            Topic::Attendance => self.apply_attendance(span, before, &applied, now),
+            Topic::Network(vni) => {
+                self.mark(vni, &applied.changed);
+                if has_completed {
+                    self.mark_leases_in(vni, span.owner);
+                }
+            }
+            Topic::Attendance => {
+                self.apply_attendance(span, before, &applied, now);
+                if has_completed || !applied.changed.is_empty() {
+                    self.mark_leases_of(span.owner);
+                }
+            }
         }
         applied
     }

@@ -3,6 +3,8 @@
 //! A manager that finds no leader notes its doubt in the record. Any manager that has one takes the doubt back. If none
 //! does, the first to replace the record gets the next generation and builds it, and all earlier ones end. Nothing is
 //! written while all is well, and no clocks are compared.
+//!
+//! A leader that has lost entries builds the next generation at once.
 
 #[cfg(test)]
 mod simulation;
@@ -37,6 +39,8 @@ pub(super) struct Own {
     /// Position in its log, if it is a manager and has a leader.
     pub(super) led_index: Option<u64>,
     pub(super) has_log: bool,
+    /// Whether it leads, and a node knows entries that its log lacks.
+    pub(super) is_set_back: bool,
 }
 
 /// The record, as it was just read.
@@ -87,10 +91,15 @@ impl Recovery {
             now,
             clock,
         } = observed;
+        let next = next_generation(record.generation.max(own.generation), clock);
         // A log behind the record has lost changes, as after a restore of this host's disk.
         if own.generation >= record.generation && own.led_index >= Some(record.index) {
             *self = Self::default();
-            return Step::Publish;
+            return if own.is_set_back {
+                Step::Build(next)
+            } else {
+                Step::Publish
+            };
         }
         self.known.take_if(|(known, _)| *known != version);
         let (_, known_since) = *self.known.get_or_insert((version, now));
@@ -129,9 +138,6 @@ impl Recovery {
         if unchanged < limit {
             return Step::Follow;
         }
-        Step::Build(next_generation(
-            record.generation.max(own.generation),
-            clock,
-        ))
+        Step::Build(next)
     }
 }

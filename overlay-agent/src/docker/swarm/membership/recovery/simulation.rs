@@ -165,6 +165,7 @@ impl World {
                 generation,
                 led_index: self.led(host).map(|_| first_index(generation)),
                 has_log: log.is_some(),
+                is_set_back: false,
             },
             now: self.now,
             clock: BEGIN + self.now.as_secs(),

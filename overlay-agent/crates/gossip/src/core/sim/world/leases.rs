@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use ipnet::IpNet;
-use overlay_model::{Claim, Lease, Vni};
+use overlay_model::{Claim, ClusterView, Lease, Vni};
 
 use super::{World, node};
 
@@ -22,6 +22,14 @@ impl World {
             index: view.index,
         });
         view.index
+    }
+
+    /// The managers change their view, and every running node knows it at once.
+    pub(crate) fn decide(&mut self, change: impl FnOnce(&mut ClusterView)) {
+        change(Arc::make_mut(&mut self.view));
+        for at in self.alive() {
+            self.show_leases(at);
+        }
     }
 
     /// A node gets the managers' present leases.
