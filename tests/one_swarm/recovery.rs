@@ -41,6 +41,10 @@ impl Scene {
         let started = self.0.start_docker_on(host, ImageStore::Classic, PROGRAM);
         started.expect("an engine");
         self.sh(host, INSTALL_PACKAGE);
+        self.restore_here(host);
+    }
+
+    pub(crate) fn restore_here(&self, host: usize) {
         let restore = format!(
             "{STOP_DOCKER}; rm -rf /var/lib/docker/swarm; tar xf /share/swarm.tar -C /var/lib/docker; systemctl start docker"
         );

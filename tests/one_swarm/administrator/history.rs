@@ -37,6 +37,35 @@ pub(super) enum Step {
     Clone(usize, usize),
     /// The package is purged with all its data, and installed again.
     Reinstall(usize),
+    /// Its dockerd is down until Docker has given the node up. Its containers run on.
+    LoseDocker(usize, Fault),
+    /// The host is set back to a snapshot, after a stack was deployed.
+    SetBack(usize),
+    /// The first host's data is tried out on the second, beside the running swarm.
+    Trial(usize, usize, Data),
+    Rotate(Secret),
+    /// The host has no link for four seconds.
+    CutLink(usize),
+    /// Docker replaces a task of this worker while the agents of all managers are down.
+    ReplaceTask(usize),
+}
+
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(super) enum Fault {
+    Crash,
+    Freeze,
+}
+
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(super) enum Data {
+    Backup,
+    Disk,
+}
+
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(super) enum Secret {
+    Tokens,
+    Authority,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -69,7 +98,14 @@ impl Roles {
                 }
                 self.0[host] = Role::Manager;
             }
-            Step::PowerCut(_) | Step::Reinstall(_) => {}
+            Step::PowerCut(_)
+            | Step::Reinstall(_)
+            | Step::LoseDocker(..)
+            | Step::SetBack(_)
+            | Step::Trial(..)
+            | Step::Rotate(_)
+            | Step::CutLink(_)
+            | Step::ReplaceTask(_) => {}
         }
         self
     }
@@ -100,8 +136,26 @@ impl Roles {
         } else {
             steps.extend(members.iter().map(|from| Step::Clone(*from, host)));
         }
-        if self.0[host] == Role::Manager && self.with(&[Role::Manager]).len() > 1 {
+        let managers = self.with(&[Role::Manager]);
+        let (is_manager, is_worker) = (managers.contains(&host), self.0[host] == Role::Worker);
+        if is_manager && managers.len() > 1 {
             steps.push(Step::Demote(host));
+        }
+        if is_worker || is_manager && managers.len() > 2 {
+            steps.extend([Fault::Crash, Fault::Freeze].map(|it| Step::LoseDocker(host, it)));
+        }
+        // Docker's own log does not survive these on one of several managers.
+        if is_worker || managers == [host] {
+            steps.push(Step::SetBack(host));
+        }
+        if let ([manager], Role::Outside) = (&managers[..], self.0[host]) {
+            steps.extend([Data::Backup, Data::Disk].map(|it| Step::Trial(*manager, host, it)));
+        }
+        if members.contains(&host) && members.len() > 1 {
+            steps.push(Step::CutLink(host));
+        }
+        if is_worker && self.with(&[Role::Worker]).len() > 1 {
+            steps.push(Step::ReplaceTask(host));
         }
         steps
     }
@@ -116,6 +170,7 @@ pub(super) fn generate(seed: u64, length: usize) -> Vec<Step> {
         for hit in [roles.with(&[Role::Manager]), roles.members()] {
             possible.push(Step::PowerCut(from_fn(|host| hit.contains(&host))));
         }
+        possible.extend([Secret::Tokens, Secret::Authority].map(Step::Rotate));
         let uses = |step: &&Step| {
             let is_alike = |other: &&Step| discriminant(*other) == discriminant(*step);
             history.iter().filter(is_alike).count()

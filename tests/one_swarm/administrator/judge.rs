@@ -1,6 +1,11 @@
-//! The one rule: within a minute after a stack works on Docker's driver, it works on ours, with its policy in force.
+//! The rules: within a minute after a stack works on Docker's driver, it works on ours, with its policy in force. And only
+//! tasks that Docker counts as running answer.
 
-use std::time::{Duration, Instant};
+use std::{
+    collections::BTreeSet,
+    fmt::Write as _,
+    time::{Duration, Instant},
+};
 
 use anyhow::{Result, ensure};
 use overlay_tests::interrupt;
@@ -32,13 +37,13 @@ END"
 }
 
 /// A task, by its host.
-struct Task {
+pub(super) struct Task {
     host: usize,
-    container: String,
+    pub(super) container: String,
     address: String,
 }
 
-fn tasks(scene: &Scene, hosts: &[usize], service: &str) -> Result<Vec<Task>> {
+pub(super) fn tasks(scene: &Scene, hosts: &[usize], service: &str) -> Result<Vec<Task>> {
     let find = format!(
         "id=$(docker ps --quiet --filter label=com.docker.swarm.service.name={service})
         docker inspect --format '{{{{(index .NetworkSettings.Networks \"{service}\").IPAddress}}}}' $id; echo $id"
@@ -58,7 +63,7 @@ fn tasks(scene: &Scene, hosts: &[usize], service: &str) -> Result<Vec<Task>> {
 }
 
 /// Runs a script in each task, for each task's `$address` and `$name`. Returns what they print.
-fn each_pair(scene: &Scene, tasks: &[Task], script: &str) -> Result<String> {
+pub(super) fn each_pair(scene: &Scene, tasks: &[Task], script: &str) -> Result<String> {
     let each = |to: &Task| format!("address={} name={}; {script}", to.address, to.container);
     let script = tasks.iter().map(each).collect::<Vec<_>>().join("\n");
     let run = |from: &Task| {
@@ -70,7 +75,7 @@ fn each_pair(scene: &Scene, tasks: &[Task], script: &str) -> Result<String> {
     tasks.iter().map(run).collect()
 }
 
-const REACHES: &str = "curl --silent --show-error --max-time 1 $address | grep -q $name";
+pub(super) const REACHES: &str = "curl --silent --show-error --max-time 1 $address | grep -q $name";
 
 fn docker_works(scene: &Scene, hosts: &[usize], stack: &str) -> Result<()> {
     each_pair(
@@ -108,6 +113,55 @@ fn ours_works(scene: &Scene, hosts: &[usize], stack: &str) -> Result<()> {
         );
     }
     Ok(())
+}
+
+/// The tasks of a service that Docker had given up, and that answer at its names or at the published port.
+fn given_up_answers(
+    scene: &Scene,
+    manager: usize,
+    hosts: &[usize],
+    service: &str,
+) -> Result<BTreeSet<String>> {
+    let given_up = scene.0[manager].sh(&format!(
+        "tasks=$(docker service ps --quiet --filter desired-state=shutdown {service})
+        for task in $tasks; do
+            docker inspect --format '{{{{with .Status.ContainerStatus}}}}{{{{.ContainerID}}}}{{{{end}}}}' $task || true
+        done | cut -c-12"
+    ))?;
+    let ask = format!(
+        "for to in $(getent ahostsv4 tasks.{service} | grep STREAM | cut -d\" \" -f1) {service} {service} {service}; do
+            curl --silent --max-time 1 $to || true
+        done"
+    );
+    let mut answers = each_pair(scene, &tasks(scene, hosts, service)?, &ask)?;
+    for &host in hosts.iter().filter(|_| service == "old_ours") {
+        let report = scene.port(host, 8080).request_concurrently(10, 1)?;
+        write!(answers, "{:?}", report.answers())?;
+    }
+    let given_up = given_up
+        .split_whitespace()
+        .filter(|it| answers.contains(it));
+    Ok(given_up.map(str::to_owned).collect())
+}
+
+/// Ours is asked last, so it has no less time than Docker's driver.
+pub(super) fn only_running_tasks_answer(scene: &Scene, manager: usize, hosts: &[usize]) {
+    let ask = |service| {
+        let mut answers = Ok(BTreeSet::new());
+        // Docker may still be replacing the tasks that ask.
+        let is_known = || {
+            answers = given_up_answers(scene, manager, hosts, service);
+            answers.is_ok()
+        };
+        interrupt::wait_until(PATIENCE, is_known).expect("no interruption");
+        answers.expect("answers")
+    };
+    let (docker, ours) = (ask("old_docker"), ask("old_ours"));
+    assert!(
+        ours.is_empty() || !docker.is_empty(),
+        "tasks answer that Docker has given up: {ours:?}\n{}",
+        state(scene, hosts)
+    );
 }
 
 /// Returns by how much our driver was later, at most.

@@ -2,16 +2,17 @@
 //!
 //! `OVERLAY_SEED` is the seed of the first generated history, `OVERLAY_STEPS` the length of each.
 
+mod accidents;
 mod history;
 mod judge;
 
-use std::{fs, process::Command, time::Instant};
+use std::{fs, path::Path, process::Command, time::Instant};
 
 use overlay_tests::{debian::docker::INSTALL_PACKAGE, interrupt, process, setting::number};
 
 use self::{
-    history::{HOSTS, Role, Roles, Step, generate},
-    judge::{RULE, deploy, judge, open_tasks},
+    history::{Data, Fault, HOSTS, Role, Roles, Secret, Step, generate},
+    judge::{RULE, deploy, judge, only_running_tasks_answer, open_tasks},
 };
 use crate::{A, AGREED, B, C, NAMES, Scene};
 
@@ -89,6 +90,7 @@ impl Administrator {
             "  works after {:.0?}, up to {delay:.0?} after Docker's driver",
             began.elapsed()
         );
+        only_running_tasks_answer(&self.scene, manager, hosts);
         if let Some(last) = last {
             self.scene
                 .await_success(manager, &format!("docker stack rm {last}"));
@@ -158,6 +160,15 @@ impl Administrator {
                     .sh(host, "apt-get purge --yes overlay; rm -rf /var/lib/overlay");
                 self.scene.sh(host, INSTALL_PACKAGE);
             }
+            Step::LoseDocker(host, fault) => self.lose_docker(host, fault),
+            Step::SetBack(host) => self.set_back(host),
+            Step::Trial(from, to, data) => self.try_out(from, to, data),
+            Step::Rotate(Secret::Tokens) => self.on_manager(
+                "docker swarm join-token --rotate worker; docker swarm join-token --rotate manager",
+            ),
+            Step::Rotate(Secret::Authority) => self.on_manager("docker swarm ca --rotate --quiet"),
+            Step::CutLink(host) => self.cut_link(host),
+            Step::ReplaceTask(host) => self.replace_task(host),
         }
     }
 
@@ -209,15 +220,21 @@ impl Administrator {
         self.scene.restore(host);
     }
 
-    fn clone_disk(&mut self, from: usize, to: usize) {
+    /// Leaves both hosts off.
+    fn copy_disks(&mut self, from: usize, to: usize) {
         self.power_off(from);
         self.power_off(to);
         self.scene.erase(to);
-        let ([system, docker], copies) = (self.scene.0.disks(from), self.scene.0.disks(to));
-        for (disk, copy) in [system, docker].iter().zip(&copies) {
-            process::run(Command::new("cp").arg("-a").arg(disk).arg(copy)).expect("a copy");
+        let (disks, copies) = (self.scene.0.disks(from), self.scene.0.disks(to));
+        for (disk, target) in disks.iter().zip(&copies) {
+            copy(disk, target);
         }
-        fs::remove_dir_all(copies[1].join("swarm")).expect("no swarm");
+    }
+
+    fn clone_disk(&mut self, from: usize, to: usize) {
+        self.copy_disks(from, to);
+        let [_, docker] = self.scene.0.disks(to);
+        fs::remove_dir_all(docker.join("swarm")).expect("no swarm");
         self.power_on(&[from, to]);
         self.join(to, Role::Worker);
         let log = self.scene.sh(to, "journalctl --unit=overlay-agent --since=\"$(systemctl show --value -p UserspaceTimestamp)\"");
@@ -231,6 +248,10 @@ impl Administrator {
     }
 }
 
+fn copy(disk: &Path, target: &Path) {
+    process::run(Command::new("cp").arg("-a").arg(disk).arg(target)).expect("a copy");
+}
+
 #[test]
 #[ignore = "`cargo xtask test engines` makes the package"]
 fn stacks_work_after_a_forced_cluster_a_clone_a_purge_and_a_restore() {
@@ -239,6 +260,31 @@ fn stacks_work_after_a_forced_cluster_a_clone_a_purge_and_a_restore() {
         Step::Clone(C, B),
         Step::Reinstall(A),
         Step::Restore(A),
+    ]);
+}
+
+#[test]
+#[ignore = "`cargo xtask test engines` makes the package"]
+fn stacks_outlast_a_frozen_dockerd_a_snapshot_and_a_trial_restore() {
+    Administrator::begin().play(&[
+        Step::LoseDocker(C, Fault::Freeze),
+        Step::Demote(B),
+        Step::ReplaceTask(C),
+        Step::Leave(B),
+        Step::SetBack(A),
+        Step::Trial(A, B, Data::Backup),
+    ]);
+}
+
+#[test]
+#[ignore = "`cargo xtask test engines` makes the package"]
+fn stacks_outlast_a_cut_link_a_crashed_dockerd_and_a_copy_of_the_managers_disk() {
+    Administrator::begin().play(&[
+        Step::CutLink(C),
+        Step::LoseDocker(C, Fault::Crash),
+        Step::Demote(B),
+        Step::Leave(B),
+        Step::Trial(A, B, Data::Disk),
     ]);
 }
 

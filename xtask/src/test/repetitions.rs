@@ -7,6 +7,8 @@ pub(super) const REPETITIONS: &[&str] = &[
     "random::nothing_lasts",
     // A written day with the worst steps.
     "administrator::generated_day",
+    // A pause without Docker, a frozen dockerd, and a trial of Docker's backup.
+    "a_cut_link_a_crashed_dockerd_and_a_copy_of_the_managers_disk",
     // The tutorial, and a service that changes its network.
     "manual::a_running_stack_moves",
     // Agents that are killed, and for pings also with another configuration.
