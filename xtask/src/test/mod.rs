@@ -27,7 +27,8 @@ use crate::{
 };
 
 /// Packages with programs that the tests call.
-const PACKAGES: [&str; 20] = [
+const PACKAGES: [&str; 21] = [
+    "bind9-dnsutils",
     "bpftool",
     "conntrack",
     "curl",
