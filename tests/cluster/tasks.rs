@@ -184,7 +184,7 @@ fn timed_a_killed_task_is_out_of_all_maps_at_once() {
 }
 
 #[test]
-fn timed_the_tasks_of_a_killed_node_get_no_flows_within_three_seconds() {
+fn timed_the_tasks_of_a_killed_node_get_no_new_flows_within_two_seconds() {
     let (mut swarm, _clients, vip, maps) = world();
     let one = Task::start(&swarm, 0, "one");
     let two = Task::start(&swarm, 2, "two");
@@ -206,7 +206,8 @@ fn timed_the_tasks_of_a_killed_node_get_no_flows_within_three_seconds() {
     say("a killed node gets no new flows", closed);
     say("its task is gone", gone);
     assert!(closed < Duration::from_secs(2), "{closed:?}");
-    assert!(gone < Duration::from_secs(3), "{gone:?}");
+    // Open connections wait 15 s for a node that may only be pausing.
+    assert!((15..18).contains(&gone.as_secs()), "{gone:?}");
 
     service::bring_back(&swarm, 2).expect("a switch");
     swarm.host_mut(2).start_agent().expect("a start");
