@@ -1,5 +1,6 @@
 //! The host's edge, beside a bridge with Docker's rules on the same host.
 
+mod cards;
 mod generated;
 mod paths;
 

@@ -166,17 +166,19 @@ fn fragments_reach_their_task_in_any_order() {
 }
 
 #[test]
-fn the_tasks_node_counts_a_fragment_that_overtakes_the_first_one_as_lost() {
+fn the_tasks_node_leaves_all_fragments_to_the_vxlan_device() {
     let mut fixture = published();
     for family in mesh::families_here() {
         let (client, _) = outside(&family);
         let macs = (ROUTER_MAC, SERVER_MAC);
-        let [first, later] = parts(macs, client, other_node(&family), [CLIENT_PORT, FAR]);
-        let mut send = |part: &[u8]| fixture.run(FROM_UNDERLAY, &encapsulated(PEER_VTEP, part));
+        for part in parts(macs, client, other_node(&family), [CLIENT_PORT, FAR]) {
+            let packet = encapsulated(PEER_VTEP, &part);
 
-        expect_drop(&send(&later), Reason::UnknownFragment);
-        expect(&send(&first), Walk::MeshDelivered);
-        expect(&send(&later), Walk::MeshDelivered);
+            let outcome = fixture.run(FROM_UNDERLAY, &packet);
+
+            assert_eq!(outcome.walks, [(Walk::LeftToKernel, 1)]);
+            assert_eq!((outcome.action, outcome.packet), (Action::Pass, packet));
+        }
     }
 }
 

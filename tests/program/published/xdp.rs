@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use overlay_common::{
     flow::{Flow, FlowKey},
-    network::{NETWORK_ENCRYPTED, Network},
+    peer::PROBE_VNI,
     service::PORT_ENCRYPTED,
 };
 
@@ -212,7 +212,7 @@ fn an_ended_flow_is_left_to_from_underlay_which_resets_it() {
 }
 
 #[test]
-fn vxlan_that_no_endpoint_may_get_is_dropped_for_the_same_reason() {
+fn vxlan_is_left_to_tc() {
     let mut fixture = published();
     let ip = Ipv4::udp().around(REMOTE, CLIENT, &udp(1, 2, &[7; 20]));
     let inner = ethernet(ROUTER_MAC, CLIENT_MAC, 0x0800, &ip);
@@ -224,20 +224,11 @@ fn vxlan_that_no_endpoint_may_get_is_dropped_for_the_same_reason() {
         (from([192, 0, 2, 99], VNI), Reason::UnknownPeer),
         (from(PEER_VTEP, OTHER_VNI), Reason::UnknownNetwork),
     ] {
-        expect_drop(&fixture.run_xdp(1, &packet), reason);
+        expect_pass(&fixture.run_xdp(1, &packet), &packet);
         expect_drop(&fixture.run(FROM_UNDERLAY, &packet), reason);
     }
-    for vni in [VNI, INGRESS] {
+    for vni in [VNI, INGRESS, PROBE_VNI] {
         let packet = from(PEER_VTEP, vni);
         expect_pass(&fixture.run_xdp(1, &packet), &packet);
     }
-
-    let mut networks: HashMap<_, u32, Network> = fixture.map(abi::map::NETWORK);
-    let mut network = networks.get(&VNI, 0).expect("the network");
-    network.flags |= NETWORK_ENCRYPTED;
-    networks.insert(VNI, network, 0).expect("insert");
-    expect_drop(
-        &fixture.run_xdp(1, &from(PEER_VTEP, VNI)),
-        Reason::Cleartext,
-    );
 }

@@ -344,8 +344,13 @@ impl Skb {
     /// [resized](Self::resize) that it still takes for a tunnel's, as after GRO or an underlay of veth pairs.
     #[inline(always)]
     pub(crate) fn make_room(&mut self, length: u32) -> Result<(), Reason> {
-        if self.resize(length).is_ok() {
-            return Ok(());
+        // If the packet's checksum is unfinished, a card would finish it in the new contents, and spoil theirs. The
+        // kernel forgets that once the place where the sum starts is removed. Bytes.
+        const BEYOND_HEADERS: u32 = 128;
+
+        if self.resize(length + BEYOND_HEADERS).is_ok() {
+            let removed = self.adjust(-BEYOND_HEADERS.cast_signed(), 0);
+            return removed.or(Err(Reason::Torn));
         }
         let missing = length.saturating_sub(self.length());
         let is_done =

@@ -18,7 +18,9 @@ use overlay_ebpf::{
     },
     decision::{next::Next, protection::Protection, verdict::Verdict},
     departure::{ecn, ecn::EcnAction},
-    packet::header::{ETHERTYPE_IPV4, ETHERTYPE_IPV6, Ethernet, Ipv4, Ipv6, PROTOCOL_UDP},
+    packet::header::{
+        ETHERTYPE_IPV4, ETHERTYPE_IPV6, Ethernet, Ipv4, Ipv6, PROTOCOL_FRAGMENT, PROTOCOL_UDP,
+    },
 };
 
 use super::from_tunnel;
@@ -285,6 +287,10 @@ fn from_ingress<const AT: usize>(
     let Inner::Packet(packet) = underlay::inner::<_, AT>(frame)? else {
         return Err(Reason::UnexpectedMeshFrame);
     };
+    // A first fragment that did not fit the tunnel waits for the vxlan device. The others must not overtake it.
+    if !packet.is_plain || packet.protocol == PROTOCOL_FRAGMENT {
+        return Ok(Verdict::leave(Walk::LeftToKernel));
+    }
     let is_answer =
         frame.0.gso_size() != 0 && mesh::peer::is_answer(frame, AT + ETHERNET, packet.is_v4);
     if !strip_outer::<AT>(frame, headroom, header, &packet, None, || {

@@ -1,22 +1,16 @@
 //! XDP on the underlay device, if its driver supports it. Forwards clients' packets for published ports to tasks on
-//! other nodes before the kernel has made packets of them, and drops VXLAN that is not allowed here. Everything else
-//! passes to `from_underlay`, which would do the same with these packets.
+//! other nodes before the kernel has made packets of them. Everything else passes to `from_underlay`, which would do the
+//! same with these packets.
 
 use overlay_common::{
     flow::SCOPE_HOST,
-    network::NETWORK_ENCRYPTED,
     peer::{ENCAP_NATIVE, Peer},
     reason::Reason,
     service::{PORT_DIRECT_RETURN, PORT_ENCRYPTED, PORT_HOST},
     walk::Walk,
 };
 use overlay_ebpf::{
-    arrival::{
-        admission,
-        admission::ETHERNET,
-        underlay,
-        underlay::{Outer, OuterHeader},
-    },
+    arrival::{admission, admission::ETHERNET, underlay, underlay::Outer},
     decision::{mesh::TaskMacs, outbound, path_mtu, protection::Protection, verdict::Early},
     departure::{entropy, outer::Encapsulation},
     packet::{
@@ -59,23 +53,8 @@ pub(crate) fn decide(frame: &mut XdpFrame) -> Result<Early, Reason> {
     };
     match outer {
         Outer::NotOurs => from_outside(frame, is_v4),
-        Outer::KernelOnly => Ok(Early::Pass),
-        Outer::Vxlan(header) => from_peer(&header),
+        Outer::KernelOnly | Outer::Vxlan(_) => Ok(Early::Pass),
     }
-}
-
-/// Lets VXLAN pass if its sender and network are known here, and it may be unencrypted.
-#[inline(always)]
-fn from_peer(header: &OuterHeader) -> Result<Early, Reason> {
-    map::peer::id_of(&header.source).ok_or(Reason::UnknownPeer)?;
-    if mesh::is_ingress(header.vni) {
-        return Ok(Early::Pass);
-    }
-    let network = map::network::get(header.vni).ok_or(Reason::UnknownNetwork)?;
-    if network.flags & NETWORK_ENCRYPTED != 0 {
-        return Err(Reason::Cleartext);
-    }
-    Ok(Early::Pass)
 }
 
 /// Sends a client's packet on, if it is for a task of another node.

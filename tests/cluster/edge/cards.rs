@@ -1,0 +1,122 @@
+//! What veth pairs hide unless they are set up like network cards: batches of packets, and unfinished checksums.
+
+use overlay_common::walk::Walk;
+use overlay_tests::Counters;
+
+use super::*;
+
+/// The device keeps what arrives within 2 ms, and hands it over at once.
+const MODERATE_INTERRUPTS: &str = "mount -t sysfs sysfs /sys && cd /sys/class/net/eth0 &&
+    ethtool -K eth0 gro on && echo 2000000 >gro_flush_timeout && echo 100 >napi_defer_hard_irqs";
+
+fn finish_checksums(namespace: &Namespace, device: &str) {
+    let switched = namespace.exec("ethtool", &["-K", device, "tx", "off"]);
+    switched.expect("no offload");
+}
+
+#[test]
+fn large_datagrams_arrive_and_refusals_are_valid() {
+    let scene = Scene::new("").expect("a scene");
+    large_datagrams_arrive(&scene);
+    a_fragment_without_its_first_is_counted(&scene);
+    refusals_are_valid(&scene);
+}
+
+fn large_datagrams_arrive(scene: &Scene) {
+    let switch = scene.swarm.underlay().switch().expect("a switch");
+    for (place, port) in ["to-a", "to-b"].into_iter().enumerate() {
+        finish_checksums(switch, port);
+        let host = scene.swarm[place].namespace();
+        let moderated = host.exec("unshare", &["--mount", "sh", "-c", MODERATE_INTERRUPTS]);
+        moderated.expect("batches");
+    }
+    // So that a first fragment does not fit the tunnel.
+    for end in [scene.host(), scene.outside.namespace()] {
+        end.ip(&["link set wan0 mtu 1500"]).expect("a wide uplink");
+    }
+    let [ipv4, _] = FAMILIES;
+    for subject in BRIDGED..=REMOTE {
+        let way = scene.inbound(subject, ipv4.client(2), ipv4.host(0));
+        for _ in 0..10 {
+            assert!(way.ask([2000, 2000]).is_ok(), "{}", way.to);
+        }
+    }
+}
+
+/// VXLAN in the ingress network, with the end of a client's datagram.
+fn later_fragment(family: Family) -> Vec<u8> {
+    let vxlan = [8, 0, 0, 0, 0, 0x10, 0, 0];
+    let macs = [[2, 0, 0, 0, 0, 1], [2, 0, 0, 0, 0, 2]].concat();
+    let ip = match (family.client(2), family.host(0)) {
+        (IpAddr::V4(from), IpAddr::V4(to)) => {
+            let start = [8, 0, 0x45, 0, 0, 36, 0, 7, 0, 3, 64, 17, 0, 0];
+            [&start[..], &from.octets(), &to.octets()].concat()
+        }
+        (IpAddr::V6(from), IpAddr::V6(to)) => {
+            let start = [0x86, 0xdd, 0x60, 0, 0, 0, 0, 24, 44, 64];
+            let fragment = [17, 0, 0, 24, 0, 0, 0, 7];
+            [&start[..], &from.octets(), &to.octets(), &fragment].concat()
+        }
+        _ => unreachable!("one family"),
+    };
+    [&vxlan[..], &macs, &ip, &[7; 16]].concat()
+}
+
+fn a_fragment_without_its_first_is_counted(scene: &Scene) {
+    let other = &scene.swarm[1];
+    let to = scene.swarm.underlay().machines()[1].address();
+    let socket = scene.host().run(|| UdpSocket::bind((any_like(to), 0)));
+    let socket = socket.expect("the host").expect("a socket");
+    for family in FAMILIES {
+        let before = Counters::of(other).expect("counters");
+
+        socket
+            .send_to(&later_fragment(family), (to, 4789))
+            .expect("sent");
+
+        let is_counted = interrupt::wait_until(AGREED, || {
+            let counters = Counters::of(other).expect("counters").since(&before);
+            counters.drop("unknown-fragment") == 1
+        });
+        assert!(is_counted.expect("not interrupted"), "{family:?}");
+    }
+}
+
+/// The client leaves its checksums unfinished, as another guest of the hypervisor does.
+fn refusals_are_valid(scene: &Scene) {
+    let ports = ["--publish=9003:80/tcp", "--publish=9003:80/udp"];
+    let options = [&["--network=blue"], &ports[..]].concat();
+    Service::create(&scene.swarm, "empty", &options).expect("a service without tasks");
+    let is_listed = interrupt::wait_until(AGREED, || {
+        let before = Counters::of(&scene.swarm[0]).expect("counters");
+        refusals(scene, FAMILIES[0], 9003);
+        let counters = Counters::of(&scene.swarm[0]).expect("counters");
+        counters.since(&before).walk(Walk::Reset.label()) > 0
+    });
+    assert!(is_listed.expect("not interrupted"), "the programs refuse");
+
+    finish_checksums(scene.host(), "wan0");
+
+    for family in FAMILIES {
+        for port in [scene.subjects[BRIDGED].published, 9003] {
+            let refused = Some(io::ErrorKind::ConnectionRefused);
+            let seen = refusals(scene, family, port);
+            assert_eq!(seen, [refused; 2], "port {port} of {}", family.host(0));
+        }
+    }
+}
+
+/// How a connection and a datagram to the port fail.
+fn refusals(scene: &Scene, family: Family, port: u16) -> [Option<io::ErrorKind>; 2] {
+    let mut way = scene.inbound(BRIDGED, family.client(2), family.host(0));
+    way.to.set_port(port);
+    [Type::STREAM, Type::DGRAM].map(|kind| {
+        let [client, server] = way.sockets(kind);
+        drop(server);
+        let asked = client
+            .connect_timeout(&way.to.into(), QUIET)
+            .and_then(|()| client.send(&[1]))
+            .and_then(|_| (&client).read(&mut [0]));
+        asked.err().map(|error| error.kind())
+    })
+}
