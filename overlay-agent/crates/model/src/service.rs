@@ -159,10 +159,15 @@ impl ClusterService {
         self.labels.contains_key(Self::OF_DOCKER)
     }
 
+    /// The items of a label, which are separated by commas.
+    pub fn listed<'a>(&'a self, label: &str) -> impl Iterator<Item = &'a str> + use<'a> {
+        let items = self.labels.get(label).map_or("", String::as_str);
+        items.split(',').filter(|item| !item.is_empty())
+    }
+
     /// The identifiers in the label [`Self::ENDING`].
     pub fn ending_tasks(&self) -> impl Iterator<Item = &str> {
-        let label = self.labels.get(Self::ENDING).map_or("", String::as_str);
-        label.split(',').filter(|task| !task.is_empty())
+        self.listed(Self::ENDING)
     }
 
     /// Whether Docker's managers have decided to end the task whose container has this name: `SERVICE.SLOT.TASK`.

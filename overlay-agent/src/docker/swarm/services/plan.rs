@@ -50,12 +50,6 @@ pub(super) struct Plan {
     pub(super) problems: Vec<Problem>,
 }
 
-fn listed<'a>(service: &'a ClusterService, label: &str) -> impl Iterator<Item = &'a str> + use<'a> {
-    let items = service.labels.get(label).into_iter();
-    let items = items.flat_map(|items| items.split(','));
-    items.filter(|item| !item.is_empty())
-}
-
 impl Survey {
     /// Whether a service is on a network of which nothing is known yet.
     pub(super) fn lacks_networks(&self) -> bool {
@@ -214,7 +208,7 @@ impl Survey {
         let of_moves = [ClusterService::MOVING, ClusterService::YIELDED].map(str::to_owned);
         let mut removed_labels = BTreeSet::from(of_moves);
         removed_labels.retain(|label| !labels.contains_key(label));
-        for option in known.into_iter().flat_map(|known| listed(known, LABELLED)) {
+        for option in known.into_iter().flat_map(|known| known.listed(LABELLED)) {
             match option {
                 _ if labelled.contains(&option) => {}
                 "drain" => asked.drain_s = Some(DRAIN_S),
