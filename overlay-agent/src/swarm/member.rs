@@ -49,7 +49,7 @@ pub(crate) enum MemberError {
         "its files belong to node {id} of Docker's swarm, and Docker has not confirmed that this host is that node"
     )]
     OtherDockerNode { id: String },
-    #[error("its files are a copy of those of the manager at {original}, which is running")]
+    #[error("this node is a copy of the manager at {original}, which is still running")]
     Copy { original: SocketAddr },
 }
 

@@ -30,8 +30,8 @@ pub(in crate::docker) async fn run(agent: Arc<Agent>) {
         if let Some(swarm) = agent.plane().ok().and_then(|it| it.swarm.clone()) {
             swarm.report_docker(is_down);
             match (was_down, is_down) {
-                (false, true) => warn!("Docker does not answer; other nodes stop using its tasks"),
-                (true, false) => info!("Docker answers again"),
+                (false, true) => warn!("Docker is not responding; withdrawing this node's tasks"),
+                (true, false) => info!("Docker is responding again"),
                 _ => {}
             }
         }

@@ -28,7 +28,7 @@ impl Manager {
             && own < index
         {
             if self.node_ahead().is_none() {
-                warn!(%node, index, own, "a node knows a later state than the leader");
+                warn!(%node, index, own, "node is ahead of the leader's log; run `overlay doctor`");
             }
             *self.ahead.lock() = Some((node, Instant::now()));
             let message = "the managers have lost changes that this node knows";
