@@ -139,6 +139,13 @@ impl Scene {
         self.manage(list).unwrap_or_default()
     }
 
+    /// The latest lines of each agent's log.
+    pub(crate) fn agent_logs(&self) -> String {
+        let journal = "journalctl --no-pager --lines=100 --unit=overlay-agent";
+        let logs = (0..NODES.len()).map(|place| self.hosts[place].sh(journal).unwrap_or_default());
+        logs.collect::<Vec<_>>().join("\n")
+    }
+
     /// Runs a script outside the swarm.
     pub(crate) fn outside(&self, script: &str) -> Result<String> {
         self.hosts.switch()?.exec("sh", &["-c", script])

@@ -3,7 +3,7 @@
 //! Each call is a POST to `/Type.Method`. An error is returned in a normal response, and the Docker client shows its
 //! text to the user.
 
-use std::{future::Future, io, sync::Arc};
+use std::{future::Future, io, mem, sync::Arc, time::Instant};
 
 use axum::{
     Router,
@@ -18,7 +18,7 @@ use serde::{Serialize, de::DeserializeOwned};
 use serde_json::{Value, json};
 use tokio::net::UnixListener;
 use tokio_util::sync::CancellationToken;
-use tracing::{debug, info};
+use tracing::{debug, info, warn};
 
 use super::message::{
     Address, AllocateNetwork, CreateEndpoint, CreateNetwork, Created, DeleteNetwork, EndpointCall,
@@ -223,6 +223,19 @@ fn router<D: Driver>(driver: Arc<D>, scope: Scope) -> Router {
 type Begin<D> = Arc<dyn Fn(Arc<D>, &[u8]) -> Result<Answering, DriverError> + Send + Sync>;
 type Answering = BoxFuture<'static, Result<Response, DriverError>>;
 
+/// A call in progress. It is dropped if Docker closes the connection, which Docker does after 30 s.
+struct Unanswered {
+    path: &'static str,
+    since: Instant,
+}
+
+impl Drop for Unanswered {
+    fn drop(&mut self) {
+        let (path, seconds) = (self.path, self.since.elapsed().as_secs());
+        warn!(path, seconds, "Docker stopped waiting for an answer");
+    }
+}
+
 struct Calls<D>(Router<Arc<D>>);
 
 impl<D: Driver> Calls<D> {
@@ -247,8 +260,13 @@ impl<D: Driver> Calls<D> {
     /// Does not depend on the call's type, so that axum's handler is compiled once.
     fn route(self, path: &'static str, begin: Begin<D>) -> Self {
         let respond = move |State(driver): State<Arc<D>>, body: Bytes| async move {
-            let answered = async { begin(driver, &body)?.await };
-            match answered.await {
+            let unanswered = Unanswered {
+                path,
+                since: Instant::now(),
+            };
+            let answered = async { begin(driver, &body)?.await }.await;
+            mem::forget(unanswered);
+            match answered {
                 Ok(response) => {
                     debug!(path, "handled Docker request");
                     response
