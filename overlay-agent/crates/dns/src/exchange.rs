@@ -45,6 +45,17 @@ impl Question {
         }
     }
 
+    /// The same with an empty signature (RFC 8945). Docker's resolver ignores it, but lacks the key to forward the query.
+    pub(super) fn signed(&self) -> Self {
+        /// The root as the key's name, TSIG, class ANY, no TTL, and the length of the rest.
+        const RECORD: &[u8] = b"\0\0\xfa\0\xff\0\0\0\0\0\x1d";
+        /// Time, tolerance, length of the signature, identifier, error and length of other data follow, all zero.
+        const ALGORITHM: &[u8] = b"\x0bhmac-sha256\0";
+        let mut message = [&self.message, RECORD, ALGORITHM, &[0; 16]].concat();
+        header::count_additional(&mut message);
+        Self { message, ..*self }
+    }
+
     pub(super) fn with_id(&self, id: [u8; 2]) -> Vec<u8> {
         let mut query = self.message.clone();
         header::set_id(&mut query, id);

@@ -10,9 +10,13 @@ mod waiting;
 use std::{
     collections::BTreeMap,
     fmt::Debug,
+    future::pending,
     io,
     net::{IpAddr, SocketAddr, TcpStream, UdpSocket},
-    sync::Arc,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
     time::Duration,
 };
 
@@ -26,7 +30,11 @@ use tokio::{
 };
 
 use self::{relay::Relay, waiting::Waiting};
-use crate::{DnsClient, exchange::Question, wire};
+use crate::{
+    DnsClient,
+    exchange::{Question, is_knowledge},
+    wire,
+};
 
 /// Longer than Docker takes to give up: 4 s in its queue and 4 s for the answer, for each of three servers.
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -40,8 +48,9 @@ const LIFETIME: Duration = Duration::from_secs(2);
 /// The same for Docker's containers, whose endpoints do not wait for the end of the namespace.
 const DOCKERS_LIFETIME: Duration = Duration::from_secs(10);
 
-/// Far longer than a running resolver takes to answer from its memory.
+/// Far longer than a resolver takes to answer from its memory, and the same on an overloaded host.
 const MOMENT: Duration = Duration::from_millis(100);
+const SILENCE: Duration = Duration::from_secs(1);
 
 /// Reaches the engines' resolvers in the namespaces of containers. All methods block.
 pub trait EngineSockets: Debug + Send + Sync + 'static {
@@ -66,6 +75,8 @@ pub(super) struct Engines {
     /// The tasks that end their lifetimes.
     timers: Mutex<JoinSet<()>>,
     waiting: Arc<Waiting>,
+    /// Whether the engine has ever said that it could not forward a query.
+    reports_failures: AtomicBool,
 }
 
 impl Engines {
@@ -75,6 +86,7 @@ impl Engines {
             slots: Arc::default(),
             timers: Mutex::default(),
             waiting: Arc::default(),
+            reports_failures: AtomicBool::new(false),
         }
     }
 
@@ -122,8 +134,8 @@ impl Engines {
 
     /// The addresses that a name has on a network of another driver.
     ///
-    /// Docker forwards a name that the network lacks, and its upstream resolvers may be slow or dead. So the wait ends once
-    /// Docker has answered a later message.
+    /// Docker forwards a name that the network lacks, and its upstream resolvers may be slow or dead. So after a moment it is
+    /// also asked in a way that it cannot forward. That is not done at once, because Docker logs its failure.
     pub(super) async fn find_on(
         &self,
         client: &DnsClient,
@@ -133,21 +145,46 @@ impl Engines {
         let Some(question) = wire::ask_for_addresses(&format!("{name}.{}", network.name)) else {
             return Ok(Vec::new());
         };
-        let is_forwarded = async {
+        let from_memory = async {
             sleep(MOMENT).await;
-            self.ask(client, &Question::empty()).await?;
-            sleep(MOMENT).await;
-            Ok(None)
+            self.ask_memory(client, &question).await
         };
         let reply = tokio::select! {
             biased;
             reply = self.ask(client, &question) => reply,
-            nothing = is_forwarded => nothing,
+            reply = from_memory => reply,
         };
         let mut addresses = reply?.as_deref().map(wire::addresses).unwrap_or_default();
         // Some upstream resolvers have an address for every name.
         addresses.retain(|address| network.subnets.iter().any(|it| it.contains(address)));
         Ok(addresses)
+    }
+
+    /// The reply to a query that Docker cannot forward. Old releases give none for a name that they lack. With those, the
+    /// wait ends some time after they have answered another message.
+    async fn ask_memory(
+        &self,
+        client: &DnsClient,
+        question: &Question,
+    ) -> io::Result<Option<Vec<u8>>> {
+        let silence = async {
+            self.ask(client, &Question::empty()).await?;
+            sleep(SILENCE).await;
+            if self.reports_failures.load(Ordering::Relaxed) {
+                pending::<()>().await;
+            }
+            Ok(None)
+        };
+        let signed = question.signed();
+        let reply = tokio::select! {
+            biased;
+            reply = self.ask(client, &signed) => reply,
+            nothing = silence => nothing,
+        }?;
+        if reply.as_deref().is_some_and(|it| !is_knowledge(it)) {
+            self.reports_failures.store(true, Ordering::Relaxed);
+        }
+        Ok(reply)
     }
 
     /// Whether the firewall and the routes of a namespace would let a query reach this server outside of it.

@@ -38,6 +38,8 @@ enum Behaviour {
     Say(u8),
     /// Has this address for the name, and never answers for others, as if its upstream resolvers were dead.
     Know(&'static [u8], [u8; 4]),
+    /// The same, but it takes long to look the name up, and reports that it cannot forward a signed query.
+    KnowLate(&'static [u8], [u8; 4]),
     /// Asks this responder, as its client, and passes on the reply. Adds the number to the query's identifier.
     AskBack(Arc<OnceLock<Weak<Responder>>>, u8),
 }
@@ -101,6 +103,10 @@ impl Resolver {
     }
 }
 
+fn is_signed(query: &[u8]) -> bool {
+    query.windows(11).any(|it| it == b"hmac-sha256")
+}
+
 impl Behaviour {
     async fn reply(self, query: Vec<u8>) -> Vec<u8> {
         match self {
@@ -111,13 +117,20 @@ impl Behaviour {
                 cut
             }
             Self::Say(code) => reply(&query, code, ""),
-            Self::Know(..) if query.len() == header::LENGTH => reply(&query, FORMAT_ERROR, ""),
+            Self::Know(..) | Self::KnowLate(..) if query.len() == header::LENGTH => {
+                reply(&query, FORMAT_ERROR, "")
+            }
+            Self::KnowLate(name, address) if query[header::LENGTH..].starts_with(name) => {
+                sleep(SILENCE + 3 * MOMENT).await;
+                Box::pin(Self::Know(name, address).reply(query)).await
+            }
+            Self::KnowLate(..) if is_signed(&query) => reply(&query, SERVER_FAILURE, ""),
             Self::Know(name, address) if query[header::LENGTH..].starts_with(name) => {
                 let mut reply = reply(&query[..header::question_end(&query).unwrap()], 0, "");
                 (reply[7], reply[11]) = (1, 0);
                 [&reply, &b"\xc0\x0c\0\x01\0\x01\0\0\0\0\0\x04"[..], &address].concat()
             }
-            Self::Know(..) => std::future::pending().await,
+            Self::Know(..) | Self::KnowLate(..) => pending().await,
             Self::AskBack(responder, change) => {
                 let responder = responder.get().unwrap().upgrade().unwrap();
                 let mut changed = query.clone();
@@ -272,6 +285,25 @@ async fn a_foreign_network_wins_if_it_comes_first_and_has_the_name() {
         let found = wire::addresses(&reply);
         assert_eq!(found, [IpAddr::from(expected)], "{after} {engine:?}");
     }
+}
+
+#[tokio::test]
+async fn a_foreign_network_keeps_its_name_while_the_engine_is_overloaded() {
+    let theirs = [10, 9, 0, 7];
+    let networks = ["first", "old"].map(|name| ForeignNetwork {
+        name: name.to_owned(),
+        subnets: vec!["10.9.0.0/24".parse().unwrap()],
+    });
+    let client = DnsClient {
+        foreign: networks.map(|network| (0, network)).into(),
+        ..on(&[BLUE])
+    };
+    let scene = Scene::of(client, Behaviour::KnowLate(b"\x03box\x03old\0", theirs)).await;
+
+    let query = wire::ask_for_addresses("box").unwrap().message;
+    let reply = reply_of(&scene.responder, &query, Transport::Udp).await;
+
+    assert_eq!(wire::addresses(&reply), [IpAddr::from(theirs)]);
 }
 
 #[tokio::test]
