@@ -17,6 +17,7 @@ use ipnet::IpNet;
 use overlay_api::{ApiError, refusals, types::AttachRequest};
 use overlay_docker::{
     NETWORK_OPTION,
+    engine::EngineNetwork,
     message::{
         Address, AllocateNetwork, CreateEndpoint, CreateNetwork, Created, DeleteNetwork,
         EndpointCall, Interface, InterfaceName, Join, Joined, Pool, ProgramExternalConnectivity,
@@ -107,6 +108,8 @@ pub(super) struct DockerDriver {
     pub(super) ports_by_label: Mutex<BTreeSet<PathBuf>>,
     /// The namespaces and networks of starting tasks that are on Docker's ingress network, by endpoint.
     pub(super) closing: Mutex<BTreeMap<String, (PathBuf, Networks)>>,
+    /// Networks of containers for which this driver has no record, by Docker's identifier.
+    pub(super) inspected_networks: Mutex<BTreeMap<String, EngineNetwork>>,
     /// From when on Docker lists every network that it has announced.
     pub(super) all_listed_at: Mutex<Instant>,
 }

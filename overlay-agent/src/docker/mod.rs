@@ -114,6 +114,7 @@ fn start(listener: UnixListener, agent: Arc<Agent>, records: Arc<Records>, tasks
         offers: Mutex::default(),
         ports_by_label: Mutex::default(),
         closing: Mutex::default(),
+        inspected_networks: Mutex::default(),
         join_failure: Mutex::default(),
         awaited_since: Mutex::default(),
         all_listed_at: Mutex::new(Instant::now()),

@@ -198,6 +198,16 @@ impl<'a> Containers<'a> {
                     images::save(&self.driver.records, self.engine, &listed).await;
                 }
             }
+            // Docker ends the task's predecessor next, and an inspection can take long on a busy host.
+            EngineEvent::Health { container, health } => {
+                if let Some(known) = self.known.get_mut(&container) {
+                    known.health = health;
+                    self.report(&self.known[&container]);
+                }
+                // One that is under way may have the former health.
+                self.abort_inspection(&container);
+                self.inspect_later(&container, Duration::ZERO);
+            }
             EngineEvent::Container(id) if self.known.contains_key(&id) => self.refresh(&id).await,
             // Docker holds the lock of a starting container, and the health of other tasks must not wait for that.
             EngineEvent::Container(id) => {

@@ -1,7 +1,7 @@
 //! The networks of a container, whatever their driver.
 
 use overlay_docker::{
-    engine::{ContainerEndpoint, Engine, EngineError},
+    engine::{ContainerEndpoint, Engine, EngineError, EngineNetwork},
     is_our_driver,
 };
 use overlay_model::{ForeignNetwork, SearchOrder};
@@ -13,6 +13,9 @@ use crate::docker::{
 
 /// Docker's resolver has no names on its default bridge.
 const DEFAULT_BRIDGE: &str = "bridge";
+
+/// How many networks are remembered, including removed ones.
+const MOST_INSPECTED: usize = 4096;
 
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub(in crate::docker) struct Networks {
@@ -48,9 +51,7 @@ impl Networks {
                 ranked.push((rank(is_of_swarm, record.is_internal), ours));
                 continue;
             }
-            // Before its first start, a container may only have the name.
-            let reference = if id.is_empty() { name } else { id };
-            let Some(found) = engine.network(reference).await? else {
+            let Some(found) = inspect(driver, engine, endpoint).await? else {
                 continue;
             };
             let rank = rank(found.is_of_swarm, found.is_internal);
@@ -108,4 +109,30 @@ impl Networks {
             foreign,
         }
     }
+}
+
+/// What is read here never changes, so Docker is asked about a network only once.
+async fn inspect(
+    driver: &DockerDriver,
+    engine: &Engine,
+    endpoint: &ContainerEndpoint,
+) -> Result<Option<EngineNetwork>, EngineError> {
+    let id = &endpoint.network;
+    // Before its first start, a container may only have the name.
+    if id.is_empty() {
+        return engine.network(&endpoint.network_name).await;
+    }
+    if let Some(known) = driver.inspected_networks.lock().get(id) {
+        return Ok(Some(known.clone()));
+    }
+    let found = engine.network(id).await?;
+    // Docker's swarm allocates the subnets later.
+    if let Some(found) = found.as_ref().filter(|it| !it.subnets.is_empty()) {
+        let mut known = driver.inspected_networks.lock();
+        if known.len() >= MOST_INSPECTED {
+            known.clear();
+        }
+        known.insert(id.clone(), found.clone());
+    }
+    Ok(found)
 }

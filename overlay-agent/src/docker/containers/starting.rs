@@ -19,8 +19,9 @@ use crate::{
     owner::Amendment,
 };
 
-/// How long a start waits for Docker's answers.
-const TIMEOUT: Duration = Duration::from_secs(2);
+/// How long a start waits for Docker's answers. An overloaded Docker takes seconds for each, and without them the container
+/// would search its networks in the wrong order at first.
+const TIMEOUT: Duration = Duration::from_secs(6);
 
 /// How many of the latest process IDs are searched.
 const LATEST: usize = 8192;

@@ -205,8 +205,13 @@ pub struct EngineConfig {
 
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum EngineEvent {
-    /// A container runs, is healthy or not, has another name, or is on other networks; its identifier.
+    /// A container runs, has another name, or is on other networks; its identifier.
     Container(String),
+    /// A container's health check has another result.
+    Health {
+        container: String,
+        health: TaskState,
+    },
     /// A container was created.
     Created {
         container: String,

@@ -154,11 +154,7 @@ pub(super) fn container(found: ContainerReply) -> Container {
         namespace: found.network_settings.sandbox_key.into(),
         image: found.image,
         labels: found.config.labels,
-        health: match found.state.health.status.as_str() {
-            "starting" => TaskState::Starting,
-            "unhealthy" => TaskState::Unhealthy,
-            _ => TaskState::Running,
-        },
+        health: health(&found.state.health.status),
         started_ns: time_ns(&found.state.started_at),
         stop_signal: found.config.stop_signal,
         endpoints: networks.map(|found| endpoint(found, &name, &id)).collect(),
@@ -531,6 +527,15 @@ objects! {
     Actor { "ID" => id: String, attributes: Labels }
 }
 
+/// A container without a health check has no status.
+fn health(status: &str) -> TaskState {
+    match status {
+        "starting" => TaskState::Starting,
+        "unhealthy" => TaskState::Unhealthy,
+        _ => TaskState::Running,
+    }
+}
+
 /// `None` for an event that does not concern the agent, or cannot be read.
 pub(super) fn event(line: &[u8]) -> Option<EngineEvent> {
     let found: EventReply = serde_json::from_slice(line)
@@ -551,9 +556,10 @@ pub(super) fn event(line: &[u8]) -> Option<EngineEvent> {
             signal: attributes.remove("signal")?.parse().ok()?,
             at_ns: found.at_ns.map_or(i128::MAX, i128::from),
         }),
-        ("container", action) => action
-            .starts_with("health_status")
-            .then_some(EngineEvent::Container(id)),
+        ("container", action) => Some(EngineEvent::Health {
+            container: id,
+            health: health(action.strip_prefix("health_status:")?.trim()),
+        }),
         ("network", "connect") => attributes.remove("container").map(EngineEvent::Container),
         ("network", "disconnect") => attributes
             .remove("container")
