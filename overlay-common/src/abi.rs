@@ -22,7 +22,7 @@ pub mod program {
     pub const FROM_LAYER3: &str = "from_layer3";
     /// TC egress of the host end of an endpoint that has a policy.
     pub const TO_CONTAINER: &str = "to_container";
-    /// XDP on the underlay device, where its driver can.
+    /// XDP on the cards at which clients arrive, where their drivers can.
     pub const XDP_UNDERLAY: &str = "xdp_underlay";
 
     /// `connect` of IPv4 sockets, at the root cgroup.
@@ -134,8 +134,6 @@ pub mod map {
     pub const OWN_RANGE: &str = "OWN_RANGE";
     /// `BlockKey` with VNI 0 → 0: the global IPv6 subnets of this node's links.
     pub const LAN: &str = "LAN";
-    /// `u64` number of a probe that has arrived → 0.
-    pub const PROBE: &str = "PROBE";
     /// `u64` namespace cookie → `Namespace`.
     pub const NAMESPACE: &str = "NAMESPACE";
     /// `OriginalDestinationKey` → `OriginalDestination`: what processes asked for, by redirected socket.
@@ -199,6 +197,8 @@ pub mod map {
     pub const SESSIONS: [&str; 2] = ["SESSION", "SESSION_NEW"];
     /// `LogKey` → `LogEntry`: the connections of endpoints with a policy, summed up.
     pub const FLOW_LOG: &str = "FLOW_LOG";
+    /// Index 0 → `u32` per CPU: 1 if the rules have allowed the copy of the present packet.
+    pub const TRIAL: &str = "TRIAL";
 
     /// Every map of the object that is pinned.
     pub const ALL: [&str; 53] = [
@@ -248,13 +248,13 @@ pub mod map {
         PORT_BITS,
         CONTACTED,
         LAN,
-        PROBE,
         POLICY,
         IDENTITY,
         RULE,
         RULE_PORTS,
         RULE_EPOCH,
         FLOW_LOG,
+        TRIAL,
     ];
 }
 

@@ -37,4 +37,7 @@ pub mod ticket {
 
     /// The packet exceeds the MTU of the container whose host end its mark names. It has no other bits either.
     pub const OVERSIZE: u16 = 0x0680;
+
+    /// The packet is a copy, which `to_container` judges and discards.
+    pub const TRIAL: u16 = 0x0690;
 }

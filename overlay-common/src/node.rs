@@ -21,8 +21,10 @@ shared! {
         pub dns_ifindex: u32,
         /// For IPv4 and for IPv6: one of the `DIRECT_` values.
         pub direct: [u8; 2],
+        /// 1 if the devices that lead to peers send frames that XDP redirects to them, else 0.
+        pub xdp_redirect: u8,
         /// Zero.
-        pub _reserved: [u8; 2],
+        pub _reserved: u8,
         /// The near end, through which the host sends packets to its containers; 0 if there is no gateway.
         pub gateway_near: u32,
     }

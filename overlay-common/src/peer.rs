@@ -2,10 +2,6 @@
 
 use crate::{address::Address, shared::shared};
 
-/// The VNI of probes, with which agents test the path between their nodes. The inner frame's Ethernet destination is the
-/// probe's number.
-pub const PROBE_VNI: u32 = 0;
-
 shared! {
     /// Value, keyed by the peer's id (`u32`, given by the agent, never 0).
     pub struct Peer [64] {

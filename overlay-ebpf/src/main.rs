@@ -29,7 +29,7 @@ use crate::{
         cache::Glance,
         count::{report, traffic},
         hook,
-        hook::{socket, to_container::Outcome},
+        hook::{socket, to_container, to_container::Outcome},
     },
 };
 
@@ -49,7 +49,7 @@ fn from_container(context: TcContext) -> Action {
 #[classifier]
 fn to_container(context: TcContext) -> Action {
     let mut frame = Frame(Skb::new(context));
-    match hook::to_container::decide(&mut frame) {
+    match to_container::decide(&mut frame) {
         Outcome::Deliver => TC_ACT_UNSPEC,
         Outcome::Return => context::receive(frame.0.ifindex()),
         Outcome::Drop => TC_ACT_SHOT,
@@ -101,16 +101,20 @@ fn from_layer3(context: TcContext) -> Action {
     run(context, Hook::FromLayer3, hook::from_layer3::decide)
 }
 
-/// XDP on the underlay device. Large frames may come in several buffers, of which it reads the first.
+/// XDP on the cards at which clients arrive. Large frames may come in several buffers, of which it reads the first.
 #[xdp(frags)]
 fn xdp_underlay(context: XdpContext) -> u32 {
     let mut frame = Frame(Buffer::new(context));
     let length = frame.0.length();
     match hook::xdp_underlay::decide(&mut frame) {
         Ok(Early::Pass) => XDP_PASS,
-        Ok(Early::Back(walk)) => {
-            counter::count_walk(walk, length);
+        Ok(Early::Back) => {
+            counter::count_walk(Walk::MeshSentEarly, length);
             XDP_TX
+        }
+        Ok(Early::Redirect(ifindex)) => {
+            counter::count_walk(Walk::MeshSentEarly, length);
+            context::redirect(ifindex).cast_unsigned()
         }
         Err(reason) => {
             report::drop_early(&frame, reason, length);
@@ -238,13 +242,24 @@ fn carry_out(frame: &mut TcFrame, verdict: Verdict, hook: Hook, length: u32) -> 
             }
             traffic::count_received(frame, ifindex, is_from_here);
             if verdict.delivery == Delivery::RedirectPeer && frame.0.was_received() {
-                context::redirect_peer(ifindex)
-            } else {
-                if matches!(verdict.walk, Some(Walk::Published | Walk::MeshDelivered)) {
-                    frame.0.set_mark(MARK_PUBLISHED);
-                }
+                return context::redirect_peer(ifindex);
+            }
+            if matches!(verdict.walk, Some(Walk::Published | Walk::MeshDelivered)) {
+                frame.0.set_mark(MARK_PUBLISHED);
+            }
+            let has_cache = matches!(hook, Hook::FromContainer | Hook::FromUnderlay);
+            let may_be_overtaken = has_cache
+                && verdict.walk != Some(Walk::Switched)
+                && frame.0.was_received()
+                && to_container::is_bypassed(ifindex);
+            if !may_be_overtaken {
                 // A packet that is sent out of the host end arrives at the container's end.
                 context::redirect(ifindex)
+            } else if to_container::try_copy(frame, ifindex) {
+                frame.0.set_mark(0);
+                context::redirect_peer(ifindex)
+            } else {
+                TC_ACT_SHOT
             }
         }
         Delivery::RedirectNeighbour => {

@@ -82,16 +82,20 @@ impl Scene {
 
     /// Has the switch drop these packets during `check`.
     fn without(&self, packets: &str, check: impl FnOnce()) {
+        self.with_rule(&format!("{packets} drop"), check);
+    }
+
+    fn with_rule(&self, rule: &str, check: impl FnOnce()) {
         let switch = self.swarm.underlay().switch().expect("a switch");
         let rules = format!(
-            "table bridge cut {{ chain c {{ type filter hook forward priority 0; {packets} drop; }}; }}"
+            "table bridge cut {{ chain c {{ type filter hook forward priority 0; {rule}; }}; }}"
         );
         switch.exec("nft", &[&rules]).expect("a rule");
         check();
         switch
             .exec("nft", &["delete table bridge cut"])
             .expect("no rule");
-        self.expect_healthy(packets);
+        self.expect_healthy(rule);
     }
 
     /// Keeps the agent of `b` from saving its endpoint during `check`.
@@ -271,6 +275,37 @@ fn await_path_problems(host: &Host, count: usize) {
         interrupt::wait_until(NOTICED, || listed() == count).expect("no interruption"),
         "{count}"
     );
+}
+
+#[test]
+fn a_card_that_spoils_tcp_is_named_and_a_silent_node_gets_no_tick() {
+    /// IPv4 and TCP inside VXLAN, and what changes its checksum. Offsets are bits.
+    const TCP: &str = "udp dport 4789 @th,224,16 0x0800 @th,312,8 6";
+    const SPOIL: &str = "@th,528,16 set 0x1234";
+    let scene = Scene::new("audit_interval: 1h\n");
+
+    for (packets, host, other) in [
+        (FROM_A, "a", "b"),
+        (FROM_B, "b", "a"),
+        (&format!("{FROM_B} ip length > 1000"), "b", "a"),
+    ] {
+        scene.with_rule(&format!("{packets} {TCP} {SPOIL}"), || {
+            scene.expect_traffic("a ping");
+            scene.expect_named(&format!("on {host}, run `ethtool -K eth0 tx off`"));
+            let blamed = format!("on {other}, run");
+            assert!(!scene.findings().concat().contains(&blamed));
+        });
+    }
+
+    let second = scene.swarm[1].namespace();
+    let damage = ["link del ovl-probe0", "link set ovl-probe1 down"];
+    second.ip(&damage).expect("damage");
+    scene.expect_healthy("after a repair");
+
+    // The questions are longer than the gossip's own signs of life.
+    scene.without(&format!("{FROM_B} udp dport 7946 ip length > 250"), || {
+        scene.expect_named("not tested: the paths to and from b");
+    });
 }
 
 #[test]

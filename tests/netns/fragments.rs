@@ -135,7 +135,9 @@ fn fragments_of_fragments_are_put_together_again() {
 
     for host in &counted {
         assert!(host.walk("fallback") >= 60, "{host:?}");
-        assert_eq!(host.walk("fallback"), host.walk("tunnelled"), "{host:?}");
+        // The last fragment of each packet fits, but must not overtake the others.
+        let sent = host.walk("fallback") + host.walk("encapsulated");
+        assert_eq!(sent, host.walk("tunnelled"), "{host:?}");
         assert_eq!(host.losses(), [], "{host:?}");
     }
 }

@@ -187,7 +187,8 @@ impl Fixture {
             has_bans: [0; 2],
             dns_ifindex: 0,
             direct: [0; 2],
-            _reserved: [0; 2],
+            xdp_redirect: 0,
+            _reserved: 0,
             gateway_near: 8,
         };
         nodes.set(0, node, 0).expect("set");

@@ -1,13 +1,8 @@
 //! Packets from the underlay.
 
-use aya::maps::HashMap;
 use overlay_common::{
-    abi::{
-        map,
-        program::{FROM_CONTAINER, FROM_TUNNEL, FROM_UNDERLAY},
-    },
+    abi::program::{FROM_CONTAINER, FROM_TUNNEL, FROM_UNDERLAY},
     address::Address,
-    peer::PROBE_VNI,
     reason::Reason,
     walk::Walk,
 };
@@ -71,19 +66,6 @@ fn an_encapsulated_packet_reaches_the_container_decapsulated() {
         let outcome = fixture.run(FROM_UNDERLAY, &packet);
 
         assert_bare(&outcome, &frame);
-    }
-}
-
-#[test]
-fn only_a_peers_probe_is_noted() {
-    let mut fixture = Fixture::new();
-    let stranger = encapsulated(Ipv4::udp(), [198, 51, 100, 99], PROBE_VNI, &inner(0));
-    for (packet, noted) in [(stranger, 0), (from_peer(PROBE_VNI, &inner(0)), 1)] {
-        let outcome = fixture.run(FROM_UNDERLAY, &packet);
-
-        assert_ne!(outcome.action, Action::Pass);
-        let probes: HashMap<_, u64, u32> = fixture.map_unnoticed(map::PROBE);
-        assert_eq!(probes.keys().count(), noted);
     }
 }
 

@@ -1,10 +1,10 @@
-//! The two pairs of connected network cards of a guest of `cargo xtask vm`. They exist once the module `virtio_net` is loaded.
+//! The two pairs of connected network cards of a guest of `cargo xtask vm`. They exist once their drivers are loaded.
 
 use std::{fs, process::Command};
 
 use anyhow::{Context as _, Result};
 
-use crate::{Namespace, process};
+use crate::{Namespace, link, process};
 
 const DEVICES: &str = "/sys/class/net";
 
@@ -23,15 +23,26 @@ pub(crate) fn join(ends: [(&Namespace, &str); 2]) -> Result<()> {
         second
     };
     for (address, (namespace, name)) in pair.into_iter().zip(ends) {
-        let card = find(address)?;
-        let place = ["netns", namespace.name(), "name", name];
-        process::run(
-            Command::new("ip")
-                .args(["link", "set", "dev", &card])
-                .args(place),
-        )?;
+        take(address, namespace, name)?;
     }
     Ok(())
+}
+
+/// Detaches a card from its driver, as the removal of the module does, and gives it to the driver again.
+pub(crate) fn reload(namespace: &Namespace, name: &str) -> Result<()> {
+    let address = link::find(namespace, name)?.mac;
+    let about = namespace.exec("ethtool", &["--driver", name])?;
+    let slot = about.lines().find_map(|it| it.strip_prefix("bus-info: "));
+    let slot = slot.with_context(|| format!("{name} is no card: {about}"))?;
+    fs::write(format!("/sys/bus/pci/devices/{slot}/driver/unbind"), slot)?;
+    fs::write("/sys/bus/pci/drivers_probe", slot)?;
+    take(&address, namespace, name)
+}
+
+fn take(address: &str, namespace: &Namespace, name: &str) -> Result<()> {
+    let mut ip = Command::new("ip");
+    ip.args(["link", "set", "dev", &find(address)?]);
+    process::run(ip.args(["netns", namespace.name(), "name", name])).map(drop)
 }
 
 fn find(address: &str) -> Result<String> {

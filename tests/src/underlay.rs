@@ -56,8 +56,10 @@ pub enum Offloads {
     On,
     /// There are none: no frame exceeds the MTU.
     Off,
-    /// As with network cards: the sender splits them, and the receiver merges packets (GRO).
+    /// The sender splits them, and the receiver merges packets (GRO).
     Gro,
+    /// As with network cards: besides, checksums are complete on the wire, and a receiver gets its packets in batches.
+    Card,
 }
 
 impl Default for Wiring {
@@ -66,7 +68,7 @@ impl Default for Wiring {
             families: Families::V4,
             shape: Shape::Switch,
             mtu: 1500,
-            offloads: Offloads::On,
+            offloads: Offloads::Card,
             cards: false,
         }
     }
@@ -79,6 +81,20 @@ impl Wiring {
             shape: Shape::Direct,
             ..Self::default()
         }
+    }
+
+    /// For measurements: the underlay itself costs as little as possible.
+    #[must_use]
+    pub fn at_full_speed(self) -> Self {
+        Self {
+            offloads: Offloads::On,
+            ..self
+        }
+    }
+
+    /// Whether the host at this place has a card of the guest in place of a veth.
+    fn has_card(self, place: usize) -> bool {
+        self.cards && place == 0
     }
 }
 
@@ -138,8 +154,8 @@ impl Underlay {
             }
             Shape::Switch => Some(join_by_switch(session, label, &machines, wiring)?),
         };
-        for machine in &machines {
-            address(machine, wiring)?;
+        for (place, machine) in machines.iter().enumerate() {
+            address(machine, wiring, place)?;
         }
         await_replies(&machines)?;
         Ok(Self {
@@ -160,7 +176,28 @@ impl Underlay {
 
     /// Gives such a host its addresses back.
     pub fn plug(&self, place: usize) -> Result<()> {
-        address(&self.machines[place], self.wiring)
+        address(&self.machines[place], self.wiring, place)
+    }
+
+    /// Takes the card of the first host from its driver, and sets it up again.
+    pub fn reload_card(&self) -> Result<()> {
+        cards::reload(&self.machines[0].namespace, DEVICE)?;
+        self.plug(0)
+    }
+
+    /// Connects the first host to the switch by a second card, which is down.
+    pub fn add_card(&self, name: &str) -> Result<()> {
+        let (switch, port) = (self.switch()?, format!("to-{name}"));
+        cards::join([(&self.machines[0].namespace, name), (switch, &port)])?;
+        let mtu = self.wiring.mtu;
+        switch.ip(&[format!("link set {port} mtu {mtu} master switch up")])?;
+        Ok(())
+    }
+
+    /// Makes the batches of every host longer, so that they hold what even an emulated machine sends at once.
+    pub fn lengthen_batches(&self) -> Result<()> {
+        let mut namespaces = self.machines.iter().map(|machine| &machine.namespace);
+        namespaces.try_for_each(|namespace| batch(namespace, Duration::from_millis(2), 100))
     }
 
     /// The hosts, in the order of their names given to [`Underlay::build`].
@@ -229,7 +266,7 @@ fn join_by_switch(
     )];
     for (place, machine) in machines.iter().enumerate() {
         let port = format!("to-{}", machine.name);
-        if wiring.cards && place == 0 {
+        if wiring.has_card(place) {
             cards::join([(&machine.namespace, DEVICE), (&switch, &port)])?;
         } else {
             lines.push(format!(
@@ -238,17 +275,25 @@ fn join_by_switch(
                 host = machine.namespace.name(),
             ));
         }
-        lines.push(format!("link set {port} master switch up"));
+        lines.push(format!(
+            "link set {port} mtu {} master switch up",
+            wiring.mtu
+        ));
     }
     lines.push("link set switch up".to_owned());
     switch.ip(&lines)?;
     for machine in machines {
-        set_offloads(&switch, &format!("to-{}", machine.name), wiring.offloads)?;
+        let features = match wiring.offloads {
+            // The switch passes each frame on as it is.
+            Offloads::Card => "tx off gro off",
+            other => other.features(),
+        };
+        set_features(&switch, &format!("to-{}", machine.name), features)?;
     }
     Ok(switch)
 }
 
-fn address(machine: &Machine, wiring: Wiring) -> Result<()> {
+fn address(machine: &Machine, wiring: Wiring, place: usize) -> Result<()> {
     let mut lines = Vec::new();
     if let Some(v4) = machine.v4 {
         lines.push(format!("address add {v4}/24 dev {DEVICE}"));
@@ -256,9 +301,27 @@ fn address(machine: &Machine, wiring: Wiring) -> Result<()> {
     if let Some(v6) = machine.v6 {
         lines.push(format!("address add {v6}/64 dev {DEVICE} nodad"));
     }
-    lines.push(format!("link set {DEVICE} up"));
+    lines.push(format!("link set {DEVICE} mtu {} up", wiring.mtu));
     machine.namespace.ip(&lines)?;
-    set_offloads(&machine.namespace, DEVICE, wiring.offloads)
+    if wiring.has_card(place) {
+        return Ok(());
+    }
+    set_features(&machine.namespace, DEVICE, wiring.offloads.features())?;
+    if wiring.offloads == Offloads::Card {
+        batch(&machine.namespace, Duration::from_micros(200), 2)?;
+    }
+    Ok(())
+}
+
+/// After a packet, the device looks for more only at this `interval`, until it has found none `looks` times.
+fn batch(namespace: &Namespace, interval: Duration, looks: u32) -> Result<()> {
+    let script = format!(
+        "mount -t sysfs sysfs /sys && cd /sys/class/net/{DEVICE} && echo {} >gro_flush_timeout && \
+         echo {looks} >napi_defer_hard_irqs",
+        interval.as_nanos()
+    );
+    namespace.exec("unshare", &["--mount", "sh", "-c", &script])?;
+    Ok(())
 }
 
 /// A link that has just come up drops the first neighbour solicitations, and the next ones follow a second later.
@@ -289,13 +352,22 @@ fn await_replies(machines: &[Machine]) -> Result<()> {
     Ok(())
 }
 
-fn set_offloads(namespace: &Namespace, device: &str, offloads: Offloads) -> Result<()> {
-    let features = match offloads {
-        Offloads::On => return Ok(()),
-        Offloads::Off => "tso off gso off gro off",
-        Offloads::Gro => "tso off gro on",
-    };
-    let mut ethtool = namespace.command("ethtool");
-    process::run(ethtool.args(["-K", device]).args(features.split(' ')))?;
+impl Offloads {
+    /// As `ethtool -K` takes them.
+    fn features(self) -> &'static str {
+        match self {
+            Self::On => "",
+            Self::Off => "tso off gso off gro off",
+            Self::Gro => "tso off gro on",
+            Self::Card => "tx off gro on",
+        }
+    }
+}
+
+fn set_features(namespace: &Namespace, device: &str, features: &str) -> Result<()> {
+    if !features.is_empty() {
+        let mut ethtool = namespace.command("ethtool");
+        process::run(ethtool.args(["-K", device]).args(features.split(' ')))?;
+    }
     Ok(())
 }

@@ -11,6 +11,7 @@ fn generated_traffic_arrives_as_on_a_bridge() {
         Comparison {
             config: "datapath: {interfaces: netkit}\n",
             network: &["--opt", "encrypted"],
+            cards: false,
         }
     } else {
         Comparison::default()

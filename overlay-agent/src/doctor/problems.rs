@@ -44,23 +44,24 @@ pub(super) fn check(
     warn(name, detail, remedy)
 }
 
-/// The paths without a problem.
+/// The paths without a problem, and those that could not be tested.
 pub(super) fn paths(
     Tested {
         working,
         silent,
         others,
     }: &Tested,
-) -> Option<Check> {
+) -> impl Iterator<Item = Check> {
+    let untested = (!silent.is_empty()).then(|| {
+        warn(
+            PATHS,
+            format!("not tested: the paths to and from {}", some_of(silent)),
+            "upgrade nodes that run a release before 0.4.0; otherwise check the gossip's UDP port, and the logs of both agents",
+        )
+    });
     let parts = [
         (!working.is_empty())
             .then(|| format!("test packets pass to and from {}", some_of(working))),
-        (!silent.is_empty()).then(|| {
-            format!(
-                "not tested: {} (no answer: the gossip's UDP port is blocked, or an earlier release)",
-                some_of(silent)
-            )
-        }),
         (*others > 0).then(|| {
             format!(
                 "{} only tested in the background",
@@ -69,5 +70,6 @@ pub(super) fn paths(
         }),
     ];
     let parts: Vec<String> = parts.into_iter().flatten().collect();
-    (!parts.is_empty()).then(|| ok(PATHS, parts.join("; ")))
+    let working = (!working.is_empty()).then(|| ok(PATHS, parts.join("; ")));
+    working.into_iter().chain(untested)
 }

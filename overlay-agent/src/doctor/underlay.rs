@@ -1,6 +1,5 @@
 //! The underlay: device, address and routes to the other nodes.
 
-use nix::net::if_::if_indextoname;
 use overlay_api::{advice::check_log, types::Check};
 use overlay_datapath::control::{Table, Underlay as _, XdpStatus, planner::overhead};
 use overlay_kernel::netlink::Socket;
@@ -8,7 +7,7 @@ use overlay_model::{Encap, HostPolicy, Network, UnderlayRoute, Xdp};
 
 use super::{chain, fail, ok, some_of, warn};
 use crate::{
-    plumbing::{KernelUnderlay, TUNNEL_NAME, holder_of, host_policies},
+    plumbing::{KernelUnderlay, TUNNEL_NAME, holder_of, host_policies, interface_name},
     shared::Shared,
 };
 
@@ -54,10 +53,7 @@ pub(super) fn address(shared: &Shared) -> Check {
         .and_then(|mut underlay| underlay.device_of(this).map_err(|error| chain(&error)));
     match device {
         Ok(Some(device)) => {
-            let name = if_indextoname(device.ifindex).map_or_else(
-                |_gone| device.ifindex.to_string(),
-                |name| name.to_string_lossy().into_owned(),
-            );
+            let name = interface_name(device.ifindex);
             ok(NAME, format!("{this} is assigned to interface {name}"))
         }
         Ok(None) => fail(
@@ -203,6 +199,7 @@ pub(super) fn port_addresses(shared: &Shared) -> Option<Check> {
 pub(super) fn ports(shared: &Shared) -> Check {
     const NAME: &str = "published ports";
     const IN_TC: &str = "load balanced in the kernel's traffic control layer";
+    const IN_DRIVER: &str = "load balanced in the driver of";
     let configured = shared.settings.services.xdp;
     let summary = shared.summary();
     if !summary.refused_ports.is_empty() {
@@ -216,22 +213,43 @@ pub(super) fn ports(shared: &Shared) -> Check {
              any node if they are balanced to a task on this one",
         );
     }
-    match &summary.xdp {
-        XdpStatus::Driver(ifindex) => {
-            let detail = format!("load balanced in the driver of interface {ifindex} (XDP)");
-            ok(NAME, detail)
-        }
-        XdpStatus::Refused(why) if configured == Xdp::On => warn(
+    let XdpStatus {
+        serving,
+        stranded,
+        refused,
+    } = &summary.xdp;
+    let names = |devices: &[u32]| {
+        let names: Vec<String> = devices.iter().map(|it| interface_name(*it)).collect();
+        some_of(&names)
+    };
+    let mut reasons: Vec<String> = refused.values().cloned().collect();
+    if !stranded.is_empty() {
+        reasons.push(format!(
+            "XDP cannot forward from {} through the interface that leads to the other nodes",
+            names(stranded)
+        ));
+    }
+    let reasons = some_of(&reasons);
+    match (serving.is_empty(), reasons.is_empty()) {
+        (false, true) => ok(NAME, format!("{IN_DRIVER} {} (XDP)", names(serving))),
+        (false, false) => ok(
             NAME,
-            format!("{IN_TC}: {why}"),
+            format!(
+                "{IN_DRIVER} {} (XDP), and elsewhere in traffic control: {reasons}",
+                names(serving)
+            ),
+        ),
+        (true, false) if configured == Xdp::On => warn(
+            NAME,
+            format!("{IN_TC}: {reasons}"),
             "this only affects performance; set `services.xdp: auto` to use XDP only where the driver supports it",
         ),
-        XdpStatus::Refused(why) => ok(NAME, format!("{IN_TC}: {why}")),
-        XdpStatus::Kernel if configured == Xdp::Off => ok(NAME, format!("{IN_TC}, as configured")),
-        XdpStatus::Kernel if !shared.features.xdp => {
+        (true, false) => ok(NAME, format!("{IN_TC}: {reasons}")),
+        (true, true) if configured == Xdp::Off => ok(NAME, format!("{IN_TC}, as configured")),
+        (true, true) if !shared.features.xdp => {
             ok(NAME, format!("{IN_TC}: XDP support requires Linux 5.18"))
         }
-        XdpStatus::Kernel => ok(
+        (true, true) => ok(
             NAME,
             format!("{IN_TC}: the underlay device is not a network card"),
         ),

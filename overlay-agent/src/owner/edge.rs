@@ -6,10 +6,7 @@ use std::{
     time::Duration,
 };
 
-use overlay_datapath::{
-    bpf::{Flows, HostConnection, Pins},
-    control::XdpStatus,
-};
+use overlay_datapath::bpf::{Flows, HostConnection, Pins};
 use overlay_kernel::netlink::{Connection, Conntrack, Translation};
 use overlay_model::{DirectPath, Forwarded, PortKey, PortPath, Protocol, chain, transit_position};
 use tracing::warn;
@@ -40,7 +37,7 @@ impl Owner {
             return [PortPath::DirectBySetting; 2];
         }
         let tables = self.reconciler.tables();
-        let implied = if matches!(self.reconciler.xdp_status(), XdpStatus::Driver(_)) {
+        let implied = if self.reconciler.xdp_status().is_used() {
             PortPath::DirectForXdp
         } else if tables.is_some_and(|it| it.ports.values().any(|port| port.is_direct_return)) {
             PortPath::DirectForReturn

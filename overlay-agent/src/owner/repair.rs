@@ -1,14 +1,16 @@
 //! Reacts to external changes: drift, removed interfaces and changes in the underlay.
 
-use std::{collections::BTreeSet, error::Error};
+use std::{collections::BTreeSet, error::Error, sync::Arc};
 
 use overlay_datapath::control::{
     Action, DriftKind, DriftReport, OperationError, OperationErrorKind, Repair,
+    planner::probes::ProbeEndpoint,
 };
+use overlay_kernel::netlink::Namespace;
 use overlay_model::{Attachment, chain};
 use tracing::{info, warn};
 
-use super::{Owner, edge::FORWARDING};
+use super::{KernelReconciler, Owner, edge::FORWARDING};
 use crate::{
     clock::unix_time,
     plumbing::lro,
@@ -22,6 +24,21 @@ pub(crate) struct Suspects {
     pub(crate) changed: BTreeSet<u32>,
     /// They are gone, or have lost an address or a route.
     pub(crate) cleared: BTreeSet<u32>,
+}
+
+pub(super) const NO_PROBES: &str = "could not prepare the tests of the paths to other nodes";
+
+/// Containers work without these endpoints. `doctor` then says that the paths are not tested.
+pub(super) fn ensure_probes(
+    reconciler: &mut KernelReconciler,
+    namespace: Option<&Arc<Namespace>>,
+) -> Vec<ProbeEndpoint> {
+    let this = reconciler.desired().this;
+    let ensured = namespace.map(|it| reconciler.plumbing().ensure_probes(it, this));
+    let ensured = ensured.unwrap_or(Ok(Vec::new()));
+    ensured
+        .inspect_err(|error| warn!(error = chain(error), "{NO_PROBES}"))
+        .unwrap_or_default()
 }
 
 impl Owner {
@@ -108,6 +125,11 @@ impl Owner {
         self.retry_reply_routes();
         self.retry_files();
         self.relocate_pools()?;
+        let probes = ensure_probes(&mut self.reconciler, self.shared.probe_namespace.as_ref());
+        if self.reconciler.set_probes(&probes) {
+            self.reconciler.sync(self.shared.directory().iter())?;
+        }
+        self.shared.summary_mut().has_probes = !probes.is_empty();
         let directory = self.shared.directory();
         let repaired = self.reconciler.repair(drift, directory.iter());
         drop(directory);

@@ -16,8 +16,12 @@ use overlay_model::{
 use tracing::{info, warn};
 
 use super::{
-    DataPlaneError, KernelReconciler, OnChange, Owner, Store, addresses::Cooldown, edge,
-    open_connections::SocketLists, remove_datapath,
+    DataPlaneError, KernelReconciler, OnChange, Owner, Store,
+    addresses::Cooldown,
+    edge,
+    open_connections::SocketLists,
+    remove_datapath,
+    repair::{NO_PROBES, ensure_probes},
 };
 use crate::{
     plumbing::{
@@ -96,6 +100,17 @@ fn dns_namespace_for(settings: &DnsSettings) -> Option<Arc<Namespace>> {
         .ok()
 }
 
+/// Only the nodes of a swarm test their paths.
+fn probe_namespace_for(settings: &Settings) -> Option<Arc<Namespace>> {
+    let Cluster::Swarm(_) = settings.cluster else {
+        return None;
+    };
+    let created = Namespace::create().map(Arc::new);
+    created
+        .inspect_err(|error| warn!(error = chain(error), "{NO_PROBES}"))
+        .ok()
+}
+
 /// `outside`: the pools of transit addresses, and the namespace of the DNS server.
 fn take_over(
     settings: Settings,
@@ -150,6 +165,9 @@ fn take_over(
     if settings.services.skip_firewall {
         reconciler.set_direct([DirectPath::All; 2])?;
     }
+    let probe_namespace = probe_namespace_for(&settings);
+    let probes = ensure_probes(&mut reconciler, probe_namespace.as_ref());
+    reconciler.set_probes(&probes);
     // Before the programs that carry them are replaced.
     edge::hand_over(&pins, |connection| connection.source.is_some());
     reconciler.balance(&plan.services)?;
@@ -170,9 +188,11 @@ fn take_over(
 
     let mut shared = Shared::new(settings, desired, features, pins);
     (shared.dns_namespace, shared.problems) = (dns_namespace, listeners.problems);
+    shared.probe_namespace = probe_namespace;
     let shared = Arc::new(shared);
     *shared.directory_mut() = directory;
     shared.summary_mut().programmed = programmed;
+    shared.summary_mut().has_probes = !probes.is_empty();
     let mut owner = Owner {
         reconciler,
         cleared: None,

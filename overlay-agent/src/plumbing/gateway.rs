@@ -2,6 +2,7 @@
 //! the routes to the transit pools; it receives the packets of containers, and the far end those of published ports' clients.
 
 use std::{
+    iter::once,
     net::{IpAddr, Ipv4Addr, Ipv6Addr},
     path::{Path, PathBuf},
 };
@@ -23,7 +24,7 @@ use super::{
     nft::RulesError,
     pools,
     pools::{Overlap, Pools},
-    rules,
+    probes, rules,
     rules::Rules,
     sysctl::{forward_ipv4, has_ipv6, set_ipv6},
 };
@@ -232,7 +233,8 @@ impl HostGateway {
     /// Removes the interfaces and rules; returns the names of what was removed.
     pub(super) fn remove(&self, socket: &mut Socket) -> Result<Vec<String>, GatewayError> {
         let mut removed = Vec::new();
-        for (name, mac) in [(NEAR, NEAR_MAC), (dns::NAME, FAR_MAC)] {
+        let others = probes::NAMES.into_iter().chain([dns::NAME]);
+        for (name, mac) in once((NEAR, NEAR_MAC)).chain(others.map(|name| (name, FAR_MAC))) {
             match find_own(socket, name, mac, &self.run_dir) {
                 Ok(Some(link)) => {
                     delete(socket, link.ifindex)?;

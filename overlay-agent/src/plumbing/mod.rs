@@ -18,6 +18,7 @@ mod nft;
 mod pair;
 mod pools;
 mod port_users;
+mod probes;
 pub(crate) mod procfs;
 mod reserve;
 pub(crate) mod routes;
@@ -31,7 +32,7 @@ mod tests;
 mod tunnel;
 mod underlay;
 
-use std::{collections::BTreeSet, path::Path, sync::Arc};
+use std::{collections::BTreeSet, net::IpAddr, path::Path, sync::Arc};
 
 pub(crate) use dns::{
     STORED_NAMESPACE as STORED_DNS_NAMESPACE, open_namespace as open_dns_namespace,
@@ -42,10 +43,14 @@ pub(crate) use gateway::{
 };
 pub(crate) use local_ports::local_ports;
 pub(crate) use nft::NFT;
+use nix::net::if_::if_indextoname;
 use overlay_api::types::EndpointState;
 use overlay_datapath::{
     bpf,
-    control::{Action, Gateway, OperationError, OperationErrorKind, Plumbing, Repair, TakenPort},
+    control::{
+        Action, Gateway, OperationError, OperationErrorKind, Plumbing, Repair, TakenPort,
+        planner::probes::ProbeEndpoint,
+    },
 };
 use overlay_kernel::netlink::{self, Interface, Link, Namespace, Socket};
 use overlay_model::{
@@ -164,6 +169,15 @@ impl KernelPlumbing {
     /// Connects the gateway to the DNS server's namespace.
     pub(crate) fn use_dns_namespace(&mut self, namespace: Arc<netlink::Namespace>) {
         self.gateway.dns = Some(dns::DnsPair::new(namespace));
+    }
+
+    /// Creates or repairs the pairs to the namespace of the probes. `this` is the node's underlay address.
+    pub(crate) fn ensure_probes(
+        &mut self,
+        namespace: &Arc<Namespace>,
+        this: IpAddr,
+    ) -> Result<Vec<ProbeEndpoint>, GatewayError> {
+        probes::ensure(&mut self.socket, &self.gateway.run_dir, namespace, this)
     }
 
     /// Removes the gateway and its rules; returns the names of what was removed.
@@ -385,10 +399,19 @@ fn is_host_end(link: &Link) -> bool {
     matches!(link.kind.as_deref(), Some("veth" | "netkit")) && is_end(&link.name, HOST_PREFIX)
 }
 
+/// The name of one of the host's interfaces, or its index if it is gone.
+pub(crate) fn interface_name(ifindex: u32) -> String {
+    if_indextoname(ifindex).map_or_else(
+        |_gone| ifindex.to_string(),
+        |name| name.to_string_lossy().into_owned(),
+    )
+}
+
 /// Whether this is the name of an interface that an agent creates.
 pub(crate) fn is_our_name(name: &str) -> bool {
     [GATEWAY_NAME, gateway::FAR, TUNNEL_NAME, dns::NAME].contains(&name)
         || headroom::NAMES.contains(&name)
+        || probes::NAMES.contains(&name)
         || is_end(name, HOST_PREFIX)
         || is_end(name, WAITING_PREFIX)
 }

@@ -159,7 +159,7 @@ impl Underlay for KernelUnderlay {
         Ok(ranges)
     }
 
-    fn client_devices(&mut self) -> Result<BTreeMap<u32, bool>, OperationError> {
+    fn client_devices(&mut self) -> Result<Vec<UnderlayDevice>, OperationError> {
         let links = self
             .socket
             .links_named(|name| !is_our_name(name))
@@ -172,9 +172,11 @@ impl Underlay for KernelUnderlay {
                 )
             })?;
         let asked = links.iter().filter(|link| receives_client_traffic(link));
-        Ok(asked
-            .map(|link| (link.ifindex, is_ethernet(link)))
-            .collect())
+        Ok(asked.map(device).collect())
+    }
+
+    fn takes_xdp_frames(&mut self, ifindex: u32) -> bool {
+        netlink::takes_xdp_frames(ifindex).unwrap_or(false)
     }
 
     fn device_of(&mut self, address: IpAddr) -> Result<Option<UnderlayDevice>, OperationError> {
@@ -190,12 +192,16 @@ impl Underlay for KernelUnderlay {
         };
         let link =
             find().map_err(|error| failed("find the interface with address", address, error))?;
-        Ok(link.map(|link| UnderlayDevice {
-            ifindex: link.ifindex,
-            mtu: link.mtu,
-            is_ethernet: is_ethernet(&link),
-            is_virtual: link.kind.is_some(),
-        }))
+        Ok(link.as_ref().map(device))
+    }
+}
+
+fn device(link: &Link) -> UnderlayDevice {
+    UnderlayDevice {
+        ifindex: link.ifindex,
+        mtu: link.mtu,
+        is_ethernet: is_ethernet(link),
+        is_virtual: link.kind.is_some(),
     }
 }
 

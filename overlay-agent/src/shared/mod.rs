@@ -52,6 +52,8 @@ pub(crate) struct Shared {
     pub(crate) names: Arc<Names>,
     /// The namespace in which the DNS server has its sockets for containers; `None`: in the host's own.
     pub(crate) dns_namespace: Option<Arc<Namespace>>,
+    /// The namespace from which a node of a swarm tests the paths to the others.
+    pub(crate) probe_namespace: Option<Arc<Namespace>>,
     /// Announced states of this node's tasks.
     pub(crate) task_states: Arc<TaskStates>,
     /// Number of flows. Written by the task that sweeps them.
@@ -107,6 +109,8 @@ pub(crate) struct Summary {
     pub(crate) refused_ports: Vec<String>,
     /// The published ports whose address this host does not have.
     pub(crate) ports_elsewhere: Vec<String>,
+    /// Whether the endpoints of the probes are connected.
+    pub(crate) has_probes: bool,
     /// Where packets for published ports are balanced first: driver (XDP) or kernel.
     pub(crate) xdp: XdpStatus,
     pub(crate) audit: AuditSummary,
@@ -132,6 +136,7 @@ impl Shared {
             started: Instant::now(),
             names: Arc::default(),
             dns_namespace: None,
+            probe_namespace: None,
             task_states: Arc::default(),
             flows: FlowCounts::default(),
             tracking: TrackingDrops::default(),
@@ -226,9 +231,11 @@ impl Summary {
             .into_iter()
             .map(|table| (table, tables.len(table)))
             .collect();
-        // The table also contains subnets, which match unassigned addresses.
-        let blocks = tables.blocks.values();
-        let of_nodes = blocks.filter(|route| route.peer != PeerId::NOBODY).count();
+        // The table also contains the probes' addresses, and subnets, which match unassigned addresses.
+        let blocks = tables.blocks.iter();
+        let of_nodes =
+            blocks.filter(|((vni, _), route)| *vni != Vni::PROBES && route.peer != PeerId::NOBODY);
+        let of_nodes = of_nodes.count();
         self.entries.insert(Table::Block, of_nodes);
         self.mtus = tables
             .networks

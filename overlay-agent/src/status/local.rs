@@ -16,7 +16,7 @@ use overlay_api::{
 use overlay_config::{Cluster, Settings};
 use overlay_datapath::{
     bpf::{self, ABI_VERSION, AttachMode, Counters, Features, map_name},
-    control::{Table, XdpStatus},
+    control::Table,
 };
 use overlay_model::{
     Attachment, ClusterNetwork, DnsCounts, Exact, NamespaceId, Network, Node, Place, Protocol,
@@ -125,7 +125,7 @@ pub(crate) fn status(shared: &Shared, uses: &[bpf::MapUse]) -> Status {
             sockets_for_ports_only: shared.balances_sockets()
                 && !shared.settings.services.container_sockets,
             packets: settings.services.packet_lb,
-            driver: matches!(summary.xdp, XdpStatus::Driver(_)),
+            driver: summary.xdp.is_used(),
         },
         encap: summary.encap,
         port: settings.port,

@@ -6,7 +6,6 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use overlay_cluster::server::COMMANDS;
-use overlay_datapath::bpf::probes;
 use overlay_gossip::{GossipHandle, UserMessage};
 use overlay_model::{ClusterView, NodeId, Place, Role};
 use parking_lot::Mutex;
@@ -17,7 +16,7 @@ use tokio::{
 };
 use tracing::debug;
 
-use super::{Plane, diagnoses::Diagnoses, flow_log, paths, policies};
+use super::{Plane, diagnoses::Diagnoses, flow_log, paths::Probes, policies};
 
 /// The first bytes of these messages; see `task_failures` for others.
 const QUESTION: u8 = 17;
@@ -44,11 +43,11 @@ pub(crate) enum Question {
     Subject(Place),
     Flows,
     /// It sends the asking node probes, and says which.
-    SendProbes {
+    StartProbes {
         is_measuring: bool,
     },
     /// Which of these probes have arrived.
-    ArrivedProbes(Vec<u64>),
+    ReceivedProbes(Vec<u64>),
     /// What its `doctor` finds for the request with this number, once that is known. Only for managers.
     Findings(u64),
 }
@@ -100,12 +99,14 @@ pub(crate) struct Questions {
     open: Mutex<BTreeMap<(NodeId, u64), mpsc::Sender<Part>>>,
     turns: Semaphore,
     pub(crate) diagnoses: Diagnoses,
+    pub(super) probes: Probes,
 }
 
 impl Questions {
-    pub(super) fn new(gossip: GossipHandle) -> Self {
+    pub(super) fn new(gossip: GossipHandle, probes: Probes) -> Self {
         Self {
             gossip,
+            probes,
             open: Mutex::default(),
             turns: Semaphore::new(NODES_AT_ONCE),
             diagnoses: Diagnoses::default(),
@@ -254,14 +255,12 @@ async fn written(
         Question::Generation => serde_json::to_vec(&COMMANDS),
         Question::Subject(at) => serde_json::to_vec(&policies::subject_at(shared, at)),
         Question::Flows => serde_json::to_vec(&flow_log::of_node(plane).await.ok()?),
-        Question::SendProbes { is_measuring } => serde_json::to_vec(&paths::send(
-            shared,
-            view,
-            view.members.get(&from)?,
-            is_measuring,
-        )),
-        Question::ArrivedProbes(numbers) => {
-            serde_json::to_vec(&probes::arrived(&shared.pins, &numbers).ok()?)
+        Question::StartProbes { is_measuring } => {
+            let to = view.members.get(&from)?;
+            serde_json::to_vec(&questions.probes.send(view, to, is_measuring))
+        }
+        Question::ReceivedProbes(numbers) => {
+            serde_json::to_vec(&questions.probes.arrived(&numbers)?)
         }
         Question::Findings(number) => {
             view.members

@@ -55,7 +55,7 @@ use super::{
     managers::ManagersClient,
     member::{Access, Context, MemberError},
     occupancy,
-    paths::Paths,
+    paths::{Paths, Probes},
     ping,
     questions::{self, Questions},
     relay::{self, Announcer},
@@ -213,7 +213,8 @@ fn exchange_messages(
     let (others, mut messages) = mpsc::channel(QUEUED_MESSAGES);
     let (ask, asked) = mpsc::channel(QUEUED_MESSAGES);
     let (report, failures) = mpsc::channel(QUEUED_MESSAGES);
-    let questions = Arc::new(Questions::new(gossip.clone()));
+    let probes = Probes::new(Arc::clone(&plane.shared));
+    let questions = Arc::new(Questions::new(gossip.clone(), probes));
     let states = Arc::clone(&plane.shared.task_states);
     tasks.spawn(
         "task_failures",

@@ -5,7 +5,7 @@ use aya_ebpf::{
     helpers::{bpf_xdp_adjust_head, bpf_xdp_get_buff_len},
     programs::XdpContext,
 };
-use overlay_common::{address::Address, peer::Peer, reason::Reason};
+use overlay_common::{address::Address, reason::Reason};
 use overlay_ebpf::packet::{
     frame::{Bytes, Copied},
     header::Header,
@@ -64,13 +64,24 @@ impl Buffer {
         self.get().ingress_ifindex
     }
 
-    /// The Ethernet addresses for a packet to a peer. `None` if the kernel does not know them, or if the route leaves
-    /// through another device than the one that received this packet.
+    /// Whether the whole frame is in its first buffer. Not every driver sends others.
     #[inline(always)]
-    pub(crate) fn fib_lookup(&self, peer: &Peer) -> Option<&'static FibLookup> {
-        let (result, hop) = fib::look_up(self.0.ctx.cast(), &peer.local, &peer.remote, 0).ok()?;
+    pub(crate) fn is_one_buffer(&self) -> bool {
+        self.end() as usize - self.start() as usize == self.length() as usize
+    }
+
+    /// The Ethernet addresses for a packet between these addresses. `None` if the kernel does not know them, or if the route
+    /// leaves through another device than `ifindex`.
+    #[inline(always)]
+    pub(crate) fn fib_lookup(
+        &self,
+        source: &Address,
+        destination: &Address,
+        ifindex: u32,
+    ) -> Option<&'static FibLookup> {
+        let (result, hop) = fib::look_up(self.0.ctx.cast(), source, destination, 0).ok()?;
         let is_known = result == i64::from(BPF_FIB_LKUP_RET_SUCCESS);
-        (is_known && hop.device() == self.ifindex()).then_some(hop)
+        (is_known && hop.device() == ifindex).then_some(hop)
     }
 
     /// Makes room for outer headers before the packet. On an error the packet is as it was.

@@ -46,15 +46,14 @@ pub enum Early {
     /// Passed to the kernel and the other programs.
     Pass,
     /// Back out of the device that received it.
-    Back(Walk),
+    Back,
+    /// Out of the device with this index.
+    Redirect(u32),
 }
 
 impl Verdict {
     /// Not ours.
     pub const PASS: Self = Self::new(Delivery::Pass, 0, None);
-
-    /// It has done its job. No device has the index 0.
-    pub const CONSUMED: Self = Self::new(Delivery::Redirect, 0, None);
 
     #[inline(always)]
     const fn new(delivery: Delivery, ifindex: u32, walk: Option<Walk>) -> Self {

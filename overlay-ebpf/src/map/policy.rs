@@ -5,7 +5,7 @@ use core::ptr;
 use aya_ebpf::{
     bindings::{BPF_F_NO_PREALLOC, BPF_NOEXIST},
     macros::map,
-    maps::{Array, HashMap, LpmTrie, LruHashMap, lpm_trie::Key},
+    maps::{Array, HashMap, LpmTrie, LruHashMap, PerCpuArray, lpm_trie::Key},
 };
 use overlay_common::{
     address::Address,
@@ -33,6 +33,10 @@ static RULE_EPOCH: Array<u32> = Array::pinned(EPOCHS, 0);
 
 #[map]
 static FLOW_LOG: LruHashMap<LogKey, LogEntry> = LruHashMap::pinned(16384, 0);
+
+/// Pinned, because `to_container` is loaded apart from the programs that ask it.
+#[map]
+static TRIAL: PerCpuArray<u32> = PerCpuArray::pinned(1, 0);
 
 /// A whole key of a trie, with the layout of [`Key`].
 #[repr(C)]
@@ -95,6 +99,20 @@ pub(crate) struct Check {
     pub(crate) ports: Whole<PortsKey>,
     pub(crate) log_key: LogKey,
     pub(crate) log_entry: LogEntry,
+}
+
+/// Notes whether `to_container` would have delivered the copy that it got on trial.
+#[inline(always)]
+pub(crate) fn set_passed(has_passed: bool) {
+    if let Some(entry) = TRIAL.get_ptr_mut(0) {
+        // SAFETY: the entry is this CPU's.
+        unsafe { entry.write_volatile(has_passed.into()) };
+    }
+}
+
+#[inline(always)]
+pub(crate) fn has_passed() -> bool {
+    TRIAL.get(0).is_some_and(|entry| *entry != 0)
 }
 
 /// This CPU's state, with old values.

@@ -3,7 +3,7 @@
 
 use aya_ebpf::{macros::map, maps::LruHashMap};
 
-use super::ignore;
+use super::{cache, ignore};
 
 /// By the interface index of the host end. Not pinned: new programs learn it again.
 #[map]
@@ -17,6 +17,7 @@ pub(crate) fn note(ifindex: u32) {
     // After a failure, the next aggregate is dropped, too.
     ignore(RELAY.insert(ifindex, 1, 0));
     ignore(RELAY.insert(ANY, 1, 0));
+    cache::end_all();
 }
 
 #[inline(never)]

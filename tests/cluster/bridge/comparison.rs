@@ -15,3 +15,12 @@ fn generated_traffic_arrives_as_on_a_bridge_through_the_vxlan_device() {
     };
     comparison.run(1, 40).expect("no difference");
 }
+
+#[test]
+fn generated_traffic_arrives_as_on_a_bridge_under_rules_that_allow_it() {
+    let comparison = Comparison {
+        network: &["--opt", "allow-from=any"],
+        ..Comparison::default()
+    };
+    comparison.run(1, 40).expect("no difference");
+}

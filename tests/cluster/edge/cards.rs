@@ -1,13 +1,9 @@
-//! What veth pairs hide unless they are set up like network cards: batches of packets, and unfinished checksums.
+//! What only shows with network cards: batches of packets, unfinished checksums, and XDP.
 
 use overlay_common::walk::Walk;
 use overlay_tests::Counters;
 
 use super::*;
-
-/// The device keeps what arrives within 2 ms, and hands it over at once.
-const MODERATE_INTERRUPTS: &str = "mount -t sysfs sysfs /sys && cd /sys/class/net/eth0 &&
-    ethtool -K eth0 gro on && echo 2000000 >gro_flush_timeout && echo 100 >napi_defer_hard_irqs";
 
 fn finish_checksums(namespace: &Namespace, device: &str) {
     let switched = namespace.exec("ethtool", &["-K", device, "tx", "off"]);
@@ -23,13 +19,7 @@ fn large_datagrams_arrive_and_refusals_are_valid() {
 }
 
 fn large_datagrams_arrive(scene: &Scene) {
-    let switch = scene.swarm.underlay().switch().expect("a switch");
-    for (place, port) in ["to-a", "to-b"].into_iter().enumerate() {
-        finish_checksums(switch, port);
-        let host = scene.swarm[place].namespace();
-        let moderated = host.exec("unshare", &["--mount", "sh", "-c", MODERATE_INTERRUPTS]);
-        moderated.expect("batches");
-    }
+    scene.swarm.underlay().lengthen_batches().expect("batches");
     // So that a first fragment does not fit the tunnel.
     for end in [scene.host(), scene.outside.namespace()] {
         end.ip(&["link set wan0 mtu 1500"]).expect("a wide uplink");
@@ -119,4 +109,55 @@ fn refusals(scene: &Scene, family: Family, port: u16) -> [Option<io::ErrorKind>;
             .and_then(|_| (&client).read(&mut [0]));
         asked.err().map(|error| error.kind())
     })
+}
+
+/// The other node is behind `eth0`, and the client behind `wan1`.
+#[test]
+fn xdp_serves_clients_of_a_second_card_once_the_first_takes_its_frames() {
+    let scene = Scene::new("services: {xdp: on}\n").expect("a scene");
+    let host = &scene.swarm[0];
+    finish_checksums(scene.outside.namespace(), "wan1");
+    let walks = || {
+        let counted = Counters::during([host], || {
+            for family in FAMILIES {
+                let client = format!("{}2", family.uplinks[1]).parse()?;
+                let way = scene.inbound(REMOTE, client, family.host(1));
+                assert_eq!(way.ask([1000, 1000])?, client);
+                way.connect()?;
+            }
+            Ok(())
+        });
+        let [counters] = counted.expect("answers");
+        assert_eq!(counters.losses(), [], "{counters:?}");
+        ["mesh-sent", "mesh-sent-early"].map(|walk| counters.walk(walk) > 0)
+    };
+    let report = || {
+        process::capture(&mut host.cli(&["doctor"]))
+            .expect("a report")
+            .stdout
+    };
+    assert_eq!(walks(), [true, false]);
+    assert!(
+        report().contains("cannot forward from wan1"),
+        "{}",
+        report()
+    );
+
+    // A veth sends redirected frames if its peer has GRO.
+    let switch = scene.swarm.underlay().switch().expect("a switch");
+    switch
+        .exec("ethtool", &["-K", "to-a", "gro", "on"])
+        .expect("GRO");
+    host.overlay(&["audit"]).expect("an audit");
+
+    assert_eq!(walks(), [false, true]);
+    let report = report();
+    assert!(
+        report.contains("in the driver of eth0, wan1 (XDP)"),
+        "{report}"
+    );
+    assert!(
+        report.contains("test packets pass to and from b"),
+        "{report}"
+    );
 }

@@ -8,8 +8,8 @@ use std::{
 use overlay_tests::Namespace;
 
 use super::{
-    BLUE, Member, Scene, TIMEOUT, eventually, expect,
-    probe::{Outcome, Port},
+    BLUE, Member, Scene, TIMEOUT, expect,
+    probe::{self, Outcome, Port},
 };
 
 /// Both ends of a connection to port 80 of a container.
@@ -21,17 +21,7 @@ struct Connection {
 impl Connection {
     fn open(from: &Namespace, to: (IpAddr, u16), server: &Member) -> Self {
         expect(from, to.0, Port::Tcp(to.1), Outcome::Open);
-        server.servers.clear();
-        let client = from
-            .run(|| TcpStream::connect(to))
-            .expect("the namespace")
-            .expect("a connection");
-        let mut accepted = None;
-        eventually("it is accepted", || {
-            accepted = server.servers.listeners[0].accept().ok();
-            accepted.is_some()
-        });
-        let (server, _) = accepted.expect("its other end");
+        let [client, server] = probe::connect(from, to, &[&server.servers]);
         Self { client, server }
     }
 

@@ -1,9 +1,11 @@
-//! Random rules, restarts and kills. After each step, every container probes everything, and the [`model`] must agree.
+//! Random rules, restarts and kills. After each step, every container probes everything, and the [`model`] must agree,
+//! also about the connections that were open during the step.
 //! `OVERLAY_SEED` chooses the steps, and `OVERLAY_POLICY_STEPS` their number.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
     net::IpAddr,
+    time::Duration,
 };
 
 use overlay_tests::{interrupt, link, setting::number};
@@ -11,8 +13,9 @@ use rand::{RngExt as _, SeedableRng as _, rngs::StdRng, seq::IndexedRandom as _}
 
 use super::{
     BLUE, HOST_V6, Member, PRIVATE, PUBLIC, SUBNETS, Scene, TIMEOUT, address,
+    downloads::{self, Download},
     model::{self, Lists, Party},
-    probe::{self, Outcome, PORTS, Port},
+    probe::{self, Outcome, PATIENCE, PORTS, Port},
 };
 
 const KEYS: [&str; 2] = ["allow-from", "allow-to"];
@@ -51,6 +54,9 @@ const RULE_PORTS: [&str; 9] = [
     ":53-99/udp",
     ":icmp",
 ];
+
+/// On how many ways connections are open during a step.
+const DOWNLOADS: usize = 24;
 
 /// The sender, the destination and the port.
 type Probe = (usize, IpAddr, Port);
@@ -406,6 +412,45 @@ impl World {
         outcomes
     }
 
+    /// Opens a busy and an idle connection on some of the ways that are allowed.
+    fn open_downloads(&self, allowed: &BTreeMap<Probe, bool>, seed: u64) -> Vec<(Probe, Download)> {
+        let ways = allowed
+            .iter()
+            .filter(|((.., port), passes)| **passes && *port == Port::Tcp(80));
+        let ways: Vec<Probe> = ways.map(|(probe, _)| *probe).collect();
+        let servers = self.members.iter().map(|member| &member.servers);
+        let servers: Vec<_> = servers.chain(&self.scene.servers).collect();
+        let chosen = ways.sample(&mut StdRng::seed_from_u64(seed), DOWNLOADS);
+        let both = chosen.flat_map(|way| [(*way, false), (*way, true)]);
+        both.map(|(way @ (sender, address, _), is_idle)| {
+            let from = self.members[sender].namespace();
+            (way, Download::open(from, address, &servers, is_idle))
+        })
+        .collect()
+    }
+
+    /// Those that are still allowed go on, and no others.
+    fn judge_downloads(&self, downloads: &[(Probe, Download)], what: &str) {
+        let expected = self.expected();
+        for (_, download) in downloads {
+            download.end();
+        }
+        interrupt::pause(PATIENCE).expect("no interruption");
+        for (way, download) in downloads {
+            let patience = if expected[way] {
+                TIMEOUT
+            } else {
+                Duration::from_millis(1)
+            };
+            assert_eq!(
+                download.is_complete(patience),
+                expected[way],
+                "{what}: the open connection {way:?} with {:?}",
+                self.lists
+            );
+        }
+    }
+
     /// Asks `explain` about some of the probes.
     fn explain(&mut self, what: &str) {
         let mut expected = Vec::from_iter(self.expected());
@@ -446,8 +491,17 @@ fn packets_and_explain_agree_with_the_model_after_every_step() {
 
     for step in 1..=number("OVERLAY_POLICY_STEPS", 8) {
         let before = world.expected();
-        let what = format!("seed {seed}, step {step} ({})", world.step());
-        world.compare(&before, &what);
+        let downloads = world.open_downloads(&before, seed + step);
+        let what = downloads::during(downloads.iter().map(|(_, it)| it), || {
+            let what = format!("seed {seed}, step {step} ({})", world.step());
+            world.compare(&before, &what);
+            what
+        });
+        // A container's connections end with it.
+        if !what.contains("restart") {
+            world.judge_downloads(&downloads, &what);
+        }
+        drop(downloads);
         world.explain(&what);
         world.resolve(&what);
     }

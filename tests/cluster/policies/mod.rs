@@ -1,6 +1,7 @@
 //! `allow-from` and `allow-to`, with real packets.
 
 mod changes;
+mod downloads;
 mod flows;
 mod generated;
 mod model;

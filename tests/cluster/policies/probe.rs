@@ -2,13 +2,15 @@
 
 use std::{
     fmt,
-    io::{self, ErrorKind, Read as _},
+    io::{self, ErrorKind, Read as _, Write as _},
     net::{IpAddr, SocketAddr, TcpListener, TcpStream, UdpSocket},
     time::Duration,
 };
 
 use overlay_tests::{Namespace, traffic::UdpServer};
 use socket2::{Domain, Protocol, Socket, Type};
+
+use super::{TIMEOUT, eventually};
 
 /// How long a probe waits for an answer.
 pub(super) const PATIENCE: Duration = Duration::from_millis(300);
@@ -41,7 +43,7 @@ pub(super) enum Outcome {
 }
 
 pub(super) struct Servers {
-    pub(super) listeners: [TcpListener; 2],
+    listeners: [TcpListener; 2],
     _datagrams: Vec<UdpServer>,
 }
 
@@ -70,6 +72,31 @@ impl Servers {
             while listener.accept().is_ok() {}
         }
     }
+}
+
+/// The client's and the server's end of a new connection to port 80 of one of the `servers`.
+pub(super) fn connect(from: &Namespace, to: (IpAddr, u16), servers: &[&Servers]) -> [TcpStream; 2] {
+    // Probes may wait at the same listener.
+    const GREETING: [u8; 5] = *b"hello";
+    let connected = from.run(|| TcpStream::connect_timeout(&to.into(), TIMEOUT));
+    let mut client = connected.expect("the namespace").expect("a connection");
+    client.write_all(&GREETING).expect("sent");
+    let (mut waiting, mut place) = (Vec::new(), None);
+    eventually("it is accepted", || {
+        let accepted = servers
+            .iter()
+            .filter_map(|it| it.listeners[0].accept().ok());
+        waiting.extend(accepted.map(|(stream, _)| stream));
+        place = waiting.iter().position(|mut stream| {
+            let mut said = [0; GREETING.len()];
+            stream.set_nonblocking(true).expect("an option");
+            stream.read(&mut said).is_ok() && said == GREETING
+        });
+        place.is_some()
+    });
+    let server = waiting.swap_remove(place.expect("its other end"));
+    server.set_nonblocking(false).expect("an option");
+    [client, server]
 }
 
 pub(super) fn all(from: &Namespace, targets: &[(IpAddr, Port)]) -> Vec<Outcome> {

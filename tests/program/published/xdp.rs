@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 
 use overlay_common::{
     flow::{Flow, FlowKey},
-    peer::PROBE_VNI,
     service::PORT_ENCRYPTED,
 };
 
@@ -227,7 +226,7 @@ fn vxlan_is_left_to_tc() {
         expect_pass(&fixture.run_xdp(1, &packet), &packet);
         expect_drop(&fixture.run(FROM_UNDERLAY, &packet), reason);
     }
-    for vni in [VNI, INGRESS, PROBE_VNI] {
+    for vni in [VNI, INGRESS] {
         let packet = from(PEER_VTEP, vni);
         expect_pass(&fixture.run_xdp(1, &packet), &packet);
     }

@@ -128,14 +128,17 @@ pub(super) struct Offloads {
     pub(super) host_ends: [bool; 3],
     /// Both nodes, and the host outside.
     pub(super) hosts: [bool; 3],
+    /// The ports of the switch. With offloads, aggregates pass whole, and packets arrive one by one.
+    pub(super) switch: bool,
 }
 
 impl Offloads {
-    pub(super) fn choose(random: &mut StdRng) -> Self {
+    pub(super) fn choose(random: &mut StdRng, is_like_cards: bool) -> Self {
         Self {
             containers: random.random(),
             host_ends: random.random(),
-            hosts: random.random(),
+            hosts: random.random::<[bool; 3]>().map(|it| it || is_like_cards),
+            switch: !is_like_cards,
         }
     }
 }

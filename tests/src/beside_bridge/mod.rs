@@ -1,13 +1,17 @@
 //! Sends the same generated traffic over a Linux bridge with a vxlan device and over the agent's network, and compares
-//! what arrives.
+//! what arrives, and in which order.
 
 mod case;
 mod probe;
 mod side;
 
-use std::fmt::Write as _;
+use std::{fmt::Write as _, panic::resume_unwind, thread};
 
 use anyhow::{Result, ensure};
+use nix::{
+    sched::{CpuSet, sched_setaffinity},
+    unistd::Pid,
+};
 use rand::{SeedableRng as _, rngs::StdRng};
 
 use self::{
@@ -15,7 +19,10 @@ use self::{
     side::Side,
 };
 use crate::{
-    Binaries, Counters, Namespace, Session, Swarm, Wiring, setting::number, underlay::Families,
+    Binaries, Counters, Namespace, Session, Swarm, Wiring, link,
+    setting::number,
+    traffic::Capture,
+    underlay::{DEVICE, Families},
 };
 
 /// The variable that chooses other cases.
@@ -31,6 +38,8 @@ pub struct Comparison<'a> {
     pub config: &'a str,
     /// Further arguments of `network create`.
     pub network: &'a [&'a str],
+    /// Whether the first node of each side has a card of the guest. What ours sends is checked on the wire then.
+    pub cards: bool,
 }
 
 impl Comparison<'_> {
@@ -38,33 +47,67 @@ impl Comparison<'_> {
     pub fn run(self, rounds: u64, cases: usize) -> Result<()> {
         let wiring = Wiring {
             families: Families::Dual,
+            cards: self.cards,
             ..Wiring::default()
         };
         let (session, binaries) = (Session::for_test()?, Binaries::find()?);
         let swarm = Swarm::besides(session, wiring, &["a", "b", "x"], 2, &binaries, self.config)?;
         let ours = Side::of_agents(&swarm, self.network)?;
         let bridge = Side::of_bridges(swarm.session(), wiring, ours.mtu)?;
+        let wire = self.cards.then(|| {
+            let (switch, card) = (
+                swarm.underlay().switch()?,
+                link::find(swarm[0].namespace(), DEVICE)?,
+            );
+            let filter = format!("ether src {}", card.mac);
+            Capture::whole(
+                switch,
+                "to-a",
+                &filter,
+                100_000,
+                swarm.session().directory(),
+            )
+        });
+        let wire = wire.transpose()?;
         let first = number(SEED, 1);
         let mut report = String::new();
         for seed in first..first + rounds * number(ROUNDS, 1) {
             let mut random = StdRng::seed_from_u64(seed);
-            let offloads = Offloads::choose(&mut random);
-            ours.set(offloads)?;
-            bridge.set(offloads)?;
+            let offloads = Offloads::choose(&mut random, seed % 2 == 1 || self.cards);
+            ours.set(offloads, self.cards)?;
+            bridge.set(offloads, self.cards)?;
             let cases: Vec<Case> = (0..cases)
                 .map(|_| Case::choose(&mut random, ours.mtu))
                 .collect();
-            for difference in differences(&swarm, [&bridge, &ours], &cases)? {
+            for difference in on_first_processor(|| differences(&swarm, [&bridge, &ours], &cases))?
+            {
                 writeln!(report, "{SEED}={seed}, {offloads:?}: {difference}")?;
             }
         }
         ensure!(report.is_empty(), "differences from a bridge:\n{report}");
+        if let Some((count, wrong)) = wire.map(Capture::check).transpose()? {
+            ensure!(
+                count > cases && wrong.is_empty(),
+                "of {count} frames: {wrong:#?}"
+            );
+        }
         Ok(())
     }
 }
 
+/// A veth queues a packet on its sender's processor, so a sender that moves to another may overtake itself.
+fn on_first_processor<T: Send>(action: impl FnOnce() -> Result<T> + Send) -> Result<T> {
+    let pinned = || {
+        let mut first = CpuSet::new();
+        first.set(0)?;
+        sched_setaffinity(Pid::from_raw(0), &first)?;
+        action()
+    };
+    thread::scope(|scope| scope.spawn(pinned).join()).unwrap_or_else(|panic| resume_unwind(panic))
+}
+
 /// A message that fits the network's MTU must arrive at the first attempt if it does on the bridge. Larger ones may be
-/// lost while a sender learns the path's MTU, as often as there.
+/// lost while a sender learns the path's MTU, as often as there. What the bridge keeps in order must be in order.
 ///
 /// Also checks that the nodes count each lost message, by at least one and at most all of its packets, and nothing else.
 fn differences(swarm: &Swarm, [bridge, ours]: [&Side; 2], cases: &[Case]) -> Result<Vec<String>> {
@@ -76,7 +119,8 @@ fn differences(swarm: &Swarm, [bridge, ours]: [&Side; 2], cases: &[Case]) -> Res
         let counted = after - std::mem::replace(&mut before, after);
         let lost = seen.lost as u64;
         let is_accounted_for = (lost..=lost * case.most_packets()).contains(&counted);
-        if seen.arrival != expected.arrival || seen.lost > expected.lost || !is_accounted_for {
+        let is_worse = seen.lost > expected.lost || seen.is_reordered && !expected.is_reordered;
+        if seen.arrival != expected.arrival || is_worse || !is_accounted_for {
             differences.push(format!(
                 "{case:?}: on the bridge {expected:?}, here {seen:?} and {counted} packets counted as dropped"
             ));

@@ -1,13 +1,14 @@
 //! Sends the messages of one case, echoes them, and says what has arrived.
 
 use std::{
+    fs,
     io::{self, Read as _, Write as _},
     net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, TcpStream, UdpSocket},
     thread,
     time::Duration,
 };
 
-use anyhow::Result;
+use anyhow::{Context as _, Result};
 use nix::{
     errno::Errno,
     sys::socket::{setsockopt, sockopt},
@@ -25,6 +26,9 @@ pub(super) const PORT: u16 = 7000;
 /// For experiments (RFC 3692). Without ports, answers of a task could not be told from those of its virtual IP.
 const OTHER_PROTOCOL: i32 = 253;
 const OTHER_PROTOCOL_TO_VIP: i32 = 254;
+
+/// A short datagram that follows each message at once. No message has its byte.
+const TAIL: &[u8] = &[0xff];
 
 /// Each end may lose one message before it knows the path's MTU.
 const ATTEMPTS: usize = 3;
@@ -51,6 +55,8 @@ pub(super) struct Outcome {
     pub(super) arrival: Arrival,
     /// Attempts in which packets were lost.
     pub(super) lost: usize,
+    /// Whether a packet of the last attempt has overtaken another.
+    pub(super) is_reordered: bool,
 }
 
 pub(super) fn run(side: &Side, case: &Case) -> Result<Outcome> {
@@ -58,16 +64,29 @@ pub(super) fn run(side: &Side, case: &Case) -> Result<Outcome> {
     let mut outcome = Outcome {
         arrival: Arrival::Lost,
         lost: 0,
+        is_reordered: false,
     };
     while outcome.lost < ATTEMPTS {
         let message: Vec<u8> = (0..case.size * case.segments())
             .map(|at| (at % 251 + outcome.lost) as u8)
             .collect();
         outcome.arrival = match case.kind {
-            Kind::Tcp => stream(case, [client, server], to, &message)?,
+            Kind::Tcp => {
+                let before = early_segments([client, server])?;
+                let arrival = stream(case, [client, server], to, &message)?;
+                outcome.is_reordered = early_segments([client, server])? > before;
+                arrival
+            }
             Kind::Echo => echo(client, to, case.size)?,
             Kind::Udp | Kind::ConnectedUdp | Kind::UdpAggregate | Kind::OtherProtocol => {
-                datagrams(case, [client, server], to, &message)?
+                outcome.is_reordered = false;
+                datagrams(
+                    case,
+                    [client, server],
+                    to,
+                    &message,
+                    &mut outcome.is_reordered,
+                )?
             }
         };
         if !matches!(outcome.arrival, Arrival::Lost | Arrival::Received) {
@@ -76,6 +95,18 @@ pub(super) fn run(side: &Side, case: &Case) -> Result<Outcome> {
         outcome.lost += 1;
     }
     Ok(outcome)
+}
+
+/// The TCP segments that have arrived before an earlier one.
+fn early_segments(ends: [&Namespace; 2]) -> Result<u64> {
+    let of = |end: &Namespace| {
+        let listed = end.run(|| fs::read_to_string("/proc/thread-self/net/netstat"))??;
+        let mut lines = listed.lines().map(str::split_whitespace);
+        let (names, values) = lines.next().zip(lines.next()).context("no counters")?;
+        let found = names.zip(values).find(|(name, _)| *name == "TCPOFOQueue");
+        Ok(found.context("no counter")?.1.parse::<u64>()?)
+    };
+    ends.into_iter().map(of).sum()
 }
 
 fn any(family_of: IpAddr, port: u16) -> SocketAddr {
@@ -143,6 +174,7 @@ fn datagrams(
     [client, server]: [&Namespace; 2],
     to: IpAddr,
     message: &[u8],
+    is_reordered: &mut bool,
 ) -> Result<Arrival> {
     let port = if case.kind == Kind::OtherProtocol {
         0
@@ -156,19 +188,21 @@ fn datagrams(
         near.connect(asked)?;
     }
     let is_refused = |from: &UdpSocket, at| {
-        let sent = from.send_to(message, at);
+        let sent = from
+            .send_to(message, at)
+            .and_then(|_| from.send_to(TAIL, at));
         sent.is_err_and(|error| error.raw_os_error() == Some(Errno::EIO as i32))
     };
     repeat(case, || {
         if is_refused(&near, asked) {
             return Ok(Arrival::NotSent);
         }
-        let Some(sender) = receive(case, &far, message) else {
+        let Some(sender) = receive(case, &far, message, is_reordered) else {
             return Ok(Arrival::Lost);
         };
         Ok(if is_refused(&far, sender) {
             Arrival::NotAnswered
-        } else if receive(case, &near, message) == Some(asked) {
+        } else if receive(case, &near, message, is_reordered) == Some(asked) {
             Arrival::Echoed
         } else {
             Arrival::Received
@@ -203,20 +237,27 @@ fn open(case: &Case, at: SocketAddr) -> io::Result<UdpSocket> {
     Ok(socket)
 }
 
-/// The sender, if all datagrams of the message arrive, in any order.
-fn receive(case: &Case, socket: &UdpSocket, message: &[u8]) -> Option<SocketAddr> {
+/// The sender, if all datagrams of the message arrive, and its tail.
+fn receive(
+    case: &Case,
+    socket: &UdpSocket,
+    message: &[u8],
+    is_reordered: &mut bool,
+) -> Option<SocketAddr> {
     // Raw IPv4 sockets show the IP header.
     let header = if case.kind == Kind::OtherProtocol && case.is_v4 {
         20
     } else {
         0
     };
-    let mut missing: Vec<&[u8]> = message.chunks(case.size).collect();
+    let mut missing: Vec<&[u8]> = message.chunks(case.size).chain([TAIL]).collect();
     let mut room = vec![0; 1 << 16];
     loop {
         let (length, sender) = socket.recv_from(&mut room).ok()?;
         let received = room.get(header..length)?;
-        missing.swap_remove(missing.iter().position(|it| *it == received)?);
+        let place = missing.iter().position(|it| *it == received)?;
+        missing.remove(place);
+        *is_reordered |= place != 0;
         if missing.is_empty() {
             return Some(sender);
         }

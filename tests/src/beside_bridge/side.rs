@@ -22,6 +22,8 @@ pub(super) struct Side {
     containers: [(Namespace, Addresses); 3],
     hosts: [(Namespace, Addresses); 3],
     vip: Addresses,
+    /// The switch, and its port for each host.
+    ports: (Namespace, Vec<String>),
     _underlay: Option<Underlay>,
 }
 
@@ -47,6 +49,7 @@ impl Side {
             containers,
             hosts: hosts(swarm.underlay().machines())?,
             vip: both(&service.vips(0, "blue")?)?,
+            ports: prepare(swarm.underlay())?,
             _underlay: None,
         };
         side.await_ways()
@@ -111,6 +114,7 @@ impl Side {
             containers,
             hosts: hosts(underlay.machines())?,
             vip,
+            ports: prepare(&underlay)?,
             _underlay: Some(underlay),
         };
         side.await_ways()
@@ -134,7 +138,8 @@ impl Side {
         Ok(self)
     }
 
-    pub(super) fn set(&self, offloads: Offloads) -> Result<()> {
+    /// A card of the guest keeps what its driver has chosen.
+    pub(super) fn set(&self, offloads: Offloads, has_card: bool) -> Result<()> {
         let mut devices = Vec::new();
         for (number, place) in [0, 0, 1].into_iter().enumerate() {
             let (container, host) = (&self.containers[number].0, &self.hosts[place].0);
@@ -146,7 +151,12 @@ impl Side {
             devices.push((container, eth0.name, offloads.containers[number]));
             devices.push((host, end.name, offloads.host_ends[number]));
         }
-        let hosts = self.hosts.iter().zip(offloads.hosts);
+        let (switch, ports) = &self.ports;
+        for port in ports.iter().skip(has_card.into()) {
+            let state = if offloads.switch { "on" } else { "off" };
+            switch.exec("ethtool", &["-K", port, "tx", state])?;
+        }
+        let hosts = self.hosts.iter().zip(offloads.hosts).skip(has_card.into());
         devices.extend(hosts.map(|((host, _), is_on)| (host, DEVICE.to_owned(), is_on)));
         for (namespace, device, is_on) in devices {
             let state = if is_on { "on" } else { "off" };
@@ -181,6 +191,17 @@ impl Side {
         };
         (&from.0, &to.0, addresses[usize::from(!case.is_v4)])
     }
+}
+
+/// Makes every change of the packets' order the hosts' doing, and easy to see. Returns the switch and its ports.
+fn prepare(underlay: &Underlay) -> Result<(Namespace, Vec<String>)> {
+    underlay.keep_order()?;
+    underlay.lengthen_batches()?;
+    let ports = underlay
+        .machines()
+        .iter()
+        .map(|it| format!("to-{}", it.name));
+    Ok((underlay.switch()?.clone(), ports.collect()))
 }
 
 fn both(addresses: &[IpAddr]) -> Result<Addresses> {

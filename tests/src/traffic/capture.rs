@@ -3,6 +3,7 @@
 use std::{
     fs,
     path::{Path, PathBuf},
+    process::Command,
     thread,
     time::Duration,
 };
@@ -11,7 +12,7 @@ use anyhow::{Context, Result, bail, ensure};
 
 use crate::{
     Namespace, interrupt,
-    process::{Daemon, tail},
+    process::{self, Daemon, tail},
 };
 
 /// How long tcpdump may take to listen.
@@ -96,6 +97,23 @@ impl Capture {
     pub fn packets(self) -> Result<Vec<Vec<u8>>> {
         let records = self.records()?;
         Ok(records.into_iter().map(|(_, kept)| kept).collect())
+    }
+
+    /// Stops and returns the number of packets, and what tcpdump says of those with a wrong checksum, also inside VXLAN.
+    pub fn check(self) -> Result<(usize, Vec<String>)> {
+        let mut tcpdump = Command::new("tcpdump");
+        tcpdump.args(["-Z", "root", "-nvvr"]).arg(&self.file);
+        let count = self.records()?.len();
+        let listed = process::run(&mut tcpdump)?;
+        let is_wrong = |line: &&str| {
+            ["incorrect", "bad cksum", "bad udp cksum"]
+                .iter()
+                .any(|it| line.contains(it))
+        };
+        Ok((
+            count,
+            listed.lines().filter(is_wrong).map(str::to_owned).collect(),
+        ))
     }
 
     fn records(mut self) -> Result<Vec<(u32, Vec<u8>)>> {

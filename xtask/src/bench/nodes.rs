@@ -69,7 +69,13 @@ fn measure(count: u32, program: &Path, binaries: &Binaries, report: &mut Report)
 
     progress.step(&format!("{subject}: joining"));
     let session = Session::open("nodes")?;
-    let mut swarm = Swarm::in_session(session, Wiring::default(), &MANAGERS, 3, binaries)?;
+    let mut swarm = Swarm::in_session(
+        session,
+        Wiring::default().at_full_speed(),
+        &MANAGERS,
+        3,
+        binaries,
+    )?;
     swarm.network("probe-0", &[])?;
     let begun = Instant::now();
     let mut workers = Workers::start(&swarm, program, count)?;

@@ -115,7 +115,13 @@ impl DenseHost {
         let mut files = docker::files(maker.image()?, None);
         files.push((package.to_owned(), "overlay.deb"));
         let session = Session::open("tasks")?;
-        let hosts = Booted::boot(session, Wiring::default(), &tree, &["a"], &files)?;
+        let hosts = Booted::boot(
+            session,
+            Wiring::default().at_full_speed(),
+            &tree,
+            &["a"],
+            &files,
+        )?;
         hosts.start_docker(ImageStore::Classic, SERVER)?;
         if driver == OURS {
             hosts.sh(0, docker::INSTALL_PACKAGE)?;

@@ -43,7 +43,7 @@ impl Cluster {
         progress.step(&format!(
             "creating {count} hosts and their underlay network"
         ));
-        let underlay = Underlay::build(session, "host", names, Wiring::default())?;
+        let underlay = Underlay::build(session, "host", names, Wiring::default().at_full_speed())?;
         let config = config(&underlay);
         let mut cluster = Self {
             members: Vec::new(),

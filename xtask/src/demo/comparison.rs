@@ -20,8 +20,8 @@ pub(super) fn show(session: &Session, cluster: &Cluster) -> Result<()> {
         address: to.v4.into(),
     };
     let subjects = [
-        Subject::host(session, Wiring::default())?,
-        Subject::kernel(session, Wiring::default())?,
+        Subject::host(session, Wiring::default().at_full_speed())?,
+        Subject::kernel(session, Wiring::default().at_full_speed())?,
         Subject::running(Name::Overlay, route(far), route(two)),
     ];
     let cases = Case::all()

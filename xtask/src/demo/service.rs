@@ -39,7 +39,14 @@ pub(super) fn show(binaries: &Binaries, checks: &mut Checks) -> Result<()> {
     let mut progress = Progress::new(2 + TASK_HOSTS.len() as u64);
     progress.step("creating a swarm of three hosts");
     let session = Session::open(SESSION)?;
-    let swarm = Swarm::besides(session, Wiring::default(), &NAMES, OUTSIDE, binaries, "")?;
+    let swarm = Swarm::besides(
+        session,
+        Wiring::default().at_full_speed(),
+        &NAMES,
+        OUTSIDE,
+        binaries,
+        "",
+    )?;
     progress.step("creating the network and the service");
     swarm[0].overlay(&["network", "create", "web-net"])?;
     let publish = format!("published={PORT},target=80");

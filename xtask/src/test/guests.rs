@@ -64,6 +64,13 @@ const ON_ARM64: [&str; 3] = [
     "two_hosts_work_from_the_first_start",
 ];
 
+/// QEMU's name of each network card, its driver, and what the names of its tests begin with.
+const CARDS: [(&str, &str, &str); 3] = [
+    ("virtio-net-pci", "virtio_net", "sound_card"),
+    ("vmxnet3", "vmxnet3", "sound_card"),
+    ("igb", "igb", "faulty_card"),
+];
+
 /// The time limit of a test.
 const TIMEOUT: Duration = Duration::from_mins(10);
 
@@ -202,6 +209,21 @@ pub(super) fn arm64(kernel: &str, settings: &Settings<'_>) -> Result<Vec<Guest>>
     };
     // This machine may not be able to run the program for arm64.
     machine.tests(&listed(&built("vm")?)?, parts, settings.filter)
+}
+
+/// The tests with network cards.
+pub(super) fn cards(kernel: &str, filter: Option<&str>) -> Result<Vec<Guest>> {
+    let (mut guests, program) = (Vec::new(), built("cards")?);
+    let names = listed(&program)?;
+    for (model, driver, tests) in CARDS {
+        let mut machine = Machine::new(kernel, LONG_TIMEOUT, program.clone());
+        machine.name = format!("{kernel}-{driver}");
+        machine.options.push(format!("--card={model}"));
+        machine.variables.push(format!("OVERLAY_CARD={driver}"));
+        guests.extend(machine.tests(&names, &[tests], None)?);
+    }
+    guests.retain(|(name, _)| filter.is_none_or(|it| name.contains(it)));
+    Ok(guests)
 }
 
 /// Tests of the upgrade of encrypted networks.

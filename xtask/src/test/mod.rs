@@ -58,11 +58,11 @@ pub(crate) struct Options {
     which: Option<Which>,
 
     /// Also run the repetitions of tests, and give generated tests more cases. Without a suite, add services and all
-    /// kernels (but not upgrade, package, firewalls, arm64 or stacks)
+    /// kernels (but not upgrade, package, firewalls, arm64, cards or stacks)
     #[arg(long)]
     all: bool,
 
-    /// For `vm` and `arm64`: test only this kernel, such as `6.12` or `newest`. For `engines` and `stacks`: test only Docker's
+    /// For `vm`, `arm64` and `cards`: test only this kernel, such as `6.12` or `newest`. For `engines` and `stacks`: test only Docker's
     /// swarm, in a virtual machine with this kernel
     #[arg(long, value_name = "VERSION", value_parser = kernel)]
     kernel: Option<&'static str>,
@@ -106,6 +106,8 @@ enum Which {
     Firewalls,
     /// The package for arm64 in virtual machines with Linux 6.1 and 6.12 (not run by default)
     Arm64,
+    /// A node with emulated network cards and their real drivers, on Linux 6.12 (not run by default)
+    Cards,
     /// Containers of real Docker engines on hosts with systemd
     Engines,
     /// Written and generated stacks with Docker's overlay driver and with ours, compared (hours; not run by default)
@@ -176,7 +178,7 @@ pub(crate) fn run(options: &Options) -> Result<ExitCode> {
     }
     if settings.is_short {
         println!(
-            "not in this run: `--all`, and the suites upgrade, package, firewalls, arm64 and stacks"
+            "not in this run: `--all`, and the suites upgrade, package, firewalls, arm64, cards and stacks"
         );
     }
     println!(
@@ -254,9 +256,9 @@ fn suites(options: &Options) -> Result<Vec<Suite>> {
     ensure!(
         matches!(
             options.which,
-            Some(Which::Vm | Which::Arm64 | Which::Engines | Which::Stacks)
+            Some(Which::Vm | Which::Arm64 | Which::Cards | Which::Engines | Which::Stacks)
         ) || options.kernel.is_none(),
-        "--kernel can only be used with the suites `vm`, `arm64`, `engines` and `stacks`"
+        "--kernel can only be used with the suites `vm`, `arm64`, `cards`, `engines` and `stacks`"
     );
     let vms = |kernels: &[&'static str]| kernels.iter().copied().map(Suite::Vm).collect::<Vec<_>>();
     Ok(match options.which {
@@ -271,6 +273,7 @@ fn suites(options: &Options) -> Result<Vec<Suite>> {
             Some(kernel) => vec![Suite::Arm64(kernel)],
             None => suite::DEFAULT_KERNELS.map(Suite::Arm64).to_vec(),
         },
+        Some(Which::Cards) => vec![Suite::Cards(options.kernel.unwrap_or("6.12"))],
         Some(Which::Engines) => vec![match options.kernel {
             Some(kernel) => Suite::DockerSwarm(options.docker, kernel, Stacks::Usual),
             None => Suite::Engines(options.docker),

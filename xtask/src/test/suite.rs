@@ -79,6 +79,8 @@ pub(super) enum Suite {
     DockerSwarm(&'static str, &'static str, Stacks),
     /// The kernel of this version in a virtual machine.
     Vm(&'static str),
+    /// The same with the drivers of real network cards.
+    Cards(&'static str),
 }
 
 /// What the tests of a run need.
@@ -120,6 +122,7 @@ impl Suite {
             Self::Stacks(_) => &["--test=docker_swarm"],
             Self::DockerSwarm(..) => &["--test=docker_swarm", "--test=guests"],
             Self::Arm64(_) => &["--test=vm", "--test=guests"],
+            Self::Cards(_) => &["--test=cards", "--test=guests"],
             Self::Vm(_) => &["--test=vm", "--test=cluster", "--test=guests"],
         }
     }
@@ -142,7 +145,7 @@ impl Suite {
                 + (binary(=one_swarm) - test(documents::) - test(release::)) + (binary(=package) & test(contents::))"
                 .to_owned(),
             Self::Stacks(_) => "binary(=docker_swarm) - test(usual::)".to_owned(),
-            Self::Arm64(_) | Self::DockerSwarm(..) | Self::Vm(_) => "none()".to_owned(),
+            Self::Arm64(_) | Self::DockerSwarm(..) | Self::Vm(_) | Self::Cards(_) => "none()".to_owned(),
         }
     }
 
@@ -153,7 +156,7 @@ impl Suite {
         {
             engines(release, install)?;
         }
-        if let Self::Vm(kernel) | Self::DockerSwarm(_, kernel, _) = self {
+        if let Self::Vm(kernel) | Self::Cards(kernel) | Self::DockerSwarm(_, kernel, _) = self {
             vm::fetch(kernel)?;
         }
         if let Self::Upgrade = self {
@@ -201,6 +204,7 @@ impl Suite {
                     .guests
                     .push(guests::docker_swarm(kernel, stacks, filter)?);
             }
+            Self::Cards(kernel) => needs.guests.extend(guests::cards(kernel, filter)?),
             Self::Vm(kernel) => needs.guests.extend(guests::every_kernel(kernel, settings)?),
         }
         Ok(())
@@ -221,6 +225,7 @@ impl fmt::Display for Suite {
             Self::Engines(release) => write!(f, "engines with the Docker of Debian {release}"),
             Self::Stacks(release) => write!(f, "stacks with the Docker of Debian {release}"),
             Self::DockerSwarm(_, kernel, _) => write!(f, "Docker's swarm with Linux {kernel}"),
+            Self::Cards(kernel) => write!(f, "cards with Linux {kernel}"),
             Self::Vm(kernel) => write!(f, "vm with Linux {kernel}"),
         }
     }

@@ -48,6 +48,10 @@ pub(crate) struct Options {
     #[arg(long, value_name = "DIR")]
     share: Vec<PathBuf>,
 
+    /// Model of the first network card of each pair, by QEMU's name, with its offloads (default: virtio without offloads)
+    #[arg(long, value_name = "MODEL")]
+    card: Option<String>,
+
     /// Download the latest kernel and tools instead of using cached ones
     #[arg(long)]
     update: bool,
@@ -67,6 +71,7 @@ pub(crate) struct Guest {
     timeout: Duration,
     /// Directories in which changes are kept.
     shares: Vec<PathBuf>,
+    card: Option<String>,
     directory: PathBuf,
     command: Vec<OsString>,
 }
@@ -81,6 +86,7 @@ impl Guest {
             cpus: 2,
             timeout,
             shares: Vec::new(),
+            card: None,
             directory: workspace::root().to_owned(),
             command,
         }
@@ -140,6 +146,7 @@ fn guest(options: &Options) -> Result<Guest> {
         cpus: options.cpus,
         timeout: Duration::from_secs(options.timeout),
         shares: options.share.iter().map(absolute).collect::<Result<_>>()?,
+        card: options.card.clone(),
         directory: env::current_dir().context("could not get the current directory")?,
         command: options.command.clone(),
     })

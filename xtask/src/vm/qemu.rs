@@ -49,6 +49,20 @@ const CARDS: [[(&str, &str); 2]; 2] = [
     ],
 ];
 
+const VIRTIO: &str = "virtio-net-pci";
+
+/// Connects the tap devices of each pair, in a network namespace that has nothing else, and runs its arguments.
+const CABLES: &str = "
+    sysctl -qew net.ipv6.conf.default.disable_ipv6=1 net.bridge.bridge-nf-call-iptables=0 net.bridge.bridge-nf-call-ip6tables=0
+    for pair in 0 1; do
+        ip link add cable$pair up type bridge mcast_snooping 0 ageing_time 0
+        for end in near$pair far$pair; do
+            ip tuntap add $end mode tap
+            ip link set $end mtu 9000 master cable$pair up
+        done
+    done
+    exec \"$@\"";
+
 /// How much of the kernel's log an error shows.
 const LOG_LINES: usize = 30;
 
@@ -206,8 +220,11 @@ fn command(
     };
     // The machine ends with this program, however that ends.
     let mut command = Command::new("setpriv");
+    command.args(["--pdeathsig", "KILL", "--"]);
+    if guest.card.is_some() {
+        command.args(["unshare", "--net", "sh", "-ec", CABLES, "sh"]);
+    }
     command
-        .args(["--pdeathsig", "KILL", "--"])
         .arg(tools.path(&format!("qemu-system-{}", guest.architecture.cpu())))
         .env("LD_LIBRARY_PATH", tools.libraries());
     for firmware in [tools.root(), Path::new("/")] {
@@ -233,8 +250,13 @@ fn command(
     // QEMU connects the cards by Unix sockets, whose paths have to be short.
     command.current_dir(&exchange.0);
     for [near, far] in CARDS {
-        add_card(&mut command, near, far.0);
-        add_card(&mut command, far, near.0);
+        if let Some(model) = &guest.card {
+            add_tapped_card(&mut command, near, model, model == VIRTIO);
+            add_tapped_card(&mut command, far, VIRTIO, false);
+        } else {
+            add_card(&mut command, near, far.0);
+            add_card(&mut command, far, near.0);
+        }
     }
     add_share(&mut command, "host", tools.system(), Access::Read);
     add_share(&mut command, "kernel", &kernel.root(), Access::Read);
@@ -253,7 +275,19 @@ fn add_card(command: &mut Command, (end, mac): (&str, &str), other: &str) {
             "dgram,id={end},local.type=unix,local.path={end},remote.type=unix,remote.path={other}"
         ))
         .arg("-device")
-        .arg(format!("virtio-net-pci,netdev={end},mac={mac},romfile="));
+        .arg(format!("{VIRTIO},netdev={end},mac={mac},romfile="));
+}
+
+/// QEMU emulates the offloads of other cards. Those of virtio are the work of this machine's kernel, behind a tap device.
+fn add_tapped_card(command: &mut Command, (end, mac): (&str, &str), model: &str, offloads: bool) {
+    let offloads = if offloads { "on" } else { "off" };
+    command
+        .arg("-netdev")
+        .arg(format!(
+            "tap,id={end},ifname={end},script=no,downscript=no,vnet_hdr={offloads}"
+        ))
+        .arg("-device")
+        .arg(format!("{model},netdev={end},mac={mac},romfile="));
 }
 
 #[derive(Clone, Copy)]

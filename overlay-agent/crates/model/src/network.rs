@@ -20,6 +20,9 @@ pub struct VniError {
 
 impl Vni {
     pub const LEAST: Self = Self(1);
+
+    /// The number with which the agents test the paths between their nodes. No network can have it.
+    pub const PROBES: Self = Self(0);
 }
 
 impl TryFrom<u32> for Vni {

@@ -189,6 +189,9 @@ pub struct NodeEntry {
     /// For IPv4 and IPv6.
     #[serde(default)]
     pub direct: [crate::DirectPath; 2],
+    /// Whether XDP may redirect frames to the devices that lead to other nodes.
+    #[serde(default)]
+    pub may_redirect: bool,
 }
 
 /// Number of a namespace's networks that are load-balanced at sockets; the others are balanced per packet.

@@ -4,12 +4,12 @@
 //! audit interval, however large the swarm is.
 
 mod probes;
+mod sockets;
 mod verdict;
 
 use std::{io, sync::Arc, time::Duration};
 
 use futures_util::future::join_all;
-use overlay_datapath::bpf::probes::arrived;
 use overlay_gossip::{GossipHandle, NodeState};
 use overlay_model::{ClusterView, Member, NodeId};
 use tokio::{
@@ -18,9 +18,11 @@ use tokio::{
     time::{Instant, sleep, timeout},
 };
 
-pub(crate) use self::probes::Probe;
-pub(super) use self::probes::send;
-use self::verdict::{Path, Tally};
+pub(crate) use self::probes::Probes;
+use self::{
+    probes::Sent,
+    verdict::{Path, Tally},
+};
 use super::questions::{Question, Questions};
 use crate::{
     problems::{Kind, Problem},
@@ -28,10 +30,11 @@ use crate::{
 };
 
 /// How long each round waits for its probes. Only what is lost in all of them counts.
-const ROUNDS: [Duration; 3] = [
+const ROUNDS: [Duration; 4] = [
     Duration::from_millis(10),
     Duration::from_millis(200),
     Duration::from_millis(600),
+    Duration::from_millis(1200),
 ];
 
 /// Long enough for a second SYN.
@@ -53,7 +56,7 @@ pub(crate) struct Paths {
 #[derive(Debug, Default)]
 pub(crate) struct Tested {
     pub(crate) working: Vec<String>,
-    /// Earlier releases do not answer.
+    /// Those that could not be tested. Earlier releases do not answer.
     pub(crate) silent: Vec<String>,
     /// How many were left out.
     pub(crate) others: usize,
@@ -153,24 +156,22 @@ impl Paths {
     async fn find_problems(&self, view: &ClusterView, node: &Member) -> Option<Vec<Problem>> {
         let route = *self.shared.summary().underlay_routes.get(&node.data_path)?;
         let own = view.members.get(&self.this)?;
+        let probes = &self.questions.probes;
+        probes.reach(view, node).then_some(())?;
         let (mut outbound, mut inbound) = (Tally::default(), Tally::default());
         for (round, wait) in ROUNDS.into_iter().enumerate() {
             let is_measuring = round > 0;
             let theirs = self
                 .questions
-                .ask::<Option<Vec<Probe>>>(node.id, Question::SendProbes { is_measuring });
-            inbound.sent.extend(theirs.await??);
-            outbound
-                .sent
-                .extend(send(&self.shared, view, node, is_measuring)?);
+                .ask::<Option<Sent>>(node.id, Question::StartProbes { is_measuring });
+            inbound.add(theirs.await??);
+            outbound.add(probes.send(view, node, is_measuring)?);
             sleep(wait).await;
             let ours = self
                 .questions
-                .ask::<Vec<u64>>(node.id, Question::ArrivedProbes(outbound.missing()));
+                .ask::<Vec<u64>>(node.id, Question::ReceivedProbes(outbound.missing()));
             outbound.arrived.extend(ours.await?);
-            inbound
-                .arrived
-                .extend(arrived(&self.shared.pins, &inbound.missing()).ok()?);
+            inbound.arrived.extend(probes.arrived(&inbound.missing())?);
             if outbound.is_whole() && inbound.is_whole() {
                 break;
             }

@@ -1,24 +1,15 @@
-//! Sends probes: VXLAN packets that the other node's programs note and discard. They take the route, the port and the keys
-//! of containers' packets.
+//! Chooses the probes for another node: datagrams of several sizes, and a short TCP transfer.
 
-use std::{
-    io,
-    net::{IpAddr, UdpSocket},
-};
+use std::{net::IpAddr, sync::Arc};
 
-use nix::{
-    libc,
-    sys::socket::{setsockopt, sockopt},
-};
-use overlay_datapath::{
-    bpf::probes::{MAX_NUMBER, payload},
-    control::planner::{overhead, within_esp},
-};
-use overlay_model::{ClusterView, Encap, Member, UnderlayRoute};
+use overlay_datapath::control::planner::{overhead, probes::address, within_esp};
+use overlay_model::{ClusterView, Member, UnderlayRoute, chain};
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
-use tracing::debug;
+use tracing::{debug, warn};
 
-use crate::shared::Shared;
+use super::sockets::{Numbers, Sockets, random_number};
+use crate::{plumbing::interface_name, shared::Shared};
 
 /// Bytes of a small packet.
 const SMALL: u32 = 46;
@@ -26,68 +17,114 @@ const SMALL: u32 = 46;
 /// Usual MTUs of paths, with which a narrow one is measured.
 const USUAL_MTUS: [u32; 8] = [1500, 1492, 1460, 1450, 1420, 1400, 1350, 1280];
 
-#[derive(Clone, Copy, Debug)]
-struct MtuDiscover;
-
-nix::setsockopt_impl!(
-    MtuDiscover,
-    libc::IPPROTO_IP,
-    libc::IP_MTU_DISCOVER,
-    libc::c_int,
-    sockopt::SetStruct<libc::c_int>
-);
-
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize, Deserialize)]
-pub(crate) struct Probe {
+pub(super) struct Datagram {
     pub(super) number: u64,
     pub(super) is_encrypted: bool,
     /// The MTU that it fills; 0 for a small one.
     pub(super) mtu: u32,
 }
 
-/// Sends a small and a full probe of each kind of traffic, and if `is_measuring`, some in between. Returns those that have
-/// left, or `None` if the tables lack the node.
-pub(in crate::swarm) fn send(
-    shared: &Shared,
-    view: &ClusterView,
-    to: &Member,
-    is_measuring: bool,
-) -> Option<Vec<Probe>> {
-    let route = *shared.summary().underlay_routes.get(&to.data_path)?;
-    let is_partner = shared.partners.lock().contains(&to.id);
-    // Those who encrypt all their networks may have closed the port.
-    let networks = view.networks.values().filter(|it| !it.ingress);
-    let has_plain = networks.clone().any(|it| !it.encrypted) || networks.count() == 0;
-    let kinds = [(false, has_plain), (true, is_partner)].into_iter();
-    let mut sent = Vec::new();
-    for (is_encrypted, _) in kinds.filter(|(_, is_used)| *is_used) {
-        let largest = largest(shared, view, is_encrypted);
-        for (mtu, length) in sizes((to.data_path, &route), is_encrypted, largest, is_measuring) {
-            let probe = Probe {
-                number: rand::random_range(0..=MAX_NUMBER),
-                is_encrypted,
-                mtu,
-            };
-            match send_one(shared, to.data_path, probe, length) {
-                // Containers' packets do not pass the output rules that have stopped this one.
-                Err(error)
-                    if error.kind() == io::ErrorKind::PermissionDenied
-                        && !is_encrypted
-                        && is_native(shared, &route) =>
-                {
-                    continue;
-                }
-                Err(error) => debug!(%error, node = to.hostname, "could not send a probe"),
-                Ok(()) => {}
-            }
-            sent.push(probe);
-        }
-    }
-    Some(sent)
+#[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize, Deserialize)]
+pub(super) struct Transfer {
+    pub(super) numbers: Numbers,
+    pub(super) is_encrypted: bool,
 }
 
-fn is_native(shared: &Shared, route: &UnderlayRoute) -> bool {
-    shared.settings.encap != Encap::Device && route.is_ethernet && !route.has_host_policy()
+/// What a node has sent to another.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Sent {
+    pub(super) datagrams: Vec<Datagram>,
+    pub(super) transfers: Vec<Transfer>,
+    /// The interface through which they leave.
+    pub(super) card: String,
+}
+
+#[derive(Debug)]
+pub(crate) struct Probes {
+    shared: Arc<Shared>,
+    sockets: Option<Mutex<Sockets>>,
+}
+
+impl Probes {
+    pub(in crate::swarm) fn new(shared: Arc<Shared>) -> Self {
+        let sockets = shared.probe_namespace.clone().and_then(|namespace| {
+            let opened = Sockets::open(namespace).inspect_err(|error| {
+                warn!(
+                    error = chain(error),
+                    "could not open the sockets of the probes"
+                );
+            });
+            opened.ok().map(Mutex::new)
+        });
+        Self { shared, sockets }
+    }
+
+    /// Whether probes can be sent to a node, and received from it.
+    pub(super) fn reach(&self, view: &ClusterView, node: &Member) -> bool {
+        let own = address(node.data_path, false);
+        let mut members = view.members.values();
+        // Stale members may have the same underlay address.
+        let is_ambiguous =
+            members.any(|it| it.data_path != node.data_path && address(it.data_path, false) == own);
+        let summary = self.shared.summary();
+        self.sockets.is_some()
+            && summary.has_probes
+            && summary.underlay_routes.contains_key(&node.data_path)
+            && !is_ambiguous
+    }
+
+    /// For each kind of traffic, sends a small and a full datagram, if `is_measuring` some in between, and a transfer.
+    pub(in crate::swarm) fn send(
+        &self,
+        view: &ClusterView,
+        to: &Member,
+        is_measuring: bool,
+    ) -> Option<Sent> {
+        let shared = &*self.shared;
+        let sockets = self.sockets.as_ref().filter(|_| self.reach(view, to))?;
+        let route = *shared.summary().underlay_routes.get(&to.data_path)?;
+        let is_partner = shared.partners.lock().contains(&to.id);
+        // Those who encrypt all their networks may have closed the port.
+        let networks = view.networks.values().filter(|it| !it.ingress);
+        let has_plain = networks.clone().any(|it| !it.encrypted) || networks.count() == 0;
+        let kinds = [(false, has_plain), (true, is_partner)].into_iter();
+        let mut sent = Sent {
+            card: interface_name(route.ifindex),
+            ..Sent::default()
+        };
+        for (is_encrypted, _) in kinds.filter(|(_, is_used)| *is_used) {
+            let ends = [shared.desired().this, to.data_path].map(|it| address(it, is_encrypted));
+            let largest = largest(shared, view, is_encrypted);
+            let sizes = sizes((to.data_path, &route), is_encrypted, largest, is_measuring);
+            let mut sockets = sockets.lock();
+            for &(mtu, length) in &sizes {
+                let number = random_number();
+                if let Err(error) = sockets.send_datagram(ends[1], number, length) {
+                    debug!(%error, node = to.hostname, "could not send a probe");
+                }
+                sent.datagrams.push(Datagram {
+                    number,
+                    is_encrypted,
+                    mtu,
+                });
+            }
+            let full = sizes.iter().map(|(_, length)| *length).max()?;
+            let started = sockets.start_transfer(ends, full).inspect_err(|error| {
+                warn!(%error, node = to.hostname, "could not start a test transfer");
+            });
+            sent.transfers.push(Transfer {
+                numbers: started.ok()?,
+                is_encrypted,
+            });
+        }
+        Some(sent)
+    }
+
+    /// Those of `numbers` that have arrived.
+    pub(in crate::swarm) fn arrived(&self, numbers: &[u64]) -> Option<Vec<u64>> {
+        Some(self.sockets.as_ref()?.lock().arrived(numbers))
+    }
 }
 
 /// The largest packet of this node's containers, bytes.
@@ -129,24 +166,4 @@ fn sizes(
         .into_iter()
         .chain(between)
         .collect()
-}
-
-fn send_one(shared: &Shared, to: IpAddr, probe: Probe, length: u32) -> io::Result<()> {
-    let socket = UdpSocket::bind((shared.desired().this, 0))?;
-    socket.set_nonblocking(true)?;
-    if to.is_ipv4() {
-        // Routers may fragment containers' packets, too.
-        setsockopt(&socket, MtuDiscover, &libc::IP_PMTUDISC_OMIT)?;
-    }
-    if probe.is_encrypted {
-        setsockopt(
-            &socket,
-            sockopt::Mark,
-            &shared.settings.encryption.mark.outbound(),
-        )?;
-    }
-    let payload = payload(probe.number, length as usize);
-    socket
-        .send_to(&payload, (to, shared.settings.port))
-        .map(drop)
 }

@@ -5,13 +5,13 @@ use std::collections::BTreeSet;
 use overlay_kernel::xfrm::ESP_PORT;
 use overlay_model::Member;
 
-use super::Probe;
+use super::probes::Sent;
 use crate::problems::Problem;
 
 /// The probes of one direction.
 #[derive(Debug, Default)]
 pub(super) struct Tally {
-    pub(super) sent: Vec<Probe>,
+    sent: Sent,
     pub(super) arrived: BTreeSet<u64>,
 }
 
@@ -25,21 +25,46 @@ enum Loss {
     },
 }
 
+/// A place in the numbers of a transfer.
+#[derive(Clone, Copy)]
+enum Step {
+    Syn,
+    Data,
+}
+
 impl Tally {
+    pub(super) fn add(&mut self, sent: Sent) {
+        self.sent.datagrams.extend(sent.datagrams);
+        self.sent.transfers.extend(sent.transfers);
+        self.sent.card = sent.card;
+    }
+
     pub(super) fn missing(&self) -> Vec<u64> {
-        let numbers = self.sent.iter().map(|probe| probe.number);
+        let datagrams = self.sent.datagrams.iter().map(|it| it.number);
+        let numbers = datagrams.chain(self.sent.transfers.iter().flat_map(|it| it.numbers));
         numbers
             .filter(|number| !self.arrived.contains(number))
             .collect()
     }
 
     pub(super) fn is_whole(&self) -> bool {
-        self.loss(false).is_none() && self.loss(true).is_none()
+        [false, true].into_iter().all(|is_encrypted| {
+            self.loss(is_encrypted).is_none() && !self.lacks(is_encrypted, Step::Data)
+        })
+    }
+
+    /// Whether there are transfers, and this step of none has arrived.
+    fn lacks(&self, is_encrypted: bool, step: Step) -> bool {
+        let transfers = self.sent.transfers.iter();
+        let mut alike = transfers.filter(|it| it.is_encrypted == is_encrypted);
+        alike.clone().next().is_some()
+            && !alike.any(|it| self.arrived.contains(&it.numbers[step as usize]))
     }
 
     fn loss(&self, is_encrypted: bool) -> Option<Loss> {
         let alike = self
             .sent
+            .datagrams
             .iter()
             .filter(|it| it.is_encrypted == is_encrypted);
         // The sender may have learnt of a smaller MTU meanwhile. Each round begins with a small probe and a full one.
@@ -73,6 +98,9 @@ impl Path<'_> {
                 problems.push(self.blocked(is_encrypted, None));
                 continue;
             }
+            if losses == [None; 2] {
+                problems.extend(self.spoilers(is_encrypted).map(|it| self.spoilt(it)));
+            }
             for (sender, loss) in losses.into_iter().enumerate() {
                 problems.extend(loss.map(|loss| match loss {
                     Loss::All => self.blocked(is_encrypted, Some(sender)),
@@ -82,6 +110,36 @@ impl Path<'_> {
         }
         problems.dedup();
         problems
+    }
+
+    /// The senders whose TCP does not arrive. Without a handshake in both directions, no data can.
+    fn spoilers(&self, is_encrypted: bool) -> impl Iterator<Item = usize> {
+        let lack = |step| {
+            self.tallies
+                .each_ref()
+                .map(|it| it.lacks(is_encrypted, step))
+        };
+        let syns = lack(Step::Syn);
+        let lacking = if syns == [false; 2] {
+            lack(Step::Data)
+        } else {
+            syns
+        };
+        (0..2).filter(move |sender| lacking[*sender])
+    }
+
+    fn spoilt(&self, sender: usize) -> Problem {
+        let ((from, to), card) = (self.ends(sender), &self.tallies[sender].sent.card);
+        let (one, other) = (&from.hostname, &to.hostname);
+        Problem::new(
+            format!(
+                "TCP from containers on {one} does not reach {other}, although other packets do; the network card {card} \
+                 of {one} probably writes wrong checksums into VXLAN"
+            ),
+            format!(
+                "on {one}, run `ethtool -K {card} tx off`, and add that to the host's network configuration"
+            ),
+        )
     }
 
     /// Without a `sender`, in both directions.
@@ -140,11 +198,14 @@ impl Path<'_> {
 mod tests {
     use overlay_datapath::control::planner::testing::member;
 
-    use super::*;
+    use super::{
+        super::probes::{Datagram, Transfer},
+        *,
+    };
 
     /// Encrypted probes over a path with this MTU.
     fn tally(path: Option<u32>) -> Tally {
-        let probe = |mtu: u32| Probe {
+        let probe = |mtu: u32| Datagram {
             number: mtu.into(),
             is_encrypted: true,
             mtu,
@@ -153,7 +214,10 @@ mod tests {
         let arrived = sent.iter().filter(|it| Some(it.mtu) <= path);
         Tally {
             arrived: arrived.map(|it| it.number).collect(),
-            sent: sent.into(),
+            sent: Sent {
+                datagrams: sent.into(),
+                ..Sent::default()
+            },
         }
     }
 
@@ -184,5 +248,37 @@ mod tests {
                 "ESP (IP protocol 50) is blocked from n2 to n1, in this direction only"
             ]
         );
+    }
+
+    #[test]
+    fn the_card_whose_tcp_does_not_arrive_is_named() {
+        const SYN: u64 = 1;
+        const DATA: u64 = 2;
+        let remedies = |arrived: [&[u64]; 2]| {
+            let tallies = arrived.map(|arrived| {
+                let mut tally = tally(Some(1500));
+                tally.arrived.extend(arrived);
+                tally.sent.card = "ens1".to_owned();
+                tally.sent.transfers.push(Transfer {
+                    numbers: [SYN, DATA],
+                    is_encrypted: true,
+                });
+                tally
+            });
+            let path = Path {
+                nodes: [&member(1), &member(2)],
+                tallies,
+                port: 4789,
+                is_esp_in_udp: false,
+            };
+            let remedies = path.problems().into_iter().map(|it| it.remedy);
+            remedies.map(|it| it[..35].to_owned()).collect::<Vec<_>>()
+        };
+        let [first, second] = [1, 2].map(|it| format!("on n{it}, run `ethtool -K ens1 tx off`"));
+
+        assert_eq!(remedies([&[SYN, DATA]; 2]), [""; 0]);
+        assert_eq!(remedies([&[SYN], &[]]), [&*second]);
+        assert_eq!(remedies([&[SYN], &[SYN, DATA]]), [&*first]);
+        assert_eq!(remedies([&[], &[]]), [first, second]);
     }
 }

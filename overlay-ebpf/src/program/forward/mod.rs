@@ -1,6 +1,7 @@
 //! Takes a packet to its container, its node or the host.
 
 pub(super) mod deliver;
+pub(super) mod detour;
 pub(super) mod encapsulate;
 pub(super) mod group;
 pub(super) mod nat;

@@ -4,7 +4,6 @@ use overlay_common::{
     encryption,
     endpoint::{ENDPOINT_BALANCED, ENDPOINT_ENCRYPTED, Endpoint, EndpointKey},
     network::NETWORK_ENCRYPTED,
-    peer::PROBE_VNI,
     reason::Reason,
     switch::{GROUP_ANNOUNCEMENT, GROUP_UNCHECKED},
     walk::Walk,
@@ -96,11 +95,6 @@ fn classify(frame: &mut TcFrame, work: &mut Work) -> Result<Handler, Reason> {
         frame.0.pull(78);
     }
     let (vni, mac) = (work.vni, switch::receiver::<_, 0>(frame)?);
-    if vni == PROBE_VNI {
-        map::probe::note(mac);
-        work.verdict = Verdict::CONSUMED;
-        return Ok(Handler::Done);
-    }
     work.listener.group = match underlay::inner::<_, 0>(frame)? {
         Inner::Packet(packet) => {
             work.packet = packet;

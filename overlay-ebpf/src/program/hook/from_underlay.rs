@@ -5,7 +5,6 @@ use overlay_common::{
     encryption,
     endpoint::{ENDPOINT_BALANCED, ENDPOINT_ENCRYPTED, Endpoint, EndpointKey},
     flow::SCOPE_HOST,
-    peer::PROBE_VNI,
     reason::Reason,
     switch::mac_number,
     walk::Walk,
@@ -29,7 +28,7 @@ use crate::{
     map::{self, config, scratch, work::Work},
     program::{
         TcFrame, answer,
-        forward::{deliver, next_hop, oversize, path},
+        forward::{deliver, detour, next_hop, oversize, path},
         mesh, service,
     },
 };
@@ -142,7 +141,10 @@ fn receive<const AT: usize>(
         Outer::KernelOnly | Outer::Vxlan(_) if config::kernel_vxlan() != 0 => {
             return Ok(Verdict::PASS);
         }
-        Outer::KernelOnly => return Ok(Verdict::leave(Walk::LeftToKernel)),
+        Outer::KernelOnly => {
+            frame.0.pull(AT as u32 + 54);
+            return Ok(detour::begin::<AT>(frame));
+        }
         Outer::Vxlan(header) => header,
     };
     let Some(peer_id) = map::peer::id_at(&header.source, frame.0.ifindex()) else {
@@ -153,13 +155,12 @@ fn receive<const AT: usize>(
 
     // Inner Ethernet and IPv4.
     frame.0.pull(AT as u32 + 34);
-    if header.vni == PROBE_VNI {
-        map::probe::note(switch::receiver::<_, AT>(frame)?);
-        return Ok(Verdict::CONSUMED);
-    }
     if frame.header::<Ethernet>(AT)?.ethertype == ETHERTYPE_IPV6 {
         // Inner Ethernet, IPv6 and a neighbour solicitation.
         frame.0.pull(AT as u32 + 78);
+    }
+    if detour::is_followed::<AT>(frame) {
+        return Ok(Verdict::leave(Walk::LeftToKernel));
     }
     // GRO decrypts before this program runs, if the kernel has the module for that.
     if let Some(sender) = encryption::sender(config::mark(), frame.0.mark()) {
@@ -214,7 +215,7 @@ fn decapsulate<const AT: usize>(
     if !strip_outer::<AT>(frame, headroom, header, packet, Some(endpoint.mac), || {
         map::relay::is_known(endpoint.ifindex)
     })? {
-        return Ok(Verdict::leave(Walk::LeftToKernel));
+        return Ok(detour::begin::<AT>(frame));
     }
     if endpoint.flags & ENDPOINT_BALANCED != 0 {
         *handler = Handler::ServiceClient;
@@ -245,7 +246,7 @@ fn decapsulate_decrypted<const AT: usize>(
     if !strip_outer::<AT>(frame, headroom, header, &packet, None, || {
         map::relay::is_known(endpoint.ifindex)
     })? {
-        return left;
+        return Ok(detour::begin::<AT>(frame));
     }
     *handler = Handler::Decrypted;
     let work = map::work::get(header.vni, Protection::Plain)?;
@@ -289,14 +290,14 @@ fn from_ingress<const AT: usize>(
     };
     // A first fragment that did not fit the tunnel waits for the vxlan device. The others must not overtake it.
     if !packet.is_plain || packet.protocol == PROTOCOL_FRAGMENT {
-        return Ok(Verdict::leave(Walk::LeftToKernel));
+        return Ok(detour::begin::<AT>(frame));
     }
     let is_answer =
         frame.0.gso_size() != 0 && mesh::peer::is_answer(frame, AT + ETHERNET, packet.is_v4);
     if !strip_outer::<AT>(frame, headroom, header, &packet, None, || {
         is_answer || map::relay::is_known(map::relay::ANY)
     })? {
-        return Ok(Verdict::leave(Walk::LeftToKernel));
+        return Ok(detour::begin::<AT>(frame));
     }
     *handler = Handler::Mesh;
     let work = map::work::get(header.vni, Protection::Plain)?;

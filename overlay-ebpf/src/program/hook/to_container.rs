@@ -4,7 +4,8 @@ use core::mem::offset_of;
 
 use overlay_common::{
     event::Hook,
-    marks::{MARK_FORBIDDEN, MARK_NO_ROOM, MARK_REFUSAL},
+    interface::INTERFACE_SHORTCUT,
+    marks::{MARK_FORBIDDEN, MARK_NO_ROOM, MARK_REFUSAL, ticket::TRIAL},
     network::GATEWAY_MAC,
     reason::Reason,
     switch::mac_number,
@@ -33,8 +34,26 @@ pub(crate) enum Outcome {
     Deliver,
     /// It is a refusal now, which `from_container` sends like an answer of the container.
     Return,
-    /// It is counted already.
+    /// It is counted already, or was only a copy.
     Drop,
+}
+
+/// Whether the flow cache delivers allowed packets past the host end `ifindex`. They would overtake a packet that is sent
+/// through it.
+#[inline(never)]
+pub(crate) fn is_bypassed(ifindex: u32) -> bool {
+    map::interface::get(ifindex).is_some_and(|it| it.flags & INTERFACE_SHORTCUT != 0)
+}
+
+/// Lets this program judge a copy of a packet, at once. Returns whether the packet may be delivered; otherwise the copy is
+/// counted or refused.
+#[inline(never)]
+pub(crate) fn try_copy(frame: &mut TcFrame, ifindex: u32) -> bool {
+    map::policy::set_passed(false);
+    frame.0.set_ticket(TRIAL);
+    frame.0.send_copy(ifindex);
+    frame.0.set_ticket(0);
+    map::policy::has_passed()
 }
 
 #[inline(always)]
@@ -51,6 +70,10 @@ pub(crate) fn decide(frame: &mut TcFrame) -> Outcome {
         _ => apply_policy(frame),
     };
     let reason = match ruling {
+        Ok(Ruling::Pass) if frame.0.ticket() == TRIAL => {
+            map::policy::set_passed(true);
+            return Outcome::Drop;
+        }
         Ok(Ruling::Pass) => return Outcome::Deliver,
         Ok(ruling @ (Ruling::Refuse | Ruling::NoRoom)) => {
             return refuse(
@@ -87,6 +110,7 @@ fn refuse(frame: &mut TcFrame, reason: Reason) -> Outcome {
         return Outcome::Deliver;
     }
     frame.0.set_mark(MARK_REFUSAL);
+    frame.0.set_ticket(0);
     Outcome::Return
 }
 

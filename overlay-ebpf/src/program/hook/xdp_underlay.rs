@@ -1,4 +1,4 @@
-//! XDP on the underlay device, if its driver supports it. Forwards clients' packets for published ports to tasks on
+//! XDP on the cards at which clients arrive, if their drivers support it. Forwards clients' packets for published ports to tasks on
 //! other nodes before the kernel has made packets of them. Everything else passes to `from_underlay`, which would do the
 //! same with these packets.
 
@@ -7,7 +7,6 @@ use overlay_common::{
     peer::{ENCAP_NATIVE, Peer},
     reason::Reason,
     service::{PORT_DIRECT_RETURN, PORT_ENCRYPTED, PORT_HOST},
-    walk::Walk,
 };
 use overlay_ebpf::{
     arrival::{admission, admission::ETHERNET, underlay, underlay::Outer},
@@ -16,7 +15,9 @@ use overlay_ebpf::{
     packet::{
         flow as keys,
         frame::Frame,
-        header::{ETHERTYPE_IPV4, ETHERTYPE_IPV6, Ethernet, Ipv4, Ipv6},
+        header::{
+            ETHERTYPE_IPV4, ETHERTYPE_IPV6, Ethernet, Ipv4, Ipv6, PROTOCOL_FRAGMENT, PROTOCOL_TCP,
+        },
         transport,
         transport::{FragmentKind, Transport},
     },
@@ -25,7 +26,7 @@ use zerocopy::network_endian::U16;
 
 use crate::{
     context::{self, Buffer, FibLookup, Headroom},
-    map::{self, config, scratch, work::Work},
+    map::{self, config, detour::Detour, scratch, work::Work},
     program::{
         mesh,
         mesh::{choice, choice::Remembered},
@@ -105,7 +106,11 @@ fn from_outside(frame: &mut XdpFrame, is_v4: bool) -> Result<Early, Reason> {
             })?;
         }
     }
-    Ok(Early::Back(Walk::MeshSentEarly))
+    Ok(if peer.ifindex == frame.0.ifindex() {
+        Early::Back
+    } else {
+        Early::Redirect(peer.ifindex)
+    })
 }
 
 #[inline(always)]
@@ -137,7 +142,12 @@ fn path_to_task(
         fragment: FragmentKind::Whole,
         is_v4,
     };
-    if !packet.is_plain || !transport.has_ports() {
+    if !packet.is_plain || packet.protocol == PROTOCOL_FRAGMENT {
+        work.key.source = keys::addresses(frame, is_v4).ok()?.0;
+        is_detoured(work, true);
+        return None;
+    }
+    if !transport.has_ports() {
         return None;
     }
     let ports = transport::ports(frame, &transport).ok()?;
@@ -178,22 +188,57 @@ fn path_to_task(
         return None;
     }
     let peer = map::peer::get(work.peer)?;
+    if peer.encap != ENCAP_NATIVE || !peer.remote.is_v4() && map::path::is_left_to_host() {
+        return None;
+    }
     let limit = path_mtu::inner_mtu(peer.remote.is_v4(), map::path::mtu(peer), Protection::Plain);
     let fits = frame.0.length() - ETHERNET as u32 <= limit;
-    if !fits || peer.encap != ENCAP_NATIVE || peer.ifindex != frame.0.ifindex() {
+    let hop = next_hop(frame, peer, work).filter(|_| fits);
+    // A TCP segment that is too big is refused, and a connection waits for the answer to its first one.
+    if work.transport.protocol != PROTOCOL_TCP && is_detoured(work, hop.is_none()) {
         return None;
     }
-    if !peer.remote.is_v4() && map::path::is_left_to_host() {
-        return None;
-    }
-    let hop = frame.0.fib_lookup(peer)?;
-    // The frame is for another host, and the device received it by chance.
-    if frame.header::<Ethernet>(0).ok()?.destination != hop.sender {
-        return None;
-    }
+    let hop = hop?;
     match found {
         Some(found) => choice::note(port, flags, found, work),
         None => choice::open(port, work).then_some(())?,
     }
     Some((peer, hop))
+}
+
+/// The Ethernet addresses for a packet to a peer. `None` if only the kernel can send it there, or if the frame is for another
+/// host, and the card has received it by chance.
+#[inline(never)]
+fn next_hop(frame: &XdpFrame, peer: &Peer, work: &Work) -> Option<&'static FibLookup> {
+    let card = frame.0.ifindex();
+    let is_for = |hop: &FibLookup| {
+        let ethernet = frame.header::<Ethernet>(0);
+        ethernet.is_ok_and(|ethernet| ethernet.destination == hop.sender)
+    };
+    if peer.ifindex == card {
+        let hop = frame.0.fib_lookup(&peer.local, &peer.remote, card)?;
+        return is_for(hop).then_some(hop);
+    }
+    if map::node::get()?.xdp_redirect == 0 || !frame.0.is_one_buffer() {
+        return None;
+    }
+    // The route back has the card's own address.
+    let back = frame
+        .0
+        .fib_lookup(&work.key.destination, &work.key.source, card)?;
+    if !is_for(back) {
+        return None;
+    }
+    frame.0.fib_lookup(&peer.local, &peer.remote, peer.ifindex)
+}
+
+/// Whether a datagram of the client `work.key.source` is left to the kernel: because it `has_to`, or follows one that had to.
+#[inline(never)]
+fn is_detoured(work: &Work, has_to: bool) -> bool {
+    let detour = Detour::of(&work.key.source, false);
+    let is_taken = has_to || detour.is_taken();
+    if is_taken {
+        detour.extend();
+    }
+    is_taken
 }

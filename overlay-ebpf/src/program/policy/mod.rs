@@ -145,6 +145,10 @@ fn resume(check: &mut Check) -> bool {
 #[inline(never)]
 fn judge(check: &mut Check) -> Ruling {
     let Some(policy) = map::policy::get(&check.ifindex) else {
+        // The first policy is on its way. Unless this is a SYN, only the agent can tell who has opened the connection.
+        if !check.is_known && !check.is_start {
+            check.session = 0;
+        }
         return Ruling::Pass;
     };
     copy(policy, &mut check.policy);

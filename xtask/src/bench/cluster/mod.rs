@@ -60,7 +60,13 @@ fn show(options: &Options, binaries: &Binaries) -> Result<()> {
     println!("{case}: starting a swarm of {} nodes …", names.len());
     let session = Session::open("cluster")?;
     let begun = Instant::now();
-    let mut swarm = Swarm::in_session(session, Wiring::default(), &names, MANAGERS, binaries)?;
+    let mut swarm = Swarm::in_session(
+        session,
+        Wiring::default().at_full_speed(),
+        &names,
+        MANAGERS,
+        binaries,
+    )?;
     report.overlay(&case, "start_and_join", "s", begun.elapsed().as_secs_f64());
     swarm.network(NETWORK, &["--subnet", "10.64.0.0/16"])?;
 

@@ -48,7 +48,12 @@ pub(super) fn show(run: &Run<'_>, many: u32) -> Result<()> {
 impl Hosts {
     fn start(run: &Run<'_>, count: u32, report: &mut Report) -> Result<Self> {
         let label = format!("d{count}");
-        let underlay = Underlay::build(&run.session, &label, &["a", "b"], Wiring::direct())?;
+        let underlay = Underlay::build(
+            &run.session,
+            &label,
+            &["a", "b"],
+            Wiring::direct().at_full_speed(),
+        )?;
         let [a, b] = underlay.machines() else {
             bail!("BUG: expected an underlay with two hosts")
         };

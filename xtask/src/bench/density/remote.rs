@@ -60,7 +60,12 @@ impl Hosts {
         let subject = format!("{count} remote endpoints");
         let label = format!("r{count}");
         eprintln!("starting two hosts, one of them with {subject} …");
-        let underlay = Underlay::build(session, &label, &["a", "b"], Wiring::direct())?;
+        let underlay = Underlay::build(
+            session,
+            &label,
+            &["a", "b"],
+            Wiring::direct().at_full_speed(),
+        )?;
         let [a, b] = underlay.machines() else {
             bail!("BUG: expected an underlay with two hosts")
         };

@@ -86,7 +86,7 @@ fn show(options: &Options, binaries: &Binaries) -> Result<()> {
     // Two swarms, because balancing at sockets can only be switched off for a whole agent.
     let mut packets = Ours::start("packets", "services: {socket_lb: false}\n", binaries)?;
     let mut sockets = Ours::start("sockets", "services: {socket_lb: true}\n", binaries)?;
-    let mut kube = Kube::start(&session, Wiring::direct())?;
+    let mut kube = Kube::start(&session, Wiring::direct().at_full_speed())?;
     for count in &counts {
         let case = format!("services-{count}");
         eprintln!("{case}: creating services …");

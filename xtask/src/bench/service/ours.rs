@@ -70,7 +70,7 @@ impl Ours {
     fn begin(session: &str, lines: &str, binaries: &Binaries, is_published: bool) -> Result<Self> {
         // Otherwise managers wait for the disk thousands of times.
         let session = Session::open(session)?.in_memory()?;
-        let wiring = Wiring::direct();
+        let wiring = Wiring::direct().at_full_speed();
         let swarm = Swarm::configured(session, wiring, &["a", "b"], 1, binaries, lines)?;
         swarm.network(NETWORK, &["--subnet", "10.64.0.0/16"])?;
         make(&swarm[0].api(), SERVICE, is_published.then_some(FIRST_PORT))?;

@@ -45,7 +45,7 @@ pub(super) fn show(sampling: Sampling, binaries: &Binaries) -> Result<()> {
     let sockets = Ours::start("sockets", "services: {socket_lb: true}\n", binaries)?;
     let lines = "services: {socket_lb: false}\ndatapath: {interfaces: netkit}\n";
     let netkit = Ours::start("netkit", lines, binaries)?;
-    let ipvs = Ipvs::start(&session, Wiring::direct())?;
+    let ipvs = Ipvs::start(&session, Wiring::direct().at_full_speed())?;
     let subjects = [
         Subject::direct("direct", sockets.direct()),
         Subject::behind("vip-packets", packets.vip(), packets.direct()),

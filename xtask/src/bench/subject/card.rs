@@ -16,7 +16,7 @@ pub(super) fn build(
 ) -> Result<Part<(Container, Swarm)>> {
     let wiring = Wiring {
         cards: true,
-        ..Wiring::default()
+        ..Wiring::default().at_full_speed()
     };
     let lines = format!("services: {{xdp: {xdp}}}\n");
     let swarm = Swarm::besides(

@@ -25,7 +25,12 @@ pub(super) fn build(
 ) -> Result<(Resources, Route, Route)> {
     let across = Underlay::build(session, label, &["a", "b"], wiring)?;
     let local = format!("{label}local");
-    let within = Underlay::build(session, &local, &["a", "b"], Wiring::direct())?;
+    let within = Underlay::build(
+        session,
+        &local,
+        &["a", "b"],
+        Wiring::direct().at_full_speed(),
+    )?;
     let (remote, local) = (route(across.machines())?, route(within.machines())?);
     let bed = Resources {
         across,

@@ -95,7 +95,7 @@ pub fn map_uses(pins: &Pins, limits: &Limits) -> Result<Vec<MapUse>, Error> {
         let info = data.info().map_err(failed(spec.name))?;
         Ok(MapUse {
             name: spec.name.to_owned(),
-            capacity: info.max_entries(),
+            capacity: info.max_entries().saturating_sub(spec.for_probes),
             entries: entries(pins, &spec, info.max_entries())?,
             bytes: memory_of(data.fd().as_fd().as_raw_fd()).unwrap_or_default(),
         })

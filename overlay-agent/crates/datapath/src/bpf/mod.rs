@@ -20,7 +20,6 @@ mod load;
 mod maps;
 mod object;
 mod pins;
-pub mod probes;
 mod processors;
 mod programs;
 mod sockets;

@@ -47,6 +47,8 @@ pub(super) struct MapSpec {
     value_size: usize,
     /// The capacity, if the agent sets it.
     pub(super) capacity: Option<u32>,
+    /// How much of it is for the probes, beyond the configured limit.
+    pub(super) for_probes: u32,
     /// The capacity in the object, if the agent relies on it.
     declared: Option<u32>,
 }
@@ -69,6 +71,7 @@ impl MapSpec {
             key_size: size_of::<K>(),
             value_size: size_of::<V>(),
             capacity: None,
+            for_probes: 0,
             declared: None,
         }
     }
@@ -76,6 +79,12 @@ impl MapSpec {
     fn sized(self, capacity: u32) -> Self {
         let capacity = Some(capacity);
         Self { capacity, ..self }
+    }
+
+    /// With room for the two endpoints that each of so many `nodes` has for its probes.
+    fn sized_with_probes(self, limit: u32, nodes: u32) -> Self {
+        let for_probes = nodes.saturating_mul(2);
+        Self { for_probes, ..self }.sized(limit.saturating_add(for_probes))
     }
 
     /// A map that replaces its least recently used entries.
@@ -180,10 +189,10 @@ pub(super) fn maps(limits: &Limits) -> [MapSpec; map::ALL.len()] {
         new_flows,
     } = *limits;
     [
-        table_spec(Table::Endpoint).sized(endpoints),
-        table_spec(Table::Interface).sized(endpoints),
+        table_spec(Table::Endpoint).sized_with_probes(endpoints, 1),
+        table_spec(Table::Interface).sized_with_probes(endpoints, 1),
         table_spec(Table::Route).sized(routes),
-        table_spec(Table::Block).sized(blocks),
+        table_spec(Table::Block).sized_with_probes(blocks, peers),
         table_spec(Table::Peer).sized(peers),
         table_spec(Table::PeerAddress).sized(peers),
         table_spec(Table::Network).sized(networks),
@@ -234,13 +243,13 @@ pub(super) fn maps(limits: &Limits) -> [MapSpec; map::ALL.len()] {
         MapSpec::new::<u32, u64>(map::PORT_BITS, MapType::Array).declared(PORT_WORDS),
         MapSpec::new::<u32, u32>(map::CONTACTED, MapType::Array),
         table_spec(Table::Lan),
-        MapSpec::lru::<u64, u32>(map::PROBE, 4096),
         table_spec(Table::Policy).sized(endpoints),
         table_spec(Table::Identity).sized(routes.saturating_add(endpoints).saturating_add(vips)),
         table_spec(Table::Rule).sized(routes),
         table_spec(Table::Ports).sized(routes),
         MapSpec::new::<u32, u32>(map::RULE_EPOCH, MapType::Array).declared(EPOCHS),
         MapSpec::lru::<LogKey, LogEntry>(map::FLOW_LOG, 16_384),
+        MapSpec::new::<u32, u32>(map::TRIAL, MapType::PerCpuArray).declared(1),
     ]
 }
 

@@ -77,6 +77,7 @@ pub(super) fn rows() -> Vec<Row> {
         has_shortcut: last == 5,
     };
     let node = NodeEntry {
+        may_redirect: true,
         gateway_ifindex: 12,
         gateway_near: 11,
         has_bans: [true, false],

@@ -317,8 +317,11 @@ pub trait Underlay {
         listed: &BTreeMap<IpAddr, u32>,
     ) -> Result<BTreeSet<IpNet>, OperationError>;
 
-    /// The devices by which clients of published ports may come, each with whether it carries Ethernet frames.
-    fn client_devices(&mut self) -> Result<BTreeMap<u32, bool>, OperationError>;
+    /// The devices by which clients of published ports may come.
+    fn client_devices(&mut self) -> Result<Vec<UnderlayDevice>, OperationError>;
+
+    /// Whether the kernel says that a device sends the frames that XDP redirects to it.
+    fn takes_xdp_frames(&mut self, ifindex: u32) -> bool;
 
     /// The device that has this address; `None` where the host does not have it.
     fn device_of(&mut self, address: IpAddr) -> Result<Option<UnderlayDevice>, OperationError>;

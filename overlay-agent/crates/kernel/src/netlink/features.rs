@@ -1,6 +1,7 @@
-//! Features of a device, as `ethtool -k` shows them (`include/uapi/linux/ethtool_netlink.h`, `genetlink.h`).
+//! Features of a device: those that `ethtool -k` shows, and those of XDP (`include/uapi/linux/ethtool_netlink.h`, `netdev.h`,
+//! `genetlink.h`).
 
-use netlink_packet_core::{DecodeError, parse_u16};
+use netlink_packet_core::{DecodeError, parse_u16, parse_u64};
 use netlink_sys::protocols::NETLINK_GENERIC;
 
 use super::{
@@ -15,7 +16,7 @@ const GET_FAMILY: u8 = 3;
 const FAMILY_ID: u16 = 1;
 const FAMILY_NAME: u16 = 2;
 
-/// Of both families.
+/// Of all these families.
 const VERSION: u8 = 1;
 
 /// `ETHTOOL_MSG_FEATURES_GET` and `_SET`, and the attributes of request and answer.
@@ -33,6 +34,12 @@ const MEMBERS: u16 = 3;
 const MEMBER: u16 = 1;
 const NAME: u16 = 2;
 const IS_SET: u16 = 3;
+
+/// `NETDEV_CMD_DEV_GET`, its attributes, and `NETDEV_XDP_ACT_NDO_XMIT`.
+const GET_DEVICE: u8 = 1;
+const IFINDEX: u16 = 1;
+const XDP_FEATURES: u16 = 3;
+const SENDS_XDP_FRAMES: u64 = 4;
 
 /// Length of `struct genlmsghdr`.
 const GENERIC_HEADER: usize = 4;
@@ -73,24 +80,46 @@ pub fn disable_feature(ifindex: u32, name: &str) -> Result<(), Error> {
     change().map_err(|failure| failure.during("disable", format!("{name} on interface {ifindex}")))
 }
 
+/// Whether a device sends the frames that an XDP program redirects to it. Fails before Linux 6.3.
+pub fn takes_xdp_frames(ifindex: u32) -> Result<bool, Error> {
+    let look = || -> Result<bool, Failure> {
+        let mut socket = Socket::open_for(NETLINK_GENERIC)?;
+        let question = Encoded {
+            kind: find_family(&mut socket, b"netdev\0")?,
+            header: [GET_DEVICE, VERSION, 0, 0],
+            attributes: attribute(IFINDEX, &ifindex.to_ne_bytes()),
+        };
+        let features = socket.find(question, 0, |answer| {
+            find(answer, GENERIC_HEADER, XDP_FEATURES)?.map_or(Ok(0), parse_u64)
+        })?;
+        Ok(features.is_some_and(|features| features & SENDS_XDP_FRAMES != 0))
+    };
+    look()
+        .map_err(|failure| failure.during("query the features of", format!("interface {ifindex}")))
+}
+
 fn request(
     socket: &mut Socket,
     command: u8,
     ifindex: u32,
     more: &[u8],
 ) -> Result<Encoded, Failure> {
-    let question = Encoded {
-        kind: CONTROLLER,
-        header: [GET_FAMILY, VERSION, 0, 0],
-        attributes: attribute(FAMILY_NAME, b"ethtool\0"),
-    };
-    let family = socket.find(question, 0, family)?;
     let device = nested(HEADER, &[attribute(DEVICE_INDEX, &ifindex.to_ne_bytes())]);
     Ok(Encoded {
-        kind: family.ok_or(DecodeError::from("ethtool netlink family not found"))?,
+        kind: find_family(socket, b"ethtool\0")?,
         header: [command, VERSION, 0, 0],
         attributes: [&device, more].concat(),
     })
+}
+
+fn find_family(socket: &mut Socket, name: &[u8]) -> Result<u16, Failure> {
+    let question = Encoded {
+        kind: CONTROLLER,
+        header: [GET_FAMILY, VERSION, 0, 0],
+        attributes: attribute(FAMILY_NAME, name),
+    };
+    let family = socket.find(question, 0, family)?;
+    Ok(family.ok_or(DecodeError::from("generic netlink family not found"))?)
 }
 
 fn family(answer: &[u8]) -> Result<u16, DecodeError> {

@@ -45,7 +45,7 @@ pub use self::{
     address::InterfaceAddress,
     conntrack::{Connection, Conntrack, Translation},
     error::Error,
-    features::{Feature, disable_feature, feature},
+    features::{Feature, disable_feature, feature, takes_xdp_frames},
     firewall::FirewallWatcher,
     interfaces::Interface,
     link::{Link, LinkFlags, LinkStatistics, OperationalState},

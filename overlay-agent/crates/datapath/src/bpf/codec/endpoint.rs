@@ -4,9 +4,9 @@ use overlay_common::endpoint::{
     ENDPOINT_BALANCED, ENDPOINT_ENCRYPTED, ENDPOINT_PASSES_HOST_END, ENDPOINT_UNCHECKED, Endpoint,
     EndpointKey,
 };
-use overlay_model::{EndpointEntry, MacAddress, Place, Vni};
+use overlay_model::{EndpointEntry, MacAddress, Place};
 
-use super::{Codec, flag};
+use super::{Codec, flag, network_or_probes};
 
 impl Codec for Place {
     type Encoded = EndpointKey;
@@ -17,7 +17,7 @@ impl Codec for Place {
 
     fn decode(key: EndpointKey) -> Option<Self> {
         let place = Self {
-            vni: Vni::decode(key.vni)?,
+            vni: network_or_probes(key.vni)?,
             address: key.address.into(),
         };
         (place.encode() == key).then_some(place)

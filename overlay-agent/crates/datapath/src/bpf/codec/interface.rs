@@ -3,9 +3,9 @@
 use overlay_common::interface::{
     INTERFACE_ENCRYPTED, INTERFACE_POLICY, INTERFACE_SHORTCUT, INTERFACE_UNCHECKED, Interface,
 };
-use overlay_model::{InterfaceEntry, MacAddress, Vni};
+use overlay_model::{InterfaceEntry, MacAddress};
 
-use super::{Codec, flag};
+use super::{Codec, flag, network_or_probes};
 
 impl Codec for InterfaceEntry {
     type Encoded = Interface;
@@ -28,7 +28,7 @@ impl Codec for InterfaceEntry {
 
     fn decode(value: Interface) -> Option<Self> {
         Some(Self {
-            vni: Vni::decode(value.vni)?,
+            vni: network_or_probes(value.vni)?,
             ipv4: Codec::decode(value.ipv4)?,
             ipv6: Codec::decode(value.ipv6)?,
             mac: MacAddress(value.mac),

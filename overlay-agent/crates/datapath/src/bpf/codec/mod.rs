@@ -75,6 +75,11 @@ codecs! {
         |Ring { first, size }| Some(Self { first, size });
 }
 
+/// For the maps that have entries of the probes, too.
+fn network_or_probes(number: u32) -> Option<Vni> {
+    Vni::decode(number).or((number == u32::from(Vni::PROBES)).then_some(Vni::PROBES))
+}
+
 /// A flag that is set, or none.
 fn flag<T: Default>(is_set: bool, flag: T) -> T {
     if is_set { flag } else { T::default() }

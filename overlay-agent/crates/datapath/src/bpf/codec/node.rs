@@ -22,7 +22,8 @@ impl Codec for NodeEntry {
                 DirectPath::Open => DIRECT_OPEN,
                 DirectPath::None => DIRECT_NONE,
             }),
-            _reserved: [0; 2],
+            xdp_redirect: self.may_redirect.into(),
+            _reserved: 0,
             gateway_near: self.gateway_near,
         }
     }
@@ -40,6 +41,7 @@ impl Codec for NodeEntry {
                 _ => DirectPath::Open,
             }),
             dns_ifindex: value.dns_ifindex,
+            may_redirect: value.xdp_redirect != 0,
             ingress: Vni::decode(value.ingress_vni),
             gateway_mac: Codec::decode(value.gateway_mac)?,
         })

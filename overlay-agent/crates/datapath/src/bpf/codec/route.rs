@@ -7,7 +7,7 @@ use ipnet::IpNet;
 use overlay_common::route::{BlockKey, Route};
 use overlay_model::{PeerId, RouteEntry, Vni};
 
-use super::Codec;
+use super::{Codec, network_or_probes};
 
 /// Bits before the IPv4 address in a mapped one.
 const MAPPED_BITS: u32 = 96;
@@ -45,7 +45,7 @@ impl Codec for (Vni, IpNet) {
 
     fn decode(key: Key<BlockKey>) -> Option<Self> {
         let (vni, block) = read(&key)?;
-        Some((Vni::decode(vni)?, block))
+        Some((network_or_probes(vni)?, block))
     }
 }
 

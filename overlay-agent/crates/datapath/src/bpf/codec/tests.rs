@@ -158,6 +158,7 @@ proptest! {
         ingress in prop::option::of(vni()),
     ) {
         survives(NodeEntry {
+            may_redirect: true,
             has_bans: [false, true], direct: [overlay_model::DirectPath::DirectReturn, overlay_model::DirectPath::None],
         dns_ifindex: 12,
             gateway_ifindex,

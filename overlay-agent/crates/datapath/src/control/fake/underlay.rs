@@ -42,10 +42,20 @@ impl Underlay for FakeUnderlay {
         Ok(BTreeSet::new())
     }
 
-    fn client_devices(&mut self) -> Result<BTreeMap<u32, bool>, OperationError> {
+    fn client_devices(&mut self) -> Result<Vec<UnderlayDevice>, OperationError> {
         let own = self.own_addresses.borrow();
         let devices = own.values().filter(|ifindex| **ifindex != 0);
-        Ok(devices.map(|ifindex| (*ifindex, true)).collect())
+        let card = |&ifindex| UnderlayDevice {
+            ifindex,
+            mtu: 1500,
+            is_ethernet: true,
+            is_virtual: false,
+        };
+        Ok(devices.map(card).collect())
+    }
+
+    fn takes_xdp_frames(&mut self, _ifindex: u32) -> bool {
+        true
     }
 
     fn device_of(&mut self, _address: IpAddr) -> Result<Option<UnderlayDevice>, OperationError> {

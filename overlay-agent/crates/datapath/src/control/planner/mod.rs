@@ -7,6 +7,7 @@ mod cluster_tests;
 mod former_vips;
 mod listeners;
 mod local;
+pub mod probes;
 mod remote;
 mod services;
 #[cfg(test)]
@@ -29,6 +30,6 @@ pub use local::{
 };
 pub use remote::{
     Facts, OVERHEAD_V4, OVERHEAD_V6, gateway_mtu, guard_hooks, overhead, remote_tables,
-    route_entry, underlay_hooks, underlay_tables, within_esp, xdp_hook,
+    route_entry, underlay_hooks, underlay_tables, within_esp, xdp_hooks,
 };
 pub use services::OwnTask;

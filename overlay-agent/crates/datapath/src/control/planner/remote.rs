@@ -10,9 +10,10 @@ use ipnet::IpNet;
 use overlay_common::policy::{INTERNET, class_of};
 use overlay_model::{
     ClusterNetwork, Desired, Encap, Exact, NetworkEntry, Node, PeerDevice, PeerEntry, PeerId,
-    Place, RouteEntry, UnderlayRoute, Vni, Xdp,
+    Place, RouteEntry, UnderlayRoute, Vni, Xdp, is_link_local,
 };
 
+use super::probes;
 use crate::control::{Hook, Program, Tables, UnderlayDevice};
 
 /// Bytes that VXLAN adds to a packet on an IPv4 underlay: outer IPv4, UDP, VXLAN and inner Ethernet
@@ -43,8 +44,10 @@ pub struct Facts<'a> {
     pub own_addresses: &'a BTreeMap<IpAddr, u32>,
     /// Its own addresses that are not among these.
     pub own_ranges: &'a BTreeSet<IpNet>,
-    /// The devices by which clients of published ports may come, each with whether it carries Ethernet frames.
-    pub client_devices: &'a BTreeMap<u32, bool>,
+    /// The devices by which clients of published ports may come.
+    pub client_devices: &'a [UnderlayDevice],
+    /// Whether this node has endpoints for [`probes`].
+    pub has_probes: bool,
 }
 
 impl<'a> Facts<'a> {
@@ -184,7 +187,10 @@ fn blocks(facts: Facts<'_>) -> BTreeMap<(Vni, IpNet), RouteEntry> {
     let of_node = |(peer, node): (PeerId, &Node)| {
         let blocks = node.blocks.iter();
         let keys = blocks.flat_map(|(vni, blocks)| blocks.iter().map(|block| (*vni, *block)));
-        keys.map(|key| (key, RouteEntry { peer, mac: None }))
+        let of_probes = [false, true].map(|it| IpAddr::V4(probes::address(node.address, it)));
+        let of_probes = of_probes.map(|address| (Vni::PROBES, address.into()));
+        keys.chain(of_probes.into_iter().filter(|_| facts.has_probes))
+            .map(|key| (key, RouteEntry { peer, mac: None }))
             .collect::<Vec<_>>()
     };
     let whole_subnets = facts.desired.networks.iter().flat_map(|known| {
@@ -218,13 +224,13 @@ pub fn underlay_hooks(facts: Facts<'_>) -> BTreeSet<Hook> {
         Encap::Native | Encap::Auto => on_underlay(facts, Program::FromUnderlay),
     };
     let devices = facts.client_devices.iter();
-    hooks.extend(devices.map(|(ifindex, is_ethernet)| Hook {
-        program: if *is_ethernet {
+    hooks.extend(devices.map(|device| Hook {
+        program: if device.is_ethernet {
             Program::FromUnderlay
         } else {
             Program::FromLayer3
         },
-        ifindex: *ifindex,
+        ifindex: device.ifindex,
     }));
     hooks
 }
@@ -232,28 +238,30 @@ pub fn underlay_hooks(facts: Facts<'_>) -> BTreeSet<Hook> {
 /// Where VXLAN leaves, or may after a change of routes, to drop it if it should be encrypted and the kernel's policies are gone.
 pub fn guard_hooks(facts: Facts<'_>) -> BTreeSet<Hook> {
     let program = Program::ToUnderlay;
-    let others = facts
-        .client_devices
-        .iter()
-        .filter(|(_, is_ethernet)| **is_ethernet);
+    let others = facts.client_devices.iter().filter(|it| it.is_ethernet);
     let mut hooks = on_underlay(facts, program);
-    hooks.extend(others.map(|(&ifindex, _)| Hook { program, ifindex }));
+    hooks.extend(others.map(|&UnderlayDevice { ifindex, .. }| Hook { program, ifindex }));
     hooks
 }
 
-/// The XDP program for clients of published ports, at the device that has this node's address. On a virtual device
-/// only if that is requested: a veth with XDP takes no aggregates.
-pub fn xdp_hook(facts: Facts<'_>, mode: Xdp) -> Option<Hook> {
-    let device = facts.own_device.filter(|device| device.is_ethernet)?;
-    let is_wanted = match mode {
-        Xdp::On => true,
-        Xdp::Auto => !device.is_virtual,
-        Xdp::Off => false,
-    };
-    (is_wanted && facts.encap != Encap::Device).then_some(Hook {
-        program: Program::XdpUnderlay,
-        ifindex: device.ifindex,
-    })
+/// The XDP program, at the devices that have an address for clients of published ports. On virtual devices only if that is
+/// requested: a veth with XDP takes no aggregates.
+pub fn xdp_hooks(facts: Facts<'_>, mode: Xdp) -> BTreeSet<Hook> {
+    if mode == Xdp::Off || facts.encap == Encap::Device {
+        return BTreeSet::new();
+    }
+    let addresses = facts.own_addresses.iter();
+    let addresses = addresses.filter(|(address, _)| !is_link_local(**address));
+    let addressed: BTreeSet<u32> = addresses.map(|(_, ifindex)| *ifindex).collect();
+    let devices = facts.client_devices.iter().filter(|device| {
+        device.is_ethernet
+            && addressed.contains(&device.ifindex)
+            && (mode == Xdp::On || !device.is_virtual)
+    });
+    let program = Program::XdpUnderlay;
+    devices
+        .map(|&UnderlayDevice { ifindex, .. }| Hook { program, ifindex })
+        .collect()
 }
 
 fn on_underlay(facts: Facts<'_>, program: Program) -> BTreeSet<Hook> {

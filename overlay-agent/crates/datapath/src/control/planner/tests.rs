@@ -79,7 +79,16 @@ struct Scene {
     own_device: Option<UnderlayDevice>,
     own_addresses: BTreeMap<IpAddr, u32>,
     own_ranges: BTreeSet<IpNet>,
-    client_devices: BTreeMap<u32, bool>,
+    client_devices: Vec<UnderlayDevice>,
+}
+
+fn card(ifindex: u32) -> UnderlayDevice {
+    UnderlayDevice {
+        ifindex,
+        mtu: 1500,
+        is_ethernet: true,
+        is_virtual: false,
+    }
 }
 
 impl Scene {
@@ -95,15 +104,10 @@ impl Scene {
                 (ip("192.0.2.2"), way(2, "192.0.2.2", 1500, true)),
                 (ip("192.0.2.3"), way(3, "198.51.100.1", 1400, true)),
             ]),
-            own_device: Some(UnderlayDevice {
-                ifindex: 2,
-                mtu: 1500,
-                is_ethernet: true,
-                is_virtual: false,
-            }),
+            own_device: Some(card(2)),
             own_addresses: BTreeMap::from([(ip("192.0.2.1"), 2)]),
             own_ranges: BTreeSet::new(),
-            client_devices: BTreeMap::from([(2, true)]),
+            client_devices: vec![card(2)],
         }
     }
 
@@ -118,6 +122,7 @@ impl Scene {
             own_addresses: &self.own_addresses,
             own_ranges: &self.own_ranges,
             client_devices: &self.client_devices,
+            has_probes: false,
         }
     }
 
@@ -268,27 +273,30 @@ fn a_device_without_ethernet_is_left_to_the_kernel() {
 #[test]
 fn xdp_is_used_on_network_cards_and_elsewhere_if_requested() {
     let mut scene = Scene::new();
-    for (is_virtual, [auto, on, off]) in
-        [(false, [true, true, false]), (true, [false, true, false])]
-    {
-        let device = scene.own_device.as_mut().unwrap();
-        device.is_virtual = is_virtual;
-        for (mode, is_expected) in [(Xdp::Auto, auto), (Xdp::On, on), (Xdp::Off, off)] {
-            let hook = xdp_hook(scene.facts(Encap::Auto), mode);
-            let there = Hook {
-                program: Program::XdpUnderlay,
-                ifindex: 2,
-            };
-            assert_eq!(hook, is_expected.then_some(there), "{mode:?}");
-            assert_eq!(xdp_hook(scene.facts(Encap::Device), mode), None);
-        }
+    scene.client_devices = [2, 3, 4, 5].map(card).into();
+    scene.client_devices[2].is_virtual = true;
+    let addresses = [("198.18.0.1", 3), ("198.18.1.1", 4), ("fe80::1", 5)];
+    let addresses = addresses.map(|(address, ifindex)| (ip(address), ifindex));
+    scene.own_addresses.extend(addresses);
+
+    for (mode, devices) in [
+        (Xdp::Auto, &[2, 3][..]),
+        (Xdp::On, &[2, 3, 4]),
+        (Xdp::Off, &[]),
+    ] {
+        let hooks = xdp_hooks(scene.facts(Encap::Auto), mode);
+
+        let attached: Vec<u32> = hooks.iter().map(|hook| hook.ifindex).collect();
+        assert_eq!(attached, devices, "{mode:?}");
+        assert!(xdp_hooks(scene.facts(Encap::Device), mode).is_empty());
     }
 }
 
 #[test]
 fn device_mode_leaves_vxlan_to_the_kernel_and_serves_clients() {
     let mut scene = Scene::new();
-    scene.client_devices = BTreeMap::from([(7, true), (9, false)]);
+    scene.client_devices = vec![card(7), card(9)];
+    scene.client_devices[1].is_ethernet = false;
 
     let hooks = underlay_hooks(scene.facts(Encap::Device));
 

@@ -77,6 +77,7 @@ impl<D: Datapath, U: Underlay, P: Plumbing> Reconciler<D, U, P> {
         let Some(gateway) = self.gateway else {
             let alone = NodeEntry {
                 ingress,
+                may_redirect: self.may_redirect(),
                 ..NodeEntry::default()
             };
             return ingress.map(|_| alone);
@@ -90,6 +91,7 @@ impl<D: Datapath, U: Underlay, P: Plumbing> Reconciler<D, U, P> {
             direct: self.direct,
             dns_ifindex: gateway.dns.unwrap_or_default(),
             ingress,
+            may_redirect: self.may_redirect(),
         })
     }
 
@@ -172,7 +174,7 @@ impl<D: Datapath, U: Underlay, P: Plumbing> Reconciler<D, U, P> {
         }
     }
 
-    fn write_node(&mut self) -> Result<(), OperationError> {
+    pub(super) fn write_node(&mut self) -> Result<(), OperationError> {
         let row = self.node_entry().map(|entry| Row::Node((), entry));
         if self
             .applied

@@ -38,7 +38,7 @@ pub use xdp::XdpStatus;
 use super::{
     Balancer, Change, Datapath, Expected, Gateway, Hook, Key, OperationError, OperationErrorKind,
     Plumbing, Program, Row, SocketCall, Table, Tables, Underlay, UnderlayDevice, changes, numbers,
-    planner::{self, Facts, Listeners},
+    planner::{self, Facts, Listeners, probes::ProbeEndpoint},
     policy::Policies,
 };
 
@@ -65,7 +65,8 @@ pub struct Reconciler<D, U, P> {
     own_device: Option<UnderlayDevice>,
     own_addresses: BTreeMap<IpAddr, u32>,
     own_ranges: BTreeSet<IpNet>,
-    client_devices: BTreeMap<u32, bool>,
+    client_devices: Vec<UnderlayDevice>,
+    probes: Vec<ProbeEndpoint>,
     /// Ports that are reserved on the host.
     held_ports: BTreeSet<PortKey>,
     /// Ports that another process has, with the reason.
@@ -131,7 +132,8 @@ impl<D: Datapath, U: Underlay, P: Plumbing> Reconciler<D, U, P> {
             own_device: None,
             own_addresses: BTreeMap::new(),
             own_ranges: BTreeSet::new(),
-            client_devices: BTreeMap::new(),
+            client_devices: Vec::new(),
+            probes: Vec::new(),
             held_ports: BTreeSet::new(),
             refused_ports: BTreeMap::new(),
             omitted_entries: BTreeSet::new(),
@@ -167,6 +169,11 @@ impl<D: Datapath, U: Underlay, P: Plumbing> Reconciler<D, U, P> {
         Self { sockets, ..self }
     }
 
+    /// Takes the endpoints of the probes. Returns whether they differ, so that [`Self::sync`] is due.
+    pub fn set_probes(&mut self, probes: &[ProbeEndpoint]) -> bool {
+        std::mem::replace(&mut self.probes, probes.to_vec()) != probes
+    }
+
     pub fn desired(&self) -> &Arc<Desired> {
         &self.desired
     }
@@ -199,12 +206,14 @@ impl<D: Datapath, U: Underlay, P: Plumbing> Reconciler<D, U, P> {
         self.tunnel
     }
 
-    /// Whether this is the vxlan device, or a device of the gateway.
+    /// Whether this is the vxlan device, or a device of the gateway or the probes.
     pub fn is_own_device(&self, ifindex: u32) -> bool {
         let is_end = |gateway: Gateway| {
             [gateway.near, gateway.far].contains(&ifindex) || gateway.dns == Some(ifindex)
         };
-        ifindex == self.tunnel || self.gateway.is_some_and(is_end)
+        ifindex == self.tunnel
+            || self.gateway.is_some_and(is_end)
+            || self.probes.iter().any(|probe| probe.ifindex == ifindex)
     }
 
     /// What the kernel should hold now, to be compared elsewhere.
@@ -241,6 +250,7 @@ impl<D: Datapath, U: Underlay, P: Plumbing> Reconciler<D, U, P> {
         let host = self.sockets.host;
         let desired = planner::local_tables(attachments.clone(), self.pools)
             .with_rows(host.map(|cookie| Row::Namespace(cookie, NamespaceEntry::HOST)))
+            .with_rows(self.probes.iter().flat_map(|probe| probe.rows()))
             .with_policies_of(&actual)
             .with_remote_of(&planner::remote_tables(self.facts()));
         let desired = if is_known {
@@ -288,7 +298,7 @@ impl<D: Datapath, U: Underlay, P: Plumbing> Reconciler<D, U, P> {
         hooks.extend(planner::underlay_hooks(self.facts()));
         hooks.extend(self.egress_hooks());
         hooks.extend(self.gateway_hooks());
-        hooks.extend(self.xdp_hook());
+        hooks.extend(self.xdp_hooks());
         self.attach_hooks(&hooks, Stale::Remembered)
     }
 
@@ -308,6 +318,7 @@ impl<D: Datapath, U: Underlay, P: Plumbing> Reconciler<D, U, P> {
             own_addresses: &self.own_addresses,
             own_ranges: &self.own_ranges,
             client_devices: &self.client_devices,
+            has_probes: !self.probes.is_empty(),
         }
     }
 
@@ -419,12 +430,16 @@ impl<D: Datapath, U: Underlay, P: Plumbing> Reconciler<D, U, P> {
     ) -> BTreeSet<Hook> {
         let mut hooks = planner::underlay_hooks(self.facts());
         hooks.extend(self.egress_hooks());
-        hooks.extend(self.xdp_hook());
+        hooks.extend(self.xdp_hooks());
         hooks.insert(Hook {
             program: Program::FromTunnel,
             ifindex: self.tunnel,
         });
         hooks.extend(attachments.into_iter().map(endpoint::hook));
+        hooks.extend(self.probes.iter().map(|probe| Hook {
+            program: Program::FromContainer,
+            ifindex: probe.ifindex,
+        }));
         hooks.extend(self.policies.interfaces().map(policies::hook));
         hooks.extend(self.gateway_hooks());
         if self.sockets.are_balanced {
@@ -465,6 +480,7 @@ impl<D: Datapath, U: Underlay, P: Plumbing> Reconciler<D, U, P> {
                 count += 1;
             }
         }
+        self.follow_xdp_outputs()?;
         Ok(count)
     }
 }

@@ -17,7 +17,7 @@ use self::{
     world::{World, attachment, desired, vni},
 };
 use crate::control::{
-    Action, DriftKind, Hook, Key, OperationErrorKind, Program, Repair, Table, Tables, XdpStatus,
+    Action, DriftKind, Hook, Key, OperationErrorKind, Program, Repair, Table, Tables,
 };
 
 proptest! {
@@ -127,7 +127,7 @@ fn a_driver_that_refuses_is_tried_once_and_nothing_else_suffers() {
     assert_eq!(world.datapath.state.borrow().rejected_attempts, Some(1));
     let stand = world.reconciler.xdp_status();
     assert!(
-        matches!(&stand, XdpStatus::Refused(why) if why.contains("no XDP")),
+        !stand.is_used() && stand.refused.values().any(|why| why.contains("no XDP")),
         "{stand:?}"
     );
     world.assert_converged();
