@@ -247,12 +247,10 @@ fn carry_out(frame: &mut TcFrame, verdict: Verdict, hook: Hook, length: u32) -> 
             if matches!(verdict.walk, Some(Walk::Published | Walk::MeshDelivered)) {
                 frame.0.set_mark(MARK_PUBLISHED);
             }
-            let has_cache = matches!(hook, Hook::FromContainer | Hook::FromUnderlay);
-            let may_be_overtaken = has_cache
+            let may_skip = hook != Hook::FromHost
                 && verdict.walk != Some(Walk::Switched)
-                && frame.0.was_received()
-                && to_container::is_bypassed(ifindex);
-            if !may_be_overtaken {
+                && frame.0.was_received();
+            if !may_skip || !to_container::is_skipped(frame, ifindex) {
                 // A packet that is sent out of the host end arrives at the container's end.
                 context::redirect(ifindex)
             } else if to_container::try_copy(frame, ifindex) {

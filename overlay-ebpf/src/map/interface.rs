@@ -12,3 +12,9 @@ pub(crate) fn get(ifindex: u32) -> Option<&'static Interface> {
     // SAFETY: plain data; see [`super`]. The addresses of another endpoint do not admit the packet.
     unsafe { INTERFACE.get(ifindex) }
 }
+
+/// Whether an interface has one of the `INTERFACE_` flags.
+#[inline(always)]
+pub(crate) fn has(ifindex: u32, flag: u16) -> bool {
+    get(ifindex).is_some_and(|interface| interface.flags & flag != 0)
+}

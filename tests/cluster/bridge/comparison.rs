@@ -22,5 +22,5 @@ fn generated_traffic_arrives_as_on_a_bridge_under_rules_that_allow_it() {
         network: &["--opt", "allow-from=any"],
         ..Comparison::default()
     };
-    comparison.run(1, 40).expect("no difference");
+    comparison.run(3, 40).expect("no difference");
 }

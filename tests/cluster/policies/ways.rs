@@ -295,3 +295,24 @@ fn a_closed_container_has_dns_and_published_ports_but_cannot_fake_an_answer() {
         Counters::during([&scene.swarm[0]], || closed.namespace().run(send)?).expect("counters");
     assert_eq!((counted.drop("forbidden"), counted.walk("outside")), (2, 0));
 }
+
+/// Its pair would drop such a packet, so it takes another way.
+#[test]
+fn a_packet_beyond_the_containers_mtu_is_bound_by_the_rules() {
+    let scene = Scene::new(&[]);
+    let host = scene.swarm[0].namespace();
+    for (name, rule, passes) in [("open", "host", true), ("closed", "none", false)] {
+        let member = scene.member(0, name, &["--allow-from", rule]);
+        let (inside, outside) = (socket(member.namespace(), 90), socket(host, 91));
+        inside.send_to(b"", (scene.node(0), 91)).expect("sent");
+        let (_, transit) = outside.recv_from(&mut []).expect("its address");
+
+        // The option makes the socket ignore the route's MTU.
+        let send =
+            format!("head -c 2000 /dev/zero | socat -u - UDP-SENDTO:{transit},mtudiscover=3");
+        host.exec("sh", &["-c", &send]).expect("sent");
+
+        let received = inside.recv(&mut [0; 3000]).ok();
+        assert_eq!(received, passes.then_some(2000), "{name}");
+    }
+}

@@ -266,9 +266,15 @@ impl Skb {
     /// Whether the packet is no aggregate, and yet longer than its device's MTU: the card has merged segments (LRO).
     #[inline(always)]
     pub(crate) fn exceeds_mtu(&self) -> bool {
+        self.exceeds_mtu_of(0)
+    }
+
+    /// The same for any device; 0 is the packet's own.
+    #[inline(always)]
+    pub(crate) fn exceeds_mtu_of(&self, ifindex: u32) -> bool {
         let mut mtu = 0_u32;
-        // SAFETY: as above; device 0 is the packet's own.
-        unsafe { bpf_check_mtu(self.0.cast(), 0, &raw mut mtu, 0, 0) > 0 }
+        // SAFETY: as above.
+        unsafe { bpf_check_mtu(self.0.cast(), ifindex, &raw mut mtu, 0, 0) > 0 }
     }
 
     /// Sends a copy of the packet out of a device; returns 0 if the device took it. No device has the index 0.

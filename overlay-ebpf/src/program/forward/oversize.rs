@@ -1,7 +1,9 @@
 //! Packets from the host that exceed their container's MTU. A pair would drop them, but `redirect_peer` takes any size.
 //! That only works for received packets, so the gateway receives them first.
 
-use overlay_common::{marks::ticket::OVERSIZE, reason::Reason, walk::Walk};
+use overlay_common::{
+    interface::INTERFACE_POLICY, marks::ticket::OVERSIZE, reason::Reason, walk::Walk,
+};
 use overlay_ebpf::{
     arrival::admission::ETHERNET,
     decision::verdict::Verdict,
@@ -60,5 +62,9 @@ pub(in crate::program) fn receive(frame: &mut TcFrame) -> Option<Verdict> {
     frame.0.set_ticket(0);
     frame.0.set_mark(0);
     frame.0.set_packet_host();
-    Some(Verdict::to_container(ifindex, Walk::FromOutside))
+    Some(if map::interface::has(ifindex, INTERFACE_POLICY) {
+        Verdict::through_host_end(ifindex, Walk::FromOutside)
+    } else {
+        Verdict::to_container(ifindex, Walk::FromOutside)
+    })
 }

@@ -4,7 +4,7 @@ use core::mem::offset_of;
 
 use overlay_common::{
     event::Hook,
-    interface::INTERFACE_SHORTCUT,
+    interface::{INTERFACE_POLICY, INTERFACE_SHORTCUT},
     marks::{MARK_FORBIDDEN, MARK_NO_ROOM, MARK_REFUSAL, ticket::TRIAL},
     network::GATEWAY_MAC,
     reason::Reason,
@@ -38,17 +38,20 @@ pub(crate) enum Outcome {
     Drop,
 }
 
-/// Whether the flow cache delivers allowed packets past the host end `ifindex`. They would overtake a packet that is sent
-/// through it.
+/// Whether a packet has to skip the host end `ifindex`. The flow cache would let later ones overtake it there, or the pair
+/// would drop it for its size.
 #[inline(never)]
-pub(crate) fn is_bypassed(ifindex: u32) -> bool {
-    map::interface::get(ifindex).is_some_and(|it| it.flags & INTERFACE_SHORTCUT != 0)
+pub(crate) fn is_skipped(frame: &TcFrame, ifindex: u32) -> bool {
+    map::interface::has(ifindex, INTERFACE_SHORTCUT) || frame.0.exceeds_mtu_of(ifindex)
 }
 
 /// Lets this program judge a copy of a packet, at once. Returns whether the packet may be delivered; otherwise the copy is
 /// counted or refused.
 #[inline(never)]
 pub(crate) fn try_copy(frame: &mut TcFrame, ifindex: u32) -> bool {
+    if !map::interface::has(ifindex, INTERFACE_POLICY) {
+        return true;
+    }
     map::policy::set_passed(false);
     frame.0.set_ticket(TRIAL);
     frame.0.send_copy(ifindex);
