@@ -4,12 +4,15 @@
 use std::{env, process::Command, time::Duration};
 
 use overlay_tests::{
-    Container, Swarm, Wiring, beside_bridge::Comparison, container::Attached, interrupt, process,
-    swarm::await_reply, traffic::Exchange,
+    Container, Counters, Swarm, Wiring, beside_bridge::Comparison, container::Attached, interrupt,
+    process, swarm::await_reply, traffic::Exchange,
 };
 
 /// Longer than any step here takes on an emulated machine.
 const TIMEOUT: Duration = Duration::from_mins(1);
+
+/// Names and options.
+const NETWORKS: &[(&str, &[&str])] = &[("plain", &[]), ("sealed", &["--opt=encrypted"])];
 
 fn load_drivers() {
     let card = env::var("OVERLAY_CARD").expect("a machine of `cargo xtask test cards`");
@@ -53,8 +56,15 @@ impl Scene {
                 address,
             };
             let full = eth0.link.mtu as usize - 28;
-            exchange.tcp(&[1, 300_000]).expect(when);
-            exchange.udp(&[1, full, 3 * full]).expect(when);
+            let sizes = [1, full, 3 * full];
+            if let Err(error) = exchange
+                .tcp(&[1, 300_000])
+                .and_then(|()| exchange.udp(&sizes))
+            {
+                let counters: Vec<_> = self.swarm.hosts().iter().map(Counters::of).collect();
+                let card = self.swarm[0].namespace().exec("ip", &["-stats", "link"]);
+                panic!("{when}: {error:#}\n{counters:?}\n{card:?}");
+            }
         }
         let is_content = interrupt::wait_until(TIMEOUT, || self.path_findings().is_empty());
         let is_content = is_content.expect("no interruption");
@@ -80,12 +90,19 @@ fn sound_card_carries_traffic_as_on_a_bridge() {
     comparison.run(1, 60).expect("no difference");
 }
 
-/// One after the other in the same swarm, as an emulated machine takes long for an agent's first start.
 #[test]
-fn sound_card_carries_jumbo_frames_and_esp_after_a_reload_and_in_a_bond() {
-    let scene = Scene::new(9000, &[("plain", &[]), ("sealed", &["--opt=encrypted"])]);
-    let (underlay, host) = (scene.swarm.underlay(), scene.swarm[0].namespace());
+fn sound_card_carries_jumbo_frames_plain_and_encrypted() {
+    let scene = Scene::new(9000, NETWORKS);
+
     assert_eq!(scene.networks[0][0].1.link.mtu, 8950);
+    scene.expect_traffic("with jumbo frames");
+}
+
+/// Without jumbo frames: QEMU's `vmxnet3` drops those as receive errors after a reload.
+#[test]
+fn sound_card_works_after_a_reload_of_its_driver_and_in_a_bond() {
+    let scene = Scene::new(1500, NETWORKS);
+    let (underlay, host) = (scene.swarm.underlay(), scene.swarm[0].namespace());
     scene.expect_traffic("at first");
 
     underlay.reload_card().expect("a new interface");
@@ -94,7 +111,8 @@ fn sound_card_carries_jumbo_frames_and_esp_after_a_reload_and_in_a_bond() {
     underlay.add_card("eth1").expect("a second card");
     let address = format!("{}/24", scene.swarm[0].machine().address());
     host.ip(&[
-        "link add bond0 mtu 9000 up type bond mode active-backup miimon 100",
+        // A virtual card only receives frames for its own Ethernet address.
+        "link add bond0 up type bond mode active-backup miimon 100 fail_over_mac active",
         &format!("address del {address} dev eth0"),
         "link set eth0 down",
         "link set eth0 master bond0",
@@ -113,7 +131,7 @@ fn sound_card_carries_jumbo_frames_and_esp_after_a_reload_and_in_a_bond() {
 #[test]
 fn faulty_card_is_named_by_the_doctor_with_a_remedy_that_works() {
     const REMEDY: &str = "on a, run `ethtool -K eth0 tx off`";
-    let scene = Scene::new(1500, &[("plain", &[])]);
+    let scene = Scene::new(1500, &NETWORKS[..1]);
     let is_named = || {
         let findings = scene.path_findings();
         findings.len() == 2 && findings.iter().all(|it| it.contains(REMEDY))

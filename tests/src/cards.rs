@@ -42,7 +42,10 @@ pub(crate) fn reload(namespace: &Namespace, name: &str) -> Result<()> {
 fn take(address: &str, namespace: &Namespace, name: &str) -> Result<()> {
     let mut ip = Command::new("ip");
     ip.args(["link", "set", "dev", &find(address)?]);
-    process::run(ip.args(["netns", namespace.name(), "name", name])).map(drop)
+    process::run(ip.args(["netns", namespace.name(), "name", name]))?;
+    // The default, `fq_codel`, lets a datagram overtake the fragments of another.
+    let queue = ["qdisc", "replace", "dev", name, "root", "pfifo"];
+    namespace.exec("tc", &queue).map(drop)
 }
 
 fn find(address: &str) -> Result<String> {

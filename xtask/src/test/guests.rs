@@ -218,7 +218,9 @@ pub(super) fn cards(kernel: &str, filter: Option<&str>) -> Result<Vec<Guest>> {
     for (model, driver, tests) in CARDS {
         let mut machine = Machine::new(kernel, LONG_TIMEOUT, program.clone());
         machine.name = format!("{kernel}-{driver}");
-        machine.options.push(format!("--card={model}"));
+        // With more processors, a card has several queues, between which packets can overtake each other.
+        let options = [format!("--card={model}"), "--cpus=1".to_owned()];
+        machine.options.extend(options);
         machine.variables.push(format!("OVERLAY_CARD={driver}"));
         guests.extend(machine.tests(&names, &[tests], None)?);
     }
