@@ -286,7 +286,7 @@ fn join_by_switch(
         let features = match wiring.offloads {
             // The switch passes each frame on as it is.
             Offloads::Card => "tx off gro off",
-            other => other.features(),
+            other @ (Offloads::On | Offloads::Off | Offloads::Gro) => other.features(),
         };
         set_features(&switch, &format!("to-{}", machine.name), features)?;
     }

@@ -252,10 +252,10 @@ pub fn xdp_hooks(facts: Facts<'_>, mode: Xdp) -> BTreeSet<Hook> {
     }
     let addresses = facts.own_addresses.iter();
     let addresses = addresses.filter(|(address, _)| !is_link_local(**address));
-    let addressed: BTreeSet<u32> = addresses.map(|(_, ifindex)| *ifindex).collect();
+    let reachable: BTreeSet<u32> = addresses.map(|(_, ifindex)| *ifindex).collect();
     let devices = facts.client_devices.iter().filter(|device| {
         device.is_ethernet
-            && addressed.contains(&device.ifindex)
+            && reachable.contains(&device.ifindex)
             && (mode == Xdp::On || !device.is_virtual)
     });
     let program = Program::XdpUnderlay;

@@ -43,6 +43,7 @@ impl World {
                 is_ethernet: true,
                 is_virtual: false,
             }),
+            own_addresses: Rc::new(RefCell::new([(IpAddr::from([192, 0, 2, 1]), 2)].into())),
             ..FakeUnderlay::default()
         };
         let underlay_routes = Rc::clone(&underlay.underlay_routes);
