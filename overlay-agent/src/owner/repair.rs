@@ -2,6 +2,7 @@
 
 use std::{collections::BTreeSet, error::Error, sync::Arc};
 
+use overlay_config::Settings;
 use overlay_datapath::control::{
     Action, DriftKind, DriftReport, OperationError, OperationErrorKind, Repair,
     planner::probes::ProbeEndpoint,
@@ -32,8 +33,10 @@ pub(super) const NO_PROBES: &str = "could not prepare the tests of the paths to 
 pub(super) fn ensure_probes(
     reconciler: &mut KernelReconciler,
     namespace: Option<&Arc<Namespace>>,
+    settings: &Settings,
 ) -> Vec<ProbeEndpoint> {
-    let this = reconciler.desired().this;
+    let this = settings.translated_address;
+    let this = this.unwrap_or(reconciler.desired().this);
     let ensured = namespace.map(|it| reconciler.plumbing().ensure_probes(it, this));
     let ensured = ensured.unwrap_or(Ok(Vec::new()));
     ensured
@@ -125,7 +128,8 @@ impl Owner {
         self.retry_reply_routes();
         self.retry_files();
         self.relocate_pools()?;
-        let probes = ensure_probes(&mut self.reconciler, self.shared.probe_namespace.as_ref());
+        let namespace = self.shared.probe_namespace.as_ref();
+        let probes = ensure_probes(&mut self.reconciler, namespace, &self.shared.settings);
         if self.reconciler.set_probes(&probes) {
             self.reconciler.sync(self.shared.directory().iter())?;
         }

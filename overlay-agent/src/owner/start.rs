@@ -166,7 +166,7 @@ fn take_over(
         reconciler.set_direct([DirectPath::All; 2])?;
     }
     let probe_namespace = probe_namespace_for(&settings);
-    let probes = ensure_probes(&mut reconciler, probe_namespace.as_ref());
+    let probes = ensure_probes(&mut reconciler, probe_namespace.as_ref(), &settings);
     reconciler.set_probes(&probes);
     // Before the programs that carry them are replaced.
     edge::hand_over(&pins, |connection| connection.source.is_some());

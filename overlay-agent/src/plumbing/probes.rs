@@ -22,7 +22,7 @@ pub(super) const NAMES: [&str; 2] = ["ovl-probe0", "ovl-probe1"];
 /// Only names a neighbour entry.
 const NEXT_HOP: IpAddr = IpAddr::V4(Ipv4Addr::new(169, 254, 53, 54));
 
-/// Creates or repairs the pairs of the node with the underlay address `this`.
+/// Creates or repairs the pairs of the node that the others know by the underlay address `this`.
 pub(super) fn ensure(
     socket: &mut Socket,
     run_dir: &Path,

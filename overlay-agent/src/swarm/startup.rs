@@ -360,6 +360,7 @@ fn plane_settings(context: &Context, local: &LocalNode, view: &ClusterView) -> S
     let mut settings = context.settings.clone();
     settings.port = view.data_path_port;
     settings.encryption.force_udp |= local.behind.is_some();
+    settings.translated_address = local.behind.map(|_| local.data_path);
     settings
 }
 

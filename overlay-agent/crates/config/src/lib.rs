@@ -26,7 +26,13 @@ mod text;
 mod tolerant;
 mod typed;
 
-use std::{collections::BTreeMap, net::SocketAddr, path::PathBuf, sync::Arc, time::Duration};
+use std::{
+    collections::BTreeMap,
+    net::{IpAddr, SocketAddr},
+    path::PathBuf,
+    sync::Arc,
+    time::Duration,
+};
 
 pub use dns::DnsSettings;
 pub use docker::DockerSettings;
@@ -53,6 +59,8 @@ pub struct Settings {
     pub interfaces: Interfaces,
     /// UDP port of VXLAN. In a swarm the managers' setting is used instead.
     pub port: u16,
+    /// The underlay address that other nodes see, if this node has joined a swarm from behind NAT. No key sets it.
+    pub translated_address: Option<IpAddr>,
     /// Size of each map, in entries.
     pub limits: Limits,
     /// One of this many drops for the same reason is reported as an event; 0: none.

@@ -285,6 +285,7 @@ fn check(
     let limits = datapath::limits(&typed.datapath.limits, needed, errors);
     let services = services::check(typed.services, errors);
     Some(Settings {
+        translated_address: None,
         limits,
         encap: typed.datapath.encap,
         attach: typed.datapath.attach,

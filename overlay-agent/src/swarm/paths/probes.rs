@@ -89,12 +89,14 @@ impl Probes {
         let networks = view.networks.values().filter(|it| !it.ingress);
         let has_plain = networks.clone().any(|it| !it.encrypted) || networks.count() == 0;
         let kinds = [(false, has_plain), (true, is_partner)].into_iter();
+        let this = shared.settings.translated_address;
+        let this = this.unwrap_or(shared.desired().this);
         let mut sent = Sent {
             card: interface_name(route.ifindex),
             ..Sent::default()
         };
         for (is_encrypted, _) in kinds.filter(|(_, is_used)| *is_used) {
-            let ends = [shared.desired().this, to.data_path].map(|it| address(it, is_encrypted));
+            let ends = [this, to.data_path].map(|it| address(it, is_encrypted));
             let largest = largest(shared, view, is_encrypted);
             let sizes = sizes((to.data_path, &route), is_encrypted, largest, is_measuring);
             let mut sockets = sockets.lock();

@@ -203,6 +203,7 @@ fn without_a_file_or_a_cluster_in_it_the_agent_waits_for_a_swarm() {
 fn a_host_may_say_where_it_takes_part_in_a_swarm() {
     let cluster = |text| match parse(text).map_err(|error| message_of(&error)).unwrap() {
         Settings {
+            translated_address: None,
             cluster: Cluster::Swarm(swarm),
             ..
         } => swarm,
