@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, net::IpAddr, path::Path};
 
-use overlay_api::types::{Check, EspLoss, UnreachablePartner};
+use overlay_api::types::{Check, EncryptionStatus, EspLoss, UnreachablePartner};
 use overlay_kernel::netlink::{Feature, feature};
 use overlay_model::count;
 
@@ -51,7 +51,7 @@ pub(super) fn encryption(shared: &Shared) -> Vec<Check> {
             "check `overlay node ls`: nodes that are down cannot get the keys; the others get them within seconds",
         )
     } else {
-        let sharing = if release(&shared.features.kernel) >= Some(PER_CPU_STATES) {
+        let sharing = if shared.features.is_at_least(PER_CPU_STATES) {
             "shared by all CPUs, although this kernel supports per-CPU states"
         } else {
             "shared by all CPUs"
@@ -76,7 +76,21 @@ pub(super) fn encryption(shared: &Shared) -> Vec<Check> {
             ),
         )
     };
-    vec![check]
+    [check].into_iter().chain(rejected(&status)).collect()
+}
+
+fn rejected(status: &EncryptionStatus) -> Option<Check> {
+    (status.rejected_recently > 0).then(|| {
+        warn(
+            NAME,
+            format!(
+                "ESP has rejected {} between the last two audits, as late, duplicated or damaged",
+                count(status.rejected_recently, "packet")
+            ),
+            "if this goes on, look for long queues on the senders' interfaces with `tc -s qdisc`, and for faulty links; \
+             `ip -s xfrm state` shows the sender",
+        )
+    })
 }
 
 /// One check for each cause.
@@ -148,25 +162,5 @@ fn devices(shared: &Shared) -> &'static str {
         "the underlay device supports ESP offload, which is not used"
     } else {
         "the underlay device does not support ESP offload"
-    }
-}
-
-/// Major and minor number.
-fn release(text: &str) -> Option<(u32, u32)> {
-    let mut numbers = text.split(|c: char| !c.is_ascii_digit());
-    let major = numbers.next()?.parse().ok()?;
-    Some((major, numbers.next()?.parse().ok()?))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn releases_are_compared_by_number() {
-        assert_eq!(release("6.1.0-37-amd64"), Some((6, 1)));
-        assert_eq!(release("6.18.44"), Some((6, 18)));
-        assert!(release("6.2") < Some(PER_CPU_STATES));
-        assert_eq!(release("x"), None);
     }
 }

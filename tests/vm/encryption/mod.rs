@@ -139,6 +139,7 @@ fn an_encrypted_network_is_sealed_repaired_and_given_new_keys() {
     let swarm = Swarm::besides(session, Wiring::default(), &names, 2, &binaries, "");
     let mut scene = Scene::on(swarm.expect("a swarm"));
     wire::an_encrypted_network_shows_esp_alone_and_another_one_stays_plain(&scene);
+    wire::overtaken_packets_are_accepted(&scene);
     wire::what_is_replayed_forged_or_sealed_with_another_key_is_refused(&scene);
     doctor_sends_encrypted_packets(&scene);
     wire::multicast_and_floating_addresses_are_sealed_too(&scene);

@@ -3,16 +3,19 @@
 use std::{thread::sleep, time::Duration};
 
 use overlay_tests::{
-    Host, Namespace, Swarm, Wiring, interrupt,
+    Counters, Host, Namespace, Swarm, Wiring, interrupt, link,
     swarm::Role,
     traffic::{Capture, Exchange, ping},
     underlay::Families,
 };
 
 use super::{AGREED, LIMIT, SECRET, Scene, states, wire};
+use crate::kernel;
 
 /// How long the NAT devices remember an unused mapping, seconds.
 const NAT_TIMEOUT: u64 = 15;
+
+const PATHS_WORK: &str = "test packets pass to and from";
 
 /// Puts a NAT device between a host and the underlay. It takes the host's address, and forwards the swarm's ports and
 /// `forwarded`. Other connections of the host leave from random ports.
@@ -37,6 +40,11 @@ fn put_behind_nat(swarm: &Swarm, place: usize, forwarded: &str) -> Namespace {
         "link set lan up",
     ];
     nat.ip(&outside).expect("a public address");
+    // As the underlay does it.
+    nat.exec("ethtool", &["-K", "lan", "tx", "off"])
+        .expect("single frames");
+    host.exec("ethtool", &["-K", "eth0", "gro", "on"])
+        .expect("GRO");
     let rules = format!(
         "table ip nat {{
             chain in {{ type nat hook prerouting priority -100; iifname eth0 meta l4proto {{ tcp, udp }} \
@@ -149,9 +157,22 @@ fn assert_lasts(scene: &Scene, wire: &Namespace) {
     }
 }
 
+/// The vxlan device only gets the packets that GRO has not decrypted.
+fn decrypts_in_gro(scene: &Scene, host: &Host) -> bool {
+    let by_device = || link::received(host.namespace(), "ovl-vxlan").expect("a device");
+    let before = by_device();
+    let counted = Counters::during([host], || {
+        scene.exchange_messages();
+        Ok(())
+    });
+    let [counters] = counted.expect("counters");
+    by_device() - before < counters.walk("decrypted") / 2
+}
+
 /// The port of ESP in UDP is not even forwarded.
 #[test]
 fn an_encrypted_network_works_with_one_node_behind_nat() {
+    kernel::load("esp4_offload");
     let swarm = Swarm::apart(&["a", "b"]).expect("hosts");
     let nat = put_behind_nat(&swarm, 1, "7946");
     let mut scene = Scene::on(joined(swarm));
@@ -163,7 +184,11 @@ fn an_encrypted_network_works_with_one_node_behind_nat() {
     assert!(mtu.contains("mtu 1408"), "{mtu}");
     assert_lasts(&scene, &nat);
     for host in scene.swarm.hosts() {
+        assert_eq!(decrypts_in_gro(&scene, host), kernel::release() >= (6, 7));
+    }
+    for host in scene.swarm.hosts() {
         await_diagnosis(host, "(1 by ESP in UDP)");
+        await_diagnosis(host, PATHS_WORK);
     }
 
     // The NAT device forgets its mappings.
@@ -189,6 +214,7 @@ fn an_encrypted_network_works_with_both_nodes_behind_nat() {
     let mut scene = Scene::on(joined(swarm));
 
     assert_lasts(&scene, &nats[1]);
+    await_diagnosis(&scene.swarm[0], PATHS_WORK);
 
     let before = states(&scene.swarm[0]);
     scene.swarm.host_mut(0).restart_agent().expect("restarted");

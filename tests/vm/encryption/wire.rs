@@ -8,6 +8,7 @@ use std::{
     time::Duration,
 };
 
+use nix::sys::socket::{setsockopt, sockopt};
 use overlay_tests::{
     Container, Counters, Service, Swarm, Wiring, interrupt, names, process,
     service::published,
@@ -191,6 +192,45 @@ pub(super) fn multicast_and_floating_addresses_are_sealed_too(scene: &Scene) {
     assert!(is_removed.expect("no interruption"));
 }
 
+/// Two thousand packets of one flow wait for a slow link, and one of another flow passes them.
+pub(super) fn overtaken_packets_are_accepted(scene: &Scene) {
+    let tc = |line: &str| {
+        let words: Vec<&str> = line.split(' ').collect();
+        scene.swarm[0].namespace().exec("tc", &words).expect(line)
+    };
+    let set_rate = |rate| {
+        tc(&format!(
+            "class replace dev eth0 parent 1: classid 1:1 htb rate {rate} quantum 1514"
+        ))
+    };
+    let waiting = || {
+        let queues: serde_json::Value =
+            serde_json::from_str(&tc("-s -json qdisc show dev eth0")).expect("JSON");
+        queues[0]["qlen"].as_u64().expect("a length")
+    };
+    tc("qdisc add dev eth0 root handle 1: htb default 1");
+    set_rate("100kbit");
+    tc("qdisc add dev eth0 parent 1:1 fq_codel target 1s interval 10s");
+
+    for count in [2000, 1] {
+        let socket = scene.one.namespace().run(|| UdpSocket::bind("0.0.0.0:0"));
+        let socket = socket.expect("the namespace").expect("a socket");
+        setsockopt(&socket, sockopt::SndBufForce, &(1 << 24)).expect("a buffer");
+        for _ in 0..count {
+            socket
+                .send_to(&[0; 64], (scene.targets[0], 9))
+                .expect("sent");
+        }
+    }
+    let overtaken = waiting();
+    set_rate("10mbit");
+    assert!(interrupt::wait_until(AGREED, || waiting() == 0).expect("no interruption"));
+    tc("qdisc del dev eth0 root");
+
+    assert!(overtaken > 1024, "{overtaken}");
+    assert_eq!(failures(&scene.swarm[1]), BTreeMap::new());
+}
+
 pub(super) fn what_is_replayed_forged_or_sealed_with_another_key_is_refused(scene: &Scene) {
     let capture = scene.catch_sent(0, "esp");
     let flood = ["-c", "50", "-i", "0.02", &scene.targets[0].to_string()];
@@ -212,6 +252,14 @@ pub(super) fn what_is_replayed_forged_or_sealed_with_another_key_is_refused(scen
     let before = failures(receiver);
     assert_eq!(before, BTreeMap::new());
 
+    let pings = || {
+        scene
+            .two
+            .exec("nstat", &["-asz", "IcmpInEchos"])
+            .expect("a counter")
+    };
+    let pinged = pings();
+
     let counted = Counters::during([receiver], || {
         raw::send(scene.swarm[0].namespace(), &caught)?;
         raw::send(
@@ -226,7 +274,7 @@ pub(super) fn what_is_replayed_forged_or_sealed_with_another_key_is_refused(scen
     });
 
     let [counters] = counted.expect("counters");
-    assert_eq!(counters.walk("decrypted"), 0, "{counters:?}");
+    assert_eq!(pings(), pinged, "{counters:?}");
     let expected = [
         "XfrmInNoStates",
         "XfrmInStateProtoError",
@@ -234,6 +282,14 @@ pub(super) fn what_is_replayed_forged_or_sealed_with_another_key_is_refused(scen
     ];
     let expected = expected.map(|name| (name.to_owned(), caught.len()));
     assert_eq!(failures(receiver), BTreeMap::from(expected));
+    let is_reported = || {
+        receiver.overlay(&["audit"]).expect("an audit");
+        let status = super::encryption(receiver);
+        ["replay", "integrity"].map(|it| status[format!("rejected_{it}_total")] == caught.len())
+            == [true; 2]
+    };
+    let is_reported = interrupt::wait_until(AGREED, is_reported).expect("no interruption");
+    assert!(is_reported, "{}", super::encryption(receiver));
     scene.exchange_messages();
 }
 

@@ -5,6 +5,7 @@
 
 use std::{io, net::IpAddr, os::unix::process::CommandExt as _, process::Stdio, time::Duration};
 
+use overlay_datapath::bpf::Features;
 use overlay_kernel::xfrm::{self, Monitor, XfrmSocket};
 use tokio::{process::Command, time::timeout};
 use tracing::info;
@@ -12,12 +13,15 @@ use tracing::info;
 /// The subcommand that calls [`hold_esp_port`].
 pub const HOLD_ESP_PORT: &str = "hold-esp-port";
 
+/// The first kernel with GRO for ESP in UDP. Earlier ones accept the option, too, so no trial tells them apart.
+const GRO_IN_UDP: (u32, u32) = (6, 7);
+
 /// Notifications come in bursts.
 const DEBOUNCE: Duration = Duration::from_millis(200);
 
 /// Opens the port unless it is in use. If an IKE daemon has it, that socket serves our states as well.
-pub(super) fn open(local: IpAddr) -> io::Result<()> {
-    let Some(socket) = xfrm::open_esp_port(local)? else {
+pub(super) fn open(local: IpAddr, features: &Features) -> io::Result<()> {
+    let Some(socket) = xfrm::open_esp_port(local, features.is_at_least(GRO_IN_UDP))? else {
         return Ok(());
     };
     // This path also works after an upgrade has replaced the file.

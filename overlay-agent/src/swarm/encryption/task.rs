@@ -18,8 +18,8 @@ use overlay_api::{
 use overlay_cluster::node::Disk;
 use overlay_gossip::{GossipHandle, UserMessage};
 use overlay_kernel::xfrm::{
-    self, Drift, Identity, KeyMessage, Monitor, Obstacle, Outgoing, PortMonitor, Schedule,
-    TransportMessage, XfrmController, XfrmSocket,
+    self, Drift, Identity, KeyMessage, Monitor, Obstacle, Outgoing, PortMonitor, RejectedTotals,
+    Schedule, TransportMessage, XfrmController, XfrmSocket,
 };
 use overlay_model::{ClusterView, Member, NodeId, Vni, chain};
 use tokio::{
@@ -71,6 +71,7 @@ struct Task {
     /// Why encryption does not work.
     failure: Option<String>,
     repaired: u64,
+    rejected: RejectedTotals,
     audit_at: Instant,
     /// When to retry after a failure or an unknown peer number.
     retry_at: Option<Instant>,
@@ -105,6 +106,7 @@ pub(in crate::swarm) async fn run(inputs: Inputs) {
         ports: None,
         failure: None,
         repaired: 0,
+        rejected: RejectedTotals::default(),
         audit_at: Instant::now() + interval,
         retry_at: None,
         is_stopped: false,
@@ -308,7 +310,7 @@ impl Task {
         let turned = xfrm.turn(now, |rows| state_file::save(disk, rows));
         let identity = *xfrm.identity();
         let opened = if xfrm.uses_udp() {
-            esp_port::open(identity.local)
+            esp_port::open(identity.local, &self.inputs.plane.shared.features)
         } else {
             Ok(())
         };
@@ -364,6 +366,10 @@ impl Task {
         let Some(xfrm) = &mut self.xfrm else {
             return Vec::new();
         };
+        // If this fails, so does the audit, which says why.
+        if let Ok(reading) = XfrmSocket::open().and_then(|mut kernel| kernel.rejected()) {
+            self.rejected.add(reading);
+        }
         match xfrm.audit() {
             Ok(drift) => {
                 self.repaired += drift.len() as u64;
@@ -431,6 +437,9 @@ impl Task {
             states: standing.states as u64,
             policies: standing.policies as u64,
             repaired_total: self.repaired,
+            rejected_replay_total: self.rejected.all.replay,
+            rejected_integrity_total: self.rejected.all.integrity,
+            rejected_recently: self.rejected.recent,
             in_udp: standing.in_udp as u64,
             unreachable: unreachable.collect(),
         });

@@ -54,6 +54,11 @@ pub struct SocketHooks {
 }
 
 impl Features {
+    /// Whether the kernel has this major and minor number, or later ones.
+    pub fn is_at_least(&self, version: (u32, u32)) -> bool {
+        release(&self.kernel) >= version
+    }
+
     /// Probes the kernel. Fails if it lacks a required feature, or the requested way of attaching programs.
     pub fn probe(requested: Attach) -> Result<Self, Error> {
         let [kernel, version] = uname().map_or_else(

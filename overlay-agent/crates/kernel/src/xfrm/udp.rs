@@ -31,7 +31,9 @@ nix::setsockopt_impl!(
 
 /// Opens [`ESP_PORT`] at all addresses of the family of `local`. The kernel passes ESP on to xfrm for as long as the
 /// socket is open, and nobody needs to read it. `None` if the port is in use.
-pub fn open_esp_port(local: IpAddr) -> io::Result<Option<OwnedFd>> {
+///
+/// With `has_gro`, packets are decrypted and merged as they arrive. Before Linux 6.7 they would be merged first, and lost.
+pub fn open_esp_port(local: IpAddr, has_gro: bool) -> io::Result<Option<OwnedFd>> {
     let (family, any) = match local {
         IpAddr::V4(_) => (AddressFamily::Inet, IpAddr::from(Ipv4Addr::UNSPECIFIED)),
         IpAddr::V6(_) => (AddressFamily::Inet6, IpAddr::from(Ipv6Addr::UNSPECIFIED)),
@@ -43,6 +45,7 @@ pub fn open_esp_port(local: IpAddr) -> io::Result<Option<OwnedFd>> {
     // Other datagrams would stay in the queue.
     setsockopt(&socket, sockopt::RcvBuf, &0)?;
     setsockopt(&socket, UdpEncap, &UDP_ENCAP_ESPINUDP.into())?;
+    setsockopt(&socket, sockopt::UdpGroSegment, &has_gro)?;
     match bind(
         socket.as_raw_fd(),
         &SockaddrStorage::from(SocketAddr::new(any, ESP_PORT)),

@@ -57,6 +57,15 @@ pub(super) fn encryption(status: &EncryptionStatus) -> Vec<Family> {
             "Repaired xfrm states and policies",
             status.repaired_total,
         ),
+        Family::by(
+            "reason",
+            "overlay_encryption_rejected_packets_total",
+            "Incoming packets that ESP has rejected",
+            [
+                ("replay", status.rejected_replay_total),
+                ("integrity", status.rejected_integrity_total),
+            ],
+        ),
     ];
     if let Some(generation) = status.generation {
         families.push(Family::single(

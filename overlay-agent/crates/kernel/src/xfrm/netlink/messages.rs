@@ -11,7 +11,7 @@ use netlink_packet_xfrm::{
 };
 
 use crate::xfrm::{
-    Policy, PolicyAction, PolicyKey, StateId, StateInfo, StateSpec, UdpPorts,
+    Policy, PolicyAction, PolicyKey, Rejected, StateId, StateInfo, StateSpec, UdpPorts,
     host::{Effect, PROTOCOL_UDP, Rule},
 };
 
@@ -26,8 +26,9 @@ const BLOCK_PRIORITY: u32 = 0x6f76_0002;
 const MARK_MASK: u32 = 0xff00_0000;
 const FULL_MASK: u32 = u32::MAX;
 
-/// Packets may arrive this many places out of order.
-const REPLAY_WINDOW: u32 = 1024;
+/// Packets may arrive this many places out of order: the kernel's limit. ESP numbers them before a queue such as `fq_codel`
+/// lets one flow overtake another.
+const REPLAY_WINDOW: u32 = 4096;
 
 const ALGORITHM: &[u8] = b"rfc4106(gcm(aes))";
 const ICV_BITS: u32 = 128;
@@ -186,6 +187,15 @@ pub(super) fn decode_state(payload: &[u8]) -> Result<Option<(StateId, StateInfo)
 pub(super) fn decode_packets(payload: &[u8]) -> Result<Option<(StateId, u64)>, DecodeError> {
     let packets = UserSaInfo::parse(payload)?.lifetime_cur.packets;
     Ok(decode_state(payload)?.map(|(id, _)| (id, packets)))
+}
+
+pub(super) fn decode_rejected(payload: &[u8]) -> Result<Option<(StateId, Rejected)>, DecodeError> {
+    let stats = UserSaInfo::parse(payload)?.stats;
+    let rejected = Rejected {
+        replay: u64::from(stats.replay_window) + u64::from(stats.replay),
+        integrity: stats.integrity_failed.into(),
+    };
+    Ok(decode_state(payload)?.map(|(id, _)| (id, rejected)))
 }
 
 /// Decodes the notification that one of our states has decrypted a packet from an unexpected port of its sender.

@@ -29,7 +29,8 @@ use zeroize::{Zeroize as _, Zeroizing};
 
 pub(super) use self::messages::decode_mapping;
 use self::messages::{
-    decode_packets, decode_policy, decode_rule, decode_state, mark, policy, selector, state,
+    decode_packets, decode_policy, decode_rejected, decode_rule, decode_state, mark, policy,
+    selector, state,
 };
 use super::{
     Error, HostPolicies, Kernel, Policy, PolicyAction, PolicyKey, StateId, StateInfo, StateSpec,
@@ -284,6 +285,13 @@ fn wipe(message: NetlinkMessage<XfrmMessage>) {
         if let XfrmAttrs::EncryptionAlgAead(mut algorithm) = attribute {
             algorithm.alg_key.zeroize();
         }
+    }
+}
+
+impl XfrmSocket {
+    /// The packets that each of our states has rejected.
+    pub fn rejected(&mut self) -> Result<BTreeMap<StateId, super::Rejected>, Error> {
+        self.each_state(decode_rejected)
     }
 }
 
