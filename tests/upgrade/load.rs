@@ -12,7 +12,6 @@ use overlay_tests::{
     Binaries, Container, Namespace, Session, Swarm, Wiring, interrupt,
     service::{BY_PACKETS, PORT, published, resolve},
     swarm::AGREED,
-    underlay::Offloads,
 };
 
 use crate::connections::{Connections, Way};
@@ -172,10 +171,7 @@ pub(crate) fn keeps_connections(trial: Trial, lines: &str) {
     let present = Binaries::find().expect("this release");
     let session = Session::for_test().expect("a session");
     // Plain veth pairs carry more new connections in the time that a replacement takes.
-    let wiring = Wiring {
-        offloads: Offloads::On,
-        ..Wiring::default()
-    };
+    let wiring = Wiring::default().at_full_speed();
     let swarm = Swarm::besides(session, wiring, &NAMES, MEMBERS, &former, lines);
     let mut swarm = swarm.expect("a swarm of the earlier release");
     swarm.network(NETWORK, trial.network).expect("a network");

@@ -27,7 +27,7 @@ pub(crate) struct Suspects {
     pub(crate) cleared: BTreeSet<u32>,
 }
 
-pub(super) const NO_PROBES: &str = "could not prepare the tests of the paths to other nodes";
+pub(super) const NO_PROBES: &str = "could not set up path probes";
 
 /// Containers work without these endpoints. `doctor` then says that the paths are not tested.
 pub(super) fn ensure_probes(
@@ -35,8 +35,7 @@ pub(super) fn ensure_probes(
     namespace: Option<&Arc<Namespace>>,
     settings: &Settings,
 ) -> Vec<ProbeEndpoint> {
-    let this = settings.translated_address;
-    let this = this.unwrap_or(reconciler.desired().this);
+    let this = settings.advertised(reconciler.desired().this);
     let ensured = namespace.map(|it| reconciler.plumbing().ensure_probes(it, this));
     let ensured = ensured.unwrap_or(Ok(Vec::new()));
     ensured

@@ -82,6 +82,13 @@ pub struct Settings {
     pub run_dir: PathBuf,
 }
 
+impl Settings {
+    /// The address by which other nodes know this one, whose own underlay address is `own`.
+    pub fn advertised(&self, own: IpAddr) -> IpAddr {
+        self.translated_address.unwrap_or(own)
+    }
+}
+
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 #[expect(clippy::struct_excessive_bools, reason = "they are keys of the file")]
 pub struct Services {

@@ -232,7 +232,7 @@ struct Unanswered {
 impl Drop for Unanswered {
     fn drop(&mut self) {
         let (path, seconds) = (self.path, self.since.elapsed().as_secs());
-        warn!(path, seconds, "Docker stopped waiting for an answer");
+        warn!(path, seconds, "plugin request cancelled by Docker");
     }
 }
 

@@ -50,10 +50,7 @@ impl Probes {
     pub(in crate::swarm) fn new(shared: Arc<Shared>) -> Self {
         let sockets = shared.probe_namespace.clone().and_then(|namespace| {
             let opened = Sockets::open(namespace).inspect_err(|error| {
-                warn!(
-                    error = chain(error),
-                    "could not open the sockets of the probes"
-                );
+                warn!(error = chain(error), "could not open probe sockets");
             });
             opened.ok().map(Mutex::new)
         });
@@ -89,8 +86,7 @@ impl Probes {
         let networks = view.networks.values().filter(|it| !it.ingress);
         let has_plain = networks.clone().any(|it| !it.encrypted) || networks.count() == 0;
         let kinds = [(false, has_plain), (true, is_partner)].into_iter();
-        let this = shared.settings.translated_address;
-        let this = this.unwrap_or(shared.desired().this);
+        let this = shared.settings.advertised(shared.desired().this);
         let mut sent = Sent {
             card: interface_name(route.ifindex),
             ..Sent::default()
