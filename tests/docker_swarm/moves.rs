@@ -2,7 +2,7 @@
 //! between two networks of Docker's driver.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     fs::{self, File},
     io::Write as _,
     thread,
@@ -25,6 +25,9 @@ const STEPS: [[&[&str]; 3]; 6] = [
     [&["old"], &["old", "new"], &["old"]],
     [&["old"], &["old"], &["old"]],
 ];
+
+/// The steps before which an update fails, and its networks. It brings the first network of the new driver, or takes the last.
+const FAILING: [(usize, [&[&str]; 3]); 2] = [(1, [&["old", "new"], &[], &["old"]]), (4, STEPS[5])];
 
 struct Move<'a> {
     scene: &'a Scene,
@@ -108,6 +111,42 @@ impl Move<'_> {
         eventually(|| self.expect_settled())
     }
 
+    /// Begins to move the second stack's application to the networks of another step, with a task that fails. Docker pauses
+    /// that update, and is then told to roll it back.
+    fn fail_and_roll_back(&self, from: [&[&str]; 3], to: [&[&str]; 3]) -> Result<()> {
+        let networks = |[shared, _, own]: [&[&str]; 3]| {
+            let own = own.iter().map(|it| format!("{}shop_{it}", self.name));
+            let all = shared.iter().map(|it| self.shared(it)).chain(own);
+            all.collect::<BTreeSet<String>>()
+        };
+        let (from, to, app) = (
+            networks(from),
+            networks(to),
+            format!("{}shop_app", self.name),
+        );
+        let added = to
+            .difference(&from)
+            .map(|it| format!(" --network-add {it}"));
+        let removed = from.difference(&to).map(|it| format!(" --network-rm {it}"));
+        let changes: String = added.chain(removed).collect();
+        let await_state = |state: &str| {
+            eventually(|| {
+                let status = &self.scene.get(MANAGER, &format!("services/{app}"))?["UpdateStatus"];
+                ensure!(status["State"] == state, "{app} is not {state}: {status}");
+                Ok(())
+            })
+        };
+        self.scene.manage(&format!(
+            "docker service update --detach --no-resolve-image --entrypoint false --restart-condition none \
+             --update-monitor 1m{changes} {app}"
+        ))?;
+        await_state("paused")?;
+        interrupt::pause(3 * PAUSE)?;
+        self.scene
+            .manage(&format!("docker service rollback --detach {app}"))?;
+        eventually(|| self.expect_settled())
+    }
+
     /// Each service has one task, which has its present networks.
     fn expect_settled(&self) -> Result<()> {
         let filter = json!({"name": [self.name]});
@@ -117,7 +156,8 @@ impl Move<'_> {
             let name = &service["Spec"]["Name"];
             let tasks = tasks.as_array().into_iter().flatten();
             let mut tasks = tasks.filter(|it| {
-                it["ServiceID"] == service["ID"] && it["Status"]["State"] != "shutdown"
+                let state = &it["Status"]["State"];
+                it["ServiceID"] == service["ID"] && state != "shutdown" && state != "failed"
             });
             let states: Vec<_> = tasks.clone().map(|it| it["Status"].to_string()).collect();
             let is_current = |task: &Value| {
@@ -167,6 +207,9 @@ impl Move<'_> {
         for (number, step) in STEPS.into_iter().enumerate().skip(1) {
             let mut file = File::options().append(true).open(&log)?;
             file.write_all(format!("step {number}\n").as_bytes())?;
+            if let Some((_, to)) = FAILING.into_iter().find(|(before, _)| *before == number) {
+                self.fail_and_roll_back(STEPS[number - 1], to)?;
+            }
             self.deploy(step)?;
         }
 

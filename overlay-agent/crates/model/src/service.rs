@@ -54,7 +54,8 @@ impl ClusterService {
     /// The label that is `true` while Docker's managers know of no running task.
     pub const IDLE: &str = "overlay.docker.idle";
 
-    /// The label that is `true` while its running tasks may have other networks than the service.
+    /// The label that it has while its running tasks may have other networks than the service. It lists the ports at which Docker's
+    /// routing mesh reaches them, as [`Self::YIELDED`] does.
     pub const MOVING: &str = "overlay.docker.moving";
 
     /// The label with the ports whose new clients are left to Docker's routing mesh, because only that reaches all tasks:
@@ -93,16 +94,22 @@ impl ClusterService {
         self.labels.contains_key(Self::MOVING)
     }
 
-    /// The value of the label [`Self::YIELDED`].
-    pub fn yielded_label(ports: impl Iterator<Item = PublishedPort>) -> String {
+    /// The value of the labels [`Self::MOVING`] and [`Self::YIELDED`].
+    pub fn ports_label(ports: impl Iterator<Item = PublishedPort>) -> String {
         let ports = ports.map(|port| format!("{}/{}", port.published, port.protocol));
         ports.collect::<Vec<_>>().join(",")
     }
 
-    /// See [`Self::YIELDED`].
-    pub fn yields(&self, port: &PublishedPort) -> bool {
-        self.labels.get(Self::YIELDED).is_some_and(|label| {
-            let port = Self::yielded_label([port.clone()].into_iter());
+    /// Whether a node leaves a port to Docker's routing mesh. One that knows no running task of a moving service does not
+    /// wait for [`Self::YIELDED`]: Docker may know one.
+    pub fn yields(&self, port: &PublishedPort, has_running_task: bool) -> bool {
+        let name = if has_running_task {
+            Self::YIELDED
+        } else {
+            Self::MOVING
+        };
+        self.labels.get(name).is_some_and(|label| {
+            let port = Self::ports_label([port.clone()].into_iter());
             label.split(',').any(|other| other == port)
         })
     }

@@ -16,7 +16,7 @@ use std::{
     time::Duration,
 };
 
-use futures_util::{StreamExt as _, stream};
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use overlay_api::{ApiError, ErrorKind};
 use overlay_cluster::state::Change;
 use overlay_docker::engine::{Engine, EngineError};
@@ -41,7 +41,7 @@ pub(super) const TASK_INTERVAL: Duration = Duration::from_millis(400);
 /// The most services that a request for tasks names. Docker looks each one up.
 const MAX_NAMED: usize = 16;
 
-/// The most services that are changed at once.
+/// The most services that are changed at once, or whose tasks are listed.
 const MAX_AT_ONCE: usize = 16;
 
 /// Time between two comparisons otherwise.
@@ -177,11 +177,13 @@ impl<'a> Services<'a> {
             }?;
         }
         // After the ending tasks, so that it has their successors.
-        for service in survey.moving(view) {
-            let mut tasks = self.engine.tasks_of(&service).await?;
+        let engine = self.engine;
+        let listing = stream::iter(survey.moving(view)).map(|service| async move {
+            let mut tasks = engine.tasks_of(&service).await?;
             tasks.retain(|task| task.is_running);
-            survey.running.insert(service, tasks);
-        }
+            Ok::<_, EngineError>((service, tasks))
+        });
+        survey.running = listing.buffer_unordered(MAX_AT_ONCE).try_collect().await?;
         Ok(Some(survey))
     }
 

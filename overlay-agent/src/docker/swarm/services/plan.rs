@@ -88,8 +88,8 @@ impl Survey {
 
     /// The labels of a service whose tasks do not all have its networks yet.
     ///
-    /// Docker's routing mesh reaches the tasks of both drivers, so it keeps the ports while one is on none of our networks. It does
-    /// not reach tasks with rules.
+    /// Docker's routing mesh reaches the tasks of both drivers, so it keeps the ports while one is on none of our networks, or
+    /// the next will be. It does not reach tasks with rules.
     fn move_labels(
         &self,
         service: &EngineService,
@@ -103,16 +103,26 @@ impl Survey {
         };
         let wanted = self.vnis(service.networks.keys(), view);
         let vnis = |task: &EngineTask| self.vnis(task.networks.iter(), view);
-        if service.is_updating || tasks.iter().any(|task| vnis(task) != wanted) {
-            labels.insert(ClusterService::MOVING.to_owned(), "true".to_owned());
-        }
+        let dockers = service.ports.iter().filter(|port| ports.contains(port));
+        let dockers = ClusterService::ports_label(dockers.map(|port| port.at(0)));
+        // On a busy host, Docker has finished before all nodes know that the new tasks run.
+        let known = view.services.get(&service_id(&service.id));
+        let is_settling =
+            self.active.contains(&service.id) && known.is_some_and(|it| it.is_moving());
+        let is_leaving = wanted.is_empty();
         let (foreign, ours): (Vec<_>, Vec<_>) = tasks.iter().partition(|it| vnis(it).is_empty());
         let stays = |task: &&EngineTask| self.ending.iter().all(|other| other.id != task.id);
         let is_ours_alone = has_rules && ours.iter().any(stays);
-        if !foreign.is_empty() && !is_ours_alone {
-            let dockers = service.ports.iter().filter(|port| ports.contains(port));
-            let label = ClusterService::yielded_label(dockers.map(|port| port.at(0)));
-            labels.insert(ClusterService::YIELDED.to_owned(), label);
+        let is_yielded = (is_leaving || !foreign.is_empty()) && !is_ours_alone;
+        if is_yielded {
+            labels.insert(ClusterService::YIELDED.to_owned(), dockers.clone());
+        }
+        if service.is_updating || is_settling || tasks.iter().any(|task| vnis(task) != wanted) {
+            let reached = (is_yielded || !has_rules).then_some(dockers);
+            labels.insert(
+                ClusterService::MOVING.to_owned(),
+                reached.unwrap_or_default(),
+            );
         }
         labels
     }

@@ -319,7 +319,7 @@ fn dockers_routing_mesh_keeps_its_ports_while_a_task_is_on_none_of_our_networks(
             let listed = survey.moving(&view).into_iter();
             survey.running = listed.map(|id| (id, tasks.to_vec())).collect();
             let known = settle(&survey, &mut view).unwrap();
-            let yielded = known.ports.iter().filter(|port| known.yields(port));
+            let yielded = known.ports.iter().filter(|port| known.yields(port, true));
             let yielded: Vec<u16> = yielded.map(|port| port.published).collect();
             (known.is_moving(), yielded)
         };
@@ -335,6 +335,41 @@ fn dockers_routing_mesh_keeps_its_ports_while_a_task_is_on_none_of_our_networks(
     assert_eq!(
         after(&[publish, ("overlay.allow-from", "stack")], &steps),
         [(true, vec![8080]), (true, vec![]), (false, vec![])]
+    );
+}
+
+#[test]
+fn dockers_routing_mesh_gets_the_ports_before_the_last_task_leaves_our_networks() {
+    let mut view = empty();
+    settle(&survey(&[web(1, "8080:80", &[])]), &mut view);
+    let mut survey = survey(&[web(3, "8080:80", &[])]);
+    let id = survey.services.objects[0].id.clone();
+    survey.running.insert(id, vec![task("old", &["n1"])]);
+
+    let known = settle(&survey, &mut view).unwrap();
+
+    assert!(known.yields(known.ports.first().unwrap(), true));
+}
+
+#[test]
+fn nodes_that_know_no_running_task_yield_until_the_service_is_at_rest() {
+    let yields = |labels: &[(&str, &str)]| {
+        let (mut view, mut survey) = (empty(), survey(&[web(1, "8080:80", labels)]));
+        let id = survey.services.objects[0].id.clone();
+        [("n3", true), ("n1", true), ("n1", false)].map(|(network, is_active)| {
+            survey
+                .running
+                .insert(id.clone(), vec![task("t", &[network])]);
+            survey.active = is_active.then(|| id.clone()).into_iter().collect();
+            let known = settle(&survey, &mut view).unwrap();
+            known.yields(known.ports.first().unwrap(), false)
+        })
+    };
+
+    assert_eq!(yields(&[]), [true, true, false]);
+    assert_eq!(
+        yields(&[("overlay.allow-from", "stack")]),
+        [true, false, false]
     );
 }
 

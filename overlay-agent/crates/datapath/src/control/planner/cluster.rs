@@ -131,12 +131,6 @@ impl Cluster {
         }
     }
 
-    /// Takes over every claim; what else is known of the nodes stays.
-    pub fn set_claims(&mut self, claims: BTreeMap<(Vni, IpAddr), (NodeId, Claim)>) {
-        self.observed.claims = claims;
-        self.index_tasks();
-    }
-
     /// Takes over the winning claim on one address; returns the change of its route, if there is one.
     pub fn claim(
         &mut self,

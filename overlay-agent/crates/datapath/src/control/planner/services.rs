@@ -258,11 +258,17 @@ impl Cluster {
         if service.balance() == Balance::Local {
             prefer_local(&mut tasks);
         }
-        let yielded = balanced.ports.iter().filter(|port| service.yields(port));
-        balanced.yielded = yielded.cloned().collect();
+        let has_running_task = service.networks.keys().any(|vni| !last.contains(vni));
+        let yields = |port: &PublishedPort| service.yields(port, has_running_task);
+        balanced.yielded = balanced
+            .ports
+            .iter()
+            .filter(|it| yields(it))
+            .cloned()
+            .collect();
         if !tasks.values().any(|task| task.is_open) {
             // Clients that skip the host's rules must not be refused either.
-            balanced.ports.retain(|port| !service.yields(port));
+            balanced.ports.retain(|port| !yields(port));
             balanced.yielded.clear();
         }
         balanced.tasks = tasks;
@@ -440,21 +446,6 @@ impl Cluster {
         if let Some(service) = service(after) {
             self.services.others.insert(service, place);
             self.services.touched.insert(service);
-        }
-    }
-
-    /// Finds all tasks in the claims again.
-    pub(super) fn index_tasks(&mut self) {
-        let before = std::mem::take(&mut self.services.others);
-        self.services.touched.extend(before.0.into_keys());
-        for ((vni, address), (_, claim)) in &self.observed.claims {
-            let Some(task) = claim.task else { continue };
-            let place = Place {
-                vni: *vni,
-                address: *address,
-            };
-            self.services.others.insert(task.service, place);
-            self.services.touched.insert(task.service);
         }
     }
 }

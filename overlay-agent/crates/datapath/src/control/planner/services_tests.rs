@@ -134,6 +134,27 @@ fn the_last_task_of_a_moving_service_serves_while_it_drains() {
 }
 
 #[test]
+fn ports_of_a_moving_service_are_left_to_docker_until_a_task_is_known_to_run() {
+    let (mut view, port) = (view(1), port(PublishMode::Ingress));
+    let service = service_of(&mut view, 1);
+    let label = ClusterService::ports_label([port.clone()].into_iter());
+    service
+        .labels
+        .insert(ClusterService::MOVING.to_owned(), label);
+    service.ports = [port].into();
+    let mut cluster = cluster(view);
+
+    let states = [TaskState::Starting, TaskState::Running, TaskState::Draining];
+    let found = states.map(|state| {
+        announce(&mut cluster, place(1, 9), 2, 1, state);
+        let balanced = only(cluster.take_services());
+        (balanced.ports.len(), balanced.yielded.len())
+    });
+
+    assert_eq!(found, [(0, 0), (1, 0), (1, 1)]);
+}
+
+#[test]
 fn a_suspect_gets_no_new_flows_unless_nobody_else_is_there() {
     let mut cluster = cluster(view(1));
     announce(&mut cluster, place(1, 8), 2, 1, TaskState::Running);
