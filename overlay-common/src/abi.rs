@@ -118,6 +118,8 @@ pub mod map {
     pub const FLOW_QUEUE: &str = "FLOW_QUEUE";
     /// `Owner::counter` → `u32`: entries of `FLOW`, roughly. The agent corrects them.
     pub const FLOW_USE: &str = "FLOW_USE";
+    /// Index 0 → `Pending` per CPU: what these counters lack.
+    pub const FLOW_PENDING: &str = "FLOW_PENDING";
     /// Up to 0.2.0, the flows without an answer.
     pub const FLOW_NEW: &str = "FLOW_NEW";
     /// The `FLOW` of the earlier programs while these are replaced, otherwise an empty map. Not pinned under this name.
@@ -201,7 +203,7 @@ pub mod map {
     pub const TRIAL: &str = "TRIAL";
 
     /// Every map of the object that is pinned.
-    pub const ALL: [&str; 53] = [
+    pub const ALL: [&str; 54] = [
         ENDPOINT,
         INTERFACE,
         ROUTE,
@@ -218,6 +220,7 @@ pub mod map {
         FLOW_SEEN,
         FLOW_QUEUE,
         FLOW_USE,
+        FLOW_PENDING,
         FRAGMENT,
         TRANSIT,
         OWN_ADDRESS,

@@ -4,7 +4,7 @@ use crate::{address::Address, shared::shared};
 
 shared! {
     /// The read-only global of the programs, frozen at load so that the verifier removes disabled code.
-    pub struct Config [72] {
+    pub struct Config [80] {
         /// This node's IPv4 data-path address (mapped), or `::`.
         pub local_ipv4: Address,
         /// This node's IPv6 data-path address, or `::`.
@@ -37,7 +37,10 @@ shared! {
         pub cache_ticks: u16,
         /// The capacity of `FLOW`.
         pub flows: u32,
-        /// Entries in each lane of `FLOW_QUEUE`.
+        /// The number of lanes in `FLOW_QUEUE`, and the entries of each.
+        pub lanes: u32,
         pub lane_length: u32,
+        /// See [`crate::flow::room::batch`].
+        pub flow_batch: u32,
     }
 }

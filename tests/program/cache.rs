@@ -161,11 +161,36 @@ fn every_packet_is_treated_as_without_the_cache() {
     for number in 0..1000 {
         let (program, packet) = any_packet(&mut random);
 
-        let [seen, expected] =
-            [&mut cached, &mut uncached].map(|it| comparable(it.run(program, &packet), &packet));
+        // The second packet makes an entry.
+        for _ in 0..random.random_range(1..=3) {
+            let [seen, expected] = [&mut cached, &mut uncached]
+                .map(|it| comparable(it.run(program, &packet), &packet));
 
-        assert_eq!(seen, expected, "packet {number}: {packet:?}");
+            assert_eq!(seen, expected, "packet {number}: {packet:?}");
+        }
     }
+}
+
+#[test]
+fn only_a_packet_that_repeats_soon_gets_an_entry() {
+    stay_on_this_cpu();
+    let udp = packet::udp(1000, 2000, &[7; 20]);
+    let ends = (CLIENT_MAC, GATEWAY_MAC);
+    let packet = between(ends, CLIENT.into(), REMOTE.into(), 17, &udp);
+    let mut fixture = Fixture::new();
+    let peers: HashMap<_, u32, Peer> = fixture.map(map::PEER);
+    let peer = peers.get(&1, 0).expect("the peer");
+
+    let is_cached = [(); 2].map(|()| {
+        let mut peers: HashMap<_, u32, Peer> = fixture.map(map::PEER);
+        peers.insert(1, peer, 0).expect("insert");
+        fixture.run(FROM_CONTAINER, &packet);
+        let mut peers: HashMap<_, u32, Peer> = fixture.map_unnoticed(map::PEER);
+        peers.remove(&1).expect("removed");
+        fixture.run(FROM_CONTAINER, &packet).reasons.is_empty()
+    });
+
+    assert_eq!(is_cached, [false, true]);
 }
 
 #[test]

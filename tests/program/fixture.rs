@@ -119,6 +119,7 @@ impl Fixture {
 
     fn load(flows: u32, cache_ticks: u16) -> Self {
         let pins = pin_directory();
+        let (lanes, lane_length) = room::lanes(room::queue_length(flows, u32::MAX));
         let config = Config {
             local_ipv4: Address::from_v4(LOCAL_VTEP),
             local_ipv6: Address::from_v6(LOCAL_VTEP_V6),
@@ -136,7 +137,9 @@ impl Fixture {
             container_sockets: 0,
             cache_ticks,
             flows,
-            lane_length: room::lane_length(flows, u32::MAX),
+            lanes,
+            lane_length,
+            flow_batch: room::batch(flows, 2),
         };
         let path = Path::new(env!("CARGO_MANIFEST_DIR"))
             .join("../overlay-agent/crates/datapath/bpf/overlay.o");

@@ -88,7 +88,9 @@ fn usual() -> Config {
         container_sockets: 1,
         cache_ticks: 25,
         flows: 524_288,
-        lane_length: 4096,
+        lanes: 256,
+        lane_length: 256,
+        flow_batch: 64,
         mark: 0xe500_0000,
     }
 }

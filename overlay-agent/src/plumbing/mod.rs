@@ -200,9 +200,10 @@ impl KernelPlumbing {
     }
 
     /// Removes the vxlan device and the devices for headroom; returns the names of those that were there.
-    pub(crate) fn remove_tunnel(&mut self) -> Result<Vec<&'static str>, TunnelError> {
+    pub(crate) fn remove_tunnel(&mut self) -> Result<Vec<String>, TunnelError> {
         let tunnel = self.tunnel.remove(&mut self.socket)?.then_some(TUNNEL_NAME);
         Ok(tunnel
+            .map(str::to_owned)
             .into_iter()
             .chain(headroom::remove(&mut self.socket)?)
             .collect())
@@ -410,7 +411,7 @@ pub(crate) fn interface_name(ifindex: u32) -> String {
 /// Whether this is the name of an interface that an agent creates.
 pub(crate) fn is_our_name(name: &str) -> bool {
     [GATEWAY_NAME, gateway::FAR, TUNNEL_NAME, dns::NAME].contains(&name)
-        || headroom::NAMES.contains(&name)
+        || headroom::is_name(name)
         || probes::NAMES.contains(&name)
         || is_end(name, HOST_PREFIX)
         || is_end(name, WAITING_PREFIX)

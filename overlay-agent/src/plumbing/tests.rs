@@ -198,6 +198,34 @@ fn an_interface_is_removed_once_and_never_another_one() {
 }
 
 #[test]
+fn more_pairs_than_a_bridge_has_ports_get_headroom() {
+    let (host, container) = (namespace(), namespace());
+    let mut plumbing = plumbing_in(&host, 4789);
+    let socket = &mut plumbing.socket;
+    headroom::ensure(socket);
+
+    let mut bridges = (0..1030).map(|number| {
+        let name = format!("end{number}");
+        let pair = VethPair {
+            name: &name,
+            mac: None,
+            peer_name: &name,
+            peer_mac: None,
+            peer_namespace: &container,
+            mtu: 1450,
+        };
+        let end = socket.create_veth(&pair).unwrap();
+        headroom::give(socket, end.ifindex);
+        socket.link_by_name(&name).unwrap().port_of
+    });
+
+    assert_eq!(bridges.position(|bridge| bridge.is_none()), None);
+    let removed = headroom::remove(socket).unwrap();
+    assert_eq!(removed[2..], ["ovl-headroom1", "ovl-headroom1v"]);
+    assert!(removed.iter().all(|name| is_our_name(name)));
+}
+
+#[test]
 fn the_tunnel_is_created_once_and_restored_with_its_index() {
     let host = namespace();
     let mut plumbing = plumbing_in(&host, 4789);

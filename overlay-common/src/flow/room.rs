@@ -18,23 +18,53 @@ shared! {
     }
 }
 
-/// `FLOW_QUEUE` has this many queues, so that two processors seldom take the same place.
-pub const LANES: u32 = 16;
+/// `FLOW_QUEUE` consists of lanes of about this length, so that two processors seldom use the same one.
+const LANE_LENGTH: u32 = 256;
+
+/// A processor gives this many connections to one lane, whose memory is in its cache meanwhile, and then takes the next.
+const STAY: u32 = 16;
 
 /// Counters in `FLOW_USE`. The first counts all entries.
 pub const COUNTERS: u32 = 16_384;
 /// The second counts connections that lost their place in the queue before they were established, since the last sweep.
 pub const EVICTED: u32 = 1;
 
-/// The length of each lane. With two entries for a connection, the queue covers half of the table at most.
-pub const fn lane_length(flows: u32, new_flows: u32) -> u32 {
+/// The entries of `FLOW_QUEUE`, a multiple of 16. With two entries for a connection, it covers half of the table at most.
+pub const fn queue_length(flows: u32, new_flows: u32) -> u32 {
     let length = if new_flows < flows / 4 {
         new_flows
     } else {
         flows / 4
     };
-    if length < LANES { 1 } else { length / LANES }
+    if length < 16 { 16 } else { length / 16 * 16 }
 }
+
+/// The number of lanes in a queue, and the length of each.
+#[inline(always)]
+pub const fn lanes(queue_length: u32) -> (u32, u32) {
+    let count = queue_length / LANE_LENGTH + (queue_length < LANE_LENGTH) as u32;
+    (count, queue_length / count)
+}
+
+/// The lane for the connection with this number among those of a processor, before it is reduced to the number of lanes.
+/// Each processor uses all lanes in turn, so one alone has the whole queue.
+#[inline(always)]
+pub const fn lane(processor: u32, number: u32) -> u32 {
+    number / STAY + processor * 37
+}
+
+/// A processor gathers its changes of a counter in `FLOW_PENDING` until they reach this number. So no counter in `FLOW_USE`
+/// is wrong by more than a 256th of the table.
+pub const fn batch(flows: u32, processors: u32) -> u32 {
+    match flows / 256 / processors {
+        0 => 1,
+        batch @ 1..=64 => batch,
+        _ => 64,
+    }
+}
+
+/// Value of `FLOW_PENDING`: what a processor has yet to add to each counter.
+pub type Pending = [i8; COUNTERS as usize];
 
 /// Whether somebody who has `own` entries gets another. One alone gets four fifths of the table, and whoever has most is
 /// refused first (Choudhury and Hahne, IEEE/ACM Transactions on Networking 6(2), 1998).
@@ -91,6 +121,29 @@ impl Owner {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_lanes_of_any_queue_fit_into_it_and_leave_little() {
+        for length in (1..5000).map(|flows| queue_length(flows * 64, u32::MAX)) {
+            let (count, each) = lanes(length);
+
+            assert!(
+                (length - count..=length).contains(&(count * each)),
+                "{length}"
+            );
+        }
+    }
+
+    #[test]
+    fn sixty_four_processors_begin_in_different_lanes() {
+        let (count, _) = lanes(65_536);
+        let mut taken = [false; 256];
+
+        for processor in 0..64 {
+            let lane = (lane(processor, 0) % count) as usize;
+            assert!(!core::mem::replace(&mut taken[lane], true), "{processor}");
+        }
+    }
 
     #[test]
     fn whoever_has_most_is_refused_first_and_leaves_room_for_others() {

@@ -8,10 +8,10 @@ use aya_ebpf::{
 use overlay_common::flow::FlowKey;
 use overlay_ebpf::decision::{
     cache,
-    cache::{Entry, FLOW_EPOCHS, Key, Moment, SLOTS, Scope},
+    cache::{Entry, FLOW_EPOCHS, Key, Moment, RECENT, SLOTS, Scope},
 };
 
-use super::config;
+use super::{config, work};
 use crate::context;
 
 /// The agent sizes it for the CPUs that are present. A map per CPU would take memory for all that could be added.
@@ -24,15 +24,61 @@ static CACHE_EPOCH: Array<u32> = Array::pinned(1, 0);
 #[map]
 static FLOW_EPOCH: Array<u32> = Array::pinned(FLOW_EPOCHS, 0);
 
-/// The place of a packet's entry, whoever has it.
+/// The place of an entry, whoever has it.
+#[derive(Clone, Copy)]
+pub(crate) struct Place {
+    hash: u32,
+}
+
+impl Place {
+    #[inline(always)]
+    pub(crate) fn of(key: &Key, scope: Scope, backend: u32) -> Self {
+        Self {
+            hash: cache::hash(key, scope, backend),
+        }
+    }
+
+    #[inline(always)]
+    pub(crate) fn entry(self) -> Option<&'static mut Entry> {
+        // SAFETY: takes no argument.
+        let first = unsafe { bpf_get_smp_processor_id() } * SLOTS;
+        let entry = CACHE.get_ptr_mut(first + cache::slot(self.hash, SLOTS))?;
+        // SAFETY: the entry is this CPU's, where programs do not interrupt one another; zeros are valid; and callers use
+        // one entry at a time.
+        Some(unsafe { &mut *entry })
+    }
+
+    /// False if the entry is another packet's. It does not read the entry, which the processor would have to fetch.
+    #[inline(always)]
+    pub(crate) fn may_be_own(self) -> bool {
+        self.tag().is_some_and(|tag| *tag == self.hash as u8)
+    }
+
+    #[inline(always)]
+    pub(crate) fn take(self) {
+        if let Some(tag) = self.tag() {
+            *tag = self.hash as u8;
+        }
+    }
+
+    #[inline(always)]
+    fn tag(self) -> Option<&'static mut u8> {
+        let state = work::state().ok()?;
+        // SAFETY: see `state`; nothing else uses this field.
+        Some(unsafe { &mut (*state).tags[cache::slot(self.hash, SLOTS) as usize] })
+    }
+}
+
+/// Notes a packet that has no entry. True if one of the last such packets would have had the same. The entries of rarer
+/// packets drop out of the processor's caches, and then cost more than the tables.
 #[inline(always)]
-pub(crate) fn entry(key: &Key, scope: Scope, backend: u32) -> Option<&'static mut Entry> {
-    // SAFETY: takes no argument.
-    let first = unsafe { bpf_get_smp_processor_id() } * SLOTS;
-    let entry = CACHE.get_ptr_mut(first + cache::slot(key, scope, backend))?;
-    // SAFETY: the entry is this CPU's, where programs do not interrupt one another; zeros are valid; and callers use one
-    // entry at a time.
-    Some(unsafe { &mut *entry })
+pub(crate) fn is_busy(key: &Key, scope: Scope) -> bool {
+    let hash = cache::hash(key, scope, 0);
+    work::state().is_ok_and(|state| {
+        // SAFETY: see `state`; nothing else uses this field.
+        let last = unsafe { &mut (*state).recent[cache::slot(hash, RECENT) as usize] };
+        core::mem::replace(last, hash) == hash
+    })
 }
 
 /// The time and the epochs. They must be read before the tables.

@@ -21,7 +21,9 @@ static CONFIG: Config = Config {
     container_sockets: 0,
     cache_ticks: 0,
     flows: 0,
+    lanes: 0,
     lane_length: 0,
+    flow_batch: 0,
 };
 
 /// Declares a reader for each field. Volatile, because the compiler must not assume the zeros above.
@@ -69,6 +71,10 @@ settings! {
     cache_ticks: u16;
     /// The capacity of `FLOW`.
     flows: u32;
-    /// Entries in each lane of `FLOW_QUEUE`.
+    /// The lanes of `FLOW_QUEUE`.
+    lanes: u32;
+    /// Entries in each of them.
     lane_length: u32;
+    /// How many changes of a counter a CPU gathers.
+    flow_batch: u32;
 }

@@ -7,19 +7,19 @@ use core::ptr::NonNull;
 
 use aya_ebpf::{
     bindings::BPF_F_NO_PREALLOC,
-    helpers::generated::bpf_ktime_get_coarse_ns,
+    helpers::generated::{bpf_get_smp_processor_id, bpf_ktime_get_coarse_ns},
     macros::map,
-    maps::{Array, HashMap, LruHashMap},
+    maps::{Array, HashMap, LruHashMap, PerCpuArray},
 };
 use overlay_common::flow::{
     Flow, FlowKey,
-    room::{COUNTERS, EVICTED, LANES, Queued},
+    room::{self, COUNTERS, EVICTED, Pending, Queued},
 };
 
 use super::{
     cache,
     config::{self, earlier_flows},
-    ignore,
+    ignore, work,
 };
 
 #[map]
@@ -34,6 +34,9 @@ static FLOW_QUEUE: Array<Queued> = Array::pinned(65_536, 0);
 
 #[map]
 static FLOW_USE: Array<u32> = Array::pinned(COUNTERS, 0);
+
+#[map]
+static FLOW_PENDING: PerCpuArray<Pending> = PerCpuArray::pinned(1, 0);
 
 #[map]
 static EARLIER_FLOW: HashMap<FlowKey, Flow> = HashMap::with_max_entries(1, BPF_F_NO_PREALLOC);
@@ -113,19 +116,26 @@ pub(crate) fn insert(key: &FlowKey, flow: &Flow, counter: u32) -> bool {
     true
 }
 
+/// Removes an entry, and that of the other direction.
 #[inline(always)]
-pub(crate) fn remove(key: &FlowKey, counter: u32) {
-    if FLOW.remove(key).is_ok() {
-        count(counter, -1);
-    }
+pub(crate) fn remove(key: &FlowKey, reverse_key: Option<&FlowKey>, counter: u32) {
+    let removed = reverse_key.map_or(0, erase) + erase(key);
+    count(counter, -removed);
+}
+
+/// Returns 1 if `FLOW` had the entry.
+#[inline(always)]
+fn erase(key: &FlowKey) -> i32 {
+    let was_there = FLOW.remove(key).is_ok();
     if earlier_flows() != 0 {
         ignore(EARLIER_FLOW.remove(key));
         ignore(EARLIER_NEW.remove(key));
     }
     cache::end_flow(key);
+    was_there.into()
 }
 
-/// The entries of the owner with this counter, or all for 0.
+/// The entries of the owner with this counter, or all for 0, without what the CPUs have gathered.
 #[inline(always)]
 pub(crate) fn used(counter: u32) -> u32 {
     FLOW_USE
@@ -144,13 +154,41 @@ fn count(counter: u32, change: i32) {
     add(counter, change);
 }
 
-/// If two CPUs count at once, one of them is lost, in either direction.
-#[inline(always)]
+/// Most changes stay with this CPU. As long as connections end as fast as they begin, all do.
+#[inline(never)]
 fn add(index: u32, change: i32) {
-    if let Some(count) = FLOW_USE.get_ptr_mut(index) {
-        // SAFETY: a valid entry, to which no reference is kept.
-        let count = unsafe { &mut *count };
-        *count = count.wrapping_add_signed(change);
+    let Some(pending) = FLOW_PENDING.get_ptr_mut(0) else {
+        return;
+    };
+    // The compiler knows the range of the index, but the verifier must see it checked.
+    let index = work::opaque(index.into()) as u32 % COUNTERS;
+    // SAFETY: a valid entry of this CPU, to which no reference is kept.
+    let pending = unsafe { &mut (*pending)[index as usize] };
+    let sum = i32::from(*pending) + change;
+    *pending = sum as i8;
+    if sum * sum >= (config::flow_batch() * config::flow_batch()).cast_signed()
+        && let Some(count) = FLOW_USE.get_ptr_mut(index)
+    {
+        *pending = 0;
+        // SAFETY: a valid entry.
+        unsafe { atomic_add(count, sum.cast_unsigned()) };
+    }
+}
+
+/// `core` has no such operation for BPF. This one does not fetch the former value, which needs Linux 5.18 on arm64.
+///
+/// # Safety
+///
+/// `place` must be valid and aligned.
+#[inline(always)]
+unsafe fn atomic_add(place: *mut u32, value: u32) {
+    // SAFETY: the caller's.
+    unsafe {
+        #[cfg(target_arch = "bpf")]
+        core::arch::asm!("lock *(u32 *)({} + 0) += {}", in(reg) place, in(reg) u64::from(value), options(nostack));
+        #[cfg(not(target_arch = "bpf"))]
+        core::sync::atomic::AtomicU32::from_ptr(place)
+            .fetch_add(value, core::sync::atomic::Ordering::Relaxed);
     }
 }
 
@@ -165,14 +203,19 @@ pub(crate) fn expect() {
     }
 }
 
-/// The oldest place in the lane for this number, which becomes its newest.
+/// The oldest place in this CPU's present lane, which becomes its newest.
 #[inline(always)]
-pub(crate) fn oldest(number: u32) -> Option<&'static mut Queued> {
-    let lane = number % LANES;
+pub(crate) fn oldest() -> Option<&'static mut Queued> {
+    // SAFETY: see `state`; nothing else uses this field.
+    let opened = unsafe { &mut (*work::state().ok()?).opened };
+    *opened = opened.wrapping_add(1);
+    // SAFETY: takes no argument.
+    let lane = room::lane(unsafe { bpf_get_smp_processor_id() }, *opened);
+    let start = lane.checked_rem(config::lanes())? * config::lane_length();
     // SAFETY: a valid entry. If two CPUs take the same place, one connection is left to the agent.
-    let first = unsafe { &mut *FLOW_QUEUE.get_ptr_mut(lane)? };
-    let place = first.oldest;
-    first.oldest = place.wrapping_add(1).checked_rem(config::lane_length())?;
+    let first = unsafe { &mut *FLOW_QUEUE.get_ptr_mut(start)? };
+    let place = first.oldest.checked_rem(config::lane_length())?;
+    first.oldest = place + 1;
     // SAFETY: the same; the reference above has ended.
-    Some(unsafe { &mut *FLOW_QUEUE.get_ptr_mut(place * LANES + lane)? })
+    Some(unsafe { &mut *FLOW_QUEUE.get_ptr_mut(start + place)? })
 }

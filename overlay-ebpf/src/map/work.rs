@@ -15,7 +15,7 @@ use overlay_common::{
 use overlay_ebpf::{
     arrival::admission::Packet,
     decision::{
-        cache::{Encrypted, Moment, Scope, Seen, Tracking},
+        cache::{Encrypted, Moment, RECENT, SLOTS, Scope, Seen, Tracking},
         next::Next,
         protection::Protection,
         verdict::Verdict,
@@ -138,6 +138,12 @@ pub(super) struct State {
     work: Work,
     pub(super) check: Check,
     pub(super) endpoint: Endpoint,
+    /// The connections that it has opened.
+    pub(super) opened: u32,
+    /// For each of its entries in the flow cache, a byte of the hash.
+    pub(super) tags: [u8; SLOTS as usize],
+    /// The hashes of its last packets that had no entry in the flow cache.
+    pub(super) recent: [u32; RECENT as usize],
     pub(super) scratch: [u8; scratch::LENGTH],
 }
 
@@ -156,6 +162,19 @@ pub(super) fn state() -> Result<*mut State, Reason> {
 #[inline(always)]
 pub(crate) fn barrier() {
     compiler_fence(Ordering::SeqCst);
+}
+
+/// Hides from the compiler what it knows of a number. Unlike `black_box`, this compiles to no instruction.
+#[inline(always)]
+pub(crate) fn opaque(number: u64) -> u64 {
+    #[cfg(target_arch = "bpf")]
+    let number = {
+        let mut hidden = number;
+        // SAFETY: no instruction.
+        unsafe { core::arch::asm!("/* {} */", inout(reg) hidden, options(nomem, nostack, pure)) };
+        hidden
+    };
+    number
 }
 
 /// This CPU's state, as an earlier part of the same program left it.

@@ -1,6 +1,6 @@
 //! Cleartext from the underlay for an encrypted network: forgeries.
 
-use overlay_common::abi::program::FROM_UNDERLAY;
+use overlay_common::{abi::program::FROM_UNDERLAY, address::Address};
 
 use super::*;
 use crate::fixture::{
@@ -128,7 +128,7 @@ fn other_decrypted_frames_go_the_kernels_way_with_their_mark() {
 }
 
 #[test]
-fn the_cache_repeats_nothing_for_a_packet_that_another_or_nobody_has_encrypted() {
+fn the_cache_only_repeats_a_packet_that_the_same_peer_has_encrypted() {
     crate::cache::stay_on_this_cpu();
     let mut fixture = encrypted();
     let family = crate::services::families()[0];
@@ -148,11 +148,20 @@ fn the_cache_repeats_nothing_for_a_packet_that_another_or_nobody_has_encrypted()
         (&inner()[0], Walk::Decrypted),
     ] {
         let packet = over_v4(Ipv4::udp(), frame);
-        let mut run = |mark| fixture.run_marked(FROM_UNDERLAY, &packet, mark);
-        let first = run(inbound(MARK, 1));
+        let first = fixture.run_marked(FROM_UNDERLAY, &packet, inbound(MARK, 1));
         expect(&first.0, Action::Redirect, walk);
+        // The second packet makes the entry, and the third asks no table.
+        fixture.run_marked(FROM_UNDERLAY, &packet, inbound(MARK, 1));
+        let key = EndpointKey::new(VNI, Address::from_v4(CLIENT));
+        let mut endpoints: HashMap<_, _, Endpoint> = fixture.map_unnoticed(abi::map::ENDPOINT);
+        let client = endpoints.get(&key, 0).expect("the client");
+        endpoints.remove(&key).expect("removed");
+        let third = fixture.run_marked(FROM_UNDERLAY, &packet, inbound(MARK, 1));
+        assert_eq!(format!("{third:?}"), format!("{first:?}"));
+        let mut endpoints: HashMap<_, _, Endpoint> = fixture.map_unnoticed(abi::map::ENDPOINT);
+        endpoints.insert(key, client, 0).expect("inserted");
 
-        assert_eq!(format!("{:?}", run(inbound(MARK, 1))), format!("{first:?}"));
+        let mut run = |mark| fixture.run_marked(FROM_UNDERLAY, &packet, mark);
         expect_drop(&run(0).0, Reason::Cleartext);
         expect(&run(inbound(MARK, 3)).0, Action::Pass, Walk::LeftToKernel);
     }

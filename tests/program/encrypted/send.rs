@@ -196,6 +196,8 @@ fn the_cache_asks_for_encryption_too() {
     crate::cache::stay_on_this_cpu();
     let (mut fixture, packet) = (encrypted(), to(REMOTE, 100));
     let first = format!("{:?}", fixture.run_marked(FROM_CONTAINER, &packet, 0));
+    // The second packet makes the entry.
+    fixture.run(FROM_CONTAINER, &packet);
     let mut interfaces: HashMap<_, u32, Interface> = fixture.map_unnoticed(abi::map::INTERFACE);
     interfaces.remove(&1).expect("the client");
 

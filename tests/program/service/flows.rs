@@ -1,8 +1,13 @@
 //! Which flows are stored, and how long they count.
 
-use overlay_common::flow::{
-    FLOW_FORWARD,
-    progress::{self, Standing},
+use aya::maps::{Array, PerCpuArray};
+use overlay_common::{
+    abi::map,
+    flow::{
+        FLOW_FORWARD,
+        progress::{self, Standing},
+        room::Pending,
+    },
 };
 
 use super::*;
@@ -87,6 +92,32 @@ fn floods_and_churn_take_half_of_the_table_and_no_established_connection() {
     assert_eq!(fixture.flows().len(), 128 + 4);
     assert_eq!(standing(&mut fixture, 4000), Some(Standing::Established));
     assert_eq!(standing(&mut fixture, 4001), Some(Standing::HalfClosed));
+}
+
+#[test]
+fn churn_fills_the_whole_queue_from_one_cpu_and_then_leaves_the_shared_counter_alone() {
+    const QUEUE: u16 = 8192;
+    crate::cache::stay_on_this_cpu();
+    let [family, _] = families();
+    let mut fixture = Fixture::with_flows(4 * u32::from(QUEUE));
+    let mut open = |port| {
+        fixture.run_uncounted(FROM_CONTAINER, &tcp_to(&family, family.far, port, SYN));
+        let counters: Array<_, u32> = fixture.map_unnoticed(map::FLOW_USE);
+        counters.get(&0, 0).expect("the count of all entries")
+    };
+
+    let mut counts: Vec<u32> = (10_000..10_000 + QUEUE + 1001).map(&mut open).collect();
+
+    let pending: PerCpuArray<_, Pending> = fixture.map_unnoticed(map::FLOW_PENDING);
+    let pending = pending.get(&0, 0).expect("what is gathered");
+    let pending: i32 = pending.iter().map(|it| i32::from(it[0])).sum();
+    let entries = fixture.flows().len() as u32;
+    assert_eq!(entries, 2 * u32::from(QUEUE));
+    let mut churning = counts.split_off(QUEUE.into());
+    churning.dedup();
+    assert_eq!(churning, [entries.wrapping_add_signed(-pending)]);
+    counts.dedup();
+    assert!(counts.len() < usize::from(QUEUE / 16), "{}", counts.len());
 }
 
 #[test]

@@ -239,6 +239,12 @@ impl Skb {
         self.mark() | self.get().vlan_present != 0
     }
 
+    /// Whether it has the mark of an inbound xfrm state, and no VLAN tag.
+    #[inline(always)]
+    pub(crate) fn is_decrypted(&self) -> bool {
+        encryption::sender(config::mark(), self.mark()).is_some() && self.get().vlan_present == 0
+    }
+
     /// Clears the mark if it is ours: it is only valid if the kernel or a program has just set it.
     #[inline(always)]
     pub(crate) fn unmark(&mut self) {

@@ -237,9 +237,9 @@ pub fn is_repeatable(verdict: &Verdict) -> bool {
     verdict.walk.is_some_and(|walk| WALKS & bit(walk) != 0)
 }
 
-/// The place of a packet's entry. `backend` only counts for [`Scope::Task`].
+/// From which the place of a packet's entry is taken. `backend` only counts for [`Scope::Task`].
 #[inline(always)]
-pub fn slot(key: &Key, scope: Scope, backend: u32) -> u32 {
+pub fn hash(key: &Key, scope: Scope, backend: u32) -> u32 {
     let flow = &key.flow;
     let ports = match scope {
         Scope::Pair => 0,
@@ -247,10 +247,17 @@ pub fn slot(key: &Key, scope: Scope, backend: u32) -> u32 {
         Scope::Flow => ports(flow),
     };
     let rest = u64::from(ports) << 32 | u64::from(flow.scope ^ key.ifindex << 8);
-    spread(spread(folded(&flow.source)) ^ folded(&flow.destination) ^ rest)
-        .rotate_left(SLOTS.ilog2()) as u32
-        % SLOTS
+    (spread(spread(folded(&flow.source)) ^ folded(&flow.destination) ^ rest) >> 32) as u32
 }
+
+/// The place for a hash, among `places`, which is a power of two.
+#[inline(always)]
+pub fn slot(hash: u32, places: u32) -> u32 {
+    hash >> (u32::BITS - places.ilog2())
+}
+
+/// So many packets without an entry are remembered on each CPU.
+pub const RECENT: u32 = 64;
 
 /// Entries of `FLOW_EPOCH`.
 pub const FLOW_EPOCHS: u32 = 4096;

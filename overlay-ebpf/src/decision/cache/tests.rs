@@ -150,7 +150,7 @@ fn the_ports_of_one_client_spread_over_the_slots() {
     let slots: BTreeSet<u32> = (40_000..40_500_u16)
         .map(|port| {
             key.flow.source_port = port.to_be_bytes();
-            slot(&key, Scope::Flow, 0)
+            slot(hash(&key, Scope::Flow, 0), SLOTS)
         })
         .collect();
 

@@ -18,7 +18,7 @@ use overlay_ebpf::{
 };
 
 use crate::{
-    map::{self, config, work::barrier},
+    map::{self, cache::Place, config, work::barrier},
     program::{TcFrame, connection::follow},
 };
 
@@ -143,8 +143,8 @@ pub(super) fn of_connection(pair: &'static mut Entry) -> Option<&'static mut Ent
 
 #[inline(always)]
 fn of_scope(seen: &Seen, scope: Scope, backend: u32) -> Option<&'static mut Entry> {
-    let entry =
-        map::cache::entry(&seen.key, scope, backend).filter(|entry| entry.is_about(seen, scope))?;
+    let place = Some(Place::of(&seen.key, scope, backend)).filter(|it| it.may_be_own())?;
+    let entry = place.entry().filter(|entry| entry.is_about(seen, scope))?;
     let now = map::cache::moment(&seen.key.flow, scope);
     if !entry.holds(seen, scope, &now, map::cache::lifetime()) {
         // Later packets would overtake this one if it passes the host's kernel.

@@ -26,6 +26,7 @@ use crate::{
     context,
     map::{
         self,
+        cache::Place,
         work::{Miss, Work, barrier},
     },
     program::TcFrame,
@@ -43,6 +44,9 @@ pub(super) fn from_verdict(frame: &TcFrame) {
     work.is_cacheable = false;
     let is_steady = work.scope == Scope::Pair || cache::is_steady(&work.miss.seen);
     if !is_steady || !(work.encrypted.peer != 0 || cache::is_repeatable(&work.verdict)) {
+        return;
+    }
+    if !map::cache::is_busy(&work.miss.seen.key, work.scope) {
         return;
     }
     barrier();
@@ -95,7 +99,7 @@ fn claim_for(work: &mut Work) -> Option<&'static mut Entry> {
     if work.scope == Scope::Flow {
         work.tracking.needs = 0;
     } else {
-        let pair = map::cache::entry(&work.miss.seen.key, Scope::Pair, 0)?;
+        let pair = Place::of(&work.miss.seen.key, Scope::Pair, 0).entry()?;
         if pair.is_in_use(&work.miss.moment, map::cache::lifetime())
             && !pair.tracking.has_task_of(&work.tracking)
         {
@@ -115,7 +119,8 @@ fn claim_for(work: &mut Work) -> Option<&'static mut Entry> {
 #[inline(never)]
 fn is_known(work: &Work) -> bool {
     let (seen, now) = (&work.miss.seen, &work.miss.moment);
-    map::cache::entry(&seen.key, work.scope, work.tracking.backend).is_some_and(|entry| {
+    let place = Place::of(&seen.key, work.scope, work.tracking.backend);
+    place.entry().is_some_and(|entry| {
         entry.missed > 1
             && entry.tracking.needs == work.tracking.needs
             && entry.tracking.has_task_of(&work.tracking)
@@ -161,10 +166,12 @@ fn read_plain(frame: &TcFrame, seen: &mut Seen) -> bool {
 /// The entry for a packet, unless another flow uses its place.
 #[inline(never)]
 fn claim(miss: &Miss, scope: Scope, backend: u32) -> Option<&'static mut Entry> {
-    let entry = map::cache::entry(&miss.seen.key, scope, backend)?;
+    let place = Place::of(&miss.seen.key, scope, backend);
+    let entry = place.entry()?;
     if entry.is_in_use(&miss.moment, map::cache::lifetime()) && !entry.is_about(&miss.seen, scope) {
         return None;
     }
+    place.take();
     entry.begin(&miss.seen, scope, &miss.moment, map::cache::lifetime());
     Some(entry)
 }

@@ -44,7 +44,12 @@ pub(crate) fn at_container(frame: &TcFrame) -> Glance {
 #[inline(always)]
 pub(crate) fn at_underlay(frame: &mut TcFrame) -> Glance {
     if frame.0.is_tagged() {
-        return Glance::Unusual;
+        // The key of its entry has the peer that this mark names.
+        return if frame.0.is_decrypted() && !frame.0.is_for_another_host() {
+            Glance::Tunnelled
+        } else {
+            Glance::Unusual
+        };
     }
     if frame.0.is_for_another_host() {
         return if host::has_forwarded(frame) {

@@ -10,13 +10,10 @@ use overlay_common::{
 };
 use overlay_ebpf::packet::copy::copy;
 
-use crate::{
-    context,
-    map::{
-        self, config,
-        flow::{Found, find, now},
-        work::barrier,
-    },
+use crate::map::{
+    self, config,
+    flow::{Found, find, now},
+    work::barrier,
 };
 
 /// The direction of a packet, as bits by which [`Flow::state`] is shifted.
@@ -31,7 +28,7 @@ pub(in crate::program) enum Direction {
 /// Stores the first entry of a connection. False if its owner gets no room.
 #[inline(never)]
 pub(in crate::program) fn open(key: &FlowKey, flow: &Flow) -> bool {
-    if let Some(place) = map::flow::oldest(context::random()) {
+    if let Some(place) = map::flow::oldest() {
         reclaim(&place.key, place.made);
         copy(key, &mut place.key);
         place.made = flow.seen;
@@ -54,7 +51,7 @@ pub(in crate::program) fn open_reverse(key: &FlowKey, reverse_key: &FlowKey, flo
     map::cache::end_flow(reverse_key);
     let is_stored = map::flow::insert(reverse_key, flow, counter);
     if !is_stored {
-        map::flow::remove(key, counter);
+        map::flow::remove(key, None, counter);
     }
     is_stored
 }
@@ -63,7 +60,7 @@ pub(in crate::program) fn open_reverse(key: &FlowKey, reverse_key: &FlowKey, flo
 #[inline(always)]
 pub(in crate::program) fn replace(former: &FlowKey, key: &FlowKey, flow: &Flow) -> bool {
     let counter = counter(key, flow);
-    map::flow::remove(former, counter);
+    map::flow::remove(former, None, counter);
     map::flow::insert(key, flow, counter)
 }
 
@@ -97,7 +94,7 @@ pub(in crate::program) fn end_direct(found: Found, key: &FlowKey) -> bool {
     let state = found.flow().state;
     let is_transient = progress::standing(state, state >> 4).is_transient();
     if is_transient {
-        map::flow::remove(key, Owner::Endpoint(key.vni(), key.source).counter());
+        map::flow::remove(key, None, Owner::Endpoint(key.vni(), key.source).counter());
     }
     is_transient
 }
@@ -106,10 +103,7 @@ pub(in crate::program) fn end_direct(found: Found, key: &FlowKey) -> bool {
 #[inline(never)]
 pub(in crate::program) fn forget(found: Found, key: &FlowKey) {
     let counter = counter(key, found.flow());
-    if let Some(reverse_key) = reverse_key(found, key) {
-        map::flow::remove(reverse_key, counter);
-    }
-    map::flow::remove(key, counter);
+    map::flow::remove(key, reverse_key(found, key), counter);
 }
 
 /// The key of the other direction, if that has an entry. Valid until the next call.

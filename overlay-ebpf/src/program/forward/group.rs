@@ -1,8 +1,6 @@
 //! Multicast and broadcast: one copy for each endpoint of this node that listens, and one for each node that has
 //! listeners. The last of them gets the frame itself.
 
-use core::hint::black_box;
-
 use overlay_common::{
     address::Address,
     reason::Reason,
@@ -21,7 +19,7 @@ use super::encapsulate;
 use crate::{
     map::{
         self, budget, config, counter,
-        work::{Work, barrier},
+        work::{Work, barrier, opaque},
     },
     program::TcFrame,
 };
@@ -161,9 +159,10 @@ fn count_excess(frame: &TcFrame, work: &Work) {
 
 #[inline(always)]
 fn to_endpoint(frame: &mut TcFrame, work: &mut Work, ifindex: u32) {
-    let (wide, own) = (i64::from(ifindex), i64::from(frame.0.ifindex()));
+    let (wide, own) = (opaque(ifindex.into()), u64::from(frame.0.ifindex()));
     // All ones for a listener; 0 for a gap, and for the sender.
-    let mask = black_box((-wide & -(wide ^ own)) >> 63).cast_unsigned() as u32;
+    let sign = (wide.wrapping_neg() & (wide ^ own).wrapping_neg()).cast_signed() >> 63;
+    let mask = opaque(sign.cast_unsigned()) as u32;
     let previous = work.device;
     work.device = ifindex & mask | previous & !mask;
     work.copies = work.copies.wrapping_sub(mask);

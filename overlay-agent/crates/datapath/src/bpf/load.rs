@@ -62,6 +62,8 @@ impl DatapathConfig {
             std::net::IpAddr::V4(_) => (own, Address::UNSPECIFIED),
             std::net::IpAddr::V6(_) => (Address::UNSPECIFIED, own),
         };
+        let queue_length = room::queue_length(self.limits.flows, self.limits.new_flows);
+        let (lanes, lane_length) = room::lanes(queue_length);
         Config {
             local_ipv4,
             local_ipv6,
@@ -79,7 +81,9 @@ impl DatapathConfig {
             container_sockets: u16::from(self.container_sockets),
             cache_ticks: cache::lifetime_ticks(),
             flows: self.limits.flows,
-            lane_length: room::lane_length(self.limits.flows, self.limits.new_flows),
+            lanes,
+            lane_length,
+            flow_batch: room::batch(self.limits.flows, processors::present()),
         }
     }
 }

@@ -11,14 +11,14 @@ mod untracked;
 
 use std::path::Path;
 
-use aya::maps::{Array, HashMap, MapData};
+use aya::maps::{Array, HashMap, MapData, PerCpuArray};
 use nix::{
     libc,
     time::{ClockId, clock_gettime},
 };
 use overlay_common::{
     abi::map,
-    flow::{Flow, FlowKey},
+    flow::{Flow, FlowKey, room::Pending},
 };
 use overlay_files::FileError;
 
@@ -96,8 +96,23 @@ impl Flows {
 /// The entries of the table, as the programs count them.
 pub(super) fn used(pins: &Pins) -> Result<u32, Error> {
     let counters: Array<MapData, u32> = open(pins, map::FLOW_USE)?;
-    let used = counters.get(&0, 0).map_err(failed("read", map::FLOW_USE))?;
-    Ok(used.cast_signed().max(0).cast_unsigned())
+    let mut used = [counters.get(&0, 0).map_err(failed("read", map::FLOW_USE))?];
+    add_pending(pins, &mut used)?;
+    Ok(used[0].cast_signed().max(0).cast_unsigned())
+}
+
+/// Completes the first counters of `FLOW_USE` with what the processors have gathered.
+fn add_pending(pins: &Pins, counters: &mut [u32]) -> Result<(), Error> {
+    let pending: PerCpuArray<MapData, Pending> = open(pins, map::FLOW_PENDING)?;
+    let pending = pending
+        .get(&0, 0)
+        .map_err(failed("read", map::FLOW_PENDING))?;
+    for changes in pending.iter() {
+        for (counter, change) in counters.iter_mut().zip(changes) {
+            *counter = counter.wrapping_add_signed((*change).into());
+        }
+    }
+    Ok(())
 }
 
 /// Seconds of the clock that the programs read.

@@ -26,7 +26,7 @@ use super::{
         maps::{open, visit},
         traffic,
     },
-    ContainerSocket, Error, Flows, Pins, Write,
+    ContainerSocket, Error, Flows, Pins, Write, add_pending,
     expiry::{Connection, Ends, connections},
     now, used,
 };
@@ -194,6 +194,7 @@ fn ends(pins: &Pins) -> Result<Ends, Error> {
 fn counters(pins: &Pins) -> Result<Vec<u32>, Error> {
     let mut counters = Vec::with_capacity(COUNTERS as usize);
     visit(pins, map::FLOW_USE, |_: u32, count| counters.push(count))?;
+    add_pending(pins, &mut counters)?;
     Ok(counters)
 }
 
