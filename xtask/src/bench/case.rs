@@ -20,17 +20,20 @@ pub(crate) enum Location {
     Mesh,
     /// Two hosts that have containers.
     Own,
+    /// Many containers on each of two hosts, all of which talk to all of the other host.
+    Dense,
 }
 
 impl Location {
     /// Each with the prefix of its cases.
-    const ALL: [(Self, &str); 6] = [
+    const ALL: [(Self, &str); 7] = [
         (Self::Remote, ""),
         (Self::Local, "local-"),
         (Self::Out, "out-"),
         (Self::In, "in-"),
         (Self::Mesh, "mesh-"),
         (Self::Own, "own-"),
+        (Self::Dense, "dense-"),
     ];
 }
 
@@ -54,12 +57,6 @@ pub(crate) enum Run {
     Bbr8,
     /// Small datagrams received.
     Udp64,
-    /// Round trips over UDP.
-    RrUdp,
-    /// Round trips over TCP.
-    RrTcp,
-    /// Round trips of 32 UDP flows.
-    RrUdp32,
     /// Processor time for the data of one TCP stream.
     Cpu,
     /// Processor time for TCP at a fixed rate.
@@ -78,7 +75,7 @@ pub(crate) enum Run {
     Redis,
 }
 
-/// A case by its name, such as `tcp-1` or `local-rr-udp`.
+/// A case by its name, such as `tcp-1` or `local-round-trip`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Case {
     pub(crate) location: Location,
@@ -92,8 +89,6 @@ pub(crate) enum Metric {
     Connections,
     Requests,
     P50,
-    P99,
-    Rate,
     CpuPerGbit,
     CpuPerPacket,
     FromContainer,
@@ -101,15 +96,12 @@ pub(crate) enum Metric {
 }
 
 /// In the order of reports.
-const RUNS: [Run; 16] = [
+const RUNS: [Run; 13] = [
     Run::Tcp1,
     Run::Tcp8,
     Run::Bbr1,
     Run::Bbr8,
     Run::Udp64,
-    Run::RrUdp,
-    Run::RrTcp,
-    Run::RrUdp32,
     Run::Cpu,
     Run::CostTcp,
     Run::CostUdp,
@@ -128,9 +120,6 @@ impl Run {
             Self::Bbr1 => "bbr-1",
             Self::Bbr8 => "bbr-8",
             Self::Udp64 => "udp-64",
-            Self::RrUdp => "rr-udp",
-            Self::RrTcp => "rr-tcp",
-            Self::RrUdp32 => "rr-udp-32",
             Self::Cpu => "cpu",
             Self::CostTcp => "cost-tcp",
             Self::CostUdp => "cost-udp",
@@ -160,14 +149,15 @@ impl Run {
 }
 
 impl Case {
-    /// For readers who do not know the names of the cases.
-    pub(super) fn in_words(self) -> String {
+    /// Its traffic and its location, for readers who do not know the names of the cases.
+    pub(super) fn in_words(self) -> (&'static str, &'static str) {
         let what = match self.kind {
             Kind::Sliced(Traffic::Packets) => "small packets",
             Kind::Sliced(Traffic::Flows) => "small packets in 10 000 flows",
             Kind::Sliced(Traffic::Stream128k) => "one TCP stream",
             Kind::Sliced(Traffic::Stream1m) => "one TCP stream of large writes",
             Kind::Sliced(Traffic::Connections) => "new connections",
+            Kind::Sliced(Traffic::Requests) => "small requests",
             Kind::Whole(Run::Tcp1) => "iperf3",
             Kind::Whole(Run::Nginx) => "nginx, short connections",
             Kind::Whole(Run::NginxKeepAlive) => "nginx, keep-alive",
@@ -181,8 +171,9 @@ impl Case {
             Location::In => "at a published port",
             Location::Mesh => "through the routing mesh",
             Location::Own => "of the host itself",
+            Location::Dense => "between 5184 pairs of containers",
         };
-        format!("{what}, {place}")
+        (what, place)
     }
 
     /// Every case, those across hosts first.
@@ -197,7 +188,11 @@ impl Case {
                 .chain(runs.map(Kind::Whole))
                 .map(move |kind| Self { location, kind })
         };
-        Location::ALL.into_iter().flat_map(at).collect()
+        let exists = |case: &Self| {
+            case.location != Location::Dense || case.kind == Kind::Sliced(Traffic::Packets)
+        };
+        let all = Location::ALL.into_iter().flat_map(at);
+        all.filter(exists).collect()
     }
 }
 
@@ -243,7 +238,7 @@ impl Metric {
                 Self::Gbps
             }
             Traffic::Connections => Self::Connections,
-            Traffic::Pool => Self::Requests,
+            Traffic::Requests | Traffic::Pool => Self::Requests,
         }
     }
 
@@ -254,8 +249,6 @@ impl Metric {
             Self::Connections => "connections",
             Self::Requests => "requests",
             Self::P50 => "p50_us",
-            Self::P99 => "p99_us",
-            Self::Rate => "rt_per_s",
             Self::CpuPerGbit => "cpu_s_per_gbit",
             Self::CpuPerPacket => "cpu_us_per_packet",
             Self::FromContainer => "from_container_ns",
@@ -268,9 +261,8 @@ impl Metric {
         match self {
             Self::Gbps => "Gbit/s",
             Self::Kpps | Self::Connections | Self::Requests => "1000/s",
-            Self::P50 | Self::P99 | Self::CpuPerPacket => "us",
+            Self::P50 | Self::CpuPerPacket => "us",
             Self::FromContainer | Self::FromUnderlay => "ns",
-            Self::Rate => "1/s",
             Self::CpuPerGbit => "s/Gbit",
         }
     }
@@ -291,6 +283,6 @@ mod tests {
     fn an_unknown_case_names_the_known_ones() {
         let error = "tcp-2".parse::<Case>().expect_err("unknown");
 
-        assert!(error.contains("local-rr-udp-32"), "{error}");
+        assert!(error.contains("local-round-trip"), "{error}");
     }
 }

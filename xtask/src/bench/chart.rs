@@ -1,6 +1,14 @@
-//! Draws ratios as an SVG with a bar for each.
+//! Draws ratios as an SVG with a bar for each. The picture keeps its figures, so several runs can add to it.
+
+use std::path::Path;
+
+use anyhow::{Context as _, Result};
 
 use super::statistics::Series;
+use crate::files;
+
+/// The end of the label of a ratio of instructions.
+pub(super) const COUNTED: &str = " *";
 
 // Pixels.
 const LABELS: f64 = 440.0;
@@ -12,21 +20,56 @@ const TOP: f64 = 44.0;
 const AHEAD: &str = "#2f7ebc";
 const BEHIND: &str = "#d9822b";
 
-/// Each row is a label, and the ratios of its runs, of which more is better. The best comes first.
-pub(super) fn draw(rows: &[(String, Series)]) -> String {
-    let rows = rows.iter();
-    let mut rows: Vec<_> = rows
-        .filter_map(|(label, ratios)| Some((label, ratios.median()?, ratios.spread()?)))
-        .collect();
-    rows.sort_by(|a, b| b.1.total_cmp(&a.1));
-    let greatest = rows.iter().map(|(_, _, (_, max))| *max).fold(1.0, f64::max);
+/// A ratio, of which more is better.
+#[derive(Debug, PartialEq)]
+pub(super) struct Bar {
+    label: String,
+    /// The median, the least and the greatest.
+    ratios: [f64; 3],
+}
+
+impl Bar {
+    pub(super) fn new(label: String, ratios: &Series) -> Option<Self> {
+        let (min, max) = ratios.spread()?;
+        let ratios = [ratios.median()?, min, max];
+        Some(Self { label, ratios })
+    }
+}
+
+/// Adds bars to the chart in a file. They replace those with the same labels.
+pub(super) fn update(path: &Path, mut bars: Vec<Bar>) -> Result<()> {
+    if path.exists() {
+        let former = read(&files::read(path)?);
+        let mut former = former.with_context(|| format!("{} is not a chart", path.display()))?;
+        former.retain(|old| bars.iter().all(|new| new.label != old.label));
+        bars.extend(former);
+    }
+    files::write(path, &draw(bars))
+}
+
+fn read(svg: &str) -> Result<Vec<Bar>> {
+    let document = roxmltree::Document::parse(svg)?;
+    let labels = document.descendants();
+    let labels = labels.filter_map(|it| it.text().zip(it.attribute("data-ratios")));
+    let bar = |(label, ratios): (&str, &str)| {
+        let (label, ratios) = (label.to_owned(), serde_json::from_str(ratios)?);
+        Ok(Bar { label, ratios })
+    };
+    labels.map(bar).collect()
+}
+
+/// The best comes first.
+fn draw(mut bars: Vec<Bar>) -> String {
+    bars.sort_by(|a, b| b.ratios[0].total_cmp(&a.ratios[0]));
+    let greatest = bars.iter().map(|it| it.ratios[2]).fold(1.0, f64::max);
     let x = |ratio: f64| LABELS + ratio / greatest * BARS;
     let (mut parts, mut y) = (Vec::new(), TOP);
-    for (label, median, (min, max)) in rows {
+    for Bar { label, ratios } in bars {
+        let [median, min, max] = ratios;
         let colour = if median < 1.0 { BEHIND } else { AHEAD };
         let (middle, base) = (y + 8.0, y + 13.0);
         parts.push(format!(
-            "<text x='{}' y='{base}' text-anchor='end'>{}</text>\
+            "<text x='{}' y='{base}' text-anchor='end' data-ratios='{ratios:.3?}'>{}</text>\
              <rect x='{LABELS}' y='{y}' width='{:.0}' height='16' fill='{colour}'/>\
              <path d='M{:.0} {middle}H{:.0}' stroke='#222'/>\
              <text x='{:.0}' y='{base}'>{median:.2}</text>",
@@ -42,7 +85,8 @@ pub(super) fn draw(rows: &[(String, Series)]) -> String {
     format!(
         "<svg xmlns='http://www.w3.org/2000/svg' viewBox='0 0 {WIDTH} {y}' font-family='sans-serif' font-size='13' fill='#222'>\n\
          <rect width='100%' height='100%' fill='#fff'/>\n\
-         <text x='12' y='22' font-weight='bold'>Speed of overlay relative to its peer: median and range. More is better.</text>\n\
+         <text x='12' y='22' font-weight='bold'>Speed of overlay relative to its peer: median and range. More is better. \
+         * By counted instructions.</text>\n\
          {}\n<path d='M{:.0} {}V{y}' stroke='#222' stroke-dasharray='3'/>\n</svg>\n",
         parts.join("\n"),
         x(1.0),
@@ -54,11 +98,20 @@ pub(super) fn draw(rows: &[(String, Series)]) -> String {
 mod tests {
     use super::*;
 
+    fn bar(label: &str, ratio: f64) -> Bar {
+        Bar::new(label.to_owned(), &[ratio].into_iter().collect()).unwrap()
+    }
+
+    #[test]
+    fn a_chart_keeps_its_figures() {
+        let bars = || vec![bar("c", 2.125), bar("a < b", 0.5)];
+
+        assert_eq!(read(&draw(bars())).unwrap(), bars());
+    }
+
     #[test]
     fn bars_are_sorted_and_in_proportion() {
-        let row = |label: &str, ratio| (label.to_owned(), [ratio].into_iter().collect());
-
-        let svg = draw(&[row("a < b", 0.5), row("c", 2.0)]);
+        let svg = draw(vec![bar("a < b", 0.5), bar("c", 2.0)]);
 
         let document = roxmltree::Document::parse(&svg).unwrap();
         let bars = document

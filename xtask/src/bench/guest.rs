@@ -1,52 +1,61 @@
-//! Runs benchmarks that need a stock kernel in a virtual machine. Its CPU may be emulated, so only ratios are meaningful.
+//! Runs benchmarks that need a stock kernel in a virtual machine. Its clock counts the instructions of its one processor, so a
+//! busy or emulating host does not change the figures. They ignore cache misses and locks.
 
-use std::{env, ffi::OsString, time::Duration};
+use std::{
+    env,
+    ffi::OsString,
+    path::{self, Path, PathBuf},
+    time::Duration,
+};
 
 use anyhow::{Context as _, Result, ensure};
 use overlay_tests::{Binaries, binaries};
 
-use super::sampling::Sampling;
 use crate::vm;
 
 /// Longer than any sensible number of runs takes.
 const TIMEOUT: Duration = Duration::from_hours(2);
 
-/// Loads kernel modules, then runs a command.
-const PREPARED: &str = r#"modprobe -a $0 && exec "$@""#;
+/// The environment variable that is set in the virtual machine.
+const INSIDE: &str = "OVERLAY_COUNTS_INSTRUCTIONS";
 
-/// Runs `cargo xtask bench` with these arguments under Debian's kernel of this version, after loading `modules`.
-pub(super) fn measure(
-    (kernel, modules): (&str, &[&str]),
+/// Loads what udev and Docker would, then runs a command. Docker's load balancers inherit forwarding from the first network
+/// namespace.
+const PREPARE: &str = "modprobe -a aesni_intel br_netfilter ip_vs tcp_bbr virtio_net && \
+    echo 1 >/proc/sys/net/ipv4/ip_forward && ulimit -n 65536 && exec env \"$@\"";
+
+pub(super) fn is_inside() -> bool {
+    env::var_os(INSIDE).is_some()
+}
+
+/// Runs this command again under Debian's kernel of this version, with further `variables`. It may write the file `output`.
+pub(super) fn repeat(
+    kernel: &str,
     binaries: &Binaries,
-    arguments: &[&str],
-    sampling: Sampling,
+    variables: &[(&str, PathBuf)],
+    output: Option<&Path>,
 ) -> Result<()> {
-    let programs = binaries
-        .agent
-        .parent()
-        .context("the agent's path has no parent directory")?;
-    let programs = programs
-        .canonicalize()
-        .with_context(|| format!("could not find {}", programs.display()))?;
-    let mut variable = OsString::from(format!("{}=", binaries::VARIABLE));
-    variable.push(programs);
-    let this = env::current_exe().context("could not find the xtask executable")?;
-
-    let mut command: Vec<OsString> = ["sh", "-c", PREPARED, &modules.join(" "), "env"]
-        .map(OsString::from)
-        .into();
-    command.extend([variable, this.into_os_string()]);
-    command.extend(["bench"].iter().chain(arguments).map(OsString::from));
-    for (option, value) in [
-        ("--rounds", sampling.rounds),
-        ("--seconds", sampling.seconds),
-        ("--idle-timeout", sampling.idle_timeout),
-    ] {
-        command.extend([option.into(), value.to_string().into()]);
+    let directory_of = |file: &Path| {
+        let mut path = path::absolute(file)?;
+        path.pop();
+        path.canonicalize()
+            .with_context(|| format!("could not find {}", path.display()))
+    };
+    let own = [
+        (INSIDE, "1".into()),
+        (binaries::VARIABLE, directory_of(&binaries.agent)?),
+    ];
+    let mut command: Vec<OsString> = ["sh", "-c", PREPARE, "sh"].map(OsString::from).into();
+    for (name, value) in own.iter().chain(variables) {
+        let mut assignment = OsString::from(format!("{name}="));
+        assignment.push(value);
+        command.push(assignment);
     }
-    command.push("--no-install".into());
-    let guest = vm::Guest::new(kernel, command, TIMEOUT);
-    let code = vm::boot(&guest)?;
+    let this = env::current_exe().context("could not find the xtask executable")?;
+    command.push(this.into());
+    command.extend(env::args_os().skip(1));
+    let shares = output.map(directory_of).transpose()?.into_iter().collect();
+    let code = vm::boot(&vm::Guest::new(kernel, command, TIMEOUT).counting(shares)?)?;
     ensure!(code == 0, "the benchmark failed with exit code {code}");
     Ok(())
 }

@@ -9,7 +9,7 @@ use nix::sys::{
 };
 use overlay_tests::{interrupt, process::Daemon};
 
-use super::measure::Route;
+use super::{guest, measure::Route};
 
 /// /proc/stat counts processor time in hundredths of a second.
 const TICKS_PER_SECOND: f64 = 100.0;
@@ -101,7 +101,9 @@ pub(crate) fn keep_awake(directory: &Path) -> Result<Vec<Daemon>> {
         command.args([&processor.to_string(), "sh", "-c", "while :; do :; done"]);
         Daemon::start("an idle loop", &mut command, &directory.join("awake.log"))
     };
-    (0..processors()).map(spin).collect()
+    // Where instructions are counted, waking costs nothing.
+    let count = if guest::is_inside() { 0 } else { processors() };
+    (0..count).map(spin).collect()
 }
 
 /// The processors for the two ends of a run.
@@ -109,6 +111,8 @@ pub(crate) fn keep_awake(directory: &Path) -> Result<Vec<Daemon>> {
 pub(crate) enum Placement {
     /// Each end on its own processor, like two machines; otherwise the scheduler's choice affects the results.
     Apart,
+    /// Both on the only processor, ahead of all other processes.
+    Together,
     Anywhere,
 }
 
@@ -118,7 +122,7 @@ impl Placement {
         if processors() > 1 {
             Self::Apart
         } else {
-            Self::Anywhere
+            Self::Together
         }
     }
 
@@ -126,7 +130,7 @@ impl Placement {
     pub(crate) fn of(self, route: &Route) -> Route {
         match self {
             Self::Apart => route.pinned(),
-            Self::Anywhere => route.clone(),
+            Self::Together | Self::Anywhere => route.clone(),
         }
     }
 }
@@ -157,10 +161,15 @@ pub(crate) fn description(placement: Placement) -> String {
     };
     let placed = match placement {
         Placement::Apart => "sender pinned to CPU 0 and receiver to CPU 1",
-        Placement::Anywhere => "no CPU pinning",
+        Placement::Together | Placement::Anywhere => "no CPU pinning",
+    };
+    let clock = if guest::is_inside() {
+        "; the clock counts instructions, so a nanosecond is one instruction"
+    } else {
+        ""
     };
     format!(
-        "Linux {}, {} CPUs (which also handle softirqs), {placed}, default TCP congestion control {}",
+        "Linux {}, {} CPUs (which also handle softirqs), {placed}, default TCP congestion control {}{clock}",
         read("/proc/sys/kernel/osrelease"),
         processors(),
         read("/proc/sys/net/ipv4/tcp_congestion_control"),

@@ -1,20 +1,16 @@
 //! One run of traffic between two namespaces.
 
 use std::{
-    env, fs,
-    net::{IpAddr, Ipv4Addr},
+    env,
+    net::IpAddr,
     path::{Path, PathBuf},
-    time::Duration,
 };
 
 use anyhow::{Context, Result, ensure};
-use overlay_load::{Outcome, Protocol, READY};
 use overlay_tests::{
-    Namespace, interrupt,
-    process::{self, Daemon, tail},
+    Namespace,
     traffic::{Iperf, TcpResult},
 };
-use serde::de::DeserializeOwned;
 
 use super::{
     applications,
@@ -35,9 +31,6 @@ const SMALL: u32 = 64;
 /// The rates at which costs are measured: bits of TCP, and small datagrams, per second.
 const TCP_RATE: u64 = 4_000_000_000;
 const UDP_RATE: u32 = 150_000;
-
-/// How long the load server may take to listen.
-const LISTENING: Duration = Duration::from_secs(5);
 
 /// Two ends that can reach each other.
 #[derive(Clone, Debug)]
@@ -64,10 +57,6 @@ impl Route {
     /// Measures a case for `seconds`; `directory` is for the servers' output.
     pub(crate) fn measure(&self, run: Run, seconds: u32, directory: &Path) -> Result<Vec<Figure>> {
         let iperf = self.iperf(seconds, directory);
-        let round_trips = |protocol, flows| {
-            let outcome = self.load(protocol, flows, seconds, directory)?;
-            Ok(figures(&outcome))
-        };
         match run {
             Run::Tcp1 => throughput(iperf, 1, CUBIC),
             Run::Tcp8 => throughput(iperf, 8, CUBIC),
@@ -77,9 +66,6 @@ impl Route {
                 Metric::Kpps,
                 iperf.udp(SMALL)?.received_per_second / 1e3,
             )]),
-            Run::RrUdp => round_trips(Protocol::Udp, 1),
-            Run::RrUdp32 => round_trips(Protocol::Udp, 32),
-            Run::RrTcp => round_trips(Protocol::Tcp, 1),
             Run::Cpu => cost_of_tcp(machine::busy_during(|| iperf.tcp_with(1, CUBIC, 0))?),
             Run::CostTcp => cost_of_tcp(machine::used_by(|| iperf.tcp_with(1, CUBIC, TCP_RATE))?),
             Run::CostUdp => cost_of_udp(iperf),
@@ -99,85 +85,6 @@ impl Route {
             seconds,
             directory,
         }
-    }
-
-    /// Requests and responses by this program's own `bench load`.
-    pub(crate) fn load(
-        &self,
-        protocol: Protocol,
-        flows: u16,
-        seconds: u32,
-        directory: &Path,
-    ) -> Result<Outcome> {
-        self.load_through(self.address, protocol, flows, seconds, directory)
-    }
-
-    /// [`Route::load`] with a server that listens on another address than the client uses.
-    pub(crate) fn load_through(
-        &self,
-        listens: IpAddr,
-        protocol: Protocol,
-        flows: u16,
-        seconds: u32,
-        directory: &Path,
-    ) -> Result<Outcome> {
-        let (flows, address) = (flows.to_string(), self.address.to_string());
-        let _server = self.serve(listens, protocol, &flows, directory)?;
-        let port = PORT.to_string();
-        let asked = [protocol.name(), &address, &port, "--flows", &flows];
-        self.load_from("client", &asked, seconds)
-    }
-
-    /// Alternates between this address and another one of the server; returns the round trips per second of each.
-    pub(crate) fn load_alternately(
-        &self,
-        other: IpAddr,
-        protocol: Protocol,
-        seconds: u32,
-        directory: &Path,
-    ) -> Result<[f64; 2]> {
-        let _server = self.serve(Ipv4Addr::UNSPECIFIED.into(), protocol, "1", directory)?;
-        let (one, other) = (self.address.to_string(), other.to_string());
-        let asked = [protocol.name(), &one, &other, &PORT.to_string()];
-        self.load_from("turns", &asked, seconds)
-    }
-
-    fn serve(
-        &self,
-        listens: IpAddr,
-        protocol: Protocol,
-        flows: &str,
-        directory: &Path,
-    ) -> Result<Daemon> {
-        let log = directory.join(format!("load-{}.log", self.server.name()));
-        // The message of an earlier run must not count for this one.
-        fs::write(&log, "").with_context(|| format!("could not truncate {}", log.display()))?;
-        let mut server = self.server.command(&this_program()?);
-        server.args(["bench", "load", "server", protocol.name()]);
-        server.args([&listens.to_string(), &PORT.to_string(), "--flows", flows]);
-        let server = Daemon::start("load server", &mut server, &log)?;
-        let ready = interrupt::wait_until(LISTENING, || server.log_tail(1) == READY)?;
-        ensure!(
-            ready,
-            "the load server in {} did not start listening: {}",
-            self.server.name(),
-            tail(&log, 5)
-        );
-        Ok(server)
-    }
-
-    fn load_from<T: DeserializeOwned>(
-        &self,
-        role: &str,
-        asked: &[&str],
-        seconds: u32,
-    ) -> Result<T> {
-        let mut client = self.client.command(&this_program()?);
-        client.args(["bench", "load", role]).args(asked);
-        client.args(["--seconds", &seconds.to_string()]);
-        let printed = process::run(&mut client)?;
-        serde_json::from_str(&printed)
-            .with_context(|| format!("could not parse the load client's output {printed:?}"))
     }
 }
 
@@ -219,12 +126,4 @@ fn cost_of_udp(iperf: Iperf<'_>) -> Result<Vec<Figure>> {
         (Metric::CpuPerPacket, busy * 1e6 / packets),
         (Metric::Kpps, result.received_per_second / 1e3),
     ])
-}
-
-fn figures(outcome: &Outcome) -> Vec<Figure> {
-    vec![
-        (Metric::P50, outcome.p50_us),
-        (Metric::P99, outcome.p99_us),
-        (Metric::Rate, outcome.rt_per_s),
-    ]
 }

@@ -4,9 +4,7 @@ mod agent_use;
 mod applications;
 mod case;
 mod chart;
-mod cluster;
 mod density;
-mod encryption;
 mod guest;
 pub(crate) mod interruption;
 mod machine;
@@ -15,13 +13,14 @@ mod nodes;
 mod programs;
 mod progress;
 mod report;
-mod sampling;
 mod service;
 mod slices;
 mod statistics;
 mod subject;
 mod suite;
 mod tasks;
+mod turns;
+mod xdp;
 
 use anyhow::Result;
 use overlay_tests::Binaries;
@@ -53,17 +52,15 @@ pub(crate) struct Options {
 enum Part {
     /// Benchmark thousands of endpoints on one host, and a million remote endpoints
     Density(density::Options),
-    /// Benchmark a swarm's convergence times and its agents' resource usage
-    Cluster(cluster::Options),
     /// Benchmark three managers with a thousand light workers
     Nodes(nodes::Options),
     /// Benchmark one host of Docker Swarm with 1200 tasks, and Docker's driver with fewer
     Tasks(tasks::Options),
-    /// Compare a virtual IP with a task's own address and with kube-proxy's nftables rules
+    /// Benchmark virtual IPs and names with thousands of services
     Service(service::Options),
-    /// Compare an encrypted network with plain ESP, in a virtual machine
-    Encryption(encryption::Options),
-    /// Run the client or server of a request/response benchmark
+    /// Compare what a packet costs an entry node with XDP and with TC, in a virtual machine
+    Xdp(xdp::Options),
+    /// Be both ends of several networks, and print a figure for each as JSON
     #[command(hide = true)]
     Load(overlay_load::Options),
 }
@@ -72,11 +69,10 @@ pub(crate) fn run(options: &Options) -> Result<()> {
     match &options.part {
         None => suite::run(&options.suite),
         Some(Part::Density(options)) => density::run(options),
-        Some(Part::Cluster(options)) => cluster::run(options),
         Some(Part::Nodes(options)) => nodes::run(options),
         Some(Part::Tasks(options)) => tasks::run(options),
         Some(Part::Service(options)) => service::run(options),
-        Some(Part::Encryption(options)) => encryption::run(options),
+        Some(Part::Xdp(options)) => xdp::run(options),
         Some(Part::Load(options)) => overlay_load::run(options),
     }
 }

@@ -21,7 +21,7 @@ const PROGRAMS: [(&str, Metric); 2] = [
 const MIN_RUNS: f64 = 1000.0;
 
 /// Time and runs of a program.
-pub(super) type Usage = (f64, f64);
+type Usage = (f64, f64);
 
 /// The nanoseconds per packet of each program that `traffic` passes.
 pub(super) fn times_during<T>(traffic: impl FnOnce() -> Result<T>) -> Result<Vec<(Metric, f64)>> {
@@ -54,18 +54,18 @@ fn usage() -> Result<BTreeMap<String, Usage>> {
 }
 
 /// The time and runs of a program by bpftool, since the statistics were first enabled.
-pub(super) fn time_and_runs(program: &Value) -> Usage {
+fn time_and_runs(program: &Value) -> Usage {
     let number = |key: &str| program[key].as_f64().unwrap_or_default();
     (number("run_time_ns"), number("run_cnt"))
 }
 
 /// Enables the statistics, and restores the earlier setting on drop.
-pub(super) struct Statistics {
+struct Statistics {
     before: String,
 }
 
 impl Statistics {
-    pub(super) fn on() -> Result<Self> {
+    fn on() -> Result<Self> {
         let before =
             fs::read_to_string(SWITCH).with_context(|| format!("could not read {SWITCH}"))?;
         fs::write(SWITCH, "1").with_context(|| format!("could not write {SWITCH}"))?;

@@ -18,48 +18,50 @@ pub(crate) struct Slices {
     #[arg(long = "slices", default_value_t = 15, value_parser = clap::value_parser!(u32).range(1..))]
     count: u32,
 
-    /// Length of a slice (default: 20, or 200 in a virtual machine)
-    #[arg(long = "slice-length", value_name = "MILLISECONDS", value_parser = clap::value_parser!(u32).range(1..=500))]
-    length: Option<u32>,
+    /// Length of a slice
+    #[arg(long = "slice-length", value_name = "MILLISECONDS", default_value_t = 20, value_parser = clap::value_parser!(u32).range(1..=500))]
+    length: u32,
 }
 
 impl Slices {
-    /// For a run that only has whole cases.
-    pub(crate) const NONE: Self = Self {
-        count: 0,
-        length: None,
+    /// Enough for a rough comparison.
+    pub(crate) const FEW: Self = Self {
+        count: 5,
+        length: 20,
     };
 
-    /// The options for the same run on an emulated machine.
-    pub(super) fn emulated(self) -> [String; 2] {
-        [
-            format!("--slices={}", self.count),
-            format!("--slice-length={}", self.length.unwrap_or(200)),
-        ]
-    }
-
-    /// Returns a figure for each route.
+    /// Returns a figure for each network, which has one route, or several if it is dense.
     pub(super) fn measure(
         self,
         traffic: Traffic,
-        routes: &[&Route],
+        networks: &[&[Route]],
         placement: Placement,
     ) -> Result<Vec<f64>> {
         // A real-time receiver that never sleeps needs a processor of its own.
         let (class, pinned) = match placement {
             Placement::Apart => (["--fifo", "10"], Some("--pinned")),
+            Placement::Together => (["--fifo", "10"], None),
             Placement::Anywhere => (["--other", "0"], None),
         };
         let mut command = Command::new("chrt");
         command.args(class).arg(this_program()?);
-        command
-            .args(["bench", "load", "slices", traffic.name()])
-            .args(pinned);
+        command.args(["bench", "load", traffic.name()]).args(pinned);
         command.arg(format!("--slices={}", self.count));
-        command.arg(format!("--milliseconds={}", self.length.unwrap_or(20)));
-        for route in routes {
-            let (client, server) = (route.client.path().display(), route.server.path().display());
-            command.arg(format!("{client},{server},{}:{PORT}", route.address));
+        command.arg(format!("--milliseconds={}", self.length));
+        for (place, routes) in networks.iter().enumerate() {
+            // Networks that share a server need ports of their own.
+            let is_shared = |other: &&&[Route]| other[0].server.path() == routes[0].server.path();
+            let port = usize::from(PORT) + networks[..place].iter().filter(is_shared).count();
+            let way = |route: &Route| {
+                let (client, server) = (route.client.path(), route.server.path());
+                format!(
+                    "{},{},{}:{port}",
+                    client.display(),
+                    server.display(),
+                    route.address
+                )
+            };
+            command.arg(routes.iter().map(way).collect::<Vec<_>>().join("+"));
         }
         let printed = process::run(&mut command)?;
         serde_json::from_str(&printed)

@@ -2,30 +2,43 @@
 
 use std::{
     collections::BTreeSet,
+    env,
     path::{Path, PathBuf},
+    process::Command,
 };
 
 use anyhow::{Context, Result, ensure};
 use overlay_tests::{
     Binaries, Session, Wiring, interrupt,
+    neighbours::NeighbourLimit,
+    process,
     static_config::{Encap, Interfaces},
     underlay::Offloads,
 };
 
 use super::{
     PACKAGES,
-    case::{Case, Kind, Metric},
-    chart, guest, interruption,
+    case::{Case, Kind, Location, Metric},
+    chart::{self, Bar},
+    guest, interruption,
     machine::{self, Placement},
     measure::Figure,
     progress::Progress,
     report::Report,
-    sampling::Sampling,
     slices::Slices,
-    statistics::Series,
     subject::{Name, Subject},
 };
-use crate::{build::ToolOptions, debian::RootfsBuilder, files, packages};
+use crate::{
+    build::ToolOptions,
+    debian::{DEFAULT_RELEASE, RootfsBuilder},
+    package, packages, workspace,
+};
+
+/// The environment variable that names the package in a virtual machine.
+const PACKAGE: &str = "OVERLAY_PACKAGE";
+
+/// Enough entries of the kernel's neighbour table for the dense hosts.
+const NEIGHBOURS: u64 = 65_536;
 
 #[derive(clap::Args)]
 #[group(skip)]
@@ -35,11 +48,12 @@ pub(crate) struct Options {
     subjects: Vec<Name>,
 
     /// Cases to measure. In slices (the default): packets, flows, round-trip, stream64k, stream128k, stream1m, download,
-    /// connections, pool. In whole runs, mostly of iperf3: tcp-1, tcp-8 (CUBIC), bbr-1, bbr-8, udp-64, rr-udp, rr-tcp,
-    /// rr-udp-32, cpu, cost-tcp, cost-udp (CPU time at fixed rates), bpf-tcp, bpf-udp (time per eBPF program), nginx (a
+    /// connections, requests, pool. In whole runs, mostly of iperf3: tcp-1, tcp-8 (CUBIC), bbr-1, bbr-8, udp-64,
+    /// cpu, cost-tcp, cost-udp (CPU time at fixed rates), bpf-tcp, bpf-udp (time per eBPF program), nginx (a
     /// connection for each request), nginx-keep-alive, redis. They are
     /// between containers on two hosts, unless they have a prefix: `local-` (on one host), `out-` (to the outside), `in-`
-    /// (at a published port), `mesh-` (the same through another node), `own-` (the hosts' own traffic)
+    /// (at a published port), `mesh-` (the same through another node), `own-` (the hosts' own traffic).
+    /// `dense-packets` is between 72 containers on each of two hosts, and is only measured if named
     #[arg(long, value_delimiter = ',')]
     cases: Vec<Case>,
 
@@ -70,11 +84,11 @@ pub(crate) struct Options {
     #[arg(long)]
     gro: bool,
 
-    /// Draw the ratios of all rates to Docker's driver, or else to the bridge or the kernel's overlay, as SVG
-    #[arg(long, value_name = "FILE", conflicts_with = "kernel")]
+    /// Add the ratios of all rates to Docker's driver, or else to the bridge or the kernel's overlay, to this SVG
+    #[arg(long, value_name = "FILE")]
     chart: Option<PathBuf>,
 
-    /// Run in a virtual machine with this Debian kernel: 6.1, 6.12, 6.18, … or `newest`
+    /// Count instructions in a virtual machine with this Debian kernel: 6.1, 6.12, 6.18, … or `newest`
     #[arg(long, value_name = "VERSION")]
     kernel: Option<String>,
 
@@ -83,15 +97,16 @@ pub(crate) struct Options {
 }
 
 /// Each subject is compared with those of these that come before it.
-const BASELINES: [Name; 10] = [
+const BASELINES: [Name; 11] = [
     Name::Host,
     Name::Routed,
     Name::Kernel,
     Name::KernelVip,
     Name::Bridge,
     Name::Overlay,
-    Name::CardTc,
     Name::Docker,
+    Name::DockerService,
+    Name::DockerEncrypted,
     Name::HostEsp,
     Name::KernelEsp,
 ];
@@ -119,73 +134,43 @@ pub(super) fn run(options: &Options) -> Result<()> {
             packages::ensure(run.packages(), options.tooling.install())?;
         }
     }
-    if let Some(kernel) = &options.kernel {
-        return run_in_guest(kernel, options);
+    let kernel = options.kernel.as_ref().filter(|_| !guest::is_inside());
+    let needs_agent = kernel.is_some() || names.iter().any(|name| !name.is_peer());
+    let binaries = needs_agent.then(|| super::build(&options.tooling));
+    let binaries = binaries.transpose()?;
+    let has_engines = names.iter().any(|name| name.has_engines());
+    let packed = binaries.as_ref().filter(|_| has_engines);
+    let package = packed.map(|it| package(it, &options.tooling)).transpose()?;
+    if let Some((kernel, binaries)) = kernel.zip(binaries.as_ref()) {
+        if has_engines {
+            // The virtual machine can download nothing.
+            let maker = RootfsBuilder(options.tooling.install());
+            maker.hosts_with_docker(DEFAULT_RELEASE)?;
+            maker.image()?;
+        }
+        let variables = Vec::from_iter(package.map(|package| (PACKAGE, package)));
+        return guest::repeat(kernel, binaries, &variables, options.chart.as_deref());
     }
-    let ours = [
-        Name::Overlay,
-        Name::OverlayDevice,
-        Name::OverlayNetkit,
-        Name::Swarm,
-        Name::Rules,
-        Name::ManyRules,
-        Name::Vip,
-        Name::VipRules,
-        Name::CardTc,
-        Name::CardXdp,
-        Name::Encrypted,
-        Name::Driver,
-    ]
-    .iter()
-    .any(|name| names.contains(name));
-    let binaries = if ours {
-        Some(super::build(&options.tooling)?)
-    } else {
-        None
-    };
-    interruption::interruptible(|| measure(options, &names, binaries.as_ref()))
+    let product = Product { binaries, package };
+    interruption::interruptible(|| measure(options, names, &product))
 }
 
-/// Runs the same comparison in a virtual machine.
-fn run_in_guest(kernel: &str, options: &Options) -> Result<()> {
-    let subjects = options.subjects.iter();
-    let cases = options.cases.iter();
-    let flags = [
-        ("--unpinned", options.unpinned),
-        ("--awake", options.awake),
-        ("--gro", options.gro),
-    ];
-    let flags = flags.into_iter().filter(|(_, is_set)| *is_set);
-    let arguments: Vec<String> = subjects
-        .map(|name| format!("--subjects={name}"))
-        .chain(cases.map(|case| format!("--cases={case}")))
-        .chain(options.slices.emulated())
-        .chain(flags.map(|(flag, _)| flag.to_owned()))
-        .collect();
-    let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
-    let sampling = Sampling {
-        rounds: options.rounds,
-        seconds: options.seconds,
-        idle_timeout: options.idle_timeout,
-    };
-    let binaries = super::build(&options.tooling)?;
-    guest::measure(
-        (kernel, &["tcp_bbr", "virtio_net"]),
-        &binaries,
-        &arguments,
-        sampling,
-    )
+/// What our subjects run.
+struct Product {
+    binaries: Option<Binaries>,
+    package: Option<PathBuf>,
 }
 
-fn measure(options: &Options, names: &BTreeSet<Name>, binaries: Option<&Binaries>) -> Result<()> {
+fn package(binaries: &Binaries, tooling: &ToolOptions) -> Result<PathBuf> {
+    let make = || Ok(package::of_programs("bench", workspace::root(), binaries, tooling)?.deb);
+    env::var_os(PACKAGE).map_or_else(make, |path| Ok(path.into()))
+}
+
+fn measure(options: &Options, mut names: BTreeSet<Name>, product: &Product) -> Result<()> {
     let session = Session::open("bench")?;
-    let subjects = names
-        .iter()
-        .map(|name| bring_up(*name, &session, options, binaries))
-        .collect::<Result<Vec<Subject>>>()?;
-    let sliced = Case::all()
-        .into_iter()
-        .filter(|case| matches!(case.kind, Kind::Sliced(_)));
+    let sliced = Case::all().into_iter();
+    let sliced =
+        sliced.filter(|it| matches!(it.kind, Kind::Sliced(_)) && it.location != Location::Dense);
     let asked: BTreeSet<Case> = options.cases.iter().copied().collect();
     let suite = Suite {
         cases: if asked.is_empty() {
@@ -205,23 +190,62 @@ fn measure(options: &Options, names: &BTreeSet<Name>, binaries: Option<&Binaries
         },
     };
     println!("{}", machine::description(suite.placement));
-    let report = suite.run(&subjects, session.directory())?;
-    let draw = |path| files::write(path, &chart::draw(&bars(&report)));
-    options.chart.as_deref().map_or(Ok(()), draw)
+    let _limit = NeighbourLimit::raise(NEIGHBOURS)?;
+    let (all, mut report) = (Vec::from_iter(names.clone()), Report::default());
+    let mut add = |names: BTreeSet<Name>| {
+        let subjects = names.into_iter().map(|name| {
+            eprintln!("starting the hosts of {name} …");
+            bring_up(name, &session, options, product)
+        });
+        let subjects = subjects.collect::<Result<Vec<Subject>>>()?;
+        suite.measure(&subjects, session.directory(), &mut report)
+    };
+    // The module applies to the whole kernel, and only our package loads it. Counts of instructions need no turns.
+    if guest::is_inside() && names.len() > 1 && names.remove(&Name::DockerEncrypted) {
+        add([Name::DockerEncrypted].into())?;
+    }
+    if guest::is_inside() && names.iter().any(|name| *name > Name::DockerEncrypted) {
+        process::run(Command::new("modprobe").arg("esp4_offload"))?;
+    }
+    add(names)?;
+    print(&report, &all);
+    let update = |path| chart::update(path, bars(&report));
+    options.chart.as_deref().map_or(Ok(()), update)
 }
 
-fn bars(report: &Report) -> Vec<(String, Series)> {
+/// Prints the table, with each subject's ratios to its baselines.
+fn print(report: &Report, names: &[Name]) {
+    let ratios = names.iter().flat_map(|name| {
+        let baselines = BASELINES.into_iter().filter(move |it| it < name);
+        baselines.map(|baseline| (name.as_str(), baseline.as_str()))
+    });
+    report.print(&ratios.collect::<Vec<_>>());
+}
+
+fn bars(report: &Report) -> Vec<Bar> {
     let pairs = [
         (Name::Driver, Name::Docker),
+        (Name::DriverService, Name::DockerService),
+        (Name::DriverEncrypted, Name::DockerEncrypted),
         (Name::Overlay, Name::Bridge),
         (Name::Overlay, Name::Kernel),
     ];
     let rates = report.rates(&pairs.map(|(ours, other)| (ours.as_str(), other.as_str())));
-    let bars = rates.into_iter().map(|(case, baseline, ratios)| {
-        let name = case
-            .parse()
-            .map_or_else(|_| case.to_owned(), Case::in_words);
-        (format!("{name} / {baseline}"), ratios)
+    let bars = rates.into_iter().filter_map(|(case, baseline, ratios)| {
+        let case: Case = case.parse().ok()?;
+        let (what, place) = case.in_words();
+        let (peer, place) = match baseline.split_once('-') {
+            Some((peer, "encrypted")) => (peer, "encrypted"),
+            Some((peer, _)) if case.location == Location::Remote => (peer, "through a virtual IP"),
+            Some((peer, _)) => (peer, place),
+            None => (baseline, place),
+        };
+        let mark = if guest::is_inside() {
+            chart::COUNTED
+        } else {
+            ""
+        };
+        Bar::new(format!("{what}, {place} / {peer}{mark}"), &ratios)
     });
     bars.collect()
 }
@@ -230,7 +254,7 @@ fn bring_up(
     name: Name,
     session: &Session,
     options: &Options,
-    binaries: Option<&Binaries>,
+    product: &Product,
 ) -> Result<Subject> {
     let wiring = Wiring {
         offloads: if options.gro {
@@ -241,15 +265,18 @@ fn bring_up(
         ..Wiring::direct()
     };
     let maker = RootfsBuilder(options.tooling.install());
-    let binaries = || binaries.context("BUG: the agent was not built");
+    let binaries = || {
+        product
+            .binaries
+            .as_ref()
+            .context("BUG: the agent was not built")
+    };
     let overlay = |configure| Subject::overlay(name, session, wiring, configure, binaries()?);
-    match name {
+    let subject = match name {
         Name::Host => Subject::host(session, wiring),
         Name::Routed => Subject::routed(session, wiring),
         Name::Kernel => Subject::kernel(session, wiring),
         Name::Bridge => Subject::bridge(session, wiring),
-        Name::CardTc => Subject::card(name, "off", binaries()?),
-        Name::CardXdp => Subject::card(name, "auto", binaries()?),
         Name::Overlay => overlay(|config| config.encap(Encap::Native)),
         Name::OverlayDevice => overlay(|config| config.encap(Encap::Device)),
         Name::OverlayNetkit => overlay(|config| config.interfaces(Interfaces::Netkit)),
@@ -259,22 +286,46 @@ fn bring_up(
         Name::KernelVip => Subject::kernel_vip(session, wiring),
         Name::Vip => Subject::with_vip(name, 0, wiring, binaries()?),
         Name::VipRules => Subject::with_vip(name, 10, wiring, binaries()?),
-        Name::Docker => Subject::docker(wiring, maker, None),
-        Name::Driver => Subject::docker(wiring, maker, Some(binaries()?)),
+        Name::Docker | Name::DockerService | Name::DockerEncrypted => {
+            Subject::docker(name, wiring, maker, None)
+        }
+        Name::Driver | Name::DriverService | Name::DriverEncrypted => {
+            Subject::docker(name, wiring, maker, product.package.as_deref())
+        }
         Name::HostEsp => Subject::host_esp(session, wiring),
         Name::KernelEsp => Subject::kernel_esp(session, wiring),
-        Name::Encrypted => Subject::encrypted(wiring, binaries()?),
+        Name::Encrypted => Subject::encrypted(name, "", wiring, binaries()?),
+        Name::EncryptedUdp => {
+            Subject::encrypted(name, "encryption: {force_udp: true}\n", wiring, binaries()?)
+        }
+    }?;
+    if options
+        .cases
+        .iter()
+        .any(|it| it.location == Location::Dense)
+    {
+        return subject.and_dense(session, wiring, product.binaries.as_ref());
     }
+    Ok(subject)
 }
 
 impl Suite {
-    /// Measures and prints the table. Each round has one run of every case.
-    pub(crate) fn run(&self, subjects: &[Subject], directory: &Path) -> Result<Report> {
+    /// Measures and prints the table.
+    pub(crate) fn run(&self, subjects: &[Subject], directory: &Path) -> Result<()> {
+        let mut report = Report::default();
+        self.measure(subjects, directory, &mut report)?;
+        let names: Vec<Name> = subjects.iter().map(|it| it.name).collect();
+        print(&report, &names);
+        Ok(())
+    }
+
+    /// Each round has one run of every case.
+    fn measure(&self, subjects: &[Subject], directory: &Path, report: &mut Report) -> Result<()> {
         let rounds = self.rounds as usize;
         let has_subject = |case: &&Case| {
             subjects
                 .iter()
-                .any(|subject| subject.route(case.location).is_some())
+                .any(|subject| subject.routes(case.location).is_some())
         };
         let cases: Vec<Case> = self.cases.iter().filter(has_subject).copied().collect();
         ensure!(
@@ -282,11 +333,11 @@ impl Suite {
             "none of these subjects has any of these cases"
         );
         let mut progress = Progress::new((cases.len() * rounds) as u64);
-        let mut report = Report::default();
         for round in 0..rounds {
             for &case in &cases {
                 progress.step(&format!("round {} of {rounds}: {case}", round + 1));
-                report.busy_runs += u32::from(!machine::wait_until_idle(self.idle_timeout)?);
+                let is_quiet = guest::is_inside() || machine::wait_until_idle(self.idle_timeout)?;
+                report.busy_runs += u32::from(!is_quiet);
                 for (name, (metric, value)) in self.run_case(case, subjects, round, directory)? {
                     report.add(
                         name.as_str(),
@@ -298,15 +349,7 @@ impl Suite {
                 }
             }
         }
-        drop(progress);
-        let ratios = subjects.iter().flat_map(|subject| {
-            BASELINES
-                .into_iter()
-                .filter(|baseline| *baseline < subject.name)
-                .map(|baseline| (subject.name.as_str(), baseline.as_str()))
-        });
-        report.print(&ratios.collect::<Vec<_>>());
-        Ok(report)
+        Ok(())
     }
 
     /// Each round starts with a different subject.
@@ -319,7 +362,7 @@ impl Suite {
     ) -> Result<Vec<(Name, Figure)>> {
         let in_turn = subjects.iter().cycle().skip(round).take(subjects.len());
         let (names, routes): (Vec<_>, Vec<_>) = in_turn
-            .filter_map(|subject| Some((subject.name, subject.route(case.location)?)))
+            .filter_map(|subject| Some((subject.name, subject.routes(case.location)?)))
             .unzip();
         match case.kind {
             Kind::Sliced(traffic) => {
@@ -338,7 +381,7 @@ impl Suite {
                     interrupt::check()?;
                     let measured =
                         self.placement
-                            .of(route)
+                            .of(&route[0])
                             .measure(run, self.seconds, directory)?;
                     figures.extend(measured.into_iter().map(|figure| (name, figure)));
                 }

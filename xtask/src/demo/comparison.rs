@@ -7,7 +7,7 @@ use super::cluster::{BLUE, Cluster};
 use crate::bench::{Case, Name, Placement, Route, Slices, Subject, Suite};
 
 /// Enough for a rough comparison; `cargo xtask bench` measures precisely.
-const CASES: [&str; 2] = ["tcp-1", "rr-udp"];
+const CASES: [&str; 2] = ["tcp-1", "round-trip"];
 const ROUNDS: u32 = 3;
 const SECONDS: u32 = 1;
 const IDLE_TIMEOUT: u32 = 3;
@@ -31,7 +31,7 @@ pub(super) fn show(session: &Session, cluster: &Cluster) -> Result<()> {
         cases: cases.collect(),
         rounds: ROUNDS,
         seconds: SECONDS,
-        slices: Slices::NONE,
+        slices: Slices::FEW,
         idle_timeout: IDLE_TIMEOUT,
         is_awake: false,
         placement: Placement::for_this_machine(),

@@ -68,6 +68,8 @@ pub(crate) struct Guest {
     kernel: String,
     memory: String,
     cpus: u32,
+    /// Whether each instruction advances its clock by a nanosecond, however long it takes.
+    counts_instructions: bool,
     timeout: Duration,
     /// Directories in which changes are kept.
     shares: Vec<PathBuf>,
@@ -84,12 +86,25 @@ impl Guest {
             kernel: kernel.to_owned(),
             memory: "2G".to_owned(),
             cpus: 2,
+            counts_instructions: false,
             timeout,
             shares: Vec::new(),
             card: None,
             directory: workspace::root().to_owned(),
             command,
         }
+    }
+
+    /// The same in the current directory, on one emulated processor whose clock counts instructions.
+    pub(crate) fn counting(self, shares: Vec<PathBuf>) -> Result<Self> {
+        Ok(Self {
+            memory: "6G".to_owned(),
+            cpus: 1,
+            counts_instructions: true,
+            shares,
+            directory: env::current_dir().context("could not get the current directory")?,
+            ..self
+        })
     }
 }
 
@@ -144,6 +159,7 @@ fn guest(options: &Options) -> Result<Guest> {
         kernel: options.kernel.clone(),
         memory: options.memory.clone(),
         cpus: options.cpus,
+        counts_instructions: false,
         timeout: Duration::from_secs(options.timeout),
         shares: options.share.iter().map(absolute).collect::<Result<_>>()?,
         card: options.card.clone(),

@@ -26,6 +26,9 @@ const KVM: &str = "-accel kvm -cpu host";
 
 const EMULATOR: &str = "-accel tcg,thread=multi,tb-size=512";
 
+/// An instruction takes 2⁰ ns. Each step of a string instruction would count as one, so `memset` must not use them (`fsrs`).
+const COUNTING: &str = "-accel tcg,tb-size=512 -icount shift=0 -cpu max,-la57,-erms,-fsrm,-fsrs";
+
 /// The emulator copies strings byte by byte, so the guest must not take that for fast (`erms`, `fsrm`).
 const EMULATED_AMD64: &str = "-cpu max,-la57,-erms,-fsrm";
 
@@ -212,6 +215,7 @@ fn command(
     exchange: &Exchange,
 ) -> Command {
     let (machine, console): (&[&str], _) = match (guest.architecture, accelerator) {
+        (Architecture::Amd64, _) if guest.counts_instructions => (&[AMD64, COUNTING], "ttyS0"),
         (Architecture::Amd64, Accelerator::Kvm) => (&[AMD64, KVM], "ttyS0"),
         (Architecture::Amd64, Accelerator::Emulator) => {
             (&[AMD64, EMULATOR, EMULATED_AMD64], "ttyS0")

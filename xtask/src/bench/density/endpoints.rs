@@ -11,10 +11,7 @@ use overlay_tests::{
 };
 use serde_json::json;
 
-use super::{
-    Run,
-    latency::{self, Side},
-};
+use super::Run;
 use crate::bench::{agent_use::Process, measure::Route, progress::Progress, report::Report};
 
 /// The number of endpoints in the baseline.
@@ -42,7 +39,11 @@ pub(super) fn show(run: &Run<'_>, many: u32) -> Result<()> {
     few.ping_all()?;
     many.ping_all()?;
     drop(limit);
-    latency::compare(run, &few.side()?, &many.side()?, report)
+    let (both, turns) = ([&few, &many], run.turns());
+    turns.compare("", &both.map(Hosts::to_other_host), &mut report)?;
+    turns.compare("local-", &both.map(Hosts::to_first), &mut report)?;
+    report.print(&[(&many.subject, &few.subject)]);
+    Ok(())
 }
 
 impl Hosts {
@@ -164,22 +165,22 @@ impl Hosts {
         Ok(())
     }
 
-    fn side(&self) -> Result<Side<'_>> {
-        let [(first, first_address), .., (last, _)] = &self.members[..] else {
-            bail!("BUG: fewer than two endpoints")
-        };
-        let route = |server: &Namespace, address: Ipv4Addr| Route {
-            client: last.clone(),
+    fn to_other_host(&self) -> (&str, Route) {
+        self.route_of_last(self.far.namespace(), self.far_address)
+    }
+
+    fn to_first(&self) -> (&str, Route) {
+        let (first, address) = &self.members[0];
+        self.route_of_last(first, *address)
+    }
+
+    fn route_of_last(&self, server: &Namespace, address: Ipv4Addr) -> (&str, Route) {
+        let route = Route {
+            client: self.members[self.members.len() - 1].0.clone(),
             server: server.clone(),
             address: address.into(),
         };
-        Ok(Side {
-            subject: &self.subject,
-            routes: vec![
-                ("rr-udp", route(self.far.namespace(), self.far_address)),
-                ("local-rr-udp", route(first, *first_address)),
-            ],
-        })
+        (&self.subject, route)
     }
 }
 

@@ -2,16 +2,17 @@
 
 mod bridge;
 mod endpoints;
-mod latency;
 mod remote;
 
 use anyhow::Result;
+use overlay_load::Traffic;
 use overlay_tests::{Binaries, Session};
 
 use super::{
     PACKAGES,
     machine::{self, Placement},
-    sampling::Sampling,
+    slices::Slices,
+    turns::Turns,
 };
 use crate::build::ToolOptions;
 
@@ -27,7 +28,7 @@ pub(crate) struct Options {
     remote: u32,
 
     #[command(flatten)]
-    sampling: Sampling,
+    slices: Slices,
 
     #[command(flatten)]
     tooling: ToolOptions,
@@ -42,14 +43,24 @@ pub(crate) fn run(options: &Options) -> Result<()> {
 struct Run<'a> {
     session: Session,
     binaries: &'a Binaries,
-    sampling: Sampling,
+    slices: Slices,
+}
+
+impl Run<'_> {
+    fn turns(&self) -> Turns<'_> {
+        Turns {
+            slices: self.slices,
+            traffic: &[Traffic::RoundTrip, Traffic::Packets],
+            directory: self.session.directory(),
+        }
+    }
 }
 
 fn show(options: &Options, binaries: &Binaries) -> Result<()> {
     let run = Run {
         session: Session::open("density")?,
         binaries,
-        sampling: options.sampling,
+        slices: options.slices,
     };
     println!("{}", machine::description(Placement::for_this_machine()));
     bridge::show(&run.session)?;

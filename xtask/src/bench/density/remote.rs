@@ -15,10 +15,7 @@ use overlay_tests::{
 };
 use serde_json::Value;
 
-use super::{
-    Run,
-    latency::{self, Side},
-};
+use super::Run;
 use crate::bench::{agent_use::Process, measure::Route, report::Report};
 
 /// The number of endpoints in the baseline.
@@ -51,7 +48,10 @@ pub(super) fn show(run: &Run<'_>, many: u32) -> Result<()> {
     let mut report = Report::default();
     let few = Hosts::start(run, FEW, &mut report)?;
     let many = Hosts::start(run, many, &mut report)?;
-    latency::compare(run, &few.side(), &many.side(), report)
+    run.turns()
+        .compare("", &[few.route(), many.route()], &mut report)?;
+    report.print(&[(&many.subject, &few.subject)]);
+    Ok(())
 }
 
 impl Hosts {
@@ -121,16 +121,13 @@ impl Hosts {
         })
     }
 
-    fn side(&self) -> Side<'_> {
+    fn route(&self) -> (&str, Route) {
         let route = Route {
             client: self.near.namespace().clone(),
             server: self.far.namespace().clone(),
             address: FAR.into(),
         };
-        Side {
-            subject: &self.subject,
-            routes: vec![("rr-udp", route)],
-        }
+        (&self.subject, route)
     }
 }
 

@@ -13,39 +13,51 @@ use crate::bench::{
     agent_use::Process,
     machine::{Placement, processors},
     report::Report,
+    statistics::MIN_RUNS,
 };
 
-/// Queries per second.
-const RATE: u32 = 10_000;
+/// The most queries per second, and without an answer.
+const RATE: u32 = 1_000_000;
+const WINDOW: usize = 64;
+
+const LENGTH: Duration = Duration::from_secs(1);
 
 /// Address of the DNS server for containers.
 const SERVER: &str = "169.254.53.53:53";
 
-/// Sends queries; records their rate, losses and latencies.
-pub(super) fn show(ours: &Ours, case: &str, seconds: u32) -> Result<()> {
-    let mut report = Report::default();
-    eprintln!("{case}: sending {RATE} DNS queries per second …");
+/// Sends queries; prints their rate, losses and latencies.
+pub(super) fn show(ours: &Ours) -> Result<()> {
+    eprintln!("sending DNS queries …");
     let host = ours.near();
     let pid = host.agent_pid().context("the agent is not running")?;
     let (client, names) = ours.names();
     let processor = match Placement::for_this_machine() {
         Placement::Apart => Some(0),
-        Placement::Anywhere => None,
+        Placement::Together | Placement::Anywhere => None,
     };
     let load = DnsLoad {
         from: client,
         server: SERVER.parse().context("BUG: invalid DNS server address")?,
         names: &names,
         per_second: RATE,
-        window: None,
+        window: Some(WINDOW),
         processor,
     };
     let _only = processor.map(|_| PinnedProcess::to(pid, 1)).transpose()?;
     // Warms caches, and waits until the names are known.
     load.run_for(Duration::from_millis(200))?;
     let agent = Process::agent_of(host)?;
-    let before = agent.processor_seconds()?;
-    let results = load.run_for(Duration::from_secs(seconds.into()))?;
+    let mut report = Report::default();
+    for _ in 0..MIN_RUNS {
+        measure(&load, &agent, &mut report)?;
+    }
+    report.print(&[]);
+    Ok(())
+}
+
+fn measure(load: &DnsLoad<'_>, agent: &Process, report: &mut Report) -> Result<()> {
+    let (case, before) = ("names", agent.processor_seconds()?);
+    let results = load.run_for(LENGTH)?;
     let busy = agent.processor_seconds()? - before;
     for (name, answers) in &results.by_name {
         let is_known = answers
@@ -54,21 +66,15 @@ pub(super) fn show(ours: &Ours, case: &str, seconds: u32) -> Result<()> {
         ensure!(is_known, "unexpected DNS responses for {name}: {answers:?}");
     }
     let took = results.took.as_secs_f64();
-    report.overlay(
-        case,
-        "names_asked_per_s",
-        "1/s",
-        f64::from(results.sent) / took,
-    );
-    report.overlay(case, "names_lost", "", f64::from(results.lost()));
-    for (metric, share) in [("names_p50_us", 500), ("names_p99_us", 990)] {
+    report.overlay(case, "asked_per_s", "1/s", f64::from(results.sent) / took);
+    report.overlay(case, "lost", "", f64::from(results.lost()));
+    for (metric, share) in [("p50_us", 500), ("p99_us", 990)] {
         let time = results
             .percentile(share)
             .context("no DNS query was answered")?;
         report.overlay(case, metric, "us", time.as_secs_f64() * 1e6);
     }
-    report.overlay(case, "names_agent_cpu", "%", busy / took * 100.0);
-    report.print(&[]);
+    report.overlay(case, "agent_cpu", "%", busy / took * 100.0);
     Ok(())
 }
 

@@ -1,11 +1,6 @@
 //! Two hosts of a swarm, with a client on the first and the task of one service on the second.
 
-use std::{
-    net::{IpAddr, SocketAddr},
-    ops::Range,
-    thread,
-    time::Duration,
-};
+use std::{net::IpAddr, ops::Range, thread, time::Duration};
 
 use anyhow::{Context as _, Result, ensure};
 use overlay_tests::{
@@ -13,7 +8,6 @@ use overlay_tests::{
 };
 use serde_json::{Value, json};
 
-use super::turns::AddressPair;
 use crate::bench::measure::Route;
 
 const NETWORK: &str = "bench";
@@ -21,9 +15,6 @@ const NETWORK: &str = "bench";
 const PLAIN: &str = "plain";
 const SERVICE: &str = "measured";
 const CLIENT: &str = "client";
-
-/// Port of the first service, if services are published; the others follow.
-const FIRST_PORT: u32 = 10_000;
 
 /// Number of concurrent requests for new services: the managers write what they agree on together at once.
 const CONCURRENCY: u32 = 16;
@@ -52,33 +43,22 @@ pub(super) struct Ours {
     plain: IpAddr,
     vip: IpAddr,
     services: u32,
-    is_published: bool,
     swarm: Swarm,
 }
 
 impl Ours {
     /// Starts a cluster with one service; its agents have these lines in their configuration.
     pub(super) fn start(session: &str, lines: &str, binaries: &Binaries) -> Result<Self> {
-        Self::begin(session, lines, binaries, false)
-    }
-
-    /// The same, with every service published on its own UDP port.
-    pub(super) fn publish(session: &str, lines: &str, binaries: &Binaries) -> Result<Self> {
-        Self::begin(session, lines, binaries, true)
-    }
-
-    fn begin(session: &str, lines: &str, binaries: &Binaries, is_published: bool) -> Result<Self> {
         // Otherwise managers wait for the disk thousands of times.
         let session = Session::open(session)?.in_memory()?;
         let wiring = Wiring::direct().at_full_speed();
         let swarm = Swarm::configured(session, wiring, &["a", "b"], 1, binaries, lines)?;
         swarm.network(NETWORK, &["--subnet", "10.64.0.0/16"])?;
-        make(&swarm[0].api(), SERVICE, is_published.then_some(FIRST_PORT))?;
+        make(&swarm[0].api(), SERVICE)?;
         let (client, _) = swarm.guest(0, NETWORK, CLIENT)?;
         let task = Container::new(swarm.session(), "task")?;
         let eth0 = task.attach(&swarm[1], NETWORK, &["--service", SERVICE])?;
         swarm.network(PLAIN, &["--subnet", "10.65.0.0/24"])?;
-        client.attach(&swarm[0], PLAIN, &[])?;
         let (bystander, _) = swarm.guest(0, NETWORK, "bystander")?;
         bystander.attach(&swarm[0], PLAIN, &[])?;
         let eth1 = task.attach(&swarm[1], PLAIN, &[])?;
@@ -95,7 +75,6 @@ impl Ours {
             bystander,
             task,
             services: 1,
-            is_published,
             swarm,
         })
     }
@@ -114,14 +93,13 @@ impl Ours {
     pub(super) fn add_services(&mut self, count: u32) -> Result<()> {
         let api = self.swarm[0].api();
         let (first, added) = (self.services, count.saturating_sub(self.services));
-        let is_published = self.is_published;
         thread::scope(|scope| {
             let makers: Vec<_> = (0..CONCURRENCY)
                 .map(|part| {
                     let begin = first + added * part / CONCURRENCY;
                     let end = first + added * (part + 1) / CONCURRENCY;
                     let api = &api;
-                    scope.spawn(move || make_all(api, begin..end, is_published))
+                    scope.spawn(move || make_all(api, begin..end))
                 })
                 .collect();
             let mut made = makers.into_iter().map(|maker| match maker.join() {
@@ -135,16 +113,15 @@ impl Ours {
     }
 
     fn await_services(&self) -> Result<()> {
-        let map = if self.is_published { "PORT" } else { "VIP" };
         for host in self.swarm.hosts() {
             let mut rows = 0.0;
             let programmed = interrupt::poll_until(PROGRAMMED, || {
-                rows = map_entries(host, map).unwrap_or_default();
+                rows = map_entries(host, "VIP").unwrap_or_default();
                 rows >= f64::from(self.services)
             })?;
             ensure!(
                 programmed,
-                "only {rows} of {} services are in the map {map} on host {}",
+                "only {rows} of {} services are in the map VIP on host {}",
                 self.services,
                 host.name()
             );
@@ -152,45 +129,24 @@ impl Ours {
         Ok(())
     }
 
+    /// To the task's own address, from a container that uses no service.
     pub(super) fn direct(&self) -> Route {
-        self.route(self.address)
+        Route {
+            client: self.bystander.namespace().clone(),
+            ..self.route(self.address)
+        }
+    }
+
+    /// The same in a network without services.
+    pub(super) fn without_services(&self) -> Route {
+        Route {
+            address: self.plain,
+            ..self.direct()
+        }
     }
 
     pub(super) fn vip(&self) -> Route {
         self.route(self.vip)
-    }
-
-    /// The VIP, and the task itself.
-    pub(super) fn balanced(&self, name: &'static str) -> AddressPair {
-        AddressPair {
-            name,
-            one: self.vip(),
-            other: (self.plain, "direct"),
-        }
-    }
-
-    /// The task in the network with all services, and in the one without any.
-    pub(super) fn beside_services(&self, name: &'static str) -> AddressPair {
-        AddressPair {
-            name,
-            one: Route {
-                client: self.bystander.namespace().clone(),
-                ..self.direct()
-            },
-            other: (self.plain, "plain"),
-        }
-    }
-
-    /// The other host as an outside client, and the published port on the first host. The task is on the client's
-    /// host.
-    pub(super) fn published_port(&self) -> (&Namespace, SocketAddr) {
-        let port = FIRST_PORT as u16;
-        let published = SocketAddr::new(self.swarm[0].machine().address(), port);
-        (self.swarm[1].namespace(), published)
-    }
-
-    pub(super) fn task(&self) -> &Namespace {
-        self.task.namespace()
     }
 
     fn route(&self, address: IpAddr) -> Route {
@@ -202,20 +158,16 @@ impl Ours {
     }
 }
 
-fn make_all(api: &Api, numbers: Range<u32>, is_published: bool) -> Result<()> {
+fn make_all(api: &Api, numbers: Range<u32>) -> Result<()> {
     for number in numbers {
         interrupt::check()?;
-        let port = is_published.then_some(FIRST_PORT + number);
-        make(api, &format!("s{number}"), port)?;
+        make(api, &format!("s{number}"))?;
     }
     Ok(())
 }
 
-fn make(api: &Api, name: &str, port: Option<u32>) -> Result<()> {
-    let ports =
-        port.map(|port| json!({ "protocol": "udp", "published": port, "target": service::PORT }));
-    let ports: Vec<Value> = ports.into_iter().collect();
-    let request = json!({ "name": name, "networks": [NETWORK], "ports": ports });
+fn make(api: &Api, name: &str) -> Result<()> {
+    let request = json!({ "name": name, "networks": [NETWORK] });
     let mut made = api.post("/services", &request);
     for _ in 1..ATTEMPTS {
         match &made {

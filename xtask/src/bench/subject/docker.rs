@@ -1,81 +1,115 @@
-//! Containers of Docker engines, on Docker's own overlay network or on one of ours.
+//! Two engines of Docker Swarm, with Docker's own overlay driver or with our package.
 
-use std::{net::IpAddr, time::Duration};
+use std::{net::IpAddr, path::Path, time::Duration};
 
 use anyhow::{Context as _, Result, ensure};
 use overlay_tests::{
-    Binaries, Namespace, Session, Wiring,
+    Namespace, Session, Wiring,
     debian::{
         Booted,
-        docker::{IMAGE, ImageStore, files},
+        docker::{IMAGE, INSTALL_PACKAGE, ImageStore, files},
     },
     interrupt,
     traffic::{PingCount, ping},
+    underlay::Shape,
 };
 
-use super::Route;
-use crate::debian::{DEFAULT_RELEASE, RootfsBuilder};
+use super::{Location, Name, Part, Route};
+use crate::{
+    bench::measure::PORT,
+    debian::{DEFAULT_RELEASE, RootfsBuilder},
+};
 
 const NETWORK: &str = "blue";
 
-/// How long it may take until packets pass.
-const CONVERGED: Duration = Duration::from_secs(30);
+/// The client on the switch.
+const OUTSIDE: &str = "192.0.2.200";
 
-/// `binaries` are those of our agents; without them the network is Docker's.
+/// How long it may take until packets pass.
+const CONVERGED: Duration = Duration::from_mins(2);
+
+/// Without a `package`, the network is Docker's.
 pub(super) fn build(
-    name: &str,
-    wiring: Wiring,
+    name: Name,
+    mut wiring: Wiring,
     maker: RootfsBuilder,
-    binaries: Option<&Binaries>,
-) -> Result<(Booted, Route, Route)> {
-    let tree = maker.hosts_with_docker(DEFAULT_RELEASE)?;
-    let files = files(maker.image()?, binaries.cloned());
-    let hosts = Booted::boot(Session::open(name)?, wiring, &tree, &["a", "b"], &files)?;
-    let program = ["sleep", "infinity"];
-    if binaries.is_some() {
-        hosts.start_agents()?;
-        hosts.start_docker(ImageStore::Classic, &program)?;
-        hosts.create_network(NETWORK, "")?;
-    } else {
-        hosts.start_docker(ImageStore::Classic, &program)?;
-        hosts.form_docker_swarm()?;
-        let create = "docker network create --driver overlay --attachable";
-        hosts.sh(0, &format!("{create} {NETWORK}"))?;
+    package: Option<&Path>,
+) -> Result<Part<Booted>> {
+    let is_service = matches!(name, Name::DockerService | Name::DriverService);
+    if is_service {
+        wiring.shape = Shape::Switch;
     }
-    let (client, _) = container(&hosts, 0, "one")?;
-    let near = container(&hosts, 0, "two")?;
-    let far = container(&hosts, 1, "far")?;
-    let route = |(server, address)| Route {
+    let tree = maker.hosts_with_docker(DEFAULT_RELEASE)?;
+    let mut files = files(maker.image()?, None);
+    files.extend(package.map(|package| (package.to_owned(), "overlay.deb")));
+    let session = Session::open(&name.label())?;
+    let hosts = Booted::boot(session, wiring, &tree, &["a", "b"], &files)?;
+    hosts.start_docker(ImageStore::Classic, &["sleep", "infinity"])?;
+    let mut options = "--attachable --driver overlay".to_owned();
+    if package.is_some() {
+        hosts.on_each(|place| hosts.sh(place, INSTALL_PACKAGE).map(drop))?;
+        options.push_str("-ebpf:latest");
+    }
+    if name.is_encrypted() {
+        options.push_str(" --opt encrypted");
+    }
+    hosts.form_docker_swarm()?;
+    hosts.sh(0, &format!("docker network create {options} {NETWORK}"))?;
+    let (client, _) = task(&hosts, 0, "one", "")?;
+    let ports = format!("--publish {PORT}:{PORT}/tcp --publish {PORT}:{PORT}/udp");
+    let (server, address) = task(&hosts, 1, "far", if is_service { &ports } else { "" })?;
+    let answers = || ping(&client, address, 1).is_ok_and(PingCount::is_complete);
+    ensure!(
+        interrupt::wait_until(CONVERGED, answers)?,
+        "{name}: no reply from {address}"
+    );
+    let route = |client: &Namespace, server: &Namespace, address| Route {
         client: client.clone(),
-        server,
+        server: server.clone(),
         address,
     };
-    let (remote, local) = (route(far), route(near));
-    for route in [&remote, &local] {
-        let answers = || ping(&route.client, route.address, 1).is_ok_and(PingCount::is_complete);
-        ensure!(
-            interrupt::wait_until(CONVERGED, answers)?,
-            "{name}: no reply from {}",
-            route.address
-        );
-    }
-    Ok((hosts, remote, local))
+    let routes = if is_service {
+        let outside = hosts.switch()?;
+        outside.ip(&[format!("address add {OUTSIDE}/24 dev switch")])?;
+        let vip = hosts.sh(0, "docker exec $(docker ps -qf name=one) getent hosts far")?;
+        let vip = vip.split(' ').next().unwrap_or_default().parse()?;
+        let through = |place| anyhow::Ok(route(&outside, &server, hosts.address(place).parse()?));
+        vec![
+            (Location::Remote, route(&client, &server, vip)),
+            (Location::In, through(1)?),
+            (Location::Mesh, through(0)?),
+        ]
+    } else if name.is_encrypted() {
+        vec![(Location::Remote, route(&client, &server, address))]
+    } else {
+        let (near, near_address) = task(&hosts, 0, "two", "")?;
+        vec![
+            (Location::Remote, route(&client, &server, address)),
+            (Location::Local, route(&client, &near, near_address)),
+        ]
+    };
+    Ok((hosts, routes))
 }
 
-/// Runs an idle container; returns its network namespace and address.
-fn container(hosts: &Booted, index: usize, name: &str) -> Result<(Namespace, IpAddr)> {
-    let run = format!("docker run --detach --network {NETWORK} --name {name} {IMAGE}");
-    hosts.sh(index, &run)?;
+/// Runs a service with one idle task on a host; returns the task's network namespace and address.
+fn task(hosts: &Booted, place: usize, name: &str, options: &str) -> Result<(Namespace, IpAddr)> {
+    let role = ["manager", "worker"][place];
+    let create = format!(
+        "docker service create --quiet --no-resolve-image --update-monitor 1ms --network {NETWORK} --name {name} \
+         --constraint node.role=={role} {options} {IMAGE}"
+    );
+    hosts.sh(0, &create)?;
     let format = format!(
         "{{{{.NetworkSettings.SandboxKey}}}} {{{{.NetworkSettings.Networks.{NETWORK}.IPAddress}}}}"
     );
-    let found = hosts.sh(index, &format!("docker inspect --format '{format}' {name}"))?;
+    let inspect = format!("docker inspect --format '{format}' $(docker ps -qf name=^{name})");
+    let found = hosts.sh(place, &inspect)?;
     let found = found.trim().split_once(' ');
-    let (key, address) = found.context("Docker assigned no address to a container")?;
+    let (key, address) = found.context("Docker assigned no address to a task")?;
     let key = key.trim_start_matches("/var/run/");
-    let namespace = hosts[index].namespace(hosts.session(), name, key)?;
+    let namespace = hosts[place].namespace(hosts.session(), name, key)?;
     let address = address.parse().with_context(|| {
-        format!("Docker assigned the invalid address {address:?} to container {name}")
+        format!("Docker assigned the invalid address {address:?} to the task of {name}")
     })?;
     Ok((namespace, address))
 }

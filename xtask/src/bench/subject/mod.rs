@@ -1,7 +1,7 @@
 //! The subjects of the comparison: each has its own two hosts on the same kind of underlay.
 
 mod bridge;
-mod card;
+mod dense;
 mod docker;
 mod host;
 mod kernel;
@@ -9,7 +9,7 @@ mod overlay;
 mod routed;
 mod swarm;
 
-use std::{any::Any, collections::BTreeMap, fmt};
+use std::{any::Any, collections::BTreeMap, fmt, path::Path};
 
 use anyhow::Result;
 use overlay_tests::{Binaries, Session, StaticConfig, Wiring, esp};
@@ -48,20 +48,26 @@ pub(crate) enum Name {
     Vip,
     /// The same with ten rules on each host
     VipRules,
-    /// overlay on a host with a virtio-net card (with `--kernel`)
-    CardTc,
-    /// The same with XDP in the card's driver
-    CardXdp,
     /// Docker containers on Docker's own overlay network
     Docker,
     /// Docker containers on a network of overlay's driver
     Driver,
+    /// A service on Docker's own overlay network, by its virtual IP and its published port (with `--kernel`)
+    DockerService,
+    /// The same on a network of overlay's driver
+    DriverService,
+    /// Docker's own encrypted network as it is installed, without `esp4_offload` (with `--kernel`)
+    DockerEncrypted,
+    /// An encrypted network of overlay's driver
+    DriverEncrypted,
     /// Plain host networking with ESP (the baseline for encryption)
     HostEsp,
     /// A Linux bridge with a vxlan device and ESP
     KernelEsp,
     /// overlay with an encrypted network, in a swarm
     Encrypted,
+    /// The same with ESP in UDP, as behind NAT
+    EncryptedUdp,
 }
 
 impl Name {
@@ -74,8 +80,6 @@ impl Name {
             Self::Vip => "vip",
             Self::VipRules => "vip-rules",
             Self::Bridge => "bridge",
-            Self::CardTc => "card-tc",
-            Self::CardXdp => "card-xdp",
             Self::Overlay => "overlay",
             Self::OverlayDevice => "overlay-device",
             Self::OverlayNetkit => "overlay-netkit",
@@ -87,7 +91,42 @@ impl Name {
             Self::HostEsp => "host-esp",
             Self::KernelEsp => "kernel-esp",
             Self::Encrypted => "encrypted",
+            Self::EncryptedUdp => "encrypted-udp",
+            Self::DockerService => "docker-service",
+            Self::DriverService => "driver-service",
+            Self::DockerEncrypted => "docker-encrypted",
+            Self::DriverEncrypted => "driver-encrypted",
         }
+    }
+
+    /// Whether it runs none of our programs.
+    pub(super) fn is_peer(self) -> bool {
+        matches!(
+            self,
+            Self::Host
+                | Self::Routed
+                | Self::Kernel
+                | Self::KernelVip
+                | Self::Bridge
+                | Self::Docker
+                | Self::DockerService
+                | Self::DockerEncrypted
+                | Self::HostEsp
+                | Self::KernelEsp
+        )
+    }
+
+    pub(super) fn has_engines(self) -> bool {
+        (Self::Docker..=Self::DriverEncrypted).contains(&self)
+    }
+
+    pub(super) fn is_encrypted(self) -> bool {
+        self >= Self::DockerEncrypted
+    }
+
+    /// The name of a session or a namespace.
+    fn label(self) -> String {
+        self.as_str().replace('-', "")
     }
 }
 
@@ -100,7 +139,7 @@ impl fmt::Display for Name {
 #[derive(Debug)]
 pub(crate) struct Subject {
     pub(crate) name: Name,
-    routes: BTreeMap<Location, Route>,
+    routes: BTreeMap<Location, Vec<Route>>,
     /// Agents and devices, which live as long as the subject.
     resources: Vec<Box<dyn Any>>,
 }
@@ -126,7 +165,9 @@ impl Subject {
     }
 
     fn with<T: Any>(mut self, (resources, routes): Part<T>) -> Self {
-        self.routes.extend(routes);
+        for (location, route) in routes {
+            self.routes.entry(location).or_default().push(route);
+        }
         self.resources.push(Box::new(resources));
         self
     }
@@ -141,11 +182,6 @@ impl Subject {
     pub(crate) fn bridge(session: &Session, wiring: Wiring) -> Result<Self> {
         let edge = Self::empty(Name::Bridge).with(bridge::edge(session, wiring)?);
         Ok(edge.with(bridge::own(session, wiring)?))
-    }
-
-    /// `xdp`: the value of the agent's setting.
-    pub(crate) fn card(name: Name, xdp: &str, binaries: &Binaries) -> Result<Self> {
-        Ok(Self::empty(name).with(card::build(&name.as_str().replace('-', ""), xdp, binaries)?))
     }
 
     pub(crate) fn host_esp(session: &Session, wiring: Wiring) -> Result<Self> {
@@ -194,7 +230,7 @@ impl Subject {
 
     /// Our overlay in its own swarm.
     pub(crate) fn swarm(wiring: Wiring, binaries: &Binaries) -> Result<Self> {
-        let built = swarm::build("swarm", wiring, &[], binaries)?;
+        let built = swarm::build("swarm", wiring, (&[], ""), binaries)?;
         Ok(Self::new(Name::Swarm, built))
     }
 
@@ -205,7 +241,7 @@ impl Subject {
         wiring: Wiring,
         binaries: &Binaries,
     ) -> Result<Self> {
-        let mut built = swarm::build(&name.as_str().replace('-', ""), wiring, &[], binaries)?;
+        let mut built = swarm::build(&name.label(), wiring, (&[], ""), binaries)?;
         built.0.add_rules(count)?;
         Ok(Self::new(name, built))
     }
@@ -217,33 +253,47 @@ impl Subject {
         wiring: Wiring,
         binaries: &Binaries,
     ) -> Result<Self> {
-        let mut built = swarm::with_services(&name.as_str().replace('-', ""), wiring, binaries)?;
+        let mut built = swarm::with_services(&name.label(), wiring, binaries)?;
         if rules > 0 {
             built.0.add_rules(rules)?;
         }
         Ok(Self::new(name, built))
     }
 
-    /// An encrypted network of ours in its own swarm.
-    pub(crate) fn encrypted(wiring: Wiring, binaries: &Binaries) -> Result<Self> {
+    /// An encrypted network of ours in its own swarm, whose agents have these `settings`.
+    pub(crate) fn encrypted(
+        name: Name,
+        settings: &str,
+        wiring: Wiring,
+        binaries: &Binaries,
+    ) -> Result<Self> {
         let options = ["--opt", "encrypted"];
-        let built = swarm::build("encrypted", wiring, &options, binaries)?;
-        Ok(Self::new(Name::Encrypted, built))
+        let built = swarm::build(&name.label(), wiring, (&options, settings), binaries)?;
+        Ok(Self::new(name, built))
     }
 
-    /// Containers of Docker: on a network of ours if there are programs for agents, else on Docker's own overlay.
+    /// Containers of Docker Swarm: on a network of ours if there is a package, else on Docker's own overlay.
     pub(crate) fn docker(
+        name: Name,
         wiring: Wiring,
         maker: RootfsBuilder,
+        package: Option<&Path>,
+    ) -> Result<Self> {
+        Ok(Self::empty(name).with(docker::build(name, wiring, maker, package)?))
+    }
+
+    /// Adds [`Location::Dense`], if this subject can have it.
+    pub(crate) fn and_dense(
+        self,
+        session: &Session,
+        wiring: Wiring,
         binaries: Option<&Binaries>,
     ) -> Result<Self> {
-        let name = if binaries.is_some() {
-            Name::Driver
-        } else {
-            Name::Docker
-        };
-        let built = docker::build(&name.to_string(), wiring, maker, binaries)?;
-        Ok(Self::new(name, built))
+        Ok(match (self.name, binaries) {
+            (Name::Kernel, _) => self.with(dense::kernel(session, wiring)?),
+            (Name::Overlay, Some(binaries)) => self.with(dense::overlay(wiring, binaries)?),
+            _ => self,
+        })
     }
 
     /// A subject whose resources the caller keeps.
@@ -251,8 +301,8 @@ impl Subject {
         Self::new(name, ((), remote, local))
     }
 
-    /// Its two ends at `location`, if it has that.
-    pub(crate) fn route(&self, location: Location) -> Option<&Route> {
-        self.routes.get(&location)
+    /// Its ends at `location`, if it has that.
+    pub(crate) fn routes(&self, location: Location) -> Option<&[Route]> {
+        self.routes.get(&location).map(Vec::as_slice)
     }
 }

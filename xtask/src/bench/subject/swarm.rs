@@ -44,15 +44,15 @@ impl Resources {
     }
 }
 
-/// `options` are those of the network.
+/// `options` are those of the network, and `settings` those of the agents.
 pub(super) fn build(
     name: &str,
     wiring: Wiring,
-    options: &[&str],
+    (options, settings): (&[&str], &str),
     binaries: &Binaries,
 ) -> Result<(Resources, Route, Route)> {
     let session = Session::open(name)?;
-    let swarm = Swarm::in_session(session, wiring, &["a", "b"], 1, binaries)?;
+    let swarm = Swarm::configured(session, wiring, &["a", "b"], 1, binaries, settings)?;
     swarm.network("blue", options)?;
     let (one, _) = swarm.guest(0, "blue", "one")?;
     let (two, two_attached) = swarm.guest(0, "blue", "two")?;

@@ -10,13 +10,14 @@ use std::{
 
 use anyhow::{Context as _, Result, ensure};
 use nix::sys::{
-    resource::{Resource, getrlimit, setrlimit},
     socket::{AddressFamily, SockFlag, SockProtocol, SockType, setsockopt, socket, sockopt},
     time::TimeVal,
 };
 
-use super::{Traffic, Way, ends::Ends, enter};
-use crate::{MESSAGE, latency::Latencies};
+use crate::{Traffic, Way, ends::Ends, enter};
+
+/// Bytes of a request, and of its response.
+const MESSAGE: usize = 64;
 
 const MORE: [u8; MESSAGE] = [0; MESSAGE];
 const LAST: [u8; MESSAGE] = [1; MESSAGE];
@@ -40,13 +41,12 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 /// A receiver of datagrams never sleeps. It lets some gather, or both processors would compete for its queue.
 const GATHER: Duration = Duration::from_micros(50);
 
+/// Datagrams that are sent at once, and how long a receiver on the same processor waits for one of them.
+const BURST: usize = 16;
+const LOST_AFTER: Duration = Duration::from_millis(50);
+
 pub(super) enum Sockets {
-    Packets {
-        sender: UdpSocket,
-        /// What it sends in turn.
-        messages: Vec<Vec<u8>>,
-        receiver: UdpSocket,
-    },
+    Packets(Datagrams),
     RoundTrip {
         client: UdpSocket,
         server: UdpSocket,
@@ -66,7 +66,12 @@ pub(super) enum Sockets {
 }
 
 impl Sockets {
-    pub(super) fn open(traffic: Traffic, way: &Way) -> Result<Self> {
+    pub(super) fn open(traffic: Traffic, ways: &[Way]) -> Result<Self> {
+        ensure!(
+            ways.len() == 1 || traffic == Traffic::Packets,
+            "only packets have several clients and servers"
+        );
+        let way = &ways[0];
         let stream = |kibibytes: usize| Self::Stream {
             way: way.clone(),
             is_download: traffic == Traffic::Download,
@@ -74,19 +79,27 @@ impl Sockets {
         };
         Ok(match traffic {
             Traffic::Packets | Traffic::Flows => {
-                let receiver = udp_server(way)?;
-                receiver.set_nonblocking(true)?;
-                enter(&way.client)?;
-                let (sender, messages) = if traffic == Traffic::Flows {
-                    raw_client(way)?
-                } else {
-                    (udp_client(way)?, vec![MORE.into()])
+                let mut datagrams = Datagrams {
+                    senders: Vec::new(),
+                    messages: vec![MORE.into()],
+                    receivers: ways.iter().map(udp_server).collect::<Result<_>>()?,
+                    sent: 0,
                 };
-                Self::Packets {
-                    sender,
-                    messages,
-                    receiver,
+                for (server, way) in pairs(ways) {
+                    enter(&way.client)?;
+                    let sender;
+                    if traffic == Traffic::Flows {
+                        (sender, datagrams.messages) = raw_client(&way)?;
+                    } else {
+                        sender = udp_client(&way)?;
+                    }
+                    datagrams.senders.push((sender, server));
                 }
+                // A slice is too short for all pairs to resolve their neighbours.
+                for number in 0..datagrams.senders.len() {
+                    is_received(datagrams.send(number)?)?;
+                }
+                Self::Packets(datagrams)
             }
             Traffic::RoundTrip => {
                 let server = udp_server(way)?;
@@ -104,15 +117,11 @@ impl Sockets {
                 way: way.clone(),
                 listener: tcp_server(way)?,
             },
+            Traffic::Requests => Self::Pool(vec![connection(way)?]),
             Traffic::Pool => {
-                let (_, most) = getrlimit(Resource::RLIMIT_NOFILE)?;
-                setrlimit(Resource::RLIMIT_NOFILE, most, most)?;
                 let listener = tcp_server(way)?;
-                Self::Pool(
-                    (0..POOL)
-                        .map(|_| connect(way, &listener))
-                        .collect::<Result<_>>()?,
-                )
+                let pool = (0..POOL).map(|_| connect(way, &listener));
+                Self::Pool(pool.collect::<Result<_>>()?)
             }
         })
     }
@@ -120,11 +129,8 @@ impl Sockets {
     /// Returns the figure that [`Traffic`] describes.
     pub(super) fn measure(&mut self, ends: Ends, length: Duration) -> Result<f64> {
         match self {
-            Self::Packets {
-                sender,
-                messages,
-                receiver,
-            } => packets(ends, (sender, receiver), messages, length),
+            Self::Packets(datagrams) if ends.share_a_processor() => datagrams.in_turns(length),
+            Self::Packets(datagrams) => datagrams.flood(ends, length),
             Self::RoundTrip { client, server } => round_trips(ends, client, server, length),
             Self::Stream {
                 way,
@@ -146,42 +152,94 @@ impl Sockets {
     }
 }
 
-fn packets(
-    ends: Ends,
-    (sender, receiver): (&UdpSocket, &UdpSocket),
-    messages: &mut [Vec<u8>],
-    length: Duration,
-) -> Result<f64> {
-    let begin = Instant::now() + length / WARM_UP;
-    let end = begin + length;
-    let send = || {
-        let mut sent = 0;
-        while Instant::now() < end {
-            for _ in 0..16 {
-                sender.send(&messages[sent % messages.len()])?;
-                sent += 1;
-            }
+/// The way from each client to each server, with the number of the server. Each has another client and
+/// another server than the one before it.
+fn pairs(ways: &[Way]) -> impl Iterator<Item = (usize, Way)> {
+    (0..ways.len().pow(2)).map(|number| {
+        let client = number % ways.len();
+        let server = (client + number / ways.len()) % ways.len();
+        let way = Way {
+            client: ways[client].client.clone(),
+            ..ways[server].clone()
+        };
+        (server, way)
+    })
+}
+
+pub(super) struct Datagrams {
+    /// They take turns. Each has the number of its receiver.
+    senders: Vec<(UdpSocket, usize)>,
+    /// What they send in turn.
+    messages: Vec<Vec<u8>>,
+    receivers: Vec<UdpSocket>,
+    /// In all slices.
+    sent: usize,
+}
+
+impl Datagrams {
+    /// Sends the datagram with this number, and returns its receiver.
+    fn send(&self, number: usize) -> Result<&UdpSocket> {
+        let (sender, receiver) = &self.senders[number % self.senders.len()];
+        sender.send(&self.messages[number % self.messages.len()])?;
+        Ok(&self.receivers[*receiver])
+    }
+
+    fn flood(&mut self, ends: Ends, length: Duration) -> Result<f64> {
+        for receiver in &self.receivers {
+            receiver.set_nonblocking(true)?;
         }
-        Ok(sent)
-    };
-    let receive = || {
-        let (mut count, mut last) = (0_u32, Instant::now());
-        // Until those that are still on their way have come.
-        while last.max(end).elapsed() < length / WARM_UP {
-            match receiver.recv(&mut [0; MESSAGE]) {
-                Ok(_) => {
-                    last = Instant::now();
-                    count += u32::from((begin..end).contains(&last));
+        let begin = Instant::now() + length / WARM_UP;
+        let end = begin + length;
+        let send = || {
+            let mut sent = self.sent;
+            while Instant::now() < end {
+                (sent..sent + BURST).try_for_each(|number| self.send(number).map(drop))?;
+                sent += BURST;
+            }
+            Ok(sent)
+        };
+        let receive = || {
+            let (mut count, mut last) = (0_u32, Instant::now());
+            // Until those that are still on their way have come.
+            while last.max(end).elapsed() < length / WARM_UP {
+                for receiver in &self.receivers {
+                    while is_received(receiver)? {
+                        last = Instant::now();
+                        count += u32::from((begin..end).contains(&last));
+                    }
                 }
-                Err(error) if error.kind() == ErrorKind::WouldBlock => spin(GATHER),
-                Err(error) => return Err(error.into()),
+                spin(GATHER);
             }
+            Ok(count)
+        };
+        let count;
+        (self.sent, count) = ends.run(send, receive)?;
+        Ok(f64::from(count) / length.as_secs_f64() / 1e3)
+    }
+
+    /// On one processor, senders and receivers take turns.
+    fn in_turns(&mut self, length: Duration) -> Result<f64> {
+        for receiver in &self.receivers {
+            receiver.set_read_timeout(Some(LOST_AFTER))?;
         }
-        Ok(count)
-    };
-    let (used, count) = ends.run(send, receive)?;
-    messages.rotate_left(used % messages.len());
-    Ok(f64::from(count) / length.as_secs_f64() / 1e3)
+        let (begin, mut count) = (Instant::now(), 0_u32);
+        while begin.elapsed() < length {
+            let burst = (self.sent..self.sent + BURST).map(|number| self.send(number));
+            for receiver in burst.collect::<Result<Vec<_>>>()? {
+                count += u32::from(is_received(receiver)?);
+            }
+            self.sent += BURST;
+        }
+        Ok(f64::from(count) / begin.elapsed().as_secs_f64() / 1e3)
+    }
+}
+
+fn is_received(receiver: &UdpSocket) -> Result<bool> {
+    match receiver.recv(&mut [0; MESSAGE]) {
+        Ok(_) => Ok(true),
+        Err(error) if error.kind() == ErrorKind::WouldBlock => Ok(false),
+        Err(error) => Err(error.into()),
+    }
 }
 
 fn round_trips(
@@ -191,14 +249,14 @@ fn round_trips(
     length: Duration,
 ) -> Result<f64> {
     let ask = || {
-        let mut latencies = Latencies::default();
+        let mut latencies = Vec::new();
         let begin = Instant::now();
         loop {
             let sent = Instant::now();
             let message = if sent - begin < length { MORE } else { LAST };
             client.send(&message)?;
             client.recv(&mut [0; MESSAGE])?;
-            latencies.add(sent.elapsed());
+            latencies.push(sent.elapsed());
             if message == LAST {
                 return Ok(latencies);
             }
@@ -212,12 +270,9 @@ fn round_trips(
         }
         Ok(())
     };
-    let [median] = ends
-        .run(ask, answer)?
-        .0
-        .percentiles_us([500])
-        .context("no response")?;
-    Ok(median)
+    let (mut latencies, ()) = ends.run(ask, answer)?;
+    latencies.sort_unstable();
+    Ok(latencies[latencies.len() / 2].as_secs_f64() * 1e6)
 }
 
 fn stream(
@@ -315,7 +370,7 @@ fn pooled(ends: Ends, pool: &mut [(TcpStream, TcpStream)], length: Duration) -> 
         Ok(())
     };
     let ((count, time), ()) = ends.run(ask, answer)?;
-    pool.rotate_left(count as usize % POOL);
+    pool.rotate_left(count as usize % pool.len());
     Ok(f64::from(count) / time.as_secs_f64() / 1e3)
 }
 

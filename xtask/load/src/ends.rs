@@ -20,6 +20,10 @@ impl Ends {
         ends.pin(0).map(|()| ends)
     }
 
+    pub(super) fn share_a_processor(self) -> bool {
+        !self.is_pinned && thread::available_parallelism().is_ok_and(|count| count.get() == 1)
+    }
+
     pub(super) fn run<S, R: Send>(
         self,
         send: impl FnOnce() -> Result<S>,
