@@ -168,12 +168,6 @@ impl ClusterView {
         self.networks.values().find(|network| network.ingress)
     }
 
-    /// The network of Docker's swarm with this ID.
-    pub fn network_of_docker(&self, id: &str) -> Option<&ClusterNetwork> {
-        let mut networks = self.networks.values();
-        networks.find(|network| network.docker_network() == Some(id))
-    }
-
     /// Whether a restore or `--force-new-cluster` lies between this view and a later position of the log. Only these
     /// skip positions, and more than two thousand million.
     pub fn is_taken_over_by(&self, index: u64) -> bool {

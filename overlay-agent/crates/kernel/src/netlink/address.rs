@@ -85,23 +85,6 @@ impl Socket {
             })
     }
 
-    pub fn delete_address(
-        &mut self,
-        ifindex: u32,
-        address: IpAddr,
-        prefix_length: u8,
-    ) -> Result<(), Error> {
-        let message = request(ifindex, address, prefix_length);
-        self.change(RouteNetlinkMessage::DelAddress(message), 0)
-            .map_err(|failure| {
-                let interface = self.describe(ifindex);
-                failure.during(
-                    "delete",
-                    format!("address {address}/{prefix_length} from {interface}"),
-                )
-            })
-    }
-
     pub fn addresses(&mut self, ifindex: u32) -> Result<Vec<InterfaceAddress>, Error> {
         let mut message = AddressMessage::default();
         message.header.index = ifindex;
@@ -178,15 +161,12 @@ mod tests {
     }
 
     #[test]
-    fn an_added_address_is_listed_and_a_deleted_one_is_not() {
+    fn an_added_address_is_listed() {
         let [mut left, _right] = pair();
         let ifindex = left.link.ifindex;
-        let first = address("10.9.0.1");
-        let second = address("10.9.0.2");
+        let added = address("10.9.0.2");
 
-        left.socket.add_address(ifindex, first, 24).unwrap();
-        left.socket.add_address(ifindex, second, 32).unwrap();
-        left.socket.delete_address(ifindex, first, 24).unwrap();
+        left.socket.add_address(ifindex, added, 32).unwrap();
 
         let v4 = |addresses: Vec<InterfaceAddress>| -> Vec<_> {
             let v4 = addresses
@@ -197,11 +177,11 @@ mod tests {
         };
         assert_eq!(
             v4(left.socket.addresses(ifindex).unwrap()),
-            [(ifindex, second, 32)]
+            [(ifindex, added, 32)]
         );
         assert_eq!(
             v4(left.socket.all_addresses().unwrap()),
-            [(ifindex, second, 32)]
+            [(ifindex, added, 32)]
         );
         assert!(left.socket.addresses(1).unwrap().is_empty());
     }
@@ -218,10 +198,6 @@ mod tests {
             .socket
             .add_address(ifindex, address("10.9.0.1"), 24)
             .unwrap_err();
-        let absent = left
-            .socket
-            .delete_address(ifindex, address("10.9.0.7"), 24)
-            .unwrap_err();
         let long = left
             .socket
             .add_address(ifindex, address("10.9.0.8"), 33)
@@ -234,13 +210,6 @@ mod tests {
                 .to_string()
                 .contains("address 10.9.0.1/24 to interface left"),
             "{twice}"
-        );
-        assert!(absent.is_not_found(), "{absent:?}");
-        assert!(
-            absent
-                .to_string()
-                .contains("10.9.0.7/24 from interface left"),
-            "{absent}"
         );
         assert_eq!(long.errno(), Some(nix::libc::EINVAL));
         assert!(gone.is_not_found(), "{gone:?}");

@@ -107,15 +107,6 @@ impl Socket {
                 )
             })
     }
-
-    pub fn delete_neighbour(&mut self, ifindex: u32, address: IpAddr) -> Result<(), Error> {
-        let message = request(ifindex, address);
-        self.change(RouteNetlinkMessage::DelNeighbour(message), 0)
-            .map_err(|failure| {
-                let interface = self.describe(ifindex);
-                failure.during("delete", format!("neighbour {address} on {interface}"))
-            })
-    }
 }
 
 fn request(ifindex: u32, address: IpAddr) -> NeighbourMessage {
@@ -165,20 +156,10 @@ mod tests {
     }
 
     #[test]
-    fn a_deleted_neighbour_is_not_found() {
+    fn an_unknown_neighbour_is_not_found() {
         let [mut left, _right] = pair();
         let ifindex = left.link.ifindex;
-        let address = "10.9.0.2".parse().unwrap();
-        let mac = MacAddress([2, 0, 0, 0, 0, 1]);
-        left.socket
-            .set_permanent_neighbour(ifindex, address, mac)
-            .unwrap();
 
-        left.socket.delete_neighbour(ifindex, address).unwrap();
-
-        let listed = left.socket.neighbours(ifindex).unwrap();
-        let is_known = |entry: &Neighbour| entry.address == address && entry.mac.is_some();
-        assert!(!listed.iter().any(is_known), "{listed:?}");
         let unknown = left
             .socket
             .neighbour(ifindex, "10.9.0.9".parse().unwrap())

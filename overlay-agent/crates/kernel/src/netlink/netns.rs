@@ -3,7 +3,7 @@
 use std::{
     fs::{self, File, Metadata, OpenOptions},
     os::{
-        fd::{AsFd, AsRawFd, BorrowedFd},
+        fd::{AsFd, BorrowedFd},
         unix::{
             fs::{MetadataExt, OpenOptionsExt},
             net::UnixDatagram,
@@ -14,11 +14,6 @@ use std::{
     thread,
 };
 
-use netlink_packet_core::{DecodeError, parse_i32};
-use netlink_packet_route::{
-    RouteNetlinkMessage,
-    nsid::{NsidAttribute, NsidMessage},
-};
 use nix::{
     libc,
     sched::{CloneFlags, setns, unshare},
@@ -30,7 +25,7 @@ use nix::{
 };
 use overlay_model::NamespaceId;
 
-use super::{Error, Socket, error::Failure, message::attributes};
+use super::{Error, error::Failure};
 
 /// The calling thread's own namespace, which `/proc/self` would not show.
 const CURRENT: &str = "/proc/thread-self/ns/net";
@@ -46,9 +41,6 @@ nix::getsockopt_impl!(
     u64,
     sockopt::GetStruct<u64>
 );
-
-const NETNS_HEADER_LENGTH: usize = 4;
-const NETNSA_NSID: u16 = 1;
 
 /// A path as the host's first process sees it. A service with a mount namespace of its own gets no mounts below
 /// `/run/netns` if a newer `ip netns add` has set that directory up after the service started.
@@ -206,28 +198,6 @@ impl AsFd for Namespace {
     }
 }
 
-impl Socket {
-    /// The identifier by which this socket's namespace knows another one: links refer to their peer's namespace by
-    /// it. `None` if it has no identifier, which means that no link leads there.
-    pub fn namespace_id(&mut self, namespace: &Namespace) -> Result<Option<i32>, Error> {
-        let mut message = NsidMessage::default();
-        let fd = namespace.as_fd().as_raw_fd().cast_unsigned();
-        message.attributes.push(NsidAttribute::Fd(fd));
-        self.get(RouteNetlinkMessage::GetNsId(message), decode_nsid)
-            .map_err(|failure| failure.during("find the ID of network namespace", namespace.name()))
-    }
-}
-
-fn decode_nsid(payload: &[u8]) -> Result<Option<i32>, DecodeError> {
-    for attribute in attributes(payload, NETNS_HEADER_LENGTH) {
-        let (kind, value) = attribute?;
-        if kind == NETNSA_NSID {
-            return parse_i32(value).map(|id| (id >= 0).then_some(id));
-        }
-    }
-    Ok(None)
-}
-
 /// Runs `task` on a thread that has entered a namespace.
 fn on_thread<T: Send>(
     move_there: impl FnOnce() -> nix::Result<()> + Send,
@@ -369,15 +339,10 @@ mod tests {
     }
 
     #[test]
-    fn a_link_tells_in_which_namespace_its_peer_is() {
-        let [mut left, right] = pair();
-        let (elsewhere, _socket) = namespace();
+    fn a_link_tells_that_its_peer_is_in_another_namespace() {
+        let [left, right] = pair();
 
-        let number = left.socket.namespace_id(&right.namespace).unwrap();
-
-        assert!(number.is_some());
-        assert_eq!(left.link.peer_namespace_id, number);
+        assert!(left.link.peer_namespace_id.is_some());
         assert_eq!(left.link.peer_ifindex, Some(right.link.ifindex));
-        assert_eq!(left.socket.namespace_id(&elsewhere).unwrap(), None);
     }
 }

@@ -63,7 +63,7 @@ pub struct Link {
     pub has_carrier: bool,
     /// Index of the veth peer, or of the underlying interface, in its own namespace.
     pub peer_ifindex: Option<u32>,
-    /// Namespace of that interface, if it is another one: see [`Socket::namespace_id`].
+    /// The number by which this namespace knows that interface's, if it is another one.
     pub peer_namespace_id: Option<i32>,
     /// How a vxlan device is set up.
     pub vxlan: Option<VxlanSettings>,
