@@ -4,7 +4,6 @@ on:
   push:
     branches: [main]
   pull_request:
-  # With `--all`.
   schedule:
     - cron: "17 2 * * *"
   workflow_dispatch:
@@ -13,23 +12,13 @@ permissions:
   contents: read
 
 jobs:
-  test:
-    runs-on: ubuntu-24.04
-    timeout-minutes: 300
-    env:
-      OPTIONS: ${{ (github.event_name == 'schedule' || github.event_name == 'workflow_dispatch') && '--all' || '' }}
-    steps:
-      - uses: actions/checkout@v4
-      # The tests need Debian 12, and make network namespaces, control groups and mounts.
-      - name: Check and test
-        run: >-
-          docker run --rm --init --privileged --cgroupns host
-          --volume /lib/modules:/lib/modules:ro
-          --volume "$RUNNER_TEMP:/tmp"
-          --volume "$PWD:/overlay" --workdir /overlay
-          rust:1.95-bookworm .ci/run ${OPTIONS:+"$OPTIONS"}
-      - uses: actions/upload-artifact@v4
-        if: ${{ !cancelled() }}
-        with:
-          name: junit
-          path: target/nextest/default/junit.xml
+  change:
+    if: ${{ github.event_name == 'push' || github.event_name == 'pull_request' }}
+    uses: ./.github/workflows/xtask.yaml
+    with:
+      commands: '["check", "test unit", "test program", "test netns", "test engines", "test vm --kernel 6.1", "test vm --kernel 6.12"]'
+  night:
+    if: ${{ github.event_name == 'schedule' || github.event_name == 'workflow_dispatch' }}
+    uses: ./.github/workflows/xtask.yaml
+    with:
+      commands: '["check --all", "test --all", "test upgrade", "test package"]'

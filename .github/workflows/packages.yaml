@@ -8,7 +8,12 @@ permissions:
   contents: read
 
 jobs:
+  tests:
+    uses: ./.github/workflows/xtask.yaml
+    with:
+      commands: '["test upgrade", "test package"]'
   packages:
+    needs: tests
     runs-on: ubuntu-24.04
     container: rust:1.95-bookworm
     timeout-minutes: 90

@@ -28,6 +28,8 @@ const PROGRAMS: [&str; 6] = [
     "xtask",
 ];
 
+const DEPENDENCIES: &str = "dependencies";
+
 type Check<'c> = (&'static str, &'c dyn Fn() -> Result<()>);
 
 pub(crate) fn run(options: &Options) -> Result<()> {
@@ -36,7 +38,7 @@ pub(crate) fn run(options: &Options) -> Result<()> {
         ("eBPF object", &build::check_ebpf),
         ("links", &|| links::check(workspace::root())),
         ("format", &format),
-        ("dependencies", &dependencies),
+        (DEPENDENCIES, &dependencies),
         ("lints", &lints),
         ("documentation", &documentation),
     ];
@@ -44,11 +46,16 @@ pub(crate) fn run(options: &Options) -> Result<()> {
         ("eBPF build", &|| build::compare_ebpf(&options.tooling)),
         ("eBPF lints", &|| build::lint_ebpf(&options.tooling)),
     ];
-    let mut failed = Vec::new();
+    let (mut failed, mut skipped) = (Vec::new(), "");
     for (name, check) in usual
         .into_iter()
         .chain(with_tools.into_iter().filter(|_| options.all))
     {
+        if name == DEPENDENCIES && !packages::is_on_path("cargo-deny") {
+            eprintln!("{name}: not checked; run `cargo install cargo-deny --locked` first");
+            skipped = "; the licences of dependencies were not checked";
+            continue;
+        }
         let started = Instant::now();
         match check() {
             Ok(()) => eprintln!("{name}: passed in {:.1} s", started.elapsed().as_secs_f64()),
@@ -59,7 +66,7 @@ pub(crate) fn run(options: &Options) -> Result<()> {
         }
     }
     ensure!(failed.is_empty(), "failed checks: {}", failed.join(", "));
-    println!("all checks passed");
+    println!("no check failed{skipped}");
     Ok(())
 }
 
@@ -93,14 +100,8 @@ fn documentation() -> Result<()> {
     process::run("checking the documentation", cargo)
 }
 
-/// Checks licences and sources according to deny.toml, if cargo-deny is installed.
+/// Checks licences and sources according to deny.toml.
 fn dependencies() -> Result<()> {
-    if !packages::is_on_path("cargo-deny") {
-        eprintln!(
-            "skipping the licence check: cargo-deny is not installed (run `cargo install cargo-deny --locked`)"
-        );
-        return Ok(());
-    }
     let mut cargo = workspace::cargo();
     cargo.args(["deny", "check", "bans", "licenses", "sources"]);
     process::run("checking dependency licences and sources", cargo)

@@ -106,7 +106,9 @@ fn a_helper_of_the_host_lets_a_tftp_server_answer_from_another_port() {
     let (outside, [address, _]) = (&scene.outside.namespace, both(&scene.outside));
     let helper = "table ip helpers { ct helper tftp { type \"tftp\" protocol udp; }; \
                   chain in { type filter hook prerouting priority 0; udp dport 69 ct helper set \"tftp\"; }; }";
-    if !is_supported("the helper for TFTP", nft(scene.host.namespace(), helper)) {
+    let added = nft(scene.host.namespace(), helper);
+    let is_missing = |error: &_| format!("{error:#}").contains("No such file or directory");
+    if !is_supported("the helper for TFTP", added, is_missing) {
         return;
     }
     let [server, transfer] = [69, 0].map(|port| udp(outside, (address, port).into()));

@@ -585,20 +585,25 @@ fn listen(namespace: &Namespace, address: IpAddr) -> Result<TcpListener> {
         .context("listening")
 }
 
-/// Whether the kernel has a feature that not all have. Says so if it has not.
-fn is_supported<T, E: std::fmt::Display>(feature: &str, tried: Result<T, E>) -> bool {
-    let say = |error: &E| {
-        drop(writeln!(
-            std::io::stderr(),
-            "skipped, as this kernel lacks {feature}: {error}"
-        ));
-    };
-    tried.inspect_err(say).is_ok()
+/// Whether the kernel has a feature that not all have, and says so if it has not. Any other error fails the test.
+fn is_supported<T, E: std::fmt::Debug>(
+    feature: &str,
+    tried: Result<T, E>,
+    is_missing: impl Fn(&E) -> bool,
+) -> bool {
+    let Err(error) = tried else { return true };
+    assert!(is_missing(&error), "could not use {feature}: {error:?}");
+    let note = format!("note: skipped, as this kernel lacks {feature}");
+    drop(writeln!(std::io::stdout(), "{note}"));
+    false
 }
 
 fn has_conntrack_netlink() -> bool {
     let drops = overlay_kernel::netlink::Conntrack::open().and_then(|mut table| table.drops());
-    is_supported("nf_conntrack_netlink", drops)
+    // The answer of nfnetlink for a subsystem that it does not have.
+    is_supported("nf_conntrack_netlink", drops, |error| {
+        error.errno() == Some(nix::libc::EINVAL)
+    })
 }
 
 fn any(family_of: IpAddr, port: u16) -> SocketAddr {
