@@ -7,13 +7,14 @@ use anyhow::{Result, ensure};
 use crate::{files, workspace};
 
 /// The directories with pages.
-const DIRECTORIES: [&str; 3] = ["", "docs", "docs/internals"];
+const DIRECTORIES: [&str; 4] = ["", "docs", "docs/internals", "tests"];
 
 /// `root` is the repository, or the documentation of a package.
 pub(crate) fn check(root: &Path) -> Result<()> {
     let mut broken = Vec::new();
-    for directory in DIRECTORIES {
-        for page in pages(&root.join(directory))? {
+    let directories = DIRECTORIES.map(|directory| root.join(directory));
+    for directory in directories.iter().filter(|it| it.exists()) {
+        for page in pages(directory)? {
             for link in local_links(&files::read(&page)?).filter(|link| !exists(&page, link)) {
                 broken.push(format!("{link} in {}", workspace::relative(&page)));
             }

@@ -165,6 +165,11 @@ impl Tree {
                 self.copy_into(file, &format!("{DOCUMENTATION}/{directory}"))?;
             }
         }
+        // Earlier releases lack it.
+        let tests = self.source.join("tests/README.md");
+        if tests.exists() {
+            self.copy_into(&tests, &format!("{DOCUMENTATION}/tests"))?;
+        }
         links::check(&self.root.join(DOCUMENTATION))
     }
 
