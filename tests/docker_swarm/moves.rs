@@ -129,18 +129,15 @@ impl Move<'_> {
             .map(|it| format!(" --network-add {it}"));
         let removed = from.difference(&to).map(|it| format!(" --network-rm {it}"));
         let changes: String = added.chain(removed).collect();
-        let await_state = |state: &str| {
-            eventually(|| {
-                let status = &self.scene.get(MANAGER, &format!("services/{app}"))?["UpdateStatus"];
-                ensure!(status["State"] == state, "{app} is not {state}: {status}");
-                Ok(())
-            })
-        };
         self.scene.manage(&format!(
             "docker service update --detach --no-resolve-image --entrypoint false --restart-condition none \
              --update-monitor 1m{changes} {app}"
         ))?;
-        await_state("paused")?;
+        eventually(|| {
+            let status = &self.scene.get(MANAGER, &format!("services/{app}"))?["UpdateStatus"];
+            ensure!(status["State"] == "paused", "{app} is not paused: {status}");
+            Ok(())
+        })?;
         interrupt::pause(3 * PAUSE)?;
         self.scene
             .manage(&format!("docker service rollback --detach {app}"))?;
@@ -157,7 +154,9 @@ impl Move<'_> {
             let tasks = tasks.as_array().into_iter().flatten();
             let mut tasks = tasks.filter(|it| {
                 let state = &it["Status"]["State"];
-                it["ServiceID"] == service["ID"] && state != "shutdown" && state != "failed"
+                let is_meant_to_fail = it["Spec"]["ContainerSpec"]["Command"] == json!(["false"]);
+                let has_ended = state == "shutdown" || state == "failed" && is_meant_to_fail;
+                it["ServiceID"] == service["ID"] && !has_ended
             });
             let states: Vec<_> = tasks.clone().map(|it| it["Status"].to_string()).collect();
             let is_current = |task: &Value| {
