@@ -105,7 +105,10 @@ def call(target, expected):
     with open(os.environ["CALLS"], "a", buffering=1) as calls:
         while True:
             began = time.thread_time()
-            answer = request("tcp", host, int(port), 10, lambda error: type(error).__name__)
+            address = (find("name", host) or ["nowhere"])[0]
+            answer = "gaierror"
+            if address != "nowhere":
+                answer = request("tcp", address, int(port), 10, lambda error: f"{type(error).__name__}@{address}")
             calls.write(f"{time.time():.2f} {TASK} {target} {expected} {answer}\n")
             # An emulated processor must have time left for Docker.
             time.sleep(max(0.05, 40 * (time.thread_time() - began)))

@@ -7,7 +7,7 @@ use std::{
 };
 
 use futures_util::{StreamExt as _, stream::FuturesOrdered};
-use overlay_model::{NamespaceId, Vni, chain};
+use overlay_model::{ForeignNetwork, NamespaceId, Vni, chain};
 use rand::seq::SliceRandom as _;
 use tokio::sync::watch;
 use tracing::debug;
@@ -16,7 +16,7 @@ use super::{
     counters::Counters,
     engine::{EngineSockets, Engines},
     exchange::{Question, is_denial, is_knowledge},
-    lookup::{Answer, DnsClient, Resolution, lookup, rivals},
+    lookup::{Answer, DnsClient, Resolution, live_service, lookup, rivals},
     quota::{Limits, Quota},
     upstream::{self, Failure, Servers},
     wire::{self, MAX_MESSAGE_SIZE, Parsed, ParsedQuery, header},
@@ -93,6 +93,8 @@ pub(super) struct ForwardRequest {
     resolution: Resolution,
     /// How many of the client's foreign networks are asked first.
     rivals: usize,
+    /// The service with a live task that the zone has under the name.
+    service: Option<Arc<str>>,
     question: Question,
     limit: u16,
 }
@@ -182,6 +184,7 @@ impl Responder {
             }
             resolution @ (Resolution::Local(_) | Resolution::Forward | Resolution::Refused) => {
                 Step::Forward(Box::new(ForwardRequest {
+                    service: live_service(&zone, &client, name).filter(|_| rivals != 0),
                     question: Question {
                         message: message.to_vec(),
                         end: query.end,
@@ -262,13 +265,9 @@ impl Responder {
 
     /// The name's addresses on the first foreign network that has it and comes before ours.
     async fn find_on_rivals(&self, request: &ForwardRequest) -> io::Result<Option<Vec<IpAddr>>> {
-        let (client, name) = (&request.client, request.query.name.as_deref());
-        let rivals = client.foreign.iter().take(request.rivals);
+        let rivals = request.client.foreign.iter().take(request.rivals);
         let mut found: FuturesOrdered<_> = rivals
-            .map(|(_, network)| {
-                self.engines
-                    .find_on(client, network, name.unwrap_or_default())
-            })
+            .map(|(_, network)| self.find_on_rival(request, network))
             .collect();
         while let Some(addresses) = found.next().await.transpose()? {
             if !addresses.is_empty() {
@@ -276,6 +275,26 @@ impl Responder {
             }
         }
         Ok(None)
+    }
+
+    /// The name's addresses on a foreign network, unless they are the virtual IP of a service that is leaving that network.
+    /// Docker keeps the name until the last task there has stopped, but refuses connections from the moment it disables the task.
+    async fn find_on_rival(
+        &self,
+        request: &ForwardRequest,
+        network: &ForeignNetwork,
+    ) -> io::Result<Vec<IpAddr>> {
+        let find = async |name: &str| self.engines.find_on(&request.client, network, name).await;
+        let name = request.query.name.as_deref().unwrap_or_default();
+        let addresses = find(name).await?;
+        if let Some(service) = request.service.as_deref()
+            && !addresses.is_empty()
+            && find(&format!("tasks.{name}")).await?.is_empty()
+            && (service.eq_ignore_ascii_case(name) || find(service).await? == addresses)
+        {
+            return Ok(Vec::new());
+        }
+        Ok(addresses)
     }
 
     async fn forward_to_host(&self, request: &ForwardRequest) -> Option<Vec<u8>> {

@@ -38,7 +38,9 @@ enum Behaviour {
     Say(u8),
     /// Has this address for the name, and never answers for others, as if its upstream resolvers were dead.
     Know(&'static [u8], [u8; 4]),
-    /// The same, but it takes long to look the name up, and reports that it cannot forward a signed query.
+    /// The same for several names.
+    KnowAll(&'static [&'static [u8]], [u8; 4]),
+    /// The same for one, but it takes long to look the name up, and reports that it cannot forward a signed query.
     KnowLate(&'static [u8], [u8; 4]),
     /// Asks this responder, as its client, and passes on the reply. Adds the number to the query's identifier.
     AskBack(Arc<OnceLock<Weak<Responder>>>, u8),
@@ -117,6 +119,15 @@ impl Behaviour {
                 cut
             }
             Self::Say(code) => reply(&query, code, ""),
+            Self::KnowAll(names, address) => {
+                match names
+                    .iter()
+                    .find(|it| query[header::LENGTH..].starts_with(it))
+                {
+                    Some(name) => Box::pin(Self::Know(name, address).reply(query)).await,
+                    None => reply(&query, NO_SUCH_NAME, ""),
+                }
+            }
             Self::Know(..) | Self::KnowLate(..) if query.len() == header::LENGTH => {
                 reply(&query, FORMAT_ERROR, "")
             }
@@ -284,6 +295,32 @@ async fn a_foreign_network_wins_if_it_comes_first_and_has_the_name() {
 
         let found = wire::addresses(&reply);
         assert_eq!(found, [IpAddr::from(expected)], "{after} {engine:?}");
+    }
+}
+
+#[tokio::test]
+async fn a_service_that_has_left_a_foreign_network_is_found_on_ours() {
+    const NAME: &[u8] = b"\x03web\x03old\0";
+    const TASKS: &[u8] = b"\x05tasks\x03web\x03old\0";
+    const BOTH: &[&[u8]] = &[NAME, TASKS];
+    let theirs = [10, 9, 0, 7];
+    for (names, is_ours) in [(BOTH, false), (&BOTH[..1], true)] {
+        let old = ForeignNetwork {
+            name: "old".to_owned(),
+            subnets: vec!["10.9.0.0/24".parse().unwrap()],
+        };
+        let client = DnsClient {
+            foreign: vec![(0, old)],
+            ..on(&[BLUE])
+        };
+        let scene = Scene::of(client, Behaviour::KnowAll(names, theirs)).await;
+
+        let query = wire::ask_for_addresses("web").unwrap().message;
+        let reply = reply_of(&scene.responder, &query, Transport::Udp).await;
+
+        let found = wire::addresses(&reply);
+        assert_eq!(found.len(), 1);
+        assert_eq!(found[0] != IpAddr::from(theirs), is_ours, "{found:?}");
     }
 }
 

@@ -7,7 +7,7 @@
 #[cfg(test)]
 mod tests;
 
-use std::{collections::BTreeMap, net::IpAddr};
+use std::{collections::BTreeMap, net::IpAddr, sync::Arc};
 
 use overlay_model::{ForeignNetwork, NamespaceId, Protocol, Vni};
 
@@ -143,6 +143,16 @@ pub(super) fn rivals(zone: &Zone, client: &DnsClient, name: &str) -> usize {
     ours.map_or(0, |ours| {
         client.foreign.partition_point(|(after, _)| *after <= ours)
     })
+}
+
+/// The full name of the service that a name stands for on the first of the client's networks that has the name, if that service
+/// has a virtual IP and a live task there.
+pub(super) fn live_service(zone: &Zone, client: &DnsClient, name: &str) -> Option<Arc<str>> {
+    let mut networks = client.networks.iter().filter_map(|vni| zone.names(*vni));
+    let names = networks.find(|names| names.addresses(name).is_some())?;
+    let mut targets = names.targets(name).into_iter();
+    let live = targets.find(|it| it.tasks.is_none() && !names.tasks_of(it.service).is_empty())?;
+    Some(Arc::clone(&live.service.name))
 }
 
 /// The addresses that a container on one network gets for a name; `None` if the network has no such name.

@@ -216,7 +216,7 @@ impl NetworkNames {
         targets
     }
 
-    fn tasks_of(&self, service: &Service) -> &[IpAddr] {
+    pub(crate) fn tasks_of(&self, service: &Service) -> &[IpAddr] {
         self.tasks.get(&service.id).map_or(&[], Vec::as_slice)
     }
 
