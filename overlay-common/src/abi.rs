@@ -116,7 +116,7 @@ pub mod map {
     pub const FLOW_SEEN: &str = "FLOW_SEEN";
     /// Index → `Queued`: the latest of them.
     pub const FLOW_QUEUE: &str = "FLOW_QUEUE";
-    /// `Owner::counter` → `u32`: entries of `FLOW`, roughly. The agent corrects them.
+    /// `QuotaHolder::counter` → `u32`: entries of `FLOW`, roughly. The agent corrects them.
     pub const FLOW_USE: &str = "FLOW_USE";
     /// Index 0 → `Pending` per CPU: what these counters lack.
     pub const FLOW_PENDING: &str = "FLOW_PENDING";

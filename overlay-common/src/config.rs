@@ -37,10 +37,10 @@ shared! {
         pub cache_ticks: u16,
         /// The capacity of `FLOW`.
         pub flows: u32,
-        /// The number of lanes in `FLOW_QUEUE`, and the entries of each.
-        pub lanes: u32,
-        pub lane_length: u32,
-        /// See [`crate::flow::room::batch`].
+        /// The number of shards in `FLOW_QUEUE`, and the entries of each.
+        pub shards: u32,
+        pub shard_length: u32,
+        /// See [`crate::flow::quota::batch`].
         pub flow_batch: u32,
     }
 }

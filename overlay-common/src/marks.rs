@@ -31,9 +31,9 @@ pub const RESERVATION_MARK: u32 = 0x6f76_7074;
 /// The number that a packet carries from one program to the next, through the host's kernel (`tc_index`).
 ///
 /// Its lowest four bits stay 0: the qdisc GRED chooses a queue by them.
-pub mod ticket {
+pub mod tc_index {
     /// The packet has got its outer headers from the flow cache. It has no other bits then.
-    pub const REPEATED: u16 = 0x0670;
+    pub const REPLAYED: u16 = 0x0670;
 
     /// The packet exceeds the MTU of the container whose host end its mark names. It has no other bits either.
     pub const OVERSIZE: u16 = 0x0680;

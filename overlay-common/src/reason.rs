@@ -114,7 +114,7 @@ reasons! {
     ExtensionHeaders = 57, "extension-headers", "the packet has IPv6 extension headers that outside access does not support";
     /// An ICMP error, a reset or an abort that was not sent, because there were too many.
     TooManyAnswers = 58, "too-many-answers", "an ICMP error or reset was suppressed by the rate limit; a port or a service without tasks is being flooded";
-    /// A container forwards an aggregate to the outside that the kernel still takes for a tunnel's.
+    /// A container forwards a GSO packet to the outside that the kernel still takes for a tunnel's.
     TunnelledAggregate = 59, "relayed-aggregate",
         "a container began to forward TCP from another node to the outside; before Linux 7.3 its first large packets \
          are dropped, and TCP sends them again";

@@ -24,7 +24,7 @@ pub enum Walk {
     NeighbourAnswered = 8,
     /// Fragmentation-needed or packet-too-big sent to a container.
     MtuReported = 9,
-    /// VXLAN for this node that the kernel has to decapsulate: outer fragments, IP options, UDP aggregates, frames for
+    /// VXLAN for this node that the kernel has to decapsulate: outer fragments, IP options, UDP GSO packets, frames for
     /// next hops and groups, and packets that must pass the host's rules first.
     LeftToKernel = 10,
     /// To the container that has the frame's Ethernet destination, but not its IP destination.
@@ -34,7 +34,7 @@ pub enum Walk {
     /// From a container to a VIP, sent on to a task.
     Balanced = 20,
     /// A task's answer, delivered with the VIP as its source.
-    BalancedAnswer = 21,
+    BalancedReply = 21,
     /// A TCP connection to a VIP refused or ended with a reset.
     Reset = 22,
     /// A packet to a VIP refused with an ICMP error.
@@ -52,9 +52,9 @@ pub enum Walk {
     /// From a client of another entry node to a task of this node.
     MeshDelivered = 36,
     /// A task's answer to the entry node.
-    MeshAnswered = 37,
+    MeshReplied = 37,
     /// A task's answer straight to the client.
-    PublishedAnswer = 38,
+    PublishedReply = 38,
     /// The answer of another node's task to the client.
     MeshReturned = 39,
     /// As `MeshSent`, but sent by the XDP program.
@@ -89,7 +89,7 @@ impl Walk {
         Self::Switched,
         Self::Copied,
         Self::Balanced,
-        Self::BalancedAnswer,
+        Self::BalancedReply,
         Self::Reset,
         Self::Unreachable,
         Self::Outside,
@@ -98,8 +98,8 @@ impl Walk {
         Self::Published,
         Self::MeshSent,
         Self::MeshDelivered,
-        Self::MeshAnswered,
-        Self::PublishedAnswer,
+        Self::MeshReplied,
+        Self::PublishedReply,
         Self::MeshReturned,
         Self::MeshSentEarly,
         Self::SocketConnected,
@@ -126,7 +126,7 @@ impl Walk {
             Self::Switched => "switched",
             Self::Copied => "copied",
             Self::Balanced => "balanced",
-            Self::BalancedAnswer => "balanced-answer",
+            Self::BalancedReply => "balanced-answer",
             Self::Reset => "reset",
             Self::Unreachable => "unreachable",
             Self::Outside => "outside",
@@ -135,8 +135,8 @@ impl Walk {
             Self::Published => "published",
             Self::MeshSent => "mesh-sent",
             Self::MeshDelivered => "mesh-delivered",
-            Self::MeshAnswered => "mesh-answered",
-            Self::PublishedAnswer => "published-answer",
+            Self::MeshReplied => "mesh-answered",
+            Self::PublishedReply => "published-answer",
             Self::MeshReturned => "mesh-returned",
             Self::MeshSentEarly => "mesh-sent-early",
             Self::Encrypted => "encrypted",
@@ -155,7 +155,7 @@ pub const WALK_CAPACITY: u32 = 64;
 shared! {
     /// One CPU's counter of a reason or a walk.
     pub struct Count [16] {
-        /// Packets, or sockets; an aggregate of several segments counts once.
+        /// Packets, or sockets; a GSO packet of several segments counts once.
         pub packets: u64,
         /// Bytes as the packet entered the program, Ethernet header included; none for sockets.
         pub bytes: u64,

@@ -5,8 +5,8 @@
 
 #![cfg_attr(not(test), no_std)]
 
-pub mod answer;
 pub mod arrival;
 pub mod decision;
 pub mod departure;
 pub mod packet;
+pub mod response;

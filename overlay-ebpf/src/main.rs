@@ -18,19 +18,20 @@ use aya_ebpf::{
 };
 use overlay_common::{event::Hook, marks::MARK_PUBLISHED, reason::Reason, walk::Walk};
 use overlay_ebpf::{
-    decision::verdict::{Delivery, Early, Verdict},
+    decision::verdict::{Delivery, Verdict, XdpVerdict},
     packet::frame::Frame,
 };
 
 use crate::{
     context::{Action, Allowed, Buffer, Skb, Sock},
-    map::counter,
+    map::{cache::Index, counter, state},
     program::{
-        TcFrame, cache,
-        cache::Glance,
+        TcFrame,
         count::{report, traffic},
-        hook,
-        hook::{socket, to_container, to_container::Outcome},
+        hook::{
+            self, socket,
+            to_container::{self, Outcome},
+        },
     },
 };
 
@@ -40,17 +41,19 @@ const TC_ACT_UNSPEC: Action = -1;
 /// What a container sends: TC ingress of the host end of its veth pair, or the far end of its netkit pair.
 #[classifier]
 fn from_container(context: TcContext) -> Action {
-    run(context, Hook::FromContainer, |frame| {
-        let glance = cache::at_container(frame);
-        cache::or_else(frame, glance, hook::from_container::decide)
-    })
+    run(context, Hook::FromContainer, hook::from_container::decide)
 }
 
 /// TC egress of the host end of an endpoint that has a policy.
 #[classifier]
+#[expect(unsafe_code, reason = "a program borrows its slots once")]
 fn to_container(context: TcContext) -> Action {
     let mut frame = Frame(Skb::new(context));
-    match to_container::decide(&mut frame) {
+    // SAFETY: this is the program, and its only call.
+    let Ok(slots) = (unsafe { state::borrow_nested() }) else {
+        return TC_ACT_SHOT;
+    };
+    match to_container::decide(&mut frame, slots) {
         Outcome::Deliver => TC_ACT_UNSPEC,
         Outcome::Return => context::receive(frame.0.ifindex()),
         Outcome::Drop => TC_ACT_SHOT,
@@ -60,65 +63,67 @@ fn to_container(context: TcContext) -> Action {
 /// TC ingress of the underlay device.
 #[classifier]
 fn from_underlay(context: TcContext) -> Action {
-    run(
-        context,
-        Hook::FromUnderlay,
-        |frame| match cache::at_underlay(frame) {
-            Glance::NotOurs => hook::from_underlay::pass(frame),
-            glance @ (Glance::Unusual | Glance::Plain | Glance::Tunnelled) => {
-                cache::or_else(frame, glance, hook::from_underlay::decide)
-            }
-        },
-    )
+    run(context, Hook::FromUnderlay, hook::from_underlay::decide)
 }
 
 /// TC ingress of the collect-metadata vxlan device.
 #[classifier]
 fn from_tunnel(context: TcContext) -> Action {
-    run(context, Hook::FromTunnel, hook::from_tunnel::decide)
+    run(context, Hook::FromTunnel, |frame, slots, _| {
+        hook::from_tunnel::decide(frame, slots)
+    })
 }
 
 /// TC egress of the gateway's near end.
 #[classifier]
 fn from_host(context: TcContext) -> Action {
-    run(context, Hook::FromHost, hook::from_host::decide::<false>)
+    run(context, Hook::FromHost, |frame, slots, _| {
+        hook::from_host::decide::<false>(frame, slots)
+    })
 }
 
 /// TC ingress of the host end of the pair to the DNS server's namespace.
 #[classifier]
 fn from_dns(context: TcContext) -> Action {
-    run(context, Hook::FromHost, hook::from_host::decide::<true>)
+    run(context, Hook::FromHost, |frame, slots, _| {
+        hook::from_host::decide::<true>(frame, slots)
+    })
 }
 
 /// TC egress of the host's Ethernet devices.
 #[classifier]
 fn to_underlay(context: TcContext) -> Action {
-    run(context, Hook::ToUnderlay, hook::to_underlay::decide)
+    run_without_slots(context, Hook::ToUnderlay, hook::to_underlay::decide)
 }
 
 /// TC ingress of a device whose packets have no Ethernet header.
 #[classifier]
 fn from_layer3(context: TcContext) -> Action {
-    run(context, Hook::FromLayer3, hook::from_layer3::decide)
+    run(context, Hook::FromLayer3, |frame, slots, _| {
+        hook::from_layer3::decide(frame, slots)
+    })
 }
 
 /// XDP on the cards at which clients arrive. Large frames may come in several buffers, of which it reads the first.
 #[xdp(frags)]
+#[expect(unsafe_code, reason = "a program borrows its slots once")]
 fn xdp_underlay(context: XdpContext) -> u32 {
     let mut frame = Frame(Buffer::new(context));
     let length = frame.0.length();
-    match hook::xdp_underlay::decide(&mut frame) {
-        Ok(Early::Pass) => XDP_PASS,
-        Ok(Early::Back) => {
+    // SAFETY: the only call, and XDP runs inside no other program.
+    let slots = unsafe { state::borrow() };
+    match slots.and_then(|(slots, _)| hook::xdp_underlay::decide(&mut frame, slots)) {
+        Ok(XdpVerdict::Pass) => XDP_PASS,
+        Ok(XdpVerdict::Back) => {
             counter::count_walk(Walk::MeshSentEarly, length);
             XDP_TX
         }
-        Ok(Early::Redirect(ifindex)) => {
+        Ok(XdpVerdict::Redirect(ifindex)) => {
             counter::count_walk(Walk::MeshSentEarly, length);
             context::redirect(ifindex).cast_unsigned()
         }
         Err(reason) => {
-            report::drop_early(&frame, reason, length);
+            report::drop_in_xdp(&frame, reason, length);
             XDP_DROP
         }
     }
@@ -194,9 +199,25 @@ fn sock_release(context: SockContext) -> Allowed {
     socket::forget(&context)
 }
 
+/// Runs a TC program with its per-CPU slots.
+#[inline(always)]
+#[expect(unsafe_code, reason = "a program borrows its slots once")]
+fn run<S: Default + 'static>(
+    context: TcContext,
+    hook: Hook,
+    decide: impl FnOnce(&mut TcFrame, &mut S, &mut Index) -> Result<Verdict, Reason>,
+) -> Action {
+    run_without_slots(context, hook, |frame| {
+        // SAFETY: this consumes the program's context, so it is the only call. Programs send copies only to endpoints and to
+        // the vxlan device, where none of these hooks runs.
+        let (slots, index) = unsafe { state::borrow() }?;
+        decide(frame, slots, index)
+    })
+}
+
 /// Runs a TC program. An error is the reason to drop the packet.
 #[inline(always)]
-fn run(
+fn run_without_slots(
     context: TcContext,
     hook: Hook,
     decide: impl FnOnce(&mut TcFrame) -> Result<Verdict, Reason>,
@@ -222,7 +243,7 @@ fn carry_out(frame: &mut TcFrame, verdict: Verdict, hook: Hook, length: u32) -> 
     match verdict.delivery {
         Delivery::Pass => TC_ACT_UNSPEC,
         Delivery::Redirect => {
-            // An answer of the program goes back to the sender.
+            // A response of the program goes back to the sender, and does not count as sent.
             if is_from_here && ifindex != frame.0.ifindex() {
                 traffic::count_sent(frame, length);
             }
@@ -251,10 +272,10 @@ fn carry_out(frame: &mut TcFrame, verdict: Verdict, hook: Hook, length: u32) -> 
             let may_skip = hook != Hook::FromHost
                 && verdict.walk != Some(Walk::Switched)
                 && frame.0.was_received();
-            if !may_skip || !to_container::is_skipped(frame, ifindex) {
+            if !may_skip || !to_container::must_be_skipped(frame, ifindex) {
                 // A packet that is sent out of the host end arrives at the container's end.
                 context::redirect(ifindex)
-            } else if to_container::try_copy(frame, ifindex) {
+            } else if to_container::allows_copy(frame, ifindex) {
                 frame.0.set_mark(0);
                 context::redirect_peer(ifindex)
             } else {

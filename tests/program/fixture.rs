@@ -24,7 +24,7 @@ use overlay_common::{
     cache::{SLOTS, port_bit},
     config::Config,
     endpoint::{Endpoint, EndpointKey},
-    flow::room,
+    flow::quota,
     interface::Interface,
     network::{NETWORK_INTERNAL, Network},
     node::Node,
@@ -119,7 +119,7 @@ impl Fixture {
 
     fn load(flows: u32, cache_ticks: u16) -> Self {
         let pins = pin_directory();
-        let (lanes, lane_length) = room::lanes(room::queue_length(flows, u32::MAX));
+        let (shards, shard_length) = quota::shards(quota::queue_length(flows, u32::MAX));
         let config = Config {
             local_ipv4: Address::from_v4(LOCAL_VTEP),
             local_ipv6: Address::from_v6(LOCAL_VTEP_V6),
@@ -137,9 +137,9 @@ impl Fixture {
             container_sockets: 0,
             cache_ticks,
             flows,
-            lanes,
-            lane_length,
-            flow_batch: room::batch(flows, 2),
+            shards,
+            shard_length,
+            flow_batch: quota::batch(flows, 2),
         };
         let path = Path::new(env!("CARGO_MANIFEST_DIR"))
             .join("../overlay-agent/crates/datapath/bpf/overlay.o");

@@ -24,8 +24,8 @@ fn config(set_retval: u16) -> Config {
         container_sockets: 1,
         cache_ticks: 25,
         flows: 524_288,
-        lanes: 256,
-        lane_length: 256,
+        shards: 256,
+        shard_length: 256,
         flow_batch: 64,
         mark: overlay_common::encryption::MARK,
     }

@@ -81,8 +81,8 @@ fn age(host: &Host, by: Duration) -> usize {
     for (key, flow) in &entries {
         let by = u32::try_from(by.as_secs()).expect("less than an age");
         let older = Flow {
-            seen: flow
-                .seen
+            last_seen: flow
+                .last_seen
                 .checked_sub(by)
                 .expect("a host that is up for longer"),
             ..*flow

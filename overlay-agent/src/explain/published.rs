@@ -4,7 +4,7 @@ use std::net::IpAddr;
 
 use overlay_api::{ApiError, types::Explanation};
 use overlay_datapath::{
-    bpf::{KernelInspector, STAND_IN_IPV4, STAND_IN_IPV6, program_name},
+    bpf::{KernelInspector, SNAT_IPV4, SNAT_IPV6, program_name},
     control::{Hook, Inspect as _, OperationError, Program, Row, Table},
 };
 use overlay_model::{DirectPath, Place, PortEntry, PortKey};
@@ -234,9 +234,9 @@ fn note_stand_in(shared: &Shared, client: IpAddr, entry: &PortEntry, steps: &mut
         && known.network.subnet_of(client).is_some()
     {
         let stand_in = IpAddr::from(if client.is_ipv4() {
-            STAND_IN_IPV4
+            SNAT_IPV4
         } else {
-            STAND_IN_IPV6
+            SNAT_IPV6
         });
         let name = &known.network.name;
         let detail = format!(

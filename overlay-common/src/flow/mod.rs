@@ -1,10 +1,10 @@
-//! The table of connections: what was decided about the first packet holds for all others.
+//! Conntrack, the table of connections: what was decided about the first packet holds for all others.
 //!
 //! A connection has an entry for each direction if its packets are translated, and one for both otherwise. The entry
 //! whose key is what an endpoint sends also has what that endpoint's rules have said.
 
 pub mod progress;
-pub mod room;
+pub mod quota;
 
 use crate::{address::Address, shared::shared};
 
@@ -24,22 +24,23 @@ shared! {
 
     /// Value: how packets of this direction are rewritten.
     pub struct Flow [64] {
-        /// For a [`FLOW_FORWARD`] flow the new destination (the backend), for a [`FLOW_REVERSE`] one the new source.
-        pub address: Address,
-        /// The new address of the other end, if that is rewritten too: only if a task calls itself.
-        pub partner: Address,
+        /// The server's address after NAT: in a [`FLOW_FORWARD`] entry the new destination (DNAT to the task), in a
+        /// [`FLOW_REVERSE`] entry the new source (the address that the client has connected to).
+        pub server_address: Address,
+        /// The client's address after NAT; `::` without SNAT. A client needs SNAT if it is the task itself, or if it is outside
+        /// and has an address of the task's network.
+        pub client_address: Address,
         /// Key into `BACKEND`; 0 if only the client's port changes, or if the entry node has chosen the task.
         pub backend: u32,
         pub service: u32,
         /// The network of the rewritten packet; 0: outside.
         pub vni: u32,
-        /// Key into `PEER`, or 0 for this node. For flows from outside: the task's node, or in reverse the entry
-        /// node. For [`FLOW_DIRECT`], the endpoint's host end.
-        pub peer: u32,
+        /// Where the entry's packets go. Read it with [`peer`](Self::peer) or [`ifindex`](Self::ifindex), by the entry's kind.
+        pub location: u32,
         /// Seconds of `CLOCK_MONOTONIC` when the last packet passed, or the first while the connection is opening.
-        pub seen: u32,
-        /// The new port that goes with `address`, in network byte order.
-        pub port: [u8; 2],
+        pub last_seen: u32,
+        /// The server's port after NAT, in network byte order.
+        pub server_port: [u8; 2],
         /// One of the `FLOW_` kinds.
         pub kind: u8,
         /// The [`progress`] of this direction in the lower four bits, and that of the other in the upper four unless it
@@ -47,9 +48,8 @@ shared! {
         pub state: u8,
         /// `FLOW_` flags in the lower four bits. 0.3.0 leaves any value in the upper four.
         pub flags: u8,
-        /// The new port of the other end, in network byte order: the replacement for the client's port, or in the
-        /// reverse direction the client's own port; 0: it stays.
-        pub partner_port: [u8; 2],
+        /// The client's port after NAT, in network byte order; 0 if it stays.
+        pub client_port: [u8; 2],
         /// `SESSION_` flags of the endpoint that sends this direction; 0 if it has no rules.
         pub session: u8,
         /// The sum of its [epochs](crate::policy::epoch_slot) when rules last allowed it, and `ALLOWED_` flags.
@@ -77,8 +77,8 @@ shared! {
     }
 }
 
-/// [`Fragment::flags`]: another fragment came first, so the kernel puts the packet together. The ports are zero.
-pub const FRAGMENT_LEFT: u32 = 1;
+/// [`Fragment::flags`]: another fragment came first, so the kernel reassembles the packet. The ports are zero.
+pub const FRAGMENT_TO_KERNEL: u32 = 1;
 
 /// [`Fragment::flags`]: another fragment came first, and got the ports of [`LATEST_FLOW`].
 pub const FRAGMENT_GUESSED: u32 = 2;
@@ -86,11 +86,11 @@ pub const FRAGMENT_GUESSED: u32 = 2;
 /// [`FragmentKey::identification`] of the entry with the ports of the latest flow between two addresses.
 pub const LATEST_FLOW: [u8; 4] = [0xff; 4];
 
-/// The address that a task sees instead of a client's if the task could not answer the client's own, because it belongs
-/// to the task's network.
-pub const STAND_IN_IPV4: Address = Address::from_v4([169, 254, 53, 55]);
+/// The SNAT address for an outside client whose own address is in a subnet of the task's network. The task could not reply to
+/// that one.
+pub const SNAT_IPV4: Address = Address::from_v4([169, 254, 53, 55]);
 /// The same for IPv6: `fd6f:7665:726c:53::55`.
-pub const STAND_IN_IPV6: Address = Address::from_v6([
+pub const SNAT_IPV6: Address = Address::from_v6([
     0xfd, 0x6f, 0x76, 0x65, 0x72, 0x6c, 0, 0x53, 0, 0, 0, 0, 0, 0, 0, 0x55,
 ]);
 
@@ -138,18 +138,46 @@ pub const FLOW_THROUGH_HOST: u8 = 4;
 pub const FLOW_OUTSIDE: u8 = 8;
 
 impl Flow {
+    /// Key into `PEER` for a published port's entry: the task's node in a [`FLOW_FORWARD`] entry, the entry node in a
+    /// [`FLOW_REVERSE`] entry. 0 for this node, and for the entries of virtual IPs.
+    #[inline(always)]
+    pub const fn peer(&self) -> u32 {
+        self.location
+    }
+
+    #[inline(always)]
+    pub const fn set_peer(&mut self, peer: u32) {
+        self.location = peer;
+    }
+
+    /// The host end of the endpoint that a [`FLOW_DIRECT`] entry belongs to.
+    #[inline(always)]
+    pub const fn ifindex(&self) -> u32 {
+        self.location
+    }
+
+    #[inline(always)]
+    pub const fn set_ifindex(&mut self, ifindex: u32) {
+        self.location = ifindex;
+    }
+
+    #[inline(always)]
+    pub const fn is_encrypted(&self) -> bool {
+        self.flags & FLOW_ENCRYPTED != 0
+    }
+
     /// Whether the other direction has an entry of its own.
     #[inline(always)]
     pub const fn is_paired(&self) -> bool {
-        self.kind == FLOW_REVERSE || self.kind == FLOW_FORWARD && self.peer == 0
+        self.kind == FLOW_REVERSE || self.kind == FLOW_FORWARD && self.peer() == 0
     }
 
-    /// Whether it only replaces a virtual address by a task's, as all flows to that task do.
+    /// Whether the connection has no SNAT, so that its packets are rewritten like those of any other to the same backend.
     #[inline(always)]
-    pub const fn is_plain(&self) -> bool {
+    pub const fn is_dnat_only(&self) -> bool {
         self.backend != 0
-            && u16::from_ne_bytes(self.partner_port) == 0
-            && self.partner.is_unspecified()
+            && u16::from_ne_bytes(self.client_port) == 0
+            && self.client_address.is_unspecified()
     }
 
     #[inline(always)]
@@ -162,7 +190,7 @@ impl Flow {
         self.flags & FLOW_THROUGH_HOST != 0
     }
 
-    /// Whether its client uses a published port.
+    /// Whether the connection's client uses a published port.
     #[inline(always)]
     pub const fn is_published(&self, key: &FlowKey) -> bool {
         self.kind != FLOW_DIRECT && self.vni != key.vni()
@@ -175,38 +203,38 @@ impl Flow {
         let scope = FlowKey::scope(self.vni, (key.scope >> 24) as u8);
         if self.kind == FLOW_FORWARD {
             FlowKey {
-                source: self.address,
-                destination: self.partner_or(key.source),
+                source: self.server_address,
+                destination: self.client_address_or(key.source),
                 scope,
-                source_port: self.port,
-                destination_port: self.partner_port_or(key.source_port),
+                source_port: self.server_port,
+                destination_port: self.client_port_or(key.source_port),
             }
         } else {
             FlowKey {
-                source: self.partner_or(key.destination),
-                destination: self.address,
+                source: self.client_address_or(key.destination),
+                destination: self.server_address,
                 scope,
-                source_port: self.partner_port_or(key.destination_port),
-                destination_port: self.port,
+                source_port: self.client_port_or(key.destination_port),
+                destination_port: self.server_port,
             }
         }
     }
 
     #[inline(always)]
-    fn partner_or(&self, address: Address) -> Address {
-        if self.partner.is_unspecified() {
+    fn client_address_or(&self, address: Address) -> Address {
+        if self.client_address.is_unspecified() {
             address
         } else {
-            self.partner
+            self.client_address
         }
     }
 
     #[inline(always)]
-    fn partner_port_or(&self, port: [u8; 2]) -> [u8; 2] {
-        if self.partner_port == [0; 2] {
+    fn client_port_or(&self, port: [u8; 2]) -> [u8; 2] {
+        if self.client_port == [0; 2] {
             port
         } else {
-            self.partner_port
+            self.client_port
         }
     }
 }
@@ -237,18 +265,48 @@ impl FlowKey {
         Self::scope((ifindex & 0xffff) << 8 | protocol as u32, OF_INTERFACE)
     }
 
-    /// Makes it the key of the answers to `other`, if nothing is rewritten.
+    /// The key of the other direction, without NAT.
     #[inline(always)]
-    pub const fn set_opposite(&mut self, other: &Self) {
-        (self.source.words, self.destination.words) = (other.destination.words, other.source.words);
-        (self.source_port, self.destination_port) = (other.destination_port, other.source_port);
-        self.scope = other.scope;
+    #[must_use]
+    pub const fn opposite(&self) -> Self {
+        Self {
+            source: self.destination,
+            destination: self.source,
+            scope: self.scope,
+            source_port: self.destination_port,
+            destination_port: self.source_port,
+        }
     }
 
     /// The scope of a network (0: outside) and an IP protocol.
     #[inline(always)]
     pub const fn scope(vni: u32, protocol: u8) -> u32 {
         vni | (protocol as u32) << 24
+    }
+}
+
+impl FragmentKey {
+    /// The key of a fragmented packet of this flow.
+    #[inline(always)]
+    pub const fn of(flow: &FlowKey, identification: [u8; 4]) -> Self {
+        Self {
+            source: flow.source,
+            destination: flow.destination,
+            scope: flow.scope,
+            identification,
+        }
+    }
+}
+
+impl Fragment {
+    /// The ports of a flow.
+    #[inline(always)]
+    pub const fn of(flow: &FlowKey) -> Self {
+        Self {
+            source_port: flow.source_port,
+            destination_port: flow.destination_port,
+            flags: 0,
+        }
     }
 }
 
@@ -272,13 +330,13 @@ mod tests {
         }
     }
 
-    fn flow(kind: u8, address: Address, partner: Address, port: u16) -> Flow {
+    fn flow(kind: u8, address: Address, client: Address, port: u16) -> Flow {
         Flow {
             kind,
-            address,
-            partner,
+            server_address: address,
+            client_address: client,
             vni: 7,
-            port: port.to_be_bytes(),
+            server_port: port.to_be_bytes(),
             ..Flow::new_zeroed()
         }
     }
@@ -307,9 +365,9 @@ mod tests {
         let there = key(CLIENT, VIP, [40000, 8080]);
         let back = key(TASK, CLIENT, [80, 50000]);
         let mut forward = flow(FLOW_FORWARD, TASK, Address::UNSPECIFIED, 80);
-        forward.partner_port = 50000_u16.to_be_bytes();
+        forward.client_port = 50000_u16.to_be_bytes();
         let mut reverse = flow(FLOW_REVERSE, VIP, Address::UNSPECIFIED, 8080);
-        reverse.partner_port = 40000_u16.to_be_bytes();
+        reverse.client_port = 40000_u16.to_be_bytes();
 
         assert_eq!(forward.reverse_key(&there), back);
         assert_eq!(reverse.reverse_key(&back), there);

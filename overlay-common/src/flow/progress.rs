@@ -22,17 +22,17 @@ const RST: u8 = 4;
 
 /// What a connection is, by both directions.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub enum Standing {
+pub enum ConnState {
     Opening,
     Established,
     HalfClosed,
     Ended,
 }
 
-impl Standing {
+impl ConnState {
     /// Whether its entries may make room for others.
     #[inline(always)]
-    pub const fn is_transient(self) -> bool {
+    pub const fn is_evictable(self) -> bool {
         matches!(self, Self::Opening | Self::Ended)
     }
 }
@@ -69,31 +69,31 @@ pub const fn first(protocol: u8, flags: u8) -> u8 {
 
 /// Whether both directions of a [state](super::Flow::state) have done nothing but to begin, and `progress` is the same.
 #[inline(always)]
-pub const fn are_young(state: u8, progress: u8) -> bool {
+pub const fn are_opening(state: u8, progress: u8) -> bool {
     let all = 1_u32 << (state & 0xf) | 1 << (state >> 4) | 1 << (progress & 0xf);
     all & !(1 | 1 << SILENT | 1 << STARTED) == 0
 }
 
 #[inline(always)]
-pub const fn standing(one: u8, other: u8) -> Standing {
+pub const fn conn_state(one: u8, other: u8) -> ConnState {
     // A set of both, so that their order makes no branches.
     let both = 1_u32 << (one & 0xf) | 1 << (other & 0xf);
     let is_unanswered_end = both & 1 << FINISHED != 0 && both & (1 << OPEN | 1 << STARTED) == 0;
     if both & (1 << RESET | 1 << CLOSING) != 0 || is_unanswered_end {
-        Standing::Ended
+        ConnState::Ended
     } else if both & 1 << FINISHED != 0 {
-        Standing::HalfClosed
+        ConnState::HalfClosed
     } else if both & 1 << OPEN != 0 {
-        Standing::Established
+        ConnState::Established
     } else {
-        Standing::Opening
+        ConnState::Opening
     }
 }
 
 /// Whether a SYN in the direction `own` begins another connection. Otherwise it is repeated, or the server must answer it.
 #[inline(always)]
 pub const fn is_over(own: u8, other: u8) -> bool {
-    matches!(standing(own, other), Standing::Ended) || own != STARTED && other <= SILENT
+    matches!(conn_state(own, other), ConnState::Ended) || own != STARTED && other <= SILENT
 }
 
 #[cfg(test)]
@@ -103,36 +103,36 @@ mod tests {
     const ACK: u8 = 16;
 
     /// The standing after packets of the client (`true`) and the server.
-    fn after(protocol: u8, packets: &[(bool, u8, u32)]) -> Standing {
+    fn after(protocol: u8, packets: &[(bool, u8, u32)]) -> ConnState {
         let mut both = [SILENT, first(protocol, packets[0].1)];
         for &(is_client, flags, age) in &packets[1..] {
             let own = &mut both[usize::from(is_client)];
             *own = advance(*own, protocol, flags, age);
         }
-        standing(both[0], both[1])
+        conn_state(both[0], both[1])
     }
 
     #[test]
     fn tcp_lasts_from_the_handshake_until_both_sides_have_closed() {
         let life = [
-            ((true, SYN, 0), Standing::Opening),
-            ((false, SYN | ACK, 0), Standing::Opening),
-            ((true, SYN, 9), Standing::Opening),
-            ((true, ACK, 9), Standing::Established),
-            ((true, FIN | ACK, 9), Standing::HalfClosed),
-            ((false, ACK, 9), Standing::HalfClosed),
-            ((true, ACK, 9), Standing::HalfClosed),
-            ((false, RST, 9), Standing::Ended),
-            ((false, ACK, 9), Standing::HalfClosed),
-            ((false, FIN | ACK, 9), Standing::Ended),
-            ((true, ACK, 9), Standing::Ended),
+            ((true, SYN, 0), ConnState::Opening),
+            ((false, SYN | ACK, 0), ConnState::Opening),
+            ((true, SYN, 9), ConnState::Opening),
+            ((true, ACK, 9), ConnState::Established),
+            ((true, FIN | ACK, 9), ConnState::HalfClosed),
+            ((false, ACK, 9), ConnState::HalfClosed),
+            ((true, ACK, 9), ConnState::HalfClosed),
+            ((false, RST, 9), ConnState::Ended),
+            ((false, ACK, 9), ConnState::HalfClosed),
+            ((false, FIN | ACK, 9), ConnState::Ended),
+            ((true, ACK, 9), ConnState::Ended),
         ];
         let packets = life.map(|(packet, _)| packet);
         for (count, (_, expected)) in (1..).zip(life) {
             assert_eq!(after(TCP, &packets[..count]), expected, "packet {count}");
         }
         for stray in [ACK, FIN | ACK, RST] {
-            assert!(after(TCP, &[(true, stray, 0)]).is_transient());
+            assert!(after(TCP, &[(true, stray, 0)]).is_evictable());
         }
     }
 
@@ -146,9 +146,9 @@ mod tests {
             (false, 0, 2),
         ];
 
-        assert_eq!(after(17, &exchange[..4]), Standing::Opening);
-        assert_eq!(after(17, &exchange), Standing::Established);
-        assert_eq!(after(SCTP, &exchange[..3]), Standing::Established);
+        assert_eq!(after(17, &exchange[..4]), ConnState::Opening);
+        assert_eq!(after(17, &exchange), ConnState::Established);
+        assert_eq!(after(SCTP, &exchange[..3]), ConnState::Established);
     }
 
     #[test]

@@ -14,7 +14,7 @@ use crate::{
     },
 };
 
-/// The kernel's value for a segment length if the segments of an aggregate have different lengths (`GSO_BY_FRAGS`):
+/// The kernel's value for a segment length if the segments of a GSO packet have different lengths (`GSO_BY_FRAGS`):
 /// only for SCTP.
 pub const GSO_BY_FRAGS: u32 = 0xffff;
 
@@ -55,8 +55,8 @@ pub fn inner_mtu(is_v4: bool, outer: u32, protection: Protection) -> u32 {
     outer.saturating_sub(overhead)
 }
 
-/// The layer-3 length on the wire: of the packet itself, or of the largest segment of an aggregate with `gso_size`
-/// payload bytes. 0 for aggregates of SCTP, whose segment lengths are unknown. Their sender knows the MTU of its own
+/// The layer-3 length on the wire: of the packet itself, or of the largest segment of a GSO packet with `gso_size`
+/// payload bytes. 0 for GSO packets of SCTP, whose segment lengths are unknown. Their sender knows the MTU of its own
 /// device, and the kernel's vxlan device fragments what is longer nevertheless.
 #[inline(always)]
 pub fn segment_length<B: Bytes>(

@@ -42,7 +42,7 @@ pub enum Delivery {
 /// The verdict of the XDP program.
 #[must_use]
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub enum Early {
+pub enum XdpVerdict {
     /// Passed to the kernel and the other programs.
     Pass,
     /// Back out of the device that received it.
@@ -67,7 +67,7 @@ impl Verdict {
 
     /// Ours, but the kernel handles it.
     #[inline(always)]
-    pub fn leave(walk: Walk) -> Self {
+    pub fn pass_to_kernel(walk: Walk) -> Self {
         Self::new(Delivery::Pass, 0, Some(walk))
     }
 

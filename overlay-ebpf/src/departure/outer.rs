@@ -7,12 +7,12 @@ use zerocopy::{
 };
 
 use crate::{
-    answer::too_big::flow_label,
     departure::ecn,
     packet::{
         checksum::Checksum,
         header::{Ethernet, Ipv4, Ipv6, PROTOCOL_UDP, Udp, Vxlan, headers},
     },
+    response::too_big::flow_label,
 };
 
 /// TTL of outer packets, the same as the kernel's default.
@@ -115,7 +115,7 @@ impl Encapsulation {
     }
 
     /// Writes the headers for a peer on IPv6. `mac` replaces the inner destination. The flow label contains `secret`, see
-    /// [`crate::answer::too_big`].
+    /// [`crate::response::too_big`].
     #[inline(always)]
     pub fn write_v6(
         &self,
@@ -144,7 +144,7 @@ impl Encapsulation {
     }
 
     // No checksum (RFC 7348, 5; RFC 6935 for IPv6): a program cannot sum the segments that an
-    // aggregate will be cut into, and the inner packet has its own.
+    // GSO packet will be cut into, and the inner packet has its own.
     #[inline(always)]
     fn udp(&self) -> Udp {
         Udp {
@@ -156,7 +156,7 @@ impl Encapsulation {
     }
 }
 
-/// An aggregate may be larger than the field; the kernel writes the right length into each segment
+/// A GSO packet may be larger than the field; the kernel writes the right length into each segment
 /// that it cuts from it, and 0 is what it expects where the whole does not fit.
 #[inline(always)]
 fn length_field(length: u32) -> U16 {

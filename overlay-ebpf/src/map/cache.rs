@@ -1,4 +1,4 @@
-//! The flow cache, and the epochs that end its entries. Each CPU has entries of its own, so none changes while it is read.
+//! The flow cache, and the epochs that invalidate its entries. Each CPU has entries of its own, so none changes while it is read.
 
 use aya_ebpf::{
     helpers::generated::{bpf_get_smp_processor_id, bpf_jiffies64},
@@ -8,10 +8,10 @@ use aya_ebpf::{
 use overlay_common::flow::FlowKey;
 use overlay_ebpf::decision::{
     cache,
-    cache::{Entry, FLOW_EPOCHS, Key, Moment, RECENT, SLOTS, Scope},
+    cache::{Entry, FLOW_EPOCHS, Generation, Key, RECENT, SLOTS, Scope},
 };
 
-use super::{config, work};
+use super::config;
 use crate::context;
 
 /// The agent sizes it for the CPUs that are present. A map per CPU would take memory for all that could be added.
@@ -24,13 +24,13 @@ static CACHE_EPOCH: Array<u32> = Array::pinned(1, 0);
 #[map]
 static FLOW_EPOCH: Array<u32> = Array::pinned(FLOW_EPOCHS, 0);
 
-/// The place of an entry, whoever has it.
+/// The position of an entry in this CPU's part of the cache. It may hold the entry of another flow.
 #[derive(Clone, Copy)]
-pub(crate) struct Place {
+pub(crate) struct Bucket {
     hash: u32,
 }
 
-impl Place {
+impl Bucket {
     #[inline(always)]
     pub(crate) fn of(key: &Key, scope: Scope, backend: u32) -> Self {
         Self {
@@ -47,45 +47,43 @@ impl Place {
         // one entry at a time.
         Some(unsafe { &mut *entry })
     }
-
-    /// False if the entry is another packet's. It does not read the entry, which the processor would have to fetch.
-    #[inline(always)]
-    pub(crate) fn may_be_own(self) -> bool {
-        self.tag().is_some_and(|tag| *tag == self.hash as u8)
-    }
-
-    #[inline(always)]
-    pub(crate) fn take(self) {
-        if let Some(tag) = self.tag() {
-            *tag = self.hash as u8;
-        }
-    }
-
-    #[inline(always)]
-    fn tag(self) -> Option<&'static mut u8> {
-        let state = work::state().ok()?;
-        // SAFETY: see `state`; nothing else uses this field.
-        Some(unsafe { &mut (*state).tags[cache::slot(self.hash, SLOTS) as usize] })
-    }
 }
 
-/// Notes a packet that has no entry. True if one of the last such packets would have had the same. The entries of rarer
-/// packets drop out of the processor's caches, and then cost more than the tables.
-#[inline(always)]
-pub(crate) fn is_busy(key: &Key, scope: Scope) -> bool {
-    let hash = cache::hash(key, scope, 0);
-    work::state().is_ok_and(|state| {
-        // SAFETY: see `state`; nothing else uses this field.
-        let last = unsafe { &mut (*state).recent[cache::slot(hash, RECENT) as usize] };
-        core::mem::replace(last, hash) == hash
-    })
+/// What a CPU knows of its entries without reading them. It is small enough to stay in the processor's cache.
+#[repr(C)]
+pub(crate) struct Index {
+    /// For each bucket, one byte of the hash of its entry.
+    tags: [u8; SLOTS as usize],
+    /// The hashes of the last packets that have missed the cache.
+    recent: [u32; RECENT as usize],
+}
+
+impl Index {
+    /// False if the bucket holds the entry of another flow.
+    #[inline(always)]
+    pub(crate) fn may_match(&self, bucket: Bucket) -> bool {
+        self.tags[cache::slot(bucket.hash, SLOTS) as usize] == bucket.hash as u8
+    }
+
+    #[inline(always)]
+    pub(crate) fn insert(&mut self, bucket: Bucket) {
+        self.tags[cache::slot(bucket.hash, SLOTS) as usize] = bucket.hash as u8;
+    }
+
+    /// Notes a packet that has missed the cache. True if one of the last such packets had the same key. Entries of rarer flows
+    /// would drop out of the processor's cache, and then cost more than the full path.
+    #[inline(always)]
+    pub(crate) fn note_miss(&mut self, key: &Key, scope: Scope) -> bool {
+        let hash = cache::hash(key, scope, 0);
+        core::mem::replace(&mut self.recent[cache::slot(hash, RECENT) as usize], hash) == hash
+    }
 }
 
 /// The time and the epochs. They must be read before the tables.
 #[inline(always)]
-pub(crate) fn moment(flow: &FlowKey, scope: Scope) -> Moment {
+pub(crate) fn generation(flow: &FlowKey, scope: Scope) -> Generation {
     let read = |epochs: &Array<u32>, index| epochs.get(index).map_or(0, |epoch| *epoch);
-    Moment {
+    Generation {
         // SAFETY: takes no argument.
         time: unsafe { bpf_jiffies64() },
         epoch: read(&CACHE_EPOCH, 0),
@@ -102,19 +100,19 @@ pub(crate) fn lifetime() -> u64 {
     config::cache_ticks().into()
 }
 
-/// Ends all entries, after a write to a table.
+/// Invalidates all entries, after a write to a table.
 #[inline(always)]
-pub(crate) fn end_all() {
+pub(crate) fn invalidate_all() {
     renew(&CACHE_EPOCH, 0);
 }
 
-/// Ends the entries of a flow, after it has changed.
+/// Invalidates the entries of a flow, after its connection has changed.
 #[inline(always)]
-pub(crate) fn end_flow(flow: &FlowKey) {
+pub(crate) fn invalidate_flow(flow: &FlowKey) {
     renew(&FLOW_EPOCH, cache::flow_epoch_slot(flow));
 }
 
-/// Two CPUs that counted at once would write the same number.
+/// The new epoch is random: two CPUs that counted up at once would write the same number.
 #[inline(always)]
 fn renew(epochs: &Array<u32>, index: u32) {
     if let Some(epoch) = epochs.get_ptr_mut(index) {

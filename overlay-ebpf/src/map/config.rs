@@ -21,8 +21,8 @@ static CONFIG: Config = Config {
     container_sockets: 0,
     cache_ticks: 0,
     flows: 0,
-    lanes: 0,
-    lane_length: 0,
+    shards: 0,
+    shard_length: 0,
     flow_batch: 0,
 };
 
@@ -71,10 +71,10 @@ settings! {
     cache_ticks: u16;
     /// The capacity of `FLOW`.
     flows: u32;
-    /// The lanes of `FLOW_QUEUE`.
-    lanes: u32;
+    /// The shards of `FLOW_QUEUE`.
+    shards: u32;
     /// Entries in each of them.
-    lane_length: u32;
+    shard_length: u32;
     /// How many changes of a counter a CPU gathers.
     flow_batch: u32;
 }

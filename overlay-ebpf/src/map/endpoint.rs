@@ -1,60 +1,59 @@
 //! Containers of this node.
 
+use core::ops::Deref;
+
 use aya_ebpf::{macros::map, maps::HashMap};
 use overlay_common::{
     endpoint::{ENDPOINT_UNCHECKED, Endpoint, EndpointKey},
     switch::mac_bytes,
 };
 use overlay_ebpf::packet::copy::copy;
+use zerocopy::FromZeros as _;
 
-use super::{
-    switch::announced_mac,
-    work::{barrier, state},
-};
+use super::{state::barrier, switch::announced_mac};
 
 #[map]
 static ENDPOINT: HashMap<EndpointKey, Endpoint> = HashMap::pinned(16384, 0);
 
-/// The container with this address: a copy, which is valid until the next call. `None` also if the entry was given to
-/// another container while it was read.
-#[inline(always)]
-pub(crate) fn get(key: &EndpointKey) -> Option<&'static Endpoint> {
-    if is_found(key) {
-        last().map(|found| &*found)
-    } else {
-        None
+/// The copy of an entry. Aligned, because the verifier requires that on the stack.
+#[repr(C, align(8))]
+#[derive(Clone, Copy)]
+pub(crate) struct Copied(Endpoint);
+
+impl Deref for Copied {
+    type Target = Endpoint;
+
+    #[inline(always)]
+    fn deref(&self) -> &Endpoint {
+        &self.0
     }
 }
 
-/// The entry that was looked up last.
+/// The container with this address. `None` also if the kernel gave the entry to another container while it was copied.
 #[inline(always)]
-fn last() -> Option<&'static mut Endpoint> {
-    let state = state().ok()?;
-    // SAFETY: the copy is this CPU's; any bytes are valid; and callers use their copy before the next call.
-    Some(unsafe { &mut (*state).endpoint })
+pub(crate) fn get(key: &EndpointKey) -> Option<Copied> {
+    let mut found = Copied(Endpoint::new_zeroed());
+    read(key, &mut found).then_some(found)
 }
 
-// Not inlined, so that the verifier checks the following code only once.
+#[inline(always)]
+pub(crate) fn exists(key: &EndpointKey) -> bool {
+    ENDPOINT.get_ptr(key).is_some()
+}
+
+// Not inlined, so that the verifier checks the caller's code only once.
 #[inline(never)]
-fn is_found(key: &EndpointKey) -> bool {
+fn read(key: &EndpointKey, Copied(found): &mut Copied) -> bool {
     // SAFETY: plain data, of any container; see [`super`].
     let Some(entry) = (unsafe { ENDPOINT.get(key) }) else {
         return false;
     };
-    let Some(found) = last() else {
-        return false;
-    };
     copy(entry, found);
     barrier();
-    if found.flags & ENDPOINT_UNCHECKED != 0 {
-        follow_announcement(found);
+    if found.flags & ENDPOINT_UNCHECKED != 0
+        && let Some(mac) = announced_mac(found.ifindex)
+    {
+        found.mac = mac_bytes(mac);
     }
     found.belongs_to(key)
-}
-
-#[inline(never)]
-fn follow_announcement(endpoint: &mut Endpoint) {
-    if let Some(mac) = announced_mac(endpoint.ifindex) {
-        endpoint.mac = mac_bytes(mac);
-    }
 }

@@ -13,19 +13,19 @@ use aya_ebpf::{
 };
 use overlay_common::flow::{
     Flow, FlowKey,
-    room::{self, COUNTERS, EVICTED, Pending, Queued},
+    quota::{self, COUNTERS, EVICTED, Pending, Queued},
 };
 
 use super::{
     cache,
     config::{self, earlier_flows},
-    ignore, work,
+    ignore, state,
 };
 
 #[map]
 static FLOW: HashMap<FlowKey, Flow> = HashMap::pinned(524_288, BPF_F_NO_PREALLOC);
 
-/// 1 once there was a flow. Until then, packets need no look-up.
+/// 1 once there was a flow. Until then, packets need no lookup.
 #[map]
 static FLOW_SEEN: Array<u32> = Array::pinned(1, 0);
 
@@ -46,9 +46,9 @@ static EARLIER_NEW: LruHashMap<FlowKey, Flow> = LruHashMap::with_max_entries(1, 
 
 const NANOSECONDS: u64 = 1_000_000_000;
 
-/// An entry in its table.
+/// An entry of `FLOW`, in place.
 #[derive(Clone, Copy)]
-pub(crate) struct Found(NonNull<Flow>);
+pub(crate) struct FlowEntry(NonNull<Flow>);
 
 /// Declares a setter for each field. Other CPUs may write the same field meanwhile.
 macro_rules! setters {
@@ -63,7 +63,7 @@ macro_rules! setters {
     )+};
 }
 
-impl Found {
+impl FlowEntry {
     #[inline(always)]
     pub(crate) fn flow(self) -> &'static Flow {
         // SAFETY: a valid entry. Programs on other CPUs may write the fields that have a setter meanwhile. If they
@@ -72,10 +72,11 @@ impl Found {
     }
 
     setters! {
-        set_seen: seen: u32;
-        set_peer: peer: u32;
+        set_last_seen: last_seen: u32;
+        set_peer: location: u32;
+        set_ifindex: location: u32;
         set_state: state: u8;
-        set_partner_port: partner_port: [u8; 2];
+        set_client_port: client_port: [u8; 2];
         set_flags: flags: u8;
         set_session: session: u8;
         set_allowed: allowed: u32;
@@ -90,7 +91,7 @@ pub(crate) fn now() -> u32 {
 }
 
 #[inline(always)]
-pub(crate) fn find(key: &FlowKey) -> Option<Found> {
+pub(crate) fn lookup(key: &FlowKey) -> Option<FlowEntry> {
     FLOW_SEEN.get(0).filter(|seen| **seen != 0)?;
     let mut flow = FLOW.get_ptr_mut(key);
     if earlier_flows() != 0 && flow.is_none() {
@@ -99,7 +100,7 @@ pub(crate) fn find(key: &FlowKey) -> Option<Found> {
             .get_ptr_mut(key)
             .or_else(|| EARLIER_NEW.get_ptr_mut(key));
     }
-    NonNull::new(flow?).map(Found)
+    NonNull::new(flow?).map(FlowEntry)
 }
 
 /// Stores an entry for the owner with this counter. False if the table or the memory is full.
@@ -131,7 +132,7 @@ fn erase(key: &FlowKey) -> i32 {
         ignore(EARLIER_FLOW.remove(key));
         ignore(EARLIER_NEW.remove(key));
     }
-    cache::end_flow(key);
+    cache::invalidate_flow(key);
     was_there.into()
 }
 
@@ -161,7 +162,7 @@ fn add(index: u32, change: i32) {
         return;
     };
     // The compiler knows the range of the index, but the verifier must see it checked.
-    let index = work::opaque(index.into()) as u32 % COUNTERS;
+    let index = state::opaque(index.into()) as u32 % COUNTERS;
     // SAFETY: a valid entry of this CPU, to which no reference is kept.
     let pending = unsafe { &mut (*pending)[index as usize] };
     let sum = i32::from(*pending) + change;
@@ -194,7 +195,7 @@ unsafe fn atomic_add(place: *mut u32, value: u32) {
 
 /// Must be called before a flow is stored.
 #[inline(always)]
-pub(crate) fn expect() {
+pub(crate) fn mark_table_used() {
     // SAFETY: a valid entry, which is never set back.
     if let Some(seen) = FLOW_SEEN.get_ptr_mut(0).map(|seen| unsafe { &mut *seen })
         && *seen == 0
@@ -203,18 +204,18 @@ pub(crate) fn expect() {
     }
 }
 
-/// The oldest place in this CPU's present lane, which becomes its newest.
+/// The oldest element of this CPU's current shard of the queue, which becomes the newest.
 #[inline(always)]
-pub(crate) fn oldest() -> Option<&'static mut Queued> {
-    // SAFETY: see `state`; nothing else uses this field.
-    let opened = unsafe { &mut (*work::state().ok()?).opened };
+pub(crate) fn take_oldest() -> Option<&'static mut Queued> {
+    // SAFETY: the entry is this CPU's, and nothing else uses this field.
+    let opened = unsafe { &mut (*state::per_cpu().ok()?).opened };
     *opened = opened.wrapping_add(1);
     // SAFETY: takes no argument.
-    let lane = room::lane(unsafe { bpf_get_smp_processor_id() }, *opened);
-    let start = lane.checked_rem(config::lanes())? * config::lane_length();
+    let shard = quota::shard(unsafe { bpf_get_smp_processor_id() }, *opened);
+    let start = shard.checked_rem(config::shards())? * config::shard_length();
     // SAFETY: a valid entry. If two CPUs take the same place, one connection is left to the agent.
     let first = unsafe { &mut *FLOW_QUEUE.get_ptr_mut(start)? };
-    let place = first.oldest.checked_rem(config::lane_length())?;
+    let place = first.oldest.checked_rem(config::shard_length())?;
     first.oldest = place + 1;
     // SAFETY: the same; the reference above has ended.
     Some(unsafe { &mut *FLOW_QUEUE.get_ptr_mut(start + place)? })

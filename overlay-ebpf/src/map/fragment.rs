@@ -1,7 +1,7 @@
 //! The ports of fragmented packets.
 
 use aya_ebpf::{bindings::BPF_NOEXIST, macros::map, maps::LruHashMap};
-use overlay_common::flow::{FRAGMENT_LEFT, Fragment, FragmentKey};
+use overlay_common::flow::{FRAGMENT_TO_KERNEL, Fragment, FragmentKey};
 
 use super::ignore;
 
@@ -13,16 +13,16 @@ static FRAGMENT: LruHashMap<FragmentKey, Fragment> = LruHashMap::pinned(4096, 0)
 pub(crate) fn ports_of(key: &FragmentKey) -> Option<Fragment> {
     // SAFETY: plain data; a torn entry sends one fragment astray.
     let fragment = unsafe { FRAGMENT.get(key) }.copied();
-    fragment.filter(|fragment| fragment.flags & FRAGMENT_LEFT == 0)
+    fragment.filter(|fragment| fragment.flags & FRAGMENT_TO_KERNEL == 0)
 }
 
 /// Stores that the kernel gets all fragments of a packet, unless the first one was seen meanwhile.
 #[inline(always)]
-pub(crate) fn leave_fragments(key: &FragmentKey) {
+pub(crate) fn pass_to_kernel(key: &FragmentKey) {
     let left = Fragment {
         source_port: [0; 2],
         destination_port: [0; 2],
-        flags: FRAGMENT_LEFT,
+        flags: FRAGMENT_TO_KERNEL,
     };
     // After a failure, the packet is lost.
     ignore(FRAGMENT.insert(key, left, u64::from(BPF_NOEXIST)));
@@ -30,21 +30,21 @@ pub(crate) fn leave_fragments(key: &FragmentKey) {
 
 /// Whether the kernel gets all fragments of a packet.
 #[inline(always)]
-pub(crate) fn are_fragments_left(key: &FragmentKey) -> bool {
+pub(crate) fn is_passed_to_kernel(key: &FragmentKey) -> bool {
     // SAFETY: as above.
-    unsafe { FRAGMENT.get(key) }.is_some_and(|fragment| fragment.flags & FRAGMENT_LEFT != 0)
+    unsafe { FRAGMENT.get(key) }.is_some_and(|fragment| fragment.flags & FRAGMENT_TO_KERNEL != 0)
 }
 
 /// Stores the ports of a first fragment.
 #[inline(always)]
-pub(crate) fn remember_ports(key: &FragmentKey, fragment: &Fragment) {
+pub(crate) fn insert_ports(key: &FragmentKey, fragment: &Fragment) {
     // After a failure, the other fragments of this packet are dropped.
     ignore(FRAGMENT.insert(key, fragment, 0));
 }
 
 /// Stores the ports of a packet, and returns true, unless it has an entry.
 #[inline(always)]
-pub(crate) fn remember_new_ports(key: &FragmentKey, fragment: &Fragment) -> bool {
+pub(crate) fn insert_ports_if_absent(key: &FragmentKey, fragment: &Fragment) -> bool {
     FRAGMENT
         .insert(key, fragment, u64::from(BPF_NOEXIST))
         .is_ok()

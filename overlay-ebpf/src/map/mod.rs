@@ -18,7 +18,6 @@
 //! copied and checked.
 #![expect(unsafe_code, reason = "map entries are raw pointers")]
 
-pub(crate) mod budget;
 pub(crate) mod cache;
 pub(crate) mod config;
 pub(crate) mod contact;
@@ -35,15 +34,16 @@ pub(crate) mod path;
 pub(crate) mod peer;
 pub(crate) mod policy;
 mod prefix;
+pub(crate) mod rate_limit;
 pub(crate) mod relay;
 pub(crate) mod route;
 pub(crate) mod scratch;
 pub(crate) mod service;
 pub(crate) mod socket;
+pub(crate) mod state;
 pub(crate) mod switch;
 pub(crate) mod traffic;
 pub(crate) mod transit;
-pub(crate) mod work;
 
 /// Ignores a result. Nothing can be done about a failure; the callers say what it costs.
 #[inline(always)]

@@ -6,7 +6,7 @@ use aya_ebpf::{
     maps::{Array, LruHashMap},
 };
 use overlay_common::{address::Address, peer::Peer};
-use overlay_ebpf::answer::too_big::{Narrow, Report};
+use overlay_ebpf::response::too_big::{Narrow, Report};
 
 use super::{cache, flow::now};
 use crate::context;
@@ -46,7 +46,7 @@ pub(crate) fn secret() -> u32 {
 
 /// Stores a router's report.
 #[inline(always)]
-pub(crate) fn remember(report: &Report) {
+pub(crate) fn insert(report: &Report) {
     let narrow = Narrow {
         mtu: report.mtu,
         reported: now(),
@@ -74,7 +74,7 @@ fn note(kind: u32) {
         // SAFETY: a valid entry, which is never set back.
         unsafe { seen.write_volatile(1) };
     }
-    cache::end_all();
+    cache::invalidate_all();
 }
 
 #[inline(always)]

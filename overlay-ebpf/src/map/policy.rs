@@ -10,11 +10,10 @@ use aya_ebpf::{
 use overlay_common::{
     address::Address,
     endpoint::EndpointKey,
-    flow::{FlowKey, FragmentKey},
+    flow::FlowKey,
     policy::{EPOCHS, Identity, LogEntry, LogKey, Policy, PortsKey, RuleKey, epoch_slot},
-    reason::Reason,
 };
-use overlay_ebpf::{arrival::admission::Packet, packet::transport::Transport};
+use zerocopy::FromZeros;
 
 #[map]
 static POLICY: HashMap<u32, Policy> = HashMap::pinned(16384, BPF_F_NO_PREALLOC);
@@ -38,67 +37,21 @@ static FLOW_LOG: LruHashMap<LogKey, LogEntry> = LruHashMap::pinned(16384, 0);
 #[map]
 static TRIAL: PerCpuArray<u32> = PerCpuArray::pinned(1, 0);
 
-/// A whole key of a trie, with the layout of [`Key`].
+/// The key for a lookup in a trie, with the layout of [`Key`].
 #[repr(C)]
-pub(crate) struct Whole<K> {
+#[derive(FromZeros)]
+pub(crate) struct TrieKey<K> {
     bits: u32,
     pub(crate) key: K,
 }
 
-impl<K> Whole<K> {
+impl<K> TrieKey<K> {
     #[inline(always)]
     fn for_lookup(&mut self) -> &Key<K> {
         self.bits = size_of::<K>() as u32 * u8::BITS;
         // SAFETY: the same layout, as both keys consist of bytes.
         unsafe { &*ptr::from_ref(self).cast() }
     }
-}
-
-/// The state of the packet whose policy is applied. It is no part of `Work`: `to_container` runs inside the programs that
-/// send copies of a frame.
-#[expect(clippy::struct_excessive_bools, reason = "they are independent")]
-pub(crate) struct Check {
-    /// From the endpoint to its peer, whichever way the packet goes.
-    pub(crate) key: FlowKey,
-    /// The `SESSION_` flags that the connection has or gets; 0 without rules.
-    pub(crate) session: u8,
-    /// The [`epochs`] of `key` before the rules were read.
-    pub(crate) epochs: u32,
-    /// Seconds of `CLOCK_MONOTONIC`.
-    pub(crate) now: u32,
-    /// The host end, and its network.
-    pub(crate) ifindex: u32,
-    pub(crate) vni: u32,
-    /// The same as `key` for the packet that an ICMP error quotes, or its opposite.
-    pub(crate) related: FlowKey,
-    pub(crate) fragment: FragmentKey,
-    pub(crate) transport: Transport,
-    /// Only set for a packet that is refused.
-    pub(crate) packet: Packet,
-    /// Whether the packet is for the container.
-    pub(crate) is_inbound: bool,
-    /// Whether it is a TCP SYN.
-    pub(crate) is_start: bool,
-    /// Its TCP flags, or 0.
-    pub(crate) flags: u8,
-    /// Whether it passes and leaves no trace in the table of connections.
-    pub(crate) is_untracked: bool,
-    /// Whether it is an ICMP request.
-    pub(crate) is_query: bool,
-    /// Whether it is an ICMP error.
-    pub(crate) is_error: bool,
-    /// Whether the rules have allowed its connection before.
-    pub(crate) is_known: bool,
-    pub(crate) policy: Policy,
-    pub(crate) place: EndpointKey,
-    /// The names of the peer.
-    pub(crate) identity: Identity,
-    /// Whether the peer is in the network, and has no names yet.
-    pub(crate) is_nameless: bool,
-    pub(crate) rule: Whole<RuleKey>,
-    pub(crate) ports: Whole<PortsKey>,
-    pub(crate) log_key: LogKey,
-    pub(crate) log_entry: LogEntry,
 }
 
 /// Notes whether `to_container` would have delivered the copy that it got on trial.
@@ -113,14 +66,6 @@ pub(crate) fn set_passed(has_passed: bool) {
 #[inline(always)]
 pub(crate) fn has_passed() -> bool {
     TRIAL.get(0).is_some_and(|entry| *entry != 0)
-}
-
-/// This CPU's state, with old values.
-#[inline(always)]
-pub(crate) fn check() -> Result<&'static mut Check, Reason> {
-    let state = super::work::state()?;
-    // SAFETY: the entry is this CPU's; zeros are valid; and no program sends a copy while it holds the reference.
-    Ok(unsafe { &mut (*state).check })
 }
 
 #[inline(always)]
@@ -154,12 +99,12 @@ pub(crate) fn epochs(key: &FlowKey) -> u32 {
 
 /// The set of ports that a list allows for a peer.
 #[inline(always)]
-pub(crate) fn rule(key: &mut Whole<RuleKey>) -> Option<&'static u64> {
+pub(crate) fn rule(key: &mut TrieKey<RuleKey>) -> Option<&'static u64> {
     RULE.get(key.for_lookup())
 }
 
 #[inline(always)]
-pub(crate) fn has_port(key: &mut Whole<PortsKey>) -> bool {
+pub(crate) fn has_port(key: &mut TrieKey<PortsKey>) -> bool {
     RULE_PORTS.get(key.for_lookup()).is_some()
 }
 

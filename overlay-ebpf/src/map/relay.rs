@@ -1,4 +1,4 @@
-//! Endpoints that pass TCP from other nodes on to the outside. Before Linux 7.3, an aggregate that the programs have
+//! Endpoints that pass TCP from other nodes on to the outside. Before Linux 7.3, a GSO packet that the programs have
 //! decapsulated stays marked as a tunnel's, which a card may believe. So the vxlan device decapsulates those for them.
 
 use aya_ebpf::{macros::map, maps::LruHashMap};
@@ -14,10 +14,10 @@ pub(crate) const ANY: u32 = 0;
 
 #[inline(always)]
 pub(crate) fn note(ifindex: u32) {
-    // After a failure, the next aggregate is dropped, too.
+    // After a failure, the next GSO packet is dropped, too.
     ignore(RELAY.insert(ifindex, 1, 0));
     ignore(RELAY.insert(ANY, 1, 0));
-    cache::end_all();
+    cache::invalidate_all();
 }
 
 #[inline(never)]

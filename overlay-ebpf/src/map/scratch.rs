@@ -12,7 +12,7 @@ pub(super) const LENGTH: usize = 128;
 #[inline(always)]
 pub(crate) fn fill<T: Header>(write: impl FnOnce(&mut T)) -> Result<&'static T, Reason> {
     const { assert!(size_of::<T>() <= LENGTH) };
-    let state = super::work::state()?;
+    let state = super::state::per_cpu()?;
     // SAFETY: a valid entry.
     let buffer = unsafe { &raw mut (*state).scratch }.cast::<T>();
     // SAFETY: the entry is this CPU's, where programs do not interrupt one another; it is long enough,

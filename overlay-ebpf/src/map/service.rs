@@ -44,7 +44,7 @@ pub(crate) fn vip(key: &EndpointKey) -> Option<&'static Vip> {
     unsafe { VIP.get(key) }
 }
 
-/// False if no protocol has this port published at any address. It is much faster than a look-up.
+/// False if no protocol has this port published at any address. It is much faster than a lookup.
 #[inline(always)]
 pub(crate) fn may_be_published(port: [u8; 2]) -> bool {
     let (index, bit) = port_bit(u16::from_be_bytes(port));
@@ -90,6 +90,3 @@ pub(crate) fn choose(ring: Ring, hash: u32) -> Option<u32> {
     let number = *RING.get(entry)?.backends.get(place)?;
     (number != 0).then_some(number)
 }
-
-/// The most slots that are tried for one new flow.
-pub(crate) const ATTEMPTS: u32 = 4;

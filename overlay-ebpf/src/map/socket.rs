@@ -9,6 +9,8 @@ use overlay_common::socket::{
     Namespace, OriginalDestination, OriginalDestinationKey, SocketDestination, SocketDestinationKey,
 };
 
+use super::ignore;
+
 #[map]
 static NAMESPACE: HashMap<u64, Namespace> = HashMap::pinned(16384, BPF_F_NO_PREALLOC);
 
@@ -119,7 +121,3 @@ pub(crate) fn forget(socket: u64) {
         place.number += 1;
     }
 }
-
-/// Ignores a result; the callers say what a failure costs.
-#[inline(always)]
-fn ignore<T>(_result: T) {}

@@ -8,7 +8,7 @@ use aya_ebpf::{
 use overlay_common::switch::{Learned, ListenerKey, StationKey};
 use overlay_ebpf::decision::socket::is_same;
 
-use super::cache;
+use super::{cache, ignore};
 
 #[map]
 static STATION: HashMap<StationKey, u32> = HashMap::pinned(16384, BPF_F_NO_PREALLOC);
@@ -50,7 +50,7 @@ pub(crate) fn learn(key: &StationKey, place: &Learned) {
     });
     if !is_known {
         ignore(LEARNED.insert(key, place, 0));
-        cache::end_all();
+        cache::invalidate_all();
     }
 }
 
@@ -66,7 +66,7 @@ pub(crate) fn announced_mac(ifindex: u32) -> Option<u64> {
 pub(crate) fn announce_mac(ifindex: u32, mac: u64) {
     if announced_mac(ifindex) != Some(mac) {
         ignore(ANNOUNCED_MAC.insert(ifindex, mac, 0));
-        cache::end_all();
+        cache::invalidate_all();
     }
 }
 
@@ -86,7 +86,3 @@ pub(crate) fn note_membership(ifindex: u32) {
         record.submit(0);
     }
 }
-
-/// Ignores a result; the callers say what a failure costs.
-#[inline(always)]
-fn ignore<T>(_result: T) {}

@@ -32,7 +32,7 @@ pub(crate) fn device_of(address: &Address) -> Option<u32> {
 
 /// The container that has a transit address.
 #[inline(always)]
-pub(crate) fn behind(address: &Address) -> Option<&'static EndpointKey> {
+pub(crate) fn endpoint_of(address: &Address) -> Option<&'static EndpointKey> {
     // SAFETY: plain data; see [`super`]. One packet of the host may reach another container, which has no such connection.
     unsafe { TRANSIT.get(address) }
 }

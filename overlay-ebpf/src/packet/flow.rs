@@ -1,8 +1,8 @@
-//! The keys of flows and fragments, and the hash that chooses a backend.
+//! A packet's addresses, and the hashes that choose its backend and its source port.
 
 use overlay_common::{
     address::Address,
-    flow::{FlowKey, Fragment, FragmentKey},
+    flow::FlowKey,
     reason::Reason,
     service::{client_hash, mixed},
 };
@@ -12,7 +12,6 @@ use crate::{
     packet::{
         frame::{Bytes, Frame},
         header::{Ipv4, Ipv6},
-        transport::{Icmp, Ports, Transport},
     },
 };
 
@@ -31,60 +30,6 @@ pub fn addresses<B: Bytes>(frame: &Frame<B>, is_v4: bool) -> Result<(Address, Ad
             Address::from_v6(ip.source),
             Address::from_v6(ip.destination),
         ))
-    }
-}
-
-/// The key of the flow that a frame belongs to, in its own direction.
-#[inline(always)]
-pub fn key<B: Bytes>(
-    frame: &Frame<B>,
-    vni: u32,
-    transport: &Transport,
-    ports: &Ports,
-) -> Result<FlowKey, Reason> {
-    let (source, destination) = addresses(frame, transport.is_v4)?;
-    Ok(FlowKey {
-        source,
-        destination,
-        scope: FlowKey::scope(vni, transport.protocol),
-        source_port: ports.source,
-        destination_port: ports.destination,
-    })
-}
-
-/// The key of the packet that a fragment is a part of.
-#[inline(always)]
-pub fn fragment_key<B: Bytes>(
-    frame: &Frame<B>,
-    vni: u32,
-    transport: &Transport,
-) -> Result<FragmentKey, Reason> {
-    let (source, destination) = addresses(frame, transport.is_v4)?;
-    Ok(FragmentKey {
-        source,
-        destination,
-        scope: FlowKey::scope(vni, transport.protocol),
-        identification: transport.identification,
-    })
-}
-
-/// The entry for a first fragment.
-#[inline(always)]
-pub fn fragment(ports: &Ports) -> Fragment {
-    Fragment {
-        source_port: ports.source,
-        destination_port: ports.destination,
-        flags: 0,
-    }
-}
-
-/// The ports of a later fragment, from the entry of the first one.
-#[inline(always)]
-pub fn ports_of_fragment(fragment: &Fragment) -> Ports {
-    Ports {
-        source: fragment.source_port,
-        destination: fragment.destination_port,
-        icmp: Icmp::No,
     }
 }
 

@@ -66,10 +66,9 @@ pub fn read<B: Bytes>(frame: &Frame<B>, error: &Transport) -> Result<Option<Quot
 }
 
 impl Quote {
-    /// The flow in the direction of an answer to the quoted packet. It is also the direction of the error,
-    /// which goes where an answer would go.
+    /// The key of a reply to the quoted packet. The error goes in the same direction.
     #[inline(always)]
-    pub fn answer_key(&self, vni: u32) -> FlowKey {
+    pub fn opposite_key(&self, vni: u32) -> FlowKey {
         FlowKey {
             source: self.destination,
             destination: self.source,
@@ -133,7 +132,7 @@ mod tests {
         let quote = read(&Frame(&v4()[..]), &error(true)).unwrap().unwrap();
 
         assert_eq!(
-            quote.answer_key(7),
+            quote.opposite_key(7),
             FlowKey {
                 source: Address::from_v4([10, 0, 0, 3]),
                 destination: Address::from_v4([10, 0, 0, 2]),

@@ -1,21 +1,38 @@
-//! What happens to a packet, stage by stage. It enters at a [`hook`]. The [`cache`] and the table of [`connection`]s know
-//! what was decided about its predecessors. Otherwise [`policy`], [`service`] or [`mesh`] decide. Then it goes
-//! [`forward`] or becomes an [`answer`], and is [`count`]ed.
+//! What happens to a packet, stage by stage:
+//!
+//! | stage | job |
+//! |---|---|
+//! | [`hook`] | where the packet enters; [`receive`] is shared by the hooks for packets from other nodes |
+//! | [`cache`] | repeats what was done to the previous packet of the flow |
+//! | [`policy`] | applies the rules of an endpoint |
+//! | [`service`], [`mesh`] | choose the task behind a virtual IP or a published port |
+//! | [`nat`] | rewrites addresses and ports for both of them |
+//! | [`conntrack`] | the table of connections, for policies and NAT |
+//! | [`forward`] | sends the packet to a container, a node or the host |
+//! | [`respond`] | turns the packet into a response to its sender: ARP, an ICMP error, a reset |
+//! | [`count`] | counters and events |
 
-mod answer;
 pub(crate) mod cache;
-mod connection;
+mod conntrack;
 pub(crate) mod count;
 mod forward;
 pub(crate) mod hook;
-pub(crate) mod mesh;
+mod mesh;
+mod nat;
+mod origin;
 mod outlined;
+mod parse;
 mod policy;
+mod receive;
+mod respond;
 mod service;
 
 use overlay_ebpf::packet::frame::Frame;
 
-use crate::context::Skb;
+use crate::context::{Buffer, Skb};
 
-/// The packet that a program works on.
+/// The packet of a TC program.
 pub(crate) type TcFrame = Frame<Skb>;
+
+/// The packet of the XDP program.
+pub(crate) type XdpFrame = Frame<Buffer>;

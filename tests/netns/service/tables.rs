@@ -98,7 +98,7 @@ impl Service {
         let seconds = u32::try_from(silence.as_secs()).expect("a short time");
         for (key, mut flow) in entries {
             // The flows' clock starts when the machine boots.
-            flow.seen = flow.seen.saturating_sub(seconds);
+            flow.last_seen = flow.last_seen.saturating_sub(seconds);
             flows.insert(key, flow, 0).expect("insert");
         }
     }

@@ -144,7 +144,7 @@ fn the_cache_only_repeats_a_packet_that_the_same_peer_has_encrypted() {
     let answer = ethernet(REMOTE_MAC, CLIENT_MAC, 0x0800, &answer);
 
     for (frame, walk) in [
-        (&answer, Walk::BalancedAnswer),
+        (&answer, Walk::BalancedReply),
         (&inner()[0], Walk::Decrypted),
     ] {
         let packet = over_v4(Ipv4::udp(), frame);

@@ -76,7 +76,7 @@ fn a_port_of_a_range_leads_to_its_own_port_of_the_task() {
                 let macs = (SERVER_MAC, super::GATEWAY_MAC);
                 let answer = between(macs, family.server, client, protocol, &answer);
                 let answered = fixture.run(FROM_CONTAINER, &answer);
-                expect(&answered, Walk::PublishedAnswer);
+                expect(&answered, Walk::PublishedReply);
                 let at_client = message(protocol, [port, CLIENT_PORT], SYN | ACK);
                 assert_eq!(
                     answered.packet,

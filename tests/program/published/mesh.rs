@@ -90,7 +90,7 @@ fn the_tasks_node_delivers_and_answers_through_the_entry_node() {
             let macs = (ROUTER_MAC, SERVER_MAC);
             let arrived = between(macs, client, family.server, protocol, &arrived);
             assert_eq!(delivered.packet, arrived);
-            expect(&answered, Walk::MeshAnswered);
+            expect(&answered, Walk::MeshReplied);
             let at_client = message(protocol, [FAR, CLIENT_PORT], SYN | ACK);
             let node = other_node(&family);
             let at_client = between(macs, node, client, protocol, &at_client);
@@ -117,7 +117,7 @@ fn answers_follow_an_address_that_moves_to_another_entry_node() {
         let answered = fixture.run(FROM_CONTAINER, &from_task(&family, protocol, ACK));
 
         expect(&delivered, Walk::MeshDelivered);
-        expect(&answered, Walk::MeshAnswered);
+        expect(&answered, Walk::MeshReplied);
         assert_eq!(answered.packet[30..34], PEER_VTEP);
     }
 }
@@ -167,8 +167,8 @@ fn a_client_that_connects_to_two_nodes_from_one_port_has_two_flows() {
 
             let of_one = fixture.run(FROM_CONTAINER, &answer(CLIENT_PORT));
             let of_two = fixture.run(FROM_CONTAINER, &answer(seen));
-            expect(&of_one, Walk::MeshAnswered);
-            expect(&of_two, Walk::PublishedAnswer);
+            expect(&of_one, Walk::MeshReplied);
+            expect(&of_two, Walk::PublishedReply);
             let ports = [NEAR, CLIENT_PORT];
             let at_client = with_ports(to_task, (node, client), protocol, ports);
             assert_eq!(of_two.packet, at_client);
@@ -208,7 +208,7 @@ fn with_direct_return_the_tasks_node_answers_the_client_itself() {
 
         let answered = fixture.run(FROM_CONTAINER, &from_task(&family, TCP, SYN | ACK));
 
-        expect(&answered, Walk::PublishedAnswer);
+        expect(&answered, Walk::PublishedReply);
         let at_client = message(TCP, [DIRECT, CLIENT_PORT], SYN | ACK);
         let macs = (SERVER_MAC, GATEWAY_MAC);
         let at_client = between(macs, other_node(&family), client, TCP, &at_client);

@@ -261,7 +261,7 @@ fn a_client_reaches_a_task_of_the_entry_node_and_is_answered_by_the_node() {
                 let arrived = between(macs, client, family.server, protocol, &sent(flags));
                 assert_eq!(outcome.packet, arrived);
             }
-            expect(&answered, Walk::PublishedAnswer);
+            expect(&answered, Walk::PublishedReply);
             let at_client = message(protocol, [port, CLIENT_PORT], SYN | ACK);
             let at_client = between(
                 (SERVER_MAC, GATEWAY_MAC),

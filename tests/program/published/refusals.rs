@@ -2,7 +2,7 @@
 
 use aya::maps::lpm_trie::{Key, LpmTrie};
 use overlay_common::{
-    flow::{Flow, FlowKey, STAND_IN_IPV4},
+    flow::{Flow, FlowKey, SNAT_IPV4},
     marks::{MARK_PUBLISHED, REASSEMBLE, REASSEMBLED},
     route::{BlockKey, NOBODY, Route},
 };
@@ -198,7 +198,7 @@ fn fragments_of_an_answer_only_follow_their_own_first_one() {
         expect_drop(&send(&later), Reason::NoRoute);
         expect_drop(&send(&first), Reason::UnknownFragment);
         for part in from(TARGET) {
-            expect(&send(&part), Walk::PublishedAnswer);
+            expect(&send(&part), Walk::PublishedReply);
         }
         for part in from(TARGET + 1) {
             expect_drop(&send(&part), Reason::NoRoute);
@@ -220,7 +220,7 @@ fn a_client_whose_address_is_in_the_tasks_network_gets_another_one_there() {
     let subnet = Key::new(BlockKey::VNI_BITS + 96 + 24, subnet);
     blocks.insert(&subnet, unused, 0).expect("insert");
     let server = families()[0].server;
-    let stand_in = IpAddr::from(STAND_IN_IPV4);
+    let stand_in = IpAddr::from(SNAT_IPV4);
 
     for (number, port) in [(50, CLIENT_PORT), (51, CLIENT_PORT)] {
         let client = IpAddr::from([10, 1, 0, number]);
@@ -251,7 +251,7 @@ fn a_client_whose_address_is_in_the_tasks_network_gets_another_one_there() {
             &between(macs, server, stand_in, TCP, &answer),
         );
 
-        expect(&answered, Walk::PublishedAnswer);
+        expect(&answered, Walk::PublishedReply);
         let at_client = tcp([NEAR, port], SYN | ACK, &[]);
         assert_eq!(
             answered.packet,
@@ -306,7 +306,7 @@ pub(super) fn expect_errors_to_pass(fixture: &mut Fixture, family: &Family, seen
     let from_client = error((ROUTER_MAC, HOST_MAC), client, node, &answer);
     let at_client = fixture.run(FROM_UNDERLAY, &from_client);
 
-    expect(&icmp_error, Walk::PublishedAnswer);
+    expect(&icmp_error, Walk::PublishedReply);
     let request = datagram(client, node, [CLIENT_PORT, NEAR]);
     assert_eq!(icmp_error.packet, error(macs, node, client, &request));
     expect(&at_client, Walk::Published);

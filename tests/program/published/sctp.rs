@@ -26,7 +26,7 @@ fn sctp_keeps_its_checksum_right_and_its_fragments_are_refused() {
         let arrived = data([CLIENT_PORT, TARGET]);
         let at = transport_at(&family);
         assert_eq!(delivered.packet[at..], arrived);
-        expect(&answered, Walk::PublishedAnswer);
+        expect(&answered, Walk::PublishedReply);
         assert_eq!(answered.packet[at..], data([NEAR, CLIENT_PORT]));
     }
     let first = Ipv4 {
@@ -86,7 +86,7 @@ fn the_ends_of_an_association_learn_no_other_addresses() {
             delivered.packet[at..],
             begins([CLIENT_PORT, TARGET], 1, &hidden)
         );
-        expect(&answered, Walk::PublishedAnswer);
+        expect(&answered, Walk::PublishedReply);
         assert_eq!(
             answered.packet[at..],
             begins([NEAR, CLIENT_PORT], 2, &hidden)

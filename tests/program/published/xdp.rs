@@ -53,7 +53,7 @@ fn label_secret(packet: &[u8]) -> u32 {
 fn flows(fixture: &mut Fixture) -> BTreeMap<FlowKey, Flow> {
     let mut flows = fixture.flows();
     for flow in flows.values_mut() {
-        flow.seen = 0;
+        flow.last_seen = 0;
     }
     flows
 }
@@ -134,6 +134,26 @@ fn a_flow_stays_with_its_task_whichever_program_handles_it() {
 
         assert_eq!(next.action, Action::Back);
         assert_eq!(next.packet[50..62], sent.packet[50..62], "the task's name");
+    }
+}
+
+#[test]
+fn a_syn_leaves_a_task_that_has_not_replied_and_is_out_of_the_ring() {
+    let mut fixture = published();
+    for family in families() {
+        let syn = from_client(&family, TCP, FAR, SYN);
+        fixture.run(FROM_UNDERLAY, &syn);
+        let near = Ring {
+            first: family.backend,
+            size: RING_SINGLE,
+        };
+        fixture.publish(&family, (FAR, TCP), near, near, 0);
+
+        let early = fixture.run_xdp(CARD, &received(&family, TCP, FAR, SYN));
+        let late = fixture.run(FROM_UNDERLAY, &syn);
+
+        assert_eq!(early.action, Action::Pass);
+        expect(&late, Walk::Published);
     }
 }
 

@@ -53,7 +53,7 @@ fn an_error_from_a_task_comes_from_the_vip_and_quotes_what_the_client_sent() {
             let packet = encapsulated(&error(from, family.client, macs, &arrived));
             let outcome = fixture.run(FROM_UNDERLAY, &packet);
 
-            assert_eq!(outcome.walks, [(Walk::BalancedAnswer, 1)]);
+            assert_eq!(outcome.walks, [(Walk::BalancedReply, 1)]);
             let expected = error(seen_from, family.client, macs, &sent);
             assert_eq!(outcome.packet[12..], expected[12..], "{from}");
         }

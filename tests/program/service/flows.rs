@@ -5,8 +5,8 @@ use overlay_common::{
     abi::map,
     flow::{
         FLOW_FORWARD,
-        progress::{self, Standing},
-        room::Pending,
+        progress::{self, ConnState},
+        quota::Pending,
     },
 };
 
@@ -24,11 +24,11 @@ fn tcp_back(family: &Family, port: u16, flags: u8) -> Vec<u8> {
 }
 
 /// That of the connection from this port to a VIP.
-fn standing(fixture: &mut Fixture, port: u16) -> Option<Standing> {
+fn conn_state(fixture: &mut Fixture, port: u16) -> Option<ConnState> {
     let flows = fixture.flows();
     let mut forward = flows.iter().filter(|(_, flow)| flow.kind == FLOW_FORWARD);
     let (key, flow) = forward.find(|(key, _)| key.source_port == port.to_be_bytes())?;
-    Some(progress::standing(
+    Some(progress::conn_state(
         flow.state,
         flows[&flow.reverse_key(key)].state,
     ))
@@ -51,13 +51,13 @@ fn each_direction_closes_by_itself_with_and_without_the_cache() {
     {
         for port in [4000, 4001] {
             for (is_client, flags, expected) in [
-                (true, SYN, Standing::Opening),
-                (false, SYN_ACK, Standing::Opening),
-                (true, ACK, Standing::Established),
-                (true, FIN_ACK, Standing::HalfClosed),
-                (false, ACK, Standing::HalfClosed),
-                (false, FIN_ACK, Standing::Ended),
-                (true, ACK, Standing::Ended),
+                (true, SYN, ConnState::Opening),
+                (false, SYN_ACK, ConnState::Opening),
+                (true, ACK, ConnState::Established),
+                (true, FIN_ACK, ConnState::HalfClosed),
+                (false, ACK, ConnState::HalfClosed),
+                (false, FIN_ACK, ConnState::Ended),
+                (true, ACK, ConnState::Ended),
             ] {
                 if is_client {
                     fixture.run(FROM_CONTAINER, &tcp_to(&family, family.far, port, flags));
@@ -66,7 +66,7 @@ fn each_direction_closes_by_itself_with_and_without_the_cache() {
                 }
 
                 assert_eq!(
-                    standing(&mut fixture, port),
+                    conn_state(&mut fixture, port),
                     Some(expected),
                     "{is_client} {flags}"
                 );
@@ -90,8 +90,8 @@ fn floods_and_churn_take_half_of_the_table_and_no_established_connection() {
     }
 
     assert_eq!(fixture.flows().len(), 128 + 4);
-    assert_eq!(standing(&mut fixture, 4000), Some(Standing::Established));
-    assert_eq!(standing(&mut fixture, 4001), Some(Standing::HalfClosed));
+    assert_eq!(conn_state(&mut fixture, 4000), Some(ConnState::Established));
+    assert_eq!(conn_state(&mut fixture, 4001), Some(ConnState::HalfClosed));
 }
 
 #[test]
@@ -151,6 +151,21 @@ fn a_port_used_again_after_its_connection_has_ended_chooses_anew() {
 
     assert_eq!(late.packet.len(), 54, "still to the first task");
     assert_eq!(again.packet.len(), 104, "to the second one, far away");
+}
+
+#[test]
+fn a_syn_leaves_a_task_that_has_not_replied_and_is_out_of_the_ring() {
+    let [family, _] = families();
+    let mut fixture = Fixture::new();
+    connect(&mut fixture, &family, 4000);
+    fixture.run(FROM_CONTAINER, &tcp_to(&family, family.far, 4001, SYN));
+    fixture.set_slots(family.backend + 1, &[family.backend]);
+
+    let [established, unanswered] = [4000, 4001]
+        .map(|port| fixture.run(FROM_CONTAINER, &tcp_to(&family, family.far, port, SYN)));
+
+    assert_eq!(established.packet.len(), 104, "still to the task far away");
+    assert_eq!(unanswered.packet.len(), 54, "to the task of this node");
 }
 
 /// The source port of an encapsulated IPv4 packet.
@@ -238,7 +253,7 @@ fn whoever_fills_the_table_is_refused_at_once_and_others_are_not() {
         [(Walk::Balanced, 1)]
     );
     for port in 4000..4040 {
-        assert_eq!(standing(&mut fixture, port), Some(Standing::Established));
+        assert_eq!(conn_state(&mut fixture, port), Some(ConnState::Established));
     }
 }
 

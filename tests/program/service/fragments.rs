@@ -57,7 +57,7 @@ fn all_parts_go_to_one_task_and_come_back_from_the_vip() {
         for (packet, expected) in answered.iter().zip(expected) {
             let outcome = fixture.run(FROM_CONTAINER, packet);
 
-            assert_eq!(outcome.walks, [(Walk::BalancedAnswer, 1)]);
+            assert_eq!(outcome.walks, [(Walk::BalancedReply, 1)]);
             assert_eq!(outcome.packet, expected);
         }
     }
@@ -107,7 +107,7 @@ fn an_answer_comes_from_the_vip_if_its_first_fragment_is_overtaken() {
             for (packet, expected) in answered.iter().zip(expected).rev() {
                 let outcome = fixture.run(FROM_CONTAINER, packet);
 
-                assert_eq!(outcome.walks, [(Walk::BalancedAnswer, 1)]);
+                assert_eq!(outcome.walks, [(Walk::BalancedReply, 1)]);
                 assert_eq!(outcome.packet, expected);
             }
         }
@@ -146,7 +146,7 @@ fn a_direct_packet_whose_later_fragment_was_taken_for_an_answer_is_counted_as_lo
 fn answers_and_direct_packets_with_the_same_identification_are_kept_apart() {
     for family in families() {
         let mut fixture = asked(&family);
-        let (answer, direct) = ((4000, Walk::BalancedAnswer), (5000, Walk::Local));
+        let (answer, direct) = ((4000, Walk::BalancedReply), (5000, Walk::Local));
 
         for (port, walk) in [answer, direct, answer] {
             for part in to_client(&family, family.server, port) {

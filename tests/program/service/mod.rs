@@ -97,7 +97,7 @@ fn every_protocol_reaches_a_task_of_this_node_and_its_answers_come_from_the_vip(
             let packet = between(macs, family.server, family.client, protocol, &transport);
             let outcome = fixture.run(FROM_CONTAINER, &packet);
 
-            assert_eq!(outcome.walks, [(Walk::BalancedAnswer, 1)], "{name}");
+            assert_eq!(outcome.walks, [(Walk::BalancedReply, 1)], "{name}");
             let expected = between(macs, family.near, family.client, protocol, &transport);
             assert_eq!(outcome.packet, expected, "{name}");
         }
@@ -131,7 +131,7 @@ fn every_protocol_reaches_a_task_of_another_node_and_its_answers_come_from_the_v
             if !crate::fixture::can_mix_families() && family.client.is_ipv6() {
                 continue;
             }
-            assert_eq!(outcome.walks, [(Walk::BalancedAnswer, 1)], "{name}");
+            assert_eq!(outcome.walks, [(Walk::BalancedReply, 1)], "{name}");
             let expected = between(macs, family.far, family.client, protocol, &transport);
             assert_eq!(outcome.packet[12..], expected[12..], "{name}");
         }

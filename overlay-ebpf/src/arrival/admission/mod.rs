@@ -17,8 +17,8 @@ use crate::packet::{
 /// Length of an Ethernet header, bytes.
 pub const ETHERNET: usize = 14;
 
-/// A packet for another address.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+/// What the programs need of an IP header.
+#[derive(Clone, Copy, Debug, Eq, zerocopy::FromZeros, PartialEq)]
 pub struct Packet {
     pub destination: Address,
     /// DSCP and ECN.

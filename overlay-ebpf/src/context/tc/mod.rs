@@ -22,13 +22,13 @@ use aya_ebpf::{
 };
 use overlay_common::{address::Address, encryption, peer::Peer, reason::Reason};
 use overlay_ebpf::{
-    answer::too_big::flow_label,
     arrival::admission::ETHERNET,
     decision::path_mtu,
     packet::{
         frame::{Bytes, Copied},
         header::{ETHERTYPE_IPV4, ETHERTYPE_IPV6, Header, headers},
     },
+    response::too_big::flow_label,
 };
 
 use super::{AF_INET, AF_INET6, FibLookup, Headroom, fib, padded};
@@ -147,7 +147,7 @@ impl Skb {
         self.get().ingress_ifindex != 0
     }
 
-    /// Payload bytes of each segment of an aggregate, or 0.
+    /// Payload bytes of each segment of a GSO packet, or 0.
     #[inline(always)]
     pub(crate) fn gso_size(&self) -> u32 {
         self.get().gso_size
@@ -223,19 +223,19 @@ impl Skb {
 
     /// A number that stays with the packet and its copies (`tc_index`). No route or firewall rule looks at it.
     #[inline(always)]
-    pub(crate) fn ticket(&self) -> u16 {
+    pub(crate) fn tc_index(&self) -> u16 {
         self.get().tc_index as u16
     }
 
     #[inline(always)]
-    pub(crate) fn set_ticket(&mut self, ticket: u16) {
+    pub(crate) fn set_tc_index(&mut self, index: u16) {
         // SAFETY: the kernel passes a valid context, of which programs may write this field.
-        unsafe { (*self.0).tc_index = ticket.into() };
+        unsafe { (*self.0).tc_index = index.into() };
     }
 
     /// Whether the packet has a mark or a VLAN tag, which the flow cache does not look at.
     #[inline(always)]
-    pub(crate) fn is_tagged(&self) -> bool {
+    pub(crate) fn has_mark_or_vlan(&self) -> bool {
         self.mark() | self.get().vlan_present != 0
     }
 
@@ -269,7 +269,7 @@ impl Skb {
         unsafe { bpf_check_mtu(self.0.cast(), ifindex, &raw mut mtu, 0, 0) >= 0 }
     }
 
-    /// Whether the packet is no aggregate, and yet longer than its device's MTU: the card has merged segments (LRO).
+    /// Whether the packet is no GSO packet, and yet longer than its device's MTU: the card has merged segments (LRO).
     #[inline(always)]
     pub(crate) fn exceeds_mtu(&self) -> bool {
         self.exceeds_mtu_of(0)
@@ -290,7 +290,7 @@ impl Skb {
         unsafe { bpf_clone_redirect(self.0, ifindex, 0).cast_unsigned() as u32 }
     }
 
-    /// Makes the first `length` bytes readable, or all if there are fewer. An aggregate of whole packets
+    /// Makes the first `length` bytes readable, or all if there are fewer. A GSO packet of whole packets
     /// (`GSO_BY_FRAGS`) stays as it is: its headers are readable, and a pull would add data of the first part.
     #[inline(always)]
     pub(crate) fn pull(&mut self, length: u32) {
@@ -415,7 +415,7 @@ impl Skb {
 
     /// Removes the outer headers. `is_inner_v4` matters if the families differ. On an error the packet is unchanged.
     ///
-    /// An aggregate must forget its tunnel if the kernel or a card `may_split` it later. That fails before Linux 7.3.
+    /// A GSO packet must forget its tunnel if the kernel or a card `may_split` it later. That fails before Linux 7.3.
     #[inline(always)]
     pub(crate) fn decapsulate(
         &mut self,
@@ -446,9 +446,9 @@ impl Skb {
         Ok(())
     }
 
-    /// Whether it is an aggregate that the kernel takes for a tunnel's.
+    /// Whether it is a GSO packet that the kernel takes for a tunnel's.
     #[inline(always)]
-    pub(crate) fn is_tunnelled_aggregate(&mut self) -> bool {
+    pub(crate) fn is_tunnel_gso(&mut self) -> bool {
         // An inner header that does not fit into no room is refused in any case, but only after this check.
         let impossible =
             u64::from(BPF_F_ADJ_ROOM_FIXED_GSO | BPF_F_ADJ_ROOM_ENCAP_L3_IPV4) | ENCAP_L2_ETHERNET;

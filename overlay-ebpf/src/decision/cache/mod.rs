@@ -8,9 +8,13 @@ mod packet;
 mod tests;
 
 pub use overlay_common::cache::SLOTS;
-use overlay_common::{address::Address, flow::FlowKey, walk::Walk};
-pub use packet::{Arrival, Key, Seen, glance, ports, read};
-use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
+use overlay_common::{
+    address::Address,
+    flow::{Flow, FlowKey},
+    walk::Walk,
+};
+pub use packet::{Arrival, Key, ParsedHeaders, peek_ports, ports, read};
+use zerocopy::{FromBytes, FromZeros, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 use crate::{
     decision::{socket::is_same, verdict::Verdict},
@@ -21,9 +25,9 @@ use crate::{
     },
 };
 
-/// The state of the tables, and the time, before a decision.
+/// The epochs of the tables and the time, as they were before a decision.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub struct Moment {
+pub struct Generation {
     /// The kernel's ticks (jiffies).
     pub time: u64,
     /// The value of `CACHE_EPOCH`.
@@ -32,39 +36,78 @@ pub struct Moment {
     pub flow_epoch: u32,
 }
 
+impl Generation {
+    pub const NONE: Self = Self {
+        time: 0,
+        epoch: 0,
+        flow_epoch: 0,
+    };
+}
+
+/// What the stages of the full path tell the cache about their decision. All zeros: the decision holds for every packet between
+/// the same two addresses, without conntrack.
+#[derive(FromZeros)]
+pub struct Hints {
+    pub tracking: Tracking,
+    pub encrypted: Encrypted,
+    pub scope: Scope,
+    pub is_uncacheable: bool,
+}
+
+impl Hints {
+    /// Notes that the packet gets the NAT of `flow`. Its way is the same for all connections that only get DNAT to that task.
+    #[inline(always)]
+    pub fn depend_on(&mut self, flow: &Flow) {
+        self.tracking.set_task(flow);
+        if !flow.is_dnat_only() {
+            self.scope = Scope::Flow;
+        }
+    }
+}
+
 /// For which packets a decision holds.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+#[repr(u8)]
+#[derive(Clone, Copy, Debug, Eq, FromZeros, PartialEq)]
 pub enum Scope {
-    /// All between two addresses.
+    /// All packets between two addresses.
     Pair,
-    /// The same, for the connections to one task. The pair's entry is then that of another task.
+    /// The packets between a client and a virtual IP that belong to connections to one task. The pair's entry is for another
+    /// task.
     Task,
-    /// Those with the same ports, unless they begin or end a connection.
+    /// The packets with the same addresses and ports, except SYN, FIN and RST.
     Flow,
 }
 
-/// What a decision about a pair of addresses leaves to the table of connections.
+/// What conntrack must check before an entry for a pair of addresses is used.
 #[repr(C)]
-#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
+#[derive(Clone, Copy, Debug, Default, Eq, FromZeros, PartialEq)]
 pub struct Tracking {
-    /// [`Flow::address`](overlay_common::flow::Flow::address) and the backend of the connections for which it holds, or
-    /// zeros for those that are not translated.
+    /// [`Flow::server_address`] and the backend of the connections for which the entry is valid, or zeros for connections
+    /// without NAT.
     pub address: [u64; 2],
     pub backend: u32,
     pub vni: u32,
-    /// Why a packet's connection must be looked up; 0: it need not.
+    /// Why a packet's connection must be looked up: the flags below, or 0 for no lookup.
     pub needs: u32,
 }
 
-/// [`Tracking::needs`].
+/// [`Tracking::needs`]: the sender has a policy.
 pub const SENDER_RULES: u32 = 1;
+/// The receiver has a policy.
 pub const RECEIVER_RULES: u32 = 2;
+/// The sender may have connections through virtual IPs.
 pub const BALANCED_SENDER: u32 = 4;
+/// The receiver may have such connections, so the packet may be a task's reply.
 pub const BALANCED_RECEIVER: u32 = 8;
 /// The receiver is outside, and may also be a client of a published port.
 pub const OUTSIDE_RECEIVER: u32 = 16;
 
 impl Tracking {
+    #[inline(always)]
+    pub fn set_task(&mut self, flow: &Flow) {
+        (self.backend, self.address) = (flow.backend, flow.server_address.words);
+    }
+
     /// Whether both are about the connections to one task.
     #[inline(always)]
     pub fn has_task_of(&self, other: &Self) -> bool {
@@ -76,7 +119,7 @@ impl Tracking {
 
 /// Where the vxlan device sends a packet, which the kernel then encrypts.
 #[repr(C)]
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+#[derive(Clone, Copy, Debug, Eq, FromZeros, PartialEq)]
 pub struct Encrypted {
     pub vni: u32,
     /// Key into `PEER`; 0: the packet takes another way.
@@ -96,10 +139,10 @@ pub const TRANSLATED: u8 = SOURCE | DESTINATION | SOURCE_PORT | DESTINATION_PORT
 #[repr(C)]
 pub struct Entry {
     pub key: Key,
-    pub made: Moment,
+    pub made: Generation,
     pub tracking: Tracking,
     pub encrypted: Encrypted,
-    /// The longest packet for which it holds, as [`Seen::length`]: one that has fitted its path. 0: none.
+    /// The longest packet for which the entry is valid, as [`ParsedHeaders::length`]: one that has fitted its path. 0: it is invalid.
     pub length: u32,
     pub scope: Scope,
     /// The fields that are rewritten.
@@ -109,9 +152,9 @@ pub struct Entry {
     pub verdict: Verdict,
     /// The headers of the last packet.
     pub headers: Headers,
-    /// [`Seen::class`] of the packet at hand.
+    /// [`ParsedHeaders::class`] of the packet at hand.
     pub class: u8,
-    /// From which the next outer identification is made.
+    /// The state of the generator for outer IPv4 identifications.
     pub random: u32,
     /// Packets in a row that have taken the full path.
     pub missed: u32,
@@ -132,44 +175,57 @@ pub struct Headers {
 const _: () = assert!(size_of::<OuterV4>() <= size_of::<OuterV6>());
 
 impl Entry {
-    /// Whether it is about this packet, even if it no longer holds.
+    /// Whether the entry has the packet's key, even if it is no longer valid.
     #[inline(always)]
-    pub fn is_about(&self, seen: &Seen, scope: Scope) -> bool {
+    pub fn matches(&self, headers: &ParsedHeaders, scope: Scope) -> bool {
         self.scope == scope
-            && self.key.has_ends_of(&seen.key)
-            && (scope != Scope::Flow || ports(&self.key.flow) == ports(&seen.key.flow))
+            && self.key.has_ends_of(&headers.key)
+            && (scope != Scope::Flow || ports(&self.key.flow) == ports(&headers.key.flow))
     }
 
-    /// Whether a packet that it [is about](Self::is_about) may be treated in the same way. `lifetime` is in ticks.
+    /// Whether the entry may be replayed for a packet that it [matches](Self::matches). `lifetime` is in ticks.
     #[inline(always)]
-    pub fn holds(&self, seen: &Seen, scope: Scope, now: &Moment, lifetime: u64) -> bool {
+    pub fn is_valid_for(
+        &self,
+        headers: &ParsedHeaders,
+        scope: Scope,
+        now: &Generation,
+        lifetime: u64,
+    ) -> bool {
         self.is_fresh(now, lifetime)
-            && seen.length <= self.length
-            && (scope != Scope::Flow || self.made.flow_epoch == now.flow_epoch && is_steady(seen))
+            && headers.length <= self.length
+            && (scope != Scope::Flow
+                || self.made.flow_epoch == now.flow_epoch && is_steady(headers))
     }
 
-    /// Whether another flow must leave it alone. Otherwise two flows with one slot would both miss all the time.
+    /// Whether another flow must leave the entry alone. Otherwise two flows with one bucket would both miss all the time.
     #[inline(always)]
-    pub fn is_in_use(&self, now: &Moment, lifetime: u64) -> bool {
+    pub fn is_in_use(&self, now: &Generation, lifetime: u64) -> bool {
         self.length != 0 && self.is_fresh(now, lifetime)
     }
 
     #[inline(always)]
-    fn is_fresh(&self, now: &Moment, lifetime: u64) -> bool {
+    fn is_fresh(&self, now: &Generation, lifetime: u64) -> bool {
         self.made.epoch == now.epoch && now.time.wrapping_sub(self.made.time) < lifetime
     }
 
-    /// Makes it the entry of a packet. It holds for nothing yet.
+    /// Makes this the entry of a packet, which it [matches](Self::matches) already if `is_own`. The entry is not valid yet.
     #[inline(always)]
-    pub fn begin(&mut self, seen: &Seen, scope: Scope, now: &Moment, lifetime: u64) {
-        let goes_on =
-            self.is_about(seen, scope) && now.time.wrapping_sub(self.made.time) < 2 * lifetime;
+    pub fn begin(
+        &mut self,
+        headers: &ParsedHeaders,
+        scope: Scope,
+        is_own: bool,
+        now: &Generation,
+        lifetime: u64,
+    ) {
+        let goes_on = is_own && now.time.wrapping_sub(self.made.time) < 2 * lifetime;
         self.missed = if goes_on {
             self.missed.saturating_add(1)
         } else {
             1
         };
-        copy(&seen.key, &mut self.key);
+        copy(&headers.key, &mut self.key);
         copy(now, &mut self.made);
         (self.scope, self.length, self.tracking.needs) = (scope, 0, 0);
         self.encrypted.peer = 0;
@@ -177,7 +233,7 @@ impl Entry {
 
     /// Records how a packet has changed. The caller sets the verdict and the outer headers.
     #[inline(always)]
-    pub fn record(&mut self, before: &Seen, after: &Seen) {
+    pub fn record(&mut self, before: &ParsedHeaders, after: &ParsedHeaders) {
         let (old, new) = (&before.key.flow, &after.key.flow);
         let flag = |is_changed: bool, flag: u8| u8::from(is_changed) * flag;
         let has_other_ethernet = after.key.outer_length == 0
@@ -196,7 +252,7 @@ impl Entry {
         self.length = before.length;
     }
 
-    /// An identification for the next outer IPv4 header. A counter would not do: the segments of an aggregate take the
+    /// An identification for the next outer IPv4 header. A counter would not do: the segments of a GSO packet take the
     /// numbers that follow its own.
     #[inline(always)]
     pub fn next_identification(&mut self) -> u16 {
@@ -211,13 +267,13 @@ impl Entry {
 
 /// Whether a packet neither begins nor ends a connection.
 #[inline(always)]
-pub fn is_steady(seen: &Seen) -> bool {
-    seen.flags & (Tcp::SYN | Tcp::FIN | Tcp::RST) == 0
+pub fn is_steady(headers: &ParsedHeaders) -> bool {
+    headers.tcp_flags & (Tcp::SYN | Tcp::FIN | Tcp::RST) == 0
 }
 
-/// Whether the programs alone have carried a packet with this verdict, so that they can do it again.
+/// Whether a packet with this verdict is forwarded by the programs alone, so that an entry can do the same.
 #[inline(always)]
-pub fn is_repeatable(verdict: &Verdict) -> bool {
+pub fn is_replayable(verdict: &Verdict) -> bool {
     const fn bit(walk: Walk) -> u64 {
         1 << walk as u16
     }
@@ -226,18 +282,18 @@ pub fn is_repeatable(verdict: &Verdict) -> bool {
         | bit(Walk::Decapsulated)
         | bit(Walk::Decrypted)
         | bit(Walk::Balanced)
-        | bit(Walk::BalancedAnswer)
+        | bit(Walk::BalancedReply)
         | bit(Walk::Outside)
         | bit(Walk::Published)
         | bit(Walk::MeshSent)
         | bit(Walk::MeshDelivered)
-        | bit(Walk::MeshAnswered)
-        | bit(Walk::PublishedAnswer)
+        | bit(Walk::MeshReplied)
+        | bit(Walk::PublishedReply)
         | bit(Walk::MeshReturned);
     verdict.walk.is_some_and(|walk| WALKS & bit(walk) != 0)
 }
 
-/// From which the place of a packet's entry is taken. `backend` only counts for [`Scope::Task`].
+/// The hash that selects the bucket of a packet's entry. `backend` only counts for [`Scope::Task`].
 #[inline(always)]
 pub fn hash(key: &Key, scope: Scope, backend: u32) -> u32 {
     let flow = &key.flow;
@@ -250,19 +306,19 @@ pub fn hash(key: &Key, scope: Scope, backend: u32) -> u32 {
     (spread(spread(folded(&flow.source)) ^ folded(&flow.destination) ^ rest) >> 32) as u32
 }
 
-/// The place for a hash, among `places`, which is a power of two.
+/// The index for a hash among `places`, which is a power of two.
 #[inline(always)]
 pub fn slot(hash: u32, places: u32) -> u32 {
     hash >> (u32::BITS - places.ilog2())
 }
 
-/// So many packets without an entry are remembered on each CPU.
+/// Each CPU keeps the hashes of this many packets that have missed the cache.
 pub const RECENT: u32 = 64;
 
 /// Entries of `FLOW_EPOCH`.
 pub const FLOW_EPOCHS: u32 = 4096;
 
-/// The place in `FLOW_EPOCH`, which is the same for both directions.
+/// The index in `FLOW_EPOCH`, which is the same for both directions.
 #[inline(always)]
 pub fn flow_epoch_slot(flow: &FlowKey) -> u32 {
     let both = u16::from_be_bytes(flow.source_port) ^ u16::from_be_bytes(flow.destination_port);
@@ -272,7 +328,7 @@ pub fn flow_epoch_slot(flow: &FlowKey) -> u32 {
 /// Entries of `CONTACTED`.
 pub const CONTACTS: u32 = 1 << 15;
 
-/// The place of an outside address and port in `CONTACTED`.
+/// The index of an outside address and port in `CONTACTED`.
 #[inline(always)]
 pub fn contact_slot(address: &Address, port: [u8; 2], protocol: u8) -> u32 {
     let rest = u64::from(u16::from_ne_bytes(port)) << 8 | u64::from(protocol);

@@ -5,7 +5,7 @@ use overlay_common::{
     flow::FlowKey,
     switch::mac_number,
 };
-use zerocopy::IntoBytes as _;
+use zerocopy::{FromZeros, IntoBytes as _};
 
 use crate::{
     arrival::{admission::ETHERNET, underlay::INNER_V4},
@@ -21,7 +21,7 @@ use crate::{
 
 /// Everything of a packet that a decision may depend on, but for its length and TCP's flags.
 #[repr(C)]
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+#[derive(Clone, Copy, Debug, Eq, FromZeros, PartialEq)]
 pub struct Key {
     /// Its scope has the VNI of the outer headers, or 0.
     pub flow: FlowKey,
@@ -40,18 +40,18 @@ pub struct Key {
 
 /// A packet as the cache sees it.
 #[repr(C)]
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub struct Seen {
+#[derive(Clone, Copy, Debug, Eq, FromZeros, PartialEq)]
+pub struct ParsedHeaders {
     pub key: Key,
-    /// Of the layer-3 packet, or of the segments of an aggregate; bytes.
+    /// Of the layer-3 packet, or of the segments of a GSO packet; bytes.
     pub length: u32,
     /// Of the whole frame without outer headers, bytes.
     pub frame_length: u32,
     /// DSCP and ECN.
     pub class: u8,
     pub hops: u8,
-    /// TCP's flags, or 0.
-    pub flags: u8,
+    /// 0 for UDP.
+    pub tcp_flags: u8,
 }
 
 /// What is known of a packet before its inner headers are read.
@@ -59,7 +59,7 @@ pub struct Seen {
 pub struct Arrival {
     /// Of the whole packet, bytes.
     pub length: u32,
-    /// Payload bytes of each segment of an aggregate, or 0.
+    /// Payload bytes of each segment of a GSO packet, or 0.
     pub gso_size: u32,
     pub ifindex: u32,
     /// The outer source, or `::`.
@@ -110,16 +110,21 @@ impl Key {
         is_start(&self.ethernet[0], receiver) && is_start(&self.ethernet[1], sender)
     }
 
-    /// Describes its transport header, once it has no outer headers.
+    /// The packet's transport header, once the outer headers are removed.
     #[inline(always)]
-    pub fn write_transport(&self, transport: &mut Transport) {
+    pub fn transport(&self) -> Transport {
         let ip = if self.is_v4 {
             size_of::<Ipv4>()
         } else {
             size_of::<Ipv6>()
         };
-        (transport.at, transport.is_v4) = ((ETHERNET + ip) as u32, self.is_v4);
-        (transport.protocol, transport.fragment) = (self.protocol(), FragmentKind::Whole);
+        Transport {
+            at: (ETHERNET + ip) as u32,
+            identification: [0; 4],
+            protocol: self.protocol(),
+            fragment: FragmentKind::Whole,
+            is_v4: self.is_v4,
+        }
     }
 
     #[inline(always)]
@@ -137,7 +142,10 @@ pub fn ports(flow: &FlowKey) -> u32 {
 
 /// Calls `look` with the source, the protocol and the UDP header or the start of TCP's. `None` for other packets.
 #[inline(always)]
-pub fn glance<B: Bytes, T>(frame: &Frame<B>, look: impl Fn(Address, u8, &Udp) -> T) -> Option<T> {
+pub fn peek_ports<B: Bytes, T>(
+    frame: &Frame<B>,
+    look: impl Fn(Address, u8, &Udp) -> T,
+) -> Option<T> {
     let ethertype = frame.header::<Ethernet>(0).ok()?.ethertype;
     if ethertype == ETHERTYPE_IPV4 {
         let ports = frame.header(ETHERNET + size_of::<Ipv4>()).ok()?;
@@ -158,7 +166,7 @@ pub fn glance<B: Bytes, T>(frame: &Frame<B>, look: impl Fn(Address, u8, &Udp) ->
 pub fn read<B: Bytes, const AT: usize, const IS_V4: bool>(
     frame: &Frame<B>,
     arrival: &Arrival,
-) -> Option<Seen> {
+) -> Option<ParsedHeaders> {
     let ip_at = AT + ETHERNET;
     let ip_length = if IS_V4 {
         size_of::<Ipv4>()
@@ -195,7 +203,7 @@ pub fn read<B: Bytes, const AT: usize, const IS_V4: bool>(
     let frame_length = arrival.length - AT as u32;
     let word = |bytes: Option<&[u8; 8]>| bytes.map_or(0, |bytes| u64::from_ne_bytes(*bytes));
     let ethernet = ethernet.as_bytes();
-    Some(Seen {
+    Some(ParsedHeaders {
         key: Key {
             flow: FlowKey {
                 source,
@@ -218,11 +226,11 @@ pub fn read<B: Bytes, const AT: usize, const IS_V4: bool>(
         frame_length,
         class,
         hops,
-        flags,
+        tcp_flags: flags,
     })
 }
 
-/// The length of the header in bytes, and [`Seen::flags`].
+/// The length of the header in bytes, and [`ParsedHeaders::tcp_flags`].
 #[inline(always)]
 fn read_transport<B: Bytes>(frame: &Frame<B>, at: usize, protocol: u8) -> Option<(u32, u8)> {
     if protocol == PROTOCOL_UDP {

@@ -7,7 +7,7 @@ use crate::packet::frame::Frame;
 
 const LIFETIME: u64 = 25;
 
-const NOW: Moment = Moment {
+const NOW: Generation = Generation {
     time: 1000,
     epoch: 1,
     flow_epoch: 2,
@@ -25,7 +25,7 @@ fn segment(flags: u8) -> Vec<u8> {
     [&ethernet[..], &ip, &tcp].concat()
 }
 
-fn seen(bytes: &[u8]) -> Option<Seen> {
+fn seen(bytes: &[u8]) -> Option<ParsedHeaders> {
     let arrival = Arrival {
         sender: 0,
         length: bytes.len() as u32,
@@ -37,7 +37,7 @@ fn seen(bytes: &[u8]) -> Option<Seen> {
     read::<_, 0, true>(&Frame(bytes), &arrival)
 }
 
-fn entry_of(seen: &Seen, scope: Scope) -> Entry {
+fn entry_of(seen: &ParsedHeaders, scope: Scope) -> Entry {
     let mut entry = Entry {
         encrypted: Encrypted { vni: 0, peer: 0 },
         key: seen.key,
@@ -61,15 +61,15 @@ fn entry_of(seen: &Seen, scope: Scope) -> Entry {
 #[test]
 fn an_entry_is_about_every_byte_that_a_decision_reads() {
     let packet = segment(0x10);
-    let is_about = |scope, at: usize| {
+    let matches = |scope, at: usize| {
         let mut other = packet.clone();
         other[at] ^= 0x20;
         seen(&other)
-            .is_some_and(|other| entry_of(&seen(&packet).unwrap(), scope).is_about(&other, scope))
+            .is_some_and(|other| entry_of(&seen(&packet).unwrap(), scope).matches(&other, scope))
     };
     let read_by = |scope| {
         (0..packet.len())
-            .filter(|at| !is_about(scope, *at))
+            .filter(|at| !matches(scope, *at))
             .collect::<Vec<_>>()
     };
     // Ethernet and the IP version, fragmentation, the protocol, and the addresses.
@@ -85,22 +85,25 @@ fn an_entry_is_about_every_byte_that_a_decision_reads() {
 #[test]
 fn an_entry_ends_with_its_time_and_its_epochs() {
     let steady = seen(&segment(0x10)).unwrap();
-    let holds = |seen: &Seen, now| {
+    let holds = |seen: &ParsedHeaders, now| {
         [Scope::Pair, Scope::Flow]
-            .map(|scope| entry_of(&steady, scope).holds(seen, scope, &now, LIFETIME))
+            .map(|scope| entry_of(&steady, scope).is_valid_for(seen, scope, &now, LIFETIME))
     };
-    let later = |ticks| Moment {
+    let later = |ticks| Generation {
         time: NOW.time + ticks,
         ..NOW
     };
 
     assert_eq!(holds(&steady, later(LIFETIME - 1)), [true, true]);
     assert_eq!(holds(&steady, later(LIFETIME)), [false, false]);
-    assert_eq!(holds(&steady, Moment { epoch: 9, ..NOW }), [false, false]);
+    assert_eq!(
+        holds(&steady, Generation { epoch: 9, ..NOW }),
+        [false, false]
+    );
     assert_eq!(
         holds(
             &steady,
-            Moment {
+            Generation {
                 flow_epoch: 9,
                 ..NOW
             }
@@ -109,7 +112,7 @@ fn an_entry_ends_with_its_time_and_its_epochs() {
     );
     assert_eq!(
         holds(
-            &Seen {
+            &ParsedHeaders {
                 length: 41,
                 ..steady
             },
@@ -131,7 +134,8 @@ fn a_pause_starts_the_count_of_packets_again() {
         entry.begin(
             &seen,
             Scope::Flow,
-            &Moment {
+            true,
+            &Generation {
                 time: NOW.time + ticks,
                 ..NOW
             },

@@ -5,8 +5,8 @@ use zerocopy::{IntoBytes as _, network_endian::U16};
 
 use super::{INIT, checksum};
 use crate::{
-    answer::{reply_ethernet, write_ipv4, write_ipv6},
     packet::header::{Ethernet, Ipv4, Ipv6, PROTOCOL_SCTP, headers},
+    response::{reply_ethernet, write_ipv4, write_ipv6},
 };
 
 /// Types of chunks.

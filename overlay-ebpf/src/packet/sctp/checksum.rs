@@ -1,7 +1,7 @@
 //! The checksum, a `CRC32c` over the whole packet (RFC 9260, 6.8 and appendix A). It is linear: what a new
 //! port changes in it follows from the two ports and from how many bytes stand behind them.
 
-/// The value while a device or the kernel has yet to compute the checksum, for each segment of an aggregate: nothing
+/// The value while a device or the kernel has yet to compute the checksum, for each segment of a GSO packet: nothing
 /// tells a program whether that is the case. Once in 2^32 packets it is a real checksum, and the packet is lost.
 pub const NOT_COMPUTED: [u8; 4] = [0; 4];
 

@@ -2,7 +2,7 @@
 //! copied, not read in place.
 
 use overlay_common::reason::Reason;
-use zerocopy::FromBytes;
+use zerocopy::{FromBytes, FromZeros};
 
 use crate::{
     arrival::admission::ETHERNET,
@@ -23,7 +23,8 @@ const MORE_V4: u16 = 0x2000;
 const MORE_V6: u16 = 1;
 
 /// How much of an IP packet a frame has.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+#[repr(u8)]
+#[derive(Clone, Copy, Debug, Eq, FromZeros, PartialEq)]
 pub enum FragmentKind {
     /// All of it.
     Whole,
@@ -34,7 +35,7 @@ pub enum FragmentKind {
 }
 
 /// The transport header of a packet.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+#[derive(Clone, Copy, Debug, Eq, FromZeros, PartialEq)]
 pub struct Transport {
     /// Offset of the header in the frame; in a later fragment, of the payload.
     pub at: u32,
@@ -48,7 +49,8 @@ pub struct Transport {
 }
 
 /// What an ICMP message is to a flow.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+#[repr(u8)]
+#[derive(Clone, Copy, Debug, Eq, FromZeros, PartialEq)]
 pub enum Icmp {
     /// Another protocol.
     No,
@@ -238,9 +240,9 @@ pub fn tcp_flags<B: Bytes>(frame: &Frame<B>, transport: &Transport) -> Result<u8
     Ok(flags)
 }
 
-/// Whether these flags begin a TCP connection.
+/// Whether these TCP flags are those of a SYN without an ACK.
 #[inline(always)]
-pub fn is_start(flags: u8) -> bool {
+pub fn is_syn(flags: u8) -> bool {
     flags & (Tcp::SYN | Tcp::ACK | Tcp::RST) == Tcp::SYN
 }
 

@@ -162,10 +162,10 @@ fn checksums_are_where_their_protocol_has_them() {
 
 #[test]
 fn only_a_bare_syn_begins_a_connection() {
-    assert!(is_start(Tcp::SYN));
-    assert!(is_start(Tcp::SYN | 0xc0), "with ECN's flags");
+    assert!(is_syn(Tcp::SYN));
+    assert!(is_syn(Tcp::SYN | 0xc0), "with ECN's flags");
     for flags in [Tcp::SYN | Tcp::ACK, Tcp::SYN | Tcp::RST, Tcp::ACK, 0] {
-        assert!(!is_start(flags), "{flags:02x}");
+        assert!(!is_syn(flags), "{flags:02x}");
     }
 }
 

@@ -2,63 +2,64 @@
 
 use overlay_common::{address::Address, encryption, reason::Reason};
 use overlay_ebpf::{
-    arrival::{
-        underlay,
-        underlay::{INNER_V4, INNER_V6, Outer},
-    },
-    decision::{
-        cache,
-        cache::{Arrival, Entry, OUTSIDE_RECEIVER, Scope, Seen},
-    },
+    arrival::underlay::{self, INNER_V4, INNER_V6, Outer},
+    decision::cache::{self, Arrival, Entry, Generation, OUTSIDE_RECEIVER, ParsedHeaders, Scope},
     departure::ecn,
-    packet::{
-        copy::copy,
-        header::{ETHERTYPE_IPV4, Ethernet},
-    },
+    packet::header::{ETHERTYPE_IPV4, Ethernet},
 };
 
+use super::{Lookup, Miss};
 use crate::{
-    map::{self, cache::Place, config, work::barrier},
-    program::{TcFrame, connection::follow},
+    map::{
+        self,
+        cache::{Bucket, Index},
+        config,
+        state::{Slot, barrier},
+    },
+    program::{
+        TcFrame,
+        conntrack::cached::{self, Connection},
+    },
 };
 
 /// Ethernet, IPv4 and TCP without options; the same with IPv6.
 const HEADERS_V4: u32 = 54;
 const HEADERS_V6: u32 = 74;
 
-/// The entry that holds for a packet without outer headers. Without one, the packet is noted in `Work`.
+/// The valid entry for a packet without outer headers. Sets `miss` if there is none, or if the entry needs conntrack.
 #[inline(always)]
-pub(super) fn plain(frame: &TcFrame) -> Option<&'static mut Entry> {
+pub(super) fn plain(
+    frame: &TcFrame,
+    index: &Index,
+    miss: &mut Option<Miss>,
+) -> Option<&'static mut Entry> {
     if is_v4(frame, 0) {
-        of_family::<0, true>(frame)
+        of_family::<0, true>(frame, index, miss)
     } else {
-        of_family::<0, false>(frame)
+        of_family::<0, false>(frame, index, miss)
     }
 }
 
-/// The same for a packet at the port of VXLAN.
+/// The same for a packet to the UDP port of VXLAN.
 #[inline(always)]
-pub(super) fn tunnelled(frame: &mut TcFrame) -> Option<&'static mut Entry> {
+pub(super) fn vxlan(
+    frame: &mut TcFrame,
+    index: &Index,
+    miss: &mut Option<Miss>,
+) -> Option<&'static mut Entry> {
     // The verifier knows the address, and skips IPv6 on other nodes.
     if config::local_ipv6().is_unspecified() || is_v4(frame, 0) {
-        behind::<INNER_V4>(frame)
+        behind::<INNER_V4>(frame, index, miss)
     } else {
-        behind::<INNER_V6>(frame)
+        behind::<INNER_V6>(frame, index, miss)
     }
 }
 
-/// Notes in `Work` that nothing is to be learned from the packet.
+/// Parses the headers behind `AT` bytes of outer headers. False if the cache does not take such a packet.
 #[inline(always)]
-pub(super) fn nothing() -> Option<&'static mut Entry> {
-    map::work::current().ok()?.is_cacheable = false;
-    None
-}
-
-/// Reads a packet behind `AT` bytes of outer headers, but not those.
-#[inline(always)]
-pub(super) fn read<const AT: usize>(frame: &TcFrame, seen: &mut Seen) -> bool {
+pub(super) fn read<const AT: usize>(frame: &TcFrame, headers: &mut ParsedHeaders) -> bool {
     let arrival = arrival(frame);
-    let mut keep = |read: Option<Seen>| read.map(|read| *seen = read).is_some();
+    let mut keep = |read: Option<ParsedHeaders>| read.map(|read| *headers = read).is_some();
     if is_v4(frame, AT) {
         keep(cache::read::<_, AT, true>(frame, &arrival))
     } else {
@@ -67,91 +68,94 @@ pub(super) fn read<const AT: usize>(frame: &TcFrame, seen: &mut Seen) -> bool {
 }
 
 #[inline(always)]
-fn behind<const AT: usize>(frame: &mut TcFrame) -> Option<&'static mut Entry> {
+fn behind<const AT: usize>(
+    frame: &mut TcFrame,
+    index: &Index,
+    miss: &mut Option<Miss>,
+) -> Option<&'static mut Entry> {
     pull(frame, AT as u32 + HEADERS_V4);
     if is_v4(frame, AT) {
-        return of_family::<AT, true>(frame);
+        return of_family::<AT, true>(frame, index, miss);
     }
     pull(frame, AT as u32 + HEADERS_V6);
-    of_family::<AT, false>(frame)
+    of_family::<AT, false>(frame, index, miss)
 }
 
 #[inline(never)]
-fn of_family<const AT: usize, const IS_V4: bool>(frame: &TcFrame) -> Option<&'static mut Entry> {
+fn of_family<const AT: usize, const IS_V4: bool>(
+    frame: &TcFrame,
+    index: &Index,
+    miss: &mut Option<Miss>,
+) -> Option<&'static mut Entry> {
     let arrival = match AT {
-        0 => Some(arrival(frame)),
-        _ => tunnelled_arrival(frame, AT == INNER_V4),
+        0 => arrival(frame),
+        _ => vxlan_arrival(frame, AT == INNER_V4)?,
     };
-    let Some(seen) = arrival.and_then(|arrival| cache::read::<_, AT, IS_V4>(frame, &arrival))
-    else {
-        return nothing();
-    };
-    let pair = of_scope(&seen, Scope::Pair, 0);
+    let headers = cache::read::<_, AT, IS_V4>(frame, &arrival)?;
+    let pair = of_scope(index, &headers, Scope::Pair, 0);
     match pair {
         Some(entry) if entry.tracking.needs == 0 => return Some(entry),
         Some(_) => {}
         None => {
-            if let Some(entry) = of_scope(&seen, Scope::Flow, 0) {
+            if let Some(entry) = of_scope(index, &headers, Scope::Flow, 0) {
                 return Some(entry);
             }
         }
     }
-    let work = map::work::current().ok()?;
-    work.miss.seen = seen;
-    pair.or_else(missed)
+    *miss = Some(Miss {
+        headers,
+        generation: Generation::NONE,
+    });
+    pair
 }
 
-/// Notes in `Work` that its packet has no entry.
+/// Tracks the connection of a packet whose two addresses have the entry `pair`, and finds the entry for that connection.
 #[inline(never)]
-pub(super) fn missed() -> Option<&'static mut Entry> {
-    let work = map::work::current().ok()?;
-    (work.is_cacheable, work.scope) = (true, Scope::Pair);
-    (
-        work.tracking.needs,
-        work.tracking.backend,
-        work.tracking.address,
-    ) = (0, 0, [0; 2]);
-    work.encrypted.peer = 0;
-    work.miss.moment = map::cache::moment(&work.miss.seen.key.flow, Scope::Flow);
-    None
-}
-
-/// The entry for the packet in `Work` and its connection, given that of its pair.
-#[inline(never)]
-pub(super) fn of_connection(pair: &'static mut Entry) -> Option<&'static mut Entry> {
-    let work = map::work::current().ok()?;
-    copy(&pair.tracking, &mut work.tracking);
+pub(super) fn of_connection(
+    pair: &'static mut Entry,
+    index: &Index,
+    lookup: &mut Lookup,
+    slot: &mut Slot<Connection>,
+) -> Option<&'static mut Entry> {
+    let headers = &lookup.miss.as_ref()?.headers;
+    let connection = slot.set(Connection::of(headers, &pair.tracking));
     barrier();
-    if work.tracking.needs & OUTSIDE_RECEIVER != 0 {
-        if follow::to_outside(work) {
+    if connection.tracking.needs & OUTSIDE_RECEIVER != 0 {
+        if cached::track_to_outside(connection, headers.hops) {
             return Some(pair);
         }
-        return of_scope(&work.miss.seen, Scope::Flow, 0).or_else(missed);
+        return of_scope(index, headers, Scope::Flow, 0);
     }
-    if !follow::packet(work) {
-        return missed();
+    let is_direct = pair.tracking.backend == 0;
+    if !cached::track(connection, is_direct, &mut lookup.needs_ingress_policy) {
+        return None;
     }
     barrier();
-    if pair.tracking.has_task_of(&work.tracking) {
+    let tracking = &connection.tracking;
+    if pair.tracking.has_task_of(tracking) {
         return Some(pair);
     }
-    let entry = of_scope(&work.miss.seen, Scope::Task, work.tracking.backend);
-    entry
-        .filter(|entry| entry.tracking.has_task_of(&work.tracking))
-        .or_else(missed)
+    of_scope(index, headers, Scope::Task, tracking.backend)
+        .filter(|entry| entry.tracking.has_task_of(tracking))
 }
 
 #[inline(always)]
-fn of_scope(seen: &Seen, scope: Scope, backend: u32) -> Option<&'static mut Entry> {
-    let place = Some(Place::of(&seen.key, scope, backend)).filter(|it| it.may_be_own())?;
-    let entry = place.entry().filter(|entry| entry.is_about(seen, scope))?;
-    let now = map::cache::moment(&seen.key.flow, scope);
-    if !entry.holds(seen, scope, &now, map::cache::lifetime()) {
+fn of_scope(
+    index: &Index,
+    headers: &ParsedHeaders,
+    scope: Scope,
+    backend: u32,
+) -> Option<&'static mut Entry> {
+    let bucket =
+        Some(Bucket::of(&headers.key, scope, backend)).filter(|it| index.may_match(*it))?;
+    let entry = bucket.entry().filter(|it| it.matches(headers, scope))?;
+    let now = map::cache::generation(&headers.key.flow, scope);
+    if !entry.is_valid_for(headers, scope, &now, map::cache::lifetime()) {
         // Later packets would overtake this one if it passes the host's kernel.
         entry.length = 0;
         return None;
     }
-    entry.class = seen.class;
+    entry.class = headers.class;
     Some(entry)
 }
 
@@ -168,7 +172,7 @@ fn arrival(frame: &TcFrame) -> Arrival {
 }
 
 #[inline(always)]
-fn tunnelled_arrival(frame: &TcFrame, is_outer_v4: bool) -> Option<Arrival> {
+fn vxlan_arrival(frame: &TcFrame, is_outer_v4: bool) -> Option<Arrival> {
     let outer = if is_v4(frame, 0) != is_outer_v4 {
         Err(Reason::UnknownPeer)
     } else if is_outer_v4 {
@@ -187,7 +191,7 @@ fn tunnelled_arrival(frame: &TcFrame, is_outer_v4: bool) -> Option<Arrival> {
     })
 }
 
-/// The headers of an aggregate are readable already, and one of UDP may not survive a pull of its data.
+/// The headers of a GSO packet are linear already, and a UDP GSO packet may not survive a pull of its data.
 #[inline(always)]
 fn pull(frame: &mut TcFrame, length: u32) {
     if frame.0.gso_size() == 0 {

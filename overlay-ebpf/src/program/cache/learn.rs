@@ -1,4 +1,4 @@
-//! Makes entries of what the programs have done to a packet.
+//! Makes an entry by comparing a packet before and after the full path.
 
 use overlay_common::{interface::INTERFACE_SHORTCUT, walk::Walk};
 use overlay_ebpf::{
@@ -7,10 +7,9 @@ use overlay_ebpf::{
         underlay::{INNER_V4, INNER_V6},
     },
     decision::{
-        cache,
-        cache::{Entry, RECEIVER_RULES, Scope, Seen},
+        cache::{self, Entry, Hints, ParsedHeaders, RECEIVER_RULES, Scope},
         socket::is_same,
-        verdict::Delivery,
+        verdict::{Delivery, Verdict},
     },
     departure::outer::{OuterV4, OuterV6},
     packet::{
@@ -21,116 +20,132 @@ use overlay_ebpf::{
 };
 use zerocopy::FromBytes as _;
 
-use super::find::read;
+use super::{Miss, find::read};
 use crate::{
     context,
     map::{
         self,
-        cache::Place,
-        work::{Miss, Work, barrier},
+        cache::{Bucket, Index},
+        state::{Slot, barrier},
     },
-    program::TcFrame,
+    program::{TcFrame, outlined::outlined},
 };
 
-/// Learns from the packet in `Work`, whose verdict is there, too.
+/// Whether the verdict can be replayed, and the packet's flow is busy enough for an entry.
 #[inline(never)]
-pub(super) fn from_verdict(frame: &TcFrame) {
-    let Ok(work) = map::work::current() else {
-        return;
-    };
-    if !work.is_cacheable {
-        return;
-    }
-    work.is_cacheable = false;
-    let is_steady = work.scope == Scope::Pair || cache::is_steady(&work.miss.seen);
-    if !is_steady || !(work.encrypted.peer != 0 || cache::is_repeatable(&work.verdict)) {
-        return;
-    }
-    if !map::cache::is_busy(&work.miss.seen.key, work.scope) {
-        return;
-    }
-    barrier();
-    let is_shortcut = work.verdict.delivery == Delivery::ThroughHostEnd && may_skip_rules(work);
-    let Some(entry) = claim_for(work) else {
-        return;
-    };
-    if read_result(frame, work, entry) {
-        entry.record(&work.miss.seen, &work.result);
-        copy(&work.verdict, &mut entry.verdict);
-        copy(&work.encrypted, &mut entry.encrypted);
-        if is_shortcut {
-            entry.verdict.delivery = Delivery::RedirectPeer;
-        }
-        entry.random = context::random();
-        // It would not pay for a short flow.
-        if entry.outer_length != 0 && entry.missed > 1 {
-            store_next_hop(frame, entry);
-        }
-    }
+pub(super) fn is_worthwhile(
+    miss: &Miss,
+    verdict: &Verdict,
+    hints: &Hints,
+    index: &mut Index,
+) -> bool {
+    // A packet that is decapsulated and then encrypted has no entry.
+    let is_encrypted = hints.encrypted.peer != 0 && miss.headers.key.outer_length == 0;
+    !hints.is_uncacheable
+        && (hints.scope == Scope::Pair || cache::is_steady(&miss.headers))
+        && (is_encrypted || cache::is_replayable(verdict))
+        && index.note_miss(&miss.headers.key, hints.scope)
 }
 
-/// Whether the next packets may skip the receiver's rules: if they come from a published port, or once their connection
-/// says so.
+/// Makes the entry for a packet that is about to leave with this verdict.
+#[inline(always)]
+pub(super) fn insert(
+    frame: &TcFrame,
+    miss: &Miss,
+    verdict: &Verdict,
+    hints: &mut Hints,
+    index: &mut Index,
+    slot: &mut Slot<ParsedHeaders>,
+) {
+    let _always_ok = outlined((), || {
+        let skips_host_end =
+            verdict.delivery == Delivery::ThroughHostEnd && may_skip_rules(miss, verdict, hints);
+        let Some(entry) = claim(miss, hints, index) else {
+            return Ok(());
+        };
+        let rewritten = slot.zeroed();
+        if read_rewritten(frame, &miss.headers, rewritten, entry) {
+            entry.record(&miss.headers, rewritten);
+            copy(verdict, &mut entry.verdict);
+            copy(&hints.encrypted, &mut entry.encrypted);
+            if skips_host_end {
+                entry.verdict.delivery = Delivery::RedirectPeer;
+            }
+            entry.random = context::random();
+            // The route lookup would not pay for a short flow.
+            if entry.outer_length != 0 && entry.missed > 1 {
+                store_next_hop(frame, entry);
+            }
+        }
+        Ok(())
+    });
+}
+
+/// Whether the next packets may skip the receiver's rules: if they come from a published port, or once conntrack says that
+/// their connection is allowed.
 #[inline(never)]
-fn may_skip_rules(work: &mut Work) -> bool {
-    // See `from_tunnel::decrypted`.
-    if work.miss.seen.key.sender != 0 {
+fn may_skip_rules(miss: &Miss, verdict: &Verdict, hints: &mut Hints) -> bool {
+    // A decrypted packet passes the host end to lose its xfrm states.
+    if miss.headers.key.sender != 0 {
         return false;
     }
-    let receiver = map::interface::get(work.verdict.ifindex);
+    let receiver = map::interface::get(verdict.ifindex);
     let Some(receiver) = receiver.filter(|receiver| receiver.flags & INTERFACE_SHORTCUT != 0)
     else {
         return false;
     };
-    if work.scope == Scope::Flow {
-        return matches!(
-            work.verdict.walk,
-            Some(Walk::Published | Walk::MeshDelivered)
-        );
+    if hints.scope == Scope::Flow {
+        return matches!(verdict.walk, Some(Walk::Published | Walk::MeshDelivered));
     }
-    work.tracking.vni = receiver.vni;
-    work.tracking.needs |= RECEIVER_RULES;
+    hints.tracking.vni = receiver.vni;
+    hints.tracking.needs |= RECEIVER_RULES;
     true
 }
 
-/// The entry for the packet in `work`.
+/// Takes the bucket for a packet. `None` if another flow uses the bucket, or if its entry is complete already.
 #[inline(never)]
-fn claim_for(work: &mut Work) -> Option<&'static mut Entry> {
-    if work.scope == Scope::Flow {
-        work.tracking.needs = 0;
+fn claim(miss: &Miss, hints: &mut Hints, index: &mut Index) -> Option<&'static mut Entry> {
+    let (headers, now, lifetime) = (&miss.headers, &miss.generation, map::cache::lifetime());
+    if hints.scope == Scope::Flow {
+        hints.tracking.needs = 0;
     } else {
-        let pair = Place::of(&work.miss.seen.key, Scope::Pair, 0).entry()?;
-        if pair.is_in_use(&work.miss.moment, map::cache::lifetime())
-            && !pair.tracking.has_task_of(&work.tracking)
-        {
-            work.scope = Scope::Task;
+        let pair = Bucket::of(&headers.key, Scope::Pair, 0).entry()?;
+        if pair.is_in_use(now, lifetime) && !pair.tracking.has_task_of(&hints.tracking) {
+            hints.scope = Scope::Task;
         }
     }
     barrier();
-    if work.scope != Scope::Flow && is_known(work) {
+    let bucket = Bucket::of(&headers.key, hints.scope, hints.tracking.backend);
+    let entry = bucket.entry()?;
+    barrier();
+    let is_own = matches(entry, miss, hints);
+    if is_own && is_complete(entry, miss, hints) || !is_own && entry.is_in_use(now, lifetime) {
         return None;
     }
-    let entry = claim(&work.miss, work.scope, work.tracking.backend)?;
-    copy(&work.tracking, &mut entry.tracking);
+    index.insert(bucket);
+    entry.begin(headers, hints.scope, is_own, now, lifetime);
+    copy(&hints.tracking, &mut entry.tracking);
     Some(entry)
 }
 
-/// Whether the entry is complete already, as for most first packets of connections.
 #[inline(never)]
-fn is_known(work: &Work) -> bool {
-    let (seen, now) = (&work.miss.seen, &work.miss.moment);
-    let place = Place::of(&seen.key, work.scope, work.tracking.backend);
-    place.entry().is_some_and(|entry| {
-        entry.missed > 1
-            && entry.tracking.needs == work.tracking.needs
-            && entry.tracking.has_task_of(&work.tracking)
-            && entry.is_about(seen, work.scope)
-            && entry.holds(seen, work.scope, now, map::cache::lifetime())
-    })
+fn matches(entry: &Entry, miss: &Miss, hints: &Hints) -> bool {
+    entry.matches(&miss.headers, hints.scope)
 }
 
-/// Lets the entry write the outer Ethernet header, if the host knows its neighbour. The packets that miss the cache keep
-/// that knowledge fresh.
+/// That is so for most first packets of connections, which take the full path in spite of a valid entry.
+#[inline(never)]
+fn is_complete(entry: &Entry, miss: &Miss, hints: &Hints) -> bool {
+    let lifetime = map::cache::lifetime();
+    hints.scope != Scope::Flow
+        && entry.missed > 1
+        && entry.tracking.needs == hints.tracking.needs
+        && entry.tracking.has_task_of(&hints.tracking)
+        && entry.is_valid_for(&miss.headers, hints.scope, &miss.generation, lifetime)
+}
+
+/// Lets the entry write the outer Ethernet header, if the host has resolved the next hop. The packets that miss the cache
+/// keep the host's neighbour entry fresh.
 #[inline(never)]
 fn store_next_hop(frame: &TcFrame, entry: &mut Entry) {
     let is_v4 = usize::from(entry.outer_length) == INNER_V4;
@@ -159,33 +174,25 @@ fn store_next_hop(frame: &TcFrame, entry: &mut Entry) {
 }
 
 #[inline(never)]
-fn read_plain(frame: &TcFrame, seen: &mut Seen) -> bool {
-    read::<0>(frame, seen)
+fn read_plain(frame: &TcFrame, headers: &mut ParsedHeaders) -> bool {
+    read::<0>(frame, headers)
 }
 
-/// The entry for a packet, unless another flow uses its place.
+/// Parses the packet as it leaves into `rewritten`, and copies its new outer headers into the entry.
 #[inline(never)]
-fn claim(miss: &Miss, scope: Scope, backend: u32) -> Option<&'static mut Entry> {
-    let place = Place::of(&miss.seen.key, scope, backend);
-    let entry = place.entry()?;
-    if entry.is_in_use(&miss.moment, map::cache::lifetime()) && !entry.is_about(&miss.seen, scope) {
-        return None;
-    }
-    place.take();
-    entry.begin(&miss.seen, scope, &miss.moment, map::cache::lifetime());
-    Some(entry)
-}
-
-/// Reads the packet into `work.result`, and its outer headers into the entry.
-#[inline(never)]
-fn read_result(frame: &TcFrame, work: &mut Work, entry: &mut Entry) -> bool {
-    let added = (frame.0.length() - work.miss.seen.frame_length) as usize;
+fn read_rewritten(
+    frame: &TcFrame,
+    arrived: &ParsedHeaders,
+    rewritten: &mut ParsedHeaders,
+    entry: &mut Entry,
+) -> bool {
+    let added = (frame.0.length() - arrived.frame_length) as usize;
     barrier();
     if added == 0 {
-        return read_plain(frame, &mut work.result);
+        return read_plain(frame, rewritten);
     }
-    // If the new headers cannot be added, the packet must still be as it has arrived.
-    if work.miss.seen.key.outer_length != 0 {
+    // If a replay cannot add the new headers, it must be able to restore the packet as it has arrived.
+    if arrived.key.outer_length != 0 {
         return false;
     }
     if added == INNER_V4 {
@@ -194,13 +201,13 @@ fn read_result(frame: &TcFrame, work: &mut Work, entry: &mut Entry) -> bool {
             return false;
         };
         copy(outer, to);
-        read::<INNER_V4>(frame, &mut work.result)
+        read::<INNER_V4>(frame, rewritten)
     } else {
         let to = OuterV6::mut_from_bytes(&mut entry.headers.outer);
         let (Ok(outer), Ok(to)) = (frame.header(ETHERNET), to) else {
             return false;
         };
         copy(outer, to);
-        added == INNER_V6 && read::<INNER_V6>(frame, &mut work.result)
+        added == INNER_V6 && read::<INNER_V6>(frame, rewritten)
     }
 }

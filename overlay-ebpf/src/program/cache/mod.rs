@@ -7,101 +7,154 @@ mod replay;
 use overlay_common::{marks::CLIENT_PRIORITY, reason::Reason};
 use overlay_ebpf::{
     decision::{
-        cache,
-        cache::RECEIVER_RULES,
+        cache::{self, Generation, Hints, ParsedHeaders, Scope},
         verdict::{Delivery, Verdict},
     },
-    packet::header::PROTOCOL_UDP,
+    packet::{header::PROTOCOL_UDP, transport::Transport},
 };
 
 use self::replay::Replay;
-pub(super) use self::replay::is_repeated;
-use super::{TcFrame, mesh::host};
-use crate::map::{self, config, work::barrier};
+pub(super) use self::replay::is_replayed;
+use super::{TcFrame, conntrack::cached::Connection, mesh::host};
+use crate::map::{
+    self,
+    cache::Index,
+    config,
+    state::{Slot, barrier},
+};
 
-/// What a first look at a packet has shown.
+#[derive(Default)]
+pub(super) struct Slots {
+    lookup: Slot<Lookup>,
+    connection: Slot<Connection>,
+    transport: Slot<Transport>,
+    hints: Slot<Hints>,
+    verdict: Slot<Verdict>,
+    rewritten: Slot<ParsedHeaders>,
+}
+
+/// What the lookup of a packet finds out besides the entry.
+struct Lookup {
+    /// `None` if no entry may be made for the packet.
+    miss: Option<Miss>,
+    /// Whether the receiver's rules have yet to allow a packet that hits the cache.
+    needs_ingress_policy: bool,
+}
+
+/// A packet that has missed the cache, before the full path changes it.
+pub(super) struct Miss {
+    pub(super) headers: ParsedHeaders,
+    generation: Generation,
+}
+
+/// What kind of packet it is, as far as the cache is concerned.
 #[derive(Clone, Copy, Eq, PartialEq)]
-pub(crate) enum Glance {
-    /// It is for the host's kernel.
-    NotOurs,
-    /// The cache does not take it.
-    Unusual,
+pub(super) enum PacketClass {
+    /// The host's own traffic.
+    ForHost,
+    Uncacheable,
+    /// Without outer headers.
     Plain,
-    /// It is for the port of VXLAN.
-    Tunnelled,
+    /// For the UDP port of VXLAN.
+    Vxlan,
 }
 
 #[inline(always)]
-pub(crate) fn at_container(frame: &TcFrame) -> Glance {
-    if frame.0.is_tagged() {
-        Glance::Unusual
+pub(super) fn classify_at_container(frame: &TcFrame) -> PacketClass {
+    if frame.0.has_mark_or_vlan() {
+        PacketClass::Uncacheable
     } else {
-        Glance::Plain
+        PacketClass::Plain
     }
 }
 
-/// Every packet of the host passes here, so this asks no hash table.
+/// Every packet that the host receives passes here, so this does no lookup in a hash table.
 #[inline(always)]
-pub(crate) fn at_underlay(frame: &mut TcFrame) -> Glance {
-    if frame.0.is_tagged() {
-        // The key of its entry has the peer that this mark names.
+pub(super) fn classify_at_underlay(frame: &mut TcFrame) -> PacketClass {
+    if frame.0.has_mark_or_vlan() {
+        // The mark of a decrypted packet names a peer, which is a part of the cache's key.
         return if frame.0.is_decrypted() && !frame.0.is_for_another_host() {
-            Glance::Tunnelled
+            PacketClass::Vxlan
         } else {
-            Glance::Unusual
+            PacketClass::Uncacheable
         };
     }
     if frame.0.is_for_another_host() {
         return if host::has_forwarded(frame) {
-            Glance::Plain
+            PacketClass::Plain
         } else {
-            Glance::Unusual
+            PacketClass::Uncacheable
         };
     }
-    let glance = cache::glance(frame, |source, protocol, ports| {
+    // The inner `None` is a client's packet that the host will forward.
+    let class = cache::peek_ports(frame, |source, protocol, ports| {
         if protocol == PROTOCOL_UDP && ports.destination.get() == config::port() {
-            Some(Glance::Tunnelled)
+            Some(PacketClass::Vxlan)
         } else if map::service::may_be_published(ports.destination.to_bytes()) {
-            (!host::takes_all(frame.0.ifindex(), &source)).then_some(Glance::Plain)
+            (!host::forwards_all(frame.0.ifindex(), &source)).then_some(PacketClass::Plain)
         } else {
-            Some(Glance::NotOurs)
+            Some(PacketClass::ForHost)
         }
     });
-    glance.unwrap_or(Some(Glance::Unusual)).unwrap_or_else(|| {
-        frame.0.set_priority(CLIENT_PRIORITY);
-        Glance::NotOurs
-    })
+    class
+        .unwrap_or(Some(PacketClass::Uncacheable))
+        .unwrap_or_else(|| {
+            frame.0.set_priority(CLIENT_PRIORITY);
+            PacketClass::ForHost
+        })
 }
 
-/// Repeats the decision about an earlier packet, or lets `decide` make a new one.
+/// Replays the entry of a packet. Without one, runs `full_path`, which sets the verdict, and makes an entry of what it does.
 #[inline(always)]
-pub(crate) fn or_else(
+pub(super) fn lookup_or_decide(
     frame: &mut TcFrame,
-    glance: Glance,
-    decide: impl FnOnce(&mut TcFrame) -> Result<Verdict, Reason>,
+    class: PacketClass,
+    slots: &mut Slots,
+    index: &mut Index,
+    full_path: impl FnOnce(&mut TcFrame, Option<&Miss>, &mut Hints, &mut Verdict) -> Result<(), Reason>,
 ) -> Result<Verdict, Reason> {
-    let entry = match glance {
-        Glance::NotOurs | Glance::Unusual => find::nothing(),
-        Glance::Plain => find::plain(frame),
-        Glance::Tunnelled => find::tunnelled(frame),
+    let lookup = slots.lookup.set(Lookup {
+        miss: None,
+        needs_ingress_policy: false,
+    });
+    let entry = match class {
+        PacketClass::ForHost | PacketClass::Uncacheable => None,
+        PacketClass::Plain => find::plain(frame, index, &mut lookup.miss),
+        PacketClass::Vxlan => find::vxlan(frame, index, &mut lookup.miss),
     };
     let entry = match entry {
-        Some(pair) if pair.tracking.needs != 0 => find::of_connection(pair),
+        Some(pair) if pair.tracking.needs != 0 => {
+            find::of_connection(pair, index, lookup, &mut slots.connection)
+        }
         entry => entry,
     };
     if let Some(entry) = entry {
-        if replay::replay(frame, entry)? == Replay::Done {
+        if replay::replay(frame, entry, &mut slots.transport)? == Replay::Done {
             let mut verdict = entry.verdict;
-            if entry.tracking.needs & RECEIVER_RULES != 0 && map::work::current()?.is_unjudged {
+            if lookup.needs_ingress_policy {
                 verdict.delivery = Delivery::ThroughHostEnd;
             }
             return Ok(verdict);
         }
-        find::nothing();
+        lookup.miss = None;
     }
-    let verdict = decide(frame)?;
-    map::work::current()?.verdict = verdict;
-    learn::from_verdict(frame);
+    read_generation(&mut lookup.miss);
+    let (hints, verdict) = (slots.hints.zeroed(), slots.verdict.set(Verdict::PASS));
+    full_path(frame, lookup.miss.as_ref(), hints, verdict)?;
     barrier();
-    Ok(map::work::current()?.verdict)
+    if let Some(miss) = &lookup.miss
+        && learn::is_worthwhile(miss, verdict, hints, index)
+    {
+        learn::insert(frame, miss, verdict, hints, index, &mut slots.rewritten);
+    }
+    barrier();
+    Ok(*verdict)
+}
+
+/// Must precede the full path: if a table changes after that has read it, the new entry is invalid at once.
+#[inline(never)]
+fn read_generation(miss: &mut Option<Miss>) {
+    if let Some(miss) = miss {
+        miss.generation = map::cache::generation(&miss.headers.key.flow, Scope::Flow);
+    }
 }

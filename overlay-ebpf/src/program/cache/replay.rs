@@ -1,7 +1,7 @@
-//! Does to a packet what an entry says.
+//! Rewrites a packet as its entry says.
 
 use overlay_common::{
-    encryption, flow::FlowKey, marks::ticket::REPEATED, reason::Reason, walk::Walk,
+    encryption, flow::FlowKey, marks::tc_index::REPLAYED, reason::Reason, walk::Walk,
 };
 use overlay_ebpf::{
     arrival::admission::ETHERNET,
@@ -14,14 +14,17 @@ use overlay_ebpf::{
         entropy,
         outer::{OuterV4, OuterV6, Variation},
     },
-    packet::{header::PROTOCOL_UDP, side::Side},
+    packet::{header::PROTOCOL_UDP, side::Side, transport::Transport},
 };
 use zerocopy::{FromBytes as _, IntoBytes as _};
 
 use crate::{
     context::Headroom,
-    map::{self, config, work::barrier},
-    program::{TcFrame, forward::nat},
+    map::{
+        self, config,
+        state::{Slot, barrier},
+    },
+    program::{TcFrame, nat::rewrite},
 };
 
 /// As wide as a [`Reason`], so that no part of a result comes from a register that holds nothing.
@@ -33,28 +36,32 @@ pub(super) enum Replay {
     Done,
 }
 
-/// Whether a packet has got its outer headers from an entry. Those of encrypted networks get them from the vxlan device.
+/// Whether a packet has got its outer headers from an entry. Packets of encrypted networks get them from the vxlan device.
 #[inline(always)]
-pub(in crate::program) fn is_repeated(frame: &TcFrame) -> bool {
-    frame.0.ticket() == REPEATED && frame.0.mark() == 0
+pub(in crate::program) fn is_replayed(frame: &TcFrame) -> bool {
+    frame.0.tc_index() == REPLAYED && frame.0.mark() == 0
 }
 
 #[inline(never)]
-pub(super) fn replay(frame: &mut TcFrame, entry: &mut Entry) -> Result<Replay, Reason> {
+pub(super) fn replay(
+    frame: &mut TcFrame,
+    entry: &mut Entry,
+    slot: &mut Slot<Transport>,
+) -> Result<Replay, Reason> {
     if entry.key.outer_length != 0 && !decapsulate(frame, entry) {
         return Ok(Replay::Refused);
     }
-    if entry.verdict.walk == Some(Walk::Outside) && frame.0.is_tunnelled_aggregate() {
+    if entry.verdict.walk == Some(Walk::Outside) && frame.0.is_tunnel_gso() {
         return Ok(Replay::Refused);
     }
     if entry.changes & cache::TRANSLATED != 0 {
-        translate(frame, entry, &entry.translated)?;
+        translate(frame, entry, &entry.translated, slot)?;
     }
     if entry.outer_length != 0 {
         if encapsulate(frame, entry)? {
             return Ok(Replay::Done);
         }
-        translate(frame, entry, &entry.key.flow)?;
+        translate(frame, entry, &entry.key.flow, slot)?;
         return Ok(Replay::Refused);
     }
     if entry.changes & cache::ETHERNET != 0 {
@@ -68,7 +75,7 @@ pub(super) fn replay(frame: &mut TcFrame, entry: &mut Entry) -> Result<Replay, R
     Ok(Replay::Done)
 }
 
-/// Removes the mark of a decrypted packet, and asks for encryption.
+/// Removes the mark of a decrypted packet, and sets the tunnel key and the mark of a packet that is to be encrypted.
 #[inline(never)]
 fn protect(frame: &mut TcFrame, entry: &Entry) -> Result<(), Reason> {
     if entry.key.sender != 0 {
@@ -100,24 +107,28 @@ fn decapsulate(frame: &mut TcFrame, entry: &Entry) -> bool {
         .is_ok()
 }
 
-/// Gives the fields that the entry changes the values of `to`.
+/// Replaces the addresses and ports that the entry changes by those of `to`.
 #[inline(never)]
-fn translate(frame: &mut TcFrame, entry: &Entry, to: &FlowKey) -> Result<(), Reason> {
+fn translate(
+    frame: &mut TcFrame,
+    entry: &Entry,
+    to: &FlowKey,
+    slot: &mut Slot<Transport>,
+) -> Result<(), Reason> {
     let (key, changes) = (&entry.key, entry.changes);
-    let transport = &mut map::work::current()?.transport;
-    key.write_transport(transport);
+    let transport = slot.set(key.transport());
     barrier();
     if changes & cache::SOURCE != 0 {
-        nat::address(frame, transport, Side::Source, &to.source)?;
+        rewrite::address(frame, transport, Side::Source, &to.source)?;
     }
     if changes & cache::DESTINATION != 0 {
-        nat::address(frame, transport, Side::Destination, &to.destination)?;
+        rewrite::address(frame, transport, Side::Destination, &to.destination)?;
     }
     if changes & cache::SOURCE_PORT != 0 {
-        nat::port(frame, transport, Side::Source, to.source_port)?;
+        rewrite::port(frame, transport, Side::Source, to.source_port)?;
     }
     if changes & cache::DESTINATION_PORT != 0 {
-        nat::port(frame, transport, Side::Destination, to.destination_port)?;
+        rewrite::port(frame, transport, Side::Destination, to.destination_port)?;
     }
     Ok(())
 }
@@ -139,7 +150,7 @@ fn encapsulate(frame: &mut TcFrame, entry: &mut Entry) -> Result<bool, Reason> {
     }
 
     // Point of no return.
-    frame.0.set_ticket(REPEATED);
+    frame.0.set_tc_index(REPLAYED);
     let identification = entry.next_identification();
     let has_next_hop = entry.changes & cache::ETHERNET != 0;
     let headers = &mut entry.headers;

@@ -20,7 +20,7 @@ use overlay_ebpf::{
 
 use crate::{
     map::{self, config, counter, event},
-    program::{TcFrame, hook::xdp_underlay::XdpFrame},
+    program::{TcFrame, XdpFrame},
 };
 
 /// Counts a drop, and reports one of several. Not inlined: it reads the packet again, so that other code need not
@@ -37,7 +37,7 @@ pub(crate) fn drop(frame: &TcFrame, reason: Reason, hook: Hook, length: u32) {
                 event.vni = map::interface::get(event.ifindex).map_or(0, |interface| interface.vni);
                 read_addresses::<_, 0>(frame, event);
             }
-            Hook::FromUnderlay => read_carried(frame, event),
+            Hook::FromUnderlay => read_vxlan(frame, event),
             Hook::ToUnderlay => {
                 if let Ok(Egress::Vxlan { vni }) = egress::read(frame, config::port()) {
                     event.vni = vni;
@@ -55,10 +55,10 @@ pub(crate) fn drop(frame: &TcFrame, reason: Reason, hook: Hook, length: u32) {
 
 /// The same for a packet of the XDP program.
 #[inline(never)]
-pub(crate) fn drop_early(frame: &XdpFrame, reason: Reason, length: u32) {
+pub(crate) fn drop_in_xdp(frame: &XdpFrame, reason: Reason, length: u32) {
     let hook = Hook::XdpUnderlay;
     count(reason, hook, (frame.0.ifindex(), length), |event| {
-        read_carried(frame, event);
+        read_vxlan(frame, event);
     });
 }
 
@@ -86,7 +86,7 @@ fn count(reason: Reason, hook: Hook, (ifindex, length): (u32, u32), read: impl F
 }
 
 #[inline(always)]
-fn read_carried<B: Bytes>(frame: &Frame<B>, event: &mut Event) {
+fn read_vxlan<B: Bytes>(frame: &Frame<B>, event: &mut Event) {
     let v4 = underlay::outer_v4(frame, config::local_ipv4().last_four(), config::port());
     if let Ok(Outer::Vxlan(header)) = v4 {
         event.vni = header.vni;

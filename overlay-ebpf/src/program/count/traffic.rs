@@ -82,7 +82,7 @@ pub(crate) fn count_outcome(service: u32, backend: u32, outcome: Outcome) {
     }
 }
 
-/// Seen from the endpoint.
+/// ParsedHeaders from the endpoint.
 #[derive(Clone, Copy, Eq, PartialEq)]
 enum Direction {
     Sent,

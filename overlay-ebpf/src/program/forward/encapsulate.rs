@@ -9,7 +9,9 @@ use overlay_common::{
 };
 use overlay_ebpf::{
     arrival::admission::{ETHERNET, Packet},
-    decision::{path_mtu, path_mtu::Oversize, protection::Protection, verdict::Verdict},
+    decision::{
+        cache::Hints, path_mtu, path_mtu::Oversize, protection::Protection, verdict::Verdict,
+    },
     departure::{entropy, outer::Encapsulation},
     packet::header::{Ethernet, PROTOCOL_ICMP, PROTOCOL_ICMPV6, PROTOCOL_TCP, Tcp},
 };
@@ -17,7 +19,7 @@ use overlay_ebpf::{
 use crate::{
     context::{self, Headroom},
     map::{self, config, scratch},
-    program::{TcFrame, answer},
+    program::{TcFrame, nat::Translation, origin::Sender, respond},
 };
 
 /// The network of a packet to another node, and whether it must be encrypted.
@@ -27,7 +29,17 @@ pub(in crate::program) struct Tunnel {
     pub(in crate::program) protection: Protection,
 }
 
-/// Sends a container's packet to the peer that has its destination, with the Ethernet destination `mac`. It is
+impl Tunnel {
+    #[inline(always)]
+    pub(in crate::program) fn of(sender: &Sender) -> Self {
+        Self {
+            vni: sender.vni,
+            protection: sender.protection,
+        }
+    }
+}
+
+/// Sends a packet to a peer, with the Ethernet destination `mac`. It is
 /// counted as `walk` if the program encapsulates it. Packets that must be encrypted go through the vxlan device,
 /// because only the kernel can encrypt.
 #[inline(always)]
@@ -37,6 +49,7 @@ pub(in crate::program) fn to_peer(
     packet: &Packet,
     (mac, walk): (Mac, Walk),
     peer: &Peer,
+    hints: &mut Hints,
 ) -> Result<Verdict, Reason> {
     if peer.ifindex == 0 {
         return Err(Reason::NoUnderlay);
@@ -46,11 +59,11 @@ pub(in crate::program) fn to_peer(
     let limit = limit(frame, length, peer, tunnel.protection);
     let walk = if length > limit {
         if is_refused(frame, packet, peer, limit)? {
-            return Ok(answer::back(frame, Walk::MtuReported));
+            return Ok(respond::back(frame, Walk::MtuReported));
         }
         Walk::Fallback
     } else if tunnel.protection == Protection::Encrypted {
-        note_encrypted(tunnel.vni, peer);
+        note_encrypted(tunnel.vni, peer, hints);
         Walk::Device
     } else if peer.encap == ENCAP_DEVICE {
         Walk::Device
@@ -62,16 +75,11 @@ pub(in crate::program) fn to_peer(
     through_device(frame, tunnel, mac, peer, walk)
 }
 
-/// Lets the flow cache repeat the way.
+/// Records the VNI and the peer for the cache entry, which cannot read them from the packet.
 #[inline(never)]
-fn note_encrypted(vni: u32, peer: &Peer) {
-    if let Ok(work) = map::work::current()
-        && work.is_cacheable
-        && work.miss.seen.key.outer_length == 0
-    {
-        work.encrypted.vni = vni;
-        work.encrypted.peer = map::peer::id_of(&peer.remote).unwrap_or(0);
-    }
+fn note_encrypted(vni: u32, peer: &Peer, hints: &mut Hints) {
+    hints.encrypted.vni = vni;
+    hints.encrypted.peer = map::peer::id_of(&peer.remote).unwrap_or(0);
 }
 
 /// The largest inner layer-3 packet for a peer, bytes, or more if `length` bytes fit anyway.
@@ -85,13 +93,13 @@ fn limit(frame: &TcFrame, length: u32, peer: &Peer, protection: Protection) -> u
     }
 }
 
-/// By the agent's entry. Not inlined, so that the verifier checks the following code only once for all kinds of peers.
+/// The limit by the MTU that the agent has written. Not inlined, so that the verifier checks the following code only once for all kinds of peers.
 #[inline(never)]
 fn known_limit(peer: &Peer, protection: Protection) -> u32 {
     path_mtu::to_peer_of(true, peer, peer.mtu, protection)
 }
 
-/// Also by what routers have reported.
+/// The limit by that MTU, and by what IPv6 routers have reported.
 #[inline(never)]
 fn learned_limit(frame: &TcFrame, length: u32, peer: &Peer, protection: Protection) -> u32 {
     if peer.remote.is_v4() || length <= path_mtu::least_inner_mtu(protection) {
@@ -128,7 +136,7 @@ fn natively(
         port: config::port(),
         identification: context::random() as u16,
     };
-    // The helper refuses some packets (already tunnelled ones, unusual aggregates). The kernel's own device can send
+    // The helper refuses some packets (already tunnelled ones, unusual GSO packets). The kernel's own device can send
     // them.
     if frame.0.encapsulate(Headroom::to(peer)).is_err()
         && !make_room_in_refusal(frame, packet, peer)?
@@ -141,9 +149,9 @@ fn natively(
     Ok(true)
 }
 
-/// A refusal is made of the packet that it answers. If that came over veth pairs, the kernel still takes it for a tunnel's,
-/// with a checksum to fill in. Up to Linux 6.12 at least, the vxlan device does that, and spoils the refusal's own.
-/// `false`: the packet is no refusal, and is unchanged.
+/// A refusal reuses the skb of the refused packet. If that came over veth pairs, the skb still has `encapsulation` set, and
+/// a partial checksum. Up to Linux 6.12 at least, the vxlan device would complete that checksum, and corrupt the refusal.
+/// False if the packet is no refusal: then it is unchanged.
 #[inline(never)]
 fn make_room_in_refusal(frame: &mut TcFrame, packet: &Packet, peer: &Peer) -> Result<bool, Reason> {
     let is_refusal = match packet.protocol {
@@ -163,10 +171,28 @@ fn make_room_in_refusal(frame: &mut TcFrame, packet: &Packet, peer: &Peer) -> Re
     Ok(true)
 }
 
+/// Replaces the outer headers before the frame at `AT` by those for a packet to `peer`.
+#[inline(never)]
+pub(in crate::program) fn replace_outer<const AT: usize>(
+    frame: &mut TcFrame,
+    vni: u32,
+    peer: &Peer,
+) -> Result<(), Reason> {
+    let encapsulation = Encapsulation {
+        vni,
+        length: frame.0.length() - AT as u32,
+        class: 0,
+        source_port: config::source_port_first(),
+        port: config::port(),
+        identification: context::random() as u16,
+    };
+    store_outer::<AT>(frame, &encapsulation, None, peer)
+}
+
 /// Writes the outer headers behind the underlay's Ethernet header, where there is room for them. The inner Ethernet
 /// header is at offset `AT`; `mac` replaces its destination.
 #[inline(always)]
-pub(in crate::program) fn store_outer<const AT: usize>(
+fn store_outer<const AT: usize>(
     frame: &mut TcFrame,
     encapsulation: &Encapsulation,
     mac: Option<Mac>,
@@ -190,7 +216,7 @@ pub(in crate::program) fn store_outer<const AT: usize>(
 /// Sends a frame for the Ethernet address `mac` through the collect-metadata vxlan device. The kernel encrypts it if
 /// it is marked. It is counted as `walk`, unless it must be encrypted.
 #[inline(always)]
-pub(in crate::program) fn through_device(
+fn through_device(
     frame: &mut TcFrame,
     tunnel: Tunnel,
     mac: Mac,
@@ -229,7 +255,21 @@ pub(in crate::program) fn mark(frame: &mut TcFrame, protection: Protection) {
     }
 }
 
-/// Turns a packet that is too big for the path to a peer into an ICMP error. `false`: it fits, or will be fragmented.
+/// [`refuse_oversize`] for the node that a translation names, unless that is this node.
+#[inline(always)]
+pub(in crate::program) fn refuse_oversize_to(
+    frame: &mut TcFrame,
+    packet: &Packet,
+    translation: &Translation,
+) -> Result<bool, Reason> {
+    if translation.peer == 0 {
+        return Ok(false);
+    }
+    let peer = map::peer::get(translation.peer).ok_or(Reason::NoPeer)?;
+    refuse_oversize(frame, packet, peer, translation.protection)
+}
+
+/// Turns a packet that is too big for the path to a peer into an ICMP error. False if it fits, or will be fragmented.
 #[inline(never)]
 pub(in crate::program) fn refuse_oversize(
     frame: &mut TcFrame,
@@ -254,8 +294,7 @@ fn is_refused(
     match path_mtu::oversize(frame, packet, peer)? {
         Oversize::Fragment => return Ok(false),
         Oversize::Drop => return Err(Reason::TooBig),
-        Oversize::Report if packet.is_v4 => answer::fragmentation_needed(frame, limit)?,
-        Oversize::Report => answer::packet_too_big(frame, limit)?,
+        Oversize::Report => respond::too_big(frame, packet.is_v4, limit)?,
     }
     Ok(true)
 }

@@ -7,19 +7,20 @@ use overlay_common::{
     switch::{Learned, StationKey, mac_number},
 };
 use overlay_ebpf::arrival::{switch, switch::GATEWAY};
+use zerocopy::FromZeros as _;
 
-use super::next_hop::{self, Holder};
-use crate::map::{self, work::Work};
+use super::next_hop::{self, Holder, Station};
+use crate::map;
 
 /// The [`mac_number`] with which ARP requests and neighbour solicitations for `target` are answered; 0 if only an
 /// endpoint without a source check may have it.
 #[inline(never)]
-pub(in crate::program) fn mac_of(target: &Address, work: &mut Work) -> u64 {
-    let key = EndpointKey::new(work.vni, *target);
+pub(in crate::program) fn mac_of(vni: u32, target: &Address) -> u64 {
+    let key = EndpointKey::new(vni, *target);
     if let Some(endpoint) = map::endpoint::get(&key) {
         return mac_number(&endpoint.mac);
     }
-    if is_gateway(work.vni, target) {
+    if is_gateway(vni, target) {
         return GATEWAY;
     }
     if let Some(route) = map::route::get(&key)
@@ -33,7 +34,7 @@ pub(in crate::program) fn mac_of(target: &Address, work: &mut Work) -> u64 {
                 ifindex: 0,
                 peer: 0,
             };
-            map::switch::learn(&StationKey::new(work.vni, mac), &place);
+            map::switch::learn(&StationKey::new(vni, mac), &place);
         }
         return mac;
     }
@@ -41,8 +42,12 @@ pub(in crate::program) fn mac_of(target: &Address, work: &mut Work) -> u64 {
         return switch::derived(target);
     }
     let mac = switch::mac_of_link_local(target);
-    let is_in_use =
-        mac != 0 && matches!(next_hop::holder(mac, work), Holder::Local | Holder::Remote);
+    let mut station = Station::new_zeroed();
+    let is_in_use = mac != 0
+        && matches!(
+            next_hop::lookup(vni, mac, &mut station),
+            Holder::Local | Holder::Remote
+        );
     if is_in_use { mac } else { 0 }
 }
 

@@ -6,147 +6,158 @@ use overlay_common::{
     walk::Walk,
 };
 use overlay_ebpf::{
-    arrival::{switch, switch::GATEWAY},
+    arrival::switch::{self, GATEWAY},
     decision::{socket::is_same, verdict::Verdict},
 };
+use zerocopy::FromZeros;
 
-use super::{encapsulate, encapsulate::Tunnel};
+use super::encapsulate::{self, Tunnel};
 use crate::{
-    map::{self, work::Work},
-    program::{TcFrame, answer},
+    map,
+    program::{TcFrame, origin::Sender, parse, respond},
 };
 
 /// Who has an Ethernet address.
 #[derive(Clone, Copy, Eq, PartialEq)]
 pub(in crate::program) enum Holder {
-    /// The endpoint of this node behind `work.device`.
+    /// The endpoint of this node behind [`Station::ifindex`].
     Local,
-    /// An endpoint of the node `work.peer`, with the address `work.task` unless that is `::`.
+    /// An endpoint of the node [`Station::peer`].
     Remote,
-    /// Nobody: it belongs to an address of the network that is not in use.
+    /// Nobody: the Ethernet address is derived from an IP address of the network that is not in use.
     Gone,
-    /// Nobody that is known.
     Unknown,
 }
 
-/// Looks up an Ethernet address in the network `work.vni`.
+/// Where an Ethernet address is. Fields that do not apply are zero.
+#[derive(FromZeros)]
+pub(in crate::program) struct Station {
+    /// The IP address of the endpoint on another node.
+    pub(in crate::program) address: Address,
+    pub(in crate::program) ifindex: u32,
+    pub(in crate::program) peer: u32,
+}
+
+/// Looks up an Ethernet address, and fills `station`, which must be zeroed.
 #[inline(never)]
-pub(in crate::program) fn holder(mac: u64, work: &mut Work) -> Holder {
-    let key = StationKey::new(work.vni, mac);
-    work.device = map::switch::station(&key);
-    work.task = Address::UNSPECIFIED;
-    if work.device == 0 {
+pub(in crate::program) fn lookup(vni: u32, mac: u64, station: &mut Station) -> Holder {
+    let key = StationKey::new(vni, mac);
+    station.ifindex = map::switch::station(&key);
+    if station.ifindex == 0 {
         if let Some(learned) = map::switch::learned(&key) {
-            (work.device, work.peer, work.task) = (learned.ifindex, learned.peer, learned.address);
-        } else if let Some(network) = map::network::get(work.vni) {
-            (work.peer, work.task) = (0, switch::origin(mac, network));
+            (station.address, station.ifindex) = (learned.address, learned.ifindex);
+            station.peer = learned.peer;
+        } else if let Some(network) = map::network::get(vni) {
+            station.address = switch::origin(mac, network);
         } else {
             return Holder::Unknown;
         }
     }
-    map::work::barrier();
-    locate(work)
-}
-
-#[inline(always)]
-fn locate(work: &mut Work) -> Holder {
-    if work.device != 0 {
-        return match map::interface::get(work.device) {
-            Some(interface) if interface.vni == work.vni => Holder::Local,
+    if station.ifindex != 0 {
+        return match map::interface::get(station.ifindex) {
+            Some(interface) if interface.vni == vni => Holder::Local,
             Some(_) | None => Holder::Gone,
         };
     }
-    if work.peer != 0 {
+    if station.peer != 0 {
         return Holder::Remote;
     }
-    match map::route::get(&EndpointKey::new(work.vni, work.task)) {
+    match map::route::get(&EndpointKey::new(vni, station.address)) {
         None => Holder::Unknown,
         Some(route) if route.peer == NOBODY => Holder::Gone,
         Some(route) => {
-            work.peer = route.peer;
+            station.peer = route.peer;
             Holder::Remote
         }
     }
 }
 
-/// Who gets a container's packet.
-#[derive(Clone, Copy, Eq, PartialEq)]
-pub(in crate::program) enum Receiver {
-    /// Whoever has its IP destination.
-    Destination,
-    /// The endpoint behind `work.device`.
-    Local,
-    /// The node `work.peer`.
-    Remote,
-    Nobody,
-}
-
-/// Decides by the Ethernet destination `mac` about the packet in `work`. A container may still have the former address
-/// of a neighbour, but never that of a gateway: what it sends to an unknown one must not leave through the host.
+/// Looks up the Ethernet destination `mac` of a container's packet. `None` if the packet goes to its IP destination `key`.
+///
+/// A container may still have the former Ethernet address of a neighbour, but never that of a gateway. So a packet for the
+/// outside that names an unknown next hop must not leave through the host.
 #[inline(never)]
-pub(in crate::program) fn receiver(mac: u64, work: &mut Work) -> Receiver {
-    if mac == GATEWAY || !work.is_outside && mac == switch::derived(&work.packet.destination) {
-        return Receiver::Destination;
+pub(in crate::program) fn lookup_next_hop(
+    key: &EndpointKey,
+    mac: u64,
+    is_outside: bool,
+    station: &mut Station,
+) -> Option<Holder> {
+    if mac == GATEWAY || !is_outside && mac == switch::derived(&key.address) {
+        return None;
     }
-    match holder(mac, work) {
-        Holder::Local if is_destination(work) => Receiver::Destination,
-        Holder::Local => Receiver::Local,
-        Holder::Remote | Holder::Gone if is_same(&work.task, &work.packet.destination) => {
-            Receiver::Destination
-        }
-        Holder::Remote => Receiver::Remote,
-        Holder::Unknown if !work.is_outside => Receiver::Destination,
-        Holder::Gone | Holder::Unknown => Receiver::Nobody,
+    match lookup(key.vni, mac, station) {
+        Holder::Local if has_address(station.ifindex, &key.address) => None,
+        Holder::Remote | Holder::Gone if is_same(&station.address, &key.address) => None,
+        Holder::Unknown if !is_outside => None,
+        holder @ (Holder::Local | Holder::Remote | Holder::Gone | Holder::Unknown) => Some(holder),
     }
 }
 
-/// Whether a peer's packet in `work` names an endpoint of this node that does not have its IP destination.
+/// The host end of the endpoint of this node that has the Ethernet address `mac`, but not the IP destination `key` of a peer's
+/// packet; or 0.
 #[inline(never)]
-pub(in crate::program) fn is_local(mac: u64, work: &mut Work) -> bool {
-    let is_derived = work.packet.is_v4 && mac == switch::derived(&work.packet.destination);
-    !is_derived && holder(mac, work) == Holder::Local && !is_destination(work)
+pub(in crate::program) fn local_next_hop(key: &EndpointKey, mac: u64) -> u32 {
+    if key.address.is_v4() && mac == switch::derived(&key.address) {
+        return 0;
+    }
+    local_station(key.vni, mac)
+        .filter(|ifindex| !has_address(*ifindex, &key.address))
+        .unwrap_or(0)
 }
 
-/// Whether the packet in `work` is for an address of the endpoint behind `work.device`.
+/// The host end of the endpoint of this node that has an Ethernet address.
 #[inline(always)]
-fn is_destination(work: &Work) -> bool {
-    map::interface::get(work.device).is_some_and(|interface| {
-        is_same(&interface.ipv4, &work.packet.destination)
-            || is_same(&interface.ipv6, &work.packet.destination)
+pub(in crate::program) fn local_station(vni: u32, mac: u64) -> Option<u32> {
+    let mut station = Station::new_zeroed();
+    (lookup(vni, mac, &mut station) == Holder::Local).then_some(station.ifindex)
+}
+
+#[inline(always)]
+fn has_address(ifindex: u32, address: &Address) -> bool {
+    map::interface::get(ifindex).is_some_and(|interface| {
+        is_same(&interface.ipv4, address) || is_same(&interface.ipv6, address)
     })
 }
 
-/// Whether an endpoint of this node may have an Ethernet address.
+/// Whether an endpoint of this node may have an Ethernet address. Cheaper than [`local_station`].
 #[inline(never)]
-pub(in crate::program) fn may_be_here(vni: u32, mac: u64) -> bool {
+pub(in crate::program) fn may_be_local(vni: u32, mac: u64) -> bool {
     let key = StationKey::new(vni, mac);
     map::switch::station(&key) != 0
         || map::switch::learned(&key).is_some_and(|learned| learned.ifindex != 0)
 }
 
-/// Delivers a frame as it is to the endpoint behind `work.device`.
+/// Delivers a frame unchanged to the endpoint behind the host end `ifindex`.
 #[inline(always)]
-pub(in crate::program) fn to_endpoint(frame: &TcFrame, work: &Work) -> Result<Verdict, Reason> {
-    if work.device == frame.0.ifindex() {
+pub(in crate::program) fn to_endpoint(frame: &TcFrame, ifindex: u32) -> Result<Verdict, Reason> {
+    if ifindex == frame.0.ifindex() {
         return Err(Reason::NoNextHop);
     }
-    Ok(Verdict::through_host_end(work.device, Walk::Switched))
+    Ok(Verdict::through_host_end(ifindex, Walk::Switched))
 }
 
-/// Sends a frame as it is to the node `work.peer`. `is_packet`: `work` has its IP packet, which may be too big.
+/// Sends a container's IP packet unchanged to a peer, or responds that it is too big.
 #[inline(always)]
-pub(in crate::program) fn to_node(
+pub(in crate::program) fn packet_to_node(
     frame: &mut TcFrame,
-    work: &Work,
-    is_packet: bool,
+    sender: &Sender,
+    peer_id: u32,
 ) -> Result<Verdict, Reason> {
-    let peer = map::peer::get(work.peer).ok_or(Reason::NoPeer)?;
-    if is_packet && encapsulate::refuse_oversize(frame, &work.packet, peer, work.protection)? {
-        return Ok(answer::back(frame, Walk::MtuReported));
+    let peer = map::peer::get(peer_id).ok_or(Reason::NoPeer)?;
+    if encapsulate::refuse_oversize(frame, &parse::ip(frame)?, peer, sender.protection)? {
+        return Ok(respond::back(frame, Walk::MtuReported));
     }
-    let tunnel = Tunnel {
-        vni: work.vni,
-        protection: work.protection,
-    };
-    encapsulate::prepare_device(frame, tunnel, peer, Walk::Device)
+    encapsulate::prepare_device(frame, Tunnel::of(sender), peer, Walk::Device)
+}
+
+/// Sends a container's small frame unchanged to a peer.
+#[inline(always)]
+pub(in crate::program) fn frame_to_node(
+    frame: &mut TcFrame,
+    sender: &Sender,
+    peer_id: u32,
+) -> Result<Verdict, Reason> {
+    let peer = map::peer::get(peer_id).ok_or(Reason::NoPeer)?;
+    encapsulate::prepare_device(frame, Tunnel::of(sender), peer, Walk::Device)
 }

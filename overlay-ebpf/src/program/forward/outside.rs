@@ -1,8 +1,8 @@
-//! Packets from a container to its host, and through it to the outside.
+//! Packets from a container to its host, and through the host to the outside.
 
 use overlay_common::{
     address::Address,
-    flow::STAND_IN_IPV4,
+    flow::SNAT_IPV4,
     interface::Interface,
     network::{NETWORK_INTERNAL, Network},
     node::Node,
@@ -10,50 +10,42 @@ use overlay_common::{
     walk::Walk,
 };
 use overlay_ebpf::{
-    answer::time_exceeded,
-    arrival::admission::{ETHERNET, Packet},
+    arrival::admission::Packet,
     decision::{
-        budget::Answer, cache::OUTSIDE_RECEIVER, outbound, path_mtu, socket::is_same,
+        cache::{Hints, OUTSIDE_RECEIVER},
+        outbound,
+        socket::is_same,
         verdict::Verdict,
     },
-    packet::{
-        header::{Ipv4, Ipv6, PROTOCOL_TCP},
-        side::Side,
-    },
+    packet::{header::PROTOCOL_TCP, side::Side, transport::Icmp},
 };
 
-use super::{nat, transit_nat};
 use crate::{
-    map::{
-        self, config, scratch,
-        work::{Work, barrier},
+    map::{self, config, state::barrier},
+    program::{
+        TcFrame,
+        nat::{rewrite, transit},
+        parse::Parsed,
+        respond,
     },
-    program::{TcFrame, answer, outlined::outlined_verdict},
 };
 
-/// Sends a packet for an address outside the network to the host, with the container's transit address as its source.
-/// `work.key` is its flow, or has the scope 0.
+/// Sends a packet for an address outside of the network to the host, with the container's transit address as its source.
 #[inline(always)]
-pub(in crate::program) fn leave(
+pub(in crate::program) fn send(
     frame: &mut TcFrame,
     interface: &Interface,
-    work: &mut Work,
+    parsed: &Parsed,
+    hints: &mut Hints,
 ) -> Result<Verdict, Reason> {
-    outlined_verdict(frame, work, |frame, work| {
-        if work.key.scope != 0 {
-            let key = &work.key;
-            map::contact::note(&key.destination, key.destination_port, key.protocol());
-        }
-        // The way to the DNS server depends on the port.
-        work.is_cacheable &= !outbound::is_dns(&work.packet.destination);
-        work.tracking.needs |= OUTSIDE_RECEIVER;
-        barrier();
-        send(frame, interface, &work.packet)
-    })
-}
-
-#[inline(always)]
-fn send(frame: &mut TcFrame, interface: &Interface, packet: &Packet) -> Result<Verdict, Reason> {
+    let (key, packet) = (&parsed.key, &parsed.ip);
+    if !parsed.is_orphan && parsed.icmp != Icmp::Error {
+        map::contact::note(&key.destination, key.destination_port, key.protocol());
+    }
+    // The way to the DNS server's address depends on the port.
+    hints.is_uncacheable |= outbound::is_dns(&key.destination);
+    hints.tracking.needs |= OUTSIDE_RECEIVER;
+    barrier();
     let node = map::node::get().ok_or(Reason::NoRoute)?;
     if node.gateway_ifindex == 0 {
         return Err(Reason::NoRoute);
@@ -66,65 +58,58 @@ fn send(frame: &mut TcFrame, interface: &Interface, packet: &Packet) -> Result<V
         (&interface.ipv6, &interface.transit_ipv6)
     };
     // The only other source that is admitted is a link-local one.
-    if outbound::source(frame, packet.is_v4)? != *own {
+    if !is_same(&key.source, own) {
         return Err(Reason::NoRoute);
     }
     if transit.is_unspecified() {
         return Err(Reason::NoTransitAddress);
     }
-    if outbound::expires_at_next_hop(frame, packet)? && !is_of_this_node(&packet.destination) {
-        let mut verdict = Verdict::PASS;
-        send_time_exceeded(frame, network, packet, &mut verdict)?;
-        return Ok(verdict);
+    if outbound::expires_at_next_hop(frame, packet)? && !is_of_this_node(&key.destination) {
+        respond::time_exceeded(frame, network, packet)?;
+        return Ok(respond::back(frame, Walk::TimeExceeded));
     }
-
-    if packet.protocol == PROTOCOL_TCP && frame.0.is_tunnelled_aggregate() {
+    if packet.protocol == PROTOCOL_TCP && frame.0.is_tunnel_gso() {
         map::relay::note(frame.0.ifindex());
         return Err(Reason::TunnelledAggregate);
     }
-    // In a map, so that the verifier checks the following code only once.
-    let verdict = &mut map::work::current()?.verdict;
-    *verdict = if is_for_dns_namespace(frame, node, packet) {
+
+    // Point of no return.
+    transit::translate(frame, &parsed.transport, Side::Source, own, transit)?;
+    frame.0.store(0, &node.gateway_mac)?;
+    barrier();
+    Ok(if is_for_dns_namespace(frame, node, packet) {
         Verdict::redirect(node.dns_ifindex, Walk::Outside)
     } else {
         Verdict::to_host(node.gateway_near, Walk::Outside)
-    };
-    barrier();
-
-    // Point of no return.
-    transit_nat::translate(frame, Side::Source, own, transit)?;
-    frame.0.store(0, &node.gateway_mac)?;
-    Ok(*verdict)
+    })
 }
 
-/// Lets the host's kernel put the fragments of a packet for a virtual address together. Its transit address keeps the
+/// Passes a fragment for a virtual IP to the host's kernel, which reassembles its packet. The transit address keeps the
 /// container's packets apart from those of others.
 #[inline(always)]
 pub(in crate::program) fn reassemble(
     frame: &mut TcFrame,
     interface: &Interface,
-    work: &mut Work,
+    parsed: &Parsed,
 ) -> Result<Verdict, Reason> {
-    outlined_verdict(frame, work, |frame, work| {
-        let node = map::node::get().ok_or(Reason::UnknownFragment)?;
-        let transit = if work.packet.is_v4 {
-            &interface.transit_ipv4
-        } else {
-            &interface.transit_ipv6
-        };
-        if node.gateway_ifindex == 0 || transit.is_unspecified() {
-            return Err(Reason::UnknownFragment);
-        }
+    let node = map::node::get().ok_or(Reason::UnknownFragment)?;
+    let transit = if parsed.ip.is_v4 {
+        &interface.transit_ipv4
+    } else {
+        &interface.transit_ipv6
+    };
+    if node.gateway_ifindex == 0 || transit.is_unspecified() {
+        return Err(Reason::UnknownFragment);
+    }
 
-        // Point of no return.
-        nat::address(frame, &work.transport, Side::Source, transit)?;
-        frame.0.store(0, &node.gateway_mac)?;
-        Ok(Verdict::redirect(node.gateway_ifindex, Walk::Outside))
-    })
+    // Point of no return.
+    rewrite::address(frame, &parsed.transport, Side::Source, transit)?;
+    frame.0.store(0, &node.gateway_mac)?;
+    Ok(Verdict::redirect(node.gateway_ifindex, Walk::Outside))
 }
 
-/// DNS queries go to the server's own namespace, where no rule of the host applies. It ends with the agent; then the
-/// host's stack says at once that nobody answers.
+/// DNS queries go to the server's own namespace, where no rule of the host applies. If that namespace has ended
+/// with the agent, the host's stack refuses them at once.
 #[inline(always)]
 fn is_for_dns_namespace(frame: &TcFrame, node: &Node, packet: &Packet) -> bool {
     node.dns_ifindex != 0
@@ -142,10 +127,10 @@ fn may_leave(frame: &TcFrame, network: &Network, packet: &Packet) -> Result<(), 
     }
     // Clouds have services at link-local IPv4 addresses. IPv6 has them on every link, and never routes them.
     let is_link_local = !packet.is_v4 && outbound::is_link_local(&packet.destination);
-    if is_link_local || is_same(&packet.destination, &STAND_IN_IPV4) {
+    if is_link_local || is_same(&packet.destination, &SNAT_IPV4) {
         return Err(Reason::NoRoute);
     }
-    if map::transit::behind(&packet.destination).is_some() {
+    if map::transit::endpoint_of(&packet.destination).is_some() {
         return Err(Reason::TransitDestination);
     }
     if outbound::looks_like_vxlan(frame, packet, config::port()) {
@@ -158,34 +143,4 @@ fn may_leave(frame: &TcFrame, network: &Network, packet: &Packet) -> Result<(), 
 #[inline(always)]
 fn is_of_this_node(address: &Address) -> bool {
     outbound::is_dns(address) || map::transit::is_own(address)
-}
-
-/// Sends the container an ICMP "time exceeded" from its network's gateway.
-#[inline(always)]
-fn send_time_exceeded(
-    frame: &mut TcFrame,
-    network: &Network,
-    packet: &Packet,
-    verdict: &mut Verdict,
-) -> Result<(), Reason> {
-    if path_mtu::is_icmp_error_forbidden(frame, packet)? {
-        return Err(Reason::HopLimit);
-    }
-    map::budget::take(Answer::TimeExceeded, frame.0.ifindex())?;
-    *verdict = if packet.is_v4 {
-        let (ethernet, ip) = (frame.header(0)?, frame.header(ETHERNET)?);
-        let start = frame.header(ETHERNET + size_of::<Ipv4>())?;
-        let gateway = &network.gateway_ipv4;
-        let reply =
-            scratch::fill(|reply| time_exceeded::reply_v4(ethernet, ip, start, gateway, reply))?;
-        answer::back_to_container(frame, reply, Walk::TimeExceeded)?
-    } else {
-        let (ethernet, ip) = (frame.header(0)?, frame.header(ETHERNET)?);
-        let start = frame.header(ETHERNET + size_of::<Ipv6>())?;
-        let gateway = &network.gateway_ipv6;
-        let reply =
-            scratch::fill(|reply| time_exceeded::reply_v6(ethernet, ip, start, gateway, reply))?;
-        answer::back_to_container(frame, reply, Walk::TimeExceeded)?
-    };
-    Ok(())
 }

@@ -1,9 +1,9 @@
 //! Learns the MTU of the paths to other nodes.
 
 use overlay_ebpf::{
-    answer::too_big,
     arrival::admission::ETHERNET,
     packet::header::{ETHERTYPE_IPV6, Ethernet, Ipv6, PROTOCOL_ICMPV6, PacketTooBig},
+    response::too_big,
 };
 
 use crate::{
@@ -14,7 +14,7 @@ use crate::{
 /// Stores what a router reports about a packet to a peer. The host gets the report as well. If it arrives at a device
 /// that does not lead to the peer, the host's rules decide whether it counts.
 #[inline(always)]
-pub(in crate::program) fn learn(frame: &mut TcFrame) {
+pub(in crate::program) fn learn_mtu(frame: &mut TcFrame) {
     let is_v6 = frame
         .header::<Ethernet>(0)
         .is_ok_and(|ethernet| ethernet.ethertype == ETHERTYPE_IPV6);
@@ -33,7 +33,7 @@ fn learn_from(frame: &mut TcFrame) {
     let report = too_big::read(frame, &local, config::port(), map::path::secret());
     let Some(report) = report else { return };
     if map::peer::id_at(&report.receiver, frame.0.ifindex()).is_some() {
-        map::path::remember(&report);
+        map::path::insert(&report);
     } else if map::peer::id_of(&report.receiver).is_some() {
         map::path::leave_to_host();
     }

@@ -15,88 +15,85 @@ use overlay_ebpf::{
     },
     decision::{outbound, socket::is_same},
 };
+use zerocopy::FromZeros as _;
 
-use super::{neighbour, next_hop, next_hop::Holder};
+use super::{
+    neighbour,
+    next_hop::{self, Holder, Station},
+};
 use crate::{
-    map::{self, work::Work},
-    program::TcFrame,
+    map::{self, state::Slot},
+    program::{TcFrame, origin::Origin},
 };
 
-/// If a function begins by reading the frame, LLVM passes it the frame's bounds as 32-bit numbers, which the verifier
-/// refuses.
 #[inline(always)]
-fn sources(frame: &TcFrame) -> Result<Sources, Reason> {
-    map::work::barrier();
-    switch::sources(frame)
+pub(in crate::program) fn read<'a>(
+    frame: &TcFrame,
+    slot: &'a mut Slot<Sources>,
+) -> Result<&'a Sources, Reason> {
+    Ok(slot.fill(|| switch::sources(frame))?)
 }
 
 /// Checks the sources of a frame from an endpoint without a source check, and learns its Ethernet address.
-#[inline(never)]
+#[inline(always)]
 pub(in crate::program) fn check_endpoint(
     frame: &TcFrame,
+    Sources { source, announced }: &Sources,
     interface: &Interface,
-    work: &mut Work,
 ) -> Result<(), Reason> {
-    let sources = sources(frame)?;
-    let (mac, ifindex) = (switch::sender(frame)?, frame.0.ifindex());
-    (work.key.source, work.key.destination) = (sources.source, sources.announced);
-    map::work::barrier();
-    let (source, announced) = (&work.key.source, &work.key.destination);
+    let (mac, ifindex, vni) = (switch::sender(frame)?, frame.0.ifindex(), interface.vni);
     let is_own = |address| is_same(address, &interface.ipv4) || is_same(address, &interface.ipv6);
-    if !is_own(source) && is_taken(work.vni, source, NOBODY) {
+    if !is_own(source) && is_taken(vni, source, NOBODY) {
         return Err(Reason::AddressTaken);
     }
-    let is_moved = !announced.is_unspecified() && is_own(announced);
-    if !is_moved && is_taken(work.vni, announced, NOBODY) {
+    let announces_own = !announced.is_unspecified() && is_own(announced);
+    if !announces_own && is_taken(vni, announced, NOBODY) {
         return Err(Reason::AddressTaken);
     }
     if mac != mac_number(&interface.mac) {
-        learn(mac, ifindex, NOBODY, work)?;
+        learn(vni, mac, ifindex, NOBODY)?;
     }
-    if is_moved {
+    if announces_own {
         map::switch::announce_mac(ifindex, mac);
     }
     Ok(())
 }
 
-/// Checks what the node `work.mesh_peer` announces, and learns the frame's Ethernet source.
-#[inline(never)]
-pub(in crate::program) fn check_peer(frame: &TcFrame, work: &mut Work) -> Result<(), Reason> {
-    let peer = work.mesh_peer;
-    work.key.destination = sources(frame)?.announced;
-    map::work::barrier();
-    if is_taken(work.vni, &work.key.destination, peer) {
+/// Checks the address that a peer's frame announces, and learns the frame's Ethernet source.
+#[inline(always)]
+pub(in crate::program) fn check_peer(
+    frame: &TcFrame,
+    sources: &Sources,
+    origin: &Origin,
+) -> Result<(), Reason> {
+    if is_taken(origin.vni, &sources.announced, origin.peer) {
         return Err(Reason::AddressTaken);
     }
-    learn(switch::sender(frame)?, 0, peer, work)
+    learn(origin.vni, switch::sender(frame)?, 0, origin.peer)
 }
 
-/// Stores that an Ethernet address is behind a host end or a peer, unless it is an endpoint's own.
-#[inline(always)]
-fn learn(mac: u64, ifindex: u32, peer: u32, work: &mut Work) -> Result<(), Reason> {
-    if switch::is_group(mac) || mac == GATEWAY {
+/// Stores that an Ethernet address is behind a host end or a peer. Fails if it is another endpoint's own.
+#[inline(never)]
+fn learn(vni: u32, mac: u64, ifindex: u32, peer: u32) -> Result<(), Reason> {
+    let key = StationKey::new(vni, mac);
+    if switch::is_group(mac) || mac == GATEWAY || map::switch::station(&key) != 0 {
         return Err(Reason::AddressTaken);
     }
-    let key = StationKey::new(work.vni, mac);
-    if map::switch::station(&key) != 0 {
-        return Err(Reason::AddressTaken);
-    }
-    if next_hop::holder(mac, work) == Holder::Remote && !work.task.is_unspecified() {
-        return if work.peer == peer {
+    let mut station = Station::new_zeroed();
+    let holder = next_hop::lookup(vni, mac, &mut station);
+    if holder == Holder::Remote && !station.address.is_unspecified() {
+        return if station.peer == peer {
             Ok(())
         } else {
             Err(Reason::AddressTaken)
         };
     }
-    let address = Address::UNSPECIFIED;
-    map::switch::learn(
-        &key,
-        &Learned {
-            address,
-            ifindex,
-            peer,
-        },
-    );
+    let learned = Learned {
+        address: Address::UNSPECIFIED,
+        ifindex,
+        peer,
+    };
+    map::switch::learn(&key, &learned);
     Ok(())
 }
 
@@ -110,28 +107,22 @@ fn is_taken(vni: u32, address: &Address, peer: u32) -> bool {
     map::route::get(&key).is_some_and(|route| route.peer != NOBODY && route.peer != peer)
         || map::service::vip(&key).is_some()
         || neighbour::is_gateway(vni, address)
-        || map::endpoint::get(&key).is_some()
+        || map::endpoint::exists(&key)
 }
 
-/// Whether the node `work.mesh_peer` may have sent this frame of an encrypted network.
+/// Whether a peer may use the source of its frame in an encrypted network.
 #[inline(never)]
-pub(in crate::program) fn is_of_peer(frame: &TcFrame, work: &mut Work) -> bool {
-    let peer = work.mesh_peer;
-    let Ok(sources) = sources(frame) else {
-        return false;
-    };
-    work.key.source = sources.source;
-    map::work::barrier();
-    let source = &work.key.source;
-    let route = map::route::get(&EndpointKey::new(work.vni, *source));
+pub(in crate::program) fn are_of_peer(sources: &Sources, origin: &Origin) -> bool {
+    let (source, vni, peer) = (&sources.source, origin.vni, origin.peer);
+    let route = map::route::get(&EndpointKey::new(vni, *source));
     if route.is_some_and(|route| route.peer == peer) {
         return true;
     }
-    // No node has a lease for these.
+    // No node has a lease for link-local addresses.
     if !source.is_v4() && outbound::is_link_local(source) {
         return true;
     }
-    has_unchecked(work.vni, peer) && !is_taken(work.vni, source, peer)
+    has_unchecked(vni, peer) && !is_taken(vni, source, peer)
 }
 
 /// Whether a peer has endpoints without a source check.

@@ -1,7 +1,7 @@
 //! Everything that a container sends: TC ingress of the host end of its veth pair, or the far end of its netkit pair.
 
 use overlay_common::{
-    address::derived_mac,
+    address::Address,
     endpoint::{ENDPOINT_BALANCED, EndpointKey},
     interface::{INTERFACE_ENCRYPTED, INTERFACE_POLICY, Interface},
     marks::{MARK_FORBIDDEN, MARK_NO_ROOM, MARK_REFUSAL},
@@ -12,162 +12,218 @@ use overlay_common::{
 };
 use overlay_ebpf::{
     arrival::{
-        admission,
-        admission::{Admitted, Packet},
-        switch,
+        admission::{self, Admitted, Packet},
+        switch::{self, Sources},
     },
     decision::{
-        cache::{BALANCED_SENDER, SENDER_RULES, Scope},
-        next::Next,
+        cache::{BALANCED_SENDER, Hints, SENDER_RULES, Scope},
         protection::Protection,
         verdict::Verdict,
     },
-    packet::header::{ETHERTYPE_IPV6, Ethernet},
+    packet::{
+        copy::copy,
+        header::{ETHERTYPE_IPV6, Ethernet},
+        transport::Transport,
+    },
 };
+use zerocopy::FromZeros as _;
 
 use crate::{
     map::{
         self,
-        work::{Work, barrier},
+        state::{Slot, barrier},
     },
     program::{
-        TcFrame, answer,
+        TcFrame,
+        cache::{self, Miss},
         forward::{
-            deliver, encapsulate,
-            encapsulate::Tunnel,
-            group, neighbour, next_hop,
-            next_hop::{Holder, Receiver},
+            deliver,
+            encapsulate::{self, Tunnel},
+            group::{self, Fanout},
+            neighbour,
+            next_hop::{self, Holder, Station},
             outside, sources,
         },
         mesh,
-        outlined::{outlined, outlined_verdict},
-        policy,
-        policy::Ruling,
-        service,
-        service::Balanced,
+        nat::{self, Frontend},
+        origin::Sender,
+        outlined::{outlined, outlined_into},
+        parse::{self, Parsed},
+        policy::{self, PolicyVerdict},
+        respond,
+        service::{self, Request},
     },
 };
 
-/// Ethernet, IPv4 and TCP without options: what the kernel keeps together at the start of a packet.
+/// Ethernet, IPv4 and TCP without options: what the kernel keeps in the linear part of a packet.
 const HEADERS_V4: u32 = 54;
 /// Ethernet, IPv6 and a neighbour solicitation.
 const HEADERS_V6: u32 = 78;
 
-/// The result of the lookup in the network's endpoints and routes.
-struct Direct {
-    /// The verdict, if it is final.
-    verdict: Verdict,
-    destination: Destination,
+#[derive(Default)]
+pub(crate) struct Slots {
+    cache: cache::Slots,
+    full_path: FullPath,
 }
 
-#[derive(Clone, Copy, Eq, PartialEq)]
-enum Destination {
-    /// An endpoint; the verdict is final.
-    Endpoint,
-    /// An endpoint that uses services, so that the packet may be a task's answer.
-    ServiceClient,
-    /// A next hop on this node, behind `work.device`.
-    LocalNextHop,
-    /// A next hop on the node `work.peer`.
-    RemoteNextHop,
-    /// Whoever has the address `work.partner`, for which the frame asks.
-    Neighbour,
-    /// Whoever has asked for the address that the frame announces.
-    Asker,
-    /// The listeners of `work.listener.group`.
-    Group,
-    /// No endpoint: a service, an unused address, or an address outside of the network.
-    Other,
+#[derive(Default)]
+struct FullPath {
+    sender: Slot<Sender>,
+    step: Slot<Step>,
+    parsed: Slot<Parsed>,
+    nat: nat::Slots,
+    transport: Slot<Transport>,
+    policy: policy::Slots,
+    sources: Slot<Sources>,
+    fanout: Slot<Fanout>,
 }
 
-/// Decides about a packet from a container.
+/// What is left to do after the lookup of the destination in the network's endpoints and routes.
+// A narrower tag makes LLVM copy the fields through misaligned stack.
+#[repr(u64)]
+enum Step {
+    Done(Verdict),
+    /// The verdict delivers the packet to a container. The packet needs reverse NAT first if it is a task's reply.
+    ToClient(Verdict),
+    /// The packet is for a virtual IP, or needs another source port.
+    Service(Frontend),
+    /// The destination is in none of the network's subnets.
+    Outside,
+    /// The packet is for a next hop on this peer.
+    RemoteNextHop(u32),
+    /// The frame is an ARP request or a neighbour solicitation for this address.
+    Solicitation(Address),
+    /// The frame is an ARP reply or a neighbour advertisement for one endpoint.
+    Advertisement,
+    /// The frame is for the listeners of this group.
+    Group(Address),
+}
+
 #[inline(always)]
-pub(crate) fn decide(frame: &mut TcFrame) -> Result<Verdict, Reason> {
-    let mut direct = Direct {
-        verdict: Verdict::PASS,
-        destination: Destination::Endpoint,
-    };
+pub(crate) fn decide(
+    frame: &mut TcFrame,
+    slots: &mut Slots,
+    index: &mut map::cache::Index,
+) -> Result<Verdict, Reason> {
+    let (class, full) = (cache::classify_at_container(frame), &mut slots.full_path);
+    cache::lookup_or_decide(
+        frame,
+        class,
+        &mut slots.cache,
+        index,
+        |frame, miss, hints, verdict| full_path(frame, miss, full, hints, verdict),
+    )
+}
+
+/// Decides about a packet that the flow cache has no entry for.
+#[inline(always)]
+fn full_path(
+    frame: &mut TcFrame,
+    miss: Option<&Miss>,
+    slots: &mut FullPath,
+    hints: &mut Hints,
+    verdict: &mut Verdict,
+) -> Result<(), Reason> {
     let interface = map::interface::get(frame.0.ifindex()).ok_or(Reason::UnknownInterface)?;
-    if mesh::host::is_answer(interface, map::work::current()?) {
-        return outlined_verdict(frame, map::work::current()?, mesh::host::send_answer);
+    if let Some(Miss { headers, .. }) = miss
+        && let Some(port) = mesh::host::track_reply(interface, headers)
+    {
+        let slot = &mut slots.transport;
+        return outlined_into(verdict, || {
+            mesh::host::send_reply(frame, headers, port, slot, hints)
+        });
     }
-    let mut is_refused = false;
-    track(frame, interface, &mut is_refused)?;
-    if is_refused {
-        return Ok(Verdict::uncounted(frame.0.ifindex()));
+    // Read before the packet is admitted: if the kernel gives the entry to another endpoint meanwhile, that endpoint's
+    // addresses do not admit the packet.
+    let sender = slots.sender.zeroed();
+    sender.vni = interface.vni;
+    sender.protection = Protection::from_flag(interface.flags & INTERFACE_ENCRYPTED != 0);
+    barrier();
+    let policy = &mut slots.policy;
+    if !outlined(false, || {
+        apply_policy(frame, interface, sender, policy, hints)
+    })? {
+        *verdict = Verdict::uncounted(frame.0.ifindex());
+        return Ok(());
     }
     if !admission::is_checked(interface) {
-        check_other_sources(frame, interface)?;
+        check_other_sources(frame, interface, &mut slots.sources)?;
     }
-    forward_directly(frame, interface, &mut direct)?;
-    if direct.destination == Destination::Endpoint {
-        return Ok(direct.verdict);
-    }
-    let interface = map::interface::get(frame.0.ifindex()).ok_or(Reason::UnknownInterface)?;
-    let work = map::work::get(interface.vni, protection(interface))?;
-    match direct.destination {
-        Destination::ServiceClient | Destination::LocalNextHop => {
-            to_client(frame, work, direct.destination)
+    let step = slots.step.set(Step::Outside);
+    classify(frame, interface, sender, step, hints)?;
+
+    let group = match step {
+        Step::Done(decided) => {
+            copy(decided, verdict);
+            return Ok(());
         }
-        Destination::RemoteNextHop => outlined_verdict(frame, work, |frame, work| {
-            next_hop::to_node(frame, work, true)
-        }),
-        Destination::Neighbour | Destination::Group => {
-            if direct.destination == Destination::Neighbour {
-                if outlined(frame, work, false, answer_for_neighbour)? {
-                    return Ok(work.verdict);
-                }
-                work.listener.group = GROUP_UNCHECKED;
+        Step::ToClient(decided) => {
+            copy(decided, verdict);
+            let slots = (&mut slots.parsed, &mut slots.nat);
+            return service::reply::to_client(frame, sender.vni, slots, hints, verdict);
+        }
+        Step::Service(_) | Step::Outside => {
+            let slots = (&mut slots.parsed, &mut slots.nat);
+            return with_nat(frame, interface, sender, step, slots, hints, verdict);
+        }
+        Step::RemoteNextHop(peer) => {
+            return outlined_into(verdict, || next_hop::packet_to_node(frame, sender, *peer));
+        }
+        Step::Advertisement => return outlined_into(verdict, || to_asker(frame, sender)),
+        Step::Solicitation(target) => {
+            let mac = neighbour::mac_of(sender.vni, target);
+            if mac != 0 {
+                let walk = respond::neighbour::<0>(frame, target, mac_bytes(mac))?;
+                *verdict = respond::back(frame, walk);
+                return Ok(());
             }
-            outlined_verdict(frame, work, group::from_container)
+            GROUP_UNCHECKED
         }
-        Destination::Asker => outlined_verdict(frame, work, to_asker),
-        Destination::Endpoint | Destination::Other => forward_elsewhere(frame, interface, work),
-    }
+        Step::Group(address) => *address,
+    };
+    let fanout = slots.fanout.set(Fanout::new(sender.vni, group));
+    outlined_into(verdict, || group::from_container(frame, fanout, sender))
 }
 
-/// Applies the sender's rules, and finds the packet's connection if it may have one. Marks a packet that `to_container` has
-/// to refuse.
-#[inline(never)]
-fn track(frame: &mut TcFrame, interface: &Interface, is_refused: &mut bool) -> Result<(), Reason> {
-    let work = map::work::current()?;
-    (work.session, work.is_displaced) = (0, false);
+/// Applies the container's rules, and tracks connections without NAT. False if the packet is to be refused: it is marked then,
+/// and `to_container` turns it into the refusal.
+#[inline(always)]
+fn apply_policy(
+    frame: &mut TcFrame,
+    interface: &Interface,
+    sender: &mut Sender,
+    slots: &mut policy::Slots,
+    hints: &mut Hints,
+) -> Result<bool, Reason> {
     let has_policy = interface.flags & INTERFACE_POLICY != 0;
-    work.tracking.vni = interface.vni;
-    work.tracking.needs = (u32::from(has_policy) * SENDER_RULES)
+    hints.tracking.vni = sender.vni;
+    hints.tracking.needs = (u32::from(has_policy) * SENDER_RULES)
         | (u32::from(is_balanced(interface)) * BALANCED_SENDER);
     barrier();
-    if work.tracking.needs == 0 {
-        return Ok(());
+    if hints.tracking.needs == 0 {
+        return Ok(true);
     }
     if frame.0.mark() == MARK_REFUSAL {
         frame.0.set_mark(0);
-        work.scope = Scope::Flow;
-        return Ok(());
+        hints.scope = Scope::Flow;
+        return Ok(true);
     }
     pull_headers(frame)?;
-    let ruling = policy::apply(frame, interface, work, false);
-    // Without rules, a packet that cannot be read has no connection.
-    if ruling.is_err() && work.tracking.needs & SENDER_RULES == 0 {
-        return Ok(());
-    }
-    match ruling? {
-        Ruling::Pass => {}
-        ruling @ (Ruling::Refuse | Ruling::NoRoom) => {
-            frame.0.set_mark(if ruling == Ruling::Refuse {
-                MARK_FORBIDDEN
-            } else {
-                MARK_NO_ROOM
-            });
-            (work.is_cacheable, *is_refused) = (false, true);
-        }
-        Ruling::Drop => return Err(Reason::Forbidden),
-        Ruling::Wait => return Err(Reason::RulesPending),
-    }
-    Ok(())
+    let mark = match policy::egress(frame, interface, sender, slots, hints) {
+        Ok(PolicyVerdict::Pass) => return Ok(true),
+        // Without rules, a packet that cannot be parsed only has no connection.
+        Err(_) if hints.tracking.needs & SENDER_RULES == 0 => return Ok(true),
+        Ok(PolicyVerdict::Refuse) => MARK_FORBIDDEN,
+        Ok(PolicyVerdict::TableFull) => MARK_NO_ROOM,
+        Ok(PolicyVerdict::Drop) => return Err(Reason::Forbidden),
+        Ok(PolicyVerdict::Pending) => return Err(Reason::RulesPending),
+        Err(reason) => return Err(reason),
+    };
+    frame.0.set_mark(mark);
+    Ok(false)
 }
 
-/// Whether the endpoint's network has services whose packets are translated.
+/// Whether the endpoint's network has virtual IPs whose packets get NAT.
 #[inline(never)]
 fn is_balanced(interface: &Interface) -> bool {
     let own = if interface.ipv4.is_unspecified() {
@@ -177,17 +233,17 @@ fn is_balanced(interface: &Interface) -> bool {
     };
     map::config::packet_lb() != 0
         && map::endpoint::get(&EndpointKey::new(interface.vni, *own))
-            .is_some_and(|it| it.flags & ENDPOINT_BALANCED != 0)
+            .is_some_and(|endpoint| endpoint.flags & ENDPOINT_BALANCED != 0)
 }
 
 #[inline(never)]
-fn check_other_sources(frame: &mut TcFrame, interface: &Interface) -> Result<(), Reason> {
+fn check_other_sources(
+    frame: &mut TcFrame,
+    interface: &Interface,
+    slot: &mut Slot<Sources>,
+) -> Result<(), Reason> {
     pull_headers(frame)?;
-    sources::check_endpoint(
-        frame,
-        interface,
-        map::work::get(interface.vni, protection(interface))?,
-    )
+    sources::check_endpoint(frame, sources::read(frame, slot)?, interface)
 }
 
 #[inline(always)]
@@ -202,223 +258,157 @@ fn pull_headers(frame: &mut TcFrame) -> Result<(), Reason> {
     Ok(())
 }
 
-// Not inlined, so that its stack is free again for the rest.
+/// Checks the frame's sources, and sets `step`. Not inlined, so that its stack is free again for that step.
 #[inline(never)]
-fn forward_directly(
+fn classify(
     frame: &mut TcFrame,
     interface: &Interface,
-    direct: &mut Direct,
+    sender: &Sender,
+    step: &mut Step,
+    hints: &mut Hints,
 ) -> Result<(), Reason> {
-    // Read before the packet is admitted: if the entry is given to another endpoint meanwhile, that endpoint's addresses
-    // do not admit it.
-    let network = (interface.vni, protection(interface));
     barrier();
     frame.0.unmark();
     pull_headers(frame)?;
-
-    let group = match admission::admit(frame, interface)? {
-        Admitted::Packet(packet) => {
-            direct.verdict = forward(frame, network, &packet, &mut direct.destination)?;
-            return Ok(());
-        }
+    match admission::admit(frame, interface)? {
+        Admitted::Packet(packet) => return route(frame, sender, &packet, step, hints),
         Admitted::ArpRequest { target } | Admitted::NeighbourSolicitation { target } => {
-            map::work::current()?.partner = target;
-            direct.destination = Destination::Neighbour;
-            return Ok(());
+            *step = Step::Solicitation(target);
         }
-        Admitted::Announcement if !frame.header::<Ethernet>(0)?.is_multicast() => {
-            direct.destination = Destination::Asker;
-            return Ok(());
+        Admitted::Announcement if frame.header::<Ethernet>(0)?.is_multicast() => {
+            *step = Step::Group(GROUP_ANNOUNCEMENT);
         }
-        Admitted::Announcement => GROUP_ANNOUNCEMENT,
+        Admitted::Announcement => *step = Step::Advertisement,
         Admitted::Group(packet) => {
             group::note_membership(frame, &packet);
-            group::of_packet(frame, &packet)?
+            *step = Step::Group(group::of_packet(frame, &packet)?);
         }
-    };
-    map::work::current()?.listener.group = group;
-    direct.destination = Destination::Group;
+    }
     Ok(())
 }
 
+/// Looks up the destination of a unicast packet: among this node's endpoints, then the routes, then the virtual IPs.
 #[inline(always)]
-fn forward(
+fn route(
     frame: &mut TcFrame,
-    (vni, protection): (u32, Protection),
+    sender: &Sender,
     packet: &Packet,
-    destination: &mut Destination,
-) -> Result<Verdict, Reason> {
-    let key = EndpointKey::new(vni, packet.destination);
+    step: &mut Step,
+    hints: &mut Hints,
+) -> Result<(), Reason> {
+    let key = EndpointKey::new(sender.vni, packet.destination);
     let mac = switch::receiver::<_, 0>(frame)?;
-    let keep = |is_outside| {
-        let work = map::work::get(vni, protection)?;
-        (work.packet, work.is_outside) = (*packet, is_outside);
-        Ok(work)
-    };
-    if map::work::current()?.is_displaced {
-        *destination = Destination::Other;
-        keep(false)?;
-        return Ok(Verdict::PASS);
+    if sender.needs_port_remap {
+        *step = Step::Service(service::frontend(map::service::vip(&key), key.vni));
+        return Ok(());
     }
     if let Some(endpoint) = map::endpoint::get(&key) {
-        if mac != mac_number(&endpoint.mac) && has_next_hop(mac, keep(false)?, destination)? {
-            return Ok(Verdict::PASS);
+        if mac == mac_number(&endpoint.mac) || !to_next_hop(frame, &key, mac, false, step)? {
+            let verdict = deliver::into_container(frame, &endpoint, Walk::Local)?;
+            *step = if endpoint.flags & ENDPOINT_BALANCED == 0 {
+                Step::Done(verdict)
+            } else {
+                Step::ToClient(verdict)
+            };
         }
-        if endpoint.flags & ENDPOINT_BALANCED != 0 {
-            *destination = Destination::ServiceClient;
-            keep(false)?;
-            return Ok(Verdict::PASS);
-        }
-        return deliver::into_container(frame, endpoint, Walk::Local);
+        return Ok(());
     }
     let route = match map::route::get(&key) {
         Some(route) if route.peer != NOBODY => route,
-        other => {
-            *destination = Destination::Other;
-            has_next_hop(mac, keep(other.is_none())?, destination)?;
-            return Ok(Verdict::PASS);
-        }
+        unused => return without_route(frame, &key, mac, unused.is_none(), step),
     };
     let remote = neighbour::remote_mac(route, &packet.destination);
-    if mac != remote && has_next_hop(mac, keep(false)?, destination)? {
-        return Ok(Verdict::PASS);
+    if mac != remote && to_next_hop(frame, &key, mac, false, step)? {
+        return Ok(());
     }
     let peer = map::peer::get(route.peer).ok_or(Reason::NoPeer)?;
-    let receiver = (mac_bytes(remote), Walk::Encapsulated);
-    encapsulate::to_peer(frame, Tunnel { vni, protection }, packet, receiver, peer)
+    let (tunnel, receiver) = (Tunnel::of(sender), (mac_bytes(remote), Walk::Encapsulated));
+    *step = Step::Done(encapsulate::to_peer(
+        frame, tunnel, packet, receiver, peer, hints,
+    )?);
+    Ok(())
 }
 
-/// Whether the packet in `work` names another endpoint than that of its IP destination. Sets `destination` if so.
+/// Sets `step` for a destination that no endpoint has.
 #[inline(always)]
-fn has_next_hop(mac: u64, work: &mut Work, destination: &mut Destination) -> Result<bool, Reason> {
-    *destination = match next_hop::receiver(mac, work) {
-        Receiver::Destination => return Ok(false),
-        Receiver::Local => Destination::LocalNextHop,
-        Receiver::Remote => Destination::RemoteNextHop,
-        Receiver::Nobody => return Err(Reason::NoNextHop),
-    };
-    Ok(true)
-}
-
-/// Answers an ARP request or a neighbour solicitation, and puts the verdict into `work`. `false`: no table has the address.
-#[inline(always)]
-fn answer_for_neighbour(frame: &mut TcFrame, work: &mut Work) -> Result<bool, Reason> {
-    let target = work.partner;
-    let mac = neighbour::mac_of(&target, work);
-    if mac == 0 {
-        return Ok(false);
+fn without_route(
+    frame: &TcFrame,
+    key: &EndpointKey,
+    mac: u64,
+    is_outside: bool,
+    step: &mut Step,
+) -> Result<(), Reason> {
+    if to_next_hop(frame, key, mac, is_outside, step)? {
+        return Ok(());
     }
-    work.verdict = if frame.header::<Ethernet>(0)?.ethertype == ETHERTYPE_IPV6 {
-        answer::neighbour_to_container(frame, target, mac_bytes(mac))?
-    } else {
-        answer::arp_to_container(frame, mac_bytes(mac))?
-    };
+    match map::service::vip(key).filter(|_| map::config::packet_lb() != 0) {
+        Some(vip) => *step = Step::Service(service::frontend(Some(vip), key.vni)),
+        None if is_outside => *step = Step::Outside,
+        None => return Err(Reason::NoRoute),
+    }
+    Ok(())
+}
+
+/// Sets `step` and returns true if the Ethernet destination `mac` names another endpoint than the IP destination `key`.
+#[inline(always)]
+fn to_next_hop(
+    frame: &TcFrame,
+    key: &EndpointKey,
+    mac: u64,
+    is_outside: bool,
+    step: &mut Step,
+) -> Result<bool, Reason> {
+    let mut station = Station::new_zeroed();
+    match next_hop::lookup_next_hop(key, mac, is_outside, &mut station) {
+        None => return Ok(false),
+        Some(Holder::Local) => {
+            *step = Step::ToClient(next_hop::to_endpoint(frame, station.ifindex)?);
+        }
+        Some(Holder::Remote) => *step = Step::RemoteNextHop(station.peer),
+        Some(Holder::Gone | Holder::Unknown) => return Err(Reason::NoNextHop),
+    }
     Ok(true)
 }
 
-/// An ARP reply or a neighbour advertisement for one endpoint.
+/// Sends an ARP reply or a neighbour advertisement to the endpoint that has asked for it.
 #[inline(always)]
-fn to_asker(frame: &mut TcFrame, work: &mut Work) -> Result<Verdict, Reason> {
-    match next_hop::holder(switch::receiver::<_, 0>(frame)?, work) {
-        Holder::Local => next_hop::to_endpoint(frame, work),
-        Holder::Remote => next_hop::to_node(frame, work, false),
+fn to_asker(frame: &mut TcFrame, sender: &Sender) -> Result<Verdict, Reason> {
+    let mut station = Station::new_zeroed();
+    match next_hop::lookup(sender.vni, switch::receiver::<_, 0>(frame)?, &mut station) {
+        Holder::Local => next_hop::to_endpoint(frame, station.ifindex),
+        Holder::Remote => next_hop::frame_to_node(frame, sender, station.peer),
         Holder::Gone | Holder::Unknown => Err(Reason::NoNextHop),
     }
 }
 
-/// Whether a container's packets must be encrypted between nodes.
+/// Sends a packet to a virtual IP, a reply to the client of a published port, or the container's own packet to the outside.
 #[inline(always)]
-fn protection(interface: &Interface) -> Protection {
-    Protection::from_flag(interface.flags & INTERFACE_ENCRYPTED != 0)
-}
-
-/// A packet for an endpoint of this node that may be a task's answer.
-#[inline(always)]
-fn to_client(
-    frame: &mut TcFrame,
-    work: &mut Work,
-    destination: Destination,
-) -> Result<Verdict, Reason> {
-    let walk = if service::restore(frame, work)? {
-        Walk::BalancedAnswer
-    } else {
-        Walk::Local
-    };
-    if destination == Destination::LocalNextHop {
-        return next_hop::to_endpoint(frame, work);
-    }
-    let key = EndpointKey::new(work.vni, work.packet.destination);
-    let endpoint = map::endpoint::get(&key).ok_or(Reason::NoEndpoint)?;
-    deliver::into_container(frame, endpoint, walk)
-}
-
-/// A packet for an address that no endpoint and no route has: for a service, or for the outside. `work` has the
-/// packet.
-#[inline(always)]
-fn forward_elsewhere(
+fn with_nat(
     frame: &mut TcFrame,
     interface: &Interface,
-    work: &mut Work,
-) -> Result<Verdict, Reason> {
-    let mut balanced = Balanced::NotAVip;
-    if map::config::packet_lb() != 0 {
-        balanced = service::balance(frame, work)?;
+    sender: &Sender,
+    step: &Step,
+    (parsed, nat): (&mut Slot<Parsed>, &mut nat::Slots),
+    hints: &mut Hints,
+    verdict: &mut Verdict,
+) -> Result<(), Reason> {
+    let parsed = parse::packet(frame, sender.vni, parsed);
+    barrier();
+    if let Step::Service(frontend) = step {
+        let request = Request {
+            interface,
+            sender,
+            frontend,
+            parsed: match parsed {
+                Err(Reason::ExtensionHeaders) => Err(Reason::Untranslatable),
+                other => other,
+            }?,
+        };
+        return service::to_task(frame, &request, nat, hints, verdict);
     }
-    if balanced == Balanced::Error {
-        balanced = service::report_to_task(frame, work)?;
+    let parsed = parsed?;
+    if mesh::reply::send(frame, sender, parsed, nat, hints, verdict)? {
+        return Ok(());
     }
-    if balanced == Balanced::Refused {
-        balanced = service::refuse(frame, work)?;
-    }
-    match balanced {
-        Balanced::NotAVip | Balanced::Error if work.is_outside => {
-            to_outside(frame, interface, work)
-        }
-        Balanced::NotAVip | Balanced::Error | Balanced::Refused => Err(Reason::NoRoute),
-        Balanced::Answered(walk) => {
-            frame.0.set_mark(MARK_REFUSAL);
-            Ok(answer::back(frame, walk))
-        }
-        Balanced::Unordered => outside::reassemble(frame, interface, work),
-        Balanced::ToLocalTask => outlined_verdict(frame, work, to_local_task),
-        Balanced::ToRemoteTask => outlined_verdict(frame, work, to_remote_task),
-    }
-}
-
-/// A balanced packet for a task of this node.
-#[inline(always)]
-fn to_local_task(frame: &mut TcFrame, work: &mut Work) -> Result<Verdict, Reason> {
-    let key = EndpointKey::new(work.vni, work.packet.destination);
-    let endpoint = map::endpoint::get(&key).ok_or(Reason::NoEndpoint)?;
-    deliver::into_container(frame, endpoint, Walk::Balanced)
-}
-
-/// A balanced packet for a task of another node.
-#[inline(always)]
-fn to_remote_task(frame: &mut TcFrame, work: &mut Work) -> Result<Verdict, Reason> {
-    let peer = map::peer::get(work.peer).ok_or(Reason::NoPeer)?;
-    let receiver = (derived_mac(&work.packet.destination), Walk::Balanced);
-    let tunnel = Tunnel {
-        vni: work.vni,
-        protection: work.protection,
-    };
-    encapsulate::to_peer(frame, tunnel, &work.packet, receiver, peer)
-}
-
-/// A packet for an address outside the network: a task's answer to an outside client, or a container's own traffic.
-#[inline(always)]
-fn to_outside(
-    frame: &mut TcFrame,
-    interface: &Interface,
-    work: &mut Work,
-) -> Result<Verdict, Reason> {
-    let mut next = mesh::answer::decide(frame, work)?;
-    if next == Next::Error {
-        next = mesh::answer::report(frame, work)?;
-    }
-    if next == Next::NotOurs || next == Next::Error {
-        return outside::leave(frame, interface, work);
-    }
-    work.scope = Scope::Flow;
-    mesh::carry_out(frame, work, next, Reason::NoRoute)
+    outlined_into(verdict, || outside::send(frame, interface, parsed, hints))
 }

@@ -1,5 +1,5 @@
-//! TC egress of the gateway's near end: packets of the host for transit addresses, its own ones and answers from
-//! outside, and those of published ports' clients. Answers of the DNS server's namespace are treated alike at TC ingress.
+//! TC egress of the gateway's near end: what the host sends or forwards to a container's transit address, and what it forwards
+//! from the clients of published ports. Replies from the DNS server's namespace are treated alike, at TC ingress.
 
 use overlay_common::{
     endpoint::Endpoint,
@@ -12,21 +12,25 @@ use overlay_ebpf::{
         admission,
         admission::{ETHERNET, Packet},
     },
-    decision::{cache::glance, outbound, path_mtu, verdict::Verdict},
+    decision::{cache::peek_ports, outbound, path_mtu, verdict::Verdict},
     packet::{
         copy::copy,
         header::{ETHERTYPE_IPV4, ETHERTYPE_IPV6, Ethernet},
         side::Side,
+        transport::Transport,
     },
 };
 
 use crate::{
-    map::{self, scratch, work::barrier},
+    map::{
+        self, scratch,
+        state::{Slot, barrier},
+    },
     program::{
         TcFrame,
-        forward::{oversize, transit_nat},
+        forward::oversize,
         mesh::host,
-        service::reassembly,
+        nat::{reassembly, transit},
     },
 };
 
@@ -37,27 +41,34 @@ const SENDER: u32 = 6;
 const HEADERS_V4: u32 = 54;
 const HEADERS_V6: u32 = 74;
 
-/// Decides about a packet from the host, or from the DNS server's namespace. Each has a copy of its own: if two programs
-/// share one, the compiler makes a function of it that the verifier refuses.
+#[derive(Default)]
+pub(crate) struct Slots {
+    packet: Slot<Packet>,
+    transport: Slot<Transport>,
+}
+
+/// Decides about a packet from the host, or from the DNS server's namespace. Each program has a copy of this function: if
+/// both share one, the compiler makes a function of it that the verifier refuses.
 #[inline(always)]
-pub(crate) fn decide<const IS_DNS: bool>(frame: &mut TcFrame) -> Result<Verdict, Reason> {
+pub(crate) fn decide<const IS_DNS: bool>(
+    frame: &mut TcFrame,
+    slots: &mut Slots,
+) -> Result<Verdict, Reason> {
     frame.0.pull(HEADERS_V4);
     let Ok(ethernet) = frame.header::<Ethernet>(0) else {
         return Ok(Verdict::PASS);
     };
-    let work = map::work::current()?;
-    work.packet = match ethernet.ethertype {
+    let packet = slots.packet.set(match ethernet.ethertype {
         ETHERTYPE_IPV4 => admission::ipv4(frame, ETHERNET)?,
         ETHERTYPE_IPV6 => {
             frame.0.pull(HEADERS_V6);
             admission::ipv6(frame, ETHERNET)?
         }
         _ => return Ok(Verdict::PASS),
-    };
+    });
     barrier();
-    let packet = &work.packet;
     if !IS_DNS && reassembly::is_returning(frame) {
-        return send_back(frame, packet);
+        return send_back(frame, packet, &mut slots.transport);
     }
     // The host announces itself on every device, but nobody listens on this one.
     if admission::is_multicast(&packet.destination) {
@@ -67,14 +78,14 @@ pub(crate) fn decide<const IS_DNS: bool>(frame: &mut TcFrame) -> Result<Verdict,
     if outbound::is_dns_refusal(frame, packet) && map::socket::is_dns_awaited() {
         return Err(Reason::DnsRestart);
     }
-    let Some(place) = map::transit::behind(&packet.destination) else {
+    let Some(container) = map::transit::endpoint_of(&packet.destination) else {
         if IS_DNS || !map::transit::is_own(&packet.destination) {
             return Err(Reason::UnusedTransitAddress);
         }
-        return host::from_client(frame, packet);
+        return host::from_client(frame, packet, &mut slots.transport);
     };
-    let endpoint = map::endpoint::get(place).ok_or(Reason::UnusedTransitAddress)?;
-    let network = map::network::get(place.vni).ok_or(Reason::UnusedTransitAddress)?;
+    let endpoint = map::endpoint::get(container).ok_or(Reason::UnusedTransitAddress)?;
+    let network = map::network::get(container.vni).ok_or(Reason::UnusedTransitAddress)?;
     if network.flags & NETWORK_INTERNAL != 0 && !outbound::is_dns_answer(frame, packet) {
         return Err(Reason::Internal);
     }
@@ -88,45 +99,48 @@ pub(crate) fn decide<const IS_DNS: bool>(frame: &mut TcFrame) -> Result<Verdict,
         note_contact(frame);
     }
 
+    let transport = transit::find_transport(frame, packet.is_v4, &mut slots.transport)?;
+
     // Point of no return.
-    transit_nat::translate(
-        frame,
-        Side::Destination,
-        &packet.destination,
-        &place.address,
-    )?;
-    let verdict = hand_over(frame, packet, endpoint)?;
+    let (from, to) = (&packet.destination, &container.address);
+    transit::translate(frame, transport, Side::Destination, from, to)?;
+    let verdict = hand_over(frame, packet, &endpoint)?;
     if is_oversize {
         return Ok(oversize::send(frame, verdict.ifindex));
     }
     Ok(verdict)
 }
 
-/// A stream of datagrams may go on without a word from the container.
+/// Keeps the sender in `CONTACTED`: datagrams may keep coming while the container sends nothing.
 #[inline(never)]
 fn note_contact(frame: &TcFrame) {
     barrier();
-    glance(frame, |source, protocol, ports| {
+    peek_ports(frame, |source, protocol, ports| {
         map::contact::note(&source, ports.source.to_bytes(), protocol);
     });
 }
 
-/// Sends a packet that the kernel has put together back to where its fragments came from: to the host end of a
+/// Sends a packet that the kernel has reassembled back to where its fragments came from: to the host end of a
 /// container's pair, or for an outside client to this device, where `from_underlay` runs.
 #[inline(always)]
-fn send_back(frame: &mut TcFrame, packet: &Packet) -> Result<Verdict, Reason> {
+fn send_back(
+    frame: &mut TcFrame,
+    packet: &Packet,
+    slot: &mut Slot<Transport>,
+) -> Result<Verdict, Reason> {
     let transit = outbound::source(frame, packet.is_v4)?;
-    let Some(place) = map::transit::behind(&transit) else {
+    let Some(container) = map::transit::endpoint_of(&transit) else {
         let ifindex = frame.0.ifindex();
         return Ok(Verdict::receive(ifindex));
     };
-    let ifindex = map::endpoint::get(place)
+    let ifindex = map::endpoint::get(container)
         .ok_or(Reason::UnusedTransitAddress)?
         .ifindex;
     let interface = map::interface::get(ifindex).ok_or(Reason::UnknownInterface)?;
+    let transport = transit::find_transport(frame, packet.is_v4, slot)?;
 
     // Point of no return.
-    transit_nat::translate(frame, Side::Source, &transit, &place.address)?;
+    transit::translate(frame, transport, Side::Source, &transit, &container.address)?;
     frame.0.store(0, &GATEWAY_MAC)?;
     frame.0.store(SENDER, &interface.mac)?;
     Ok(Verdict::receive(ifindex))

@@ -1,10 +1,10 @@
 //! TC ingress of a device whose packets have no Ethernet header, such as a VPN's: serves clients of published ports,
 //! and lets the rest pass.
 
-use overlay_common::{address::Address, flow::SCOPE_HOST, reason::Reason};
+use overlay_common::{reason::Reason, service::PortKey};
 use overlay_ebpf::{
-    arrival::{admission, admission::Packet},
-    decision::{next::Next, protection::Protection, verdict::Verdict},
+    arrival::admission::{self, Packet},
+    decision::{cache::Hints, verdict::Verdict},
     packet::header::{
         ETHERTYPE_IPV4, ETHERTYPE_IPV6, Ipv4, Ipv6, PROTOCOL_FRAGMENT, PROTOCOL_ICMP,
         PROTOCOL_ICMPV6,
@@ -12,8 +12,11 @@ use overlay_ebpf::{
 };
 
 use crate::{
-    map,
-    program::{TcFrame, mesh},
+    map::{
+        self,
+        state::{Slot, barrier},
+    },
+    program::{TcFrame, mesh, origin::Origin},
 };
 
 /// IPv6 and TCP.
@@ -22,18 +25,25 @@ const HEADERS: u32 = 60;
 /// Offset of an Ethernet header's type.
 const ETHERTYPE: u32 = 12;
 
-/// Decides about a packet from such a device.
+#[derive(Default)]
+pub(crate) struct Slots {
+    origin: Slot<Origin>,
+    mesh: mesh::Slots,
+    /// Nothing reads them: this hook has no flow cache.
+    hints: Slot<Hints>,
+    verdict: Slot<Verdict>,
+}
+
 #[inline(always)]
-pub(crate) fn decide(frame: &mut TcFrame) -> Result<Verdict, Reason> {
+pub(crate) fn decide(frame: &mut TcFrame, slots: &mut Slots) -> Result<Verdict, Reason> {
     if !prepare(frame) {
         return Ok(Verdict::PASS);
     }
-    let work = map::work::current()?;
-    let next = mesh::client::next(frame, work)?;
-    if next == Next::NotOurs {
-        return Ok(Verdict::PASS);
-    }
-    mesh::serve_and_carry_out(frame, work, next)
+    let (origin, hints) = (slots.origin.zeroed(), slots.hints.zeroed());
+    let verdict = slots.verdict.set(Verdict::PASS);
+    mesh::inbound(frame, origin, true, &mut slots.mesh, hints, verdict)?;
+    barrier();
+    Ok(*verdict)
 }
 
 /// Puts an Ethernet header before a packet that may be ours; returns whether it did. The kernel removes the header again
@@ -41,13 +51,11 @@ pub(crate) fn decide(frame: &mut TcFrame) -> Result<Verdict, Reason> {
 #[inline(never)]
 fn prepare(frame: &mut TcFrame) -> bool {
     frame.0.pull(HEADERS);
-    let Ok(work) = map::work::get(SCOPE_HOST, Protection::Plain) else {
-        return false;
-    };
-    if !may_be_ours(frame, &mut work.packet.is_v4) || frame.0.add_ethernet().is_err() {
+    let mut is_v4 = false;
+    if !may_be_ours(frame, &mut is_v4) || frame.0.add_ethernet().is_err() {
         return false;
     }
-    let ethertype = if work.packet.is_v4 {
+    let ethertype = if is_v4 {
         ETHERTYPE_IPV4
     } else {
         ETHERTYPE_IPV6
@@ -87,6 +95,6 @@ fn is_published(frame: &TcFrame, packet: &Packet, at: usize) -> bool {
     let Ok([_, _, first, second]) = frame.header::<[u8; 4]>(at) else {
         return false;
     };
-    let destination: Address = packet.destination;
-    mesh::published(destination, packet.protocol, [*first, *second]).is_some()
+    let key = PortKey::single(packet.destination, packet.protocol, [*first, *second]);
+    mesh::port::lookup(&key).is_some()
 }

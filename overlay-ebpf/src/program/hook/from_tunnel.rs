@@ -1,220 +1,129 @@
-//! TC ingress of the collect-metadata vxlan device: packets that the kernel decapsulated, and decrypted if needed.
+//! TC ingress of the collect-metadata vxlan device: packets that the kernel has decapsulated, and decrypted if needed.
 
 use overlay_common::{
     encryption,
-    endpoint::{ENDPOINT_BALANCED, ENDPOINT_ENCRYPTED, Endpoint, EndpointKey},
+    endpoint::EndpointKey,
     network::NETWORK_ENCRYPTED,
     reason::Reason,
     switch::{GROUP_ANNOUNCEMENT, GROUP_UNCHECKED},
-    walk::Walk,
 };
 use overlay_ebpf::{
-    arrival::{switch, underlay, underlay::Inner},
-    decision::{
-        protection::Protection,
-        verdict::{Delivery, Verdict},
+    arrival::{
+        switch::{self, Sources},
+        underlay::{self, Inner},
     },
+    decision::{cache::Hints, protection::Protection, verdict::Verdict},
     packet::header::{ETHERTYPE_IPV6, Ethernet},
 };
 
 use crate::{
     map::{
         self, config,
-        work::{Work, barrier},
+        state::{Slot, barrier},
     },
     program::{
-        TcFrame, answer,
-        forward::{deliver, group, next_hop, next_hop::Holder, sources},
-        mesh,
-        outlined::{outlined, outlined_verdict},
-        service,
+        TcFrame,
+        forward::{deliver, group, next_hop, sources},
+        origin::Origin,
+        receive::{self, Received, Step},
     },
 };
 
-/// What handles a frame next. It is as wide as a [`Reason`]: otherwise LLVM fills the rest of a result from any register,
-/// and the verifier refuses one that holds a pointer.
-#[repr(u32)]
-#[derive(Clone, Copy, Eq, PartialEq)]
-enum Handler {
-    /// Nothing: `work.verdict` is final.
-    Done,
-    /// Another node sent the packet in the ingress network.
-    Mesh,
-    /// The packet is for a container that uses services.
-    ServiceClient,
-    /// The packet is for the next hop behind `work.device`.
-    NextHop,
-    /// The frame is for the listeners of `work.listener.group`.
-    Group,
-}
+/// Ethernet and IPv4, or Ethernet and ARP.
+const HEADERS_V4: u32 = 42;
+/// Ethernet, IPv6 and a neighbour solicitation.
+const HEADERS_V6: u32 = 78;
 
-/// Decides about a packet from the vxlan device.
-#[inline(always)]
-pub(crate) fn decide(frame: &mut TcFrame) -> Result<Verdict, Reason> {
-    let (source, vni) = frame.0.tunnel().ok_or(Reason::Malformed)?;
-    let work = map::work::get(vni, Protection::Plain)?;
-    work.mesh_peer = map::peer::id_of(&source).ok_or(Reason::UnknownPeer)?;
-    work.received = received_protection(frame, work.mesh_peer)?;
-    match outlined(frame, work, Handler::Done, classify)? {
-        Handler::Done => Ok(work.verdict),
-        Handler::Mesh => mesh::peer::handle(frame, work),
-        Handler::Group => outlined_verdict(frame, work, group::from_peer),
-        handler @ (Handler::ServiceClient | Handler::NextHop) => to_client(frame, work, handler),
-    }
-}
-
-/// Decides about a decrypted packet for a container, which `from_underlay` has decapsulated in place of the device.
-#[inline(always)]
-pub(in crate::program) fn decrypted(
-    frame: &mut TcFrame,
-    work: &mut Work,
-) -> Result<Verdict, Reason> {
-    frame.0.unmark();
-    work.received = Protection::Encrypted;
-    let handler = outlined(frame, work, Handler::Done, |frame, work| {
-        to_container(frame, work)
-    })?;
-    let verdict = if handler == Handler::Done {
-        work.verdict
-    } else {
-        to_client(frame, work, Handler::ServiceClient)?
-    };
-    // Before Linux 6.15, `redirect_peer` keeps the packet's xfrm states, and the container's kernel would refuse it.
-    Ok(Verdict {
-        delivery: Delivery::ThroughHostEnd,
-        ..verdict
-    })
+#[derive(Default)]
+pub(crate) struct Slots {
+    receive: receive::Slots,
+    /// Nothing reads them: this hook has no flow cache.
+    hints: Slot<Hints>,
+    verdict: Slot<Verdict>,
 }
 
 #[inline(always)]
-fn classify(frame: &mut TcFrame, work: &mut Work) -> Result<Handler, Reason> {
-    // Ethernet and IPv4, or Ethernet and ARP.
-    frame.0.pull(42);
+pub(crate) fn decide(frame: &mut TcFrame, slots: &mut Slots) -> Result<Verdict, Reason> {
+    let (hints, verdict) = (slots.hints.zeroed(), slots.verdict.set(Verdict::PASS));
+    receive::decide::<false>(frame, &mut slots.receive, hints, verdict, classify)?;
+    barrier();
+    Ok(*verdict)
+}
+
+#[inline(always)]
+fn classify(frame: &mut TcFrame, mut received: Received<'_>) -> Result<(), Reason> {
+    read_origin(frame, received.origin)?;
+    frame.0.pull(HEADERS_V4);
     if frame.header::<Ethernet>(0)?.ethertype == ETHERTYPE_IPV6 {
-        // Ethernet, IPv6 and a neighbour solicitation.
-        frame.0.pull(78);
+        frame.0.pull(HEADERS_V6);
     }
-    let (vni, mac) = (work.vni, switch::receiver::<_, 0>(frame)?);
-    work.listener.group = match underlay::inner::<_, 0>(frame)? {
+    let (vni, mac) = (received.origin.vni, switch::receiver::<_, 0>(frame)?);
+    match underlay::inner::<_, 0>(frame)? {
+        Inner::Packet(_) if map::node::is_ingress(vni) => return Ok(()),
         Inner::Packet(packet) => {
-            work.packet = packet;
-            if mesh::is_ingress(vni) {
-                return Ok(Handler::Mesh);
+            let key = EndpointKey::new(vni, packet.destination);
+            let next_hop = next_hop::local_next_hop(&key, mac);
+            if next_hop == 0 {
+                let Some(endpoint) = map::endpoint::get(&key) else {
+                    return Err(deliver::why_missing(&key));
+                };
+                *received.step = Step::Endpoint(endpoint);
+                return Ok(());
             }
-            if !next_hop::is_local(mac, work) {
-                return to_container(frame, work);
-            }
-            admit_switched(frame, work)?;
-            next_hop::holder(mac, work);
-            return Ok(Handler::NextHop);
+            *received.step = Step::NextHop(next_hop);
         }
-        Inner::ArpRequest { target } => {
-            if let Some(endpoint) = map::endpoint::get(&EndpointKey::new(vni, target)) {
-                required_protection(endpoint, work.received)?;
-                let peer = map::peer::get(work.mesh_peer).ok_or(Reason::NoPeer)?;
-                work.verdict = answer::arp_through_device(frame, vni, peer, endpoint)?;
-                return Ok(Handler::Done);
+        Inner::ArpRequest { target } | Inner::NeighbourSolicitation { target } => {
+            if received.respond::<0>(frame, &target)? {
+                return Ok(());
             }
-            GROUP_UNCHECKED
+            *received.step = Step::Group(GROUP_UNCHECKED);
         }
-        Inner::NeighbourSolicitation { target } => {
-            let key = EndpointKey::new(vni, target);
-            if let Some(endpoint) = map::endpoint::get(&key) {
-                required_protection(endpoint, work.received)?;
-                let peer = map::peer::get(work.mesh_peer).ok_or(Reason::NoPeer)?;
-                work.verdict = answer::neighbour_through_device(frame, peer, &key, endpoint)?;
-                return Ok(Handler::Done);
-            }
-            GROUP_UNCHECKED
+        Inner::Announcement if switch::is_group(mac) => {
+            *received.step = Step::Group(GROUP_ANNOUNCEMENT);
         }
-        Inner::Announcement if !switch::is_group(mac) => {
-            admit_switched(frame, work)?;
-            if next_hop::holder(mac, work) != Holder::Local {
-                return Err(Reason::NoEndpoint);
-            }
-            work.verdict = next_hop::to_endpoint(frame, work)?;
-            return Ok(Handler::Done);
+        Inner::Announcement => {
+            admit_switched(frame, received.origin, received.sources)?;
+            let asker = next_hop::local_station(vni, mac).ok_or(Reason::NoEndpoint)?;
+            *received.step = Step::Done(next_hop::to_endpoint(frame, asker)?);
+            return Ok(());
         }
-        Inner::Announcement => GROUP_ANNOUNCEMENT,
-        Inner::Group(packet) => group::of_packet(frame, &packet)?,
-    };
-    admit_switched(frame, work)?;
-    Ok(Handler::Group)
+        Inner::Group(packet) => *received.step = Step::Group(group::of_packet(frame, &packet)?),
+    }
+    admit_switched(frame, received.origin, received.sources)
 }
 
-/// Checks a frame that does not go to the endpoint of its IP destination. Overwrites `work.device`.
 #[inline(never)]
-fn admit_switched(frame: &TcFrame, work: &mut Work) -> Result<(), Reason> {
-    let network = map::network::get(work.vni).ok_or(Reason::UnknownNetwork)?;
+fn read_origin(frame: &mut TcFrame, origin: &mut Origin) -> Result<(), Reason> {
+    let (source, vni) = frame.0.tunnel().ok_or(Reason::Malformed)?;
+    origin.vni = vni;
+    origin.peer = map::peer::id_of(&source).ok_or(Reason::UnknownPeer)?;
+    // xfrm selects the inbound state without the outer source, so another node may have encrypted the packet.
+    let encrypted_by = encryption::sender(config::mark(), frame.0.mark());
+    frame.0.unmark();
+    origin.protection = match encrypted_by {
+        None => Protection::Plain,
+        Some(peer) if peer == origin.peer => Protection::Encrypted,
+        Some(_) => return Err(Reason::ForeignSender),
+    };
+    Ok(())
+}
+
+/// Checks a frame that does not go to the endpoint of its IP destination.
+#[inline(never)]
+fn admit_switched(
+    frame: &TcFrame,
+    origin: &Origin,
+    slot: &mut Slot<Sources>,
+) -> Result<(), Reason> {
+    let sources = sources::read(frame, slot)?;
+    let network = map::network::get(origin.vni).ok_or(Reason::UnknownNetwork)?;
     if network.flags & NETWORK_ENCRYPTED != 0 {
-        if work.received == Protection::Plain {
+        if origin.protection == Protection::Plain {
             return Err(Reason::Cleartext);
         }
-        if !sources::is_of_peer(frame, work) {
+        if !sources::are_of_peer(sources, origin) {
             return Err(Reason::ForeignSender);
         }
     }
-    sources::check_peer(frame, work)
-}
-
-/// A packet for the container that has its destination.
-#[inline(always)]
-fn to_container(frame: &mut TcFrame, work: &mut Work) -> Result<Handler, Reason> {
-    // First, because it looks up another endpoint.
-    let is_of_peer = work.received == Protection::Encrypted && sources::is_of_peer(frame, work);
-    let endpoint = deliver::endpoint(&EndpointKey::new(work.vni, work.packet.destination))?;
-    if required_protection(endpoint, work.received)? == Protection::Encrypted && !is_of_peer {
-        return Err(Reason::ForeignSender);
-    }
-    if endpoint.flags & ENDPOINT_BALANCED != 0 {
-        return Ok(Handler::ServiceClient);
-    }
-    work.verdict = deliver::into_container(frame, endpoint, walk(endpoint))?;
-    Ok(Handler::Done)
-}
-
-/// A packet that may be a task's answer.
-#[inline(always)]
-fn to_client(frame: &mut TcFrame, work: &mut Work, handler: Handler) -> Result<Verdict, Reason> {
-    // In the map, where the verifier of Linux 6.1 does not lose one of its values.
-    work.verdict.walk = service::restore(frame, work)?.then_some(Walk::BalancedAnswer);
-    barrier();
-    if handler == Handler::NextHop {
-        return next_hop::to_endpoint(frame, work);
-    }
-    let endpoint = deliver::endpoint(&EndpointKey::new(work.vni, work.packet.destination))?;
-    let walk = work.verdict.walk.unwrap_or(walk(endpoint));
-    deliver::into_container(frame, endpoint, walk)
-}
-
-#[inline(always)]
-fn walk(endpoint: &Endpoint) -> Walk {
-    if endpoint.flags & ENDPOINT_ENCRYPTED != 0 {
-        Walk::Decrypted
-    } else {
-        Walk::Tunnelled
-    }
-}
-
-/// Whether the packet was encrypted by the peer that its outer source names. The kernel chooses the state that
-/// decrypts by other fields, so these may be two nodes.
-#[inline(always)]
-fn received_protection(frame: &mut TcFrame, peer_id: u32) -> Result<Protection, Reason> {
-    let sender = encryption::sender(config::mark(), frame.0.mark());
-    frame.0.unmark();
-    match sender {
-        None => Ok(Protection::Plain),
-        Some(sender) if sender == peer_id => Ok(Protection::Encrypted),
-        Some(_) => Err(Reason::ForeignSender),
-    }
-}
-
-/// Whether packets for an endpoint must be encrypted; fails if this one was not.
-#[inline(always)]
-fn required_protection(endpoint: &Endpoint, received: Protection) -> Result<Protection, Reason> {
-    let protection = Protection::from_flag(endpoint.flags & ENDPOINT_ENCRYPTED != 0);
-    if protection == Protection::Encrypted && received == Protection::Plain {
-        return Err(Reason::Cleartext);
-    }
-    Ok(protection)
+    sources::check_peer(frame, sources, origin)
 }

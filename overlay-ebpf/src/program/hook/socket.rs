@@ -155,7 +155,7 @@ fn redirect(
             redirect
         }
     };
-    if remember(sock, &request, &redirect) {
+    if store_original(sock, &request, &redirect) {
         counter::count_socket(redirect.walk.unwrap_or(walk));
         sock.set(redirect.address, redirect.port);
     }
@@ -164,7 +164,7 @@ fn redirect(
 
 /// Without the original destination, the process would see an address that it does not know.
 #[inline(always)]
-fn remember(sock: &Sock, request: &Request, redirect: &Redirect) -> bool {
+fn store_original(sock: &Sock, request: &Request, redirect: &Redirect) -> bool {
     let key = OriginalDestinationKey::new(sock.cookie(), redirect.address, redirect.port);
     let original = OriginalDestination {
         address: request.address,

@@ -3,7 +3,7 @@
 
 use overlay_common::{encryption, network::NETWORK_ENCRYPTED, reason::Reason};
 use overlay_ebpf::{
-    decision::{cache::glance, verdict::Verdict},
+    decision::{cache::peek_ports, verdict::Verdict},
     departure::{egress, egress::Egress},
     packet::header::{ETHERTYPE_IPV6, Ethernet, PROTOCOL_UDP},
 };
@@ -16,11 +16,11 @@ use crate::{
 /// Decides about a packet that is about to leave.
 #[inline(always)]
 pub(crate) fn decide(frame: &mut TcFrame) -> Result<Verdict, Reason> {
-    if cache::is_repeated(frame) {
+    if cache::is_replayed(frame) {
         return Ok(Verdict::PASS);
     }
     // Most packets end here.
-    let may_be_vxlan = glance(frame, |_, protocol, ports| {
+    let may_be_vxlan = peek_ports(frame, |_, protocol, ports| {
         protocol == PROTOCOL_UDP && ports.destination.get() == config::port()
     });
     if may_be_vxlan == Some(false) {

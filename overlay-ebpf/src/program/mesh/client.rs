@@ -1,159 +1,108 @@
-//! Packets from the underlay that are not VXLAN: a client's packet for a published port, an error about an answer, or
-//! mostly the host's own traffic, which is left alone.
+//! Packets from outside that are not VXLAN: a client's packet for a published port, an ICMP error about a reply, or, mostly,
+//! the host's own traffic.
 
 use overlay_common::{
-    flow::{FLOW_ENCRYPTED, FLOW_FORWARD, SCOPE_HOST},
+    flow::{FLOW_FORWARD, SCOPE_HOST},
     marks::CLIENT_PRIORITY,
     reason::Reason,
 };
 use overlay_ebpf::{
-    decision::{cache::Scope, next::Next, outbound, protection::Protection},
-    packet::{copy::copy, flow as keys, header::PROTOCOL_UDP, quote, transport, transport::Icmp},
+    decision::{cache::Hints, outbound, socket::is_same},
+    packet::{header::PROTOCOL_UDP, quote::Quote},
 };
 
-use super::{clients, host, published, read, serve};
+use super::{
+    Next, host,
+    port::{self, Published},
+};
 use crate::{
-    map::{
-        self,
-        work::{Work, barrier},
-    },
+    map,
     program::{
         TcFrame,
         forward::oversize::USUAL_FRAME,
-        outlined::outlined,
-        service::{flow, reassembly},
+        nat::{Translation, reassembly},
+        origin::Origin,
+        parse::Parsed,
     },
 };
 
-/// Decides about a packet from outside, also about ICMP errors; `work` has the scope of the host.
+/// Fills `published` if the programs serve the packet now. The host gets all others, and forwards those for published ports
+/// back to the programs.
 #[inline(always)]
-pub(in crate::program) fn next(frame: &mut TcFrame, work: &mut Work) -> Result<Next, Reason> {
-    work.is_through_host = host::has_forwarded(frame);
-    let next = decide(frame, work)?;
-    if next == Next::Error {
-        return report(frame, work);
+pub(super) fn classify(
+    frame: &mut TcFrame,
+    origin: &Origin,
+    parsed: &mut Parsed,
+    published: &mut Published,
+    hints: &mut Hints,
+) -> Result<Next, Reason> {
+    if !parsed.transport.has_ports() {
+        return Ok(Next::NotOurs);
     }
-    if next == Next::Published {
-        return outlined(frame, work, Next::NotOurs, by_ports);
+    if parsed.is_orphan {
+        // Nothing shows yet whom the packet is for.
+        reassembly::take_mark(frame);
+        reassembly::begin(parsed);
+        return Ok(Next::NotOurs);
     }
-    Ok(next)
-}
-
-/// Reads a packet from outside: [`Next::Published`] if it has ports. Unreadable packets are left to the host.
-#[inline(always)]
-fn decide(frame: &mut TcFrame, work: &mut Work) -> Result<Next, Reason> {
-    outlined(frame, work, Next::NotOurs, decide_here)
-}
-
-#[inline(always)]
-#[expect(clippy::unnecessary_wraps, reason = "`outlined` takes such functions")]
-fn decide_here(frame: &mut TcFrame, work: &mut Work) -> Result<Next, Reason> {
-    let is_v4 = work.packet.is_v4;
-    let Ok(Some(transport)) = transport::find(frame, is_v4) else {
+    let key = &parsed.key;
+    let port = port::of_packet(key);
+    let is_reassembled = reassembly::take_mark(frame);
+    let Some(port) = port else {
         return Ok(Next::NotOurs);
     };
-    if !transport.has_ports() && !transport.is_icmp() {
+    if origin.is_through_host {
+        host::cache_if_busy(hints);
+    } else if outbound::is_dns(&key.destination) || !map::transit::is_own(&key.destination) {
+        // A port may be published at every address of the node, but never at the address of its DNS server.
         return Ok(Next::NotOurs);
-    }
-    work.transport = transport;
-    (work.mesh_peer, work.scope) = (0, Scope::Flow);
-    work.is_returned = reassembly::is_done(frame);
-    let ports = match flow::ports(frame, work) {
-        Ok(Some(ports)) => ports,
-        Ok(None) => {
-            // Whoever it is for, the host gets it.
-            let _is_left: bool = reassembly::begin(work);
-            return Ok(Next::NotOurs);
-        }
-        Err(_) => return Ok(Next::NotOurs),
-    };
-    match ports.icmp {
-        Icmp::No => {}
-        Icmp::Error => return Ok(Next::Error),
-        Icmp::Query | Icmp::Reply | Icmp::Other => return Ok(Next::NotOurs),
-    }
-    let Ok(packet) = read(frame, is_v4) else {
-        return Ok(Next::NotOurs);
-    };
-    (work.packet, work.ports) = (packet, ports);
-    barrier();
-    Ok(Next::Published)
-}
-
-/// Decides about a packet with ports, which `work` has.
-#[inline(always)]
-fn by_ports(frame: &mut TcFrame, work: &mut Work) -> Result<Next, Reason> {
-    if serve::read_key(frame, work).is_err() {
-        return Ok(Next::NotOurs);
-    }
-    barrier();
-    let (address, protocol) = (work.packet.destination, work.transport.protocol);
-    let Some(port) = published(address, protocol, work.ports.destination) else {
-        return Ok(Next::NotOurs);
-    };
-    // A port may be published at every address of the node, but never at the one where the node answers DNS.
-    if work.is_through_host {
-        host::cache_if_busy(work);
-    } else if outbound::is_dns(&work.packet.destination)
-        || !map::transit::is_own(&work.packet.destination)
-    {
-        return Ok(Next::NotOurs);
-    }
-    let next = serve::take_port(work, port);
-    if !work.is_through_host
-        && !work.is_returned
-        && (!host::is_skipped(frame.0.ifindex(), port, work)
-            || reassembly::is_awaited(frame, work)?)
+    } else if !is_reassembled
+        && (!host::takes_direct_path(frame.0.ifindex(), port, parsed)
+            || reassembly::join(frame, parsed))
     {
         frame.0.set_priority(CLIENT_PRIORITY);
         return Ok(Next::NotOurs);
     }
-    if work.is_returned && work.packet.is_v4
-        || frame.0.length() > USUAL_FRAME && is_put_together(frame, work)
+    if is_reassembled && parsed.ip.is_v4
+        || frame.0.length() > USUAL_FRAME && is_merged(frame, parsed)
     {
         // The agent's rules have set the bit, or the client cannot make smaller packets.
-        work.packet.dont_fragment = false;
+        parsed.ip.dont_fragment = false;
     }
-    clients::check(port, work)?;
-    Ok(next)
+    port::check_client(port, &parsed.key)?;
+    published.load(port, &parsed.key, true);
+    Ok(Next::Serve)
 }
 
-/// Whether a bridge has put the client's fragments together (`br_netfilter`), or the card its segments (LRO).
+/// Whether a bridge has reassembled the client's fragments (`br_netfilter`), or the card has merged its segments (LRO).
 #[inline(always)]
-fn is_put_together(frame: &TcFrame, work: &Work) -> bool {
-    !work.packet.is_v4 && work.packet.protocol == PROTOCOL_UDP || frame.0.exceeds_mtu()
+fn is_merged(frame: &TcFrame, parsed: &Parsed) -> bool {
+    !parsed.ip.is_v4 && parsed.ip.protocol == PROTOCOL_UDP || frame.0.exceeds_mtu()
 }
 
-/// Sends an ICMP error about an answer to the task that sent it. Called after [`decide`] returned [`Next::Error`].
-#[inline(always)]
-fn report(frame: &mut TcFrame, work: &mut Work) -> Result<Next, Reason> {
-    outlined(frame, work, Next::NotOurs, report_here)
-}
-
-#[inline(always)]
-fn report_here(frame: &mut TcFrame, work: &mut Work) -> Result<Next, Reason> {
-    let Ok(Some(quote)) = quote::read(frame, &work.transport) else {
-        return Ok(Next::NotOurs);
+/// Fills `translation` if an ICMP error from outside is about a task's reply.
+#[inline(never)]
+pub(super) fn lookup_quoted(
+    origin: &Origin,
+    error: &Parsed,
+    quote: &Quote,
+    translation: &mut Translation,
+) -> Next {
+    let key = quote.opposite_key(SCOPE_HOST);
+    let Some(flow) = map::flow::lookup(&key).map(map::flow::FlowEntry::flow) else {
+        return Next::NotOurs;
     };
-    work.quote = quote;
-    work.key = work.quote.answer_key(SCOPE_HOST);
-    let Some(found) = map::flow::find(&work.key) else {
-        return Ok(Next::NotOurs);
-    };
-    let (_, destination) = keys::addresses(frame, work.transport.is_v4)?;
-    if found.flow().kind != FLOW_FORWARD
-        || found.flow().is_outside()
-        || found.flow().is_through_host() && !work.is_through_host
-        || destination != work.key.destination
+    if flow.kind != FLOW_FORWARD
+        || flow.is_outside()
+        || flow.is_through_host() && !origin.is_through_host
+        || !is_same(&error.key.destination, &key.destination)
     {
-        return Ok(Next::NotOurs);
+        return Next::NotOurs;
     }
-    if found.flow().peer == 0 {
-        return serve::report_here(frame, work, found);
+    translation.load(flow, &key);
+    if translation.peer == 0 {
+        Next::ToLocalTask
+    } else {
+        Next::ToRemoteTask
     }
-    work.packet = read(frame, work.transport.is_v4)?;
-    work.peer = found.flow().peer;
-    copy(&found.flow().address, &mut work.task);
-    work.protection = Protection::from_flag(found.flow().flags & FLOW_ENCRYPTED != 0);
-    serve::to_remote_task(frame, work)
 }

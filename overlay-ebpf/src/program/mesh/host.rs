@@ -1,8 +1,10 @@
-//! The leg between a client and the programs, which the host's kernel forwards.
+//! The leg between a client and the programs, which the host's kernel forwards, so that the host's firewall applies.
 //!
-//! The agent's rules translate the destination to the [front address](front), which is behind the gateway, and write the
-//! original one back when the packet has passed the firewall. `from_underlay` gets it at the gateway's far end. Answers enter
-//! the gateway with the front address as their source. On the *direct path*, packets skip all this.
+//! The agent's rules DNAT the packet to the [front address](front), which is routed to the gateway. When the packet has passed
+//! the firewall, a last rule writes the original destination back, and `from_underlay` gets the packet at the gateway's far
+//! end. Replies enter the gateway with the front address as their source. On the *direct path*, packets skip all this.
+
+use core::num::NonZeroU16;
 
 use overlay_common::{
     address::Address,
@@ -16,12 +18,16 @@ use overlay_common::{
 };
 use overlay_ebpf::{
     arrival::admission::Packet,
-    decision::{cache::Scope, outbound, path_mtu, socket::is_same, verdict::Verdict},
+    decision::{
+        cache::{Hints, ParsedHeaders, Scope},
+        outbound, path_mtu,
+        socket::is_same,
+        verdict::Verdict,
+    },
     packet::{
-        copy::copy,
         header::{PROTOCOL_ICMP, PROTOCOL_ICMPV6, PROTOCOL_SCTP},
         side::Side,
-        transport,
+        transport::Transport,
     },
 };
 
@@ -29,49 +35,52 @@ use crate::{
     context,
     map::{
         self,
-        flow::{Found, find},
-        work::{Work, barrier},
+        flow::{FlowEntry, lookup},
+        state::{Slot, barrier},
     },
     program::{
-        TcFrame, answer,
-        connection::table::{self, Direction},
-        forward::{nat, transit_nat},
+        TcFrame,
+        conntrack::{self, Direction},
+        nat::{Translation, rewrite, transit},
+        origin::Origin,
+        parse::Parsed,
+        respond,
     },
 };
 
 /// Every link takes packets of this size (RFC 791), bytes.
 const LEAST_MTU: u32 = 576;
 
-/// `None` if the host cannot forward for this client. This node's containers are not outside, and the kernel forwards nothing
-/// from a link-local IPv6 address.
+/// The `DIRECT_` setting for a client at a device. `None` if the host cannot forward for this client: containers of this node
+/// are behind the gateway already, and the kernel forwards nothing from a link-local IPv6 address.
 #[inline(always)]
-fn direct(ifindex: u32, client: &Address) -> Option<u8> {
+fn direct_setting(ifindex: u32, client: &Address) -> Option<u8> {
     let node = map::node::get()?;
     let is_link_local = !client.is_v4() && outbound::is_link_local(client);
     (node.gateway_near != 0 && node.gateway_near != ifindex && !is_link_local)
         .then(|| node.direct(client.is_v4()))
 }
 
-/// Whether the host forwards all that a client sends to this device.
+/// Whether the host forwards every packet that a client sends to this device.
 #[inline(always)]
-pub(in crate::program) fn takes_all(ifindex: u32, client: &Address) -> bool {
-    direct(ifindex, client) == Some(DIRECT_NONE)
+pub(in crate::program) fn forwards_all(ifindex: u32, client: &Address) -> bool {
+    direct_setting(ifindex, client) == Some(DIRECT_NONE)
 }
 
-/// Whether the packet `work.key` takes the direct path. A connection keeps its path.
+/// Whether a client's packet skips the host's kernel. A connection keeps its path.
 #[inline(never)]
-pub(in crate::program) fn is_skipped(ifindex: u32, port: &Port, work: &Work) -> bool {
-    let key = &work.key;
-    let Some(direct) = direct(ifindex, &key.source) else {
+pub(in crate::program) fn takes_direct_path(ifindex: u32, port: &Port, parsed: &Parsed) -> bool {
+    let key = &parsed.key;
+    let Some(direct) = direct_setting(ifindex, &key.source) else {
         return true;
     };
-    // Connection tracking cannot take over an open SCTP association.
+    // The host's conntrack cannot take over an open SCTP association.
     if direct == DIRECT_NONE && key.protocol() != PROTOCOL_SCTP {
         return false;
     }
-    if !transport::is_start(work.flags) {
-        if let Some(found) = find(key) {
-            return found.flow().flags & (FLOW_THROUGH_HOST | FLOW_OUTSIDE) == 0;
+    if !parsed.is_syn() {
+        if let Some(entry) = lookup(key) {
+            return entry.flow().flags & (FLOW_THROUGH_HOST | FLOW_OUTSIDE) == 0;
         }
         if map::contact::is_known(&key.source, key.source_port, key.protocol()) {
             return false;
@@ -80,158 +89,170 @@ pub(in crate::program) fn is_skipped(ifindex: u32, port: &Port, work: &Work) -> 
     direct == DIRECT_ALL || direct == DIRECT_RETURN && port.flags & PORT_DIRECT_RETURN != 0
 }
 
-/// Whether the host has forwarded a packet. It has the Ethernet address of the near end, so the far end's kernel drops it
-/// unless the programs take it.
+/// Whether the host has forwarded a packet to the gateway's far end. Such a packet has the Ethernet address of the near end,
+/// so the kernel drops it unless the programs take it.
 #[inline(always)]
 pub(in crate::program) fn has_forwarded(frame: &TcFrame) -> bool {
     frame.0.is_for_another_host()
         && map::node::get().is_some_and(|node| node.gateway_ifindex == frame.0.ifindex())
 }
 
-/// Hands a packet that leaves the near end to the far end.
+/// Hands a client's packet from the gateway's near end to its far end.
 #[inline(always)]
 pub(in crate::program) fn from_client(
     frame: &mut TcFrame,
     packet: &Packet,
+    slot: &mut Slot<Transport>,
 ) -> Result<Verdict, Reason> {
     let node = map::node::get().ok_or(Reason::NoRoute)?;
-    prepare(frame, packet)?;
+    // The host's marks mean nothing to the programs.
+    frame.0.set_mark(0);
+    translate_error(frame, packet, slot)?;
     Ok(Verdict::receive(node.gateway_ifindex))
 }
 
-/// The agent's rules cannot rewrite what an ICMP error quotes, and the host's marks mean nothing to the programs.
+/// The agent's rules cannot rewrite the packet that an ICMP error quotes.
 #[inline(never)]
-fn prepare(frame: &mut TcFrame, packet: &Packet) -> Result<(), Reason> {
-    frame.0.set_mark(0);
+fn translate_error(
+    frame: &mut TcFrame,
+    packet: &Packet,
+    slot: &mut Slot<Transport>,
+) -> Result<(), Reason> {
     if !matches!(packet.protocol, PROTOCOL_ICMP | PROTOCOL_ICMPV6) {
         return Ok(());
     }
+    let transport = transit::find_transport(frame, packet.is_v4, slot)?;
     let (front, own) = (front(packet.is_v4), &packet.destination);
-    transit_nat::translate_error(frame, Side::Destination, &front, own).map(drop)
+    transit::translate_error(frame, transport, Side::Destination, &front, own)
 }
 
-/// Lets the host forward a packet from one of its addresses to a client.
+/// Lets the host forward a reply from its address `source` to the client.
 #[inline(always)]
 pub(super) fn to_client(
     frame: &mut TcFrame,
-    work: &mut Work,
+    transport: &Transport,
+    source: &Address,
     walk: Walk,
 ) -> Result<Verdict, Reason> {
-    work.partner = front(work.packet.is_v4);
-    barrier();
-    transit_nat::translate(frame, Side::Source, &work.task, &work.partner)?;
+    let front = front(transport.is_v4);
+    transit::translate(frame, transport, Side::Source, source, &front)?;
     frame.0.set_mark(0);
-    enter(frame, walk)
+    enter_gateway(frame, walk)
 }
 
 #[inline(always)]
-fn enter(frame: &mut TcFrame, walk: Walk) -> Result<Verdict, Reason> {
+fn enter_gateway(frame: &mut TcFrame, walk: Walk) -> Result<Verdict, Reason> {
     let node = map::node::get().ok_or(Reason::NoWayBack)?;
     frame.0.store(0, &node.gateway_mac)?;
     Ok(Verdict::to_host(node.gateway_near, walk))
 }
 
-/// Whether the container's packet `work.miss` is a plain answer to such a client. Its entry then says all about it, and
-/// `work` is ready for [`send_answer`]. No rule of a container applies to answers at its published ports.
+/// A shortcut for the commonest reply: from a task on the entry node, through the host, without SNAT. If the container's packet
+/// is such a reply, updates its connection and returns the published port, in network byte order. No rule of a container
+/// applies to the replies at its published ports.
 #[inline(never)]
-pub(in crate::program) fn is_answer(interface: &Interface, work: &mut Work) -> bool {
-    let seen = &work.miss.seen;
-    let own = if seen.key.is_v4 {
+pub(in crate::program) fn track_reply(
+    interface: &Interface,
+    headers: &ParsedHeaders,
+) -> Option<NonZeroU16> {
+    let own = if headers.key.is_v4 {
         &interface.ipv4
     } else {
         &interface.ipv6
     };
-    if !work.is_cacheable
-        || !seen.key.is_between(&interface.mac, &GATEWAY_MAC)
-        || !is_same(own, &seen.key.flow.source)
+    if !headers.key.is_between(&interface.mac, &GATEWAY_MAC)
+        || !is_same(own, &headers.key.flow.source)
     {
-        return false;
+        return None;
     }
-    copy(&seen.key.flow, &mut work.key);
-    work.key.scope |= interface.vni;
-    let Some(found) = find(&work.key) else {
-        return false;
-    };
-    let flow = found.flow();
+    let mut key = headers.key.flow;
+    key.scope |= interface.vni;
+    let entry = lookup(&key)?;
+    let flow = entry.flow();
     if flow.kind != FLOW_REVERSE
         || flow.vni != SCOPE_HOST
         || !flow.is_through_host()
-        || !flow.is_plain()
+        || !flow.is_dnat_only()
     {
-        return false;
+        return None;
     }
-    work.port = flow.port;
-    table::advance(found, Direction::Own, work.key.protocol(), seen.flags);
-    true
+    conntrack::update(entry, Direction::Own, key.protocol(), headers.tcp_flags);
+    NonZeroU16::new(u16::from_ne_bytes(flow.server_port))
 }
 
+/// Sends a reply for which [`track_reply`] has returned `port`.
 #[inline(always)]
-pub(in crate::program) fn send_answer(
+pub(in crate::program) fn send_reply(
     frame: &mut TcFrame,
-    work: &mut Work,
+    headers: &ParsedHeaders,
+    port: NonZeroU16,
+    slot: &mut Slot<Transport>,
+    hints: &mut Hints,
 ) -> Result<Verdict, Reason> {
-    cache_if_busy(work);
-    work.miss.seen.key.write_transport(&mut work.transport);
-    (work.partner, work.scope) = (front(work.transport.is_v4), Scope::Flow);
+    cache_if_busy(hints);
+    hints.scope = Scope::Flow;
+    let transport = slot.set(headers.key.transport());
     barrier();
-    nat::address(frame, &work.transport, Side::Source, &work.partner)?;
-    if work.port != work.key.source_port {
-        nat::port(frame, &work.transport, Side::Source, work.port)?;
+    rewrite::address(frame, transport, Side::Source, &front(transport.is_v4))?;
+    let port = port.get().to_ne_bytes();
+    if port != headers.key.flow.source_port {
+        rewrite::port(frame, transport, Side::Source, port)?;
     }
-    enter(frame, Walk::PublishedAnswer)
+    enter_gateway(frame, Walk::PublishedReply)
 }
 
-/// An entry of the flow cache costs more than it saves a sparse flow, so only one packet in eight makes one.
+/// For a flow with few packets, an entry in the flow cache costs more than it saves. So only one packet in eight makes one.
 #[inline(always)]
-pub(super) fn cache_if_busy(work: &mut Work) {
-    work.is_cacheable &= context::random().is_multiple_of(8);
+pub(super) fn cache_if_busy(hints: &mut Hints) {
+    hints.is_uncacheable |= !context::random().is_multiple_of(8);
 }
 
-/// Moves the answers of a connection to the path that its client's packets take now.
+/// Moves the replies of a connection to the path that the client's packets take now.
 #[inline(never)]
-pub(super) fn follow_client(found: Found, work: &Work) {
-    let path = u8::from(work.is_through_host) * FLOW_THROUGH_HOST;
-    if found.flow().flags & FLOW_THROUGH_HOST == path {
+pub(super) fn follow_client(entry: FlowEntry, origin: &Origin, translation: &Translation) {
+    let path = u8::from(origin.is_through_host) * FLOW_THROUGH_HOST;
+    if entry.flow().flags & FLOW_THROUGH_HOST == path {
         return;
     }
-    found.set_flags(found.flow().flags & !FLOW_THROUGH_HOST | path);
-    if let Some(answers) = find(&work.reverse_key).filter(|_| work.peer == 0) {
-        answers.set_flags(answers.flow().flags & !FLOW_THROUGH_HOST | path);
+    entry.set_flags(entry.flow().flags & !FLOW_THROUGH_HOST | path);
+    if let Some(reverse) = lookup(&translation.reverse_key).filter(|_| translation.peer == 0) {
+        reverse.set_flags(reverse.flow().flags & !FLOW_THROUGH_HOST | path);
     }
 }
 
-/// The MTU of the direct path from `work.task` to a client if the packet exceeds it, else 0.
-#[inline(never)]
-fn exceeded_mtu(frame: &TcFrame, work: &Work, client: &Address) -> u32 {
-    let (length, gso_size) = (frame.0.length(), frame.0.gso_size());
-    if work.is_through_host || length <= LEAST_MTU || map::transit::behind(client).is_some() {
-        return 0;
-    }
-    let mtu = frame.0.route_mtu(&work.task, client);
-    match path_mtu::segment_length(frame, &work.packet, length, gso_size) {
-        Ok(length) if length > mtu => mtu,
-        Ok(_) | Err(_) => 0,
-    }
-}
-
-/// Turns such a packet into an ICMP error, also if it allows fragments: the programs cannot make them.
+/// Turns a reply into an ICMP error if it exceeds the MTU of the direct path to its client, and returns whether it did. This
+/// also holds if the reply allows fragments: the programs cannot make them.
 #[inline(always)]
 pub(super) fn refuse_oversize(
     frame: &mut TcFrame,
-    work: &Work,
-    client: &Address,
+    parsed: &Parsed,
+    translation: &Translation,
 ) -> Result<bool, Reason> {
-    let mtu = exceeded_mtu(frame, work, client);
+    let mtu = exceeded_mtu(frame, &parsed.ip, translation);
     if mtu == 0 {
         return Ok(false);
     }
-    if !work.transport.is_here() {
+    if !parsed.transport.is_here() {
         return Err(Reason::TooBig);
     }
-    if work.packet.is_v4 {
-        answer::fragmentation_needed(frame, mtu)?;
-    } else {
-        answer::packet_too_big(frame, mtu)?;
-    }
+    respond::too_big(frame, parsed.ip.is_v4, mtu)?;
     Ok(true)
+}
+
+/// The MTU of the direct path if the reply exceeds it, else 0.
+#[inline(never)]
+fn exceeded_mtu(frame: &TcFrame, packet: &Packet, translation: &Translation) -> u32 {
+    let (length, gso_size) = (frame.0.length(), frame.0.gso_size());
+    let key = &translation.reverse_key;
+    if translation.is_through_host
+        || length <= LEAST_MTU
+        || map::transit::endpoint_of(&key.source).is_some()
+    {
+        return 0;
+    }
+    let mtu = frame.0.route_mtu(&key.destination, &key.source);
+    match path_mtu::segment_length(frame, packet, length, gso_size) {
+        Ok(length) if length > mtu => mtu,
+        Ok(_) | Err(_) => 0,
+    }
 }

@@ -1,213 +1,282 @@
-//! Published ports (the routing mesh): a client outside sends to a port of any node. The packet goes to a task on
-//! this node, or through the `ingress` network to another node, and the answers have the node's address. The client's
-//! address is kept. A container that connects to its own node is an outside client with its transit address.
+//! Published ports (the routing mesh): a client outside sends to a port of any node, the *entry node*. The packet goes to a
+//! task on that node, or through the `ingress` network to another node. The task sees the client's own address, and the client
+//! sees replies from the entry node. A container that connects to its own node is such a client, with its transit address.
 //!
-//! | who | where | does |
+//! | node | module | job |
 //! |---|---|---|
-//! | the entry node | [`host`] | lets the host's kernel forward from and to the client |
-//! | the entry node | [`client`] | chooses a task, stores the flow in the scope of the host |
-//! | the task's node | [`peer`] | rewrites the packet for the task, stores both directions |
-//! | the task's node | [`answer`] | rewrites the task's answers, and sends them back the same way |
-//! | the entry node | [`peer`] | sends the answers of known flows to the client |
+//! | entry node | [`host`] | lets the host's kernel forward between the client and the programs |
+//! | entry node | [`client`] | recognises a client's packet |
+//! | entry node | [`serve`] | selects a task, and tracks the connection |
+//! | task's node | [`peer`] | recognises the packet that the entry node has sent on unchanged |
+//! | task's node | [`serve`] | tracks both directions; then the packet gets DNAT |
+//! | task's node | [`reply`] | reverses the DNAT for replies, and sends them to the entry node |
+//! | entry node | [`peer`] | sends the replies of tracked connections to the client |
+//!
+//! If the entry node has the task, it does the jobs of both nodes.
 
-pub(super) mod answer;
-pub(super) mod choice;
-pub(super) mod client;
-pub(super) mod clients;
+mod client;
+pub(super) mod flow;
 pub(super) mod host;
-pub(super) mod peer;
-mod rewrite;
+mod peer;
+pub(super) mod port;
+pub(super) mod reply;
 mod serve;
 
-use overlay_common::{
-    address::Address,
-    endpoint::EndpointKey,
-    reason::Reason,
-    service::{Port, PortKey, every_like},
-    walk::Walk,
-};
+use overlay_common::{address::Address, reason::Reason, walk::Walk};
 use overlay_ebpf::{
-    arrival::{
-        admission,
-        admission::{ETHERNET, Packet},
+    decision::{
+        cache::{Hints, Scope},
+        mesh::TaskMacs,
+        outbound,
+        verdict::Verdict,
     },
-    decision::{mesh::TaskMacs, next::Next, outbound, verdict::Verdict},
-    packet::side::Side,
+    packet::{copy::copy, transport::Icmp},
 };
 
+use self::port::Published;
 use super::{
-    TcFrame, answer as answers,
-    forward::{deliver, encapsulate, encapsulate::Tunnel},
-    outlined::outlined_verdict,
+    TcFrame,
+    forward::{
+        deliver,
+        encapsulate::{self, Tunnel},
+    },
+    nat::{self, Translation, fragments, sctp},
+    origin::Origin,
+    outlined::{outlined, outlined_into},
+    parse::{self, Parsed},
+    respond,
 };
-use crate::map::{self, scratch, work::Work};
+use crate::map::{self, scratch, state::Slot};
 
-/// Sends a client's packet to a task, or does what else was decided. All packets from outside pass here, so that the
-/// verifier checks the following code only once.
-#[inline(always)]
-pub(super) fn serve_and_carry_out(
-    frame: &mut TcFrame,
-    work: &mut Work,
-    mut next: Next,
-) -> Result<Verdict, Reason> {
-    if next == Next::Published {
-        next = serve::serve(frame, work)?;
-    }
-    if next == Next::Refused {
-        next = serve::refuse(frame, work)?;
-    }
-    carry_out(frame, work, next, Reason::UnexpectedMeshFrame)
+/// Ethernet, IPv6 and TCP, which a refusal quotes.
+const HEADERS: u32 = 74;
+
+#[derive(Default)]
+pub(crate) struct Slots {
+    pub(super) parsed: Slot<Parsed>,
+    pub(super) nat: nat::Slots,
+    published: Slot<Published>,
+    walk: Slot<Walk>,
 }
 
-/// Does what was decided. A packet that belongs to no published port is dropped for `reason`.
+/// The next step for a packet from outside of this node. Only one variant may have a field: then the type fits one word in
+/// which every bit is defined, as the verifier requires.
+#[derive(Clone, Copy, Eq, PartialEq)]
+enum Next {
+    /// The packet belongs to no published port.
+    NotOurs,
+    /// The packet is a client's, and needs a task.
+    Serve,
+    ToLocalTask,
+    ToRemoteTask,
+    /// The packet is another node's reply for a client of this node.
+    ToClient,
+    /// The packet has become a response to its sender.
+    Responded(Walk),
+}
+
+/// Handles a client's packet, or a packet that another node has sent in the ingress network. For a packet from outside
+/// that belongs to no published port, `verdict` stays as it is.
 #[inline(always)]
-pub(super) fn carry_out(
+pub(super) fn inbound(
     frame: &mut TcFrame,
-    work: &mut Work,
-    next: Next,
-    reason: Reason,
-) -> Result<Verdict, Reason> {
-    let side = match next {
-        Next::NotOurs | Next::Error | Next::Published | Next::Refused => return Err(reason),
-        Next::ToLocalTask => Some(Side::Destination),
-        Next::ToClient | Next::ToEntryNode => Some(Side::Source),
-        Next::Answered(_) | Next::ToRemoteTask => None,
+    origin: &Origin,
+    is_from_client: bool,
+    slots: &mut Slots,
+    hints: &mut Hints,
+    verdict: &mut Verdict,
+) -> Result<(), Reason> {
+    let not_ours = || match (origin.peer, origin.is_through_host) {
+        (0, false) => Ok(()),
+        (0, true) => Err(Reason::ClosedPort),
+        _ => Err(Reason::UnexpectedMeshFrame),
     };
-    // Both are read again where they are needed: otherwise the verifier would check all that follows once for each
-    // value.
-    work.next = Some(next);
-    if let Some(side) = side {
-        work.side = side;
-        rewrite::end(frame, work)?;
+    hints.scope = Scope::Flow;
+    let parsed = match parse::packet(frame, origin.vni, &mut slots.parsed) {
+        Ok(parsed) => parsed,
+        Err(Reason::Malformed) if origin.peer != 0 => return Err(Reason::Malformed),
+        Err(_) => return not_ours(),
+    };
+    let (published, translation) = (slots.published.zeroed(), slots.nat.translation.zeroed());
+    let mut next;
+    if parsed.icmp == Icmp::Error {
+        let Some(quote) = parse::quote(frame, &parsed.transport, &mut slots.nat.quote) else {
+            return not_ours();
+        };
+        next = if is_from_client {
+            client::lookup_quoted(origin, parsed, quote, translation)
+        } else {
+            outlined(Next::NotOurs, || {
+                peer::lookup_quoted(origin, parsed, quote, translation)
+            })?
+        };
+        if next == Next::ToLocalTask {
+            nat::translate_error(frame, parsed, quote, &translation.reverse_key)?;
+        }
+    } else {
+        next = if is_from_client {
+            outlined(Next::NotOurs, || {
+                client::classify(frame, origin, parsed, published, hints)
+            })
+        } else {
+            outlined(Next::NotOurs, || {
+                peer::classify(frame, origin, parsed, published, translation)
+            })
+        }?;
+        if next == Next::Serve {
+            let flow = &mut slots.nat.flow;
+            next = match outlined(Next::NotOurs, || {
+                serve::request(frame, origin, parsed, published, flow, translation)
+            }) {
+                Ok(next) => next,
+                Err(reason) => {
+                    frame.0.pull(HEADERS);
+                    let (frontend, slot) = (&published.frontend, &mut slots.nat.refusal);
+                    Next::Responded(nat::refuse(frame, parsed, frontend, reason, slot)?)
+                }
+            };
+        }
+        if next == Next::ToLocalTask {
+            fragments::track_request(parsed);
+            sctp::prepare(frame, parsed, &translation.reverse_key)?;
+            nat::translate(frame, parsed, &translation.reverse_key)?;
+        }
     }
-    if is_for_client(work) {
-        return outlined_verdict(frame, work, to_client);
-    }
-    outlined_verdict(frame, work, send)
-}
-
-/// Whether the packet needs a route to a client. `work` then has its source and its walk.
-#[inline(never)]
-fn is_for_client(work: &mut Work) -> bool {
-    work.verdict.walk = Some(match work.next {
-        Some(Next::ToClient) if work.mesh_peer == 0 => Walk::PublishedAnswer,
-        Some(Next::ToClient) => Walk::MeshReturned,
-        Some(Next::Answered(walk)) if work.is_through_host => {
-            work.task = work.key.destination;
+    let walk = match next {
+        Next::NotOurs | Next::Serve => return not_ours(),
+        Next::ToLocalTask => {
+            return outlined_into(verdict, || to_local_task(frame, origin, translation));
+        }
+        Next::ToRemoteTask => Walk::MeshSent,
+        Next::ToClient => Walk::MeshReturned,
+        Next::Responded(walk) if origin.peer == 0 && !origin.is_through_host => {
+            *verdict = respond::back(frame, walk);
+            return Ok(());
+        }
+        Next::Responded(walk) => {
+            let walk = slots.walk.hide(walk);
+            turn_around(frame, origin, parsed, translation)?;
             walk
         }
-        _ => return false,
-    });
-    true
+    };
+    let walk = slots.walk.hide(walk);
+    send(frame, parsed, translation, walk, hints, verdict)
 }
 
-/// Sends a packet to its destination.
+/// Makes `parsed` and `translation` those of a response, which goes back the way that the request has come.
+#[inline(never)]
+fn turn_around(
+    frame: &TcFrame,
+    origin: &Origin,
+    parsed: &mut Parsed,
+    translation: &mut Translation,
+) -> Result<(), Reason> {
+    copy(&parsed.key, &mut translation.reverse_key);
+    (translation.peer, translation.is_through_host) = (origin.peer, origin.is_through_host);
+    parse::read(frame, origin.vni, parsed)
+}
+
 #[inline(always)]
-fn send(frame: &mut TcFrame, work: &mut Work) -> Result<Verdict, Reason> {
-    let (walk, is_for_task) = match work.next.ok_or(Reason::UnexpectedMeshFrame)? {
-        Next::NotOurs | Next::Error | Next::Published | Next::Refused | Next::ToClient => {
-            return Err(Reason::UnexpectedMeshFrame);
-        }
-        Next::Answered(walk) if work.mesh_peer == 0 => return Ok(answers::back(frame, walk)),
-        Next::ToLocalTask => {
-            let walk = if work.mesh_peer == 0 {
-                Walk::Published
-            } else {
-                Walk::MeshDelivered
-            };
-            let key = EndpointKey::new(work.network, work.task);
-            return deliver::into_container(frame, deliver::endpoint(&key)?, walk);
-        }
-        // Through the entry node.
-        Next::Answered(walk) => {
-            work.peer = work.mesh_peer;
-            work.packet = read(frame, work.packet.is_v4)?;
-            (walk, false)
-        }
-        Next::ToEntryNode => (Walk::MeshAnswered, false),
-        Next::ToRemoteTask => (Walk::MeshSent, true),
+fn to_local_task(
+    frame: &mut TcFrame,
+    origin: &Origin,
+    translation: &Translation,
+) -> Result<Verdict, Reason> {
+    let key = translation.receiver();
+    let Some(task) = map::endpoint::get(&key) else {
+        return Err(deliver::why_missing(&key));
     };
-    let peer = map::peer::get(work.peer).ok_or(Reason::NoPeer)?;
-    let macs = scratch::fill(|macs| *macs = TaskMacs::of(&work.task, work.is_through_entry_node))?;
-    let mac = macs.destination;
-    if is_for_task {
+    let walk = if origin.peer == 0 {
+        Walk::Published
+    } else {
+        Walk::MeshDelivered
+    };
+    deliver::into_container(frame, &task, walk)
+}
+
+/// Sends a packet to another node, or to a client of this node.
+#[inline(always)]
+fn send(
+    frame: &mut TcFrame,
+    parsed: &Parsed,
+    translation: &Translation,
+    walk: Walk,
+    hints: &mut Hints,
+    verdict: &mut Verdict,
+) -> Result<(), Reason> {
+    if translation.peer == 0 {
+        outlined_into(verdict, || to_client(frame, parsed, translation, walk))
+    } else {
+        outlined_into(verdict, || to_node(frame, parsed, translation, walk, hints))
+    }
+}
+
+/// Sends a packet through the ingress network.
+#[inline(always)]
+fn to_node(
+    frame: &mut TcFrame,
+    parsed: &Parsed,
+    translation: &Translation,
+    walk: Walk,
+    hints: &mut Hints,
+) -> Result<Verdict, Reason> {
+    let tunnel = Tunnel {
+        vni: map::node::ingress_vni(),
+        protection: translation.protection,
+    };
+    if tunnel.vni == 0 {
+        return Err(Reason::NoIngress);
+    }
+    let mac = write_macs(frame, translation, walk == Walk::MeshSent)?;
+    let peer = map::peer::get(translation.peer).ok_or(Reason::NoPeer)?;
+    encapsulate::to_peer(frame, tunnel, &parsed.ip, (mac, walk), peer, hints)
+}
+
+/// The Ethernet addresses of a request name its task. Nobody reads those of a reply. Returns the destination.
+#[inline(always)]
+fn write_macs(
+    frame: &mut TcFrame,
+    translation: &Translation,
+    is_request: bool,
+) -> Result<[u8; 6], Reason> {
+    let key = &translation.reverse_key;
+    let server = if is_request {
+        key.source
+    } else {
+        key.destination
+    };
+    let macs =
+        scratch::fill(|macs| *macs = TaskMacs::of(&server, translation.is_through_entry_node))?;
+    if is_request {
         frame.0.store(0, macs)?;
     }
-    let tunnel = Tunnel {
-        vni: ingress(),
-        protection: work.protection,
-    };
-    encapsulate::to_peer(frame, tunnel, &work.packet, (mac, walk), peer)
+    map::state::barrier();
+    Ok(macs.destination)
 }
 
-/// Whether this is the ingress network, in which nodes forward packets of published ports.
+/// Sends a reply by the host's route to the client. With direct server return, its source is an address of the entry node.
 #[inline(always)]
-pub(super) fn is_ingress(vni: u32) -> bool {
-    vni != 0 && ingress() == vni
-}
-
-/// The ingress network, or 0.
-#[inline(always)]
-pub(super) fn ingress() -> u32 {
-    map::node::get().map_or(0, |node| node.ingress_vni)
-}
-
-/// What answers at a port. Not inlined: the verifier checks what follows once, and not for each entry that may be found.
-#[inline(never)]
-pub(super) fn published(address: Address, protocol: u8, port: [u8; 2]) -> Option<&'static Port> {
-    if !map::service::may_be_published(port) {
-        return None;
+fn to_client(
+    frame: &mut TcFrame,
+    parsed: &Parsed,
+    translation: &Translation,
+    walk: Walk,
+) -> Result<Verdict, Reason> {
+    let key = &translation.reverse_key;
+    let (client, source) = (&key.source, &key.destination);
+    if translation.is_through_host {
+        return host::to_client(frame, &parsed.transport, source, walk);
     }
-    let mut key = PortKey::single(every_like(&address), protocol, port);
-    if let Some(published) = map::service::port(&key) {
-        return Some(published);
-    }
-    key.address = address;
-    if let Some(published) = map::service::port(&key) {
-        return Some(published);
-    }
-    in_range(&key)
-}
-
-/// What answers at a port of a range, at this address or all of its family.
-#[inline(always)]
-fn in_range(key: &PortKey) -> Option<&'static Port> {
-    let mut every = *key;
-    every.address = every_like(&key.address);
-    if let Some(published) = map::service::port_in_range(&every) {
-        return Some(published);
-    }
-    map::service::port_in_range(key)
-}
-
-#[inline(always)]
-fn read(frame: &TcFrame, is_v4: bool) -> Result<Packet, Reason> {
-    if is_v4 {
-        admission::ipv4(frame, ETHERNET)
-    } else {
-        admission::ipv6(frame, ETHERNET)
-    }
-}
-
-/// Sends a packet from this node's address `work.task` to a client, by the host's route to it. With direct return the
-/// address is another node's.
-#[inline(always)]
-fn to_client(frame: &mut TcFrame, work: &mut Work) -> Result<Verdict, Reason> {
-    let walk = work.verdict.walk.ok_or(Reason::NoWayBack)?;
-    if work.is_through_host {
-        return host::to_client(frame, work, walk);
-    }
-    if map::transit::behind(&work.packet.destination).is_some() {
+    if map::transit::endpoint_of(client).is_some() {
         let node = map::node::get().ok_or(Reason::NoUnderlay)?;
         return Ok(Verdict::redirect(node.gateway_near, walk));
     }
-    let (from, client) = (&work.task, &work.packet.destination);
     let (ifindex, next_hop) = if outbound::is_link_local(client) {
         // Every device has a route to link-local addresses.
-        let ifindex = map::transit::device_of(from).ok_or(Reason::NoWayBack)?;
+        let ifindex = map::transit::device_of(source).ok_or(Reason::NoWayBack)?;
         (ifindex, Address::UNSPECIFIED)
     } else {
-        frame.0.route(from, client)?
+        frame.0.route(source, client)?
     };
     Ok(Verdict::to_neighbour(ifindex, next_hop, walk))
 }

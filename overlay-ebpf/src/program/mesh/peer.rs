@@ -1,160 +1,120 @@
-//! Decapsulated frames that another node sent in the ingress network: a client's packet for a task of this node, or
-//! an answer for a client of this node.
+//! Packets that another node has sent in the ingress network: a client's packet for a task of this node, or a reply for a
+//! client of this node.
 
 use overlay_common::{
-    address::Address,
-    flow::{FLOW_ENCRYPTED, FLOW_FORWARD, Flow, FlowKey, SCOPE_HOST},
+    flow::{FLOW_FORWARD, FlowKey, SCOPE_HOST},
     reason::Reason,
     service::{PORT_ENCRYPTED, PORT_HOST},
     walk::Walk,
 };
 use overlay_ebpf::{
-    decision::{cache::Scope, next::Next, protection::Protection, verdict::Verdict},
-    packet::{
-        flow as keys,
-        header::{Ipv4, Ipv6},
-        quote, transport,
-        transport::Icmp,
-    },
+    decision::{protection::Protection, socket::is_same},
+    packet::quote::Quote,
 };
 
-use super::{host, published, read, serve, serve_and_carry_out};
+use super::{
+    Next, host,
+    port::{self, Published},
+};
 use crate::{
-    map::{self, flow::Found, work::Work},
+    map::{self, flow::FlowEntry},
     program::{
         TcFrame,
-        connection::{table, table::Direction},
-        outlined::outlined,
-        service::flow,
+        conntrack::{self, Direction},
+        nat::{Translation, fragments},
+        origin::Origin,
+        parse::Parsed,
     },
 };
 
-/// Whether the packet at `at` seems to be an answer for a client of this node, which leaves the node again.
+/// Fills `published` for a client's packet, or `translation` for a reply.
 #[inline(always)]
-pub(in crate::program) fn is_answer(frame: &TcFrame, at: usize, is_v4: bool) -> bool {
-    let source = if is_v4 {
-        let ip = frame.header::<Ipv4>(at);
-        ip.map(|ip| Address::from_v4(ip.source))
-    } else {
-        let ip = frame.header::<Ipv6>(at);
-        ip.map(|ip| Address::from_v6(ip.source))
-    };
-    source.is_ok_and(|source| map::transit::is_own(&source))
-}
-
-/// Handles a decapsulated frame of the family `work.packet.is_v4` from the node `work.mesh_peer`.
-#[inline(always)]
-pub(in crate::program) fn handle(frame: &mut TcFrame, work: &mut Work) -> Result<Verdict, Reason> {
-    let next = next(frame, work)?;
-    serve_and_carry_out(frame, work, next)
-}
-
-/// Decides about such a frame, also about ICMP errors.
-#[inline(always)]
-pub(in crate::program) fn next(frame: &mut TcFrame, work: &mut Work) -> Result<Next, Reason> {
-    let next = decide(frame, work)?;
-    if next == Next::Error {
-        return report(frame, work);
+pub(super) fn classify(
+    frame: &mut TcFrame,
+    origin: &Origin,
+    parsed: &Parsed,
+    published: &mut Published,
+    translation: &mut Translation,
+) -> Result<Next, Reason> {
+    if parsed.is_orphan {
+        return Err(Reason::UnknownFragment);
     }
-    Ok(next)
-}
-
-/// Decides about a decapsulated frame from the node `work.mesh_peer`; `work` has the ingress network.
-#[inline(always)]
-fn decide(frame: &mut TcFrame, work: &mut Work) -> Result<Next, Reason> {
-    outlined(frame, work, Next::NotOurs, decide_here)
-}
-
-#[inline(always)]
-fn decide_here(frame: &mut TcFrame, work: &mut Work) -> Result<Next, Reason> {
-    (work.scope, work.is_through_host) = (Scope::Flow, false);
-    let is_v4 = work.packet.is_v4;
-    work.packet = read(frame, is_v4)?;
-    work.transport = transport::find(frame, is_v4)?.ok_or(Reason::UnexpectedMeshFrame)?;
-    let ports = flow::ports(frame, work)?.ok_or(Reason::UnknownFragment)?;
-    if ports.icmp == Icmp::Error {
-        return Ok(Next::Error);
-    }
-    work.key = keys::key(frame, SCOPE_HOST, &work.transport, &ports)?;
-    reverse(&mut work.key);
-    if let Some(found) = client_flow(work) {
-        check_encryption(work, is_encrypted(found.flow()))?;
-        work.task = work.key.destination;
-        (work.port, work.is_through_host) = ([0; 2], found.flow().is_through_host());
-        work.protection = Protection::from_flag(is_encrypted(found.flow()));
-        let flags = transport::tcp_flags(frame, &work.transport)?;
-        flow::expect_fragments(frame, &ports, work)?;
-        table::advance(found, Direction::Opposite, work.transport.protocol, flags);
-        if host::refuse_oversize(frame, work, &work.key.source)? {
-            return Ok(Next::Answered(Walk::MtuReported));
+    if let Some(entry) = lookup_client(origin, &parsed.key, translation) {
+        check_encryption(origin, translation.protection)?;
+        fragments::track_request(parsed);
+        let protocol = parsed.transport.protocol;
+        conntrack::update(entry, Direction::Opposite, protocol, parsed.tcp_flags);
+        if host::refuse_oversize(frame, parsed, translation)? {
+            return Ok(Next::Responded(Walk::MtuReported));
         }
         return Ok(Next::ToClient);
     }
-    let protocol = work.transport.protocol;
-    let port = published(work.packet.destination, protocol, ports.destination)
-        .filter(|port| port.flags & PORT_HOST == 0)
-        .ok_or(Reason::UnexpectedMeshFrame)?;
-    check_encryption(work, port.flags & PORT_ENCRYPTED != 0)?;
-    serve::prepare(frame, work, port, &ports)
+    let port = port::of_packet(&parsed.key).filter(|port| port.flags & PORT_HOST == 0);
+    let port = port.ok_or(Reason::UnexpectedMeshFrame)?;
+    let required = Protection::from_flag(port.flags & PORT_ENCRYPTED != 0);
+    check_encryption(origin, required)?;
+    published.load(port, &parsed.key, false);
+    Ok(Next::Serve)
 }
 
-/// The flow `work.key` of a client of this node whose task is on the node that sent the frame. No other frame from
-/// there leaves this node.
-#[inline(always)]
-fn client_flow(work: &Work) -> Option<Found> {
-    if !map::transit::is_own(&work.key.destination) {
+/// Finds the client's connection that a reply with this key belongs to, and fills `translation`. The connection's task must be
+/// on the node that has sent the reply: no other packet from there may leave this node.
+#[inline(never)]
+fn lookup_client(
+    origin: &Origin,
+    reply_key: &FlowKey,
+    translation: &mut Translation,
+) -> Option<FlowEntry> {
+    if !map::transit::is_own(&reply_key.source) {
         return None;
     }
-    map::flow::find(&work.key).filter(|found| {
-        let flow = found.flow();
-        flow.kind == FLOW_FORWARD && flow.peer == work.mesh_peer
-    })
+    translation.reverse_key = FlowKey {
+        scope: FlowKey::scope(SCOPE_HOST, (reply_key.scope >> 24) as u8),
+        ..reply_key.opposite()
+    };
+    let entry = map::flow::lookup(&translation.reverse_key)?;
+    let flow = entry.flow();
+    if flow.kind != FLOW_FORWARD || flow.peer() != origin.peer {
+        return None;
+    }
+    translation.protection = Protection::from_flag(flow.is_encrypted());
+    translation.is_through_host = flow.is_through_host();
+    Some(entry)
 }
 
-/// Fails if a packet of an encrypted port was not encrypted by the node that sent it.
+/// Fails if another node has sent a packet in the clear that must be encrypted.
 #[inline(always)]
-fn check_encryption(work: &Work, is_encrypted: bool) -> Result<(), Reason> {
-    if is_encrypted && work.received == Protection::Plain {
+pub(super) fn check_encryption(origin: &Origin, required: Protection) -> Result<(), Reason> {
+    if required == Protection::Encrypted
+        && origin.protection == Protection::Plain
+        && origin.peer != 0
+    {
         return Err(Reason::Cleartext);
     }
     Ok(())
 }
 
+/// Fills `translation` for an ICMP error: a task's error goes to the client, and an error about a reply goes to the task.
 #[inline(always)]
-fn is_encrypted(flow: &Flow) -> bool {
-    flow.flags & FLOW_ENCRYPTED != 0
-}
-
-#[inline(always)]
-fn reverse(key: &mut FlowKey) {
-    (key.source, key.destination) = (key.destination, key.source);
-    (key.source_port, key.destination_port) = (key.destination_port, key.source_port);
-}
-
-/// Sends an ICMP error to the client that sent the quoted packet, or to the task that sent the quoted answer.
-#[inline(always)]
-fn report(frame: &mut TcFrame, work: &mut Work) -> Result<Next, Reason> {
-    outlined(frame, work, Next::NotOurs, report_here)
-}
-
-#[inline(always)]
-fn report_here(frame: &mut TcFrame, work: &mut Work) -> Result<Next, Reason> {
-    work.quote = quote::read(frame, &work.transport)?.ok_or(Reason::UnexpectedMeshFrame)?;
-    let (from, destination) = keys::addresses(frame, work.transport.is_v4)?;
-    work.key = work.quote.answer_key(SCOPE_HOST);
-    reverse(&mut work.key);
-    let is_for_client = destination == work.key.source && from == work.key.destination;
-    if is_for_client && let Some(found) = client_flow(work) {
-        check_encryption(work, is_encrypted(found.flow()))?;
-        work.task = from;
-        (work.port, work.is_through_host) = ([0; 2], found.flow().is_through_host());
-        return Ok(Next::ToClient);
-    }
-    work.key = work.quote.answer_key(work.vni);
-    let found = map::flow::find(&work.key).ok_or(Reason::UnexpectedMeshFrame)?;
-    if found.flow().kind != FLOW_FORWARD || destination != work.key.destination {
+pub(super) fn lookup_quoted(
+    origin: &Origin,
+    error: &Parsed,
+    quote: &Quote,
+    translation: &mut Translation,
+) -> Result<Next, Reason> {
+    let key = quote.opposite_key(origin.vni);
+    if !is_same(&error.key.destination, &key.destination) {
         return Err(Reason::UnexpectedMeshFrame);
     }
-    check_encryption(work, is_encrypted(found.flow()))?;
-    serve::report_here(frame, work, found)
+    let is_for_client = is_same(&error.key.source, &key.source)
+        && lookup_client(origin, &key, translation).is_some();
+    let next = if is_for_client {
+        Next::ToClient
+    } else {
+        let entry = map::flow::lookup(&key).filter(|entry| entry.flow().kind == FLOW_FORWARD);
+        translation.load(entry.ok_or(Reason::UnexpectedMeshFrame)?.flow(), &key);
+        Next::ToLocalTask
+    };
+    check_encryption(origin, translation.protection)?;
+    Ok(next)
 }

@@ -1,319 +1,192 @@
-//! Sends clients' packets to tasks.
+//! Finds or selects the task for a client's packet, and tracks the connection.
 
 use overlay_common::{
-    address::Address,
     endpoint::EndpointKey,
     flow::{
-        FLOW_REVERSE, FLOW_THROUGH_ENTRY_NODE, SCOPE_HOST, STAND_IN_IPV4, STAND_IN_IPV6,
-        progress::SILENT,
+        FLOW_ENCRYPTED, FLOW_THROUGH_ENTRY_NODE, FLOW_THROUGH_HOST, Flow, FlowKey, SNAT_IPV4,
+        SNAT_IPV6,
     },
     reason::Reason,
-    service::{PORT_DIRECT_RETURN, PORT_ENCRYPTED, PORT_HOST, Port},
+    service::{PORT_DIRECT_RETURN, PORT_ENCRYPTED},
     walk::Walk,
 };
 use overlay_ebpf::{
-    decision::{mesh, next::Next, protection::Protection},
-    packet::{
-        copy::copy,
-        flow as keys,
-        header::Ethernet,
-        side::Side,
-        transport,
-        transport::{FragmentKind, Ports},
-    },
+    decision::{mesh, protection::Protection, socket::is_same},
+    packet::header::Ethernet,
 };
 
-use super::{choice, choice::Remembered, host, ingress, rewrite};
+use super::{Next, flow, host, port::Published};
 use crate::{
-    map::{self, flow::Found, work::Work},
+    map::{self, flow::FlowEntry, state::Slot},
     program::{
         TcFrame,
-        answer::refuse,
-        connection::{ports, table, table::Direction},
+        conntrack::{self, Direction},
         count::traffic::{Outcome, count_outcome},
-        forward::{deliver, encapsulate, nat},
-        outlined::outlined,
-        service::flow,
+        forward::encapsulate,
+        nat::{self, Translation, fragments, ports},
+        origin::Origin,
+        parse::Parsed,
     },
 };
 
-/// Ethernet, IPv6 and TCP, which a refusal quotes.
-const HEADERS: u32 = 74;
-
-/// Puts into `work` what [`serve`] needs for a client's packet to the published port `port`.
+/// Fills `translation` for a packet to a published port. Fails with a reason for [`nat::refuse`] if no task takes the packet.
 #[inline(always)]
-pub(super) fn prepare(
-    frame: &TcFrame,
-    work: &mut Work,
-    port: &Port,
-    ports: &Ports,
+pub(super) fn request(
+    frame: &mut TcFrame,
+    origin: &Origin,
+    parsed: &Parsed,
+    published: &Published,
+    slot: &mut Slot<Flow>,
+    translation: &mut Translation,
 ) -> Result<Next, Reason> {
-    work.ports = *ports;
-    read_key(frame, work)?;
-    Ok(take_port(work, port))
-}
-
-/// Reads the flags and the key of a packet with `work.ports`.
-#[inline(always)]
-pub(super) fn read_key(frame: &TcFrame, work: &mut Work) -> Result<(), Reason> {
-    work.flags = transport::tcp_flags(frame, &work.transport)?;
-    work.key = keys::key(frame, work.vni, &work.transport, &work.ports)?;
-    Ok(())
-}
-
-#[inline(always)]
-pub(super) fn take_port(work: &mut Work, port: &Port) -> Next {
-    copy(port, &mut work.published);
-    work.published.target = port.target_of(work.ports.destination);
-    work.published.first = [0; 2];
-    Next::Published
-}
-
-/// Sends a client's packet for a published port to a task. `work.mesh_peer` is the entry node, or 0 for this one.
-#[inline(always)]
-pub(super) fn serve(frame: &mut TcFrame, work: &mut Work) -> Result<Next, Reason> {
-    outlined(frame, work, Next::Published, serve_here)
-}
-
-#[inline(always)]
-fn serve_here(frame: &mut TcFrame, work: &mut Work) -> Result<Next, Reason> {
-    let (port, flags) = (work.published, work.flags);
-    work.network = port.vni;
-    work.service = port.service;
-    work.protection = Protection::from_flag(port.flags & PORT_ENCRYPTED != 0);
-    match choice::remembered(&port, flags, work) {
-        Remembered::Task(_) if is_cleartext(work) => return Err(Reason::Cleartext),
-        Remembered::Task(found) => return continue_flow(frame, work, &port, found),
-        Remembered::Ended(found) => {
-            table::forget(found, &work.key);
-            if !choice::is_start(flags, work) {
-                return Ok(refused(work, Reason::DeadBackend));
+    let key = &parsed.key;
+    translation.protection = Protection::from_flag(published.has(PORT_ENCRYPTED));
+    match map::flow::lookup(key) {
+        Some(entry) if flow::is_current(entry, parsed, &published.frontend) => {
+            update(entry, origin, parsed, published, translation)?;
+        }
+        stale => {
+            if let Some(entry) = stale {
+                conntrack::remove(entry, key);
+                if !parsed.may_open() {
+                    return Err(Reason::DeadBackend);
+                }
+            }
+            let flow = nat::new_flow(slot, parsed, &published.frontend);
+            select(frame, origin, key, published, flow)?;
+            if flow.peer() == 0 {
+                open_local(origin, key, published, flow, translation)?;
+            } else {
+                translation.load(flow, key);
+                flow::open_remote(key, flow)?;
             }
         }
-        Remembered::Nothing => {}
     }
-    begin_flow(frame, work, &port)
-}
-
-/// Whether another node did not encrypt a packet that must be encrypted.
-#[inline(always)]
-fn is_cleartext(work: &Work) -> bool {
-    work.mesh_peer != 0
-        && work.protection == Protection::Encrypted
-        && work.received == Protection::Plain
-}
-
-/// Chooses a task for a new flow, and fills `work` with its entry. If another node is the entry node, this one uses
-/// the task that it chose.
-#[inline(always)]
-fn choose(frame: &TcFrame, port: &Port, flags: u8, work: &mut Work) -> Result<(), Reason> {
-    let is_entry_node = work.vni == SCOPE_HOST;
-    // Another node would answer the client directly, but cannot reach the transit address of a container on this
-    // node.
-    let can_be_answered =
-        port.flags & PORT_DIRECT_RETURN == 0 || map::transit::behind(&work.key.source).is_none();
-    let may_be_remote = is_entry_node && port.flags & PORT_HOST == 0 && can_be_answered;
-    // The entry node may not know yet that the last task here drains, and may still choose it.
-    let is_drained = !is_entry_node && port.here.size == 0;
-    let ring = if may_be_remote || is_drained {
-        port.everywhere
-    } else {
-        port.here
-    };
-    let mut number = choice::from_ring(port, ring, work)?;
-    if !is_entry_node {
-        let named = mesh::task_of(frame.header::<Ethernet>(0)?, &work.task);
-        if let Some(named) = named
-            && named != work.task
-            && choice::is_live(port.vni, 0, &named)
-        {
-            work.task = named;
-            number = 0;
-        } else if is_drained {
-            return Err(Reason::NoBackend);
-        }
-        work.peer = 0;
+    map::state::barrier();
+    if translation.peer == 0 {
+        return Ok(Next::ToLocalTask);
     }
-    choice::begin_flow(port, number, flags, work);
-    if !is_entry_node && mesh::is_through_entry_node(frame.header::<Ethernet>(0)?) {
-        work.flow.flags |= FLOW_THROUGH_ENTRY_NODE;
-    }
-    Ok(())
-}
-
-/// Leaves a packet to [`refuse`], which tells its sender.
-#[inline(always)]
-fn refused(work: &mut Work, reason: Reason) -> Next {
-    work.refusal = Some(reason);
-    Next::Refused
-}
-
-/// Turns a packet into its refusal. Called after [`serve`] returned [`Next::Refused`].
-#[inline(always)]
-pub(super) fn refuse(frame: &mut TcFrame, work: &mut Work) -> Result<Next, Reason> {
-    frame.0.pull(HEADERS);
-    let reason = work.refusal.ok_or(Reason::NoBackend)?;
-    let walk = refuse::to_container(frame, work, reason)?;
-    Ok(Next::Answered(walk))
-}
-
-/// A packet of a flow that has a task.
-#[inline(always)]
-fn continue_flow(
-    frame: &mut TcFrame,
-    work: &mut Work,
-    port: &Port,
-    found: Found,
-) -> Result<Next, Reason> {
-    host::follow_client(found, work);
-    let (ports, flags) = (work.ports, work.flags);
-    if work.peer != 0 {
-        flow::expect_fragments(frame, &ports, work)?;
-        choice::note(port, flags, found, work);
-        return to_remote_task(frame, work);
-    }
-    if map::endpoint::get(&EndpointKey::new(work.network, work.task)).is_none() {
-        return Ok(refused(work, Reason::DeadBackend));
-    }
-    work.partner_port = found.flow().partner_port;
-    copy(&found.flow().partner, &mut work.partner);
-    rewrite::check(work, ports.destination, port.target)?;
-    flow::expect_fragments(frame, &ports, work)?;
-    update_entry_node(work, found.flow().seen);
-    table::advance(found, Direction::Own, work.transport.protocol, flags);
-    work.port = port.target;
-    Ok(Next::ToLocalTask)
-}
-
-/// Sends a flow's answers to the node that its packets come from now: the client's destination may be an address that
-/// moves between nodes. Only the first packet of each second looks; `seen` is the second of the last one.
-#[inline(never)]
-fn update_entry_node(work: &Work, seen: u32) {
-    if work.mesh_peer != 0
-        && seen != map::flow::now()
-        && let Some(answers) = map::flow::find(&work.reverse_key)
-        // With direct return they pass no node.
-        && answers.flow().peer != 0
-    {
-        answers.set_peer(work.mesh_peer);
-    }
-}
-
-/// The first packet of a flow.
-#[inline(always)]
-fn begin_flow(frame: &mut TcFrame, work: &mut Work, port: &Port) -> Result<Next, Reason> {
-    let (ports, flags) = (work.ports, work.flags);
-    if let Err(reason) = choose(frame, port, flags, work) {
-        return Ok(refused(work, reason));
-    }
-    if work.peer != 0 {
-        if port.flags & PORT_DIRECT_RETURN != 0 {
-            choice::choose_way_back(work, |from, to| frame.0.route(from, to));
-        }
-        flow::expect_fragments(frame, &ports, work)?;
-        if !choice::open(port, work) {
-            return Ok(refused(work, Reason::TableFull));
-        }
-        return to_remote_task(frame, work);
-    }
-    if map::endpoint::get(&EndpointKey::new(work.network, work.task)).is_none() {
-        return Ok(refused(work, Reason::DeadBackend));
-    }
-    choose_client_address(work);
-    if !ports::choose(work) {
-        return Ok(refused(work, Reason::NoBackend));
-    }
-    work.partner_port = work.flow.partner_port;
-    rewrite::check(work, ports.destination, port.target)?;
-    flow::expect_fragments(frame, &ports, work)?;
-    if !remember(port, work) {
-        return Ok(refused(work, Reason::TableFull));
-    }
-    // Otherwise the entry node has counted it.
-    if work.mesh_peer == 0 {
-        count_outcome(port.service, work.flow.backend, Outcome::Opened);
-    }
-    work.port = port.target;
-    Ok(Next::ToLocalTask)
-}
-
-/// Sends a packet unchanged to the task `work.task` on the node `work.peer`, encrypted if `work.protection` says so.
-#[inline(always)]
-pub(super) fn to_remote_task(frame: &mut TcFrame, work: &mut Work) -> Result<Next, Reason> {
-    if ingress() == 0 {
-        return Err(Reason::NoIngress);
-    }
-    let peer = map::peer::get(work.peer).ok_or(Reason::NoPeer)?;
-    if encapsulate::refuse_oversize(frame, &work.packet, peer, work.protection)? {
-        return Ok(Next::Answered(Walk::MtuReported));
+    fragments::track_request(parsed);
+    if encapsulate::refuse_oversize_to(frame, &parsed.ip, translation)? {
+        return Ok(Next::Responded(Walk::MtuReported));
     }
     Ok(Next::ToRemoteTask)
 }
 
-/// Stores the flow in `work`, in both directions.
-#[inline(always)]
-fn remember(port: &Port, work: &mut Work) -> bool {
-    if !table::open(&work.key, &work.flow) {
-        return false;
-    }
-    reverse_flow(port, work);
-    table::open_reverse(&work.key, &work.reverse_key, &work.flow)
-}
-
-/// Turns the flow in `work` into its other direction.
-#[inline(always)]
-fn reverse_flow(port: &Port, work: &mut Work) {
-    // A packet that is sent out of a device does not reach a client on this very node.
-    let is_direct = port.flags & PORT_DIRECT_RETURN != 0
-        && work.flow.flags & FLOW_THROUGH_ENTRY_NODE == 0
-        && !map::transit::is_own(&work.key.source);
-    work.flow.address = work.key.destination;
-    work.flow.port = work.key.destination_port;
-    work.flow.vni = work.vni;
-    work.flow.peer = if is_direct { 0 } else { work.mesh_peer };
-    (work.flow.kind, work.flow.state) = (FLOW_REVERSE, SILENT);
-    if work.flow.partner_port != [0; 2] {
-        work.flow.partner_port = work.key.source_port;
-    }
-    if !work.flow.partner.is_unspecified() {
-        work.flow.partner = work.key.source;
-    }
-}
-
-/// Replaces the client's address of the new flow in `work` if it belongs to the task's network. The task would look for
-/// it there, and could not answer.
+/// Tracks a later packet of a connection.
 #[inline(never)]
-fn choose_client_address(work: &mut Work) {
-    let inside = EndpointKey::new(work.network, work.key.source);
-    work.partner = if map::route::get(&inside).is_none() {
-        Address::UNSPECIFIED
-    } else if work.key.source.is_v4() {
-        STAND_IN_IPV4
-    } else {
-        STAND_IN_IPV6
-    };
-    work.flow.partner = work.partner;
-    work.reverse_key = work.flow.reverse_key(&work.key);
+fn update(
+    entry: FlowEntry,
+    origin: &Origin,
+    parsed: &Parsed,
+    published: &Published,
+    translation: &mut Translation,
+) -> Result<(), Reason> {
+    translation.load(entry.flow(), &parsed.key);
+    super::peer::check_encryption(origin, translation.protection)?;
+    host::follow_client(entry, origin, translation);
+    if translation.peer != 0 {
+        flow::update_remote(entry, parsed, published);
+        return Ok(());
+    }
+    if !map::endpoint::exists(&translation.receiver()) {
+        return Err(Reason::DeadBackend);
+    }
+    // The client's destination may be an address that moves between nodes, so replies go to the node from which the requests
+    // come now. One lookup in each second is enough. With direct server return, replies pass no node.
+    if origin.peer != 0
+        && entry.flow().last_seen != map::flow::now()
+        && let Some(reverse) = map::flow::lookup(&translation.reverse_key)
+        && reverse.flow().peer() != 0
+    {
+        reverse.set_peer(origin.peer);
+    }
+    let protocol = parsed.transport.protocol;
+    conntrack::update(entry, Direction::Own, protocol, parsed.tcp_flags);
+    Ok(())
 }
 
-/// Sends an ICMP error about an answer to the task of the flow, and makes it quote what the task sent.
-#[inline(always)]
-pub(super) fn report_here(
-    frame: &mut TcFrame,
-    work: &mut Work,
-    found: Found,
-) -> Result<Next, Reason> {
-    work.port = [0; 2];
-    copy(&found.flow().address, &mut work.task);
-    work.network = found.flow().vni;
-    work.reverse_key = found.flow().reverse_key(&work.key);
-    deliver::endpoint(&EndpointKey::new(work.network, work.task))?;
-    if work.transport.fragment == FragmentKind::Later {
-        return Err(Reason::UnknownFragment);
+/// Selects the task of a new connection, and sets the entry's flags. If another node is the entry node, its choice holds.
+#[inline(never)]
+fn select(
+    frame: &TcFrame,
+    origin: &Origin,
+    key: &FlowKey,
+    published: &Published,
+    flow: &mut Flow,
+) -> Result<(), Reason> {
+    nat::select_backend(&published.frontend, key, flow)?;
+    flow.flags = (u8::from(published.has(PORT_ENCRYPTED)) * FLOW_ENCRYPTED)
+        | (u8::from(origin.is_through_host) * FLOW_THROUGH_HOST);
+    if origin.peer == 0 {
+        if flow.peer() != 0 && published.has(PORT_DIRECT_RETURN) {
+            flow::choose_return_path(key, flow, |from, to| frame.0.route(from, to));
+        }
+        return Ok(());
     }
+    flow.set_peer(0);
+    let ethernet = frame.header::<Ethernet>(0)?;
+    if mesh::is_through_entry_node(ethernet) {
+        flow.flags |= FLOW_THROUGH_ENTRY_NODE;
+    }
+    if let Some(named) = mesh::task_of(ethernet, &flow.server_address)
+        && !is_same(&named, &flow.server_address)
+        && map::endpoint::exists(&EndpointKey::new(flow.vni, named))
+    {
+        // Only the entry node knows the number of this backend.
+        (flow.server_address, flow.backend) = (named, 0);
+    } else if published.is_drained {
+        return Err(Reason::NoBackend);
+    }
+    Ok(())
+}
 
-    // Point of no return.
-    nat::requote(frame, &work.transport, &work.quote, &work.reverse_key)?;
-    nat::address(frame, &work.transport, Side::Destination, &work.task)?;
-    Ok(Next::ToLocalTask)
+/// Inserts both directions of a new connection whose task is on this node.
+#[inline(always)]
+fn open_local(
+    origin: &Origin,
+    key: &FlowKey,
+    published: &Published,
+    flow: &mut Flow,
+    translation: &mut Translation,
+) -> Result<(), Reason> {
+    choose_client_address(key, flow)?;
+    translation.load(flow, key);
+    if !ports::allocate(key, flow, &mut translation.reverse_key) {
+        return Err(Reason::NoBackend);
+    }
+    let reply_peer = reply_peer(origin, key, published, flow);
+    nat::insert(key, &translation.reverse_key, flow, reply_peer)?;
+    // Otherwise the entry node has counted the connection.
+    if origin.peer == 0 {
+        count_outcome(flow.service, flow.backend, Outcome::Opened);
+    }
+    Ok(())
+}
+
+/// A client needs SNAT if its address is in a subnet of the task's network: the task would look for the client there. Fails if
+/// the task is gone.
+#[inline(never)]
+fn choose_client_address(key: &FlowKey, flow: &mut Flow) -> Result<(), Reason> {
+    if !map::endpoint::exists(&EndpointKey::new(flow.vni, flow.server_address)) {
+        return Err(Reason::DeadBackend);
+    }
+    if map::route::get(&EndpointKey::new(flow.vni, key.source)).is_some() {
+        flow.client_address = if key.source.is_v4() {
+            SNAT_IPV4
+        } else {
+            SNAT_IPV6
+        };
+    }
+    Ok(())
+}
+
+/// The node to which replies are sent, or 0 if this node sends them to the client.
+#[inline(never)]
+fn reply_peer(origin: &Origin, key: &FlowKey, published: &Published, flow: &Flow) -> u32 {
+    // A packet that is sent out of a device does not reach a client on this very node.
+    let is_direct = published.has(PORT_DIRECT_RETURN)
+        && flow.flags & FLOW_THROUGH_ENTRY_NODE == 0
+        && !map::transit::is_own(&key.source);
+    if is_direct { 0 } else { origin.peer }
 }

@@ -1,11 +1,12 @@
-//! Applies an endpoint's policy to what it sends and receives. The rules decide about the first packet of a connection, and
-//! again after a change that concerns one of its ends.
+//! Applies an endpoint's policy to what it sends (egress) and receives (ingress). The rules decide about the first packet of a
+//! connection, and again after a change that concerns one of its ends.
 
 mod read;
 mod rules;
+mod track;
 
 use overlay_common::{
-    flow::{FLOW_REVERSE, Fragment},
+    flow::{FLOW_REVERSE, Flow, FlowKey, Fragment, FragmentKey},
     interface::{INTERFACE_POLICY, Interface},
     marks::MARK_PUBLISHED,
     node::DNS_PORT,
@@ -16,187 +17,268 @@ use overlay_common::{
     reason::Reason,
 };
 use overlay_ebpf::{
-    decision::{cache::Scope, outbound},
-    packet::{copy::copy, header::PROTOCOL_TCP, transport::FragmentKind},
+    decision::{
+        cache::{BALANCED_SENDER, Hints, Scope},
+        outbound,
+    },
+    packet::{
+        copy::copy,
+        header::PROTOCOL_TCP,
+        transport::{FragmentKind, Transport},
+    },
 };
+use zerocopy::FromZeros;
 
-use super::{
-    TcFrame,
-    connection::{direct, table},
-};
+use self::rules::Query;
+use super::{TcFrame, conntrack, origin::Sender};
 use crate::map::{
     self,
-    flow::find,
-    policy::Check,
-    work::{Work, barrier},
+    flow::{FlowEntry, lookup},
+    state::{Slot, barrier},
 };
+
+#[derive(Default)]
+pub(super) struct Slots {
+    check: Slot<Check>,
+    query: Slot<Query>,
+    flow: Slot<Flow>,
+}
 
 /// As wide as a [`Reason`], so that no part of a result comes from a register that holds nothing.
 #[repr(u32)]
 #[derive(Clone, Copy, Eq, PartialEq)]
-pub(super) enum Ruling {
+pub(super) enum PolicyVerdict {
     Pass,
-    /// Its sender is told.
+    /// Forbidden; the sender gets a reset or an ICMP error.
     Refuse,
-    /// Forbidden, but nobody may be told.
+    /// Forbidden, and no response may be sent.
     Drop,
-    /// Dropped, so that its sender tries again.
-    Wait,
-    /// Allowed, but there is no room for its connection. Its sender is told.
-    NoRoom,
+    /// The rules or the peer's names have not arrived yet. The packet is dropped, so that its sender tries again.
+    Pending,
+    /// Allowed, but conntrack has no room for the connection; the sender gets a reset or an ICMP error.
+    TableFull,
 }
 
-/// Decides about a frame whose headers are readable, and notes it in its connection. It is for the container if
-/// `is_inbound`. Without a policy, all frames pass.
+/// One packet, seen from the endpoint, and what conntrack knows of it.
+#[expect(clippy::struct_excessive_bools, reason = "they are independent")]
+#[derive(FromZeros)]
+struct Check {
+    /// From the endpoint to its peer, whichever way the packet goes.
+    key: FlowKey,
+    /// The same for the packet that an ICMP error quotes.
+    quoted: FlowKey,
+    transport: Transport,
+    /// The endpoint's host end, and its network.
+    ifindex: u32,
+    vni: u32,
+    /// Seconds of `CLOCK_MONOTONIC`.
+    now: u32,
+    /// The sum of the epochs of `key` before the rules were read.
+    epochs: u32,
+    /// The `SESSION_` flags that the connection has or gets; 0 without rules.
+    session: u8,
+    /// 0 for other protocols.
+    tcp_flags: u8,
+    /// False for ARP, neighbour discovery and membership reports, which no rule applies to.
+    is_subject: bool,
+    is_ingress: bool,
+    is_syn: bool,
+    is_icmp_query: bool,
+    is_icmp_error: bool,
+    /// Whether the endpoint sends the packet, and its network has virtual IPs whose packets get NAT.
+    is_balanced: bool,
+    /// Whether the packet passes without an entry in conntrack.
+    is_untracked: bool,
+    /// Whether the rules have allowed the connection before.
+    was_allowed: bool,
+    /// See [`Sender::needs_port_remap`].
+    needs_port_remap: bool,
+}
+
+impl Check {
+    /// The key of the packet's fragments, which only this endpoint uses.
+    #[inline(always)]
+    fn fragment_key(&self) -> FragmentKey {
+        FragmentKey {
+            scope: FlowKey::interface_scope(self.ifindex, self.transport.protocol),
+            ..FragmentKey::of(&self.key, self.transport.identification)
+        }
+    }
+}
+
+/// Decides about a frame from an endpoint, and tells the later stages what they need for a new connection. The headers must be
+/// linear. Without a policy, every frame passes.
 #[inline(always)]
-pub(super) fn apply(
+pub(super) fn egress(
     frame: &TcFrame,
     interface: &Interface,
-    work: &mut Work,
-    is_inbound: bool,
-) -> Result<Ruling, Reason> {
-    let check = map::policy::check()?;
-    check.is_inbound = is_inbound;
-    let mut is_subject = false;
-    read::packet(frame, interface, check, &mut is_subject)?;
-    if !is_subject {
-        return Ok(Ruling::Pass);
+    sender: &mut Sender,
+    slots: &mut Slots,
+    hints: &mut Hints,
+) -> Result<PolicyVerdict, Reason> {
+    let check = slots.check.zeroed();
+    check.is_balanced = hints.tracking.needs & BALANCED_SENDER != 0;
+    let verdict = apply(frame, interface, check, &mut slots.query, &mut slots.flow)?;
+    if verdict == PolicyVerdict::Pass {
+        barrier();
+        sender.needs_port_remap = check.needs_port_remap;
+        if check.key.is_of_interface() {
+            hints.scope = Scope::Flow;
+        } else {
+            (sender.session, sender.epochs) = (check.session, check.epochs);
+        }
     }
-    (check.session, check.now) = (0, map::flow::now());
-    check.is_untracked = check.is_error || check.transport.fragment == FragmentKind::Later;
+    Ok(verdict)
+}
+
+/// Decides about a frame for an endpoint. The headers must be linear.
+#[inline(always)]
+pub(super) fn ingress(
+    frame: &TcFrame,
+    interface: &Interface,
+    slots: &mut Slots,
+) -> Result<PolicyVerdict, Reason> {
+    let check = slots.check.zeroed();
+    check.is_ingress = true;
+    apply(frame, interface, check, &mut slots.query, &mut slots.flow)
+}
+
+#[inline(always)]
+fn apply(
+    frame: &TcFrame,
+    interface: &Interface,
+    check: &mut Check,
+    query: &mut Slot<Query>,
+    flow: &mut Slot<Flow>,
+) -> Result<PolicyVerdict, Reason> {
+    let has_rules = check.is_ingress || interface.flags & INTERFACE_POLICY != 0;
+    read::packet(frame, interface, check)?;
+    if !check.is_subject {
+        return Ok(PolicyVerdict::Pass);
+    }
+    check.now = map::flow::now();
+    check.is_untracked = check.is_icmp_error || check.transport.fragment == FragmentKind::Later;
     barrier();
-    if is_inbound || interface.flags & INTERFACE_POLICY != 0 {
-        if !recall(frame, check) {
-            let ruling = judge(check);
-            if ruling != Ruling::Pass {
-                return Ok(ruling);
+    if has_rules {
+        if !passes_without_rules(frame, check) {
+            let verdict = evaluate(check, query);
+            if verdict != PolicyVerdict::Pass {
+                return Ok(verdict);
             }
         }
-        expect_fragments(check);
+        allow_fragments(check);
     }
     barrier();
-    if !is_inbound {
-        if check.key.is_of_interface() {
-            work.scope = Scope::Flow;
-        } else {
-            (work.session, work.epochs) = (check.session, check.epochs);
-        }
-    }
-    barrier();
-    let has_room = check.is_untracked || direct::note(check, work);
-    Ok(if has_room {
-        Ruling::Pass
+    Ok(if check.is_untracked || track::packet(check, flow) {
+        PolicyVerdict::Pass
     } else {
-        Ruling::NoRoom
+        PolicyVerdict::TableFull
     })
 }
 
-/// Whether the packet passes without a look at the rules. Otherwise `check.session` is what they decide about.
+/// Whether the packet is exempt, or belongs to something that the rules have allowed. Sets `check.session`.
 #[inline(never)]
-fn recall(frame: &TcFrame, check: &mut Check) -> bool {
+fn passes_without_rules(frame: &TcFrame, check: &mut Check) -> bool {
     check.epochs = map::policy::epochs(&check.key);
-    check.session = SESSION_KNOWN | (u8::from(check.is_inbound) * SESSION_INBOUND);
-    check.is_known = false;
+    check.session = SESSION_KNOWN | (u8::from(check.is_ingress) * SESSION_INBOUND);
     if frame.0.mark() == MARK_PUBLISHED {
         check.is_untracked = true;
         return true;
     }
     barrier();
-    if check.is_error {
-        let related = find(&check.related).map(map::flow::Found::flow);
-        return related.is_some_and(|flow| flow.session != 0 || flow.is_published(&check.related));
+    if check.is_icmp_error {
+        let related = lookup(&check.quoted).map(FlowEntry::flow);
+        return related.is_some_and(|flow| flow.session != 0 || flow.is_published(&check.quoted));
     }
     if check.transport.fragment == FragmentKind::Later {
-        return map::fragment::ports_of(&check.fragment).is_some();
+        return map::fragment::ports_of(&check.fragment_key()).is_some();
     }
-    if !check.is_inbound
+    if !check.is_ingress
         && check.key.destination_port == DNS_PORT
         && outbound::is_dns(&check.key.destination)
     {
         check.session |= SESSION_EXEMPT;
         return true;
     }
-    !check.is_start && resume(check)
+    !check.is_syn && is_established(check)
 }
 
-/// Looks for the packet's connection; returns whether there is one that needs no new judgement.
+/// Whether the packet belongs to a connection that the current rules have allowed. For one that earlier rules have allowed,
+/// sets `check.session` to the direction in which it was opened.
 #[inline(never)]
-fn resume(check: &mut Check) -> bool {
-    let Some(found) = find(&check.key) else {
+fn is_established(check: &mut Check) -> bool {
+    let Some(entry) = lookup(&check.key) else {
         return false;
     };
-    let (flow, stored) = (found.flow(), found.flow().session);
-    if !check.is_inbound && flow.kind == FLOW_REVERSE && flow.is_published(&check.key) {
+    let (flow, stored) = (entry.flow(), entry.flow().session);
+    if !check.is_ingress && flow.kind == FLOW_REVERSE && flow.is_published(&check.key) {
         check.is_untracked = true;
         return true;
     }
-    let is_answer = (check.session ^ stored) & SESSION_INBOUND != 0;
-    let is_anothers = check.key.is_of_interface() && flow.peer != check.ifindex;
-    if stored == 0 || is_anothers || is_answer && check.is_query {
+    let is_reply = (check.session ^ stored) & SESSION_INBOUND != 0;
+    let is_of_other_endpoint = check.key.is_of_interface() && flow.ifindex() != check.ifindex;
+    if stored == 0 || is_of_other_endpoint || is_reply && check.is_icmp_query {
         return false;
     }
-    (check.session, check.is_known) = (stored, true);
-    // The epochs are those of addresses, and the rules of a router or a group's member belong to none of them.
+    (check.session, check.was_allowed) = (stored, true);
+    // Epochs belong to addresses. The rules of a router or of a group's member belong to neither address of the packet.
     stored & SESSION_EXEMPT != 0
-        || !check.key.is_of_interface() && table::is_allowed(found, &check.key, ALLOWED_BY_SENDER)
+        || !check.key.is_of_interface()
+            && conntrack::is_allowed(entry, &check.key, ALLOWED_BY_SENDER)
 }
 
-/// Asks the rules about `check.session`.
+/// Evaluates the rules for the direction in `check.session`.
 #[inline(never)]
-fn judge(check: &mut Check) -> Ruling {
+fn evaluate(check: &mut Check, slot: &mut Slot<Query>) -> PolicyVerdict {
     let Some(policy) = map::policy::get(&check.ifindex) else {
         // The first policy is on its way. Unless this is a SYN, only the agent can tell who has opened the connection.
-        if !check.is_known && !check.is_start {
+        if !check.was_allowed && !check.is_syn {
             check.session = 0;
         }
-        return Ruling::Pass;
+        return PolicyVerdict::Pass;
     };
-    copy(policy, &mut check.policy);
-    rules::identify(check);
-    check.log_key.judgement = rules::judge(check) as u32;
+    let query = slot.zeroed();
+    copy(policy, &mut query.policy);
+    rules::identify(check, query);
+    query.judgement = rules::judge(check, query) as u32;
     barrier();
-    conclude(check)
+    conclude(check, query)
 }
 
 #[inline(never)]
-fn conclude(check: &mut Check) -> Ruling {
-    let is_audit = check.policy.flags & POLICY_AUDIT != 0;
-    if check.log_key.judgement == Judgement::Unknown as u32 && !is_audit {
-        return Ruling::Wait;
+fn conclude(check: &mut Check, query: &mut Query) -> PolicyVerdict {
+    let is_audit = query.policy.flags & POLICY_AUDIT != 0;
+    if query.judgement == Judgement::Unknown as u32 && !is_audit {
+        return PolicyVerdict::Pending;
     }
-    let is_refused = check.log_key.judgement == Judgement::Refused as u32;
+    let is_refused = query.judgement == Judgement::Refused as u32;
     if check.is_untracked {
         return if is_refused {
-            Ruling::Drop
+            PolicyVerdict::Drop
         } else {
-            Ruling::Pass
+            PolicyVerdict::Pass
         };
     }
-    // A segment without a session does not show who has opened its connection, which may be an allowed one.
-    let is_stray = !check.is_known && !check.is_start && check.transport.protocol == PROTOCOL_TCP;
+    // A TCP segment without an entry does not show who has opened its connection, which may be an allowed one.
+    let is_stray = !check.was_allowed && !check.is_syn && check.transport.protocol == PROTOCOL_TCP;
     if is_stray && is_refused {
-        return Ruling::Drop;
+        return PolicyVerdict::Drop;
     }
-    let is_new = !check.is_known || check.session & SESSION_UNLOGGED != 0;
+    let is_new = !check.was_allowed || check.session & SESSION_UNLOGGED != 0;
     if is_refused || is_new && !is_stray {
-        rules::log(check);
+        rules::log(check, query);
     }
     if is_refused {
-        return Ruling::Refuse;
+        return PolicyVerdict::Refuse;
     }
     check.session &= !SESSION_UNLOGGED;
-    Ruling::Pass
+    PolicyVerdict::Pass
 }
 
-/// Lets the other fragments follow a first one.
+/// Lets the later fragments follow an allowed first one.
 #[inline(never)]
-fn expect_fragments(check: &Check) {
+fn allow_fragments(check: &Check) {
     if check.transport.fragment == FragmentKind::First {
-        let ports = Fragment {
-            source_port: check.key.source_port,
-            destination_port: check.key.destination_port,
-            flags: 0,
-        };
-        map::fragment::remember_ports(&check.fragment, &ports);
+        map::fragment::insert_ports(&check.fragment_key(), &Fragment::of(&check.key));
     }
 }

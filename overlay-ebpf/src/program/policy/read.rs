@@ -5,7 +5,6 @@ use overlay_ebpf::{
     arrival::{admission, admission::ETHERNET, switch},
     decision::socket::is_same,
     packet::{
-        copy::copy,
         flow,
         header::{
             ETHERTYPE_IPV4, ETHERTYPE_IPV6, Ethernet, Ipv6, NeighbourAdvertisement,
@@ -16,21 +15,18 @@ use overlay_ebpf::{
     },
 };
 
-use crate::{
-    map::{policy::Check, work::barrier},
-    program::TcFrame,
-};
+use super::Check;
+use crate::{map::state::barrier, program::TcFrame};
 
-/// Fills `check`. Rules are not about ARP, neighbour discovery and membership reports, which never leave the network.
+/// Fills the fields of `check` that describe the packet.
 #[inline(always)]
 pub(super) fn packet(
     frame: &TcFrame,
     interface: &Interface,
     check: &mut Check,
-    is_subject: &mut bool,
 ) -> Result<(), Reason> {
-    network_layer(frame, check, is_subject)?;
-    if *is_subject {
+    network_layer(frame, check)?;
+    if check.is_subject {
         check.vni = interface.vni;
         check.key.scope = scope(
             interface,
@@ -39,15 +35,15 @@ pub(super) fn packet(
             check.transport.protocol,
         );
         transport_layer(frame, check)?;
-        if check.is_error {
-            quoted(frame, interface, check);
+        if check.is_icmp_error {
+            read_quote(frame, interface, check);
         }
     }
     Ok(())
 }
 
 #[inline(never)]
-fn network_layer(frame: &TcFrame, check: &mut Check, is_subject: &mut bool) -> Result<(), Reason> {
+fn network_layer(frame: &TcFrame, check: &mut Check) -> Result<(), Reason> {
     barrier();
     let ethertype = frame.header::<Ethernet>(0)?.ethertype;
     let packet = match ethertype {
@@ -65,37 +61,30 @@ fn network_layer(frame: &TcFrame, check: &mut Check, is_subject: &mut bool) -> R
         return Ok(());
     }
     let (source, destination) = flow::addresses(frame, packet.is_v4)?;
-    set_addresses(&mut check.key, check.is_inbound, &source, &destination);
+    set_addresses(&mut check.key, check.is_ingress, &source, &destination);
     check.ifindex = frame.0.ifindex();
+    // A packet with extension headers keeps the protocol 0, which has no ports.
     if let Some(transport) = transport::find(frame, packet.is_v4)? {
         check.transport = transport;
-    } else {
-        // Behind extension headers, it is like a protocol without ports.
-        (check.transport.protocol, check.transport.is_v4) = (0, false);
-        check.transport.fragment = FragmentKind::Whole;
     }
-    *is_subject = true;
+    check.is_subject = true;
     Ok(())
 }
 
 #[inline(never)]
 fn transport_layer(frame: &TcFrame, check: &mut Check) -> Result<(), Reason> {
-    (check.is_start, check.flags) = (false, 0);
-    (check.is_query, check.is_error) = (false, false);
-    if check.transport.fragment != FragmentKind::Whole {
-        fragments(check);
-    }
     barrier();
     if check.transport.fragment == FragmentKind::Later {
         return Ok(());
     }
     let ports = transport::ports(frame, &check.transport)?;
-    set_ports(&mut check.key, check.is_inbound, &ports);
-    (check.is_query, check.is_error) = (ports.icmp == Icmp::Query, ports.icmp == Icmp::Error);
+    set_ports(&mut check.key, check.is_ingress, &ports);
+    (check.is_icmp_query, check.is_icmp_error) =
+        (ports.icmp == Icmp::Query, ports.icmp == Icmp::Error);
     barrier();
     let flags = transport::tcp_flags(frame, &check.transport)?;
-    check.is_start = transport::is_start(flags);
-    check.flags = flags;
+    check.is_syn = transport::is_syn(flags);
+    check.tcp_flags = flags;
     Ok(())
 }
 
@@ -109,40 +98,30 @@ fn scope(interface: &Interface, ifindex: u32, own: &Address, protocol: u8) -> u3
     }
 }
 
-/// Makes `check.fragment` the key of the packet's fragments. Only this endpoint has it.
-#[inline(always)]
-fn fragments(check: &mut Check) {
-    copy(&check.key.source, &mut check.fragment.source);
-    copy(&check.key.destination, &mut check.fragment.destination);
-    check.fragment.scope = FlowKey::interface_scope(check.ifindex, check.transport.protocol);
-    check.fragment.identification = check.transport.identification;
-}
-
-/// Makes `check.related` the connection that an ICMP error is about, or one that does not exist.
+/// Sets `check.quoted` to the key of the connection that an ICMP error is about. If there is none, its scope stays 0.
 #[inline(never)]
-fn quoted(frame: &TcFrame, interface: &Interface, check: &mut Check) {
-    check.related.scope = 0;
+fn read_quote(frame: &TcFrame, interface: &Interface, check: &mut Check) {
     let Ok(Some(quote)) = quote::read(frame, &check.transport) else {
         return;
     };
-    let (related, was_inbound) = (&mut check.related, !check.is_inbound);
-    set_addresses(related, was_inbound, &quote.source, &quote.destination);
-    set_ports(related, was_inbound, &quote.ports);
+    let (related, was_ingress) = (&mut check.quoted, !check.is_ingress);
+    set_addresses(related, was_ingress, &quote.source, &quote.destination);
+    set_ports(related, was_ingress, &quote.ports);
     barrier();
     // Otherwise a container could send to anybody by quoting an allowed packet.
-    if check.is_inbound || is_same(&check.related.destination, &check.key.destination) {
-        check.related.scope = scope(
+    if check.is_ingress || is_same(&check.quoted.destination, &check.key.destination) {
+        check.quoted.scope = scope(
             interface,
             check.ifindex,
-            &check.related.source,
+            &check.quoted.source,
             quote.transport.protocol,
         );
     }
 }
 
 #[inline(always)]
-fn set_addresses(key: &mut FlowKey, is_inbound: bool, source: &Address, destination: &Address) {
-    let (own, peer) = if is_inbound {
+fn set_addresses(key: &mut FlowKey, is_ingress: bool, source: &Address, destination: &Address) {
+    let (own, peer) = if is_ingress {
         (destination, source)
     } else {
         (source, destination)
@@ -151,8 +130,8 @@ fn set_addresses(key: &mut FlowKey, is_inbound: bool, source: &Address, destinat
 }
 
 #[inline(always)]
-fn set_ports(key: &mut FlowKey, is_inbound: bool, ports: &Ports) {
-    (key.source_port, key.destination_port) = if is_inbound {
+fn set_ports(key: &mut FlowKey, is_ingress: bool, ports: &Ports) {
+    (key.source_port, key.destination_port) = if is_ingress {
         (ports.destination, ports.source)
     } else {
         (ports.source, ports.destination)

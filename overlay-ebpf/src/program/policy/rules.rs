@@ -1,20 +1,41 @@
-//! Looks up the rules for a session. That takes the same few look-ups however many rules and tasks there are.
+//! Looks up the rules for a connection. That takes the same few lookups however many rules and tasks there are.
 
 use overlay_common::{
     address::Address,
+    endpoint::EndpointKey,
     policy::{
-        self, ALL_PORTS, HOST, ICMP, Judgement, KIND_IPV4, KIND_IPV6, KIND_NAME, POLICY_AUDIT,
-        POLICY_PENDING, PRIVATE, SESSION_INBOUND,
+        self, ALL_PORTS, HOST, ICMP, Identity, Judgement, KIND_IPV4, KIND_IPV6, KIND_NAME,
+        LogEntry, LogKey, POLICY_AUDIT, POLICY_PENDING, PRIVATE, Policy, PortsKey, RuleKey,
+        SESSION_INBOUND,
     },
 };
 use overlay_ebpf::packet::{copy::copy, transport::FragmentKind};
+use zerocopy::FromZeros;
 
-use crate::map::{self, policy::Check, work::barrier};
+use super::Check;
+use crate::map::{self, policy::TrieKey, state::barrier};
 
-/// Finds the peer's names, and the port that rules are about.
+/// The keys and results of the lookups for one connection.
+#[derive(FromZeros)]
+pub(super) struct Query {
+    pub(super) policy: Policy,
+    /// A [`Judgement`].
+    pub(super) judgement: u32,
+    peer: EndpointKey,
+    /// The names of the peer.
+    identity: Identity,
+    /// Whether the peer is in the network, and has no names yet.
+    is_nameless: bool,
+    rule: TrieKey<RuleKey>,
+    ports: TrieKey<PortsKey>,
+    log_key: LogKey,
+    log_entry: LogEntry,
+}
+
+/// Looks up the peer's names, and chooses the port that rules apply to: that of the server.
 #[inline(never)]
-pub(super) fn identify(check: &mut Check) {
-    let ports = &mut check.ports.key;
+pub(super) fn identify(check: &Check, query: &mut Query) {
+    let ports = &mut query.ports.key;
     (ports.protocol, ports.port) = if check.transport.is_icmp() {
         (ICMP, [0; 2])
     } else if check.session & SESSION_INBOUND != 0 {
@@ -22,29 +43,26 @@ pub(super) fn identify(check: &mut Check) {
     } else {
         (check.transport.protocol, check.key.destination_port)
     };
-    copy(&check.key.destination, &mut check.place.address);
-    check.place.vni = check.policy.vni;
-    check.is_nameless = false;
+    copy(&check.key.destination, &mut query.peer.address);
+    query.peer.vni = query.policy.vni;
     barrier();
-    if let Some(identity) = map::policy::identity(&check.place) {
-        return copy(identity, &mut check.identity);
+    if let Some(identity) = map::policy::identity(&query.peer) {
+        return copy(identity, &mut query.identity);
     }
-    let identity = &mut check.identity;
-    (identity.name, identity.container, identity.stack) = (0, 0, 0);
-    if map::route::get(&check.place).is_some() {
-        check.is_nameless = true;
+    if map::route::get(&query.peer).is_some() {
+        query.is_nameless = true;
         return;
     }
-    classify(check);
+    classify(check, query);
     barrier();
     if map::transit::is_own(&check.key.destination) {
-        check.identity.name = HOST;
+        query.identity.name = HOST;
     }
 }
 
 #[inline(never)]
-fn classify(check: &mut Check) {
-    check.identity.container = if map::transit::is_in_lan(&check.key.destination) {
+fn classify(check: &Check, query: &mut Query) {
+    query.identity.container = if map::transit::is_in_lan(&check.key.destination) {
         PRIVATE
     } else {
         policy::class_of(&check.key.destination)
@@ -52,24 +70,24 @@ fn classify(check: &mut Check) {
 }
 
 #[inline(never)]
-pub(super) fn judge(check: &mut Check) -> Judgement {
-    if check.policy.flags & POLICY_PENDING != 0 {
+pub(super) fn judge(check: &Check, query: &mut Query) -> Judgement {
+    if query.policy.flags & POLICY_PENDING != 0 {
         return Judgement::Unknown;
     }
     let is_allowed = if check.session & SESSION_INBOUND != 0 {
-        check.policy.from == [0; 2]
-            || allows(check.policy.from[0], check)
-            || allows(check.policy.from[1], check)
+        query.policy.from == [0; 2]
+            || allows(query.policy.from[0], check, query)
+            || allows(query.policy.from[1], check, query)
     } else {
-        (check.policy.to[0] == 0 || allows(check.policy.to[0], check))
-            && (check.policy.to[1] == 0 || allows(check.policy.to[1], check))
+        (query.policy.to[0] == 0 || allows(query.policy.to[0], check, query))
+            && (query.policy.to[1] == 0 || allows(query.policy.to[1], check, query))
     };
     barrier();
     if is_allowed {
         Judgement::Allowed
-    } else if check.is_nameless {
+    } else if query.is_nameless {
         Judgement::Unknown
-    } else if check.policy.flags & POLICY_AUDIT != 0 {
+    } else if query.policy.flags & POLICY_AUDIT != 0 {
         Judgement::Audited
     } else {
         Judgement::Refused
@@ -77,8 +95,8 @@ pub(super) fn judge(check: &mut Check) -> Judgement {
 }
 
 #[inline(never)]
-fn allows(list: u64, check: &mut Check) -> bool {
-    let rule = &mut check.rule.key;
+fn allows(list: u64, check: &Check, query: &mut Query) -> bool {
+    let rule = &mut query.rule.key;
     rule.list = list.to_ne_bytes();
     rule.peer = check.key.destination.bytes();
     rule.kind = if check.transport.is_v4 {
@@ -86,46 +104,46 @@ fn allows(list: u64, check: &mut Check) -> bool {
     } else {
         KIND_IPV6
     };
-    has_rule(check)
-        || has_rule_for(check.identity.name, check)
-        || has_rule_for(check.identity.container, check)
-        || has_rule_for(check.identity.stack, check)
+    has_rule(check, query)
+        || has_rule_for(query.identity.name, check, query)
+        || has_rule_for(query.identity.container, check, query)
+        || has_rule_for(query.identity.stack, check, query)
 }
 
 #[inline(always)]
-fn has_rule_for(name: u64, check: &mut Check) -> bool {
-    check.rule.key.kind = KIND_NAME;
-    check.rule.key.peer = Address { words: [name, 0] }.bytes();
-    has_rule(check)
+fn has_rule_for(name: u64, check: &Check, query: &mut Query) -> bool {
+    query.rule.key.kind = KIND_NAME;
+    query.rule.key.peer = Address { words: [name, 0] }.bytes();
+    has_rule(check, query)
 }
 
 /// A later fragment has no port. It may overtake the first one, without which its receiver discards it.
 #[inline(never)]
-fn has_rule(check: &mut Check) -> bool {
-    let Some(&set) = map::policy::rule(&mut check.rule) else {
+fn has_rule(check: &Check, query: &mut Query) -> bool {
+    let Some(&set) = map::policy::rule(&mut query.rule) else {
         return false;
     };
-    check.ports.key.set = set.to_ne_bytes();
+    query.ports.key.set = set.to_ne_bytes();
     set == ALL_PORTS
         || check.transport.fragment == FragmentKind::Later
-        || map::policy::has_port(&mut check.ports)
+        || map::policy::has_port(&mut query.ports)
 }
 
-/// Counts the session, whose judgement is in `check.log_key`.
+/// Counts the connection in the flow log.
 #[inline(never)]
-pub(super) fn log(check: &mut Check) {
-    let key = &mut check.log_key;
-    (key.own, key.peer, key.vni) = (check.policy.name, check.identity.name, check.policy.vni);
+pub(super) fn log(check: &Check, query: &mut Query) {
+    let key = &mut query.log_key;
+    (key.own, key.peer, key.vni) = (query.policy.name, query.identity.name, query.policy.vni);
     key.ifindex = if key.own == 0 { check.ifindex } else { 0 };
     key.address.words = if key.peer == 0 {
         check.key.destination.words
     } else {
         [0; 2]
     };
-    (key.protocol, key.port) = (check.ports.key.protocol, check.ports.key.port);
-    key.is_inbound = check.session & SESSION_INBOUND;
-    copy(&check.key.destination, &mut check.log_entry.address);
-    (check.log_entry.connections, check.log_entry.seen) = (1, check.now.into());
+    (key.protocol, key.port) = (query.ports.key.protocol, query.ports.key.port);
+    (key.is_inbound, key.judgement) = (check.session & SESSION_INBOUND, query.judgement);
+    copy(&check.key.destination, &mut query.log_entry.address);
+    (query.log_entry.connections, query.log_entry.seen) = (1, check.now.into());
     barrier();
-    map::policy::log(&check.log_key, &check.log_entry);
+    map::policy::log(&query.log_key, &query.log_entry);
 }

@@ -15,7 +15,7 @@ use overlay_common::{
     address::Address,
     cache::SLOTS,
     config::Config,
-    flow::room,
+    flow::quota,
 };
 use overlay_model::{EncryptionMark, Limits};
 
@@ -62,8 +62,8 @@ impl DatapathConfig {
             std::net::IpAddr::V4(_) => (own, Address::UNSPECIFIED),
             std::net::IpAddr::V6(_) => (Address::UNSPECIFIED, own),
         };
-        let queue_length = room::queue_length(self.limits.flows, self.limits.new_flows);
-        let (lanes, lane_length) = room::lanes(queue_length);
+        let queue_length = quota::queue_length(self.limits.flows, self.limits.new_flows);
+        let (shards, shard_length) = quota::shards(queue_length);
         Config {
             local_ipv4,
             local_ipv6,
@@ -81,9 +81,9 @@ impl DatapathConfig {
             container_sockets: u16::from(self.container_sockets),
             cache_ticks: cache::lifetime_ticks(),
             flows: self.limits.flows,
-            lanes,
-            lane_length,
-            flow_batch: room::batch(self.limits.flows, processors::present()),
+            shards,
+            shard_length,
+            flow_batch: quota::batch(self.limits.flows, processors::present()),
         }
     }
 }

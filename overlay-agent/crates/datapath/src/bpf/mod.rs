@@ -44,7 +44,7 @@ pub use load::{DatapathConfig, program_name};
 pub use maps::map_name;
 pub use overlay_common::{
     abi::VERSION as ABI_VERSION,
-    flow::{DISGUISE, STAND_IN_IPV4, STAND_IN_IPV6, front, room::Owner as FlowOwner},
+    flow::{DISGUISE, SNAT_IPV4, SNAT_IPV6, front, quota::QuotaHolder as FlowOwner},
     marks,
     policy::Judgement,
     reason::Reason,

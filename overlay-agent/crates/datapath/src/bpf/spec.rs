@@ -11,7 +11,7 @@ use overlay_common::{
     cache::PORT_WORDS,
     flow::{
         Flow, FlowKey, Fragment, FragmentKey,
-        room::{self, COUNTERS, Pending, Queued},
+        quota::{self, COUNTERS, Pending, Queued},
     },
     policy::{EPOCHS, LogEntry, LogKey},
     reason::REASON_CAPACITY,
@@ -203,7 +203,7 @@ pub(super) fn maps(limits: &Limits) -> [MapSpec; map::ALL.len()] {
         table_spec(Table::Ring).sized(slots.div_ceil(SLOTS as u32)),
         MapSpec::new::<FlowKey, Flow>(map::FLOW, MapType::Hash).sized(flows),
         MapSpec::new::<u32, Queued>(map::FLOW_QUEUE, MapType::Array)
-            .sized(room::queue_length(flows, new_flows)),
+            .sized(quota::queue_length(flows, new_flows)),
         MapSpec::new::<u32, u32>(map::FLOW_USE, MapType::Array).declared(COUNTERS),
         MapSpec::new::<u32, Pending>(map::FLOW_PENDING, MapType::PerCpuArray).declared(1),
         MapSpec::new::<u32, u32>(map::FLOW_SEEN, MapType::Array).declared(1),

@@ -33,7 +33,7 @@ pub(in crate::bpf) fn copy_flows(from: &Pins, to: &Pins, capacity: u32) -> Resul
         visit(from, name, |key, flow| entries.push((key, flow)))?;
     }
     let mut all = connections(&entries);
-    all.sort_unstable_by_key(|it| (it.standing().is_transient(), Reverse(it.seen())));
+    all.sort_unstable_by_key(|it| (it.conn_state().is_evictable(), Reverse(it.seen())));
     let (mut flows, mut left_out) = (Flows::open(to)?, 0);
     // New connections need room, too.
     let mut room = (capacity - capacity / 8) as usize;
@@ -43,7 +43,7 @@ pub(in crate::bpf) fn copy_flows(from: &Pins, to: &Pins, capacity: u32) -> Resul
             is_copied = is_copied && flows.put(key, flow, Write::OnlyNew)?;
             room -= usize::from(is_copied);
         }
-        left_out += usize::from(!is_copied && !connection.standing().is_transient());
+        left_out += usize::from(!is_copied && !connection.conn_state().is_evictable());
     }
     Ok(left_out)
 }

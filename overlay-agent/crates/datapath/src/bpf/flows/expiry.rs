@@ -10,7 +10,7 @@ use overlay_common::{
     endpoint::EndpointKey,
     flow::{
         FLOW_DIRECT, FLOW_FORWARD, FLOW_REVERSE, Flow, FlowKey,
-        progress::{self, Standing},
+        progress::{self, ConnState},
     },
 };
 use overlay_model::{FlowTimeouts, Place};
@@ -74,9 +74,9 @@ impl<'a> Connection<'a> {
         [self.first].into_iter().chain(self.answers)
     }
 
-    pub(super) fn standing(self) -> Standing {
+    pub(super) fn conn_state(self) -> ConnState {
         let state = self.first.1.state;
-        progress::standing(
+        progress::conn_state(
             state,
             self.answers.map_or(state >> 4, |(_, flow)| flow.state),
         )
@@ -85,16 +85,16 @@ impl<'a> Connection<'a> {
     /// The second of its last packet.
     pub(super) fn seen(self) -> u32 {
         self.entries()
-            .map(|(_, flow)| flow.seen)
+            .map(|(_, flow)| flow.last_seen)
             .max()
             .unwrap_or_default()
     }
 
     pub(super) fn has_expired(self, timeouts: &FlowTimeouts, now: u32) -> bool {
-        let timeout = match (self.first.0.protocol(), self.standing()) {
-            (TCP, Standing::Established) => timeouts.tcp,
-            (TCP, Standing::HalfClosed) => timeouts.tcp.min(HALF_CLOSED).max(timeouts.tcp_closing),
-            (TCP, Standing::Opening | Standing::Ended) => timeouts.tcp_closing,
+        let timeout = match (self.first.0.protocol(), self.conn_state()) {
+            (TCP, ConnState::Established) => timeouts.tcp,
+            (TCP, ConnState::HalfClosed) => timeouts.tcp.min(HALF_CLOSED).max(timeouts.tcp_closing),
+            (TCP, ConnState::Opening | ConnState::Ended) => timeouts.tcp_closing,
             (UDP | UDP_LITE, _) => timeouts.udp,
             (SCTP | DCCP, _) => timeouts.sctp,
             _ => timeouts.other,
@@ -136,10 +136,10 @@ impl<'a> Connection<'a> {
     /// Whether it leaves a crowded table early.
     pub(super) fn gives_way(self, now: u32) -> bool {
         let idle = now.saturating_sub(self.seen());
-        match self.standing() {
-            Standing::Ended => idle >= ENDED_S,
-            Standing::Opening => idle >= OPENING_S,
-            Standing::Established | Standing::HalfClosed => false,
+        match self.conn_state() {
+            ConnState::Ended => idle >= ENDED_S,
+            ConnState::Opening => idle >= OPENING_S,
+            ConnState::Established | ConnState::HalfClosed => false,
         }
     }
 }
@@ -167,10 +167,12 @@ impl Ends {
         };
         match flow.kind {
             _ if flow.is_outside() => true,
-            FLOW_DIRECT if flow.session != 0 => !self.policies.contains(&flow.peer),
-            FLOW_DIRECT => !self.interfaces.contains(&flow.peer),
+            FLOW_DIRECT if flow.session != 0 => !self.policies.contains(&flow.ifindex()),
+            FLOW_DIRECT => !self.interfaces.contains(&flow.ifindex()),
             _ if flow.backend != 0 && !self.backends.contains(&flow.backend) => true,
-            FLOW_FORWARD if flow.is_published(key) => flow.peer == 0 && lacks(flow.address),
+            FLOW_FORWARD if flow.is_published(key) => {
+                flow.peer() == 0 && lacks(flow.server_address)
+            }
             FLOW_FORWARD => lacks(key.source) && !self.unchecked.contains(&flow.vni),
             _ => false,
         }

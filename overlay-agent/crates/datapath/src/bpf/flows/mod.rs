@@ -18,7 +18,7 @@ use nix::{
 };
 use overlay_common::{
     abi::map,
-    flow::{Flow, FlowKey, room::Pending},
+    flow::{Flow, FlowKey, quota::Pending},
 };
 use overlay_files::FileError;
 

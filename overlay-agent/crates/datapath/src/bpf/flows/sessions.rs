@@ -30,9 +30,9 @@ pub enum Opener {
 pub(super) fn direct(ifindex: u32, session: u8, (state, seen): (u8, u32)) -> Flow {
     Flow {
         kind: FLOW_DIRECT,
-        peer: ifindex,
+        location: ifindex,
         state: state << 4 | state,
-        seen,
+        last_seen: seen,
         session,
         ..Flow::new_zeroed()
     }

@@ -12,7 +12,7 @@ use overlay_common::{
     endpoint::{Endpoint, EndpointKey},
     flow::{
         Flow, FlowKey, progress,
-        room::{COUNTERS, EVICTED, Owner},
+        quota::{COUNTERS, EVICTED, QuotaHolder},
     },
     interface::{INTERFACE_UNCHECKED, Interface},
     policy::Policy,
@@ -42,7 +42,7 @@ pub struct Sweep {
     /// Connections that were removed before their timeout, to make room. None was established.
     pub evicted: u64,
     /// Those who have most entries, and how many.
-    pub owners: Vec<(Owner, u64)>,
+    pub owners: Vec<(QuotaHolder, u64)>,
 }
 
 #[derive(Debug)]
@@ -112,8 +112,8 @@ impl Sweeper {
             if (is_over || is_leaving(connection)) && self.remove(connection)? {
                 sweep.evicted += u64::from(!is_over);
             } else {
-                sweep.transient += u64::from(connection.standing().is_transient());
-                *owners.entry(Owner::of(key, flow)).or_default() +=
+                sweep.transient += u64::from(connection.conn_state().is_evictable());
+                *owners.entry(QuotaHolder::of(key, flow)).or_default() +=
                     connection.entries().count() as u64;
             }
         }
@@ -150,12 +150,13 @@ impl Sweeper {
 
     /// Removes a connection unless it has changed since it was read.
     fn remove(&mut self, connection: Connection<'_>) -> Result<bool, Error> {
-        let is_same = |flows: &Flows, (key, before): (&FlowKey, &Flow)| {
-            let now = flows.get(key)?;
-            Ok::<_, Error>(
-                now.is_none_or(|now| (now.seen, now.state) == (before.seen, before.state)),
-            )
-        };
+        let is_same =
+            |flows: &Flows, (key, before): (&FlowKey, &Flow)| {
+                let now = flows.get(key)?;
+                Ok::<_, Error>(now.is_none_or(|now| {
+                    (now.last_seen, now.state) == (before.last_seen, before.state)
+                }))
+            };
         if !connection
             .answers
             .map_or(Ok(true), |answers| is_same(&self.flows, answers))?
@@ -199,7 +200,7 @@ fn counters(pins: &Pins) -> Result<Vec<u32>, Error> {
 }
 
 /// Makes the programs' counters those of the sweep, plus what they have counted since it began. Returns all entries.
-fn correct(pins: &Pins, before: &[u32], owners: &HashMap<Owner, u64>) -> Result<u32, Error> {
+fn correct(pins: &Pins, before: &[u32], owners: &HashMap<QuotaHolder, u64>) -> Result<u32, Error> {
     let mut actual = vec![0_u32; COUNTERS as usize];
     for (owner, entries) in owners {
         for index in [0, owner.counter()] {

@@ -5,8 +5,8 @@ use overlay_common::{
     endpoint::EndpointKey,
     flow::{
         FLOW_FORWARD, FLOW_REVERSE,
-        progress::{CLOSING, FINISHED, OPEN, RESET, SILENT, STARTED, Standing},
-        room::Owner,
+        progress::{CLOSING, ConnState, FINISHED, OPEN, RESET, SILENT, STARTED},
+        quota::QuotaHolder,
     },
     interface::Interface,
     policy::{SESSION_INBOUND, SESSION_KNOWN, Session, SessionKey},
@@ -42,19 +42,19 @@ fn pair(protocol: u8, states: [u8; 2]) -> [(FlowKey, Flow); 2] {
         destination_port: [0, 80],
     };
     let forward = Flow {
-        address: TASK,
+        server_address: TASK,
         backend: 1,
         vni: 7,
-        port: [0, 80],
+        server_port: [0, 80],
         kind: FLOW_FORWARD,
         state: states[0],
         ..Flow::new_zeroed()
     };
     let reverse = Flow {
-        address: VIP,
+        server_address: VIP,
         kind: FLOW_REVERSE,
         state: states[1],
-        seen: 100,
+        last_seen: 100,
         ..forward
     };
     [(forward.reverse_key(&key), reverse), (key, forward)]
@@ -95,16 +95,16 @@ fn both_directions_decide_when_a_connection_goes() {
 fn both_directions_have_one_owner_and_half_a_pair_is_swept_too() {
     let mut entries = pair(6, [OPEN, OPEN]);
     assert_eq!(
-        entries.map(|(key, flow)| Owner::of(&key, &flow)),
-        [Owner::Endpoint(7, CLIENT); 2]
+        entries.map(|(key, flow)| QuotaHolder::of(&key, &flow)),
+        [QuotaHolder::Endpoint(7, CLIENT); 2]
     );
     assert_eq!(connections(&entries[..1]).len(), 1);
 
     (entries[0].1.vni, entries[1].0.scope) = (0, FlowKey::scope(0, 6));
 
     assert_eq!(
-        entries.map(|(key, flow)| Owner::of(&key, &flow)),
-        [Owner::Port(6, 80); 2]
+        entries.map(|(key, flow)| QuotaHolder::of(&key, &flow)),
+        [QuotaHolder::Port(6, 80); 2]
     );
 }
 
@@ -154,15 +154,15 @@ fn a_session_of_0_2_0_keeps_its_opener_and_may_be_half_closed() {
         )
     };
 
-    for (flags, standing) in [
-        (1, Standing::Opening),
-        (9, Standing::Established),
-        (25, Standing::HalfClosed),
+    for (flags, conn_state) in [
+        (1, ConnState::Opening),
+        (9, ConnState::Established),
+        (25, ConnState::HalfClosed),
     ] {
         let entries = [convert(key, flags).unwrap()];
         assert_eq!(entries[0].0, pair(6, [OPEN; 2])[0].0);
         assert_eq!(entries[0].1.session, SESSION_KNOWN | SESSION_INBOUND);
-        assert_eq!(connections(&entries)[0].standing(), standing);
+        assert_eq!(connections(&entries)[0].conn_state(), conn_state);
     }
     assert!(
         convert(SessionKey { own: VIP, ..key }, 0)

@@ -4,7 +4,7 @@ use std::net::{IpAddr, SocketAddr};
 
 use overlay_common::{
     address::Address,
-    flow::{FLOW_FORWARD, Flow, FlowKey, SCOPE_HOST, progress::Standing},
+    flow::{FLOW_FORWARD, Flow, FlowKey, SCOPE_HOST, progress::ConnState},
 };
 
 use super::{super::takeover::earlier_flows, Error, Flows, expiry::connections};
@@ -30,7 +30,7 @@ impl HostConnection {
         let from = end(key.source, key.source_port);
         let to = end(key.destination, key.destination_port);
         let (client, server, source) = if flow.is_outside() {
-            (end(flow.address, flow.port), from, Some(to))
+            (end(flow.server_address, flow.server_port), from, Some(to))
         } else if flow.is_through_host() {
             return None;
         } else {
@@ -54,7 +54,7 @@ impl Flows {
         }
         let open = connections(&entries)
             .into_iter()
-            .filter(|it| it.standing() != Standing::Ended);
+            .filter(|it| it.conn_state() != ConnState::Ended);
         Ok(open
             .filter_map(|it| HostConnection::of(it.first.0, it.first.1))
             .collect())

@@ -7,7 +7,6 @@ use zerocopy::{
 };
 
 use crate::{
-    answer::{error_v4, error_v6, reply_ethernet, write_ipv4, write_ipv6},
     packet::{
         checksum::Checksum,
         header::{
@@ -15,6 +14,7 @@ use crate::{
             PROTOCOL_UDP, PacketTooBig, Tcp, headers,
         },
     },
+    response::{error_v4, error_v6, reply_ethernet, write_ipv4, write_ipv6},
 };
 
 /// Length of a TCP header without options, in 32-bit words, where the header has it.

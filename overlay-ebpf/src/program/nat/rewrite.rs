@@ -1,5 +1,5 @@
-//! Replaces addresses and ports of a packet. The functions are not inlined, so that all callers share one copy. After
-//! an error the packet may be changed in part: it is torn.
+//! Replaces single addresses and ports, and corrects the checksums. The functions are not inlined, so that all callers share
+//! one copy. After an error the packet may be changed in part, and must be dropped.
 
 use overlay_common::{address::Address, flow::FlowKey, reason::Reason};
 use overlay_ebpf::{
@@ -49,7 +49,7 @@ pub(in crate::program) fn address(
     frame.0.store_summed(at, &new.bytes())
 }
 
-/// Writes the header's checksum together with the addresses, which saves a call of the kernel.
+/// Writes the header's checksum together with the addresses, which saves a helper call.
 #[inline(always)]
 fn address_v4(
     frame: &mut TcFrame,
@@ -98,9 +98,9 @@ pub(in crate::program) fn port(
     frame.0.store(at, &new)
 }
 
-/// Makes an ICMP error quote a packet of the flow `original`.
+/// Makes an ICMP error quote a packet with the key `original`.
 #[inline(never)]
-pub(in crate::program) fn requote(
+pub(in crate::program) fn quote(
     frame: &mut TcFrame,
     error: &Transport,
     quote: &Quote,

@@ -11,17 +11,17 @@ shared! {
     /// Value of `FLOW_QUEUE`.
     pub struct Queued [48] {
         pub key: FlowKey,
-        /// [`Flow::seen`] when the connection began.
+        /// [`Flow::last_seen`] when the connection began.
         pub made: u32,
-        /// In the first entry of a lane: which of its entries is the oldest.
+        /// In the first entry of a shard: which of its entries is the oldest.
         pub oldest: u32,
     }
 }
 
-/// `FLOW_QUEUE` consists of lanes of about this length, so that two processors seldom use the same one.
-const LANE_LENGTH: u32 = 256;
+/// `FLOW_QUEUE` consists of shards of about this length, so that two processors seldom use the same one.
+const SHARD_LENGTH: u32 = 256;
 
-/// A processor gives this many connections to one lane, whose memory is in its cache meanwhile, and then takes the next.
+/// A processor gives this many connections to one shard, whose memory is in its cache meanwhile, and then takes the next.
 const STAY: u32 = 16;
 
 /// Counters in `FLOW_USE`. The first counts all entries.
@@ -39,17 +39,17 @@ pub const fn queue_length(flows: u32, new_flows: u32) -> u32 {
     if length < 16 { 16 } else { length / 16 * 16 }
 }
 
-/// The number of lanes in a queue, and the length of each.
+/// The number of shards in a queue, and the length of each.
 #[inline(always)]
-pub const fn lanes(queue_length: u32) -> (u32, u32) {
-    let count = queue_length / LANE_LENGTH + (queue_length < LANE_LENGTH) as u32;
+pub const fn shards(queue_length: u32) -> (u32, u32) {
+    let count = queue_length / SHARD_LENGTH + (queue_length < SHARD_LENGTH) as u32;
     (count, queue_length / count)
 }
 
-/// The lane for the connection with this number among those of a processor, before it is reduced to the number of lanes.
-/// Each processor uses all lanes in turn, so one alone has the whole queue.
+/// The shard for the connection with this number among those of a processor, before it is reduced to the number of shards.
+/// Each processor uses all shards in turn, so one alone has the whole queue.
 #[inline(always)]
-pub const fn lane(processor: u32, number: u32) -> u32 {
+pub const fn shard(processor: u32, number: u32) -> u32 {
     number / STAY + processor * 37
 }
 
@@ -75,7 +75,7 @@ pub const fn admits(own: u32, all: u32, capacity: u32) -> bool {
 
 /// Whom a connection is counted for.
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
-pub enum Owner {
+pub enum QuotaHolder {
     /// A VNI, and the address of a service's client or of an endpoint with rules.
     Endpoint(u32, Address),
     /// An IP protocol and a published port.
@@ -84,25 +84,25 @@ pub enum Owner {
     Interface(u32),
 }
 
-impl Owner {
+impl QuotaHolder {
     #[inline(always)]
     pub const fn of(key: &FlowKey, flow: &Flow) -> Self {
-        let is_answer = flow.kind == FLOW_REVERSE;
+        let is_reply = flow.kind == FLOW_REVERSE;
         if key.is_of_interface() {
-            Self::Interface(flow.peer)
+            Self::Interface(flow.ifindex())
         } else if flow.is_published(key) {
-            let port = if is_answer {
-                flow.port
+            let port = if is_reply {
+                flow.server_port
             } else {
                 key.destination_port
             };
             Self::Port(key.protocol(), u16::from_be_bytes(port))
-        } else if !is_answer {
+        } else if !is_reply {
             Self::Endpoint(key.vni(), key.source)
-        } else if flow.partner.is_unspecified() {
+        } else if flow.client_address.is_unspecified() {
             Self::Endpoint(key.vni(), key.destination)
         } else {
-            Self::Endpoint(key.vni(), flow.partner)
+            Self::Endpoint(key.vni(), flow.client_address)
         }
     }
 
@@ -123,9 +123,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_lanes_of_any_queue_fit_into_it_and_leave_little() {
+    fn the_shards_of_any_queue_fit_into_it_and_leave_little() {
         for length in (1..5000).map(|flows| queue_length(flows * 64, u32::MAX)) {
-            let (count, each) = lanes(length);
+            let (count, each) = shards(length);
 
             assert!(
                 (length - count..=length).contains(&(count * each)),
@@ -135,13 +135,13 @@ mod tests {
     }
 
     #[test]
-    fn sixty_four_processors_begin_in_different_lanes() {
-        let (count, _) = lanes(65_536);
+    fn sixty_four_processors_begin_in_different_shards() {
+        let (count, _) = shards(65_536);
         let mut taken = [false; 256];
 
         for processor in 0..64 {
-            let lane = (lane(processor, 0) % count) as usize;
-            assert!(!core::mem::replace(&mut taken[lane], true), "{processor}");
+            let shard = (shard(processor, 0) % count) as usize;
+            assert!(!core::mem::replace(&mut taken[shard], true), "{processor}");
         }
     }
 

@@ -4,11 +4,11 @@ use overlay_common::address::Address;
 use zerocopy::{IntoBytes, network_endian::U16};
 
 use crate::{
-    answer,
     packet::{
         checksum::Checksum,
         header::{DestinationUnreachable, Ethernet, Ipv4, Ipv6, PROTOCOL_ICMPV6, PacketTooBig},
     },
+    response,
 };
 
 /// Answers an IPv4 packet without options with "time exceeded" (RFC 792). The source is `gateway`.
@@ -21,7 +21,7 @@ pub fn reply_v4(
     answer: &mut DestinationUnreachable,
 ) {
     // The message has the same layout as "fragmentation needed".
-    answer::fragmentation_needed(ethernet, ip, start, 0, answer);
+    response::fragmentation_needed(ethernet, ip, start, 0, answer);
     answer.ip.source = gateway.last_four();
     answer.ip.checksum = U16::ZERO;
     answer.ip.checksum = U16::new(Checksum::default().over(answer.ip.as_bytes()).finish());
@@ -39,7 +39,7 @@ pub fn reply_v6(
     gateway: &Address,
     answer: &mut PacketTooBig,
 ) {
-    answer::packet_too_big(ethernet, ip, start, 0, answer);
+    response::packet_too_big(ethernet, ip, start, 0, answer);
     answer.ip.source = gateway.bytes();
     (answer.kind, answer.code) = (3, 0);
     answer.checksum = U16::ZERO;

@@ -3,8 +3,8 @@
 use aya_ebpf::{helpers::generated::bpf_ktime_get_coarse_ns, macros::map, maps::PerCpuArray};
 use overlay_common::reason::Reason;
 use overlay_ebpf::decision::{
-    budget,
-    budget::{Answer, BUDGETS},
+    rate_limit,
+    rate_limit::{BUDGETS, Limited},
 };
 
 #[map]
@@ -12,8 +12,8 @@ static ANSWER_BUDGET: PerCpuArray<u64> = PerCpuArray::with_max_entries(BUDGETS, 
 
 /// Takes one answer to a packet from a device, or fails if there were too many.
 #[inline(always)]
-pub(crate) fn take(answer: Answer, ifindex: u32) -> Result<(), Reason> {
-    if is_taken(budget::number(answer, ifindex)) {
+pub(crate) fn take(kind: Limited, ifindex: u32) -> Result<(), Reason> {
+    if is_taken(rate_limit::number(kind, ifindex)) {
         Ok(())
     } else {
         Err(Reason::TooManyAnswers)
@@ -30,7 +30,7 @@ fn is_taken(number: u32) -> bool {
     let now = unsafe { bpf_ktime_get_coarse_ns() };
     // SAFETY: a valid entry of this CPU, where programs do not interrupt one another.
     let used = unsafe { *place };
-    let Some(used) = budget::take(number, used, now) else {
+    let Some(used) = rate_limit::take(number, used, now) else {
         return false;
     };
     // SAFETY: as above.

@@ -1,4 +1,5 @@
-//! NAT between containers' own addresses and their transit addresses, also in the packet that an ICMP error quotes.
+//! Stateless one-to-one NAT at the gateway: between a container's own address and its transit address, and between an address
+//! of the node and the front address.
 
 use overlay_common::{address::Address, flow::DISGUISE, reason::Reason};
 use overlay_ebpf::{
@@ -11,58 +12,57 @@ use overlay_ebpf::{
     },
 };
 
-use super::nat;
-use crate::{map::work, program::TcFrame};
+use super::rewrite;
+use crate::{map::state::Slot, program::TcFrame};
 
 const TRANSPORT_V4: u32 = ETHERNET as u32 + 20;
 const TRANSPORT_V6: u32 = ETHERNET as u32 + 40;
 /// Offset of the quoted packet behind an ICMP header.
 const QUOTE: u32 = 8;
 
+/// Finds the transport header of a packet that is not parsed otherwise.
+#[inline(always)]
+pub(in crate::program) fn find_transport<'a>(
+    frame: &TcFrame,
+    is_v4: bool,
+    slot: &'a mut Slot<Transport>,
+) -> Result<&'a Transport, Reason> {
+    Ok(slot.fill(|| transport::find(frame, is_v4)?.ok_or(Reason::ExtensionHeaders))?)
+}
+
 /// Replaces `from` by `to` at this side of the packet, and at the other side of a packet that an ICMP error quotes.
-/// Errors before the first write say what is wrong with the packet; later ones say that it is torn.
 #[inline(always)]
 pub(in crate::program) fn translate(
     frame: &mut TcFrame,
+    transport: &Transport,
     side: Side,
     from: &Address,
     to: &Address,
 ) -> Result<(), Reason> {
-    let transport = translate_error(frame, side, from, to)?;
-    nat::address(frame, transport, side, to)
+    translate_error(frame, transport, side, from, to)?;
+    rewrite::address(frame, transport, side, to)
 }
 
 /// The same for the quoted packet alone.
 #[inline(always)]
 pub(in crate::program) fn translate_error(
     frame: &mut TcFrame,
+    transport: &Transport,
     side: Side,
     from: &Address,
     to: &Address,
-) -> Result<&'static Transport, Reason> {
-    let transport = &mut work::current()?.transport;
-    find_transport(frame, from, transport)?;
-    let is_usual = transport.at
-        == if transport.is_v4 {
-            TRANSPORT_V4
-        } else {
-            TRANSPORT_V6
-        };
-    if is_usual && transport.is_icmp() && transport.fragment != FragmentKind::Later {
+) -> Result<(), Reason> {
+    let usual_offset = if transport.is_v4 {
+        TRANSPORT_V4
+    } else {
+        TRANSPORT_V6
+    };
+    if transport.at == usual_offset
+        && transport.is_icmp()
+        && transport.fragment != FragmentKind::Later
+    {
         translate_quoted(frame, transport, side.other(), from, to)?;
     }
-    Ok(transport)
-}
-
-// Not inlined, so that the verifier checks the following code only once.
-#[inline(never)]
-fn find_transport(
-    frame: &mut TcFrame,
-    like: &Address,
-    transport: &mut Transport,
-) -> Result<(), Reason> {
-    work::barrier();
-    *transport = transport::find(frame, like.is_v4())?.ok_or(Reason::ExtensionHeaders)?;
     Ok(())
 }
 
@@ -116,5 +116,5 @@ fn translate_quoted(
     if quoted != *from && quoted != DISGUISE {
         return Ok(());
     }
-    nat::quoted_address(frame, error, error.at + QUOTE, side, (&quoted, to))
+    rewrite::quoted_address(frame, error, error.at + QUOTE, side, (&quoted, to))
 }

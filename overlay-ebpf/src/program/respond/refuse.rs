@@ -2,80 +2,49 @@
 
 use overlay_common::{reason::Reason, walk::Walk};
 use overlay_ebpf::{
-    answer::refusal,
-    arrival::admission::{ETHERNET, Packet},
-    decision::{budget::Answer, path_mtu},
+    arrival::admission::ETHERNET,
+    decision::{path_mtu, rate_limit::Limited},
     packet::{
         header::{Ipv4, Ipv6, PROTOCOL_SCTP, PROTOCOL_TCP, Tcp},
         sctp::{abort, abort::Sctp},
-        transport,
-        transport::{FragmentKind, Transport},
+        transport::FragmentKind,
     },
+    response::refusal,
 };
 
 use crate::{
-    map::{budget, counter, scratch, work::Work},
-    program::{
-        TcFrame,
-        count::traffic::{Outcome, count_outcome},
-    },
+    map::{rate_limit, scratch},
+    program::{TcFrame, outlined::outlined, parse::Parsed},
 };
 
-/// Turns a packet from a container into its refusal, or drops it for `reason` if no ICMP error may be sent.
+/// Turns a packet into a TCP reset, an SCTP abort or an ICMP error, and returns how that is counted. Fails with `reason` if no
+/// response may be sent.
 #[inline(always)]
-pub(in crate::program) fn to_container(
+pub(in crate::program) fn packet(
     frame: &mut TcFrame,
-    work: &mut Work,
+    parsed: &Parsed,
     reason: Reason,
 ) -> Result<Walk, Reason> {
-    let mut walk = Walk::Reset;
-    turn_into_refusal(frame, &work.packet, &work.transport, reason, &mut walk)?;
-    if reason == Reason::TableFull {
-        counter::count_reason(reason, frame.0.length());
-    }
-    let outcome = if reason == Reason::DeadBackend {
-        Outcome::Failed
-    } else {
-        Outcome::Refused
-    };
-    count_outcome(work.service, 0, outcome);
-    Ok(walk)
-}
-
-/// Fails with `reason` if no refusal may be sent.
-#[inline(never)]
-pub(in crate::program) fn turn_into_refusal(
-    frame: &mut TcFrame,
-    packet: &Packet,
-    transport: &Transport,
-    reason: Reason,
-    walk: &mut Walk,
-) -> Result<(), Reason> {
-    *walk = refuse(frame, packet, transport, reason)?;
-    Ok(())
+    outlined(Walk::Reset, || refuse(frame, parsed, reason))
 }
 
 #[inline(always)]
-fn refuse(
-    frame: &mut TcFrame,
-    packet: &Packet,
-    transport: &Transport,
-    reason: Reason,
-) -> Result<Walk, Reason> {
+fn refuse(frame: &mut TcFrame, parsed: &Parsed, reason: Reason) -> Result<Walk, Reason> {
+    let (packet, transport) = (&parsed.ip, &parsed.transport);
     let usual = ETHERNET as u32 + if packet.is_v4 { 20 } else { 40 };
     let is_plain = transport.at == usual && transport.fragment == FragmentKind::Whole;
     if is_plain && transport.protocol == PROTOCOL_TCP {
-        if transport::tcp_flags(frame, transport)? & Tcp::RST != 0 {
+        if parsed.tcp_flags & Tcp::RST != 0 {
             return Err(reason);
         }
-        budget::take(Answer::Reset, frame.0.ifindex())?;
+        rate_limit::take(Limited::Reset, frame.0.ifindex())?;
         return reset(frame, packet.is_v4);
     }
     if is_plain && transport.protocol == PROTOCOL_SCTP {
         return if packet.is_v4 {
-            end::<{ ETHERNET + size_of::<Ipv4>() }>(frame, reason)
+            abort::<{ ETHERNET + size_of::<Ipv4>() }>(frame, reason)
         } else {
-            end::<{ ETHERNET + size_of::<Ipv6>() }>(frame, reason)
+            abort::<{ ETHERNET + size_of::<Ipv6>() }>(frame, reason)
         };
     }
     if transport.fragment == FragmentKind::Later
@@ -83,13 +52,13 @@ fn refuse(
     {
         return Err(reason);
     }
-    budget::take(Answer::Unreachable, frame.0.ifindex())?;
+    rate_limit::take(Limited::Unreachable, frame.0.ifindex())?;
     unreachable(frame, packet.is_v4, reason == Reason::Forbidden)
 }
 
-/// Ends an association of SCTP, whose header is at `AT`.
+/// Aborts an SCTP association. The SCTP header is at `AT`.
 #[inline(always)]
-fn end<const AT: usize>(frame: &mut TcFrame, reason: Reason) -> Result<Walk, Reason> {
+fn abort<const AT: usize>(frame: &mut TcFrame, reason: Reason) -> Result<Walk, Reason> {
     let sctp = frame.header::<Sctp>(AT)?;
     if sctp.is_final() {
         return Err(reason);
@@ -99,7 +68,7 @@ fn end<const AT: usize>(frame: &mut TcFrame, reason: Reason) -> Result<Walk, Rea
     } else {
         None
     };
-    budget::take(Answer::Unreachable, frame.0.ifindex())?;
+    rate_limit::take(Limited::Unreachable, frame.0.ifindex())?;
     let ethernet = frame.header(0)?;
     if AT == ETHERNET + size_of::<Ipv4>() {
         let ip = frame.header(ETHERNET)?;

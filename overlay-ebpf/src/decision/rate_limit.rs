@@ -11,7 +11,7 @@ const BROADCAST_BURST: u64 = 1000;
 
 /// Kinds of answers, each with limits of its own.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub enum Answer {
+pub enum Limited {
     Reset = 0,
     /// An ICMP "destination unreachable", or an abort of SCTP.
     Unreachable = 1,
@@ -31,15 +31,15 @@ pub const BUDGETS: u32 = 6 * DEVICES;
 /// The number of the budget for answers to packets from a device. So a flood from outside leaves the containers' errors
 /// alone, and one container those of another.
 #[inline(always)]
-pub fn number(answer: Answer, ifindex: u32) -> u32 {
-    answer as u32 * DEVICES + ifindex % DEVICES
+pub fn number(kind: Limited, ifindex: u32) -> u32 {
+    kind as u32 * DEVICES + ifindex % DEVICES
 }
 
 /// Takes one answer from the budget `number`, which is the time until which it is used up. Returns its new value, or `None` if
 /// there is no answer left. Times are in nanoseconds.
 #[inline(always)]
 pub fn take(number: u32, used: u64, now: u64) -> Option<u64> {
-    let is_broadcast = number / DEVICES == Answer::Broadcast as u32;
+    let is_broadcast = number / DEVICES == Limited::Broadcast as u32;
     let burst = if is_broadcast { BROADCAST_BURST } else { BURST };
     let full = now.saturating_sub((burst - 1) * INTERVAL);
     let used = if used > full { used } else { full };
@@ -82,10 +82,10 @@ mod tests {
     #[test]
     fn every_kind_and_device_has_its_own_budget() {
         let kinds = [
-            Answer::Reset,
-            Answer::Unreachable,
-            Answer::TooBig,
-            Answer::TimeExceeded,
+            Limited::Reset,
+            Limited::Unreachable,
+            Limited::TooBig,
+            Limited::TimeExceeded,
         ];
         let all = kinds.map(|kind| [2, 3, 300].map(|ifindex| number(kind, ifindex)));
         let mut numbers = all.concat();
